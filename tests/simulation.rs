@@ -219,6 +219,11 @@ fn indexes_equal_the_data_and_queries_wait_for_builds() {
     take_paths("search", &paths);
 }
 
+#[test]
+fn cursors_and_drops_in_batches_miss_no_document() {
+    take_paths("search-batches", &[]);
+}
+
 /// All pairs of these features, and each feature alone.
 fn pairs_of(features: Features) -> BTreeSet<Features> {
     let pairs_with = |one| features.iter().map(move |other| Features::from_iter([one, other]));

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes};
 
+use super::fallible::make_room;
 use super::{Malformed, Reader, put_bytes};
 
 /// A value with one byte form, of at least one byte.
@@ -133,7 +134,14 @@ impl ByteForm for Bytes {
     }
 
     fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-        reader.bytes("bytes").map(Bytes::copy_from_slice)
+        let (bytes, mut copy) = (reader.bytes("bytes")?, Vec::<u8>::new());
+        // A `Vec` would round a few bytes up, and then allocate again.
+        if bytes.len() < 64 {
+            return Ok(Bytes::copy_from_slice(bytes));
+        }
+        make_room(&mut copy, bytes.len())?;
+        copy.extend_from_slice(bytes);
+        Ok(copy.into())
     }
 }
 
@@ -186,7 +194,12 @@ impl<T: ByteForm> ByteForm for Vec<T> {
     }
 
     fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-        (0..reader.count(1, "items")?).map(|_| T::take(reader)).collect()
+        let mut items = Vec::new();
+        for _ in 0..reader.count(1, "items")? {
+            make_room(&mut items, 1)?;
+            items.push(T::take(reader)?);
+        }
+        Ok(items)
     }
 }
 
@@ -200,9 +213,15 @@ impl<K: ByteForm + Ord, V: ByteForm> ByteForm for BTreeMap<K, V> {
     }
 
     fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-        let pairs = Vec::<(K, V)>::take(reader)?;
-        let is_ascending = pairs.is_sorted_by(|a, b| a.0 < b.0);
-        is_ascending.then(|| pairs.into_iter().collect()).ok_or(Malformed("order of a map"))
+        let mut map = BTreeMap::<K, V>::new();
+        for _ in 0..reader.count(1, "items")? {
+            let (key, value) = <(K, V)>::take(reader)?;
+            if map.last_key_value().is_some_and(|(last, _)| *last >= key) {
+                return Err(Malformed("order of a map"));
+            }
+            map.insert(key, value);
+        }
+        Ok(map)
     }
 }
 

@@ -7,6 +7,7 @@
 //! reads it. [`resumable`] writes it for a reader that must not block the thread.
 
 mod borrowed;
+pub mod fallible;
 mod form;
 pub mod pieces;
 pub mod resumable;

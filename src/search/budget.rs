@@ -26,6 +26,10 @@ pub struct Budget<'a> {
     backing: Option<Backing>,
     /// The bytes of working memory for each held byte.
     copies: usize,
+    batch_len_max: usize,
+    /// The number of long blocks that it gets before one is refused.
+    #[cfg(test)]
+    pub(crate) long_blocks_left: usize,
 }
 
 /// The working memory of the node behind a budget. It stays at its peak until the budget ends.
@@ -42,6 +46,8 @@ struct Backing {
 pub enum MemoryRefusal {
     /// Other work holds the memory now. The budget has needed this many bytes so far.
     Busy(usize),
+    /// The memory is reserved, but the allocator has no long block now.
+    NoBlock,
     /// All of it would be too little.
     TooLarge,
 }
@@ -80,12 +86,25 @@ impl<'a> Budget<'a> {
             bytes_left: bytes_max,
             backing: None,
             copies: 1,
+            batch_len_max: usize::MAX,
+            #[cfg(test)]
+            long_blocks_left: usize::MAX,
         }
     }
 
     /// Reserves each held byte twice, because a reply will copy it.
     pub fn with_reply(self) -> Budget<'a> {
         Budget { copies: 2, ..self }
+    }
+
+    /// Limits the rows of a cursor's batch, and the keys of a page of FT.DROPINDEX.
+    pub fn with_batches_of(self, batch_len_max: usize) -> Budget<'a> {
+        Budget { batch_len_max, ..self }
+    }
+
+    /// The most rows or keys of a batch.
+    pub fn batch_len_max(&self) -> usize {
+        self.batch_len_max
     }
 
     /// Lets it reserve the bytes that it holds from the node's working memory.
@@ -180,14 +199,80 @@ impl<'a> Budget<'a> {
     /// # Errors
     /// The allocator has no such block now. Under `ulimit` the free memory of a full node lies in
     /// gaps, which may all be too short.
+    #[inline]
     pub fn allocate<T>(&mut self, list: &mut Vec<T>, additional: usize) -> Result<(), Error> {
-        if list.try_reserve(additional).is_err()
-            && let Some(backing) = &mut self.backing
-        {
-            backing.refusal = Some(MemoryRefusal::Busy(backing.reserved.bytes()));
-            return Err(Budget::OUT_OF_MEMORY);
+        #[cfg(test)]
+        if additional >= Budget::LONG_BLOCK_BYTES {
+            let Some(left) = self.long_blocks_left.checked_sub(1) else {
+                return self.refuse_block();
+            };
+            self.long_blocks_left = left;
         }
-        Ok(())
+        if list.try_reserve(additional).is_ok() { Ok(()) } else { self.refuse_block() }
+    }
+
+    /// Notes that the allocator has refused a block.
+    ///
+    /// # Errors
+    /// Always, if the node's working memory backs it. Other budgets must end alike on all nodes.
+    #[cold]
+    pub fn refuse_block(&mut self) -> Result<(), Error> {
+        let Some(backing) = &mut self.backing else { return Ok(()) };
+        backing.refusal = Some(MemoryRefusal::NoBlock);
+        Err(Budget::OUT_OF_MEMORY)
+    }
+
+    /// An empty list with this capacity.
+    ///
+    /// # Errors
+    /// The allocator has no such block now.
+    pub fn list<T>(&mut self, capacity: usize) -> Result<Vec<T>, Error> {
+        let mut list = Vec::new();
+        self.allocate(&mut list, capacity).map(|()| list)
+    }
+
+    /// Appends to a list that may become long.
+    ///
+    /// # Errors
+    /// The allocator has no such block now.
+    #[inline]
+    pub fn push<T>(&mut self, list: &mut Vec<T>, item: T) -> Result<(), Error> {
+        self.allocate(list, 1).map(|()| list.push(item))
+    }
+
+    /// Collects a list that may be long.
+    ///
+    /// # Errors
+    /// The allocator has no such block now.
+    pub fn collect<T>(&mut self, items: impl Iterator<Item = T>) -> Result<Vec<T>, Error> {
+        let mut list = self.list(items.size_hint().0)?;
+        for item in items {
+            self.push(&mut list, item)?;
+        }
+        Ok(list)
+    }
+
+    /// Joins lists that may be long.
+    ///
+    /// # Errors
+    /// The allocator has no such block now.
+    pub fn concat<T>(&mut self, lists: Vec<Vec<T>>) -> Result<Vec<T>, Error> {
+        let mut lists = lists.into_iter();
+        let mut all = lists.next().unwrap_or_default();
+        for mut list in lists {
+            self.allocate(&mut all, list.len())?;
+            all.append(&mut list);
+        }
+        Ok(all)
+    }
+
+    /// Frees the room that a list does not need. Without a free block `shrink_to_fit` would abort.
+    pub fn shrink<T>(list: &mut Vec<T>) {
+        let (mut fitting, is_roomy) = (Vec::new(), list.capacity() > list.len() + list.len() / 8);
+        if is_roomy && fitting.try_reserve_exact(list.len()).is_ok() {
+            fitting.append(list);
+            *list = fitting;
+        }
     }
 
     /// Copies bytes that the caller will hold.
@@ -261,9 +346,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_block_that_the_allocator_refuses_means_waiting() {
+    fn a_block_that_the_allocator_refuses_is_an_error() {
         let mut budget = Budget::unlimited().backed_by(&Arc::default());
         assert_eq!(budget.allocate(&mut vec![0_u8], usize::MAX), Err(Budget::OUT_OF_MEMORY));
-        assert_eq!(budget.refusal(), Some(MemoryRefusal::Busy(0)));
+        assert_eq!(budget.refusal(), Some(MemoryRefusal::NoBlock));
     }
 }

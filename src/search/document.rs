@@ -127,6 +127,7 @@ impl<'a> Document<'a> {
             if !hash.is_expired(entry.first, time.0) && !hidden.contains(&Some(entry.first)) {
                 bytes += size_of::<(Bytes, Datum)>() + entry.first.len() + entry.second.len();
                 budget.admit(bytes)?;
+                budget.allocate(&mut fields, 1)?;
                 fields.push((budget.copy(entry.first)?, Datum::String(budget.copy(entry.second)?)));
             }
         }
@@ -373,7 +374,7 @@ fn find<'a>(
     })?;
     let matches = matches.map_err(beyond)?;
     budget.spend(steps)?;
-    Ok(matches.into_iter().map(|found| found.value).collect())
+    budget.collect(matches.into_iter().map(|found| found.value))
 }
 
 /// A JSON string in one piece. Its memory must be reserved.

@@ -102,6 +102,27 @@ pub fn has_chinese(text: &[u8]) -> bool {
 /// Chinese has no blanks between its words. Redis finds them by a dictionary. Here each ideograph
 /// is a word, and a query asks for them as a phrase, which needs no dictionary and misses nothing.
 pub fn tokens(text: &[u8], is_chinese: bool) -> impl Iterator<Item = Token<'_>> {
+    spans(text, is_chinese).map(move |span| {
+        let word = try_word(&text[span.clone()], &mut Budget::unlimited());
+        Token { word: word.expect("an unlimited budget never ends"), span }
+    })
+}
+
+/// The word of a span, which may be long. Twice its length must be reserved.
+///
+/// # Errors
+/// The allocator has no block for the copy.
+pub fn try_word<'a>(raw: &'a [u8], budget: &mut Budget<'_>) -> Result<Cow<'a, [u8]>, Error> {
+    if !raw.contains(&b'\\') {
+        return try_fold(raw.into(), budget);
+    }
+    let mut word: Vec<u8> = budget.list(raw.len())?;
+    word.extend(unescaped(raw));
+    try_fold(word.into(), budget)
+}
+
+/// The bytes of each of the [`tokens`] of a text.
+pub fn spans(text: &[u8], is_chinese: bool) -> impl Iterator<Item = Range<usize>> {
     let chinese = move |at: usize| if is_chinese { Chinese::at(&text[at..]) } else { None };
     let mut at = 0;
     std::iter::from_fn(move || {
@@ -111,30 +132,32 @@ pub fn tokens(text: &[u8], is_chinese: bool) -> impl Iterator<Item = Token<'_>> 
                 Some(Chinese::Punctuation(len)) => at += len,
                 Some(Chinese::Ideograph(len)) => {
                     at += len;
-                    return Some(Token { word: text[at - len..at].into(), span: at - len..at });
+                    return Some(at - len..at);
                 }
                 None => break,
             }
         }
-        let (start, mut has_escape) = (at, false);
+        let start = at;
         while let Some(&byte) = text.get(at).filter(|it| !is_separator(**it))
             && chinese(at).is_none()
         {
-            has_escape |= byte == b'\\';
             at = text.len().min(at + 1 + usize::from(byte == b'\\'));
         }
-        let raw = &text[start..at];
-        let word = if has_escape { fold(&unescape(raw)).into_owned().into() } else { fold(raw) };
         // Only a backslash at the very end makes an empty word.
-        (!word.is_empty()).then_some(Token { word, span: start..at })
+        (text[start..at] != *b"\\").then_some(start..at)
     })
 }
 
 /// The text with each backslash replaced by the byte after it.
 pub fn unescape(text: &[u8]) -> Vec<u8> {
+    unescaped(text).collect()
+}
+
+fn unescaped(text: &[u8]) -> impl Iterator<Item = u8> {
     let mut bytes = text.iter().copied();
-    let next = || bytes.next().and_then(|it| if it == b'\\' { bytes.next() } else { Some(it) });
-    std::iter::from_fn(next).collect()
+    let next =
+        move || bytes.next().and_then(|it| if it == b'\\' { bytes.next() } else { Some(it) });
+    std::iter::from_fn(next)
 }
 
 #[cfg(test)]

@@ -1,11 +1,12 @@
 //! Jobs of search without threads, for nodes that are simulated or faked.
 
+use std::cell::RefCell;
 use std::time::Duration;
 
 use crate::clock::Now;
-use crate::commands::SearchCaller;
-use crate::search::Cursors;
+use crate::commands::{IndexShard, SearchCaller};
 use crate::search::aggregate::CursorOwner;
+use crate::search::{Cursors, Index, KeyScope};
 use crate::service::{SearchContext, SearchEnd, SearchJob, SearchProgress};
 use crate::store::Store;
 
@@ -19,25 +20,40 @@ pub fn caller(is_resp3: bool) -> SearchCaller<'static> {
     }
 }
 
+/// A complete index at a node without cursors.
+pub fn shard<'a>(index: &'a Index, scope: &'a KeyScope<'a>) -> IndexShard<'a> {
+    IndexShard {
+        index,
+        scope,
+        progress: 1.0,
+        failure: None,
+        cursors: &|| Box::new(Box::new(Cursors::new(0, usize::MAX))),
+    }
+}
+
 /// Brings all indexes up to date, and runs a job at the moment of its beginning.
 pub fn run_at_once(mut job: SearchJob, store: &Store, now: Now) -> SearchEnd {
     while store.work_on_indexes() {}
-    match run_once(&mut job, store, now, Duration::ZERO) {
+    let cursors = RefCell::new(Cursors::new(0, usize::MAX));
+    match run_once(&mut job, store, &cursors, now, Duration::ZERO, usize::MAX) {
         SearchProgress::Done(end) => end,
         SearchProgress::Later(_) => unreachable!("a job without patience does not wait"),
     }
 }
 
-/// Runs a job while time stands still. A cursor that it makes is lost.
+/// Runs a job while time stands still.
 pub fn run_once(
     job: &mut SearchJob,
     store: &Store,
+    cursors: &RefCell<Cursors>,
     now: Now,
     patience: Duration,
+    batch_len_max: usize,
 ) -> SearchProgress {
     let context = SearchContext {
         store,
-        cursors: &|| Box::new(Box::new(Cursors::new(0, usize::MAX))),
+        cursors: &|| Box::new(cursors.borrow_mut()),
+        batch_len_max,
         now: &|| now,
         patience,
         query_time: Duration::from_secs(1),

@@ -10,11 +10,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use nodesync::codec::ByteForm;
-use nodesync::commands::{
-    IndexShard, ParsedRequest, SearchRequest, SearchResponse, SearchTarget, search_row,
-};
+use nodesync::commands::{ParsedRequest, SearchRequest, SearchResponse, SearchTarget, search_row};
 use nodesync::search::{Budget, Definition, Error, Index, KeyScope};
-use nodesync::testing::search::caller;
+use nodesync::testing::search::{caller, shard};
 use nodesync::types::{Record, UnixTime, Version};
 use nodesync::values::Listed;
 use nodesync::values::json::Json;
@@ -108,10 +106,7 @@ fn partial(
     is_own: &dyn Fn(&[u8]) -> bool,
 ) -> Result<Bytes, Error> {
     let scope = KeyScope { may_read: Some(is_own), slots: None };
-    request.run_encoded(
-        &IndexShard { index, scope: &scope, progress: 1.0, failure: None },
-        &mut budget(),
-    )
+    request.run_encoded(&shard(index, &scope), &mut budget())
 }
 
 fn respond(

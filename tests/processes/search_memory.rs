@@ -172,10 +172,11 @@ fn a_full_node_refuses_a_phrase_with_millions_of_positions() {
     query_full_node("TEXT", &text, &[query], &|reply| assert_error(reply, &["OOM the query"]));
 }
 
-/// The property `n` of all rows of a cursor, which loads it first.
-fn read_cursor(client: &mut Resp, clauses: &str) -> Vec<usize> {
-    let line = format!("FT.AGGREGATE docs * LOAD 2 n __key {clauses} WITHCURSOR COUNT 50");
-    let (mut reply, mut numbers) = (ask(client, &line), Vec::new());
+/// The first property of all rows of a cursor. It loads `n`, and then the key.
+fn read_cursor(client: &mut Resp, query: &str, clauses: &str) -> Vec<usize> {
+    let line = format!("LOAD 2 n __key {clauses} WITHCURSOR COUNT 50");
+    let words = Vec::from_iter(["FT.AGGREGATE", "docs", query].into_iter().chain(line.split(' ')));
+    let (mut reply, mut numbers) = (client.call(&words).unwrap(), Vec::new());
     loop {
         assert_eq!(reply.error(), None, "{line}, after {} rows", numbers.len());
         let [page, Reply::Integer(id)] = reply.items() else { panic!("{reply:?}") };
@@ -188,18 +189,67 @@ fn read_cursor(client: &mut Resp, clauses: &str) -> Vec<usize> {
     }
 }
 
-/// Reads and drops an index with this many keys of 10 KB, which are too many for one query.
-fn read_and_drop(node: &Node, count: usize) {
-    let (client, user, padding) = (&mut node.resp(), &mut node.resp(), "k".repeat(10_000));
-    expect(client, CREATE, "+OK");
-    let key = |n: usize| format!("doc:{n:04}{padding}");
-    let request = |n: usize| vec!["HSET".into(), key(n), "n".into(), n.to_string()];
+/// A client for commands of many batches. Each batch has its own `--request-timeout`.
+fn patient_client(node: &Node) -> Resp {
+    let client = node.resp();
+    client.stream().set_read_timeout(Some(20 * SOON)).unwrap();
+    client
+}
+
+/// Makes an index with this many keys of 10 KB, which are too many for one query. The vector of a
+/// document has the parity of its number.
+fn fill_index(client: &mut Resp, count: usize) {
+    let vector = "VECTOR FLAT 6 TYPE UINT8 DIM 1 DISTANCE_METRIC L2";
+    expect(client, &format!("FT.CREATE docs PREFIX 1 doc: SCHEMA n NUMERIC v {vector}"), "+OK");
+    let request = |n: usize| {
+        let key = format!("doc:{n:04}{}", "k".repeat(10_000));
+        vec!["HSET".into(), key, "n".into(), n.to_string(), "v".into(), (n % 2).to_string()]
+    };
     for requests in Vec::from_iter((0..count).map(request)).chunks(50) {
-        assert!(client.pipeline(requests).unwrap().iter().all(|it| it.error().is_none()));
+        // A write gets OOM while the log waits for a snapshot.
+        eventually("they are written", SOON, || {
+            client.pipeline(requests).unwrap().iter().all(|it| it.error().is_none()).then_some(())
+        });
     }
+}
+
+fn read_groups_and_neighbours(node: &Node) {
+    let client = &mut patient_client(node);
+    fill_index(client, 1_000);
+    let grouped = "GROUPBY 2 @n @__key REDUCE COUNT 0";
+    assert_error(&ask(client, &format!("FT.AGGREGATE docs * {grouped}")), &["OOM"]);
+    assert_eq!(read_cursor(client, "*", grouped), Vec::from_iter(0..1_000));
+    assert_eq!(read_cursor(client, "*", &format!("{grouped} SORTBY 2 @n DESC MAX 2")), [999, 998]);
+    let clauses = "SORTBY 1 @d MAX 999 APPLY @n AS d PARAMS 2 q 0 DIALECT 2";
+    let nearest = (0..1_000).step_by(2).chain((1..200).step_by(2));
+    assert_eq!(read_cursor(client, "*=>[KNN 600 @v $q AS d]", clauses), Vec::from_iter(nearest));
+
+    // These fail after some batches. Their cursors would take all memory if they stayed.
+    let sorted = "APPLY @n<150||@__key*2 AS fails SORTBY 1 @fails MAX 999";
+    for _ in 0..6 {
+        let reply = ask(client, &format!("FT.AGGREGATE docs * {grouped} {sorted} WITHCURSOR"));
+        assert!(reply.error().is_some_and(|it| it.contains("convert")), "{:?}", reply.error());
+    }
+}
+
+#[test]
+fn groups_and_neighbours_are_read_in_batches() {
+    let _shared = shared();
+    read_groups_and_neighbours(&one_group().nodes[0]);
+}
+
+#[test]
+fn groups_and_neighbours_of_two_groups_are_read_in_batches() {
+    let _shared = shared();
+    read_groups_and_neighbours(two_groups().node(1));
+}
+
+fn read_and_drop(node: &Node, count: usize) {
+    let (client, user) = (&mut patient_client(node), &mut patient_client(node));
+    fill_index(client, count);
     assert_error(&ask(client, "FT.AGGREGATE docs * LOAD 2 n __key"), &["OOM"]);
-    assert_eq!(read_cursor(client, "FILTER @n>9"), Vec::from_iter(10..count));
-    assert_eq!(read_cursor(client, "SORTBY 1 @n LIMIT 300 500"), Vec::from_iter(300..800));
+    assert_eq!(read_cursor(client, "*", "FILTER @n>9"), Vec::from_iter(10..count));
+    assert_eq!(read_cursor(client, "*", "SORTBY 1 @n LIMIT 300 500"), Vec::from_iter(300..800));
 
     // Only the last page has a key that the user may not touch, except by FT.CURSOR.
     expect(client, "HSET doc:last n 0", ":1");
@@ -208,7 +258,7 @@ fn read_and_drop(node: &Node, count: usize) {
     assert!(client.call(&rules).unwrap().is_ok());
     eventually("the user exists", SOON, || ask(user, "AUTH ann any").is_ok().then_some(()));
     assert_error(&ask(user, "FT.DROPINDEX docs DD"), &["NOPERM"]);
-    assert_eq!(read_cursor(user, "DIALECT 2"), Vec::from_iter(0..count));
+    assert_eq!(read_cursor(user, "*", "DIALECT 2"), Vec::from_iter(0..count));
     expect(client, "DEL doc:last", ":1");
     expect(user, "FT.DROPINDEX docs DD", "+OK");
     expect(client, "KEYS doc:*", "[]");

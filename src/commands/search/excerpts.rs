@@ -11,7 +11,7 @@ use super::selection::check_list_len;
 use crate::search::index::Matcher;
 use crate::search::query::{Pattern, Query, TextFields};
 use crate::search::schema::{Definition, Field, Language, TextOptions};
-use crate::search::text::tokens;
+use crate::search::text::{spans, try_word};
 use crate::search::words::{Words, quoted};
 use crate::search::{Budget, Error};
 
@@ -191,11 +191,12 @@ impl<'a> Writer<'a> {
             return Ok(());
         }
         let mut text = Text { bytes: value, words: Vec::new(), tags: highlight.map(|it| &it.tags) };
-        for token in tokens(value, language.is_chinese()) {
+        for span in spans(value, language.is_chinese()) {
+            budget.reserve(2 * span.len())?;
+            let word = try_word(&value[span.clone()], budget)?;
             budget.hold(size_of::<Word>())?;
-            let is_match =
-                field.is_indexed && self.is_match(&token.word, options, language, budget)?;
-            text.words.push(Word { span: token.span, is_match });
+            let is_match = field.is_indexed && self.is_match(&word, options, language, budget)?;
+            budget.push(&mut text.words, Word { span, is_match })?;
         }
         let mut out = Vec::new();
         match summary {
@@ -239,28 +240,32 @@ impl Text<'_> {
         summary: &Summary,
         budget: &mut Budget<'_>,
     ) -> Result<(), Error> {
-        let mut fragments = self.fragments(summary.fragment_len);
+        let mut fragments = self.fragments(summary.fragment_len, budget)?;
         if fragments.is_empty() {
             // As in Redis, a text without a match is represented by its beginning.
             let len = summary.fragment_len.saturating_mul(summary.fragment_count);
             return self.put_fragment(out, &self.words[..len.min(self.words.len())], budget);
         }
-        // The sort is stable: of fragments with equally many matches, the earlier ones stay.
-        fragments.sort_by_cached_key(|it| {
-            Reverse(self.words[it.clone()].iter().filter(|it| it.is_match).count())
-        });
+        // Of fragments with equally many matches, the earlier ones stay.
+        fragments.sort_unstable_by_key(|(matches, words)| (Reverse(*matches), words.start));
         fragments.truncate(summary.fragment_count);
-        fragments.sort_by_key(|fragment| fragment.start);
-        for fragment in fragments {
+        fragments.sort_unstable_by_key(|(_, words)| words.start);
+        for (_, fragment) in fragments {
             self.put_fragment(out, &self.words[fragment], budget)?;
             budget.hold(summary.separator.len())?;
+            budget.allocate(out, summary.separator.len())?;
             out.extend(&summary.separator);
         }
         Ok(())
     }
 
-    /// Ranges of at most `len` words that do not overlap. Each has its matches in the middle.
-    fn fragments(&self, len: usize) -> Vec<Range<usize>> {
+    /// Ranges of at most `len` words that do not overlap. Each has its matches in the middle, and
+    /// comes with their number.
+    fn fragments(
+        &self,
+        len: usize,
+        budget: &mut Budget<'_>,
+    ) -> Result<Vec<(usize, Range<usize>)>, Error> {
         let (mut fragments, mut end) = (Vec::new(), 0);
         while let Some(skipped) = self.words[end..].iter().position(|word| word.is_match) {
             let (first, rest) = (end + skipped, &self.words[end + skipped..]);
@@ -268,9 +273,10 @@ impl Text<'_> {
                 1 + rest[..len.min(rest.len())].iter().rposition(|it| it.is_match).unwrap_or(0);
             let context = (len - span) / 2;
             end = first + rest.len().min(span + context);
-            fragments.push(first - skipped.min(context)..end);
+            let matches = self.words[first..end].iter().filter(|word| word.is_match).count();
+            budget.push(&mut fragments, (matches, first - skipped.min(context)..end))?;
         }
-        fragments
+        Ok(fragments)
     }
 
     /// Appends these words and the bytes between them, with one space for a run of white space.
@@ -284,6 +290,7 @@ impl Text<'_> {
         let mut fragment = Vec::new();
         self.put(&mut fragment, words, first.span.start..last.span.end, budget)?;
         fragment.dedup_by(|a, b| a.is_ascii_whitespace() && b.is_ascii_whitespace());
+        budget.allocate(out, fragment.len())?;
         out.extend(
             fragment.iter().map(|&byte| if byte.is_ascii_whitespace() { b' ' } else { byte }),
         );
@@ -308,11 +315,13 @@ impl Text<'_> {
                     &self.bytes[word.span.clone()],
                     close,
                 ] {
+                    budget.allocate(out, part.len())?;
                     out.extend(part);
                 }
                 span.start = word.span.end;
             }
         }
+        budget.allocate(out, span.len())?;
         out.extend(&self.bytes[span]);
         Ok(())
     }

@@ -2,11 +2,13 @@
 
 use bytes::Bytes;
 
-use super::replies::{count, counted, envelope, result, row};
+use super::replies::{count, page, row};
 use super::request::*;
 use super::selection::{Selection, SelectionWords};
 use crate::commands::table::Reply;
-use crate::search::aggregate::{Aggregate, Aggregation, Clauses, CursorRead, PartialAggregate};
+use crate::search::aggregate::{
+    Aggregate, Aggregation, Clauses, CursorOwner, CursorRead, PartialAggregate,
+};
 use crate::search::words::Words;
 use crate::search::{Budget, Error};
 
@@ -60,11 +62,14 @@ impl IndexQuery for FtAggregate {
     ) -> Result<SearchResponse, Error> {
         let rows = self.aggregation.merge(partials, budget)?;
         let Some(options) = self.aggregation.cursor() else {
-            return Ok(SearchResponse::Reply(reply(rows, caller.is_resp3)));
+            return reply(rows, caller.is_resp3).map(SearchResponse::Reply);
         };
+        if rows.rows.len() > budget.batch_len_max() {
+            return Err(Budget::OUT_OF_MEMORY);
+        }
         let (owner, now_ms) = ((caller.cursor_owner)(&self.index), (caller.now_ms)());
-        let page = (caller.cursors)().open(rows, options, owner, now_ms)?;
-        Ok(SearchResponse::Reply(cursor_reply(page, caller.is_resp3)))
+        let page = (caller.cursors)().open(rows, options, owner.clone(), now_ms)?;
+        cursor_reply(page, &owner, caller)
     }
 
     fn timeout_ms(&self) -> Option<u64> {
@@ -73,15 +78,21 @@ impl IndexQuery for FtAggregate {
 }
 
 /// The reply with one page of a cursor, and the id for the next page.
-pub fn cursor_reply(page: CursorRead, is_resp3: bool) -> Reply {
-    Reply::Array(vec![reply(page.aggregate, is_resp3), count(page.id)])
+pub fn cursor_reply(
+    page: CursorRead,
+    owner: &CursorOwner,
+    caller: &SearchCaller<'_>,
+) -> Result<SearchResponse, Error> {
+    let rows = reply(page.aggregate, caller.is_resp3);
+    if rows.is_err() {
+        // The page has left the cursor, so a further read would skip its rows.
+        let now_ms = (caller.now_ms)();
+        _ = (caller.cursors)().delete(page.id, owner, now_ms);
+    }
+    Ok(SearchResponse::Reply(Reply::Array(vec![rows?, count(page.id)])))
 }
 
-fn reply(Aggregate { total, rows }: Aggregate, is_resp3: bool) -> Reply {
-    let rows = rows.into_iter().map(row);
-    if is_resp3 {
-        envelope(total, rows.map(|row| result(vec![("extra_attributes", row)])))
-    } else {
-        counted(total, rows)
-    }
+fn reply(Aggregate { total, rows }: Aggregate, is_resp3: bool) -> Result<Reply, Error> {
+    let mut rows = rows.into_iter().map(|it| row(it).map(|row| vec![("extra_attributes", row)]));
+    page(total, &mut rows, is_resp3)
 }

@@ -7,9 +7,12 @@ use bytes::Bytes;
 
 use super::ft_aggregate::{self, FtAggregate, cursor_reply};
 use super::request::*;
+use super::selection::Selection;
 use crate::codec::ByteForm;
 use crate::commands::table::Reply;
-use crate::search::aggregate::{BatchPosition, CursorOwner, PartialBatch};
+use crate::search::aggregate::{
+    BatchPosition, BatchProgress, BatchSource, CursorOwner, PartialBatch,
+};
 use crate::search::words::Words;
 use crate::search::{Budget, Catalog, Error};
 use crate::types::Failure;
@@ -65,7 +68,7 @@ fn read(
     }
     let page = cursors.read(id, owner, count, now_ms)?;
     drop(cursors);
-    Ok(SearchResponse::Reply(cursor_reply(page, caller.is_resp3)))
+    cursor_reply(page, owner, caller)
 }
 
 /// The query for the first batch, if this reply refuses the whole result of a cursor for its size.
@@ -75,6 +78,12 @@ pub fn retry_in_batches(row: &SearchRow, words: &[Bytes], reply: &Reply) -> Opti
     let has_cursor = ft_aggregate::ROWS.contains(row)
         && words.iter().any(|word| word.eq_ignore_ascii_case(b"withcursor"));
     (is_too_large && has_cursor).then(|| batch_words(&words[1], None, &words[2..]))
+}
+
+/// The command that deletes the cursor of the query for a later batch.
+pub fn delete_cursor_words(batch: &[Bytes]) -> Option<Vec<Bytes>> {
+    let (id, _) = decode_query_part::<Option<(u64, BatchPosition)>>(batch.get(2)?).ok()??;
+    Some(vec!["FT.CURSOR".into(), "DEL".into(), batch[1].clone(), id.to_string().into()])
 }
 
 fn batch_words(
@@ -95,12 +104,6 @@ struct AggregateBatch {
     whole: FtAggregate,
 }
 
-impl AggregateBatch {
-    fn position(&self) -> Option<&BatchPosition> {
-        self.cursor.as_ref().map(|(_, position)| position)
-    }
-}
-
 impl IndexQuery for AggregateBatch {
     type Partial = PartialBatch;
 
@@ -114,8 +117,17 @@ impl IndexQuery for AggregateBatch {
     }
 
     fn run(&self, shard: &IndexShard<'_>, budget: &mut Budget<'_>) -> Result<Self::Partial, Error> {
-        let matches = self.whole.selection.find(shard, budget)?;
-        self.whole.aggregation.run_batch(&matches, self.position(), budget)
+        let Selection { query, options, .. } = &self.whole.selection;
+        let source = BatchSource { index: shard.index, query, options, scope: shard.scope };
+        let Some((id, position)) = &self.cursor else {
+            return self.whole.aggregation.run_first_batch(&source, budget);
+        };
+        let mut partition = (shard.cursors)().take_partition(*id);
+        let share = self.whole.aggregation.run_batch(&source, position, &mut partition, budget);
+        if let Some(partition) = partition {
+            (shard.cursors)().keep_partition(*id, partition);
+        }
+        share
     }
 
     fn merge(
@@ -126,16 +138,21 @@ impl IndexQuery for AggregateBatch {
     ) -> Result<SearchResponse, Error> {
         // The word WITHCURSOR may have been an argument of another option.
         let options = self.whole.aggregation.cursor().ok_or(Budget::OUT_OF_MEMORY)?;
-        let batch = self.whole.aggregation.merge_batch(partials, self.position(), budget)?;
+        let aggregation = &self.whole.aggregation;
         let (owner, now_ms) = ((caller.cursor_owner)(&self.whole.index), (caller.now_ms)());
         let id = if let Some((id, from)) = &self.cursor {
+            let progress = (caller.cursors)().progress(*id, from);
+            let Some(progress) = progress else { return read(*id, &owner, None, caller) };
+            let batch = aggregation.merge_batch(partials, &progress, budget)?;
             let mut cursors = (caller.cursors)();
             if !cursors.append(*id, from, batch, now_ms)? {
                 let page = cursors.read(*id, &owner, None, now_ms)?;
-                return Ok(SearchResponse::Reply(cursor_reply(page, caller.is_resp3)));
+                drop(cursors);
+                return cursor_reply(page, &owner, caller);
             }
             *id
         } else {
+            let batch = aggregation.merge_batch(partials, &BatchProgress::default(), budget)?;
             let arguments = self.arguments.clone();
             (caller.cursors)().open_in_batches(batch, arguments, options, owner.clone(), now_ms)?
         };

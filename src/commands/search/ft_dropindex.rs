@@ -113,10 +113,14 @@ struct DocumentKeys {
     digest: Bytes,
     deletes: bool,
     after: Option<Bytes>,
-    page_bytes: usize,
+    is_paged: bool,
 }
 
 impl DocumentKeys {
+    fn is_full(&self, len: usize, bytes: usize, budget: &Budget<'_>) -> bool {
+        self.is_paged && (bytes >= PAGE_BYTES || len >= budget.batch_len_max())
+    }
+
     fn next_words(&self, deletes: bool, after: Option<&Bytes>) -> Vec<Bytes> {
         let mut words = drop_documents_words(&self.index, deletes);
         words.push(self.digest.clone());
@@ -148,7 +152,7 @@ impl IndexQuery for DocumentKeys {
             index: target.definition.name.clone(),
             deletes,
             after: words.next().map(Bytes::copy_from_slice),
-            page_bytes: if is_paged { PAGE_BYTES } else { usize::MAX },
+            is_paged,
         })
     }
 
@@ -158,9 +162,9 @@ impl IndexQuery for DocumentKeys {
         for key in matches.after(self.after.as_deref()).map(|found| found.key()) {
             budget.spend(20)?;
             budget.hold(key_bytes(key))?;
-            keys.push(Bytes::copy_from_slice(key));
+            budget.push(&mut keys, Bytes::copy_from_slice(key))?;
             bytes += key_bytes(key);
-            if bytes >= self.page_bytes {
+            if self.is_full(keys.len(), bytes, budget) {
                 break;
             }
         }
@@ -179,7 +183,7 @@ impl IndexQuery for DocumentKeys {
         }
         // A group with a full page may have further keys after its last one.
         let is_full = |keys: &&Vec<Bytes>| {
-            keys.iter().map(|key| key_bytes(key)).sum::<usize>() >= self.page_bytes
+            self.is_full(keys.len(), keys.iter().map(|key| key_bytes(key)).sum(), budget)
         };
         let end = partials.iter().filter(is_full).filter_map(|keys| keys.iter().max()).min();
         let next = match end {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::excerpts::{Excerpts, Writer};
-use super::replies::{bulk, counted, double, envelope, result, row};
+use super::replies::{ResultParts, bulk, double, list, page, row};
 use super::request::*;
 use super::returned::{Returned, read_columns};
 use super::selection::{Selection, SelectionWords};
@@ -161,11 +161,8 @@ impl IndexQuery for FtSearch {
         caller: &SearchCaller<'_>,
         budget: &mut Budget<'_>,
     ) -> Result<SearchResponse, Error> {
-        let (mut total, mut hits) = (0_u64, Vec::new());
-        for (count, more) in partials {
-            total = total.saturating_add(count);
-            hits.extend(more);
-        }
+        let mut total = partials.iter().map(|(count, _)| *count).fold(0, u64::saturating_add);
+        let mut hits: Vec<Hit> = budget.concat(partials.into_iter().map(|it| it.1).collect())?;
         if !self.is_single_shard {
             if let Some(knn) = self.knn() {
                 budget.sort(&mut hits, &by_distance)?;
@@ -175,12 +172,8 @@ impl IndexQuery for FtSearch {
             budget.sort(&mut hits, &|a, b| self.compare(a, b))?;
             self.cut(&mut hits);
         }
-        let hits = hits.into_iter().map(|hit| parts(hit, self.format));
-        Ok(SearchResponse::Reply(if caller.is_resp3 {
-            envelope(total, hits.map(result))
-        } else {
-            counted(total, hits.flatten().map(|(_, part)| part))
-        }))
+        let mut hits = hits.into_iter().map(|hit| parts(hit, self.format));
+        page(total, &mut hits, caller.is_resp3).map(SearchResponse::Reply)
     }
 
     fn timeout_ms(&self) -> Option<u64> {
@@ -196,13 +189,13 @@ impl FtSearch {
         }
         let mut first = match self.knn() {
             // Which of them are among the nearest of all groups is known only at the merge.
-            Some(_) => matches.iter().collect(),
+            Some(_) => budget.collect(matches.iter())?,
             None => matches.first(self.page.end, &self.order, budget)?,
         };
         if self.is_single_shard && self.knn().is_none() {
             self.cut(&mut first);
         }
-        let mut ranked = Vec::with_capacity(first.len());
+        let mut ranked = budget.list(first.len())?;
         for found in first {
             ranked.push((self.ranked(&found, budget)?, found));
         }
@@ -248,7 +241,7 @@ impl FtSearch {
     ) -> Result<Vec<Hit>, Error> {
         let language = self.selection.language(&self.definition);
         let mut writer = self.excerpts.writer(&self.selection.query, language, budget)?;
-        let mut hits = Vec::with_capacity(ranked.len());
+        let mut hits = budget.list(ranked.len())?;
         for (mut hit, found) in ranked {
             if self.format.payload || writer.is_some() {
                 found.document().reserve_for_special_fields(budget)?;
@@ -327,7 +320,7 @@ impl SortBy {
 }
 
 /// The parts of a hit, each with its name in RESP3.
-fn parts(hit: Hit, format: HitFormat) -> Vec<(&'static str, Reply)> {
+fn parts(hit: Hit, format: HitFormat) -> Result<ResultParts, Error> {
     let mut parts = vec![("id", Reply::bulk(&hit.key))];
     if format.score {
         parts.push(("score", double(hit.score)));
@@ -336,23 +329,28 @@ fn parts(hit: Hit, format: HitFormat) -> Vec<(&'static str, Reply)> {
         parts.push(("payload", hit.payload.map_or(Reply::Null, |it| bulk(&it))));
     }
     if format.sort_key {
-        parts.push(("sortkey", hit.sort_key.map_or(Reply::Null, sort_key)));
+        parts.push(("sortkey", hit.sort_key.map_or(Ok(Reply::Null), sort_key)?));
     }
     if format.fields {
-        parts.push(("extra_attributes", row(hit.fields)));
+        parts.push(("extra_attributes", row(hit.fields)?));
     }
-    parts
+    Ok(parts)
 }
 
 /// A sort key starts with a sign of its type.
-fn sort_key(key: Datum) -> Reply {
-    match key {
+fn sort_key(key: Datum) -> Result<Reply, Error> {
+    Ok(match key {
         Datum::Number(number) => {
             Score::new(number).map_or(Reply::Null, |it| Reply::text(format!("#{it}")))
         }
-        Datum::String(string) => Reply::bulk(&[b"$", &string[..]].concat()),
+        Datum::String(string) => {
+            let mut signed = list(1 + string.len())?;
+            signed.push(b'$');
+            signed.extend_from_slice(&string);
+            bulk(&signed)
+        }
         Datum::Null | Datum::List(_) => Reply::Null,
-    }
+    })
 }
 
 fn read_page(words: &mut Words<'_>) -> Result<Range<usize>, Error> {

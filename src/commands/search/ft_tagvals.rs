@@ -44,7 +44,8 @@ impl IndexQuery for FtTagVals {
         budget: &mut Budget<'_>,
     ) -> Result<SearchResponse, Error> {
         let tags = sorted_union(partials, budget)?;
-        Ok(SearchResponse::Reply(Reply::Set(tags.iter().map(|tag| bulk(tag)).collect())))
+        let replies = budget.collect(tags.iter().map(|tag| bulk(tag)))?;
+        Ok(SearchResponse::Reply(Reply::Set(replies)))
     }
 
     fn unknown_index(_: &[u8]) -> Error {

@@ -37,7 +37,7 @@ pub use change::ChangeCatalog;
 pub use ft_alias::{FtAliasAdd, FtAliasDel, FtAliasUpdate};
 pub use ft_alter::FtAlter;
 pub use ft_create::FtCreate;
-pub use ft_cursor::retry_in_batches;
+pub use ft_cursor::{delete_cursor_words, retry_in_batches};
 pub use ft_dropindex::{
     DROP_DOCUMENTS_ROWS, FtDropIndex, drop_documents_row, drop_documents_words,
 };

@@ -1,21 +1,35 @@
 //! The parts that the replies of several commands share, in the shapes that Redis gives them.
 
 use crate::commands::table::Reply;
-use crate::search::Budget;
 use crate::search::aggregate::NamedRow;
 use crate::search::expression::Datum;
+use crate::search::{Budget, Error};
 use crate::values::{Content, Score};
 
 /// The fields of a document, or the properties of an aggregated row.
-pub fn row(row: NamedRow) -> Reply {
-    Reply::Map(row.iter().map(|(name, value)| (bulk(name), datum(value))).collect())
+pub fn row(row: NamedRow) -> Result<Reply, Error> {
+    let mut pairs = list(row.len())?;
+    for (name, value) in row {
+        pairs.push((bulk(&name), datum(&value)?));
+    }
+    Ok(Reply::Map(pairs))
 }
 
-fn datum(value: &Datum) -> Reply {
-    match value {
-        Datum::List(items) => Reply::Array(items.iter().map(datum).collect()),
-        _ => value.text().map_or(Reply::Null, |text| bulk(&text)),
+fn datum(value: &Datum) -> Result<Reply, Error> {
+    let Datum::List(items) = value else {
+        return Ok(value.text().map_or(Reply::Null, |text| bulk(&text)));
+    };
+    let mut replies = list(items.len())?;
+    for item in items.iter() {
+        replies.push(datum(item)?);
     }
+    Ok(Reply::Array(replies))
+}
+
+/// Room for this many parts of a reply, unless the allocator has no such block.
+pub fn list<T>(len: usize) -> Result<Vec<T>, Error> {
+    let mut list = Vec::new();
+    list.try_reserve_exact(len).map(|()| list).map_err(|_| Budget::OUT_OF_MEMORY)
 }
 
 /// A copy of a part of a document. A long one is in chunks, which fit into the allocator's gaps.
@@ -26,24 +40,42 @@ pub fn bulk(bytes: &[u8]) -> Reply {
     Reply::Bulk(Content::Whole(bytes).to_chunks().into())
 }
 
-/// The results in RESP2: their total, and then the page.
-pub fn counted(total: u64, items: impl Iterator<Item = Reply>) -> Reply {
-    Reply::Array([count(total)].into_iter().chain(items).collect())
+/// The parts of one result, each with its name in RESP3.
+pub type ResultParts = Vec<(&'static str, Reply)>;
+
+/// A page of results, and their total. In RESP2 the parts of all results follow the total.
+pub fn page(
+    total: u64,
+    results: &mut dyn ExactSizeIterator<Item = Result<ResultParts, Error>>,
+    is_resp3: bool,
+) -> Result<Reply, Error> {
+    let mut items: Vec<Reply> = list(1 + results.len())?;
+    items.extend((!is_resp3).then(|| count(total)));
+    for parts in results {
+        let parts = parts?;
+        if is_resp3 {
+            items.push(result(parts));
+        } else {
+            items.try_reserve(parts.len()).map_err(|_| Budget::OUT_OF_MEMORY)?;
+            items.extend(parts.into_iter().map(|(_, part)| part));
+        }
+    }
+    Ok(if is_resp3 { envelope(total, items) } else { Reply::Array(items) })
 }
 
 /// The results in RESP3.
-pub fn envelope(total: u64, results: impl Iterator<Item = Reply>) -> Reply {
+fn envelope(total: u64, results: Vec<Reply>) -> Reply {
     map(vec![
         ("attributes", Reply::Array(Vec::new())),
         ("total_results", count(total)),
         ("format", Reply::Simple("STRING")),
-        ("results", Reply::Array(results.collect())),
+        ("results", Reply::Array(results)),
         ("warning", Reply::Array(Vec::new())),
     ])
 }
 
 /// One result in RESP3.
-pub fn result(mut parts: Vec<(&'static str, Reply)>) -> Reply {
+fn result(mut parts: ResultParts) -> Reply {
     parts.push(("values", Reply::Array(Vec::new())));
     map(parts)
 }

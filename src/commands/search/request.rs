@@ -12,10 +12,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::codec::ByteForm;
+use crate::codec::{ByteForm, fallible};
 use crate::commands::table::{NO_KEY, Reply, Spec, spec};
 use crate::search::aggregate::CursorOwner;
-use crate::search::expression::Datum;
 use crate::search::words::Words;
 use crate::search::{Budget, Catalog, Cursors, Definition, Error, Index, IndexFailure, KeyScope};
 
@@ -99,6 +98,8 @@ pub struct IndexShard<'a> {
     pub progress: f64,
     /// Why the index is not whole, if it has failed.
     pub failure: Option<&'a IndexFailure>,
+    /// Locks the cursors of the node that holds this part.
+    pub cursors: &'a dyn Fn() -> Box<dyn DerefMut<Target = Cursors> + 'a>,
 }
 
 /// The client of a command, and the node that it has asked.
@@ -230,7 +231,7 @@ impl<Q: IndexQuery> SearchRequest for Q {
         budget.allocate(&mut encoded, budget.held())?;
         (Q::PARTIAL_TAG, partial).put(&mut encoded);
         if encoded.len() < encoded.capacity() / 2 {
-            encoded.shrink_to_fit();
+            Budget::shrink(&mut encoded);
         }
         Ok(encoded.into())
     }
@@ -252,8 +253,8 @@ impl<Q: IndexQuery> SearchRequest for Q {
 
 /// Reads a definition or a partial that another group has sent.
 pub fn decode_query_part<T: ByteForm>(bytes: &[u8]) -> Result<T, Error> {
-    T::from_bytes(bytes).map_err(|error| {
-        if error == Datum::NO_MEMORY {
+    fallible::decode(|| T::from_bytes(bytes)).map_err(|error| {
+        if error == fallible::NO_MEMORY {
             Budget::OUT_OF_MEMORY
         } else {
             Error::new("ERR another group's part of the query is damaged")
@@ -266,7 +267,7 @@ pub fn sorted_union(
     partials: Vec<Vec<Bytes>>,
     budget: &mut Budget<'_>,
 ) -> Result<Vec<Bytes>, Error> {
-    let mut strings: Vec<Bytes> = partials.into_iter().flatten().collect();
+    let mut strings = budget.concat(partials)?;
     budget.sort(&mut strings, &Bytes::cmp)?;
     strings.dedup();
     Ok(strings)

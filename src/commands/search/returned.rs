@@ -99,7 +99,7 @@ impl Returned {
             for (name, value) in document.all(self.dialect, budget)? {
                 if !row[..column_count].iter().any(|column| column.0 == name) {
                     budget.hold(size_of::<Bytes>() + name.len() + value.size())?;
-                    row.push((name, value));
+                    budget.push(&mut row, (name, value))?;
                 }
             }
         }

@@ -6,7 +6,7 @@ use crate::rng::Rng;
 use crate::search::aggregate::tests::index;
 use crate::search::schema::tests::{slices, split};
 use crate::search::{Budget, Index, KeyScope};
-use crate::testing::search::caller;
+use crate::testing::search::{caller, shard};
 
 fn request(index: &Index, line: &str, is_single_shard: bool) -> ParsedRequest {
     let (words, definition) = (split(line), index.definition());
@@ -15,7 +15,8 @@ fn request(index: &Index, line: &str, is_single_shard: bool) -> ParsedRequest {
 
 /// The result of a cluster with one group.
 fn respond(index: &Index, line: &str, budget: &mut Budget<'_>) -> Result<SearchResponse, Error> {
-    let shard = IndexShard { index, scope: &KeyScope::default(), progress: 1.0, failure: None };
+    let scope = KeyScope::default();
+    let shard = shard(index, &scope);
     request(index, line, true)?.run_local(&shard, budget)?(&caller(false), budget)
 }
 
@@ -173,7 +174,7 @@ fn any_split_into_groups_has_the_result_of_one_group() {
                 key.iter().fold(salt, |sum, byte| sum.wrapping_mul(7) ^ byte) % 3 == group
             };
             let scope = KeyScope { may_read: Some(&is_own), slots: None };
-            let shard = IndexShard { index: &index, scope: &scope, progress: 1.0, failure: None };
+            let shard = shard(&index, &scope);
             request.run_encoded(&shard, &mut Budget::unlimited()).unwrap()
         });
         assert_eq!(
@@ -190,7 +191,8 @@ fn info_adds_the_groups_and_waits_for_the_slowest() {
     let info = request(&groups[0], "FT.INFO i", false).unwrap();
     let budget = &mut Budget::unlimited();
     let partials = [(&groups[0], 0.5), (&groups[1], 1.0)].map(|(index, progress)| {
-        let shard = IndexShard { index, scope: &KeyScope::default(), progress, failure: None };
+        let scope = KeyScope::default();
+        let shard = IndexShard { progress, ..shard(index, &scope) };
         info.run_encoded(&shard, budget).unwrap()
     });
     let merged = info.merge_encoded(&partials, &caller(false), budget);
@@ -208,8 +210,8 @@ fn info_adds_the_groups_and_waits_for_the_slowest() {
 #[test]
 fn a_partial_has_its_released_tag_and_no_other_command_takes_it() {
     let (index, budget) = (index(SCHEMA, ["a t x g y"]), &mut Budget::unlimited());
-    let shard =
-        IndexShard { index: &index, scope: &KeyScope::default(), progress: 1.0, failure: None };
+    let scope = KeyScope::default();
+    let shard = shard(&index, &scope);
     let requests = [
         ("FT.SEARCH i x", 0),
         ("FT.AGGREGATE i x", 1),

@@ -93,6 +93,7 @@ fn run(shared: &Shared) {
         patience: shared.config.request_timeout,
         query_time: shared.config.request_timeout,
         bytes_max: shared.memory.query_bytes(),
+        batch_len_max: usize::MAX,
     };
     let mut queue = search.queue.lock();
     while let Some((owner, mut job)) = next_job(shared, &mut queue) {
@@ -176,6 +177,7 @@ mod tests {
             patience: Duration::ZERO,
             query_time: Duration::ZERO,
             bytes_max: 0,
+            batch_len_max: 0,
         };
         let query = SearchQuery { words: Vec::new(), readable: None, is_strong: true };
         let mut job = SearchJob::share(Now(0), query, Bytes::new(), SlotSet::new(true));

@@ -1,16 +1,17 @@
 //! The results of FT.AGGREGATE WITHCURSOR that clients have not read yet. They live at one node.
 //! A cursor holds all its rows, or some of them and the query for the next batch.
 
-use std::collections::BTreeMap;
-use std::vec;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::batches::{BatchPosition, RowBatch};
+use super::batches::{BatchPosition, BatchProgress, RowBatch};
 use super::clauses::{CursorOptions, IDLE_MS_MAX};
+use super::partition::Partition;
 use super::result::{Aggregate, NamedRow, named_row_size};
-use crate::search::Error;
+use crate::search::{Budget, Error};
 
 /// The most open cursors of a node.
 pub const CURSORS_MAX: usize = 1024;
@@ -40,9 +41,19 @@ pub struct CursorRead {
 #[derive(Debug)]
 pub struct Cursors {
     open: BTreeMap<u64, Cursor>,
+    /// They belong to the cursors of any node. The least recently used one is first.
+    partitions: VecDeque<CachedPartition>,
     seed: u64,
     ids_drawn: u64,
     bytes_max: usize,
+}
+
+#[derive(Debug)]
+struct CachedPartition {
+    cursor: u64,
+    partition: Partition,
+    /// No message tells that a cursor of another node has ended. [`Cursors::expire`] sets this.
+    deadline_ms: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -51,33 +62,25 @@ struct Cursor {
     options: CursorOptions,
     deadline_ms: u64,
     total: u64,
-    rows: vec::IntoIter<NamedRow>,
+    rows: VecDeque<NamedRow>,
     /// The memory of `rows`.
     bytes: usize,
-    /// The start of the next batch, and the words of FT.AGGREGATE after the name of the index.
-    next: Option<(BatchPosition, Vec<Bytes>)>,
+    /// The state before the next batch, and the words of FT.AGGREGATE after the name of the index.
+    next: Option<(Arc<BatchProgress>, Vec<Bytes>)>,
 }
 
 impl Cursor {
     fn new(aggregate: Aggregate, options: CursorOptions, owner: CursorOwner) -> Cursor {
-        let (total, rows) = (aggregate.total, Vec::new().into_iter());
-        let mut cursor =
-            Cursor { owner, options, deadline_ms: 0, total, rows, bytes: 0, next: None };
-        cursor.append(aggregate.rows);
-        cursor
-    }
-
-    fn append(&mut self, mut rows: Vec<NamedRow>) {
-        rows.splice(..0, self.rows.by_ref());
-        rows.shrink_to_fit();
-        self.bytes = rows.iter().map(named_row_size).sum();
-        self.rows = rows.into_iter();
+        let Aggregate { total, rows } = aggregate;
+        let bytes = rows.iter().map(named_row_size).sum();
+        Cursor { owner, options, deadline_ms: 0, total, rows: rows.into(), bytes, next: None }
     }
 
     fn memory(&self) -> usize {
-        let Some((position, words)) = &self.next else { return self.bytes };
+        let bytes = self.bytes + (self.rows.capacity() - self.rows.len()) * size_of::<NamedRow>();
+        let Some((progress, words)) = &self.next else { return bytes };
         let words = words.iter().map(|word| size_of::<Bytes>() + word.len());
-        self.bytes + position.last.size() + words.sum::<usize>()
+        bytes + progress.memory() + words.sum::<usize>()
     }
 
     fn set_count(&mut self, count: Option<usize>) {
@@ -86,9 +89,13 @@ impl Cursor {
 
     fn read(&mut self, now_ms: u64) -> Aggregate {
         self.deadline_ms = now_ms.saturating_add(self.options.idle_ms.min(IDLE_MS_MAX));
-        let rows: Vec<_> = self.rows.by_ref().take(self.options.count.max(1)).collect();
-        // The place of a row in the list stays allocated until the cursor ends.
-        self.bytes -= rows.iter().map(named_row_size).sum::<usize>() - size_of_val(&rows[..]);
+        let (mut rows, mut len) = (Vec::new(), self.options.count.max(1).min(self.rows.len()));
+        // Without a long block the page is shorter.
+        while len > 1 && rows.try_reserve_exact(len).is_err() {
+            len /= 2;
+        }
+        rows.extend(self.rows.drain(..len));
+        self.bytes -= rows.iter().map(named_row_size).sum::<usize>();
         Aggregate { total: self.total, rows }
     }
 }
@@ -97,7 +104,13 @@ impl Cursors {
     /// No cursors yet. Together they may hold `bytes_max` bytes. The seed must be random, so that
     /// an id from another node or an earlier run finds nothing.
     pub fn new(seed: u64, bytes_max: usize) -> Cursors {
-        Cursors { open: BTreeMap::new(), seed, ids_drawn: 0, bytes_max }
+        Cursors {
+            open: BTreeMap::new(),
+            partitions: VecDeque::new(),
+            seed,
+            ids_drawn: 0,
+            bytes_max,
+        }
     }
 
     /// Returns the first rows of a result, and keeps the others.
@@ -113,7 +126,7 @@ impl Cursors {
     ) -> Result<CursorRead, Error> {
         let mut cursor = Cursor::new(aggregate, options, owner);
         let aggregate = cursor.read(now_ms);
-        if cursor.rows.len() == 0 {
+        if cursor.rows.is_empty() {
             return Ok(CursorRead { aggregate, id: 0 });
         }
         Ok(CursorRead { aggregate, id: self.insert(cursor, now_ms)? })
@@ -132,7 +145,7 @@ impl Cursors {
         now_ms: u64,
     ) -> Result<u64, Error> {
         let mut cursor = Cursor::new(first.aggregate, options, owner);
-        cursor.next = first.next.map(|position| (position, arguments));
+        cursor.next = first.next.map(|progress| (Arc::new(progress), arguments));
         cursor.deadline_ms = now_ms.saturating_add(IDLE_MS_MAX);
         self.insert(cursor, now_ms)
     }
@@ -150,10 +163,29 @@ impl Cursors {
         cursor.set_count(count);
         let is_short =
             cursor.rows.len() < cursor.options.count && cursor.bytes < self.bytes_max / PAGE_PARTS;
-        let next = cursor.next.as_ref().filter(|_| is_short || cursor.rows.len() == 0)?;
+        let next = cursor.next.as_ref().filter(|_| is_short || cursor.rows.is_empty())?;
         // A cursor that waits for a batch is not idle.
         cursor.deadline_ms = now_ms.saturating_add(IDLE_MS_MAX);
-        Some(next.clone())
+        Some((next.0.position()?, next.1.clone()))
+    }
+
+    /// The state of a cursor, if its next batch starts at this position. Another connection may
+    /// have deleted the cursor, or have fetched the same batch.
+    pub fn progress(&self, id: u64, position: &BatchPosition) -> Option<Arc<BatchProgress>> {
+        let (progress, _) = self.open.get(&id)?.next.as_ref()?;
+        (progress.batches == position.number).then(|| Arc::clone(progress))
+    }
+
+    /// Takes the partition of a cursor out of the cache.
+    pub fn take_partition(&mut self, cursor: u64) -> Option<Partition> {
+        let at = self.partitions.iter().position(|it| it.cursor == cursor)?;
+        self.partitions.remove(at).map(|it| it.partition)
+    }
+
+    /// Keeps the partition of a cursor while the open cursors leave room for it.
+    pub fn keep_partition(&mut self, cursor: u64, partition: Partition) {
+        self.partitions.push_back(CachedPartition { cursor, partition, deadline_ms: None });
+        self.evict_partitions(self.bytes_max.saturating_sub(self.bytes()));
     }
 
     /// Adds the batch that starts at `from` to a cursor. Returns false if there is no room for it,
@@ -168,17 +200,23 @@ impl Cursors {
         batch: RowBatch,
         now_ms: u64,
     ) -> Result<bool, Error> {
-        let bytes = batch.aggregate.rows.iter().map(named_row_size).sum();
-        if let Err(error) = self.make_room(bytes, now_ms) {
-            let has_rows = self.open.get(&id).is_some_and(|cursor| cursor.rows.len() > 0);
-            return if has_rows { Ok(false) } else { Err(error) };
+        let Some(former) = self.progress(id, from) else { return Ok(true) };
+        let RowBatch { aggregate: Aggregate { rows, .. }, next } = batch;
+        let bytes: usize = rows.iter().map(named_row_size).sum();
+        let needed = bytes + next.as_ref().map_or(0, BatchProgress::memory);
+        let mut room = self.make_room(needed.saturating_sub(former.memory()), now_ms);
+        let Some(cursor) = self.open.get_mut(&id) else { return Ok(true) };
+        if room.is_ok() && cursor.rows.try_reserve(rows.len()).is_err() {
+            room = Err(Budget::OUT_OF_MEMORY);
         }
-        // Another connection may have deleted the cursor, or have fetched the same batch.
-        if let Some(cursor) = self.open.get_mut(&id)
-            && let Some((_, arguments)) = cursor.next.take_if(|next| next.0.passed == from.passed)
-        {
-            cursor.append(batch.aggregate.rows);
-            cursor.next = batch.next.map(|position| (position, arguments));
+        if let Err(error) = room {
+            return if cursor.rows.is_empty() { Err(error) } else { Ok(false) };
+        }
+        cursor.rows.extend(rows);
+        cursor.bytes += bytes;
+        cursor.next = next.map(Arc::new).zip(cursor.next.take().map(|(_, arguments)| arguments));
+        if cursor.next.is_none() {
+            self.take_partition(id);
         }
         Ok(true)
     }
@@ -197,7 +235,7 @@ impl Cursors {
         let mut cursor = self.take(id, owner, now_ms).ok_or(Error::new("Cursor not found"))?;
         cursor.set_count(count);
         let aggregate = cursor.read(now_ms);
-        if cursor.rows.len() == 0 && cursor.next.is_none() {
+        if cursor.rows.is_empty() && cursor.next.is_none() {
             return Ok(CursorRead { aggregate, id: 0 });
         }
         self.open.insert(id, cursor);
@@ -215,6 +253,8 @@ impl Cursors {
     /// Ends the cursors that have been idle for too long.
     pub fn expire(&mut self, now_ms: u64) {
         self.open.retain(|_, cursor| now_ms < cursor.deadline_ms);
+        let deadline_ms = now_ms.saturating_add(IDLE_MS_MAX);
+        self.partitions.retain_mut(|it| now_ms < *it.deadline_ms.get_or_insert(deadline_ms));
     }
 
     /// The owner of each open cursor.
@@ -242,12 +282,22 @@ impl Cursors {
     fn make_room(&mut self, bytes: usize, now_ms: u64) -> Result<(), Error> {
         self.expire(now_ms);
         let bytes_max = self.bytes_max;
-        if self.bytes() + bytes > bytes_max {
+        let Some(left) = bytes_max.checked_sub(self.bytes() + bytes) else {
             return Err(Error::new(format!(
                 "OOM the cursors of a node hold {bytes_max} bytes at most: ask for fewer results"
             )));
-        }
+        };
+        self.evict_partitions(left);
         Ok(())
+    }
+
+    fn evict_partitions(&mut self, bytes_max: usize) {
+        let mut bytes: usize = self.partitions.iter().map(|it| it.partition.memory()).sum();
+        while (bytes > bytes_max || self.partitions.len() > CURSORS_MAX)
+            && let Some(oldest) = self.partitions.pop_front()
+        {
+            bytes -= oldest.partition.memory();
+        }
     }
 
     fn take(&mut self, id: u64, owner: &CursorOwner, now_ms: u64) -> Option<Cursor> {

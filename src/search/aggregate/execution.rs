@@ -19,18 +19,21 @@ pub struct PartialAggregate {
     /// The number of rows that have reached the barrier.
     pub(super) count: u64,
     /// Before a window: the rows that may be in it.
-    pub(super) rows: Vec<Row>,
+    rows: Vec<Row>,
     /// Before GROUPBY: the states of its reducers.
     buckets: Buckets,
     /// The least key for which an expression has failed, and the error. So the reply names the same
     /// error in whichever order the documents are visited.
-    failure: Option<(Bytes, String)>,
+    pub(super) failure: Option<(Bytes, String)>,
 }
 
 byte_form!(struct PartialAggregate { count, rows, buckets, failure });
 
 /// The barrier of a pipeline that only applies and filters.
 static ALL_ROWS: Processor = Processor::Window(Window::ALL);
+
+/// Takes a row that has reached the barrier, and its match.
+type RowVisitor<'f, 'm> = dyn FnMut(&Values, Match<'m>, &mut Budget<'_>) -> Result<(), Error> + 'f;
 
 impl Plan {
     /// The processors that take each row alone; the barrier, which is the first that needs all
@@ -40,6 +43,11 @@ impl Plan {
         let (local, rest) = self.processors.split_at(count);
         let (barrier, rest) = rest.split_first().unwrap_or((&ALL_ROWS, &[]));
         (local, barrier, rest)
+    }
+
+    /// True if the rows leave the barrier in the order of their documents' keys.
+    pub fn is_in_key_order(&self) -> bool {
+        self.halves().1.window().is_some_and(|window| window.keys.is_empty())
     }
 
     /// The columns that are needed up to the barrier, and those that only the rows after it need.
@@ -58,43 +66,49 @@ impl Plan {
     ) -> Result<PartialAggregate, Error> {
         let (local, barrier, _) = self.halves();
         let window = barrier.window().unwrap_or(const { &Window::ALL });
-        let (early, late) = self.early_and_late_columns();
+        if let Processor::Group(grouping) = barrier {
+            let mut grouper = Grouper::new(grouping);
+            let partial =
+                self.scan(&mut matches.iter(), budget, &mut |values, found, budget| {
+                    grouper.add(values, &|| found.key(), budget)
+                })?;
+            return Ok(PartialAggregate { buckets: grouper.into_buckets(), ..partial });
+        }
         let mut leaders = Leaders::new(window);
+        let offer: &mut RowVisitor<'_, '_> =
+            &mut |values, found, budget| leaders.offer(values, &|| found.key(), found, budget);
         let is_by_key = window.keys.is_empty() && window.end() < matches.count();
         let mut partial = if local.is_empty() && (is_by_key || window.end() == 0) {
             // The index finds the least keys without a look at each match.
             let first = matches.first(window.end(), &Order::Key, budget)?;
-            let partial = self.scan(&mut first.into_iter(), true, &early, &mut leaders, budget)?;
+            let partial = self.scan(&mut first.into_iter(), budget, offer)?;
             PartialAggregate { count: matches.count() as u64, ..partial }
         } else {
-            self.scan(&mut matches.iter(), false, &early, &mut leaders, budget)?
+            self.scan(&mut matches.iter(), budget, offer)?
         };
-        for (mut row, found) in leaders.finish(budget) {
+        let ((_, late), first) = (self.early_and_late_columns(), leaders.finish(budget));
+        partial.rows = budget.list(first.len())?;
+        for (mut row, found) in first {
             self.load(&found, &late, &mut row.values, budget)?;
             partial.rows.push(row);
         }
         Ok(partial)
     }
 
-    /// Takes each match to the barrier: into its group, or to the leaders of the window. Matches
-    /// that `are_sorted` in the window's order are read only until the leaders have enough.
+    /// Takes each match to the barrier. The result has only their count, and the failure.
     pub fn scan<'m>(
         &self,
         matches: &mut dyn Iterator<Item = Match<'m>>,
-        are_sorted: bool,
-        columns: &[Column],
-        leaders: &mut Leaders<'_, Match<'m>>,
         budget: &mut Budget<'_>,
+        visit: &mut RowVisitor<'_, 'm>,
     ) -> Result<PartialAggregate, Error> {
-        let (local, barrier, _) = self.halves();
+        let (local, columns) = (self.halves().0, self.early_and_late_columns().0);
         let (mut partial, mut values) =
             (PartialAggregate::default(), vec![None; self.origins.len()]);
         budget.hold(size_of_val(&values[..]))?;
-        let mut grouper =
-            if let Processor::Group(it) = barrier { Some(Grouper::new(it)) } else { None };
         for found in matches {
             let key = || found.record.key();
-            self.load(&found, columns, &mut values, budget)?;
+            self.load(&found, &columns, &mut values, budget)?;
             match pass(local, &mut values, budget)? {
                 Verdict::Kept => partial.count += 1,
                 Verdict::Dropped => continue,
@@ -105,15 +119,9 @@ impl Plan {
                     continue;
                 }
             }
-            match &mut grouper {
-                Some(grouper) => grouper.add(&values, &key, budget)?,
-                None => leaders.offer(&values, &key, found, budget)?,
-            }
-            if are_sorted && leaders.has_dropped() {
-                break;
-            }
+            visit(&values, found, budget)?;
         }
-        partial.buckets = grouper.map(Grouper::into_buckets).unwrap_or_default();
+        budget.release(values.iter().map(cell_size).sum());
         Ok(partial)
     }
 
@@ -176,7 +184,11 @@ impl Plan {
         budget: &mut Budget<'_>,
     ) -> Result<Vec<NamedRow>, Error> {
         let named = self.names.iter().flatten().map(|name| &name[..]).collect();
-        rows.into_iter().map(|row| self.name(row, &named, budget)).collect()
+        let mut all = budget.list(rows.len())?;
+        for row in rows {
+            all.push(self.name(row, &named, budget)?);
+        }
+        Ok(all)
     }
 
     /// The rows after the barrier.
@@ -193,7 +205,7 @@ impl Plan {
             }
             return grouper.into_rows(budget);
         }
-        let mut rows: Vec<Row> = partials.into_iter().flat_map(|partial| partial.rows).collect();
+        let mut rows = budget.concat(partials.into_iter().map(|it| it.rows).collect())?;
         budget.hold(rows.iter().map(Row::size).sum())?;
         if let Some(window) = barrier.window() {
             window.sort(&mut rows, budget)?;
@@ -215,6 +227,7 @@ impl Plan {
             .filter_map(|(name, value)| value.and_then(|value| Some((name.clone()?, value))))
             .collect();
         if let Some(Datum::List(items)) = all_fields {
+            budget.allocate(&mut pairs, items.len() / 2)?;
             for pair in items.chunks(2) {
                 if let [Datum::String(name), value] = pair
                     && !named.contains(&name[..])
@@ -223,7 +236,7 @@ impl Plan {
                 }
             }
         }
-        pairs.shrink_to_fit();
+        Budget::shrink(&mut pairs);
         budget.spend(5 * (self.names.len() + pairs.len()) as u64)?;
         budget.hold(named_row_size(&pairs))?;
         Ok(pairs)
@@ -273,7 +286,7 @@ pub fn process(
             let mut kept = Vec::new();
             for mut row in rows {
                 match pass(std::slice::from_ref(processor), &mut row.values, budget)? {
-                    Verdict::Kept => kept.push(row),
+                    Verdict::Kept => budget.push(&mut kept, row)?,
                     Verdict::Dropped => budget.release(row.size()),
                     Verdict::Failed(error) => return Err(error),
                 }

@@ -24,6 +24,31 @@ pub struct Grouping {
     pub width: usize,
 }
 
+impl Grouping {
+    /// The values of each group of a row. A row with a list is in the group of each element, as in
+    /// Redis.
+    pub fn groups_of<'v>(
+        &'v self,
+        row: &'v Values,
+    ) -> Result<impl Iterator<Item = impl Iterator<Item = &'v Datum> + Clone>, Error> {
+        let lists = self.by.iter().map(move |column| match &row[*column] {
+            Some(Datum::List(items)) if !items.is_empty() => &items[..],
+            Some(Datum::List(_)) | None => &[Datum::Null],
+            Some(value) => std::slice::from_ref(value),
+        });
+        let combinations = (lists.clone())
+            .try_fold(1_usize, |product, list| product.checked_mul(list.len()))
+            .ok_or_else(|| Error::new("GROUPBY puts one row into too many groups"))?;
+        // The digits of a combination's number choose one element of each list.
+        Ok((0..combinations).map(move |combination| {
+            lists.clone().scan(combination, |rest, list| match list {
+                [only] => Some(only),
+                _ => Some(&list[std::mem::replace(rest, *rest / list.len()) % list.len()]),
+            })
+        }))
+    }
+}
+
 /// For each combination of values, these values and the states of the reducers. One bucket follows
 /// the other, in the order of their first rows, which differs between nodes.
 #[derive(Clone, Debug, Default)]
@@ -52,28 +77,15 @@ impl<'a> Grouper<'a> {
         Grouper { grouping, buckets, positions, hasher }
     }
 
-    /// Adds a row to its bucket. A row with a list is in the bucket of each element, as in Redis.
+    /// Adds a row to its buckets.
     pub fn add(
         &mut self,
         row: &Values,
         rank: Rank<'_, '_>,
         budget: &mut Budget<'_>,
     ) -> Result<(), Error> {
-        let Grouping { by, reducers, .. } = self.grouping;
-        let lists = by.iter().map(|column| match &row[*column] {
-            Some(Datum::List(items)) if !items.is_empty() => &items[..],
-            Some(Datum::List(_)) | None => &[Datum::Null],
-            Some(value) => std::slice::from_ref(value),
-        });
-        let combinations = (lists.clone())
-            .try_fold(1_usize, |product, list| product.checked_mul(list.len()))
-            .ok_or_else(|| Error::new("GROUPBY puts one row into too many groups"))?;
-        for combination in 0..combinations {
-            // The digits of the combination's number choose one element of each list.
-            let values = lists.clone().scan(combination, |rest, list| match list {
-                [only] => Some(only),
-                _ => Some(&list[std::mem::replace(rest, *rest / list.len()) % list.len()]),
-            });
+        let grouping @ Grouping { reducers, .. } = self.grouping;
+        for values in grouping.groups_of(row)? {
             for (reducer, state) in reducers.iter().zip(self.states(values, budget)?) {
                 reducer.add(state, row, rank, budget)?;
             }
@@ -108,7 +120,7 @@ impl<'a> Grouper<'a> {
         let Grouping { by, reducers, width } = self.grouping;
         let (mut own, mut states) =
             (self.buckets.values.into_iter(), self.buckets.states.into_iter());
-        let mut rows = Vec::with_capacity(self.buckets.count as usize);
+        let mut rows = budget.list(self.buckets.count as usize)?;
         for _ in 0..self.buckets.count {
             budget.spend(10 + *width as u64)?;
             budget.hold(width * size_of::<Option<Datum>>())?;
@@ -148,6 +160,11 @@ impl<'a> Grouper<'a> {
         let position = found.map_or(self.positions.len(), |found| found.1);
         if found.is_none() {
             budget.hold(BUCKET_BYTES + size)?;
+            if self.positions.try_reserve(1, |entry| entry.0).is_err() {
+                budget.refuse_block()?;
+            }
+            budget.allocate(&mut buckets.values, by.len())?;
+            budget.allocate(&mut buckets.states, reducers.len())?;
             self.positions.insert_unique(hash, (hash, position), |entry| entry.0);
             buckets.count += 1;
             buckets.values.extend(values.cloned());

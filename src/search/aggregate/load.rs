@@ -100,7 +100,7 @@ impl Origin {
             Origin::All(dialect) => {
                 let fields = found.document().all(*dialect, budget)?.into_iter();
                 let items = fields.flat_map(|(name, value)| [Datum::String(name), value]);
-                Some(Datum::List(Vec::from_iter(items).into()))
+                Some(Datum::List(budget.collect(items)?.into()))
             }
         })
     }

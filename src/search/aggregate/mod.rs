@@ -7,6 +7,8 @@
 //! | `load` | the properties of a match |
 //! | `execution` | the two halves of a pipeline |
 //! | `batches` | the halves of one batch of a result that is too large |
+//! | `order`, `collector` | the order of batches; the rows or groups of one |
+//! | `partition` | the documents that a batch visits |
 //! | `rows` | rows, SORTBY and LIMIT |
 //! | `grouping`, `reducer` | GROUPBY; REDUCE |
 //! | `moments`, `sum` | the state of SUM, AVG and STDDEV; sums without rounding |
@@ -26,11 +28,14 @@
 
 mod batches;
 mod clauses;
+mod collector;
 mod cursors;
 mod execution;
 mod grouping;
 mod load;
 mod moments;
+mod order;
+mod partition;
 mod plan;
 mod reducer;
 mod result;
@@ -39,10 +44,11 @@ mod sum;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub use batches::{BatchPosition, PartialBatch, RowBatch};
+pub use batches::{BatchPosition, BatchProgress, BatchSource, PartialBatch, RowBatch};
 pub use clauses::{Clauses, CursorOptions};
 pub use cursors::{CURSORS_MAX, CursorOwner, CursorRead, Cursors};
 pub use execution::PartialAggregate;
+pub use partition::Partition;
 pub use result::{Aggregate, NamedRow};
 
 use super::index::Matches;
@@ -110,29 +116,42 @@ impl Aggregation {
         self.plan.merge(partials, budget)
     }
 
-    /// One group's share of the first batch, or of the batch after a position.
+    /// One group's share of the first batch.
     ///
     /// # Errors
-    /// The budget ends, or the pipeline needs all rows at once.
-    pub fn run_batch(
+    /// The budget ends.
+    pub fn run_first_batch(
         &self,
-        matches: &Matches<'_>,
-        position: Option<&BatchPosition>,
+        source: &BatchSource<'_>,
         budget: &mut Budget<'_>,
     ) -> Result<PartialBatch, Error> {
-        self.plan.run_batch(matches, position, budget)
+        self.plan.run_first_batch(source, budget)
     }
 
-    /// That batch, from the shares of all groups in any order.
+    /// One group's share of a later batch. `cached` is what the cursor's previous batch left there.
+    ///
+    /// # Errors
+    /// The budget ends.
+    pub fn run_batch(
+        &self,
+        source: &BatchSource<'_>,
+        position: &BatchPosition,
+        cached: &mut Option<Partition>,
+        budget: &mut Budget<'_>,
+    ) -> Result<PartialBatch, Error> {
+        self.plan.run_batch(source, position, cached, budget)
+    }
+
+    /// A batch, from the shares of all groups in any order.
     ///
     /// # Errors
     /// An expression fails, a share is not of this aggregation, or the budget ends.
     pub fn merge_batch(
         &self,
         shares: Vec<PartialBatch>,
-        position: Option<&BatchPosition>,
+        progress: &BatchProgress,
         budget: &mut Budget<'_>,
     ) -> Result<RowBatch, Error> {
-        self.plan.merge_batch(shares, position, budget)
+        self.plan.merge_batch(shares, progress, budget)
     }
 }

@@ -56,6 +56,11 @@ impl Processor {
         matches!(self, Processor::Apply(..) | Processor::Filter(_))
     }
 
+    /// The reducers of a GROUPBY.
+    pub fn reducers(&self) -> &[Reducer] {
+        if let Processor::Group(grouping) = self { &grouping.reducers } else { &[] }
+    }
+
     /// The window that it cuts.
     pub fn window(&self) -> Option<&Window> {
         match self {

@@ -187,7 +187,10 @@ impl Reducer {
                 }
             }
             (Accumulator::Registers(registers), Some(value)) => {
-                let (register, height) = register_of(&value.to_bytes());
+                budget.reserve(value.size())?;
+                let mut encoded = budget.list(value.size())?;
+                value.put(&mut encoded);
+                let (register, height) = register_of(&encoded);
                 raise(registers, register, height, budget)?;
             }
             (Accumulator::Moments(moments), _) => {
@@ -199,6 +202,7 @@ impl Reducer {
             (Accumulator::Extreme(extreme), _) => self.stretch(extreme, ordered_number()),
             (Accumulator::Numbers(numbers), _) => {
                 budget.hold(2 * size_of::<f64>())?;
+                budget.allocate(numbers, 1)?;
                 numbers.extend(ordered_number());
             }
             (Accumulator::Sample(sample), Some(value)) => {
@@ -246,6 +250,7 @@ impl Reducer {
             }
             (Accumulator::Numbers(numbers), Accumulator::Numbers(more)) => {
                 budget.hold(size_of_val(&more[..]))?;
+                budget.allocate(numbers, more.len())?;
                 numbers.extend(more);
             }
             (Accumulator::First(best), Accumulator::First(other)) => {
@@ -270,7 +275,7 @@ impl Reducer {
         let (number, work) = match (state, self.function) {
             (Accumulator::Count(count), _) => (count as f64, 1),
             (Accumulator::Distinct(values), Function::ToList) => {
-                return Ok(Datum::List(Vec::from_iter(values.into_keys()).into()));
+                return Ok(Datum::List(budget.collect(values.into_keys())?.into()));
             }
             (Accumulator::Distinct(values), _) => (values.len() as f64, values.len()),
             (Accumulator::Registers(registers), _) => {

@@ -55,7 +55,7 @@ pub fn compare_values(a: Option<&Datum>, b: Option<&Datum>, is_descending: bool)
 }
 
 /// One property of SORTBY.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SortColumn {
     pub column: Column,
     pub is_descending: bool,
@@ -108,12 +108,8 @@ impl Window {
 pub struct Leaders<'a, T> {
     window: &'a Window,
     rows: Vec<(Row, T)>,
-    /// The number of rows that it needs. It shrinks while they take more than `bytes_max`.
+    /// The number of rows that it needs.
     end: usize,
-    bytes: usize,
-    bytes_max: usize,
-    /// It takes only rows after this one.
-    after: Option<&'a Row>,
     /// True once the row at `end - 1` is the last one that can still be needed.
     has_threshold: bool,
 }
@@ -121,22 +117,7 @@ pub struct Leaders<'a, T> {
 impl<'a, T> Leaders<'a, T> {
     /// Leaders before the first row.
     pub fn new(window: &'a Window) -> Leaders<'a, T> {
-        Leaders::of_batch(window, None, usize::MAX)
-    }
-
-    /// Leaders among the rows `after` one, as many as fit into some bytes, and at least one.
-    pub fn of_batch(
-        window: &'a Window,
-        after: Option<&'a Row>,
-        bytes_max: usize,
-    ) -> Leaders<'a, T> {
-        let (rows, end) = (Vec::new(), window.end());
-        Leaders { window, rows, end, bytes: 0, bytes_max, after, has_threshold: false }
-    }
-
-    /// True if it has dropped rows that follow its own.
-    pub fn has_dropped(&self) -> bool {
-        self.has_threshold
+        Leaders { window, rows: Vec::new(), end: window.end(), has_threshold: false }
     }
 
     /// Keeps a copy of a row, unless enough rows precede it.
@@ -148,20 +129,15 @@ impl<'a, T> Leaders<'a, T> {
         budget: &mut Budget<'_>,
     ) -> Result<(), Error> {
         let end = self.end;
-        let is_early = self.after.is_some_and(|it| self.window.compare(values, rank, it).is_le());
         let is_late = || self.window.compare(values, rank, &self.rows[end - 1].0).is_gt();
-        if end == 0 || is_early || (self.has_threshold && is_late()) {
+        if end == 0 || (self.has_threshold && is_late()) {
             return Ok(());
         }
         let row = Row { rank: Bytes::copy_from_slice(rank()), values: values.to_vec() };
         let size = row.size();
         budget.spend(size as u64 / 8)?;
         budget.hold(size)?;
-        self.rows.push((row, source));
-        self.bytes += size;
-        if self.bytes > self.bytes_max {
-            self.end = end.min(self.rows.len() / 2).max(1);
-        }
+        budget.push(&mut self.rows, (row, source))?;
         if self.rows.len() / 2 >= self.end {
             self.trim(budget);
         }
@@ -181,7 +157,6 @@ impl<'a, T> Leaders<'a, T> {
         self.rows.select_nth_unstable_by(end - 1, |(a, _), (b, _)| window.order(a, b));
         let dropped: usize = self.rows.drain(end..).map(|(row, _)| row.size()).sum();
         budget.release(dropped);
-        self.bytes -= dropped;
         self.has_threshold = true;
     }
 }

@@ -135,7 +135,11 @@ impl<'a> Values<'a> {
                 if keeps_empty || !tag.is_empty() {
                     let bytes = TAG_MEMORY + 2 * tag.len();
                     budget.hold(bytes)?;
-                    let tag = if options.is_case_sensitive { tag.into() } else { text::fold(tag) };
+                    let tag = if options.is_case_sensitive {
+                        tag.into()
+                    } else {
+                        text::try_fold(tag.into(), budget)?
+                    };
                     if !tags.insert(tag) {
                         budget.release(bytes);
                     }

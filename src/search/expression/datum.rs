@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::codec::{ByteForm, Malformed, Reader, put_count};
+use crate::codec::{ByteForm, Malformed, Reader, fallible, put_count};
 use crate::search::words::parse_number;
 
 /// The most lists inside one another. Each step of a pipeline adds at most one.
@@ -29,9 +29,6 @@ pub enum Datum {
 }
 
 impl Datum {
-    /// The error of a decoder that has found no block for a long string.
-    pub const NO_MEMORY: Malformed = Malformed("memory for a string");
-
     /// A string with a copy of these bytes.
     pub fn string(bytes: &[u8]) -> Datum {
         Datum::String(Bytes::copy_from_slice(bytes))
@@ -81,7 +78,8 @@ impl Datum {
             }
     }
 
-    fn tag(&self) -> u8 {
+    /// The number of its variant. Values of different variants compare as these do.
+    pub fn tag(&self) -> u8 {
         match self {
             Datum::Null => 0,
             Datum::Number(_) => 1,
@@ -94,16 +92,15 @@ impl Datum {
         match reader.u8("datum")? {
             0 => Ok(Datum::Null),
             1 => Ok(Datum::Number(f64::from_bits(reader.u64("number")?))),
-            2 => {
-                let (bytes, mut copy) = (reader.bytes("bytes")?, Vec::new());
-                copy.try_reserve_exact(bytes.len()).map_err(|_| Datum::NO_MEMORY)?;
-                copy.extend_from_slice(bytes);
-                Ok(Datum::String(copy.into()))
+            2 => <Bytes as ByteForm>::take(reader).map(Datum::String),
+            3 if depth_left > 0 => {
+                let mut items = Vec::new();
+                for _ in 0..reader.count(1, "list")? {
+                    fallible::make_room(&mut items, 1)?;
+                    items.push(Datum::take_within(reader, depth_left - 1)?);
+                }
+                Ok(Datum::List(items.into()))
             }
-            3 if depth_left > 0 => (0..reader.count(1, "list")?)
-                .map(|_| Datum::take_within(reader, depth_left - 1))
-                .collect::<Result<_, _>>()
-                .map(|items: Vec<Datum>| Datum::List(items.into())),
             _ => Err(Malformed("datum")),
         }
     }

@@ -22,7 +22,7 @@ mod time;
 
 use bytes::Bytes;
 
-pub use datum::{Datum, LIST_DEPTH_MAX, print_number};
+pub use datum::{Datum, LIST_DEPTH_MAX, canonical, print_number};
 
 use super::{Budget, Error};
 use crate::codec::{ByteForm, Malformed, Reader};

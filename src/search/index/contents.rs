@@ -32,6 +32,18 @@ pub struct Index {
     pub(super) total_len: u64,
     pub(super) words: WordIndex,
     pub(super) fields: Vec<FieldIndex>,
+    numbering: Numbering,
+}
+
+/// Two versions of an index have equal numberings only if they cover the same slots, and each
+/// document that has existed in between has kept its number.
+#[derive(Clone, Debug, Default)]
+pub struct Numbering(Arc<()>);
+
+impl PartialEq for Numbering {
+    fn eq(&self, other: &Numbering) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
 }
 
 /// All that an index derives from a document.
@@ -63,6 +75,7 @@ impl Index {
             total_len: 0,
             words: WordIndex::new(&definition),
             fields: definition.fields.iter().map(FieldIndex::new).collect(),
+            numbering: Numbering::default(),
             definition,
         }
     }
@@ -70,6 +83,16 @@ impl Index {
     /// The definition.
     pub fn definition(&self) -> &Arc<Definition> {
         &self.definition
+    }
+
+    /// Its numbering.
+    pub fn numbering(&self) -> &Numbering {
+        &self.numbering
+    }
+
+    /// Call it when its slots change, or when a document that still exists leaves it for a while.
+    pub fn begin_numbering(&mut self) {
+        self.numbering = Numbering::default();
     }
 
     /// About its bytes, without the records.
@@ -209,7 +232,7 @@ impl Index {
         new: Option<&Indexed<'_>>,
         budget: &mut Budget<'_>,
     ) -> Result<DocumentId, Error> {
-        let definition = &*self.definition;
+        let definition = &*Arc::clone(&self.definition);
         let former = known.filter(|id| self.documents.contains(*id));
         let former = former.map(|id| (self.table.record(id).clone(), self.table.expiry(id)));
         let old =
@@ -229,15 +252,29 @@ impl Index {
         });
         let (old_terms, new_terms) = (old_terms?, new_terms?);
 
-        // All memory is reserved, so nothing fails from here on.
-        let id = known.unwrap_or_else(|| self.table.add(key));
-        for (at, change) in changes.into_iter().enumerate() {
-            self.fields[at].replace(&definition.fields[at], id, change);
+        let id = known.unwrap_or_else(|| self.table.next_id());
+        // All memory is reserved, but the allocator may lack a long block. A backup makes the change
+        // copy each page that it touches, so other changes run without one, and cannot fail.
+        let may_fail = budget.held() >= Budget::LONG_BLOCK_BYTES
+            || [&old_terms, &new_terms].iter().any(|terms| self.words.has_long_block(id, terms));
+        let backup = may_fail.then(|| self.clone());
+        if known.is_none() {
+            self.table.add(key);
+        }
+        let write = |budget: &mut Budget<'_>| -> Result<(), Error> {
+            for (at, change) in changes.into_iter().enumerate() {
+                self.fields[at].replace(&definition.fields[at], id, change, budget)?;
+            }
+            self.words.replace(id, &old_terms, &new_terms, budget)
+        };
+        let written = if may_fail { write(budget) } else { write(&mut Budget::unlimited()) };
+        if let Err(error) = written {
+            *self = backup.expect("an unlimited budget never ends");
+            return Err(error);
         }
         let old_norms = self.norms.get(id as usize).copied().unwrap_or_default();
         let mut norms = Norms { score: new.map_or(0.0, |it| it.score), ..old_norms };
         if !has_same_text {
-            self.words.replace(id, &old_terms, &new_terms);
             (norms.len, norms.frequency_max) =
                 (new_terms.weighted_len(), new_terms.frequency_max());
             self.total_len = self.total_len + u64::from(norms.len) - u64::from(old_norms.len);

@@ -105,7 +105,13 @@ impl<'a> TermCursor<'a> {
         self.next = 0;
         for (term, source) in (0..).zip(&self.terms) {
             let held = self.postings.capacity();
-            let mut see = |id, occurrences| self.postings.push(Posting { id, term, occurrences });
+            let mut lacks_block = false;
+            let mut see = |id, occurrences| {
+                lacks_block = lacks_block || self.postings.try_reserve(1).is_err();
+                if !lacks_block {
+                    self.postings.push(Posting { id, term, occurrences });
+                }
+            };
             match *source {
                 Term::Word(postings, fields) => {
                     postings.for_each(Some(within), budget, |id, occurrences| {
@@ -119,10 +125,18 @@ impl<'a> TermCursor<'a> {
                     set.select(Some(within)).into_iter().for_each(|id| see(id, &[]));
                 }
             }
+            if lacks_block {
+                return budget.refuse_block().and(Err(Budget::OUT_OF_MEMORY));
+            }
             budget.hold((self.postings.capacity() - held) * size_of::<Posting<'_>>())?;
         }
-        // A stable sort, so that each document's score is summed in the order of the terms.
-        self.postings.sort_by_key(|posting| posting.id);
+        // Each document's score is summed in the order of the terms. The stable sort is faster on
+        // sorted runs, but allocates a copy.
+        if size_of_val(&self.postings[..]) < Budget::LONG_BLOCK_BYTES {
+            self.postings.sort_by_key(|posting| posting.id);
+        } else {
+            self.postings.sort_unstable_by_key(|posting| (posting.id, posting.term));
+        }
         budget.spend(self.postings.len() as u64)
     }
 }

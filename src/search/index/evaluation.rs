@@ -71,7 +71,10 @@ impl<'a, 'q> Evaluation<'a, 'q, '_> {
             Query::Tags(field, patterns) => match &self.tags(*field, patterns)?[..] {
                 // The commonest filter needs no postings for its score.
                 [Term::Tag(set)] => (set.select(within), Condition::Tag(set.len())),
-                terms => return self.any_term(terms.to_vec(), within),
+                terms => {
+                    let terms = self.budget.collect(terms.iter().copied())?;
+                    return self.any_term(terms, within);
+                }
             },
             Query::All => (self.all(within), Condition::Wildcard),
             Query::Nothing => (RoaringBitmap::new(), Condition::Unscored),
@@ -230,7 +233,7 @@ impl<'a, 'q> Evaluation<'a, 'q, '_> {
         stems: bool,
     ) -> Result<Vec<Term<'a>>, Error> {
         let (index, mut terms) = (&self.index.words, Vec::new());
-        expand(&index.words, pattern, self.budget, &mut |it| terms.push(Term::Word(it, fields)))?;
+        expand(&index.words, pattern, self.budget, &mut terms, &|it| Term::Word(it, fields))?;
         if stems && let Pattern::Word(word) = pattern {
             self.budget.spend(100)?;
             let language = self.options.language.unwrap_or(self.index.definition.language);
@@ -248,7 +251,7 @@ impl<'a, 'q> Evaluation<'a, 'q, '_> {
     fn tags(&mut self, field: FieldId, patterns: &[Pattern]) -> Result<Vec<Term<'a>>, Error> {
         let (tags, mut terms) = (&self.index.fields[field].tags, Vec::new());
         for pattern in patterns {
-            expand(tags, pattern, self.budget, &mut |set| terms.push(Term::Tag(set)))?;
+            expand(tags, pattern, self.budget, &mut terms, &Term::Tag)?;
         }
         Ok(terms)
     }

@@ -71,7 +71,13 @@ impl FieldIndex {
     }
 
     /// Replaces the values of a document.
-    pub fn replace(&mut self, field: &Field, id: DocumentId, change: FieldChange<'_>) {
+    pub fn replace(
+        &mut self,
+        field: &Field,
+        id: DocumentId,
+        change: FieldChange<'_>,
+        budget: &mut Budget<'_>,
+    ) -> Result<(), Error> {
         let FieldChange { old, new, tags } = change;
         self.misfits.set(id, false);
         let is_missing = |values| matches!(values, Some(&Values::Missing));
@@ -81,21 +87,28 @@ impl FieldIndex {
         let (old, new) = (old.unwrap_or(&Values::Missing), new.unwrap_or(&Values::Missing));
         // An equal vector must still move to the new record, or it would keep the old one.
         if old == new && !new.vectors().iter().any(Vector::is_shared) {
-            return;
+            return Ok(());
         }
         if let Some([old, new]) = tags {
-            old.difference(&new).for_each(|tag| self.set_tag(tag, id, false));
-            new.difference(&old).for_each(|tag| self.set_tag(tag, id, true));
+            old.difference(&new).try_for_each(|tag| self.set_tag(tag, id, false, budget))?;
+            new.difference(&old).try_for_each(|tag| self.set_tag(tag, id, true, budget))?;
         } else if let Some(vectors) = &mut self.vectors {
             vectors.remove(id);
             new.vectors().iter().for_each(|vector| vectors.insert(id, vector));
         } else if old.numbers() != new.numbers() {
             self.numbers.replace(id, old.numbers(), new.numbers());
         }
+        Ok(())
     }
 
-    fn set_tag(&mut self, tag: &[u8], id: DocumentId, has_it: bool) {
-        let (tag, mut fresh) = (CompactBytes::from(tag), DocumentSet::default());
+    fn set_tag(
+        &mut self,
+        tag: &[u8],
+        id: DocumentId,
+        has_it: bool,
+        budget: &mut Budget<'_>,
+    ) -> Result<(), Error> {
+        let (tag, mut fresh) = (CompactBytes::copy(tag, budget)?, DocumentSet::default());
         let set = self.tags.get_mut(&tag).unwrap_or(&mut fresh);
         let (old_len, old_bytes) = (set.len(), set.memory());
         set.set(id, has_it);
@@ -108,5 +121,6 @@ impl FieldIndex {
             self.tag_heap_bytes += CompactBytes::heap_bytes(tag.len());
             self.tags.insert(tag, fresh);
         }
+        Ok(())
     }
 }

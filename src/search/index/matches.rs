@@ -94,6 +94,11 @@ impl<'a> Match<'a> {
         self.record.key()
     }
 
+    /// The number of its document.
+    pub fn id(&self) -> DocumentId {
+        self.id
+    }
+
     /// Its document.
     pub fn document(&self) -> Document<'a> {
         self.matches.index.document(self.id)
@@ -131,6 +136,11 @@ impl Matches<'_> {
         ids.map(|id| self.with_id(id))
     }
 
+    /// The match with this key.
+    pub fn with_key(&self, key: &[u8]) -> Option<Match<'_>> {
+        self.index.table.id(key).filter(|id| self.set.contains(*id)).map(|id| self.with_id(id))
+    }
+
     /// The first `k` matches in an order.
     pub fn first(
         &self,
@@ -139,7 +149,7 @@ impl Matches<'_> {
         budget: &mut Budget<'_>,
     ) -> Result<Vec<Match<'_>>, Error> {
         let ids = self.first_ids(k, order, budget)?;
-        let (has_scores, mut first) = (!self.scores.is_empty(), Vec::with_capacity(ids.len()));
+        let (has_scores, mut first) = (!self.scores.is_empty(), budget.list(ids.len())?);
         for id in ids {
             budget.spend(if has_scores { 30 } else { 1 })?;
             first.push(self.with_id(id));
@@ -250,7 +260,7 @@ fn select<R: Ranked>(
         match bound.as_ref().map(|bound| rank.cmp(bound)) {
             None | Some(Ordering::Less) => {
                 budget.hold(rank.heap_bytes())?;
-                better.push((rank, id));
+                budget.push(&mut better, (rank, id))?;
             }
             Some(Ordering::Equal) => tied.add(id),
             Some(Ordering::Greater) => {}
@@ -266,7 +276,7 @@ fn select<R: Ranked>(
     let key = |id| index.table.record(id).key();
     budget.sort(&mut better, &|a, b| a.0.cmp(&b.0).then_with(|| key(a.1).cmp(key(b.1))))?;
     let last = index.table.first_by_key(&tied.finish(), k - better.len(), budget)?;
-    Ok(better.into_iter().map(|(_, id)| id).chain(last).collect())
+    budget.collect(better.into_iter().map(|(_, id)| id).chain(last))
 }
 
 /// Keeps the candidates that rank before the `k`-th. Returns its rank, and those that have it.

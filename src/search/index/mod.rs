@@ -34,7 +34,7 @@ mod table;
 pub(crate) mod tests;
 mod words;
 
-pub use contents::Index;
+pub use contents::{Index, Numbering};
 pub use matches::{Match, Matches, Order};
 pub use options::{KeyScope, MayRead, Options, Scorer};
 pub use patterns::Matcher;

@@ -14,15 +14,18 @@ const GLOB_STEPS: u64 = 4096;
 /// About the memory that a query keeps for each term.
 const TERM_BYTES: usize = 64;
 
-/// Calls `see` for each term that matches, in ascending order.
-pub fn expand<'a, V: Clone>(
+/// Appends the `item` of each term that matches to a list, in ascending order.
+pub fn expand<'a, V: Clone, T>(
     dictionary: &'a SharedMap<CompactBytes, V>,
     pattern: &Pattern,
     budget: &mut Budget<'_>,
-    see: &mut dyn FnMut(&'a V),
+    list: &mut Vec<T>,
+    item: &dyn Fn(&'a V) -> T,
 ) -> Result<(), Error> {
     if let Pattern::Word(word) = pattern {
-        dictionary.get(&word[..].into()).map(see);
+        if let Some(value) = dictionary.get(&CompactBytes::copy(word, budget)?) {
+            budget.push(list, item(value))?;
+        }
         return budget.spend(20);
     }
     let Matcher { prefix, mut test } = Matcher::new(pattern);
@@ -34,7 +37,7 @@ pub fn expand<'a, V: Clone>(
         // Only `""` finds the empty string.
         if !term.is_empty() && test.accepts(term, budget)? {
             budget.hold(TERM_BYTES)?;
-            see(value);
+            budget.push(list, item(value))?;
         }
     }
     Ok(())

@@ -35,7 +35,13 @@ impl Postings {
     }
 
     /// Sets the occurrences in a document; none remove the document. Returns the change of memory.
-    pub fn set(&mut self, id: DocumentId, occurrences: &[u8]) -> isize {
+    /// After an error the list is damaged.
+    pub fn set(
+        &mut self,
+        id: DocumentId,
+        occurrences: &[u8],
+        budget: &mut Budget<'_>,
+    ) -> Result<isize, Error> {
         let is_append = !self.tail.is_empty() && id > self.last;
         let (bound, old) = if is_append { (None, &self.tail[..]) } else { self.block_of(id) };
         let old_bytes = Block::heap_bytes(old.len()) + self.head_bytes();
@@ -43,7 +49,7 @@ impl Postings {
         let mut rest =
             if is_append { Entries { bytes: &[], previous: self.last } } else { Entries::of(old) };
         while rest.next_if(|other, _| other < id) {}
-        let mut block = Vec::with_capacity(old.len() + occurrences.len() + 16);
+        let mut block = budget.list(old.len() + occurrences.len() + 16)?;
         block.extend_from_slice(&old[..old.len() - rest.bytes.len()]);
         let mut previous = rest.previous;
         let had_it = rest.next_if(|other, _| other == id);
@@ -59,7 +65,13 @@ impl Postings {
             self.last = previous;
         }
         self.len = self.len + u32::from(!occurrences.is_empty()) - u32::from(had_it);
-        (self.store(bound, block, cut) + self.head_bytes()) as isize - old_bytes as isize
+        Ok((self.store(bound, block, cut, budget)? + self.head_bytes()) as isize
+            - old_bytes as isize)
+    }
+
+    /// The length of the block that [`Postings::set`] copies for this document.
+    pub fn block_len(&self, id: DocumentId) -> usize {
+        self.block_of(id).1.len()
     }
 
     /// Calls `see` for each document that `within` has, in ascending order.
@@ -98,7 +110,13 @@ impl Postings {
     }
 
     /// Replaces a block. One that is too long is split near `cut`. Returns the memory of the parts.
-    fn store(&mut self, bound: Option<DocumentId>, mut block: Vec<u8>, cut: usize) -> usize {
+    fn store(
+        &mut self,
+        bound: Option<DocumentId>,
+        mut block: Vec<u8>,
+        cut: usize,
+        budget: &mut Budget<'_>,
+    ) -> Result<usize, Error> {
         let mut bytes = 0;
         if block.len() > BLOCK_LEN_MAX {
             // The lower part has the first entry, and all that end before the cut.
@@ -106,23 +124,25 @@ impl Postings {
             rest.next();
             while rest.next_if(|_, left| block.len() - left <= cut) {}
             if !rest.bytes.is_empty() {
-                let (lower, mut upper) = (&block[..block.len() - rest.bytes.len()], Vec::new());
+                let lower = &block[..block.len() - rest.bytes.len()];
+                let mut upper = budget.list(rest.bytes.len() + 16)?;
                 Arc::make_mut(self.full.get_or_insert_default())
-                    .insert(rest.previous, lower.into());
+                    .insert(rest.previous, Block::copy(lower, budget)?);
                 bytes = Block::heap_bytes(lower.len());
                 rest.put_after(0, &mut upper);
                 block = upper;
             }
         }
+        bytes += Block::heap_bytes(block.len());
         match (bound, &mut self.full) {
             (Some(bound), Some(full)) if block.is_empty() => {
                 Arc::make_mut(full).remove(&bound);
                 self.full.take_if(|full| full.is_empty());
             }
-            (Some(bound), Some(full)) => _ = Arc::make_mut(full).insert(bound, block[..].into()),
-            _ => self.tail = block[..].into(),
+            (Some(bound), Some(full)) => _ = Arc::make_mut(full).insert(bound, Block::from(block)),
+            _ => self.tail = Block::from(block),
         }
-        bytes + Block::heap_bytes(block.len())
+        Ok(bytes)
     }
 }
 
@@ -209,12 +229,12 @@ mod tests {
 
     #[test]
     fn blocks_split_and_vanish_and_their_memory_returns() {
-        let mut rng = Rng::new(5);
+        let (mut rng, budget) = (Rng::new(5), &mut Budget::unlimited());
         let (mut postings, mut model, mut memory) = (Postings::default(), BTreeMap::new(), 0);
         for step in 0..8_000 {
             let id = if step < 1_000 { step * 3 } else { rng.below(3_000) as u32 };
             let len = [0, 0, 1, 2, 3, 30, 300][rng.below(7) as usize];
-            memory += postings.set(id, &vec![step as u8; len]);
+            memory += postings.set(id, &vec![step as u8; len], budget).unwrap();
             _ = if len == 0 { model.remove(&id) } else { model.insert(id, vec![step as u8; len]) };
             assert_eq!(postings.len(), model.len());
             if step % 400 == 0 {
@@ -229,7 +249,7 @@ mod tests {
                 }
             }
         }
-        memory += model.keys().map(|id| postings.set(*id, &[])).sum::<isize>();
+        memory += model.keys().map(|id| postings.set(*id, &[], budget).unwrap()).sum::<isize>();
         assert_eq!((memory, postings.len(), postings.full.is_some()), (0, 0, false));
     }
 }

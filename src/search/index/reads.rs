@@ -80,12 +80,31 @@ impl Index {
         scope: &KeyScope<'_>,
         budget: &mut Budget<'_>,
     ) -> Result<Matches<'_>, Error> {
+        self.find_within(query, options, scope, None, budget)
+    }
+
+    /// The matches among the documents with these numbers, or among all.
+    ///
+    /// # Errors
+    /// The budget has ended.
+    pub fn find_within(
+        &self,
+        query: &Query,
+        options: &Options,
+        scope: &KeyScope<'_>,
+        within: Option<&RoaringBitmap>,
+        budget: &mut Budget<'_>,
+    ) -> Result<Matches<'_>, Error> {
         let (knn, filter) = match query {
             Query::Knn(knn) => (Some(knn), &knn.filter),
             _ => (None, query),
         };
-        let named =
+        let mut named =
             options.in_keys.as_ref().map(|keys| self.with_keys(keys, budget)).transpose()?;
+        if within.is_some() {
+            let existing = self.documents.select(within);
+            named = Some(if let Some(named) = named { named & existing } else { existing });
+        }
         let mut evaluation = Evaluation { index: self, options, budget, yielding: Vec::new() };
         let (set, mut root) = evaluation.evaluate(filter, named.as_ref())?;
         let set = self.in_scope(set, scope, evaluation.budget)?;
@@ -101,7 +120,8 @@ impl Index {
             // A match of another branch of a union may be within the radius too.
             let unseen = candidates.map(|candidates| &matches.set - candidates);
             if let Some(unseen) = unseen.filter(|unseen| !unseen.is_empty()) {
-                hits.extend(evaluation.hits_in(range, Some(&unseen))?);
+                let more = evaluation.hits_in(range, Some(&unseen))?;
+                hits = evaluation.budget.concat(vec![hits, more])?;
             }
             add_distances(&mut matches, range.distance_name.clone().unwrap_or_default(), hits);
         }
@@ -110,6 +130,13 @@ impl Index {
             matches.scores = scores(self, scorer, payload, &mut root, &matches.set, budget)?;
         }
         Ok(matches)
+    }
+
+    /// The numbers of the first `count` keys from this one on, and the key after them.
+    pub fn key_range(&self, from: &[u8], count: usize) -> (RoaringBitmap, Option<&[u8]>) {
+        let (mut ids, mut range) = (self.table.starting_at(from), Union::default());
+        ids.by_ref().take(count).for_each(|id| range.add(id));
+        (range.finish(), ids.next().map(|id| self.table.record(id).key()))
     }
 
     /// The tags of a field that a document in the scope has, in ascending order.
@@ -128,6 +155,7 @@ impl Index {
             let passed = set.iter().take_while(|id| !visible.contains(*id)).count();
             budget.spend(5 + passed as u64)?;
             if passed < set.len() {
+                budget.allocate(&mut tags, 1)?;
                 tags.push(budget.copy(tag)?);
                 budget.hold(size_of::<Bytes>() + tag.len())?;
             }

@@ -52,15 +52,15 @@ pub fn scores(
     if reads_terms {
         root.load(set, budget)?;
         root.for_each_cursor(&mut |cursor| {
-            cursor.idfs = cursor.terms.iter().map(|it| scoring.idf(it.document_count())).collect();
+            let idfs = cursor.terms.iter().map(|it| scoring.idf(it.document_count()));
+            cursor.idfs = budget.collect(idfs)?;
             has_words |= cursor.has_words();
             Ok(())
         })?;
     }
     let has_slop =
         has_words && matches!(scorer, Scorer::TfIdf | Scorer::TfIdfDocNorm | Scorer::Bm25);
-    let (mut scores, mut positions) =
-        (Vec::with_capacity(set.len() as usize), Positions::default());
+    let (mut scores, mut positions) = (budget.list(set.len() as usize)?, Positions::default());
     // Most queries are filters. Their sum is the same for all, unless it depends on the length.
     let (is_uniform, mut known_sum) = (root.is_uniform() && scorer != Scorer::Bm25Std, None);
     let work = if is_uniform { 1 } else { root.size() };

@@ -77,17 +77,28 @@ impl Table {
     /// The records with keys above this one, or all, in the order of their keys.
     pub fn after(&self, key: Option<&[u8]>) -> impl Iterator<Item = DocumentId> + use<'_> {
         let own = usize::from(key.is_some_and(|key| self.id(key).is_some()));
-        self.by_key.iter_from(&key.unwrap_or_default().into()).skip(own).map(|entry| entry.1)
+        self.starting_at(key.unwrap_or_default()).skip(own)
+    }
+
+    /// The records from this key on, in the order of their keys.
+    pub fn starting_at(&self, key: &[u8]) -> impl Iterator<Item = DocumentId> + use<'_> {
+        self.by_key.iter_from(&key.into()).map(|entry| entry.1)
+    }
+
+    /// The number that the next new key gets.
+    pub fn next_id(&self) -> DocumentId {
+        // The memory of a node ends long before the numbers do.
+        let unused = self.records.len() as DocumentId;
+        self.free.len().checked_sub(1).map_or(unused, |last| self.free[last])
     }
 
     /// Gives a new key a number. [`Table::set`] must follow.
-    pub fn add(&mut self, key: &[u8]) -> DocumentId {
-        // The memory of a node ends long before the numbers do.
-        let id = self.free.pop().unwrap_or(self.records.len() as DocumentId);
+    pub fn add(&mut self, key: &[u8]) {
+        let id = self.next_id();
+        self.free.pop();
         self.by_key.insert(key.into(), id);
         self.by_slot.insert((key_slot(key), id), ());
         self.key_bytes += CompactBytes::heap_bytes(key.len());
-        id
     }
 
     pub fn set(&mut self, id: DocumentId, record: Record, expiry: UnixTime) {
@@ -129,7 +140,7 @@ impl Table {
         // at the cost of the other way, since the members may all have high keys.
         let steps_max = len.saturating_mul(RECORD_WORK as usize / 2);
         if k.saturating_mul(self.by_key.len()) <= steps_max.saturating_mul(len) {
-            let mut first = Vec::with_capacity(k);
+            let mut first: Vec<DocumentId> = budget.list(k)?;
             for (_, id) in self.by_key.iter().take(steps_max) {
                 if first.len() == k {
                     break;
@@ -143,7 +154,7 @@ impl Table {
         }
         let bytes = len * size_of::<(&[u8], DocumentId)>();
         budget.hold(bytes)?;
-        let mut keys = Vec::with_capacity(len);
+        let mut keys = budget.list(len)?;
         for id in set {
             budget.spend(RECORD_WORK)?;
             keys.push((self.record(id).key(), id));
@@ -154,6 +165,6 @@ impl Table {
         }
         budget.sort(&mut keys, &Ord::cmp)?;
         budget.release(bytes);
-        Ok(keys.into_iter().map(|(_, id)| id).collect())
+        budget.collect(keys.into_iter().map(|(_, id)| id))
     }
 }

@@ -27,6 +27,12 @@ const TERM_MEMORY: usize = 224;
 /// that [`Postings::set`] writes.
 const PACKED_COPIES: usize = 4;
 
+/// The most bytes of a packed occurrence.
+const PACKED_LEN_MAX: usize = 6;
+
+/// A block of postings with this length may become a long block by one more entry.
+const LONG_POSTING_BYTES: usize = Budget::LONG_BLOCK_BYTES / 2;
+
 /// Terms with their documents.
 pub type Dictionary = SharedMap<CompactBytes, Postings>;
 
@@ -43,6 +49,7 @@ pub struct WordIndex {
     /// The NOSTEM fields.
     pub unstemmed: TextFields,
     heap_bytes: usize,
+    had_long_posting: bool,
 }
 
 /// One occurrence of a term in a document.
@@ -83,6 +90,7 @@ impl WordIndex {
             weights: fields().map(|options| counted(options.weight)).collect(),
             unstemmed: TextFields(unstemmed),
             heap_bytes: 0,
+            had_long_posting: false,
         }
     }
 
@@ -91,30 +99,58 @@ impl WordIndex {
     }
 
     /// Replaces the terms of a document. Those that occur as before are not touched.
-    pub fn replace(&mut self, id: DocumentId, old: &Terms<'_>, new: &Terms<'_>) {
+    pub fn replace(
+        &mut self,
+        id: DocumentId,
+        old: &Terms<'_>,
+        new: &Terms<'_>,
+        budget: &mut Budget<'_>,
+    ) -> Result<(), Error> {
         for (is_stem, old, new) in [(false, &old.words, &new.words), (true, &old.stems, &new.stems)]
         {
             let mut old = old.iter().peekable();
             for (term, occurrences) in new {
                 while let Some((gone, _)) = old.next_if(|it| it.0[..] < term[..]) {
-                    self.set(is_stem, gone, id, &[]);
+                    self.set(is_stem, gone, id, &[], budget)?;
                 }
                 let former = old.next_if(|it| it.0[..] == term[..]);
                 if former.is_none_or(|(_, former)| former.packed != occurrences.packed) {
-                    self.set(is_stem, term, id, &occurrences.packed);
+                    self.set(is_stem, term, id, &occurrences.packed, budget)?;
                 }
             }
-            old.for_each(|(gone, _)| self.set(is_stem, gone, id, &[]));
+            old.try_for_each(|(gone, _)| self.set(is_stem, gone, id, &[], budget))?;
         }
+        Ok(())
     }
 
-    fn set(&mut self, is_stem: bool, term: &[u8], id: DocumentId, occurrences: &[u8]) {
+    /// True if a change of these short terms of a document copies a long block of another one.
+    pub fn has_long_block(&self, id: DocumentId, terms: &Terms<'_>) -> bool {
+        let is_in = |dictionary: &Dictionary, terms: &TermMap<'_>| {
+            terms.keys().any(|term| {
+                let term = CompactBytes::from(&term[..]);
+                dictionary.get(&term).is_some_and(|it| it.block_len(id) >= LONG_POSTING_BYTES)
+            })
+        };
+        self.had_long_posting
+            && (is_in(&self.words, &terms.words) || is_in(&self.stems, &terms.stems))
+    }
+
+    fn set(
+        &mut self,
+        is_stem: bool,
+        term: &[u8],
+        id: DocumentId,
+        occurrences: &[u8],
+        budget: &mut Budget<'_>,
+    ) -> Result<(), Error> {
+        self.had_long_posting |= occurrences.len() >= LONG_POSTING_BYTES;
         let dictionary = if is_stem { &mut self.stems } else { &mut self.words };
         let term_bytes = CompactBytes::heap_bytes(term.len());
-        let (term, mut fresh) = (CompactBytes::from(term), Postings::default());
+        let (term, mut fresh) = (CompactBytes::copy(term, budget)?, Postings::default());
         let postings = dictionary.get_mut(&term).unwrap_or(&mut fresh);
         let old_len = postings.len();
-        self.heap_bytes = self.heap_bytes.saturating_add_signed(postings.set(id, occurrences));
+        self.heap_bytes =
+            self.heap_bytes.saturating_add_signed(postings.set(id, occurrences, budget)?);
         self.posting_count = self.posting_count + postings.len() - old_len;
         if postings.len() == 0 {
             dictionary.remove(&term);
@@ -123,6 +159,7 @@ impl WordIndex {
             dictionary.insert(term, fresh);
             self.heap_bytes += term_bytes;
         }
+        Ok(())
     }
 }
 
@@ -161,8 +198,11 @@ impl<'a> Terms<'a> {
                 }
                 // The whole string may be one word, which is unescaped and folded.
                 budget.reserve(2 * string.len())?;
-                let words = text::tokens(string, language.is_chinese()).map(|token| token.word);
-                for word in words.filter(|word| !definition.is_stop_word(word)) {
+                for span in text::spans(string, language.is_chinese()) {
+                    let word = text::try_word(&string[span], budget)?;
+                    if definition.is_stop_word(&word) {
+                        continue;
+                    }
                     let occurrence = Occurrence { position, ordinal, weight };
                     if options.is_stemmed
                         && word.len() >= STEMMED_LEN_MIN
@@ -199,6 +239,9 @@ fn add<'a>(
     let term_bytes = TERM_MEMORY + 2 * term.len();
     let occurrences = terms.entry(term).or_default();
     let old_len = occurrences.packed.len();
+    if old_len >= LONG_POSTING_BYTES / 2 {
+        budget.allocate(&mut occurrences.packed, PACKED_LEN_MAX)?;
+    }
     occurrences.push(occurrence);
     let packed_bytes = PACKED_COPIES * (occurrences.packed.len() - old_len);
     budget.hold(packed_bytes + if old_len == 0 { term_bytes } else { 0 })

@@ -6,6 +6,7 @@ use std::ops::Deref;
 use triomphe::Arc;
 
 use super::ALLOCATION_BYTES;
+use crate::search::{Budget, Error};
 
 /// With their length and the variant's tag, these bytes fill three words.
 const INLINE_LEN_MAX: usize = 22;
@@ -20,12 +21,36 @@ pub struct CompactBytes(Form);
 enum Form {
     Inline(u8, Inline),
     Shared(Arc<[u8]>),
+    /// Only a `Vec` can be allocated without an abort when no block is free.
+    Long(Arc<Vec<u8>>),
 }
 
 impl CompactBytes {
     /// The memory that `len` bytes take outside of the value itself.
     pub fn heap_bytes(len: usize) -> usize {
         if len <= INLINE_LEN_MAX { 0 } else { ALLOCATION_BYTES + len }
+    }
+
+    /// Copies bytes that may be long. Their memory must be reserved.
+    ///
+    /// # Errors
+    /// The allocator has no such block now.
+    #[inline]
+    pub fn copy(bytes: &[u8], budget: &mut Budget<'_>) -> Result<CompactBytes, Error> {
+        if bytes.len() < Budget::LONG_BLOCK_BYTES {
+            return Ok(bytes.into());
+        }
+        budget.copy_reserved(bytes).map(CompactBytes::from)
+    }
+}
+
+impl From<Vec<u8>> for CompactBytes {
+    fn from(mut bytes: Vec<u8>) -> CompactBytes {
+        if bytes.len() < Budget::LONG_BLOCK_BYTES {
+            return bytes[..].into();
+        }
+        Budget::shrink(&mut bytes);
+        CompactBytes(Form::Long(Arc::new(bytes)))
     }
 }
 
@@ -60,6 +85,7 @@ impl Deref for CompactBytes {
         match &self.0 {
             Form::Inline(len, bytes) => &bytes[..usize::from(*len)],
             Form::Shared(bytes) => bytes,
+            Form::Long(bytes) => bytes,
         }
     }
 }

@@ -48,7 +48,9 @@ impl Neighbours {
             self.select(budget)?;
             let capacity = (2 * self.hits.len()).max(BATCH_MIN);
             budget.hold(capacity.saturating_sub(self.hits.capacity()) * size_of::<Neighbour>())?;
-            self.hits.reserve_exact(capacity - self.hits.len());
+            if self.hits.try_reserve_exact(capacity - self.hits.len()).is_err() {
+                budget.refuse_block()?;
+            }
         }
         self.hits.push(hit);
         Ok(())

@@ -169,8 +169,8 @@ impl VectorSearch<'_> {
             found.retain(|near| near.distance <= last);
         }
         budget.spend(found.len() as u64 * self.table.vector_work())?;
-        let rows: Vec<RowId> = found.iter().map(|near| near.node).collect();
-        let mut errors = Vec::with_capacity(rows.len());
+        let rows: Vec<RowId> = budget.collect(found.iter().map(|near| near.node))?;
+        let mut errors = budget.list(rows.len())?;
         for (near, (_, vector)) in found.iter_mut().zip(self.table.vectors(&rows)) {
             let distance = self.query.distance(vector, self.table.options());
             errors.push(distance - near.distance);
@@ -192,7 +192,8 @@ impl VectorSearch<'_> {
         if self.has_repeats() {
             // The walk may have missed a document's nearest vector. Only recall is approximate:
             // the distance of a document must be the same at every node.
-            for hit in hits.select(budget)?.to_vec() {
+            let selected = hits.select(budget)?;
+            for hit in budget.collect(selected.iter().copied())? {
                 self.scan_rows(self.table.rows_of(hit.document), &mut hits, budget)?;
             }
         }

@@ -105,7 +105,9 @@ impl GraphWalk<'_> {
         beam: &Beam<'_>,
         budget: &mut Budget<'_>,
     ) -> Result<Option<Vec<Near>>, Error> {
-        let mut visited = vec![0u64; (self.links.len() as usize).div_ceil(64)];
+        let words = (self.links.len() as usize).div_ceil(64);
+        let mut visited = budget.list(words)?;
+        visited.resize(words, 0_u64);
         let mut visit = |node: RowId| {
             let (word, bit) = (&mut visited[node as usize / 64], 1 << (node % 64));
             std::mem::replace(word, *word | bit) & bit == 0
@@ -127,6 +129,7 @@ impl GraphWalk<'_> {
                 return Ok(None);
             }
             budget.spend(1)?;
+            frontier.make_room(fresh.len(), budget)?;
             self.measure(&mut fresh, frontier.limit(), budget, |near| {
                 frontier.consider(near, Some(current.distance));
                 if frontier.open.peek() == Some(&Reverse(near)) {
@@ -204,6 +207,15 @@ impl<'a> Frontier<'a> {
     fn next_open(&mut self) -> Option<Near> {
         let Reverse(next) = self.open.pop()?;
         (next.distance <= self.limit()).then_some(next)
+    }
+
+    /// Allocates for this many more nodes: a wide beam makes the lists long.
+    #[inline]
+    fn make_room(&mut self, nodes: usize, budget: &mut Budget<'_>) -> Result<(), Error> {
+        if self.open.try_reserve(nodes).is_err() || self.best.try_reserve(nodes).is_err() {
+            budget.refuse_block()?;
+        }
+        budget.allocate(&mut self.found, nodes)
     }
 
     /// Takes a node that was reached from one at the distance `predecessor`.

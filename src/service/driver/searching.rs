@@ -8,7 +8,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{Activity, Next, SessionDriver, administered, layout_revision};
-use crate::commands::{Command, Del, FtDropIndex, SearchHandler, retry_in_batches};
+use crate::commands::{
+    Command, Del, FtDropIndex, SearchHandler, delete_cursor_words, retry_in_batches,
+};
 use crate::protocol::{Reply, SearchCall};
 use crate::service::completion::ClientAnswer;
 use crate::service::forwarded::ForwardedRequest;
@@ -27,6 +29,10 @@ pub(super) struct Searching {
     call: Arc<SearchCall>,
     stage: SearchStage,
     has_deleted: bool,
+    /// True while it computes batches for a cursor whose id the client has not got yet.
+    opens_cursor: bool,
+    /// The client's reply, while it deletes such a cursor.
+    error: Option<Reply>,
 }
 
 enum SearchStage {
@@ -54,7 +60,13 @@ impl Searching {
 impl SessionDriver {
     /// Begins a command of search.
     pub(super) fn begin_search(&mut self, call: Arc<SearchCall>) -> Option<Next> {
-        let searching = Searching { call, stage: SearchStage::Due, has_deleted: false };
+        let searching = Searching {
+            call,
+            stage: SearchStage::Due,
+            has_deleted: false,
+            opens_cursor: false,
+            error: None,
+        };
         self.activity = Activity::Search(Box::new(searching));
         None
     }
@@ -146,9 +158,20 @@ impl SessionDriver {
     /// Takes the reply to a query, or the error of a deletion. True if that has ended the command.
     fn end_query(&mut self, it: &mut Searching, reply: Reply) -> bool {
         if let Some(words) = retry_in_batches(it.call.row, &it.call.query.words, &reply) {
+            it.opens_cursor = true;
             it.continue_with(Arc::new(it.call.continued_by(words)));
             return false;
         }
+        // No client could delete this cursor, so it would hold its memory until it expires.
+        if it.opens_cursor
+            && !matches!(reply, Reply::Array(_))
+            && let Some(words) = delete_cursor_words(&it.call.query.words)
+        {
+            (it.opens_cursor, it.error) = (false, Some(reply));
+            it.continue_with(Arc::new(it.call.continued_by(words)));
+            return false;
+        }
+        let reply = it.error.take().unwrap_or(reply);
         let reply = if it.has_deleted { Reply::Unserved(Unknown::Partly.into()) } else { reply };
         self.session.finish_ask(reply);
         true

@@ -48,6 +48,8 @@ pub struct SearchContext<'a> {
     pub query_time: Duration,
     /// The most memory of one query.
     pub bytes_max: usize,
+    /// The most rows or keys of a batch, the same at all nodes. Only the simulator sets a limit.
+    pub batch_len_max: usize,
 }
 
 /// A piece of work for a thread of search.
@@ -291,7 +293,9 @@ impl Run<'_, '_> {
             Some(Lag::Failed(failure)) => (0.0, Some(failure)),
             Some(Lag::Behind | Lag::OutOfMemory) => (0.0, None),
         };
-        let shard = IndexShard { index: &version.index, scope: &scope, progress, failure };
+        let (cx, index) = (self.cx, &*version.index);
+        let shard =
+            IndexShard { index, scope: &scope, progress, failure, cursors: &|| (cx.cursors)() };
         let partial = self.limited(request, |budget| run(&shard, budget))?;
         // Only now is the size of the result known.
         self.reserve(self.memory.reserved())?;
@@ -322,14 +326,17 @@ impl Run<'_, '_> {
         let time = request.time_limit_ms().map_or(self.cx.query_time, query_time);
         let deadline = Now((self.cx.now)().0.saturating_add(time.as_micros() as u64));
         let is_over = || (self.cx.now)() >= deadline;
-        let budget = &mut Budget::new(&is_over, self.cx.bytes_max).with_reply();
-        self.memory.lend(budget, run).map_err(|error| match self.memory.refusal() {
+        let budget = Budget::new(&is_over, self.cx.bytes_max).with_reply();
+        let budget = &mut budget.with_batches_of(self.cx.batch_len_max);
+        self.memory.lend(budget, run).map_err(|error| {
+            let bytes = match self.memory.refusal() {
+                Some(MemoryRefusal::Busy(bytes)) => bytes,
+                Some(MemoryRefusal::NoBlock) => self.memory.reserved(),
+                Some(MemoryRefusal::TooLarge) | None => return error.into(),
+            };
             // The job gives all its memory back while it waits, so jobs never wait for each other.
-            Some(MemoryRefusal::Busy(bytes)) => {
-                let grown = (RETRY_GROWTH * bytes).min(2 * self.cx.bytes_max);
-                Stop::Wait(Obstacle::Memory(grown.max(bytes)))
-            }
-            Some(MemoryRefusal::TooLarge) | None => error.into(),
+            let grown = (RETRY_GROWTH * bytes).min(2 * self.cx.bytes_max);
+            Stop::Wait(Obstacle::Memory(grown.max(bytes)))
         })
     }
 }

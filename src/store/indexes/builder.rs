@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::backlog::{Backlog, LogPosition, remove_slots};
+use super::stack::RecordStack;
 use crate::search::{Budget, Definition, Index, IndexFailure, MemoryRefusal};
 use crate::store::base::Base;
 use crate::store::map::Map;
@@ -18,6 +19,10 @@ const TURN_BYTES: usize = 128 << 10;
 
 /// … where each record counts this much more.
 const RECORD_BYTES: usize = 512;
+
+/// A document for which the allocator had no block is tried again after this many turns. No event
+/// tells that a block is free.
+const BLOCK_RETRY_TURNS: usize = 16;
 
 /// An index with all changes up to the end of an entry. Later changes leave it alone.
 #[derive(Clone)]
@@ -56,22 +61,31 @@ impl TurnLimits<'_> {
     }
 }
 
+/// When an oversized document is tried again.
+enum Retry {
+    /// With an eighth more than these bytes, because a try may take seconds.
+    AboveBytes(usize),
+    AfterTurns(usize),
+}
+
 /// An index, and the changes that it is about to get.
 pub(super) struct Builder {
     /// It reaches `position` once all records below are in it. They go in in this order.
     index: Arc<Index>,
     position: LogPosition,
     /// Only the keys of these records count: they leave the index.
-    leaving: Vec<Record>,
-    /// A document that has not fitted into this many bytes.
-    oversized: Option<(Record, usize)>,
-    reading: Vec<Record>,
+    leaving: RecordStack,
+    /// A document that has not fitted.
+    oversized: Option<(Record, Retry)>,
+    reading: RecordStack,
     unread: Vec<(u16, Base)>,
     changed: Map,
     /// The most slots that were unread during this build; 0 if there is no build.
     slots_to_read: usize,
     /// True if the latest turn has ended because other work held the working memory.
     is_starved: bool,
+    /// A document for whose removal the latest turn has found no block.
+    stuck: Option<Record>,
     /// True if a query has missed a version since the latest one was complete.
     is_awaited: bool,
     /// That version. Under steady writes the next turn begins before such a query returns.
@@ -84,13 +98,14 @@ impl Builder {
         Builder {
             index: Arc::new(Index::new(definition)),
             position: LogPosition::default(),
-            leaving: Vec::new(),
+            leaving: RecordStack::default(),
             oversized: None,
-            reading: Vec::new(),
+            reading: RecordStack::default(),
             unread: Vec::new(),
             changed: Map::default(),
             slots_to_read: 0,
             is_starved: false,
+            stuck: None,
             is_awaited: false,
             kept: None,
         }
@@ -130,14 +145,19 @@ impl Builder {
 
     /// The failure of an index that waits because a document is too large.
     pub fn failure(&self) -> Option<IndexFailure> {
-        let (record, _) = self.oversized.as_ref()?;
+        let record = self.oversized.as_ref().map(|(record, _)| record).or(self.stuck.as_ref())?;
         Some(IndexFailure::DocumentTooLarge(Bytes::copy_from_slice(record.key())))
     }
 
-    /// True if documents may go in, given this much memory for each. One that was too large is
-    /// tried again only with an eighth more, because a try may take seconds.
+    /// True if documents may go in, given this much memory for each.
     pub fn resume(&mut self, document_bytes: usize) -> bool {
-        let retried = self.oversized.take_if(|(_, tried)| document_bytes / 9 > *tried / 8);
+        let retried = self.oversized.take_if(|(_, retry)| match retry {
+            Retry::AboveBytes(tried) => document_bytes / 9 > *tried / 8,
+            Retry::AfterTurns(turns) => {
+                *turns -= 1;
+                *turns == 0
+            }
+        });
         self.reading.extend(retried.map(|(record, _)| record));
         self.oversized.is_none()
     }
@@ -163,6 +183,9 @@ impl Builder {
 
     /// Takes the changes up to `position`.
     pub fn take(&mut self, backlog: Backlog, position: LogPosition) {
+        if !backlog.reloads.is_empty() || position.layout != self.position.layout {
+            Arc::make_mut(&mut self.index).begin_numbering();
+        }
         for reload in backlog.reloads {
             self.drop_slots(&reload.slots);
             self.unread.extend(reload.bases.iter().cloned());
@@ -184,7 +207,7 @@ impl Builder {
         remove_slots(&mut self.changed, slots);
         if *slots == SlotSet::new(true) {
             self.index = Arc::new(Index::new(Arc::clone(self.index.definition())));
-            (self.leaving, self.slots_to_read) = (Vec::new(), 0);
+            (self.leaving, self.slots_to_read) = Default::default();
         } else {
             self.leaving
                 .extend(slots.ranges().flat_map(|range| self.index.in_slots(range)).cloned());
@@ -194,13 +217,14 @@ impl Builder {
     /// Removes the documents of keys that have changed. That frees memory while no document may be
     /// added.
     pub fn remove(&mut self, changed: &Map) {
+        Arc::make_mut(&mut self.index).begin_numbering();
         self.leaving.extend(changed.iter().cloned());
     }
 
     /// Works for one turn.
     pub fn work(&mut self, limits: &TurnLimits<'_>) {
         let (time, mut bytes) = (self.position.time, 0);
-        self.is_starved = false;
+        (self.is_starved, self.stuck) = (false, None);
         while bytes < if limits.is_short { RECORD_BYTES } else { TURN_BYTES } {
             if let Some(record) = self.leaving.pop() {
                 if !self.take_out(&record, limits) {
@@ -224,7 +248,7 @@ impl Builder {
                 self.reading.extend(mem::take(&mut self.changed).into_records());
                 // The simulator must repeat its runs, whatever the order of a hash table.
                 if limits.is_short {
-                    self.reading.sort_unstable_by(|one, other| one.key().cmp(other.key()));
+                    self.reading.sort_by_key();
                 }
             } else if let Some(record) = self.index.due(time) {
                 self.reading.push(record.clone());
@@ -245,25 +269,32 @@ impl Builder {
         let (Some(bytes_max), None) = (limits.document_bytes, &self.oversized) else {
             return false;
         };
-        loop {
+        let refusal = loop {
             let mut budget = limits.budget(bytes_max);
             if Arc::make_mut(&mut self.index).try_put(record, time, &mut budget).is_ok() {
                 return true;
             }
-            self.is_starved = matches!(budget.refusal(), Some(MemoryRefusal::Busy(_)));
+            let refusal = budget.refusal();
             drop(budget);
             if !self.index.contains(record.key()) {
-                break;
+                break refusal;
             }
             // The old and the new values may fit one after the other.
+            Arc::make_mut(&mut self.index).begin_numbering();
             if !self.take_out(record, limits) {
                 return false;
             }
-        }
-        if !self.is_starved {
-            self.oversized = Some((record.clone(), bytes_max));
-        }
-        !self.is_starved
+        };
+        let retry = match refusal {
+            Some(MemoryRefusal::Busy(_)) => {
+                self.is_starved = true;
+                return false;
+            }
+            Some(MemoryRefusal::NoBlock) => Retry::AfterTurns(BLOCK_RETRY_TURNS),
+            Some(MemoryRefusal::TooLarge) | None => Retry::AboveBytes(bytes_max),
+        };
+        self.oversized = Some((record.clone(), retry));
+        true
     }
 
     /// Removes the key of a record from the index. False if it must wait for working memory.
@@ -271,11 +302,14 @@ impl Builder {
         // The limit under which the document went in bounds its removal too.
         let budget = &mut limits.budget(usize::MAX);
         self.is_starved = Arc::make_mut(&mut self.index).remove(record.key(), budget).is_err();
+        if budget.refusal() == Some(MemoryRefusal::NoBlock) {
+            self.stuck = Some(record.clone());
+        }
         !self.is_starved
     }
 
     fn finish(&mut self) {
-        (self.leaving, self.reading, self.unread) = (Vec::new(), Vec::new(), Vec::new());
+        (self.leaving, self.reading, self.unread) = Default::default();
         self.slots_to_read = 0;
         self.kept = mem::take(&mut self.is_awaited).then(|| self.current());
     }

@@ -11,6 +11,7 @@
 //! | `feeder` | the writer's side: collects the records of an entry |
 //! | `backlog` | the changes that an index does not have yet |
 //! | `builder` | brings these changes into an index, turn by turn |
+//! | `stack` | the records that wait for a builder |
 //! | `shared` | the indexes as all threads see them |
 //!
 //! **The writer never waits for an index.** It only adds records to backlogs, of each key the
@@ -36,6 +37,7 @@ mod backlog;
 mod builder;
 mod feeder;
 mod shared;
+mod stack;
 #[cfg(test)]
 mod tests;
 

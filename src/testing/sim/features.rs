@@ -33,6 +33,8 @@ pub enum Feature {
     Json,
     /// Clients create, change and query indexes.
     Search,
+    /// Clients also read cursors and drop indexes with their documents, in batches of a few rows.
+    SearchBatches,
     /// Memory is short, and a client keeps filling a database that never evicts.
     Maxmemory,
     /// Memory is short, and a client keeps filling two caches.
@@ -76,10 +78,11 @@ pub enum Feature {
 }
 
 /// The pairs that no run has, each with its reason. A seed that draws both keeps the first.
-const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 6] = [
+const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 7] = [
     (Feature::Replicaof, Feature::StuckLogs, "no client can fill the log of a follower"),
     (Feature::Replicaof, Feature::CrashLoops, "no client can write a fatal entry to a follower"),
     (Feature::Replicaof, Feature::Eviction, "a cluster that follows a source never evicts"),
+    (Feature::Replicaof, Feature::SearchBatches, "a source writes too few documents for batches"),
     (Feature::Replicaof, Feature::FullDisks, "no client can fill the disks of a follower"),
     (Feature::Replicaof, Feature::Bursts, "no client can fill the memory of a follower"),
     (Feature::Replicaof, Feature::HeavyTransactions, "a follower takes no client's transaction"),
@@ -95,6 +98,7 @@ impl Feature {
             SlowScripts | Search | Eviction | UpgradeFrom8 | Removals | Tombstones | FullDisks => 5,
             LongResponses | WorkingMemory => 4,
             StuckLogs | CrashLoops | HeavyTransactions => 3,
+            SearchBatches => 6,
             // Many requests are refused in these runs, which leaves less for the other checks.
             Maxmemory | Bursts | UpgradeFrom6 | Replicaof => 8,
         }

@@ -192,6 +192,11 @@ impl Plan {
         self.features.has(feature)
     }
 
+    /// True if clients use indexes.
+    pub fn has_searchers(&self) -> bool {
+        self.has(Feature::Search) || self.has(Feature::SearchBatches)
+    }
+
     /// Turns features on. `place` is that of the group in a cluster of several.
     pub fn enable(&mut self, features: Features, seed: u64, place: Option<usize>) {
         self.features = features;
@@ -222,11 +227,11 @@ impl Plan {
             self.limits.request_bytes_max = self.limits.request_bytes_max.max(1 << 10);
         }
         // Their requests are long.
-        if self.has(Feature::Json) || self.has(Feature::Search) {
+        if self.has(Feature::Json) || self.has_searchers() {
             self.limits.request_bytes_max = self.limits.request_bytes_max.max(1 << 20);
         }
         // With several groups, database 0 holds the bank and the keys of all clients.
-        if self.has(Feature::Search) && place.is_none() {
+        if self.has_searchers() && place.is_none() {
             self.flushes_documents = Feature::Search.parameters(seed).chance(1, 3);
         }
         if self.has(Feature::Replicaof) {

@@ -217,7 +217,7 @@ impl World {
         if self.plan.has(Feature::Replicaof) {
             self.begin_source();
         }
-        if self.plan.has(Feature::Search) {
+        if self.plan.has_searchers() {
             self.begin_search();
         }
         self.schedule(self.now + self.plan.quiet, SimEvent::Fault);

@@ -21,7 +21,7 @@ use crate::values::json::Json;
 use crate::values::{CollectionBuilder, Entry, Kind, Listed, Object};
 
 /// The record of `key field value …`, or of `key {…}`.
-fn record(line: &str) -> Record {
+pub fn record(line: &str) -> Record {
     let words = split(line);
     let object = if let [_, text] = &words[..] {
         Json::parse(text).unwrap().into_object()

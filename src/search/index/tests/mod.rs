@@ -184,3 +184,31 @@ fn every_version_of_an_index_of_json_answers_as_a_scan() {
 fn a_larger_index_answers_as_a_scan() {
     run(1, Source::Hash, 1_200, 3, 20);
 }
+
+#[test]
+fn a_refused_block_leaves_the_index_unchanged() {
+    use crate::search::MemoryRefusal;
+    use crate::search::aggregate::tests::{index, record};
+
+    let mut index = index("i SCHEMA n NUMERIC g TAG t TEXT", ["first n 1 g x t x"]);
+    let long = "X".repeat(Budget::LONG_BLOCK_BYTES);
+    let figures = |index: &Index| index.statistics(&KeyScope::default(), &mut Budget::unlimited());
+    for line in [
+        format!("first n 2 g y,{long} t y,{long}"),
+        format!("repeats n 3 t {}", "x,".repeat(Budget::LONG_BLOCK_BYTES)),
+        // Its posting follows the long one, in the same block.
+        "short n 4 t b,x".into(),
+    ] {
+        let (record, before) = (record(&line), figures(&index));
+        for blocks in 0.. {
+            let mut budget = Budget::unlimited().backed_by(&std::sync::Arc::default());
+            budget.long_blocks_left = blocks;
+            if index.try_put(&record, UnixTime(1), &mut budget).is_ok() {
+                assert!(blocks > 0 && figures(&index) != before, "{}", &line[..9]);
+                break;
+            }
+            assert_eq!(budget.refusal(), Some(MemoryRefusal::NoBlock));
+            assert_eq!(figures(&index), before, "{} after {blocks} blocks", &line[..9]);
+        }
+    }
+}

@@ -2,7 +2,8 @@
 //!
 //! The history has the documents after each entry, read from the records without any index. An
 //! answer must equal one state between its request and its reply. With several groups each key must
-//! equal such a state of a group that held it.
+//! equal such a state of a group that held it. The same holds for a cursor, whose batches each have
+//! their own time.
 
 use std::collections::BTreeMap;
 
@@ -12,14 +13,20 @@ use crate::store::Store;
 use crate::store::slot::slot_number;
 use crate::testing::sim::features::Feature;
 use crate::testing::sim::state::search::{
-    Answer, Document, Filter, HeldKey, INDEXES, KEYS, Searchable, key,
+    Answer, Document, Filter, HeldKey, INDEXES, KEYS, QueryKind, Searchable, key,
 };
 use crate::testing::sim::world::World;
 use crate::types::Index;
 use crate::values::Kind;
 
-/// The name of the promise that [`misfit`] checks.
-pub const QUERY_PROMISE: &str = "a query answers from the data of its time";
+/// The name of the promise that [`misfit`] checks for an answer.
+pub fn promise(answer: &Answer) -> &'static str {
+    match answer.query.kind {
+        QueryKind::Search => "a query answers from the data of its time",
+        QueryKind::Cursor { .. } => "a cursor returns each lasting document",
+        QueryKind::Drop => "a drop deletes each lasting document",
+    }
+}
 
 /// The states of one group, each with the time at which the first node had it.
 pub type History<'a> = &'a [(Now, Searchable)];
@@ -28,7 +35,7 @@ impl World {
     /// A node has applied an entry. The first one adds the state to the history.
     pub fn note_searchable(&mut self, node: usize, index: Index) {
         let Some(process) = &self.nodes[node].process else { return };
-        if !self.plan.has(Feature::Search) || index <= self.searchers.applied {
+        if !self.plan.has_searchers() || index <= self.searchers.applied {
             return;
         }
         self.searchers.applied = index;
@@ -69,14 +76,21 @@ impl World {
         }
     }
 
+    /// Counts an answer with documents for its feature.
+    pub fn count_answer(&mut self, answer: &Answer) {
+        let is_whole = answer.query.kind == QueryKind::Search;
+        let feature = if is_whole { Feature::Search } else { Feature::SearchBatches };
+        if self.plan.has(feature) && answer.found.as_ref().is_some_and(|it| !it.is_empty()) {
+            self.coverage.exercise(feature);
+        }
+    }
+
     /// Judges the answers in a cluster of one group.
     pub fn judge_own_answers(&mut self) {
         for answer in std::mem::take(&mut self.searchers.answers) {
-            if answer.found.as_ref().is_some_and(|found| !found.is_empty()) {
-                self.coverage.exercise(Feature::Search);
-            }
+            self.count_answer(&answer);
             if let Some(how) = misfit(&answer, &[&self.searchers.history]) {
-                self.fail(QUERY_PROMISE, how);
+                self.fail(promise(&answer), how);
             }
         }
     }
@@ -125,6 +139,16 @@ pub fn misfit(answer: &Answer, histories: &[History<'_>]) -> Option<String> {
         return Some(format!("{answer:?}: no state had the index so"));
     }
     answer.found.as_ref()?;
+    if answer.query.kind == QueryKind::Drop {
+        // One entry may delete a key and write it again, so any change counts as a deletion.
+        let has_lasted = |number: usize| {
+            let mut held = states().filter_map(|state| state.keys[number].as_ref());
+            let first = held.next().and_then(|held| held.document.as_ref());
+            first.is_some() && held.all(|held| held.document.as_ref() == first)
+        };
+        let number = (0..KEYS).find(|it| is_covered(answer, *it) && has_lasted(*it))?;
+        return Some(format!("{answer:?}: key {number} has stayed"));
+    }
     let fits_in = |window: &Vec<(Now, Searchable)>, number: usize| {
         // A transaction that was prepared before the request may have answered its client.
         let met =
@@ -142,7 +166,8 @@ pub fn misfit(answer: &Answer, histories: &[History<'_>]) -> Option<String> {
         let mut keys = state.keys.iter().enumerate();
         keys.all(|(number, held)| held.as_ref().is_some_and(|held| agrees(answer, number, held)))
     };
-    (histories.len() == 1 && !states().any(is_whole)).then(|| format!("{answer:?} mixes states"))
+    let is_atomic = histories.len() == 1 && answer.query.kind == QueryKind::Search;
+    (is_atomic && !states().any(is_whole)).then(|| format!("{answer:?} mixes states"))
 }
 
 fn is_covered(answer: &Answer, number: usize) -> bool {

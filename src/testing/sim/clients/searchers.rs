@@ -6,8 +6,11 @@ use std::time::Duration;
 
 use super::requests::parse;
 use crate::testing::linearizability::Seen;
+use crate::testing::sim::features::Feature;
 use crate::testing::sim::node::sessions::encoded;
-use crate::testing::sim::state::search::{Answer, Filter, INDEXES, KEYS, Query, Searcher, key};
+use crate::testing::sim::state::search::{
+    Answer, Filter, INDEXES, KEYS, OpenCursor, Query, QueryKind, Searcher, key,
+};
 use crate::testing::sim::state::{SimEvent, is_unserved};
 use crate::testing::sim::world::World;
 
@@ -47,6 +50,7 @@ impl World {
         let at = self.rng.below(SEARCHERS as u64) as usize;
         match self.searchers.all[at] {
             Searcher { awaited: 1.., .. } => self.look_for_search_replies(at),
+            Searcher { cursor: Some(_), .. } => self.read_search_cursor(at),
             Searcher { is_content: false, .. } => self.send_search_requests(at),
             _ => {}
         }
@@ -69,13 +73,40 @@ impl World {
         (searcher.sent_at, searcher.awaited, searcher.query) = (self.now, lines.len(), query);
     }
 
+    /// Asks for the next page, also after a read that has failed.
+    fn read_search_cursor(&mut self, at: usize) {
+        let searcher = &mut self.searchers.all[at];
+        let client = &self.load.clients[searcher.client];
+        let (Some(connection), Some(cursor), Some(query)) =
+            (client.connection, &searcher.cursor, searcher.query)
+        else {
+            return searcher.cursor = None;
+        };
+        let line = format!("FT.CURSOR READ {} {}", INDEXES[query.index].0, cursor.id);
+        (searcher.sent_at, searcher.awaited) = (self.now, 1);
+        let node = client.node;
+        self.note(node, [62, 0, 0], || format!("is asked {line:?}"));
+        self.send_bytes(connection, &encoded(&line), false);
+    }
+
+    fn draw_query_kind(&mut self) -> QueryKind {
+        if !self.plan.has(Feature::SearchBatches) {
+            return QueryKind::Search;
+        }
+        match self.rng.below(12) {
+            0 if !self.calm => QueryKind::Drop,
+            0..4 => QueryKind::Search,
+            bits => QueryKind::Cursor { is_grouped: bits & 1 == 1, is_descending: bits & 2 == 2 },
+        }
+    }
+
     fn draw_query(&mut self) -> Query {
         let filter = match self.rng.below(4) {
             0 => Filter::Tag(DOCUMENT_TAGS[self.rng.below(2) as usize]),
             1 => Filter::AtLeast(self.load.moment().saturating_sub(self.rng.below(500))),
             _ => Filter::All,
         };
-        Query { index: usize::from(self.rng.chance(1, 4)), filter }
+        Query { index: usize::from(self.rng.chance(1, 4)), filter, kind: self.draw_query_kind() }
     }
 
     /// Commands that change documents or indexes. Their replies do not matter: the history has
@@ -123,12 +154,26 @@ impl World {
                 Some(connection) => self.close_connection(connection),
                 None => {}
             }
+            self.searchers.all[at].cursor = None;
             return self.searchers.all[at].awaited = 0;
         };
         client.replies.drain(..len);
         self.searchers.all[at].awaited = awaited - 1;
         let Some(query) = query else { return };
         let found = match &reply {
+            Ok(Seen::Done) if query.kind == QueryKind::Drop => Some(BTreeMap::new()),
+            // A drop that fails promises nothing.
+            Err(_) if query.kind == QueryKind::Drop => return,
+            Ok(Seen::List(items))
+                if let QueryKind::Cursor { is_descending, .. } = query.kind
+                    && let Some(cursor) =
+                        add_page(&mut self.searchers.all[at], items, is_descending) =>
+            {
+                if cursor.id != 0 {
+                    return;
+                }
+                Some(cursor.rows.iter().copied().collect())
+            }
             Ok(Seen::List(items)) if let Some(found) = found_in(items) => Some(found),
             Err(error) if error.ends_with("no such index") => None,
             Err(error) if is_unserved(error) => return,
@@ -136,6 +181,7 @@ impl World {
         };
         let searcher = &mut self.searchers.all[at];
         (searcher.is_content, searcher.lacks_index) = (self.calm, found.is_none());
+        let sent_at = searcher.cursor.take().map_or(sent_at, |cursor| cursor.opened_at);
         self.searchers.answers.push(Answer { query, during: [sent_at, self.now], found });
         // With several groups the federation judges them, by the histories of all.
         if self.membership.is_none() {
@@ -144,14 +190,60 @@ impl World {
     }
 }
 
-fn line_of(Query { index, filter }: Query) -> String {
+fn line_of(Query { index, filter, kind }: Query) -> String {
     let text = match filter {
         Filter::All => "*".into(),
         Filter::Tag(tag) => format!("@t:{{{tag}}}"),
         // A line has no word with a blank.
         Filter::AtLeast(number) => format!("@n>={number}"),
     };
-    format!("FT.SEARCH {} {text} RETURN 1 n LIMIT 0 {KEYS} DIALECT 2", INDEXES[index].0)
+    let index = INDEXES[index].0;
+    match kind {
+        QueryKind::Search => {
+            format!("FT.SEARCH {index} {text} RETURN 1 n LIMIT 0 {KEYS} DIALECT 2")
+        }
+        QueryKind::Drop => format!("FT.DROPINDEX {index} DD"),
+        QueryKind::Cursor { is_grouped, is_descending } => {
+            let mut line = format!("FT.AGGREGATE {index} {text} LOAD 2 __key n");
+            if is_grouped {
+                line += " GROUPBY 1 @__key REDUCE FIRST_VALUE 1 @n AS n";
+            }
+            if is_descending {
+                line += &format!(" SORTBY 2 @__key DESC MAX {KEYS}");
+            }
+            line + " WITHCURSOR COUNT 5 DIALECT 2"
+        }
+    }
+}
+
+/// Adds a page to the searcher's cursor. `None` if the reply has another form, a key twice, or the
+/// keys in another order.
+fn add_page<'a>(
+    searcher: &'a mut Searcher,
+    reply: &[Seen],
+    is_descending: bool,
+) -> Option<&'a OpenCursor> {
+    let [Seen::List(page), Seen::Integer(id)] = reply else { return None };
+    let opened = OpenCursor { id: *id, opened_at: searcher.sent_at, rows: Vec::new() };
+    let cursor = searcher.cursor.get_or_insert(opened);
+    cursor.id = *id;
+    for row in page.get(1..)? {
+        let Seen::List(row) = row else { return None };
+        let [_, Seen::Value(name), fields @ ..] = &row[..] else { return None };
+        cursor.rows.push(document_in(name, fields)?);
+    }
+    let keys = cursor.rows.iter().map(|(number, _)| key(*number));
+    keys.is_sorted_by(|a, b| if is_descending { a > b } else { a < b }).then_some(&*cursor)
+}
+
+/// The number of a key, and the field `n` among its fields.
+fn document_in(name: &[u8], fields: &[Seen]) -> Option<(usize, Option<u64>)> {
+    let number = match fields {
+        [] | [_, Seen::Nil] => None,
+        [_, Seen::Value(text)] => Some(str::from_utf8(text).ok()?.parse().ok()?),
+        _ => return None,
+    };
+    Some(((0..KEYS).find(|it| key(*it).as_bytes() == name)?, number))
 }
 
 /// The keys in a reply to FT.SEARCH, each with its field `n`. `None` if the reply has another form,
@@ -160,12 +252,7 @@ fn found_in(items: &[Seen]) -> Option<BTreeMap<usize, Option<u64>>> {
     let (count, results) = items.split_first()?;
     let result = |pair: &[Seen]| {
         let [Seen::Value(name), Seen::List(fields)] = pair else { return None };
-        let number = match &fields[..] {
-            [] => None,
-            [_, Seen::Value(text)] => Some(str::from_utf8(text).ok()?.parse().ok()?),
-            _ => return None,
-        };
-        Some(((0..KEYS).find(|it| key(*it).as_bytes() == name)?, number))
+        document_in(name, fields)
     };
     let found: BTreeMap<_, _> = results.chunks(2).map(result).collect::<Option<_>>()?;
     (*count == Seen::Integer(found.len() as i64) && 2 * found.len() == results.len())

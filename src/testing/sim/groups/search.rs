@@ -2,8 +2,7 @@
 
 use super::federation::Federation;
 use crate::testing::sim::checks::ending::SERVICE_MAX;
-use crate::testing::sim::checks::search::{History, QUERY_PROMISE, misfit};
-use crate::testing::sim::features::Feature;
+use crate::testing::sim::checks::search::{History, misfit, promise};
 
 impl Federation {
     /// Judges the latest answers.
@@ -18,11 +17,8 @@ impl Federation {
                     continue;
                 }
                 match misfit(&answer, &histories) {
-                    Some(how) => self.fail(QUERY_PROMISE, how),
-                    None if answer.found.is_some_and(|found| !found.is_empty()) => {
-                        self.worlds[place].coverage.exercise(Feature::Search);
-                    }
-                    None => {}
+                    Some(how) => self.fail(promise(&answer), how),
+                    None => self.worlds[place].count_answer(&answer),
                 }
             }
         }

@@ -1,16 +1,22 @@
 //! The threads of search: real jobs, which wait for their indexes, and the thread `index`, of which
 //! each turn is an event. A turn takes one document, so writes, queries and faults meet builds.
 
+use std::cell::RefCell;
 use std::time::Duration;
 
+use crate::search::Cursors;
 use crate::service::groups::GroupInput;
 use crate::service::{SearchProgress, Ticket};
 use crate::testing::search::run_once;
+use crate::testing::sim::features::Feature;
 use crate::testing::sim::state::{FORWARDED, SimEvent};
 use crate::testing::sim::world::World;
 
 /// The longest time between two turns of the thread `index`, in microseconds.
 const TURN_MICROS: u64 = 3_000;
+
+/// The rows of a batch with [`Feature::SearchBatches`].
+const BATCH_LEN: usize = 4;
 
 impl World {
     /// Lets the threads wake up when there is work for them.
@@ -38,10 +44,16 @@ impl World {
         let Some(process) = &mut self.nodes[node].process else { return };
         let (store, threads) = (process.writer.store(), process.search.get_mut());
         threads.job_at = None;
+        let has_batches = self.plan.has(Feature::SearchBatches);
+        let batch_len_max = if has_batches { BATCH_LEN } else { usize::MAX };
+        let cursors = threads.cursors.get_or_insert_with(|| {
+            let seed = if has_batches { self.rng.below(u64::MAX) } else { 0 };
+            RefCell::new(Cursors::new(seed, usize::MAX))
+        });
         let due: Vec<_> = threads.jobs.extract_if(.., |(at, ..)| *at <= now).collect();
         let (mut connections, mut calls) = (Vec::new(), Vec::new());
         for (_, way, mut job) in due {
-            match run_once(&mut job, &store, now, patience) {
+            match run_once(&mut job, &store, cursors, now, patience, batch_len_max) {
                 SearchProgress::Later(at) => {
                     self.coverage.queries_parked += 1;
                     threads.jobs.push((at, way, job));

@@ -143,7 +143,7 @@ impl Process {
         let (life, last, term) = (settings.boot, log_model.last_index(), recovered.hard.term);
         writer.want_changes(true);
         writer.want_filled(true);
-        if plan.has(Feature::Search) {
+        if plan.has_searchers() {
             writer.store().indexes().shorten_turns();
         }
         writer.derive_indexes();

@@ -1,9 +1,11 @@
 //! The state of runs with search: a node's jobs, the searchers, and the history of the documents.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use super::membership::TAGS;
 use crate::clock::Now;
+use crate::search::Cursors;
 use crate::service::{SearchEnd, SearchJob};
 use crate::types::groups::TransactionId;
 
@@ -30,6 +32,8 @@ pub struct SearchThreads {
     pub ends: BTreeMap<usize, SearchEnd>,
     /// True while the thread `index` has a turn to come.
     pub is_indexing: bool,
+    /// The cursors, from the first job on.
+    pub cursors: Option<RefCell<Cursors>>,
 }
 
 /// A hash that fits the indexes.
@@ -72,6 +76,29 @@ pub struct Query {
     /// Its place in [`INDEXES`].
     pub index: usize,
     pub filter: Filter,
+    pub kind: QueryKind,
+}
+
+/// The command of a query.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum QueryKind {
+    Search,
+    /// FT.AGGREGATE WITHCURSOR. It has one row for each document, in the order of the keys.
+    Cursor {
+        is_grouped: bool,
+        is_descending: bool,
+    },
+    /// FT.DROPINDEX DD.
+    Drop,
+}
+
+/// A cursor that a searcher reads.
+#[derive(Debug)]
+pub struct OpenCursor {
+    pub id: i64,
+    pub opened_at: Now,
+    /// The numbers of the keys so far, each with its field `n`.
+    pub rows: Vec<(usize, Option<u64>)>,
 }
 
 /// The answer to a query.
@@ -94,6 +121,8 @@ pub struct Searcher {
     pub awaited: usize,
     /// The query among them, which is alone then.
     pub query: Option<Query>,
+    /// The cursor of that query, between its first page and its last.
+    pub cursor: Option<OpenCursor>,
     /// True at first, and after "no such index".
     pub lacks_index: bool,
     /// True once a query that it has sent in calm is answered.
