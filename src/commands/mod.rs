@@ -76,14 +76,14 @@ families! {
     hyperloglog { PfAdd<'a>, PfCount<'a>, PfMerge<'a>, PfDebug<'a> };
     internal { Exec<'a>, Watch<'a>, Scripted<'a>, Merge, DeleteExpired<'a>, ChangeMembers,
         ChangeUser<'a>, Foreign<'a>, Group, Evict<'a>, SetEvictionPolicy, Follow<'a>, Boundary,
-        Put<'a> };
+        Put<'a>, PutStaged<'a> };
     json { JsonSet<'a>, JsonMSet<'a>, JsonDel<'a>, JsonClear<'a>, JsonNumOp<'a>, JsonStrAppend<'a>,
         JsonToggle<'a>, JsonArrInsert<'a>, JsonArrPop<'a>, JsonArrTrim<'a>, JsonArrIndex<'a>,
         JsonGet<'a>, JsonMGet<'a>, JsonInspect<'a> };
     keys { Exists<'a>, Type<'a>, Del<'a>, Move<'a>, Expire<'a>, Ttl<'a>, Restore<'a>,
         DbSize, RandomKey, Keys<'a>, Scan<'a>, KeyRange<'a>, InDatabase<'a>, FlushAll, FlushDb,
         SwapDb, ObjectFreq<'a> }
-        queries { Dump };
+        queries { Dump, DumpUpTo };
     lists { LMove<'a> }
         edits { Push<'a>, Pop, LSet<'a>, LInsert<'a>, LRem<'a>, LTrim }
         queries { LIndex, LPos<'a> };

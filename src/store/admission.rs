@@ -31,7 +31,7 @@ use super::work_budget::WorkBudget;
 use crate::commands::{
     Command, CostFlags, Estimate, Headroom, Move, SMALL_LEN_MAX, Scope, Scripted, Size, Sizes,
 };
-use crate::types::{CHUNKED_LEN_MIN, Failure, Level, Outcome};
+use crate::types::{CHUNKED_LEN_MIN, Failure, Level, MemoryLimit, Outcome};
 
 /// The most growth for each byte of a command that does not amplify. An HSET of 20 bytes may make a
 /// small hash of 64 kB a large one.
@@ -167,6 +167,23 @@ impl Batch<'_> {
         self.dry_run(self.as_applied(effects), false).unwrap_or(estimate)
     }
 
+    /// True if the first part of a long value may be staged. With it, transactions have yet to
+    /// bring `awaited` bytes. Values that cannot all fit would only starve each other.
+    pub fn admits_staging(&self, awaited: u64, allows_oom: bool) -> bool {
+        // A leader that logs no soft limit evicts while the parts come.
+        if self.limit.soft == u64::MAX {
+            return awaited.saturating_add(self.store.reserved_bytes()) <= self.limit.hard;
+        }
+        (allows_oom || self.used() < self.limit.soft) && self.fits(awaited)
+    }
+
+    /// The limit for the writes of a transaction that has staged this many bytes. They were
+    /// admitted and are reserved, so they must not count again.
+    pub fn limit_beside(&self, staged: u64) -> MemoryLimit {
+        let hard = self.limit.hard.max(self.used()).saturating_add(staged);
+        MemoryLimit { soft: self.limit.soft.saturating_add(staged), hard }
+    }
+
     /// Decodes effects as they would be applied now.
     fn as_applied<'c>(&self, effects: &'c [u8]) -> impl Iterator<Item = Command<'c>> {
         Command::decode_all(effects).map_while(Result::ok).map(|mut command| {
@@ -233,7 +250,7 @@ impl Batch<'_> {
     }
 
     /// True if this many more bytes stay within the hard limit. No bytes always do.
-    fn fits(&self, bytes: u64) -> bool {
+    pub fn fits(&self, bytes: u64) -> bool {
         bytes <= self.free()
     }
 

@@ -189,6 +189,7 @@ impl<'a> Batch<'a> {
         match command {
             Command::DeleteExpired(sweep) => self.sweep(&sweep.keys),
             Command::Evict(evict) => self.evict(evict),
+            Command::PutStaged(put) => self.put_staged(put),
             Command::SetEvictionPolicy(set) => self.set_policy(set),
             Command::ChangeCatalog(it) => self.change_catalog(&it.change),
             // A list of members counts only in a batch of its own: see `Writer::apply`.

@@ -35,7 +35,8 @@ use super::optimistic_fields::TimedHashes;
 use super::slot::slot_of;
 use super::stage::Stage;
 use crate::commands::{
-    Command, DbSize, Merge, Put, Restore, Scope, Scripted, Sort, Sorted, error, unless_expired,
+    Command, DbSize, Merge, Put, PutStaged, Restore, Scope, Scripted, Sort, Sorted, error,
+    unless_expired,
 };
 use crate::types::libraries::{Libraries, LibraryChange, LibraryEffects};
 use crate::types::{
@@ -245,6 +246,9 @@ impl OptimisticTransaction {
             if let Command::Restore(Restore { key, .. }) | Command::Put(Put { key, .. }) = command {
                 self.meet_restored(key);
             }
+            if let Command::PutStaged(put) = &command {
+                self.meet_staged(put);
+            }
             command.resolve_conditions(&outcome);
             self.note_write(command);
         }
@@ -271,6 +275,15 @@ impl OptimisticTransaction {
         let first = staged.and_then(Record::timed_hash).and_then(|hash| hash.first_deadline());
         if let Some(end) = first.and_then(|first| self.timed.rely_on(first)) {
             self.note_state(key, KeyState::Until(end));
+        }
+    }
+
+    /// Treats a staged value like one that has come from the store, with which it is shared.
+    fn meet_staged(&mut self, put: &PutStaged<'_>) {
+        self.copied_bytes = self.copied_bytes.saturating_add(put.weight);
+        let record = self.stage.as_ref().and_then(|stage| stage.get(put.key));
+        if let Some(hash) = record.filter(|record| record.timed_hash().is_some()) {
+            self.timed.add(hash);
         }
     }
 

@@ -5,8 +5,11 @@ use super::Store;
 use super::apply::Batch;
 use super::ledger::Ledger;
 use super::stage::Stage;
-use crate::commands::{Command, Event};
-use crate::types::{Outcome, Record, UnixTime, Version};
+use crate::commands::{Command, Event, Headroom};
+use crate::types::{Outcome, Record, UnixTime, Value, Version};
+
+/// Guesses may compute values up to the working memory divided by this.
+const GUESS_PARTS: u64 = 8;
 
 /// A keyspace that begins empty, and whose time stands still.
 pub struct Scratch {
@@ -22,11 +25,31 @@ impl Scratch {
         Scratch { stage: Stage::cleared(), ledger }
     }
 
-    /// Performs a command on named keys. `store` only lends its limits.
+    /// Gives a new key a value. A long one is shared.
+    pub fn insert(&mut self, key: &[u8], value: &Value, expiry: Option<UnixTime>) {
+        let record = Record::with_value_of(value.record(), self.ledger.version, key, expiry);
+        self.ledger.add(&record);
+        self.stage.put(record);
+    }
+
+    /// Performs a command on named keys for a guess, which is not worth much memory. `store` only
+    /// lends its limits.
     pub fn run(&mut self, store: &Store, command: &Command<'_>) -> Outcome {
+        let bytes =
+            (store.headroom().0 / GUESS_PARTS).saturating_sub(self.ledger.totals.stats.bytes);
+        self.run_within(store, command, Headroom(bytes))
+    }
+
+    /// Performs a command whose result may take this much memory.
+    pub fn run_within(
+        &mut self,
+        store: &Store,
+        command: &Command<'_>,
+        headroom: Headroom,
+    ) -> Outcome {
         let mut batch = Batch::new(store, &mut self.ledger, None, true);
         (batch.stage, batch.layout) = (Some(std::mem::take(&mut self.stage)), None);
-        batch.headroom = store.headroom();
+        batch.headroom = headroom;
         let outcome = if command.is_write() { batch.write(command) } else { command.read(&batch) };
         self.stage = batch.stage.take().expect("a command leaves the stage to its transaction");
         outcome

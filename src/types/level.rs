@@ -85,6 +85,9 @@ impl Level {
     /// A prepared transaction reserves the memory that its writes will add.
     pub const RESERVATIONS: Level = Level(9);
 
+    /// A transaction brings a long value to another group in parts.
+    pub const STAGED_VALUES: Level = Level(9);
+
     /// A write that meets the hard limit of a cache is sent again after evictions.
     pub const EVICTION_RETRY: Level = Level(9);
 

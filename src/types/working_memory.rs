@@ -9,6 +9,7 @@
 //! | a replaced value that an unread reply keeps | until its clients have it | counts anyway |
 //! | RESTORE | while it decodes | fails |
 //! | a long response between groups | at both nodes, before it travels | waits |
+//! | a transaction across groups | as it grows | frees all, and begins again |
 //! | queries and indexes | as they grow | `search/budget.rs` |
 //!
 //! A small request reserves nothing. No method blocks: the caller decides how to wait. The budget
@@ -113,6 +114,11 @@ impl WorkingMemory {
     /// The bytes that are not reserved.
     pub fn free(&self) -> usize {
         self.max().saturating_sub(self.used())
+    }
+
+    /// The bytes that are not reserved, with the [spare](WorkingMemory::spare) memory.
+    pub fn free_with_spare(&self) -> usize {
+        self.max().saturating_add(self.spare()).saturating_sub(self.used())
     }
 
     /// The most bytes that were ever reserved at once.

@@ -32,6 +32,12 @@ use nodesync::wire::{self, Frame, LongMessage};
 /// Variants outside of commands that came after the last release, each with the file that guards
 /// it: a node may write one only above [`Level::RELEASED`]. (A command states its level itself.)
 const UNRELEASED: &[&str] = &[
+    "Export",             // src/service/groups/transactions/attempt/transfer.rs
+    "ReadPart",           // src/service/groups/transactions/attempt/transfer.rs
+    "EndExport",          // src/service/groups/transactions/attempt/transfer.rs
+    "Exporter",           // src/service/groups/transactions/attempt/transfer.rs
+    "ValuePart",          // src/service/groups/transactions/attempt/transfer.rs
+    "NoMemory",           // src/service/groups/transactions/attempt/transfer.rs
     "WholeMetadata",      // src/service/groups/job_forwarding.rs
     "Offered",            // src/service/groups/gateway.rs
     "Fetch",              // src/service/groups/gateway.rs

@@ -156,6 +156,9 @@ impl<'a> Operation<'a> for Group {
             {
                 Level::BOUNDS
             }
+            GroupStep::Transaction(ref step) if matches!(step.action, Action::Stage { .. }) => {
+                Level::STAGED_VALUES
+            }
             GroupStep::Transaction(_) => Level::TRANSACTIONS,
             _ => Level::GROUPS,
         };
@@ -177,10 +180,13 @@ impl<'a> Operation<'a> for Group {
 impl TransactionStep {
     /// True if it is refused while memory is full. A step that ends a transaction never is.
     pub fn grows(&self) -> bool {
-        let (Action::Prepare { branch, .. } | Action::Commit { branch, .. }) = &self.action else {
-            return false;
-        };
-        !branch.allows_oom && Command::any_grows(&branch.effects)
+        match &self.action {
+            Action::Prepare { branch, .. } | Action::Commit { branch, .. } => {
+                !branch.allows_oom && Command::any_grows(&branch.effects)
+            }
+            Action::Stage { allows_oom, .. } => !allows_oom,
+            _ => false,
+        }
     }
 }
 

@@ -2,11 +2,13 @@
 
 use crate::commands::prelude::*;
 use crate::types::KeyType;
+use crate::types::groups::StagedId;
 use crate::values::ObjectType;
 
 const ACROSS_GROUPS: u8 = FAMILY_TAG_MIN + 3;
 const BOUNDARY: u8 = 0;
 const PUT: u8 = 1;
+const PUT_STAGED: u8 = 2;
 
 /// Separates the commands of two connections in an entry; no outcome. A refused command takes
 /// along only the later commands of its own connection.
@@ -71,6 +73,10 @@ const EVENTS: [Event; 19] = [
     Event::Module("cms.merge"),
 ];
 
+fn position_of(event: Event) -> u8 {
+    EVENTS.iter().position(|known| *known == event).unwrap_or(0) as u8
+}
+
 impl Put<'_> {
     /// The encoded command that gives `key` this string or object, or deletes it.
     pub fn encoded(
@@ -91,7 +97,7 @@ impl Put<'_> {
             value: value.map(|_| &bytes[..]),
             kind: object.map(|object| object.object_type()),
             expiry: expiry.map_or(Expiry::Never, Expiry::At),
-            event: EVENTS.iter().position(|known| *known == event).unwrap_or(0) as u8,
+            event: position_of(event),
         };
         Command::from(put).to_vec()
     }
@@ -158,5 +164,76 @@ impl<'a> Operation<'a> for Put<'a> {
 
     fn footprint(&self) -> Footprint<'a> {
         Footprint::ONE_ELEMENT
+    }
+}
+
+/// Gives a key the long value that its transaction has staged in parts → `Done`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PutStaged<'a> {
+    pub key: &'a [u8],
+    pub id: Box<StagedId>,
+    /// The length of all parts.
+    pub len: u64,
+    /// The memory of the value.
+    pub weight: u64,
+    pub expiry: Expiry,
+    /// The position of the command's event in `EVENTS`.
+    pub event: u8,
+}
+
+impl<'a> PutStaged<'a> {
+    /// The command with the key and the expiry of a record, and without the sizes.
+    pub fn new(event: Event, record: &'a Record, id: StagedId) -> PutStaged<'a> {
+        let (key, expiry) = (record.key(), record.deadline().map_or(Expiry::Never, Expiry::At));
+        PutStaged { key, id: Box::new(id), len: 0, weight: 0, expiry, event: position_of(event) }
+    }
+
+    /// Writes the value of the `staged` record.
+    pub fn publish(&self, staged: &Record, keys: &mut impl Keyspace) {
+        let expiry = self.expiry.deadline(keys.now(), None);
+        let record = if keys.has_passed(expiry) {
+            Record::new(keys.version(), self.key, None)
+        } else {
+            Record::with_value_of(staged, keys.version(), self.key, expiry)
+        };
+        keys.put(EVENTS[usize::from(self.event)], record);
+    }
+}
+
+scope!(PutStaged<'a> = keys { key });
+opcodes!(PutStaged<'a> = opcode(ACROSS_GROUPS, PUT_STAGED));
+bindings!(PutStaged<'_> { expiry: Expiry });
+owned_form!(StagedId);
+
+impl<'a> BorrowedForm<'a> for PutStaged<'a> {
+    fn encode(&self, out: &mut Vec<u8>) {
+        let (expiry, millis) = self.expiry.split();
+        out.extend([ACROSS_GROUPS, PUT_STAGED, self.event, expiry]);
+        ((self.key, *self.id), (self.len, self.weight)).encode(out);
+        millis.iter().for_each(|millis| millis.encode(out));
+    }
+
+    fn decode(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
+        let (_opcode, (event, expiry)) = <((u8, u8), (u8, u8))>::decode(reader)?;
+        let ((key, id), (len, weight)) = BorrowedForm::decode(reader)?;
+        if usize::from(event) >= EVENTS.len() {
+            return Err(Malformed("event"));
+        }
+        Ok(PutStaged { key, id, len, weight, expiry: Expiry::join(expiry, reader)?, event })
+    }
+}
+
+impl<'a> Operation<'a> for PutStaged<'a> {
+    access!(Write by store);
+
+    fn properties(&self) -> Properties {
+        // `maxmemory` has judged the first part. By now the value itself may have filled the node.
+        Properties::new(Level::STAGED_VALUES, AMPLIFIES)
+    }
+
+    fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
+        let size = Size { len: self.len, count: self.len / 2, weight: self.weight };
+        // The sum cuts figures that no value can have.
+        estimate.replace(self.key, Size::default() + size)
     }
 }

@@ -13,7 +13,7 @@ pub use cluster::{ChangeMembers, ChangeUser, Foreign, Group};
 pub(super) use eviction::EVICTION;
 pub use eviction::{Evict, SetEvictionPolicy};
 pub use follow::{Follow, FollowStep, SourceBatch};
-pub use groups::{Boundary, Put};
+pub use groups::{Boundary, Put, PutStaged};
 pub use replication::{DeleteExpired, Merge};
 pub use scripted::Scripted;
 pub use transaction::{Exec, Watch};

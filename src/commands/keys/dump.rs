@@ -93,6 +93,45 @@ impl<'a> CollectionQuery<'a> for Dump {
     }
 }
 
+/// Reads the source of COPY or RENAME across groups → the outcome of [`Dump`], or `Done` if the
+/// value is heavier than this and must travel in parts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DumpUpTo {
+    pub weight_max: u64,
+}
+
+encoding!(DumpUpTo = 90 { weight_max });
+bindings!(DumpUpTo {});
+
+impl DumpUpTo {
+    /// The command that reads the value of a key.
+    pub fn of(key: &[u8], weight_max: u64) -> Command<'_> {
+        Query::from(DumpUpTo { weight_max }).at(key, Kind::Hash)
+    }
+}
+
+impl<'a> CollectionQuery<'a> for DumpUpTo {
+    fn properties(&self) -> QueryProperties {
+        QueryProperties { level: Level::STAGED_VALUES, ..QueryProperties::SHORT }
+    }
+
+    fn work(&self, _: &[u8], _: &Estimate<'a, impl Sizes>) -> u64 {
+        0
+    }
+
+    fn answer(&self, found: Queried<'_>) -> Ran {
+        if found.record.is_some_and(|record| record.value_weight() as u64 > self.weight_max) {
+            return Ok(Outcome::Done);
+        }
+        found.without_expired(|found| Ok(any_value(found.record)))
+    }
+
+    /// Fields take their expiries along, so one that expires meanwhile does not spoil the copy.
+    fn fields(&self) -> Option<Vec<&'a [u8]>> {
+        Some(Vec::new())
+    }
+}
+
 fn restore(args: Args<'_>) -> Parsed<'_> {
     let (mut replace, mut is_absolute, mut index) = (false, false, 4);
     // IDLETIME and FREQ exclude each other, as in Redis.

@@ -11,7 +11,7 @@ mod scan;
 
 pub use databases::{FlushAll, FlushDb, SwapDb};
 pub use del::{Del, Exists};
-pub use dump::{Dump, Restore};
+pub use dump::{Dump, DumpUpTo, Restore};
 pub use expire::{Expire, Ttl};
 pub use key_range::KeyRange;
 pub use object::{ObjectFreq, Type};

@@ -82,6 +82,8 @@ pub(super) enum TransactionCall {
     Steps(u64),
     /// A request of the attempt with this number to this group.
     Branch(u64, GroupId),
+    /// No attempt waits for its end.
+    Unawaited,
 }
 
 /// The purpose of a call for listeners.

@@ -23,6 +23,7 @@ use super::parked_calls::ParkedCalls;
 use super::scatter_read::ScatterRead;
 use super::scatter_search::definitions;
 use super::script_cache;
+use super::transactions::exports::Exports;
 use super::transactions::participant;
 use super::watchers::Watchers;
 use crate::clock::Now;
@@ -33,7 +34,7 @@ use crate::service::write_chunks::{CHUNK_WORK_MAX, Withheld, work_done};
 use crate::service::{Answer, Request, RequestHandle, SearchEnd, SearchJob, Share, Ticket};
 use crate::store::{AppliedSizes, ServedSizes, Verdict, verdict};
 use crate::types::groups::{
-    ForeignId, GROUPS_MAX, Group, GroupStep, Ownership, SlotSet, TransactionId,
+    ForeignId, GROUPS_MAX, Group, GroupStep, Ownership, SlotSet, StagedId, TransactionId,
 };
 use crate::types::{Failure, Key, KeyState, Level, Outcome, Rejected, Unknown};
 
@@ -55,6 +56,7 @@ pub(super) struct Gateway {
     pub replies: KeptReplies,
     parked: ParkedCalls<(Origin, Then)>,
     pub backups: Member,
+    exports: Exports,
     pub listeners: ListenSource,
     library_repeats: LibraryRepeats,
     last_ticket: Ticket,
@@ -77,6 +79,7 @@ enum Then {
     Outcomes(Withheld, Vec<Rendering>),
     Read(Bytes, Reading, Vec<Rendering>),
     Execute(Execute),
+    Export(StagedId, Execute),
     Validate(TransactionId, Vec<(Key, KeyState)>),
     ScatterRead(SlotSet, Bytes, Reading),
     Scripts(Vec<Vec<u8>>),
@@ -186,12 +189,6 @@ impl Gateway {
             Call::ReadPastLocks(commands) => {
                 self.read(cx, origin, Then::Read(commands, Reading::PastLocks, Vec::new()), true)
             }
-            Call::Execute { execute, is_fresh } => {
-                self.read(cx, origin, Then::Execute(execute), is_fresh)
-            }
-            Call::Validate { holder, read_set } => {
-                self.ask(cx, origin, Request::Read, Then::Validate(holder, read_set))
-            }
             Call::Survey { slots, command } => {
                 let then = Then::ScatterRead(slots, command, Reading::Strong);
                 self.ask(cx, origin, Request::Read, then)
@@ -241,6 +238,29 @@ impl Gateway {
             }
             Call::MoveProgress => Some(Body::MoveProgress(cx.hints.meter.progress(cx.node.now()))),
             Call::Drain { freeze, slots } => Some(Body::Done(cx.node.drain(freeze, slots))),
+            call => self.serve_coordinator(cx, origin, call),
+        }
+    }
+
+    /// Begins to serve a call of a transaction's coordinator.
+    fn serve_coordinator(
+        &mut self,
+        cx: &mut Context<'_>,
+        origin: Origin,
+        call: Call,
+    ) -> Option<Body> {
+        match call {
+            Call::Execute { execute, is_fresh } => {
+                self.read(cx, origin, Then::Execute(execute), is_fresh)
+            }
+            Call::Validate { holder, read_set } => {
+                self.ask(cx, origin, Request::Read, Then::Validate(holder, read_set))
+            }
+            Call::Export { id, execute } => {
+                self.ask(cx, origin, Request::Read, Then::Export(id, execute))
+            }
+            Call::ReadPart { id, offset } => Some(self.exports.part(cx, id, offset)),
+            Call::EndExport(id) => Some(self.exports.end(id)),
             _ => Some(Body::Refused(NONSENSE.into())),
         }
     }
@@ -456,6 +476,7 @@ impl Gateway {
                 }
                 (ahead, cx.settings.request_timeout)
             }
+            Then::Export(id, execute) => return Some(self.exports.begin(cx, *id, execute)),
             Then::Validate(holder, read_set) => {
                 let validated = participant::validate(store, *holder, read_set);
                 return Some(validated.map_or_else(Body::Setback, |()| Body::Done(true)));
@@ -504,6 +525,7 @@ impl Gateway {
         cx.offers.tick(now);
         self.replies.tick(cx, now);
         self.backups.tick(cx);
+        self.exports.tick(now);
         self.watchers.tick(cx.node).into_iter().for_each(|(it, body)| respond(cx, it, body));
         self.listeners.tick(cx).into_iter().for_each(|(it, body)| respond(cx, it, body));
         if let Some((origin, mut read)) = self.scatter_reads.pop_front() {

@@ -205,6 +205,14 @@ impl Hints {
         heard.or_else(|| self.layout.as_ref()?.id_of(group))
     }
 
+    /// The address of a member of another group.
+    pub fn address_of(&self, group: GroupId, node: NodeId) -> Option<&str> {
+        let heard = self.heard(group).map(|(_, heard)| &heard.report.group);
+        let known = heard.or_else(|| self.layout.as_ref()?.groups.get(&group))?;
+        let member = known.members.iter().find(|(id, address)| *id == node && !address.is_empty());
+        member.map(|(_, address)| address.as_str())
+    }
+
     /// The id of a group's log, and the addresses of its members in the order to try.
     pub fn members(&self, now: Now, group: GroupId) -> Option<(u64, Vec<String>)> {
         let heard = self.heard(group).map(|(_, heard)| heard);

@@ -10,7 +10,8 @@ use crate::service::search::Share;
 use crate::service::speculation::Executed;
 use crate::store::Resolution;
 use crate::types::groups::{
-    ForeignId, GossipReport, Group, Layout, Owner, SlotMap, SlotRange, SlotSet, TransactionId,
+    ForeignId, GossipReport, Group, Layout, Owner, SlotMap, SlotRange, SlotSet, StagedId,
+    TransactionId, ValuePart,
 };
 use crate::types::{
     Awaited, Failure, GroupId, Index, Key, KeyState, Level, NodeId, Outcome, Publication, Rejected,
@@ -79,6 +80,13 @@ pub enum Call {
     /// → `Done`, or `Setback`. After a ReadIndex these keys must have these states, and no lock but
     /// that of `holder`. From level 8 on
     Validate { holder: TransactionId, read_set: Vec<(Key, KeyState)> },
+    /// → `Exporter`, or `Setback`. After a ReadIndex the member executes a branch, and keeps the
+    /// value that its last command returns. From level 9 on
+    Export { id: StagedId, execute: Execute },
+    /// → `Part`, or `Setback`. The next part of a value that this very member keeps
+    ReadPart { id: StagedId, offset: u64 },
+    /// → `Done`. The member drops that value
+    EndExport(StagedId),
     /// `Read` for an eventual session of another node: it waits for a ReadIndex, but for no lock.
     /// From level 8 on
     ReadPastLocks(Bytes),
@@ -142,6 +150,8 @@ pub enum Setback {
     Elsewhere,
     /// A group has refused it, or has not answered.
     Failed(Failure),
+    /// Other requests hold the working memory of a node. From level 9 on.
+    NoMemory,
 }
 
 impl Setback {
@@ -151,8 +161,12 @@ impl Setback {
 
     /// The failure of a request whose last attempt has ended so. It is certainly not done.
     pub(super) fn when_overdue(self) -> Failure {
-        let is_unserved = matches!(self, Setback::Elsewhere | Setback::Failed(_));
-        Failure::Unserved(if is_unserved { Rejected::NoOwner } else { Rejected::Locked }.into())
+        let reason = match self {
+            Setback::Elsewhere | Setback::Failed(_) => Rejected::NoOwner,
+            Setback::Changed | Setback::Overtaken | Setback::Stuck => Rejected::Locked,
+            Setback::NoMemory => Rejected::Busy,
+        };
+        Failure::Unserved(reason.into())
     }
 }
 
@@ -184,6 +198,8 @@ pub enum Body {
     Unserved(Unserved),
     Executed(Box<Executed>),
     Setback(Setback),
+    Exporter(NodeId),
+    Part(ValuePart),
     /// The keys that have elements, and those that the group does not serve. Their watches end.
     Elements {
         filled: Vec<(Key, Counts)>,
@@ -324,6 +340,9 @@ byte_form!(enum Call {
     71 Validate { holder, read_set },
     72 ReadPastLocks(commands),
     73 ScatterReadPastLocks { slots, command },
+    74 Export { id, execute },
+    75 ReadPart { id, offset },
+    76 EndExport(id),
     80 AwaitElements { is_first, changes },
     81 Scripts(names),
     85 Listen(call),
@@ -342,7 +361,9 @@ byte_form!(enum Call {
 });
 byte_form!(struct WantsChange { key, wants });
 byte_form!(struct Execute { holder, commands, time, copies });
-byte_form!(enum Setback { 0 Changed, 1 Overtaken, 2 Stuck, 3 Elsewhere, 4 Failed(failure) });
+byte_form!(enum Setback {
+    0 Changed, 1 Overtaken, 2 Stuck, 3 Elsewhere, 4 Failed(failure), 5 NoMemory,
+});
 byte_form!(struct Response { body, owners });
 byte_form!(enum Body {
     0 Outcomes(outcomes),
@@ -354,6 +375,8 @@ byte_form!(enum Body {
     6 Unserved(unserved),
     70 Executed(report),
     71 Setback(setback),
+    74 Exporter(node),
+    75 Part(part),
     80 Elements { filled, elsewhere },
     81 Scripts(texts),
     85 Listened(reply),

@@ -45,7 +45,7 @@ const PASSES_MAX: u32 = 5;
 
 /// A destination that is full writes a snapshot, which frees its log. It gets the time that the
 /// copy takes at this many bytes a microsecond, beyond the time-out of a request.
-const SNAPSHOT_BYTES_PER_MICRO: u64 = 10;
+pub(super) const SNAPSHOT_BYTES_PER_MICRO: u64 = 10;
 
 /// An order that is under way ends for lack of space only after this many failed attempts.
 const SHORTAGES_MAX: u32 = 7;

@@ -55,6 +55,8 @@ pub struct GroupSettings {
     pub portion_bytes: u64,
     /// The most bytes of a copy in one entry.
     pub chunk_bytes: usize,
+    /// A transaction brings a heavier value to another group in parts of `chunk_bytes`.
+    pub short_value_bytes: usize,
     /// The longest time for which a backup holds back the writes of a group.
     pub hold_lease: Duration,
 }
@@ -83,6 +85,7 @@ impl GroupSettings {
             portion_records: 10_000,
             portion_bytes: 4 << 20,
             chunk_bytes: 256 << 10,
+            short_value_bytes: 1 << 20,
             hold_lease: Duration::from_millis(80),
         }
     }

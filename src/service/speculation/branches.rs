@@ -5,6 +5,7 @@
 //! earlier writes to them. So a call is named by its bytes and by the latest of those writes, and
 //! its outcome holds in every later run that makes the same call.
 
+mod long_values;
 #[cfg(test)]
 mod tests;
 mod waiting;
@@ -15,8 +16,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use self::long_values::Staging;
+pub use self::long_values::{LongValue, ValueOrigin, ValueSource};
 use self::waiting::Waiting;
 use super::clock_readings::ClockReadings;
+use super::memory::{AttemptMemory, COMMAND_COPIES};
 use super::stage::{BranchStage, Effect};
 use crate::codec::byte_form;
 use crate::commands::{COMMAND_WORK_MAX, Command, Estimate, MSetEx, Query, Set, When};
@@ -83,6 +87,8 @@ pub struct Branches {
     /// The encoded commands that rebuild some keys. They only improve the guesses.
     copies: BTreeMap<Key, Bytes>,
     bytes: usize,
+    pub memory: AttemptMemory,
+    staging: Option<Staging>,
     /// The reply to TIME. A script that makes keys of it must get the same in each run.
     pub time: Option<Reply>,
     /// The results of `os.clock`, for the same reason.
@@ -134,6 +140,8 @@ impl Branches {
     pub fn new(store: Arc<Store>, owners: SlotMap<Owner>, clock: UnixTime) -> Branches {
         let (calls, positions, states, times, copies, bytes, time) = Default::default();
         Branches {
+            memory: AttemptMemory::new(store.working_memory()),
+            staging: None,
             store,
             owners,
             local: None,
@@ -182,12 +190,18 @@ impl Branches {
 
     /// The outcome of a command whose keys are all in this group, or a guess.
     pub(super) fn call(&mut self, group: GroupId, command: &Command<'_>) -> Outcome {
+        // The attempt ends after this run, which must not take more memory.
+        if self.memory.lack().is_some() {
+            self.run.has_guessed = true;
+            return Outcome::OUT_OF_MEMORY;
+        }
         let mut writes = Vec::new();
         command.for_each_key(&mut |key| writes.push(self.run.keys.get(key).copied().unwrap_or(0)));
         let (encoded, next) = (Bytes::from(command.to_vec()), self.calls.len());
         let position = *self.positions.entry((encoded.clone(), writes.clone())).or_insert(next);
         if position == next {
             self.bytes += encoded.len() + CALL_BYTES;
+            self.memory.add(COMMAND_COPIES * encoded.len() + CALL_BYTES);
             self.calls.push(Call { group, command: encoded, writes, result: None });
         }
         self.run.called.push(position);
@@ -286,6 +300,7 @@ impl Branches {
         }
         let (position, result) = latest?;
         self.bytes += result.0.weight();
+        self.memory.add(result.0.copied_bytes());
         self.calls[position].result = Some(result);
         self.times.insert(own, time);
         Some(local)
@@ -347,7 +362,8 @@ impl Branches {
         wanted
     }
 
-    fn has_all_outcomes(&self) -> bool {
+    /// True if the current run has neither guessed nor waits.
+    pub(super) fn has_all_outcomes(&self) -> bool {
         !self.has_guessed() && !self.is_waiting()
     }
 
@@ -394,10 +410,13 @@ impl Branches {
             // An earlier run may have gone on with the first outcome, so that one stays.
             if let missing @ None = &mut self.calls[*position].result {
                 self.bytes += result.0.weight();
+                self.memory.add(result.0.copied_bytes());
                 *missing = Some(result);
             }
         }
-        self.bytes += copies.iter().map(|(_, copy)| copy.len()).sum::<usize>();
+        let copied: usize = copies.iter().map(|(_, copy)| copy.len()).sum();
+        self.bytes += copied;
+        self.memory.add(copied);
         self.copies.extend(copies);
         Ok(())
     }

@@ -3,13 +3,25 @@
 //! A command that only moves or counts elements [splits](crate::commands::Operation::split) into
 //! commands on one key, so no collection travels for it. Any other one needs whole values: the
 //! coordinator fetches them, runs the command on a scratch keyspace, and puts the results.
+//! A long result travels in parts. COPY and RENAME do not even fetch a long value: they run on a
+//! placeholder, and the parts come from the source.
 
 use std::collections::BTreeMap;
 
-use super::branches::Branches;
-use crate::commands::{Command, Dump, Event, Exec, Exists, Headroom, Move, Put, Scripted, Ttl};
+use super::branches::{Branches, ValueOrigin, ValueSource};
+use super::memory::COMMAND_COPIES;
+use crate::commands::{
+    Command, Dump, DumpUpTo, Event, Exec, Exists, Headroom, Move, Put, Scripted, Ttl,
+};
 use crate::store::Scratch;
 use crate::types::{Failure, Key, KeyState, Outcome, Record, UnixTime, Value};
+
+/// The values of a command's keys.
+struct Fetched {
+    scratch: Scratch,
+    /// The long source of a COPY or RENAME. `scratch` has a placeholder for it.
+    long_source: Option<ValueSource>,
+}
 
 impl Branches {
     /// Runs a command that MULTI may hold, or an EXEC. The outcome may be a guess.
@@ -57,42 +69,66 @@ impl Branches {
     /// Runs a command on copies of its values.
     fn compute(&mut self, command: &Command<'_>) -> Outcome {
         // At time 0 nothing expires: the owners have decided which keys exist.
-        let mut scratch = Scratch::new(UnixTime(0));
-        let before = match self.fetch_keys(command, &mut scratch) {
+        let mut fetched = Fetched { scratch: Scratch::new(UnixTime(0)), long_source: None };
+        let first_read = self.called().len();
+        let before = match self.fetch_keys(command, &mut fetched) {
             Ok(before) => before,
             Err(failure) => return Outcome::Failed(failure),
         };
-        let outcome = scratch.run(&self.store, command);
+        let Fetched { mut scratch, mut long_source } = fetched;
+        let (reads, store) = (first_read..self.called().len(), &self.store);
+        let outcome = self.memory.compute(&mut |room| scratch.run_within(store, command, room));
         for (key, before) in before {
             let is_written =
                 |it: &&Record| before.as_ref().map(Record::address) != Some(it.address());
-            if let Some(record) = scratch.get(&key).filter(is_written) {
-                let value = record.share_value().or_else(|| record.share_object());
-                let put = Put::encoded(scratch.event(), &key, value.as_ref(), record.deadline());
-                Command::decode_all(&put).flatten().for_each(|put| drop(self.run(put)));
+            let Some(record) = scratch.get(&key).filter(is_written) else { continue };
+            let is_long =
+                self.short_bytes_max(&[&key[..]]).is_some_and(|max| record.value_weight() > max);
+            let source = long_source.take_if(|_| record.has_value());
+            match source.or_else(|| is_long.then(|| ValueSource::Computed(record.clone()))) {
+                Some(source) => {
+                    let reads = self.called()[reads.clone()].to_vec();
+                    let origin = ValueOrigin { command: command.to_vec(), key, reads };
+                    self.put_long(scratch.event(), record, origin, source);
+                }
+                None => self.put(scratch.event(), record),
             }
         }
         outcome
     }
 
-    /// Brings the keys of a command into `scratch`. Returns the record of each key that it names.
+    /// Writes a record by one command that holds its whole value.
+    fn put(&mut self, event: Event, record: &Record) {
+        let weight = record.value_weight();
+        // The next run counts instead. By then this node may know that the group takes parts.
+        if !self.has_all_outcomes() && weight > self.store.working_memory().small_bytes() {
+            return;
+        }
+        if self.memory.admits(COMMAND_COPIES * weight) {
+            let value = record.share_value().or_else(|| record.share_object());
+            let put = Put::encoded(event, record.key(), value.as_ref(), record.deadline());
+            Command::decode_all(&put).flatten().for_each(|put| drop(self.run(put)));
+        }
+    }
+
+    /// Fetches the keys of a command. Returns the record of each key that it names.
     fn fetch_keys(
         &mut self,
         command: &Command<'_>,
-        scratch: &mut Scratch,
+        Fetched { scratch, long_source }: &mut Fetched,
     ) -> Result<BTreeMap<Key, Option<Record>>, Failure> {
         let mut named = BTreeMap::<&[u8], usize>::new();
         command.for_each_key(&mut |key| *named.entry(key).or_default() += 1);
         let footprint = command.footprint();
-        let replaced = match command {
-            Command::Move(Move { to, .. }) => Some(*to),
-            _ => footprint.destination.filter(|_| !footprint.reads_destination),
+        let (replaced, weight_max) = match *command {
+            Command::Move(Move { from, to, .. }) => (Some(to), self.short_bytes_max(&[from, to])),
+            _ => (footprint.destination.filter(|_| !footprint.reads_destination), None),
         };
         for (&key, &count) in &named {
             // Of a value that is replaced it only matters whether there is one.
             if replaced == Some(key) && count == 1 {
                 if self.run(Exists { keys: vec![key] }.into()) == Outcome::Integer(1) {
-                    self.copy(scratch, key, &Value::from([]), None);
+                    scratch.insert(key, &Value::from([]), None);
                 }
                 continue;
             }
@@ -100,13 +136,27 @@ impl Branches {
                 Outcome::Lifetime(lifetime) => lifetime.deadline,
                 _ => None,
             };
-            self.fetch(scratch, key, expiry)?;
+            let read = weight_max.map_or(Dump::of(key), |max| DumpUpTo::of(key, max as u64));
+            match self.fetch(read)? {
+                Outcome::Value(value) | Outcome::Object(value) => {
+                    scratch.insert(key, &value, expiry)
+                }
+                Outcome::Done => {
+                    scratch.insert(key, &Value::from([]), expiry);
+                    *long_source = Some(self.stored_value(key));
+                }
+                _ => {}
+            }
         }
         if let Command::Sort(sort) = command {
             // Only sorting finds the keys that the patterns name.
-            sort.sorted(Headroom::UNLIMITED, &mut |key, _| {
-                if scratch.get(key).is_none() {
-                    self.fetch(scratch, key, None)?;
+            let headroom = Headroom(self.store.working_memory().max() as u64);
+            sort.sorted(headroom, &mut |key, _| {
+                if scratch.get(key).is_none()
+                    && let Outcome::Value(value) | Outcome::Object(value) =
+                        self.fetch(Dump::of(key))?
+                {
+                    scratch.insert(key, &value, None);
                 }
                 Ok(scratch.get(key).cloned())
             })?;
@@ -114,25 +164,16 @@ impl Branches {
         Ok(named.into_keys().map(|key| (key.into(), scratch.get(key).cloned())).collect())
     }
 
-    fn fetch(
-        &mut self,
-        scratch: &mut Scratch,
-        key: &[u8],
-        expiry: Option<UnixTime>,
-    ) -> Result<(), Failure> {
-        match self.run(Dump::of(key)) {
-            _ if self.is_too_large() => return Err(Failure::TransactionTooLarge),
-            Outcome::Value(value) | Outcome::Object(value) => {
-                self.copy(scratch, key, &value, expiry)
+    /// The outcome of a read of a whole value.
+    fn fetch(&mut self, read: Command<'_>) -> Result<Outcome, Failure> {
+        match self.run(read) {
+            _ if self.is_too_large() => Err(Failure::TransactionTooLarge),
+            // The scratch keyspace copies a string that is not in chunks.
+            Outcome::Value(it) if !it.record().is_chunked() && !self.memory.admits(it.len()) => {
+                Err(Failure::OUT_OF_MEMORY)
             }
-            Outcome::Failed(failure) => return Err(failure),
-            _ => {}
+            Outcome::Failed(failure) => Err(failure),
+            outcome => Ok(outcome),
         }
-        Ok(())
-    }
-
-    fn copy(&self, scratch: &mut Scratch, key: &[u8], value: &Value, expiry: Option<UnixTime>) {
-        let put = Put::encoded(Event::Restore, key, Some(value), expiry);
-        Command::decode_all(&put).flatten().for_each(|put| drop(scratch.run(&self.store, &put)));
     }
 }

@@ -11,14 +11,17 @@
 //! | file | idea |
 //! |---|---|
 //! | `branches` | the commands for each group, and the outcomes that are known |
+//! | `branches/long_values` | the values that travel in parts |
 //! | `branches/waiting` | whether a script waits for an outcome, or gets a guess |
 //! | `clock_readings` | `os.clock` gives each run the same times |
 //! | `crossing` | a command or a MULTI whose keys are in several groups |
+//! | `memory` | the working memory of an attempt |
 //! | `stage` | a member executes the commands for its group |
 
 mod branches;
 mod clock_readings;
 mod crossing;
+mod memory;
 mod stage;
 
 use std::fmt;
@@ -26,7 +29,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-pub use self::branches::{Branches, Executed};
+pub use self::branches::{Branches, Executed, LongValue, ValueSource};
+pub use self::memory::MemoryLack;
 pub use self::stage::{BranchStage, StageError};
 use crate::commands::Command;
 use crate::protocol::{Job, JobEnd};

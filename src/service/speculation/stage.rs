@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::codec::byte_form;
 use crate::commands::{Command, Exec, Exists, Scope};
 use crate::store::{OptimisticTransaction, Store, WorkBudget};
-use crate::types::{Failure, Key, KeyState, Level, Outcome, UnixTime};
+use crate::types::{Failure, Key, KeyState, Level, Outcome, Reserved, UnixTime, WorkingMemory};
 
 /// What the log needs to repeat a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,13 +36,21 @@ pub enum StageError {
 pub struct BranchStage {
     transaction: OptimisticTransaction,
     budget: WorkBudget,
+    memory: Arc<WorkingMemory>,
+    reserved: Reserved,
 }
 
 impl BranchStage {
     /// An empty stage. The same commands at the same `time` have the same outcomes.
     pub fn at(store: &Arc<Store>, time: UnixTime) -> BranchStage {
         let transaction = OptimisticTransaction::at(Arc::clone(store), time);
-        BranchStage { transaction, budget: WorkBudget::default() }
+        let memory = Arc::clone(store.working_memory());
+        BranchStage {
+            transaction,
+            budget: WorkBudget::default(),
+            reserved: memory.count(0),
+            memory,
+        }
     }
 
     /// Executes a command, whose byte form is `encoded`.
@@ -61,12 +69,29 @@ impl BranchStage {
         if self.transaction.bytes() > OptimisticTransaction::BYTES_MAX {
             return Err(StageError::Failed(Failure::TransactionTooLarge));
         }
+        // This member lags, or recovery has dropped the value.
+        if matches!(command, Command::PutStaged(_)) && outcome != Outcome::Done {
+            return Err(StageError::Changed);
+        }
+        self.reserve()?;
         let effect = match self.transaction.written_since(before) {
             [] => Effect::None,
             written if written == encoded => Effect::Same,
             written => Effect::Rewritten(Bytes::copy_from_slice(written)),
         };
         Ok((outcome, effect))
+    }
+
+    /// Reserves the values that the commands have computed. Their own bytes are here twice, as
+    /// writes and as values, and were reserved with their request.
+    fn reserve(&mut self) -> Result<(), StageError> {
+        let bytes = self.transaction.bytes().saturating_sub(2 * self.transaction.written().len());
+        let more = bytes.saturating_sub(self.reserved.bytes());
+        if bytes > self.memory.small_bytes() && more > self.memory.free_with_spare() {
+            return Err(StageError::Failed(Failure::OUT_OF_MEMORY));
+        }
+        self.reserved.resize(bytes);
+        Ok(())
     }
 
     fn run(&mut self, command: Command<'_>) -> Result<Outcome, StageError> {

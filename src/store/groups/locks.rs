@@ -14,6 +14,7 @@ use parking_lot::RwLock;
 
 use super::foreign::ForeignRequests;
 use super::read_guard::{Guarded, ReadGuard};
+use super::staged::StagedValues;
 use crate::codec::{ByteForm, Malformed, Reader, byte_form};
 use crate::commands::{Command, Exec};
 use crate::store::Store;
@@ -36,10 +37,11 @@ pub struct Locks {
     pub(super) next_position: u64,
     /// Until this time of the log no transaction gets a first lock, because a flush waits.
     pub(super) closed_until: UnixTime,
-    /// The bytes that the writes of each prepared transaction will add, unless they add none.
+    /// The bytes that each transaction has staged, or will add by its prepared writes. Never 0.
     reservations: BTreeMap<TransactionId, u64>,
     /// Their sum.
     reserved: u64,
+    pub(super) staged: StagedValues,
     /// Follows from `holders`. No decision depends on the order of its keys.
     queues: HashMap<Key, Vec<TransactionId>>,
     /// About the memory of `holders` and `queues`.
@@ -81,6 +83,8 @@ pub struct OpenTransaction {
     pub peers: Vec<Participant>,
     /// True if this group keeps its writes.
     pub is_prepared: bool,
+    /// True if this group keeps parts of a long value for it.
+    pub has_staged: bool,
     /// Grows with each sign of life from its coordinator.
     pub renewals: u64,
 }
@@ -108,6 +112,10 @@ impl ByteForm for Locks {
         if !self.reservations.is_empty() {
             self.reservations.put(out);
         }
+        // Each staged value has a reservation.
+        if !self.staged.is_empty() {
+            self.staged.put(out);
+        }
     }
 
     fn take(reader: &mut Reader<'_>) -> Result<Locks, Malformed> {
@@ -121,6 +129,9 @@ impl ByteForm for Locks {
             locks.reservations = ByteForm::take(reader)?;
             let sum = locks.reservations.values().copied().try_fold(0, u64::checked_add);
             locks.reserved = sum.filter(|sum| *sum > 0).ok_or(Malformed("reservations"))?;
+        }
+        if !reader.is_empty() {
+            locks.staged = ByteForm::take(reader)?;
         }
         Ok(locks)
     }
@@ -192,6 +203,7 @@ impl Locks {
             decider: holder.decider,
             peers: holder.prepared.as_ref().map(|it| it.peers.clone()).unwrap_or_default(),
             is_prepared: holder.prepared.is_some(),
+            has_staged: self.staged.weight_of(*id) > 0,
             renewals: holder.renewals,
         };
         self.holders.iter().map(open).collect()
@@ -207,6 +219,11 @@ impl Locks {
     /// True if a transaction holds locks here, or waits for them.
     pub fn is_open(&self, id: TransactionId) -> bool {
         self.holders.contains_key(&id)
+    }
+
+    /// True if this group keeps parts of a long value.
+    pub fn has_staged(&self) -> bool {
+        !self.staged.is_empty()
     }
 
     /// True if a key in one of these slots is locked.

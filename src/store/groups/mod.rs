@@ -10,6 +10,7 @@
 //! | `copy_stream`, `copy_reader` | write and read those bytes |
 //! | `foreign` | the requests of other groups, each done once |
 //! | `locks` | the keys that transactions have locked, and their decisions |
+//! | `staged` | the long values that transactions bring in parts |
 //! | `read_guard` | checks that no thread takes a read lock twice |
 //! | `transactions` | applies the steps of transactions across groups |
 //!
@@ -23,6 +24,7 @@ mod copy_stream;
 mod foreign;
 mod locks;
 mod read_guard;
+mod staged;
 mod steps;
 mod transactions;
 mod verdict;
@@ -148,6 +150,15 @@ impl GroupsSnapshot {
     /// Calls `put` with the copy, in pieces for [`GroupsSnapshot::take_piece`].
     pub fn write_pieces<E>(&self, put: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
         self.arrived.write_pieces(put)
+    }
+
+    /// Calls `put` with the staged values, in pieces for [`GroupsSnapshot::take_staged`].
+    pub fn write_staged<E>(&self, put: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
+        self.locks.staged.write_pieces(put)
+    }
+
+    pub fn take_staged(&mut self, piece: &[u8]) -> Result<(), Malformed> {
+        self.locks.staged.take_piece(piece)
     }
 
     pub fn take_piece(&mut self, piece: &[u8]) -> Result<(), Malformed> {

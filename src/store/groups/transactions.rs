@@ -2,17 +2,18 @@
 //! refused, or joins a queue.
 
 use std::collections::BTreeMap;
-use std::mem;
+use std::{iter, mem};
 
 use super::locks::{Holder, Locks, Prepared};
 use crate::codec::Malformed;
-use crate::commands::{Command, Keyspace, Records};
+use crate::commands::{Command, Keyspace, PutStaged, Records};
 use crate::store::apply::{Batch, keep_ahead};
 use crate::store::slot::slot_number;
 use crate::types::groups::{
-    Action, Branch, ForeignId, Ownership, Participant, TransactionId, TransactionStep,
+    Action, Branch, ForeignId, Ownership, Participant, StagedId, TransactionId, TransactionStep,
+    ValuePart,
 };
-use crate::types::{Key, KeyState, Outcome, Record, RequestId, UnixTime};
+use crate::types::{Failure, Key, KeyState, Outcome, Record, RequestId, UnixTime};
 
 /// A flush that has met a lock keeps new transactions out for this long. It is repeated sooner.
 const CLOSED_MILLIS: u64 = 200;
@@ -23,6 +24,16 @@ impl Batch<'_> {
         &mut self,
         step: &TransactionStep,
     ) -> Result<Outcome, Malformed> {
+        let (limit, staged) = (self.limit, self.store.hold_locks().staged.weight_of(step.id));
+        if staged > 0 && !matches!(step.action, Action::Stage { .. }) {
+            self.limit = self.limit_beside(staged);
+        }
+        let outcome = self.take_action(step);
+        self.limit = limit;
+        outcome
+    }
+
+    fn take_action(&mut self, step: &TransactionStep) -> Result<Outcome, Malformed> {
         let (TransactionStep { id, floor, action }, locks) = (step, &self.store.groups.locks);
         let name = ForeignId { group: id.log, request: id.request, floor: *floor };
         Ok(match action {
@@ -33,6 +44,10 @@ impl Batch<'_> {
                 Outcome::Nil
             }
             Action::Lock { decider, keys } => self.lock(name, *id, *decider, keys),
+            Action::Stage { decider, number, part, allows_oom } => {
+                let id = StagedId { transaction: *id, number: *number };
+                self.stage_part(name, id, *decider, part, *allows_oom)
+            }
             Action::Renew => locks.change(|locks| {
                 let renewed = locks.holders.get_mut(id).map(|holder| holder.renewals += 1);
                 renewed.map_or(Outcome::Nil, |()| Outcome::Done)
@@ -130,6 +145,59 @@ impl Batch<'_> {
         })
     }
 
+    /// Keeps the next part of a long value, and reserves its memory.
+    fn stage_part(
+        &mut self,
+        name: ForeignId,
+        id: StagedId,
+        decider: Participant,
+        part: &ValuePart,
+        allows_oom: bool,
+    ) -> Outcome {
+        let (locks, transaction) = (&self.store.groups.locks, id.transaction);
+        let may_stage = self.knows(decider) && self.is_admitted((name, transaction), iter::empty());
+        let growth = locks.read().staged.growth_by(id, part);
+        let Some(growth) = growth.filter(|_| may_stage) else { return Outcome::Nil };
+        let awaited = locks.read().staged.awaited_weight().saturating_add(part.total_weight);
+        if !self.fits(growth) || part.offset == 0 && !self.admits_staging(awaited, allows_oom) {
+            let may_fit_later = part.offset == 0 && self.awaits_eviction();
+            return if may_fit_later { Outcome::Nil } else { Outcome::OUT_OF_MEMORY };
+        }
+        // Readers need the locks, and must not wait while the part is decoded.
+        let mut value = locks.change(|locks| locks.staged.lend(id));
+        if value.add(part, self.version()).is_err() {
+            // A stream that cannot be read ends the transaction, and not this node.
+            self.unlock(name, transaction);
+            return Outcome::Failed(Failure::Malformed);
+        }
+        locks.change(|locks| {
+            if !locks.is_open(transaction) {
+                locks.join(transaction, decider, iter::empty(), None);
+            }
+            locks.staged.insert(id, value);
+            locks.reserve(transaction, locks.staged.weight_of(transaction));
+        });
+        Outcome::Done
+    }
+
+    /// Publishes a staged value. `Nil` if this member lacks it.
+    #[cold]
+    pub(in crate::store) fn put_staged(&mut self, put: &PutStaged<'_>) -> Outcome {
+        let staged = self.store.hold_locks().staged.whole(put);
+        let Some(staged) = staged else { return Outcome::Nil };
+        put.publish(&staged, self);
+        Outcome::Done
+    }
+
+    /// True if this group has all values that these encoded effects publish. A restored one may
+    /// have lost some parts.
+    fn has_staged_values(&self, effects: &[u8]) -> bool {
+        Command::decode_all(effects).map_while(Result::ok).all(|command| match command {
+            Command::PutStaged(put) => self.store.hold_locks().staged.whole(&put).is_some(),
+            _ => true,
+        })
+    }
+
     /// Checks that a branch may take effect now. An error is the outcome of its step.
     fn check(&self, name: ForeignId, id: TransactionId, branch: &Branch) -> Result<(), Outcome> {
         let keys = || branch.read_set.iter().map(|(key, _)| key);
@@ -139,6 +207,9 @@ impl Batch<'_> {
         let is_free = |locks: &Locks| keys().all(|key| locks.ahead_of(id, key).is_empty());
         let may_run = self.is_admitted((name, id), keys()) && is_free(&self.store.hold_locks());
         if !may_run || !branch.read_set.iter().all(holds) {
+            return Err(Outcome::Nil);
+        }
+        if !self.has_staged_values(&branch.effects) {
             return Err(Outcome::Nil);
         }
         if !self.admits_effects(&branch.effects, branch.allows_oom) {
@@ -165,7 +236,9 @@ impl Batch<'_> {
             is_fenced: false,
         };
         let keys = branch.read_set.iter().map(|(key, _)| key);
-        let growth = self.reservation_for(&branch.effects);
+        // A staged value stays in memory beside the value that it will replace.
+        let staged = self.store.hold_locks().staged.weight_of(id);
+        let growth = self.reservation_for(&branch.effects).max(staged);
         self.store.groups.locks.change(|locks| {
             locks.join(id, decider, keys, Some(prepared));
             locks.reserve(id, growth);
@@ -214,10 +287,14 @@ impl Batch<'_> {
         for write in deferred.into_iter().flat_map(BTreeMap::into_values) {
             self.merge_now(write);
         }
-        self.store.groups.locks.change(|locks| {
+        let staged = self.store.groups.locks.change(|locks| {
             locks.ended.admit(name);
             locks.remove(id);
+            locks.staged.remove(id)
         });
+        for record in staged.iter().filter_map(|value| value.record()) {
+            self.ledger.garbage.add([record.clone()]);
+        }
     }
 
     /// Keeps an eventual write to a locked key for the end of the transaction. Returns the write if

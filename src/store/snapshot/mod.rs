@@ -26,10 +26,10 @@
 //! each at most 256 KiB long unless a single text or element is longer; one of *databases*, if any
 //! but 0 has records or any has a floor of its own: number u8 and floor u64 of each with such a
 //! floor, ascending; in a cluster of several groups one of *groups* (8) and the pieces of a *copy*
-//! (9) that is on its way in, and one of *locks* (12) once a transaction has come (layouts:
-//! `groups/`); one of the *source* (11, layout: `types/source.rs`), while the cluster follows one;
-//! one of *deletions* (20, layout: `deletions.rs`), if there are any; the *end*. Nothing may
-//! follow.
+//! (9) that is on its way in, one of *locks* (12) once a transaction has come, and the pieces of
+//! *staged values* (21; layouts: `groups/`); one of the *source* (11, layout: `types/source.rs`),
+//! while the cluster follows one; one of *deletions* (20, layout: `deletions.rs`), if there are
+//! any; the *end*. Nothing may follow.
 //!
 //! | record | |
 //! |---|---|
@@ -109,6 +109,7 @@ const COPY: u8 = 9;
 const SOURCE: u8 = 11;
 const LOCKS: u8 = 12;
 const DELETIONS: u8 = 20;
+const STAGED: u8 = 21;
 
 /// A section of records is closed before it would become longer than this.
 const SECTION_LEN: usize = 256 << 10;
@@ -328,6 +329,7 @@ impl Snapshot {
             if !groups.locks.is_unused() {
                 groups.locks.put(&mut content);
                 sink.section(LOCKS, &mut content)?;
+                groups.write_staged(|piece| sink.streamed_section(STAGED, |put| put(piece)))?;
             }
         }
         if let Some(source) = self.source {
@@ -410,17 +412,8 @@ impl Snapshot {
             totals.add_digest(parts.floors_digest());
             section = source.section()?;
         }
-        let mut groups = None;
-        if section == GROUPS {
-            let decoded = source.sound(decode_whole(&source.content, GroupsSnapshot::decode))?;
-            let groups = groups.insert(decoded);
-            section = source.section()?;
-            while section == COPY {
-                source.sound(groups.take_piece(&source.content))?;
-                section = source.section()?;
-            }
-            groups.locks = source.optional(&mut section, LOCKS, Locks::take)?.unwrap_or_default();
-        }
+        let groups = (section == GROUPS).then(|| read_groups(&mut source, &mut section));
+        let groups = groups.transpose()?;
         let followed = source.optional(&mut section, SOURCE, Source::take)?;
         let deletions = source.optional(&mut section, DELETIONS, Deletions::decode)?;
         if section != END {
@@ -502,4 +495,23 @@ impl fmt::Debug for Snapshot {
             .field("stats", &self.totals.stats)
             .finish_non_exhaustive()
     }
+}
+
+/// Reads the sections on groups. `section` is the kind of the current one.
+fn read_groups(
+    source: &mut SectionReader<'_>,
+    section: &mut u8,
+) -> Result<GroupsSnapshot, SnapshotError> {
+    let mut groups = source.sound(decode_whole(&source.content, GroupsSnapshot::decode))?;
+    *section = source.section()?;
+    while *section == COPY {
+        source.sound(groups.take_piece(&source.content))?;
+        *section = source.section()?;
+    }
+    groups.locks = source.optional(section, LOCKS, Locks::take)?.unwrap_or_default();
+    while *section == STAGED {
+        source.sound(groups.take_staged(&source.content))?;
+        *section = source.section()?;
+    }
+    Ok(groups)
 }

@@ -65,6 +65,8 @@ pub enum Feature {
     SuspendedScripts,
     /// Most responses between groups count as long, and are fetched in pieces.
     LongResponses,
+    /// Transfers of the bank copy values, and transactions bring all values in tiny parts.
+    StagedValues,
     /// Memory is short, and pipelines and transactions add more data at once than is free.
     Bursts,
     /// A client's transactions spend their budget of work.
@@ -96,7 +98,7 @@ impl Feature {
             Functions | WakeUps | CommitDelays | ClusterFeed | CommitBroadcasts => 2,
             Streams | FieldExpiry | Json | SuspendedScripts => 3,
             SlowScripts | Search | Eviction | UpgradeFrom8 | Removals | Tombstones | FullDisks => 5,
-            LongResponses | WorkingMemory => 4,
+            LongResponses | StagedValues | WorkingMemory => 4,
             StuckLogs | CrashLoops | HeavyTransactions => 3,
             SearchBatches => 6,
             // Many requests are refused in these runs, which leaves less for the other checks.
@@ -126,6 +128,7 @@ impl Feature {
             | Feature::LongResponses
             | Feature::WorkingMemory
             | Feature::ClusterFeed
+            | Feature::StagedValues
             | Feature::SuspendedScripts
                 if groups == 1 =>
             {

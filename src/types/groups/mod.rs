@@ -22,7 +22,9 @@ pub use layout::{Arriving, GossipReport, Group, Layout, Leaving, Order, Owner, O
 pub use removal::MetadataVersion;
 pub use slots::{SlotMap, SlotRange, SlotSet};
 pub use step::{ForeignId, GroupStep, Receipt};
-pub use transaction::{Action, Branch, Participant, TransactionId, TransactionStep};
+pub use transaction::{
+    Action, Branch, Participant, StagedId, TransactionId, TransactionStep, ValuePart,
+};
 
 use super::{Founding, GroupId, Level, NodeId, RequestId, UnixTime, Version};
 use crate::codec::byte_form;

@@ -35,6 +35,30 @@ pub struct Branch {
     pub allows_oom: bool,
 }
 
+/// Names a long value that a transaction brings to a group in parts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct StagedId {
+    /// The transaction.
+    pub transaction: TransactionId,
+    /// Its number for the value.
+    pub number: u64,
+}
+
+/// A part of a long value. The parts are a stream with one record, as in a move of slots.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ValuePart {
+    /// The length of the earlier parts.
+    pub offset: u64,
+    /// The next bytes of the stream.
+    pub bytes: Bytes,
+    /// True if the stream ends with them.
+    pub is_last: bool,
+    /// About the memory of the value up to the end of this part.
+    pub weight: u64,
+    /// The memory of the whole value.
+    pub total_weight: u64,
+}
+
 /// A step of a transaction in the log of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionStep {
@@ -72,11 +96,16 @@ pub enum Action {
     /// → `Done`. Like a `Finish` that commits, also after a `Resolve`. Only from the group's own
     /// leader, which has found a commit in another group after the loss of the decider's log
     Salvage,
+    /// → `Done`, or `OUT_OF_MEMORY`. Keeps the next part of the value with this number until the
+    /// transaction ends. It locks no key. From level 9 on
+    Stage { decider: Participant, number: u64, part: ValuePart, allows_oom: bool },
 }
 
 byte_form!(struct TransactionId { log, request });
 byte_form!(struct Participant { group, log });
 byte_form!(struct Branch { read_set, effects, allows_oom });
+byte_form!(struct StagedId { transaction, number });
+byte_form!(struct ValuePart { offset, bytes, is_last, weight, total_weight });
 byte_form!(struct TransactionStep { id, floor, action });
 byte_form!(enum Action {
     0 Lock { decider, keys },
@@ -87,4 +116,5 @@ byte_form!(enum Action {
     5 Finish { is_committed },
     6 Forget,
     7 Salvage,
+    8 Stage { decider, number, part, allows_oom },
 });

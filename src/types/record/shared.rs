@@ -84,6 +84,11 @@ impl SharedBytes {
         self.record.key()
     }
 
+    /// The record that it shares.
+    pub fn record(&self) -> &Record {
+        &self.record
+    }
+
     /// The address of its record, which tells shares of one record.
     pub fn record_address(&self) -> usize {
         self.record.address()

@@ -6,6 +6,7 @@ mod backup;
 mod balance;
 mod cluster_clients;
 mod computed;
+mod copies;
 mod export;
 mod keyspace;
 mod levels;

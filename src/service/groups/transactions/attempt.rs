@@ -7,8 +7,12 @@
 //!                 └──── no guess ───────────────┴─▶ prepare ─▶ commit ─▶ finish ─▶ forget
 //! ```
 //!
+//! A run that writes a long value is followed by a transfer, and by another run.
+//!
 //! Until it sends `commit` the coordinator may abort by itself: no other node sends one. From then
 //! on only the decider's log knows the result.
+
+mod transfer;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -17,6 +21,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use self::transfer::{Transfer, staging_groups};
 use super::queue::Batch;
 use super::steps::{Asker, Steps};
 use crate::clock::Now;
@@ -25,7 +30,9 @@ use crate::protocol::JobEnd;
 use crate::service::groups::calls::{Context, Ended, Purpose, TransactionCall};
 use crate::service::groups::message::{Body, Call, Execute, Setback};
 use crate::service::groups::node::TransactionEnd;
-use crate::service::speculation::{Branches, RUNS_BEFORE_COPIES, Speculation, Work, WorkEnd};
+use crate::service::speculation::{
+    Branches, MemoryLack, RUNS_BEFORE_COPIES, Speculation, Work, WorkEnd,
+};
 use crate::store::OptimisticTransaction;
 use crate::types::groups::{Action, Branch, Participant, TransactionId};
 use crate::types::{Failure, GroupId, Key, Outcome, Unknown, Unserved};
@@ -72,6 +79,7 @@ enum Phase {
     /// A transaction that is earlier in a queue ends.
     AwaitLock,
     Run,
+    Transfer(Box<Transfer>),
     /// Each group executes these calls.
     Execute(BTreeMap<GroupId, Vec<usize>>),
     Validate,
@@ -108,6 +116,8 @@ pub(super) struct Attempt {
     holders: BTreeSet<GroupId>,
     prepared: Vec<Participant>,
     renewed_at: Now,
+    /// True once a group has taken a part of a long value.
+    has_staged: bool,
 }
 
 /// `Ok(None)`: the attempt has begun its next phase.
@@ -116,7 +126,9 @@ type Progress = Result<Option<Conclusion>, Setback>;
 impl Attempt {
     pub fn new(cx: &Context<'_>, id: TransactionId, mut batch: Batch) -> Attempt {
         let store = Arc::clone(cx.node.store());
-        let branches = Branches::new(store, cx.hints.owners(), cx.node.clock());
+        let mut branches = Branches::new(store, cx.hints.owners(), cx.node.clock());
+        branches.allow_staging(id, cx.settings.short_value_bytes, staging_groups(cx));
+        branches.memory.set_request_bytes(batch.bytes);
         let mut unlocked = BTreeMap::<_, Vec<_>>::new();
         for key in batch.keys.iter().filter(|_| batch.must_lock()) {
             unlocked.entry(branches.owner(key)).or_default().push(key.clone());
@@ -137,6 +149,7 @@ impl Attempt {
             holders: BTreeSet::new(),
             prepared: Vec::new(),
             renewed_at: cx.node.now(),
+            has_staged: false,
         }
     }
 
@@ -183,6 +196,7 @@ impl Attempt {
                 _ => Ok(Some(Conclusion::Unknown(unknown))),
             },
             (Phase::Lock(..), Some(Setback::Changed)) => Err(Setback::Elsewhere),
+            (Phase::Transfer(transfer), _) => self.continue_transfer(cx, steps, transfer, setback),
             (_, Some(setback)) => Err(setback),
             (Phase::Begin, None) => {
                 let keys = self.unlocked.get(&cx.hints.own()).cloned().unwrap_or_default();
@@ -293,8 +307,16 @@ impl Attempt {
     fn after_run(&mut self, cx: &mut Context<'_>, steps: &mut Steps) -> Progress {
         let is_complete = self.speculation().is_complete();
         let Speculation { branches, works, .. } = self.speculation();
-        if branches.is_too_large() {
-            return Err(Setback::Failed(Failure::TransactionTooLarge));
+        match branches.memory.lack() {
+            _ if branches.is_too_large() => {
+                return Err(Setback::Failed(Failure::TransactionTooLarge));
+            }
+            Some(MemoryLack::Lasting) => return Err(Setback::Failed(Failure::OUT_OF_MEMORY)),
+            Some(MemoryLack::Passing) => return Err(Setback::NoMemory),
+            None => {}
+        }
+        if let Some(value) = branches.take_long_value() {
+            return self.begin_transfer(cx, value);
         }
         // The other requests of a batch get guesses, so with such a script no run would count.
         if branches.is_nondeterministic() && branches.has_guessed() && works.len() > 1 {
@@ -339,7 +361,7 @@ impl Attempt {
 
     /// Asks the groups for the outcomes that the latest run has guessed, or waits for.
     fn execute(&mut self, cx: &mut Context<'_>) -> Progress {
-        let (holder, has_failed) = (self.id, self.batch.conflicts > 0);
+        let (holder, has_failed, has_staged) = (self.id, self.batch.conflicts > 0, self.has_staged);
         let speculation = self.speculation();
         let (branches, wanted) = (&speculation.branches, speculation.branches.wanted());
         let runs = branches.runs();
@@ -349,8 +371,10 @@ impl Attempt {
             let (commands, time) = (branches.commands(calls), branches.time_of(*group));
             let execute =
                 Execute { holder, commands, time, copies: (keys, runs * COPY_BYTES_PER_RUN) };
-            // The commit checks the states, so a member that lags only costs an attempt.
-            (*group, Call::Execute { execute, is_fresh: has_failed && time.is_none() })
+            // The commit checks the states, so a member that lags only costs an attempt. After a
+            // transfer that is too dear.
+            let is_fresh = has_staged || has_failed && time.is_none();
+            (*group, Call::Execute { execute, is_fresh })
         };
         let calls: Vec<_> = wanted.iter().map(call).collect();
         if mem::take(&mut speculation.is_stale) {
@@ -429,7 +453,8 @@ impl Attempt {
 
     fn patience(&self, cx: &Context<'_>) -> Now {
         let deadline = self.batch.requests.first().map(|(_, deadline)| *deadline);
-        (cx.node.now() + PATIENCE).max(deadline.filter(|_| self.batch.is_alone).unwrap_or_default())
+        let may_wait = self.batch.is_alone || self.has_staged;
+        (cx.node.now() + PATIENCE).max(deadline.filter(|_| may_wait).unwrap_or_default())
     }
 
     fn step(&mut self, steps: &mut Steps, group: GroupId, action: Action, deadline: Now) {
@@ -444,13 +469,20 @@ impl Attempt {
 
     fn call_any(&mut self, cx: &mut Context<'_>, group: GroupId, call: Call) {
         self.calls += 1;
-        let purpose = Purpose::Transaction(TransactionCall::Branch(self.id.request.seq, group));
-        cx.call(group, call, purpose, self.patience(cx));
+        cx.call(group, call, self.purpose(group), self.patience(cx));
+    }
+
+    fn purpose(&self, group: GroupId) -> Purpose {
+        Purpose::Transaction(TransactionCall::Branch(self.id.request.seq, group))
     }
 
     /// Takes the end of a call. True if the attempt can go on.
     pub fn call_ended(&mut self, group: GroupId, ended: Ended) -> bool {
-        let setback = match (ended, &self.phase, &mut self.speculation) {
+        let setback = match (ended, &mut self.phase, &mut self.speculation) {
+            (Ok(body @ (Body::Exporter(_) | Body::Part(_))), Phase::Transfer(transfer), _) => {
+                transfer.response = Some(body);
+                None
+            }
             (Ok(Body::Executed(report)), Phase::Execute(wanted), Some(speculation)) => {
                 let taken = speculation.branches.take(group, &wanted[&group], *report);
                 taken.err().map(|_| Setback::Changed)

@@ -5,12 +5,15 @@
 //! |---|---|
 //! | `queue` | the requests that wait; those that need the same key become one batch |
 //! | `attempt` | one attempt of a batch, from its locks to `finish` |
+//! | `attempt/transfer` | it brings a long value to another group in parts |
+//! | `exports` | a member of the source cuts that value into parts |
 //! | `key_counts` | the keys that attempts have in a phase |
 //! | `steps` | the steps of all transactions for one group share an entry |
 //! | `participant` | a member executes and validates a branch, outside of the log |
 //! | `recovery` | a leader ends the transactions whose coordinators are silent |
 
 mod attempt;
+pub(super) mod exports;
 mod key_counts;
 pub(super) mod participant;
 mod queue;
@@ -88,6 +91,7 @@ impl Coordinator {
     pub fn ended(&mut self, cx: &mut Context<'_>, call: TransactionCall, ended: Ended) {
         let results = match call {
             TransactionCall::Steps(number) => self.steps.ended(number, ended),
+            TransactionCall::Unawaited => return,
             TransactionCall::Branch(number, group) => {
                 let attempt = self.attempts.get_mut(&number);
                 let is_due = attempt.is_some_and(|attempt| attempt.call_ended(group, ended));
@@ -173,7 +177,7 @@ impl Coordinator {
         let may_pass = matches!(setback, Setback::Failed(Failure::Unserved(Unserved::Unknown(_))));
         match setback {
             // One request may be the cause, and must not take the others along.
-            Setback::Failed(_) | Setback::Stuck if !batch.is_alone => {
+            Setback::Failed(_) | Setback::Stuck | Setback::NoMemory if !batch.is_alone => {
                 return batch.split().into_iter().for_each(|alone| self.queue.push(alone));
             }
             Setback::Failed(Failure::SeveralGroups) if batch.is_job_of_one_old_group(cx.hints) => {

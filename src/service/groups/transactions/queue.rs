@@ -39,11 +39,14 @@ pub(super) struct Batch {
     pub keys: BTreeSet<Key>,
     /// The keys for which other requests wait.
     pub reserved: Vec<Key>,
-    bytes: usize,
+    /// The length of the requests.
+    pub bytes: usize,
     /// True after a failure whose cause may be any of its former company.
     pub is_alone: bool,
     pub conflicts: u32,
     attempts: u32,
+    /// The number of those that have staged a part of a long value.
+    pub staging_attempts: u32,
     since: Now,
     /// It begins no attempt before this time, and waits for none after [`WAIT_MAX`] more.
     due_at: Now,
@@ -93,6 +96,7 @@ impl Batch {
         self.bytes += other.bytes;
         self.conflicts = self.conflicts.max(other.conflicts);
         self.attempts = self.attempts.max(other.attempts);
+        self.staging_attempts = self.staging_attempts.max(other.staging_attempts);
         self.since = self.since.min(other.since);
     }
 
@@ -102,7 +106,7 @@ impl Batch {
             Setback::Changed => self.conflicts + 1,
             Setback::Overtaken => CONFLICTS_BEFORE_LOCKS.max(self.conflicts + 1),
             // Locks would not help, and would hold up the commands on its other keys.
-            Setback::Elsewhere | Setback::Stuck | Setback::Failed(_) => 1,
+            Setback::Elsewhere | Setback::Stuck | Setback::Failed(_) | Setback::NoMemory => 1,
         };
         self.is_alone &= !matches!(setback, Setback::Changed | Setback::Overtaken);
         self.attempts += 1;
@@ -121,7 +125,8 @@ impl Batch {
     }
 
     fn single(&self, (request, deadline): (u64, Now), work: Work) -> Batch {
-        Batch { attempts: self.attempts, ..Batch::of(self.since, request, work, deadline) }
+        let Batch { attempts, staging_attempts, .. } = *self;
+        Batch { attempts, staging_attempts, ..Batch::of(self.since, request, work, deadline) }
     }
 
     /// Takes out the requests whose time is over.

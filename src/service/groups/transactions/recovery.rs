@@ -71,7 +71,12 @@ impl Recovery {
             return;
         }
         let deadline = now + PATIENCE;
-        for OpenTransaction { id, decider, peers, .. } in open {
+        for OpenTransaction { id, decider, peers, is_prepared, has_staged, .. } in open {
+            // A transfer is dear to repeat, and should outlast an election or a slow snapshot.
+            let is_in_transfer = has_staged && !is_prepared;
+            if is_in_transfer && now.since(self.seen[&id].1) < cx.settings.request_timeout {
+                continue;
+            }
             let (question, asked) = if layout.has_log(decider) {
                 (Question::Decider, vec![decider])
             } else {

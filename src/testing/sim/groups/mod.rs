@@ -21,6 +21,7 @@
 //! | `strikes` | faults that know of groups |
 //! | `inspectors` | clients that know the right reply to commands on several slots |
 //! | `tellers` | the clients of the [bank](crate::testing::bank) |
+//! | `copies` | values that travel in parts, and their invariants |
 //! | `search` | the answers of queries across groups |
 //! | `bursts` | pipelines and transactions that meet the memory limits |
 //! | `working_memory` | readers of a value that is long for the budget |
@@ -70,6 +71,7 @@
 
 mod backups;
 mod bursts;
+mod copies;
 mod ending;
 mod federation;
 mod followers;

@@ -99,6 +99,7 @@ impl ClusterPlan {
         let usual = GroupSettings::new(NodeId(0), 0);
         // Each outcome with a value is long, and its first window has a few bytes.
         let streaming = Streaming { bytes_min: size_of::<Outcome>(), window_bytes_max: 64 << 10 };
+        let stages = plan.has(Feature::StagedValues);
         GroupSettings {
             request_timeout: plan.request_timeout,
             piece_bytes: if plan.has(Feature::LongResponses) { 100 } else { usual.piece_bytes },
@@ -106,7 +107,8 @@ impl ClusterPlan {
             // The third group asks the second one, which must show it the way to the first.
             extends: place.checked_sub(1).map(|group| Address { group, node: 0 }.text()),
             portion_records: self.portion_records,
-            chunk_bytes: self.chunk_bytes,
+            chunk_bytes: if stages { self.chunk_bytes.min(60) } else { self.chunk_bytes },
+            short_value_bytes: if stages { 0 } else { usual.short_value_bytes },
             ..usual
         }
     }

@@ -8,6 +8,7 @@ use crate::testing::bank::{ACCOUNTS, HOT, Job, Reply, Request, command};
 use crate::testing::linearizability::Seen;
 use crate::testing::serializability::End;
 use crate::testing::sim::clients::requests::{encode, take_all};
+use crate::testing::sim::features::Feature;
 use crate::testing::sim::state::{MIXED, TAGS, tagged};
 use crate::types::{Key, Level, Rejected};
 
@@ -81,6 +82,10 @@ impl Federation {
             if matches!(job, Job::Transfer { .. }) && self.rng.chance(1, 2) {
                 let before_exec = request.commands.len() - 1;
                 request.commands.insert(before_exec, self.draw_side_effect(invoked));
+            }
+            if matches!(job, Job::Transfer { .. }) && self.worlds[0].plan.has(Feature::StagedValues)
+            {
+                self.add_copy(&mut request, invoked);
             }
             pipeline.push(request);
             // Any other EXEC would end the WATCH.
@@ -188,6 +193,7 @@ impl Federation {
             0 | 1 => "other requests to the bank",
             _ => "transfers",
         });
+        self.check_copy(request, replies);
         let (tellers, invoked) = (&mut self.tellers, self.counters.0 + 1);
         if let Some(transfer) = tellers.bank.after_watch(request, replies, invoked) {
             self.counters.0 = invoked;

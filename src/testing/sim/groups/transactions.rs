@@ -100,6 +100,7 @@ impl Federation {
             self.fail(ALL_OR_NONE, format!("group {place} has dropped {open:?} without `finish`"));
         }
         if transaction_steps(steps).next().is_some() {
+            self.check_staged_values(place);
             self.check_decisions_are_kept();
         }
         has_progress

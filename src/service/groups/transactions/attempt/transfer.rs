@@ -1,0 +1,217 @@
+//! An attempt brings a long value to another group, and holds one part of it at a time.
+//!
+//! ```text
+//!  (export) ─▶ read a part ─▶ stage it ─▶ run again
+//!                   ▲             │
+//!                   └─────────────┘
+//! ```
+//!
+//! The transfer locks no key. The source exports the value after a ReadIndex, so the value is not
+//! older than the states that the run has found. The commit checks that it is not newer.
+
+use std::time::Duration;
+
+use super::{Attempt, Phase, Progress, participant};
+use crate::clock::Now;
+use crate::commands::record_bytes;
+use crate::service::groups::calls::{Context, OWN, Purpose, TransactionCall};
+use crate::service::groups::message::{Addressed, Body, Call, Execute, Setback};
+use crate::service::groups::transactions::exports::{
+    ValueStream, patience_ends, reserve_for_parts,
+};
+use crate::service::groups::transactions::steps::{Asker, Steps};
+use crate::service::speculation::{LongValue, ValueSource};
+use crate::types::groups::{Action, Participant, ValuePart};
+use crate::types::{Failure, GroupId, Level, Reserved};
+
+/// The pause before a part goes again to a destination that had no memory for it.
+const PAUSE: Duration = Duration::from_millis(20);
+/// In this many attempts the time of transfers does not count against the deadline.
+const UNTIMED_ATTEMPTS: u32 = 4;
+
+/// A transfer under way.
+pub(super) struct Transfer {
+    value: LongValue,
+    /// `None` until a member of the source has answered.
+    reader: Option<PartReader>,
+    /// The response to the latest call.
+    pub response: Option<Body>,
+    /// The part that the destination has not confirmed, and the time until which it is repeated.
+    unconfirmed: Option<(ValuePart, Now)>,
+    progress_at: Now,
+    _reserved: Reserved,
+}
+
+enum PartReader {
+    Local(Box<ValueStream>),
+    /// Members may cut a value differently, so all parts come from the one at this address.
+    Member(Participant, String),
+}
+
+impl Attempt {
+    /// Begins the transfer that the latest run needs.
+    pub(super) fn begin_transfer(&mut self, cx: &mut Context<'_>, value: LongValue) -> Progress {
+        let computed = if let ValueSource::Computed(it) = &value.source { Some(it) } else { None };
+        let _reserved = reserve_for_parts(cx, computed)?;
+        let reader = match &value.source {
+            ValueSource::Computed(record) => {
+                Some(PartReader::Local(Box::new(ValueStream::new(record.clone()))))
+            }
+            ValueSource::Stored { group, commands } => {
+                let (commands, time) =
+                    (commands.clone(), self.speculation().branches.time_of(*group));
+                let execute =
+                    Execute { holder: self.id, commands, time, copies: Default::default() };
+                self.call(cx, *group, Call::Export { id: value.id, execute })?;
+                None
+            }
+        };
+        let (response, unconfirmed, progress_at) = (None, None, cx.node.now());
+        let transfer = Transfer { value, reader, response, unconfirmed, progress_at, _reserved };
+        self.enter(Phase::Transfer(Box::new(transfer)))
+    }
+
+    /// Goes on after a call or a step of a transfer.
+    pub(super) fn continue_transfer(
+        &mut self,
+        cx: &mut Context<'_>,
+        steps: &mut Steps,
+        mut transfer: Box<Transfer>,
+        setback: Option<Setback>,
+    ) -> Progress {
+        let is_complete = self.advance_transfer(cx, steps, &mut transfer, setback);
+        if is_complete == Ok(false) {
+            return self.enter(Phase::Transfer(transfer));
+        }
+        if let Some(PartReader::Member(source, address)) = transfer.reader.take() {
+            let call = Addressed { to: source.log, call: Call::EndExport(transfer.value.id) };
+            let purpose = Purpose::Transaction(TransactionCall::Unawaited);
+            cx.call_at(vec![address], call, purpose, cx.deadline());
+        }
+        is_complete?;
+        self.enter(Phase::Run)
+    }
+
+    /// Makes the next call or step. True if the destination has the whole value.
+    fn advance_transfer(
+        &mut self,
+        cx: &mut Context<'_>,
+        steps: &mut Steps,
+        transfer: &mut Transfer,
+        setback: Option<Setback>,
+    ) -> Result<bool, Setback> {
+        if let Some(setback) = setback {
+            return self.repeat_part(cx, steps, transfer, setback).map(|()| false);
+        }
+        let mut offset = 0;
+        if let Some((part, _)) = transfer.unconfirmed.take() {
+            offset = part.offset + part.bytes.len() as u64;
+            self.note_progress(cx.node.now(), transfer);
+            if part.is_last {
+                let weight = part.weight - record_bytes(&transfer.value.key);
+                self.speculation().branches.note_staged(&transfer.value, offset, weight);
+                return Ok(true);
+            }
+        }
+        let Some(mut part) = self.read_part(cx, transfer, offset)? else { return Ok(false) };
+        let LongValue { to, ref key, allows_oom, .. } = transfer.value;
+        part.weight += record_bytes(key);
+        part.total_weight += record_bytes(key);
+        let until = patience_ends(cx, part.offset);
+        // The first part is judged as the command. The others give way while memory is full.
+        let stage = self.stage(cx, &transfer.value, &part, allows_oom && part.offset == 0)?;
+        self.hold(cx, to);
+        self.step(steps, to, stage, until);
+        transfer.unconfirmed = Some((part, until));
+        Ok(false)
+    }
+
+    /// The next part; `None` if a member of the source is asked for the one at this offset.
+    fn read_part(
+        &mut self,
+        cx: &mut Context<'_>,
+        transfer: &mut Transfer,
+        offset: u64,
+    ) -> Result<Option<ValuePart>, Setback> {
+        match (transfer.response.take(), &transfer.value.source) {
+            (Some(Body::Part(part)), _) => return Ok(Some(part)),
+            (Some(Body::Exporter(node)), &ValueSource::Stored { group, .. }) => {
+                let is_own = group == cx.hints.own();
+                let address = if is_own { Some(OWN) } else { cx.hints.address_of(group, node) };
+                let address = address.ok_or(Setback::Elsewhere)?.to_owned();
+                transfer.reader = Some(PartReader::Member(participant(cx, group)?, address));
+            }
+            _ => {}
+        }
+        match transfer.reader.as_mut().ok_or(Setback::Changed)? {
+            PartReader::Local(stream) => stream.next_part(cx.settings.chunk_bytes).map(Some),
+            PartReader::Member(source, address) => {
+                let call = Call::ReadPart { id: transfer.value.id, offset };
+                let call = Addressed { to: source.log, call };
+                self.calls += 1;
+                cx.call_at(vec![address.clone()], call, self.purpose(source.group), cx.deadline());
+                Ok(None)
+            }
+        }
+    }
+
+    /// Sends a part again for which the destination had no memory, or returns the setback.
+    fn repeat_part(
+        &mut self,
+        cx: &Context<'_>,
+        steps: &mut Steps,
+        transfer: &Transfer,
+        setback: Setback,
+    ) -> Result<(), Setback> {
+        let now = cx.node.now();
+        match (&transfer.unconfirmed, setback) {
+            (Some((part, until)), Setback::Failed(Failure::OUT_OF_MEMORY))
+                if part.offset > 0 && now + PAUSE < *until =>
+            {
+                // As in one group, a command that has begun below `maxmemory` may end above it.
+                let stage = self.stage(cx, &transfer.value, part, true)?;
+                let (asker, times) = (Asker::Attempt(self.id.request.seq), (now + PAUSE, *until));
+                self.calls += 1;
+                steps.add_later(transfer.value.to, (self.id, stage), asker, times);
+                Ok(())
+            }
+            // The exporting member is gone. Its group may be well, so the request gets its time.
+            (None, Setback::Failed(Failure::Unserved(_))) if transfer.reader.is_some() => {
+                self.extend_deadlines(now.since(transfer.progress_at));
+                Err(Setback::Elsewhere)
+            }
+            _ => Err(setback),
+        }
+    }
+
+    fn stage(
+        &mut self,
+        cx: &Context<'_>,
+        value: &LongValue,
+        part: &ValuePart,
+        allows_oom: bool,
+    ) -> Result<Action, Setback> {
+        // As the decider, the destination drops the parts of a dead coordinator without any help.
+        let decider = self.decider(cx, vec![value.to])?;
+        Ok(Action::Stage { decider, number: value.id.number, part: part.clone(), allows_oom })
+    }
+
+    fn note_progress(&mut self, now: Now, transfer: &mut Transfer) {
+        self.batch.staging_attempts += u32::from(!self.has_staged);
+        self.has_staged = true;
+        self.extend_deadlines(now.since(transfer.progress_at));
+        transfer.progress_at = now;
+    }
+
+    fn extend_deadlines(&mut self, time: Duration) {
+        if self.has_staged && self.batch.staging_attempts <= UNTIMED_ATTEMPTS {
+            self.batch.requests.iter_mut().for_each(|(_, deadline)| *deadline += time);
+        }
+    }
+}
+
+/// The groups that can export and stage values.
+pub(super) fn staging_groups(cx: &Context<'_>) -> Vec<GroupId> {
+    let groups = cx.hints.layout().into_iter().flat_map(|layout| layout.groups.keys().copied());
+    groups.filter(|group| cx.hints.reached_level(*group) >= Some(Level::STAGED_VALUES)).collect()
+}

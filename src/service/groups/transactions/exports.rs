@@ -1,0 +1,139 @@
+//! The source's side of a transfer: a member cuts a long value into parts, as the coordinator asks
+//! for them. It shares the value with the store meanwhile.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::time::Duration;
+
+use super::participant;
+use crate::clock::Now;
+use crate::service::groups::calls::Context;
+use crate::service::groups::message::{Body, Execute, Setback};
+use crate::service::groups::mover::SNAPSHOT_BYTES_PER_MICRO;
+use crate::store::{CopyStream, SlotCopy};
+use crate::types::groups::{StagedId, ValuePart};
+use crate::types::{Failure, Key, KeyState, Level, Outcome, Record, Reserved, UnixTime};
+
+/// A node holds a part up to this many times while it passes it on.
+const PART_COPIES: usize = 4;
+
+/// A value that is no collection is encoded in windows of about its weight divided by this.
+const WINDOW_PARTS: usize = 8;
+
+/// Reserves the working memory for the parts of one value, and for cutting `encoded` into them.
+pub(super) fn reserve_for_parts(
+    cx: &Context<'_>,
+    encoded: Option<&Record>,
+) -> Result<Reserved, Setback> {
+    let memory = cx.node.store().working_memory();
+    let windowed = encoded.filter(|it| it.collection().is_none()).map_or(0, Record::value_weight);
+    let bytes =
+        (PART_COPIES * cx.settings.chunk_bytes + windowed / WINDOW_PARTS).min(memory.max() / 2);
+    let fits = bytes <= memory.small_bytes() || bytes <= memory.free_with_spare();
+    fits.then(|| memory.count(bytes)).ok_or(Setback::NoMemory)
+}
+
+/// A value on its way into parts.
+#[derive(Debug)]
+pub(super) struct ValueStream {
+    stream: CopyStream,
+    /// About the length of all parts.
+    len: u64,
+    total_weight: u64,
+}
+
+impl ValueStream {
+    pub fn new(record: Record) -> ValueStream {
+        let (len, total_weight) = (record.encoded_len() as u64, record.value_weight() as u64);
+        let mut stream = CopyStream::default();
+        // At time 0 nothing has expired: the transaction has decided that the key exists.
+        stream.renew(SlotCopy::of_record(record), UnixTime(0), Level::STAGED_VALUES);
+        ValueStream { stream, len, total_weight }
+    }
+
+    /// The next part, of about this length.
+    pub fn next_part(&mut self, len: usize) -> Result<ValuePart, Setback> {
+        let (offset, total_weight) = (self.stream.offset(), self.total_weight);
+        let bytes = self.stream.take(len).ok_or(Setback::Failed(Failure::TransactionTooLarge))?;
+        let is_last = self.stream.has_ended();
+        let sent = if is_last { self.len } else { self.stream.offset().min(self.len) };
+        let weight = (u128::from(total_weight) * u128::from(sent) / u128::from(self.len)) as u64;
+        Ok(ValuePart { offset, bytes, is_last, weight, total_weight })
+    }
+}
+
+/// The values that coordinators read from this member.
+#[derive(Debug, Default)]
+pub(in crate::service::groups) struct Exports(BTreeMap<StagedId, Export>);
+
+#[derive(Debug)]
+struct Export {
+    /// `None` after the last part: the value of a renamed key must be freed with the key.
+    rest: Option<(ValueStream, Reserved)>,
+    /// A call may come twice.
+    latest: Option<ValuePart>,
+    read_set: Vec<(Key, KeyState)>,
+    /// From then on its coordinator counts as gone.
+    until: Now,
+}
+
+impl Exports {
+    /// Executes a branch, and keeps the value that its last command returns.
+    pub fn begin(&mut self, cx: &Context<'_>, id: StagedId, execute: &Execute) -> Body {
+        if let Entry::Vacant(vacant) = self.0.entry(id) {
+            match Export::new(cx, execute) {
+                Ok(export) => _ = vacant.insert(export),
+                Err(setback) => return Body::Setback(setback),
+            }
+        }
+        Body::Exporter(cx.settings.id)
+    }
+
+    /// The part of a value at this offset.
+    pub fn part(&mut self, cx: &Context<'_>, id: StagedId, offset: u64) -> Body {
+        let part = self.0.get_mut(&id).map_or(Err(Setback::Changed), |it| it.part(cx, offset));
+        part.map_or_else(Body::Setback, Body::Part)
+    }
+
+    /// Drops a value.
+    pub fn end(&mut self, id: StagedId) -> Body {
+        self.0.remove(&id);
+        Body::Done(true)
+    }
+
+    /// Drops the values whose coordinators are gone. Gossip's timer brings a node here.
+    pub fn tick(&mut self, now: Now) {
+        self.0.retain(|_, export| export.until > now);
+    }
+}
+
+impl Export {
+    fn new(cx: &Context<'_>, execute: &Execute) -> Result<Export, Setback> {
+        let mut report = participant::execute(cx.node.store(), cx.node.clock(), execute)?;
+        let Some((Outcome::Value(value) | Outcome::Object(value), _)) = report.results.pop() else {
+            return Err(Setback::Changed);
+        };
+        let reserved = reserve_for_parts(cx, Some(value.record()))?;
+        let rest = Some((ValueStream::new(value.record().clone()), reserved));
+        Ok(Export { rest, latest: None, read_set: report.read_set, until: cx.deadline() })
+    }
+
+    fn part(&mut self, cx: &Context<'_>, offset: u64) -> Result<ValuePart, Setback> {
+        // The commit would fail. The next attempt locks the keys, so that it sends nothing in vain.
+        if !self.read_set.iter().all(|(key, state)| cx.node.store().is_unchanged(key, *state)) {
+            return Err(Setback::Overtaken);
+        }
+        self.until = patience_ends(cx, offset) + cx.settings.request_timeout;
+        if let Some((value, _)) = self.rest.as_mut().filter(|it| it.0.stream.offset() == offset) {
+            let part = self.latest.insert(value.next_part(cx.settings.chunk_bytes)?);
+            self.rest.take_if(|_| part.is_last);
+        }
+        self.latest.clone().filter(|part| part.offset == offset).ok_or(Setback::Changed)
+    }
+}
+
+/// The time until which the part at this offset may wait for its destination. The parts fill the
+/// log there, and only a snapshot with all earlier ones frees it.
+pub(super) fn patience_ends(cx: &Context<'_>, offset: u64) -> Now {
+    cx.deadline() + Duration::from_micros(offset / SNAPSHOT_BYTES_PER_MICRO)
+}

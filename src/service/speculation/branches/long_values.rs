@@ -1,0 +1,143 @@
+//! The long values that a transaction writes. No call holds one: the attempt stages it at its group
+//! in parts, and the next run calls a short command that publishes it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use super::Branches;
+use crate::commands::{DumpUpTo, Event, PutStaged};
+use crate::types::groups::{StagedId, TransactionId};
+use crate::types::{GroupId, Key, Record};
+
+/// A value that must be staged before the next run.
+pub struct LongValue {
+    pub id: StagedId,
+    pub source: ValueSource,
+    /// The key that gets it, and the group of that key.
+    pub key: Key,
+    pub to: GroupId,
+    /// True if its command works while memory is full.
+    pub allows_oom: bool,
+    origin: ValueOrigin,
+}
+
+/// Where a [`LongValue`] is.
+pub enum ValueSource {
+    /// It is the outcome of the last of these encoded commands in this group.
+    Stored { group: GroupId, commands: Bytes },
+    /// The coordinator has computed it.
+    Computed(Record),
+}
+
+/// Names a value in all runs: the same command makes the same value from the same outcomes.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ValueOrigin {
+    pub command: Vec<u8>,
+    pub key: Key,
+    /// The positions of the calls that have fetched its keys.
+    pub reads: Vec<usize>,
+}
+
+/// The long values of an attempt.
+pub(super) struct Staging {
+    transaction: TransactionId,
+    /// A heavier value is long.
+    short_bytes_max: usize,
+    /// The groups whose feature level has staged values.
+    groups: Vec<GroupId>,
+    staged: BTreeMap<ValueOrigin, Staged>,
+    wanted: Option<LongValue>,
+}
+
+#[derive(Clone, Copy)]
+struct Staged {
+    id: StagedId,
+    len: u64,
+    weight: u64,
+}
+
+impl Branches {
+    /// Lets values above this weight travel in parts between these groups.
+    pub fn allow_staging(
+        &mut self,
+        transaction: TransactionId,
+        short_bytes_max: usize,
+        groups: Vec<GroupId>,
+    ) {
+        let (staged, wanted) = (BTreeMap::new(), None);
+        self.staging = Some(Staging { transaction, short_bytes_max, groups, staged, wanted });
+    }
+
+    /// The weight above which values travel in parts, if the groups of all these keys allow that.
+    pub fn short_bytes_max(&self, keys: &[&[u8]]) -> Option<usize> {
+        let staging = self.staging.as_ref()?;
+        let may_stage = keys.iter().all(|key| staging.groups.contains(&self.owner(key)));
+        may_stage.then_some(staging.short_bytes_max)
+    }
+
+    /// The positions of the current run's calls.
+    pub fn called(&self) -> &[usize] {
+        &self.run.called
+    }
+
+    /// The value of a key after the run's writes so far.
+    pub fn stored_value(&self, key: &[u8]) -> ValueSource {
+        let (group, mut seen, mut commands) = (self.owner(key), BTreeSet::new(), Vec::new());
+        for &position in &self.run.called {
+            let call = &self.calls[position];
+            if call.group == group && call.is_needed() && seen.insert(position) {
+                commands.extend_from_slice(&call.command);
+            }
+        }
+        DumpUpTo::of(key, u64::MAX).encode(&mut commands);
+        ValueSource::Stored { group, commands: commands.into() }
+    }
+
+    /// Writes a long value with the key and the expiry of `record`, or asks for its transfer.
+    pub fn put_long(
+        &mut self,
+        event: Event,
+        record: &Record,
+        origin: ValueOrigin,
+        source: ValueSource,
+    ) {
+        let (key, to) = (record.key(), self.owner(record.key()));
+        // A value that rests on a guess is not worth a transfer.
+        let is_certain = self.has_all_outcomes();
+        let staging = self.staging.as_mut().expect("no value is long without it");
+        if let Some(&Staged { id, len, weight }) = staging.staged.get(&origin) {
+            let put = PutStaged { len, weight, ..PutStaged::new(event, record, id) };
+            self.call(to, &put.into());
+        } else if is_certain {
+            let id =
+                StagedId { transaction: staging.transaction, number: staging.staged.len() as u64 };
+            let allows_oom = matches!(event, Event::RenameTo | Event::MoveTo);
+            let is_computed = matches!(source, ValueSource::Computed(_));
+            staging.wanted =
+                Some(LongValue { id, source, key: key.into(), to, allows_oom, origin });
+            // The rest of this run lacks the write.
+            self.run.has_guessed = true;
+            if is_computed {
+                self.memory.add(record.value_weight());
+            }
+        }
+    }
+
+    /// Takes the value that the latest run could not write.
+    pub fn take_long_value(&mut self) -> Option<LongValue> {
+        let mut value = self.staging.as_mut()?.wanted.take()?;
+        value.allows_oom |= self.run.allows_oom;
+        Some(value)
+    }
+
+    /// Notes that the destination has a value: parts of `len` bytes, which take `weight` there.
+    pub fn note_staged(&mut self, value: &LongValue, len: u64, weight: u64) {
+        if let Some(staging) = &mut self.staging {
+            staging.staged.insert(value.origin.clone(), Staged { id: value.id, len, weight });
+        }
+        if let ValueSource::Computed(record) = &value.source {
+            self.memory.remove(record.value_weight());
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Long values that travel between groups in parts. The memory matrix has every type at full size.
+
+use super::{Side, ask, assert_error, expect, transaction};
+use crate::common::client::{Reply, Resp};
+use crate::common::groups::Groups;
+use crate::common::{SOON, eventually, shared};
+
+/// Adds 1,500 elements of 1 kB by RPUSH or SADD.
+fn add_elements(client: &mut Resp, command: &str, key: &str) {
+    let mut words = vec![command.to_owned(), key.to_owned()];
+    words.extend((0..1_500).map(|number| format!("{number:01000}")));
+    assert_eq!(client.call(&words).unwrap().number(), Some(1_500));
+}
+
+#[test]
+fn long_values_keep_their_place_among_the_commands_of_a_transaction() {
+    let _shared = shared();
+    let groups = Groups::halved([1, 1], &[]);
+    for side in Side::both(&groups) {
+        let (client, near, far) = (&mut side.node.resp(), side.own("a"), side.foreign("a"));
+        add_elements(client, "RPUSH", &near);
+        expect(client, &format!("EXPIREAT {near} 9000000000"), ":1");
+        let lines = [
+            format!("RPUSH {near} before"),
+            format!("RENAME {near} {far}"),
+            format!("RPUSH {far} after"),
+            format!("COPY {far} {near}"),
+            format!("RENAMENX {near} {far}"),
+            format!("LRANGE {near} -2 -1"),
+        ];
+        let replies = transaction(client, &lines.each_ref().map(String::as_str));
+        assert_eq!(format!("{replies:?}"), r#"[:1501, +OK, :1502, :1, :0, ["before", "after"]]"#);
+        let script = "redis.call('RENAME', KEYS[1], KEYS[2]) return redis.call('RPOP', KEYS[2])";
+        assert_eq!(client.call(&["EVAL", script, "2", &near, &far]).unwrap().text(), "after");
+        expect(client, &format!("LLEN {far}"), ":1501");
+        expect(client, &format!("EXPIRETIME {far}"), ":9000000000");
+        add_elements(client, "SADD", &near);
+        expect(client, &format!("SUNIONSTORE {far} {near}"), ":1500");
+        expect(client, &format!("SINTERCARD 2 {near} {far}"), ":1500");
+        expect(client, &format!("SORT {far} ALPHA STORE {near}"), ":1500");
+    }
+}
+
+#[test]
+fn a_copy_may_nearly_fill_its_destination_and_a_second_one_is_refused() {
+    let _shared = shared();
+    let groups = Groups::halved([1, 1], &["--maxmemory", "32mb", "--max-value-size", "32mb"]);
+    let [side, _] = Side::both(&groups);
+    let (client, near, far) = (&mut side.node.resp(), side.own("a"), side.foreign("a"));
+    expect(client, &format!("SETRANGE {near} 28000000 end"), ":28000003");
+    expect(client, &format!("COPY {near} {far}"), ":1");
+    expect(client, &format!("GETRANGE {far} 28000000 -1"), r#""end""#);
+    let second = side.foreign("b");
+    assert_error(&ask(client, &format!("RENAME {near} {second}")), &["OOM"]);
+    expect(client, &format!("EXISTS {near} {far} {second}"), ":2");
+    // The transfers have left nothing behind that takes memory.
+    expect(client, &format!("DEL {far}"), ":1");
+    eventually("the destination has room again", SOON, || {
+        Some(ask(client, &format!("RENAME {near} {second}"))).filter(Reply::is_ok)
+    });
+}
