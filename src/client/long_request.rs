@@ -11,9 +11,19 @@ pub(crate) fn write_long_request(
     after: &[&[u8]],
     out: &mut dyn Write,
 ) -> io::Result<()> {
+    write_request_around(before, |out| write_word(len, write, out), after, out)
+}
+
+/// Writes a request around one word that `write` writes in RESP, with its length.
+pub(crate) fn write_request_around(
+    before: &[&[u8]],
+    write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    after: &[&[u8]],
+    out: &mut dyn Write,
+) -> io::Result<()> {
     write!(out, "*{}\r\n", before.len() + 1 + after.len())?;
     before.iter().try_for_each(|word| write_word(word.len(), |out| out.write_all(word), out))?;
-    write_word(len, write, out)?;
+    write(out)?;
     after.iter().try_for_each(|word| write_word(word.len(), |out| out.write_all(word), out))
 }
 

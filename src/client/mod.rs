@@ -84,7 +84,7 @@ pub(crate) use connection::{HandshakeFailed, dial, host_of};
 pub use consistency::Consistency;
 pub use error::{ClientError, Result};
 #[cfg(feature = "server")]
-pub(crate) use long_request::write_long_request;
+pub(crate) use long_request::{write_long_request, write_request_around};
 pub use pipeline::Pipeline;
 pub use subscription::{Message, Subscription};
 pub use transaction::Transaction;

@@ -3,6 +3,8 @@
 //! Redis stands still meanwhile, so no key can change. Here other clients go on. The thread
 //! therefore reads each key as WATCH does, and logs its deletion as a transaction that watches it.
 //! A key that has changed stays, and the reply says so.
+//!
+//! A long value of another group stays there. The thread relays its payload in windows.
 
 mod target;
 
@@ -13,16 +15,18 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use crate::client::write_long_request;
+use crate::client::{write_long_request, write_request_around};
 use crate::commands::table::{excerpt, millis_until};
 use crate::commands::{Command, Del, Dump, Exec, Ttl, Watch};
 use crate::node::clients::registry::{ConnectedClient, MigrationState};
 use crate::node::state::shared::{PanicWatch, Shared};
 use crate::node::threading::waiter::Waiter;
-use crate::protocol::{Migration, Reply};
+use crate::protocol::{Migration, PortableShape, Protocol, Rendering, Reply};
 use crate::rdb::{Family, payload};
 use crate::service::{Answer, ForwardedRequest, Request, RoutedCommand};
-use crate::types::{Database, Failure, KeyState, Outcome, Rejected, Unknown, Unserved, Value};
+use crate::types::{
+    Database, Failure, KeyState, Outcome, Rejected, RemoteReply, Unknown, Unserved, Value,
+};
 use target::Target;
 
 /// The clients that may migrate keys at the same time. Each has a thread and a socket.
@@ -82,9 +86,28 @@ struct Found<'a> {
     /// Its stored name.
     name: &'a [u8],
     state: KeyState,
-    value: Value,
+    source: PayloadSource,
     /// 0 if it does not expire.
     ttl_ms: i64,
+}
+
+enum PayloadSource {
+    Value(Value),
+    /// The reply to DUMP, at a member of the key's group.
+    Remote(RemoteReply),
+}
+
+impl PayloadSource {
+    /// `None` unless DUMP has found a value.
+    fn of(dumped: &Outcome) -> Option<PayloadSource> {
+        match dumped {
+            Outcome::Value(value) | Outcome::Object(value) => {
+                Some(PayloadSource::Value(value.clone()))
+            }
+            Outcome::Remote(handle) => Some(PayloadSource::Remote(handle.clone())),
+            _ => None,
+        }
+    }
 }
 
 /// One MIGRATE on its thread.
@@ -153,15 +176,17 @@ impl<'a> Transfer<'a> {
                 [
                     Outcome::States(states),
                     Outcome::Lifetime(before),
-                    Outcome::Value(value) | Outcome::Object(value),
+                    dumped,
                     Outcome::Lifetime(after),
-                ] if let [state] = states[..] => {
+                ] if let [state] = states[..]
+                    && let Some(source) = PayloadSource::of(dumped) =>
+                {
                     // The reads are not atomic. The next batch reads this key again.
                     if before.deadline != after.deadline {
                         break;
                     }
                     let ttl_ms = after.deadline.map_or(0, |at| millis_until(at, after.now).max(1));
-                    found.push(Found { name, state, value: value.clone(), ttl_ms });
+                    found.push(Found { name, state, source, ttl_ms });
                 }
                 _ if let Some(failure) = outcomes.iter().find_map(failure_in) => {
                     return Err(Reply::of_failure(failure));
@@ -196,16 +221,26 @@ impl<'a> Transfer<'a> {
         }
         let mut outcomes = Vec::new();
         while outcomes.len() < READS_PER_KEY {
-            let commands = RoutedCommand::decode_all(&reads).split_off(outcomes.len());
+            let mut commands = RoutedCommand::decode_all(&reads);
+            let renderings = Command::decode_all(&reads).flatten().map(|read| match read {
+                Command::QueryCollection(_) => Rendering::Whole(PortableShape::Dump),
+                _ => Rendering::AtCaller,
+            });
+            RoutedCommand::set_renderings(&mut commands, renderings);
+            let commands = commands.split_off(outcomes.len());
             let request = ForwardedRequest::Read { commands, is_eventual: false };
             outcomes.extend(self.ask(Request::Forwarded(request))?);
         }
         Ok(outcomes)
     }
 
-    fn ask(&self, request: Request) -> Result<Vec<Outcome>, Unserved> {
+    fn answer_to(&self, request: Request) -> Answer {
         let deadline = self.shared.clock.now() + self.shared.config.request_timeout;
-        match self.shared.core.ask_and_wait(request, &self.waiter, deadline) {
+        self.shared.core.ask_and_wait(request, &self.waiter, deadline)
+    }
+
+    fn ask(&self, request: Request) -> Result<Vec<Outcome>, Unserved> {
+        match self.answer_to(request) {
             Answer::Outcomes(outcomes, _) => Ok(outcomes),
             Answer::Unserved(unserved) => Err(unserved),
             _ => Ok(Vec::new()),
@@ -221,24 +256,15 @@ impl<'a> Transfer<'a> {
         if found.is_empty() {
             return Ok(());
         }
-        let target = match &mut self.target {
+        let mut target = match self.target.take() {
             Some(target) => target,
-            none => none.insert(Target::connect(self.shared, self.client, self.migration)?),
+            None => Target::connect(self.shared, self.client, self.migration)?,
         };
         let mut unsent: Vec<&Found<'a>> = found.iter().collect();
         // Valkey refuses the later versions of Redis, and has its own for the expiries of fields.
         for family in [Family::Redis, Family::Valkey] {
             let keys = mem::take(&mut unsent);
-            let sent: io::Result<()> = keys.iter().try_for_each(|key| {
-                let (name, ttl) = (Database::split(key.name).1, key.ttl_ms.to_string());
-                write_long_request(
-                    &[b"RESTORE", name, ttl.as_bytes()],
-                    payload::len(&key.value, family),
-                    |out| payload::write(&key.value, family, out),
-                    self.migration.replaces.then_some(&b"REPLACE"[..]).as_slice(),
-                    target,
-                )
-            });
+            let sent = keys.iter().try_for_each(|key| self.write_restore(key, family, &mut target));
             sent.and_then(|()| target.flush()).map_err(|_| target::io_error("writing"))?;
             for key in keys {
                 match target.receive().map_err(|_| target::io_error("reading"))? {
@@ -250,7 +276,62 @@ impl<'a> Transfer<'a> {
                 }
             }
         }
+        self.target = Some(target);
         Ok(())
+    }
+
+    fn write_restore(
+        &self,
+        key: &Found<'a>,
+        family: Family,
+        out: &mut dyn Write,
+    ) -> io::Result<()> {
+        let (name, ttl) = (Database::split(key.name).1, key.ttl_ms.to_string());
+        let before: [&[u8]; 3] = [b"RESTORE", name, ttl.as_bytes()];
+        let after = self.migration.replaces.then_some(&b"REPLACE"[..]);
+        let value = match &key.source {
+            PayloadSource::Value(value) => value.clone(),
+            PayloadSource::Remote(handle) if family == Family::Redis => {
+                return write_request_around(
+                    &before,
+                    |out| self.relay(handle, out),
+                    after.as_slice(),
+                    out,
+                );
+            }
+            // DUMP has only the payload of Redis.
+            PayloadSource::Remote(_) => self.fetch(key.name).ok_or(io::ErrorKind::NotFound)?,
+        };
+        let len = payload::len(&value, family);
+        write_long_request(
+            &before,
+            len,
+            |out| payload::write(&value, family, out),
+            after.as_slice(),
+            out,
+        )
+    }
+
+    /// Writes a remote reply. In RESP a bulk string has the same bytes as an argument.
+    fn relay(&self, handle: &RemoteReply, out: &mut dyn Write) -> io::Result<()> {
+        loop {
+            let request = ForwardedRequest::Window(handle.id(), Protocol::Resp2);
+            let Answer::Reply(reply) = self.answer_to(Request::Forwarded(request)) else {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            };
+            let Reply::Bulk(window) = &*reply else { return Ok(()) };
+            out.write_all(window)?;
+        }
+    }
+
+    /// The whole value of a key in another group.
+    fn fetch(&self, name: &[u8]) -> Option<Value> {
+        let commands = RoutedCommand::decode_all(&Dump::of(name).to_vec().into());
+        let request = ForwardedRequest::Read { commands, is_eventual: false };
+        match self.ask(Request::Forwarded(request)).ok()?.pop()? {
+            Outcome::Value(value) | Outcome::Object(value) => Some(value),
+            _ => None,
+        }
     }
 
     /// Deletes each key that is still as it was sent.

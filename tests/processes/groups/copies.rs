@@ -2,6 +2,7 @@
 
 use super::{Side, ask, assert_error, expect, transaction};
 use crate::common::client::{Reply, Resp};
+use crate::common::cluster::Cluster;
 use crate::common::groups::Groups;
 use crate::common::{SOON, eventually, shared};
 
@@ -58,4 +59,23 @@ fn a_copy_may_nearly_fill_its_destination_and_a_second_one_is_refused() {
     eventually("the destination has room again", SOON, || {
         Some(ask(client, &format!("RENAME {near} {second}"))).filter(Reply::is_ok)
     });
+}
+
+#[test]
+fn migrate_relays_the_long_values_of_another_group() {
+    let _shared = shared();
+    let (groups, target) = (Groups::halved([1, 1], &[]), Cluster::start(1, &[]));
+    let [side, _] = Side::both(&groups);
+    let (client, keys) =
+        (&mut side.node.resp(), [side.foreign("a"), side.own("b"), side.foreign("c")]);
+    keys.iter().for_each(|key| add_elements(client, "RPUSH", key));
+    let target_client = &mut target.nodes[0].resp();
+    let port = target_client.stream().peer_addr().unwrap().port().to_string();
+    let mut words = vec!["MIGRATE", "127.0.0.1", &port, "", "0", "60000", "KEYS"];
+    words.extend(keys.iter().map(String::as_str));
+    assert_eq!(client.call(&words).unwrap(), *"OK");
+    for key in &keys {
+        expect(target_client, &format!("LLEN {key}"), ":1500");
+        expect(client, &format!("EXISTS {key}"), ":0");
+    }
 }

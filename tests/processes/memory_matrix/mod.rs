@@ -90,6 +90,7 @@ impl Case {
         paths::add_group(&mut self.groups);
         self.take("forwarded reads", |it| crowd::read(it.node(2), it.node(1), &read));
         self.take("forwarded DUMPs", |it| crowd::read(it.node(2), it.node(1), &dump));
+        self.take("forwarded MIGRATE", |it| drop(paths::migrate(it.node(2))));
         self.take("forwarded writes", |it| crowd::write(it.node(2)));
         self.take("COPY and RENAME", |it| paths::copy_and_rename(it));
         self.take("move", |it| paths::move_all(it));

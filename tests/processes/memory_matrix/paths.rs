@@ -160,12 +160,7 @@ fn read_backup(client: &mut Resp) {
 /// MIGRATE sends a sound payload. DUMP returns the same one.
 /// RESTORE takes it, or refuses it if it does not fit beside the data.
 pub fn migrate_dump_and_restore(node: &Node) {
-    let (target, mut client) = (TcpListener::bind("127.0.0.1:0").unwrap(), node.resp());
-    let port = target.local_addr().unwrap().port();
-    let target = thread::spawn(move || accept_restore(&target));
-    assert_eq!(ask(&mut client, &format!("MIGRATE 127.0.0.1 {port} {KEY} 0 60000 COPY")), *"OK");
-    let payload = target.join().unwrap();
-    assert!(unpack(&payload).is_some() || is_payload(&payload));
+    let (payload, mut client) = (migrate(node), node.resp());
     let dumped = insist(node, &format!("DUMP {KEY}"));
     assert!(matches!(&dumped, Reply::Bulk(it) if *it == payload), "another payload");
     let words: [&[u8]; 5] = [b"RESTORE", KEY.as_bytes(), b"0", &payload, b"REPLACE"];
@@ -179,6 +174,17 @@ pub fn migrate_dump_and_restore(node: &Node) {
         }
     });
     assert_eq!(ask(&mut client, &format!("EXISTS {KEY}")).number(), Some(1));
+}
+
+/// Returns the payload that MIGRATE sends for the first key.
+pub fn migrate(node: &Node) -> Vec<u8> {
+    let (target, mut client) = (TcpListener::bind("127.0.0.1:0").unwrap(), node.resp());
+    let port = target.local_addr().unwrap().port();
+    let target = thread::spawn(move || accept_restore(&target));
+    assert_eq!(ask(&mut client, &format!("MIGRATE 127.0.0.1 {port} {KEY} 0 60000 COPY")), *"OK");
+    let payload = target.join().unwrap();
+    assert!(unpack(&payload).is_some() || is_payload(&payload));
+    payload
 }
 
 /// Plays the target of one MIGRATE, and returns the payload.
