@@ -48,6 +48,10 @@ fn a_script_that_exceeds_the_working_memory_does_nothing() {
         let error = reply.error().unwrap_or_default();
         assert!(error.starts_with("OOM the script needs more"), "{body}: {error}");
     }
+    // It does not wait for the memory of its own request.
+    let reply =
+        client.call(&["EVAL", "return #ARGV[1]:rep(20)", "0", &"x".repeat(3 << 20)]).unwrap();
+    assert!(reply.error().is_some_and(|error| error.starts_with("OOM the script")), "{reply:?}");
     assert_eq!(ask(client, "DBSIZE").number(), Some(1));
     // Garbage does not count.
     assert_eq!(eval(client, "for i = 1, 100 do t = s:rep(100 + i) end"), Reply::Nil);

@@ -206,6 +206,7 @@ impl Job {
             consistency,
             tracks_keys: false,
             has_searched: true,
+            request_bytes: 0,
             suspended: None,
             caller: Caller::of_identity(caller, server_info, state)?,
             forwarded: Some(id),

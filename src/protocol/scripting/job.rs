@@ -29,6 +29,8 @@ pub struct Job {
     /// Once a script has waited for another group: its step, and the time from which SCRIPT KILL
     /// concerns it, in microseconds of the node's clock.
     pub suspended: Option<(usize, u64)>,
+    /// The working memory that its session holds for a long request, until the job ends.
+    pub request_bytes: usize,
     /// The client.
     pub caller: Caller,
     /// Set if another node has forwarded it, with the name of the request if it may write.

@@ -101,6 +101,11 @@ impl RequestPermit {
         }
     }
 
+    /// The working memory that the request holds.
+    pub fn reserved_bytes(&self) -> usize {
+        self.queue.0.lock().all.get(&self.number).map_or(0, |own| own.reserved.bytes())
+    }
+
     /// Keeps only the place, for a command that reserves memory itself and would wait for its own.
     pub fn release_memory(&self) {
         if let Some(own) = self.queue.0.lock().all.get_mut(&self.number) {

@@ -33,6 +33,11 @@ pub(super) struct LongRequest {
 }
 
 impl Session {
+    /// The working memory that the current request holds.
+    pub(super) fn reserved_for_request(&self) -> usize {
+        self.long.permit.as_ref().map_or(0, RequestPermit::reserved_bytes)
+    }
+
     /// Reserves the memory for a [`Work::AwaitMemory`]. False if the request must wait.
     pub fn reserve_request(&mut self) -> bool {
         let (bytes, limits) = (self.request_memory(), &self.conn.server_info.limits);

@@ -70,6 +70,7 @@ impl Session {
             tracks_keys: self.run.tracks_keys,
             has_searched: false,
             suspended: None,
+            request_bytes: self.reserved_for_request(),
             caller: Caller::new(&self.conn),
             forwarded: None,
         }

@@ -453,7 +453,7 @@ impl Workspace {
             }
             Some(used_max) => Interrupted::Shortage(used_max),
             None => Interrupted::Failed(Reply::error(format!(
-                "OOM the script needs more than the {} MB of working memory that this node has: \
+                "OOM the script needs more than the {} MB of working memory that it can get: \
                  nothing of it was done",
                 self.memory.granted >> 20
             ))),

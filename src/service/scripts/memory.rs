@@ -15,6 +15,8 @@ pub(super) const SMALL_BYTES: usize = 2 << 20;
 pub(super) struct RoundMemory {
     /// `None` while the round is small.
     pub reserved: Option<Reserved>,
+    /// The bytes that the request of the current job holds. The job must not wait for them.
+    pub request_bytes: usize,
     /// The bytes that the round needed at the latest look, …
     needed: usize,
     /// … the most that it could have had, …
@@ -27,8 +29,10 @@ impl RoundMemory {
     /// Sets the reservation to `needed` bytes. If they do not fit, it keeps its size.
     pub fn resize(&mut self, memory: &Arc<WorkingMemory>, needed: usize) {
         let own = self.reserved.as_ref().map_or(0, Reserved::bytes);
-        self.held_by_others = memory.used().saturating_sub(own);
-        let free = memory.max().saturating_add(memory.spare()).saturating_sub(self.held_by_others);
+        self.held_by_others = memory.used().saturating_sub(own + self.request_bytes);
+        // A third of the request's bytes is for its copy in the log, which the round counts itself.
+        let taken = self.held_by_others + self.request_bytes / 3 * 2;
+        let free = memory.max().saturating_add(memory.spare()).saturating_sub(taken);
         (self.needed, self.granted) = (needed, free.max(own).max(SMALL_BYTES));
         if needed <= SMALL_BYTES {
             self.reserved = None;

@@ -105,6 +105,7 @@ impl Round {
     ) -> Result<JobEnd, Interrupted> {
         let slice_end = (!is_alone).then_some(now + SLICE);
         self.with(|it| it.begin_job(is_fresh, job.tracks_keys, slice_end));
+        self.with(|it| it.memory.request_bytes = job.request_bytes);
         if job.forwarded.is_some() {
             // Its result travels in the round's entry.
             self.with(|it| it.memory_limit = MEMORY_LIMIT_MIN);
