@@ -886,7 +886,7 @@ impl SessionDriver {
         copy_revision: u64,
     ) -> Option<Next> {
         let store = view.store()?;
-        let Some((outcome, reserved)) = store.walk_for_client(&mut walk, Walk::TURN_WORK) else {
+        let Some((outcome, reserved)) = store.walk_packing(&mut walk, Walk::TURN_WORK) else {
             self.activity = Activity::Walk(walk, revision, copy_revision);
             return Some(Next::Yield);
         };

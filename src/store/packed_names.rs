@@ -3,9 +3,7 @@
 
 use std::sync::Arc;
 
-use crate::types::{
-    Elements, Outcome, Record, Rejected, ReplyFormat, Reserved, Value, Version, WorkingMemory,
-};
+use crate::types::{Elements, Outcome, Rejected, Reserved, Value, WorkingMemory};
 use crate::values::{Collection, Kind};
 
 /// About the memory of an item of a reply, beside its bytes.
@@ -52,9 +50,7 @@ impl PackedNames {
 
     /// The outcome of KEYS, or with a cursor that of SCAN, and its memory.
     pub fn finish(self, cursor: Option<u64>) -> (Outcome, Reserved) {
-        let count = self.list.as_ref().count();
-        let of = Record::of_collection(Version::default(), &[], self.list, None).share_object();
-        let names = Outcome::Elements(Elements { of, count, ..Elements::none(ReplyFormat::Names) });
+        let names = Outcome::Elements(Elements::of_list(self.list));
         let outcome = match cursor {
             Some(cursor) => {
                 Outcome::All(vec![Outcome::string(cursor.to_string().as_bytes()), names])

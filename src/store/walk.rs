@@ -24,6 +24,9 @@ const STEP_WORK: u64 = 4;
 /// The cost of a name beside its match, in such steps: mostly the way to its record.
 const NAME_STEPS: u64 = 200;
 
+/// The highest COUNT of SCAN in a cluster with several groups, whose pages are not packed.
+const SHARED_PAGE_RECORDS_MAX: u64 = 100_000;
+
 /// A walk under way.
 #[derive(Debug)]
 pub struct Walk {
@@ -42,7 +45,7 @@ pub struct Walk {
     seen: u64,
     under_way: Option<SlotWalk>,
     names: Vec<Value>,
-    /// The names before `names`, if they are many and for a client of this node.
+    /// The names before `names`, if they are many and the reader takes them packed.
     packed: Option<PackedNames>,
     /// For KEYRANGE, which walks by itself.
     page: Option<Box<Page>>,
@@ -102,9 +105,10 @@ impl Walk {
     }
 
     /// Keeps the keys of other slots off a page of KEYRANGE, where they would take the room of
-    /// wanted ones.
+    /// wanted ones. Also bounds a page of SCAN.
     pub fn within(mut self, wanted: &SlotSet) -> Walk {
         self.page.iter_mut().for_each(|page| page.restrict(wanted));
+        self.count = self.count.map(|count| count.min(SHARED_PAGE_RECORDS_MAX));
         self
     }
 
@@ -180,9 +184,9 @@ impl Store {
         View { is_newest, ..self.applied_view(clock) }.walk(walk, work)
     }
 
-    /// Goes on with a walk whose outcome becomes a reply at this node. Many names come as
-    /// `Elements`, with their working memory.
-    pub fn walk_for_client(&self, walk: &mut Walk, work: u64) -> Option<(Outcome, Reserved)> {
+    /// Goes on with a walk whose reader takes many names as `Elements`. These come with their
+    /// working memory.
+    pub fn walk_packing(&self, walk: &mut Walk, work: u64) -> Option<(Outcome, Reserved)> {
         let refusal = |rejected: Rejected| (Outcome::from(rejected), Reserved::default());
         let (cursor, names) = match self.walk(walk, work) {
             None => return walk.pack(&self.working_memory).err().map(refusal),

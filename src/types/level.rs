@@ -107,7 +107,8 @@ impl Level {
     /// Heartbeats carry the headroom of the disk, and whether the indexes answer queries.
     pub const HEALTH: Level = Level(9);
 
-    /// A node fetches a long response of another group once it has memory for it.
+    /// A node fetches a long response of another group once it has memory for it, and takes the
+    /// names of KEYS packed.
     pub const LONG_RESPONSES: Level = Level(9);
 
     /// The newest level of the last release.

@@ -23,7 +23,7 @@ use crate::service::forwarded::{RoutedCommand, Target};
 use crate::store::slot::slot_number;
 use crate::types::groups::{GroupStep, SlotRange, SlotSet};
 use crate::types::{
-    Failure, GroupId, KeyState, Level, Outcome, Rejected, Reserved, Unknown, Unserved,
+    Elements, Failure, GroupId, KeyState, Level, Outcome, Rejected, Reserved, Unknown, Unserved,
     WorkingMemory,
 };
 
@@ -521,6 +521,11 @@ impl FanOut {
                 names.extend(more);
                 Outcome::Names(names)
             }
+            (Some(Outcome::Names(none)), many @ Outcome::Elements(_)) if none.is_empty() => many,
+            (
+                Some(names @ (Outcome::Names(_) | Outcome::Elements(_))),
+                more @ (Outcome::Names(_) | Outcome::Elements(_)),
+            ) => Outcome::Elements(Elements::of_names(&mut names.names().chain(more.names()))),
             (Some(Outcome::All(page)), Outcome::All(more))
                 if let (_, Command::KeyRange(range)) = part.decoded().without_database() =>
             {

@@ -466,8 +466,8 @@ impl Gateway {
                     open.iter().filter(|it| it.is_prepared).map(|it| it.id).collect();
                 if ahead.is_empty() {
                     let command = Command::decode(&mut Reader::new(command)).ok();
-                    let Some(read) =
-                        command.and_then(|it| ScatterRead::new(store, slots, &it, clock))
+                    let Some(read) = command
+                        .and_then(|it| ScatterRead::new(store, slots, &it, clock, may_pack(cx)))
                     else {
                         return Some(Body::Refused(NONSENSE.into()));
                     };
@@ -617,6 +617,12 @@ fn read(cx: &Context<'_>, commands: &[u8], reading: Reading) -> Body {
         }
     }
     Body::Outcomes(outcomes)
+}
+
+/// True if every group is known to join the packed names of KEYS. An old one would drop some.
+fn may_pack(cx: &Context<'_>) -> bool {
+    let groups = cx.hints.layout().into_iter().flat_map(|layout| layout.groups.keys());
+    groups.map(|it| cx.hints.reached_level(*it)).min().flatten() >= Some(Level::LONG_RESPONSES)
 }
 
 /// True unless the caller may be too old to fetch a long response. A group that this node has not

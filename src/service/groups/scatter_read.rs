@@ -7,7 +7,7 @@ use crate::commands::{Command, DbSize, RandomKey};
 use crate::store::slot::slot_number;
 use crate::store::{Store, Walk};
 use crate::types::groups::{Layout, SlotRange, SlotSet};
-use crate::types::{Database, Outcome, UnixTime};
+use crate::types::{Database, Elements, Outcome, UnixTime};
 
 /// A read of all keys under way.
 #[derive(Debug)]
@@ -17,6 +17,8 @@ pub(super) struct ScatterRead {
     /// … by this layout.
     layout: Arc<Layout>,
     stage: Stage,
+    /// True for KEYS of a caller that takes packed names.
+    packs: bool,
 }
 
 #[derive(Debug)]
@@ -32,6 +34,7 @@ impl ScatterRead {
         wanted: &SlotSet,
         command: &Command<'_>,
         clock: UnixTime,
+        may_pack: bool,
     ) -> Option<ScatterRead> {
         let layout = store.hold_layout()?;
         let mut slots = wanted.and(&layout.served());
@@ -58,7 +61,8 @@ impl ScatterRead {
                 }
             }
         };
-        Some(ScatterRead { slots, layout: Arc::clone(&layout), stage })
+        let packs = may_pack && matches!(command.without_database().1, Command::Keys(_));
+        Some(ScatterRead { slots, layout: Arc::clone(&layout), stage, packs })
     }
 
     /// Works for one turn. In the end returns the covered slots and their outcome.
@@ -66,7 +70,11 @@ impl ScatterRead {
         let (mut slots, outcome) = match &mut self.stage {
             Stage::Done(outcome) => (self.slots.clone(), outcome.clone()),
             Stage::Walk(walk) => {
-                let outcome = store.walk(walk, Walk::TURN_WORK)?;
+                let outcome = if self.packs {
+                    store.walk_packing(walk, Walk::TURN_WORK)?.0
+                } else {
+                    store.walk(walk, Walk::TURN_WORK)?
+                };
                 // A slot with the same epoch has had its records here all the time.
                 let stayed = store.layout()?.owners.zip(&self.layout.owners, |a, b| a == b);
                 (self.slots.and(&stayed), outcome)
@@ -77,6 +85,9 @@ impl ScatterRead {
             Outcome::Names(mut names) => {
                 names.retain(|name| covers(name));
                 Outcome::Names(names)
+            }
+            Outcome::Elements(_) if !outcome.names().all(covers) => {
+                Outcome::Elements(Elements::of_names(&mut outcome.names().filter(|it| covers(it))))
             }
             Outcome::Page(cursor, mut names) if slots == self.slots => {
                 names.retain(|name| covers(name));

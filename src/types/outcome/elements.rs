@@ -1,7 +1,7 @@
 //! Elements of a collection as an outcome.
 
-use crate::types::SharedBytes;
-use crate::values::Entry;
+use crate::types::{Record, SharedBytes, Version};
+use crate::values::{Collection, Entry, Kind};
 
 /// What a reply shows of the entries of a collection, and in which form.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +45,18 @@ impl Elements {
     /// No entries.
     pub fn none(shown: ReplyFormat) -> Elements {
         Elements { of: None, start: 0, count: 0, is_reversed: false, shown }
+    }
+
+    /// All elements of a list that no key holds.
+    pub fn of_list(list: Collection) -> Elements {
+        let count = list.as_ref().count();
+        let of = Record::of_collection(Version::default(), &[], list, None).share_object();
+        Elements { of, count, ..Elements::none(ReplyFormat::Names) }
+    }
+
+    /// A packed copy of these names.
+    pub fn of_names(names: &mut dyn Iterator<Item = &[u8]>) -> Elements {
+        Elements::of_list(Collection::listed(Kind::List, &mut names.map(Entry::one)))
     }
 
     /// The entries in order.

@@ -90,6 +90,13 @@ impl Outcome {
         Outcome::Values(values)
     }
 
+    /// The names in an outcome of KEYS, which are `Elements` if they are many.
+    pub fn names(&self) -> impl Iterator<Item = &[u8]> {
+        let few = if let Outcome::Names(names) = self { &names[..] } else { &[] };
+        let many = if let Outcome::Elements(names) = self { Some(names.entries()) } else { None };
+        few.iter().map(|name| &name[..]).chain(many.into_iter().flatten().map(|it| it.first))
+    }
+
     /// A copy of some bytes.
     pub fn string(bytes: &[u8]) -> Outcome {
         Outcome::Value(Value::from(bytes))
