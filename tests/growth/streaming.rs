@@ -2,6 +2,8 @@
 //! little memory beside the value, also where short elements make that hardest.
 
 use nodesync::codec::{Malformed, StreamReader, pieces};
+use nodesync::rdb::{Family, payload};
+use nodesync::types::{Record, Version};
 use nodesync::values::json::{DEPTH_MAX, Flat, Json};
 use nodesync::values::{CollectionBuilder, Entry, Kind, Object, ObjectType, Score};
 
@@ -50,6 +52,30 @@ fn reading_holds_neither_the_encoding_nor_a_list_of_all_entries() {
         let memory = allocation_counter::measure(|| copy = read(object_type, &bytes, 4_096).ok());
         let beside = memory.bytes_max - memory.bytes_current.cast_unsigned();
         assert!(copy == Some(object) && beside < 1_600_000, "{object_type:?}: {beside}");
+    }
+}
+
+#[test]
+fn an_encoder_holds_neither_its_encoding_nor_a_long_element() {
+    let mut names: Vec<_> = (0..20_000).map(|number| format!("{number:032}")).collect();
+    names.push("n".repeat(60_000));
+    let long = collection(Kind::List, &["n".repeat(1 << 20)]);
+    for object in objects(&names).chain([long]) {
+        let record = Record::of_object(Version(1), b"key", object, None);
+        let (value, mut stored) = (record.share_object().unwrap(), Vec::new());
+        record.encode(&mut stored);
+        let dumped = payload::dump(&value, Family::Redis).to_vec();
+        let encoders = [record.encoder(), payload::encoder(value.into(), Family::Redis)];
+        for (mut encoder, bytes) in encoders.into_iter().zip([stored, dumped]) {
+            let memory = allocation_counter::measure(|| {
+                for expected in bytes.chunks(1_000) {
+                    let mut window = Vec::new();
+                    encoder.fill(&mut window, 1_000);
+                    assert_eq!(window, expected);
+                }
+            });
+            assert!(encoder.skip(1) == 0 && memory.bytes_max < 400_000, "{memory:?}");
+        }
     }
 }
 

@@ -63,6 +63,7 @@ mod sim_command;
 mod sketches;
 mod statistics;
 mod status;
+mod streamed_replies;
 mod streams;
 mod stress;
 mod terminal;

@@ -89,17 +89,16 @@ fn reads_that_compute_or_copy_wait_for_each_other() {
 }
 
 #[test]
-fn a_transaction_gets_only_the_payloads_that_fit() {
+fn a_transaction_gets_more_payloads_than_the_memory_holds() {
     let _shared = shared();
-    let cluster = single_node(&["--max-client-memory", "0"]);
+    let cluster = single_node(&[]);
     let client = &mut cluster.nodes[0].resp();
     fill(client, "RPUSH");
     ask(client, "MULTI");
     (0..CLIENTS).for_each(|_| assert_eq!(ask(client, "DUMP key"), *"QUEUED"));
-    let replies = ask(client, "EXEC");
-    let errors: Vec<_> = replies.items().iter().filter_map(|reply| reply.error()).collect();
-    assert!((6..=11).contains(&(CLIENTS - errors.len())), "{errors:?}");
-    assert!(errors.iter().all(|error| error.starts_with("OOM ")), "{errors:?}");
+    let (replies, payload) = (ask(client, "EXEC"), ask(client, "DUMP key"));
+    assert_eq!(payload.error(), None);
+    assert_eq!(replies.items().iter().filter(|reply| **reply == payload).count(), CLIENTS);
 }
 
 /// The payload of a string with a first byte and this many runs of 264 more, compressed by LZF.
