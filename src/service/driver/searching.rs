@@ -95,6 +95,12 @@ impl SessionDriver {
                             return None;
                         }
                     }
+                    Some(SearchEnd::LongReply(reply, reserved)) => {
+                        self.session.finish_ask(reply);
+                        self.session.hold(reserved);
+                        self.note_time(view);
+                        return None;
+                    }
                     Some(SearchEnd::Keys(keys, index, next)) => {
                         it.stage = SearchStage::Deleting { keys, index, next, is_asked: false };
                     }

@@ -403,7 +403,9 @@ impl Gateway {
                 Body::Unserved(why)
             }
             SearchEnd::Reply(error) => Body::Searched(Share::Failed(error)),
-            SearchEnd::Keys(..) | SearchEnd::Continue(_) => Body::Refused(NONSENSE.into()),
+            SearchEnd::LongReply(..) | SearchEnd::Keys(..) | SearchEnd::Continue(_) => {
+                Body::Refused(NONSENSE.into())
+            }
         };
         respond(cx, origin, body);
     }

@@ -20,8 +20,8 @@ use crate::search::aggregate::CursorOwner;
 use crate::search::words::Words;
 use crate::search::{Budget, Cursors, Definition, Error, KeyScope, MemoryRefusal};
 use crate::store::{Lag, Store};
-use crate::types::Rejected;
 use crate::types::groups::SlotSet;
+use crate::types::{Rejected, Reserved, WorkingMemory};
 
 /// The longest time that TIMEOUT gives a query, and the meaning of `TIMEOUT 0`.
 const TIME_MAX: Duration = Duration::from_secs(60);
@@ -87,6 +87,8 @@ pub enum SearchProgress {
 pub enum SearchEnd {
     /// The client's reply, or the error of a share.
     Reply(Reply),
+    /// The client's reply, and the working memory that it takes until it is written.
+    LongReply(Reply, Reserved),
     /// Keys that the client's command deletes, the name of their index, and the query for more.
     Keys(Vec<Bytes>, Bytes, Option<Arc<SearchCall>>),
     /// The client's command goes on with this query.
@@ -149,6 +151,9 @@ impl SearchJob {
             self.start_bytes = *bytes;
         }
         let reply = match result {
+            Ok(SearchEnd::Reply(reply)) => {
+                return SearchProgress::Done(counted(reply, cx.store.working_memory()));
+            }
             Ok(end) => return SearchProgress::Done(end),
             Err(Stop::Fail(reply)) => reply,
             // Waiting frees no memory, and mends no index.
@@ -353,6 +358,17 @@ impl SearchContext<'_> {
             cursors: &|| (self.cursors)(),
             now_ms: &|| cursor_time((self.now)()),
         })
+    }
+}
+
+/// The end of a job with this reply. Call it before the job frees its own working memory.
+fn counted(reply: Reply, memory: &Arc<WorkingMemory>) -> SearchEnd {
+    let mut bytes = 0;
+    reply.for_each_share(&mut |value| bytes += size_of::<Reply>() + value.len());
+    if bytes > memory.small_bytes() {
+        SearchEnd::LongReply(reply, memory.count(bytes))
+    } else {
+        SearchEnd::Reply(reply)
     }
 }
 
