@@ -96,7 +96,7 @@ mod scripting;
 mod server;
 mod session;
 
-pub use crate::commands::table::Reply;
+pub use crate::commands::table::{PortableShape, Reply};
 pub use admission::http::Visit;
 pub use command::Migration;
 pub use command::{
@@ -124,6 +124,6 @@ pub use server::info::{Awaited, Limits, Password, REDIS_VERSION, ServerInfo};
 pub use server::parameters::{BesidePolicy, Changes, Parameters};
 pub use server::sentinel::{SentinelQuestion, SentinelSettings, SentinelView};
 pub use server::shard::{Condition, Shard, ShardNode, ShardQuestion, Topology};
-pub use session::remote::{PortableShape, Rendering};
+pub use session::remote::Rendering;
 pub use session::work::Work;
 pub use session::{LONG_BATCH_BYTES, Session};

@@ -68,7 +68,7 @@ impl Dump {
     }
 
     /// The reply with a payload of Redis.
-    pub const PAYLOAD: ReplyShape = ReplyShape::Payload(redis_payload);
+    pub const PAYLOAD: ReplyShape = ReplyShape::Portable(PortableShape::Dump, redis_payload);
 
     /// The reply in a cluster with a node that cannot restore the payloads of Redis.
     pub const OWN_PAYLOAD: ReplyShape = ReplyShape::Format(own_payload);

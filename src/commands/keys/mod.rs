@@ -14,7 +14,7 @@ pub use del::{Del, Exists};
 pub use dump::{Dump, DumpUpTo, Restore};
 pub use expire::{Expire, Ttl};
 pub use key_range::KeyRange;
-pub use object::{ObjectFreq, Type};
+pub use object::{ENCODING_REPLY, MEMORY_USAGE_REPLY, ObjectFreq, Type};
 pub use rename::Move;
 pub use scan::{DbSize, InDatabase, Keys, RandomKey, Scan};
 

@@ -67,11 +67,15 @@ impl<'a> Operation<'a> for Type<'a> {
 }
 
 fn object_encoding(args: Args<'_>) -> Parsed<'_> {
-    formatted(Get { key: args.at(2) }, |outcome| match outcome {
+    parsed(Get { key: args.at(2) }, ENCODING_REPLY)
+}
+
+/// The reply to OBJECT ENCODING.
+pub const ENCODING_REPLY: ReplyShape =
+    ReplyShape::Portable(PortableShape::Encoding, |outcome| match outcome {
         Outcome::Value(value) | Outcome::Object(value) => Reply::text(encoding(&value)),
         outcome => Reply::of(outcome),
-    })
-}
+    });
 
 /// The encoding in which Redis would hold a value.
 fn encoding(value: &Value) -> &'static str {
@@ -163,10 +167,14 @@ fn memory_usage(args: Args<'_>) -> Parsed<'_> {
     if args.count() != 3 && !has_samples {
         return Err(syntax_error());
     }
-    formatted(Get { key: args.at(2) }, |outcome| match outcome {
+    parsed(Get { key: args.at(2) }, MEMORY_USAGE_REPLY)
+}
+
+/// The reply to MEMORY USAGE.
+pub const MEMORY_USAGE_REPLY: ReplyShape =
+    ReplyShape::Portable(PortableShape::MemoryUsage, |outcome| match outcome {
         Outcome::Value(value) | Outcome::Object(value) => {
             Reply::Integer(i64::try_from(value.record_bytes()).unwrap_or(i64::MAX))
         }
         outcome => Reply::of(outcome),
-    })
-}
+    });

@@ -17,8 +17,8 @@ pub enum ReplyShape {
     Keyed,
     /// The reply that this function makes.
     Format(fn(Outcome) -> Reply),
-    /// DUMP with a payload of Redis: a `Format` that another group can recognize.
-    Payload(fn(Outcome) -> Reply),
+    /// A `Format` with a name. It must pass an [`Outcome::Remote`] on to [`Reply::of`].
+    Portable(PortableShape, fn(Outcome) -> Reply),
     /// An invalid argument that Redis reads only after it has found the key, and its error. The
     /// command is a read whose outcome is `Integer(0)`, `Nil` or an error without the key.
     Late(&'static str, Keyless),
@@ -42,6 +42,19 @@ pub enum ReplyShape {
     Nodes,
     /// CONSISTENCY with a mode; on a line the reply repeats the mode.
     Chosen(Consistency),
+}
+
+/// The name of a [`ReplyShape`] between nodes. By it another group replies to a long outcome.
+#[expect(missing_docs, reason = "each has the name of its shape, or of its command")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PortableShape {
+    Plain,
+    Dump,
+    NilAsArray,
+    Keyed,
+    Kind,
+    Encoding,
+    MemoryUsage,
 }
 
 /// The reply to a command with an invalid argument if its key does not exist.
@@ -83,7 +96,9 @@ impl ReplyShape {
             return Reply::error(text);
         }
         match (self, outcome) {
-            (ReplyShape::Format(format) | ReplyShape::Payload(format), outcome) => format(outcome),
+            (ReplyShape::Format(format) | ReplyShape::Portable(_, format), outcome) => {
+                format(outcome)
+            }
             (ReplyShape::NilAsArray, outcome) => nil_as_array(outcome),
             (ReplyShape::Keyed, outcome) => keyed_reply(outcome),
             (ReplyShape::Kind, outcome) if let Some(reply) = kind(&outcome) => reply,

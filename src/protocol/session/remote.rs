@@ -3,20 +3,10 @@
 use super::transaction::Item;
 use super::{InProgress, Session};
 use crate::codec::byte_form;
-use crate::commands::Dump;
-use crate::commands::table::ReplyShape;
+use crate::commands::table::{PortableShape, ReplyShape};
+use crate::commands::{Dump, ENCODING_REPLY, MEMORY_USAGE_REPLY};
 use crate::protocol::framing::Protocol;
 use crate::types::{RemoteReply, ReplyId};
-
-/// The [`ReplyShape`]s that have a name between nodes. The others hold a function's address.
-#[expect(missing_docs, reason = "`ReplyShape` describes them")]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PortableShape {
-    Plain,
-    Dump,
-    NilAsArray,
-    Keyed,
-}
 
 /// How the owner may turn the long outcome of a forwarded command into its reply.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,7 +20,9 @@ pub enum Rendering {
     Queued(Vec<Option<PortableShape>>),
 }
 
-byte_form!(enum PortableShape { 0 Plain, 1 Dump, 2 NilAsArray, 3 Keyed });
+byte_form!(enum PortableShape {
+    0 Plain, 1 Dump, 2 NilAsArray, 3 Keyed, 4 Kind, 5 Encoding, 6 MemoryUsage,
+});
 byte_form!(enum Rendering { 0 AtCaller, 1 Whole(shape), 2 Queued(shapes) });
 
 impl PortableShape {
@@ -38,7 +30,8 @@ impl PortableShape {
         match shape {
             // These differ only in short replies.
             ReplyShape::Plain | ReplyShape::Lookup => Some(PortableShape::Plain),
-            ReplyShape::Payload(_) => Some(PortableShape::Dump),
+            ReplyShape::Portable(name, _) => Some(name),
+            ReplyShape::Kind => Some(PortableShape::Kind),
             ReplyShape::NilAsArray => Some(PortableShape::NilAsArray),
             ReplyShape::Keyed => Some(PortableShape::Keyed),
             _ => None,
@@ -52,6 +45,9 @@ impl PortableShape {
             PortableShape::Dump => Dump::PAYLOAD,
             PortableShape::NilAsArray => ReplyShape::NilAsArray,
             PortableShape::Keyed => ReplyShape::Keyed,
+            PortableShape::Kind => ReplyShape::Kind,
+            PortableShape::Encoding => ENCODING_REPLY,
+            PortableShape::MemoryUsage => MEMORY_USAGE_REPLY,
         }
     }
 }

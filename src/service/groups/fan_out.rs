@@ -329,6 +329,13 @@ impl FanOut {
                 {
                     self.pending.push_back(part);
                 }
+                // It is not done, and its keys are in one group. A plain call streams its reply.
+                Some(Outcome::Failed(Failure::TooLongToForward | Failure::TransactionTooLarge))
+                    if !self.is_cautious && !part.destination(hints, 0).1 =>
+                {
+                    self.is_cautious = true;
+                    self.pending.push_back(SubRequest { refusals: 0, ..part });
+                }
                 Some(outcome) => self.add(&part, outcome),
                 None => {
                     self.is_cautious = true;

@@ -169,7 +169,6 @@ impl Gateway {
     }
 
     /// Begins to serve a call for this group. Returns its response if there is one already.
-    #[expect(clippy::too_many_lines, reason = "one flat match")]
     fn serve(&mut self, cx: &mut Context<'_>, origin: Origin, call: Call) -> Option<Body> {
         match call {
             Call::Write { id, commands } => self.propose(cx, origin, id, &commands, Vec::new()),
@@ -424,7 +423,7 @@ impl Gateway {
                     Some(Outcome::All(mut outcomes)) => {
                         withheld.explain(&mut outcomes);
                         let mut body = self.replies.keep_long(cx, outcomes, &renderings, false);
-                        // The writes are done, so no error may invite their client to ask elsewhere.
+                        // The writes are done, so no error may invite their client to repeat them.
                         if let Origin::Link(..) = origin {
                             let room = cx.node.store().working_memory().response_bytes_max();
                             body.shorten_to(room, Failure::Unserved(Unknown::Dropped.into()));

@@ -5,7 +5,7 @@ use std::thread;
 
 use crate::common::client::{Resp, ask, request};
 use crate::common::cluster::Node;
-use crate::common::groups::{ALL, Groups};
+use crate::common::groups::{ALL, Groups, key_in};
 use crate::common::tool::limited;
 use crate::common::{SOON, eventually, shared};
 
@@ -72,7 +72,8 @@ fn streamed_replies_have_the_bytes_and_the_order_of_local_ones() {
         }
     }
     let reads = "GET s; LLEN l; LRANGE l 0 -1; HGETALL h; ZRANGE z 0 -1 WITHSCORES; GET l; DUMP h; \
-                 MGET s none s; ZUNION 1 z; XRANGE x - +; XREAD STREAMS x 0; GETRANGE s 1 -2";
+                 MGET s none s; ZUNION 1 z; XRANGE x - +; XREAD STREAMS x 0; GETRANGE s 1 -2; \
+                 TYPE huge; OBJECT ENCODING huge; MEMORY USAGE huge; GETRANGE huge 0 1100000";
     let writes = format!("COPY l copy; {reads}; LPOP copy 20");
     for lines in [reads.to_owned(), format!("MULTI; PING; {writes}; EXEC; GET s"), writes] {
         for hello in ["HELLO 2", "HELLO 3"] {
@@ -101,6 +102,19 @@ fn readers_of_a_huge_value_may_leave_and_are_closed_if_its_node_dies() {
     groups.first.nodes[0].kill();
     assert!(!finishes_huge(&stalled));
     assert_eq!(ask(&mut readers[0], "PING"), *"PONG");
+}
+
+#[test]
+fn a_pipeline_that_alternates_between_groups_gets_a_huge_value() {
+    let _shared = shared();
+    let groups = capped_groups("60000");
+    reader_of_huge(&groups);
+    groups.move_slots(0..=99, 2);
+    let near = key_in(0..=99, "near");
+    let lines = format!("GET huge; GET {near}; STRLEN huge; GET {near}");
+    let bytes = transcript(groups.node(2), "HELLO 2", &lines);
+    assert!(bytes.len() as u64 > HUGE, "{}", bytes[..bytes.len().min(200)].escape_ascii());
+    assert!(bytes.ends_with(format!("x\r\n$-1\r\n:{HUGE}\r\n$-1\r\n+OK\r\n").as_bytes()));
 }
 
 #[test]
