@@ -122,7 +122,7 @@ fn full_disk(id: u32) -> Condition {
 /// The remedy for a member that is short of disk space.
 pub(super) fn space_remedy(report: &Report) -> &'static str {
     match report.number("disk_data_max_bytes") {
-        // The log takes no deletions either.
+        // The log takes no DEL either, and perhaps no flush.
         _ if report.is("aof_last_write_status", "err") => ADD_SPACE,
         Some(0) => ADD_SPACE,
         Some(max) if max < report.number("used_memory_dataset").unwrap_or(0) / 2 => {

@@ -8,14 +8,17 @@ pub type IsClaimed<'c> = &'c dyn Fn(&[u8]) -> bool;
 /// Derives facts from the commands of a proposal, which are opaque to the replica.
 ///
 /// No fact travels with a proposal: each node derives them from the bytes alone. That may decode
-/// all commands, so the replica asks only while memory is short, its queue is full, or keys are
-/// claimed.
+/// all commands, so the replica asks only while memory or disk space is short, its queue is full,
+/// or keys are claimed.
 pub trait Classifier: Debug + Sync {
     /// True if the commands may add data, and so need memory.
     fn grows(&self, commands: &[u8]) -> bool;
 
     /// True if the commands are an eviction, for which other proposals may be waiting.
     fn is_eviction(&self, commands: &[u8]) -> bool;
+
+    /// True if one of the commands may delete all keys.
+    fn flushes(&self, commands: &[u8]) -> bool;
 
     /// True if the commands must wait for a [claim](super::raft::claims) of these keys.
     fn waits_for_claim(&self, commands: &[u8], is_claimed: IsClaimed<'_>) -> bool;
@@ -35,6 +38,10 @@ pub(super) mod tests {
     impl Classifier for WordClassifier {
         fn grows(&self, _: &[u8]) -> bool {
             true
+        }
+
+        fn flushes(&self, _: &[u8]) -> bool {
+            false
         }
 
         fn is_eviction(&self, _: &[u8]) -> bool {

@@ -2,7 +2,7 @@
 //! without promising anything.
 //!
 //! - A leader hands over to a node whose disk has room. It refuses new writes at once; so does a
-//!   leader that knows a majority of disks to be full.
+//!   leader that knows a majority of disks to be full. Only a flush may pass.
 //! - A follower takes entries into its memory and says so
 //!   ([`AppendAck::Received`](super::AppendAck::Received)). They count for nothing at the leader,
 //!   because only durable entries do (Raft figure 2). But the follower may apply the committed
@@ -26,6 +26,9 @@ use crate::types::{Index, Rejected, Unknown};
 /// A failed transfer costs the leader and the network too, so its pauses are this many times those
 /// of a local snapshot.
 const TRANSFER_PAUSE_FACTOR: u32 = 4;
+
+/// The longest proposal with a flush that full disks still take.
+const FLUSH_BYTES_MAX: usize = 256;
 
 /// The state of this node's disk, and its peers' disks, as far as it limits this node.
 #[derive(Debug, Default)]
@@ -165,6 +168,18 @@ impl Replica {
             }
             None => !self.disk_full,
         })
+    }
+
+    /// True if this leader appends these commands although disks are full. A disk counts as full
+    /// before its last segment ends, and a flush is the one short entry that frees all space.
+    #[cold]
+    pub(super) fn admits_flush(&self, commands: &[u8]) -> bool {
+        // Behind an entry that has found no space, its result would be unknown.
+        let is_log_idle = self.bytes_in_flight() == 0 && self.durable == self.log.last_index();
+        is_log_idle
+            && commands.len() <= FLUSH_BYTES_MAX
+            && self.classifier.flushes(commands)
+            && !self.classifier.grows(commands)
     }
 
     /// True if full disks may keep this leader's entries uncommitted until an operator comes.

@@ -476,7 +476,11 @@ impl Replica {
             Some(Rejected::Joining)
         } else if !self.may_be_led() {
             Some(Rejected::NoQuorum)
-        } else if let Some(reason) = self.append_refusal().or(self.cut_off()) {
+        } else if let Some(reason) = self.append_refusal()
+            && !self.admits_flush(&commands)
+        {
+            Some(reason)
+        } else if let Some(reason) = self.cut_off() {
             Some(reason)
         } else if let Some(reason) = self.growth_refusal(&commands, effects) {
             Some(reason)

@@ -16,6 +16,10 @@ impl Classifier for CommandClassifier {
         Command::is_eviction(commands)
     }
 
+    fn flushes(&self, commands: &[u8]) -> bool {
+        Command::decode_all(commands).flatten().any(|it| it.is_write() && it.concerns_all_keys())
+    }
+
     fn waits_for_claim(&self, commands: &[u8], is_claimed: IsClaimed<'_>) -> bool {
         Command::decode_all(commands).flatten().any(|it| names_claimed_key(&it, is_claimed))
     }

@@ -129,7 +129,8 @@ impl Replica {
         proposals: Vec<Proposal>,
         effects: &mut Effects,
     ) {
-        let refusal = self.append_refusal();
+        let is_flush = || matches!(&proposals[..], [only] if self.admits_flush(&only.commands));
+        let refusal = self.append_refusal().filter(|_| !is_flush());
         let Some(leader) = self.leader_state() else { return };
         if leader.transfer.is_some() {
             // Thesis §3.10: new entries would keep the target from catching up.

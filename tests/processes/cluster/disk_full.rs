@@ -364,7 +364,8 @@ fn deletions_give_space_back_after_another_program_has_filled_the_disks() {
     let _shared = shared();
     let keys: Vec<String> = (0..140).map(|key| format!("k{key}")).collect();
     let most_keys = format!("DEL {}", keys[1..].join(" "));
-    for (size, deletion) in [(1, "FLUSHALL"), (3, "FLUSHALL"), (2, most_keys.as_str())] {
+    let cases = [(1, "FLUSHALL", false), (2, most_keys.as_str(), false), (3, "FLUSHALL", true)];
+    for (size, deletion, is_log_used_up) in cases {
         let Some(cluster) = on_small_disks(size) else { return };
         let (node, value) = (&cluster.nodes[0], "x".repeat(4000));
         let client = &mut node.resp();
@@ -378,7 +379,14 @@ fn deletions_give_space_back_after_another_program_has_filled_the_disks() {
             cluster.nodes.iter().for_each(|node| fill(&inside(node).join("ballast")));
             get(node.port, "/api/status", "").1.contains("delete most keys").then_some(())
         });
-        assert_eq!(ask(client, deletion).error(), None, "{}", node.log());
+        if is_log_used_up {
+            eventually("DEL is refused", SOON, || {
+                is_refused(&client.call(&["DEL", &value]).unwrap()).then_some(())
+            });
+        }
+        eventually("the keys are deleted", SOON, || {
+            ask(client, deletion).error().is_none().then_some(())
+        });
         keys[..10].iter().for_each(|key| insist(client, key, &value));
         wait_until_healthy(node);
     }
