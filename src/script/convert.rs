@@ -157,10 +157,7 @@ impl Reader<'_> {
     }
 
     fn bytes(&mut self, string: &LuaString) -> Result<Vec<u8>> {
-        let bytes = string.as_bytes();
-        let mut copy = Vec::new();
-        self.meter.append(&mut copy, &bytes)?;
-        Ok(copy)
+        self.meter.copy(&string.as_bytes())
     }
 
     fn array(&mut self, table: &Table, depth: usize) -> Result<Resp> {

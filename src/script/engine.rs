@@ -8,7 +8,7 @@ use mlua::{Function, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState};
 
 use super::convert::{self, Tags};
 use super::functions::{self, Declared, split_library};
-use super::run::Run;
+use super::run::{Outside, Run};
 use super::{Aborted, COMPILE_ERROR, Call, Flags, Host, Resp, library, shebang, source};
 
 /// The cache holds at most this many scripts,
@@ -66,7 +66,7 @@ impl Engine {
         let Machine { lua, run, proceed, .. } = &*self.machine();
         let proceed = proceed.as_ref().expect("the engine is suspendable");
         // Other requests may have taken memory meanwhile.
-        let returned = run.reserve(lua, 0).and_then(|_| proceed.call(()));
+        let returned = run.reserve(lua, Outside::default()).and_then(|_| proceed.call(()));
         self.finish(returned, name.as_deref(), bytes_before)
     }
 

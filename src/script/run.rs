@@ -59,6 +59,15 @@ pub struct Run {
     pub json: Rc<Cell<JsonSettings>>,
 }
 
+/// Memory outside of Lua's heap.
+#[derive(Clone, Copy, Default)]
+pub struct Outside {
+    /// They need room for a copy: in a larger buffer, in the heap, in a command or in a reply.
+    bytes: usize,
+    /// The part of them that needs no such room.
+    uncopied: usize,
+}
+
 impl Run {
     /// Starts a run, which may add `bytes_max` to the heap.
     pub fn begin(
@@ -94,30 +103,26 @@ impl Run {
         lua.set_memory_limit(limit).map(drop)
     }
 
-    /// Reserves the heap and `outside_bytes` at the host. False if they do not fit.
-    pub fn reserve(&self, lua: &Lua, outside_bytes: usize) -> Result<bool> {
+    /// Reserves the heap and the memory outside of it at the host. False if they do not fit.
+    pub fn reserve(&self, lua: &Lua, outside: Outside) -> Result<bool> {
         let used = lua.used_memory();
-        // Bytes outside are copied once more: into a larger buffer, the heap, a command or a reply.
-        let bytes = used.saturating_sub(self.start_bytes.get()) + 2 * outside_bytes;
+        let bytes =
+            used.saturating_sub(self.start_bytes.get()) + 2 * outside.bytes - outside.uncopied;
         let granted = self.ask(|host| Ok(host.reserve_memory(bytes)))?;
-        self.limit_heap(lua, used, granted.saturating_sub(outside_bytes))?;
+        self.limit_heap(lua, used, granted.saturating_sub(outside.bytes))?;
         Ok(bytes <= granted)
     }
 
-    /// Reserves the heap and `outside_bytes`, or aborts the run.
-    fn require(&self, lua: &Lua, outside_bytes: usize) -> Result<()> {
+    /// Reserves the heap and the memory outside of it, or aborts the run.
+    fn require(&self, lua: &Lua, outside: Outside) -> Result<()> {
         // Luau refuses an allocation without collecting first, and its collector falls behind a
         // loop that makes long strings. Garbage must not count against the bound.
-        if lua.used_memory() <= self.collect_at_bytes.get() && self.reserve(lua, outside_bytes)? {
+        if lua.used_memory() <= self.collect_at_bytes.get() && self.reserve(lua, outside)? {
             return Ok(());
         }
         lua.gc_collect()?;
         self.collect_at_bytes.set(usize::MAX);
-        if self.reserve(lua, outside_bytes)? {
-            Ok(())
-        } else {
-            Err(self.abort(Aborted::OutOfMemory))
-        }
+        if self.reserve(lua, outside)? { Ok(()) } else { Err(self.abort(Aborted::OutOfMemory)) }
     }
 
     /// Ends the run, and returns why it was aborted, if it was. A panic of the host goes on here.
@@ -178,7 +183,7 @@ impl Run {
         self.check()?;
         let used = lua.used_memory();
         if used > self.reserve_at_bytes.get() {
-            self.require(lua, 0)?;
+            self.require(lua, Outside::default())?;
         }
         // One comparison or search since the last safepoint may have read all the script's memory.
         self.floor_bytes.set(self.floor_bytes.get().min(used));
@@ -216,19 +221,23 @@ pub struct Meter<'a> {
     run: &'a Run,
     /// True if the heap counts against the same bound.
     shares_bound: bool,
-    spent_bytes: usize,
+    outside: Outside,
     reserved_bytes: usize,
+    /// The longest string that it has copied.
+    longest_bytes: usize,
 }
 
 impl<'a> Meter<'a> {
     /// Starts with the room that the heap leaves.
     pub fn new(lua: &'a Lua, run: &'a Run) -> Self {
-        Meter { lua, run, shares_bound: true, spent_bytes: 0, reserved_bytes: 0 }
+        let (outside, reserved_bytes, longest_bytes) = Default::default();
+        Meter { lua, run, shares_bound: true, outside, reserved_bytes, longest_bytes }
     }
 
     /// Starts with a bound of its own: a script must be able to return all that it can hold.
     pub fn for_result(lua: &'a Lua, run: &'a Run) -> Self {
-        Meter { lua, run, shares_bound: false, spent_bytes: 0, reserved_bytes: 0 }
+        let (outside, reserved_bytes, longest_bytes) = Default::default();
+        Meter { lua, run, shares_bound: false, outside, reserved_bytes, longest_bytes }
     }
 
     /// Holds the `bytes` of a command's reply while it is converted.
@@ -242,8 +251,8 @@ impl<'a> Meter<'a> {
 
     /// Accounts for `bytes` before they are allocated. This is also a step of the run.
     pub fn spend(&mut self, bytes: usize) -> Result<()> {
-        self.spent_bytes = self.spent_bytes.saturating_add(bytes);
-        if self.spent_bytes > self.reserved_bytes + RESERVE_STEP_BYTES {
+        self.outside.bytes = self.outside.bytes.saturating_add(bytes);
+        if self.outside.bytes > self.reserved_bytes + RESERVE_STEP_BYTES {
             self.reserve()?;
         }
         self.run.step(bytes)
@@ -258,6 +267,16 @@ impl<'a> Meter<'a> {
         Ok(())
     }
 
+    /// Copies a string of a result.
+    pub fn copy(&mut self, bytes: &[u8]) -> Result<Vec<u8>> {
+        // The strings become a reply one by one, so only the longest needs room for that copy.
+        self.outside.uncopied += bytes.len().min(self.longest_bytes);
+        self.longest_bytes = self.longest_bytes.max(bytes.len());
+        let mut copy = Vec::new();
+        self.append(&mut copy, bytes)?;
+        Ok(copy)
+    }
+
     fn reserve(&mut self) -> Result<()> {
         if !self.is_within_bound() {
             self.lua.gc_collect()?;
@@ -265,14 +284,14 @@ impl<'a> Meter<'a> {
                 return Err(self.run.abort(Aborted::OutOfMemory));
             }
         }
-        self.reserved_bytes = self.spent_bytes;
-        self.run.require(self.lua, self.spent_bytes)
+        self.reserved_bytes = self.outside.bytes;
+        self.run.require(self.lua, self.outside)
     }
 
     fn is_within_bound(&self) -> bool {
         let heap = self.lua.used_memory().saturating_sub(self.run.start_bytes.get());
         let shared = if self.shares_bound { heap } else { 0 };
-        self.spent_bytes.saturating_add(shared) <= self.run.bytes_max.get()
+        self.outside.bytes.saturating_add(shared) <= self.run.bytes_max.get()
     }
 }
 
@@ -280,7 +299,7 @@ impl Drop for Meter<'_> {
     fn drop(&mut self) {
         if self.reserved_bytes > 0 {
             // The heap gets its room back. This fails only if the run is aborted already.
-            let _ = self.run.reserve(self.lua, 0);
+            let _ = self.run.reserve(self.lua, Outside::default());
         }
     }
 }
