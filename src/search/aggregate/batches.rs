@@ -255,6 +255,7 @@ impl Plan {
             progress.states[0].collector.merge(shape, collector, width, budget)?;
             scans.push(scanned);
         }
+        progress.states[0].collector.shorten_end(budget)?;
         let mut total = self.checked_count(&scans)?;
         if let Processor::Nearest(window) = barrier {
             total = total.min(window.count as u64);

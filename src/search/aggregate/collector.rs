@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::order::{OrderRange, for_each_key};
+use super::order::{OrderRange, for_each_key, separator};
 use super::plan::Processor;
 use super::reducer::Accumulator;
 use super::rows::{Row, Values, foreign_partial};
@@ -143,6 +143,15 @@ impl Collector {
         }
         if let Some(until) = until {
             self.end_at(until, budget);
+        }
+        Ok(())
+    }
+
+    /// Shortens the end of the range. It travels with the next query, and may hold a long value.
+    pub fn shorten_end(&mut self, budget: &mut Budget<'_>) -> Result<(), Error> {
+        if let (Some((last, _)), Some(until)) = (self.items.last_key_value(), &mut self.range.until)
+        {
+            *until = budget.copy(separator(last, until))?;
         }
         Ok(())
     }

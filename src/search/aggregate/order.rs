@@ -35,6 +35,11 @@ impl OrderRange {
     }
 }
 
+/// The shortest prefix of a key that is above a lower key.
+pub fn separator<'a>(lower: &[u8], key: &'a [u8]) -> &'a [u8] {
+    &key[..=lower.iter().zip(key).take_while(|(a, b)| a == b).count()]
+}
+
 /// Gets an order key, and the values of its group if the barrier is a GROUPBY.
 pub type KeyVisitor<'a> = dyn FnMut(&[u8], &[&Datum], &mut Budget<'_>) -> Result<(), Error> + 'a;
 

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use roaring::RoaringBitmap;
 
-use super::order::{OrderRange, for_each_key};
+use super::order::{OrderRange, for_each_key, separator};
 use super::plan::Plan;
 use crate::rng::Rng;
 use crate::search::index::{Index, KeyScope, Matches, Numbering};
@@ -152,9 +152,7 @@ fn range_starts(
     keys.dedup();
     let mut starts = vec![Bytes::new()];
     for pair in keys.windows(2) {
-        // The shortest prefix that is above the previous key.
-        let common = pair[0].iter().zip(pair[1].iter()).take_while(|(a, b)| a == b).count();
-        starts.push(budget.copy(&pair[1][..=common])?);
+        starts.push(budget.copy(separator(&pair[0], &pair[1]))?);
     }
     Ok(starts)
 }
