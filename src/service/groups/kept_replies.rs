@@ -14,10 +14,11 @@ use super::calls::Context;
 use super::message::Body;
 use crate::clock::Now;
 use crate::protocol::{PortableShape, Protocol, Rendering, WindowWriter};
+use crate::store::Store;
 use crate::types::{Outcome, RemoteReply, ReplyId, RequestId, Reserved, Unknown, Value};
 
-/// The interval between two looks for replies whose readers are gone or stalled.
-const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
+/// The interval between two looks for readers that are gone, and for replaced values.
+const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A reader is stalled after this time without a window. A lease outlasts a request by as much.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -33,6 +34,8 @@ const RESPONSE_BYTES: usize = 8 << 20;
 pub(super) struct KeptReplies {
     replies: BTreeMap<ReplyId, KeptReply>,
     last_seq: u64,
+    /// For the values that the store has replaced, and that only these replies keep.
+    retained: Reserved,
     sweep_at: Now,
 }
 
@@ -168,37 +171,47 @@ impl KeptReplies {
         }
     }
 
-    /// Drops the replies whose callers are gone. Stalled readers may keep half of the working
-    /// memory beside the store, as this node's own clients may by default.
+    /// Drops the replies whose callers are gone, and those that keep too much memory.
     pub fn tick(&mut self, cx: &Context<'_>, now: Now) {
         if self.next_at().is_none_or(|at| at > now) {
             return;
         }
         self.sweep_at = now + SWEEP_INTERVAL;
-        let (store, lease) = (cx.node.store(), cx.settings.request_timeout + PATIENCE);
+        let lease = cx.settings.request_timeout + PATIENCE;
         self.replies.retain(|_, kept| now.since(kept.renewed_at) < lease);
-        let (mut room, mut counted) = (store.working_memory().max() / 2, BTreeSet::<usize>::new());
+        self.bound_memory(cx.node.store(), now);
+    }
+
+    /// Counts the replaced values, and drops the latest replies beyond the budget. Stalled readers
+    /// may keep only half of it, as this node's own clients may by default.
+    fn bound_memory(&mut self, store: &Store, now: Now) {
+        let memory = store.working_memory();
+        let (mut retained, mut stalled, mut counted) = (0, 0, BTreeSet::<usize>::new());
         self.replies.retain(|_, kept| {
-            if now.since(kept.read_at) < PATIENCE {
-                return true;
-            }
             let replaced: BTreeMap<usize, usize> = (kept.stored.iter())
                 .filter(|value| !counted.contains(&value.record_address()))
                 .filter(|value| !store.has_record_at(value.record_key(), value.record_address()))
                 .map(|value| (value.record_address(), value.record_bytes()))
                 .collect();
-            let bytes = kept.reserved.bytes() + replaced.values().sum::<usize>();
-            let fits = bytes <= room;
+            let bytes: usize = replaced.values().sum();
+            let is_stalled = now.since(kept.read_at) >= PATIENCE;
+            let idle_bytes = if is_stalled { bytes + kept.reserved.bytes() } else { 0 };
+            let fits = retained + bytes <= memory.max().saturating_add(memory.spare())
+                && stalled + idle_bytes <= memory.max() / 2;
             if fits {
-                room -= bytes;
+                retained += bytes;
+                stalled += idle_bytes;
                 counted.extend(replaced.into_keys());
             }
             fits
         });
+        // The peak must not count the same values twice.
+        self.retained = Reserved::default();
+        self.retained = memory.count(retained);
     }
 
     /// The time at which [`KeptReplies::tick`] has work.
     pub fn next_at(&self) -> Option<Now> {
-        (!self.replies.is_empty()).then_some(self.sweep_at)
+        (!self.replies.is_empty() || self.retained.bytes() > 0).then_some(self.sweep_at)
     }
 }

@@ -16,8 +16,8 @@ const CAP_MB: u64 = 200;
 const HUGE: u64 = 80_000_000;
 
 /// Two groups of one node. The first one owns all slots.
-fn capped_groups(timeout_ms: &str) -> Groups {
-    let flags = ["--request-timeout", timeout_ms, "--max-value-size", "100mb"];
+fn capped_groups(io: &str, timeout_ms: &str) -> Groups {
+    let flags = ["--io", io, "--request-timeout", timeout_ms, "--max-value-size", "100mb"];
     let mut groups = Groups::new([1, 1], &flags);
     for node in [&mut groups.first.nodes[0], &mut groups.second.nodes[0]] {
         let command = limited(&node.command(), "-d", CAP_MB);
@@ -63,7 +63,7 @@ fn transcript(node: &Node, hello: &str, lines: &str) -> Vec<u8> {
 #[test]
 fn streamed_replies_have_the_bytes_and_the_order_of_local_ones() {
     let _shared = shared();
-    let groups = capped_groups("60000");
+    let groups = capped_groups("threads", "60000");
     let (owner, node, stalled) = (groups.node(1), groups.node(2), reader_of_huge(&groups));
     let client = &mut owner.resp();
     for word in (100..120).map(|number: u32| number.to_string().repeat(10_000)) {
@@ -89,7 +89,7 @@ fn streamed_replies_have_the_bytes_and_the_order_of_local_ones() {
 #[test]
 fn readers_of_a_huge_value_may_leave_and_are_closed_if_its_node_dies() {
     let _shared = shared();
-    let mut groups = capped_groups("5000");
+    let mut groups = capped_groups("poll", "5000");
     let stalled = reader_of_huge(&groups);
     let mut readers = Vec::from_iter((0..32).map(|_| begin_huge(groups.node(2)).unwrap()));
     readers.truncate(2);
@@ -107,7 +107,7 @@ fn readers_of_a_huge_value_may_leave_and_are_closed_if_its_node_dies() {
 #[test]
 fn a_pipeline_that_alternates_between_groups_gets_a_huge_value() {
     let _shared = shared();
-    let groups = capped_groups("60000");
+    let groups = capped_groups("poll", "60000");
     reader_of_huge(&groups);
     groups.move_slots(0..=99, 2);
     let near = key_in(0..=99, "near");
@@ -118,9 +118,26 @@ fn a_pipeline_that_alternates_between_groups_gets_a_huge_value() {
 }
 
 #[test]
+fn a_deleted_value_counts_at_its_owner_until_its_reader_leaves() {
+    let _shared = shared();
+    let groups = capped_groups("poll", "60000");
+    reader_of_huge(&groups);
+    let (owner, mut reader) = (&mut groups.node(1).resp(), groups.node(2).resp());
+    ask(owner, "DEL huge");
+    let used = |owner: &mut Resp| owner.info("working_memory").parse::<u64>().unwrap();
+    eventually("the string fits", SOON, || ask(owner, "SETRANGE long 24000000 x").number());
+    reader.send(&["GET", "long"]).unwrap();
+    reader.stream().read_exact(&mut [0]).unwrap();
+    ask(owner, "DEL long");
+    eventually("it counts", SOON, || (23_000_000..30_000_000).contains(&used(owner)).then_some(()));
+    drop(reader);
+    eventually("the memory is free", SOON, || (used(owner) == 0).then_some(()));
+}
+
+#[test]
 fn long_writes_through_another_group_reserve_memory_at_their_owner() {
     let _shared = shared();
-    let (groups, value) = (capped_groups("60000"), "v".repeat(5_000_000));
+    let (groups, value) = (capped_groups("poll", "60000"), "v".repeat(5_000_000));
     thread::scope(|scope| {
         for mut client in (0..16).map(|_| groups.node(2).resp()) {
             let value = value.as_str();
