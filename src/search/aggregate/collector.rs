@@ -1,6 +1,7 @@
 //! Collects the first rows or groups of a range, as many as fit into a batch.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 use bytes::Bytes;
 
@@ -70,9 +71,10 @@ impl Collector {
             if !self.range.contains(key) {
                 return Ok(());
             }
-            if !self.items.contains_key(key) {
+            let is_window = shape.barrier.window().is_some();
+            if is_window || !self.items.contains_key(key) {
                 let key = budget.copy(key)?;
-                let row = if shape.barrier.window().is_some() {
+                let row = if is_window {
                     Row { rank: key.slice(key.len() - rank.len()..), values: values.to_vec() }
                 } else {
                     // Unlike a position, this rank stays the same when other groups come and go.
@@ -107,9 +109,7 @@ impl Collector {
             if !self.range.contains(&key) {
                 break;
             }
-            if !self.items.contains_key(&key) {
-                self.insert(shape, key.clone(), row, budget)?;
-            }
+            self.insert(shape, key.clone(), row, budget)?;
             let mut others = states.into_iter();
             self.update(shape, &key, budget, &mut |states, budget| {
                 for (reducer, state) in shape.barrier.reducers().iter().zip(states) {
@@ -177,6 +177,7 @@ impl Collector {
         Ok(rows)
     }
 
+    /// Adds an item, unless its key has one.
     fn insert(
         &mut self,
         shape: BatchShape<'_>,
@@ -184,15 +185,16 @@ impl Collector {
         row: Row,
         budget: &mut Budget<'_>,
     ) -> Result<(), Error> {
+        let Entry::Vacant(entry) = self.items.entry(key) else { return Ok(()) };
         let before = budget.held();
-        budget.hold(size_of::<(Bytes, Collected)>() + key.len() + row.size())?;
+        budget.hold(size_of::<(Bytes, Collected)>() + entry.key().len() + row.size())?;
         let mut states = Vec::with_capacity(shape.barrier.reducers().len());
         for reducer in shape.barrier.reducers() {
             states.push(reducer.start(budget)?);
         }
         let bytes = (budget.held() - before) as u64;
         self.bytes += bytes;
-        self.items.insert(key, Collected { row, states, bytes });
+        entry.insert(Collected { row, states, bytes });
         budget.spend(bytes / 8)
     }
 
@@ -204,12 +206,14 @@ impl Collector {
         budget: &mut Budget<'_>,
         update: &mut StateUpdate<'_>,
     ) -> Result<(), Error> {
-        let item = self.items.get_mut(key).expect("the caller has inserted it");
-        // Reducers report their memory only to the budget.
-        let before = budget.held() as u64;
-        update(&mut item.states, budget)?;
-        item.bytes = item.bytes + budget.held() as u64 - before;
-        self.bytes = self.bytes + budget.held() as u64 - before;
+        if !shape.barrier.reducers().is_empty() {
+            let item = self.items.get_mut(key).expect("the caller has inserted it");
+            // Reducers report their memory only to the budget.
+            let before = budget.held() as u64;
+            update(&mut item.states, budget)?;
+            item.bytes = item.bytes + budget.held() as u64 - before;
+            self.bytes = self.bytes + budget.held() as u64 - before;
+        }
         while self.items.len() > 1
             && (self.bytes > shape.bytes_max as u64 || self.items.len() > shape.len_max)
         {
