@@ -27,9 +27,6 @@ pub struct Budget<'a> {
     /// The bytes of working memory for each held byte.
     copies: usize,
     batch_len_max: usize,
-    /// The number of long blocks that it gets before one is refused.
-    #[cfg(test)]
-    pub(crate) long_blocks_left: usize,
 }
 
 /// The working memory of the node behind a budget. It stays at its peak until the budget ends.
@@ -87,8 +84,6 @@ impl<'a> Budget<'a> {
             backing: None,
             copies: 1,
             batch_len_max: usize::MAX,
-            #[cfg(test)]
-            long_blocks_left: usize::MAX,
         }
     }
 
@@ -202,11 +197,8 @@ impl<'a> Budget<'a> {
     #[inline]
     pub fn allocate<T>(&mut self, list: &mut Vec<T>, additional: usize) -> Result<(), Error> {
         #[cfg(test)]
-        if additional >= Budget::LONG_BLOCK_BYTES {
-            let Some(left) = self.long_blocks_left.checked_sub(1) else {
-                return self.refuse_block();
-            };
-            self.long_blocks_left = left;
+        if additional >= Budget::LONG_BLOCK_BYTES && !tests::take_long_block() {
+            return self.refuse_block();
         }
         if list.try_reserve(additional).is_ok() { Ok(()) } else { self.refuse_block() }
     }
@@ -343,7 +335,24 @@ impl<'a> Budget<'a> {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use super::*;
+
+    thread_local! {
+        static LONG_BLOCKS_LEFT: Cell<usize> = const { Cell::new(usize::MAX) };
+    }
+
+    impl Budget<'_> {
+        /// Lets the budgets of this thread get only this many more long blocks.
+        pub(crate) fn limit_long_blocks(count: usize) {
+            LONG_BLOCKS_LEFT.set(count);
+        }
+    }
+
+    pub fn take_long_block() -> bool {
+        LONG_BLOCKS_LEFT.replace(LONG_BLOCKS_LEFT.get().saturating_sub(1)) > 0
+    }
 
     #[test]
     fn a_block_that_the_allocator_refuses_is_an_error() {

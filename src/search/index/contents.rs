@@ -253,8 +253,8 @@ impl Index {
         let (old_terms, new_terms) = (old_terms?, new_terms?);
 
         let id = known.unwrap_or_else(|| self.table.next_id());
-        // All memory is reserved, but the allocator may lack a long block. A backup makes the change
-        // copy each page that it touches, so other changes run without one, and cannot fail.
+        // All memory is reserved, but the allocator may lack a long block. With a backup a change
+        // copies each page that it touches. So short changes run without one, and cannot fail.
         let may_fail = budget.held() >= Budget::LONG_BLOCK_BYTES
             || [&old_terms, &new_terms].iter().any(|terms| self.words.has_long_block(id, terms));
         let backup = may_fail.then(|| self.clone());

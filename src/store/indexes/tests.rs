@@ -9,9 +9,9 @@ use proptest::prelude::*;
 use super::{IndexVersion, Lag, LogPosition};
 use crate::commands::{ChangeCatalog, Command, Event, FtCreate, Put};
 use crate::rng::Rng;
-use crate::search::IndexFailure;
 use crate::search::index::tests::{check_against_scan, sample};
 use crate::search::schema::Source;
+use crate::search::{Budget, IndexFailure};
 use crate::store::{Snapshot, Store, Writer};
 use crate::testing::requests::{encoded, run};
 use crate::types::{
@@ -350,4 +350,22 @@ fn a_lack_of_memory_delays_a_version_and_never_changes_it() {
         }
     }
     assert!(waits > 0 && failures > 0, "{waits} waits, {failures} failures");
+}
+
+#[test]
+fn an_index_without_a_long_block_fails_until_one_is_free() {
+    let (mut writer, tag) = (writer(), "x".repeat(Budget::LONG_BLOCK_BYTES));
+    let store = writer.store();
+    run(&mut writer, "FT.CREATE docs PREFIX 1 doc: SCHEMA g TAG");
+    for request in [format!("HSET doc:long g {tag}"), "DEL doc:long".into()] {
+        run(&mut writer, &request);
+        Budget::limit_long_blocks(0);
+        let failure = IndexFailure::DocumentTooLarge("doc:long".into());
+        assert_eq!(catch_up(&store, store.applied(), 9).err(), Some(Lag::Failed(failure)));
+        assert!(!store.work_on_indexes() && store.indexes().has_work_left());
+        Budget::limit_long_blocks(usize::MAX);
+        let version = (0..99).find_map(|_| catch_up(&store, store.applied(), 9).ok()).unwrap();
+        assert!(by_key(version.index.records()) == scan(&store));
+        assert_eq!(store.indexes().failures(), []);
+    }
 }
