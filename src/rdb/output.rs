@@ -85,8 +85,8 @@ impl<W: Write> Output<W> {
         self.long_bytes(string).await
     }
 
-    /// Bytes of any length, with a pause whenever the sink has got some. Each loop over the parts of
-    /// a value must come here.
+    /// Bytes of any length, with a pause whenever the sink has got some. Each loop over the parts
+    /// of a value must come here.
     pub async fn long_bytes(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         loop {
             let (part, rest) = bytes.split_at(bytes.len().min(WINDOW_LEN));

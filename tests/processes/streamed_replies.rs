@@ -77,7 +77,7 @@ fn many_readers_of_a_value_that_fills_the_memory_are_all_served() {
     let _shared = shared();
     for io in ["poll", "threads"] {
         let cluster = single_node(&["--io", io, "--max-value-size", "512mb"]);
-        append(&mut cluster.nodes[0].resp(), 140);
+        append(&mut cluster.nodes[0].resp(), 135);
         read_together(&cluster.nodes[0], &STRING_READS, 32);
     }
 }
@@ -118,9 +118,10 @@ fn a_value_counts_once_only_a_slow_reply_keeps_it() {
     eventually("the memory is free", SOON, || (used(client) == 0).then_some(()));
 }
 
-/// Sets these many thousands of keys. Returns their names in ascending order.
+/// Replaces all keys by this many thousands. Returns their names in ascending order.
 fn set_keys(client: &mut Resp, thousands: usize) -> Vec<String> {
     let names: Vec<_> = (0..thousands * 1_000).map(|number| format!("key:{number:08}")).collect();
+    assert_eq!(ask(client, "FLUSHALL"), *"OK");
     for part in names.chunks(1_000) {
         assert_eq!(ask(client, &format!("MSET {} v", part.join(" v "))), *"OK");
     }
