@@ -120,17 +120,16 @@ fn connections_that_need_a_thread_do_not_use_up_the_addresses() {
 }
 
 #[test]
-fn with_a_thread_for_each_client_the_addresses_lower_maxclients() {
+fn clients_for_whose_threads_there_are_no_addresses_are_served_by_a_loop() {
     let _shared = shared();
     let cluster = start_limited("-v", 600, &["--io", "threads"]);
     let node = &cluster.nodes[0];
     let mut client = node.resp();
-    assert_eq!(client.info("maxclients"), "86");
-    assert_eq!(client.info("maxclients_lowered_by"), format!("addresses {}", 600 << 20));
-    assert!(node.log().contains("the limit on addresses is 600 MB"), "{}", node.log());
+    let before = threads(node);
     let _open = flood(node, &request(&["PING"]));
-    eventually("the others are refused", SOON, || {
-        (client.info("rejected_connections") != "0").then_some(())
+    eventually("all are served", SOON, || {
+        (client.info("connected_clients") == (FLOOD + 1).to_string()).then_some(())
     });
+    assert!(threads(node) <= before + 10, "{} threads, {before} before", threads(node));
     client.set("k", "v");
 }

@@ -10,7 +10,7 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::config::{Config, Io, PeerAddress};
+use crate::config::{Config, PeerAddress};
 use crate::node::process::address_space;
 
 /// Connections that are served beyond `maxclients`. Only the first byte tells a peer from a client,
@@ -38,10 +38,10 @@ pub struct Room {
     pub strangers: usize,
     /// The most threads of the pool.
     pub threads: usize,
+    /// With `--io threads`, the most connections that get a thread. A loop serves further ones.
+    pub client_threads: usize,
     /// The limit on open files, if it is the reason for fewer clients than `--maxclients`.
     pub limit: Option<u64>,
-    /// The limit on addresses in bytes, if that is the reason.
-    pub address_limit: Option<u64>,
 }
 
 impl Room {
@@ -62,24 +62,15 @@ impl Room {
         }
         let files = getrlimit(Resource::Nofile).current;
         let room = Room::within(files, taken, own, config.maxclients)?;
-        Ok(address_space::limit().map_or(room, |bytes| room.with_addresses(bytes, config.io)))
+        Ok(address_space::limit().map_or(room, |bytes| room.with_addresses(bytes)))
     }
 
     /// This room under a limit of `bytes` on the addresses of the process.
-    fn with_addresses(mut self, bytes: u64, io: Io) -> Room {
+    fn with_addresses(mut self, bytes: u64) -> Room {
         self.threads = address_space::threads_max(bytes);
         // With either front end, a stranger that claims to be a peer gets a thread.
         self.strangers = self.strangers.min(self.threads / 4);
-        let clients = self.threads - RESERVED;
-        if io == Io::Threads && clients < self.clients {
-            log::warn!(
-                target: "NodeSync",
-                "Fewer clients than --maxclients: each takes a thread (--io threads), and the \
-                 limit on addresses is {} MB (ulimit -v, -d)",
-                bytes >> 20
-            );
-            (self.clients, self.limit, self.address_limit) = (clients, None, Some(bytes));
-        }
+        self.client_threads = address_space::client_threads_max(bytes);
         self
     }
 
@@ -105,7 +96,7 @@ impl Room {
         // small node, 16 also suffice for the handshakes of its peers.
         let strangers = (clients / 4).max(16);
         let limit = limit.filter(|_| clients < maxclients);
-        Ok(Room { clients, strangers, threads: usize::MAX, limit, address_limit: None })
+        Ok(Room { clients, strangers, threads: usize::MAX, client_threads: usize::MAX, limit })
     }
 }
 
@@ -121,8 +112,8 @@ mod tests {
     #[test]
     fn clients_get_what_the_limit_leaves_and_no_more_than_asked_for() {
         let room = |limit, maxclients| Room::within(limit, 5, 130, maxclients);
-        let (threads, address_limit) = (usize::MAX, None);
-        let all = Room { clients: 10_000, strangers: 2_500, threads, limit: None, address_limit };
+        let (threads, client_threads) = (usize::MAX, usize::MAX);
+        let all = Room { clients: 10_000, strangers: 2_500, threads, client_threads, limit: None };
         assert_eq!(room(None, 10_000), Ok(all));
         assert_eq!(room(Some(10_135), 10_000), Ok(all));
         let limit = Some(1024);

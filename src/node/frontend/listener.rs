@@ -101,8 +101,10 @@ pub fn hand_over(shared: &Arc<Shared>, stream: TcpStream, address: SocketAddr) -
     let counted = shared.clients.connect();
     let connection = NewConnection { stream, tls: None, address, counted };
     match shared.config.io {
-        Io::Threads => by_the_pool(shared, connection, threads::serve),
-        Io::Poll => shared.loops.take(connection),
+        Io::Threads if shared.clients.connections() <= shared.room.client_threads => {
+            by_the_pool(shared, connection, threads::serve)
+        }
+        Io::Threads | Io::Poll => shared.loops.take(connection),
     }
 }
 

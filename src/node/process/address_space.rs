@@ -16,6 +16,12 @@ const THREAD_BYTES: u64 = 1 << 20;
 /// The threads of the pool may take the limit divided by this.
 const THREAD_SHARE: u64 = 4;
 
+/// The addresses of a thread that has served long replies. It has a page for each size of buffer.
+const CLIENT_THREAD_BYTES: u64 = 5 << 20;
+
+/// Such threads may take the limit divided by this.
+const CLIENT_THREAD_SHARE: u64 = 12;
+
 /// So many threads are allowed under any limit: those for peers, and some for clients.
 const THREADS_MIN: usize = 96;
 
@@ -35,4 +41,9 @@ pub fn usable_bytes() -> Option<u64> {
 /// The most threads of the pool under this limit.
 pub fn threads_max(limit: u64) -> usize {
     usize::try_from(limit / THREAD_SHARE / THREAD_BYTES).unwrap_or(usize::MAX).max(THREADS_MIN)
+}
+
+/// The most threads that serve clients under this limit.
+pub fn client_threads_max(limit: u64) -> usize {
+    usize::try_from(limit / CLIENT_THREAD_SHARE / CLIENT_THREAD_BYTES).unwrap_or(usize::MAX)
 }

@@ -231,11 +231,7 @@ fn server(shared: &Shared, status: &Status, out: &mut String) {
 fn clients(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "connected_clients", shared.clients.count());
     line(out, "maxclients", shared.maxclients());
-    let limit = match (shared.room.address_limit, shared.room.limit) {
-        (Some(bytes), _) => format!("addresses {bytes}"),
-        (None, Some(files)) => format!("nofile {files}"),
-        (None, None) => "none".into(),
-    };
+    let limit = shared.room.limit.map_or("none".to_string(), |files| format!("nofile {files}"));
     line(out, "maxclients_lowered_by", limit);
     line(out, "maxclients_unauthenticated", shared.room.strangers);
     let unknown = shared.strangers.count() + shared.visitors.count();
