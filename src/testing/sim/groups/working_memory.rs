@@ -13,7 +13,7 @@ use crate::testing::sim::state::{Process, is_unserved};
 const VALUE_LEN: usize = 70_000;
 
 /// The clients that read it at once.
-const READERS: usize = 8;
+const READERS: usize = 12;
 
 /// The first reply shares the stored value. The others are a copy, and an item of EXEC.
 const READS: [&str; 3] = ["GET long", "GETRANGE long 0 -1", "MULTI; GET long; DEL {long}; EXEC"];
@@ -26,8 +26,10 @@ impl Federation {
             return;
         }
         let mut readers = Vec::new();
-        for read in READS.iter().cycle().take(READERS) {
-            let at = self.any_node();
+        // Clients of one node compete for its memory, and for that of the member that it calls.
+        let nodes = [self.any_node(), self.any_node()];
+        for number in 0..READERS {
+            let (at, read) = (nodes[number % nodes.len()], READS[number % READS.len()]);
             readers.push(self.send_lines(at, &format!("{SELECT}; {read}; ECHO end")));
         }
         self.pass(Duration::from_millis(5));
@@ -49,6 +51,9 @@ impl Federation {
                 self.fail("a long reply is whole, and in its place", format!("reader {number}"));
             }
         }
+        if self.running().any(|it| it.writer.store().working_memory().shortages() > 0) {
+            self.coverage.count("runs that were short of working memory");
+        }
         self.is_done("DEL long");
     }
 
@@ -66,7 +71,11 @@ impl Federation {
             process.writer.store().working_memory().used() == 0
                 && process.groups.as_ref().is_none_or(|it| !it.groups.has_streamed_replies())
         };
+        self.running().all(is_free)
+    }
+
+    fn running(&self) -> impl Iterator<Item = &Process> {
         let nodes = self.worlds.iter().flat_map(|world| &world.nodes);
-        nodes.filter_map(|node| node.process.as_ref()).all(is_free)
+        nodes.filter_map(|node| node.process.as_ref())
     }
 }
