@@ -182,6 +182,8 @@ pub enum Input {
     DiskMeasured(Option<DiskSpace>),
     /// Whether this node has indexes of search that all answer queries. Heartbeats pass it on.
     ServesQueries(bool),
+    /// This node's place among the members with long requests. Heartbeats pass it on.
+    RequestTicket(Option<u64>),
     /// The node is about to stop: take no new requests, hand the leadership over.
     Stop,
 }

@@ -131,6 +131,8 @@ pub struct Heartbeat {
     pub disk_headroom: Option<u64>,
     /// True if the sender has indexes of search, and all answer queries. From [`Level::HEALTH`] on.
     pub serves_queries: bool,
+    /// The sender's place among the members with long requests. From [`Level::BUDGETS`] on.
+    pub request_ticket: Option<u64>,
 }
 
 impl Heartbeat {

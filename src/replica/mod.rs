@@ -177,6 +177,8 @@ pub struct Replica {
     disk_meter: DiskMeter,
     /// True if this node has indexes of search, and all of them answer queries.
     serves_queries: bool,
+    /// This node's place among the members with long requests.
+    request_ticket: Option<u64>,
     memory: MemoryMeter,
     eviction: Eviction,
     disk_watch: DiskWatch,
@@ -250,6 +252,7 @@ impl Replica {
             disk_full: false,
             disk_meter: DiskMeter::new(),
             serves_queries: false,
+            request_ticket: None,
             memory,
             eviction: Eviction::default(),
             disk_watch: DiskWatch::default(),
@@ -330,6 +333,7 @@ impl Replica {
             Input::NoSpaceForSnapshot(bytes) => self.pause_transfers(now, bytes),
             Input::DiskMeasured(space) => self.disk_measured(space, effects),
             Input::ServesQueries(serves) => self.serves_queries = serves,
+            Input::RequestTicket(ticket) => self.request_ticket = ticket,
             Input::DiskFull(full) => self.disk_changed(now, full, effects),
             Input::StoreMeasured { bytes, data, indexes, tombstones, applied } => {
                 self.eventual.floor.measured(tombstones);

@@ -111,6 +111,8 @@ pub struct PeerStatus {
     pub memory_full: bool,
     /// True if its indexes answer queries, as that heartbeat says.
     pub serves_queries: bool,
+    /// Its place among the members with long requests, as that heartbeat says.
+    pub request_ticket: Option<u64>,
     /// The last index of its log, from its latest heartbeat.
     pub last: Option<Index>,
     /// The peer's durable log equals the leader's up to here, as far as this node knows. Only a
@@ -171,6 +173,7 @@ impl Replica {
             disk_full: peer.heartbeat.as_ref().is_some_and(|it| it.disk_full),
             memory_full: peer.heartbeat.as_ref().is_some_and(|it| it.memory_full),
             serves_queries: peer.heartbeat.as_ref().is_some_and(|it| it.serves_queries),
+            request_ticket: peer.heartbeat.as_ref().and_then(|it| it.request_ticket),
             last: peer.heartbeat.as_ref().map(|heartbeat| heartbeat.last),
             matched: self.known_match(*id),
             progress: match &self.role {

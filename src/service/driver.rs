@@ -476,7 +476,7 @@ impl SessionDriver {
             Work::Script { .. } => return self.begin_job(view),
             Work::Ask(question) => return self.answer(view, question),
             Work::AwaitLevel => return self.await_level(view),
-            Work::AwaitMemory { is_new } => return self.admit_request(view, is_new),
+            Work::AwaitMemory => return self.admit_request(view),
         }
         None
     }

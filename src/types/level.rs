@@ -79,7 +79,7 @@ impl Level {
     pub const SEARCH: Level = Level(8);
 
     /// A transaction has one budget of work, and a JSON path one of memory. The dry run counts each
-    /// element that a command overwrites.
+    /// element that a command overwrites. Heartbeats carry a ticket for long requests.
     pub const BUDGETS: Level = Level(9);
 
     /// A prepared transaction reserves the memory that its writes will add.

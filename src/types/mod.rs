@@ -70,7 +70,7 @@ pub use users::{
 pub use value::{KeyType, VALUE_LEN_MAX};
 pub use version::{Consistency, Stamp, UnixTime, Version};
 pub use wording::{counted, counted_keys, join_host_port, size};
-pub use working_memory::{Reserved, Shortage, WorkingMemory};
+pub use working_memory::{REQUEST_COPIES, Reserved, Shortage, WorkingMemory};
 
 use std::fmt;
 

@@ -22,6 +22,10 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::Duration;
 use std::{fmt, mem};
 
+/// A write takes this many times its length: as received, as a log entry, and in the store. The
+/// write-ahead log and the links share the entry.
+pub const REQUEST_COPIES: usize = 3;
+
 /// A request is small up to the budget divided by this.
 const SMALL_PARTS: usize = 128;
 

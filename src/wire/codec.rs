@@ -215,7 +215,7 @@ fn put_heartbeat(out: &mut Vec<u8>, heartbeat: &Heartbeat) {
     out.put_u64_le(heartbeat.incarnation);
     heartbeat.admitted.put(out);
     heartbeat.voter.put(out);
-    // One byte, from its lowest bit on. A memory limit and a headroom stand at the end.
+    // One byte, from its lowest bit on. A memory limit, a headroom and a ticket stand at the end.
     let has_limit = heartbeat.memory_limit.is_set();
     let flags = [
         heartbeat.fit,
@@ -224,6 +224,7 @@ fn put_heartbeat(out: &mut Vec<u8>, heartbeat: &Heartbeat) {
         has_limit,
         heartbeat.disk_headroom.is_some(),
         heartbeat.serves_queries,
+        heartbeat.request_ticket.is_some(),
     ];
     out.put_u8(flags.iter().rev().fold(0, |byte, flag| byte << 1 | u8::from(*flag)));
     put_option(out, heartbeat.founder);
@@ -235,6 +236,7 @@ fn put_heartbeat(out: &mut Vec<u8>, heartbeat: &Heartbeat) {
         heartbeat.memory_limit.encode(out);
     }
     put_u64s(out, heartbeat.disk_headroom.as_slice());
+    put_u64s(out, heartbeat.request_ticket.as_slice());
 }
 
 fn put_append(out: &mut Vec<u8>, append: &Append, share: Share<'_>) {
@@ -339,7 +341,7 @@ fn take_option(reader: &mut Reader<'_>, field: &'static str) -> Result<Option<u6
 /// The byte with the bits of a heartbeat.
 fn take_health(reader: &mut Reader<'_>) -> Result<u8, Malformed> {
     match reader.u8("health")? {
-        health @ 0..=63 => Ok(health),
+        health @ 0..=127 => Ok(health),
         _ => Err(Malformed("health")),
     }
 }
@@ -380,6 +382,7 @@ fn take_heartbeat(reader: &mut Reader<'_>) -> Result<Heartbeat, Malformed> {
         },
         disk_headroom: (health & 16 != 0).then(|| reader.u64("disk headroom")).transpose()?,
         serves_queries: health & 32 != 0,
+        request_ticket: (health & 64 != 0).then(|| reader.u64("request ticket")).transpose()?,
     })
 }
 

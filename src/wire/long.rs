@@ -101,7 +101,9 @@ impl Gathered {
         // system has yet to provide. Meanwhile this thread hears no heartbeat, and 64 MB can take
         // longer than an election timeout. A mere announcement reserves nothing.
         if self.bytes.len() + piece.len() > LONG_LEN {
-            self.bytes.reserve_exact(total - self.bytes.len());
+            // Without memory the link closes, and the peer sends the message again.
+            let reserved = self.bytes.try_reserve_exact(total - self.bytes.len());
+            reserved.map_err(|_| FrameError::TooLong(total))?;
         }
         self.bytes.extend_from_slice(piece);
         let is_last = self.bytes.len() == total;

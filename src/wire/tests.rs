@@ -110,6 +110,7 @@ fn heartbeat() -> impl Strategy<Value = Heartbeat> {
                 disk_full,
                 disk_headroom,
                 serves_queries,
+                request_ticket: answers.map(u64::reverse_bits),
                 founder,
                 answers,
                 clock,

@@ -144,3 +144,14 @@ fn long_writes_of_all_members_meet_at_the_leader() {
         expect_restart(&mut cluster, 8 * MB);
     }
 }
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn the_longest_requests_of_a_group_come_one_after_the_other() {
+    let _shared = shared();
+    let mut cluster = cluster_with(3, 70, &[]);
+    cluster.nodes[0].resp().set("key", "v");
+    let errors = send_together(&cluster, 3, &[mset(30 * MB)]);
+    assert!(errors.len() < 3 && errors.iter().all(|it| it.starts_with("OOM ")), "{errors:?}");
+    expect_restart(&mut cluster, 1);
+}

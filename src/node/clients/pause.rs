@@ -62,7 +62,7 @@ impl Pause {
             | Work::Flush
             | Work::Close
             | Work::AwaitLevel
-            | Work::AwaitMemory { .. }
+            | Work::AwaitMemory
             | Work::Delay { .. }
             | Work::Pause(_) => (false, false),
         };

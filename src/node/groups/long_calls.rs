@@ -5,11 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use crate::service::groups::Way;
-use crate::types::{Reserved, WorkingMemory};
+use crate::types::{REQUEST_COPIES, Reserved, WorkingMemory};
 use crate::wire::calls::FrameHead;
-
-/// A call is in memory as a frame, decoded, and as the entry that it becomes.
-const COPIES: usize = 3;
 
 /// The long calls to this node, from their first bytes to their responses.
 #[derive(Default)]
@@ -35,7 +32,7 @@ impl LongCalls {
     /// Admits the first waiting call, if it has memory.
     pub fn admit(&mut self, memory: &Arc<WorkingMemory>) -> Option<(Way, FrameHead)> {
         let &(way, head) = self.waiting.front()?;
-        let bytes = head.frame_len * COPIES;
+        let bytes = head.frame_len * REQUEST_COPIES;
         // One call always passes: those that would free the memory may follow it on its link.
         let reserved =
             if self.admitted.is_empty() { memory.count(bytes) } else { memory.reserve(bytes)? };

@@ -13,7 +13,7 @@ use crate::node::server_commands::eviction::PolicyWatch;
 use crate::node::server_commands::sentinel::watch_master;
 use crate::node::server_commands::users::UserWatch;
 use crate::node::state::shared::Shared;
-use crate::replica::{Alarm, Input};
+use crate::replica::{Alarm, Input, Status};
 
 /// After this time, a node that waits for other members logs it. It logs again when the missing
 /// members change.
@@ -32,7 +32,7 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
     let (mut is_founding, mut told, mut looked_at) = (true, None, started);
     let (mut users, mut status_line) = (UserWatch::default(), StatusLine::default());
     let mut policies = PolicyWatch::default();
-    let mut serves_queries = false;
+    let (mut serves_queries, mut ticket) = (false, None);
     while !shared.stop.is_set() {
         // A note ends the node; otherwise the deadline has passed. Both need no check here, because
         // an early heartbeat does no harm.
@@ -52,6 +52,7 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
         }
         let status = shared.core.status();
         shared.take_samples(&status);
+        exchange_tickets(shared, &status, &mut ticket);
         if serves_queries != shared.serves_queries(&status) {
             serves_queries = !serves_queries;
             shared.core.step([Input::ServesQueries(serves_queries)]);
@@ -82,6 +83,16 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
                 told = text;
             }
         }
+    }
+}
+
+/// Passes the tickets for long requests between the heartbeats and this node's queue.
+fn exchange_tickets(shared: &Shared, status: &Status, announced: &mut Option<u64>) {
+    let live = status.peers.iter().filter(|peer| peer.alive);
+    let peers: Vec<_> = live.map(|peer| (peer.request_ticket, peer.id)).collect();
+    let ticket = shared.server_info.limits.long_requests.exchange_tickets(shared.id, &peers);
+    if std::mem::replace(announced, ticket) != ticket {
+        shared.core.step([Input::RequestTicket(ticket)]);
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Its size follows the bytes that arrive, so an announced length alone costs no memory. The buffer
 //! at most doubles, and only for a request longer than the buffer or after a read that filled it.
-//! An idle buffer shrinks again. A request that has reserved its memory skips the last doublings.
+//! An idle buffer shrinks again. A request that has reserved its memory grows within one block.
 
 /// The least free space for a read. It is small because each of ten thousand idle clients keeps a
 /// buffer of this size. A client that fills it gets a larger one.
@@ -45,9 +45,9 @@ impl InputBuffer {
         self.start.checked_sub(len).map(|from| &self.bytes[from..self.start])
     }
 
-    /// The memory that the buffer takes.
+    /// The memory that the buffer takes, without the untouched rest of a reserved block.
     pub fn capacity(&self) -> usize {
-        self.bytes.capacity()
+        self.bytes.len()
     }
 
     /// Drops the first `len` unread bytes.
@@ -82,12 +82,11 @@ impl InputBuffer {
         self.bytes.len() >= KEEP_BYTES
     }
 
-    /// Grows to the `needed` length in one step, once a part of it has arrived. The blocks that
-    /// doubling leaves behind are too short for the next copies, and still count under `ulimit`.
-    pub fn grow_for(&mut self, needed: usize) {
-        const ARRIVED_PARTS: usize = 16;
-        if needed > 2 * self.bytes.len() && self.end - self.start >= needed / ARRIVED_PARTS {
-            self.resize(needed + READ_BYTES);
+    /// Takes one block for a request of this length, if the allocator has it. The blocks that
+    /// growth leaves behind are too short for the next copies, and still count under `ulimit`.
+    pub fn reserve(&mut self, len: usize) {
+        if len > 2 * self.bytes.capacity() {
+            let _ = self.bytes.try_reserve_exact(len + READ_BYTES - self.bytes.len());
         }
     }
 
@@ -152,6 +151,8 @@ impl InputBuffer {
     fn resize(&mut self, len: usize) {
         self.compact();
         if len > self.bytes.len() {
+            let has_block = self.bytes.capacity() >= self.bytes.len() + READ_BYTES;
+            let len = if has_block { len.min(self.bytes.capacity()) } else { len };
             // Under `ulimit` a long block may find no place. Then the space runs out, a read gives
             // no bytes, and the front end closes this client.
             if self.bytes.try_reserve_exact(len - self.bytes.len()).is_ok() {

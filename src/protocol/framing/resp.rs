@@ -158,6 +158,15 @@ impl Parser {
         self.at + self.awaited_len
     }
 
+    /// The probable length of the request, of which this many words are parsed.
+    pub fn expected(&self, words: usize) -> usize {
+        const SAMPLE_WORDS_MIN: usize = 16;
+        let missing = self.missing.filter(|_| words >= SAMPLE_WORDS_MIN).unwrap_or(0);
+        let rest = self.at.div_ceil(words.max(1)) * missing;
+        // Later keys tend to be a digit longer.
+        self.needed() + rest + rest / 16
+    }
+
     /// The length of the whole words of an incomplete request, and the rest after them.
     pub fn rest(&self) -> Option<(usize, Rest)> {
         Some((self.at, Rest { missing: 0, behind: self.missing?, dropped: 0 }))

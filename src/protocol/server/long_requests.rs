@@ -3,7 +3,7 @@
 //! MSET and MULTI do not announce their length, so a request may need more memory while it holds
 //! some. Four rules prevent deadlock and starvation:
 //!
-//! - The oldest request never waits for another request.
+//! - The oldest request waits for no other request of this node, only for the group's turn.
 //! - The others grow only while all together stay within a share of the budget.
 //! - No request overtakes one that waits.
 //! - A client that stops sending loses its place and its reservation. Its bytes still count against
@@ -14,7 +14,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::types::{Reserved, WorkingMemory};
+use super::group_turn::GroupTurn;
+use crate::types::{NodeId, Reserved, WorkingMemory};
 
 /// The share of concurrent requests, in eighths of the budget. A long reply needs over half.
 const SHARE_EIGHTHS: usize = 3;
@@ -35,6 +36,7 @@ struct Admissions {
     /// By the order of arrival.
     all: BTreeMap<u64, Admission>,
     latest: u64,
+    turn: GroupTurn,
 }
 
 #[derive(Debug, Default)]
@@ -43,6 +45,8 @@ struct Admission {
     granted: usize,
     reserved: Reserved,
     is_waiting: bool,
+    /// True once it has not fitted into this node's part of the share.
+    needs_turn: bool,
     /// True once the request waits for the node, and no longer for its client.
     is_launched: bool,
     idle_checks: u32,
@@ -61,6 +65,14 @@ impl LongRequests {
         RequestPermit { queue: Arc::clone(self), number: 0 }
     }
 
+    /// Takes the tickets of the live peers at each heartbeat. Returns this node's ticket.
+    pub fn exchange_tickets(&self, id: NodeId, peers: &[(Option<u64>, NodeId)]) -> Option<u64> {
+        let Admissions { all, turn, .. } = &mut *self.0.lock();
+        let oldest = all.iter().find(|(_, it)| it.needs_turn).map(|(number, _)| *number);
+        turn.update(id, peers, oldest);
+        turn.ticket
+    }
+
     /// Takes the memory of clients that have stopped sending. Call it once a second.
     pub fn drop_stalled(&self) {
         self.0.lock().all.retain(|_, it| {
@@ -73,18 +85,21 @@ impl LongRequests {
 impl RequestPermit {
     /// Asks for `bytes` in all, and shows that the client is active. False if it must ask again.
     pub fn grow_to(&mut self, bytes: usize, memory: &Arc<WorkingMemory>) -> bool {
-        let Admissions { all, latest } = &mut *self.queue.0.lock();
+        let Admissions { all, latest, turn } = &mut *self.queue.0.lock();
         let mut own = all.remove(&self.number).unwrap_or_else(|| {
             *latest += 1;
             self.number = *latest;
             Admission { reserved: memory.count(0), ..Admission::default() }
         });
         let (mut older, eighth) = (all.range(..self.number).peekable(), memory.max() / 8);
-        let others = || all.values().map(|it| it.granted).sum::<usize>();
-        let has_turn = older.peek().is_none()
-            || older.all(|(_, it)| !it.is_waiting) && others() + bytes <= SHARE_EIGHTHS * eighth;
-        if bytes > own.granted && has_turn {
-            let wanted = bytes.min((TOTAL_EIGHTHS * eighth).saturating_sub(others()));
+        let others: usize = all.values().map(|it| it.granted).sum();
+        let share = SHARE_EIGHTHS * eighth;
+        let is_next = older.peek().is_none()
+            || others + bytes <= share && older.all(|(_, it)| !it.is_waiting);
+        let needs_turn = others + bytes > share / (turn.live_peers + 1);
+        own.needs_turn |= needs_turn;
+        if bytes > own.granted && is_next && (!needs_turn || turn.admits(self.number)) {
+            let wanted = bytes.min((TOTAL_EIGHTHS * eighth).saturating_sub(others));
             if own.reserved.grow(wanted.saturating_sub(own.reserved.bytes())) {
                 own.granted = bytes;
             }

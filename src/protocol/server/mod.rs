@@ -3,7 +3,7 @@
 //! | file | idea |
 //! |---|---|
 //! | `info` | identity, password and limits |
-//! | `long_requests` | the order in which long requests get working memory |
+//! | `long_requests`, `group_turn` | the order in which long requests get working memory |
 //! | `access` | the users, and the log of refused requests |
 //! | `parameters`, `event_classes` | the settings of CONFIG GET and CONFIG SET |
 //! | `shard` | the cluster as CLUSTER shows it |
@@ -11,6 +11,7 @@
 
 pub mod access;
 pub mod event_classes;
+mod group_turn;
 pub mod info;
 pub mod long_requests;
 pub mod parameters;

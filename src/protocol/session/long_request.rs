@@ -2,14 +2,10 @@
 //! on, and holds it until the answer comes. Meanwhile the socket holds the client back.
 
 use super::Session;
-use super::run::Route;
 use super::work::Work;
 use crate::commands::table::{Args, Reply};
 use crate::protocol::server::long_requests::RequestPermit;
-
-/// A request takes this many times its length: as received, as a log entry, and in the store. The
-/// write-ahead log and the links share the entry.
-const COPIES: usize = 3;
+use crate::types::REQUEST_COPIES;
 
 /// The memory for each word beside its bytes: its place, its parsed form, and a staged record.
 const WORD_BYTES: usize = 64;
@@ -40,7 +36,10 @@ impl Session {
 
     /// Reserves the memory for a [`Work::AwaitMemory`]. False if the request must wait.
     pub fn reserve_request(&mut self) -> bool {
-        let (bytes, limits) = (self.request_memory(), &self.conn.server_info.limits);
+        let (limits, needed) = (&self.conn.server_info.limits, self.parser.needed());
+        // An estimate may be far too high, so it is capped, and never leads to OOM.
+        let estimate = self.parser.expected(self.words.len()).min(limits.working_memory.max() / 2);
+        let bytes = self.request_memory() + REQUEST_COPIES * estimate.saturating_sub(needed);
         let permit = self.long.permit.get_or_insert_with(|| limits.long_requests.permit());
         if !permit.grow_to(bytes, &limits.working_memory) {
             return false;
@@ -48,6 +47,7 @@ impl Session {
         if !self.words.is_empty() && Args::new(self.input.unread(), &self.words).is(0, "restore") {
             permit.release_memory();
         }
+        self.input.reserve(needed.max(estimate));
         (self.long.admitted_len, self.long.arrived_len) = (self.known_len(), self.arrived_len());
         true
     }
@@ -62,11 +62,7 @@ impl Session {
     pub(super) fn admit_long_request(&mut self) -> Option<Work> {
         self.input.release();
         if !self.run.is_empty() {
-            let permit = self.long.permit.as_ref()?;
-            permit.launch();
-            if matches!(self.run.route(), Route::Script(_)) {
-                permit.release_memory();
-            }
+            self.long.permit.as_ref()?.launch();
             self.input.release_consumed();
             return None;
         }
@@ -92,14 +88,13 @@ impl Session {
             return Some(Work::Flush);
         }
         if self.long.permit.is_none() {
-            return Some(Work::AwaitMemory { is_new: true });
+            return Some(Work::AwaitMemory);
         }
         let has_grown = self.known_len() >= self.long.admitted_len + STEP_BYTES
             || self.arrived_len().abs_diff(self.long.arrived_len) >= STEP_BYTES;
         if has_grown && !self.reserve_request() {
-            return Some(Work::AwaitMemory { is_new: false });
+            return Some(Work::AwaitMemory);
         }
-        self.input.grow_for(self.parser.needed());
         None
     }
 
@@ -114,7 +109,7 @@ impl Session {
 
     fn request_memory(&self) -> usize {
         let words = self.words.len() + self.transaction.queued().unwrap_or(0);
-        COPIES * self.known_len() + WORD_BYTES * words
+        REQUEST_COPIES * self.known_len() + WORD_BYTES * words
     }
 
     /// Frees the transaction and the incomplete request. The rest of them is read and dropped.
@@ -146,7 +141,7 @@ mod tests {
         let (mut session, mut input) = (Session::new(1, Arc::new(server_info)), input.as_bytes());
         loop {
             match session.next() {
-                Work::AwaitMemory { .. } => session.give_up_request(),
+                Work::AwaitMemory => session.give_up_request(),
                 Work::Flush => {}
                 Work::Wait if input.is_empty() => {
                     return String::from_utf8(session.output().take()).unwrap();

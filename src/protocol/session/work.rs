@@ -56,10 +56,7 @@ pub enum Work {
     AwaitLevel,
     /// A long request needs working memory before more of it is read. Wait until `reserve_request`
     /// succeeds, or call `give_up_request`.
-    AwaitMemory {
-        /// False if the request holds memory already.
-        is_new: bool,
-    },
+    AwaitMemory,
     /// The client has sent a wrong password: delay it before the next call.
     Delay {
         /// The number of wrong passwords in a row on this connection.

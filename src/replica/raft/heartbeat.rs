@@ -49,6 +49,9 @@ impl Replica {
             memory_limit: self.own_memory_limit(),
             disk_full: self.disk_full,
             disk_headroom: self.announced_headroom(),
+            request_ticket: self
+                .request_ticket
+                .filter(|_| self.committed_members().level() >= Level::BUDGETS),
             serves_queries: self.serves_queries
                 && self.committed_members().level() >= Level::HEALTH,
             founder,

@@ -9,14 +9,17 @@ use crate::types::WorkingMemory;
 /// The log in memory is long above the working memory divided by this.
 const LOG_PARTS: usize = 4;
 
+/// The backlog of eventual writes is long above the working memory divided by this.
+const BACKLOG_PARTS: usize = 16;
+
 impl SessionDriver {
     /// Serves a [`Work::AwaitMemory`]. Returns the client's next need until the wait is over.
     #[cold]
-    pub(super) fn admit_request(&mut self, view: &impl NodeView, is_new: bool) -> Option<Next> {
+    pub(super) fn admit_request(&mut self, view: &impl NodeView) -> Option<Next> {
         let is_reserved = self.session.reserve_request();
-        let must_wait = !is_reserved || is_new && self.is_log_long(view);
+        let must_wait = !is_reserved || self.is_log_behind(view);
         if must_wait && waiting_time(view) < self.launched + self.request_timeout {
-            let held = Activity::Held(Box::new(Work::AwaitMemory { is_new }));
+            let held = Activity::Held(Box::new(Work::AwaitMemory));
             return self.sleep(held, Next::Wait(view.now() + WorkingMemory::PAUSE));
         }
         view.end_wait();
@@ -26,10 +29,11 @@ impl SessionDriver {
         None
     }
 
-    /// True if a snapshot is about to free much log. An entry outlives its answer, so long writes
-    /// that outrun the snapshots would fill `--maxmemory`, and short writes would get OOM.
-    fn is_log_long(&self, view: &impl NodeView) -> bool {
+    /// True if a snapshot or the drain is about to free much memory. A write outlives its answer,
+    /// so long writes that outrun these would fill `--maxmemory`, and short writes would get OOM.
+    fn is_log_behind(&self, view: &impl NodeView) -> bool {
         let (status, budget) = (view.status(), self.session.limits().working_memory.max());
         status.is_taking_snapshot && status.log_bytes > budget / LOG_PARTS
+            || status.live_leader.is_some() && status.backlog.1 > budget / BACKLOG_PARTS
     }
 }

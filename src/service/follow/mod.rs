@@ -37,7 +37,9 @@ use crate::protocol::Translator;
 use crate::psync::{CommandStream, Position, Resync};
 use crate::rdb::Item;
 use crate::store::Store;
-use crate::types::{Failure, Index, LinkStatus, Outcome, Progress, UnixTime, Unserved};
+use crate::types::{
+    Failure, Index, LinkStatus, Outcome, Progress, REQUEST_COPIES, UnixTime, Unserved,
+};
 
 /// The pause before another connection, as in Redis.
 const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
@@ -45,9 +47,6 @@ const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
 /// The pause before a refused proposal is made again, and before a link that has just worked gets
 /// another connection.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-
-/// A write is held this many times: as received, as words, and encoded.
-const COPIES: usize = 3;
 
 /// The most characters of a reason in the log.
 const REASON_CHARS_MAX: usize = 500;
@@ -174,7 +173,7 @@ impl Follower {
             Stage::Copying { .. } | Stage::Disconnected { .. } => 0,
         };
         let proposed: usize = self.proposals.iter().map(Bytes::len).sum();
-        COPIES * (arriving + self.draft.bytes() + proposed)
+        REQUEST_COPIES * (arriving + self.draft.bytes() + proposed)
     }
 
     /// Takes the answer to [`Need::Propose`].

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use crate::types::{Reserved, WorkingMemory};
+use crate::types::{REQUEST_COPIES, Reserved, WorkingMemory};
 
 /// A round always gets this much, and reserves nothing for it. One round runs at a time.
 pub(super) const SMALL_BYTES: usize = 2 << 20;
@@ -30,8 +30,8 @@ impl RoundMemory {
     pub fn resize(&mut self, memory: &Arc<WorkingMemory>, needed: usize) {
         let own = self.reserved.as_ref().map_or(0, Reserved::bytes);
         self.held_by_others = memory.used().saturating_sub(own + self.request_bytes);
-        // A third of the request's bytes is for its copy in the log, which the round counts itself.
-        let taken = self.held_by_others + self.request_bytes / 3 * 2;
+        // The round counts the request's copy in the log itself.
+        let taken = self.held_by_others + self.request_bytes - self.request_bytes / REQUEST_COPIES;
         let free = memory.max().saturating_add(memory.spare()).saturating_sub(taken);
         (self.needed, self.granted) = (needed, free.max(own).max(SMALL_BYTES));
         if needed <= SMALL_BYTES {

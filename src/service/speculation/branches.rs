@@ -20,7 +20,7 @@ use self::long_values::Staging;
 pub use self::long_values::{LongValue, ValueOrigin, ValueSource};
 use self::waiting::Waiting;
 use super::clock_readings::ClockReadings;
-use super::memory::{AttemptMemory, COMMAND_COPIES};
+use super::memory::AttemptMemory;
 use super::stage::{BranchStage, Effect};
 use crate::codec::byte_form;
 use crate::commands::{COMMAND_WORK_MAX, Command, Estimate, MSetEx, Query, Set, When};
@@ -28,7 +28,7 @@ use crate::protocol::Reply;
 use crate::store::slot::slot_number;
 use crate::store::{AppliedSizes, OptimisticTransaction, Scratch, Store};
 use crate::types::groups::{Branch, Owner, SlotMap, TransactionId};
-use crate::types::{Expiry, GroupId, Key, KeyState, Outcome, UnixTime};
+use crate::types::{Expiry, GroupId, Key, KeyState, Outcome, REQUEST_COPIES, UnixTime};
 
 /// The most bytes of the commands and outcomes of all runs.
 const BYTES_MAX: usize = 4 * OptimisticTransaction::BYTES_MAX;
@@ -201,7 +201,7 @@ impl Branches {
         let position = *self.positions.entry((encoded.clone(), writes.clone())).or_insert(next);
         if position == next {
             self.bytes += encoded.len() + CALL_BYTES;
-            self.memory.add(COMMAND_COPIES * encoded.len() + CALL_BYTES);
+            self.memory.add(REQUEST_COPIES * encoded.len() + CALL_BYTES);
             self.calls.push(Call { group, command: encoded, writes, result: None });
         }
         self.run.called.push(position);

@@ -9,12 +9,11 @@
 use std::collections::BTreeMap;
 
 use super::branches::{Branches, ValueOrigin, ValueSource};
-use super::memory::COMMAND_COPIES;
 use crate::commands::{
     Command, Dump, DumpUpTo, Event, Exec, Exists, Headroom, Move, Put, Scripted, Ttl,
 };
 use crate::store::Scratch;
-use crate::types::{Failure, Key, KeyState, Outcome, Record, UnixTime, Value};
+use crate::types::{Failure, Key, KeyState, Outcome, REQUEST_COPIES, Record, UnixTime, Value};
 
 /// The values of a command's keys.
 struct Fetched {
@@ -104,7 +103,7 @@ impl Branches {
         if !self.has_all_outcomes() && weight > self.store.working_memory().small_bytes() {
             return;
         }
-        if self.memory.admits(COMMAND_COPIES * weight) {
+        if self.memory.admits(REQUEST_COPIES * weight) {
             let value = record.share_value().or_else(|| record.share_object());
             let put = Put::encoded(event, record.key(), value.as_ref(), record.deadline());
             Command::decode_all(&put).flatten().for_each(|put| drop(self.run(put)));

@@ -4,10 +4,7 @@
 use std::sync::Arc;
 
 use crate::commands::Headroom;
-use crate::types::{Outcome, Reserved, WorkingMemory};
-
-/// A command is held this many times on its way into a log: as a call, in a branch, and encoded.
-pub const COMMAND_COPIES: usize = 3;
+use crate::types::{Outcome, REQUEST_COPIES, Reserved, WorkingMemory};
 
 /// Why an attempt has no memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +33,7 @@ impl AttemptMemory {
 
     /// Notes the length of the clients' requests.
     pub fn set_request_bytes(&mut self, len: usize) {
-        self.prepaid = COMMAND_COPIES * len;
+        self.prepaid = REQUEST_COPIES * len;
     }
 
     /// The reason why the attempt must end, if it has one.
