@@ -126,7 +126,7 @@ pub(super) fn space_remedy(report: &Report) -> &'static str {
         _ if report.is("aof_last_write_status", "err") => ADD_SPACE,
         Some(0) => ADD_SPACE,
         Some(max) if max < report.number("used_memory_dataset").unwrap_or(0) / 2 => {
-            "add disk space, or delete most keys: a snapshot of the rest must fit first"
+            "add disk space, or delete most data at once (FLUSHALL): many DELs may fill the log"
         }
         _ => "delete keys, or add disk space",
     }

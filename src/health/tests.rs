@@ -77,7 +77,7 @@ fn deleting_keys_is_advised_only_if_it_makes_disk_space() {
     let full = "disks_refuse_data:yes disk_free_bytes:0 disk_headroom_bytes:0";
     for (fields, remedy) in [
         ("disk_data_max_bytes:90", "delete keys"),
-        ("disk_data_max_bytes:10", "add disk space, or delete most keys"),
+        ("disk_data_max_bytes:10", "add disk space, or delete most data"),
         ("disk_data_max_bytes:0", "add disk space, but"),
         ("disk_data_max_bytes:90 aof_last_write_status:err", "add disk space, but"),
     ] {

@@ -17,7 +17,10 @@ impl Classifier for CommandClassifier {
     }
 
     fn flushes(&self, commands: &[u8]) -> bool {
-        Command::decode_all(commands).flatten().any(|it| it.is_write() && it.concerns_all_keys())
+        Command::decode_all(commands).flatten().any(|command| match command {
+            Command::Foreign(forwarded) => self.flushes(forwarded.commands),
+            _ => command.is_write() && command.concerns_all_keys(),
+        })
     }
 
     fn waits_for_claim(&self, commands: &[u8], is_claimed: IsClaimed<'_>) -> bool {

@@ -45,11 +45,17 @@ pub struct Snapshots<D> {
 }
 
 impl Snapshots<FileDisk> {
-    /// Makes the placeholder, if it is missing and fits. After an error the next call tries again.
+    /// Makes the placeholder, or gives it its full length. The next call repeats a failed attempt.
     pub fn hold_space(&self) {
-        let len = self.placeholder_bytes();
-        let fits = self.disk.free_bytes().is_some_and(|free| free >= len);
-        if fits && self.disk.open(PLACEHOLDER).is_err_and(|e| e.kind() == io::ErrorKind::NotFound) {
+        let (wanted, free) = (self.placeholder_bytes(), self.disk.free_bytes().unwrap_or(0));
+        let len = match self.disk.open(PLACEHOLDER).and_then(|file| self.disk.len(&file)) {
+            Ok(held) if held < wanted && wanted < free / 2 => wanted,
+            // A start on a full volume has used some of its space, and a spare segment would take
+            // the rest. The file system needs a few blocks of its own.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => wanted.min(free - free / 16),
+            _ => 0,
+        };
+        if len > 0 {
             let _ = self.disk.reserve(PLACEHOLDER, len);
         }
     }

@@ -141,7 +141,7 @@ fn check_space(shared: &Shared, log: &FileWal, was_low: bool) -> bool {
     measure(shared, log);
     let is_low = shared.core.status().disk_headroom == Some(0);
     if is_low && !was_low {
-        log::error!(target: "FAILURE", "Disk full: no space for more data; delete keys");
+        log::error!(target: "FAILURE", "Disk full: no space for more data; see `nodesync status`");
     } else if was_low && !is_low {
         log::info!(target: "RECOVERED", "The disk has space again for more data");
     }

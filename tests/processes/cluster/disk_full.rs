@@ -375,9 +375,9 @@ fn deletions_give_space_back_after_another_program_has_filled_the_disks() {
         eventually("data is refused", SOON, || {
             is_refused(&client.call(&["SET", "k0", &value[..1000]]).unwrap()).then_some(())
         });
-        eventually("the remedy is to delete most keys", SOON, || {
+        eventually("the remedy is to delete most data", SOON, || {
             cluster.nodes.iter().for_each(|node| fill(&inside(node).join("ballast")));
-            get(node.port, "/api/status", "").1.contains("delete most keys").then_some(())
+            get(node.port, "/api/status", "").1.contains("delete most data").then_some(())
         });
         if is_log_used_up {
             eventually("DEL is refused", SOON, || {
@@ -426,6 +426,8 @@ fn nodes_whose_disks_are_all_full_stay_ready_for_reads() {
     let Some(cluster) = on_small_disks(2) else { return };
     let client = &mut cluster.nodes[0].resp();
     client.set("before", "kept");
+    // A smaller snapshot would replace the placeholder, and free the log.
+    assert!(ask(client, "SETRANGE large 200000 x").error().is_none());
     cluster.nodes.iter().for_each(|node| fill(&inside(node).join("ballast")));
     // Deletions may use the reserve, so they use it up.
     let key = "x".repeat(4000);
@@ -472,6 +474,44 @@ fn a_full_group_with_a_dead_member_takes_the_deletions_of_a_pipeline_from_any_no
         let replies = client.pipeline(&[vec!["SET", &small, "2"], vec!["DEL", &small]]).unwrap();
         assert!(is_refused(&replies[0]) && replies[1].number() == Some(1), "{replies:?}");
     }
+}
+
+#[test]
+fn a_flush_from_another_group_frees_a_log_that_takes_no_other_write() {
+    let _shared = shared();
+    let Some(groups) = groups_on_small_disks(1) else { return };
+    let (key, value) = (key_in(UPPER, "large"), "x".repeat(4000));
+    let slot = slot_number(key.as_bytes());
+    groups.move_slots(slot..=slot, 2);
+    let client = &mut groups.node(1).resp();
+    (0..140).for_each(|number| insist(client, &format!("{{{key}}}{number}"), &value));
+    eventually("DEL is refused", SOON, || {
+        fill(&inside(groups.node(2)).join("ballast"));
+        is_refused(&ask(client, &format!("DEL {{{key}}}{value}"))).then_some(())
+    });
+    eventually("the keys are deleted", SOON, || ask(client, "FLUSHALL").is_ok().then_some(()));
+    insist(client, &key, &value);
+}
+
+#[test]
+fn a_node_that_starts_on_a_full_volume_keeps_most_of_its_placeholder() {
+    let _shared = shared();
+    // The first node only keeps the volume mounted.
+    let Some(keeper) = on_small_disks(1) else { return };
+    let (mut cluster, volume) = (Cluster::new(1, &[]), inside(&keeper.nodes[0]));
+    cluster.nodes[0].dir = volume.join("node");
+    cluster.start_all();
+    cluster.wait_until_ready();
+    let (node, value) = (&mut cluster.nodes[0], "x".repeat(4000));
+    (0..140).for_each(|key| insist(&mut node.resp(), &key.to_string(), &value));
+    node.stop();
+    fill(&volume.join("ballast"));
+    node.start();
+    node.wait_until_ready();
+    condition(node, "no_disk_space", 3);
+    fill(&volume.join("ballast"));
+    assert!(ask(&mut node.resp(), "FLUSHALL").is_ok());
+    insist(&mut node.resp(), "k", &value);
 }
 
 #[test]
