@@ -50,6 +50,12 @@ const WORK_PER_WORKING_BYTE: u64 = 8;
 /// Effects reserve their estimated growth if it exceeds their length by no more than this.
 const ESTIMATE_SLACK_BYTES: u64 = 4 << 10;
 
+/// A leader may refuse the part of a long value already at the soft limit less this share, …
+const FULL_MARGIN_PARTS: u64 = 16;
+
+/// … or less this many bytes.
+const FULL_MARGIN_MIN: u64 = 1 << 20;
+
 /// The copied bytes for each change of a string: all of a short one, or a chunk of a long one.
 const COPY_PER_EDIT: u64 = 32 << 10;
 const _: () = assert!(CHUNKED_LEN_MIN as u64 <= COPY_PER_EDIT);
@@ -167,14 +173,19 @@ impl Batch<'_> {
         self.dry_run(self.as_applied(effects), false).unwrap_or(estimate)
     }
 
-    /// True if the first part of a long value may be staged. With it, transactions have yet to
-    /// bring `awaited` bytes. Values that cannot all fit would only starve each other.
-    pub fn admits_staging(&self, awaited: u64, allows_oom: bool) -> bool {
-        // A leader that logs no soft limit evicts while the parts come.
-        if self.limit.soft == u64::MAX {
-            return awaited.saturating_add(self.store.reserved_bytes()) <= self.limit.hard;
-        }
-        (allows_oom || self.used() < self.limit.soft) && self.fits(awaited)
+    /// Judges a long value before its first part is staged. Returns the room for it below the soft
+    /// limit, unless it is refused. Other transfers have yet to bring `awaited` bytes, which count
+    /// too: values that cannot all fit would only starve each other.
+    pub fn admit_staging(&self, weight: u64, awaited: u64, allows_oom: bool) -> Option<u64> {
+        let (MemoryLimit { soft, hard }, all) = (self.limit, awaited.saturating_add(weight));
+        let room = soft.saturating_sub(self.used().saturating_add(awaited));
+        let is_admitted = if soft == u64::MAX {
+            // A leader that logs no soft limit evicts while the parts come.
+            all.saturating_add(self.store.reserved_bytes()) <= hard
+        } else {
+            (allows_oom || room > 0) && self.fits(all)
+        };
+        is_admitted.then_some(room.saturating_sub((soft / FULL_MARGIN_PARTS).max(FULL_MARGIN_MIN)))
     }
 
     /// The limit for the writes of a transaction that has staged this many bytes. They were

@@ -20,7 +20,7 @@
 //! | | following a Redis or Valkey; transactions across groups; the definitions of indexes |
 //! | 9 | budgets of work and of working memory; a backup names the group that was asked; |
 //! | | prepared transactions reserve memory; writes at the hard limit wait for eviction |
-//! | | streams move between groups in patches |
+//! | | streams move between groups in patches; transactions stage long values in parts |
 //! | | bounded purges of tombstones, which the memory limit leaves out; the history of deletions |
 //! | | heartbeats carry the headroom of the disk, and whether the indexes answer |
 //!

@@ -184,7 +184,8 @@ impl TransactionStep {
             Action::Prepare { branch, .. } | Action::Commit { branch, .. } => {
                 !branch.allows_oom && Command::any_grows(&branch.effects)
             }
-            Action::Stage { allows_oom, .. } => !allows_oom,
+            // A refusal of the first part is final, so only the exact figures of the log judge it.
+            Action::Stage { part, allows_oom, .. } => !allows_oom && part.offset > 0,
             _ => false,
         }
     }

@@ -182,9 +182,9 @@ pub struct PutStaged<'a> {
 }
 
 impl<'a> PutStaged<'a> {
-    /// The command with the key and the expiry of a record, and without the sizes.
-    pub fn new(event: Event, record: &'a Record, id: StagedId) -> PutStaged<'a> {
-        let (key, expiry) = (record.key(), record.deadline().map_or(Expiry::Never, Expiry::At));
+    /// The command without the sizes of its value.
+    pub fn new(event: Event, key: &'a [u8], expiry: Option<UnixTime>, id: StagedId) -> Self {
+        let expiry = expiry.map_or(Expiry::Never, Expiry::At);
         PutStaged { key, id: Box::new(id), len: 0, weight: 0, expiry, event: position_of(event) }
     }
 

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use self::long_values::Staging;
-pub use self::long_values::{LongValue, ValueOrigin, ValueSource};
+pub use self::long_values::{LongValue, LongWrite, ValueOrigin, ValueSource};
 use self::waiting::Waiting;
 use super::clock_readings::ClockReadings;
 use super::memory::AttemptMemory;

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use super::branches::{Branches, ValueOrigin, ValueSource};
+use super::branches::{Branches, LongWrite, ValueOrigin, ValueSource};
 use crate::commands::{
     Command, Dump, DumpUpTo, Event, Exec, Exists, Headroom, Move, Put, Scripted, Ttl,
 };
@@ -75,7 +75,16 @@ impl Branches {
             Err(failure) => return Outcome::Failed(failure),
         };
         let Fetched { mut scratch, mut long_source } = fetched;
-        let (reads, store) = (first_read..self.called().len(), &self.store);
+        let reads = self.called()[first_read..].to_vec();
+        let origin =
+            |key: Key| ValueOrigin { command: command.to_vec(), key, reads: reads.clone() };
+        // A long result is computed only in the run before its transfer.
+        if let Some(key) = command.footprint().destination.filter(|_| self.has_staged())
+            && let Some(outcome) = self.put_staged(&origin(key.into()))
+        {
+            return outcome;
+        }
+        let store = &self.store;
         let outcome = self.memory.compute(&mut |room| scratch.run_within(store, command, room));
         for (key, before) in before {
             let is_written =
@@ -86,9 +95,9 @@ impl Branches {
             let source = long_source.take_if(|_| record.has_value());
             match source.or_else(|| is_long.then(|| ValueSource::Computed(record.clone()))) {
                 Some(source) => {
-                    let reads = self.called()[reads.clone()].to_vec();
-                    let origin = ValueOrigin { command: command.to_vec(), key, reads };
-                    self.put_long(scratch.event(), record, origin, source);
+                    let (event, expiry) = (scratch.event(), record.deadline());
+                    let write = LongWrite { event, expiry, outcome: outcome.clone() };
+                    self.put_long(origin(key), write, source);
                 }
                 None => self.put(scratch.event(), record),
             }

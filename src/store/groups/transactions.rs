@@ -158,11 +158,17 @@ impl Batch<'_> {
         let may_stage = self.knows(decider) && self.is_admitted((name, transaction), iter::empty());
         let growth = locks.read().staged.growth_by(id, part);
         let Some(growth) = growth.filter(|_| may_stage) else { return Outcome::Nil };
-        let awaited = locks.read().staged.awaited_weight().saturating_add(part.total_weight);
-        if !self.fits(growth) || part.offset == 0 && !self.admits_staging(awaited, allows_oom) {
+        let awaited = locks.read().staged.awaited_weight();
+        let admitted = if part.offset == 0 {
+            let room = self.admit_staging(part.total_weight, awaited, allows_oom);
+            room.map(|room| Outcome::Integer(i64::try_from(room).unwrap_or(i64::MAX)))
+        } else {
+            Some(Outcome::Done)
+        };
+        let Some(outcome) = admitted.filter(|_| self.fits(growth)) else {
             let may_fit_later = part.offset == 0 && self.awaits_eviction();
             return if may_fit_later { Outcome::Nil } else { Outcome::OUT_OF_MEMORY };
-        }
+        };
         // Readers need the locks, and must not wait while the part is decoded.
         let mut value = locks.change(|locks| locks.staged.lend(id));
         if value.add(part, self.version()).is_err() {
@@ -177,7 +183,7 @@ impl Batch<'_> {
             locks.staged.insert(id, value);
             locks.reserve(transaction, locks.staged.weight_of(transaction));
         });
-        Outcome::Done
+        outcome
     }
 
     /// Publishes a staged value. `Nil` if this member lacks it.

@@ -97,7 +97,8 @@ pub enum Action {
     /// leader, which has found a commit in another group after the loss of the decider's log
     Salvage,
     /// → `Done`, or `OUT_OF_MEMORY`. Keeps the next part of the value with this number until the
-    /// transaction ends. It locks no key. From level 9 on
+    /// transaction ends. It locks no key. The first part → `Integer`, the bytes that are left for
+    /// the value below the soft limit. From level 9 on
     Stage { decider: Participant, number: u64, part: ValuePart, allows_oom: bool },
 }
 

@@ -79,3 +79,23 @@ fn migrate_relays_the_long_values_of_another_group() {
         expect(client, &format!("EXISTS {key}"), ":0");
     }
 }
+
+#[test]
+fn indexes_and_listeners_see_a_long_value_once_it_is_published() {
+    let _shared = shared();
+    let groups = Groups::halved([1, 1], &[]);
+    let [side, _] = Side::both(&groups);
+    let (client, near, far) = (&mut side.node.resp(), side.own("a"), side.foreign("a"));
+    expect(client, "FT.CREATE index SCHEMA color TAG", "+OK");
+    let words =
+        ["HSET", &far, "color", "red", "a", &"x".repeat(900_000), "b", &"y".repeat(900_000)];
+    assert_eq!(client.call(&words).unwrap().number(), Some(3));
+    expect(client, &format!("HEXPIREAT {far} 9000000000 FIELDS 1 a"), "[:1]");
+    let listener = &mut side.node.resp();
+    expect(listener, "CONFIG SET notify-keyspace-events KA", "+OK");
+    ask(listener, &format!("SUBSCRIBE __keyspace@0__:{near}"));
+    expect(client, &format!("RENAME {far} {near}"), "+OK");
+    assert_eq!(listener.receive().unwrap().items()[2].text(), "rename_to");
+    expect(client, "FT.SEARCH index @color:{red} NOCONTENT", &format!("[:1, {near:?}]"));
+    expect(client, &format!("HEXPIRETIME {near} FIELDS 2 a b"), "[:9000000000, :-1]");
+}

@@ -196,7 +196,9 @@ impl Attempt {
                 _ => Ok(Some(Conclusion::Unknown(unknown))),
             },
             (Phase::Lock(..), Some(Setback::Changed)) => Err(Setback::Elsewhere),
-            (Phase::Transfer(transfer), _) => self.continue_transfer(cx, steps, transfer, setback),
+            (Phase::Transfer(transfer), _) => {
+                self.continue_transfer(cx, steps, transfer, setback.map_or(Ok(outcome), Err))
+            }
             (_, Some(setback)) => Err(setback),
             (Phase::Begin, None) => {
                 let keys = self.unlocked.get(&cx.hints.own()).cloned().unwrap_or_default();

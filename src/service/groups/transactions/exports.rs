@@ -17,18 +17,10 @@ use crate::types::{Failure, Key, KeyState, Level, Outcome, Record, Reserved, Uni
 /// A node holds a part up to this many times while it passes it on.
 const PART_COPIES: usize = 4;
 
-/// A value that is no collection is encoded in windows of about its weight divided by this.
-const WINDOW_PARTS: usize = 8;
-
-/// Reserves the working memory for the parts of one value, and for cutting `encoded` into them.
-pub(super) fn reserve_for_parts(
-    cx: &Context<'_>,
-    encoded: Option<&Record>,
-) -> Result<Reserved, Setback> {
+/// Reserves the working memory for the parts of one value.
+pub(super) fn reserve_for_parts(cx: &Context<'_>) -> Result<Reserved, Setback> {
     let memory = cx.node.store().working_memory();
-    let windowed = encoded.filter(|it| it.collection().is_none()).map_or(0, Record::value_weight);
-    let bytes =
-        (PART_COPIES * cx.settings.chunk_bytes + windowed / WINDOW_PARTS).min(memory.max() / 2);
+    let bytes = (PART_COPIES * cx.settings.chunk_bytes).min(memory.max() / 2);
     let fits = bytes <= memory.small_bytes() || bytes <= memory.free_with_spare();
     fits.then(|| memory.count(bytes)).ok_or(Setback::NoMemory)
 }
@@ -113,7 +105,7 @@ impl Export {
         let Some((Outcome::Value(value) | Outcome::Object(value), _)) = report.results.pop() else {
             return Err(Setback::Changed);
         };
-        let reserved = reserve_for_parts(cx, Some(value.record()))?;
+        let reserved = reserve_for_parts(cx)?;
         let rest = Some((ValueStream::new(value.record().clone()), reserved));
         Ok(Export { rest, latest: None, read_set: report.read_set, until: cx.deadline() })
     }

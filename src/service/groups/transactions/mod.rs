@@ -128,7 +128,10 @@ impl Coordinator {
         }
         self.advance(cx);
         if self.renew_at.is_none_or(|at| at <= now) {
-            self.attempts.values_mut().for_each(|attempt| attempt.renew(cx, &mut self.steps));
+            for attempt in self.attempts.values_mut() {
+                attempt.renew(cx, &mut self.steps);
+                attempt.repeat_part(now, &mut self.steps);
+            }
             self.renew_at = (!self.attempts.is_empty()).then_some(now + attempt::RENEWAL / 3);
         }
         self.recovery.tick(cx, &mut self.steps);

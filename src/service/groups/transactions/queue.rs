@@ -23,6 +23,8 @@ use crate::types::{Failure, Key, Outcome, Unserved};
 const CONFLICTS_BEFORE_LOCKS: u32 = 2;
 /// The longest wait for another attempt of this node, which may wait for a group that is down.
 const WAIT_MAX: Duration = Duration::from_millis(250);
+/// The further pause for each attempt so far, after one that has found no working memory.
+const MEMORY_PAUSE: Duration = Duration::from_millis(100);
 /// A batch takes no further request beyond this number, …
 const REQUESTS_MAX: usize = 256;
 /// … or beyond this many bytes.
@@ -111,6 +113,10 @@ impl Batch {
         self.is_alone &= !matches!(setback, Setback::Changed | Setback::Overtaken);
         self.attempts += 1;
         self.due_at = now + retry_pause(1 + self.attempts.saturating_sub(CONFLICTS_BEFORE_LOCKS));
+        // Such an attempt may have fetched and computed much in vain.
+        if setback == Setback::NoMemory {
+            self.due_at += MEMORY_PAUSE * self.attempts;
+        }
     }
 
     /// One batch for the first command or script of each request.

@@ -10,8 +10,8 @@ use crate::service::groups::message::Body;
 use crate::types::groups::{Action, GroupStep, TransactionId, TransactionStep};
 use crate::types::{GroupId, Outcome, Unknown, Unserved};
 
-/// From this many bytes on, a call takes no further step.
-const CALL_BYTES: usize = 1 << 20;
+/// From this many bytes on, a call takes no further step. So parts of long values share no entry.
+const CALL_BYTES: usize = 128 << 10;
 
 /// Who waits for the outcome of a step.
 #[derive(Clone, Copy, Debug)]

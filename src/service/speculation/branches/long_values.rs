@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::Branches;
 use crate::commands::{DumpUpTo, Event, PutStaged};
 use crate::types::groups::{StagedId, TransactionId};
-use crate::types::{GroupId, Key, Record};
+use crate::types::{GroupId, Key, Outcome, Record, UnixTime};
 
 /// A value that must be staged before the next run.
 pub struct LongValue {
@@ -20,6 +20,15 @@ pub struct LongValue {
     /// True if its command works while memory is full.
     pub allows_oom: bool,
     origin: ValueOrigin,
+    write: LongWrite,
+}
+
+/// The result of a command that has written a long value, without that value.
+#[derive(Clone)]
+pub struct LongWrite {
+    pub event: Event,
+    pub expiry: Option<UnixTime>,
+    pub outcome: Outcome,
 }
 
 /// Where a [`LongValue`] is.
@@ -50,8 +59,9 @@ pub(super) struct Staging {
     wanted: Option<LongValue>,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 struct Staged {
+    write: LongWrite,
     id: StagedId,
     len: u64,
     weight: u64,
@@ -94,34 +104,36 @@ impl Branches {
         ValueSource::Stored { group, commands: commands.into() }
     }
 
-    /// Writes a long value with the key and the expiry of `record`, or asks for its transfer.
-    pub fn put_long(
-        &mut self,
-        event: Event,
-        record: &Record,
-        origin: ValueOrigin,
-        source: ValueSource,
-    ) {
-        let (key, to) = (record.key(), self.owner(record.key()));
+    /// Writes a value if it is staged. Returns the outcome of its command then.
+    pub fn put_staged(&mut self, origin: &ValueOrigin) -> Option<Outcome> {
+        let Staged { write, id, len, weight } = self.staging.as_ref()?.staged.get(origin)?.clone();
+        let put =
+            PutStaged { len, weight, ..PutStaged::new(write.event, &origin.key, write.expiry, id) };
+        self.call(self.owner(&origin.key), &put.into());
+        Some(write.outcome)
+    }
+
+    /// Writes a long value, or asks for its transfer.
+    pub fn put_long(&mut self, origin: ValueOrigin, write: LongWrite, source: ValueSource) {
         // A value that rests on a guess is not worth a transfer.
-        let is_certain = self.has_all_outcomes();
-        let staging = self.staging.as_mut().expect("no value is long without it");
-        if let Some(&Staged { id, len, weight }) = staging.staged.get(&origin) {
-            let put = PutStaged { len, weight, ..PutStaged::new(event, record, id) };
-            self.call(to, &put.into());
-        } else if is_certain {
-            let id =
-                StagedId { transaction: staging.transaction, number: staging.staged.len() as u64 };
-            let allows_oom = matches!(event, Event::RenameTo | Event::MoveTo);
-            let is_computed = matches!(source, ValueSource::Computed(_));
-            staging.wanted =
-                Some(LongValue { id, source, key: key.into(), to, allows_oom, origin });
-            // The rest of this run lacks the write.
-            self.run.has_guessed = true;
-            if is_computed {
-                self.memory.add(record.value_weight());
-            }
+        if self.put_staged(&origin).is_some() || !self.has_all_outcomes() {
+            return;
         }
+        if let ValueSource::Computed(record) = &source {
+            self.memory.add(record.value_weight());
+        }
+        let (key, to) = (origin.key.clone(), self.owner(&origin.key));
+        let staging = self.staging.as_mut().expect("no value is long without it");
+        let id = StagedId { transaction: staging.transaction, number: staging.staged.len() as u64 };
+        let allows_oom = matches!(write.event, Event::RenameTo | Event::MoveTo);
+        staging.wanted = Some(LongValue { id, source, key, to, allows_oom, origin, write });
+        // The rest of this run lacks the write.
+        self.run.has_guessed = true;
+    }
+
+    /// True once a destination has a long value of this attempt.
+    pub fn has_staged(&self) -> bool {
+        self.staging.as_ref().is_some_and(|staging| !staging.staged.is_empty())
     }
 
     /// Takes the value that the latest run could not write.
@@ -134,7 +146,8 @@ impl Branches {
     /// Notes that the destination has a value: parts of `len` bytes, which take `weight` there.
     pub fn note_staged(&mut self, value: &LongValue, len: u64, weight: u64) {
         if let Some(staging) = &mut self.staging {
-            staging.staged.insert(value.origin.clone(), Staged { id: value.id, len, weight });
+            let staged = Staged { write: value.write.clone(), id: value.id, len, weight };
+            staging.staged.insert(value.origin.clone(), staged);
         }
         if let ValueSource::Computed(record) = &value.source {
             self.memory.remove(record.value_weight());

@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use super::{Attempt, Phase, Progress, participant};
+use super::{Attempt, PATIENCE, Phase, Progress, participant};
 use crate::clock::Now;
 use crate::commands::record_bytes;
 use crate::service::groups::calls::{Context, OWN, Purpose, TransactionCall};
@@ -22,10 +22,11 @@ use crate::service::groups::transactions::exports::{
 use crate::service::groups::transactions::steps::{Asker, Steps};
 use crate::service::speculation::{LongValue, ValueSource};
 use crate::types::groups::{Action, Participant, ValuePart};
-use crate::types::{Failure, GroupId, Level, Reserved};
+use crate::types::{Failure, GroupId, Level, Outcome, Reserved};
 
-/// The pause before a part goes again to a destination that had no memory for it.
-const PAUSE: Duration = Duration::from_millis(20);
+/// The least pause after the hard limit has refused a part. Each such refusal leaves the part in
+/// the destination's log, and so takes more of its memory.
+const HARD_LIMIT_PAUSE: Duration = Duration::from_secs(1);
 /// In this many attempts the time of transfers does not count against the deadline.
 const UNTIMED_ATTEMPTS: u32 = 4;
 
@@ -36,10 +37,21 @@ pub(super) struct Transfer {
     reader: Option<PartReader>,
     /// The response to the latest call.
     pub response: Option<Body>,
-    /// The part that the destination has not confirmed, and the time until which it is repeated.
-    unconfirmed: Option<(ValuePart, Now)>,
+    unconfirmed: Option<SentPart>,
+    /// The weight that the destination has room for below `maxmemory`.
+    room: u64,
     progress_at: Now,
     _reserved: Reserved,
+}
+
+/// A part that the destination has not confirmed.
+struct SentPart {
+    part: ValuePart,
+    allows_oom: bool,
+    /// After a refusal it is sent again at this time, …
+    repeat_at: Option<Now>,
+    /// … but not after this one.
+    until: Now,
 }
 
 enum PartReader {
@@ -48,11 +60,17 @@ enum PartReader {
     Member(Participant, String),
 }
 
+impl SentPart {
+    fn action(&self, decider: Participant, value: &LongValue) -> Action {
+        let (part, allows_oom) = (self.part.clone(), self.allows_oom);
+        Action::Stage { decider, number: value.id.number, part, allows_oom }
+    }
+}
+
 impl Attempt {
     /// Begins the transfer that the latest run needs.
     pub(super) fn begin_transfer(&mut self, cx: &mut Context<'_>, value: LongValue) -> Progress {
-        let computed = if let ValueSource::Computed(it) = &value.source { Some(it) } else { None };
-        let _reserved = reserve_for_parts(cx, computed)?;
+        let _reserved = reserve_for_parts(cx)?;
         let reader = match &value.source {
             ValueSource::Computed(record) => {
                 Some(PartReader::Local(Box::new(ValueStream::new(record.clone()))))
@@ -67,7 +85,8 @@ impl Attempt {
             }
         };
         let (response, unconfirmed, progress_at) = (None, None, cx.node.now());
-        let transfer = Transfer { value, reader, response, unconfirmed, progress_at, _reserved };
+        let transfer =
+            Transfer { value, reader, response, unconfirmed, room: 0, progress_at, _reserved };
         self.enter(Phase::Transfer(Box::new(transfer)))
     }
 
@@ -77,9 +96,9 @@ impl Attempt {
         cx: &mut Context<'_>,
         steps: &mut Steps,
         mut transfer: Box<Transfer>,
-        setback: Option<Setback>,
+        result: Result<Option<Outcome>, Setback>,
     ) -> Progress {
-        let is_complete = self.advance_transfer(cx, steps, &mut transfer, setback);
+        let is_complete = self.advance_transfer(cx, steps, &mut transfer, result);
         if is_complete == Ok(false) {
             return self.enter(Phase::Transfer(transfer));
         }
@@ -98,13 +117,15 @@ impl Attempt {
         cx: &mut Context<'_>,
         steps: &mut Steps,
         transfer: &mut Transfer,
-        setback: Option<Setback>,
+        result: Result<Option<Outcome>, Setback>,
     ) -> Result<bool, Setback> {
-        if let Some(setback) = setback {
-            return self.repeat_part(cx, steps, transfer, setback).map(|()| false);
+        match result {
+            Err(setback) => return self.pause(cx.node.now(), transfer, setback).map(|()| false),
+            Ok(Some(Outcome::Integer(room))) => transfer.room = room.cast_unsigned(),
+            Ok(_) => {}
         }
         let mut offset = 0;
-        if let Some((part, _)) = transfer.unconfirmed.take() {
+        if let Some(SentPart { part, .. }) = transfer.unconfirmed.take() {
             offset = part.offset + part.bytes.len() as u64;
             self.note_progress(cx.node.now(), transfer);
             if part.is_last {
@@ -119,10 +140,13 @@ impl Attempt {
         part.total_weight += record_bytes(key);
         let until = patience_ends(cx, part.offset);
         // The first part is judged as the command. The others give way while memory is full.
-        let stage = self.stage(cx, &transfer.value, &part, allows_oom && part.offset == 0)?;
+        let allows_oom = allows_oom && part.offset == 0;
+        // As the decider, the destination drops the parts of a dead coordinator without any help.
+        let decider = self.decider(cx, vec![to])?;
         self.hold(cx, to);
-        self.step(steps, to, stage, until);
-        transfer.unconfirmed = Some((part, until));
+        let sent =
+            transfer.unconfirmed.insert(SentPart { part, allows_oom, repeat_at: None, until });
+        self.step(steps, to, sent.action(decider, &transfer.value), until);
         Ok(false)
     }
 
@@ -155,45 +179,48 @@ impl Attempt {
         }
     }
 
-    /// Sends a part again for which the destination had no memory, or returns the setback.
-    fn repeat_part(
+    /// Lets a part wait for which the destination had no memory, or returns the setback.
+    fn pause(
         &mut self,
-        cx: &Context<'_>,
-        steps: &mut Steps,
-        transfer: &Transfer,
+        now: Now,
+        transfer: &mut Transfer,
         setback: Setback,
     ) -> Result<(), Setback> {
-        let now = cx.node.now();
-        match (&transfer.unconfirmed, setback) {
-            (Some((part, until)), Setback::Failed(Failure::OUT_OF_MEMORY))
-                if part.offset > 0 && now + PAUSE < *until =>
-            {
+        let waited = now.since(transfer.progress_at);
+        match (&mut transfer.unconfirmed, setback) {
+            (Some(sent), Setback::Failed(Failure::OUT_OF_MEMORY)) if sent.part.offset > 0 => {
+                let pause = if sent.allows_oom { HARD_LIMIT_PAUSE + waited } else { waited / 8 };
+                if now + pause + PATIENCE >= sent.until {
+                    return Err(setback);
+                }
+                // Half of the time is over, so other writes have taken the room, and not the log.
+                if now + waited >= sent.until {
+                    transfer.room = 0;
+                }
                 // As in one group, a command that has begun below `maxmemory` may end above it.
-                let stage = self.stage(cx, &transfer.value, part, true)?;
-                let (asker, times) = (Asker::Attempt(self.id.request.seq), (now + PAUSE, *until));
+                sent.allows_oom = sent.part.weight > transfer.room;
+                sent.repeat_at = Some(now + pause);
                 self.calls += 1;
-                steps.add_later(transfer.value.to, (self.id, stage), asker, times);
                 Ok(())
             }
             // The exporting member is gone. Its group may be well, so the request gets its time.
             (None, Setback::Failed(Failure::Unserved(_))) if transfer.reader.is_some() => {
-                self.extend_deadlines(now.since(transfer.progress_at));
+                self.extend_deadlines(waited);
                 Err(Setback::Elsewhere)
             }
             _ => Err(setback),
         }
     }
 
-    fn stage(
-        &mut self,
-        cx: &Context<'_>,
-        value: &LongValue,
-        part: &ValuePart,
-        allows_oom: bool,
-    ) -> Result<Action, Setback> {
-        // As the decider, the destination drops the parts of a dead coordinator without any help.
-        let decider = self.decider(cx, vec![value.to])?;
-        Ok(Action::Stage { decider, number: value.id.number, part: part.clone(), allows_oom })
+    /// Sends a refused part again, if its pause is over.
+    pub fn repeat_part(&mut self, now: Now, steps: &mut Steps) {
+        if let (Phase::Transfer(transfer), Some(decider)) = (&mut self.phase, self.decider)
+            && let Transfer { value, unconfirmed: Some(sent), .. } = &mut **transfer
+            && sent.repeat_at.take_if(|at| *at <= now).is_some()
+        {
+            let asker = Asker::Attempt(self.id.request.seq);
+            steps.add(value.to, (self.id, sent.action(decider, value)), asker, sent.until);
+        }
     }
 
     fn note_progress(&mut self, now: Now, transfer: &mut Transfer) {
