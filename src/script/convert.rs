@@ -26,7 +26,10 @@ pub fn reply_to_lua(lua: &Lua, run: &Run, mut reply: &[u8]) -> Result<Value> {
 /// Takes the first value from the bytes of a reply.
 fn to_lua(lua: &Lua, run: &Run, reply: &mut &[u8]) -> Result<Value> {
     run.step(0)?;
-    let string = |bytes: &[u8]| lua.create_string(bytes).map(Value::String);
+    let string = |bytes: &[u8]| {
+        run.probe_string(lua, bytes.len())?;
+        lua.create_string(bytes).map(Value::String)
+    };
     let (marker, line) = take_line(reply)?;
     match marker {
         b'+' => tagged(lua, "ok", string(line)?),

@@ -296,6 +296,7 @@ impl Machine {
         entry: Entry<'_>,
     ) -> mlua::Result<(bool, Value)> {
         let array = |items: &[&[u8]]| {
+            items.iter().try_for_each(|item| self.run.probe_string(&self.lua, item.len()))?;
             let strings = items.iter().map(LuaString::wrap);
             let bytes = items.iter().map(|item| item.len() + INPUT_BYTES).sum();
             let make = || self.lua.create_sequence_from(strings).map(Value::Table);

@@ -128,6 +128,8 @@ pub enum Aborted {
     Stopped,
     /// The script needed more memory than its bound, or than the host has granted.
     OutOfMemory,
+    /// The allocator had no block for a long string.
+    AllocationFailed,
     /// The host has suspended the script. Resume it, or drop its engine.
     Suspended,
 }

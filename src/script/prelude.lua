@@ -8,7 +8,7 @@ local globals, native = ...
 -- A global in this file is one of Luau's own. Scripts cannot reach those: as in a current Redis,
 -- they have neither `getfenv` nor `setfenv`.
 local find, format, gmatch, gsub = string.find, string.format, string.gmatch, string.gsub
-local byte, match, sub = string.byte, string.match, string.sub
+local byte, match, rep, sub = string.byte, string.match, string.rep, string.sub
 local concat, sort = table.concat, table.sort
 local create, resume, info = coroutine.create, coroutine.resume, debug.info
 
@@ -146,10 +146,19 @@ end
 
 globals.tostring = to_text
 
-for name, change in take({}, string, "len lower rep reverse upper") do
-    globals.string[name] = function(subject, count)
-        return change(if type(subject) == "number" then to_text(subject) else subject, count)
+for name, change in take({}, string, "len lower reverse upper") do
+    globals.string[name] = function(subject)
+        return change(if type(subject) == "number" then to_text(subject) else subject)
     end
+end
+
+function globals.string.rep(subject, count)
+    subject = if type(subject) == "number" then to_text(subject) else subject
+    local length = if type(subject) == "string" then #subject * (tonumber(count) or 0) else 0
+    if length >= native.LONG_STRING_BYTES then
+        native.probe_string(length)
+    end
+    return rep(subject, count)
 end
 
 function globals.string.format(pattern, ...)

@@ -9,10 +9,11 @@
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};
+use std::hint::black_box;
 use std::panic::{self, AssertUnwindSafe};
 use std::rc::Rc;
 
-use mlua::{Error, Lua, Result};
+use mlua::{Error, Lua, LuaString, Result};
 
 use super::json_settings::JsonSettings;
 use super::random::Random;
@@ -30,6 +31,15 @@ const SLACK_BYTES: usize = 1 << 20;
 /// The host hears of the run's memory whenever that has grown by this much.
 const RESERVE_STEP_BYTES: usize = 256 << 10;
 
+/// Other requests may take memory meanwhile, so the limit is renewed after this many questions.
+const QUESTIONS_PER_RENEWAL: usize = 64;
+
+/// From this length on, the allocator may lack a free block although it has enough free memory.
+pub const LONG_STRING_BYTES: usize = 1 << 20;
+
+/// The most that Luau allocates for a string beside its bytes.
+const STRING_HEAD_BYTES: usize = 256;
+
 /// The state of the current run. The engine and all functions of the library share it.
 #[derive(Default)]
 pub struct Run {
@@ -39,6 +49,7 @@ pub struct Run {
     panic: Cell<Option<Box<dyn Any + Send>>>,
     /// Steps since the host was last asked.
     steps: Cell<usize>,
+    questions: Cell<usize>,
     /// The smallest size of the heap during the run. What lies above it belongs to the script.
     floor_bytes: Cell<usize>,
     /// The size of the heap at the start of the run.
@@ -173,8 +184,10 @@ impl Run {
             return Ok(());
         }
         self.steps.set(0);
-        // Other requests may have taken memory, so the next safepoint renews the limit.
-        self.reserve_at_bytes.set(0);
+        self.questions.set((self.questions.get() + 1) % QUESTIONS_PER_RENEWAL);
+        if self.questions.get() == 0 {
+            self.reserve_at_bytes.set(0);
+        }
         self.ask(|host| host.check_interrupt())
     }
 
@@ -207,6 +220,22 @@ impl Run {
         let made = make();
         lua.set_memory_limit(self.limit_bytes.get())?;
         made
+    }
+
+    /// Aborts the run unless the allocator has a block for a Lua string of `len` bytes.
+    ///
+    /// Under `ulimit` freed memory still counts, and may lie in pieces that are too short. `mlua`
+    /// ends the process if an allocation within its limit fails, so this tries it first.
+    #[inline]
+    pub fn probe_string(&self, lua: &Lua, len: usize) -> Result<()> {
+        if len < LONG_STRING_BYTES || len > self.room(lua) {
+            return Ok(());
+        }
+        let mut block = Vec::<u8>::new();
+        let result = block.try_reserve_exact(len + STRING_HEAD_BYTES);
+        // The compiler may remove an allocation that has no use.
+        black_box(block);
+        result.map_err(|_| self.abort(Aborted::AllocationFailed))
     }
 
     fn room(&self, lua: &Lua) -> usize {
@@ -261,10 +290,15 @@ impl<'a> Meter<'a> {
     /// Accounts for `bytes`, and appends them to `buffer`.
     pub fn append(&mut self, buffer: &mut Vec<u8>, bytes: &[u8]) -> Result<()> {
         self.spend(bytes.len())?;
-        // Under `ulimit` the free memory may lie in pieces that are too short.
-        buffer.try_reserve(bytes.len()).map_err(|_| self.run.abort(Aborted::OutOfMemory))?;
+        buffer.try_reserve(bytes.len()).map_err(|_| self.run.abort(Aborted::AllocationFailed))?;
         buffer.extend_from_slice(bytes);
         Ok(())
+    }
+
+    /// Copies a finished buffer into the heap.
+    pub fn into_string(self, bytes: &[u8]) -> Result<LuaString> {
+        self.run.probe_string(self.lua, bytes.len())?;
+        self.lua.create_string(bytes)
     }
 
     /// Copies a string of a result.

@@ -20,7 +20,7 @@ fn filled_node() -> Cluster {
         assert_eq!(eval(client, "for _ = 1, 100 do redis.call('RPUSH', 'l', s) end"), Reply::Nil);
     }
     eventually("the node has measured its data", SOON, || {
-        eval(client, "return #s:rep(12000)").error()?.contains("the 50 MB").then_some(())
+        eval(client, "return #s:rep(12000)").error()?.contains("the 43 MB").then_some(())
     });
     cluster
 }
@@ -35,6 +35,7 @@ fn a_script_that_exceeds_the_working_memory_does_nothing() {
     let _shared = shared();
     let cluster = filled_node();
     let client = &mut cluster.nodes[0].resp();
+    let keys = ask(client, "DBSIZE");
     for body in [
         "return s:rep(3500)",
         "for i = 1, 12000 do t[i] = s .. i end",
@@ -52,7 +53,7 @@ fn a_script_that_exceeds_the_working_memory_does_nothing() {
     let reply =
         client.call(&["EVAL", "return #ARGV[1]:rep(20)", "0", &"x".repeat(3 << 20)]).unwrap();
     assert!(reply.error().is_some_and(|error| error.starts_with("OOM the script")), "{reply:?}");
-    assert_eq!(ask(client, "DBSIZE").number(), Some(1));
+    assert_eq!(ask(client, "DBSIZE"), keys);
     // Garbage does not count.
     assert_eq!(eval(client, "for i = 1, 100 do t = s:rep(100 + i) end"), Reply::Nil);
     assert_eq!(eval(client, "return redis.call('LRANGE', 'l', 1, 1000)").items().len(), 1000);
@@ -65,13 +66,13 @@ fn a_script_waits_for_the_memory_of_an_unread_reply_and_blocks_no_other_one() {
     let _shared = shared();
     let cluster = filled_node();
     let [mut slow, mut waiting, mut other] = [(); 3].map(|()| cluster.nodes[0].resp());
-    slow.send(&["EVAL", &format!("{START} redis.call('SET', 'k', 0) return s:rep(1600)"), "0"])
+    slow.send(&["EVAL", &format!("{START} redis.call('SET', 'k', 0) return s:rep(1400)"), "0"])
         .unwrap();
     slow.stream().peek(&mut [0]).unwrap();
     eventually("the unread reply counts", SOON, || {
-        (other.info("working_memory").parse::<u64>().unwrap() > 15_000_000).then_some(())
+        (other.info("working_memory").parse::<u64>().unwrap() > 13_000_000).then_some(())
     });
-    let body = "redis.log(3, 'begun') redis.call('INCR', 'k') for i = 1, 4200 do t[i] = s .. i end";
+    let body = "redis.log(3, 'begun') redis.call('INCR', 'k') for i = 1, 3600 do t[i] = s .. i end";
     waiting.send(&["EVAL", &format!("{START} {body}"), "0"]).unwrap();
     let has_begun = || cluster.nodes[0].log().contains("says: begun").then_some(());
     eventually("the script has begun", SOON, has_begun);
@@ -79,4 +80,15 @@ fn a_script_waits_for_the_memory_of_an_unread_reply_and_blocks_no_other_one() {
     assert_eq!(slow.receive().unwrap().error(), None);
     assert_eq!(waiting.receive().unwrap(), Reply::Nil);
     assert_eq!(ask(&mut other, "GET k"), *"1");
+}
+
+#[test]
+fn ever_longer_strings_do_not_end_a_node_whose_free_memory_lies_in_pieces() {
+    let _shared = shared();
+    let cluster = filled_node();
+    let client = &mut cluster.nodes[0].resp();
+    for count in (1_000..=7_000).step_by(500) {
+        let reply = eval(client, &format!("return s:rep({count})"));
+        assert!(reply.error().is_none_or(|error| error.starts_with("OOM the script")), "{reply:?}");
+    }
 }

@@ -4,6 +4,7 @@ use mlua::{Error, IntoLuaMulti, MultiValue, Result, Value};
 
 use super::redis::ErrorReply;
 use super::{Args, Library};
+use crate::script::run::LONG_STRING_BYTES;
 use crate::script::{Aborted, convert, source, varargs};
 
 /// The error that Luau raises when an allocation fails.
@@ -17,6 +18,10 @@ pub(super) fn install(natives: &Library<'_>) -> Result<()> {
     natives.table.raw_set("OUT_OF_MEMORY", OUT_OF_MEMORY)?;
     natives.table.raw_set("PACK", varargs::PACK)?;
     natives.add::<()>("abort_for_memory", |args| Err(args.run.abort(Aborted::OutOfMemory)))?;
+    natives.table.raw_set("LONG_STRING_BYTES", LONG_STRING_BYTES)?;
+    natives.add::<()>("probe_string", |args| {
+        args.run.probe_string(args.lua, args.integer(0)? as usize)
+    })?;
     natives.add("explain", explain)?;
     natives.add("find", find)?;
     natives.add("load", load)

@@ -127,7 +127,7 @@ impl<'a> Args<'a> {
     }
 
     fn output(&self) -> Output<'a> {
-        Output { lua: self.lua, meter: self.meter(), bytes: Vec::new() }
+        Output { meter: self.meter(), bytes: Vec::new() }
     }
 }
 
@@ -142,7 +142,6 @@ fn type_name(value: &Value) -> &'static str {
 
 /// A string under construction, which counts against the bounds of the run.
 struct Output<'a> {
-    lua: &'a Lua,
     meter: Meter<'a>,
     bytes: Vec<u8>,
 }
@@ -153,7 +152,7 @@ impl Output<'_> {
     }
 
     fn finish(self) -> Result<Value> {
-        self.lua.create_string(self.bytes).map(Value::String)
+        self.meter.into_string(&self.bytes).map(Value::String)
     }
 }
 

@@ -394,8 +394,8 @@ impl Workspace {
 
     fn check_size(&mut self) -> Result<(), Interrupted> {
         let bytes = self.bytes();
-        // No byte counts more than three times.
-        if bytes <= SMALL_BYTES / 3 {
+        // No byte counts more than four times.
+        if bytes <= SMALL_BYTES / 4 {
             return Ok(());
         }
         // Keys and writes become one entry of the log, which every node has to take.
@@ -412,7 +412,9 @@ impl Workspace {
     fn working_bytes(&self) -> usize {
         // Writes are copied into their entry and into the log's buffer, and calls into a request.
         let calls = self.speculating.as_ref().map_or(0, |it| it.branches.bytes());
-        self.bytes() + 2 * (self.transaction.written().len() + calls)
+        let written = self.transaction.written().len();
+        // The transaction does not count a staged value that replaces one of the same size.
+        self.transaction.bytes().max(2 * written) + self.result_bytes + 2 * (written + calls)
     }
 
     /// Reserves the working memory that the round needs now.

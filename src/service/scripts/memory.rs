@@ -10,6 +10,9 @@ use crate::types::{REQUEST_COPIES, Reserved, WorkingMemory};
 /// A round always gets this much, and reserves nothing for it. One round runs at a time.
 pub(super) const SMALL_BYTES: usize = 2 << 20;
 
+/// The budget divided by this is left for the allocator's gaps, which Lua does not count.
+const GAP_PARTS: usize = 8;
+
 /// The reservation of a round.
 #[derive(Default)]
 pub(super) struct RoundMemory {
@@ -32,7 +35,8 @@ impl RoundMemory {
         self.held_by_others = memory.used().saturating_sub(own + self.request_bytes);
         // The round counts the request's copy in the log itself.
         let taken = self.held_by_others + self.request_bytes - self.request_bytes / REQUEST_COPIES;
-        let free = memory.max().saturating_add(memory.spare()).saturating_sub(taken);
+        let budget = memory.max() - memory.max() / GAP_PARTS;
+        let free = budget.saturating_add(memory.spare()).saturating_sub(taken);
         (self.needed, self.granted) = (needed, free.max(own).max(SMALL_BYTES));
         if needed <= SMALL_BYTES {
             self.reserved = None;
