@@ -45,14 +45,18 @@ impl Case {
         // It counts as failed until its nodes run again.
         self.failed_paths.push(format!("{}: {name}", self.name));
         let mut has_passed = catch_unwind(AssertUnwindSafe(|| path(&mut self.groups))).is_ok();
+        let mut crashed = Vec::new();
         for (node, has_run) in self.nodes().zip(ran) {
             if has_run && !node.runs() {
                 has_passed = false;
                 println!("a node has ended with {}", node.wait(SOON));
                 node.show_log();
-                paths::start(node);
+                paths::spawn(node);
+                crashed.push(node);
             }
         }
+        // One node may need the other for its quorum.
+        crashed.into_iter().for_each(paths::wait_until_ready);
         let result = if has_passed { "ok" } else { "FAILED" };
         println!("{}: {name}: {result} in {:.1?}", self.name, begun.elapsed());
         self.failed_paths.pop_if(|_| has_passed);

@@ -54,7 +54,15 @@ pub fn insist(node: &Node, line: &str) -> Reply {
 }
 
 pub fn start(node: &mut Node) {
+    spawn(node);
+    wait_until_ready(node);
+}
+
+pub fn spawn(node: &mut Node) {
     node.start_by(limited(&node.command(), "-d", cap_mb()));
+}
+
+pub fn wait_until_ready(node: &mut Node) {
     eventually("the node is ready", 4 * SOON, || {
         assert!(node.runs(), "the node has ended");
         node.readiness().starts_with("HTTP/1.1 200 ").then_some(())
