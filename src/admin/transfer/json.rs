@@ -93,7 +93,9 @@ pub fn write_encoded(
     out: &mut dyn Write,
 ) -> io::Result<()> {
     let mut write = |part: &[u8], has_more: bool| {
-        let is_text = str::from_utf8(part).is_ok();
+        // The zeros of a large sketch are UTF-8 too, but each would take six bytes.
+        let is_table = has_more && object.object_type() != ObjectType::Json;
+        let is_text = !is_table && str::from_utf8(part).is_ok();
         let mut fields = Map::from_iter([(name("value", is_text), text(part, is_text))]);
         fields.insert("type".into(), object.object_type().name().into());
         fields.extend(has_more.then(|| ("more".into(), true.into())));

@@ -16,7 +16,8 @@ pub type ParseError = serde_json::Error;
 
 /// The encoding of the one value in a text.
 pub fn parse(text: &[u8]) -> Result<Vec<u8>, ParseError> {
-    let mut out = Vec::with_capacity(text.len().min(DOCUMENT_LEN_MAX) + 16);
+    // The encoding of strings is a little longer than their text, and must not double the buffer.
+    let mut out = Vec::with_capacity((text.len() + text.len() / 16).min(DOCUMENT_LEN_MAX) + 16);
     Encoder { out: &mut out, depth: 0 }.text(text)?;
     check_len(&out, 0).map(|()| out)
 }
