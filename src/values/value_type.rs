@@ -43,7 +43,8 @@ pub trait ValueType: Clone + Debug + Eq {
     }
 
     /// Reads an encoding that fills `input`. With RESTORE it comes from a client. A large value
-    /// must be built as its bytes arrive, because the memory may not hold it twice.
+    /// must be built as its bytes arrive, because the memory may not hold it twice. A value that
+    /// is read from the bytes of [`ValueType::encode`] must give the same bytes again.
     fn read(input: &mut StreamReader<'_>) -> Result<Self, Malformed>;
 
     /// Reads an encoding that fills `bytes`.

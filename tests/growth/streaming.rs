@@ -84,6 +84,8 @@ fn a_piece_may_end_anywhere_but_the_last_one_may_not() {
     let names: Vec<_> = (0..200).chain([9_000]).map(|len| "n".repeat(len + 1)).collect();
     for object in objects(&names).chain(objects(&names[..3])) {
         let (object_type, bytes) = (object.as_ref().object_type(), encoded(&object));
+        // A snapshot takes the bytes of a value that was arriving from the decoded value.
+        assert!(encoded(&object_type.decode(&bytes).unwrap()) == bytes);
         for piece_len in [1, 7, 1_000] {
             assert!(read(object_type, &bytes, piece_len).as_ref() == Ok(&object));
             assert!(read(object_type, &bytes[..bytes.len() - 1], piece_len).is_err());

@@ -37,6 +37,7 @@ pub fn assert_round_trips<T: ValueType>(sketch: &T) {
     let replayed = commands.iter().fold(None, replay).unwrap();
     for copy in [T::decode(&bytes).unwrap(), replayed] {
         assert_eq!(&copy, sketch);
+        assert!(encoded(&copy) == bytes);
         assert_eq!((copy.digest(), copy.memory()), (sketch.digest(), sketch.memory()));
     }
 }
