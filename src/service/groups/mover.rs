@@ -317,6 +317,12 @@ impl Mover {
             {
                 self.cancel_for_disk_space(cx);
             }
+            // But a long value that clients keep changing fills the log in every attempt. The wait
+            // is no progress, so it ends after `FROZEN_PATIENCE`.
+            (Work::Attempt(attempt), ..) if is_full && attempt.stream.is_in_long_record() => {
+                attempt.stream.rewind();
+                self.resume_at = cx.node.now() + PAUSE_MIN;
+            }
             (Work::Attempt(attempt), ended, outcome) => {
                 attempt.refused_at = None;
                 if let Err(waits_for) = attempt.take(cx, &ended, outcome, self.calls) {

@@ -71,6 +71,11 @@ impl CopyStream {
         self.encoded.is_empty() && is_between_records && self.records.len() == 0
     }
 
+    /// True while a long record that travels whole is under way.
+    pub fn is_in_long_record(&self) -> bool {
+        self.streamed.is_some()
+    }
+
     /// The bytes of the patches of this pass.
     pub fn patch_bytes(&self) -> usize {
         self.patch_bytes

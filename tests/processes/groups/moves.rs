@@ -3,7 +3,7 @@
 use super::{Side, ask, expect, slot_of};
 use crate::changes::changes;
 use crate::common::client::{Reply, Resp};
-use crate::common::groups::{Groups, UPPER, key_in};
+use crate::common::groups::{ALL, Groups, UPPER, key_in};
 use crate::common::{SOON, eventually, shared};
 
 /// Commands that make a key of each type, and that read it. All keys share the slot of `{a}`.
@@ -121,4 +121,22 @@ fn a_large_hash_under_writes_moves_alone_and_its_fields_travel_once() {
     // The destination has one entry for each chunk, and a few for the other steps.
     let entries = index as usize - before.parse::<usize>().unwrap();
     assert!(entries < 2 * FIELDS * value.len() / CHUNK_BYTES, "{entries} entries");
+}
+
+#[test]
+fn a_string_that_fills_the_memory_moves_while_it_is_written() {
+    let _shared = shared();
+    let groups = Groups::start([1, 1], &["--maxmemory", "12mb"]);
+    let mut client = groups.node(1).resp();
+    let len = client.call(&["SETRANGE", "key", "11000000", "x"]).unwrap();
+    assert_eq!(len.number(), Some(11_000_001));
+    groups.order(ALL, 2, &[]);
+    let mut writes = 0_u64;
+    eventually("the slots have moved", 4 * SOON, || {
+        writes += 1;
+        // The write may be refused while its slot is frozen.
+        client.call(&["SETRANGE", "key", "0", &writes.to_string()]).unwrap();
+        groups.row(2).owns(&ALL).then_some(())
+    });
+    assert_eq!(client.call(&["STRLEN", "key"]).unwrap(), len);
 }
