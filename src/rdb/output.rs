@@ -17,14 +17,19 @@ const BUFFER_LEN: usize = 16 << 10;
 pub struct Output<W> {
     sink: W,
     buffer: Vec<u8>,
-    digest: Digest<'static, u64, Table<16>>,
+    digest: Option<Digest<'static, u64, Table<16>>>,
     /// True if the sink has got bytes since the latest pause.
     has_drained: bool,
 }
 
 impl<W: Write> Output<W> {
     pub fn new(sink: W) -> Output<W> {
-        Output { sink, buffer: Vec::new(), digest: CHECKSUM.digest(), has_drained: false }
+        Output { sink, buffer: Vec::new(), digest: Some(CHECKSUM.digest()), has_drained: false }
+    }
+
+    /// For a sink that only counts bytes: the checksum would take most of the time.
+    pub fn without_checksum(sink: W) -> Output<W> {
+        Output { digest: None, ..Output::new(sink) }
     }
 
     #[inline]
@@ -34,7 +39,9 @@ impl<W: Write> Output<W> {
             return Ok(());
         }
         self.drain()?;
-        self.digest.update(bytes);
+        if let Some(digest) = &mut self.digest {
+            digest.update(bytes);
+        }
         self.sink.write_all(bytes)
     }
 
@@ -104,12 +111,14 @@ impl<W: Write> Output<W> {
     /// Writes the checksum of all bytes so far, and returns the sink.
     pub fn finish(mut self) -> io::Result<W> {
         self.drain()?;
-        self.sink.write_all(&self.digest.finalize().to_le_bytes())?;
+        self.sink.write_all(&self.digest.map_or(0, |it| it.finalize()).to_le_bytes())?;
         Ok(self.sink)
     }
 
     fn drain(&mut self) -> io::Result<()> {
-        self.digest.update(&self.buffer);
+        if let Some(digest) = &mut self.digest {
+            digest.update(&self.buffer);
+        }
         self.sink.write_all(&self.buffer)?;
         self.buffer.clear();
         self.has_drained = true;

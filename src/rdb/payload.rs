@@ -52,23 +52,27 @@ pub fn dump(value: &Value, family: Family) -> Value {
 pub fn encoder(value: Arc<Value>, family: Family) -> Encoder {
     Encoder::new(move |out| async move {
         match writable(&value, family) {
-            Some(value) => write_value(value, out).await.expect("a window takes all bytes"),
+            Some(value) => {
+                write_value(value, Output::new(out)).await.expect("a window takes all bytes")
+            }
             None => out.put_all(own::pieces(&value)).await,
         }
     })
 }
 
-/// The length of the payload of [`dump`]. It takes as long as writing that.
+/// The length of the payload of [`dump`]. It visits each element.
 pub fn len(value: &Value, family: Family) -> usize {
+    let Some(value) = writable(value, family) else { return own::packed_len(value) };
     let mut count = ByteCount::default();
-    write(value, family, &mut count).expect("a count takes all bytes");
+    let out = Output::without_checksum(&mut count as &mut dyn Write);
+    run_to_end(write_value(value, out)).expect("a count takes all bytes");
     count.0
 }
 
 /// Writes the payload of [`dump`] in pieces.
 pub fn write(value: &Value, family: Family, sink: &mut dyn Write) -> io::Result<()> {
     match writable(value, family) {
-        Some(value) => run_to_end(write_value(value, sink)),
+        Some(value) => run_to_end(write_value(value, Output::new(sink))),
         None => own::pieces(value).try_for_each(|piece| sink.write_all(&piece)),
     }
 }
@@ -102,8 +106,7 @@ pub fn dump_libraries<'a>(mut codes: impl Iterator<Item = &'a [u8]>) -> Value {
     payload.into()
 }
 
-async fn write_value(value: Writable<'_>, sink: impl Write) -> io::Result<()> {
-    let mut out = Output::new(sink);
+async fn write_value(value: Writable<'_>, mut out: Output<impl Write>) -> io::Result<()> {
     out.byte(value.type_number())?;
     value.write(&mut out).await?;
     let Writable::Collection { collection, format, .. } = value else {

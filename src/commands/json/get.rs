@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::target::*;
+use crate::codec::pieces;
 use crate::codec::resumable::Encoder;
 use crate::commands::prelude::*;
 use crate::types::Streamed;
@@ -78,14 +79,20 @@ fn print_matches(
     Ok(true)
 }
 
+fn document_of(value: &Value) -> &Json {
+    value.object().and_then(<Json as Listed>::of).expect("only a document is streamed")
+}
+
 /// The text of a whole document. It has at most six times the length of the encoding, so it stays
 /// below [`TEXT_LEN_MAX`].
 fn streamed_root(value: Value, is_in_array: bool) -> Streamed {
     let (before, after) = if is_in_array { ("[", "]") } else { ("", "") };
-    Streamed::new(value, None, move |value| {
+    let measure = move |value: &Value| {
+        before.len() + pieces::len(|put| document_of(value).root().print(put)) + after.len()
+    };
+    Streamed::new(value, measure, move |value| {
         Encoder::new(move |out| async move {
-            let document = value.object().and_then(<Json as Listed>::of).expect("it is a document");
-            let mut text = TextPieces::of(document.root());
+            let mut text = TextPieces::of(document_of(&value).root());
             out.put(before.as_bytes()).await;
             while let Some(piece) = text.next_piece() {
                 out.put(piece).await;

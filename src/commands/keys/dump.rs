@@ -41,7 +41,11 @@ fn redis_payload(outcome: Outcome) -> Reply {
     if packed_len(&value) <= COPIED_LEN_MAX {
         return Reply::Bulk(payload::dump(&value, Family::Redis));
     }
-    Reply::Streamed(Streamed::new(value, None, |value| payload::encoder(value, Family::Redis)))
+    Reply::Streamed(Streamed::new(
+        value,
+        |value| payload::len(value, Family::Redis),
+        |value| payload::encoder(value, Family::Redis),
+    ))
 }
 
 fn own_payload(outcome: Outcome) -> Reply {
@@ -50,7 +54,7 @@ fn own_payload(outcome: Outcome) -> Reply {
     };
     match packed_len(&value) {
         ..=COPIED_LEN_MAX => Reply::Bulk(pack(&value)),
-        len => Reply::Streamed(Streamed::new(value, Some(len), encoder)),
+        _ => Reply::Streamed(Streamed::new(value, packed_len, encoder)),
     }
 }
 

@@ -195,7 +195,8 @@ impl<'a> Operation<'a> for GetRange<'a> {
 }
 
 fn streamed_range(value: Value, first: usize, len: usize) -> Streamed {
-    Streamed::new(value, Some(len), move |value| {
+    let measure = move |_: &Value| len;
+    Streamed::new(value, measure, move |value| {
         Encoder::new(move |out| async move {
             let mut left = len;
             for piece in value.content().pieces(first) {

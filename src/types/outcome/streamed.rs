@@ -16,6 +16,7 @@ struct Recipe {
     /// Encoders share this pointer, so [`Value::is_shared`] still tells whether others hold it.
     source: Arc<Value>,
     encode: Box<dyn Fn(Arc<Value>) -> Encoder + Send + Sync>,
+    measure: Box<dyn Fn(&Value) -> usize + Send + Sync>,
     len: OnceLock<usize>,
 }
 
@@ -23,14 +24,18 @@ impl Streamed {
     /// A read copies a shorter string: that is faster, and keeps no replaced value in memory.
     pub const LEN_MIN: usize = 1 << 20;
 
-    /// The string that `encode` makes of `source`, with its length if that is known.
+    /// The string that `encode` makes of `source`. `measure` returns its length.
     pub fn new(
         source: Value,
-        len: Option<usize>,
+        measure: impl Fn(&Value) -> usize + Send + Sync + 'static,
         encode: impl Fn(Arc<Value>) -> Encoder + Send + Sync + 'static,
     ) -> Streamed {
-        let len = len.map_or_else(OnceLock::new, OnceLock::from);
-        Streamed(Arc::new(Recipe { source: Arc::new(source), encode: Box::new(encode), len }))
+        Streamed(Arc::new(Recipe {
+            source: Arc::new(source),
+            encode: Box::new(encode),
+            measure: Box::new(measure),
+            len: OnceLock::new(),
+        }))
     }
 
     /// The value that it keeps in memory.
@@ -38,10 +43,10 @@ impl Streamed {
         &self.0.source
     }
 
-    /// The number of its bytes. The first call may have to encode them all.
+    /// The number of its bytes. The first call may have to walk the whole value.
     #[expect(clippy::len_without_is_empty, reason = "only long strings are streamed")]
     pub fn len(&self) -> usize {
-        *self.0.len.get_or_init(|| self.encoder().skip(usize::MAX))
+        *self.0.len.get_or_init(|| (self.0.measure)(self.source()))
     }
 
     /// True if [`Streamed::len`] returns at once.
