@@ -17,7 +17,7 @@ pub trait Classifier: Debug + Sync {
     /// True if the commands are an eviction, for which other proposals may be waiting.
     fn is_eviction(&self, commands: &[u8]) -> bool;
 
-    /// True if one of the commands may delete all keys.
+    /// True if one of the commands deletes all keys of a database, or of all databases.
     fn flushes(&self, commands: &[u8]) -> bool;
 
     /// True if the commands must wait for a [claim](super::raft::claims) of these keys.

@@ -2,6 +2,7 @@
 
 use crate::commands::{Command, Scope};
 use crate::replica::{Classifier, IsClaimed};
+use crate::types::groups::GroupStep;
 
 /// The [`Classifier`] for proposals of encoded [`Command`]s.
 #[derive(Debug)]
@@ -19,7 +20,8 @@ impl Classifier for CommandClassifier {
     fn flushes(&self, commands: &[u8]) -> bool {
         Command::decode_all(commands).flatten().any(|command| match command {
             Command::Foreign(forwarded) => self.flushes(forwarded.commands),
-            _ => command.is_write() && command.concerns_all_keys(),
+            Command::Group(group) => matches!(*group.step, GroupStep::Clear(_)),
+            _ => command.is_flush(),
         })
     }
 
