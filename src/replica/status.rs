@@ -96,6 +96,13 @@ pub struct Status {
     pub peers: Vec<PeerStatus>,
 }
 
+impl Status {
+    /// True if a snapshot is about to free a log of over a quarter of this working memory.
+    pub fn is_freeing_log(&self, working_bytes: usize) -> bool {
+        self.is_taking_snapshot && self.log_bytes > working_bytes / 4
+    }
+}
+
 /// A peer at one moment.
 #[derive(Clone, Debug)]
 pub struct PeerStatus {

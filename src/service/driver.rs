@@ -726,7 +726,7 @@ impl SessionDriver {
             (Activity::AwaitRdb(transfer), answer) => self.begin_rdb(transfer, &answer),
             (activity, ClientAnswer::Unserved(why))
                 if why.is_lack_of_space()
-                    && let Some(pending) = activity.as_pending(&self.session) =>
+                    && let Some(pending) = activity.as_pending(&self.session, why) =>
             {
                 let retry = Retry::new(activity, pending, 0, view.now());
                 return self.take_retry(view, retry, ClientAnswer::Unserved(why));

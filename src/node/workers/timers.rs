@@ -90,7 +90,9 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
 fn exchange_tickets(shared: &Shared, status: &Status, announced: &mut Option<u64>) {
     let live = status.peers.iter().filter(|peer| peer.alive);
     let peers: Vec<_> = live.map(|peer| (peer.request_ticket, peer.id)).collect();
-    let ticket = shared.server_info.limits.long_requests.exchange_tickets(shared.id, &peers);
+    let is_behind = status.is_freeing_log(shared.memory.working_bytes());
+    let ticket =
+        shared.server_info.limits.long_requests.exchange_tickets(shared.id, &peers, is_behind);
     if std::mem::replace(announced, ticket) != ticket {
         shared.core.step([Input::RequestTicket(ticket)]);
     }

@@ -10,6 +10,9 @@ use crate::types::NodeId;
 /// After this many heartbeats, a node knows the tickets that peers drew before they saw its own.
 const ANNOUNCE_HEARTBEATS: u32 = 3;
 
+/// A node that is behind keeps a ticket this long at most: half of the default request time-out.
+const DELAY_HEARTBEATS_MAX: u32 = 100;
+
 /// One node's view of the turn.
 #[derive(Debug, Default)]
 pub(super) struct GroupTurn {
@@ -28,16 +31,24 @@ impl GroupTurn {
     }
 
     /// Runs at each heartbeat. `oldest` is the first request of this node that needs the turn.
-    pub fn update(&mut self, id: NodeId, peers: &[(Option<u64>, NodeId)], oldest: Option<u64>) {
+    pub fn update(
+        &mut self,
+        id: NodeId,
+        peers: &[(Option<u64>, NodeId)],
+        oldest: Option<u64>,
+        is_behind: bool,
+    ) {
         let highest = peers.iter().filter_map(|(ticket, _)| *ticket).max();
         let is_done = oldest.is_none_or(|it| self.last_request.is_some_and(|last| it > last));
+        // The long writes of peers would grow the log that this node has yet to free.
+        let delays_peers = is_behind && highest.is_some() && self.heartbeats < DELAY_HEARTBEATS_MAX;
         // A node keeps a turn that no peer wants, so its next request need not wait for heartbeats.
-        if is_done && highest.is_some() {
+        if is_done && highest.is_some() && !delays_peers {
             *self = GroupTurn::default();
         }
         if self.ticket.is_some() {
             self.heartbeats = self.heartbeats.saturating_add(1);
-        } else if oldest.is_some() {
+        } else if oldest.is_some() || delays_peers {
             self.ticket = Some(highest.unwrap_or(0).saturating_add(1));
         }
         let is_first = peers.iter().all(|peer| peer.0.is_none() || *peer > (self.ticket, id));
@@ -61,7 +72,7 @@ mod tests {
             let (at, id) = (step % 3, |at: usize| NodeId(at as u32));
             announced[at] = turns[at].ticket;
             let peers = [(at + 1) % 3, (at + 2) % 3].map(|peer| (announced[peer], id(peer)));
-            turns[at].update(id(at), &peers, Some(served[at]));
+            turns[at].update(id(at), &peers, Some(served[at]), rng.chance(1, 3));
             served[at] += u64::from(turns[at].admits(served[at]) && rng.chance(1, 3));
             assert!(turns.iter().filter(|turn| turn.is_held).count() <= 1, "{turns:?}");
         }

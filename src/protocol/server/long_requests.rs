@@ -66,10 +66,16 @@ impl LongRequests {
     }
 
     /// Takes the tickets of the live peers at each heartbeat. Returns this node's ticket.
-    pub fn exchange_tickets(&self, id: NodeId, peers: &[(Option<u64>, NodeId)]) -> Option<u64> {
+    /// A node that `is_behind` with its snapshots delays the long requests of its peers.
+    pub fn exchange_tickets(
+        &self,
+        id: NodeId,
+        peers: &[(Option<u64>, NodeId)],
+        is_behind: bool,
+    ) -> Option<u64> {
         let Admissions { all, turn, .. } = &mut *self.0.lock();
         let oldest = all.iter().find(|(_, it)| it.needs_turn).map(|(number, _)| *number);
-        turn.update(id, peers, oldest);
+        turn.update(id, peers, oldest, is_behind);
         turn.ticket
     }
 

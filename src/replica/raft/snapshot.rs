@@ -4,6 +4,7 @@
 
 use super::Role;
 use crate::clock::Now;
+use crate::codec::sharing::LONG_LEN;
 use crate::replica::progress::time_for;
 use crate::replica::snapshot_backoff::SnapshotBackoff;
 use crate::replica::{Append, AppendAck, Apply, Effects, Message, Replica, WalRecord};
@@ -133,8 +134,8 @@ impl Replica {
     }
 
     /// The index after which the log in memory is kept when the log on disk begins after
-    /// `snapshot`. At least one entry before `snapshot` stays, and within a bound all that a live
-    /// follower needs.
+    /// `snapshot`. At least one entry before `snapshot` stays, unless it is long and no follower
+    /// needs it. Within a bound, all stay that a live follower needs.
     fn retain_after(&self, snapshot: Index) -> Index {
         let (needed_after, log_bytes) =
             (self.needed_by_followers_after(), self.snapshot_log_bytes());
@@ -144,7 +145,7 @@ impl Replica {
             bytes += self.log.get(after).map_or(0, |entry| entry.encoded_len());
             let is_needed = needed_after.is_some_and(|needed| after > needed);
             let bound = if is_needed { log_bytes * RETENTION_LOGS_MAX } else { retain };
-            if bytes > bound && after < snapshot {
+            if bytes > bound && (after < snapshot || bytes >= LONG_LEN && !is_needed) {
                 break;
             }
             after -= 1;

@@ -6,9 +6,6 @@ use crate::protocol::Work;
 use crate::service::node_view::NodeView;
 use crate::types::WorkingMemory;
 
-/// The log in memory is long above the working memory divided by this.
-const LOG_PARTS: usize = 4;
-
 /// The backlog of eventual writes is long above the working memory divided by this.
 const BACKLOG_PARTS: usize = 16;
 
@@ -33,7 +30,7 @@ impl SessionDriver {
     /// so long writes that outrun these would fill `--maxmemory`, and short writes would get OOM.
     fn is_log_behind(&self, view: &impl NodeView) -> bool {
         let (status, budget) = (view.status(), self.session.limits().working_memory.max());
-        status.is_taking_snapshot && status.log_bytes > budget / LOG_PARTS
+        status.is_freeing_log(budget)
             || status.live_leader.is_some() && status.backlog.1 > budget / BACKLOG_PARTS
     }
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use super::waiting::waiting_time;
 use super::{Activity, Next, SessionDriver};
 use crate::clock::Now;
+use crate::codec::sharing::LONG_LEN;
 use crate::commands::Command;
 use crate::protocol::Session;
 use crate::service::coalescer::WHOLE_ENTRY;
@@ -72,11 +73,12 @@ impl Retry {
 impl Activity {
     /// The commands of a refused proposal, as if the log had sent each back. `None` if they
     /// fail as a whole.
-    pub(super) fn as_pending(&self, session: &Session) -> Option<Vec<Outcome>> {
+    pub(super) fn as_pending(&self, session: &Session, why: Unserved) -> Option<Vec<Outcome>> {
         match self {
-            Activity::WriteLong(chunks) => sent_back(chunks.sent()),
+            Activity::WriteLong(chunks) => sent_back(chunks.sent(), why),
             Activity::Write(kept) => {
-                let pending = sent_back(kept.as_deref().unwrap_or(session.writes_under_way()))?;
+                let pending =
+                    sent_back(kept.as_deref().unwrap_or(session.writes_under_way()), why)?;
                 let all_grow = pending.iter().filter_map(pending_command).all(Command::any_grows);
                 (!all_grow).then_some(pending)
             }
@@ -86,10 +88,15 @@ impl Activity {
 }
 
 /// `None` if the commands bring eventual writes, without which no later command may run.
-fn sent_back(commands: &[u8]) -> Option<Vec<Outcome>> {
-    with_bytes(commands)
-        .map(|(it, bytes)| it.has_outcome().then(|| Outcome::Elsewhere(bytes.into())))
-        .collect()
+fn sent_back(commands: &[u8], why: Unserved) -> Option<Vec<Outcome>> {
+    let outcome = |command: &Command<'_>, bytes: &[u8]| {
+        // A full node has no memory to copy a long command that is about to fail.
+        if bytes.len() >= LONG_LEN && command.grows() {
+            return Outcome::Failed(Failure::Unserved(why));
+        }
+        Outcome::Elsewhere(bytes.into())
+    };
+    with_bytes(commands).map(|(it, bytes)| it.has_outcome().then(|| outcome(&it, bytes))).collect()
 }
 
 fn pending_command(outcome: &Outcome) -> Option<&[u8]> {
