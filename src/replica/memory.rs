@@ -212,6 +212,14 @@ impl Replica {
         }
     }
 
+    /// The longest write that adds data and fits without evictions, once the log has shrunk.
+    pub fn write_bytes_max(&self) -> u64 {
+        match self.settings.memory_max {
+            0 => u64::MAX,
+            max => max.saturating_sub(self.memory_used() - self.log_bytes()) / COPIES,
+        }
+    }
+
     /// True if this node has no memory for more data.
     pub(super) fn own_memory_is_full(&self) -> bool {
         self.is_full_at(self.memory_used())

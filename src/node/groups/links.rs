@@ -250,8 +250,14 @@ impl Links {
         while let Some((way, head)) = self.long_calls.admit(shared.store.working_memory()) {
             let Some(link) = self.open.get_mut(&way) else { continue };
             // A buffer that grows by itself would double. The last turn reads beyond the frame.
-            let mut input = BytesMut::with_capacity(head.frame_len + TURN_BYTES);
+            let mut input: Vec<u8> = Vec::new();
+            if input.try_reserve_exact(head.frame_len + TURN_BYTES).is_err() {
+                // Under `ulimit` a long block may find no place. The caller asks another member.
+                self.close(shared, way, &ErrorKind::OutOfMemory.into());
+                continue;
+            }
             input.extend_from_slice(&link.input);
+            let input = BytesMut::from(Bytes::from(input));
             (link.input, link.awaits_long_call, link.heard_at) = (input, true, Instant::now());
         }
     }

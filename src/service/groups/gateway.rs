@@ -41,6 +41,9 @@ use crate::types::{Failure, Key, KeyState, Level, Outcome, Rejected, Unknown};
 /// From this many bytes of outcomes on, the other reads of a call are left to a later one.
 const READ_BYTES: usize = 4 << 20;
 
+/// A longer write is worth the lock that tells whether it has room.
+const LONG_WRITE_BYTES: usize = 2 << 20;
+
 /// A branch waits this long for a lock. Then its coordinator lets its other requests go on.
 const LOCK_PATIENCE: Duration = Duration::from_millis(250);
 const NONSENSE: &str = "the call makes no sense";
@@ -108,9 +111,9 @@ impl Gateway {
         cx: &mut Context<'_>,
         gossip: &mut Gossip,
         origin: Origin,
-        bytes: &[u8],
+        bytes: &Bytes,
     ) {
-        let Ok(Addressed { to, call }) = Addressed::from_bytes(bytes) else {
+        let Ok(Addressed { to, call }) = Addressed::of_frame(bytes) else {
             return respond(cx, origin, Body::Refused("the call cannot be read".into()));
         };
         let is_own = matches!(origin, Origin::Own(_));
@@ -291,10 +294,21 @@ impl Gateway {
                 Ok(command) => decoded.push(command),
             }
         }
+        // The replica would refuse it too, but only after the copy below.
+        if commands.len() > LONG_WRITE_BYTES
+            && commands.len() as u64 > cx.node.facts().write_bytes_max
+            && cx.node.store().evictable_bytes() == 0
+            && Command::any_grows(commands)
+        {
+            return Some(Body::Unserved(Rejected::OutOfMemory.into()));
+        }
         let sizes = AppliedSizes(Some(cx.node.store()));
         let (commands, withheld) = Withheld::split(commands, &decoded, sizes);
         // The log keeps this buffer. Without room for the id after the commands, it would double.
-        let mut request = Vec::with_capacity(commands.len() + size_of::<Foreign<'_>>());
+        let mut request: Vec<u8> = Vec::new();
+        if request.try_reserve_exact(commands.len() + size_of::<Foreign<'_>>()).is_err() {
+            return Some(Body::Unserved(Rejected::Busy.into()));
+        }
         Command::Foreign(Foreign { id, commands: &commands }).encode(&mut request);
         self.ask(cx, origin, Request::Write(request.into()), Then::Outcomes(withheld, renderings))
     }

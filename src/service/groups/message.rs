@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::listen_calls::{ListenCall, ListenReply};
-use crate::codec::byte_form;
+use crate::codec::{ByteForm, Malformed, Reader, byte_form};
 use crate::protocol::{Protocol, Rendering, SearchQuery};
 use crate::service::pops::Counts;
 use crate::service::search::Share;
@@ -21,6 +21,9 @@ use crate::types::{
 /// From this many bytes of keys on, a call for elements or its response takes no further one.
 pub(super) const WATCH_BYTES: usize = 256 << 10;
 
+/// The tag of [`Call::RenderedWrite`] in its byte form.
+const RENDERED_WRITE: u8 = 132;
+
 /// A call, and the group that it is meant for.
 #[derive(Clone, Debug)]
 pub struct Addressed {
@@ -28,6 +31,20 @@ pub struct Addressed {
     pub to: u64,
     /// The call.
     pub call: Call,
+}
+
+impl Addressed {
+    /// Decodes a call. The commands of a write share the frame, because they may be long.
+    pub(super) fn of_frame(frame: &Bytes) -> Result<Addressed, Malformed> {
+        let reader = &mut Reader::new(frame);
+        let (to, tag) = (u64::take(reader)?, reader.u8("call")?);
+        if tag != RENDERED_WRITE {
+            return Addressed::from_bytes(frame);
+        }
+        let (id, commands) = (ByteForm::take(reader)?, frame.slice_ref(reader.bytes("commands")?));
+        let call = Call::RenderedWrite { id, commands, renderings: ByteForm::take(reader)? };
+        reader.finish("end of a call").map(|()| Addressed { to, call })
+    }
 }
 
 /// A request that any member of a group can answer.

@@ -104,6 +104,8 @@ pub struct Facts {
     pub level: Level,
     /// The bytes of memory that it has left for data.
     pub room: u64,
+    /// The longest write that adds data and has room at this node.
+    pub write_bytes_max: u64,
     /// See [`Replica::awaited`].
     pub awaited: Index,
 }
@@ -119,7 +121,15 @@ impl Facts {
         });
         let away = status.peers.iter().filter(|peer| !peer.alive).map(|peer| peer.id).collect();
         let (level, room) = (replica.committed_members().level(), replica.memory_left());
-        Facts { group, leader: status.leader, away, level, room, awaited: status.awaited }
+        Facts {
+            group,
+            leader: status.leader,
+            away,
+            level,
+            room,
+            write_bytes_max: replica.write_bytes_max(),
+            awaited: status.awaited,
+        }
     }
 }
 

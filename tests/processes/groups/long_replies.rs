@@ -121,7 +121,8 @@ fn a_pipeline_that_alternates_between_groups_gets_a_huge_value() {
 fn a_deleted_value_counts_at_its_owner_until_its_reader_leaves() {
     let _shared = shared();
     let groups = capped_groups("poll", "60000");
-    reader_of_huge(&groups);
+    // An unfinished reply would keep `huge`, and leave no room for the next one.
+    assert!(finishes_huge(&reader_of_huge(&groups)));
     let (owner, mut reader) = (&mut groups.node(1).resp(), groups.node(2).resp());
     ask(owner, "DEL huge");
     let used = |owner: &mut Resp| owner.info("working_memory").parse::<u64>().unwrap();
