@@ -502,6 +502,12 @@ impl OptimisticTransaction {
         made as usize + logged + self.read_set_bytes + self.write_set.len() * KEY_BYTES
     }
 
+    /// Grows the buffer of its writes shortly before it is full. False if the allocator fails,
+    /// which within a write would end the process.
+    pub fn reserve_writes(&mut self) -> bool {
+        self.commands.try_reserve(self.commands.len() / 16).is_ok()
+    }
+
     /// The store that it reads.
     pub fn store(&self) -> &Store {
         &self.store

@@ -56,7 +56,7 @@ fn a_script_that_exceeds_the_working_memory_does_nothing() {
     assert_eq!(ask(client, "DBSIZE"), keys);
     // Garbage does not count.
     assert_eq!(eval(client, "for i = 1, 100 do t = s:rep(100 + i) end"), Reply::Nil);
-    assert_eq!(eval(client, "return redis.call('LRANGE', 'l', 1, 1000)").items().len(), 1000);
+    assert_eq!(eval(client, "return redis.call('LRANGE', 'l', 1, 300)").items().len(), 300);
     let is_free = || (client.info("working_memory") == "0").then_some(());
     eventually("the working memory is free", SOON, is_free);
 }

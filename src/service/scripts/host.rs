@@ -12,7 +12,7 @@ use crate::commands::{Command, Scripted};
 use crate::protocol::{
     MonitorLine, Permits, Question, Reply, ScriptCall, ScriptConn, Target, result_bytes,
 };
-use crate::script::{Host, Resp, Stopped};
+use crate::script::{Aborted, Host, Resp, Stopped};
 use crate::service::completion::Ticket;
 use crate::service::speculation::{Branches, RUNS_BEFORE_SUSPENSION};
 use crate::store::slot::slot_number;
@@ -147,6 +147,14 @@ impl Interrupted {
     /// The end of a script that needs more memory than this limit.
     pub fn too_large(bytes_max: usize) -> Interrupted {
         Interrupted::failed(&format!("needs more than {} MB of memory", bytes_max >> 20))
+    }
+
+    /// The end of a script for which the allocator has no block that is long enough.
+    pub fn allocation_failed() -> Interrupted {
+        Interrupted::Failed(Reply::error(
+            "OOM the script needs more memory in one piece than the process can get: \
+             nothing of it was done",
+        ))
     }
 
     fn failed(what: &str) -> Interrupted {
@@ -357,6 +365,10 @@ impl Workspace {
             self.reserve()?;
             self.limit_guessing();
             return outcome.ok_or(Interrupted::Suspended(Vec::new()));
+        }
+        let has_long_writes = self.transaction.written().len() > SMALL_BYTES;
+        if has_long_writes && command.is_write() && !self.transaction.reserve_writes() {
+            return Err(Interrupted::allocation_failed());
         }
         let outcome = self.transaction.run(command).map_err(|abort| match abort {
             Abort::Conflict => Interrupted::Conflict,
@@ -595,9 +607,12 @@ impl Host for ScriptHost {
         workspace.show(conn, words);
         // The buffer of a list doubles as it grows, and the old one lives until it is copied.
         let (limit, room) = (workspace.memory_limit, workspace.memory.room());
-        reply.for_script(is_resp3, (limit / 2).min(room / 3), room / 2).ok_or_else(|| {
-            let is_short = room / 3 < limit / 2;
-            let why = if is_short { workspace.shortage() } else { Interrupted::too_large(limit) };
+        reply.for_script(is_resp3, (limit / 2).min(room / 3), room / 2).map_err(|aborted| {
+            let why = match aborted {
+                Aborted::AllocationFailed => Interrupted::allocation_failed(),
+                _ if room / 3 < limit / 2 => workspace.shortage(),
+                _ => Interrupted::too_large(limit),
+            };
             workspace.stop(why)
         })
     }

@@ -42,8 +42,6 @@ const SLICE: Duration = Duration::from_millis(20);
 const NAME_BYTES: usize = 128;
 
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
-const NO_BLOCK: &str = "OOM the script needs more memory in one piece than the process can get: \
-                        nothing of it was done";
 const WRITE_FLAG: &str = "ERR Can not execute a script with write flag using *_ro command.";
 
 /// Jobs that share a transaction.
@@ -381,9 +379,7 @@ impl Round {
         let result = match (result, interrupted) {
             (Ok(result), None) => Ok(result),
             (_, Some(interrupted)) => Err(interrupted),
-            (Err(Aborted::AllocationFailed), None) => {
-                Err(Interrupted::Failed(Reply::error(NO_BLOCK)))
-            }
+            (Err(Aborted::AllocationFailed), None) => Err(Interrupted::allocation_failed()),
             (Err(_), None) => Err(self.with(|it| it.out_of_memory())),
         };
         self.with(Workspace::release_lua);
