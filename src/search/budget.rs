@@ -109,6 +109,13 @@ impl<'a> Budget<'a> {
         Budget { backing: Some(backing), ..self }
     }
 
+    /// Takes over a reservation from the working memory that backs it.
+    pub fn adopt(&mut self, reserved: Reserved) {
+        if let Some(backing) = &mut self.backing {
+            backing.reserved.merge(reserved);
+        }
+    }
+
     /// Lets it reach its own limit also beyond the working memory. The caller must know that the
     /// node has that much memory unused.
     pub fn with_overdraft(mut self) -> Budget<'a> {

@@ -61,6 +61,9 @@ pub struct SearchJob {
     pause: Duration,
     /// The working memory that its next run reserves at the start.
     start_bytes: usize,
+    /// The node's used working memory at its latest run, and since when it has seen that figure.
+    used_bytes: usize,
+    unchanged_since: Now,
 }
 
 #[derive(Debug)]
@@ -126,7 +129,15 @@ impl SearchJob {
     }
 
     fn new(began: Now, task: Task) -> SearchJob {
-        SearchJob { task, began, readiness: Readiness::default(), pause: PAUSE_MIN, start_bytes: 0 }
+        SearchJob {
+            task,
+            began,
+            readiness: Readiness::default(),
+            pause: PAUSE_MIN,
+            start_bytes: 0,
+            used_bytes: 0,
+            unchanged_since: began,
+        }
     }
 
     /// Does the job, unless its index is not ready.
@@ -137,10 +148,15 @@ impl SearchJob {
             return SearchProgress::Done(SearchEnd::Reply(Reply::Unserved(Rejected::Busy.into())));
         }
         let memory = Budget::unlimited().backed_by(cx.store.working_memory());
-        // Clients that do not read hold a query up for half of its patience. The partials of a
-        // merge have waited for them already.
-        let awaits_readers =
-            !matches!(self.task, Task::Merge(..)) && (cx.now)() < self.began + cx.patience / 2;
+        let used_bytes = cx.store.working_memory().used();
+        if used_bytes != self.used_bytes {
+            (self.used_bytes, self.unchanged_since) = (used_bytes, (cx.now)());
+        }
+        // Clients that do not read hold a query up for half of its patience. While replies come and
+        // go it waits on, or its reply would get a reading client closed. The partials of a merge
+        // have waited already.
+        let awaits_readers = !matches!(self.task, Task::Merge(..))
+            && (cx.now)() < self.unchanged_since + cx.patience / 2;
         let mut run = Run { cx, readiness: &mut self.readiness, memory, awaits_readers };
         let result = run.reserve(self.start_bytes).and_then(|()| match &self.task {
             Task::Whole(call) => run.whole(call),
@@ -189,9 +205,10 @@ impl Run<'_, '_> {
             return Ok(());
         }
         self.memory = Budget::unlimited().backed_by(memory);
-        let fits = memory.admit_reply(bytes / 2, self.awaits_readers).is_ok()
-            && self.memory.reserve(bytes).is_ok();
-        if fits { Ok(()) } else { Err(Stop::Wait(Obstacle::Memory(bytes))) }
+        let wait = || Stop::Wait(Obstacle::Memory(bytes));
+        let admitted = memory.admit_reply(bytes / 2, self.awaits_readers).map_err(|_| wait())?;
+        self.memory.adopt(admitted);
+        self.memory.reserve(bytes).map_err(|_| wait())
     }
 
     fn whole(&mut self, call: &SearchCall) -> Result<SearchEnd, Stop> {
