@@ -58,6 +58,9 @@ pub(super) const CLOSE_LEN: usize = HEADER_LEN;
 
 const LAST: u8 = 1;
 
+/// From this length on, a record gets writes of its own instead of a copy in the batch.
+const LONG_RECORD_LEN: usize = 96 << 10;
+
 /// The segment a frame lies in.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Place {
@@ -201,7 +204,7 @@ fn put_sharing(
     payload: impl FnOnce(&mut Vec<u8>, Share<'_>),
 ) -> Option<LongRecord> {
     let mut parts = Vec::new();
-    put(out, group, kind, |out| sharing::encode(out, &mut parts, payload));
+    put(out, group, kind, |out| sharing::encode(out, &mut parts, LONG_RECORD_LEN, payload));
     (!parts.is_empty()).then(|| LongRecord { front: std::mem::take(out), parts })
 }
 

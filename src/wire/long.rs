@@ -32,7 +32,9 @@ impl LongMessage {
     pub fn encode(envelope: Envelope, out: &mut Vec<u8>) -> Option<LongMessage> {
         let (start, mut parts) = (out.len(), Vec::new());
         frame(out, |out| {
-            sharing::encode(out, &mut parts, move |out, share| put_content(&envelope, out, share));
+            sharing::encode(out, &mut parts, LONG_LEN, move |out, share| {
+                put_content(&envelope, out, share);
+            });
         });
         if parts.is_empty() {
             if out.len() - start < LONG_LEN {

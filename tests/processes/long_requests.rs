@@ -155,3 +155,13 @@ fn the_longest_requests_of_a_group_come_one_after_the_other() {
     assert!(errors.len() < 3 && errors.iter().all(|it| it.starts_with("OOM ")), "{errors:?}");
     expect_restart(&mut cluster, 1);
 }
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn many_pipelines_of_shorter_values_fit_beside_the_data() {
+    let _shared = shared();
+    let mut cluster = cluster_with(1, 70, &[]);
+    let errors = send_together(&cluster, 64, &[set(50_000).repeat(40)]);
+    assert!(errors.iter().all(|error| error.starts_with("OOM ")), "{errors:?}");
+    expect_restart(&mut cluster, 50_000);
+}

@@ -284,13 +284,19 @@ impl Run {
         // Copy a small batch: then the log holds exactly its bytes, and the next run reuses the
         // buffer. Give a large buffer away, and a long one that has no spare room.
         let len = self.encoded.len();
-        let is_long_and_tight = len >= LONG_BATCH_BYTES && self.encoded.capacity() <= len + len / 8;
-        if keep || len <= KEEP_BYTES && !is_long_and_tight {
-            Bytes::copy_from_slice(&self.encoded)
-        } else {
-            self.encoded.shrink_to_fit();
-            Bytes::from(std::mem::take(&mut self.encoded))
+        if keep || len < LONG_BATCH_BYTES {
+            return Bytes::copy_from_slice(&self.encoded);
         }
+        if len > KEEP_BYTES || self.encoded.capacity() <= len + len / 8 {
+            self.encoded.shrink_to_fit();
+            return Bytes::from(std::mem::take(&mut self.encoded));
+        }
+        let batch = Bytes::copy_from_slice(&self.encoded);
+        // No limit counts the buffer of a client that waits for its answer, and many may wait.
+        if len > KEEP_BYTES / 4 {
+            self.encoded = Vec::new();
+        }
+        batch
     }
 
     /// Takes the writes to be stamped. With `keep`, the replies can name their keys.
