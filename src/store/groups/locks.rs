@@ -221,9 +221,9 @@ impl Locks {
         self.holders.contains_key(&id)
     }
 
-    /// True if this group keeps parts of a long value.
-    pub fn has_staged(&self) -> bool {
-        !self.staged.is_empty()
+    /// About the memory of the parts of long values that this group keeps.
+    pub fn staged_bytes(&self) -> u64 {
+        self.staged.memory()
     }
 
     /// True if a key in one of these slots is locked.

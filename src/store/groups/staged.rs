@@ -70,6 +70,11 @@ impl StagedValues {
         self.0.is_empty()
     }
 
+    /// About the memory of all parts, as measured here. The weights are the sources' estimates.
+    pub fn memory(&self) -> u64 {
+        self.0.values().map(|value| value.arrived.memory()).sum()
+    }
+
     /// The memory of a transaction's parts; 0 if it has none.
     pub fn weight_of(&self, transaction: TransactionId) -> u64 {
         self.0.range(all_of(transaction)).map(|(_, value)| value.weight).sum()

@@ -1,6 +1,7 @@
 //! Values that travel between groups in parts ([`Feature::StagedValues`]).
 
 use super::federation::Federation;
+use crate::store::{Snapshot, Writer};
 use crate::testing::bank::{Reply, Request, command};
 use crate::testing::linearizability::Seen;
 use crate::testing::sim::features::Feature;
@@ -13,9 +14,18 @@ impl Federation {
     /// Lets the MULTI of a transfer copy a value, read the original and the copy, and delete the
     /// copy. `number` makes its keys unique.
     pub fn add_copy(&mut self, request: &mut Request, number: u64) {
-        let [from, to] = ["from", "to"].map(|name| {
-            format!("{PREFIX}{number}{name}{}", TAGS[self.rng.below(TAGS.len() as u64) as usize])
-        });
+        // The payer's ledger, which other tellers change meanwhile.
+        let ledger = &request.commands[1][1];
+        let owner = |key: &str| {
+            self.ownership.states.iter().position(|it| it.store().serves_key(key.as_bytes()))
+        };
+        let key = |name: &str, is_beside_ledger: bool| {
+            let mut keys = TAGS.iter().map(|tag| format!("{PREFIX}{number}{name}{tag}"));
+            let found = keys
+                .find(|key| (owner(key.as_str()) == owner(ledger.as_str())) == is_beside_ledger);
+            found.unwrap_or_else(|| format!("{PREFIX}{number}{name}{}", TAGS[0]))
+        };
+        let (from, to) = (key("from", true), key("to", false));
         let words = |words: &[&str]| command(words, &[]);
         let elements: Vec<String> = (0..2).map(|it| format!("{number:070}{it}")).collect();
         let mut added = match self.rng.below(4) {
@@ -31,9 +41,7 @@ impl Federation {
                 words(&["SUNIONSTORE", &to, &from]),
                 words(&["SCARD", &to]),
             ],
-            // The payer's ledger, which other tellers change meanwhile.
             _ => {
-                let ledger = &request.commands[1][1];
                 vec![words(&["GET", ledger]), words(&["COPY", ledger, &to]), words(&["GET", &to])]
             }
         };
@@ -56,12 +64,24 @@ impl Federation {
     /// A group has applied steps of transactions.
     pub fn check_staged_values(&mut self, place: usize) {
         let store = self.ownership.states[place].store();
-        if !store.hold_locks().has_staged() {
+        let staged = store.hold_locks().staged_bytes();
+        if staged == 0 {
             return;
         }
         self.worlds[0].coverage.exercise(Feature::StagedValues);
         if store.open_transactions().iter().all(|open| !open.has_staged) {
             self.fail("staged values end with their transaction", format!("group {place}"));
+        }
+        // A transfer is short, so members rarely load a snapshot that was taken during one.
+        if self.rng.chance(1, 8) {
+            let (mut bytes, mut restored) = (Vec::new(), Writer::new());
+            let written = self.ownership.states[place].snapshot().write(&mut bytes);
+            written.expect("a list takes all bytes");
+            drop(restored.restore(Snapshot::read(&mut &bytes[..]).expect("it was just written")));
+            let kept = restored.store().hold_locks().staged_bytes();
+            if kept != staged {
+                self.fail("a snapshot keeps staged values", format!("{kept} of {staged} bytes"));
+            }
         }
     }
 }

@@ -71,10 +71,14 @@ impl Federation {
 
     fn draw_pipeline(&mut self) -> Vec<Request> {
         let mut pipeline: Vec<Request> = Vec::new();
+        let has_copies = self.worlds[0].plan.has(Feature::StagedValues);
         for _ in 0..[1, 1, 2, 4][self.rng.below(4) as usize] {
             let job = match self.tellers.bank.draw(&mut self.rng) {
                 // Groups below the level answer for their own keys, each at its own moment.
                 Job::AuditByMget | Job::Exists if self.may_lack_transactions() => Job::AuditByMulti,
+                Job::Append(from) | Job::Get(from) if has_copies => {
+                    Job::Transfer { from, to: (from + 1) % ACCOUNTS, fee: None }
+                }
                 job => job,
             };
             let invoked = self.moment();
@@ -83,8 +87,7 @@ impl Federation {
                 let before_exec = request.commands.len() - 1;
                 request.commands.insert(before_exec, self.draw_side_effect(invoked));
             }
-            if matches!(job, Job::Transfer { .. }) && self.worlds[0].plan.has(Feature::StagedValues)
-            {
+            if matches!(job, Job::Transfer { .. }) && has_copies {
                 self.add_copy(&mut request, invoked);
             }
             pipeline.push(request);
