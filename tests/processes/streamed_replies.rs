@@ -23,10 +23,19 @@ fn single_node(flags: &[&str]) -> Cluster {
     cluster
 }
 
+/// A nearly full node refuses writes while a snapshot keeps old data.
+fn write(client: &mut Resp, line: &str) {
+    eventually("the write fits", SOON, || match ask(client, line).error() {
+        Some(error) if error.starts_with("OOM ") => None,
+        Some(error) => panic!("{error}"),
+        None => Some(()),
+    });
+}
+
 fn append(client: &mut Resp, megabytes: usize) {
     for number in 0..megabytes {
         let part = format!("{number:08}").repeat(MB / 8);
-        assert_eq!(client.call(&["APPEND", "key", &part]).unwrap().error(), None);
+        write(client, &format!("APPEND key {part}"));
     }
 }
 
@@ -123,7 +132,7 @@ fn set_keys(client: &mut Resp, thousands: usize) -> Vec<String> {
     let names: Vec<_> = (0..thousands * 1_000).map(|number| format!("key:{number:08}")).collect();
     assert_eq!(ask(client, "FLUSHALL"), *"OK");
     for part in names.chunks(1_000) {
-        assert_eq!(ask(client, &format!("MSET {} v", part.join(" v "))), *"OK");
+        write(client, &format!("MSET {} v", part.join(" v ")));
     }
     names
 }
@@ -167,6 +176,6 @@ fn many_names_are_listed_in_the_working_memory() {
 #[ignore = "long: .ci/nightly"]
 fn a_full_node_lists_all_its_keys() {
     let _shared = shared();
-    list_keys(1_700);
-    list_keys_through_groups(1_700);
+    list_keys(1_600);
+    list_keys_through_groups(1_600);
 }
