@@ -39,6 +39,8 @@ fn together(client: impl Fn(usize) -> Result<(), String> + Sync) {
 /// the reply or of the connection.
 fn checksum_of_reply(node: &Node, line: &str, len_max: u64) -> Result<u32, String> {
     let mut client = node.resp();
+    // The last DUMP begins only after the node has measured the value for each other client.
+    client.stream().set_read_timeout(Some(4 * SOON)).unwrap();
     client.send(&Vec::from_iter(line.split(' '))).map_err(|it| it.to_string())?;
     let mut input = BufReader::with_capacity(64 << 10, client.stream()).take(len_max);
     let (mut checksum, mut head) = (crc32fast::Hasher::new(), String::new());
