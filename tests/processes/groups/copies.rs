@@ -99,3 +99,17 @@ fn indexes_and_listeners_see_a_long_value_once_it_is_published() {
     expect(client, "FT.SEARCH index @color:{red} NOCONTENT", &format!("[:1, {near:?}]"));
     expect(client, &format!("HEXPIRETIME {near} FIELDS 2 a b"), "[:9000000000, :-1]");
 }
+
+#[test]
+fn a_script_that_names_another_destination_in_each_run_copies_a_long_value_once() {
+    let _shared = shared();
+    let groups = Groups::halved([1, 1], &["--maxmemory", "64mb"]);
+    let [side, _] = Side::both(&groups);
+    let (client, near, far) = (&mut side.node.resp(), side.own("a"), side.foreign("a"));
+    add_elements(client, "RPUSH", &near);
+    let script = "local key = '{' .. KEYS[2] .. '}' .. tostring({}) \
+                  redis.call('COPY', KEYS[1], key) return redis.call('LLEN', key)";
+    let reply = client.call(&["EVAL", script, "2", &near, &far]).unwrap();
+    assert_eq!(reply.number(), Some(1_500), "{reply:?}");
+    expect(client, "DBSIZE", ":2");
+}

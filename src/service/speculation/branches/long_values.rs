@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::Branches;
-use crate::commands::{DumpUpTo, Event, PutStaged};
+use crate::commands::{Command, DumpUpTo, Event, PutStaged};
 use crate::types::groups::{StagedId, TransactionId};
 use crate::types::{GroupId, Key, Outcome, Record, UnixTime};
 
@@ -53,7 +53,7 @@ pub(super) struct Staging {
     transaction: TransactionId,
     /// A heavier value is long.
     short_bytes_max: usize,
-    /// The groups whose feature level has staged values.
+    /// The groups whose feature level has staged values. Empty once values must travel whole.
     groups: Vec<GroupId>,
     staged: BTreeMap<ValueOrigin, Staged>,
     wanted: Option<LongValue>,
@@ -119,16 +119,28 @@ impl Branches {
         if self.put_staged(&origin).is_some() || !self.has_all_outcomes() {
             return;
         }
+        // The rest of this run lacks the write.
+        self.run.has_guessed = true;
+        let (key, to) = (origin.key.clone(), self.owner(&origin.key));
+        let published = self.published_count();
+        let staging = self.staging.as_mut().expect("no value is long without it");
+        // A script that makes other calls in each run would stage values until memory is full.
+        if published < staging.staged.len() {
+            return staging.groups.clear();
+        }
         if let ValueSource::Computed(record) = &source {
             self.memory.add(record.value_weight());
         }
-        let (key, to) = (origin.key.clone(), self.owner(&origin.key));
-        let staging = self.staging.as_mut().expect("no value is long without it");
         let id = StagedId { transaction: staging.transaction, number: staging.staged.len() as u64 };
         let allows_oom = matches!(write.event, Event::RenameTo | Event::MoveTo);
         staging.wanted = Some(LongValue { id, source, key, to, allows_oom, origin, write });
-        // The rest of this run lacks the write.
-        self.run.has_guessed = true;
+    }
+
+    /// The number of staged values that the current run has written.
+    fn published_count(&self) -> usize {
+        let calls = self.run.called.iter().map(|position| &self.calls[*position]);
+        let commands = calls.flat_map(|call| Command::decode_all(&call.command).flatten());
+        commands.filter(|command| matches!(command, Command::PutStaged(_))).count()
     }
 
     /// True once a destination has a long value of this attempt.
