@@ -111,6 +111,11 @@ pub trait Host {
         usize::MAX
     }
 
+    /// The addresses that `ulimit` left to the process at the latest reservation, in bytes.
+    fn free_addresses(&self) -> usize {
+        usize::MAX
+    }
+
     /// Answers `os.clock`.
     fn seconds(&mut self) -> f64;
 

@@ -40,6 +40,9 @@ pub const LONG_STRING_BYTES: usize = 1 << 20;
 /// The most that Luau allocates for a string beside its bytes.
 const STRING_HEAD_BYTES: usize = 256;
 
+/// The heap may always grow by this much between two safepoints.
+const BLOCK_BYTES_MIN: usize = 2 << 20;
+
 /// The state of the current run. The engine and all functions of the library share it.
 #[derive(Default)]
 pub struct Run {
@@ -58,6 +61,10 @@ pub struct Run {
     bytes_max: Cell<usize>,
     /// The size of the heap that the run may not exceed.
     limit_bytes: Cell<usize>,
+    /// The longest block that the allocator is known to have, …
+    block_bytes: Cell<usize>,
+    /// … and the shortest one that it has refused in this run.
+    refused_bytes: Cell<usize>,
     /// The size of the heap from which a safepoint collects the garbage.
     collect_at_bytes: Cell<usize>,
     /// The size of the heap from which a safepoint reserves memory. At most `collect_at_bytes`.
@@ -98,7 +105,9 @@ impl Run {
         self.bytes_max.set(bytes_max);
         self.start_bytes.set(used);
         self.collect_at_bytes.set(usize::MAX);
+        self.refused_bytes.set(usize::MAX);
         let granted = host.borrow_mut().reserve_memory(0);
+        self.find_block(host.borrow().free_addresses(), 0);
         self.limit_heap(lua, used, granted)
     }
 
@@ -111,7 +120,27 @@ impl Run {
         self.limit_bytes.set(limit);
         self.collect_at_bytes.set(collect_at);
         self.reserve_at_bytes.set(collect_at.min(used + RESERVE_STEP_BYTES));
+        self.enforce_limit(lua, used)
+    }
+
+    /// Lets a heap of `used` bytes grow up to its limit, but by no more than one known block.
+    ///
+    /// Under `ulimit` freed memory still counts, and may lie in pieces that are too short. `mlua`
+    /// ends the process if an allocation within its limit fails.
+    fn enforce_limit(&self, lua: &Lua, used: usize) -> Result<()> {
+        let limit = self.limit_bytes.get().min(used.saturating_add(self.block_bytes.get()));
         lua.set_memory_limit(limit).map(drop)
+    }
+
+    /// Looks for a block of `wanted` bytes among the freed memory, if new addresses have none.
+    fn find_block(&self, free_addresses: usize, wanted: usize) {
+        let known = free_addresses.max(BLOCK_BYTES_MIN);
+        let mut len = wanted.min(self.refused_bytes.get() / 2);
+        while len > known && !has_block(len) {
+            self.refused_bytes.set(len);
+            len /= 2;
+        }
+        self.block_bytes.set(len.max(known));
     }
 
     /// Reserves the heap and the memory outside of it at the host. False if they do not fit.
@@ -119,7 +148,10 @@ impl Run {
         let used = lua.used_memory();
         let bytes =
             used.saturating_sub(self.start_bytes.get()) + 2 * outside.bytes - outside.uncopied;
-        let granted = self.ask(|host| Ok(host.reserve_memory(bytes)))?;
+        let (granted, free_addresses) =
+            self.ask(|host| Ok((host.reserve_memory(bytes), host.free_addresses())))?;
+        // A table doubles when it grows, and so does a string that is joined with itself.
+        self.find_block(free_addresses, (2 * bytes).min(granted.saturating_sub(bytes)));
         self.limit_heap(lua, used, granted.saturating_sub(outside.bytes))?;
         Ok(bytes <= granted)
     }
@@ -218,29 +250,34 @@ impl Run {
         }
         lua.set_memory_limit(0)?;
         let made = make();
-        lua.set_memory_limit(self.limit_bytes.get())?;
+        self.enforce_limit(lua, lua.used_memory())?;
         made
     }
 
     /// Aborts the run unless the allocator has a block for a Lua string of `len` bytes.
-    ///
-    /// Under `ulimit` freed memory still counts, and may lie in pieces that are too short. `mlua`
-    /// ends the process if an allocation within its limit fails, so this tries it first.
     #[inline]
     pub fn probe_string(&self, lua: &Lua, len: usize) -> Result<()> {
         if len < LONG_STRING_BYTES || len > self.room(lua) {
             return Ok(());
         }
-        let mut block = Vec::<u8>::new();
-        let result = block.try_reserve_exact(len + STRING_HEAD_BYTES);
-        // The compiler may remove an allocation that has no use.
-        black_box(block);
-        result.map_err(|_| self.abort(Aborted::AllocationFailed))
+        if !has_block(len + STRING_HEAD_BYTES) {
+            return Err(self.abort(Aborted::AllocationFailed));
+        }
+        self.enforce_limit(lua, lua.used_memory() + len)
     }
 
     fn room(&self, lua: &Lua) -> usize {
         self.limit_bytes.get().saturating_sub(lua.used_memory())
     }
+}
+
+/// True if the allocator has a block of this length now.
+fn has_block(len: usize) -> bool {
+    let mut block = Vec::<u8>::new();
+    let result = block.try_reserve_exact(len);
+    // The compiler may remove an allocation that has no use.
+    black_box(block);
+    result.is_ok()
 }
 
 /// Counts memory outside of Lua's heap against the bound of the run, and reserves it at the host,

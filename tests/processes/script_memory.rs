@@ -62,6 +62,20 @@ fn a_script_that_exceeds_the_working_memory_does_nothing() {
 }
 
 #[test]
+fn ever_longer_strings_are_joined_or_refused() {
+    let _shared = shared();
+    let cluster = filled_node();
+    let client = &mut cluster.nodes[0].resp();
+    // No freed block is long enough for the next string, so the free addresses run out.
+    for count in (200..1_100).step_by(50) {
+        let reply = eval(client, &format!("s = s:rep({count}) return #(s .. s .. s)"));
+        let is_refused = reply.error().is_some_and(|error| error.starts_with("OOM the script"));
+        assert!(is_refused || reply.number() == Some(count * 30_000), "{count}: {reply:?}");
+    }
+    assert_eq!(eval(client, "return #(s .. s)").number(), Some(20_000));
+}
+
+#[test]
 fn a_script_waits_for_the_memory_of_an_unread_reply_and_blocks_no_other_one() {
     let _shared = shared();
     let cluster = filled_node();

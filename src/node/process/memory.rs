@@ -12,6 +12,8 @@
 //! rest of the process's memory is for what no bound counts: frames on their way to peers,
 //! snapshots that are written or installed, the allocator's gaps.
 
+use std::sync::LazyLock;
+
 use super::address_space;
 use crate::config::Config;
 use crate::platform::machine;
@@ -95,6 +97,16 @@ impl MemoryLimits {
     /// as much, and some dozens of readers must fit into the clients' memory.
     pub fn output_bytes(&self) -> usize {
         (self.clients_max() / 256).clamp(128 << 10, 1 << 20)
+    }
+
+    /// The addresses that `ulimit` leaves for one new block; `usize::MAX` without such a limit.
+    pub fn free_addresses(&self) -> usize {
+        static IS_LIMITED: LazyLock<bool> = LazyLock::new(|| address_space::limit().is_some());
+        if !*IS_LIMITED {
+            return usize::MAX;
+        }
+        // The allocator rounds a long block up, and other threads allocate meanwhile.
+        (self.process.saturating_sub(data_bytes()) / 4 * 3) as usize
     }
 
     /// The bound on the clients' memory, `usize::MAX` for none.

@@ -113,6 +113,10 @@ impl ScriptNode for Node {
         self.0.server_info.config.get("maxmemory").parse().ok().filter(|bytes| *bytes > 0)
     }
 
+    fn free_addresses(&self) -> usize {
+        self.0.memory.free_addresses()
+    }
+
     fn set_task(&self, task: Option<Task<'_>>) {
         self.0.scripts.set_task(&self.0.clock, task);
     }

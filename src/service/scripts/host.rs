@@ -76,6 +76,11 @@ pub trait ScriptNode {
         None
     }
 
+    /// The addresses that `ulimit` leaves for new blocks, in bytes.
+    fn free_addresses(&self) -> usize {
+        usize::MAX
+    }
+
     /// Reports that a task begins, or with `None` that it ends. Only in between can it be killed.
     fn set_task(&self, _: Option<Task<'_>>) {}
 
@@ -173,6 +178,8 @@ pub(super) struct Workspace {
     pub memory: RoundMemory,
     /// The memory of the running script in the interpreter.
     lua_bytes: usize,
+    /// The latest [`ScriptNode::free_addresses`]. Asking for each short script would be slow.
+    free_addresses: usize,
     busy: Vec<Busy>,
     time_limit: Duration,
     /// The work of the job. Every replica repeats its writes in one entry.
@@ -221,6 +228,7 @@ impl Workspace {
         let (time_limit, is_fresh) = (node.time_limit(), false);
         let quarter = node.maxmemory().map_or(usize::MAX, |bytes| bytes / 4);
         Workspace {
+            free_addresses: node.free_addresses(),
             node,
             transaction,
             result_bytes,
@@ -438,7 +446,9 @@ impl Workspace {
     /// Takes the memory of the running script. Returns the most that the script may hold now.
     fn reserve_for_lua(&mut self, lua_bytes: usize) -> usize {
         let working_bytes = self.working_bytes();
-        self.lua_bytes = lua_bytes;
+        if lua_bytes != self.lua_bytes {
+            (self.lua_bytes, self.free_addresses) = (lua_bytes, self.node.free_addresses());
+        }
         self.memory.resize(self.transaction.store().working_memory(), working_bytes + lua_bytes);
         self.memory.granted.saturating_sub(working_bytes)
     }
@@ -467,8 +477,8 @@ impl Workspace {
             }
             Some(used_max) => Interrupted::Shortage(used_max),
             None => Interrupted::Failed(Reply::error(format!(
-                "OOM the script needs more than the {} MB of working memory that it can get: \
-                 nothing of it was done",
+                "OOM the script needs more than the {} MB of working memory that it can get, or \
+                 a longer block than is free: nothing of it was done",
                 self.memory.granted >> 20
             ))),
         }
@@ -619,6 +629,10 @@ impl Host for ScriptHost {
 
     fn reserve_memory(&mut self, bytes: usize) -> usize {
         self.workspace.reserve_for_lua(bytes)
+    }
+
+    fn free_addresses(&self) -> usize {
+        self.workspace.free_addresses
     }
 
     fn try_call(&mut self, words: &[&[u8]], is_resp3: bool) -> Result<Option<Vec<u8>>, Stopped> {
