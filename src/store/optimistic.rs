@@ -79,6 +79,8 @@ pub struct OptimisticTransaction {
     merged: Vec<Record>,
     /// The encoded writes.
     commands: Vec<u8>,
+    /// Empty. It may have room for the entry with those writes.
+    entry: Vec<u8>,
     /// The keys of these writes.
     write_set: Vec<Key>,
     /// The scripts that it has loaded, by SHA-1.
@@ -142,6 +144,7 @@ impl OptimisticTransaction {
             work: 0,
             merged: Vec::new(),
             commands: Vec::new(),
+            entry: Vec::new(),
             write_set: Vec::new(),
             loaded: Vec::new(),
             has_flushed: false,
@@ -508,6 +511,11 @@ impl OptimisticTransaction {
         self.commands.try_reserve(self.commands.len() / 16).is_ok()
     }
 
+    /// Allocates the entry for its writes so far. False if the allocator fails.
+    pub fn reserve_entry(&mut self) -> bool {
+        self.entry.try_reserve(self.commands.len() + self.read_set_bytes).is_ok()
+    }
+
     /// The store that it reads.
     pub fn store(&self) -> &Store {
         &self.store
@@ -542,7 +550,7 @@ impl OptimisticTransaction {
         self.read_set.truncate(savepoint.read_set);
         self.merged.truncate(savepoint.merged);
         self.write_set.truncate(savepoint.write_set);
-        let (commands, mut effects) = (&self.commands[..savepoint.commands], Vec::new());
+        let (commands, mut effects) = (&self.commands[..savepoint.commands], self.entry);
         let newest = self.merged.iter().map(Record::version).max();
         let mut libraries = self.libraries.map(|(_, effects)| Box::new(effects));
         libraries

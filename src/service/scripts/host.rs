@@ -404,7 +404,12 @@ impl Workspace {
     /// Counts a result of this size.
     pub fn count_result(&mut self, bytes: usize) -> Result<(), Interrupted> {
         self.result_bytes += bytes;
-        self.check_size()
+        self.check_size()?;
+        // Once the round has ended, no script could fail for the memory of its entry.
+        if self.transaction.written().len() > SMALL_BYTES && !self.transaction.reserve_entry() {
+            return Err(Interrupted::allocation_failed());
+        }
+        Ok(())
     }
 
     /// About the memory that the round has taken.
