@@ -3,8 +3,9 @@
 use super::{Side, ask, assert_error, expect, transaction};
 use crate::common::client::{Reply, Resp};
 use crate::common::cluster::Cluster;
-use crate::common::groups::Groups;
-use crate::common::{SOON, eventually, shared};
+use crate::common::groups::{Groups, UPPER};
+use crate::common::tool::limited;
+use crate::common::{SOON, busy, eventually, shared};
 
 /// Adds 1,500 elements of 1 kB by RPUSH or SADD.
 fn add_elements(client: &mut Resp, command: &str, key: &str) {
@@ -112,4 +113,53 @@ fn a_script_that_names_another_destination_in_each_run_copies_a_long_value_once(
     let reply = client.call(&["EVAL", script, "2", &near, &far]).unwrap();
     assert_eq!(reply.number(), Some(1_500), "{reply:?}");
     expect(client, "DBSIZE", ":2");
+}
+
+/// Two groups of one node, each with half of the slots and 100 MB for data.
+fn capped_groups() -> Groups {
+    let mut groups = Groups::new([1, 1], &[]);
+    for node in [&mut groups.first.nodes[0], &mut groups.second.nodes[0]] {
+        node.start_by(limited(&node.command(), "-d", 200));
+    }
+    groups.wait_until_ready();
+    groups.move_slots(UPPER, 2);
+    groups
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn one_transaction_fills_its_destination_with_copies_of_a_string() {
+    let _busy = busy();
+    let groups = capped_groups();
+    let (client, near, far) =
+        (&mut groups.node(1).resp(), groups.key_of(1, "a"), groups.key_of(2, "a"));
+    client.stream().set_read_timeout(Some(10 * SOON)).unwrap();
+    client.set(&near, &"x".repeat(1_100_000));
+    let lines: Vec<_> = (0..80).map(|number| format!("COPY {near} {{{far}}}{number}")).collect();
+    let replies = transaction(client, &Vec::from_iter(lines.iter().map(String::as_str)));
+    assert_eq!(replies.error(), None);
+    expect(client, &format!("STRLEN {{{far}}}79"), ":1100000");
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn concurrent_copies_that_cannot_all_fit_are_whole_or_absent() {
+    let _busy = busy();
+    let groups = capped_groups();
+    let (client, near, far) =
+        (&mut groups.node(1).resp(), groups.key_of(1, "a"), groups.key_of(2, "a"));
+    expect(client, &format!("SETRANGE {near} 11999999 x"), ":12000000");
+    let mut copiers: Vec<_> =
+        (0..32).map(|number| (groups.node(1).resp(), format!("{{{far}}}{number}"))).collect();
+    for (copier, key) in &mut copiers {
+        copier.stream().set_read_timeout(Some(10 * SOON)).unwrap();
+        copier.send(&["COPY", near.as_str(), key.as_str()]).unwrap();
+    }
+    let mut copies = 0;
+    for (mut copier, key) in copiers {
+        let is_done = copier.receive().unwrap().number() == Some(1);
+        expect(client, &format!("STRLEN {key}"), if is_done { ":12000000" } else { ":0" });
+        copies += usize::from(is_done);
+    }
+    assert!((1..32).contains(&copies), "{copies}");
 }
