@@ -67,10 +67,10 @@ fn ever_longer_strings_are_joined_or_refused() {
     let cluster = filled_node();
     let client = &mut cluster.nodes[0].resp();
     // No freed block is long enough for the next string, so the free addresses run out.
-    for count in (200..1_100).step_by(50) {
-        let reply = eval(client, &format!("s = s:rep({count}) return #(s .. s .. s)"));
+    for count in (200..480).step_by(30) {
+        let reply = eval(client, &format!("s = s:rep({count}) return #(s{})", " .. s".repeat(7)));
         let is_refused = reply.error().is_some_and(|error| error.starts_with("OOM the script"));
-        assert!(is_refused || reply.number() == Some(count * 30_000), "{count}: {reply:?}");
+        assert!(is_refused || reply.number() == Some(count * 80_000), "{count}: {reply:?}");
     }
     assert_eq!(eval(client, "return #(s .. s)").number(), Some(20_000));
 }
