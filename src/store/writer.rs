@@ -296,7 +296,9 @@ impl Writer {
         want_outcomes: bool,
         throttle: Option<&dyn Fn()>,
     ) -> Result<Vec<Outcome>, Malformed> {
-        let mut outcomes = Vec::new();
+        // Allocating at once is cheaper than growing from nothing, as the first push would.
+        const FIRST_CAPACITY: usize = 4;
+        let mut outcomes = Vec::with_capacity(if want_outcomes { FIRST_CAPACITY } else { 0 });
         self.ledger.begin(stamp);
         // Time passes first, then the commands run. Relaxed: a reader that finds one of their
         // writes has acquired a lock that was released after this store.
@@ -309,7 +311,7 @@ impl Writer {
         batch.throttle = throttle;
         // A few commands at a time: what is prefetched for all of a long entry leaves the cache
         // again before its turn.
-        let (mut rest, mut group) = (Reader::new(commands), Vec::new());
+        let (mut rest, mut group) = (Reader::new(commands), Vec::with_capacity(FIRST_CAPACITY));
         while !rest.is_empty() {
             group.clear();
             while group.len() < prefetch::GROUP && !rest.is_empty() {
