@@ -135,7 +135,7 @@ fn sample() {
 /// `NODESYNC_MATRIX=zset/huge,/small` runs the cases with one of these texts in their names.
 /// `NODESYNC_MATRIX_PATHS=import,move` chooses paths in the same way.
 #[test]
-#[ignore = "takes minutes: .ci/nightly"]
+#[ignore = "takes an hour: .ci/nightly"]
 fn every_type() {
     let _busy = busy();
     let types = ObjectType::all().map(KeyType::Object).chain([KeyType::String]);
