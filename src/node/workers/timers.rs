@@ -8,11 +8,13 @@ use crossbeam_channel::{Receiver, RecvTimeoutError};
 
 use crate::node::clients::strangers::PATIENCE;
 use crate::node::peers::roster::{self, Roster};
+use crate::node::process::address_space;
 use crate::node::process::supervisor::StatusLine;
 use crate::node::server_commands::eviction::PolicyWatch;
 use crate::node::server_commands::sentinel::watch_master;
 use crate::node::server_commands::users::UserWatch;
 use crate::node::state::shared::Shared;
+use crate::node::threading::stop::Fatal;
 use crate::replica::{Alarm, Input, Status};
 
 /// After this time, a node that waits for other members logs it. It logs again when the missing
@@ -48,7 +50,7 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
             shared.core.step([Input::StoreWorked(worked)]);
         }
         if let Err(fatal) = roster::follow(shared, &mut roster) {
-            shared.stop.fail(fatal);
+            stop_for_lack_of_thread(shared, fatal);
         }
         let status = shared.core.status();
         shared.take_samples(&status);
@@ -83,6 +85,16 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
                 told = text;
             }
         }
+    }
+}
+
+/// Under `ulimit` the allocator keeps the addresses of its peak, and may leave none for a stack.
+/// A restart frees them, and starts the threads of all links first.
+fn stop_for_lack_of_thread(shared: &Shared, fatal: Fatal) {
+    if address_space::limit().is_some() {
+        shared.stop.restart(fatal);
+    } else {
+        shared.stop.fail(fatal);
     }
 }
 
