@@ -99,6 +99,11 @@ impl WorkingMemory {
         self.max() - self.max() / 16
     }
 
+    /// True if a request that holds this many bytes gains next to nothing by waiting for others.
+    pub fn is_alone(&self, own_bytes: usize) -> bool {
+        self.used().saturating_sub(own_bytes) <= self.max() - self.nearly_all()
+    }
+
     /// The longest response between groups. Its caller holds it twice: as bytes, and decoded.
     pub fn response_bytes_max(&self) -> usize {
         self.max() / 2 + self.spare() / 2

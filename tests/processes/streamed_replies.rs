@@ -177,4 +177,5 @@ fn many_names_are_listed_in_the_working_memory() {
 fn a_full_node_lists_all_its_keys() {
     let _shared = shared();
     list_keys(1_600);
+    list_keys_through_groups(1_600);
 }

@@ -131,6 +131,22 @@ impl Context<'_> {
         self.call_at(addresses, Addressed { to, call }, purpose, deadline);
     }
 
+    /// Calls a group for its share of KEYS. The earlier shares have reserved `listed_bytes`.
+    pub fn list_keys(
+        &mut self,
+        group: GroupId,
+        call: Call,
+        purpose: Purpose,
+        deadline: Now,
+        listed_bytes: usize,
+    ) {
+        let name = self.calls.last_number + 1;
+        self.call(group, call, purpose, deadline);
+        if let Some(open) = self.calls.open.get_mut(&name) {
+            open.listed_bytes = Some(listed_bytes);
+        }
+    }
+
     /// Calls the nodes at these addresses, in their order.
     pub fn call_at(
         &mut self,
@@ -206,6 +222,8 @@ pub(super) struct Offered {
     pub address: String,
     /// About its length.
     pub len: usize,
+    /// For KEYS: the working memory that the shares of other groups hold.
+    pub listed_bytes: Option<usize>,
 }
 
 #[derive(Debug)]
@@ -233,6 +251,8 @@ struct OpenCall {
     without_space: Vec<usize>,
     /// Its outcomes if an offered response never arrives.
     fallback: Option<Vec<Outcome>>,
+    /// See [`Offered::listed_bytes`].
+    listed_bytes: Option<usize>,
 }
 
 impl OpenCall {
@@ -301,6 +321,7 @@ impl Calls {
             refused: None,
             without_space: Vec::new(),
             fallback: None,
+            listed_bytes: None,
         };
         let name = self.last_number + 1;
         self.open.insert(name, call);
@@ -311,8 +332,14 @@ impl Calls {
     fn send(&mut self, now: Now, name: u64) {
         let Some(call) = self.open.get_mut(&name) else { return };
         let (place, rounds) = (call.sent % call.addresses.len(), call.sent / call.addresses.len());
-        self.last_number += 1;
         call.sent += 1;
+        // A second copy of KEYS at one member would take the working memory of the first.
+        if call.listed_bytes.is_some()
+            && call.unanswered.iter().any(|it| self.copies.get(it) == Some(&(name, place)))
+        {
+            return self.schedule(name, now + PATIENCE);
+        }
+        self.last_number += 1;
         call.unanswered.push(self.last_number);
         self.copies.insert(self.last_number, (name, place));
         self.outbox.push((call.addresses[place].clone(), self.last_number, call.bytes.clone()));
@@ -356,15 +383,18 @@ impl Calls {
     fn take_offer(&mut self, number: u64, len: usize, fallback: Option<Vec<Outcome>>) {
         let Some(&(name, place)) = self.copies.get(&number) else {
             let address = self.superseded.remove(&number);
-            return self.offered.extend(address.map(|address| (number, Offered { address, len })));
+            let offered = address.map(|address| Offered { address, len, listed_bytes: None });
+            return self.offered.extend(offered.map(|offered| (number, offered)));
         };
         let call = self.open.get_mut(&name).expect("a call that ends takes its copies along");
         call.fallback = fallback;
         let others: Vec<u64> = call.unanswered.extract_if(.., |it| *it != number).collect();
         let (addresses, deadline) = (call.addresses.clone(), call.deadline);
+        let offered =
+            Offered { address: addresses[place].clone(), len, listed_bytes: call.listed_bytes };
         self.supersede(&others, &addresses);
         self.schedule(name, deadline);
-        self.offered.push((number, Offered { address: addresses[place].clone(), len }));
+        self.offered.push((number, offered));
     }
 
     /// True while a call waits for the response to this copy.
@@ -509,6 +539,23 @@ impl Calls {
 mod tests {
     use super::*;
     use crate::types::Failure;
+
+    #[test]
+    fn a_member_gets_keys_again_only_if_its_copy_is_lost() {
+        let (mut calls, call) = (Calls::default(), Addressed { to: 1, call: Call::Metadata });
+        let mut hints = Hints::default();
+        let at = |seconds: u64| Now(0) + Duration::from_secs(seconds);
+        calls.begin(at(0), (vec!["a".into(), "b".into()], &call), Purpose::Route(1), at(60));
+        calls.open.get_mut(&1).unwrap().listed_bytes = Some(0);
+        for second in 1..20 {
+            if second == 10 {
+                calls.link_lost(at(second), &mut hints, "b");
+            }
+            calls.tick(at(second), &mut hints);
+        }
+        let asked: Vec<&str> = calls.outbox.iter().map(|copy| copy.0.as_str()).collect();
+        assert_eq!(asked, ["a", "b", "b"]);
+    }
 
     #[test]
     fn a_declined_response_loses_only_its_long_outcomes() {

@@ -161,6 +161,16 @@ impl SubRequest {
         if let Target::Slots(slots, _) = &self.command.target { Some(slots) } else { None }
     }
 
+    /// True if the command is KEYS.
+    pub fn is_keys(&self) -> bool {
+        self.slots().is_some() && matches!(self.decoded().without_database().1, Command::Keys(_))
+    }
+
+    /// True if this group has got it last.
+    pub fn was_sent_to(&self, group: GroupId) -> bool {
+        self.asked.is_some_and(|(asked, _)| asked == group)
+    }
+
     /// The encoded command for the log of one group.
     pub fn for_log(&self) -> Bytes {
         let bytes = self.command.bytes.clone();
@@ -448,11 +458,28 @@ impl FanOut {
         }
     }
 
+    /// The working memory of the names that have come.
+    pub fn listed_bytes(&self) -> usize {
+        self.reserved.iter().map(Reserved::bytes).sum()
+    }
+
     /// Reserves memory for one group's share of a listing. Returns that share, or the error that
     /// ends the listing: two listings that hold half of their names must not wait for each other.
-    pub fn reserve_for(&mut self, share: Outcome, memory: &Arc<WorkingMemory>) -> Outcome {
+    pub fn reserve_for(
+        &mut self,
+        share: Outcome,
+        is_local: bool,
+        memory: &Arc<WorkingMemory>,
+    ) -> Outcome {
+        // This node's walk takes the earlier shares for the memory of other requests.
+        let is_in_own_way = is_local
+            && share == Outcome::from(Rejected::Busy)
+            && memory.is_alone(self.listed_bytes());
+        if is_in_own_way || matches!(share, Outcome::Failed(Failure::TooLongToForward)) {
+            return Outcome::OUT_OF_MEMORY;
+        }
         let (bytes, limit) = (share.copied_bytes(), memory.max().saturating_add(memory.spare()));
-        let own = bytes + self.reserved.iter().map(Reserved::bytes).sum::<usize>();
+        let own = bytes + self.listed_bytes();
         if own <= memory.small_bytes() || memory.used() + bytes <= limit {
             self.reserved.push(memory.count(bytes));
             return share;
@@ -587,9 +614,13 @@ mod tests {
         memory.set_max(3 << 20);
         let share = || Outcome::Names(vec![Value::from(vec![b'k'; 2 << 20])]);
         let (mut first, mut second) = (FanOut::default(), FanOut::default());
-        assert!(first.reserve_for(share(), &memory) == share());
-        assert!(second.reserve_for(share(), &memory) == Outcome::from(Rejected::Busy));
-        assert!(first.reserve_for(share(), &memory) == Outcome::OUT_OF_MEMORY);
+        assert!(first.reserve_for(share(), false, &memory) == share());
+        assert!(second.reserve_for(share(), false, &memory) == Outcome::from(Rejected::Busy));
+        assert!(first.reserve_for(share(), false, &memory) == Outcome::OUT_OF_MEMORY);
+        let busy = || Outcome::from(Rejected::Busy);
+        assert!(first.reserve_for(busy(), true, &memory) == Outcome::OUT_OF_MEMORY);
+        assert!(first.reserve_for(busy(), false, &memory) == busy());
+        assert!(second.reserve_for(busy(), true, &memory) == busy());
         drop(first);
         assert_eq!(memory.used(), 0);
     }

@@ -12,7 +12,8 @@ use super::calls::{BYTES_PER_MICRO, Context, Ended, Offered, Purpose};
 use super::message::{Addressed, Body, Call, Response};
 use crate::clock::Now;
 use crate::codec::ByteForm;
-use crate::types::{Reserved, Unknown, Unserved, WorkingMemory};
+use crate::types::groups::SlotSet;
+use crate::types::{Outcome, Reserved, Unknown, Unserved, WorkingMemory};
 
 /// The wait for a piece. The first response in line waits as long for unread replies. Then it may
 /// use the whole budget, and `--max-client-memory` closes the clients that do not read.
@@ -69,17 +70,31 @@ impl Fetches {
     fn begin_first(&mut self, cx: &mut Context<'_>) -> Option<()> {
         let (first, now) = (self.waiting.first_entry()?, cx.node.now());
         let (memory, len) = (cx.node.store().working_memory(), first.get().len);
-        if len > memory.response_bytes_max() + cx.settings.piece_bytes {
+        let listed_bytes = first.get().listed_bytes.unwrap_or(0);
+        let len_max = memory.response_bytes_max().saturating_sub(listed_bytes / 2);
+        if len > len_max + cx.settings.piece_bytes {
             let (number, offered) = first.remove_entry();
-            cx.calls.decline(number);
+            if offered.listed_bytes.is_some() {
+                let body =
+                    Body::Surveyed { slots: SlotSet::default(), outcome: Outcome::OUT_OF_MEMORY };
+                cx.calls.responded(now, cx.hints, number, Some(Response { body, owners: None }));
+            } else {
+                cx.calls.decline(number);
+            }
             call(cx, number, &offered, Call::Dismiss(number));
             return Some(());
         }
         // A running fetch is progress.
         self.stalled_at = self.stalled_at.filter(|_| self.running.is_empty());
         let may_wait = now.since(*self.stalled_at.get_or_insert(now)) < PATIENCE;
-        memory.admit_reply(len, may_wait).ok()?;
-        let _reserved = memory.reserve(len.saturating_mul(2).min(memory.nearly_all()))?;
+        let bytes = len.saturating_mul(2).min(memory.nearly_all());
+        // KEYS must not wait for the memory of its own earlier shares.
+        let _reserved = if listed_bytes > 0 && memory.is_alone(listed_bytes) {
+            memory.count(bytes)
+        } else {
+            memory.admit_reply(len, may_wait).ok()?;
+            memory.reserve(bytes)?
+        };
         let (number, offered) = first.remove_entry();
         self.running
             .insert(number, Fetch { offered, bytes: Vec::new(), _reserved, due_at: Some(now) });

@@ -249,7 +249,7 @@ impl Router {
 
     fn send(&mut self, cx: &mut Context<'_>, (group, mode): (GroupId, Mode), call: Gathered) {
         let Gathered { commands, parts, deadline } = call;
-        let Some((_, first)) = parts.first() else { return };
+        let Some((request, first)) = parts.first() else { return };
         let (number, commands) = (self.next_number(), Bytes::from(commands));
         let may_stream = cx.settings.streaming.is_some()
             && group != cx.hints.own()
@@ -274,8 +274,16 @@ impl Router {
             (Mode::ReadPastLocks, None) => Call::ReadPastLocks(commands),
             (_, None) => Call::Read { commands, is_eventual: mode == Mode::EventualRead },
         };
+        let purpose = Purpose::Route(number);
+        if mode != Mode::Write
+            && first[0].is_keys()
+            && let Some(Task::Commands(fan_out, _)) = self.requests.get(request).map(|it| &it.task)
+        {
+            cx.list_keys(group, call, purpose, deadline, fan_out.listed_bytes());
+        } else {
+            cx.call(group, call, purpose, deadline);
+        }
         self.calls.insert(number, parts);
-        cx.call(group, call, Purpose::Route(number), deadline);
     }
 
     /// Takes the end of a call.
@@ -310,8 +318,9 @@ impl Router {
                     }
                     (Some(unserved), ..) => has_progress |= fan_out.fail(&part, unserved),
                     (_, Some(slots), Some(outcome)) => {
-                        let outcome =
-                            fan_out.reserve_for(outcome, cx.node.store().working_memory());
+                        let memory = cx.node.store().working_memory();
+                        let is_local = part.was_sent_to(cx.hints.own());
+                        let outcome = fan_out.reserve_for(outcome, is_local, memory);
                         has_progress |= fan_out.cover(part, slots, outcome);
                     }
                     (.., outcome) => {
