@@ -32,24 +32,25 @@ use nodesync::wire::{self, Frame, LongMessage};
 /// Variants outside of commands that came after the last release, each with the file that guards
 /// it: a node may write one only above [`Level::RELEASED`]. (A command states its level itself.)
 const UNRELEASED: &[&str] = &[
-    "Export",             // src/service/groups/transactions/attempt/transfer.rs
-    "ReadPart",           // src/service/groups/transactions/attempt/transfer.rs
-    "EndExport",          // src/service/groups/transactions/attempt/transfer.rs
-    "Exporter",           // src/service/groups/transactions/attempt/transfer.rs
-    "ValuePart",          // src/service/groups/transactions/attempt/transfer.rs
-    "NoMemory",           // src/service/groups/transactions/attempt/transfer.rs
-    "WholeMetadata",      // src/service/groups/job_forwarding.rs
-    "Offered",            // src/service/groups/gateway.rs
-    "Fetch",              // src/service/groups/gateway.rs
-    "Fetched",            // src/service/groups/gateway.rs
-    "Dismiss",            // src/service/groups/gateway.rs
-    "RenderedWrite",      // src/service/groups/router.rs
-    "RenderedRead",       // src/service/groups/router.rs
-    "Remote",             // src/service/groups/router.rs
-    "Window",             // src/service/groups/router.rs
-    "RenewReplies",       // src/service/groups/router.rs
-    "Checkpoint Bounded", // src/replica/eventual/checkpoints.rs
-    "disk_headroom Some", // src/replica/disk_space.rs
+    "Export",              // src/service/groups/transactions/attempt/transfer.rs
+    "ReadPart",            // src/service/groups/transactions/attempt/transfer.rs
+    "EndExport",           // src/service/groups/transactions/attempt/transfer.rs
+    "Exporter",            // src/service/groups/transactions/attempt/transfer.rs
+    "ValuePart",           // src/service/groups/transactions/attempt/transfer.rs
+    "NoMemory",            // src/service/groups/transactions/attempt/transfer.rs
+    "WholeMetadata",       // src/service/groups/job_forwarding.rs
+    "Offered",             // src/service/groups/gateway.rs
+    "Fetch",               // src/service/groups/gateway.rs
+    "Fetched",             // src/service/groups/gateway.rs
+    "Dismiss",             // src/service/groups/gateway.rs
+    "RenderedWrite",       // src/service/groups/router.rs
+    "RenderedRead",        // src/service/groups/router.rs
+    "Remote",              // src/service/groups/router.rs
+    "Window",              // src/service/groups/router.rs
+    "RenewReplies",        // src/service/groups/router.rs
+    "Checkpoint Bounded",  // src/replica/eventual/checkpoints.rs
+    "disk_headroom Some",  // src/replica/disk_space.rs
+    "request_ticket Some", // src/replica/raft/heartbeat.rs
 ];
 
 /// Bytes of a frame's length and checksum.
