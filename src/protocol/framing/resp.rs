@@ -422,11 +422,8 @@ pub fn write(out: &mut Output, reply: &Reply, resp3: bool) {
         Reply::Keyed(items) => write(out, &Reply::pairs(items), resp3),
         Reply::ByProtocol(both) => write(out, &both[usize::from(resp3)], resp3),
         Reply::Map(pairs) => {
-            if resp3 {
-                put_header(out, b'%', pairs.len());
-            } else {
-                put_header(out, b'*', 2 * pairs.len());
-            }
+            let (marker, len) = if resp3 { (b'%', pairs.len()) } else { (b'*', 2 * pairs.len()) };
+            put_header(out, marker, len);
             for (name, value) in pairs {
                 write(out, name, resp3);
                 write(out, value, resp3);
