@@ -15,6 +15,9 @@ use crate::wal::WalError;
 /// The budget of a node with [`Feature::WorkingMemory`].
 const WORKING_BYTES: usize = 256 << 10;
 
+/// Its budget if scripts are suspended too, because each of them reserves a whole interpreter.
+const SUSPENDING_WORKING_BYTES: usize = 16 << 20;
+
 impl World {
     /// A process begins, with the content of its node's disk.
     pub fn start(&mut self, node: usize) {
@@ -105,7 +108,9 @@ impl World {
     /// Gives a node its process, which knows what it has to wait for: see [`World::check_start`].
     fn install(&mut self, node: usize, process: Process) {
         if self.plan.has(Feature::WorkingMemory) {
-            process.writer.store().working_memory().set_max(WORKING_BYTES);
+            let suspends = self.plan.has(Feature::SuspendedScripts);
+            let bytes = if suspends { SUSPENDING_WORKING_BYTES } else { WORKING_BYTES };
+            process.writer.store().working_memory().set_max(bytes);
         }
         let is_hasty = self.mutant == Some(Mutant::ReadyAtOnce);
         let committed_before = self.oracle.commits();
