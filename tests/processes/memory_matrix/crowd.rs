@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Read};
 use std::sync::Barrier;
 use std::thread;
 
-use super::paths::{CLIENTS, cap_mb, insist, is_shortage};
+use super::paths::{CLIENTS, cap_mb, insist, is_shortage, patient_client};
 use crate::common::client::{Reply, ask, request};
 use crate::common::cluster::Node;
 use crate::common::{SOON, eventually, long};
@@ -38,9 +38,7 @@ fn together(client: impl Fn(usize) -> Result<(), String> + Sync) {
 /// The checksum of the first `len_max` bytes of a reply, which it never holds. An error is that of
 /// the reply or of the connection.
 fn checksum_of_reply(node: &Node, line: &str, len_max: u64) -> Result<u32, String> {
-    let mut client = node.resp();
-    // The last DUMP begins only after the node has measured the value for each other client.
-    client.stream().set_read_timeout(Some(4 * SOON)).unwrap();
+    let mut client = patient_client(node);
     client.send(&Vec::from_iter(line.split(' '))).map_err(|it| it.to_string())?;
     let mut input = BufReader::with_capacity(64 << 10, client.stream()).take(len_max);
     let (mut checksum, mut head) = (crc32fast::Hasher::new(), String::new());
@@ -98,7 +96,7 @@ pub fn write(node: &Node) {
         let value = vec![b'v'; (cap_mb() << 20) as usize / share];
         let set = request(&[&b"SET"[..], b"long", &value]);
         together(|_| {
-            let mut client = node.resp();
+            let mut client = patient_client(node);
             match client.send_bytes(&set).and_then(|()| client.receive()) {
                 Ok(reply) if reply.is_ok() || reply.error().is_some_and(is_shortage) => Ok(()),
                 other => Err(format!("SET of {} bytes: {other:?}", value.len())),
@@ -111,7 +109,7 @@ pub fn write(node: &Node) {
 /// Builds an index, which may not fit beside the data, and lets many clients ask for a document.
 pub fn search(node: &Node, definition: &str) {
     insist(node, &format!("FT.CREATE index {definition}"));
-    let mut client = node.resp();
+    let mut client = patient_client(node);
     eventually("the indexing has ended", 4 * SOON, || {
         let info = ask(&mut client, "FT.INFO index");
         let field = info.items().chunks(2).find(|pair| pair[0] == *"indexing").unwrap();

@@ -41,12 +41,20 @@ pub fn is_shortage(error: &str) -> bool {
     error.starts_with("OOM ") || error.starts_with("TRYAGAIN ")
 }
 
+/// A client for commands that move all data, or wait for other clients that do.
+pub fn patient_client(node: &Node) -> Resp {
+    let client = node.resp();
+    client.stream().set_read_timeout(Some(10 * SOON)).unwrap();
+    client.stream().set_write_timeout(Some(10 * SOON)).unwrap();
+    client
+}
+
 /// Repeats a command while memory is short. The log may fill it until the next snapshot.
 #[track_caller]
 pub fn insist(node: &Node, line: &str) -> Reply {
     let deadline = Instant::now() + SOON;
     let reply = eventually(line, 4 * SOON, || {
-        let reply = ask(&mut node.resp(), line);
+        let reply = ask(&mut patient_client(node), line);
         (!reply.error().is_some_and(is_shortage) || Instant::now() > deadline).then_some(reply)
     });
     assert_eq!(reply.error(), None, "{line}");
@@ -133,12 +141,12 @@ pub fn export_and_import(backup: &Path, form: &str) -> Digests {
 
 /// Many clients ask for all data at once. The node serves some, and tells the others to try again.
 pub fn download_together(node: &Node, key_type: KeyType) {
-    let mut sync = node.resp();
+    let mut sync = patient_client(node);
     assert!(ask(&mut sync, "REPLCONF rdb-only 1").is_ok());
     sync.send(&["SYNC"]).unwrap();
     let mut rdb = BufReader::new(sync.stream());
     let head = read_line(&mut rdb);
-    let mut clients: Vec<_> = (1..CLIENTS).map(|_| node.resp()).collect();
+    let mut clients: Vec<_> = (1..CLIENTS).map(|_| patient_client(node)).collect();
     clients.retain_mut(|client| {
         !ask(client, "BACKUP").error().is_some_and(|error| error.starts_with("TRYAGAIN "))
     });
@@ -168,12 +176,12 @@ fn read_backup(client: &mut Resp) {
 /// MIGRATE sends a sound payload. DUMP returns the same one.
 /// RESTORE takes it, or refuses it if it does not fit beside the data.
 pub fn migrate_dump_and_restore(node: &Node) {
-    let (payload, mut client) = (migrate(node), node.resp());
+    let (payload, mut client) = (migrate(node), patient_client(node));
     let dumped = insist(node, &format!("DUMP {KEY}"));
     assert!(matches!(&dumped, Reply::Bulk(it) if *it == payload), "another payload");
     let words: [&[u8]; 5] = [b"RESTORE", KEY.as_bytes(), b"0", &payload, b"REPLACE"];
     let is_long = payload.len() > 1 << 20;
-    eventually("RESTORE has its result", SOON, || match node.resp().call(&words) {
+    eventually("RESTORE has its result", SOON, || match patient_client(node).call(&words) {
         Ok(Reply::Error(error)) if error.starts_with("OOM ") => is_long.then_some(()),
         reply => {
             // The node closes a client whose request exceeds `--max-client-memory`.
@@ -186,7 +194,7 @@ pub fn migrate_dump_and_restore(node: &Node) {
 
 /// Returns the payload that MIGRATE sends for the first key.
 pub fn migrate(node: &Node) -> Vec<u8> {
-    let (target, mut client) = (TcpListener::bind("127.0.0.1:0").unwrap(), node.resp());
+    let (target, mut client) = (TcpListener::bind("127.0.0.1:0").unwrap(), patient_client(node));
     let port = target.local_addr().unwrap().port();
     let target = thread::spawn(move || accept_restore(&target));
     assert_eq!(ask(&mut client, &format!("MIGRATE 127.0.0.1 {port} {KEY} 0 60000 COPY")), *"OK");
