@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::Write;
 use std::net::TcpStream;
+use std::process::Command;
 
 use nodesync::store::Snapshot;
 
@@ -132,4 +133,32 @@ fn clients_for_whose_threads_there_are_no_addresses_are_served_by_a_loop() {
     });
     assert!(threads(node) <= before + 10, "{} threads, {before} before", threads(node));
     client.set("k", "v");
+}
+
+#[test]
+#[ignore = "needs prlimit: .ci/nightly"]
+fn a_member_joins_a_node_that_has_no_addresses_for_its_threads() {
+    let _shared = shared();
+    let mut cluster = Cluster::growing(2, &["--io", "poll"]);
+    let node = &mut cluster.nodes[0];
+    node.start_by(limited(&node.command(), "-d", 600));
+    node.wait_until_ready();
+    // The allocator keeps the addresses of this script, so only stacks are refused later.
+    let script = "local s, t = ('x'):rep(1e4), {} for i = 1, 1e4 do t[i] = s .. i end";
+    let client = &mut node.resp();
+    assert!(ask(client, "CONFIG SET script-time-limit 60000").is_ok());
+    assert_eq!(client.call(&["EVAL", script, "0"]).unwrap(), Reply::Nil);
+    client.set("kept", "v");
+    let status = fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
+    let used_kb = status.split_whitespace().skip_while(|word| *word != "VmData:").nth(1).unwrap();
+    // That leaves room for the thread that takes the request to join.
+    let limit = (used_kb.parse::<u64>().unwrap() + 1_500) << 10;
+    let flags = [format!("--pid={}", node.pid()), format!("--data={limit}")];
+    assert!(Command::new("prlimit").args(flags).status().unwrap().success());
+    cluster.nodes[1].start();
+    eventually("the node restarts", SOON, || {
+        cluster.nodes[0].log().contains("cannot start a thread").then_some(())
+    });
+    cluster.wait_until_ready();
+    assert_eq!(cluster.nodes[1].resp().get("kept").as_deref(), Some("v"));
 }
