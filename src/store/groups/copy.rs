@@ -164,8 +164,7 @@ impl Arrived {
         Ok(Record::of_collection(version, key, collection, deadline))
     }
 
-    /// Adds a record, or replaces that of its key.
-    pub(super) fn put(&mut self, record: Record) {
+    fn put(&mut self, record: Record) {
         self.copy_bytes += weight(&record);
         let old = self.copy.0.entry(slot_of(record.key())).or_default().put(record);
         self.copy_bytes -= old.as_ref().map_or(0, weight);

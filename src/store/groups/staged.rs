@@ -34,17 +34,7 @@ impl StagedValue {
     pub fn add(&mut self, part: &ValuePart, version: Version) -> Result<(), Malformed> {
         self.arrived.received += part.bytes.len() as u64;
         (self.weight, self.total_weight) = (part.weight, part.total_weight);
-        self.append(&part.bytes, Some(version))
-    }
-
-    fn append(&mut self, bytes: &[u8], version: Option<Version>) -> Result<(), Malformed> {
-        self.arrived.take(bytes, version)?;
-        // A string in one piece would be copied when it is published, and by each run before that.
-        if let Some(flat) = self.record().filter(|it| it.content().is_some() && !it.is_chunked()) {
-            let chunked = Record::with_value_of(flat, flat.version(), flat.key(), flat.deadline());
-            self.arrived.put(chunked);
-        }
-        Ok(())
+        self.arrived.take(&part.bytes, Some(version))
     }
 
     /// Its record, which may lack the elements of later parts.
@@ -134,7 +124,7 @@ impl StagedValues {
     pub fn take_piece(&mut self, piece: &[u8]) -> Result<(), Malformed> {
         let mut reader = Reader::new(piece);
         let id: StagedId = ByteForm::take(&mut reader)?;
-        self.0.get_mut(&id).ok_or(Malformed("staged value"))?.append(reader.rest(), None)
+        self.0.get_mut(&id).ok_or(Malformed("staged value"))?.arrived.take(reader.rest(), None)
     }
 }
 

@@ -18,6 +18,10 @@ const FIRST_OBJECT: u8 = 3;
 /// takes a buffer of the same length first.
 const WHOLE_STRING_LEN_MAX: usize = 16 << 20;
 
+/// That length for a string from another group. A node that runs may have no long block left, and
+/// would copy a staged string in one piece again when it is published.
+const ARRIVING_STRING_LEN_MAX: usize = 256 << 10;
+
 impl Record {
     /// The smallest byte form, in bytes.
     pub const ENCODED_LEN_MIN: usize = 8 + 1 + 4;
@@ -138,7 +142,7 @@ impl Record {
     pub fn read(input: &mut StreamReader<'_>) -> Result<Record, Malformed> {
         let (version, code) = (Version(input.u64("version")?), input.u8("kind of a record")?);
         let key = input.bytes("key")?.to_vec();
-        Record::read_value(version, &key, code, input)
+        Record::read_rest(version, &key, code, input, ARRIVING_STRING_LEN_MAX)
     }
 
     /// Reads value and deadline of a record with this code from a stream.
@@ -147,6 +151,16 @@ impl Record {
         key: &[u8],
         code: u8,
         input: &mut StreamReader<'_>,
+    ) -> Result<Record, Malformed> {
+        Record::read_rest(version, key, code, input, WHOLE_STRING_LEN_MAX)
+    }
+
+    fn read_rest(
+        version: Version,
+        key: &[u8],
+        code: u8,
+        input: &mut StreamReader<'_>,
+        whole_len_max: usize,
     ) -> Result<Record, Malformed> {
         if code == TOMBSTONE {
             return Ok(Record::new(version, key, None));
@@ -161,7 +175,7 @@ impl Record {
                 Record::read_deadline(code, input)?,
             ));
         }
-        if len > WHOLE_STRING_LEN_MAX {
+        if len > whole_len_max {
             let chunks = Chunks::take(input, len, "value")?;
             return Ok(Record::chunked(version, key, chunks, Record::read_deadline(code, input)?));
         }
