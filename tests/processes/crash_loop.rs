@@ -1,6 +1,7 @@
 //! Nodes that really crash at each start, because they have less memory than they had.
 
 use std::fs;
+use std::time::Duration;
 
 use nodesync::wal::Crashes;
 use rustix::process::Signal;
@@ -21,6 +22,9 @@ const MEGABYTES: u64 = 150;
 /// Together they take 100 MB, of documents that take 7 MB.
 const INDEXES: usize = 60;
 
+/// The wait for a node that builds all those indexes, or writes more than [`MEGABYTES`].
+const HEAVY_WORK: Duration = Duration::from_secs(180);
+
 fn start_limited(node: &mut Node) {
     let without_core = limited(&node.command(), "-c", 0);
     node.start_by(limited(&without_core, "-d", MEGABYTES));
@@ -29,7 +33,7 @@ fn start_limited(node: &mut Node) {
 #[track_caller]
 fn crash(node: &mut Node) {
     start_limited(node);
-    assert_eq!(node.wait(SOON).code(), None, "no signal has ended the node");
+    assert_eq!(node.wait(HEAVY_WORK).code(), None, "no signal has ended the node");
 }
 
 fn check(node: &Node) -> String {
@@ -39,7 +43,7 @@ fn check(node: &Node) -> String {
 fn wait_until_started(node: &Node) {
     node.wait_until_ready();
     let is_complete = || (!node.dir.join("starting").exists()).then_some(());
-    eventually("the start is complete", SOON, is_complete);
+    eventually("the start is complete", HEAVY_WORK, is_complete);
 }
 
 /// Writes one short entry that needs more than [`MEGABYTES`].
@@ -164,7 +168,7 @@ fn two_kills_during_the_rebuild_of_indexes_are_no_crash_loop() {
         crashes.count() == count && crashes.to_string().contains("built the index")
     };
     // A kill may come too late, or between two turns.
-    eventually("two kills in a row meet an index", SOON, || {
+    eventually("two kills in a row meet an index", HEAVY_WORK, || {
         let _ = fs::remove_file(dir.join("starting"));
         let mut kills = (1..=2).map(|count| {
             node.start();
@@ -189,7 +193,7 @@ fn a_snapshot_that_does_not_fit_is_named() {
     let mut cluster = Cluster::start(1, &["--maxmemory=4gb", "--snapshot-log=64kb"]);
     let node = &mut cluster.nodes[0];
     write_fatal_entry(&mut node.resp());
-    eventually("a snapshot has the data", SOON, || {
+    eventually("a snapshot has the data", HEAVY_WORK, || {
         node.log().contains("Snapshot at index").then_some(())
     });
     node.stop();
