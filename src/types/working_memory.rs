@@ -94,6 +94,11 @@ impl WorkingMemory {
         self.spare.load(Relaxed)
     }
 
+    /// The bound, with the [spare](WorkingMemory::spare) memory.
+    pub fn max_with_spare(&self) -> usize {
+        self.max().saturating_add(self.spare())
+    }
+
     /// With this many bytes a request counts as alone. A query or a slow client may keep the rest.
     pub fn nearly_all(&self) -> usize {
         self.max() - self.max() / 16
@@ -106,7 +111,7 @@ impl WorkingMemory {
 
     /// The longest response between groups. Its caller holds it twice: as bytes, and decoded.
     pub fn response_bytes_max(&self) -> usize {
-        self.max() / 2 + self.spare() / 2
+        self.max_with_spare() / 2
     }
 
     /// The most bytes that a request may take without a reservation.
@@ -127,7 +132,7 @@ impl WorkingMemory {
 
     /// The bytes that are not reserved, with the [spare](WorkingMemory::spare) memory.
     pub fn free_with_spare(&self) -> usize {
-        self.max().saturating_add(self.spare()).saturating_sub(self.used())
+        self.max_with_spare().saturating_sub(self.used())
     }
 
     /// The most bytes that were ever reserved at once.

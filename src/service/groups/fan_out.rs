@@ -478,7 +478,7 @@ impl FanOut {
         if is_in_own_way || matches!(share, Outcome::Failed(Failure::TooLongToForward)) {
             return Outcome::OUT_OF_MEMORY;
         }
-        let (bytes, limit) = (share.copied_bytes(), memory.max().saturating_add(memory.spare()));
+        let (bytes, limit) = (share.copied_bytes(), memory.max_with_spare());
         let own = bytes + self.listed_bytes();
         if own <= memory.small_bytes() || memory.used() + bytes <= limit {
             self.reserved.push(memory.count(bytes));

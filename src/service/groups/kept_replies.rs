@@ -196,7 +196,7 @@ impl KeptReplies {
             let bytes: usize = replaced.values().sum();
             let is_stalled = now.since(kept.read_at) >= PATIENCE;
             let idle_bytes = if is_stalled { bytes + kept.reserved.bytes() } else { 0 };
-            let fits = retained + bytes <= memory.max().saturating_add(memory.spare())
+            let fits = retained + bytes <= memory.max_with_spare()
                 && stalled + idle_bytes <= memory.max() / 2;
             if fits {
                 retained += bytes;

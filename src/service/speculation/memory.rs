@@ -71,7 +71,7 @@ impl AttemptMemory {
     }
 
     fn free_if_alone(&self) -> usize {
-        self.budget.max().saturating_add(self.budget.spare()).saturating_sub(self.reserved.bytes())
+        self.budget.max_with_spare().saturating_sub(self.reserved.bytes())
     }
 
     /// Runs a command whose result has an unknown size: first as a small one, then with all memory
