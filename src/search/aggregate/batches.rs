@@ -20,6 +20,7 @@ use super::partition::{Candidates, Partition};
 use super::plan::{Plan, Processor};
 use super::result::Aggregate;
 use super::rows::{Row, Window, foreign_partial};
+use super::sorter::Sorter;
 use crate::codec::byte_form;
 use crate::search::index::{Index, KeyScope, Matches, Options};
 use crate::search::query::Query;
@@ -28,7 +29,10 @@ use crate::search::{Budget, Error};
 /// A batch takes the memory of a query divided by this, so that many cursors fit into a node.
 const BATCH_PARTS: usize = 64;
 
-/// A later barrier keeps the memory of a query divided by this.
+/// A later SORTBY keeps the memory of a query divided by this, so two such cursors fit into a node.
+const SORTED_PARTS: usize = 3;
+
+/// A later GROUPBY keeps the memory of a query divided by this.
 const COLLECTED_PARTS: usize = 4;
 
 /// The batches before a later barrier are larger, because each one copies that barrier's rows.
@@ -39,8 +43,8 @@ const COLLECTED_BATCH_PARTS: usize = 8;
 pub struct BatchPosition {
     /// The number of batches before it.
     pub(super) number: u64,
-    /// Its least order key.
-    from: Bytes,
+    /// Its least order key; `None` if the cursor's node has the rows already.
+    from: Option<Bytes>,
 }
 
 byte_form!(struct BatchPosition { number, from });
@@ -60,6 +64,8 @@ pub struct BatchProgress {
 #[derive(Clone, Debug, Default)]
 struct ProcessorState {
     collector: Collector,
+    /// A later SORTBY uses it instead of the collector.
+    sorter: Sorter,
     /// The number of rows that the collector was offered.
     offered: u64,
     /// The number of rows that have passed a window, with those before its offset.
@@ -76,7 +82,7 @@ pub struct BatchSource<'a> {
 }
 
 /// One group's first rows from a position on.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct PartialBatch {
     /// Only its count and its failure are set.
     scanned: PartialAggregate,
@@ -98,27 +104,37 @@ impl BatchProgress {
     /// The start of the next batch; `None` for the first one.
     pub(super) fn position(&self) -> Option<BatchPosition> {
         let from = self.states.first()?.collector.range.from.clone();
+        let from = self.draining().is_none().then_some(from);
         Some(BatchPosition { number: self.batches, from })
     }
 
+    /// The later SORTBY that has sorted rows left.
+    fn draining(&self) -> Option<usize> {
+        self.states.iter().position(|it| it.sorter.is_draining)
+    }
+
     pub(super) fn memory(&self) -> usize {
-        self.states.iter().map(|it| size_of::<ProcessorState>() + it.collector.memory()).sum()
+        let rows = self.states.iter().map(|it| it.collector.memory() + it.sorter.memory());
+        size_of_val(&self.states[..]) + rows.sum::<usize>()
     }
 }
 
 impl ProcessorState {
     fn collect(
         &mut self,
-        shape: BatchShape<'_>,
+        barrier: &Processor,
         rows: Vec<Row>,
         budget: &mut Budget<'_>,
     ) -> Result<(), Error> {
+        if barrier.window().is_some() {
+            return self.sorter.offer(batch_shape(barrier, SORTED_PARTS, budget), rows, budget);
+        }
+        let shape = batch_shape(barrier, COLLECTED_PARTS, budget);
         for row in rows {
             // The reducers of a later GROUPBY see the rows in the order of their arrival.
-            let position = self.offered.to_be_bytes();
-            let rank = if shape.barrier.window().is_some() { &row.rank[..] } else { &position[..] };
+            let rank = self.offered.to_be_bytes();
             budget.release(row.size());
-            self.collector.offer(shape, &row.values, rank, budget)?;
+            self.collector.offer(shape, &row.values, &rank, budget)?;
             self.offered += 1;
         }
         Ok(())
@@ -177,11 +193,12 @@ impl Plan {
         cached: &mut Option<Partition>,
         budget: &mut Budget<'_>,
     ) -> Result<PartialBatch, Error> {
+        let Some(from) = &position.from else { return Ok(PartialBatch::default()) };
         let partition = match cached.take().filter(|it| it.is_valid(source.index, source.scope)) {
             Some(partition) => cached.insert(partition),
             None => cached.insert(self.partition(source, budget)?),
         };
-        let candidates = partition.candidates(self, source.index, position.from.clone());
+        let candidates = partition.candidates(self, source.index, from.clone());
         let until = candidates.range.until.clone();
         let share = self.collect(source, candidates, budget)?;
         let has_room = 2 * share.collector.memory() <= self.first_shape(budget).bytes_max;
@@ -274,17 +291,19 @@ impl Plan {
     ) -> Result<(Vec<Row>, bool), Error> {
         let (_, barrier, rest) = self.halves();
         let (mut rows, mut is_last) = (Vec::new(), true);
-        for (at, processor) in [barrier].into_iter().chain(rest).enumerate() {
+        let first = progress.draining().unwrap_or(0);
+        for (at, processor) in [barrier].into_iter().chain(rest).enumerate().skip(first) {
             let state = &mut progress.states[at];
             let is_later_barrier = at > 0 && self.is_later_barrier(at - 1);
-            if is_later_barrier {
-                let shape = batch_shape(processor, COLLECTED_PARTS, budget);
-                state.collect(shape, mem::take(&mut rows), budget)?;
+            if is_later_barrier && at > first {
+                state.collect(processor, mem::take(&mut rows), budget)?;
                 if !is_last {
                     break;
                 }
             }
-            if at == 0 || is_later_barrier {
+            if is_later_barrier && processor.window().is_some() {
+                (rows, is_last) = state.sorter.take_rows(budget)?;
+            } else if at == 0 || is_later_barrier {
                 let collector = state.take_collector();
                 is_last = collector.range.until.is_none();
                 rows = collector.into_rows(processor, budget)?;
@@ -296,7 +315,7 @@ impl Plan {
             }
             if is_later_barrier && !is_last {
                 // Each further barrier that repeats its input would multiply the time.
-                if *progress.repeating.get_or_insert(at) != at {
+                if !state.sorter.is_draining && *progress.repeating.get_or_insert(at) != at {
                     return Err(Budget::OUT_OF_MEMORY);
                 }
                 progress.states[..at].fill_with(ProcessorState::default);

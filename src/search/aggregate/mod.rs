@@ -8,6 +8,7 @@
 //! | `execution` | the two halves of a pipeline |
 //! | `batches` | the halves of one batch of a result that is too large |
 //! | `order`, `collector` | the order of batches; the rows or groups of one |
+//! | `sorter` | the rows of a SORTBY over all batches |
 //! | `partition` | the documents that a batch visits |
 //! | `rows` | rows, SORTBY and LIMIT |
 //! | `grouping`, `reducer` | GROUPBY; REDUCE |
@@ -40,6 +41,7 @@ mod plan;
 mod reducer;
 mod result;
 mod rows;
+mod sorter;
 mod sum;
 #[cfg(test)]
 pub(crate) mod tests;

@@ -38,4 +38,5 @@ pub use contents::{Index, Numbering};
 pub use matches::{Match, Matches, Order};
 pub use options::{KeyScope, MayRead, Options, Scorer};
 pub use patterns::Matcher;
+pub(super) use postings::{put_varint, take_varint};
 pub use reads::{Misfits, Statistics};

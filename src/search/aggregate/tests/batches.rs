@@ -121,6 +121,9 @@ fn groups_neighbours_and_later_barriers_come_in_batches() {
         counted("SORTBY 2 @c DESC"),
         counted("SORTBY 2 @c DESC LIMIT 3 140"),
         counted("GROUPBY 1 @u REDUCE RANDOM_SAMPLE 2 n 1 REDUCE SUM 1 c AS s SORTBY 1 @s"),
+        counted("SORTBY 1 @c MAX 999 GROUPBY 2 @n @u"),
+        counted("SORTBY 1 @c MAX 120 FILTER @n>1 LIMIT 0 70 GROUPBY 2 @n @u SORTBY 1 @u MAX 99"),
+        "* LOAD 1 t GROUPBY 2 @u @n REDUCE FIRST_VALUE 1 t SORTBY 1 @n LIMIT 2 150".into(),
         nearest("LOAD *"),
         nearest("LOAD * SORTBY 1 @d LIMIT 4 80"),
         nearest("LOAD 1 __key SORTBY 2 @d DESC MAX 99"),
@@ -133,8 +136,8 @@ fn groups_neighbours_and_later_barriers_come_in_batches() {
             assert!(batched == whole, "{line}: {} rows of {}", batched.len(), whole.len());
         }
     }
-    let twice = counted("SORTBY 1 @c MAX 999 GROUPBY 2 @n @u");
-    assert_eq!(read_all(&groups(1), &twice), Err(Budget::OUT_OF_MEMORY));
+    let twice = "* LOAD 1 t GROUPBY 2 @u @n REDUCE TOLIST 1 t SORTBY 1 @n MAX 999 GROUPBY 2 @n @u";
+    assert_eq!(read_all(&groups(1), twice), Err(Budget::OUT_OF_MEMORY));
 }
 
 fn shuffled(count: usize) -> Index {
@@ -149,6 +152,7 @@ fn the_work_of_a_cursor_is_linear_in_its_rows() {
         "* SORTBY 2 @n DESC MAX 9999",
         "@n:[0␣inf] GROUPBY 1 @n REDUCE COUNT 0",
         "* GROUPBY 1 @n REDUCE COUNT 0 AS c SORTBY 1 @c",
+        "* GROUPBY 1 @n REDUCE COUNT 0 AS c SORTBY 2 @n DESC MAX 9999",
         "*=>[KNN␣9999␣@v␣$q␣AS␣d] PARAMS 2 q 3z DIALECT 2 SORTBY 1 @d MAX 9999",
     ] {
         let [small, large] = indexes.clone().map(|index| {
