@@ -156,7 +156,7 @@ fn a_node_that_its_indexes_crash_serves_without_them_until_its_next_start() {
 }
 
 #[test]
-fn two_kills_during_the_rebuild_of_indexes_are_no_crash_loop() {
+fn two_ends_in_an_index_are_enough_also_with_ample_memory() {
     let _shared = shared();
     let mut cluster = Cluster::start(1, FLAGS);
     let node = &mut cluster.nodes[0];
@@ -181,7 +181,11 @@ fn two_kills_during_the_rebuild_of_indexes_are_no_crash_loop() {
         });
         kills.all(|has_met| has_met).then_some(())
     });
-    assert_says(&check(node), &["can start\n"]);
+    // The kernel kills in the same way when other processes have taken the machine's memory.
+    node.start();
+    wait_until_started(node);
+    assert_says(&node.log(), &["built the index \"i", "Starting without indexes"]);
+    node.stop();
     node.start();
     wait_until_started(node);
     wait_for_index(&mut node.resp(), "i0");

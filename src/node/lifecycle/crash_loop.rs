@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::node::process::logging;
-use crate::node::process::memory::process_used_bytes;
 use crate::node::state::shared::Shared;
 use crate::types::Index;
 use crate::wal::Crashes;
@@ -31,13 +30,7 @@ pub fn trace_load<T>(dir: &Path, load: impl FnOnce() -> T) -> T {
 pub fn prepare(shared: &Shared) {
     let Some(crashes) = shared.start_trace.crashes() else { return };
     let (indexes, trace) = (shared.store.indexes(), Arc::clone(&shared.start_trace));
-    let memory_max = shared.memory.process;
-    indexes.observe(Box::new(move |name: &[u8], begins: bool| {
-        if begins && trace.is_active() {
-            trace.note_memory(process_used_bytes(), memory_max);
-        }
-        trace.note_index(name, begins);
-    }));
+    indexes.observe(Box::new(move |name: &[u8], begins: bool| trace.note_index(name, begins)));
     if !crashes.is_loop() {
         return;
     }

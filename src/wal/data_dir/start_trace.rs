@@ -4,9 +4,8 @@
 //! node notes each piece of work *before* it begins, and removes the file once it has caught up. A
 //! file that names some work was left by a crash, or by a `kill -9` during that work.
 //!
-//! Rebuilding indexes takes minutes, so a `kill -9` often meets it, and starting without them costs
-//! all queries. A panic there fails only its index. So an end in an index is taken for a crash only
-//! if memory was short, or if it keeps happening.
+//! The file cannot tell these apart. Nor can the node's own memory: the kernel also kills for the
+//! memory of other processes. So each such end counts as a crash.
 //!
 //! The file is a hint. It is never synced, because the page cache outlives a process, and no error
 //! of it stops a node. It is overwritten in place, so a full disk takes its writes too.
@@ -28,7 +27,7 @@ use crate::types::Index;
 pub(super) const STARTING: &str = "starting";
 
 /// The first byte of the file. A file of another format counts as missing.
-const FORMAT: u8 = 2;
+const FORMAT: u8 = 3;
 
 /// Longer names of indexes are cut, so that the file fits into one block.
 const NAME_BYTES_MAX: usize = 128;
@@ -36,8 +35,8 @@ const NAME_BYTES_MAX: usize = 128;
 /// This many crashes are a loop. A single one is more likely a `kill -9`.
 const LOOP_CRASHES: u32 = 2;
 
-/// This many ends during entries or indexes are a loop, whatever has caused them.
-const LOOP_ENDS: u32 = 4;
+/// After this many crashes the indexes are suspected, even if they were idle.
+const IDLE_INDEX_CRASHES: u32 = 4;
 
 /// The work of a starting node at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -46,8 +45,6 @@ struct Activity {
     entry: Option<Index>,
     /// The name of the search index that it builds.
     index: Option<Bytes>,
-    /// True if it was near its memory limit when it last turned to an index.
-    memory_is_short: bool,
     /// True while it reads its snapshot and its log.
     is_loading: bool,
 }
@@ -57,17 +54,15 @@ struct Activity {
 pub struct Crashes {
     /// The number of ends during an entry or an index.
     count: u32,
-    /// Those during an entry alone.
-    while_applying: u32,
-    /// Those during an index, while memory was short.
+    /// Those during an index.
     while_indexing: u32,
     /// The number of ends since the snapshot and the log were last read. No index has caused them.
     while_loading: u32,
     latest: Activity,
 }
 
-byte_form!(struct Activity { entry, index, memory_is_short, is_loading });
-byte_form!(struct Crashes { count, while_applying, while_indexing, while_loading, latest });
+byte_form!(struct Activity { entry, index, is_loading });
+byte_form!(struct Crashes { count, while_indexing, while_loading, latest });
 
 impl Crashes {
     /// Reads them from a directory that no other process uses.
@@ -89,9 +84,8 @@ impl Crashes {
         match (latest.entry, &latest.index) {
             // Unless it was loading, the node was stopped, or was killed while it waited.
             (None, None) => return self,
-            (_, None) => add(&mut self.while_applying),
-            _ if latest.memory_is_short => add(&mut self.while_indexing),
-            _ => {}
+            (_, None) => {}
+            (_, Some(_)) => add(&mut self.while_indexing),
         }
         add(&mut self.count);
         Crashes { latest, ..self }
@@ -134,9 +128,7 @@ impl Crashes {
 
     /// True if they are unlikely to be kills by an operator.
     pub fn is_loop(&self) -> bool {
-        self.while_applying.saturating_add(self.while_indexing) >= LOOP_CRASHES
-            || self.count >= LOOP_ENDS
-            || self.fails_to_load()
+        self.count() >= LOOP_CRASHES
     }
 
     /// True if the latest starts have not got past their snapshot and their log.
@@ -153,7 +145,7 @@ impl Crashes {
     /// True if the next start must build no index.
     pub fn disables_indexes(&self) -> bool {
         // An entry may also fail for the memory that idle indexes hold.
-        self.while_indexing >= LOOP_CRASHES || self.count >= LOOP_ENDS
+        self.while_indexing >= LOOP_CRASHES || self.count >= IDLE_INDEX_CRASHES
     }
 }
 
@@ -186,13 +178,11 @@ struct TraceState {
     entry: Option<Index>,
     /// Queries build indexes too, so several may be in work. The one that began first is named.
     indexes: Vec<Bytes>,
-    memory_is_short: bool,
 }
 
 impl TraceState {
     fn activity(&self) -> Activity {
-        let TraceState { entry, memory_is_short, .. } = *self;
-        Activity { entry, index: self.indexes.first().cloned(), memory_is_short, is_loading: false }
+        Activity { entry: self.entry, index: self.indexes.first().cloned(), is_loading: false }
     }
 }
 
@@ -241,12 +231,6 @@ impl StartTrace {
             state.entry = entry;
             self.write(&state);
         }
-    }
-
-    /// Notes the memory that the process uses, and its limit, for the next note of an index.
-    pub fn note_memory(&self, used: u64, max: u64) {
-        // One document may take a quarter of the limit, and the allocator needs gaps.
-        self.state.lock().memory_is_short = used > max / 2;
     }
 
     /// Notes that work on an index begins, or has ended.
@@ -336,7 +320,6 @@ mod tests {
         let scratch = tempfile::tempdir().unwrap();
         let both = |trace: &StartTrace| {
             trace.note_entry(Some(7));
-            trace.note_memory(90, 100);
             trace.note_index(b"short", true);
             trace.note_index(b"lo\nng", true);
             trace.note_index(b"short", false);

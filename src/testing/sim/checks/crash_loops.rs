@@ -1,5 +1,5 @@
 //! The promises about a node that crashes at each start: it names the entry, or starts without its
-//! indexes. With ample memory it does so only later, because the crashes may have been kills.
+//! indexes.
 
 use std::sync::Arc;
 
@@ -23,20 +23,19 @@ impl World {
         let (client, node) = (self.add_reader(leader), node as usize);
         // The feature level may not know indexes.
         if self.insist(client, "FT.CREATE fatal PREFIX 1 fatal: SCHEMA t TAG").is_ok() {
-            self.crash_in_indexes(node, 90, 2);
-            self.crash_in_indexes(node, 10, 4);
+            self.crash_in_indexes(node);
         }
         self.crash_at_the_last_entry(node);
         self.end_crash_loop(node);
     }
 
-    /// The node must start without indexes after exactly `expected` crashes.
-    fn crash_in_indexes(&mut self, node: usize, memory_percent: u64, expected: u32) {
+    /// The node must start without indexes after exactly two crashes.
+    fn crash_in_indexes(&mut self, node: usize) {
         self.wait_for_idle_logs();
-        let (hazard, mut crashes) = (Hazard::Index { memory_percent }, Crashes::default());
-        for count in 0..=expected {
+        let (hazard, mut crashes) = (Hazard::Index, Crashes::default());
+        for count in 0..=2 {
             let next = self.start_traced(node, crashes.clone(), hazard);
-            let is_last = count == expected;
+            let is_last = count == 2;
             if next.is_none() != is_last || crashes.is_loop() != is_last {
                 let how = format!("#{node}, {hazard:?}, start {count}: {crashes:?}, then {next:?}");
                 return self.fail(PROMISE, how);

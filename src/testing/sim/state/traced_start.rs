@@ -9,8 +9,8 @@ use crate::wal::{Crashes, StartTrace};
 /// The work at which each start of a node ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hazard {
-    /// Any index, while the process uses this part of its memory.
-    Index { memory_percent: u64 },
+    /// Any index.
+    Index,
     /// This entry.
     Entry(Index),
 }
@@ -35,8 +35,9 @@ impl TracedStart {
         if self.trace.crashes().is_some_and(Crashes::disables_indexes) {
             store.indexes().disable("crash loop");
         }
-        let Hazard::Index { memory_percent } = self.hazard else { return };
-        self.trace.note_memory(memory_percent, 100);
+        if self.hazard != Hazard::Index {
+            return;
+        }
         store.indexes().observe(Box::new(move |name: &[u8], begins: bool| {
             self.trace.note_index(name, begins);
             self.wreck.get_or_init(|| self.trace.crashes_at_end());
