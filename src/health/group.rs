@@ -2,7 +2,7 @@
 
 use super::condition::{Condition, ConditionKind as Kind, ReadyCheck};
 use super::group_report::GroupReport;
-use super::member::space_remedy;
+use super::member::{ADD_SPACE, space_remedy};
 use super::report::Report;
 use crate::types::counted;
 use crate::types::groups::SlotSet;
@@ -37,6 +37,10 @@ pub fn of_data(report: &Report) -> impl Iterator<Item = Condition> {
 }
 
 fn disks(report: &Report) -> Option<Condition> {
+    if report.is("disks_stop_reads", "yes") {
+        let cause = "too few disks have space for a change of leader: strong reads and writes fail";
+        return Some(Condition::new(Kind::NoDiskSpace, cause, ADD_SPACE));
+    }
     let cause = "too few disks have space: writes that add data are refused";
     let remedy = match report.number("disk_headroom_bytes") {
         Some(0) => space_remedy(report),

@@ -26,7 +26,7 @@ const MEMORY_PARTS: [(&str, &str); 5] = [
 
 const WAIT: &str = "wait before you stop another member";
 const FREE_MEMORY: &str = "delete keys, raise maxmemory, or set an eviction policy";
-const ADD_SPACE: &str = "add disk space, but delete no file of a data directory";
+pub(super) const ADD_SPACE: &str = "add disk space, but delete no file of a data directory";
 
 /// The conditions that a node reports of itself. `may_catch_up` is false if no leader can come.
 pub fn of_itself(report: &Report, may_catch_up: bool) -> Vec<Condition> {

@@ -28,6 +28,7 @@ fn fields_raise_their_conditions_and_only_some_block_readiness() {
         ("last_oom_seconds_ago:299", "memory_was_full", true),
         ("last_oom_seconds_ago:300", "", true),
         ("last_oom_seconds_ago:-1", "", true),
+        ("disks_stop_reads:yes", "no_disk_space", true),
         ("aof_last_write_status:err", "disk_full", false),
         ("disk_free_bytes:90 disk_headroom_bytes:0", "disk_reserve_reached", true),
         ("disk_free_bytes:90 disk_headroom_bytes:49 dir_bytes:100", "disk_low", true),

@@ -187,6 +187,14 @@ impl Replica {
         self.disk_watch.majority_is_full || self.disk_full && !self.has_majority_with_space()
     }
 
+    /// True if they also stop strong reads. A new leader cannot know whether an earlier one has
+    /// acknowledged its uncommitted entries (Raft §5.4.2), so a read may neither see nor miss them.
+    pub(super) fn disks_stop_reads(&self) -> bool {
+        let is_undecided = self.log.term_at(self.commit + 1).is_some_and(|it| it < self.hard.term);
+        // A vote needs space in the log too.
+        (is_undecided || self.leader().is_none()) && self.disks_stop_commits()
+    }
+
     pub(super) fn count_full_disks(&mut self) {
         let is_any_full = self
             .peers

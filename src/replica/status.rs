@@ -78,6 +78,8 @@ pub struct Status {
     pub disk_data_max: Option<u64>,
     /// True while writes that add data are refused, because too few disks have space.
     pub disks_refuse_data: bool,
+    /// True while full disks keep the group from a leader that knows its commit index.
+    pub disks_stop_reads: bool,
     /// True if its latest snapshot has found no space.
     pub snapshot_failed: bool,
     /// True while it writes a snapshot.
@@ -219,6 +221,7 @@ impl Replica {
             disk_headroom: self.disk_headroom(),
             disks_refuse_data: self.disks_refuse_data()
                 || self.disk_watch.majority_is_full && self.quorum_is_alive(),
+            disks_stop_reads: self.disks_stop_reads() && self.quorum_is_alive(),
             is_taking_snapshot: self.is_taking_snapshot(),
             snapshot_failed: self.snapshot_backoff.has_failed(),
             own_memory_full: self.own_memory_is_full(),

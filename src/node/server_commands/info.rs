@@ -354,6 +354,7 @@ fn persistence(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "disk_headroom_bytes", status.disk_headroom.map_or(-1, i128::from));
     line(out, "disk_data_max_bytes", status.disk_data_max.map_or(-1, i128::from));
     line(out, "disks_refuse_data", yes_or_no(status.disks_refuse_data));
+    line(out, "disks_stop_reads", yes_or_no(status.disks_stop_reads));
     line(out, "recovery_ms", shared.recovery.as_millis());
     let crashes = shared.start_trace.crashes().filter(|crashes| crashes.is_loop());
     line(out, "crash_loop_starts", crashes.map_or(0, |crashes| crashes.count()));

@@ -443,6 +443,42 @@ fn nodes_whose_disks_are_all_full_stay_ready_for_reads() {
     }
 }
 
+#[test]
+fn reads_survive_a_failover_on_full_disks_or_health_says_that_they_fail() {
+    let _shared = shared();
+    for is_log_stuck in [false, true] {
+        let Some(mut cluster) = on_small_disks(3) else { return };
+        let client = &mut cluster.nodes[2].resp();
+        client.set("before", "kept");
+        // A smaller snapshot would replace the placeholder, and free the log.
+        assert!(ask(client, "SETRANGE large 200000 x").error().is_none());
+        // Ten such keys are longer than all spare segments.
+        let (count, len) = if is_log_stuck { (10, 50_000) } else { (1, 4000) };
+        let deletion = format!("DEL{}", format!(" {}", "x".repeat(len)).repeat(count));
+        eventually("deletions are refused", SOON, || {
+            cluster.nodes.iter().for_each(|node| fill(&inside(node).join("ballast")));
+            is_refused(&ask(client, &deletion)).then_some(())
+        });
+        let leads = |node: &Node| node.leader() == Some(node.port);
+        let leader = eventually("a node leads", SOON, || cluster.nodes.iter().position(leads));
+        cluster.nodes.swap(leader, 0);
+        cluster.nodes[0].kill();
+        let others = &cluster.nodes[1..];
+        if is_log_stuck {
+            eventually("health names the cause", SOON, || {
+                let page = get(others[0].port, "/api/status", "").1;
+                page.contains("strong reads and writes fail").then_some(())
+            });
+            assert!(ask(&mut others[0].resp(), "WITH eventual GET before") == *"kept");
+            others.iter().for_each(|node| fs::remove_file(inside(node).join("ballast")).unwrap());
+        }
+        for node in others {
+            let read = || (ask(&mut node.resp(), "GET before") == *"kept").then_some(());
+            eventually("the node serves reads", SOON, read);
+        }
+    }
+}
+
 /// The second group has this many members, with 2 MB of disk each.
 fn groups_on_small_disks(size: usize) -> Option<Groups> {
     let mut groups = Groups::new([1, size], &["--request-timeout", "2000"]);

@@ -392,6 +392,9 @@ impl Cluster {
             if status.pending.0 > 0 {
                 line += &format!(" pending={}", status.pending.0);
             }
+            if status.disks_stop_reads {
+                line += " disks-stop-reads";
+            }
             for peer in status.peers {
                 if let Some((matched, state)) = peer.progress {
                     line += &format!(" n{}:{matched} {state}", peer.id);
