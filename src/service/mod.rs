@@ -29,6 +29,7 @@
 //! | `shell` | one node: steps the replica, keeps its waiting requests, routes effects |
 //! | `classifier` | the facts about commands that the replica needs to admit a proposal |
 //! | `completion` | answers and where they go; why three tables keep a waiting request |
+//! | `request_tickets` | the tickets by which members take turns for long requests |
 //! | `parked_reads` | reads that wait until their index is applied |
 //! | `pops` | the clients that wait for elements of keys: BLPOP and its relatives |
 //! | `wait_queues` | blocked clients by key, and the loop that hands out the elements of a key |
@@ -67,6 +68,7 @@ mod notifications;
 mod outside;
 mod parked_reads;
 mod pops;
+mod request_tickets;
 mod scripts;
 mod search;
 mod sentinel;
@@ -104,6 +106,7 @@ pub use notifications::{keyspace_topics, notify};
 pub use outside::{ApplyWork, Outside};
 pub use parked_reads::ParkedReads;
 pub use pops::{BlockedId, Counts, PopState, PopWork, Popped, Served, WaitingPops, Wants};
+pub use request_tickets::exchange_request_tickets;
 pub use scripts::{ScriptNode, ScriptShell, Scripts, Task};
 pub use search::{SearchContext, SearchEnd, SearchJob, SearchProgress, Share, cursor_time};
 pub use sentinel::{MasterChange, MasterWatch, SentinelHosts};

@@ -11,11 +11,10 @@ use mio::event::Event;
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 
-use super::long_calls::LongCalls;
 use crate::node::peers::group_handshake;
 use crate::node::state::groups_thread::{LinkNews, Linked};
 use crate::node::state::shared::Shared;
-use crate::service::groups::{GroupInput, Way};
+use crate::service::groups::{GroupInput, LongCall, LongCalls, Way};
 use crate::tls::{Tls, Wire};
 use crate::wire::calls::{FrameHead, put_frame, put_head, take_frame};
 
@@ -218,10 +217,10 @@ impl Links {
             let has_more = link.read(&mut self.buffer);
             let taken = link.take_frames(way, shared.frame_bytes_max(), &mut self.inputs);
             if link.address.is_none()
-                && let Some(head) =
+                && let Some(FrameHead { number, frame_len }) =
                     FrameHead::of(&link.input).filter(|it| it.frame_len > TURN_BYTES)
             {
-                self.long_calls.announce(way, head);
+                self.long_calls.announce(LongCall { way, number, len: frame_len });
             }
             match taken.and(has_more) {
                 Ok(true) => {}
@@ -247,11 +246,12 @@ impl Links {
 
     /// Lets the links go on whose long calls have memory now.
     pub fn admit_long_calls(&mut self, shared: &Shared) {
-        while let Some((way, head)) = self.long_calls.admit(shared.store.working_memory()) {
+        let memory = shared.store.working_memory();
+        while let Some(LongCall { way, len, .. }) = self.long_calls.admit(memory) {
             let Some(link) = self.open.get_mut(&way) else { continue };
             // A buffer that grows by itself would double. The last turn reads beyond the frame.
             let mut input: Vec<u8> = Vec::new();
-            if input.try_reserve_exact(head.frame_len + TURN_BYTES).is_err() {
+            if input.try_reserve_exact(len + TURN_BYTES).is_err() {
                 // Under `ulimit` a long block may find no place. The caller asks another member.
                 self.close(shared, way, &ErrorKind::OutOfMemory.into());
                 continue;

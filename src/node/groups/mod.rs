@@ -14,7 +14,6 @@
 //!    elsewhere.
 
 mod links;
-mod long_calls;
 pub mod news;
 
 use std::io::{self, ErrorKind};

@@ -16,6 +16,7 @@ use crate::node::server_commands::users::UserWatch;
 use crate::node::state::shared::Shared;
 use crate::node::threading::stop::Fatal;
 use crate::replica::{Alarm, Input, Status};
+use crate::service::exchange_request_tickets;
 
 /// After this time, a node that waits for other members logs it. It logs again when the missing
 /// members change.
@@ -100,11 +101,7 @@ fn stop_for_lack_of_thread(shared: &Shared, fatal: Fatal) {
 
 /// Passes the tickets for long requests between the heartbeats and this node's queue.
 fn exchange_tickets(shared: &Shared, status: &Status, announced: &mut Option<u64>) {
-    let live = status.peers.iter().filter(|peer| peer.alive);
-    let peers: Vec<_> = live.map(|peer| (peer.request_ticket, peer.id)).collect();
-    let is_behind = status.is_freeing_log(shared.memory.working_bytes());
-    let ticket =
-        shared.server_info.limits.long_requests.exchange_tickets(shared.id, &peers, is_behind);
+    let ticket = exchange_request_tickets(status, &shared.server_info.limits);
     if std::mem::replace(announced, ticket) != ticket {
         shared.core.step([Input::RequestTicket(ticket)]);
     }

@@ -18,6 +18,7 @@
 //! | `calls` | repeats a call at one member after the other; not done, or unknown |
 //! | `kept_replies`, `remote_replies` | a long reply, streamed from its owner to a client |
 //! | `offers`, `fetches` | any other long response, at the called node and at its caller |
+//! | `long_calls` | a long call holds up its link until it has working memory |
 //! | `hints` | what this node has heard of owners and members |
 //! | `router` | the forwarded requests of this node's clients, joined into calls |
 //! | `fan_out` | the commands of one request, until each has its outcome |
@@ -56,6 +57,7 @@ mod library_repeats;
 mod listen_calls;
 mod listen_source;
 mod listening;
+mod long_calls;
 mod message;
 mod move_meter;
 mod move_poll;
@@ -87,6 +89,7 @@ use self::hints::Hints;
 pub use self::hints::Picture;
 pub use self::listen_calls::{GroupPage, ListenCall, ListenReply};
 use self::listening::ClusterListeners;
+pub use self::long_calls::{LongCall, LongCalls};
 pub use self::message::{
     Addressed, BackupId, Body, Call, Description, Execute, MoveProgress, Response, Setback,
 };

@@ -4,39 +4,49 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use crate::service::groups::Way;
+use super::node::Way;
 use crate::types::{REQUEST_COPIES, Reserved, WorkingMemory};
-use crate::wire::calls::FrameHead;
+
+/// A long call whose first bytes have arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LongCall {
+    /// The link that carries it.
+    pub way: Way,
+    /// The caller's number for it.
+    pub number: u64,
+    /// The length of its whole frame.
+    pub len: usize,
+}
 
 /// The long calls to this node, from their first bytes to their responses.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub struct LongCalls {
     /// At most one of each link, in the order of their arrival.
-    waiting: VecDeque<(Way, FrameHead)>,
+    waiting: VecDeque<LongCall>,
     admitted: BTreeMap<(Way, u64), Reserved>,
 }
 
 impl LongCalls {
     /// Notes the long call that a link has begun to read.
-    pub fn announce(&mut self, way: Way, head: FrameHead) {
-        if !self.admitted.contains_key(&(way, head.number)) {
-            self.waiting.push_back((way, head));
+    pub fn announce(&mut self, call: LongCall) {
+        if !self.admitted.contains_key(&(call.way, call.number)) {
+            self.waiting.push_back(call);
         }
     }
 
     /// True while this link must not be read.
     pub fn holds_up(&self, way: Way) -> bool {
-        self.waiting.iter().any(|(waiting, _)| *waiting == way)
+        self.waiting.iter().any(|call| call.way == way)
     }
 
     /// Admits the first waiting call, if it has memory.
-    pub fn admit(&mut self, memory: &Arc<WorkingMemory>) -> Option<(Way, FrameHead)> {
-        let &(way, head) = self.waiting.front()?;
-        let bytes = head.frame_len * REQUEST_COPIES;
+    pub fn admit(&mut self, memory: &Arc<WorkingMemory>) -> Option<LongCall> {
+        let &LongCall { way, number, len } = self.waiting.front()?;
+        let bytes = len * REQUEST_COPIES;
         // One call always passes: those that would free the memory may follow it on its link.
         let reserved =
             if self.admitted.is_empty() { memory.count(bytes) } else { memory.reserve(bytes)? };
-        self.admitted.insert((way, head.number), reserved);
+        self.admitted.insert((way, number), reserved);
         self.waiting.pop_front()
     }
 
@@ -47,7 +57,7 @@ impl LongCalls {
 
     /// Forgets the calls of a closed link.
     pub fn close(&mut self, way: Way) {
-        self.waiting.retain(|(other, _)| *other != way);
+        self.waiting.retain(|call| call.way != way);
         self.admitted.retain(|(other, _), _| *other != way);
     }
 }
@@ -60,14 +70,14 @@ mod tests {
     fn calls_beyond_the_budget_pass_one_after_the_other() {
         let (mut calls, memory) = (LongCalls::default(), Arc::<WorkingMemory>::default());
         memory.set_max(8 << 20);
-        let head = FrameHead { number: 7, frame_len: 4 << 20 };
-        (1..=3).for_each(|way| calls.announce(way, head));
-        assert_eq!((calls.admit(&memory), calls.admit(&memory)), (Some((1, head)), None));
-        calls.announce(1, head);
+        let call = |way| LongCall { way, number: 7, len: 4 << 20 };
+        (1..=3).for_each(|way| calls.announce(call(way)));
+        assert_eq!((calls.admit(&memory), calls.admit(&memory)), (Some(call(1)), None));
+        calls.announce(call(1));
         assert!(!calls.holds_up(1) && calls.holds_up(2));
         calls.end(1, 7);
-        assert_eq!((calls.admit(&memory), calls.admit(&memory)), (Some((2, head)), None));
+        assert_eq!((calls.admit(&memory), calls.admit(&memory)), (Some(call(2)), None));
         calls.close(2);
-        assert_eq!((memory.used(), calls.admit(&memory)), (0, Some((3, head))));
+        assert_eq!((memory.used(), calls.admit(&memory)), (0, Some(call(3))));
     }
 }
