@@ -211,6 +211,11 @@ fn stuck_logs_stop_no_reads_and_crash_loops_end() {
 }
 
 #[test]
+fn members_take_turns_for_long_requests() {
+    take_paths("long-requests", &[]);
+}
+
+#[test]
 fn indexes_equal_the_data_and_queries_wait_for_builds() {
     let paths: [Path; 2] = [
         ("an index was compared", |c| c.indexes_compared),

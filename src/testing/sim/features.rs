@@ -77,10 +77,14 @@ pub enum Feature {
     CrashLoops,
     /// The working memory is small, and replies between groups are streamed in short windows.
     WorkingMemory,
+    /// In the end members take turns for long requests, and the one that has the turn fails.
+    LongRequests,
+    /// Many calls between groups count as long, and hold up their links until they have memory.
+    LongCalls,
 }
 
 /// The pairs that no run has, each with its reason. A seed that draws both keeps the first.
-const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 7] = [
+const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 8] = [
     (Feature::Replicaof, Feature::StuckLogs, "no client can fill the log of a follower"),
     (Feature::Replicaof, Feature::CrashLoops, "no client can write a fatal entry to a follower"),
     (Feature::Replicaof, Feature::Eviction, "a cluster that follows a source never evicts"),
@@ -88,6 +92,7 @@ const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 7] = [
     (Feature::Replicaof, Feature::FullDisks, "no client can fill the disks of a follower"),
     (Feature::Replicaof, Feature::Bursts, "no client can fill the memory of a follower"),
     (Feature::Replicaof, Feature::HeavyTransactions, "a follower takes no client's transaction"),
+    (Feature::Replicaof, Feature::LongRequests, "a follower takes no client's long write"),
 ];
 
 impl Feature {
@@ -99,7 +104,7 @@ impl Feature {
             Streams | FieldExpiry | Json | SuspendedScripts => 3,
             SlowScripts | Search | Eviction | UpgradeFrom8 | Removals | Tombstones | FullDisks => 5,
             LongResponses | StagedValues | WorkingMemory => 4,
-            StuckLogs | CrashLoops | HeavyTransactions => 3,
+            StuckLogs | CrashLoops | HeavyTransactions | LongRequests | LongCalls => 3,
             SearchBatches => 6,
             // Many requests are refused in these runs, which leaves less for the other checks.
             Maxmemory | Bursts | UpgradeFrom6 | Replicaof => 8,
@@ -120,12 +125,14 @@ impl Feature {
     fn misfit(self, groups: usize) -> Option<&'static str> {
         match self {
             Feature::Replicaof if groups > 1 => Some("only a single group can follow a source"),
+            Feature::LongRequests if groups > 1 => Some("the turn concerns a single group"),
             Feature::CrashLoops if groups > 1 => Some("a crash loop concerns a single node"),
             Feature::FullDisks | Feature::StuckLogs if groups > 1 => {
                 Some("only the run of a single group fills its disks")
             }
             Feature::Removals
             | Feature::LongResponses
+            | Feature::LongCalls
             | Feature::WorkingMemory
             | Feature::ClusterFeed
             | Feature::StagedValues

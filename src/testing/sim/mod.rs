@@ -75,6 +75,9 @@
 //! A pipeline that meets the memory limit does each write once and in order, or reports that it is
 //! not done. Its reads and deletions get no OOM.
 //!
+//! While heartbeats are on time, the long requests of all members stay within one share of the
+//! working memory. Each gets its turn, even if the client or the member before it fails.
+//!
 //! All nodes note the same changes of keys. A client of CHANGES learns of each once and in order,
 //! though it goes on at other nodes; a node forgets changes only for want of memory.
 //!
@@ -114,6 +117,8 @@
 //! - Commands beside reads and writes of keys: INFO, WAIT that really waits, and their like.
 //!   `node/left_out.rs` lists each job of a node that sessions do without, with the reason.
 //! - Damage to the end of a log, which looks like a torn write.
+//! - The placeholder file that holds space for a snapshot, and the bound on the unsent bytes of a
+//!   link between groups.
 //! - The identity file of a directory, and its lock.
 //! - Two faults of one disk at a time.
 //!

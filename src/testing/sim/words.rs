@@ -243,6 +243,8 @@ pub fn inputs(inputs: &[Input]) -> String {
     let input = |input: &Input| match input {
         Input::Alarm(alarm) => format!("{} alarm", name(alarm)),
         Input::MemoryBound(bytes) => format!("memory bound {bytes}"),
+        Input::RequestTicket(Some(ticket)) => format!("ticket {ticket}"),
+        Input::RequestTicket(None) => "no ticket".to_owned(),
         Input::Clock(micros) => format!("clock {micros} µs"),
         Input::Peer { peer, liveness } => format!("{peer} is {}", name(liveness)),
         other => name(other),

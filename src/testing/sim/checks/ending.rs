@@ -50,6 +50,7 @@ impl World {
         self.recover_from_full_disks();
         self.read_while_logs_are_stuck();
         self.leave_crash_loops();
+        self.take_turns_for_long_requests();
         self.wait("expired keys are deleted", SERVICE_MAX, |world| {
             let stores = world.nodes.iter().filter_map(|node| node.process.as_ref());
             stores.map(|process| process.writer.store().stats()).all(|stats| stats.expires == 0)

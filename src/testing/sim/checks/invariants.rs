@@ -279,7 +279,10 @@ impl World {
         let stalled =
             if self.plan.has(Feature::Eviction) { self.oracle.waiting_snapshots_max } else { 0 };
         let snapshots = self.oracle.snapshot_bytes * (8 + stalled);
-        let segments = 20 * self.plan.segment_bytes.max(ONE as u64);
+        // A segment grows to hold an upload.
+        let has_uploads = self.calm && self.plan.has(Feature::LongRequests);
+        let entry_max = if has_uploads { self.oracle.entry_bytes_max.max(ONE) } else { ONE };
+        let segments = 20 * self.plan.segment_bytes.max(entry_max as u64);
         let log =
             16 * (settings.snapshot_log_bytes + settings.backlog_bytes_max.min(1 << 15)) as u64;
         // The hard state names every member, and is written again whenever one of them starts.

@@ -10,6 +10,7 @@ mod following;
 mod fresh;
 mod full_disks;
 mod invariants;
+mod long_requests;
 pub mod search;
 mod stuck_logs;
 mod tombstones;

@@ -37,6 +37,7 @@ impl Federation {
             Sent::Response(way, number, bytes) => {
                 self.check_response(way as usize, &bytes);
                 self.put_on_link(way as usize, 0, GroupInput::Response(number, bytes));
+                self.read_calls_after(from, |reader| reader.long_calls.end(way, number));
             }
             Sent::Publication(publication) => {
                 let nodes = 0..self.worlds[from.group].nodes.len();
@@ -85,7 +86,7 @@ impl Federation {
         };
         let is_open = link.is_none_or(|(way, end)| self.now < self.links.all[way].closed_at[end]);
         if is_open && self.is_alive(to) {
-            self.act(to.0.group, |world| world.tell_groups(to.0.node, input));
+            self.receive_message(to.0, input);
         }
     }
 
@@ -138,6 +139,9 @@ impl Federation {
         let [caller, callee] = self.links.all[way].ends;
         self.links.all[way].closed_at = [self.now, callee_at];
         self.links.open.remove(&(caller.0, callee.0));
+        if callee_at <= self.now && self.is_alive(callee) {
+            self.read_calls_after(callee.0, |reader| reader.close(way as u64));
+        }
         if self.is_alive(caller) {
             let input = GroupInput::LinkLost(callee.0.text());
             self.act(caller.0.group, |world| world.tell_groups(caller.0.node, input));

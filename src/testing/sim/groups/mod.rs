@@ -58,7 +58,7 @@
 //! **In calm.** Every order completes, and every slot is served. A dead destination locks no slot
 //! before `give`. All groups have the same metadata. No transfer starves at a hot key. All locks
 //! end, and all decisions are forgotten. A long reply survives its link. All working memory is
-//! returned.
+//! returned, and no long call holds up a link.
 //!
 //! **At the end.** The history of each key over all groups is linearizable. The exception is a key
 //! that clients had used before a restore took its slot back in time. The history of the
@@ -79,6 +79,7 @@ mod inspectors;
 mod levels;
 mod links;
 mod listeners;
+mod long_calls;
 mod operators;
 mod ownership;
 mod plan;

@@ -29,6 +29,9 @@ use crate::types::{Index, Key, Level, NodeId, Outcome, Rejected, UnixTime, Versi
 /// The interval at which a client polls the progress of its node, in a seed without wake-ups.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
+/// The time-out of an upload. That of other requests may end before a ticket is announced.
+const UPLOAD_TIMEOUT_HEARTBEATS: u32 = 50;
+
 /// A driver's view of its node. It remembers local reads, which the checks look at afterwards.
 /// `left_out.rs` has the jobs of a node that it does not simulate.
 pub struct RecordingView<'a> {
@@ -214,9 +217,14 @@ impl World {
     pub fn open_connection(&mut self, client: usize, node: usize) -> Option<usize> {
         let life = self.life(node)?;
         let number = self.connections.len();
-        let session =
-            Session::new(number as u64, server_info(self.nodes[node].id, &self.plan.limits));
-        let driver = SessionDriver::new(session, self.plan.request_timeout);
+        let (limits, timeout) = if self.load.clients[client].is_uploader {
+            let timeout = self.plan.settings.heartbeat_interval * UPLOAD_TIMEOUT_HEARTBEATS;
+            (&self.nodes[node].process.as_ref()?.uploads.limits, timeout)
+        } else {
+            (&self.plan.limits, self.plan.request_timeout)
+        };
+        let session = Session::new(number as u64, server_info(self.nodes[node].id, limits));
+        let driver = SessionDriver::new(session, timeout);
         let client_loop = self.loop_for(node, number);
         self.connections.push(SimConnection {
             client,

@@ -240,7 +240,10 @@ impl World {
                     self.coverage.exercise(Feature::CommitBroadcasts);
                 }
                 let wall = (alarm == Alarm::Heartbeat).then_some(Input::Clock(wall));
-                wall.into_iter().chain([Input::Alarm(alarm)]).collect()
+                let ticket = (alarm == Alarm::Heartbeat && self.plan.has(Feature::LongRequests))
+                    .then(|| process.uploads.heartbeat(now, &process.shell.replica().status()));
+                // As in a server, a new ticket travels with the next heartbeat.
+                wall.into_iter().chain([Input::Alarm(alarm)]).chain(ticket).collect()
             }
             Timer::Alarm(_) => Vec::new(),
             Timer::Detector => {

@@ -3,6 +3,7 @@
 
 pub mod audience;
 pub mod bursts;
+pub mod call_reader;
 mod client_loop;
 mod connection;
 mod disk;
@@ -20,6 +21,7 @@ pub mod source;
 pub mod source_objects;
 mod storage;
 pub mod traced_start;
+pub mod uploads;
 mod workload;
 
 pub use client_loop::{ClientLoop, LoopInbox};

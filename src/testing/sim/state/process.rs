@@ -5,12 +5,14 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use super::call_reader::CallReader;
 use super::client_loop::{ClientLoop, LoopInbox};
 use super::log_model::LogModel;
 use super::membership::GroupThread;
 use super::search::SearchThreads;
 use super::source::FollowThread;
 use super::storage::Storage;
+use super::uploads::UploadQueue;
 use crate::clock::Now;
 use crate::protocol::JobEnd;
 use crate::replica::detector::FailureDetector;
@@ -86,6 +88,8 @@ pub struct Process {
     pub groups: Option<Box<GroupThread>>,
     /// Its thread for the source, while it leads a cluster that follows one.
     pub follow: Option<FollowThread>,
+    pub call_reader: CallReader,
+    pub uploads: UploadQueue,
     pub sweeper: Sweeper,
     pub evictor: Evictor,
     /// A copy of [`Plan::tombstone_weight`].
@@ -175,6 +179,8 @@ impl Process {
             search: RefCell::default(),
             groups: None,
             follow: None,
+            call_reader: CallReader::default(),
+            uploads: UploadQueue::new(now),
             sweeper: if plan.has(Feature::CommitDelays) {
                 Sweeper::default()
             } else {

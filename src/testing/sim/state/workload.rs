@@ -168,6 +168,8 @@ pub struct SimClient {
     pub has_left_watch: bool,
     /// True if it reads its replies itself: see `groups/inspectors.rs`.
     pub is_inspector: bool,
+    /// True if its requests wait in the [`UploadQueue`](super::uploads::UploadQueue) of its node.
+    pub is_uploader: bool,
 }
 
 /// All clients and all requests of a run.
