@@ -131,22 +131,6 @@ impl Context<'_> {
         self.call_at(addresses, Addressed { to, call }, purpose, deadline);
     }
 
-    /// Calls a group for its share of KEYS. The earlier shares have reserved `listed_bytes`.
-    pub fn list_keys(
-        &mut self,
-        group: GroupId,
-        call: Call,
-        purpose: Purpose,
-        deadline: Now,
-        listed_bytes: usize,
-    ) {
-        let name = self.calls.last_number + 1;
-        self.call(group, call, purpose, deadline);
-        if let Some(open) = self.calls.open.get_mut(&name) {
-            open.listed_bytes = Some(listed_bytes);
-        }
-    }
-
     /// Calls the nodes at these addresses, in their order.
     pub fn call_at(
         &mut self,
@@ -222,8 +206,8 @@ pub(super) struct Offered {
     pub address: String,
     /// About its length.
     pub len: usize,
-    /// For KEYS: the working memory that the shares of other groups hold.
-    pub listed_bytes: Option<usize>,
+    /// The purpose of its call; `None` if the copy is superseded.
+    pub purpose: Option<Purpose>,
 }
 
 #[derive(Debug)]
@@ -240,6 +224,8 @@ struct OpenCall {
     may_repeat: bool,
     /// True if it builds on earlier calls to its one member. Any failure ends it.
     is_pinned: bool,
+    /// True if it reads all keys of some slots, which may take long.
+    is_scatter_read: bool,
     patience: Duration,
     next_at: Now,
     deadline: Now,
@@ -251,8 +237,6 @@ struct OpenCall {
     without_space: Vec<usize>,
     /// Its outcomes if an offered response never arrives.
     fallback: Option<Vec<Outcome>>,
-    /// See [`Offered::listed_bytes`].
-    listed_bytes: Option<usize>,
 }
 
 impl OpenCall {
@@ -305,6 +289,8 @@ impl Calls {
                 | Call::RenewReplies(_)
         );
         let is_publication = matches!(addressed.call, Call::Publish(_) | Call::Deliver(_));
+        let is_scatter_read =
+            matches!(addressed.call, Call::Survey { .. } | Call::ScatterReadPastLocks { .. });
         let call = OpenCall {
             purpose,
             bytes,
@@ -314,6 +300,7 @@ impl Calls {
             seq,
             may_repeat: !is_pinned && !is_publication,
             is_pinned,
+            is_scatter_read,
             patience: PATIENCE + Duration::from_micros(micros),
             next_at: now,
             deadline,
@@ -321,7 +308,6 @@ impl Calls {
             refused: None,
             without_space: Vec::new(),
             fallback: None,
-            listed_bytes: None,
         };
         let name = self.last_number + 1;
         self.open.insert(name, call);
@@ -333,8 +319,8 @@ impl Calls {
         let Some(call) = self.open.get_mut(&name) else { return };
         let (place, rounds) = (call.sent % call.addresses.len(), call.sent / call.addresses.len());
         call.sent += 1;
-        // A second copy of KEYS at one member would take the working memory of the first.
-        if call.listed_bytes.is_some()
+        // A second walk at one member would take the time and the working memory of the first.
+        if call.is_scatter_read
             && call.unanswered.iter().any(|it| self.copies.get(it) == Some(&(name, place)))
         {
             return self.schedule(name, now + PATIENCE);
@@ -383,7 +369,7 @@ impl Calls {
     fn take_offer(&mut self, number: u64, len: usize, fallback: Option<Vec<Outcome>>) {
         let Some(&(name, place)) = self.copies.get(&number) else {
             let address = self.superseded.remove(&number);
-            let offered = address.map(|address| Offered { address, len, listed_bytes: None });
+            let offered = address.map(|address| Offered { address, len, purpose: None });
             return self.offered.extend(offered.map(|offered| (number, offered)));
         };
         let call = self.open.get_mut(&name).expect("a call that ends takes its copies along");
@@ -391,7 +377,7 @@ impl Calls {
         let others: Vec<u64> = call.unanswered.extract_if(.., |it| *it != number).collect();
         let (addresses, deadline) = (call.addresses.clone(), call.deadline);
         let offered =
-            Offered { address: addresses[place].clone(), len, listed_bytes: call.listed_bytes };
+            Offered { address: addresses[place].clone(), len, purpose: Some(call.purpose) };
         self.supersede(&others, &addresses);
         self.schedule(name, deadline);
         self.offered.push((number, offered));
@@ -539,14 +525,15 @@ impl Calls {
 mod tests {
     use super::*;
     use crate::types::Failure;
+    use crate::types::groups::SlotSet;
 
     #[test]
-    fn a_member_gets_keys_again_only_if_its_copy_is_lost() {
-        let (mut calls, call) = (Calls::default(), Addressed { to: 1, call: Call::Metadata });
+    fn a_member_gets_a_scatter_read_again_only_if_its_copy_is_lost() {
+        let call = Call::Survey { slots: SlotSet::default(), command: Bytes::new() };
+        let (mut calls, call) = (Calls::default(), Addressed { to: 1, call });
         let mut hints = Hints::default();
         let at = |seconds: u64| Now(0) + Duration::from_secs(seconds);
         calls.begin(at(0), (vec!["a".into(), "b".into()], &call), Purpose::Route(1), at(60));
-        calls.open.get_mut(&1).unwrap().listed_bytes = Some(0);
         for second in 1..20 {
             if second == 10 {
                 calls.link_lost(at(second), &mut hints, "b");

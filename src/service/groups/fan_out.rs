@@ -161,11 +161,6 @@ impl SubRequest {
         if let Target::Slots(slots, _) = &self.command.target { Some(slots) } else { None }
     }
 
-    /// True if the command is KEYS.
-    pub fn is_keys(&self) -> bool {
-        self.slots().is_some() && matches!(self.decoded().without_database().1, Command::Keys(_))
-    }
-
     /// True if this group has got it last.
     pub fn was_sent_to(&self, group: GroupId) -> bool {
         self.asked.is_some_and(|(asked, _)| asked == group)

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use super::calls::{BYTES_PER_MICRO, Context, Ended, Offered, Purpose};
 use super::message::{Addressed, Body, Call, Response};
+use super::router::Router;
 use crate::clock::Now;
 use crate::codec::ByteForm;
 use crate::types::groups::SlotSet;
@@ -41,7 +42,7 @@ struct Fetch {
 
 impl Fetches {
     /// Begins the fetches that have memory, and asks for the pieces that are due.
-    pub fn tick(&mut self, cx: &mut Context<'_>) {
+    pub fn tick(&mut self, cx: &mut Context<'_>, router: &Router) {
         self.waiting.extend(mem::take(&mut cx.calls.offered));
         self.next_at = None;
         if self.waiting.is_empty() && self.running.is_empty() {
@@ -50,7 +51,7 @@ impl Fetches {
         let now = cx.node.now();
         self.waiting.retain(|number, offered| is_wanted(cx, *number, offered));
         self.running.retain(|number, fetch| is_wanted(cx, *number, &fetch.offered));
-        while self.begin_first(cx).is_some() {
+        while self.begin_first(cx, router).is_some() {
             self.stalled_at = None;
         }
         for (&number, fetch) in &mut self.running {
@@ -67,14 +68,15 @@ impl Fetches {
     }
 
     /// Takes the first waiting response out of the line, unless it must wait for memory.
-    fn begin_first(&mut self, cx: &mut Context<'_>) -> Option<()> {
+    fn begin_first(&mut self, cx: &mut Context<'_>, router: &Router) -> Option<()> {
         let (first, now) = (self.waiting.first_entry()?, cx.node.now());
         let (memory, len) = (cx.node.store().working_memory(), first.get().len);
-        let listed_bytes = first.get().listed_bytes.unwrap_or(0);
+        let listing = first.get().purpose.and_then(|purpose| router.listed_bytes(purpose));
+        let listed_bytes = listing.unwrap_or(0);
         let len_max = memory.response_bytes_max().saturating_sub(listed_bytes / 2);
         if len > len_max + cx.settings.piece_bytes {
             let (number, offered) = first.remove_entry();
-            if offered.listed_bytes.is_some() {
+            if listing.is_some() {
                 let body =
                     Body::Surveyed { slots: SlotSet::default(), outcome: Outcome::OUT_OF_MEMORY };
                 cx.calls.responded(now, cx.hints, number, Some(Response { body, owners: None }));
@@ -88,7 +90,7 @@ impl Fetches {
         self.stalled_at = self.stalled_at.filter(|_| self.running.is_empty());
         let may_wait = now.since(*self.stalled_at.get_or_insert(now)) < PATIENCE;
         let bytes = len.saturating_mul(2).min(memory.nearly_all());
-        // KEYS must not wait for the memory of its own earlier shares.
+        // A listing must not wait for the memory of its own earlier shares.
         let _reserved = if listed_bytes > 0 && memory.is_alone(listed_bytes) {
             memory.count(bytes)
         } else {

@@ -283,7 +283,7 @@ impl Groups {
                     Purpose::Discovery => discovery::ended(cx, result),
                 }
             }
-            fetches.tick(cx);
+            fetches.tick(cx, router);
             replies.tick(cx);
             router.tick(cx, coordinator);
             waits.tick(cx);

@@ -249,7 +249,7 @@ impl Router {
 
     fn send(&mut self, cx: &mut Context<'_>, (group, mode): (GroupId, Mode), call: Gathered) {
         let Gathered { commands, parts, deadline } = call;
-        let Some((request, first)) = parts.first() else { return };
+        let Some((_, first)) = parts.first() else { return };
         let (number, commands) = (self.next_number(), Bytes::from(commands));
         let may_stream = cx.settings.streaming.is_some()
             && group != cx.hints.own()
@@ -274,16 +274,17 @@ impl Router {
             (Mode::ReadPastLocks, None) => Call::ReadPastLocks(commands),
             (_, None) => Call::Read { commands, is_eventual: mode == Mode::EventualRead },
         };
-        let purpose = Purpose::Route(number);
-        if mode != Mode::Write
-            && first[0].is_keys()
-            && let Some(Task::Commands(fan_out, _)) = self.requests.get(request).map(|it| &it.task)
-        {
-            cx.list_keys(group, call, purpose, deadline, fan_out.listed_bytes());
-        } else {
-            cx.call(group, call, purpose, deadline);
-        }
+        cx.call(group, call, Purpose::Route(number), deadline);
         self.calls.insert(number, parts);
+    }
+
+    /// The working memory that the earlier shares of a scatter read hold. `None` for other calls.
+    pub fn listed_bytes(&self, purpose: Purpose) -> Option<usize> {
+        let Purpose::Route(number) = purpose else { return None };
+        let (request, parts) = self.calls.get(&number)?.first()?;
+        let Task::Commands(fan_out, _) = &self.requests.get(request)?.task else { return None };
+        let is_scatter_read = parts[0].slots().is_some() && !parts[0].command.is_write;
+        is_scatter_read.then(|| fan_out.listed_bytes())
     }
 
     /// Takes the end of a call.
