@@ -31,7 +31,7 @@ impl LargeValue {
         (bytes >= LARGE_BYTES && value.has_key()).then(|| LargeValue {
             address,
             bytes,
-            key: value.record_key().into(),
+            key: value.record().key().into(),
         })
     }
 }

@@ -184,13 +184,16 @@ impl KeptReplies {
 
     /// Counts the replaced values, and drops the latest replies beyond the budget. Stalled readers
     /// may keep only half of it, as this node's own clients may by default.
+    ///
+    /// A value that those clients keep too counts twice, which errs on the safe side: they are
+    /// closed by another rule, so `--max-client-memory` has its own count.
     fn bound_memory(&mut self, store: &Store, now: Now) {
         let memory = store.working_memory();
         let (mut retained, mut stalled, mut counted) = (0, 0, BTreeSet::<usize>::new());
         self.replies.retain(|_, kept| {
             let replaced: BTreeMap<usize, usize> = (kept.stored.iter())
                 .filter(|value| !counted.contains(&value.record_address()))
-                .filter(|value| !store.has_record_at(value.record_key(), value.record_address()))
+                .filter(|value| !store.has_record_at(value.record().key(), value.record_address()))
                 .map(|value| (value.record_address(), value.record_bytes()))
                 .collect();
             let bytes: usize = replaced.values().sum();

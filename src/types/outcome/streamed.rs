@@ -54,7 +54,8 @@ impl Streamed {
         self.0.len.get().is_some()
     }
 
-    /// Takes the length from a caller that has counted the bytes of an encoder.
+    /// Takes the length from a caller that has counted the bytes of an encoder. That can pause,
+    /// but is slower than [`Streamed::len`], which copies no byte and computes no checksum.
     pub fn set_len(&self, len: usize) {
         self.0.len.get_or_init(|| len);
     }

@@ -79,11 +79,6 @@ impl SharedBytes {
         self.record.is_shared()
     }
 
-    /// The key of its record.
-    pub fn record_key(&self) -> &[u8] {
-        self.record.key()
-    }
-
     /// The record that it shares.
     pub fn record(&self) -> &Record {
         &self.record
