@@ -335,3 +335,12 @@ impl Drop for KillOnDrop {
         let _ = self.0.wait();
     }
 }
+
+/// A client for commands that move much data in many steps, or wait for other clients that do.
+#[track_caller]
+pub fn patient_client(node: &Node) -> Resp {
+    let client = node.resp();
+    client.stream().set_read_timeout(Some(20 * SOON)).unwrap();
+    client.stream().set_write_timeout(Some(20 * SOON)).unwrap();
+    client
+}

@@ -7,6 +7,7 @@ use nodesync::store::slot::slot_number;
 
 use super::client::{Reply, Resp};
 use super::cluster::{Cluster, Node};
+use super::tool::limited;
 use super::{SOON, eventually};
 
 /// All slots.
@@ -48,6 +49,17 @@ impl Groups {
         let groups = Groups::start(sizes, flags);
         groups.node(1).resp().call(&["DEL", "ready"]).unwrap();
         groups.move_slots(UPPER, 2);
+        groups
+    }
+
+    /// Starts two groups of one node, each under this `ulimit -d`. Group 1 owns all slots.
+    pub fn capped(megabytes: u64, flags: &[&str]) -> Groups {
+        let mut groups = Groups::new([1, 1], flags);
+        for node in [&mut groups.first.nodes[0], &mut groups.second.nodes[0]] {
+            node.start_by(limited(&node.command(), "-d", megabytes));
+        }
+        groups.wait_until_ready();
+        groups.wait_until_owned(ALL, 1);
         groups
     }
 

@@ -1,7 +1,7 @@
 //! Search on nodes with little memory: large documents, large results and large indexes.
 
 use crate::common::client::{Reply, Resp, ask};
-use crate::common::cluster::{Cluster, Node};
+use crate::common::cluster::{Cluster, Node, patient_client};
 use crate::common::groups::{Groups, UPPER};
 use crate::common::tool::limited;
 use crate::common::{SOON, eventually, shared};
@@ -26,10 +26,7 @@ fn one_group() -> Cluster {
 }
 
 fn two_groups() -> Groups {
-    let mut groups = Groups::new([1, 1], FLAGS);
-    start_limited(&mut groups.first.nodes[0]);
-    start_limited(&mut groups.second.nodes[0]);
-    groups.wait_until_ready();
+    let groups = Groups::capped(MEGABYTES, FLAGS);
     groups.move_slots(UPPER, 2);
     groups
 }
@@ -187,13 +184,6 @@ fn read_cursor(client: &mut Resp, query: &str, clauses: &str) -> Vec<usize> {
         }
         reply = ask(client, &format!("FT.CURSOR READ docs {id}"));
     }
-}
-
-/// A client for commands of many batches. Each batch has its own `--request-timeout`.
-fn patient_client(node: &Node) -> Resp {
-    let client = node.resp();
-    client.stream().set_read_timeout(Some(20 * SOON)).unwrap();
-    client
 }
 
 /// Makes an index with this many keys of 10 KB, which are too many for one query. The vector of a

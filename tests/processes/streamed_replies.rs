@@ -5,20 +5,19 @@ use std::thread;
 
 use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::{Cluster, Node};
-use crate::common::groups::{ALL, Groups};
+use crate::common::groups::Groups;
 use crate::common::tool::limited;
 use crate::common::{SOON, eventually, shared};
 
 const MB: usize = 1_000_000;
 
 /// The node has 150 MB for data, 75 MB of working memory, and 37 MB for its clients.
-fn start(node: &mut Node) {
-    node.start_by(limited(&node.command(), "-d", 300));
-}
+const CAP_MB: u64 = 300;
 
 fn single_node(flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::new(1, flags);
-    start(&mut cluster.nodes[0]);
+    let node = &mut cluster.nodes[0];
+    node.start_by(limited(&node.command(), "-d", CAP_MB));
     cluster.wait_until_ready();
     cluster
 }
@@ -154,11 +153,7 @@ fn list_keys(thousands: usize) {
 }
 
 fn list_keys_through_groups(thousands: usize) {
-    let mut groups = Groups::new([1, 1], &["--request-timeout", "60000"]);
-    start(&mut groups.first.nodes[0]);
-    start(&mut groups.second.nodes[0]);
-    groups.wait_until_ready();
-    groups.wait_until_owned(ALL, 1);
+    let groups = Groups::capped(CAP_MB, &["--request-timeout", "60000"]);
     let names = set_keys(&mut groups.node(1).resp(), thousands);
     for group in [1, 2] {
         assert!(sorted(&ask(&mut groups.node(group).resp(), "KEYS *")) == names, "group {group}");

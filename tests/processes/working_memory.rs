@@ -7,7 +7,7 @@ use rustix::process::Signal;
 
 use crate::common::client::{Resp, ask, request};
 use crate::common::cluster::{Cluster, Node};
-use crate::common::groups::{ALL, Groups};
+use crate::common::groups::Groups;
 use crate::common::tool::limited;
 use crate::common::{SOON, eventually, shared};
 
@@ -130,11 +130,7 @@ fn restore_unpacks_no_more_than_fits() {
 #[test]
 fn long_replies_of_another_group_come_one_after_the_other() {
     let _shared = shared();
-    let mut groups = Groups::new([1, 1], &FLAGS);
-    start(&mut groups.first.nodes[0]);
-    start(&mut groups.second.nodes[0]);
-    groups.wait_until_ready();
-    groups.wait_until_owned(ALL, 1);
+    let groups = Groups::capped(CAP_MB, &FLAGS);
     let (owner, node) = (groups.node(1), groups.node(2));
     let len = fill(&mut owner.resp(), "RPUSH");
     // The owner offers responses once gossip has brought it the other group's feature level.

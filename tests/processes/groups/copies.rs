@@ -4,7 +4,6 @@ use super::{Side, ask, assert_error, expect, transaction};
 use crate::common::client::{Reply, Resp};
 use crate::common::cluster::Cluster;
 use crate::common::groups::{Groups, UPPER};
-use crate::common::tool::limited;
 use crate::common::{SOON, busy, eventually, shared};
 
 /// Adds 1,500 elements of 1 kB by RPUSH or SADD.
@@ -117,11 +116,7 @@ fn a_script_that_names_another_destination_in_each_run_copies_a_long_value_once(
 
 /// Two groups of one node, each with half of the slots and 100 MB for data.
 fn capped_groups() -> Groups {
-    let mut groups = Groups::new([1, 1], &[]);
-    for node in [&mut groups.first.nodes[0], &mut groups.second.nodes[0]] {
-        node.start_by(limited(&node.command(), "-d", 200));
-    }
-    groups.wait_until_ready();
+    let groups = Groups::capped(200, &[]);
     groups.move_slots(UPPER, 2);
     groups
 }

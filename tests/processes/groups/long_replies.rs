@@ -5,8 +5,7 @@ use std::thread;
 
 use crate::common::client::{Resp, ask, request};
 use crate::common::cluster::Node;
-use crate::common::groups::{ALL, Groups, key_in};
-use crate::common::tool::limited;
+use crate::common::groups::{Groups, key_in};
 use crate::common::{SOON, eventually, shared};
 
 /// A node has 100 MB for data, and 50 MB of working memory.
@@ -16,16 +15,9 @@ const CAP_MB: u64 = 200;
 const HUGE: u64 = 80_000_000;
 
 /// Two groups of one node. The first one owns all slots.
-fn capped_groups(io: &str, timeout_ms: &str) -> Groups {
+fn groups_with(io: &str, timeout_ms: &str) -> Groups {
     let flags = ["--io", io, "--request-timeout", timeout_ms, "--max-value-size", "100mb"];
-    let mut groups = Groups::new([1, 1], &flags);
-    for node in [&mut groups.first.nodes[0], &mut groups.second.nodes[0]] {
-        let command = limited(&node.command(), "-d", CAP_MB);
-        node.start_by(command);
-    }
-    groups.wait_until_ready();
-    groups.wait_until_owned(ALL, 1);
-    groups
+    Groups::capped(CAP_MB, &flags)
 }
 
 /// Writes the string `huge`, and returns a client of group 2 that has read the head of its reply.
@@ -63,7 +55,7 @@ fn transcript(node: &Node, hello: &str, lines: &str) -> Vec<u8> {
 #[test]
 fn streamed_replies_have_the_bytes_and_the_order_of_local_ones() {
     let _shared = shared();
-    let groups = capped_groups("threads", "60000");
+    let groups = groups_with("threads", "60000");
     let (owner, node, stalled) = (groups.node(1), groups.node(2), reader_of_huge(&groups));
     let client = &mut owner.resp();
     for word in (100..120).map(|number: u32| number.to_string().repeat(10_000)) {
@@ -89,7 +81,7 @@ fn streamed_replies_have_the_bytes_and_the_order_of_local_ones() {
 #[test]
 fn readers_of_a_huge_value_may_leave_and_are_closed_if_its_node_dies() {
     let _shared = shared();
-    let mut groups = capped_groups("poll", "5000");
+    let mut groups = groups_with("poll", "5000");
     let stalled = reader_of_huge(&groups);
     let mut readers = Vec::from_iter((0..32).map(|_| begin_huge(groups.node(2)).unwrap()));
     readers.truncate(2);
@@ -107,7 +99,7 @@ fn readers_of_a_huge_value_may_leave_and_are_closed_if_its_node_dies() {
 #[test]
 fn a_pipeline_that_alternates_between_groups_gets_a_huge_value() {
     let _shared = shared();
-    let groups = capped_groups("poll", "60000");
+    let groups = groups_with("poll", "60000");
     reader_of_huge(&groups);
     groups.move_slots(0..=99, 2);
     let near = key_in(0..=99, "near");
@@ -120,7 +112,7 @@ fn a_pipeline_that_alternates_between_groups_gets_a_huge_value() {
 #[test]
 fn a_deleted_value_counts_at_its_owner_until_its_reader_leaves() {
     let _shared = shared();
-    let groups = capped_groups("poll", "60000");
+    let groups = groups_with("poll", "60000");
     // An unfinished reply would keep `huge`, and leave no room for the next one.
     assert!(finishes_huge(&reader_of_huge(&groups)));
     let (owner, mut reader) = (&mut groups.node(1).resp(), groups.node(2).resp());
@@ -138,7 +130,7 @@ fn a_deleted_value_counts_at_its_owner_until_its_reader_leaves() {
 #[test]
 fn long_writes_through_another_group_reserve_memory_at_their_owner() {
     let _shared = shared();
-    let (groups, value) = (capped_groups("poll", "60000"), "v".repeat(5_000_000));
+    let (groups, value) = (groups_with("poll", "60000"), "v".repeat(5_000_000));
     thread::scope(|scope| {
         for mut client in (0..16).map(|_| groups.node(2).resp()) {
             let value = value.as_str();

@@ -4,9 +4,9 @@ use std::io::{BufRead, BufReader, Read};
 use std::sync::Barrier;
 use std::thread;
 
-use super::paths::{CLIENTS, cap_mb, insist, is_shortage, patient_client};
+use super::paths::{CLIENTS, cap_mb, insist, is_shortage};
 use crate::common::client::{Reply, ask, request};
-use crate::common::cluster::Node;
+use crate::common::cluster::{Node, patient_client};
 use crate::common::{SOON, eventually, long};
 
 /// So many readers take their replies to the end, or all with `NODESYNC_LONG=1`. The others hang up

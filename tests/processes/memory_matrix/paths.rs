@@ -18,7 +18,7 @@ use nodesync::values::ObjectType;
 
 use super::fill::KEY;
 use crate::common::client::{Reply, Resp, ask};
-use crate::common::cluster::{Cluster, Node};
+use crate::common::cluster::{Cluster, Node, patient_client};
 use crate::common::groups::Groups;
 use crate::common::tool::{command, limited, output_of, result_of};
 use crate::common::{SOON, eventually};
@@ -39,14 +39,6 @@ pub type Digests = BTreeMap<Vec<u8>, String>;
 /// True for the error of a request that was not done for lack of memory.
 pub fn is_shortage(error: &str) -> bool {
     error.starts_with("OOM ") || error.starts_with("TRYAGAIN ")
-}
-
-/// A client for commands that move all data, or wait for other clients that do.
-pub fn patient_client(node: &Node) -> Resp {
-    let client = node.resp();
-    client.stream().set_read_timeout(Some(10 * SOON)).unwrap();
-    client.stream().set_write_timeout(Some(10 * SOON)).unwrap();
-    client
 }
 
 /// Repeats a command while memory is short. The log may fill it until the next snapshot.
