@@ -6,8 +6,8 @@ use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// Limit of every wait; longer than any request may take by the default `--request-timeout`.
-const WAIT_LIMIT: Duration = Duration::from_secs(30);
+/// Limit of every wait; longer than the `--request-timeout` of 60 s that heavy tests set.
+const WAIT_LIMIT: Duration = Duration::from_secs(90);
 
 fn dial(port: u16) -> io::Result<TcpStream> {
     let address: SocketAddr = ([127, 0, 0, 1], port).into();

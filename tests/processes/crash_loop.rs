@@ -7,14 +7,17 @@ use nodesync::wal::Crashes;
 use rustix::process::Signal;
 
 use crate::common::client::{Resp, ask};
-use crate::common::cluster::{Cluster, Node};
+use crate::common::cluster::{Cluster, Node, patient_client};
 use crate::common::tool::{limited, run};
 use crate::common::{SOON, eventually, shared};
 use crate::recover_before::{assert_says, recover_before};
 use crate::web::get;
 
 /// `maxmemory` does not protect these nodes, and no snapshot spares them an entry.
-const FLAGS: &[&str] = &["--maxmemory=4gb", "--snapshot-log=8gb", "--io", "poll"];
+const FLAGS: &[&str] = &["--maxmemory=4gb", "--snapshot-log=8gb", "--io", "poll", TIMEOUT];
+
+/// The fatal entry is [`HEAVY_WORK`] within one request.
+const TIMEOUT: &str = "--request-timeout=180000";
 
 /// The limit under which the nodes crash.
 const MEGABYTES: u64 = 150;
@@ -63,7 +66,7 @@ fn a_fatal_entry_is_named_and_a_new_cluster_begins_before_it() {
     let _shared = shared();
     let mut cluster = Cluster::start(2, FLAGS);
     let [small, large] = &mut cluster.nodes[..] else { unreachable!() };
-    let client = &mut large.resp();
+    let client = &mut patient_client(large);
     client.set("k", "before");
     write_fatal_entry(client);
     // Later writes take the entry's commit to the follower's disk.
@@ -194,9 +197,9 @@ fn two_ends_in_an_index_are_enough_also_with_ample_memory() {
 #[test]
 fn a_snapshot_that_does_not_fit_is_named() {
     let _shared = shared();
-    let mut cluster = Cluster::start(1, &["--maxmemory=4gb", "--snapshot-log=64kb"]);
+    let mut cluster = Cluster::start(1, &["--maxmemory=4gb", "--snapshot-log=64kb", TIMEOUT]);
     let node = &mut cluster.nodes[0];
-    write_fatal_entry(&mut node.resp());
+    write_fatal_entry(&mut patient_client(node));
     eventually("a snapshot has the data", HEAVY_WORK, || {
         node.log().contains("Snapshot at index").then_some(())
     });

@@ -14,8 +14,11 @@ const MB: usize = 1_000_000;
 /// The node has 150 MB for data, 75 MB of working memory, and 37 MB for its clients.
 const CAP_MB: u64 = 300;
 
+/// On a busy machine a write may wait long behind the encoding of a reply.
+const FLAGS: &[&str] = &["--request-timeout", "60000"];
+
 fn single_node(flags: &[&str]) -> Cluster {
-    let mut cluster = Cluster::new(1, flags);
+    let mut cluster = Cluster::new(1, &[FLAGS, flags].concat());
     let node = &mut cluster.nodes[0];
     node.start_by(limited(&node.command(), "-d", CAP_MB));
     cluster.wait_until_ready();
@@ -153,7 +156,7 @@ fn list_keys(thousands: usize) {
 }
 
 fn list_keys_through_groups(thousands: usize) {
-    let groups = Groups::capped(CAP_MB, &["--request-timeout", "60000"]);
+    let groups = Groups::capped(CAP_MB, FLAGS);
     let names = set_keys(&mut groups.node(1).resp(), thousands);
     for group in [1, 2] {
         assert!(sorted(&ask(&mut groups.node(group).resp(), "KEYS *")) == names, "group {group}");

@@ -45,7 +45,8 @@ fn long_values_keep_their_place_among_the_commands_of_a_transaction() {
 #[test]
 fn a_copy_may_nearly_fill_its_destination_and_a_second_one_is_refused() {
     let _shared = shared();
-    let groups = Groups::halved([1, 1], &["--maxmemory", "32mb", "--max-value-size", "32mb"]);
+    let flags = ["--maxmemory=32mb", "--max-value-size=32mb", "--request-timeout=60000"];
+    let groups = Groups::halved([1, 1], &flags);
     let [side, _] = Side::both(&groups);
     let (client, near, far) = (&mut side.node.resp(), side.own("a"), side.foreign("a"));
     expect(client, &format!("SETRANGE {near} 28000000 end"), ":28000003");

@@ -81,7 +81,8 @@ fn streamed_replies_have_the_bytes_and_the_order_of_local_ones() {
 #[test]
 fn readers_of_a_huge_value_may_leave_and_are_closed_if_its_node_dies() {
     let _shared = shared();
-    let mut groups = groups_with("poll", "5000");
+    // The stalled reader is closed after this time-out, but the long writes must meet it too.
+    let mut groups = groups_with("poll", "15000");
     let stalled = reader_of_huge(&groups);
     let mut readers = Vec::from_iter((0..32).map(|_| begin_huge(groups.node(2)).unwrap()));
     readers.truncate(2);

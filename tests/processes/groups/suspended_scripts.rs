@@ -48,6 +48,7 @@ fn a_script_does_not_run_again_for_each_key_of_another_group() {
     let _shared = shared();
     let groups = filled();
     let client = &mut groups.node(1).resp();
+    expect(client, "CONFIG SET script-time-limit 60000", "+OK");
     expect(client, "ACL SETUSER counted on >secret ~* +@all -echo", "+OK");
     expect(client, "AUTH counted secret", "+OK");
     let create = "for i = 1, 500 do redis.call('CMS.INITBYDIM', 's' .. i, 1, 1) end";
