@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 
 use crate::node::process::files::{FileSnapshots, SnapshotFile};
-use crate::node::state::queues::SnapshotWork;
+use crate::node::state::queues::{SnapshotHold, SnapshotWork};
 use crate::node::state::shared::Shared;
 use crate::node::threading::stop::{Fatal, Stop};
 use crate::replica::Input;
@@ -30,9 +30,15 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 const REST_MAX: Duration = Duration::from_millis(20);
 
 /// Makes a snapshot durable. Returns its length in bytes.
-fn write(snapshots: &FileSnapshots, snapshot: Snapshot, stop: &Stop) -> io::Result<u64> {
+fn write(
+    snapshots: &FileSnapshots,
+    snapshot: Snapshot,
+    hold: &SnapshotHold,
+    stop: &Stop,
+) -> io::Result<u64> {
     let (mut part, meta) = (snapshots.begin()?, snapshot.meta());
-    let bytes = snapshot.write(&mut Unhurried { part: &mut part, stop, rested: Instant::now() })?;
+    let bytes =
+        snapshot.write(&mut Unhurried { part: &mut part, hold, stop, rested: Instant::now() })?;
     snapshots.finish(part, meta)?;
     Ok(bytes)
 }
@@ -41,6 +47,7 @@ fn write(snapshots: &FileSnapshots, snapshot: Snapshot, stop: &Stop) -> io::Resu
 /// the disk free. Fails when the node stops.
 struct Unhurried<'a> {
     part: &'a mut SnapshotFile,
+    hold: &'a SnapshotHold,
     stop: &'a Stop,
     /// The end of the latest rest.
     rested: Instant,
@@ -52,7 +59,10 @@ impl Write for Unhurried<'_> {
             return Err(io::Error::other("the node is stopping"));
         }
         let written = self.part.write(bytes)?;
-        thread::sleep(self.rested.elapsed().min(REST_MAX));
+        // A rest would only delay the writes that wait for this snapshot.
+        if !self.hold.is_awaited() {
+            thread::sleep(self.rested.elapsed().min(REST_MAX));
+        }
         self.rested = Instant::now();
         Ok(written)
     }
@@ -106,7 +116,7 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
     loop {
         match work.recv_timeout(LOOK_INTERVAL) {
             Ok(SnapshotWork::Write(snapshot, under_way)) => {
-                write_own(shared, *snapshot);
+                write_own(shared, *snapshot, &under_way);
                 shared.snapshots.hold_space();
                 shared.store.fold_deltas().free(&mut held);
                 drop(under_way);
@@ -145,11 +155,11 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
     }
 }
 
-fn write_own(shared: &Shared, snapshot: Snapshot) {
+fn write_own(shared: &Shared, snapshot: Snapshot, hold: &SnapshotHold) {
     let (meta, keys, started) = (snapshot.meta(), snapshot.stats().keys, shared.clock.now());
     let bytes_max = shared.store.memory() + shared.store.tombstone_memory().snapshot_bytes;
     shared.snapshots.release_space(snapshot.stats().bytes, bytes_max);
-    match write(&shared.snapshots, snapshot, &shared.stop) {
+    match write(&shared.snapshots, snapshot, hold, &shared.stop) {
         Ok(bytes) => {
             shared.core.step([Input::SnapshotTaken { meta, bytes }]);
             shared.samples.note_snapshot();
