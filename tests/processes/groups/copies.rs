@@ -62,6 +62,25 @@ fn a_copy_may_nearly_fill_its_destination_and_a_second_one_is_refused() {
     });
 }
 
+/// Otherwise a value that does not fit would drop all that have arrived before it.
+#[test]
+fn concurrent_copies_of_a_long_value_commit_one_by_one() {
+    let _shared = shared();
+    let groups = Groups::halved([1, 1], &[]);
+    let [side, _] = Side::both(&groups);
+    let (client, near) = (&mut side.node.resp(), side.own("a"));
+    add_elements(client, "RPUSH", &near);
+    let mut copiers: Vec<_> =
+        (0..6).map(|number| (side.node.resp(), side.foreign(&number.to_string()))).collect();
+    for (copier, key) in &mut copiers {
+        copier.send(&["COPY", near.as_str(), key.as_str()]).unwrap();
+    }
+    for (copier, _) in &mut copiers {
+        assert_eq!(format!("{:?}", copier.receive().unwrap()), ":1");
+    }
+    assert_eq!(ask(client, "SLOWLOG TRANSACTIONS").items().len(), copiers.len());
+}
+
 #[test]
 fn migrate_relays_the_long_values_of_another_group() {
     let _shared = shared();

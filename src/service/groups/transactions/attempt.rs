@@ -63,6 +63,18 @@ pub(super) enum Conclusion {
     Unknown(Unknown),
 }
 
+impl Conclusion {
+    /// True if the attempt may have waited for a group that is down.
+    pub fn suggests_outage(&self) -> bool {
+        match self {
+            Conclusion::Done(_) => false,
+            Conclusion::Aborted(Setback::Failed(failure)) => *failure != Failure::OUT_OF_MEMORY,
+            Conclusion::Aborted(setback) => matches!(setback, Setback::Stuck | Setback::Elsewhere),
+            Conclusion::Unknown(_) => true,
+        }
+    }
+}
+
 /// What an attempt waits for.
 enum Phase {
     Begin,

@@ -142,9 +142,14 @@ impl Coordinator {
         while let Some(number) = self.due.pop_first() {
             let Some(attempt) = self.attempts.get_mut(&number) else { continue };
             let conclusion = attempt.advance(cx, &mut self.steps);
-            if conclusion.is_some() {
+            if let Some(conclusion) = &conclusion {
                 self.steps.undecided.remove(&number);
                 self.queue.release(std::mem::take(&mut attempt.batch.reserved));
+                if !attempt.batch.successors.is_empty() {
+                    // During an outage their time-outs must not add up.
+                    let successors = attempt.batch.take_successors(cx.deadline());
+                    self.queue.push_split(successors, !conclusion.suggests_outage());
+                }
             }
             match conclusion {
                 None if attempt.is_over() => self.finishing.remove(&attempt.batch.keys),
@@ -181,7 +186,9 @@ impl Coordinator {
         match setback {
             // One request may be the cause, and must not take the others along.
             Setback::Failed(_) | Setback::Stuck | Setback::NoMemory if !batch.is_alone => {
-                return batch.split().into_iter().for_each(|alone| self.queue.push(alone));
+                // They share keys, and each conflict between them would repeat a transfer.
+                let is_serial = batch.has_long_value;
+                return self.queue.push_split(batch.split(), is_serial);
             }
             Setback::Failed(Failure::SeveralGroups) if batch.is_job_of_one_old_group(cx.hints) => {
                 return batch.hand_back(&mut self.ended);

@@ -1,6 +1,7 @@
 //! The requests that wait for an attempt. Attempts of one node on the same key would only abort
 //! each other. So a request waits while its node has an attempt on one of its keys, and all that
-//! have waited for a key then run as one transaction.
+//! have waited for a key then run as one transaction. If that transfers a long value, they run one
+//! after the other instead.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
@@ -45,6 +46,10 @@ pub(super) struct Batch {
     pub bytes: usize,
     /// True after a failure whose cause may be any of its former company.
     pub is_alone: bool,
+    /// True once an attempt has needed the transfer of a long value.
+    pub has_long_value: bool,
+    /// Its former company, which waits for the end of its next attempt.
+    pub successors: Vec<Batch>,
     pub conflicts: u32,
     attempts: u32,
     /// The number of those that have staged a part of a long value.
@@ -111,6 +116,8 @@ impl Batch {
             Setback::Elsewhere | Setback::Stuck | Setback::Failed(_) | Setback::NoMemory => 1,
         };
         self.is_alone &= !matches!(setback, Setback::Changed | Setback::Overtaken);
+        // With company it would be split again, forget its conflicts, and so never lock.
+        self.is_alone |= self.has_long_value;
         self.attempts += 1;
         self.due_at = now + retry_pause(1 + self.attempts.saturating_sub(CONFLICTS_BEFORE_LOCKS));
         // Such an attempt may have fetched and computed much in vain.
@@ -133,6 +140,14 @@ impl Batch {
     fn single(&self, (request, deadline): (u64, Now), work: Work) -> Batch {
         let Batch { attempts, staging_attempts, .. } = *self;
         Batch { attempts, staging_attempts, ..Batch::of(self.since, request, work, deadline) }
+    }
+
+    /// Takes its successors. Their wait does not count, so they get a new deadline.
+    pub fn take_successors(&mut self, deadline: Now) -> Vec<Batch> {
+        for request in self.successors.iter_mut().flat_map(|it| &mut it.requests) {
+            request.1 = deadline;
+        }
+        mem::take(&mut self.successors)
     }
 
     /// Takes out the requests whose time is over.
@@ -215,6 +230,17 @@ impl Queue {
     pub fn push(&mut self, batch: Batch) {
         self.waiting.push_back(batch);
         self.has_news = true;
+    }
+
+    /// Queues the batches of a [split](Batch::split), to run at once or one after the other.
+    pub fn push_split(&mut self, batches: Vec<Batch>, is_serial: bool) {
+        let mut batches = batches.into_iter();
+        while let Some(mut batch) = batches.next() {
+            if is_serial {
+                batch.successors = batches.by_ref().collect();
+            }
+            self.push(batch);
+        }
     }
 
     /// Queues a batch that has had an attempt, so that the later ones may join it.

@@ -20,7 +20,7 @@ use crate::service::groups::transactions::exports::{
     ValueStream, patience_ends, reserve_for_parts,
 };
 use crate::service::groups::transactions::steps::{Asker, Steps};
-use crate::service::speculation::{LongValue, ValueSource};
+use crate::service::speculation::{LongValue, ValueSource, Work};
 use crate::types::groups::{Action, Participant, ValuePart};
 use crate::types::{Failure, GroupId, Level, Outcome, Reserved};
 
@@ -70,6 +70,11 @@ impl SentPart {
 impl Attempt {
     /// Begins the transfer that the latest run needs.
     pub(super) fn begin_transfer(&mut self, cx: &mut Context<'_>, value: LongValue) -> Progress {
+        self.batch.has_long_value = true;
+        // If the value of a later command did not fit, all earlier ones would have come in vain.
+        if !self.batch.is_alone && !is_one_command(&self.speculation().works) {
+            return Err(Setback::Stuck);
+        }
         let _reserved = reserve_for_parts(cx)?;
         let reader = match &value.source {
             ValueSource::Computed(record) => {
@@ -234,6 +239,15 @@ impl Attempt {
         if self.has_staged && self.batch.staging_attempts <= UNTIMED_ATTEMPTS {
             self.batch.requests.iter_mut().for_each(|(_, deadline)| *deadline += time);
         }
+    }
+}
+
+/// True if these works are a single command, MULTI or script.
+fn is_one_command(works: &[Work]) -> bool {
+    match works {
+        [Work::Commands(commands)] => commands.len() == 1,
+        [Work::Job(job)] => job.steps.len() == 1,
+        _ => false,
     }
 }
 
