@@ -183,7 +183,9 @@ impl Batch<'_> {
             // A leader that logs no soft limit evicts while the parts come.
             all.saturating_add(self.store.reserved_bytes()) <= hard
         } else {
-            (allows_oom || room > 0) && self.fits(all)
+            // Like any write, the awaited bytes need their length again in the log. Without that
+            // room all transfers would wait for snapshots halfway, and might all time out.
+            (allows_oom || room > awaited) && self.fits(all.saturating_add(awaited))
         };
         is_admitted.then_some(room.saturating_sub((soft / FULL_MARGIN_PARTS).max(FULL_MARGIN_MIN)))
     }

@@ -375,10 +375,11 @@ impl Store {
         self.metadata.libraries.get()
     }
 
-    /// About the memory of records, scripts and metadata, and of what other groups have sent.
+    /// About the memory of records, scripts and metadata, and of what other groups have sent,
+    /// staged or prepared.
     pub fn memory(&self) -> u64 {
         let derived = self.indexes.memory() + self.key_orders.memory();
-        self.stats().memory() + derived + self.memory_beside_data()
+        self.stats().memory() + self.reserved_bytes() + derived + self.memory_beside_data()
     }
 
     /// Its memory as `maxmemory` counts it. The orders of keys give way, so no write is refused and

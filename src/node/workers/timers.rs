@@ -41,7 +41,7 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
         // an early heartbeat does no harm.
         sleep_until(shared.core.watch(Alarm::Heartbeat), stopped);
         shared.core.step_with_clock([shared.measure_store(), Input::Alarm(Alarm::Heartbeat)]);
-        let stored = shared.store.memory() + shared.store.reserved_bytes();
+        let stored = shared.store.memory();
         shared.store.working_memory().set_spare(shared.memory.spare_bytes(stored));
         shared.clients.memory.count_retained();
         shared.clients.make_room();

@@ -84,7 +84,8 @@ impl GroupSettings {
             extends: None,
             portion_records: 10_000,
             portion_bytes: 4 << 20,
-            chunk_bytes: 256 << 10,
+            // With its headers an entry must fit a block of 256 kB: the next size is 320 kB.
+            chunk_bytes: 240 << 10,
             short_value_bytes: 1 << 20,
             hold_lease: Duration::from_millis(80),
         }
@@ -108,6 +109,8 @@ pub struct Facts {
     pub write_bytes_max: u64,
     /// See [`Replica::awaited`].
     pub awaited: Index,
+    /// The last index that this node knows to be committed.
+    pub commit: Index,
 }
 
 impl Facts {
@@ -129,6 +132,7 @@ impl Facts {
             room,
             write_bytes_max: replica.write_bytes_max(),
             awaited: status.awaited,
+            commit: status.commit,
         }
     }
 }

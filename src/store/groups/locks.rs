@@ -321,7 +321,7 @@ impl Store {
         self.groups.locks.revision.load(Ordering::SeqCst)
     }
 
-    /// The bytes that the writes of prepared transactions will add to the data.
+    /// The bytes that staged values and the writes of prepared transactions will add to the data.
     #[inline]
     pub fn reserved_bytes(&self) -> u64 {
         self.groups.locks.reserved.load(Ordering::Relaxed)

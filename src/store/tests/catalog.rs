@@ -29,11 +29,11 @@ fn exec(writer: &mut Writer, commands: &[Command<'_>]) -> Outcome {
     apply(writer, Exec { watched: Vec::new(), commands: &commands }.into())
 }
 
-fn step(writer: &mut Writer, step: GroupStep) -> Outcome {
+pub(super) fn step(writer: &mut Writer, step: GroupStep) -> Outcome {
     apply(writer, Command::decode_all(&step.command()).next().unwrap().unwrap())
 }
 
-fn group(id: u64) -> Group {
+pub(super) fn group(id: u64) -> Group {
     Group { founding: Founding { id, at_ms: id }, members_epoch: 0, members: Vec::new() }
 }
 

@@ -19,6 +19,7 @@ mod optimistic;
 mod overlay;
 mod repeats;
 mod snapshot;
+mod staged;
 mod stress;
 mod threads;
 

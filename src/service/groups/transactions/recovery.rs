@@ -9,7 +9,7 @@ use crate::clock::Now;
 use crate::service::groups::calls::Context;
 use crate::store::OpenTransaction;
 use crate::types::groups::{Action, Layout, Participant, TransactionId};
-use crate::types::{Outcome, Unserved};
+use crate::types::{Index, Outcome, Unserved};
 
 /// The silence after which a leader acts. A coordinator gives three signs of life in this time.
 const SILENCE: Duration = Duration::from_millis(400);
@@ -28,6 +28,8 @@ pub(super) struct Recovery {
     seen: BTreeMap<TransactionId, (Option<u64>, Now)>,
     inquiries: BTreeMap<TransactionId, Inquiry>,
     look_at: Option<Now>,
+    /// The last index that the store had applied at the latest look.
+    applied: Index,
 }
 
 /// The steps under way for one transaction.
@@ -67,6 +69,8 @@ impl Recovery {
             |id, state| self.seen.get(&id).filter(|it| it.0 == state).map_or(now, |it| it.1);
         self.seen = current.map(|(id, state)| (id, (state, since(id, state)))).collect();
         self.look_at = (!self.seen.is_empty()).then_some(now + INTERVAL);
+        let applied = store.applied();
+        let has_paused = std::mem::replace(&mut self.applied, applied) == applied;
         if !cx.node.is_leader() {
             return;
         }
@@ -74,6 +78,10 @@ impl Recovery {
         for OpenTransaction { id, decider, peers, is_prepared, has_staged, .. } in open {
             // A transfer is dear to repeat, and should outlast an election or a slow snapshot.
             let is_in_transfer = has_staged && !is_prepared;
+            // While apply waits for a snapshot, the coordinator's renewals wait in the log.
+            if is_in_transfer && has_paused && cx.node.facts().commit > applied {
+                self.seen.entry(id).and_modify(|(_, since)| *since = now);
+            }
             if is_in_transfer && now.since(self.seen[&id].1) < cx.settings.request_timeout {
                 continue;
             }
