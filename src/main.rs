@@ -16,7 +16,7 @@ use anstream::{AutoStream, ColorChoice};
 use command_line::{Command, Wish};
 use nix::sys::signal::{SigSet, Signal};
 use nodesync::config::{Config, KEPT_SETTINGS, NodeArgs, Switch, unknown_variables};
-use nodesync::node::{Fatal, Log, LogStyle, Node, Stop, address_limit};
+use nodesync::node::{Fatal, Log, LogStyle, Node, Stop, address_limit, heap};
 use nodesync::platform::own_process::is_ignored;
 
 // mimalloc keeps blocks of one size together, so a look-up touches fewer pages, and it gives the
@@ -31,6 +31,7 @@ static SIGNALS: AtomicU32 = AtomicU32::new(0);
 
 fn main() -> ExitCode {
     restart_if_addresses_are_limited();
+    heap::prepare();
     let args = match command_line::read(std::env::args_os().collect()) {
         Ok(Wish::Node(args)) => *args,
         Ok(Wish::Command(command)) => return ExitCode::from(run_command(*command)),
@@ -83,8 +84,8 @@ fn main() -> ExitCode {
 /// Under `ulimit -v` or `-d`, replaces this process by one whose allocators reserve few addresses.
 ///
 /// mimalloc reserves 1 GB at its first call, before `main`. The C library reserves 64 MB for each
-/// thread, up to eight times for each core. Safe code can change either only by variables that are
-/// read when a program starts.
+/// thread, up to eight times for each core. Variables change both, and are read when a program
+/// starts.
 fn restart_if_addresses_are_limited() {
     // Only this variable tells that the restart is done: the C library drops its own if the program
     // has capabilities.
@@ -95,7 +96,8 @@ fn restart_if_addresses_are_limited() {
     // `ulimit -d` counts only writable addresses. An empty arena must not take the last of them:
     // no thread could start any more, not even for a peer.
     let commit_on_use = ("MIMALLOC_ARENA_EAGER_COMMIT", "0");
-    let error = restart(&[(RESERVE, "64MiB"), commit_on_use, ("MALLOC_ARENA_MAX", "1")]);
+    let reserve = heap::arena_reserve();
+    let error = restart(&[(RESERVE, &reserve), commit_on_use, ("MALLOC_ARENA_MAX", "1")]);
     eprintln!("nodesync: cannot restart with smaller reservations of addresses: {error}");
 }
 

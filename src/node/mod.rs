@@ -137,6 +137,8 @@ use lifecycle::{maintenance, recovery, startup};
 use links::contacts::Sign;
 #[doc(hidden)] // For the program of this crate.
 pub use process::address_space::limit as address_limit;
+#[doc(hidden)] // For the program of this crate.
+pub use process::heap;
 use process::logging;
 pub use process::logging::{Log, LogStyle};
 pub use process::memory::MemoryLimits;

@@ -39,6 +39,28 @@ fn threads(node: &Node) -> usize {
     fs::read_dir(format!("/proc/{}/task", node.pid())).unwrap().count()
 }
 
+/// The addresses that count against `ulimit -d`.
+fn data_kb(node: &Node) -> u64 {
+    let status = fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
+    let mut words = status.split_whitespace().skip_while(|word| *word != "VmData:");
+    words.nth(1).unwrap().parse().unwrap()
+}
+
+#[test]
+fn deleted_data_stops_counting_against_the_limit() {
+    let _shared = shared();
+    let cluster = start_limited("-d", 300, &[]);
+    let node = &cluster.nodes[0];
+    let (client, empty_kb) = (&mut node.resp(), data_kb(node));
+    for key in 0..25 {
+        assert_eq!(ask(client, &format!("SETRANGE {key} 4000000 x")).error(), None);
+    }
+    assert!(data_kb(node) > empty_kb + 90_000);
+    assert!(ask(client, "FLUSHALL").is_ok());
+    let is_free = || (data_kb(node) < empty_kb + 30_000).then_some(());
+    eventually("the addresses are free", SOON, is_free);
+}
+
 #[test]
 fn data_fills_the_chosen_maxmemory_before_the_addresses() {
     let _shared = shared();
@@ -141,18 +163,16 @@ fn a_member_joins_a_node_that_has_no_addresses_for_its_threads() {
     let _shared = shared();
     let mut cluster = Cluster::growing(2, &["--io", "poll"]);
     let node = &mut cluster.nodes[0];
-    node.start_by(limited(&node.command(), "-d", 600));
+    node.start_by(limited(&node.command(), "-d", 2_000));
     node.wait_until_ready();
-    // The allocator keeps the addresses of this script, so only stacks are refused later.
+    // Under so high a limit the allocator keeps this script's addresses: only stacks fail later.
     let script = "local s, t = ('x'):rep(1e4), {} for i = 1, 1e4 do t[i] = s .. i end";
     let client = &mut node.resp();
     assert!(ask(client, "CONFIG SET script-time-limit 60000").is_ok());
     assert_eq!(client.call(&["EVAL", script, "0"]).unwrap(), Reply::Nil);
     client.set("kept", "v");
-    let status = fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
-    let used_kb = status.split_whitespace().skip_while(|word| *word != "VmData:").nth(1).unwrap();
     // That leaves room for the thread that takes the request to join.
-    let limit = (used_kb.parse::<u64>().unwrap() + 1_500) << 10;
+    let limit = (data_kb(node) + 1_500) << 10;
     let flags = [format!("--pid={}", node.pid()), format!("--data={limit}")];
     assert!(Command::new("prlimit").args(flags).status().unwrap().success());
     cluster.nodes[1].start();

@@ -5,6 +5,8 @@
 //! address is left, the process aborts. So the node plans with less than the limit. `main.rs` keeps
 //! the allocators from reserving most of it in advance.
 
+use std::sync::LazyLock;
+
 use rustix::process::{Resource, getrlimit};
 
 /// The addresses of the program, its libraries and the stacks of the dedicated threads.
@@ -28,6 +30,12 @@ const THREADS_MIN: usize = 96;
 /// The lower one of both limits, in bytes.
 pub fn limit() -> Option<u64> {
     [Resource::As, Resource::Data].into_iter().filter_map(|it| getrlimit(it).current).min()
+}
+
+/// True if the process has started with one of the limits.
+pub fn is_limited() -> bool {
+    static IS_LIMITED: LazyLock<bool> = LazyLock::new(|| limit().is_some());
+    *IS_LIMITED
 }
 
 /// The memory that the process can use under `ulimit -v`, in bytes.

@@ -3,6 +3,7 @@
 //! | file | idea |
 //! |---|---|
 //! | `address_space` | what fits under `ulimit -v` and `ulimit -d` |
+//! | `heap` | a heap whose freed pages stop counting against `ulimit -d` |
 //! | `memory` | the memory that the process may use, and the limits of data and clients |
 //! | `files` | the types of the log and the snapshots on the file system |
 //! | `logging` | the lines of the log, and the thread that writes them to standard error |
@@ -11,6 +12,7 @@
 
 pub mod address_space;
 pub mod files;
+pub mod heap;
 pub mod log_limiter;
 pub mod logging;
 pub mod memory;

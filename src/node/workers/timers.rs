@@ -89,10 +89,10 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
     }
 }
 
-/// Under `ulimit` the allocator keeps the addresses of its peak, and may leave none for a stack.
+/// Under `ulimit` the allocator may keep the addresses of its peak, and leave none for a stack.
 /// A restart frees them, and starts the threads of all links first.
 fn stop_for_lack_of_thread(shared: &Shared, fatal: Fatal) {
-    if address_space::limit().is_some() {
+    if address_space::is_limited() {
         shared.stop.restart(fatal);
     } else {
         shared.stop.fail(fatal);
