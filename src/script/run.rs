@@ -125,7 +125,7 @@ impl Run {
 
     /// Lets a heap of `used` bytes grow up to its limit, but by no more than one known block.
     ///
-    /// Under `ulimit` freed memory still counts, and may lie in pieces that are too short. `mlua`
+    /// Under `ulimit` freed memory may still count, and lie in pieces that are too short. `mlua`
     /// ends the process if an allocation within its limit fails.
     fn enforce_limit(&self, lua: &Lua, used: usize) -> Result<()> {
         let limit = self.limit_bytes.get().min(used.saturating_add(self.block_bytes.get()));
@@ -289,21 +289,17 @@ pub struct Meter<'a> {
     shares_bound: bool,
     outside: Outside,
     reserved_bytes: usize,
-    /// The longest string that it has copied.
-    longest_bytes: usize,
 }
 
 impl<'a> Meter<'a> {
     /// Starts with the room that the heap leaves.
     pub fn new(lua: &'a Lua, run: &'a Run) -> Self {
-        let (outside, reserved_bytes, longest_bytes) = Default::default();
-        Meter { lua, run, shares_bound: true, outside, reserved_bytes, longest_bytes }
+        Meter { lua, run, shares_bound: true, outside: Outside::default(), reserved_bytes: 0 }
     }
 
     /// Starts with a bound of its own: a script must be able to return all that it can hold.
     pub fn for_result(lua: &'a Lua, run: &'a Run) -> Self {
-        let (outside, reserved_bytes, longest_bytes) = Default::default();
-        Meter { lua, run, shares_bound: false, outside, reserved_bytes, longest_bytes }
+        Meter { lua, run, shares_bound: false, outside: Outside::default(), reserved_bytes: 0 }
     }
 
     /// Holds the `bytes` of a command's reply while it is converted.
@@ -340,9 +336,8 @@ impl<'a> Meter<'a> {
 
     /// Copies a string of a result.
     pub fn copy(&mut self, bytes: &[u8]) -> Result<Vec<u8>> {
-        // The strings become a reply one by one, so only the longest needs room for that copy.
-        self.outside.uncopied += bytes.len().min(self.longest_bytes);
-        self.longest_bytes = self.longest_bytes.max(bytes.len());
+        // The strings become a reply one by one, when Lua has freed its own.
+        self.outside.uncopied += bytes.len();
         let mut copy = Vec::new();
         self.append(&mut copy, bytes)?;
         Ok(copy)

@@ -99,14 +99,19 @@ impl WorkingMemory {
         self.max().saturating_add(self.spare())
     }
 
-    /// With this many bytes a request counts as alone. A query or a slow client may keep the rest.
+    /// No request waits for this many bytes, because a query or a slow client may keep them.
+    pub fn negligible_bytes(&self) -> usize {
+        self.max() / 16
+    }
+
+    /// With this many bytes a request counts as alone.
     pub fn nearly_all(&self) -> usize {
-        self.max() - self.max() / 16
+        self.max() - self.negligible_bytes()
     }
 
     /// True if a request that holds this many bytes gains next to nothing by waiting for others.
     pub fn is_alone(&self, own_bytes: usize) -> bool {
-        self.used().saturating_sub(own_bytes) <= self.max() - self.nearly_all()
+        self.used().saturating_sub(own_bytes) <= self.negligible_bytes()
     }
 
     /// The longest response between groups. Its caller holds it twice: as bytes, and decoded.

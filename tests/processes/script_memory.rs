@@ -1,4 +1,4 @@
-//! Scripts at a node under `ulimit -d`: they wait for working memory or fail, and the node lives.
+//! Scripts at a node under `ulimit`: they wait for working memory or fail, and the node lives.
 
 use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::Cluster;
@@ -8,21 +8,35 @@ use crate::common::{SOON, eventually, shared};
 /// Makes a string of 10 kB, and a table.
 const START: &str = "local s, t = ('x'):rep(1e4), {}";
 
-/// A node with 50 MB of working memory, whose list of 40 MB leaves nothing to spare.
-fn filled_node() -> Cluster {
+fn empty_node(option: &str, megabytes: u64) -> Cluster {
     let mut cluster = Cluster::new(1, &["--request-timeout", "60000", "--max-client-memory", "0"]);
     let node = &mut cluster.nodes[0];
-    node.start_by(limited(&node.command(), "-d", 200));
+    node.start_by(limited(&node.command(), option, megabytes));
     cluster.wait_until_ready();
+    assert!(ask(&mut cluster.nodes[0].resp(), "CONFIG SET script-time-limit 60000").is_ok());
+    cluster
+}
+
+/// A node whose list of 40 MB leaves less than 100 MB for a script.
+fn filled_node() -> Cluster {
+    filled(empty_node("-d", 200))
+}
+
+fn filled(cluster: Cluster) -> Cluster {
     let client = &mut cluster.nodes[0].resp();
-    assert!(ask(client, "CONFIG SET script-time-limit 60000").is_ok());
     for _ in 0..40 {
         assert_eq!(eval(client, "for _ = 1, 100 do redis.call('RPUSH', 'l', s) end"), Reply::Nil);
     }
-    eventually("the node has measured its data", SOON, || {
-        eval(client, "return #s:rep(12000)").error()?.contains("the 43 MB").then_some(())
-    });
+    let mut has_short_log = || client.info("used_memory_log").parse::<u64>().unwrap() < 4_000_000;
+    eventually("the log is compacted", SOON, || has_short_log().then_some(()));
     cluster
+}
+
+/// The memory that a script can get now.
+fn granted_megabytes(client: &mut Resp) -> usize {
+    let reply = eval(client, "return #s:rep(12000)");
+    let number = reply.error().and_then(|error| error.split(' ').find_map(|it| it.parse().ok()));
+    number.unwrap_or_else(|| panic!("{reply:?}"))
 }
 
 fn eval(client: &mut Resp, body: &str) -> Reply {
@@ -37,7 +51,7 @@ fn a_script_that_exceeds_the_working_memory_does_nothing() {
     let client = &mut cluster.nodes[0].resp();
     let keys = ask(client, "DBSIZE");
     for body in [
-        "return s:rep(3500)",
+        "return s:rep(6000)",
         "for i = 1, 12000 do t[i] = s .. i end",
         "for i = 1, 12000 do t[i] = s end return t",
         "for i = 1, 6000 do t[i] = s end pcall(cmsgpack.pack, t)",
@@ -62,12 +76,25 @@ fn a_script_that_exceeds_the_working_memory_does_nothing() {
 }
 
 #[test]
+fn a_script_may_use_the_memory_that_an_empty_node_has_free() {
+    let _shared = shared();
+    let cluster = empty_node("-d", 300);
+    let client = &mut cluster.nodes[0].resp();
+    let list = eval(client, "for i = 1, 8500 do t[i] = s .. i end return t");
+    assert_eq!(list.error(), None);
+    assert_eq!(list.items().len(), 8_500);
+    // The addresses of those short strings serve again for a long one.
+    eventually("the list is freed", SOON, || (client.info("working_memory") == "0").then_some(()));
+    assert_eq!(eval(client, "return s:rep(8500)").error(), None);
+}
+
+#[test]
 fn ever_longer_strings_are_joined_or_refused() {
     let _shared = shared();
     let cluster = filled_node();
     let client = &mut cluster.nodes[0].resp();
-    // No freed block is long enough for the next string, so the free addresses run out.
-    for count in (200..480).step_by(30) {
+    // No freed block is long enough for the next string.
+    for count in (200..1_500).step_by(150) {
         let reply = eval(client, &format!("s = s:rep({count}) return #(s{})", " .. s".repeat(7)));
         let is_refused = reply.error().is_some_and(|error| error.starts_with("OOM the script"));
         assert!(is_refused || reply.number() == Some(count * 80_000), "{count}: {reply:?}");
@@ -80,14 +107,18 @@ fn a_script_waits_for_the_memory_of_an_unread_reply_and_blocks_no_other_one() {
     let _shared = shared();
     let cluster = filled_node();
     let [mut slow, mut waiting, mut other] = [(); 3].map(|()| cluster.nodes[0].resp());
-    slow.send(&["EVAL", &format!("{START} redis.call('SET', 'k', 0) return s:rep(1400)"), "0"])
-        .unwrap();
+    // The reply takes about a third of the memory, and the second script needs three quarters.
+    let granted = granted_megabytes(&mut other);
+    let (held, needed) = (granted * 35, granted * 78);
+    let body = format!("redis.call('SET', 'k', 0) return s:rep({held})");
+    slow.send(&["EVAL", &format!("{START} {body}"), "0"]).unwrap();
     slow.stream().peek(&mut [0]).unwrap();
     eventually("the unread reply counts", SOON, || {
-        (other.info("working_memory").parse::<u64>().unwrap() > 13_000_000).then_some(())
+        (other.info("working_memory").parse::<usize>().unwrap() > held * 9_000).then_some(())
     });
-    let body = "redis.log(3, 'begun') redis.call('INCR', 'k') for i = 1, 3600 do t[i] = s .. i end";
-    waiting.send(&["EVAL", &format!("{START} {body}"), "0"]).unwrap();
+    let body = "redis.log(3, 'begun') redis.call('INCR', 'k')";
+    let script = format!("{START} {body} for i = 1, {needed} do t[i] = s .. i end");
+    waiting.send(&["EVAL", &script, "0"]).unwrap();
     let has_begun = || cluster.nodes[0].log().contains("says: begun").then_some(());
     eventually("the script has begun", SOON, has_begun);
     assert_eq!(eval(&mut other, "return redis.call('GET', 'k')"), *"0");
@@ -99,7 +130,7 @@ fn a_script_waits_for_the_memory_of_an_unread_reply_and_blocks_no_other_one() {
 #[test]
 fn ever_longer_strings_do_not_end_a_node_whose_free_memory_lies_in_pieces() {
     let _shared = shared();
-    let cluster = filled_node();
+    let cluster = filled(empty_node("-v", 370));
     let client = &mut cluster.nodes[0].resp();
     for count in (1_000..=7_000).step_by(500) {
         let reply = eval(client, &format!("return s:rep({count})"));

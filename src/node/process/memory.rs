@@ -12,12 +12,11 @@
 //! rest of the process's memory is for what no bound counts: frames on their way to peers,
 //! snapshots that are written or installed, the allocator's gaps.
 
-use std::sync::LazyLock;
-
-use super::address_space;
+use super::{address_space, heap};
 use crate::config::Config;
 use crate::platform::machine;
 use crate::platform::own_process::{data_bytes, resident_bytes};
+use crate::service::Headroom;
 
 /// By default data may take the process's memory divided by this, …
 const DATA_SHARE: u64 = 2;
@@ -33,6 +32,9 @@ const QUERY_PARTS: usize = 8;
 
 /// About the memory of a node without data.
 const EMPTY_BYTES: u64 = 64 << 20;
+
+/// The headroom leaves this much for the other threads, which allocate meanwhile.
+const MARGIN_BYTES: usize = 8 << 20;
 
 /// Writes on their way may take the memory for data divided by this.
 const IN_FLIGHT_PARTS: usize = 8;
@@ -99,14 +101,16 @@ impl MemoryLimits {
         (self.clients_max() / 256).clamp(128 << 10, 1 << 20)
     }
 
-    /// The addresses that `ulimit` leaves for one new block; `usize::MAX` without such a limit.
-    pub fn free_addresses(&self) -> usize {
-        static IS_LIMITED: LazyLock<bool> = LazyLock::new(|| address_space::limit().is_some());
-        if !*IS_LIMITED {
-            return usize::MAX;
+    /// The memory that the process can still get, if it has `used` bytes now.
+    pub fn headroom(&self, used: u64) -> Headroom {
+        let free = usize::try_from(self.process.saturating_sub(used)).unwrap_or(usize::MAX);
+        let at_least = free.saturating_sub(MARGIN_BYTES);
+        if heap::is_exact() {
+            return Headroom { at_least, at_most: at_least, block: at_least };
         }
-        // The allocator rounds a long block up, and other threads allocate meanwhile.
-        (self.process.saturating_sub(data_bytes()) / 4 * 3) as usize
+        // The allocator rounds a long block up.
+        let block = if address_space::is_limited() { free / 4 * 3 } else { usize::MAX };
+        Headroom { at_least, at_most: usize::MAX, block }
     }
 
     /// The bound on the clients' memory, `usize::MAX` for none.
@@ -130,7 +134,7 @@ fn process_bytes() -> u64 {
 /// The bytes of this process that count against its limit: addresses under `ulimit -v` and `-d`,
 /// else resident memory. 0 if the system does not report them.
 pub fn process_used_bytes() -> u64 {
-    if address_space::limit().is_some() { data_bytes() } else { resident_bytes() }
+    if address_space::is_limited() { data_bytes() } else { resident_bytes() }
 }
 
 /// The memory of a node by its use, in bytes.

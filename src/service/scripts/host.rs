@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::memory::{RoundMemory, SMALL_BYTES};
+use super::memory::{Headroom, RoundMemory, SMALL_BYTES};
 use crate::clock::Now;
 use crate::commands::{Command, Scripted};
 use crate::protocol::{
@@ -76,9 +76,14 @@ pub trait ScriptNode {
         None
     }
 
-    /// The addresses that `ulimit` leaves for new blocks, in bytes.
-    fn free_addresses(&self) -> usize {
-        usize::MAX
+    /// Measures the memory that the process can still get. That takes some microseconds.
+    fn headroom(&self) -> Headroom {
+        Headroom::default()
+    }
+
+    /// True under `ulimit`, where a single allocation can fail.
+    fn has_address_limit(&self) -> bool {
+        false
     }
 
     /// Reports that a task begins, or with `None` that it ends. Only in between can it be killed.
@@ -178,8 +183,6 @@ pub(super) struct Workspace {
     pub memory: RoundMemory,
     /// The memory of the running script in the interpreter.
     lua_bytes: usize,
-    /// The latest [`ScriptNode::free_addresses`]. Asking for each short script would be slow.
-    free_addresses: usize,
     busy: Vec<Busy>,
     time_limit: Duration,
     /// The work of the job. Every replica repeats its writes in one entry.
@@ -227,13 +230,16 @@ impl Workspace {
         let (result_bytes, slice_end, read, time, interrupted) = Default::default();
         let (time_limit, is_fresh) = (node.time_limit(), false);
         let quarter = node.maxmemory().map_or(usize::MAX, |bytes| bytes / 4);
+        let mut memory = RoundMemory::default();
+        if node.has_address_limit() {
+            memory.note(node.headroom(), 0);
+        }
         Workspace {
-            free_addresses: node.free_addresses(),
             node,
             transaction,
             result_bytes,
             memory_limit: quarter.clamp(MEMORY_LIMIT_MIN, MEMORY_LIMIT_MAX),
-            memory: RoundMemory::default(),
+            memory,
             lua_bytes: 0,
             busy,
             time_limit,
@@ -451,10 +457,12 @@ impl Workspace {
     /// Takes the memory of the running script. Returns the most that the script may hold now.
     fn reserve_for_lua(&mut self, lua_bytes: usize) -> usize {
         let working_bytes = self.working_bytes();
-        if lua_bytes != self.lua_bytes {
-            (self.lua_bytes, self.free_addresses) = (lua_bytes, self.node.free_addresses());
+        let needed = working_bytes + lua_bytes;
+        self.lua_bytes = lua_bytes;
+        if self.memory.wants_headroom(needed) {
+            self.memory.note(self.node.headroom(), needed);
         }
-        self.memory.resize(self.transaction.store().working_memory(), working_bytes + lua_bytes);
+        self.memory.resize(self.transaction.store().working_memory(), needed);
         self.memory.granted.saturating_sub(working_bytes)
     }
 
@@ -637,7 +645,7 @@ impl Host for ScriptHost {
     }
 
     fn free_addresses(&self) -> usize {
-        self.workspace.free_addresses
+        self.workspace.memory.headroom.block
     }
 
     fn try_call(&mut self, words: &[&[u8]], is_resp3: bool) -> Result<Option<Vec<u8>>, Stopped> {

@@ -2,6 +2,9 @@
 //!
 //! The need of a script is unknown until it ends, so its reservation grows while it runs. A script
 //! that finds no room is interrupted, and gives everything back before it waits.
+//!
+//! The budget is a plan. A round that is not small also measures the [`Headroom`] of the process:
+//! it may take what is certainly free, and never takes what certainly is not.
 
 use std::sync::Arc;
 
@@ -10,8 +13,28 @@ use crate::types::{REQUEST_COPIES, Reserved, WorkingMemory};
 /// A round always gets this much, and reserves nothing for it. One round runs at a time.
 pub(super) const SMALL_BYTES: usize = 2 << 20;
 
-/// The budget divided by this is left for the allocator's gaps, which Lua does not count.
+/// The memory divided by this is left for the allocator's gaps, which Lua does not count.
 const GAP_PARTS: usize = 8;
+
+/// The headroom is measured again when the need has changed by this much.
+const MEASURE_STEP_BYTES: usize = 256 << 10;
+
+/// The bytes that a process can still get. The default knows nothing.
+#[derive(Clone, Copy, Debug)]
+pub struct Headroom {
+    /// These are certain.
+    pub at_least: usize,
+    /// This is higher if the allocator may hold freed memory.
+    pub at_most: usize,
+    /// The longest new block.
+    pub block: usize,
+}
+
+impl Default for Headroom {
+    fn default() -> Headroom {
+        Headroom { at_least: 0, at_most: usize::MAX, block: usize::MAX }
+    }
+}
 
 /// The reservation of a round.
 #[derive(Default)]
@@ -26,17 +49,44 @@ pub(super) struct RoundMemory {
     pub granted: usize,
     /// … and the bytes that other requests held.
     held_by_others: usize,
+    /// The round's first measurement, …
+    first_headroom: Option<Headroom>,
+    /// … its latest one, …
+    pub headroom: Headroom,
+    /// … and its need at that time.
+    measured_need: usize,
 }
 
 impl RoundMemory {
+    /// True if the headroom must be measured before the round takes this size.
+    pub fn wants_headroom(&self, needed: usize) -> bool {
+        needed.max(self.measured_need) > SMALL_BYTES
+            && needed.abs_diff(self.measured_need) >= MEASURE_STEP_BYTES
+    }
+
+    /// Takes a measurement from the time when the round has `needed` bytes.
+    pub fn note(&mut self, headroom: Headroom, needed: usize) {
+        self.first_headroom.get_or_insert(headroom);
+        (self.headroom, self.measured_need) = (headroom, needed);
+    }
+
     /// Sets the reservation to `needed` bytes. If they do not fit, it keeps its size.
     pub fn resize(&mut self, memory: &Arc<WorkingMemory>, needed: usize) {
         let own = self.reserved.as_ref().map_or(0, Reserved::bytes);
         self.held_by_others = memory.used().saturating_sub(own + self.request_bytes);
         // The round counts the request's copy in the log itself.
         let taken = self.held_by_others + self.request_bytes - self.request_bytes / REQUEST_COPIES;
-        let budget = memory.max() - memory.max() / GAP_PARTS;
-        let free = budget.saturating_add(memory.spare()).saturating_sub(taken);
+        let budget = without_gaps(memory.max()).saturating_add(memory.spare());
+        let mut free = budget.saturating_sub(taken);
+        if let Some(first) = self.first_headroom {
+            let certain = without_gaps(first.at_least).saturating_sub(self.held_by_others);
+            // Other threads may have taken memory since the first measurement.
+            let left = match self.headroom.at_most {
+                0 => 0,
+                bytes => self.measured_need.saturating_add(bytes),
+            };
+            free = free.max(certain).min(without_gaps(first.at_most)).min(left);
+        }
         (self.needed, self.granted) = (needed, free.max(own).max(SMALL_BYTES));
         if needed <= SMALL_BYTES {
             self.reserved = None;
@@ -58,7 +108,40 @@ impl RoundMemory {
     /// After a shortage: another run makes sense once other requests hold at most this many bytes.
     /// `None` if the round was alone. Halving keeps the runs of a script few.
     pub fn retry_at(&self, memory: &WorkingMemory) -> Option<usize> {
-        let negligible = memory.max() - memory.nearly_all();
+        let negligible = memory.negligible_bytes();
         (self.held_by_others > negligible).then_some(negligible.max(self.held_by_others / 2))
+    }
+}
+
+fn without_gaps(bytes: usize) -> usize {
+    bytes - bytes / GAP_PARTS
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MB: usize = 1 << 20;
+
+    #[test]
+    fn the_measured_headroom_overrules_the_budget_where_it_is_certain() {
+        let memory = Arc::<WorkingMemory>::default();
+        memory.set_max(80 * MB);
+        let exactly = |mb| Headroom { at_least: mb * MB, at_most: mb * MB, block: mb * MB };
+        let at_least = |mb| Headroom { at_least: mb * MB, ..Headroom::default() };
+        let granted = |first, latest| {
+            let mut round = RoundMemory::default();
+            round.note(first, 0);
+            round.note(latest, 10 * MB);
+            round.resize(&memory, 10 * MB);
+            round.granted / MB
+        };
+        assert_eq!(granted(at_least(16), at_least(0)), 70);
+        assert_eq!(granted(at_least(160), at_least(150)), 140);
+        assert_eq!(granted(exactly(16), exactly(6)), 14);
+        assert_eq!(granted(exactly(160), exactly(5)), 15);
+        assert_eq!(granted(exactly(160), exactly(0)), SMALL_BYTES / MB);
+        let _other = memory.count(40 * MB);
+        assert_eq!(granted(exactly(160), exactly(150)), 100);
     }
 }

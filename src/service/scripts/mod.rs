@@ -51,6 +51,7 @@ mod round;
 mod speculator;
 
 pub use host::{ScriptNode, Task};
+pub use memory::Headroom;
 
 use std::collections::VecDeque;
 use std::mem;
