@@ -37,7 +37,10 @@ impl PackedNames {
     pub fn push(&mut self, name: &[u8], memory: &WorkingMemory) -> Result<(), Rejected> {
         let (list, reserved_bytes) = (self.list.as_ref(), self.reserved.bytes());
         let (count, bytes) = (list.count(), list.weight() + name.len());
-        if !self.reserved.grow(bytes.saturating_sub(reserved_bytes)) {
+        let more = bytes.saturating_sub(reserved_bytes);
+        if bytes <= memory.max() && more < memory.free_for_listings() {
+            self.reserved.resize(reserved_bytes + more);
+        } else if !self.reserved.grow(more) {
             return Err(if bytes < memory.nearly_all() {
                 Rejected::Busy
             } else {
@@ -58,5 +61,27 @@ impl PackedNames {
             None => names,
         };
         (outcome, self.reserved)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn listings_share_some_room_beside_a_computation_that_has_the_whole_budget() {
+        let memory = Arc::<WorkingMemory>::default();
+        memory.set_max(8 << 20);
+        let list = |kilobytes: usize| {
+            let mut names = PackedNames::new(&memory);
+            let pushed = (0..kilobytes).try_for_each(|_| names.push(&[b'k'; 1_000], &memory));
+            pushed.map(|()| names)
+        };
+        assert_eq!(list(8_500).err(), Some(Rejected::OutOfMemory));
+        let _computation = memory.reserve(8 << 20).unwrap();
+        let _first = list(600).unwrap();
+        assert_eq!(list(600).err(), Some(Rejected::Busy));
+        memory.set_spare(1 << 20);
+        assert_eq!(list(600).err(), None);
     }
 }

@@ -5,7 +5,7 @@
 //! | a read that computes, such as SUNION | before it runs | waits |
 //! | a long reply that is a copy, such as HGET's | until its client has it | waits |
 //! | such a reply beside writes | the same | [`ReplyBudget`](super::ReplyBudget) |
-//! | the names of KEYS | as they are found | fails |
+//! | the names of KEYS | as they are found | exceeds the budget a little, then fails |
 //! | a replaced value that an unread reply keeps | until its clients have it | counts anyway |
 //! | RESTORE | while it decodes | fails |
 //! | a long response between groups | at both nodes, before it travels | waits |
@@ -31,6 +31,9 @@ const SMALL_PARTS: usize = 128;
 
 /// A computation that is not small first tries the budget divided by this.
 const SHARE_PARTS: usize = 8;
+
+/// The names of all listings may exceed the budget by the budget divided by this.
+const LISTING_PARTS: usize = 8;
 
 /// Reservations count in whole steps of this size, so most growth touches no shared counter.
 const STEP_BYTES: usize = 64 << 10;
@@ -138,6 +141,13 @@ impl WorkingMemory {
     /// The bytes that are not reserved, with the [spare](WorkingMemory::spare) memory.
     pub fn free_with_spare(&self) -> usize {
         self.max_with_spare().saturating_sub(self.used())
+    }
+
+    /// The bytes that the names of KEYS and SCAN may still take. A listing cannot wait, and one
+    /// [computation](WorkingMemory::compute) may reserve the whole budget, so they may exceed it.
+    pub fn free_for_listings(&self) -> usize {
+        let limit = self.max_with_spare().saturating_add(self.max() / LISTING_PARTS);
+        limit.saturating_sub(self.used())
     }
 
     /// The most bytes that were ever reserved at once.

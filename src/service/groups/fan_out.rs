@@ -475,7 +475,7 @@ impl FanOut {
         }
         let (bytes, limit) = (share.copied_bytes(), memory.max_with_spare());
         let own = bytes + self.listed_bytes();
-        if own <= memory.small_bytes() || memory.used() + bytes <= limit {
+        if own <= memory.small_bytes() || own <= limit && bytes <= memory.free_for_listings() {
             self.reserved.push(memory.count(bytes));
             return share;
         }
