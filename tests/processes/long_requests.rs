@@ -106,6 +106,14 @@ fn a_request_that_can_never_fit_is_refused_before_it_is_read() {
 }
 
 #[test]
+fn a_request_with_a_million_arguments_fits_beside_the_data() {
+    let _shared = shared();
+    let cluster = cluster_with(1, 110, &[]);
+    let push = request(&[vec!["RPUSH", "list"], vec!["item"; 1_000_000]].concat());
+    assert_eq!(errors(&mut cluster.nodes[0].resp(), &push), [""; 0]);
+}
+
+#[test]
 fn a_client_that_stalls_in_a_long_request_blocks_nobody() {
     let _shared = shared();
     let cluster = cluster_with(1, 0, &[]);

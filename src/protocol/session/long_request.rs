@@ -68,7 +68,7 @@ impl Session {
         }
         let memory = &self.conn.server_info.limits.working_memory;
         let small_bytes = memory.small_bytes();
-        let bytes_max = memory.max_with_spare();
+        let bytes_max = memory.request_memory_max();
         let is_long = self.arrived_len().min(self.known_len()) >= STEP_BYTES
             && self.request_memory() > small_bytes;
         if self.long.admitted_len > 0 && (self.long.permit.is_none() || !is_long) {
