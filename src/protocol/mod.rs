@@ -110,6 +110,7 @@ pub use connection::topics::Listening;
 pub use connection::tracking::{Choice, RunKeys, Tracking};
 pub use framing::Protocol;
 pub use framing::inline::split_words;
+pub use framing::input::READ_BYTES;
 pub use framing::output::Output;
 pub use framing::push::Push;
 pub use framing::windows::WindowWriter;

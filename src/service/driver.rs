@@ -220,6 +220,16 @@ impl SessionDriver {
         self.session.filled(len);
     }
 
+    /// The number of received bytes that no request has consumed yet.
+    pub fn input_len(&self) -> usize {
+        self.session.input_len()
+    }
+
+    /// Frees the received bytes of a client that is closed once its request is answered.
+    pub fn drop_input(&mut self) {
+        self.session.drop_input();
+    }
+
     /// Makes the session choose its protocol by the bytes that it has.
     pub fn stop_reading_ahead(&mut self) {
         self.session.stop_reading_ahead();

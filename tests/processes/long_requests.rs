@@ -1,5 +1,6 @@
 //! Long requests at nodes under `ulimit -d`: they take turns or are refused, and no node ends.
 
+use std::sync::Barrier;
 use std::thread;
 
 use crate::common::client::{Resp, ask, request};
@@ -172,4 +173,28 @@ fn many_pipelines_of_shorter_values_fit_beside_the_data() {
     let errors = send_together(&cluster, 64, &[set(50_000).repeat(40)]);
     assert!(errors.iter().all(|error| error.starts_with("OOM ")), "{errors:?}");
     expect_restart(&mut cluster, 50_000);
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn hundreds_of_writers_beyond_the_clients_memory_do_not_end_a_full_node() {
+    let _shared = shared();
+    for requests in [set(150_000).repeat(3), set(500_000), set(2_000).repeat(250)] {
+        let cluster = cluster_with(1, 135, &[]);
+        let (node, requests) = (&cluster.nodes[0], &[requests, request(&["QUIT"])].concat());
+        let clients: Vec<Resp> = (0..400).map(|_| node.resp()).collect();
+        let start = &Barrier::new(clients.len());
+        thread::scope(|scope| {
+            for mut client in clients {
+                scope.spawn(move || {
+                    start.wait();
+                    // The node may close this client at any point.
+                    let _ = client.send_bytes(requests);
+                    while client.receive().is_ok() {}
+                });
+            }
+        });
+        assert_eq!(ask(&mut node.resp(), "DEL 0").number(), Some(1));
+        expect_all_released(node);
+    }
 }

@@ -4,8 +4,8 @@
 //! (Redis: `maxmemory-clients`). Clients with CLIENT NO-EVICT stay. For this order, a client counts
 //! with all its values, shared or not, except large ones that the store holds too.
 //!
-//! A client is charged when it waits for its next bytes or for room in its socket. So a request
-//! that is answered at once costs only a comparison.
+//! A client is charged when it waits for its next bytes or for room in its socket, and in a loop
+//! also after a long read. So a short request that is answered at once costs only a comparison.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -43,6 +43,7 @@ use crate::node::clients::strangers::{Place, Stranger, TOO_MANY_CLIENTS};
 use crate::node::state::admission::{admit, is_crowded, is_strange};
 use crate::node::state::shared::Shared;
 use crate::node::threading::stop::Fatal;
+use crate::protocol::READ_BYTES;
 use crate::service::{Answer, ClientAnswer, Coalescer, Gathering, Inbox, Next, SharedAnswer};
 use crate::tls::{Tls, Wire};
 
@@ -60,6 +61,10 @@ const PHASE_CLIENTS: usize = 32;
 
 /// In one turn the core is asked at most this often.
 const ASKS_MAX: usize = 4;
+
+/// After this many received bytes, the core is asked before the turn ends. No limit counts the
+/// copies of requests in the coalescer, but the core refuses those that do not fit.
+const UNASKED_BYTES_MAX: usize = 4 << 20;
 
 /// The most reads from a stranger before it is closed.
 const EVICTED_READS: usize = 16;
@@ -100,6 +105,7 @@ impl PollLoop {
             served: Vec::new(),
             filled: Vec::new(),
             answered: Vec::new(),
+            unasked_bytes: 0,
             gathering: Gathering::default(),
             watched: Watched::new(),
             turn: TurnTime::begin(shared),
@@ -158,6 +164,8 @@ struct ServingLoop<'a> {
     filled: Vec<usize>,
     /// Clients that have all their replies, which are written in the next phase.
     answered: Vec<usize>,
+    /// An upper bound of the long input that drivers have taken since the core was last asked.
+    unasked_bytes: usize,
     gathering: Gathering,
     watched: Watched,
     turn: TurnTime,
@@ -341,7 +349,7 @@ impl ServingLoop<'_> {
                 Stage::Client(client) => match client.awaits {
                     Awaits::Turn => self.resume_in_phase(key),
                     Awaits::Room { is_closing: true, .. } => self.drop_input(key),
-                    _ => self.read(key),
+                    _ => self.read(registry, key),
                 },
                 Stage::Lingering(_) => match conn.linger_on() {
                     Lingers::Readable => self.ready.push(key),
@@ -365,11 +373,17 @@ impl ServingLoop<'_> {
             if !self.coalescer.is_due(self.turn.now) {
                 return;
             }
-            let core = &self.shared.core;
-            self.coalescer.set_cluster(&self.shared.store, core.level());
-            self.coalescer.ask(self.turn.now, |requests| core.ask(requests));
-            self.take_mail(registry);
+            self.ask_core(registry);
         }
+    }
+
+    /// Passes the requests that are due to the core, and takes the answers that come at once.
+    fn ask_core(&mut self, registry: &Registry) {
+        let core = &self.shared.core;
+        self.coalescer.set_cluster(&self.shared.store, core.level());
+        self.coalescer.ask(self.turn.now, |requests| core.ask(requests));
+        self.unasked_bytes = 0;
+        self.take_mail(registry);
     }
 
     /// Cancels overdue requests. Their clients learn whether the request is certainly not done, or
@@ -431,7 +445,7 @@ impl ServingLoop<'_> {
     }
 
     /// Reads once from a client, if the client waits for bytes.
-    fn read(&mut self, key: usize) {
+    fn read(&mut self, registry: &Registry, key: usize) {
         let Some(conn) = self.conns.get_mut(key) else { return };
         let Stage::Client(client) = &mut conn.stage else { return };
         // Back pressure: read no more commands while a request or replies of the client wait.
@@ -444,7 +458,6 @@ impl ServingLoop<'_> {
             return;
         }
         let space = client.driver.space();
-        let room = space.len();
         match Wire::new(&conn.stream, &mut conn.tls).read_arrived(space) {
             Ok((0, _)) if client.driver.end_input() => {
                 conn.is_readable = false;
@@ -460,10 +473,12 @@ impl ServingLoop<'_> {
                 if client.busy.is_none() {
                     client.busy = Some(self.shared.clients.busy());
                 }
+                let is_blocked = matches!(client.awaits, Awaits::BytesOrRoom { .. });
                 client.awaits = Awaits::Phase;
                 self.filled.push(key);
-                // A long read may have made the buffer larger, which is charged only after the run.
-                if self.filled.len() >= PHASE_CLIENTS || len == room {
+                if client.driver.input_len() >= READ_BYTES {
+                    self.run_long_input(registry, key, is_blocked);
+                } else if self.filled.len() >= PHASE_CLIENTS {
                     self.run_filled();
                 }
             }
@@ -473,6 +488,21 @@ impl ServingLoop<'_> {
                 log::debug!(target: "NodeSync", "Client {}: {error}", conn.address);
                 self.remove(key);
             }
+        }
+    }
+
+    /// Runs a client whose input may have made its buffer larger. `is_blocked` is true if it has
+    /// unwritten replies.
+    fn run_long_input(&mut self, registry: &Registry, key: usize, is_blocked: bool) {
+        let Some(conn) = self.conns.get_mut(key) else { return };
+        let Stage::Client(client) = &mut conn.stage else { return };
+        self.unasked_bytes += client.driver.input_len();
+        // Charge the buffer now: the client may keep it through a wait for memory or for an answer.
+        let is_over = client.charge.update(&mut client.driver, is_blocked);
+        self.make_room(is_over);
+        self.run_filled();
+        if self.unasked_bytes >= UNASKED_BYTES_MAX {
+            self.ask_core(registry);
         }
     }
 
@@ -712,12 +742,17 @@ impl ServingLoop<'_> {
     /// Closes the clients of this loop that were chosen to free memory.
     fn close_evicted(&mut self, evicted: Vec<(usize, u64)>) {
         for (key, id) in evicted {
-            let Some(Conn { stage: Stage::Client(client), .. }) = self.conns.get(key) else {
+            let Some(Conn { stage: Stage::Client(client), .. }) = self.conns.get_mut(key) else {
                 continue;
             };
-            // If the client has left, its key may belong to another one. A client that waits for an
-            // answer is closed when the answer comes, see `complete`.
-            if client.client.id == id && !matches!(client.awaits, Awaits::Answer) {
+            // If the client has left, its key may belong to another one.
+            if client.client.id != id {
+                continue;
+            }
+            if matches!(client.awaits, Awaits::Answer) {
+                // It is closed only in `complete`, but its memory counts as free already.
+                client.driver.drop_input();
+            } else {
                 self.remove(key);
             }
         }

@@ -246,6 +246,17 @@ impl Session {
         self.input.filled(len);
     }
 
+    /// The number of received bytes that no request has consumed yet.
+    pub fn input_len(&self) -> usize {
+        self.input.unread().len()
+    }
+
+    /// Frees the received bytes. The session closes after the run that is under way.
+    pub fn drop_input(&mut self) {
+        (self.input, self.words) = (InputBuffer::default(), Vec::new());
+        self.close();
+    }
+
     /// Notes that the node has no memory for more of the first lines, after `WaitFor`.
     pub fn stop_reading_ahead(&mut self) {
         self.first_lines.is_cut_short = true;
