@@ -6,6 +6,7 @@ use crate::common::groups::{Groups, UPPER};
 use crate::common::tool::limited;
 use crate::common::{SOON, eventually, shared};
 use crate::groups::{assert_error, expect};
+use crate::health::condition;
 use crate::search::{CREATE, found};
 
 /// The `ulimit -d` of a node. It has 64 MB of working memory, and a query may take 8 MB.
@@ -57,6 +58,7 @@ fn a_long_text_is_indexed_or_fails_its_index_until_it_is_deleted() {
     let client = &mut cluster.nodes[0].resp();
     assert_error(&ask(client, "FT.SEARCH docs 1"), &["OOM", "FT.INFO"]);
     assert_eq!(client.info("search_indexes_failed"), "1");
+    condition(&cluster.nodes[0], "index_failed", 3);
     let names_key = |text: String| text.contains("the document varied needs too much memory");
     assert!(names_key(format!("{:?}", ask(client, "FT.INFO docs"))));
     eventually("the log tells", SOON, || names_key(cluster.nodes[0].log()).then_some(()));
