@@ -1,9 +1,10 @@
 //! The budgets at apply: the work of a transaction, and the working memory of a command.
 
 use crate::common::client::{Reply, Resp, ask};
-use crate::common::cluster::Cluster;
+use crate::common::cluster::{Cluster, patient_client};
 use crate::common::groups::Groups;
 use crate::common::shared;
+use crate::common::tool::limited;
 use crate::groups::{assert_error, expect, transaction};
 
 /// Makes a document on which [`COSTLY`] spends a whole budget. That takes no time, because the
@@ -90,6 +91,27 @@ fn the_matches_of_a_json_path_keep_to_the_hard_limit() {
     let client = &mut cluster.nodes[0].resp();
     assert_eq!(ask(client, "JSON.GET wide $[:2]").text(), "[false,0]");
     assert_eq!(client.get("mark"), None);
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn millions_of_matches_end_neither_a_full_node_nor_its_next_start() {
+    let _shared = shared();
+    let mut cluster = Cluster::new(1, &["--request-timeout", "60000"]);
+    let node = &mut cluster.nodes[0];
+    node.start_by(limited(&node.command(), "-d", 512));
+    node.wait_until_ready();
+    let client = &mut patient_client(node);
+    expect(client, "JSON.SET wide $ []", "+OK");
+    let append = format!("JSON.ARRAPPEND wide ${}", " true".repeat(100_000));
+    (0..39).for_each(|_| assert_eq!(ask(client, &append).error(), None));
+    (0..160).for_each(|key| expect(client, &format!("SETRANGE {key} 999999 x"), ":1000000"));
+    assert_error(&ask(client, "JSON.TOGGLE wide $[*]"), &["OOM"]);
+
+    node.kill();
+    node.start_by(limited(&node.command(), "-d", 512));
+    node.wait_until_ready();
+    assert_eq!(ask(&mut patient_client(node), "JSON.GET wide $[0]").text(), "[true]");
 }
 
 #[test]

@@ -74,6 +74,30 @@ fn a_long_text_is_indexed_or_fails_its_index_until_it_is_deleted() {
 }
 
 #[test]
+#[ignore = "long: .ci/nightly"]
+fn a_text_that_fails_its_index_ends_no_member_of_the_group() {
+    let _shared = shared();
+    let mut cluster = Cluster::new(3, FLAGS);
+    cluster.nodes.iter_mut().for_each(start_limited);
+    cluster.wait_until_ready();
+    let client = &mut patient_client(&cluster.nodes[0]);
+    expect(client, "FT.CREATE docs SCHEMA t TEXT", "+OK");
+    let words = Vec::from_iter((0..2_000_000).map(|n| n.to_string())).join(" ");
+    write(client, &["HSET", "varied", "t", &words]);
+    let check = |node: &Node| {
+        let client = &mut patient_client(node);
+        assert_error(&ask(client, "FT.SEARCH docs 1"), &["OOM", "FT.INFO"]);
+        expect(client, "HSTRLEN varied t", &format!(":{}", words.len()));
+    };
+    cluster.nodes.iter().for_each(check);
+
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    cluster.nodes.iter_mut().for_each(start_limited);
+    cluster.wait_until_ready();
+    cluster.nodes.iter().for_each(check);
+}
+
+#[test]
 fn queries_for_large_documents_are_refused_before_they_copy_them() {
     let _shared = shared();
     let groups = two_groups();

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use nodesync::store::slot::slot_number;
 
+use crate::browser::Browser;
 use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::{Cluster, Node, run_to_end};
 use crate::common::groups::{Groups, UPPER, key_in};
@@ -402,6 +403,10 @@ fn without_space_for_a_snapshot_only_commands_that_add_data_are_refused() {
     // A short entry, whose data no disk can hold.
     assert!(ask(client, "SETRANGE large 3000000 x").error().is_none());
     condition(node, "no_disk_space", 3);
+    if let Some(mut browser) = Browser::start() {
+        let mut page = browser.open(&format!("http://127.0.0.1:{}/", node.port));
+        page.shows("#health[data-level=bad]", "few disks have space");
+    }
     cluster.nodes.iter().for_each(Node::wait_until_ready);
     let lines = [
         ("SET x 1", "DEL a"),
