@@ -26,11 +26,16 @@ pub struct Budget<'a> {
     backing: Option<Backing>,
     /// The bytes of working memory for each held byte.
     copies: usize,
+    /// The bytes that it needed when it last measured the process.
+    measured_at: usize,
+    /// True if about half of the needed bytes are allocated at the end: in a reply or an index.
+    allocates_later: bool,
     batch_len_max: usize,
 }
 
 /// The working memory of the node behind a budget. It stays at its peak until the budget ends.
 struct Backing {
+    memory: Arc<WorkingMemory>,
     reserved: Reserved,
     /// The largest reservation. Only one budget at a time can have it, and so go beyond it.
     reserved_max: usize,
@@ -43,13 +48,29 @@ struct Backing {
 pub enum MemoryRefusal {
     /// Other work holds the memory now. The budget has needed this many bytes so far.
     Busy(usize),
-    /// The memory is reserved, but the allocator has no long block now.
+    /// The memory is reserved, but the process lacks it, or has no long block now.
     NoBlock,
     /// All of it would be too little.
     TooLarge,
 }
 
 impl Backing {
+    /// Makes sure that the process can get the `coming` ones of the `needed` bytes. Short
+    /// allocations cannot fail, so work must stop before the memory ends.
+    #[cold]
+    fn check_process(&mut self, needed: usize, coming: usize) -> Result<(), Error> {
+        let own = self.reserved.bytes();
+        // Other work has allocated about half of its reservation.
+        let promised = self.memory.used().saturating_sub(own) / 2;
+        if coming + promised <= self.memory.free_in_process() {
+            return Ok(());
+        }
+        let is_alone = self.memory.is_alone(own);
+        self.refusal =
+            Some(if is_alone { MemoryRefusal::NoBlock } else { MemoryRefusal::Busy(needed) });
+        Err(Budget::OUT_OF_MEMORY)
+    }
+
     fn grow_to(&mut self, bytes: usize) -> Result<(), Error> {
         if bytes > self.bytes_max {
             self.refusal = Some(MemoryRefusal::TooLarge);
@@ -73,6 +94,9 @@ impl<'a> Budget<'a> {
     /// From this length on, a block may fit into none of the allocator's gaps.
     pub const LONG_BLOCK_BYTES: usize = 512 << 10;
 
+    /// Queries and indexes measure the process each time they have grown by this much.
+    pub const MEASURED_STEP_BYTES: usize = 1 << 20;
+
     /// A budget that ends once `is_over` is true, or after `bytes_max` bytes.
     pub fn new(is_over: &'a dyn Fn() -> bool, bytes_max: usize) -> Budget<'a> {
         Budget {
@@ -83,6 +107,8 @@ impl<'a> Budget<'a> {
             bytes_left: bytes_max,
             backing: None,
             copies: 1,
+            measured_at: 0,
+            allocates_later: true,
             batch_len_max: usize::MAX,
         }
     }
@@ -90,6 +116,11 @@ impl<'a> Budget<'a> {
     /// Reserves each held byte twice, because a reply will copy it.
     pub fn with_reply(self) -> Budget<'a> {
         Budget { copies: 2, ..self }
+    }
+
+    /// Marks work that leaves neither a reply nor a larger index.
+    pub fn without_result(self) -> Budget<'a> {
+        Budget { allocates_later: false, ..self }
     }
 
     /// Limits the rows of a cursor's batch, and the keys of a page of FT.DROPINDEX.
@@ -105,7 +136,9 @@ impl<'a> Budget<'a> {
     /// Lets it reserve the bytes that it holds from the node's working memory.
     pub fn backed_by(self, memory: &Arc<WorkingMemory>) -> Budget<'a> {
         let (reserved, reserved_max) = (memory.count(0), memory.nearly_all());
-        let backing = Backing { reserved, reserved_max, bytes_max: reserved_max, refusal: None };
+        let memory = Arc::clone(memory);
+        let backing =
+            Backing { memory, reserved, reserved_max, bytes_max: reserved_max, refusal: None };
         Budget { backing: Some(backing), ..self }
     }
 
@@ -185,7 +218,26 @@ impl<'a> Budget<'a> {
     pub fn reserve(&mut self, bytes: usize) -> Result<(), Error> {
         let needed = self.held() * self.copies + bytes;
         let Some(backing) = &mut self.backing else { return Ok(()) };
-        if needed > backing.reserved.bytes() { backing.grow_to(needed) } else { Ok(()) }
+        if needed > backing.reserved.bytes() {
+            backing.grow_to(needed)?;
+        }
+        if needed > self.measured_at + Budget::MEASURED_STEP_BYTES {
+            let later = if self.allocates_later { needed / 2 } else { 0 };
+            // A short-lived allocation is new as a whole. Its size is an upper bound.
+            let now = (needed - self.measured_at).max(bytes / 4 * 3);
+            backing.check_process(needed, now.max(later))?;
+            self.measured_at = needed;
+        }
+        Ok(())
+    }
+
+    /// Reserves working memory for the budgets to which it lends. These measure the process.
+    ///
+    /// # Errors
+    /// The node has too little.
+    pub fn set_aside(&mut self, bytes: usize) -> Result<(), Error> {
+        self.measured_at = self.measured_at.max(bytes);
+        self.reserve(bytes)
     }
 
     /// Makes sure that it could hold these bytes. Call it before a copy that the caller will hold.
@@ -359,6 +411,23 @@ mod tests {
 
     pub fn take_long_block() -> bool {
         LONG_BLOCKS_LEFT.replace(LONG_BLOCKS_LEFT.get().saturating_sub(1)) > 0
+    }
+
+    #[test]
+    fn it_ends_before_the_memory_of_the_process_does() {
+        let memory = Arc::<WorkingMemory>::default();
+        memory.set_max(64 << 20);
+        memory.set_gauge(Box::new(|| 4 << 20));
+        let fill = |budget: Budget<'_>| {
+            let mut budget = budget.backed_by(&memory);
+            while budget.hold(2 << 20).is_ok() {}
+            (budget.held() >> 20, budget.refusal().unwrap())
+        };
+        assert_eq!(fill(Budget::unlimited()), (10, MemoryRefusal::NoBlock));
+        assert_eq!(fill(Budget::unlimited().without_result()), (62, MemoryRefusal::TooLarge));
+        assert_eq!(Budget::unlimited().backed_by(&memory).set_aside(32 << 20), Ok(()));
+        let _other = memory.count(6 << 20);
+        assert_eq!(fill(Budget::unlimited()), (2, MemoryRefusal::Busy(2 << 20)));
     }
 
     #[test]

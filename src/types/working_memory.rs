@@ -16,9 +16,9 @@
 //! differs between nodes, so no write may depend on it where it is applied
 //! ([`MemoryLimit`](super::MemoryLimit)).
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use std::{fmt, mem};
 
@@ -50,6 +50,7 @@ pub struct WorkingMemory {
     peak: AtomicUsize,
     shortages: AtomicU64,
     batch_replies_max: AtomicUsize,
+    gauge: OnceLock<Box<dyn Fn() -> usize + Send + Sync>>,
 }
 
 /// Other requests hold the memory. Another attempt makes sense once this many bytes are free.
@@ -162,6 +163,17 @@ impl WorkingMemory {
         limit.saturating_sub(self.used())
     }
 
+    /// Sets the function that measures the free memory of the process. Only the first call counts.
+    pub fn set_gauge(&self, gauge: Box<dyn Fn() -> usize + Send + Sync>) {
+        let _ = self.gauge.set(gauge);
+    }
+
+    /// The bytes that the process can still get; `usize::MAX` if that is unknown. A small, full
+    /// process may have less than the budget. It costs some system calls.
+    pub fn free_in_process(&self) -> usize {
+        self.gauge.get().map_or(usize::MAX, |gauge| gauge())
+    }
+
     /// The most bytes that were ever reserved at once.
     pub fn peak(&self) -> usize {
         self.peak.load(Relaxed)
@@ -241,9 +253,18 @@ impl WorkingMemory {
 
 impl Default for WorkingMemory {
     fn default() -> WorkingMemory {
-        let (spare, unused_by_data, used, peak, shortages) = Default::default();
+        let (spare, unused_by_data, used, peak, shortages, gauge) = Default::default();
         let [max, batch_replies_max] = [usize::MAX; 2].map(AtomicUsize::new);
-        WorkingMemory { max, spare, unused_by_data, used, peak, shortages, batch_replies_max }
+        WorkingMemory {
+            max,
+            spare,
+            unused_by_data,
+            used,
+            peak,
+            shortages,
+            batch_replies_max,
+            gauge,
+        }
     }
 }
 

@@ -291,3 +291,36 @@ fn a_large_index_of_two_groups_is_read_and_dropped_in_pages() {
     let _shared = shared();
     read_and_drop(two_groups().node(1), 1_800);
 }
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn a_full_node_survives_queries_beside_new_indexes_and_long_texts() {
+    let _shared = shared();
+    let mut cluster = Cluster::new(1, &["--request-timeout", "10000"]);
+    start_limited(&mut cluster.nodes[0]);
+    cluster.wait_until_ready();
+    let node = &cluster.nodes[0];
+    let (client, filler) = (&mut node.resp(), "x".repeat(1_000_000));
+    let create = |name: &str| format!("FT.CREATE {name} SCHEMA t TEXT NOSTEM");
+    let words = |first: usize, count: usize| {
+        Vec::from_iter((first..first + count).map(|word| word.to_string())).join(" ")
+    };
+    expect(client, &create("docs"), "+OK");
+    (0..2000).for_each(|n| write(client, &["HSET", &format!("d{n}"), "t", &words(n * 50, 50)]));
+    (0..105).for_each(|key| write(client, &["SET", &key.to_string(), &filler]));
+    write(client, &["HSET", "long", "t", &words(1_000_000, 170_000)]);
+    (0..3).for_each(|name| _ = ask(client, &create(&name.to_string())));
+    let query = "FT.AGGREGATE docs * LOAD 1 t APPLY split(@t,'1') AS parts WITHCURSOR";
+    std::thread::scope(|scope| {
+        for mut client in (0..32).map(|_| patient_client(node)) {
+            // A query may be refused, but it gets a reply.
+            scope.spawn(move || ask(&mut client, query));
+        }
+    });
+    (0..3).for_each(|name| _ = ask(client, &format!("FT.DROPINDEX {name}")));
+    write(client, &["DEL", "long"]);
+    eventually("the index answers", 4 * SOON, || {
+        ask(client, "FT.SEARCH docs 7").error().is_none().then_some(())
+    });
+    assert_eq!(found(client, "7"), ["d0"]);
+}

@@ -411,6 +411,7 @@ fn io_loops(config: &Config) -> usize {
 fn server_info(config: &Config, port: u16, memory: &MemoryLimits, writer: &Writer) -> ServerInfo {
     let working_memory = Arc::clone(writer.store().working_memory());
     working_memory.set_max(memory.working_bytes());
+    memory.attach_gauge(&working_memory);
     working_memory.set_batch_replies_max(memory.clients_max());
     let limits = Limits {
         databases: config.databases,

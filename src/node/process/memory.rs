@@ -17,6 +17,7 @@ use crate::config::Config;
 use crate::platform::machine;
 use crate::platform::own_process::{data_bytes, resident_bytes};
 use crate::service::Headroom;
+use crate::types::WorkingMemory;
 
 /// By default data may take the process's memory divided by this, …
 const DATA_SHARE: u64 = 2;
@@ -80,7 +81,7 @@ impl MemoryLimits {
         wanted.min(bound(self.data) / IN_FLIGHT_PARTS)
     }
 
-    /// The bound on the [`WorkingMemory`](crate::types::WorkingMemory).
+    /// The bound on the [`WorkingMemory`].
     pub fn working_bytes(&self) -> usize {
         bound(self.process / WORKING_SHARE)
     }
@@ -116,6 +117,13 @@ impl MemoryLimits {
         // The allocator rounds a long block up.
         let block = if address_space::is_limited() { free / 4 * 3 } else { usize::MAX };
         Headroom { at_least, at_most: usize::MAX, block }
+    }
+
+    /// Lets the working memory measure the process, if freed memory shows as free.
+    pub fn attach_gauge(self, memory: &WorkingMemory) {
+        if heap::is_exact() {
+            memory.set_gauge(Box::new(move || self.headroom(process_used_bytes()).at_most));
+        }
     }
 
     /// The bound on the clients' memory, `usize::MAX` for none.

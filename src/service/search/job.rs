@@ -208,7 +208,7 @@ impl Run<'_, '_> {
         let wait = || Stop::Wait(Obstacle::Memory(bytes));
         let admitted = memory.admit_reply(bytes / 2, self.awaits_readers).map_err(|_| wait())?;
         self.memory.adopt(admitted);
-        self.memory.reserve(bytes).map_err(|_| wait())
+        self.memory.set_aside(bytes).map_err(|_| wait())
     }
 
     fn whole(&mut self, call: &SearchCall) -> Result<SearchEnd, Stop> {

@@ -300,7 +300,7 @@ impl Builder {
     /// Removes the key of a record from the index. False if it must wait for working memory.
     fn take_out(&mut self, record: &Record, limits: &TurnLimits<'_>) -> bool {
         // The limit under which the document went in bounds its removal too.
-        let budget = &mut limits.budget(usize::MAX);
+        let budget = &mut limits.budget(usize::MAX).without_result();
         self.is_starved = Arc::make_mut(&mut self.index).remove(record.key(), budget).is_err();
         if budget.refusal() == Some(MemoryRefusal::NoBlock) {
             self.stuck = Some(record.clone());

@@ -14,7 +14,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::backlog::{Backlog, LogPosition};
 use super::builder::{Builder, IndexVersion, Lag, TurnLimits};
-use crate::search::{Definition, IndexFailure};
+use crate::search::{Budget, Definition, IndexFailure};
 use crate::store::Store;
 use crate::types::MemoryLimit;
 
@@ -31,6 +31,8 @@ pub struct Indexes {
     pub(super) has_news: AtomicBool,
     /// The sum of the memory of all indexes.
     memory: Arc<AtomicU64>,
+    /// That sum when the process was last found to have free memory.
+    measured_at: AtomicU64,
     has_short_turns: AtomicBool,
     /// The failure with which new indexes begin.
     disabled: Mutex<Option<IndexFailure>>,
@@ -144,7 +146,9 @@ impl DerivedIndex {
     /// Brings changes into the index for one turn. Returns false if there was nothing to do, or no
     /// memory for it.
     fn turn(&self, store: &Store, builder: &mut Builder) -> bool {
-        let document_bytes = store.document_bytes_max().filter(|bytes| builder.resume(*bytes));
+        let document_bytes = store
+            .document_bytes_max()
+            .filter(|bytes| store.process_has_room() && builder.resume(*bytes));
         let may_grow = document_bytes.is_some();
         // An index that took changes all the time would never be complete. But a reload saves work,
         // and deletions save memory.
@@ -377,6 +381,20 @@ impl Store {
         // About half of a document's bytes stay in the index, and may come from unused `maxmemory`.
         // Its removal needs the other half again, also on a full node.
         Some(bytes.min(working.saturating_add(unused.min(working))) as usize)
+    }
+
+    /// False if the process has no memory left. The budget of a small document never measures it.
+    fn process_has_room(&self) -> bool {
+        let (bytes, measured_at) = (self.indexes.memory(), &self.indexes.measured_at);
+        let change = bytes.abs_diff(measured_at.load(Ordering::Relaxed));
+        if change < Budget::MEASURED_STEP_BYTES as u64 {
+            return true;
+        }
+        let has_room = self.working_memory().free_in_process() > 0;
+        if has_room {
+            measured_at.store(bytes, Ordering::Relaxed);
+        }
+        has_room
     }
 
     fn index_headroom(&self) -> Option<u64> {
