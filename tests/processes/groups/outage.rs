@@ -4,7 +4,7 @@ use rustix::process::Signal;
 
 use super::{ask, assert_error, expect, fill, transaction};
 use crate::browser::Browser;
-use crate::common::cluster::Cluster;
+use crate::common::cluster::{Cluster, patient_client};
 use crate::common::groups::{Groups, UPPER, extension_of, key_in};
 use crate::common::{SOON, eventually, shared};
 use crate::web::get;
@@ -113,4 +113,24 @@ fn the_outcomes_that_a_group_keeps_during_an_outage_cause_no_oom() {
     assert_eq!(transaction(&mut client, &[&*write; 50]).items().len(), 50);
     assert_is_not_full();
     groups.node(1).signal(Signal::CONT);
+}
+
+#[test]
+fn a_link_with_a_full_backlog_takes_no_further_call() {
+    let _shared = shared();
+    let flags = ["--request-timeout", "1500", "--max-value-size", "100mb"];
+    let groups = Groups::halved([1, 1], &flags);
+    let (client, key) = (&mut patient_client(groups.node(2)), groups.key_of(1, "k"));
+    let (write, value) = (format!("SET {key} short"), "v".repeat(80_000_000));
+    eventually("the link is open", SOON, || ask(client, &write).is_ok().then_some(()));
+    groups.node(1).signal(Signal::STOP);
+    // On a busy machine the first long write may time out before it reaches the link.
+    let is_refused = (0..2).any(|_| {
+        assert!(client.call(&["RPUSHX", &key, &value]).unwrap().error().is_some());
+        // A write that the link had taken would get UNKNOWN.
+        ask(client, &write).error().is_some_and(|error| error.starts_with("CLUSTERDOWN"))
+    });
+    groups.node(1).signal(Signal::CONT);
+    assert!(is_refused);
+    eventually("the link takes calls again", SOON, || ask(client, &write).is_ok().then_some(()));
 }
