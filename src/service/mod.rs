@@ -107,7 +107,7 @@ pub use outside::{ApplyWork, Outside};
 pub use parked_reads::ParkedReads;
 pub use pops::{BlockedId, Counts, PopState, PopWork, Popped, Served, WaitingPops, Wants};
 pub use request_tickets::exchange_request_tickets;
-pub use scripts::{Headroom, ScriptNode, ScriptShell, Scripts, Task};
+pub use scripts::{ScriptNode, ScriptShell, Scripts, Task};
 pub use search::{SearchContext, SearchEnd, SearchJob, SearchProgress, Share, cursor_time};
 pub use sentinel::{MasterChange, MasterWatch, SentinelHosts};
 pub use shell::{AfterStep, Failure, Request, RequestHandle, Shell, Taken};

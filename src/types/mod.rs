@@ -16,6 +16,7 @@ pub mod float;
 mod founding;
 pub mod glob;
 pub mod groups;
+mod headroom;
 mod integer;
 mod key_state;
 mod level;
@@ -48,6 +49,7 @@ pub use eviction::{
 pub use expiry::{ExpireWhen, Expiry};
 pub use float::FLOAT_LEN_END;
 pub use founding::{Founding, conflict};
+pub use headroom::Headroom;
 pub use integer::{INTEGER_LEN_MAX, parse_integer};
 pub use key_state::KeyState;
 pub use level::Level;

@@ -22,6 +22,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use std::{fmt, mem};
 
+use super::headroom::Headroom;
+
 /// A write takes this many times its length: as received, as a log entry, and in the store. The
 /// write-ahead log and the links share the entry.
 pub const REQUEST_COPIES: usize = 3;
@@ -50,7 +52,7 @@ pub struct WorkingMemory {
     peak: AtomicUsize,
     shortages: AtomicU64,
     batch_replies_max: AtomicUsize,
-    gauge: OnceLock<Box<dyn Fn() -> usize + Send + Sync>>,
+    gauge: OnceLock<Box<dyn Fn() -> Headroom + Send + Sync>>,
 }
 
 /// Other requests hold the memory. Another attempt makes sense once this many bytes are free.
@@ -164,14 +166,14 @@ impl WorkingMemory {
     }
 
     /// Sets the function that measures the free memory of the process. Only the first call counts.
-    pub fn set_gauge(&self, gauge: Box<dyn Fn() -> usize + Send + Sync>) {
+    pub fn set_gauge(&self, gauge: Box<dyn Fn() -> Headroom + Send + Sync>) {
         let _ = self.gauge.set(gauge);
     }
 
-    /// The bytes that the process can still get; `usize::MAX` if that is unknown. A small, full
-    /// process may have less than the budget. It costs some system calls.
-    pub fn free_in_process(&self) -> usize {
-        self.gauge.get().map_or(usize::MAX, |gauge| gauge())
+    /// Measures the process, which takes some microseconds. A small, full one may have less memory
+    /// than the budget, and an empty one has more.
+    pub fn headroom(&self) -> Headroom {
+        self.gauge.get().map_or_else(Headroom::default, |gauge| gauge())
     }
 
     /// The most bytes that were ever reserved at once.

@@ -16,8 +16,7 @@ use super::{address_space, heap};
 use crate::config::Config;
 use crate::platform::machine;
 use crate::platform::own_process::{data_bytes, resident_bytes};
-use crate::service::Headroom;
-use crate::types::WorkingMemory;
+use crate::types::{Headroom, WorkingMemory};
 
 /// By default data may take the process's memory divided by this, …
 const DATA_SHARE: u64 = 2;
@@ -108,22 +107,20 @@ impl MemoryLimits {
     }
 
     /// The memory that the process can still get, if it has `used` bytes now.
-    pub fn headroom(&self, used: u64) -> Headroom {
+    fn headroom(&self, used: u64) -> Headroom {
         let free = usize::try_from(self.process.saturating_sub(used)).unwrap_or(usize::MAX);
         let at_least = free.saturating_sub(MARGIN_BYTES);
         if heap::is_exact() {
-            return Headroom { at_least, at_most: at_least, block: at_least };
+            return Headroom::exactly(at_least);
         }
         // The allocator rounds a long block up.
         let block = if address_space::is_limited() { free / 4 * 3 } else { usize::MAX };
         Headroom { at_least, at_most: usize::MAX, block }
     }
 
-    /// Lets the working memory measure the process, if freed memory shows as free.
-    pub fn attach_gauge(self, memory: &WorkingMemory) {
-        if heap::is_exact() {
-            memory.set_gauge(Box::new(move || self.headroom(process_used_bytes()).at_most));
-        }
+    /// Lets the working memory measure the process.
+    pub(in crate::node) fn attach_gauge(self, memory: &WorkingMemory) {
+        memory.set_gauge(Box::new(move || self.headroom(process_used_bytes())));
     }
 
     /// The bound on the clients' memory, `usize::MAX` for none.

@@ -11,7 +11,6 @@ use std::time::Duration;
 use crate::clock::Now;
 use crate::node::clients::registry::ConnectedClient;
 use crate::node::process::address_space;
-use crate::node::process::memory::process_used_bytes;
 use crate::node::server_commands;
 use crate::node::state::pubsub;
 use crate::node::state::script_thread::{JobOwner, ScriptMail};
@@ -19,8 +18,7 @@ use crate::node::state::shared::Shared;
 use crate::protocol::{Question, Reply};
 use crate::service::groups::GroupInput;
 use crate::service::{
-    Answer, Headroom, Inbox, ReplyTo, Request, RequestHandle, ScriptNode, ScriptShell, Scripts,
-    Task, Ticket,
+    Answer, Inbox, ReplyTo, Request, RequestHandle, ScriptNode, ScriptShell, Scripts, Task, Ticket,
 };
 use crate::store::Store;
 use crate::types::{Rejected, UnixTime, Version};
@@ -114,10 +112,6 @@ impl ScriptNode for Node {
 
     fn maxmemory(&self) -> Option<usize> {
         self.0.server_info.config.get("maxmemory").parse().ok().filter(|bytes| *bytes > 0)
-    }
-
-    fn headroom(&self) -> Headroom {
-        self.0.memory.headroom(process_used_bytes())
     }
 
     fn has_address_limit(&self) -> bool {

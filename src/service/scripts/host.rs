@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::memory::{Headroom, RoundMemory, SMALL_BYTES};
+use super::memory::{RoundMemory, SMALL_BYTES};
 use crate::clock::Now;
 use crate::commands::{Command, Scripted};
 use crate::protocol::{
@@ -74,11 +74,6 @@ pub trait ScriptNode {
     /// `maxmemory`, if there is such a limit.
     fn maxmemory(&self) -> Option<usize> {
         None
-    }
-
-    /// Measures the memory that the process can still get. That takes some microseconds.
-    fn headroom(&self) -> Headroom {
-        Headroom::default()
     }
 
     /// True under `ulimit`, where a single allocation can fail.
@@ -232,7 +227,7 @@ impl Workspace {
         let quarter = node.maxmemory().map_or(usize::MAX, |bytes| bytes / 4);
         let mut memory = RoundMemory::default();
         if node.has_address_limit() {
-            memory.note(node.headroom(), 0);
+            memory.note(transaction.store().working_memory().headroom(), 0);
         }
         Workspace {
             node,
@@ -457,12 +452,8 @@ impl Workspace {
     /// Takes the memory of the running script. Returns the most that the script may hold now.
     fn reserve_for_lua(&mut self, lua_bytes: usize) -> usize {
         let working_bytes = self.working_bytes();
-        let needed = working_bytes + lua_bytes;
         self.lua_bytes = lua_bytes;
-        if self.memory.wants_headroom(needed) {
-            self.memory.note(self.node.headroom(), needed);
-        }
-        self.memory.resize(self.transaction.store().working_memory(), needed);
+        self.memory.resize(self.transaction.store().working_memory(), working_bytes + lua_bytes);
         self.memory.granted.saturating_sub(working_bytes)
     }
 

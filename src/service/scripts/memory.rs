@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use crate::types::{REQUEST_COPIES, Reserved, WorkingMemory};
+use crate::types::{Headroom, REQUEST_COPIES, Reserved, WorkingMemory};
 
 /// A round always gets this much, and reserves nothing for it. One round runs at a time.
 pub(super) const SMALL_BYTES: usize = 2 << 20;
@@ -18,23 +18,6 @@ const GAP_PARTS: usize = 8;
 
 /// The headroom is measured again when the need has changed by this much.
 const MEASURE_STEP_BYTES: usize = 256 << 10;
-
-/// The bytes that a process can still get. The default knows nothing.
-#[derive(Clone, Copy, Debug)]
-pub struct Headroom {
-    /// These are certain.
-    pub at_least: usize,
-    /// This is higher if the allocator may hold freed memory.
-    pub at_most: usize,
-    /// The longest new block.
-    pub block: usize,
-}
-
-impl Default for Headroom {
-    fn default() -> Headroom {
-        Headroom { at_least: 0, at_most: usize::MAX, block: usize::MAX }
-    }
-}
 
 /// The reservation of a round.
 #[derive(Default)]
@@ -58,12 +41,6 @@ pub(super) struct RoundMemory {
 }
 
 impl RoundMemory {
-    /// True if the headroom must be measured before the round takes this size.
-    pub fn wants_headroom(&self, needed: usize) -> bool {
-        needed.max(self.measured_need) > SMALL_BYTES
-            && needed.abs_diff(self.measured_need) >= MEASURE_STEP_BYTES
-    }
-
     /// Takes a measurement from the time when the round has `needed` bytes.
     pub fn note(&mut self, headroom: Headroom, needed: usize) {
         self.first_headroom.get_or_insert(headroom);
@@ -72,6 +49,11 @@ impl RoundMemory {
 
     /// Sets the reservation to `needed` bytes. If they do not fit, it keeps its size.
     pub fn resize(&mut self, memory: &Arc<WorkingMemory>, needed: usize) {
+        if needed.max(self.measured_need) > SMALL_BYTES
+            && needed.abs_diff(self.measured_need) >= MEASURE_STEP_BYTES
+        {
+            self.note(memory.headroom(), needed);
+        }
         let own = self.reserved.as_ref().map_or(0, Reserved::bytes);
         self.held_by_others = memory.used().saturating_sub(own + self.request_bytes);
         // The round counts the request's copy in the log itself.
@@ -127,7 +109,7 @@ mod tests {
     fn the_measured_headroom_overrules_the_budget_where_it_is_certain() {
         let memory = Arc::<WorkingMemory>::default();
         memory.set_max(80 * MB);
-        let exactly = |mb| Headroom { at_least: mb * MB, at_most: mb * MB, block: mb * MB };
+        let exactly = |mb| Headroom::exactly(mb * MB);
         let at_least = |mb| Headroom { at_least: mb * MB, ..Headroom::default() };
         let granted = |first, latest| {
             let mut round = RoundMemory::default();

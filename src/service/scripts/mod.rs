@@ -51,7 +51,6 @@ mod round;
 mod speculator;
 
 pub use host::{ScriptNode, Task};
-pub use memory::Headroom;
 
 use std::collections::VecDeque;
 use std::mem;
