@@ -47,6 +47,8 @@ impl Case {
         let mut has_passed = catch_unwind(AssertUnwindSafe(|| path(&mut self.groups))).is_ok();
         let mut crashed = Vec::new();
         for (node, has_run) in self.nodes().zip(ran) {
+            // Such a node restarts itself under the same process id.
+            has_passed &= !node.log().contains("cannot start a thread");
             if has_run && !node.runs() {
                 has_passed = false;
                 println!("a node has ended with {}", node.wait(SOON));
