@@ -23,6 +23,15 @@ impl Store {
         Headroom(self.working_memory.max() as u64)
     }
 
+    /// That headroom for a read that computes. Only a full node pays for a measurement.
+    pub(super) fn measured_headroom(&self) -> Headroom {
+        let memory = &self.working_memory;
+        if memory.spare() > 0 {
+            return self.headroom();
+        }
+        Headroom(memory.max().min(memory.result_bytes_max(0)) as u64)
+    }
+
     /// True if a read with this first outcome must go on with [`View::read_for_client`].
     #[inline]
     pub fn is_large_read(&self, command: &Command<'_>, first: &Outcome) -> bool {
@@ -37,7 +46,10 @@ impl View<'_> {
     pub fn read_large(&self, command: &Command<'_>, first: Outcome) -> Result<Outcome, Shortage> {
         let mut outcome = first;
         if lacks_memory(&outcome) {
-            self.store.working_memory.compute(&mut |reserved_bytes| {
+            let memory = &self.store.working_memory;
+            memory.compute(&mut |bytes| {
+                let reserved_by_others = memory.used().saturating_sub(bytes);
+                let reserved_bytes = bytes.min(memory.result_bytes_max(reserved_by_others));
                 outcome = View { reserved_bytes, ..*self }.read(command);
                 !lacks_memory(&outcome)
             })?;

@@ -12,6 +12,9 @@ const ITEM_BYTES: usize = 64;
 /// Names that take less memory as items are not packed.
 const UNPACKED_BYTES_MAX: usize = 256 << 10;
 
+/// The process is measured after each step of this size. A full one may lack a part of the budget.
+const MEASURED_BYTES: usize = 512 << 10;
+
 /// Names in the order of their reply.
 #[derive(Debug)]
 pub struct PackedNames {
@@ -37,6 +40,11 @@ impl PackedNames {
     pub fn push(&mut self, name: &[u8], memory: &WorkingMemory) -> Result<(), Rejected> {
         let (list, reserved_bytes) = (self.list.as_ref(), self.reserved.bytes());
         let (count, bytes) = (list.count(), list.weight() + name.len());
+        let begins_step = bytes / MEASURED_BYTES > reserved_bytes / MEASURED_BYTES;
+        if begins_step && memory.free_in_process() < MEASURED_BYTES {
+            let is_alone = memory.is_alone(reserved_bytes);
+            return Err(if is_alone { Rejected::OutOfMemory } else { Rejected::Busy });
+        }
         let more = bytes.saturating_sub(reserved_bytes);
         if bytes <= memory.max() && more < memory.free_for_listings() {
             self.reserved.resize(reserved_bytes + more);

@@ -17,7 +17,7 @@
 //! ([`MemoryLimit`](super::MemoryLimit)).
 
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use std::{fmt, mem};
@@ -53,6 +53,8 @@ pub struct WorkingMemory {
     shortages: AtomicU64,
     batch_replies_max: AtomicUsize,
     gauge: OnceLock<Box<dyn Fn() -> Headroom + Send + Sync>>,
+    /// True if the gauge knows an upper bound.
+    has_exact_gauge: AtomicBool,
 }
 
 /// Other requests hold the memory. Another attempt makes sense once this many bytes are free.
@@ -168,12 +170,24 @@ impl WorkingMemory {
     /// Sets the function that measures the free memory of the process. Only the first call counts.
     pub fn set_gauge(&self, gauge: Box<dyn Fn() -> Headroom + Send + Sync>) {
         let _ = self.gauge.set(gauge);
+        self.has_exact_gauge.store(self.headroom().at_most < usize::MAX, Relaxed);
     }
 
     /// Measures the process, which takes some microseconds. A small, full one may have less memory
     /// than the budget, and an empty one has more.
     pub fn headroom(&self) -> Headroom {
         self.gauge.get().map_or_else(Headroom::default, |gauge| gauge())
+    }
+
+    /// [`Headroom::at_most`], without a measurement where the gauge cannot know it.
+    pub fn free_in_process(&self) -> usize {
+        if self.has_exact_gauge.load(Relaxed) { self.headroom().at_most } else { usize::MAX }
+    }
+
+    /// The largest result that the process has memory to compute, beside the bytes that other
+    /// computations have reserved. A read counts its result once, and then copies it into a reply.
+    pub fn result_bytes_max(&self, reserved_by_others: usize) -> usize {
+        (self.free_in_process() / 2).saturating_sub(reserved_by_others).max(self.small_bytes())
     }
 
     /// The most bytes that were ever reserved at once.
@@ -266,6 +280,7 @@ impl Default for WorkingMemory {
             shortages,
             batch_replies_max,
             gauge,
+            has_exact_gauge: AtomicBool::new(false),
         }
     }
 }

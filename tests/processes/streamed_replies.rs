@@ -177,3 +177,31 @@ fn a_full_node_lists_all_its_keys() {
     list_keys(1_600);
     list_keys_through_groups(1_600);
 }
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn a_full_process_outlives_reads_that_fit_only_its_budget() {
+    let _shared = shared();
+    for (command, value, read) in [("SADD set", "", "SUNION set none"), ("MSET", " v", "KEYS k*")] {
+        let cluster = single_node(&["--max-client-memory", "0"]);
+        let client = &mut cluster.nodes[0].resp();
+        let megabytes = if value.is_empty() { 52 } else { 72 };
+        for first in (0..megabytes * 100).step_by(100) {
+            let names = (first..first + 100).map(|number| format!(" k{number:09999}{value}"));
+            write(client, &format!("{command}{}", String::from_iter(names)));
+        }
+        // The allocator rounds values of this length up by a quarter.
+        for part in megabytes..125 {
+            let pairs = (0..240).map(|number| format!(" {part}:{number} {number:04100}"));
+            write(client, &format!("MSET{}", String::from_iter(pairs)));
+        }
+        let check = |reply: &Reply| match reply.error() {
+            Some(error) => assert!(error.starts_with("OOM "), "{error}"),
+            None => assert_eq!(reply.items().len(), megabytes * 100),
+        };
+        check(&ask(client, read));
+        for line in ["MULTI", "SUNION set none", "SUNION set none", "EXEC"] {
+            assert_eq!(ask(client, line).error(), None, "{line}");
+        }
+    }
+}

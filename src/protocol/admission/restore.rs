@@ -29,7 +29,8 @@ pub fn decoded<'a>(
     // The payload may be compressed, so its own length does not tell the memory.
     let mut fits = |bytes: usize| {
         let spare = if bytes >= memory.nearly_all() { memory.spare() } else { 0 };
-        let len_max = limits.value_bytes_max.min(bytes.saturating_add(spare) / COPIES);
+        let free = if bytes > memory.small_bytes() { memory.free_in_process() } else { usize::MAX };
+        let len_max = limits.value_bytes_max.min(bytes.saturating_add(spare).min(free) / COPIES);
         let is_cut_short =
             |error: &Error| matches!(error, Error::TooLong(_)) && len_max < limits.value_bytes_max;
         let converted = convert(args.at(3), len_max, key_len, buffer);

@@ -475,6 +475,11 @@ impl FanOut {
         }
         let (bytes, limit) = (share.copied_bytes(), memory.max_with_spare());
         let own = bytes + self.listed_bytes();
+        // Joining two shares copies both.
+        let is_long_join = own > bytes && own > memory.small_bytes();
+        if is_long_join && own > memory.free_in_process() {
+            return Outcome::OUT_OF_MEMORY;
+        }
         if own <= memory.small_bytes() || own <= limit && bytes <= memory.free_for_listings() {
             self.reserved.push(memory.count(bytes));
             return share;

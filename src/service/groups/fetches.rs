@@ -73,7 +73,10 @@ impl Fetches {
         let (memory, len) = (cx.node.store().working_memory(), first.get().len);
         let listing = first.get().purpose.and_then(|purpose| router.listed_bytes(purpose));
         let listed_bytes = listing.unwrap_or(0);
-        let len_max = memory.response_bytes_max().saturating_sub(listed_bytes / 2);
+        // A full process may lack a part of the budget, even once all other requests have ended.
+        let free_if_alone = memory.free_in_process().saturating_add(memory.used());
+        let len_max =
+            memory.response_bytes_max().min(free_if_alone / 2).saturating_sub(listed_bytes / 2);
         if len > len_max + cx.settings.piece_bytes {
             let (number, offered) = first.remove_entry();
             if listing.is_some() {

@@ -82,7 +82,7 @@ impl AttemptMemory {
             return outcome;
         }
         let reserved = self.budget.count(self.budget.free_with_spare().min(self.budget.max()));
-        let outcome = run(Headroom(reserved.bytes() as u64));
+        let outcome = run(Headroom(reserved.bytes().min(self.budget.result_bytes_max(0)) as u64));
         let may_fit_later = reserved.bytes() < self.free_if_alone().min(self.budget.nearly_all());
         if outcome == Outcome::OUT_OF_MEMORY && may_fit_later {
             self.lack.get_or_insert(MemoryLack::Passing);
