@@ -195,11 +195,13 @@ fn a_full_process_outlives_reads_that_fit_only_its_budget() {
             let pairs = (0..240).map(|number| format!(" {part}:{number} {number:04100}"));
             write(client, &format!("MSET{}", String::from_iter(pairs)));
         }
-        let check = |reply: &Reply| match reply.error() {
+        let reply = ask(client, read);
+        match reply.error() {
             Some(error) => assert!(error.starts_with("OOM "), "{error}"),
             None => assert_eq!(reply.items().len(), megabytes * 100),
-        };
-        check(&ask(client, read));
+        }
+        let drawn = ask(client, "SRANDMEMBER set -11000");
+        assert!(drawn.error().is_none_or(|error| error.starts_with("OOM ")), "{drawn:?}");
         for line in ["MULTI", "SUNION set none", "SUNION set none", "EXEC"] {
             assert_eq!(ask(client, line).error(), None, "{line}");
         }

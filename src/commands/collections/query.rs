@@ -5,9 +5,12 @@
 
 use std::ops::Range;
 
-use crate::commands::each_query;
 use crate::commands::prelude::*;
+use crate::commands::{Headroom, each_query};
 use crate::types::Version;
+
+/// A shorter copy does not ask for the headroom, which may take a measurement.
+const CHECKED_BYTES_MIN: usize = 1 << 20;
 
 /// A read of one collection.
 pub trait CollectionQuery<'a>: Opcodes + Bindings {
@@ -68,6 +71,8 @@ pub struct Queried<'r> {
     pub now: UnixTime,
     /// Makes a random number.
     pub random: &'r dyn Fn() -> u64,
+    /// Returns the memory for a result.
+    pub headroom: &'r dyn Fn() -> Headroom,
 }
 
 impl<'r> Queried<'r> {
@@ -90,6 +95,12 @@ impl<'r> Queried<'r> {
         let start = if is_reversed { range.end } else { range.start };
         let (of, count) = (record.share_object(), range.len());
         Outcome::Elements(Elements { of, start, count, is_reversed, shown })
+    }
+
+    /// Fails unless there is memory for a copy of these entries.
+    pub fn admit_copy(&self, entries: &[Entry<'_>]) -> Result<(), Failure> {
+        let bytes: usize = entries.iter().map(|entry| entry.first.len() + entry.second.len()).sum();
+        if bytes < CHECKED_BYTES_MIN { Ok(()) } else { (self.headroom)().take(bytes as u64) }
     }
 
     /// Calls `answer` with a hash that has no expired field, which is a copy if there was one.
@@ -171,7 +182,8 @@ impl<'a> Operation<'a> for QueryCollection<'a> {
         let QueryCollection { key, kind, ref query } = *self;
         let answer = |record: Option<&Record>, time| {
             let random = &|| keys.random();
-            query.answer(Queried { key, kind, record, time, now: keys.now(), random })
+            let headroom = &|| keys.headroom();
+            query.answer(Queried { key, kind, record, time, now: keys.now(), random, headroom })
         };
         let answered = keys.see(key, |held| {
             let time = held.and_then(Record::timed_hash).and_then(|hash| {

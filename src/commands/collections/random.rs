@@ -58,10 +58,10 @@ impl<'a> CollectionQuery<'a> for Random {
         if let Some((hash, time)) = found.collection()?.zip(found.time)
             && let Some(entries) = self.draw_live(hash, time, &mut rng)
         {
-            return self.reply(hash, entries);
+            return self.reply(found, hash, entries);
         }
         found.without_expired(|found| match found.collection()? {
-            Some(held) => self.reply(held, self.draw(held, &mut rng)),
+            Some(held) => self.reply(found, held, self.draw(held, &mut rng)),
             None if self.count.is_some() => Ok(Outcome::Elements(Elements::none(self.shown))),
             None => Ok(Outcome::Nil),
         })
@@ -107,7 +107,12 @@ impl Random {
         Some(entries)
     }
 
-    fn reply(&self, held: CollectionRef<'_>, mut entries: Vec<Entry<'_>>) -> Ran {
+    fn reply(
+        &self,
+        found: Queried<'_>,
+        held: CollectionRef<'_>,
+        mut entries: Vec<Entry<'_>>,
+    ) -> Ran {
         if self.count.is_none() {
             return Ok(entries.first().map_or(Outcome::Nil, |entry| Outcome::string(entry.first)));
         }
@@ -117,6 +122,7 @@ impl Random {
         if bytes > held.len() + REPEATED_BYTES_MAX {
             return Err(Failure::TooManyRepeats);
         }
+        found.admit_copy(&entries)?;
         Ok(listed(held.kind(), &mut entries.into_iter(), self.shown, false))
     }
 }
