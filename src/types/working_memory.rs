@@ -47,7 +47,6 @@ const BATCH_REPLIES_BYTES_MIN: usize = 64 << 20;
 pub struct WorkingMemory {
     max: AtomicUsize,
     spare: AtomicUsize,
-    unused_by_data: AtomicUsize,
     used: AtomicUsize,
     peak: AtomicUsize,
     shortages: AtomicU64,
@@ -94,17 +93,6 @@ impl WorkingMemory {
     }
 
     /// Sets the memory that is meant for data, and that the data leaves unused.
-    pub fn set_unused_by_data(&self, bytes: usize) {
-        self.unused_by_data.store(bytes, Relaxed);
-    }
-
-    /// The most memory for one request. It may take all that the data leaves unused, because its
-    /// log entry and its records count as data.
-    pub fn request_memory_max(&self) -> usize {
-        self.max().saturating_add(self.unused_by_data.load(Relaxed))
-    }
-
-    /// Sets the part of the data's unused memory that any work may borrow.
     pub fn set_spare(&self, bytes: usize) {
         self.spare.store(bytes, Relaxed);
     }
@@ -269,12 +257,11 @@ impl WorkingMemory {
 
 impl Default for WorkingMemory {
     fn default() -> WorkingMemory {
-        let (spare, unused_by_data, used, peak, shortages, gauge) = Default::default();
+        let (spare, used, peak, shortages, gauge) = Default::default();
         let [max, batch_replies_max] = [usize::MAX; 2].map(AtomicUsize::new);
         WorkingMemory {
             max,
             spare,
-            unused_by_data,
             used,
             peak,
             shortages,

@@ -10,6 +10,8 @@ use crate::common::{SOON, eventually, shared};
 
 const MB: usize = 1 << 20;
 
+const TOO_LONG: &str = "OOM the request does not fit into working memory: send it in parts";
+
 /// Starts the nodes with 150 MB for data, and 75 MB of working memory.
 fn start(cluster: &mut Cluster) {
     for node in &mut cluster.nodes {
@@ -25,6 +27,15 @@ fn cluster_with(size: usize, data_mb: usize, flags: &[&str]) -> Cluster {
     for key in 0..data_mb {
         assert_eq!(ask(client, &format!("SETRANGE {key} 1000000 x")).error(), None);
     }
+    cluster
+}
+
+/// A node with values that the allocator rounds up by a quarter, so less than its budget is free.
+fn nearly_full_node() -> Cluster {
+    let cluster = cluster_with(1, 0, &[]);
+    let fill = |key: usize| request(&["SETRANGE", &key.to_string(), "8200", "x"]);
+    let requests: Vec<u8> = (0..16_000).flat_map(fill).collect();
+    assert_eq!(errors(&mut cluster.nodes[0].resp(), &requests), [""; 0]);
     cluster
 }
 
@@ -95,13 +106,12 @@ fn a_request_that_can_never_fit_is_refused_before_it_is_read() {
     let _shared = shared();
     let cluster = cluster_with(1, 0, &["--max-value-size", "512mb"]);
     let client = &mut cluster.nodes[0].resp();
-    let restore = request(&["RESTORE", "key", "0", &"v".repeat(135 * MB)]);
-    let refusal = "OOM the request does not fit into working memory: send it in parts";
-    assert_eq!(errors(client, &restore), [refusal]);
+    let restore = request(&["RESTORE", "key", "0", &"v".repeat(150 * MB)]);
+    assert_eq!(errors(client, &restore), [TOO_LONG]);
     client.send_bytes(&[request(&["MULTI"]), set(1)].concat()).unwrap();
     client.send_bytes(&restore).unwrap();
-    let abort = format!("EXECABORT Transaction discarded because of: {refusal}");
-    assert_eq!(errors(client, &[set(1), request(&["EXEC"])].concat()), [refusal, &abort]);
+    let abort = format!("EXECABORT Transaction discarded because of: {TOO_LONG}");
+    assert_eq!(errors(client, &[set(1), request(&["EXEC"])].concat()), [TOO_LONG, &abort]);
     assert_eq!(client.get("key"), None);
     assert!(client.info("mem_clients_peak").parse::<usize>().unwrap() < 2 * MB);
 }
@@ -112,6 +122,14 @@ fn a_request_with_a_million_arguments_fits_beside_the_data() {
     let cluster = cluster_with(1, 110, &[]);
     let push = request(&[vec!["RPUSH", "list"], vec!["item"; 1_000_000]].concat());
     assert_eq!(errors(&mut cluster.nodes[0].resp(), &push), [""; 0]);
+}
+
+#[test]
+fn a_request_with_a_million_arguments_is_refused_if_the_process_lacks_the_memory() {
+    let _shared = shared();
+    let cluster = nearly_full_node();
+    let read = request(&[vec!["MGET"], vec!["a missing key"; 1_000_000]].concat());
+    assert_eq!(errors(&mut cluster.nodes[0].resp(), &read), [TOO_LONG]);
 }
 
 #[test]

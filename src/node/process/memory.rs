@@ -86,13 +86,8 @@ impl MemoryLimits {
     }
 
     /// The part of the process's share for data that a store of this size leaves unused.
-    pub fn unused_bytes(&self, store_bytes: u64) -> usize {
-        (self.process / DATA_SHARE).saturating_sub(store_bytes) as usize
-    }
-
-    /// The unused bytes, minus the memory of an empty node as a margin.
     pub fn spare_bytes(&self, store_bytes: u64) -> usize {
-        self.unused_bytes(store_bytes + EMPTY_BYTES)
+        (self.process / DATA_SHARE).saturating_sub(store_bytes + EMPTY_BYTES) as usize
     }
 
     /// The bound on the memory of one query of search, and on that of all cursors.

@@ -66,9 +66,7 @@ impl Session {
             self.input.release_consumed();
             return None;
         }
-        let memory = &self.conn.server_info.limits.working_memory;
-        let small_bytes = memory.small_bytes();
-        let bytes_max = memory.request_memory_max();
+        let small_bytes = self.conn.server_info.limits.working_memory.small_bytes();
         let is_long = self.arrived_len().min(self.known_len()) >= STEP_BYTES
             && self.request_memory() > small_bytes;
         if self.long.admitted_len > 0 && (self.long.permit.is_none() || !is_long) {
@@ -81,8 +79,7 @@ impl Session {
         if !is_long {
             return None;
         }
-        // The received bytes are freed before the store makes its copy.
-        let too_long = (self.request_memory() - self.known_len() > bytes_max).then_some(TOO_LONG);
+        let too_long = self.is_too_long().then_some(TOO_LONG);
         if let Some(reason) = too_long.or(self.transaction.dropped_for()) {
             self.drop_request(reason);
             return Some(Work::Flush);
@@ -96,6 +93,22 @@ impl Session {
             return Some(Work::AwaitMemory);
         }
         None
+    }
+
+    /// True if no wait would give the request its memory.
+    fn is_too_long(&self) -> bool {
+        let memory = &self.conn.server_info.limits.working_memory;
+        // The received bytes are freed before the store makes its copy.
+        let peak = self.request_memory() - self.known_len();
+        // Until its admission, earlier requests hold the memory that it will get.
+        let is_admitted = self.long.admitted_len > 0;
+        // An admitted request has the block for its bytes already.
+        let missing = if is_admitted { peak - self.known_len() } else { peak };
+        if peak > memory.max_with_spare() {
+            return missing > memory.headroom().at_least;
+        }
+        // A full process may have less than the budget. Only the longest requests measure it.
+        is_admitted && peak > memory.max() / 2 && missing > memory.free_in_process()
     }
 
     /// The length of the transaction and of the incomplete request, as far as it is announced.
