@@ -1,7 +1,9 @@
 //! Long requests at nodes under `ulimit -d`: they take turns or are refused, and no node ends.
 
-use std::sync::Barrier;
+use std::net::Shutdown;
 use std::thread;
+
+use rustix::process::Signal;
 
 use crate::common::client::{Resp, ask, request};
 use crate::common::cluster::{Cluster, Node};
@@ -197,21 +199,23 @@ fn many_pipelines_of_shorter_values_fit_beside_the_data() {
 #[ignore = "long: .ci/nightly"]
 fn hundreds_of_writers_beyond_the_clients_memory_do_not_end_a_full_node() {
     let _shared = shared();
-    for requests in [set(150_000).repeat(3), set(500_000), set(2_000).repeat(250)] {
-        let cluster = cluster_with(1, 135, &[]);
-        let (node, requests) = (&cluster.nodes[0], &[requests, request(&["QUIT"])].concat());
-        let clients: Vec<Resp> = (0..400).map(|_| node.resp()).collect();
-        let start = &Barrier::new(clients.len());
-        thread::scope(|scope| {
-            for mut client in clients {
-                scope.spawn(move || {
-                    start.wait();
-                    // The node may close this client at any point.
-                    let _ = client.send_bytes(requests);
-                    while client.receive().is_ok() {}
-                });
-            }
-        });
+    for requests in [set(150_000).repeat(2), set(300_000), set(2_000).repeat(150)] {
+        let cluster = nearly_full_node();
+        let node = &cluster.nodes[0];
+        let mut clients: Vec<Resp> = (0..500).map(|_| node.resp()).collect();
+        clients.iter_mut().for_each(|client| assert_eq!(ask(client, "PING"), *"PONG"));
+        // The node finds all requests at once, as far as the sockets hold them.
+        node.signal(Signal::STOP);
+        for client in &mut clients {
+            client.stream().set_nonblocking(true).unwrap();
+            let _ = client.send_bytes(&requests);
+            client.stream().set_nonblocking(false).unwrap();
+            client.stream().shutdown(Shutdown::Write).unwrap();
+        }
+        node.signal(Signal::CONT);
+        for client in &mut clients {
+            while client.receive().is_ok() {}
+        }
         assert_eq!(ask(&mut node.resp(), "DEL 0").number(), Some(1));
         expect_all_released(node);
     }

@@ -21,6 +21,9 @@ use crate::types::{Reserved, Value};
 /// much.
 const SMALL_BYTES: usize = 4 << 10;
 
+/// The process is short of memory if less than the working memory divided by this is free.
+const SHORTAGE_PARTS: usize = 8;
+
 /// The memory of one client. Dropping it frees the whole charge.
 pub struct Charge {
     memory: Arc<ClientMemory>,
@@ -164,8 +167,25 @@ impl Clients {
     /// below it. Their memory is freed only when their front ends close them. It counts as freed at
     /// once, so that no more clients are closed than necessary.
     pub fn make_room(&self) {
+        self.shrink_to(self.memory.max());
+    }
+
+    /// Keeps the clients to half of their limit if the process is short of memory. The allocator
+    /// rounds blocks up, so data and clients may not fit although both keep to their limits.
+    /// Returns true if it may have evicted clients.
+    pub fn relieve_process(&self) -> bool {
+        let (half, working) = (self.memory.max() / 2, &self.memory.working);
+        let is_short = self.memory.bytes() > half
+            && working.free_in_process() < working.max() / SHORTAGE_PARTS;
+        if is_short {
+            self.shrink_to(half);
+        }
+        is_short
+    }
+
+    fn shrink_to(&self, bytes_max: usize) {
         let memory = &self.memory;
-        if !memory.is_over() {
+        if memory.bytes() <= bytes_max {
             return;
         }
         let mut closing = memory.closing.lock();
@@ -179,7 +199,7 @@ impl Clients {
         let mut expected = memory.bytes();
         let mut forget = |client: &ConnectedClient| {
             expected = expected.saturating_sub(bytes_of(client));
-            expected <= memory.max()
+            expected <= bytes_max
         };
         if gone.iter().map(|client| forget(client)).last().unwrap_or(false) {
             return;
@@ -197,7 +217,7 @@ impl Clients {
                 break;
             }
         }
-        closing.report(memory.max());
+        closing.report(bytes_max);
     }
 }
 

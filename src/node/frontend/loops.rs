@@ -499,7 +499,8 @@ impl ServingLoop<'_> {
         self.unasked_bytes += client.driver.input_len();
         // Charge the buffer now: the client may keep it through a wait for memory or for an answer.
         let is_over = client.charge.update(&mut client.driver, is_blocked);
-        self.make_room(is_over);
+        let has_evicted = self.shared.clients.relieve_process();
+        self.make_room(is_over || has_evicted);
         self.run_filled();
         if self.unasked_bytes >= UNASKED_BYTES_MAX {
             self.ask_core(registry);
