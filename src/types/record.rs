@@ -166,6 +166,9 @@ const SHORT_LEN_MAX: usize = 4 << 10;
 
 static ZEROS: [u8; SHORT_LEN_MAX] = [0; SHORT_LEN_MAX];
 
+/// A debug build copies up to this many zeros from a second block, which no budget counts.
+const DEBUG_ZEROS_MAX: usize = 16 << 20;
+
 /// The memory of a record beside its key and its value: the head, a count and a length.
 const RECORD_HEAD_BYTES: usize = 32;
 
@@ -254,7 +257,9 @@ impl Record {
         // copy. The iterator is fast only for a long value in an optimized build.
         let mut arc = match ZEROS.get(..len) {
             Some(zeros) => ThinArc::from_header_and_slice(head, zeros),
-            None if cfg!(debug_assertions) => ThinArc::from_header_and_slice(head, &vec![0; len]),
+            None if cfg!(debug_assertions) && len <= DEBUG_ZEROS_MAX => {
+                ThinArc::from_header_and_slice(head, &vec![0; len])
+            }
             None => ThinArc::from_header_and_iter(head, iter::repeat_n(0, len)),
         };
         arc.with_arc_mut(|arc| {

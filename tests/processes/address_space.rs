@@ -54,6 +54,8 @@ fn deleted_data_stops_counting_against_the_limit() {
     let (client, empty_kb) = (&mut node.resp(), data_kb(node));
     for key in 0..25 {
         assert_eq!(ask(client, &format!("SETRANGE {key} 4000000 x")).error(), None);
+        // Chunks of zeros share their memory.
+        assert_eq!(ask(client, &format!("BITOP NOT {key} {key}")).error(), None);
     }
     assert!(data_kb(node) > empty_kb + 90_000);
     assert!(ask(client, "FLUSHALL").is_ok());

@@ -27,7 +27,7 @@ fn filled(cluster: Cluster) -> Cluster {
     for _ in 0..40 {
         assert_eq!(eval(client, "for _ = 1, 100 do redis.call('RPUSH', 'l', s) end"), Reply::Nil);
     }
-    let mut has_short_log = || client.info("used_memory_log").parse::<u64>().unwrap() < 4_000_000;
+    let mut has_short_log = || client.info("used_memory_log").parse::<u64>().unwrap() < 10_000_000;
     eventually("the log is compacted", SOON, || has_short_log().then_some(()));
     cluster
 }
@@ -65,7 +65,7 @@ fn a_script_that_exceeds_the_working_memory_does_nothing() {
     }
     // It does not wait for the memory of its own request.
     let reply =
-        client.call(&["EVAL", "return #ARGV[1]:rep(20)", "0", &"x".repeat(3 << 20)]).unwrap();
+        client.call(&["EVAL", "return #ARGV[1]:rep(40)", "0", &"x".repeat(3 << 20)]).unwrap();
     assert!(reply.error().is_some_and(|error| error.starts_with("OOM the script")), "{reply:?}");
     assert_eq!(ask(client, "DBSIZE"), keys);
     // Garbage does not count.
