@@ -62,7 +62,7 @@ impl Backing {
         let own = self.reserved.bytes();
         // Other work has allocated about half of its reservation.
         let promised = self.memory.used().saturating_sub(own) / 2;
-        if coming + promised <= self.memory.headroom().at_most {
+        if coming + promised <= self.memory.free_in_process() {
             return Ok(());
         }
         let is_alone = self.memory.is_alone(own);
@@ -417,7 +417,7 @@ mod tests {
     fn it_ends_before_the_memory_of_the_process_does() {
         let memory = Arc::<WorkingMemory>::default();
         memory.set_max(64 << 20);
-        memory.set_gauge(Box::new(|| crate::types::Headroom::exactly(4 << 20)));
+        memory.set_gauge(Box::new(|| crate::types::FreeMemory::exactly(4 << 20)));
         let fill = |budget: Budget<'_>| {
             let mut budget = budget.backed_by(&memory);
             while budget.hold(2 << 20).is_ok() {}

@@ -17,12 +17,12 @@
 //! ([`MemoryLimit`](super::MemoryLimit)).
 
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use std::{fmt, mem};
 
-use super::headroom::Headroom;
+use super::free_memory::FreeMemory;
 
 /// A write takes this many times its length: as received, as a log entry, and in the store. The
 /// write-ahead log and the links share the entry.
@@ -51,9 +51,7 @@ pub struct WorkingMemory {
     peak: AtomicUsize,
     shortages: AtomicU64,
     batch_replies_max: AtomicUsize,
-    gauge: OnceLock<Box<dyn Fn() -> Headroom + Send + Sync>>,
-    /// True if the gauge knows an upper bound.
-    has_exact_gauge: AtomicBool,
+    gauge: OnceLock<Box<dyn Fn() -> FreeMemory + Send + Sync>>,
 }
 
 /// Other requests hold the memory. Another attempt makes sense once this many bytes are free.
@@ -156,20 +154,19 @@ impl WorkingMemory {
     }
 
     /// Sets the function that measures the free memory of the process. Only the first call counts.
-    pub fn set_gauge(&self, gauge: Box<dyn Fn() -> Headroom + Send + Sync>) {
+    pub fn set_gauge(&self, gauge: Box<dyn Fn() -> FreeMemory + Send + Sync>) {
         let _ = self.gauge.set(gauge);
-        self.has_exact_gauge.store(self.headroom().at_most < usize::MAX, Relaxed);
     }
 
     /// Measures the process, which takes some microseconds. A small, full one may have less memory
     /// than the budget, and an empty one has more.
-    pub fn headroom(&self) -> Headroom {
-        self.gauge.get().map_or_else(Headroom::default, |gauge| gauge())
+    pub fn measure(&self) -> FreeMemory {
+        self.gauge.get().map_or_else(FreeMemory::default, |gauge| gauge())
     }
 
-    /// [`Headroom::at_most`], without a measurement where the gauge cannot know it.
+    /// The most bytes that the process can still get.
     pub fn free_in_process(&self) -> usize {
-        if self.has_exact_gauge.load(Relaxed) { self.headroom().at_most } else { usize::MAX }
+        self.measure().at_most
     }
 
     /// The largest result that the process has memory to compute, beside the bytes that other
@@ -259,16 +256,7 @@ impl Default for WorkingMemory {
     fn default() -> WorkingMemory {
         let (spare, used, peak, shortages, gauge) = Default::default();
         let [max, batch_replies_max] = [usize::MAX; 2].map(AtomicUsize::new);
-        WorkingMemory {
-            max,
-            spare,
-            used,
-            peak,
-            shortages,
-            batch_replies_max,
-            gauge,
-            has_exact_gauge: AtomicBool::new(false),
-        }
+        WorkingMemory { max, spare, used, peak, shortages, batch_replies_max, gauge }
     }
 }
 

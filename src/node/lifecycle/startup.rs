@@ -31,6 +31,7 @@ use crate::node::monitoring::statistics::Statistics;
 use crate::node::peers::detector;
 use crate::node::peers::roster::{self, Roster};
 use crate::node::process::files::FileWal;
+use crate::node::process::gauge;
 use crate::node::process::log_limiter::LogLimiter;
 use crate::node::process::memory::MemoryLimits;
 use crate::node::process::supervisor::Supervisor;
@@ -411,7 +412,7 @@ fn io_loops(config: &Config) -> usize {
 fn server_info(config: &Config, port: u16, memory: &MemoryLimits, writer: &Writer) -> ServerInfo {
     let working_memory = Arc::clone(writer.store().working_memory());
     working_memory.set_max(memory.working_bytes());
-    memory.attach_gauge(&working_memory);
+    working_memory.set_gauge(gauge::with_limit(memory.process));
     working_memory.set_batch_replies_max(memory.clients_max());
     let limits = Limits {
         databases: config.databases,

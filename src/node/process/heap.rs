@@ -56,6 +56,12 @@ pub fn is_exact() -> bool {
     IS_EXACT.load(Ordering::Relaxed)
 }
 
+/// Returns the freed pages to the kernel now, where mimalloc would wait some seconds.
+pub fn purge() {
+    // SAFETY: it touches only free pages, and any thread may call it at any time.
+    unsafe { sys::mi_arenas_purge() }
+}
+
 /// The size of the arena, if the limits call for one. `ulimit -v` would count all of it.
 fn arena_bytes() -> Option<usize> {
     let limit = getrlimit(Resource::Data).current?;

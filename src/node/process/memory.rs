@@ -12,11 +12,10 @@
 //! rest of the process's memory is for what no bound counts: frames on their way to peers,
 //! snapshots that are written or installed, the allocator's gaps.
 
-use super::{address_space, heap};
+use super::address_space;
 use crate::config::Config;
 use crate::platform::machine;
 use crate::platform::own_process::{data_bytes, resident_bytes};
-use crate::types::{Headroom, WorkingMemory};
 
 /// By default data may take the process's memory divided by this, …
 const DATA_SHARE: u64 = 2;
@@ -32,9 +31,6 @@ const QUERY_PARTS: usize = 8;
 
 /// About the memory of a node without data.
 const EMPTY_BYTES: u64 = 64 << 20;
-
-/// The headroom leaves this much for the other threads, which allocate meanwhile.
-const MARGIN_BYTES: usize = 8 << 20;
 
 /// Writes on their way may take the memory for data divided by this.
 const IN_FLIGHT_PARTS: usize = 8;
@@ -80,7 +76,7 @@ impl MemoryLimits {
         wanted.min(bound(self.data) / IN_FLIGHT_PARTS)
     }
 
-    /// The bound on the [`WorkingMemory`].
+    /// The bound on the [`WorkingMemory`](crate::types::WorkingMemory).
     pub fn working_bytes(&self) -> usize {
         bound(self.process / WORKING_SHARE)
     }
@@ -99,23 +95,6 @@ impl MemoryLimits {
     /// as much, and some dozens of readers must fit into the clients' memory.
     pub fn output_bytes(&self) -> usize {
         (self.clients_max() / 256).clamp(128 << 10, 1 << 20)
-    }
-
-    /// The memory that the process can still get, if it has `used` bytes now.
-    fn headroom(&self, used: u64) -> Headroom {
-        let free = usize::try_from(self.process.saturating_sub(used)).unwrap_or(usize::MAX);
-        let at_least = free.saturating_sub(MARGIN_BYTES);
-        if heap::is_exact() {
-            return Headroom::exactly(at_least);
-        }
-        // The allocator rounds a long block up.
-        let block = if address_space::is_limited() { free / 4 * 3 } else { usize::MAX };
-        Headroom { at_least, at_most: usize::MAX, block }
-    }
-
-    /// Lets the working memory measure the process.
-    pub(in crate::node) fn attach_gauge(self, memory: &WorkingMemory) {
-        memory.set_gauge(Box::new(move || self.headroom(process_used_bytes())));
     }
 
     /// The bound on the clients' memory, `usize::MAX` for none.

@@ -5,6 +5,7 @@
 //! | `address_space` | what fits under `ulimit -v` and `ulimit -d` |
 //! | `heap` | a heap whose freed pages stop counting against `ulimit -d` |
 //! | `memory` | the memory that the process may use, and the limits of data and clients |
+//! | `gauge` | measures the memory that the process can still get |
 //! | `files` | the types of the log and the snapshots on the file system |
 //! | `logging` | the lines of the log, and the thread that writes them to standard error |
 //! | `log_limiter` | logs a repeated warning once, and later the number of repetitions |
@@ -12,6 +13,7 @@
 
 pub mod address_space;
 pub mod files;
+pub mod gauge;
 pub mod heap;
 pub mod log_limiter;
 pub mod logging;

@@ -105,7 +105,7 @@ impl Session {
         // An admitted request has the block for its bytes already.
         let missing = if is_admitted { peak - self.known_len() } else { peak };
         if peak > memory.max_with_spare() {
-            return missing > memory.headroom().at_least;
+            return missing > memory.measure().at_least;
         }
         // A full process may have less than the budget. Only the longest requests measure it.
         is_admitted && peak > memory.max() / 2 && missing > memory.free_in_process()

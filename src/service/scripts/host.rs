@@ -227,7 +227,7 @@ impl Workspace {
         let quarter = node.maxmemory().map_or(usize::MAX, |bytes| bytes / 4);
         let mut memory = RoundMemory::default();
         if node.has_address_limit() {
-            memory.note(transaction.store().working_memory().headroom(), 0);
+            memory.note(transaction.store().working_memory().measure(), 0);
         }
         Workspace {
             node,
@@ -636,7 +636,7 @@ impl Host for ScriptHost {
     }
 
     fn free_addresses(&self) -> usize {
-        self.workspace.memory.headroom.block
+        self.workspace.memory.latest.block
     }
 
     fn try_call(&mut self, words: &[&[u8]], is_resp3: bool) -> Result<Option<Vec<u8>>, Stopped> {

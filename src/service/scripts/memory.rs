@@ -3,12 +3,12 @@
 //! The need of a script is unknown until it ends, so its reservation grows while it runs. A script
 //! that finds no room is interrupted, and gives everything back before it waits.
 //!
-//! The budget is a plan. A round that is not small also measures the [`Headroom`] of the process:
+//! The budget is a plan. A round that is not small also measures the [`FreeMemory`] of the process:
 //! it may take what is certainly free, and never takes what certainly is not.
 
 use std::sync::Arc;
 
-use crate::types::{Headroom, REQUEST_COPIES, Reserved, WorkingMemory};
+use crate::types::{FreeMemory, REQUEST_COPIES, Reserved, WorkingMemory};
 
 /// A round always gets this much, and reserves nothing for it. One round runs at a time.
 pub(super) const SMALL_BYTES: usize = 2 << 20;
@@ -16,7 +16,7 @@ pub(super) const SMALL_BYTES: usize = 2 << 20;
 /// The memory divided by this is left for the allocator's gaps, which Lua does not count.
 const GAP_PARTS: usize = 8;
 
-/// The headroom is measured again when the need has changed by this much.
+/// The process is measured again when the need has changed by this much.
 const MEASURE_STEP_BYTES: usize = 256 << 10;
 
 /// The reservation of a round.
@@ -33,18 +33,18 @@ pub(super) struct RoundMemory {
     /// … and the bytes that other requests held.
     held_by_others: usize,
     /// The round's first measurement, …
-    first_headroom: Option<Headroom>,
+    first: Option<FreeMemory>,
     /// … its latest one, …
-    pub headroom: Headroom,
+    pub latest: FreeMemory,
     /// … and its need at that time.
     measured_need: usize,
 }
 
 impl RoundMemory {
     /// Takes a measurement from the time when the round has `needed` bytes.
-    pub fn note(&mut self, headroom: Headroom, needed: usize) {
-        self.first_headroom.get_or_insert(headroom);
-        (self.headroom, self.measured_need) = (headroom, needed);
+    pub fn note(&mut self, free: FreeMemory, needed: usize) {
+        self.first.get_or_insert(free);
+        (self.latest, self.measured_need) = (free, needed);
     }
 
     /// Sets the reservation to `needed` bytes. If they do not fit, it keeps its size.
@@ -52,7 +52,7 @@ impl RoundMemory {
         if needed.max(self.measured_need) > SMALL_BYTES
             && needed.abs_diff(self.measured_need) >= MEASURE_STEP_BYTES
         {
-            self.note(memory.headroom(), needed);
+            self.note(memory.measure(), needed);
         }
         let own = self.reserved.as_ref().map_or(0, Reserved::bytes);
         self.held_by_others = memory.used().saturating_sub(own + self.request_bytes);
@@ -60,10 +60,10 @@ impl RoundMemory {
         let taken = self.held_by_others + self.request_bytes - self.request_bytes / REQUEST_COPIES;
         let budget = without_gaps(memory.max()).saturating_add(memory.spare());
         let mut free = budget.saturating_sub(taken);
-        if let Some(first) = self.first_headroom {
+        if let Some(first) = self.first {
             let certain = without_gaps(first.at_least).saturating_sub(self.held_by_others);
             // Other threads may have taken memory since the first measurement.
-            let left = match self.headroom.at_most {
+            let left = match self.latest.at_most {
                 0 => 0,
                 bytes => self.measured_need.saturating_add(bytes),
             };
@@ -106,11 +106,11 @@ mod tests {
     const MB: usize = 1 << 20;
 
     #[test]
-    fn the_measured_headroom_overrules_the_budget_where_it_is_certain() {
+    fn the_measured_memory_overrules_the_budget_where_it_is_certain() {
         let memory = Arc::<WorkingMemory>::default();
         memory.set_max(80 * MB);
-        let exactly = |mb| Headroom::exactly(mb * MB);
-        let at_least = |mb| Headroom { at_least: mb * MB, ..Headroom::default() };
+        let exactly = |mb| FreeMemory::exactly(mb * MB);
+        let at_least = |mb| FreeMemory { at_least: mb * MB, ..FreeMemory::default() };
         let granted = |first, latest| {
             let mut round = RoundMemory::default();
             round.note(first, 0);

@@ -390,7 +390,7 @@ impl Store {
         if change < Budget::MEASURED_STEP_BYTES as u64 {
             return true;
         }
-        let has_room = self.working_memory().headroom().at_most > 0;
+        let has_room = self.working_memory().free_in_process() > 0;
         if has_room {
             measured_at.store(bytes, Ordering::Relaxed);
         }
