@@ -181,11 +181,17 @@ impl<'a> Batch<'a> {
         self.reply_budget.take(outcome, &self.store.working_memory)
     }
 
-    /// Performs a write that holds no other commands.
-    pub fn write(&mut self, command: &Command<'_>) -> Outcome {
+    /// Call it before the data grows. A running snapshot retains old values, which no limit counts.
+    #[inline]
+    pub fn wait_for_memory(&self) {
         if let Some(throttle) = self.throttle {
             throttle();
         }
+    }
+
+    /// Performs a write that holds no other commands.
+    pub fn write(&mut self, command: &Command<'_>) -> Outcome {
+        self.wait_for_memory();
         match command {
             Command::DeleteExpired(sweep) => self.sweep(&sweep.keys),
             Command::Evict(evict) => self.evict(evict),

@@ -19,7 +19,7 @@ use crate::node::state::shared::Shared;
 /// The least time between two measurements. One takes some microseconds.
 const MEASURE_INTERVAL: Duration = Duration::from_millis(1);
 
-/// The process may grow by its memory divided by this during any snapshot. The allocator keeps
+/// The process may grow by its memory divided by this during any snapshot. The allocator may keep
 /// freed addresses, so a process may look full from an earlier peak.
 const GROWTH_PART: u64 = 64;
 
@@ -57,23 +57,20 @@ impl RunningSnapshots {
     /// The function to call before each write of the next entry; `None` without a snapshot.
     pub fn throttle(&self, shared: &Shared) -> Option<impl Fn()> {
         self.all().next()?;
-        // The last chunk of a move turns the bytes of a long value into that value in one step. A
-        // snapshot would keep the bytes beside it, so they count twice in advance.
-        let coming = shared.store.arrived_bytes();
-        Some(move || self.wait_if_short(shared, coming))
+        Some(move || self.wait_if_short(shared))
     }
 
     fn all(&self) -> impl Iterator<Item = &RunningSnapshot> {
         self.own.iter().chain(&self.backups)
     }
 
-    /// Waits for the ends of snapshots if memory is short, or will be after `coming` more bytes.
-    fn wait_if_short(&self, shared: &Shared, coming: u64) {
+    /// Waits for the ends of snapshots if memory is short.
+    fn wait_if_short(&self, shared: &Shared) {
         if self.measured_at.get().is_some_and(|at| at.elapsed() < MEASURE_INTERVAL) {
             return;
         }
         self.measured_at.set(Some(Instant::now()));
-        let used = process_used_bytes() + coming;
+        let used = process_used_bytes();
         for running in self.all().filter(|running| !running.has_ended()) {
             if is_short(used, running.used_at_start, shared.memory.process) {
                 shared

@@ -266,6 +266,9 @@ impl Batch<'_> {
     }
 
     fn step_of_destination(&self, layout: &mut Layout, step: &GroupStep) -> Option<Outcome> {
+        if matches!(step, GroupStep::Arrive { .. }) {
+            self.wait_for_memory();
+        }
         let version = self.ledger.version;
         let arrived = &mut self.store.groups.books.lock().arrived;
         let is_open = |arriving: &&mut Arriving, from, attempt| {

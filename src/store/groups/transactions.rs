@@ -169,10 +169,7 @@ impl Batch<'_> {
             let may_fit_later = part.offset == 0 && self.awaits_eviction();
             return if may_fit_later { Outcome::Nil } else { Outcome::OUT_OF_MEMORY };
         };
-        // A running snapshot may retain deleted values and dropped parts, which no limit counts.
-        if let Some(throttle) = self.throttle {
-            throttle();
-        }
+        self.wait_for_memory();
         // Readers need the locks, and must not wait while the part is decoded.
         let mut value = locks.change(|locks| locks.staged.lend(id));
         if value.add(part, self.version()).is_err() {

@@ -65,6 +65,16 @@ fn a_transfer_begins_only_if_the_earlier_ones_fit_with_their_log() {
     assert_eq!(throttled.get(), 2, "each part that is kept may wait for a snapshot");
 }
 
+#[test]
+fn the_chunk_of_a_move_may_wait_for_a_snapshot_too() {
+    let (mut writer, is_throttled) = (destination(), Cell::new(false));
+    let (from, bytes) = (DECIDER.group, Default::default());
+    let command = GroupStep::Arrive { from, attempt: 1, offset: 0, bytes }.command();
+    let entry = entry(&writer, &[Command::decode_all(&command).next().unwrap().unwrap()]);
+    writer.apply_throttled(&entry, true, Some(&|| is_throttled.set(true))).unwrap();
+    assert!(is_throttled.get());
+}
+
 /// A group that has prepared the transaction 1, which gives `key` a staged value.
 fn prepared() -> Writer {
     let (mut writer, (steps, len)) = (destination(), staging_steps(id(1)));
