@@ -19,11 +19,17 @@ fn start(cluster: &mut Cluster) {
     for node in &mut cluster.nodes {
         node.start_by(limited(&node.command(), "-d", 300));
     }
+    for node in &cluster.nodes {
+        node.wait_until_ready();
+        // A replayed log may fill the memory until the next snapshot.
+        let write = || ask(&mut node.resp(), "SET ready yes").is_ok().then_some(());
+        eventually("it accepts data", 4 * SOON, write);
+    }
     cluster.wait_until_ready();
 }
 
 fn cluster_with(size: usize, data_mb: usize, flags: &[&str]) -> Cluster {
-    let mut cluster = Cluster::new(size, &[&["--request-timeout", "120000"], flags].concat());
+    let mut cluster = Cluster::new(size, &[&["--request-timeout", "600000"], flags].concat());
     start(&mut cluster);
     let client = &mut cluster.nodes[0].resp();
     for key in 0..data_mb {
