@@ -14,6 +14,7 @@ use std::sync::atomic::Ordering;
 use super::large_values::LargeValue;
 use super::memory::ClientMemory;
 use super::registry::{Clients, ConnectedClient};
+use crate::node::process::heap;
 use crate::service::SessionDriver;
 use crate::types::{Reserved, Value};
 
@@ -23,6 +24,9 @@ const SMALL_BYTES: usize = 4 << 10;
 
 /// The process is short of memory if less than the working memory divided by this is free.
 const SHORTAGE_PARTS: usize = 8;
+
+/// Such a shortage leaves the clients at least their limit divided by this.
+const KEPT_PARTS: usize = 8;
 
 /// The memory of one client. Dropping it frees the whole charge.
 pub struct Charge {
@@ -170,15 +174,16 @@ impl Clients {
         self.shrink_to(self.memory.max());
     }
 
-    /// Keeps the clients to half of their limit if the process is short of memory. The allocator
+    /// Halves the memory of the clients if `ulimit -d` is nearly used up. The allocator
     /// rounds blocks up, so data and clients may not fit although both keep to their limits.
     /// Returns true if it may have evicted clients.
     pub fn relieve_process(&self) -> bool {
-        let (half, working) = (self.memory.max() / 2, &self.memory.working);
-        let is_short = self.memory.bytes() > half
+        let (kept, working) = (self.memory.max() / KEPT_PARTS, &self.memory.working);
+        let is_short = heap::is_exact()
+            && self.memory.bytes() > kept
             && working.free_in_process() < working.max() / SHORTAGE_PARTS;
         if is_short {
-            self.shrink_to(half);
+            self.shrink_to(kept.max(self.memory.bytes() / 2));
         }
         is_short
     }

@@ -64,7 +64,7 @@ const ASKS_MAX: usize = 4;
 
 /// After this many received bytes, the core is asked before the turn ends. No limit counts the
 /// copies of requests in the coalescer, but the core refuses those that do not fit.
-const UNASKED_BYTES_MAX: usize = 4 << 20;
+const UNASKED_BYTES_MAX: usize = 2 << 20;
 
 /// The most reads from a stranger before it is closed.
 const EVICTED_READS: usize = 16;
