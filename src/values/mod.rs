@@ -67,6 +67,8 @@ mod touch;
 mod tree;
 mod value_type;
 
+use std::ops::Range;
+
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 pub use builder::CollectionBuilder;
@@ -89,6 +91,9 @@ use deadlines::Deadlines;
 use page::{Page, Width};
 use pages::Pages;
 use tree::{Order, Tree};
+
+/// A longer slice shares the pages of its collection.
+const COPIED_SLICE_LEN_MAX: usize = 256 << 10;
 
 // A new type needs its file and its name here, and nowhere else.
 value_type::value_types!(
@@ -207,6 +212,27 @@ impl Collection {
         let mut entries = entries.inspect(|entry| len += entry.packed_len(width));
         let entries = Tree::build(&mut entries, width, Order::Place);
         Collection { kind, digest: 0, len, entries, members: None, deadlines: None }
+    }
+
+    /// The entries with these numbers, [listed](Collection::listed). Many bytes are not copied.
+    pub fn slice(&self, range: Range<usize>) -> Collection {
+        let (kind, mut entries) = (self.kind, self.as_ref().from(range.start).take(range.len()));
+        if range.len() > 1 && self.len > COPIED_SLICE_LEN_MAX {
+            let measured = self.as_ref().from(range.start).take(range.len());
+            let len = measured.map(|entry| entry.packed_len(kind.width())).sum();
+            if len > COPIED_SLICE_LEN_MAX {
+                let entries = self.entries.slice(range);
+                return Collection {
+                    kind,
+                    digest: 0,
+                    len,
+                    entries,
+                    members: None,
+                    deadlines: None,
+                };
+            }
+        }
+        Collection::listed(kind, &mut entries)
     }
 
     /// The collection, to read it.

@@ -106,6 +106,18 @@ impl Collection {
         seen
     }
 
+    /// Removes the chosen members of a large set, and returns them [listed](Collection::listed).
+    /// `is_chosen` has a flag for each member, in the order of hashes.
+    pub fn take_chosen(&mut self, is_chosen: &[bool]) -> Collection {
+        let held = self.as_ref();
+        let side = |wanted: bool| {
+            held.from(0).zip(is_chosen).filter(move |it| *it.1 == wanted).map(|(entry, _)| entry)
+        };
+        let taken = Collection::listed(Kind::Set, &mut side(true));
+        *self = Collection::of_hashed(side(false).map(|entry| entry.first));
+        taken
+    }
+
     /// True if a small collection is still one, after this entry has been put in.
     fn stays_small(&self, entry: Entry<'_>) -> bool {
         let count = self.entries.count();

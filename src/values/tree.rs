@@ -11,10 +11,11 @@
 //! about as long as the way to it, and what stands beside a page (its node, its place in a branch,
 //! the allocator's part) is a tenth of it.
 //!
-//! `build` makes a tree at once. `single` has the leaves of long entries.
+//! `build` makes a tree at once. `single` has the leaves of long entries. `slice` shares a range.
 
 mod build;
 mod single;
+mod slice;
 
 use std::cmp::Ordering;
 use std::ops::Range;

@@ -207,3 +207,24 @@ fn a_full_process_outlives_reads_that_fit_only_its_budget() {
         }
     }
 }
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn a_full_node_pops_nearly_all_of_its_data_at_once() {
+    let _shared = shared();
+    for (add, score, pop, megabytes, count) in [
+        ("RPUSH", "", "RPOP", 130, "llen"),
+        ("SADD", "", "SPOP", 85, "scard"),
+        ("ZADD", "1 ", "ZPOPMAX", 42, "zcard"),
+    ] {
+        let cluster = single_node(&["--max-client-memory", "0"]);
+        let (client, len) = (&mut cluster.nodes[0].resp(), megabytes * 2_000);
+        for first in (0..len).step_by(2_000) {
+            let names = (first..first + 2_000).map(|number| format!(" {score}{number:0500}"));
+            write(client, &format!("{add} key{}", String::from_iter(names)));
+        }
+        let popped = ask(client, &format!("{pop} key {}", len - 7));
+        assert_eq!(popped.items().len(), (len - 7) * if score.is_empty() { 1 } else { 2 });
+        assert_eq!(ask(client, &format!("{count} key")).number(), Some(7));
+    }
+}

@@ -125,14 +125,17 @@ impl BorrowedForm<'_> for Score {
     }
 }
 
-/// A copy of elements as an outcome, in their order or reversed. They may repeat.
+/// A copy of elements as an outcome. They may repeat.
 pub fn listed(
     kind: Kind,
     entries: &mut dyn Iterator<Item = Entry<'_>>,
     shown: ReplyFormat,
-    is_reversed: bool,
 ) -> Outcome {
-    let collection = Collection::listed(kind, entries);
+    all_elements(Collection::listed(kind, entries), shown, false)
+}
+
+/// All elements of a collection as an outcome, in their order or reversed.
+pub fn all_elements(collection: Collection, shown: ReplyFormat, is_reversed: bool) -> Outcome {
     let count = collection.as_ref().count();
     if count == 0 {
         return Outcome::Elements(Elements::none(shown));

@@ -123,35 +123,44 @@ impl Random {
             return Err(Failure::TooManyRepeats);
         }
         found.admit_copy(&entries)?;
-        Ok(listed(held.kind(), &mut entries.into_iter(), self.shown, false))
+        Ok(listed(held.kind(), &mut entries.into_iter(), self.shown))
     }
 }
 
 /// `count` different numbers below `len`, in no order (Floyd's algorithm).
 pub fn distinct(len: usize, count: usize, rng: &mut Rng) -> Vec<usize> {
-    let ends = len - count.min(len)..len;
-    let draws = ends.map(|end| (rng.below(end as u64 + 1) as usize, end));
     // Both ways list the same numbers in ascending order: the draws of a logged SPOP are frozen.
     let mut numbers: Vec<usize> = if count < len / DENSE_PARTS {
         let mut chosen = BTreeSet::new();
-        for (number, end) in draws {
+        for (number, end) in draws(len, count, rng) {
             if !chosen.insert(number) {
                 chosen.insert(end);
             }
         }
         chosen.into_iter().collect()
     } else {
-        let mut is_chosen = vec![false; len];
-        for (number, end) in draws {
-            let new = if is_chosen[number] { end } else { number };
-            is_chosen[new] = true;
-        }
+        let is_chosen = chosen_flags(len, count, rng);
         (0..len).filter(|number| is_chosen[*number]).collect()
     };
     for at in (1..numbers.len()).rev() {
         numbers.swap(at, rng.below(at as u64 + 1) as usize);
     }
     numbers
+}
+
+/// For each number below `len`, true if [`distinct`] would draw it.
+pub fn chosen_flags(len: usize, count: usize, rng: &mut Rng) -> Vec<bool> {
+    let mut is_chosen = vec![false; len];
+    for (number, end) in draws(len, count, rng) {
+        let new = if is_chosen[number] { end } else { number };
+        is_chosen[new] = true;
+    }
+    is_chosen
+}
+
+/// Each drawn number, with the one that takes its place if it was drawn before.
+fn draws(len: usize, count: usize, rng: &mut Rng) -> impl Iterator<Item = (usize, usize)> {
+    (len - count.min(len)..len).map(|end| (rng.below(end as u64 + 1) as usize, end))
 }
 
 #[cfg(test)]

@@ -14,9 +14,25 @@ pub struct Remove<'a> {
 encoding!(Remove<'a> = 10 { kind as no_stream, names });
 bindings!(Remove<'_> {});
 
+/// The names of a pop are propagated if they take up to this much memory, …
+const PROPAGATED_BYTES_MAX: usize = 16 << 20;
+
+/// … or up to the rest of the collection divided by this.
+const PROPAGATED_PARTS: usize = 16;
+
+/// The memory of a name during that, beside its bytes.
+const NAME_BYTES: usize = 40;
+
 impl Remove<'_> {
     /// Propagates a pop from a set or a sorted set as the removal of the members that it took.
     pub fn propagate_pop(changed: CollectionRef<'_>, outcome: &Outcome, out: &mut Vec<u8>) {
+        if let Outcome::Elements(elements) = outcome {
+            let bytes = outcome.copied_bytes() + elements.count * NAME_BYTES;
+            // Without edits the change is the whole new value, which is shared and not copied.
+            if bytes > PROPAGATED_BYTES_MAX.max(changed.len() / PROPAGATED_PARTS) {
+                return;
+            }
+        }
         let popped = popped(outcome);
         let names = popped.iter().map(|name| &**name).collect();
         Remove { kind: changed.kind(), names }.propagate(changed, outcome, out);

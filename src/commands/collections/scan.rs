@@ -62,7 +62,7 @@ impl<'a> CollectionQuery<'a> for ScanElements<'a> {
             drop_hidden_values(held, &mut entries, self.shown);
         }
         found.admit_copy(&entries)?;
-        let page = listed(found.kind, &mut entries.into_iter(), self.shown, false);
+        let page = listed(found.kind, &mut entries.into_iter(), self.shown);
         Ok(Outcome::All(vec![Outcome::string(next.to_string().as_bytes()), page]))
     }
 }

@@ -141,9 +141,7 @@ impl<'a> CollectionEdit<'a> for Pop {
             Some(0) => {
                 return Ok(Edited::nothing(Outcome::Elements(Elements::none(ReplyFormat::Names))));
             }
-            Some(_) => {
-                listed(Kind::List, &mut held.from(start).take(count), ReplyFormat::Names, !is_left)
-            }
+            Some(_) => all_elements(list.slice(start..start + count), ReplyFormat::Names, !is_left),
             None => held.get(start).map_or(Outcome::Nil, |entry| Outcome::string(entry.first)),
         };
         list.remove_range(start..start + count);
@@ -151,7 +149,8 @@ impl<'a> CollectionEdit<'a> for Pop {
     }
 
     fn propagate(&self, _: CollectionRef<'_>, outcome: &Outcome, out: &mut Vec<u8>) {
-        Pop { end: self.end, count: Some(popped(outcome).len() as u64) }.encode(out);
+        let count = if let Outcome::Elements(elements) = outcome { elements.count } else { 1 };
+        Pop { end: self.end, count: Some(count as u64) }.encode(out);
     }
 
     fn rewrite(&self, key: &'a [u8]) -> Option<Words<'a>> {

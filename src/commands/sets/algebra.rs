@@ -88,7 +88,7 @@ impl<'a> Operation<'a> for SetAlgebra<'a> {
 
     fn read(&self, keys: &impl Records) -> Ran {
         let set = combine(&keys.find_all(&self.keys), self.how, keys.headroom())?;
-        Ok(listed(Kind::Set, &mut set.as_ref().from(0), ReplyFormat::Set, false))
+        Ok(listed(Kind::Set, &mut set.as_ref().from(0), ReplyFormat::Set))
     }
 
     fn write(&self, keys: &mut impl Keyspace) -> Ran {

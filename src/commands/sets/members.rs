@@ -83,6 +83,13 @@ fn spop(args: Args<'_>) -> Parsed<'_> {
     edit(args, SPop { count: optional_count(args, syntax_error)?, seed: 0 })
 }
 
+/// A shuffle takes 64 bytes for each member. So SPOP returns its members in the order of hashes if
+/// they are more than this, …
+const SHUFFLED_MAX: usize = 100_000;
+
+/// … and more than the set divided by this.
+const SHUFFLED_PARTS: usize = 64;
+
 /// SPOP → `Value` or `Nil`, or with a count `Elements`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SPop {
@@ -113,12 +120,16 @@ impl<'a> CollectionEdit<'a> for SPop {
                 Some(_) => Outcome::Elements(Elements::none(ReplyFormat::Set)),
             }));
         }
+        if wanted > SHUFFLED_MAX.max(len / SHUFFLED_PARTS) {
+            let taken = set.take_chosen(&chosen_flags(len, wanted, &mut Rng::new(self.seed)));
+            return Ok(Edited::new("spop", all_elements(taken, ReplyFormat::Set, false)));
+        }
         let numbers = distinct(len, wanted, &mut Rng::new(self.seed));
         let popped = set.take_by_hash(&numbers, |names| match self.count {
             None => Outcome::string(names[0]),
             Some(_) => {
                 let mut entries = names.iter().map(|name| Entry::one(name));
-                listed(Kind::Set, &mut entries, ReplyFormat::Set, false)
+                listed(Kind::Set, &mut entries, ReplyFormat::Set)
             }
         });
         Ok(Edited::new("spop", popped))

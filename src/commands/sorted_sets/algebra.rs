@@ -177,7 +177,7 @@ impl<'a> Operation<'a> for SortedSetAlgebra<'a> {
 
     fn read(&self, keys: &impl Records) -> Ran {
         let set = self.combine(&keys.find_all(&self.keys), keys.headroom())?;
-        Ok(listed(Kind::SortedSet, &mut set.as_ref().from(0), self.shown, false))
+        Ok(listed(Kind::SortedSet, &mut set.as_ref().from(0), self.shown))
     }
 
     fn write(&self, keys: &mut impl Keyspace) -> Ran {

@@ -66,8 +66,7 @@ impl<'a> CollectionEdit<'a> for ZPop {
             End::Left => (0, "zpopmin"),
             End::Right => (len - wanted, "zpopmax"),
         };
-        let held = set.as_ref().from(start);
-        let popped = listed(Kind::SortedSet, &mut held.take(wanted), shown, self.end == End::Right);
+        let popped = all_elements(set.slice(start..start + wanted), shown, self.end == End::Right);
         set.remove_ranks(start..start + wanted, &mut |_| {});
         Ok(Edited::new(event, popped))
     }

@@ -1,0 +1,70 @@
+//! A range of a tree's entries that shares their pages.
+
+use std::ops::Range;
+
+use triomphe::Arc;
+
+use super::{Child, Node, Order, Tree};
+use crate::values::page::Width;
+
+impl Tree {
+    /// The entries with these numbers, of which there is at least one. It copies at most two pages.
+    pub fn slice(&self, range: Range<usize>) -> Tree {
+        let (count, width) = (range.len(), self.width);
+        Tree {
+            root: slice(&self.root, self.count, range, width),
+            count,
+            width,
+            order: Order::Place,
+        }
+    }
+}
+
+/// A part of a node that has `count` entries.
+fn slice(node: &Arc<Node>, count: usize, range: Range<usize>, width: Width) -> Arc<Node> {
+    match &**node {
+        Node::Branch(children) if range.len() < count => {
+            let (mut parts, mut before) = (Vec::new(), 0);
+            for child in children {
+                let within = |number: usize| number.saturating_sub(before).min(child.count);
+                let part = within(range.start)..within(range.end);
+                if !part.is_empty() {
+                    let (count, node) = (part.len(), slice(&child.node, child.count, part, width));
+                    parts.push(Child { node, count, mark: 0 });
+                }
+                before += child.count;
+            }
+            Arc::new(Node::Branch(parts))
+        }
+        Node::Leaf(page) if range.len() < count => {
+            let (mut part, place) = (page.clone(), |number| page.as_ref().place(number, width));
+            part.split_off(range.end, place(range.end));
+            Arc::new(Node::Leaf(part.split_off(range.start, place(range.start))))
+        }
+        _ => Arc::clone(node),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::rng::Rng;
+    use crate::values::{Collection, Entry, Kind};
+
+    #[test]
+    fn a_slice_has_the_entries_of_its_range() {
+        let mut rng = Rng::new(1);
+        let element = |number: usize| number.to_string().repeat([1, 1, 9, 40, 3_000][number % 5]);
+        let elements: Vec<String> = (0..1_000).map(element).collect();
+        let entries = &mut elements.iter().map(|it| Entry::one(it.as_bytes()));
+        let list = Collection::listed(Kind::List, entries);
+        for _ in 0..300 {
+            let [a, b] = [(); 2].map(|()| rng.below(1_000) as usize);
+            let range = a.min(b)..a.max(b) + 1;
+            let entries = &mut list.as_ref().from(range.start).take(range.len());
+            let (copy, slice) =
+                (Collection::listed(Kind::List, entries), list.slice(range.clone()));
+            assert!(slice.as_ref() == copy.as_ref(), "{range:?}");
+            assert_eq!(slice.as_ref().get(range.len() - 1), list.as_ref().get(range.end - 1));
+        }
+    }
+}
