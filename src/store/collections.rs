@@ -65,8 +65,9 @@ impl Batch<'_> {
         let (now, time_of_fields) = (self.now(), self.time_of_fields());
         let wants_outcome = self.want_outcomes;
         let count_before = self.stage.is_some().then(|| collection.as_ref().count());
-        let propagated = self.propagated();
-        let context = EditContext { key, now, time_of_fields, wants_outcome, propagated };
+        let store = self.store;
+        let (memory, propagated) = (&**store.working_memory(), self.propagated());
+        let context = EditContext { key, now, time_of_fields, wants_outcome, memory, propagated };
         let result = edit.apply(collection, context);
         // Small collections count too: the same elements may fill one page on this replica, and
         // two on another.
@@ -127,8 +128,9 @@ impl Batch<'_> {
         let place = slot_of(key);
         let (store, mut freed) = (self.store, Vec::new());
         let mut slot = None;
+        let is_copied = is_bulk && (self.stage.is_some() || self.has_room_for_copy(key));
         let taken = match &mut self.stage {
-            _ if is_bulk => None,
+            _ if is_copied => None,
             Some(stage) => stage.take(key),
             None => slot.insert(store.slots[place].write()).base.take(key, &mut freed),
         };
@@ -169,6 +171,16 @@ impl Batch<'_> {
             self.notify(Modification::Write { event, record: &changed, former });
         }
         result.map(|(_, outcome)| outcome)
+    }
+
+    /// True if the node has memory for a copy of each page of a key's value. Otherwise readers must
+    /// wait for a bulk edit: LREM or ZREMRANGEBYRANK may touch all pages. The result is the same.
+    fn has_room_for_copy(&self, key: &[u8]) -> bool {
+        let memory = self.store.working_memory();
+        let bytes = self.raw(key).map_or(0, |held| held.value_weight());
+        let beyond_spare = bytes.saturating_sub(memory.spare());
+        beyond_spare <= memory.small_bytes()
+            || beyond_spare as u64 <= self.store.measured_headroom().0
     }
 
     /// The event of an edit that has changed its collection. Also propagates the edit to CHANGES.

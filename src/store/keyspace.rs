@@ -17,7 +17,8 @@ use crate::commands::{
 };
 use crate::types::groups::SlotSet;
 use crate::types::{
-    Awaited, CHUNKED_LEN_MIN, Database, EvictionPolicy, Failure, Outcome, Record, UnixTime, Version,
+    Awaited, CHUNKED_LEN_MIN, Database, EvictionPolicy, Failure, Outcome, Record, UnixTime,
+    Version, WorkingMemory,
 };
 use crate::values::Listed;
 
@@ -74,6 +75,10 @@ impl Records for Batch<'_> {
 
     fn random(&self) -> u64 {
         random()
+    }
+
+    fn node_memory(&self) -> &WorkingMemory {
+        self.store.working_memory()
     }
 
     fn headroom(&self) -> Headroom {

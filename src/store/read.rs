@@ -7,9 +7,15 @@ use super::slot::{LockOrder, SLOTS, Slot, slot_of, slots_of};
 use super::view::View;
 use super::walk::Walk;
 use crate::commands::{Command, Find, Headroom, Ran, Records};
-use crate::types::{Database, EvictionPolicy, KeyState, Outcome, Record, UnixTime, Version};
+use crate::types::{
+    Database, EvictionPolicy, KeyState, Outcome, Record, UnixTime, Version, WorkingMemory,
+};
 
 impl Records for View<'_> {
+    fn node_memory(&self) -> &WorkingMemory {
+        self.store.working_memory()
+    }
+
     fn headroom(&self) -> Headroom {
         Headroom(self.reserved_bytes.max(self.store.working_memory.small_bytes()) as u64)
     }

@@ -58,6 +58,11 @@ impl Json {
         Json { digest: root.as_ref().digest(), root }
     }
 
+    /// A document that shares a value of another one.
+    pub fn sharing(value: JsonRef<'_>) -> Json {
+        Json { digest: value.digest(), root: value.to_node() }
+    }
+
     /// The document in a text.
     pub fn parse(text: &[u8]) -> Result<Json, ParseError> {
         parse(text).map(|encoded| Json::of(Flat::trusted(&encoded)))

@@ -118,23 +118,21 @@ impl Collection {
 
     /// Removes the elements with these numbers, which ascend. Reads the list from its nearer end to
     /// the farthest of them, as the search for them has.
-    pub fn remove_each(&mut self, numbers: &[usize]) {
-        let (first, last) = match *numbers {
-            [] => return,
-            [number] => return self.remove_range(number..number + 1),
-            [first, .., last] => (first, last),
-        };
+    pub fn remove_each(&mut self, mut numbers: impl DoubleEndedIterator<Item = usize>) {
+        let Some(first) = numbers.next() else { return };
+        let Some(last) = numbers.next_back() else { return self.remove_range(first..first + 1) };
         let before = self.digest_before(first);
         let after = self.digest.wrapping_sub(self.digest_before(last + 1));
-        let (width, mut len) = (self.kind.width(), 0);
-        for number in numbers.iter().rev() {
-            self.entries.remove(*number, 1, &mut |entry| len += entry.packed_len(width));
+        let (width, mut len, mut count) = (self.kind.width(), 0, 0);
+        for number in [last].into_iter().chain(numbers.rev()).chain([first]) {
+            count += 1;
+            self.entries.remove(number, 1, &mut |entry| len += entry.packed_len(width));
         }
         self.len -= len;
-        let between = digest_of(self.as_ref().from(first).take(last + 1 - first - numbers.len()));
+        let between = digest_of(self.as_ref().from(first).take(last + 1 - first - count));
         self.digest = before
             .wrapping_add(between.wrapping_mul(power(FACTOR, first)))
-            .wrapping_add(after.wrapping_mul(power(INVERSE, numbers.len())));
+            .wrapping_add(after.wrapping_mul(power(INVERSE, count)));
     }
 }
 

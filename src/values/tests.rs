@@ -60,7 +60,7 @@ fn a_list_is_a_list() {
             plain[at] = element;
         } else if rng.below(8) == 0 {
             let numbers: BTreeSet<_> = (0..3).map(|_| rng.below(len) as usize).collect();
-            list.remove_each(&numbers.iter().copied().collect::<Vec<_>>());
+            list.remove_each(numbers.iter().copied());
             numbers.iter().rev().for_each(|number| _ = plain.remove(*number));
         } else {
             let start = [0, len - 1, rng.below(len)][rng.below(3) as usize] as usize;

@@ -1,8 +1,10 @@
 //! A store with the data of one size, and the measurement of requests on it.
 
+use std::sync::Arc;
+
 use nodesync::commands::Cost;
 use nodesync::protocol::Limits;
-use nodesync::types::Consistency;
+use nodesync::types::{Consistency, WorkingMemory};
 use nodesync::values::steps;
 
 use crate::driven::{Driven, request};
@@ -100,6 +102,11 @@ impl Bench {
         let bytes = self.encode(&requests);
         self.serve(&bytes);
         self.check(&requests).map(|()| &self.output[..])
+    }
+
+    pub fn working_memory(&self) -> Arc<WorkingMemory> {
+        let store = self.driven.node.store.borrow().writer.store();
+        Arc::clone(store.working_memory())
     }
 
     fn reconnect(&mut self) {

@@ -19,6 +19,7 @@ mod driven;
 mod footprint;
 mod indexing;
 mod language;
+mod low_memory;
 #[path = "../protocol/scripted.rs"]
 mod scripted;
 mod streaming;

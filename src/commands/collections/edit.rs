@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use crate::commands::each_edit;
 use crate::commands::prelude::*;
+use crate::types::WorkingMemory;
 
 /// An edit that names more elements than this takes some milliseconds. A new version that shares
 /// the other pages would take several times as long, and memory for a new page each.
@@ -76,6 +77,8 @@ pub struct EditContext<'c> {
     pub time_of_fields: UnixTime,
     /// False if no client of this node waits for the outcome.
     pub wants_outcome: bool,
+    /// The memory of this node, for a [`CopyMeter`].
+    pub memory: &'c WorkingMemory,
     /// The output of `propagate` if CHANGES has a reader, for an edit that propagates as it runs.
     pub propagated: Option<&'c mut Vec<u8>>,
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::query::{CollectionQuery, Queried, QueryProperties};
 use crate::commands::prelude::*;
+use crate::types::{ReplyBudget, WorkingMemory};
 
 /// A reply has one copy of a longer value, however often its field is named.
 const COPIED_LEN_MAX: usize = 64;
@@ -133,11 +134,15 @@ impl<'a> CollectionQuery<'a> for LookupEach<'a> {
     }
 
     fn answer(&self, found: Queried<'_>) -> Ran {
-        let (mut copies, mut values) = (Copies::default(), Vec::with_capacity(self.names.len()));
+        let mut copies = Copies::new(found.memory);
+        let mut values = Vec::with_capacity(self.names.len());
         found.collection()?;
         for name in &self.names {
             let value = look_up(&found, name, |value| copies.of(name, value))?;
-            values.push(value.unwrap_or(Outcome::Nil));
+            match value {
+                Some(Outcome::Failed(_)) => return Err(Failure::OUT_OF_MEMORY),
+                value => values.push(value.unwrap_or(Outcome::Nil)),
+            }
         }
         Ok(Outcome::All(values))
     }
@@ -148,15 +153,26 @@ impl<'a> CollectionQuery<'a> for LookupEach<'a> {
 }
 
 /// The long values of one reply, by their fields.
-#[derive(Default)]
-pub struct Copies<'n>(BTreeMap<&'n [u8], Outcome>);
+pub struct Copies<'n> {
+    values: BTreeMap<&'n [u8], Outcome>,
+    meter: CopyMeter<'n>,
+}
 
 impl<'n> Copies<'n> {
-    /// The value of a field as an outcome.
+    /// No values so far.
+    pub fn new(memory: &'n WorkingMemory) -> Copies<'n> {
+        Copies { values: BTreeMap::new(), meter: CopyMeter::new(memory) }
+    }
+
+    /// The value of a field as an outcome. It is dropped if there is no memory for it.
     pub fn of(&mut self, field: &'n [u8], value: &[u8]) -> Outcome {
+        let copy = || match self.meter.take(value.len()) {
+            Ok(()) => Outcome::string(value),
+            Err(_) => ReplyBudget::DROPPED,
+        };
         match value.len() {
             ..=COPIED_LEN_MAX => Outcome::string(value),
-            _ => self.0.entry(field).or_insert_with(|| Outcome::string(value)).clone(),
+            _ => self.values.entry(field).or_insert_with(copy).clone(),
         }
     }
 }

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use crate::commands::prelude::*;
 use crate::commands::{Headroom, each_query};
-use crate::types::Version;
+use crate::types::{Version, WorkingMemory};
 
 /// A shorter copy does not ask for the headroom, which may take a measurement.
 const CHECKED_BYTES_MIN: usize = 1 << 20;
@@ -73,6 +73,8 @@ pub struct Queried<'r> {
     pub random: &'r dyn Fn() -> u64,
     /// Returns the memory for a result.
     pub headroom: &'r dyn Fn() -> Headroom,
+    /// The memory of this node, for a [`CopyMeter`].
+    pub memory: &'r WorkingMemory,
 }
 
 impl<'r> Queried<'r> {
@@ -183,7 +185,8 @@ impl<'a> Operation<'a> for QueryCollection<'a> {
         let answer = |record: Option<&Record>, time| {
             let random = &|| keys.random();
             let headroom = &|| keys.headroom();
-            query.answer(Queried { key, kind, record, time, now: keys.now(), random, headroom })
+            let (now, memory) = (keys.now(), keys.node_memory());
+            query.answer(Queried { key, kind, record, time, now, random, headroom, memory })
         };
         let answered = keys.see(key, |held| {
             let time = held.and_then(Record::timed_hash).and_then(|hash| {

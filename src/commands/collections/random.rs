@@ -13,6 +13,9 @@ const REPEATED_MAX: u64 = 1 << 20;
 /// The most bytes by which such a reply may be longer than its collection.
 const REPEATED_BYTES_MAX: usize = 64 << 20;
 
+/// The memory for each drawn element beside its bytes: its number and its entry, in growing lists.
+const DRAW_BYTES: usize = 2 * size_of::<(usize, Entry<'static>)>();
+
 /// From one in this many numbers on, a flag for each is cheaper than a tree of the chosen ones.
 const DENSE_PARTS: usize = 16;
 
@@ -54,6 +57,12 @@ impl<'a> CollectionQuery<'a> for Random {
     }
 
     fn answer(&self, found: Queried<'_>) -> Ran {
+        let drawn = match (found.collection()?, self.count) {
+            (Some(_), Some(count @ ..0)) => count.unsigned_abs().min(REPEATED_MAX) as usize,
+            (Some(held), Some(count)) => held.count().min(count as usize),
+            _ => 0,
+        };
+        CopyMeter::new(found.memory).take(drawn * DRAW_BYTES)?;
         let mut rng = Rng::new((found.random)());
         if let Some((hash, time)) = found.collection()?.zip(found.time)
             && let Some(entries) = self.draw_live(hash, time, &mut rng)

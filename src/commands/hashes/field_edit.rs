@@ -200,9 +200,11 @@ impl<'a> CollectionEdit<'a> for FieldEdit<'a> {
                 Outcome::Integer(if fate == Fate::Deleted { 2 } else { 1 })
             }),
             FieldAction::Get => {
-                let mut copies = Copies::default();
+                let mut copies = Copies::new(at.memory);
                 self.for_each_field(|name| {
-                    let value = hash.as_ref().value(name).map(|value| copies.of(name, value));
+                    let value = hash.as_ref().value(name).map(|value| {
+                        if at.wants_outcome { copies.of(name, value) } else { Outcome::Done }
+                    });
                     is_changed |= value.is_some() && fate.apply(hash, name);
                     value.unwrap_or(Outcome::Nil)
                 })

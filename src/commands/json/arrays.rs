@@ -4,9 +4,12 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use super::edit::*;
+use super::get::streamed_root;
 use super::target::*;
 use crate::commands::prelude::*;
-use crate::values::json::{Change, JsonRef, JsonType, Path, from_start, parse_each};
+use crate::types::{Streamed, Version};
+use crate::values::Object;
+use crate::values::json::{Change, Json, JsonRef, JsonType, Path, from_start, parse_each};
 
 const NO_ARRAY: &str = " or not an array";
 
@@ -147,6 +150,9 @@ impl<'a> Operation<'a> for JsonArrPop<'a> {
             plan.search.budget.spend(element.encoded_len() as u64 / 2)?;
             let popped = plan.search.child(found, (position, element))?;
             plan.change(popped, Change::Remove)?;
+            if is_singular && element.encoded_len() >= Streamed::LEN_MIN {
+                return Ok(Some(streamed(element)));
+            }
             let text = element.to_text();
             // A worker must be able to pop one element of any size, however full the store is.
             plan.search.reserve(if is_singular { 0 } else { text.len() })?;
@@ -158,6 +164,13 @@ impl<'a> Operation<'a> for JsonArrPop<'a> {
     fn footprint(&self) -> Footprint<'a> {
         Footprint::ONE_ELEMENT
     }
+}
+
+/// The text of a long element, which is printed while the client reads it.
+fn streamed(element: JsonRef<'_>) -> Outcome {
+    let document = Object::Json(Json::sharing(element));
+    let value = Record::of_object(Version::default(), &[], document, None).share_object();
+    Outcome::Streamed(streamed_root(value.expect("a document is an object"), false))
 }
 
 fn arrtrim(args: Args<'_>) -> Parsed<'_> {

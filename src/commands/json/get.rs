@@ -85,7 +85,7 @@ fn document_of(value: &Value) -> &Json {
 
 /// The text of a whole document. It has at most six times the length of the encoding, so it stays
 /// below [`TEXT_LEN_MAX`].
-fn streamed_root(value: Value, is_in_array: bool) -> Streamed {
+pub fn streamed_root(value: Value, is_in_array: bool) -> Streamed {
     let (before, after) = if is_in_array { ("[", "]") } else { ("", "") };
     let measure = move |value: &Value| {
         before.len() + pieces::len(|put| document_of(value).root().print(put)) + after.len()

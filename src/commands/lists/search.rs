@@ -1,5 +1,7 @@
 //! LPOS, LINSERT and LREM, which may compare every element of a list.
 
+use std::collections::BTreeMap;
+
 use crate::commands::collections::*;
 use crate::commands::prelude::*;
 
@@ -90,10 +92,16 @@ impl<'a> CollectionQuery<'a> for LPos<'a> {
         let search = |list| matches(list, self.element, self.rank < 0, unless_zero(self.len_max));
         let all = found.collection()?.into_iter().flat_map(search);
         let mut indexes = all.skip(skipped).map(Outcome::count);
-        Ok(match self.count {
-            Some(count) => Outcome::All(indexes.take(unless_zero(count)).collect()),
-            None => indexes.next().unwrap_or(Outcome::Nil),
-        })
+        let Some(count) = self.count else { return Ok(indexes.next().unwrap_or(Outcome::Nil)) };
+        let (mut meter, mut listed) = (CopyMeter::new(found.memory), Vec::new());
+        for index in indexes.take(unless_zero(count)) {
+            if listed.len() == listed.capacity() {
+                // The list doubles, and each outcome becomes a reply.
+                meter.take(2 * listed.len() * (size_of::<Outcome>() + size_of::<Reply>()))?;
+            }
+            listed.push(index);
+        }
+        Ok(Outcome::All(listed))
     }
 }
 
@@ -185,16 +193,24 @@ impl<'a> CollectionEdit<'a> for LRem<'a> {
     fn apply(&self, list: &mut Collection, _: EditContext<'_>) -> Result<Edited, Failure> {
         let (len, wanted) = (list.as_ref().count(), unless_zero(self.count.unsigned_abs()));
         let found = matches(list.as_ref(), self.element, self.count < 0, len);
-        let mut numbers: Vec<usize> = found.take(wanted).collect();
+        // One bit for each match: its number may take more memory than the element.
+        let (mut masks, mut count, mut last) = (BTreeMap::<usize, u64>::new(), 0, None);
+        for number in found.take(wanted) {
+            *masks.entry(number / 64).or_default() |= 1 << (number % 64);
+            (count, last) = (count + 1, Some(number));
+        }
         // The search has ended at the last match only if it has found all that were wanted.
-        let scanned = match numbers.last().filter(|_| numbers.len() == wanted) {
-            Some(last) if self.count >= 0 => *last,
+        let scanned = match last.filter(|_| count == wanted) {
+            Some(last) if self.count >= 0 => last,
             Some(last) => len - 1 - last,
             None => len,
         };
-        numbers.sort_unstable();
-        list.remove_each(&numbers);
-        Ok(Edited::count("lrem", numbers.len()).after_scanning(scanned))
+        list.remove_each(masks.iter().flat_map(|(&block, &mask)| {
+            let bits =
+                (mask.trailing_zeros()..=mask.ilog2()).filter(move |bit| (mask >> bit) & 1 == 1);
+            bits.map(move |bit| block * 64 + bit as usize)
+        }));
+        Ok(Edited::count("lrem", count).after_scanning(scanned))
     }
 
     fn propagate(&self, _: CollectionRef<'_>, _: &Outcome, out: &mut Vec<u8>) {

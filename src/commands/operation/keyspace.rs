@@ -6,7 +6,7 @@ use super::event::Event;
 use super::modify::{Held, Propagation, typed};
 use crate::commands::{Command, Edit};
 use crate::types::{
-    Awaited, Database, EvictionPolicy, Failure, Outcome, Record, UnixTime, Version,
+    Awaited, Database, EvictionPolicy, Failure, Outcome, Record, UnixTime, Version, WorkingMemory,
 };
 use crate::values::{Collection, Listed};
 
@@ -50,6 +50,9 @@ pub trait Records {
 
     /// The memory that the result of a read may take.
     fn headroom(&self) -> Headroom;
+
+    /// The memory of this node, for a [`CopyMeter`](super::CopyMeter).
+    fn node_memory(&self) -> &WorkingMemory;
 
     /// The eviction policy of a database.
     fn eviction_policy(&self, database: Database) -> EvictionPolicy;

@@ -13,6 +13,7 @@
 
 mod access;
 mod bindings;
+mod copy_meter;
 mod cost;
 mod encoding;
 mod event;
@@ -22,6 +23,7 @@ mod scope;
 
 pub use access::*;
 pub use bindings::*;
+pub use copy_meter::CopyMeter;
 pub use cost::*;
 pub use encoding::*;
 pub use event::Event;

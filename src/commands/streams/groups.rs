@@ -4,6 +4,7 @@ use super::args::{ArgReader, name};
 use super::edit::{Editor, REPLY_BUDGET, ROW_BYTES};
 use super::outcomes::{entry, no_key_or_group};
 use crate::commands::prelude::*;
+use crate::types::ReplyBudget;
 use crate::values::{Consumer, Fields, Group, Head, Pending, Step, StreamId, StreamRef};
 
 /// The weight of an entry and of each of its words, beside their bytes. So a command returns up to
@@ -124,7 +125,7 @@ impl Editor<'_> {
     /// The entry with this id for the outcome: see [`charged_entry`].
     pub fn entry(&mut self, id: StreamId) -> Outcome {
         let fields = self.stream.as_ref().fields(id);
-        charged_entry(id, fields, self.context.wants_outcome, &mut self.budget)
+        charged_entry(id, fields, self.meter.as_mut(), &mut self.budget)
     }
 
     /// Makes an entry pending, or changes its owner, time and count.
@@ -150,13 +151,17 @@ impl Editor<'_> {
 pub fn charged_entry(
     id: StreamId,
     fields: Option<Fields<'_>>,
-    is_wanted: bool,
+    meter: Option<&mut CopyMeter<'_>>,
     budget: &mut u64,
 ) -> Outcome {
     let words = fields.clone().into_iter().flatten().flatten();
     let weight = words.map(|word| WORD_WEIGHT + word.len() as u64).sum::<u64>();
     *budget = budget.saturating_sub(ENTRY_WEIGHT + weight);
-    if is_wanted { entry(id, fields) } else { Outcome::Nil }
+    match meter.map(|meter| meter.take((ENTRY_WEIGHT + weight) as usize)) {
+        Some(Ok(())) => entry(id, fields),
+        Some(Err(_)) => ReplyBudget::DROPPED,
+        None => Outcome::Nil,
+    }
 }
 
 /// True if XDEL may have deleted an entry from this id on, in a stream with entries.

@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use crate::commands::collections::of_kind;
+use crate::commands::collections::{Queried, of_kind};
 use crate::commands::prelude::*;
 use crate::types::Database;
 use crate::values::{StreamId, StreamRef};
@@ -56,9 +56,12 @@ pub fn shared(record: &Record, rows: Range<usize>, count: u64, is_reversed: bool
     Outcome::Elements(Elements { of, start, count, is_reversed, shown: ReplyFormat::Entries })
 }
 
-/// A list, or an error if it has more than [`LISTED_MAX`] items.
-pub fn listed(items: impl Iterator<Item = Outcome>) -> Answer {
-    let items: Vec<Outcome> = items.take(LISTED_MAX + 1).collect();
+/// A list, or an error if it has more than [`LISTED_MAX`] items, or does not fit into memory.
+pub fn listed(found: Queried<'_>, items: impl Iterator<Item = Outcome>) -> Answer {
+    let mut meter = CopyMeter::new(found.memory);
+    let metered =
+        items.take(LISTED_MAX + 1).map(|item| meter.take(item.own_bytes()).map(|()| item));
+    let items = metered.collect::<Result<Vec<_>, _>>().map_err(Outcome::Failed)?;
     if items.len() > LISTED_MAX { Err(too_many()) } else { Ok(Outcome::All(items)) }
 }
 

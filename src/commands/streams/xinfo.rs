@@ -13,6 +13,9 @@ use crate::values::{Consumer, Group, StreamId, StreamRef};
 /// Redis's default for the length of each list with FULL.
 const FULL_COUNT: u64 = 10;
 
+/// About the memory of a pending entry in a reply.
+const ITEM_BYTES: usize = 384;
+
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
     spec("xinfo", -2, "", NO_KEY, Help, "stream",
@@ -87,14 +90,17 @@ impl ReadsStream for XInfoConsumers<'_> {
             return Err(no_group(found.key, group));
         }
         let since = |time: u64| number(found.now.0.saturating_sub(time));
-        listed(stream.consumers(group).map(|(name, Consumer { seen, active })| {
-            map(vec![
-                ("name", Outcome::string(name)),
-                ("pending", Outcome::count(stream.pending_count(group, Some(name)))),
-                ("idle", since(seen)),
-                ("inactive", active.map_or(Outcome::Integer(-1), since)),
-            ])
-        }))
+        listed(
+            found,
+            stream.consumers(group).map(|(name, Consumer { seen, active })| {
+                map(vec![
+                    ("name", Outcome::string(name)),
+                    ("pending", Outcome::count(stream.pending_count(group, Some(name)))),
+                    ("idle", since(seen)),
+                    ("inactive", active.map_or(Outcome::Integer(-1), since)),
+                ])
+            }),
+        )
     }
 }
 
@@ -116,15 +122,18 @@ impl ReadsStream for XInfoGroups {
 
     fn answer(&self, found: Queried<'_>) -> Answer {
         let (stream, _) = existing(found)?;
-        listed(stream.groups().map(|(name, group)| {
-            let mut pairs = vec![
-                ("name", Outcome::string(name)),
-                ("consumers", Outcome::count(stream.consumer_count(name))),
-                ("pending", Outcome::count(stream.pending_count(name, None))),
-            ];
-            pairs.extend(progress(stream, group));
-            map(pairs)
-        }))
+        listed(
+            found,
+            stream.groups().map(|(name, group)| {
+                let mut pairs = vec![
+                    ("name", Outcome::string(name)),
+                    ("consumers", Outcome::count(stream.consumer_count(name))),
+                    ("pending", Outcome::count(stream.pending_count(name, None))),
+                ];
+                pairs.extend(progress(stream, group));
+                map(pairs)
+            }),
+        )
     }
 }
 
@@ -148,11 +157,11 @@ impl ReadsStream for XInfoStream {
     }
 
     fn answer(&self, found: Queried<'_>) -> Answer {
-        let (stream, record) = existing(found)?;
+        let (stream, _) = existing(found)?;
         let mut pairs = about(stream, found.now.0);
         pairs.extend(match self.full {
             None => in_short(stream),
-            Some(count) => in_full(stream, record, count)?,
+            Some(count) => in_full(found, count)?,
         });
         Ok(map(pairs))
     }
@@ -200,7 +209,8 @@ fn in_short(stream: StreamRef<'_>) -> Pairs {
 }
 
 /// The entries and the groups. Lists of entries have up to `count` items.
-fn in_full(stream: StreamRef<'_>, record: &Record, count: u64) -> Result<Pairs, Outcome> {
+fn in_full(found: Queried<'_>, count: u64) -> Result<Pairs, Outcome> {
+    let (stream, record) = existing(found)?;
     let each = saturated(count);
     let mut items = stream.entries().len().min(each);
     for (group, _) in stream.groups() {
@@ -211,6 +221,8 @@ fn in_full(stream: StreamRef<'_>, record: &Record, count: u64) -> Result<Pairs, 
     if items > LISTED_MAX {
         return Err(too_many());
     }
+    let copied = items - stream.entries().len().min(each);
+    CopyMeter::new(found.memory).take(copied * ITEM_BYTES).map_err(Outcome::Failed)?;
     let groups = stream.groups().map(|(name, group)| group_in_full(stream, name, group, each));
     let entries = shared(record, stream.entries(), count, false);
     Ok(vec![("entries", entries), ("groups", Outcome::All(groups.collect()))])

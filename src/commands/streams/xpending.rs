@@ -67,7 +67,7 @@ impl ReadsStream for XPendingSummary<'_> {
                 .then(|| Outcome::Names(vec![name.into(), count.to_string().into_bytes().into()]))
         });
         let count = Outcome::count(stream.pending_count(group, None));
-        Ok(Outcome::All(vec![count, id_string(first), id_string(last), listed(owners)?]))
+        Ok(Outcome::All(vec![count, id_string(first), id_string(last), listed(found, owners)?]))
     }
 }
 
@@ -102,12 +102,16 @@ impl ReadsStream for XPending<'_> {
         let since = |time: u64| found.now.0.saturating_sub(time);
         let all = with_group(found, group)?.pending_within(group, owner, start..=end);
         let idle = all.filter(|(_, pending)| since(pending.time) >= idle_min);
-        listed(idle.take(saturated(count)).map(|(id, pending)| {
-            // An entry that XNACK has released has neither an owner nor an idle time.
-            let idle = pending.owner.map_or(Outcome::Integer(-1), |_| number(since(pending.time)));
-            let owner = Outcome::string(pending.owner.unwrap_or_default());
-            Outcome::All(vec![id_string(id), owner, idle, number(pending.count)])
-        }))
+        listed(
+            found,
+            idle.take(saturated(count)).map(|(id, pending)| {
+                // An entry that XNACK has released has neither an owner nor an idle time.
+                let idle =
+                    pending.owner.map_or(Outcome::Integer(-1), |_| number(since(pending.time)));
+                let owner = Outcome::string(pending.owner.unwrap_or_default());
+                Outcome::All(vec![id_string(id), owner, idle, number(pending.count)])
+            }),
+        )
     }
 }
 

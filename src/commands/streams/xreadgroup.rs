@@ -58,7 +58,7 @@ impl Editor<'_> {
         needs_ack: bool,
     ) -> Vec<Outcome> {
         let (held, mut ids, mut entries) = (self.stream.as_ref(), Vec::new(), Vec::new());
-        let (head, shapes, is_wanted) = (held.head(), held.shapes(), self.context.wants_outcome);
+        let (head, shapes) = (held.head(), held.shapes());
         let first = held.ids(held.entries()).next().unwrap_or_default();
         for row in held.rows(held.entries_behind(place.last)).take(count) {
             let (id, fields) = shapes.read(row);
@@ -71,7 +71,7 @@ impl Editor<'_> {
             };
             place.last = id;
             ids.push(id);
-            entries.push(charged_entry(id, Some(fields), is_wanted, &mut self.budget));
+            entries.push(charged_entry(id, Some(fields), self.meter.as_mut(), &mut self.budget));
             if self.budget == 0 {
                 break;
             }

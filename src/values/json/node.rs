@@ -105,6 +105,15 @@ impl<'a> JsonRef<'a> {
         if let Some(Scalar::String(string)) = self.scalar() { Some(string) } else { None }
     }
 
+    /// The same value as a node, which shares the pages of a large one.
+    pub(super) fn to_node(self) -> Node {
+        match self.0 {
+            Form::Flat(value) => Node::of(value),
+            Form::String(string) => Node::String(Arc::new(string.clone())),
+            Form::Container(container) => Node::Container(Arc::new(container.clone())),
+        }
+    }
+
     /// The number of its children.
     pub fn count(self) -> usize {
         match self.0 {

@@ -1,0 +1,33 @@
+//! A bound for a reply that must copy what it shows, and that may exceed the working memory.
+
+use crate::types::{Failure, WorkingMemory};
+
+/// The process is measured once for this many bytes, so a shorter reply takes no measurement.
+const MEASURED_BYTES: usize = 1 << 20;
+
+/// Ends the copies of one command before the memory of the process ends. That differs between
+/// replicas, so only a reply may depend on it, and never a change.
+pub struct CopyMeter<'m> {
+    memory: &'m WorkingMemory,
+    taken: usize,
+    is_exhausted: bool,
+}
+
+impl<'m> CopyMeter<'m> {
+    /// A meter for the process that has this budget.
+    pub fn new(memory: &'m WorkingMemory) -> CopyMeter<'m> {
+        CopyMeter { memory, taken: 0, is_exhausted: false }
+    }
+
+    /// Takes this many bytes, before they are allocated. After one failure all calls fail.
+    pub fn take(&mut self, bytes: usize) -> Result<(), Failure> {
+        let before = self.taken;
+        self.taken += bytes;
+        if self.taken / MEASURED_BYTES > before / MEASURED_BYTES && !self.is_exhausted {
+            // The reply must still be built and sent, and other requests go on.
+            let margin = self.taken.min(self.memory.max() / 2);
+            self.is_exhausted = self.memory.free_in_process() < bytes + margin;
+        }
+        if self.is_exhausted { Err(Failure::OUT_OF_MEMORY) } else { Ok(()) }
+    }
+}
