@@ -17,6 +17,7 @@ use super::ledger::Ledger;
 use super::map::Map;
 use super::slot::{LockOrder, Maps, Replaced, SLOTS, database_of, slot_of, slots_of};
 use super::stage::Stage;
+use super::throttle::Throttle;
 use super::work_budget::WorkBudget;
 use crate::codec::Malformed;
 use crate::commands::{
@@ -77,7 +78,7 @@ pub(super) struct Batch<'a> {
     /// Called before each write while no slot is locked: see [`Writer::apply_throttled`].
     ///
     /// [`Writer::apply_throttled`]: super::Writer::apply_throttled
-    pub throttle: Option<&'a dyn Fn()>,
+    pub throttle: Option<Throttle<'a>>,
 }
 
 impl<'a> Batch<'a> {
@@ -179,14 +180,6 @@ impl<'a> Batch<'a> {
         }
         let outcome = command.read(self);
         self.reply_budget.take(outcome, &self.store.working_memory)
-    }
-
-    /// Call it before the data grows. A running snapshot retains old values, which no limit counts.
-    #[inline]
-    pub fn wait_for_memory(&self) {
-        if let Some(throttle) = self.throttle {
-            throttle();
-        }
     }
 
     /// Performs a write that holds no other commands.

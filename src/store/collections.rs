@@ -80,6 +80,9 @@ impl Batch<'_> {
 
     /// Edits a large collection that exists.
     fn edit_large(&mut self, key: &[u8], edit: &Edit<'_>, is_bulk: bool) -> Ran {
+        if is_bulk && edit.may_rewrite_all() {
+            self.wait_for_readers(key);
+        }
         self.change_in_place(key, is_bulk, is_sweep(edit), |batch, object| {
             let collection = object.collection_mut().expect("the caller has checked the type");
             let before = collection.as_ref().count();

@@ -160,6 +160,7 @@ mod stage;
 mod swap;
 #[cfg(test)]
 mod tests;
+mod throttle;
 mod tombstones;
 mod totals;
 mod undrained;
@@ -170,7 +171,7 @@ mod writer;
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::RwLock;
 
@@ -202,6 +203,7 @@ pub use resolution::Resolution;
 pub use scratch::Scratch;
 pub use sizes::{AppliedSizes, ServedSizes};
 pub use snapshot::{BackupFile, Manifest, ManifestEntry, Snapshot, SnapshotError, Summary};
+pub use throttle::WaitFor;
 pub use view::View;
 pub use walk::Walk;
 pub use work_budget::WorkBudget;
@@ -234,6 +236,8 @@ pub struct Store {
     /// See [`Store::take_work`].
     work: AtomicU64,
     working_memory: Arc<WorkingMemory>,
+    /// The address of a record whose change waits for its readers, or 0.
+    replaced_soon: AtomicUsize,
     /// This node's `maxmemory`; 0 for no bound.
     memory_max: AtomicU64,
     due: Due,
@@ -327,6 +331,7 @@ impl Store {
             changes: AtomicU64::new(0),
             work: AtomicU64::new(0),
             working_memory: Arc::default(),
+            replaced_soon: AtomicUsize::new(0),
             memory_max: AtomicU64::new(0),
             due: Due::default(),
             databases: Database::all().map(|_| Published::default()).collect(),

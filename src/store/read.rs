@@ -1,5 +1,7 @@
 //! The records as commands that only read see them, on any thread.
 
+use std::sync::atomic::Ordering;
+
 use parking_lot::RwLock;
 
 use super::Store;
@@ -119,8 +121,11 @@ impl Store {
         self.slots[slot_of(key)].read().newest(key, self.floor_of(Database::of(key))).cloned()
     }
 
-    /// True if the store holds the record of a key that has this [address](Record::address).
+    /// True if the store keeps the record of a key that has this [address](Record::address).
     pub fn has_record_at(&self, key: &[u8], address: usize) -> bool {
+        if self.replaced_soon.load(Ordering::Relaxed) == address {
+            return false;
+        }
         let slot = self.slots[slot_of(key)].read();
         let held = [slot.base.get(key), slot.newest(key, self.floor_of(Database::of(key)))];
         held.iter().flatten().any(|record| record.address() == address)

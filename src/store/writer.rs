@@ -20,6 +20,7 @@ use super::prefetch;
 use super::requests::{Admission, AppliedRequests};
 use super::slot::slots_of;
 use super::snapshot::Snapshot;
+use super::throttle::Throttle;
 use crate::codec::{Malformed, Reader};
 use crate::commands::Command;
 use crate::types::{
@@ -239,7 +240,7 @@ impl Writer {
         &mut self,
         entry: &Entry,
         want_outcomes: bool,
-        throttle: Option<&dyn Fn()>,
+        throttle: Option<Throttle<'_>>,
     ) -> Result<Applied, ApplyError> {
         // State Machine Safety (§5.4.3): every replica applies the same entry at each index.
         let expected = self.applied.index.saturating_add(1);
@@ -294,7 +295,7 @@ impl Writer {
         stamp: Stamp,
         commands: &[u8],
         want_outcomes: bool,
-        throttle: Option<&dyn Fn()>,
+        throttle: Option<Throttle<'_>>,
     ) -> Result<Vec<Outcome>, Malformed> {
         // Allocating at once is cheaper than growing from nothing, as the first push would.
         const FIRST_CAPACITY: usize = 4;

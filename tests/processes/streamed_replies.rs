@@ -228,3 +228,19 @@ fn a_full_node_pops_nearly_all_of_its_data_at_once() {
         assert_eq!(ask(client, &format!("{count} key")).number(), Some(7));
     }
 }
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn a_removal_from_all_pages_of_a_huge_list_ends_its_readers_and_not_the_node() {
+    let _shared = shared();
+    let cluster = single_node(&[]);
+    let client = &mut cluster.nodes[0].resp();
+    let push = format!("RPUSH key{}", format!(" {} a b", "v".repeat(990)).repeat(1_000));
+    (0..135).for_each(|_| write(client, &push));
+    for (read, removed) in [(&["LRANGE", "key", "0", "-1"][..], "a"), (&["BACKUP"], "b")] {
+        let mut reader = cluster.nodes[0].resp();
+        reader.send(read).unwrap();
+        reader.stream().peek(&mut [0]).unwrap();
+        assert_eq!(ask(client, &format!("LREM key 0 {removed}")).number(), Some(135_000));
+    }
+}

@@ -242,6 +242,13 @@ impl<'a> Edit<'a> {
         each_edit!(self, it => it.aim())
     }
 
+    /// True if it may copy as many bytes as its collection counts against `maxmemory`. Other edits
+    /// of lists touch few pages, and the other types count more than their bytes.
+    pub fn may_rewrite_all(&self) -> bool {
+        let is_many = |count: i64| count == 0 || count.unsigned_abs() > BULK_MIN as u64;
+        matches!(self, Edit::LRem(it) if is_many(it.count))
+    }
+
     /// The work that it has done in a large collection on the elements that it has named, added or
     /// removed. The length of the command accounts for the first element.
     pub fn work(&self, count_before: usize, count_after: usize) -> u64 {

@@ -24,7 +24,7 @@ use crate::service::{
     Answer, Answers, ApplyWork, ChangeSource, Consequence, ParkedReads, consequence,
     other_proposer, own_request, stale_after,
 };
-use crate::store::{Applied, Change, Snapshot, StateDigest, Writer};
+use crate::store::{Applied, Change, Snapshot, StateDigest, WaitFor, Writer};
 use crate::types::{Entry, Evictable, Index, Level, Members, NodeId, Rejected, RequestId};
 
 /// The warning about the writes that [`Store::late`](crate::store::Store::late) counts.
@@ -315,12 +315,9 @@ impl Applier<'_> {
             // Listeners may have heard the messages of older entries before this node started.
             let is_news = self.shared.core.awaited().is_none();
             self.snapshots.forget_ended();
-            let applied = {
-                let throttle = self.snapshots.throttle(self.shared);
-                let throttle = throttle.as_ref().map(|throttle| throttle as &dyn Fn());
-                // Outcomes cost memory, so collect them only for requests of this process.
-                self.writer.apply_throttled(entry, own.is_some(), throttle)
-            };
+            let throttle = |reason: WaitFor<'_>| self.snapshots.throttle(self.shared, &reason);
+            // Outcomes cost memory, so collect them only for requests of this process.
+            let applied = self.writer.apply_throttled(entry, own.is_some(), Some(&throttle));
             let applied = applied.map_err(|broken| Fatal::Bug(broken.to_string()))?;
             if is_news && matches!(applied, Applied::Merged { late: 1.., .. }) {
                 self.shared.log_limiter.warn(LATE_WRITES);

@@ -8,6 +8,7 @@
 use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, TryRecvError, bounded};
@@ -15,6 +16,8 @@ use crossbeam_channel::{Receiver, TryRecvError, bounded};
 use crate::node::process::memory::process_used_bytes;
 use crate::node::state::queues::SnapshotHold;
 use crate::node::state::shared::Shared;
+use crate::store::WaitFor;
+use crate::types::WorkingMemory;
 
 /// The least time between two measurements. One takes some microseconds.
 const MEASURE_INTERVAL: Duration = Duration::from_millis(1);
@@ -22,6 +25,9 @@ const MEASURE_INTERVAL: Duration = Duration::from_millis(1);
 /// The process may grow by its memory divided by this during any snapshot. The allocator may keep
 /// freed addresses, so a process may look full from an earlier peak.
 const GROWTH_PART: u64 = 64;
+
+/// The longest wait for the readers of a value.
+const READERS_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// The snapshots that other threads write, as the apply thread sees them.
 #[derive(Default)]
@@ -54,10 +60,20 @@ impl RunningSnapshots {
         self.backups.retain(|backup| !backup.has_ended());
     }
 
-    /// The function to call before each write of the next entry; `None` without a snapshot.
-    pub fn throttle(&self, shared: &Shared) -> Option<impl Fn()> {
-        self.all().next()?;
-        Some(move || self.wait_if_short(shared))
+    /// Blocks the apply thread within an entry, as long as the reason requires.
+    pub fn throttle(&self, shared: &Shared, reason: &WaitFor<'_>) {
+        match reason {
+            WaitFor::Memory if self.all().next().is_none() => {}
+            WaitFor::Memory => self.wait_if_short(shared),
+            WaitFor::Readers(is_read) => {
+                self.all().filter(|it| !it.has_ended()).for_each(|it| it.wait(shared));
+                // The next heartbeat closes them, unless they are exempt from eviction.
+                let deadline = Instant::now() + READERS_WAIT_MAX;
+                while is_read() && Instant::now() < deadline && !shared.stop.is_set() {
+                    thread::sleep(WorkingMemory::PAUSE);
+                }
+            }
+        }
     }
 
     fn all(&self) -> impl Iterator<Item = &RunningSnapshot> {
@@ -73,13 +89,7 @@ impl RunningSnapshots {
         let used = process_used_bytes();
         for running in self.all().filter(|running| !running.has_ended()) {
             if is_short(used, running.used_at_start, shared.memory.process) {
-                shared
-                    .log_limiter
-                    .warn("Memory is short: writes wait until the snapshot is written");
-                // A backup then stops waiting for its reader.
-                running.awaited.store(true, Ordering::Relaxed);
-                // A long snapshot must not look like a hung node to the service manager.
-                shared.supervisor.watchdog().next(&running.ended, || {});
+                running.wait(shared);
             }
         }
     }
@@ -99,6 +109,14 @@ impl RunningSnapshot {
         let ((under_way, ended), awaited) = (bounded(0), Arc::default());
         let hold = SnapshotHold { _under_way: under_way, awaited: Arc::clone(&awaited) };
         (RunningSnapshot { ended, awaited, used_at_start: process_used_bytes() }, hold)
+    }
+
+    fn wait(&self, shared: &Shared) {
+        shared.log_limiter.warn("Memory is short: writes wait until the snapshot is written");
+        // A backup then stops waiting for its reader.
+        self.awaited.store(true, Ordering::Relaxed);
+        // A long snapshot must not look like a hung node to the service manager.
+        shared.supervisor.watchdog().next(&self.ended, || {});
     }
 
     fn has_ended(&self) -> bool {

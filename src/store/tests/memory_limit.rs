@@ -388,7 +388,7 @@ fn the_caller_may_wait_before_each_write_of_a_transaction_and_of_its_dry_run() {
     let mut entry = entry(&writer, &[transaction(&commands)]);
     let Payload::Batch { stamp, .. } = &mut entry.payload else { unreachable!() };
     stamp.memory = above(&writer, 1, 1_000);
-    writer.apply_throttled(&entry, false, Some(&|| calls.set(calls.get() + 1))).unwrap();
+    writer.apply_throttled(&entry, false, Some(&|_| calls.set(calls.get() + 1))).unwrap();
     assert_eq!(calls.get(), 2 * 3);
 }
 

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use super::catalog::{group, step};
 use super::{entry, snapshot_bytes, value};
 use crate::commands::{Command, Event, Get, PutStaged};
-use crate::store::{Applied, CopyStream, Resolution, SlotCopy, Snapshot, Writer};
+use crate::store::{Applied, CopyStream, Resolution, SlotCopy, Snapshot, WaitFor, Writer};
 use crate::types::groups::{
     Action, Branch, GroupStep, Participant, StagedId, TransactionId, TransactionStep, ValuePart,
 };
@@ -57,7 +57,7 @@ fn a_transfer_begins_only_if_the_earlier_ones_fit_with_their_log() {
         let mut entry = entry(&writer, &[Command::decode_all(&command).next().unwrap().unwrap()]);
         let Payload::Batch { stamp, .. } = &mut entry.payload else { unreachable!() };
         stamp.memory = MemoryLimit { soft: 3 * LEN, hard: 4 * LEN };
-        let throttle = || throttled.set(throttled.get() + 1);
+        let throttle = |_: WaitFor<'_>| throttled.set(throttled.get() + 1);
         let applied = writer.apply_throttled(&entry, true, Some(&throttle)).unwrap();
         matches!(applied, Applied::Done(outcomes) if outcomes == [Outcome::OUT_OF_MEMORY])
     });
@@ -71,7 +71,7 @@ fn the_chunk_of_a_move_may_wait_for_a_snapshot_too() {
     let (from, bytes) = (DECIDER.group, Default::default());
     let command = GroupStep::Arrive { from, attempt: 1, offset: 0, bytes }.command();
     let entry = entry(&writer, &[Command::decode_all(&command).next().unwrap().unwrap()]);
-    writer.apply_throttled(&entry, true, Some(&|| is_throttled.set(true))).unwrap();
+    writer.apply_throttled(&entry, true, Some(&|_| is_throttled.set(true))).unwrap();
     assert!(is_throttled.get());
 }
 
