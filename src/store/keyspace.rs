@@ -4,6 +4,8 @@
 //! when it takes a write lock. Values are therefore copied, joined and digested outside locks. Old
 //! values are freed after the lock is released: freeing half a gigabyte takes a while.
 
+use std::sync::Arc;
+
 use super::apply::Batch;
 use super::changes::Modification;
 use super::pop_attempts::PopAttempt;
@@ -77,7 +79,7 @@ impl Records for Batch<'_> {
         random()
     }
 
-    fn node_memory(&self) -> &WorkingMemory {
+    fn node_memory(&self) -> &Arc<WorkingMemory> {
         self.store.working_memory()
     }
 

@@ -1,5 +1,6 @@
 //! The records as commands that only read see them, on any thread.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use parking_lot::RwLock;
@@ -14,7 +15,7 @@ use crate::types::{
 };
 
 impl Records for View<'_> {
-    fn node_memory(&self) -> &WorkingMemory {
+    fn node_memory(&self) -> &Arc<WorkingMemory> {
         self.store.working_memory()
     }
 

@@ -64,3 +64,10 @@ fn a_long_element_of_an_array_is_popped_without_a_copy() {
     assert!(bench.run("JSON.ARRPOP big").unwrap() == text);
     assert_eq!(bench.run("JSON.ARRLEN big").unwrap(), b":0\r\n");
 }
+
+#[test]
+fn the_deliveries_of_many_short_streams_count_together() {
+    let mut bench = full_after("n{XADD s# 1-1 f $line ; XGROUP CREATE s# g 0 ;} PING");
+    let reply = bench.run("!XREADGROUP GROUP g owner STREAMS n{s#} n{>}").unwrap();
+    assert!(String::from_utf8_lossy(reply).contains("-UNKNOWN"));
+}

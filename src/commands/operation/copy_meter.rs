@@ -21,12 +21,21 @@ impl<'m> CopyMeter<'m> {
 
     /// Takes this many bytes, before they are allocated. After one failure all calls fail.
     pub fn take(&mut self, bytes: usize) -> Result<(), Failure> {
+        self.count(bytes, bytes)
+    }
+
+    /// Takes bytes that are allocated already. After a failure the caller frees them.
+    pub fn keep(&mut self, bytes: usize) -> Result<(), Failure> {
+        self.count(bytes, 0)
+    }
+
+    fn count(&mut self, bytes: usize, unallocated: usize) -> Result<(), Failure> {
         let before = self.taken;
         self.taken += bytes;
         if self.taken / MEASURED_BYTES > before / MEASURED_BYTES && !self.is_exhausted {
             // The reply must still be built and sent, and other requests go on.
             let margin = self.taken.min(self.memory.max() / 2);
-            self.is_exhausted = self.memory.free_in_process() < bytes + margin;
+            self.is_exhausted = self.memory.free_in_process() < unallocated + margin;
         }
         if self.is_exhausted { Err(Failure::OUT_OF_MEMORY) } else { Ok(()) }
     }

@@ -1,6 +1,8 @@
 //! What the store offers to operations: [`Records`] to those that read, [`Keyspace`] to those that
 //! write.
 
+use std::sync::Arc;
+
 use super::cost::{ELEMENT_WORK, Headroom};
 use super::event::Event;
 use super::modify::{Held, Propagation, typed};
@@ -52,7 +54,7 @@ pub trait Records {
     fn headroom(&self) -> Headroom;
 
     /// The memory of this node, for a [`CopyMeter`](super::CopyMeter).
-    fn node_memory(&self) -> &WorkingMemory;
+    fn node_memory(&self) -> &Arc<WorkingMemory>;
 
     /// The eviction policy of a database.
     fn eviction_policy(&self, database: Database) -> EvictionPolicy;

@@ -2,6 +2,7 @@
 //! wait, except in a transaction or a script. `xreadgroup` has the delivery from one stream.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -13,7 +14,7 @@ use super::query::StreamQuery;
 use super::xpending::XPending;
 use super::xreadgroup::{IN_XREADGROUP, XReadGroup};
 use crate::commands::prelude::*;
-use crate::types::{Awaited, Database};
+use crate::types::{Awaited, Database, ReplyBudget};
 use crate::values::StreamId;
 
 #[rustfmt::skip]
@@ -293,14 +294,25 @@ impl XRead<'_> {
 
     fn deliver_each(&self, keys: &mut impl Keyspace, to: GroupConsumer<'_>) -> Answer {
         let XRead { at, count, needs_ack, .. } = *self;
-        let mut found = Vec::new();
+        // Each edit meters its own entries, but many short deliveries add up.
+        let memory = (self.sources.len() > 1).then(|| Arc::clone(keys.node_memory()));
+        let (mut meter, mut found) = (memory.as_deref().map(CopyMeter::new), Vec::new());
         for source in &self.sources {
             let after = if let ReadFrom::After(id) = source.from { Some(id) } else { None };
             let change = Box::new(XReadGroup { to, after, count, needs_ack }.into());
             let edit = Edit::from(StreamEdit { at, change });
             match keys.edit(source.key, &edit).map_err(Outcome::Failed)? {
                 Outcome::Nil => {}
-                entries @ Outcome::All(_) => found.push(keyed(source.key, entries)),
+                Outcome::All(mut entries) => {
+                    if let Some(meter) = &mut meter {
+                        let is_dropped = |it: &&mut Outcome| meter.keep(it.own_bytes()).is_err();
+                        entries
+                            .iter_mut()
+                            .filter(is_dropped)
+                            .for_each(|it| *it = ReplyBudget::DROPPED);
+                    }
+                    found.push(keyed(source.key, Outcome::All(entries)));
+                }
                 error => return Err(error),
             }
         }
