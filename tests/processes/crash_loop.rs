@@ -30,7 +30,11 @@ const HEAVY_WORK: Duration = Duration::from_secs(180);
 
 fn start_limited(node: &mut Node) {
     let without_core = limited(&node.command(), "-c", 0);
-    node.start_by(limited(&without_core, "-d", MEGABYTES));
+    let mut command = limited(&without_core, "-d", MEGABYTES);
+    // With the allocator's own arenas a node cannot see its addresses end, so its indexes go on.
+    command.env("MIMALLOC_ARENA_RESERVE", "64MiB").env("MIMALLOC_ARENA_EAGER_COMMIT", "0");
+    command.env("MALLOC_ARENA_MAX", "1");
+    node.start_by(command);
 }
 
 #[track_caller]
