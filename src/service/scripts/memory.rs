@@ -43,7 +43,9 @@ pub(super) struct RoundMemory {
 impl RoundMemory {
     /// Takes a measurement from the time when the round has `needed` bytes.
     pub fn note(&mut self, free: FreeMemory, needed: usize) {
-        self.first.get_or_insert(free);
+        // The round may have allocated those bytes already.
+        let at_most = free.at_most.saturating_add(needed);
+        self.first.get_or_insert(FreeMemory { at_most, ..free });
         (self.latest, self.measured_need) = (free, needed);
     }
 
@@ -123,6 +125,11 @@ mod tests {
         assert_eq!(granted(exactly(16), exactly(6)), 14);
         assert_eq!(granted(exactly(160), exactly(5)), 15);
         assert_eq!(granted(exactly(160), exactly(0)), SMALL_BYTES / MB);
+        let mut measured_late = RoundMemory::default();
+        measured_late.note(exactly(24), 40 * MB);
+        measured_late.resize(&memory, 40 * MB);
+        assert!(!measured_late.is_refused());
+        drop(measured_late);
         let _other = memory.count(40 * MB);
         assert_eq!(granted(exactly(160), exactly(150)), 100);
     }
