@@ -17,7 +17,7 @@ use super::ledger::Ledger;
 use super::map::Map;
 use super::slot::{LockOrder, Maps, Replaced, SLOTS, database_of, slot_of, slots_of};
 use super::stage::Stage;
-use super::throttle::Throttle;
+use super::throttle::{Throttle, WaitFor};
 use super::work_budget::WorkBudget;
 use crate::codec::Malformed;
 use crate::commands::{
@@ -180,6 +180,14 @@ impl<'a> Batch<'a> {
         }
         let outcome = command.read(self);
         self.reply_budget.take(outcome, &self.store.working_memory)
+    }
+
+    /// Call it before the data grows.
+    #[inline]
+    pub fn wait_for_memory(&self) {
+        if let Some(throttle) = self.throttle {
+            throttle(WaitFor::Memory);
+        }
     }
 
     /// Performs a write that holds no other commands.

@@ -5,9 +5,12 @@
 //! copies the pages that it touches instead, so that no reader waits for it. So does every edit
 //! while a snapshot or a reader holds the object, which keeps its own version.
 
+use std::sync::atomic::Ordering;
+
 use super::apply::Batch;
 use super::changes::Modification;
 use super::slot::slot_of;
+use super::throttle::WaitFor;
 use crate::commands::{
     Edit, EditContext, EditProperties, Edited, Event, FieldAction, Held, Keyspace, Propagation,
     Ran, Records, of_kind, typed,
@@ -174,6 +177,24 @@ impl Batch<'_> {
             self.notify(Modification::Write { event, record: &changed, former });
         }
         result.map(|(_, outcome)| outcome)
+    }
+
+    /// Call it before a change that may touch each page of a key's value.
+    fn wait_for_readers(&self, key: &[u8]) {
+        // The copies of a transaction count against the hard limit.
+        let Some(throttle) = self.throttle.filter(|_| self.stage.is_none()) else { return };
+        let found = self.raw(key).map(|held| (held.address(), held.value_weight()));
+        let Some((address, bytes)) = found else { return };
+        let (store, memory) = (self.store, self.store.working_memory());
+        // Pages take more than their elements, and the allocator rounds them up.
+        if bytes <= memory.small_bytes() || bytes + bytes / 4 <= memory.free_in_process() {
+            return;
+        }
+        // Its readers would be closed after the change anyway, because they keep the old version.
+        store.replaced_soon.store(address, Ordering::Relaxed);
+        let slot = &store.slots[slot_of(key)];
+        throttle(WaitFor::Readers(&|| slot.read().base.get(key).is_some_and(Record::is_shared)));
+        store.replaced_soon.store(0, Ordering::Relaxed);
     }
 
     /// True if the node has memory for a copy of each page of a key's value. Otherwise readers must
