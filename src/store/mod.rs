@@ -203,7 +203,7 @@ pub use resolution::Resolution;
 pub use scratch::Scratch;
 pub use sizes::{AppliedSizes, ServedSizes};
 pub use snapshot::{BackupFile, Manifest, ManifestEntry, Snapshot, SnapshotError, Summary};
-pub use throttle::WaitFor;
+pub use throttle::{Throttle, WaitFor};
 pub use view::View;
 pub use walk::Walk;
 pub use work_budget::WorkBudget;
