@@ -190,10 +190,11 @@ impl Batch<'_> {
         if bytes <= memory.small_bytes() || bytes + bytes / 4 <= memory.free_in_process() {
             return;
         }
-        // Its readers would be closed after the change anyway, because they keep the old version.
+        // From now on its readers count as those of a replaced value.
         store.replaced_soon.store(address, Ordering::Relaxed);
         let slot = &store.slots[slot_of(key)];
-        throttle(WaitFor::Readers(&|| slot.read().base.get(key).is_some_and(Record::is_shared)));
+        let is_read = &|| slot.read().base.get(key).is_some_and(Record::is_shared);
+        throttle(WaitFor::Readers { bytes, is_read });
         store.replaced_soon.store(0, Ordering::Relaxed);
     }
 

@@ -9,6 +9,10 @@ pub enum WaitFor<'a> {
     /// The data is about to grow.
     Memory,
     /// A value is about to change in all its pages, and there is no memory for a second version.
-    /// The function is true while a reply holds the value.
-    Readers(&'a dyn Fn() -> bool),
+    Readers {
+        /// The size of the value.
+        bytes: usize,
+        /// True while a reply holds its present version.
+        is_read: &'a dyn Fn() -> bool,
+    },
 }

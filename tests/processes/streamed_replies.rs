@@ -244,3 +244,24 @@ fn a_removal_from_all_pages_of_a_huge_list_ends_its_readers_and_not_the_node() {
         assert_eq!(ask(client, &format!("LREM key 0 {removed}")).number(), Some(135_000));
     }
 }
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn a_reader_that_is_exempt_from_eviction_cannot_keep_more_than_the_process_has() {
+    let _shared = shared();
+    let cluster = single_node(&["--max-client-memory", "0"]);
+    let client = &mut cluster.nodes[0].resp();
+    let push = format!("RPUSH key{}", format!(" {} a b", "v".repeat(990)).repeat(1_000));
+    (0..135).for_each(|_| write(client, &push));
+    // A long request would wait for the working memory that the old list takes.
+    let short_push = format!("RPUSH key {}", "v".repeat(MB / 16));
+    let refill = [vec!["DEL key"], vec![&*short_push; 120 * 16]].concat();
+    for writes in [vec!["LREM key 0 a"], vec!["RPOP key", "LREM key 0 b"], refill] {
+        let mut reader = cluster.nodes[0].resp();
+        assert!(ask(&mut reader, "CLIENT NO-EVICT on").is_ok());
+        reader.send(&["LRANGE", "key", "0", "-1"]).unwrap();
+        reader.stream().peek(&mut [0]).unwrap();
+        writes.iter().for_each(|line| write(client, line));
+    }
+    assert_eq!(client.info("evicted_clients"), "3");
+}

@@ -1,8 +1,9 @@
 //! Client eviction: charges each client for its memory, and closes clients above the limit.
 //!
 //! Above `--max-client-memory`, the client with the most memory is closed first, then the next
-//! (Redis: `maxmemory-clients`). Clients with CLIENT NO-EVICT stay. For this order, a client counts
-//! with all its values, shared or not, except large ones that the store holds too.
+//! (Redis: `maxmemory-clients`). For this order, a client counts with all its values, shared or
+//! not, except large ones that the store holds too. Clients with CLIENT NO-EVICT stay, unless the
+//! process would run out of memory for the replaced values that they keep.
 //!
 //! A client is charged when it waits for its next bytes or for room in its socket, and in a loop
 //! also after a long read. So a short request that is answered at once costs only a comparison.
@@ -25,7 +26,10 @@ const SMALL_BYTES: usize = 4 << 10;
 /// The process is short of memory if less than the working memory divided by this is free.
 const SHORTAGE_PARTS: usize = 8;
 
-/// Such a shortage leaves the clients at least their limit divided by this.
+/// The same for replaced values. They are counted only at each heartbeat, so the margin is wider.
+const RETAINED_SHORTAGE_PARTS: usize = 3;
+
+/// A shortage leaves the clients at least their limit divided by this.
 const KEPT_PARTS: usize = 8;
 
 /// The memory of one client. Dropping it frees the whole charge.
@@ -186,6 +190,38 @@ impl Clients {
             self.shrink_to(kept.max(self.memory.bytes() / 2));
         }
         is_short
+    }
+
+    /// Counts the large values that the store has replaced, and closes the clients that keep too
+    /// much. New data takes the place of those values, so no exemption holds once memory is short.
+    pub fn check_retained(&self) {
+        self.memory.count_retained();
+        self.make_room();
+        let (working, large) = (&self.memory.working, &self.memory.large);
+        let bytes_min = working.negligible_bytes();
+        let is_kept = !large.lock().retainers(bytes_min).is_empty();
+        if is_kept && working.free_in_process() < working.max() / RETAINED_SHORTAGE_PARTS {
+            self.evict_retainers(bytes_min);
+        }
+    }
+
+    /// Closes all clients that keep a replaced value of at least this size, whatever the limit is.
+    /// Returns true until they have freed it.
+    pub fn evict_retainers(&self, bytes_min: usize) -> bool {
+        self.memory.count_retained();
+        let retainers = self.memory.large.lock().retainers(bytes_min);
+        for client in retainers.iter().filter_map(|id| self.get(*id)) {
+            if !client.is_evicted() {
+                client.evict();
+                self.memory.evicted.fetch_add(1, Ordering::Relaxed);
+                log::warn!(
+                    target: "NodeSync",
+                    "Closed client {}: there is no memory for the old value that it was reading",
+                    client.id
+                );
+            }
+        }
+        !retainers.is_empty()
     }
 
     fn shrink_to(&self, bytes_max: usize) {

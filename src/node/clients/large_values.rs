@@ -97,6 +97,17 @@ impl LargeValues {
         self.values.iter_mut().map(|(value, it)| it.count_if_retained(value, &self.store)).sum()
     }
 
+    /// The clients that keep a replaced value of at least this size.
+    pub fn retainers(&self, bytes_min: usize) -> Vec<u64> {
+        let mut clients = Vec::new();
+        for (value, readers) in &self.values {
+            if readers.retained.is_some() && value.bytes >= bytes_min {
+                clients.extend_from_slice(&readers.clients);
+            }
+        }
+        clients
+    }
+
     /// For each client the bytes that the store holds too: closing the client would not free them.
     pub fn stored_bytes(&self) -> HashMap<u64, usize> {
         let mut bytes = HashMap::new();

@@ -144,7 +144,7 @@ impl ClientMemory {
     }
 
     /// Counts the large values that the store has replaced since the latest call.
-    pub fn count_retained(&self) {
+    pub(super) fn count_retained(&self) {
         let mut large = self.large.lock();
         self.shared.fetch_add(large.count_retained(), Ordering::Relaxed);
     }

@@ -65,11 +65,12 @@ impl RunningSnapshots {
         match reason {
             WaitFor::Memory if self.all().next().is_none() => {}
             WaitFor::Memory => self.wait_if_short(shared),
-            WaitFor::Readers(is_read) => {
+            WaitFor::Readers { bytes, is_read } => {
                 self.all().filter(|it| !it.has_ended()).for_each(|it| it.wait(shared));
-                // The next heartbeat closes them, unless they are exempt from eviction.
+                // An older version, also under another name, shares most of its pages.
+                let is_kept = || shared.clients.evict_retainers(bytes / 2) || is_read();
                 let deadline = Instant::now() + READERS_WAIT_MAX;
-                while is_read() && Instant::now() < deadline && !shared.stop.is_set() {
+                while is_kept() && Instant::now() < deadline && !shared.stop.is_set() {
                     thread::sleep(WorkingMemory::PAUSE);
                 }
             }

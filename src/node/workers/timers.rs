@@ -43,8 +43,7 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
         shared.core.step_with_clock([shared.measure_store(), Input::Alarm(Alarm::Heartbeat)]);
         let stored = shared.store.memory();
         shared.store.working_memory().set_spare(shared.memory.spare_bytes(stored));
-        shared.clients.memory.count_retained();
-        shared.clients.make_room();
+        shared.clients.check_retained();
         shared.core.send_hints();
         let worked = shared.store.take_work();
         if worked > 0 {
