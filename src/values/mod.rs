@@ -85,6 +85,7 @@ pub use stream::{
     StreamRef,
 };
 pub use touch::touch;
+pub use tree::HUGE_LEN_MIN;
 pub use value_type::{CommandWords, ValueType};
 
 use deadlines::Deadlines;
@@ -93,7 +94,7 @@ use pages::Pages;
 use tree::{Order, Tree};
 
 /// A longer slice shares the pages of its collection.
-const COPIED_SLICE_LEN_MAX: usize = 256 << 10;
+pub const COPIED_SLICE_LEN_MAX: usize = 256 << 10;
 
 // A new type needs its file and its name here, and nowhere else.
 value_type::value_types!(
@@ -214,27 +215,6 @@ impl Collection {
         Collection { kind, digest: 0, len, entries, members: None, deadlines: None }
     }
 
-    /// The entries with these numbers, [listed](Collection::listed). Many bytes are not copied.
-    pub fn slice(&self, range: Range<usize>) -> Collection {
-        let (kind, mut entries) = (self.kind, self.as_ref().from(range.start).take(range.len()));
-        if range.len() > 1 && self.len > COPIED_SLICE_LEN_MAX {
-            let measured = self.as_ref().from(range.start).take(range.len());
-            let len = measured.map(|entry| entry.packed_len(kind.width())).sum();
-            if len > COPIED_SLICE_LEN_MAX {
-                let entries = self.entries.slice(range);
-                return Collection {
-                    kind,
-                    digest: 0,
-                    len,
-                    entries,
-                    members: None,
-                    deadlines: None,
-                };
-            }
-        }
-        Collection::listed(kind, &mut entries)
-    }
-
     /// The collection, to read it.
     pub fn as_ref(&self) -> CollectionRef<'_> {
         let Collection { kind, digest, len, entries, members, deadlines } = self;
@@ -306,6 +286,27 @@ impl<'a> CollectionRef<'a> {
     /// The entry with this number.
     pub fn get(self, number: usize) -> Option<Entry<'a>> {
         self.entries.get(number)
+    }
+
+    /// The entries with these numbers, [listed](Collection::listed). Many bytes are not copied.
+    pub fn slice(self, range: Range<usize>) -> Collection {
+        let (kind, entries) = (self.kind, || self.from(range.start).take(range.len()));
+        if let Pages::Tree(tree) = self.entries
+            && self.len > COPIED_SLICE_LEN_MAX
+            && (range.len() > 1 || tree.at(range.start).page.count == 1)
+        {
+            let len = entries().map(|entry| entry.packed_len(kind.width())).sum();
+            if len > COPIED_SLICE_LEN_MAX {
+                let (entries, members, deadlines) = (tree.slice(range), None, None);
+                return Collection { kind, digest: 0, len, entries, members, deadlines };
+            }
+        }
+        Collection::listed(kind, &mut entries())
+    }
+
+    /// The length of the longest entry if it has at least [`HUGE_LEN_MIN`] bytes, or else 0.
+    pub fn huge_len(self) -> usize {
+        if let Pages::Tree(tree) = self.entries { tree.huge_len() } else { 0 }
     }
 
     /// The entries from this number on.

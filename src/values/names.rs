@@ -94,6 +94,14 @@ impl Collection {
     /// `see` gets them in the order of `numbers`, which all differ.
     pub fn take_by_hash<T>(&mut self, numbers: &[usize], see: impl FnOnce(&[&[u8]]) -> T) -> T {
         let held = self.as_ref();
+        if held.huge_len() > 0 {
+            // The former version lends the names, so that no huge one is copied here.
+            let former = self.clone();
+            let entries = numbers.iter().filter_map(|number| former.as_ref().get(*number));
+            let names: Vec<_> = entries.map(|entry| entry.first).collect();
+            names.iter().for_each(|name| _ = self.remove(name));
+            return see(&names);
+        }
         if !held.is_indexed() || numbers.len() <= held.count() / REBUILT_PARTS {
             let names = held.names_by_hash(numbers);
             names.iter().for_each(|name| _ = self.remove(name));
@@ -164,6 +172,15 @@ impl<'a> CollectionRef<'a> {
     /// True if it has an entry of this name.
     pub fn has(self, name: &[u8]) -> bool {
         self.members.map_or(self.entries, Pages::Tree).find(name).is_some()
+    }
+
+    /// The number of the entry with this name, which a [large](CollectionRef::is_indexed) hash, set
+    /// or sorted set has.
+    pub fn number_of(self, name: &[u8]) -> usize {
+        match self.kind {
+            Kind::SortedSet => self.rank(name).map_or(0, |(number, _)| number),
+            _ => self.entries.rank(hash(name), name),
+        }
     }
 
     /// The names with these numbers in the order of hashes.

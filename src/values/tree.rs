@@ -29,7 +29,7 @@ use super::steps;
 use super::touch::{LINE, touch};
 
 pub use build::{HashSorter, TreeBuilder};
-pub use single::Single;
+pub use single::{HUGE_LEN_MIN, Single};
 
 /// A longer page is split.
 pub const PAGE_LEN_MAX: usize = 1 << 10;
@@ -73,6 +73,8 @@ impl Order {
 pub struct Tree {
     root: Arc<Node>,
     count: usize,
+    /// See [`Tree::huge_len`].
+    huge_len: u32,
     width: Width,
     order: Order,
 }
@@ -322,7 +324,7 @@ fn child_of(mut page: Page, width: Width, order: Order) -> Child {
 impl Tree {
     /// A tree of one page, which may have any length.
     pub fn of_page(page: Page, width: Width, order: Order) -> Tree {
-        Tree { count: page.count(), root: Arc::new(Node::Leaf(page)), width, order }
+        Tree { count: page.count(), root: Arc::new(Node::Leaf(page)), huge_len: 0, width, order }
     }
 
     /// The number of entries.
@@ -472,6 +474,9 @@ impl Tree {
         {
             let only = children.first().map(|child| Arc::clone(&child.node));
             self.root = only.unwrap_or_else(|| Arc::new(Node::Leaf(Page::default())));
+        }
+        if splice.single.is_some() || self.huge_len > 0 {
+            self.update_huge_len(splice);
         }
     }
 

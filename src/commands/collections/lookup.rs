@@ -91,7 +91,10 @@ impl<'a> CollectionQuery<'a> for Lookup<'a> {
     }
 
     fn answer(&self, found: Queried<'_>) -> Ran {
-        Ok(look_up(&found, self.name, Outcome::string)?.unwrap_or(Outcome::Nil))
+        let value = look_up(&found, self.name, |hash, value| {
+            Outcome::Value(Value::of_field(hash, self.name, value))
+        });
+        Ok(value?.unwrap_or(Outcome::Nil))
     }
 
     fn fields(&self) -> Option<Vec<&'a [u8]>> {
@@ -107,11 +110,11 @@ impl<'a> CollectionQuery<'a> for Lookup<'a> {
 fn look_up(
     found: &Queried<'_>,
     name: &[u8],
-    copy: impl FnOnce(&[u8]) -> Outcome,
+    copy: impl FnOnce(CollectionRef<'_>, &[u8]) -> Outcome,
 ) -> Result<Option<Outcome>, Failure> {
     Ok(found.collection()?.and_then(|held| match held.kind() {
         Kind::SortedSet => held.score(name).map(Outcome::Score),
-        _ => found.value(held, name).map(copy),
+        _ => found.value(held, name).map(|value| copy(held, value)),
     }))
 }
 
@@ -138,7 +141,7 @@ impl<'a> CollectionQuery<'a> for LookupEach<'a> {
         let mut values = Vec::with_capacity(self.names.len());
         found.collection()?;
         for name in &self.names {
-            let value = look_up(&found, name, |value| copies.of(name, value))?;
+            let value = look_up(&found, name, |_, value| copies.of(name, value))?;
             match value {
                 Some(Outcome::Failed(_)) => return Err(Failure::OUT_OF_MEMORY),
                 value => values.push(value.unwrap_or(Outcome::Nil)),

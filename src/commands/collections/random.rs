@@ -123,7 +123,8 @@ impl Random {
         mut entries: Vec<Entry<'_>>,
     ) -> Ran {
         if self.count.is_none() {
-            return Ok(entries.first().map_or(Outcome::Nil, |entry| Outcome::string(entry.first)));
+            let name = entries.first().map(|entry| Value::of_name(held, entry.first));
+            return Ok(name.map_or(Outcome::Nil, Outcome::Value));
         }
         drop_hidden_values(held, &mut entries, self.shown);
         // A short request may draw one long element a million times.

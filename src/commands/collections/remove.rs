@@ -26,12 +26,11 @@ const NAME_BYTES: usize = 40;
 impl Remove<'_> {
     /// Propagates a pop from a set or a sorted set as the removal of the members that it took.
     pub fn propagate_pop(changed: CollectionRef<'_>, outcome: &Outcome, out: &mut Vec<u8>) {
-        if let Outcome::Elements(elements) = outcome {
-            let bytes = outcome.copied_bytes() + elements.count * NAME_BYTES;
-            // Without edits the change is the whole new value, which is shared and not copied.
-            if bytes > PROPAGATED_BYTES_MAX.max(changed.len() / PROPAGATED_PARTS) {
-                return;
-            }
+        let count = if let Outcome::Elements(elements) = outcome { elements.count } else { 1 };
+        let bytes = outcome.copied_bytes() + count * NAME_BYTES;
+        // Without edits the change is the whole new value, which is shared and not copied.
+        if bytes > PROPAGATED_BYTES_MAX.max(changed.len() / PROPAGATED_PARTS) {
+            return;
         }
         let popped = popped(outcome);
         let names = popped.iter().map(|name| &**name).collect();

@@ -52,8 +52,9 @@ impl<'a> CollectionQuery<'a> for LIndex {
     }
 
     fn answer(&self, found: Queried<'_>) -> Ran {
-        let element = found.collection()?.and_then(|list| list.get(list.place(self.index)?));
-        Ok(element.map_or(Outcome::Nil, |element| Outcome::string(element.first)))
+        let element =
+            found.collection()?.and_then(|list| Value::of_element(list, list.place(self.index)?));
+        Ok(element.map_or(Outcome::Nil, Outcome::Value))
     }
 }
 

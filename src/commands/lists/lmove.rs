@@ -103,10 +103,10 @@ impl<'a> Operation<'a> for LMove<'a> {
 impl LMove<'_> {
     fn move_element(&self, keys: &mut impl Keyspace) -> Ran {
         let LMove { from: (from, from_end), to: (to, end) } = *self;
-        // The element is copied and the record dropped, so that the list is changed in place.
+        // The record is dropped before the edits, so that the list is changed in place.
         let element = of_kind(keys.find(from).as_ref(), Kind::List)?.and_then(|list| {
             let number = if from_end == End::Left { 0 } else { list.count() - 1 };
-            list.get(number).map(|entry| entry.first.to_vec())
+            Value::of_element(list, number)
         });
         let Some(element) = element else { return Ok(Outcome::Nil) };
         // The push comes first, as in Redis's notifications; also for one list the result is right.

@@ -141,8 +141,8 @@ impl<'a> CollectionEdit<'a> for Pop {
             Some(0) => {
                 return Ok(Edited::nothing(Outcome::Elements(Elements::none(ReplyFormat::Names))));
             }
-            Some(_) => all_elements(list.slice(start..start + count), ReplyFormat::Names, !is_left),
-            None => held.get(start).map_or(Outcome::Nil, |entry| Outcome::string(entry.first)),
+            Some(_) => all_elements(held.slice(start..start + count), ReplyFormat::Names, !is_left),
+            None => Value::of_element(held, start).map_or(Outcome::Nil, Outcome::Value),
         };
         list.remove_range(start..start + count);
         Ok(Edited::new(if is_left { "lpop" } else { "rpop" }, popped))

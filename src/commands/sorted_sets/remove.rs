@@ -66,7 +66,8 @@ impl<'a> CollectionEdit<'a> for ZPop {
             End::Left => (0, "zpopmin"),
             End::Right => (len - wanted, "zpopmax"),
         };
-        let popped = all_elements(set.slice(start..start + wanted), shown, self.end == End::Right);
+        let popped =
+            all_elements(set.as_ref().slice(start..start + wanted), shown, self.end == End::Right);
         set.remove_ranks(start..start + wanted, &mut |_| {});
         Ok(Edited::new(event, popped))
     }

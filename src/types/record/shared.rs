@@ -10,7 +10,7 @@ use std::ops::Deref;
 
 use super::{Apart, Head, RECORD_HEAD_BYTES, Record};
 use crate::types::{Content, Version};
-use crate::values::{Chunks, CollectionRef, ObjectRef};
+use crate::values::{COPIED_SLICE_LEN_MAX, Chunks, CollectionRef, ObjectRef};
 
 /// A key or a value that shares its record's memory: bytes that are cheap to clone.
 #[derive(Clone)]
@@ -23,6 +23,10 @@ pub struct SharedBytes {
 enum Field {
     Key,
     Value,
+    /// The name in the only entry of a collection.
+    EntryName,
+    /// The value in that entry.
+    EntryValue,
 }
 
 impl Record {
@@ -54,6 +58,45 @@ impl SharedBytes {
         Record::filled(Version::default(), &[], len, None, fill).into_value()
     }
 
+    /// An element of a list, if there is one with this number. A long one is not copied.
+    #[inline]
+    pub fn of_element(list: CollectionRef<'_>, number: usize) -> Option<SharedBytes> {
+        list.get(number).map(|entry| match entry.first.len() {
+            ..=COPIED_SLICE_LEN_MAX => entry.first.into(),
+            _ => SharedBytes::of_entry(list, number, Field::EntryName),
+        })
+    }
+
+    /// The same for a member or a field that a collection has.
+    pub fn of_name(held: CollectionRef<'_>, name: &[u8]) -> SharedBytes {
+        match name.len() {
+            ..=COPIED_SLICE_LEN_MAX => name.into(),
+            _ => SharedBytes::of_entry(held, held.number_of(name), Field::EntryName),
+        }
+    }
+
+    /// The same for the value that a hash has in this field.
+    #[inline]
+    pub fn of_field(hash: CollectionRef<'_>, name: &[u8], value: &[u8]) -> SharedBytes {
+        match value.len() {
+            ..=COPIED_SLICE_LEN_MAX => value.into(),
+            _ => SharedBytes::of_entry(hash, hash.number_of(name), Field::EntryValue),
+        }
+    }
+
+    #[cold]
+    fn of_entry(held: CollectionRef<'_>, number: usize, field: Field) -> SharedBytes {
+        let slice = held.slice(number..number + 1);
+        SharedBytes { record: Record::of_collection(Version::default(), &[], slice, None), field }
+    }
+
+    #[cold]
+    fn field_of_entry(&self) -> &[u8] {
+        let entry = self.record.collection().and_then(|held| held.get(0));
+        let entry = entry.expect("the record is a slice of one entry");
+        if self.field == Field::EntryName { entry.first } else { entry.second }
+    }
+
     /// True if it is a key, which keeps its value in memory.
     pub fn is_key(&self) -> bool {
         self.field == Field::Key
@@ -66,12 +109,12 @@ impl SharedBytes {
 
     /// The object that it shares; as bytes it is empty then.
     pub fn object(&self) -> Option<ObjectRef<'_>> {
-        self.record.object()
+        self.record.object().filter(|_| matches!(self.field, Field::Key | Field::Value))
     }
 
     /// The object that it shares, if that is a collection.
     pub fn collection(&self) -> Option<CollectionRef<'_>> {
-        self.record.collection()
+        self.object()?.collection()
     }
 
     /// True if the store, or anybody else, has its record too.
@@ -113,8 +156,8 @@ impl SharedBytes {
     /// see [`Record::value`].
     pub fn content(&self) -> Content<'_> {
         match self.field {
-            Field::Key => Content::Whole(self.record.key()),
             Field::Value => self.record.content().unwrap_or_default(),
+            _ => Content::Whole(self),
         }
     }
 }
@@ -126,6 +169,7 @@ impl Deref for SharedBytes {
         match self.field {
             Field::Key => self.record.key(),
             Field::Value => self.record.whole_text(),
+            Field::EntryName | Field::EntryValue => self.field_of_entry(),
         }
     }
 }

@@ -86,7 +86,7 @@ impl TreeBuilder {
             level = level.chunks(CHILDREN_MAX / 8 * 7).map(branch).collect();
         }
         let Child { node, count, .. } = level.pop().expect("one node is left");
-        Tree { root: node, count, width: self.width, order: self.order }
+        Tree { huge_len: node.huge_len(), root: node, count, width: self.width, order: self.order }
     }
 }
 

@@ -8,7 +8,7 @@
 
 use triomphe::Arc;
 
-use super::{Child, Node, Splice, child_of, join_if_small};
+use super::{Child, Node, Splice, Tree, child_of, join_if_small};
 use crate::values::page::{Entry, Page, Width, put_field};
 
 /// From this length on any entry has a leaf of its own, as a list's element has in Redis.
@@ -17,6 +17,9 @@ const ENTRY_LEN_MIN: usize = 8 << 10;
 /// From this length on a member of a sorted set has a leaf of its own. The leaf and its places in
 /// two branches take some 120 bytes, and it cuts the page of its neighbours in two.
 const MEMBER_LEN_MIN: usize = 192;
+
+/// From this length on an entry or a string is huge: a node may lack the memory for one copy of it.
+pub const HUGE_LEN_MIN: usize = 16 << 20;
 
 /// A leaf with one entry.
 #[derive(Debug)]
@@ -46,6 +49,38 @@ impl Single {
 
     pub(super) fn node(&self) -> &Arc<Node> {
         &self.0
+    }
+}
+
+impl Tree {
+    /// The length of the longest entry if that is huge, or else 0.
+    pub fn huge_len(&self) -> usize {
+        self.huge_len as usize
+    }
+
+    /// Call it after a change.
+    #[cold]
+    pub(super) fn update_huge_len(&mut self, splice: &Splice<'_>) {
+        self.huge_len = match splice.single {
+            _ if splice.place.len() >= HUGE_LEN_MIN => self.root.huge_len(),
+            Some(Single(node)) => self.huge_len.max(node.huge_len()),
+            None => self.huge_len,
+        };
+    }
+}
+
+impl Node {
+    /// The length of its longest huge entry, or 0. It visits all leaves.
+    pub(super) fn huge_len(&self) -> u32 {
+        match self {
+            Node::Single(bytes) if bytes.len() >= HUGE_LEN_MIN => {
+                u32::try_from(bytes.len()).unwrap_or(u32::MAX)
+            }
+            Node::Single(_) | Node::Leaf(_) => 0,
+            Node::Branch(children) => {
+                children.iter().fold(0, |len, it| len.max(it.node.huge_len()))
+            }
+        }
     }
 }
 

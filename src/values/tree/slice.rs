@@ -11,12 +11,9 @@ impl Tree {
     /// The entries with these numbers, of which there is at least one. It copies at most two pages.
     pub fn slice(&self, range: Range<usize>) -> Tree {
         let (count, width) = (range.len(), self.width);
-        Tree {
-            root: slice(&self.root, self.count, range, width),
-            count,
-            width,
-            order: Order::Place,
-        }
+        let root = slice(&self.root, self.count, range, width);
+        let huge_len = if self.huge_len == 0 { 0 } else { root.huge_len() };
+        Tree { root, count, huge_len, width, order: Order::Place }
     }
 }
 
@@ -62,7 +59,7 @@ mod tests {
             let range = a.min(b)..a.max(b) + 1;
             let entries = &mut list.as_ref().from(range.start).take(range.len());
             let (copy, slice) =
-                (Collection::listed(Kind::List, entries), list.slice(range.clone()));
+                (Collection::listed(Kind::List, entries), list.as_ref().slice(range.clone()));
             assert!(slice.as_ref() == copy.as_ref(), "{range:?}");
             assert_eq!(slice.as_ref().get(range.len() - 1), list.as_ref().get(range.end - 1));
         }
