@@ -3,10 +3,17 @@
 //! other clients may change it meanwhile.
 
 use crate::protocol::framing::Protocol;
+use crate::protocol::framing::entry_sink::{EntrySink, Position, Section};
 use crate::protocol::framing::output::Output;
-use crate::protocol::framing::scalars::{put_bulk, put_double, put_header, put_quoted};
+use crate::protocol::framing::scalars::{put_double, put_header};
 use crate::types::{Elements, ReplyFormat};
-use crate::values::{Entry, Fields, Kind, Score, StreamId};
+use crate::values::{Entry, Fields, Kind, Score, Shapes, StreamId};
+
+/// A longer entry is written in sections.
+const SECTION_LEN_MIN: usize = 256 << 10;
+
+/// About the most sections of an entry. Each takes a pass over all fields of a stream's entry.
+const SECTIONS_MAX: usize = 128;
 
 /// The rest of a reply with entries.
 #[derive(Debug)]
@@ -14,6 +21,16 @@ pub struct ElementsWriter {
     rest: Elements,
     /// True if a blank precedes the next entry on a line.
     is_separated: bool,
+    /// The next section of a long entry that has begun.
+    position: Option<Position>,
+}
+
+/// How the entries of a reply are encoded.
+struct Encoder<'s> {
+    protocol: Protocol,
+    shown: ReplyFormat,
+    kind: Kind,
+    shapes: Option<Shapes<'s>>,
 }
 
 impl ElementsWriter {
@@ -33,12 +50,12 @@ impl ElementsWriter {
             }
         };
         put_header(out, marker, len);
-        ElementsWriter { rest: elements, is_separated: false }
+        ElementsWriter { rest: elements, is_separated: false, position: None }
     }
 
     /// Begins a list on a line. A blank precedes its first entry if `is_separated`.
     pub fn line(elements: Elements, is_separated: bool) -> ElementsWriter {
-        ElementsWriter { rest: elements, is_separated }
+        ElementsWriter { rest: elements, is_separated, position: None }
     }
 
     /// Writes entries until all are written or `out` holds `bytes_max`. True if all are.
@@ -56,17 +73,23 @@ impl ElementsWriter {
             (None, entries) => entries.as_mut().and_then(Iterator::next),
         };
         let shapes = collection.stream().map(|stream| stream.shapes());
+        let encoder = Encoder { protocol, shown: *shown, kind: collection.kind(), shapes };
         while *count > 0 && out.len() < bytes_max {
             let Some(entry) = next() else { break };
-            if protocol == Protocol::Line && std::mem::replace(&mut self.is_separated, true) {
+            if protocol == Protocol::Line
+                && std::mem::replace(&mut self.is_separated, true)
+                && self.position.is_none()
+            {
                 out.push(b' ');
             }
-            if let Some(shapes) = &shapes {
-                put_of_stream(out, shapes.read(entry), protocol);
-            } else if protocol == Protocol::Line {
-                put_on_line(out, entry, *shown, collection.kind());
+            if entry.first.len() + entry.second.len() <= SECTION_LEN_MIN {
+                encoder.put(out, entry);
             } else {
-                put_in_resp(out, entry, *shown, collection.kind(), protocol == Protocol::Resp3);
+                let from = self.position.unwrap_or_default();
+                self.position = encoder.put_sections(out, entry, from, bytes_max);
+                if self.position.is_some() {
+                    break;
+                }
             }
             *start = if *is_reversed { *start - 1 } else { *start + 1 };
             *count -= 1;
@@ -80,52 +103,84 @@ impl ElementsWriter {
     }
 }
 
-fn put_of_stream(out: &mut Output, (id, fields): (StreamId, Fields<'_>), protocol: Protocol) {
-    if protocol == Protocol::Line {
-        let out = out.own();
-        out.extend_from_slice(format!("[{id} [").as_bytes());
-        for (index, word) in fields.flatten().enumerate() {
-            if index > 0 {
-                out.push(b' ');
+impl<'s> Encoder<'s> {
+    #[inline]
+    fn put(&self, out: &mut impl EntrySink, entry: Entry<'s>) {
+        if let Some(shapes) = &self.shapes {
+            let (id, fields) = shapes.read(entry);
+            self.put_of_stream(out, id, fields);
+        } else if self.protocol == Protocol::Line {
+            self.put_on_line(out, entry);
+        } else {
+            self.put_in_resp(out, entry);
+        }
+    }
+
+    /// Writes a long entry until `out` holds `bytes_max`. Returns the start of its rest.
+    #[cold]
+    fn put_sections(
+        &self,
+        out: &mut Output,
+        entry: Entry<'s>,
+        mut from: Position,
+        bytes_max: usize,
+    ) -> Option<Position> {
+        let len = SECTION_LEN_MIN.max((entry.first.len() + entry.second.len()) / SECTIONS_MAX);
+        while out.len() < bytes_max {
+            let mut section = Section::new(out, from, len);
+            self.put(&mut section, entry);
+            from = section.finish()?;
+        }
+        Some(from)
+    }
+
+    fn put_of_stream(&self, out: &mut impl EntrySink, id: StreamId, fields: Fields<'_>) {
+        if self.protocol == Protocol::Line {
+            out.markup().extend_from_slice(format!("[{id} [").as_bytes());
+            for (index, word) in fields.flatten().enumerate() {
+                if index > 0 {
+                    out.markup().push(b' ');
+                }
+                out.quoted(word);
             }
-            put_quoted(out, word);
+            return out.markup().extend_from_slice(b"]]");
         }
-        return out.extend_from_slice(b"]]");
+        put_header(out.markup(), b'*', 2);
+        out.bulk(id.to_string().as_bytes());
+        put_header(out.markup(), b'*', 2 * fields.clone().count());
+        fields.flatten().for_each(|word| out.bulk(word));
     }
-    put_header(out, b'*', 2);
-    put_bulk(out, id.to_string().as_bytes());
-    put_header(out, b'*', 2 * fields.clone().count());
-    fields.flatten().for_each(|word| put_bulk(out, word));
-}
 
-fn put_in_resp(out: &mut Output, entry: Entry<'_>, shown: ReplyFormat, kind: Kind, resp3: bool) {
-    let Entry { first, second } = entry;
-    if shown == ReplyFormat::Nested || shown == ReplyFormat::Pairs && resp3 {
-        put_header(out, b'*', 2);
-    }
-    if shown != ReplyFormat::Values {
-        put_bulk(out, first);
-    }
-    match shown {
-        ReplyFormat::Names | ReplyFormat::Set => {}
-        _ if kind != Kind::SortedSet => put_bulk(out, second),
-        ReplyFormat::Texts => put_double(out, Score::unpack(second), false),
-        _ => put_double(out, Score::unpack(second), resp3),
-    }
-}
-
-fn put_on_line(out: &mut Output, entry: Entry<'_>, shown: ReplyFormat, kind: Kind) {
-    let (Entry { first, second }, out) = (entry, out.own());
-    match shown {
-        ReplyFormat::Names | ReplyFormat::Set => return put_quoted(out, first),
-        ReplyFormat::Values => {}
-        _ => {
-            put_quoted(out, first);
-            out.push(b'=');
+    fn put_in_resp(&self, out: &mut impl EntrySink, Entry { first, second }: Entry<'_>) {
+        let (shown, resp3) = (self.shown, self.protocol == Protocol::Resp3);
+        if shown == ReplyFormat::Nested || shown == ReplyFormat::Pairs && resp3 {
+            put_header(out.markup(), b'*', 2);
+        }
+        if shown != ReplyFormat::Values {
+            out.bulk(first);
+        }
+        match shown {
+            ReplyFormat::Names | ReplyFormat::Set => {}
+            _ if self.kind != Kind::SortedSet => out.bulk(second),
+            ReplyFormat::Texts => put_double(out.markup(), Score::unpack(second), false),
+            _ => put_double(out.markup(), Score::unpack(second), resp3),
         }
     }
-    match kind {
-        Kind::SortedSet => out.extend_from_slice(Score::unpack(second).to_string().as_bytes()),
-        _ => put_quoted(out, second),
+
+    fn put_on_line(&self, out: &mut impl EntrySink, Entry { first, second }: Entry<'_>) {
+        match self.shown {
+            ReplyFormat::Names | ReplyFormat::Set => return out.quoted(first),
+            ReplyFormat::Values => {}
+            _ => {
+                out.quoted(first);
+                out.markup().push(b'=');
+            }
+        }
+        match self.kind {
+            Kind::SortedSet => {
+                out.markup().extend_from_slice(Score::unpack(second).to_string().as_bytes());
+            }
+            _ => out.quoted(second),
+        }
     }
 }

@@ -7,11 +7,12 @@
 //! | `line` | the line protocol |
 //! | `quotes` | quoted arguments of both kinds of lines |
 //! | `number`, `scalars` | the pieces of replies |
-//! | `elements`, `parts` | long replies, written as the client reads them |
+//! | `elements`, `entry_sink`, `parts` | long replies, written as the client reads them |
 //! | `windows` | a long reply for the client of another node |
 //! | `push` | messages that no request has asked for |
 
 mod elements;
+mod entry_sink;
 pub mod inline;
 pub mod input;
 pub mod line;

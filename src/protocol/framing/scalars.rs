@@ -57,10 +57,15 @@ pub(super) fn put_escaped(out: &mut Vec<u8>, bytes: &[u8]) {
     }
 }
 
-/// Appends `bytes`, in quotes if it would otherwise be unclear where they end.
-pub(super) fn put_quoted(out: &mut Vec<u8>, bytes: &[u8]) {
+/// True if it would be unclear without quotes where `bytes` end.
+pub(super) fn needs_quotes(bytes: &[u8]) -> bool {
     const SPECIAL: &[u8] = b" \t\r\n\"\\()[]{}=";
-    if !bytes.is_empty() && !bytes.iter().any(|byte| SPECIAL.contains(byte)) {
+    bytes.is_empty() || bytes.iter().any(|byte| SPECIAL.contains(byte))
+}
+
+/// Appends `bytes`, in quotes if they need them.
+pub(super) fn put_quoted(out: &mut Vec<u8>, bytes: &[u8]) {
+    if !needs_quotes(bytes) {
         out.extend_from_slice(bytes);
         return;
     }
