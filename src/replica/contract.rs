@@ -164,6 +164,8 @@ pub enum Input {
         indexes: u64,
         /// The tombstones, which are no part of `bytes`.
         tombstones: TombstoneMemory,
+        /// Further bytes that must stay free for a copy of a huge value.
+        copy_reserve: u64,
         /// The last index that it has applied.
         applied: Index,
     },

@@ -50,6 +50,8 @@ pub(crate) struct MemoryMeter {
     data: u64,
     /// The part that is indexes of search.
     indexes: u64,
+    /// Further bytes that stay free for a copy of a huge value.
+    pub(super) copy_reserve: u64,
     /// The least memory in use since the bound was last changed, or since data arrived that was
     /// written under a higher one.
     used_least: u64,
@@ -143,11 +145,13 @@ impl Replica {
 
     fn memory_beside_data(&self) -> u64 {
         let in_store = self.memory.store.saturating_sub(self.memory.data);
-        in_store + self.log_bytes() + self.eventual.backlog().1 as u64
+        in_store + self.memory.copy_reserve + self.log_bytes() + self.eventual.backlog().1 as u64
     }
 
+    /// The log may use the reserve for a copy: a huge value was admitted with twice its length, and
+    /// must not count three times while the log holds it.
     fn log_bytes(&self) -> u64 {
-        self.log.bytes() as u64
+        (self.log.bytes() as u64).saturating_sub(self.memory.copy_reserve)
     }
 
     /// The size of data that this node has memory for, if the cluster's feature level knows limits.
@@ -204,7 +208,7 @@ impl Replica {
     /// The bytes that data may still take; 0 while any live member is full.
     pub fn memory_left(&self) -> u64 {
         // A long log makes way for data (`shrink_log`).
-        let freed = self.log.bytes().saturating_sub(self.log_bytes_within_bound()) as u64;
+        let freed = self.log_bytes().saturating_sub(self.log_bytes_within_bound() as u64);
         match self.settings.memory_max {
             _ if self.is_any_member_full() => 0,
             0 => u64::MAX,

@@ -335,7 +335,8 @@ impl Replica {
             Input::ServesQueries(serves) => self.serves_queries = serves,
             Input::RequestTicket(ticket) => self.request_ticket = ticket,
             Input::DiskFull(full) => self.disk_changed(now, full, effects),
-            Input::StoreMeasured { bytes, data, indexes, tombstones, applied } => {
+            Input::StoreMeasured { bytes, data, indexes, tombstones, copy_reserve, applied } => {
+                self.memory.copy_reserve = copy_reserve;
                 self.eventual.floor.measured(tombstones);
                 self.store_measured(bytes, data, indexes, applied, effects);
             }

@@ -265,6 +265,7 @@ impl Batch<'_> {
             return held;
         }
         let chunked = Record::with_value_of(&held, held.version(), held.key(), held.deadline());
+        self.ledger.huge.remove(&held);
         match &mut self.stage {
             Some(stage) if stage.get(held.key()).is_some() => stage.put(chunked.clone()),
             _ => {

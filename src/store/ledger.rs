@@ -6,10 +6,12 @@ use std::collections::BTreeMap;
 
 use super::digest::floor_digest;
 use super::garbage::Garbage;
+use super::huge_values::HugeValues;
 use super::slot::Maps;
 use super::tombstones::Tombstones;
 use super::totals::Totals;
 use crate::types::{Database, Key, Record, Stamp, UnixTime, Version};
+use crate::values::HUGE_LEN_MIN;
 
 /// What the totals of the whole state do not say about its databases. Empty as long as only
 /// database 0 is used, whose totals are the whole less those of the others.
@@ -49,6 +51,7 @@ pub(super) struct Ledger {
     /// In a script's run: the log's time, which is not that of the totals there.
     pub log_time: Option<UnixTime>,
     pub tombstones: Tombstones,
+    pub huge: HugeValues,
     /// See [`Writer::take_garbage`](super::Writer::take_garbage).
     pub garbage: Garbage,
     /// The weight of the collections that commands have built or copied from stored ones, less that
@@ -62,14 +65,18 @@ pub(super) struct Ledger {
 
 impl Ledger {
     /// The ledger of restored records, of which the totals lack the digests of `unread`. Walks the
-    /// slots if there are tombstones among them.
+    /// slots if there may be tombstones or huge values among them.
     pub fn of(totals: Totals, parts: Parts, slots: &Maps, unread: Vec<Record>) -> Ledger {
         let unread = unread.into_iter().map(|record| (record.share_key(), record)).collect();
         let mut ledger = Ledger { totals, parts, unread, ..Ledger::default() };
-        for slots in slots.values().filter(|_| totals.stats.tombstones > 0) {
-            let records = slots.iter().flat_map(|slot| slot.iter());
-            let dead = records.filter(|record| !record.has_value());
-            dead.for_each(|record| ledger.tombstones.insert(record));
+        let needs_walk = totals.stats.tombstones > 0 || totals.stats.bytes >= HUGE_LEN_MIN as u64;
+        for slots in slots.values().filter(|_| needs_walk) {
+            for record in slots.iter().flat_map(|slot| slot.iter()) {
+                match record.has_value() {
+                    true => ledger.huge.add(record),
+                    false => ledger.tombstones.insert(record),
+                }
+            }
         }
         ledger
     }
@@ -163,7 +170,11 @@ impl Ledger {
             self.unread.insert(record.share_key(), record.clone());
             return;
         }
+        let bytes_before = self.totals.stats.bytes;
         self.totals.add(record);
+        if self.totals.stats.bytes - bytes_before >= HUGE_LEN_MIN as u64 {
+            self.huge.add(record);
+        }
         self.parts.change(record.key(), |part| part.add(record));
         if !record.has_value() {
             self.tombstones.insert(record);
@@ -172,6 +183,7 @@ impl Ledger {
 
     /// Removes a record that was replaced or forgotten.
     pub fn remove(&mut self, record: &Record) {
+        self.huge.remove(record);
         if record.is_chunked() && self.unread.remove(record.key()).is_some() {
             self.parts.change(record.key(), |part| part.discount(record));
             return self.totals.discount(record);
@@ -196,6 +208,7 @@ impl Ledger {
     /// Removes all records: the current batch has cleared the store.
     pub fn clear(&mut self) {
         self.tombstones = Tombstones::default();
+        self.huge = HugeValues::default();
         self.unread.clear();
         self.totals.clear(self.version);
         self.parts.floors.clear();
@@ -206,6 +219,7 @@ impl Ledger {
     /// Removes the records of one database, which the current batch has cleared.
     pub fn clear_database(&mut self, database: Database) {
         self.tombstones.clear(database);
+        self.huge.clear(database);
         self.unread.retain(|key, _| Database::of(key) != database);
         self.totals.subtract(&self.totals_of(database));
         self.parts.totals.entry(database).and_modify(|part| *part = Totals::default());

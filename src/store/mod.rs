@@ -133,6 +133,7 @@ mod fields;
 mod follow;
 mod garbage;
 mod groups;
+mod huge_values;
 mod indexes;
 mod key_order;
 mod keyspace;
@@ -238,6 +239,8 @@ pub struct Store {
     working_memory: Arc<WorkingMemory>,
     /// The address of a record whose change waits for its readers, or 0.
     replaced_soon: AtomicUsize,
+    /// See [`Store::copy_reserve`].
+    huge_copy_bytes: AtomicU64,
     /// This node's `maxmemory`; 0 for no bound.
     memory_max: AtomicU64,
     due: Due,
@@ -332,6 +335,7 @@ impl Store {
             work: AtomicU64::new(0),
             working_memory: Arc::default(),
             replaced_soon: AtomicUsize::new(0),
+            huge_copy_bytes: AtomicU64::new(0),
             memory_max: AtomicU64::new(0),
             due: Due::default(),
             databases: Database::all().map(|_| Published::default()).collect(),
@@ -489,6 +493,7 @@ impl Store {
         self.bytes.store(totals.stats.bytes, Ordering::Relaxed);
         self.tombstones.store(totals.stats.tombstones, Ordering::Relaxed);
         self.tombstone_bytes.store(ledger.tombstones.bytes(), Ordering::Relaxed);
+        self.huge_copy_bytes.store(ledger.huge.copy_bytes, Ordering::Relaxed);
         self.expires.store(totals.stats.expires, Ordering::Relaxed);
         self.deadlines.store(totals.stats.deadlines, Ordering::Relaxed);
         self.latest.store(totals.latest.0, Ordering::Relaxed);

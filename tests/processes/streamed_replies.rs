@@ -265,3 +265,75 @@ fn a_reader_that_is_exempt_from_eviction_cannot_keep_more_than_the_process_has()
     }
     assert_eq!(client.info("evicted_clients"), "3");
 }
+
+/// The write of a huge string or element, and commands that touch it.
+const HUGE_CASES: [(&str, &[&str]); 8] = [
+    ("SET key", &["GET key", "EXPIRE key 9999", "APPEND key a"]),
+    ("SET key", &["SETRANGE key 0 a", "GETEX key EX 9999"]),
+    ("SET key", &["RENAME key new", "GETDEL new"]),
+    ("RPUSH key a", &["LINDEX key 1", "LRANGE key 0 -1", "RPOPLPUSH key key", "LPOP key"]),
+    ("HSET key a b f", &["HGET key f", "HGETALL key", "HEXPIRE key 9999 FIELDS 1 f"]),
+    ("SADD key", &["SRANDMEMBER key", "SMEMBERS key", "SPOP key"]),
+    ("ZADD key 1", &["ZRANDMEMBER key", "ZRANGE key 0 -1", "ZPOPMIN key"]),
+    ("XADD key 1-1 f", &["XRANGE key - +", "XREAD STREAMS key 0", "XADD key 2-1 f v"]),
+];
+
+const HUGE_FLAGS: &[&str] =
+    &["--max-value-size", "512mb", "--max-client-memory", "0", "--feed-memory", "1mb"];
+
+/// Adds keys until the node is full, and deletes a few.
+fn fill_up(client: &mut Resp) {
+    let mut count = 0;
+    // Each snapshot frees the log for more data.
+    for _ in 0..4 {
+        assert!(ask(client, "SAVE").is_ok());
+        while ask(client, &format!("SET {count} {count:050000}")).is_ok() {
+            count += 1;
+        }
+    }
+    (0..count.min(60)).for_each(|key| write(client, &format!("DEL {key}")));
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn a_node_serves_a_huge_element_and_restarts_with_it() {
+    let _shared = shared();
+    // The log of a node that is not filled up still holds the element.
+    for is_full in [false, true] {
+        for (add, commands) in HUGE_CASES {
+            let mut cluster = single_node(HUGE_FLAGS);
+            let node = &mut cluster.nodes[0];
+            let (client, megabytes) =
+                (&mut node.resp(), if add.starts_with('Z') { 45 } else { 72 });
+            write(client, &format!("{add} {}", "v".repeat(megabytes * MB)));
+            if is_full {
+                fill_up(client);
+            }
+            commands.iter().for_each(|line| write(client, line));
+            let keys = ask(client, "DBSIZE");
+            node.kill();
+            node.start_by(limited(&node.command(), "-d", CAP_MB));
+            cluster.wait_until_led_by(cluster.nodes[0].port);
+            let client = &mut cluster.nodes[0].resp();
+            eventually("all is back", SOON, || (ask(client, "DBSIZE") == keys).then_some(()));
+        }
+    }
+}
+
+#[test]
+fn long_elements_arrive_whole() {
+    let _shared = shared();
+    let cluster = single_node(&[]);
+    let client = &mut cluster.nodes[0].resp();
+    let long = String::from_iter((0..150_000).map(|number| number.to_string()));
+    for add in ["RPUSH list a", "HSET hash a b c d f", "SADD set", "ZADD ranks 1"] {
+        write(client, &format!("{add} {long}"));
+    }
+    for read in ["LRANGE list 1 1", "SMEMBERS set", "ZRANGE ranks 0 0 WITHSCORES"] {
+        assert!(ask(client, read).items()[0].text() == long, "{read}");
+    }
+    let reads = ["LINDEX list 1", "HGET hash f", "SRANDMEMBER set", "ZRANDMEMBER ranks"];
+    for line in reads.into_iter().chain(["RPOPLPUSH list list", "LPOP list", "SPOP set"]) {
+        assert!(ask(client, line).text() == long, "{line}");
+    }
+}

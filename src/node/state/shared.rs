@@ -291,13 +291,15 @@ impl Shared {
         let StoreMemory { bytes, data, indexes, applied } = self.store.measure();
         let bytes = bytes + self.feed.read().bytes() as u64;
         let tombstones = self.store.tombstone_memory();
-        Input::StoreMeasured { bytes, data, indexes, tombstones, applied }
+        let copy_reserve = self.store.copy_reserve();
+        Input::StoreMeasured { bytes, data, indexes, tombstones, copy_reserve, applied }
     }
 
     /// The present use of memory. `status` is the replica's.
     pub fn memory_parts(&self, status: &Status) -> MemoryParts {
+        let copy_reserve = self.store.copy_reserve().saturating_sub(status.log_bytes as u64);
         MemoryParts {
-            dataset: self.store.memory(),
+            dataset: self.store.memory() + copy_reserve,
             log: status.log_bytes as u64,
             pending: (status.pending.1 + status.backlog.1) as u64,
             clients: self.clients.memory.bytes() as u64,

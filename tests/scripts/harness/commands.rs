@@ -331,8 +331,16 @@ impl Cluster {
                 let (bytes, applied) = (args.take()?, self.process(id).writer.applied().index);
                 let mut tombstones = self.process(id).writer.store().tombstone_memory();
                 tombstones.bytes = args.key("tombstones", tombstones.bytes)?;
-                let (data, indexes) = (bytes, 0);
-                self.step(id, Input::StoreMeasured { bytes, data, indexes, tombstones, applied });
+                let (data, indexes, copy_reserve) = (bytes, 0, 0);
+                let input = Input::StoreMeasured {
+                    bytes,
+                    data,
+                    indexes,
+                    tombstones,
+                    copy_reserve,
+                    applied,
+                };
+                self.step(id, input);
             }
             "worked" => self.step(id, Input::StoreWorked(args.take()?)),
             "bound" => self.step(id, Input::MemoryBound(args.take()?)),

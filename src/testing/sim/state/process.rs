@@ -214,7 +214,8 @@ impl Process {
         let StoreMemory { bytes, data, indexes, applied } = self.writer.store().measure();
         let mut tombstones = self.writer.store().tombstone_memory();
         tombstones.bytes *= self.tombstone_weight;
-        Input::StoreMeasured { bytes, data, indexes, tombstones, applied }
+        let copy_reserve = self.writer.store().copy_reserve();
+        Input::StoreMeasured { bytes, data, indexes, tombstones, copy_reserve, applied }
     }
 
     /// The state whose change in a turn wakes [`Process::awaiting_progress`], if any client waits.
