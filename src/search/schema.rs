@@ -20,7 +20,7 @@ use bytes::Bytes;
 
 pub use field::{Field, FieldKind, TagOptions, TextOptions, WEIGHT_MAX};
 pub use language::Language;
-pub use vector::{EF_MAX, algorithm_name};
+pub use vector::{EF_MAX, algorithm_name, clamp_graph_options};
 
 use super::Error;
 use super::expression::Expression;
@@ -111,8 +111,13 @@ impl Eq for Definition {}
 impl Definition {
     /// Reads the words after FT.CREATE.
     pub fn parse(words: &[&[u8]]) -> Result<Definition, Error> {
-        check_len(words.iter().map(|word| word.len()).sum())?;
-        let mut words = Words::new(words);
+        Definition::clamp_and_parse(&mut words.to_vec())
+    }
+
+    /// Reads the words after FT.CREATE, and applies [`clamp_graph_options`] to their fields.
+    pub fn clamp_and_parse(all: &mut [&[u8]]) -> Result<Definition, Error> {
+        check_len(all.iter().map(|word| word.len()).sum())?;
+        let mut words = Words::new(all);
         let name = Bytes::copy_from_slice(words.value("FT.CREATE")?);
         let mut definition = Definition { name, score: 1.0, ..Definition::default() };
         while !words.accept("SCHEMA") {
@@ -128,7 +133,9 @@ impl Definition {
         let paths =
             [&definition.language_field, &definition.score_field, &definition.payload_field];
         paths.into_iter().flatten().try_for_each(|path| definition.check_path(path))?;
-        definition.with_fields(words)
+        let fields_start = all.len() - words.rest().len();
+        clamp_graph_options(&mut all[fields_start..]);
+        definition.with_fields(Words::new(&all[fields_start..]))
     }
 
     /// This definition with more fields. `words` are those after FT.ALTER and the index's name.

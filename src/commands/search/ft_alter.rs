@@ -2,6 +2,7 @@
 
 use super::change::*;
 use crate::commands::prelude::*;
+use crate::search::schema::clamp_graph_options;
 use crate::search::{Catalog, Error};
 
 #[rustfmt::skip]
@@ -12,7 +13,8 @@ pub const ROWS: &[Row] = &[
 ];
 
 fn alter(args: Args<'_>) -> Parsed<'_> {
-    let (index, words) = (args.at(1), bounded(args)?.rest(2).collect());
+    let (index, mut words) = (args.at(1), bounded(args)?.rest(2).collect::<Vec<_>>());
+    clamp_graph_options(&mut words);
     plain(ChangeCatalog::new(FtAlter { index, words }))
 }
 

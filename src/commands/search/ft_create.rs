@@ -13,9 +13,9 @@ pub const ROWS: &[Row] = &[
 ];
 
 fn create(args: Args<'_>) -> Parsed<'_> {
-    let words = bounded(args)?.rest(1).collect::<Vec<_>>();
+    let mut words = bounded(args)?.rest(1).collect::<Vec<_>>();
     // A wrong definition needs no entry.
-    Definition::parse(&words).map_err(refusal)?;
+    Definition::clamp_and_parse(&mut words).map_err(refusal)?;
     plain(ChangeCatalog::new(FtCreate { words }))
 }
 

@@ -107,3 +107,19 @@ fn a_refusal_names_its_cause() {
         assert!(error.contains(cause), "{cause}: {error}");
     }
 }
+
+#[test]
+fn options_of_a_graph_are_clamped_before_the_log() {
+    let field = |m: u32, ef: u32| {
+        format!("v vector hnsw 10 m {m} TYPE INT8 DIM 300 DISTANCE_METRIC L2 EF_CONSTRUCTION {ef}")
+    };
+    let line =
+        |m, ef| format!("i PREFIX 5 VECTOR HNSW 2 M 256 SCHEMA M AS 256 TAG {}", field(m, ef));
+    let asked = split(&line(256, 5000));
+    let mut words = slices(&asked);
+    assert_eq!(Definition::clamp_and_parse(&mut words).unwrap(), parsed(&line(256, 5000)).unwrap());
+    assert_eq!(words, slices(&split(&line(128, 4096))));
+    // A released program has logged such words, and has refused them.
+    let logged = split(&format!("SCHEMA ADD {}", field(256, 200)));
+    assert!(parsed("i SCHEMA t TEXT").unwrap().altered(&slices(&logged)).is_err());
+}

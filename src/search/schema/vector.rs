@@ -2,7 +2,7 @@
 
 use crate::search::Error;
 use crate::search::vector::{Algorithm, ElementType, HnswOptions, Metric, VectorOptions};
-use crate::search::words::{Words, bad_arguments, keyword, quoted, unsupported};
+use crate::search::words::{Words, bad_arguments, is_keyword, keyword, quoted, unsupported};
 
 /// The greatest EF_RUNTIME.
 pub const EF_MAX: usize = 1 << 20;
@@ -10,6 +10,33 @@ pub const EF_MAX: usize = 1 << 20;
 /// The algorithm's word in a schema.
 pub fn algorithm_name(algorithm: Algorithm) -> &'static str {
     if algorithm == Algorithm::Flat { "FLAT" } else { "HNSW" }
+}
+
+/// Lowers each `M` and `EF_CONSTRUCTION` in the words of some fields to its limit.
+///
+/// Redis has no such limits, and both options only tune the recall. The words change before they
+/// are logged: every release must read a definition, and a logged FT.ALTER keeps its result.
+pub fn clamp_graph_options(words: &mut [&[u8]]) {
+    const { assert!(HnswOptions::M_MAX == 128 && HnswOptions::EF_CONSTRUCTION_MAX == 4096) };
+    let number = |word: &[u8]| Words::new(&[word]).unsigned("").unwrap_or(0) as usize;
+    let mut at = 0;
+    while let Some([kind, algorithm, count, rest @ ..]) = words.get_mut(at..) {
+        at += 1;
+        // In a valid schema these two words follow each other nowhere else.
+        if !is_keyword(kind, "VECTOR") || !is_keyword(algorithm, "HNSW") {
+            continue;
+        }
+        for [option, value] in rest.as_chunks_mut::<2>().0.iter_mut().take(number(count) / 2) {
+            at += 2;
+            match (keyword(option).as_str(), number(value)) {
+                ("M", m) if m > HnswOptions::M_MAX => *value = b"128",
+                ("EF_CONSTRUCTION", ef) if ef > HnswOptions::EF_CONSTRUCTION_MAX => {
+                    *value = b"4096"
+                }
+                _ => {}
+            }
+        }
+    }
 }
 
 /// Reads the words after VECTOR.
