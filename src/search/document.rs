@@ -222,9 +222,20 @@ impl<'a> Document<'a> {
             && dialect >= DIALECT_OF_ARRAYS
         {
             let matches = find(root, path, budget)?;
-            let text = print(&matches, true, budget)?;
-            budget.spend(text.len() as u64 / 4)?;
-            return Ok((!matches.is_empty()).then(|| Datum::String(text.into())));
+            // Redis returns the copy that it keeps for SORTABLE, if that is a single scalar.
+            let is_bare = matches.len() == 1 && field.is_some_and(|field| field.is_sortable);
+            match matches.first().filter(|_| is_bare).and_then(|only| only.scalar()) {
+                Some(Scalar::Null) => return Ok(None),
+                Some(Scalar::Boolean(is_true)) => {
+                    return Ok(Some(Datum::string(truth_name(is_true))));
+                }
+                Some(Scalar::Number(_) | Scalar::String(_)) => {}
+                None => {
+                    let text = print(&matches, true, budget)?;
+                    budget.spend(text.len() as u64 / 4)?;
+                    return Ok((!matches.is_empty()).then(|| Datum::String(text.into())));
+                }
+            }
         }
         let Some(value) = self.first(path, budget)? else { return Ok(None) };
         let is_numeric = matches!(value, Value::Json(_))

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::search::document::DIALECT_OF_ARRAYS;
 use crate::search::expression::Datum;
 use crate::search::index::Match;
-use crate::search::schema::{Definition, FieldId, FieldKind, Source};
+use crate::search::schema::{Definition, Field, FieldId, FieldKind, Source};
 use crate::search::{Budget, Error};
 
 /// The property with a document's key.
@@ -44,12 +44,12 @@ impl Origin {
         let Some(id) = definition.field_id(name) else {
             return (name == KEY).then_some(Origin::Key);
         };
-        let field = &definition.fields[id];
-        // Without LOAD, Redis reads its lower-case copy of a SORTABLE string of a hash.
-        let is_string = matches!(field.kind, FieldKind::Text(_) | FieldKind::Tag(_));
-        let has_copy = is_string && field.is_sortable && definition.source == Source::Hash;
+        // Without LOAD, Redis reads its copy of a SORTABLE string: in lower case for a hash, and
+        // the first of several for JSON.
+        let has_arrays = definition.source == Source::Json && dialect >= DIALECT_OF_ARRAYS;
+        let reads_copy = has_copy(&definition.fields[id]) && !has_arrays;
         let origin =
-            if has_copy { Origin::SortKey(id) } else { Origin::named(name, definition, dialect) };
+            if reads_copy { Origin::SortKey(id) } else { Origin::named(name, definition, dialect) };
         Some(if dialect < DIALECT_OF_ARRAYS { origin.by_index(definition) } else { origin })
     }
 
@@ -74,7 +74,10 @@ impl Origin {
     pub fn operand(&self, definition: &Definition) -> Option<Origin> {
         match self {
             Origin::Field(name, DIALECT_OF_ARRAYS..) if definition.source == Source::Json => {
-                Some(Origin::Field(name.clone(), DIALECT_OF_ARRAYS - 1).by_index(definition))
+                let first = Origin::Field(name.clone(), DIALECT_OF_ARRAYS - 1).by_index(definition);
+                let copied =
+                    definition.field_id(name).filter(|id| has_copy(&definition.fields[*id]));
+                Some(copied.map_or(first, Origin::SortKey))
             }
             _ => None,
         }
@@ -104,4 +107,9 @@ impl Origin {
             }
         })
     }
+}
+
+/// True for a SORTABLE string, of which Redis keeps a copy.
+fn has_copy(field: &Field) -> bool {
+    field.is_sortable && matches!(field.kind, FieldKind::Text(_) | FieldKind::Tag(_))
 }
