@@ -35,6 +35,9 @@ const MATCH_BYTES_MIN: usize = 256 << 10;
 /// JSON with a longer encoding is measured before it is printed.
 const UNMEASURED_LEN_MAX: usize = 64 << 10;
 
+/// A condition on a string of a document.
+pub type StringTest<'t> = &'t dyn Fn(&[u8], &mut Budget<'_>) -> Result<bool, Error>;
+
 /// A hash or a JSON document at one time.
 #[derive(Clone, Copy)]
 pub struct Document<'a> {
@@ -166,6 +169,30 @@ impl<'a> Document<'a> {
             Some(value) => value.truth().map(|it| SortKey::String(truth_name(it).into())),
             None => None,
         })
+    }
+
+    /// True if one of the strings of a field passes the test.
+    pub fn any_string(
+        self,
+        field: &Field,
+        budget: &mut Budget<'_>,
+        test: StringTest<'_>,
+    ) -> Result<bool, Error> {
+        let Body::Json(root) = self.body else {
+            let string = self.first(&field.path, budget)?.and_then(Value::string);
+            return string.map_or(Ok(false), |string| test(&string, budget));
+        };
+        for value in find(root, &field.path, budget)? {
+            for value in value.children().map(|(_, element)| element).chain([value]) {
+                budget.spend(1)?;
+                if let Value::String(string) = Value::of(value, budget)?
+                    && test(&string, budget)?
+                {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
     }
 
     /// The value of PAYLOAD_FIELD.

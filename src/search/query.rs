@@ -5,6 +5,7 @@
 //! | `tree` | a parsed query |
 //! | `scanner` | the bytes of a query: words, quotes, parameters, and the limits of size |
 //! | `parser` | the operators, in both dialects, and the words of TEXT fields |
+//! | `phrases` | words in a row, with stop words or in Chinese |
 //! | `filters` | the conditions on tags, numbers and places |
 //! | `attributes` | what follows `=>`, and the conditions on vectors |
 //! | `explain` | the text of FT.EXPLAIN |
@@ -13,6 +14,7 @@ mod attributes;
 mod explain;
 mod filters;
 mod parser;
+mod phrases;
 mod scanner;
 #[cfg(test)]
 mod tests;
@@ -21,7 +23,7 @@ mod tree;
 use std::collections::BTreeMap;
 
 pub use filters::{geo_filter, numeric_filter};
-pub use tree::{Circle, Knn, NumericRange, Pattern, Query, TextFields, VectorRange};
+pub use tree::{Circle, Knn, Literal, NumericRange, Pattern, Query, TextFields, VectorRange};
 
 use super::Error;
 use super::schema::Language;

@@ -84,7 +84,14 @@ impl Chinese {
             0x3007 | 0x3400..=0x4dbf | 0x4e00..=0x9fff | 0xf900..=0xfaff | 0x2_0000..=0x3_ffff => {
                 Some(Chinese::Ideograph(first.len_utf8()))
             }
-            0x2010..=0x2027 | 0x3000..=0x303f | 0xff01..=0xff65 if !first.is_alphanumeric() => {
+            0xb7
+            | 0x2010..=0x2027
+            | 0x3000..=0x303f
+            | 0xfe10..=0xfe1f
+            | 0xfe30..=0xfe6f
+            | 0xff01..=0xff65
+                if !first.is_alphanumeric() =>
+            {
                 Some(Chinese::Punctuation(first.len_utf8()))
             }
             _ => None,
@@ -95,6 +102,24 @@ impl Chinese {
 /// True if a text has a character at which [`tokens`] cuts only Chinese.
 pub fn has_chinese(text: &[u8]) -> bool {
     (0..text.len()).any(|at| Chinese::at(&text[at..]).is_some())
+}
+
+/// Finds the breaks of a Chinese text: punctuation or blanks between two ideographs. No word
+/// reaches across a break.
+#[derive(Default)]
+pub struct Breaks {
+    /// The end of the previous span, if that is an ideograph.
+    ideograph_end: Option<usize>,
+}
+
+impl Breaks {
+    /// True if a break stands before this span. Call it for each of the [`spans`] in turn.
+    pub fn is_before(&mut self, text: &[u8], span: &Range<usize>) -> bool {
+        let is_ideograph = matches!(Chinese::at(&text[span.start..]), Some(Chinese::Ideograph(_)));
+        let is_apart = self.ideograph_end.is_some_and(|end| end < span.start);
+        self.ideograph_end = is_ideograph.then_some(span.end);
+        is_ideograph && is_apart
+    }
 }
 
 /// The words of a text, with the stop words.

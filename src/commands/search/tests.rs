@@ -136,6 +136,75 @@ fn a_chinese_word_is_found_within_a_sentence() {
 }
 
 #[test]
+fn punctuation_separates_chinese_words() {
+    let documents = [
+        "a t 北京的天气很好，上海下雨 g x",
+        "b t 飞在天上。海里有鱼 g x",
+        "c t 北京,上海 u running",
+        "d t 北京到上海",
+        "e t 天上 u 海里",
+    ];
+    let index = index("i LANGUAGE chinese SCHEMA t TEXT u TEXT g TAG", documents);
+    for (query, expected) in [
+        ("上海", "3: a; c; d"),
+        ("北京，上海", "3: a; c; d"),
+        ("上海\u{3000}北京。", "3: a; c; d"),
+        ("“␣北京␣，␣上海␣”", "3: a; c; d"),
+        ("-北京，下雨", "4: b; c; d; e"),
+        ("北京、the、runs", "1: c"),
+        ("北京、runn*", "1: c"),
+        ("\"北京，上海\"", "1: c"),
+        ("\"北京␣上海\"=>{$slop:1}", "2: c; d"),
+        ("\"上海␣下雨\"", "1: a"),
+        ("\"上海␣里\"", "0: "),
+        ("@g:{x}␣@t:，", "0: "),
+        ("@g:{x}␣\"。\"", "0: "),
+    ] {
+        for dialect in [1, 2] {
+            let arguments = format!("{query} NOCONTENT SCORER DOCSCORE DIALECT {dialect}");
+            assert_eq!(search(&index, &arguments), expected, "{arguments}");
+        }
+    }
+}
+
+/// Redis has other answers or a syntax error for most of these, so no recording holds them.
+#[test]
+fn a_stop_word_in_a_phrase_must_be_in_the_document() {
+    let owners = ["Ann␣Smith", "Will␣Smith", "will,␣will␣smith␣of␣York", "Smith␣in␣old␣York"];
+    let keyed = || ["a", "b", "c", "d"].into_iter().zip(owners);
+    let hashes = index(SCHEMA, keyed().map(|(key, owner)| format!("{key} u will t {owner}")));
+    let documents = keyed().map(|(key, owner)| format!(r#"{key} {{"t":["will","{owner}"]}}"#));
+    for index in [hashes, index("i ON JSON SCHEMA $.t AS t TEXT", documents)] {
+        for (query, expected) in [
+            (r#"smith␣@t:"Will""#, "0: "),
+            (r#"smith␣@t:"?""#, "0: "),
+            (r#"smith␣-@t:"?""#, "4: a; b; c; d"),
+            (r#""Will␣Smith""#, "2: b; c"),
+            (r#"-@t:"Will␣Smith""#, "2: a; d"),
+            (r#""smith␣of""#, "1: c"),
+            (r#""smith␣in␣york""#, "0: "),
+            (r#""will␣smith␣york"=>{$slop:1}"#, "1: c"),
+            (r#""smith␣in"=>{$slop:1}"#, "1: d"),
+        ] {
+            for dialect in [1, 2] {
+                let arguments = format!("{query} NOCONTENT SCORER DOCSCORE DIALECT {dialect}");
+                assert_eq!(search(&index, &arguments), expected, "{arguments}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_filter_of_stop_words_finds_neighbours_only_if_it_requires_none() {
+    let index = index(SCHEMA, ["a t ann v 1"]);
+    for (filter, expected) in [("@t:will", "0: "), ("will␣~the", "0: "), ("~@t:(the)␣-a", "1: a")]
+    {
+        let arguments = format!("({filter})=>[KNN␣1␣@v␣$v] NOCONTENT PARAMS 2 v 1 DIALECT 2");
+        assert_eq!(search(&index, &arguments), expected, "{filter}");
+    }
+}
+
+#[test]
 fn any_split_into_groups_has_the_result_of_one_group() {
     let mut rng = Rng::new(44);
     let documents: Vec<_> = (0..60)

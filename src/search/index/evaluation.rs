@@ -8,10 +8,11 @@ use roaring::RoaringBitmap;
 
 use super::contents::Index;
 use super::cursor::{Condition, Node, Positions, Term, TermCursor};
+use super::literals::has_literal;
 use super::options::Options;
 use super::patterns::expand;
 use super::words::{self, occurs_in};
-use crate::search::query::{Pattern, Query, TextFields, VectorRange};
+use crate::search::query::{Literal, Pattern, Query, TextFields, VectorRange};
 use crate::search::schema::{FieldId, FieldKind};
 use crate::search::shared::Union;
 use crate::search::vector::{Neighbour, Vector, VectorIndex};
@@ -68,6 +69,7 @@ impl<'a, 'q> Evaluation<'a, 'q, '_> {
                 return self.any_term(terms, within);
             }
             Query::Phrase(fields, words) => return self.phrase(*fields, words, within),
+            Query::Literal(literal) => return self.literal(literal, within),
             Query::Tags(field, patterns) => match &self.tags(*field, patterns)?[..] {
                 // The commonest filter needs no postings for its score.
                 [Term::Tag(set)] => (set.select(within), Condition::Tag(set.len())),
@@ -169,6 +171,22 @@ impl<'a, 'q> Evaluation<'a, 'q, '_> {
         }
         let nodes = terms.into_iter().map(|terms| Node::Terms(TermCursor::new(terms))).collect();
         self.near(left.unwrap_or_default(), nodes, Some(0), true)
+    }
+
+    fn literal(&mut self, literal: &'q Literal, within: Within<'_>) -> Result<Found<'a>, Error> {
+        let (candidates, mut node) = self.evaluate(&literal.candidates, within)?;
+        let (index, mut confirmed) = (self.index, Union::default());
+        for id in &candidates {
+            if has_literal(index.document(id), &index.definition, literal, self.budget)? {
+                confirmed.add(id);
+            }
+        }
+        let confirmed = confirmed.finish();
+        // Under `~` and `|`, the other candidates must get no score from it.
+        if let Node::All(set, _) = &mut node {
+            set.clone_from(&confirmed);
+        }
+        Ok((confirmed, node))
     }
 
     /// The documents of an intersection in which its parts are as near as they must be.
@@ -285,6 +303,8 @@ impl<'a, 'q> Evaluation<'a, 'q, '_> {
             Query::VectorRange(_) | Query::Knn(_) => LAST,
             Query::And(_) | Query::Near { .. } | Query::Weighted(..) => least,
             Query::Or(_) => sum,
+            // It reads each candidate, which costs far more than a posting.
+            Query::Literal(_) => least.saturating_mul(16).min(all),
             // Their sets exist already, and a copy costs far less than a decoded list.
             Query::Nothing | Query::Tags(..) | Query::Missing(_) => 0,
             Query::Text(_, Pattern::Word(word)) => word_count(word),

@@ -15,6 +15,7 @@
 //! | `words`, `postings` | the inverted index of all TEXT fields; the list of one word |
 //! | `options`, `reads` | the arguments of a query; the questions that an index answers |
 //! | `evaluation`, `patterns` | from a query to a set; from a pattern to words |
+//! | `literals` | the phrases that only the text of a document can confirm |
 //! | `cursor`, `scores` | the terms and positions in one document; the scorers |
 //! | `matches` | the result, and its first documents in an order |
 
@@ -22,6 +23,7 @@ mod contents;
 mod cursor;
 mod evaluation;
 mod fields;
+mod literals;
 mod matches;
 mod numbers;
 mod options;

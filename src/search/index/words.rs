@@ -198,7 +198,10 @@ impl<'a> Terms<'a> {
                 }
                 // The whole string may be one word, which is unescaped and folded.
                 budget.reserve(2 * string.len())?;
-                for span in text::spans(string, language.is_chinese()) {
+                let (is_chinese, mut breaks) = (language.is_chinese(), text::Breaks::default());
+                for span in text::spans(string, is_chinese) {
+                    // A break takes a position, so that the ideographs around it form no word.
+                    position += u32::from(is_chinese && breaks.is_before(string, &span));
                     let word = text::try_word(&string[span], budget)?;
                     if definition.is_stop_word(&word) {
                         continue;
@@ -213,6 +216,8 @@ impl<'a> Terms<'a> {
                     add(&mut terms.words, word, occurrence, budget)?;
                     position += 1;
                 }
+                // The end of a field is a break too.
+                position += u32::from(is_chinese);
             }
         }
         Ok(terms)

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::parser::{Parsed, Parser};
+use super::phrases::loose_phrase;
 use super::scanner::{is_word_byte, unescape};
 use super::tree::{Knn, Query, VectorRange};
 use crate::search::Error;
@@ -117,10 +118,11 @@ impl<'a> Parser<'a> {
                 });
                 Query::Near { parts: spliced.collect(), slop, in_order }
             }
-            Query::Phrase(fields, words) if slop.is_some() => {
-                let parts =
-                    words.into_iter().map(|word| Query::Phrase(fields, vec![word])).collect();
-                Query::Near { parts, slop, in_order: true }
+            Query::Phrase(fields, words) if let Some(slop) = slop => {
+                loose_phrase(fields, &words, slop, self.definition)
+            }
+            Query::Literal(literal) if let Some(slop) = slop => {
+                loose_phrase(literal.fields, &literal.words, slop, self.definition)
             }
             Query::Weighted(weight, part) => {
                 Query::Weighted(weight, Box::new(self.near(*part, slop, in_order)))

@@ -46,11 +46,8 @@ impl<'a> Printer<'a, '_> {
                 self.append(&format!("{{ $weight: {weight}; }}"))
             }
             Query::Text(fields, pattern) => self.text(*fields, pattern),
-            Query::Phrase(fields, words) => {
-                let scope = self.scope(*fields);
-                let words = words.iter().map(|word| format!("{scope}{}", lossy(word)));
-                self.list(&format!("{scope}EXACT {{"), words)
-            }
+            Query::Phrase(fields, words) => self.phrase(*fields, words),
+            Query::Literal(literal) => self.phrase(literal.fields, &literal.words),
             Query::Tags(field, patterns) => self
                 .list(&format!("TAG:@{} {{", self.name(*field)), patterns.iter().map(pattern_text)),
             Query::Numeric(field, NumericRange { min, max, excludes_min, excludes_max }) => {
@@ -91,6 +88,11 @@ impl<'a> Printer<'a, '_> {
             }
             _ => self.line(&(scope + &pattern_text(pattern))),
         }
+    }
+
+    fn phrase(&mut self, fields: TextFields, words: &[bytes::Bytes]) -> Result<(), Error> {
+        let (scope, words) = (self.scope(fields), words.iter().filter(|word| !word.is_empty()));
+        self.list(&format!("{scope}EXACT {{"), words.map(|word| format!("{scope}{}", lossy(word))))
     }
 
     fn knn(&mut self, knn: &Knn) -> Result<(), Error> {

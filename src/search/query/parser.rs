@@ -6,18 +6,20 @@
 //! | `-a b` | `-(a b)` | `(-a) b` |
 //! | `@f:a b \| c` | `@f:((a b) \| c)` | `((@f:a) b) \| c` |
 //!
-//! A function returns `None` for a part that has only stop words. Its operator leaves it out.
+//! A function returns `None` for a part that has only bare stop words. As in Redis, its operator
+//! leaves it out. Quotes and parameters hold an application's data, so those conditions stay.
 
 use bytes::Bytes;
 
+use super::phrases::{chinese_runs, phrase};
 use super::scanner::{Scanner, is_word_byte, unescape, wildcard_as_glob, word_len};
 use super::tree::{Pattern, Query, TextFields};
 use super::{DEPTH_MAX, Syntax};
 use crate::search::Error;
 use crate::search::schema::{Definition, Field, FieldId, WEIGHT_MAX};
-use crate::search::text::{self, Token, fold, has_chinese, tokens};
+use crate::search::text::{self, Breaks, Token, fold, has_chinese, tokens};
 
-/// A part of a query, or `None` if it has only stop words.
+/// A part of a query, or `None` if it has only bare stop words.
 pub type Parsed = Result<Option<Query>, Error>;
 
 /// The greatest distance of a fuzzy word, as in Redis.
@@ -31,6 +33,17 @@ pub struct Parser<'a> {
     /// The fields of the enclosing `@f:`.
     scope: Option<TextFields>,
     depth: usize,
+    /// True once it has dropped a word outside of `-` and `~`.
+    dropped_required_word: bool,
+}
+
+/// The way in which a query has written a word.
+#[derive(Clone, Copy)]
+struct Spelling {
+    /// It is neither in quotes nor a parameter.
+    is_bare: bool,
+    is_suffix: bool,
+    is_prefix: bool,
 }
 
 impl Query {
@@ -41,14 +54,25 @@ impl Query {
         syntax: &Syntax<'_>,
     ) -> Result<Query, Error> {
         let scanner = Scanner::new(text, syntax)?;
-        let mut parser = Parser { scanner, definition, syntax, scope: None, depth: 0 };
+        let mut parser = Parser {
+            scanner,
+            definition,
+            syntax,
+            scope: None,
+            depth: 0,
+            dropped_required_word: false,
+        };
         if parser.scanner.peek().is_none() {
             return Ok(Query::Nothing);
         }
-        let mut query = parser.group()?.unwrap_or(Query::Nothing);
-        if syntax.dialect > 1 && parser.scanner.accept("=>") {
-            query = parser.knn(query)?;
-        }
+        let group = parser.group()?;
+        let query = if syntax.dialect > 1 && parser.scanner.accept("=>") {
+            // `~the` excludes no neighbour. Redis ignores `@owner:will` too, and finds all owners.
+            let empty = if parser.dropped_required_word { Query::Nothing } else { Query::All };
+            parser.knn(group.unwrap_or(empty))?
+        } else {
+            group.unwrap_or(Query::Nothing)
+        };
         if parser.scanner.peek().is_some() {
             return Err(parser.scanner.syntax_error());
         }
@@ -127,7 +151,10 @@ impl<'a> Parser<'a> {
 
     /// The part after `-` or `~`. In dialect 1 it runs up to a token that Redis ranks lower.
     fn operand(&mut self, stops: &[u8]) -> Parsed {
-        if self.syntax.dialect == 1 { self.intersection(stops) } else { self.unary() }
+        let dropped_before = self.dropped_required_word;
+        let part = if self.syntax.dialect == 1 { self.intersection(stops) } else { self.unary() };
+        self.dropped_required_word = dropped_before;
+        part
     }
 
     /// A part that starts with `@`.
@@ -204,20 +231,55 @@ impl<'a> Parser<'a> {
         }
         let is_suffix = self.is_at_suffix() && self.scanner.accept("*");
         let is_quoted = matches!(self.scanner.rest(), [b'"' | b'\'', ..]);
+        let is_bare = !is_quoted && !self.scanner.rest().starts_with(b"$");
+        let before = self.scanner.behind().trim_ascii_end().last().copied();
         let raw = if is_quoted { self.scanner.string()? } else { self.word()? };
         let is_prefix = self.scanner.accept_adjacent("*");
-        // The ideographs of a Chinese word are found within any longer word, so `*` adds nothing.
         let is_cut = self.is_chinese() && has_chinese(raw);
-        if is_cut || (is_quoted && !is_prefix && !is_suffix && !raw.is_empty()) {
-            return self.phrase(raw);
+        if is_quoted && (is_cut || !(is_prefix || is_suffix || raw.is_empty())) {
+            return self.phrase(raw).map(Some);
         }
-        let pattern = Pattern::affixed(folded(raw), is_suffix, is_prefix);
+        let spelling = Spelling { is_bare, is_suffix, is_prefix };
+        if !is_cut {
+            return self.term(raw, spelling);
+        }
+        if chinese_runs(raw).next().is_some() {
+            return self.chinese(raw, spelling);
+        }
+        // Punctuation beside a word only separates. As a condition of its own it matches nothing.
+        let starts_text =
+            before.is_none_or(|it| it == b'(') && word_len(self.scanner.skip_blanks()) > 0;
+        let separates = is_bare && (before.is_some_and(is_word_byte) || starts_text);
+        self.dropped_required_word |= separates;
+        Ok((!separates).then_some(Query::Nothing))
+    }
+
+    fn term(&mut self, raw: &[u8], spelling: Spelling) -> Parsed {
+        let pattern = Pattern::affixed(folded(raw), spelling.is_suffix, spelling.is_prefix);
         match &pattern {
             Pattern::Word(word) if word.is_empty() => self.check_indexes_empty()?,
-            Pattern::Word(word) if self.is_stop_word(word) => return Ok(None),
+            Pattern::Word(_) if self.drops(raw, spelling) => return Ok(None),
             _ => {}
         }
         Ok(Some(self.text(pattern)))
+    }
+
+    /// Chinese outside of quotes: a document must have each part between its punctuation.
+    fn chinese(&mut self, raw: &[u8], spelling: Spelling) -> Parsed {
+        let mut parts = Vec::new();
+        for run in chinese_runs(raw) {
+            let is_suffix = spelling.is_suffix && run.start == 0;
+            let is_prefix = spelling.is_prefix && run.end == raw.len();
+            let run = &raw[run];
+            if !has_chinese(run) {
+                self.scanner.count_term()?;
+                parts.extend(self.term(run, Spelling { is_suffix, is_prefix, ..spelling })?);
+            } else if is_suffix || is_prefix || !self.drops(run, spelling) {
+                // Ideographs are found within any longer word, so `*` adds nothing.
+                parts.push(self.phrase(run)?);
+            }
+        }
+        Ok(joined(parts, Query::And))
     }
 
     /// A word, or a parameter. The value of a parameter is one word, whatever it holds.
@@ -253,24 +315,28 @@ impl<'a> Parser<'a> {
         Ok(self.text(Pattern::Fuzzy(word, distance)))
     }
 
-    fn phrase(&mut self, text: &[u8]) -> Parsed {
-        let mut kept = Vec::new();
-        for Token { word, .. } in tokens(text, self.is_chinese()) {
+    fn phrase(&mut self, text: &[u8]) -> Result<Query, Error> {
+        let (mut words, mut breaks) = (Vec::new(), Breaks::default());
+        for Token { word, span } in tokens(text, self.is_chinese()) {
             self.scanner.count_term()?;
-            // A stop word has no position in a document either.
-            if !self.is_stop_word(&word) {
-                kept.push(Bytes::copy_from_slice(&word));
+            if self.is_chinese() && breaks.is_before(text, &span) {
+                words.push(Bytes::new());
             }
+            words.push(Bytes::copy_from_slice(&word));
         }
-        Ok((!kept.is_empty()).then(|| self.in_fields(|fields| Query::Phrase(fields, kept))))
+        Ok(self.in_fields(|fields| phrase(fields, &words, self.definition)))
     }
 
     fn is_chinese(&self) -> bool {
         self.syntax.language.unwrap_or(self.definition.language).is_chinese()
     }
 
-    fn is_stop_word(&self, word: &[u8]) -> bool {
-        !self.syntax.keeps_stop_words && self.definition.is_stop_word(word)
+    /// Decides whether to leave a word out as a stop word. Redis keeps one that has an escape.
+    fn drops(&mut self, raw: &[u8], spelling: Spelling) -> bool {
+        let may_drop = spelling.is_bare && !self.syntax.keeps_stop_words;
+        let drops = may_drop && self.definition.is_stop_word(&fold(raw));
+        self.dropped_required_word |= drops;
+        drops
     }
 
     fn text(&self, pattern: Pattern) -> Query {

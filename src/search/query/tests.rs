@@ -71,7 +71,7 @@ fn words_are_cut_and_folded_like_those_of_documents() {
             r#"@t:(mem\.Ann "mem\.Ann" mem\.a*)"#,
             "&{@t:mem.ann @t:EXACT {@t:mem.ann} @t:PREFIX{mem.a*}}",
         ),
-        ("\"King of the-Hill\" 'b c'", "&{EXACT {king hill} EXACT {b c}}"),
+        ("\"King of the-Hill\" 'b c'", "&{EXACT {king of the hill} EXACT {b c}}"),
         ("(fish) AND @g:{x}", "&{fish TAG:@g {x}}"),
         ("-the | \"of a\"", "<empty>"),
         ("", "<empty>"),

@@ -7,8 +7,8 @@ use crate::values::geo::{Point, Unit};
 
 /// A condition on documents.
 ///
-/// The parser has checked that each field has the type that its node needs, has dropped the stop
-/// words, and has folded words and tags as the index folds them. It has not stemmed.
+/// The parser has checked that each field has the type that its node needs, has dropped the bare
+/// stop words, and has folded words and tags as the index folds them. It has not stemmed.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Query {
     /// `*`: every document.
@@ -38,6 +38,8 @@ pub enum Query {
     Text(TextFields, Pattern),
     /// `"a b"`: these words in a row, without stemming. There is at least one.
     Phrase(TextFields, Vec<Bytes>),
+    /// `"the king"`: a phrase that the index cannot decide alone.
+    Literal(Box<Literal>),
     /// `@f:{a | b*}`: any of these tags.
     Tags(FieldId, Vec<Pattern>),
     /// `@f:[1 (2]` or `@f>=1`.
@@ -50,6 +52,18 @@ pub enum Query {
     VectorRange(Box<VectorRange>),
     /// `filter=>[KNN k @f $vector]`. It is only ever the root.
     Knn(Box<Knn>),
+}
+
+/// A phrase with stop words, or with breaks between ideographs. The text of a document decides.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Literal {
+    /// The fields that may have it.
+    pub fields: TextFields,
+    /// Its words, with the stop words. An empty word allows a break before the next one, which is
+    /// not empty.
+    pub words: Vec<Bytes>,
+    /// The query for its indexed words.
+    pub candidates: Query,
 }
 
 /// The words or tags that a leaf of a query matches.
@@ -74,6 +88,8 @@ impl Pattern {
     pub(super) fn affixed(text: Bytes, has_star_before: bool, has_star_after: bool) -> Pattern {
         match (has_star_before, has_star_after) {
             (false, false) => Pattern::Word(text),
+            // An empty parameter must not match every term. The empty glob matches none.
+            _ if text.is_empty() => Pattern::Wildcard(text),
             (false, true) => Pattern::Prefix(text),
             (true, false) => Pattern::Suffix(text),
             (true, true) => Pattern::Infix(text),
@@ -175,6 +191,7 @@ impl Query {
                 std::slice::from_ref(part)
             }
             Query::Knn(knn) => std::slice::from_ref(&knn.filter),
+            Query::Literal(literal) => std::slice::from_ref(&literal.candidates),
             _ => &[],
         }
     }

@@ -29,6 +29,9 @@ for number in rounds():
     assert second.get(ANN, key).value == value
     assert second.get(BOB, "latest").value == {"text": question(number)}
     assert second.get(ANN, f"note-{number - KEPT}") is None
+    # These namespaces are stop words, and hold nothing.
+    assert second.get(("will",), key) is None
+    assert second.get(("it",), "latest") is None
     assert sorted(item.value["number"] for item in second.search(ANN)) == kept(number)
     # Bob's memory is nearer, but in another namespace.
     assert [item.key for item in second.search(ANN, query=question(number), limit=1)] == [key]

@@ -43,7 +43,18 @@ def check(index, number):
     assert index.query(CountQuery(Num("number") >= 0)) == len(kept(number))
 
 
+def check_drop_by_filter(writer, reader):
+    """The name Will is a stop word. A filter on it must not delete the documents of others."""
+    team = Tag("owner") == "team"
+    writer.load([{"text": name, "owner": "team"} for name in ["Ann Smith", "Will Smith"]], id_field="text")
+    for name, left in [("Will", 2), ("?", 2), ("Will Smith", 1), ("Ann", 0)]:
+        writer.drop_by_filter(team & (Text("text") == name))
+        assert reader.query(CountQuery(team)) == left, name
+
+
 indexes = [connect("hash", "flat"), connect("json", "hnsw")]
+for writer, reader in indexes:
+    check_drop_by_filter(writer, reader)
 
 for number in rounds():
     vector = embed(fact(number))

@@ -6,7 +6,9 @@ use bytes::Bytes;
 
 use crate::rng::Rng;
 use crate::search::index::{Options, Order, Scorer};
-use crate::search::query::{Circle, Knn, NumericRange, Pattern, Query, TextFields, VectorRange};
+use crate::search::query::{
+    Circle, Knn, Literal, NumericRange, Pattern, Query, TextFields, VectorRange,
+};
 use crate::search::schema::tests::parsed;
 use crate::search::schema::{Definition, FieldId, Source};
 use crate::types::{Record, UnixTime, Version};
@@ -184,6 +186,12 @@ fn leaf(rng: &mut Rng, names: &mut usize) -> Query {
             Query::VectorRange(Box::new(range))
         }
         8 => Query::Phrase(fields, some(rng, 1, 3, |rng| pick(rng, &words[..6]).into())),
+        9 => {
+            let mut words: Vec<Bytes> = some(rng, 1, 2, |rng| pick(rng, &words[..6]).into());
+            let candidates = Query::Phrase(fields, words.clone());
+            words.insert(rng.below(2) as usize, "the".into());
+            Query::Literal(Box::new(Literal { fields, words, candidates }))
+        }
         _ => Query::Text(fields, pattern(rng, &words)),
     }
 }

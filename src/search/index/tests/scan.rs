@@ -211,6 +211,19 @@ impl Look<'_> {
                 let each = words.iter().map(|word| self.term(&(false, word.to_vec()), *fields));
                 near(each.collect::<Option<_>>()?, Some(0), true)
             }
+            Query::Literal(literal) => {
+                let has_words = |string: &[u8]| {
+                    let own: Vec<Bytes> =
+                        tokens(string, false).map(|it| it.word.to_vec().into()).collect();
+                    own.windows(literal.words.len()).any(|window| window == literal.words)
+                };
+                let is_match =
+                    self.scan.definition.fields.iter().zip(values).any(|(field, own)| {
+                        field.text().is_some_and(|it| literal.fields.contains(it.ordinal))
+                            && own.strings().iter().any(|string| has_words(string))
+                    });
+                self.at(&literal.candidates).filter(|_| is_match)
+            }
             Query::Tags(field, patterns) => self.union(patterns.iter().flat_map(|pattern| {
                 let own = self.scanned.tags.iter();
                 let matched = own.filter(|(id, tag)| id == field && fits(pattern, tag));
