@@ -5,7 +5,7 @@
 //! One test replays the conversations with Redis 8.8 in `recorded/`, and needs no Redis. The other
 //! one holds new conversations with the `redis-server` on the path, of version 7.0 or newer.
 //! `commands.txt` says which commands need a later one. A failure names the commands before it.
-//! `modules.rs` has the test of JSON, filters and sketches.
+//! `modules.rs` has the test of JSON, filters and sketches, and `queries.rs` that of queries.
 //!
 //! After a change of `commands.txt`, record anew:
 //!
@@ -16,6 +16,7 @@
 mod connection;
 pub mod language;
 mod modules;
+mod queries;
 mod recorder;
 mod recording;
 mod replay;

@@ -26,7 +26,8 @@ impl Language {
         Language::read(include_str!("modules.txt"), "")
     }
 
-    fn read(text: &'static str, version: &str) -> Language {
+    /// The language in a text, without the choices that need a later version.
+    pub fn read(text: &'static str, version: &str) -> Language {
         let mut choices: HashMap<_, Vec<_>> = HashMap::new();
         let mut add = |name, choice: &'static str| {
             // A choice such as `7.4: HTTL …` needs that version. Their numbers have one digit.
