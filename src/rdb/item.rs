@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::types::{Database, UnixTime};
-use crate::values::json::Json;
+use crate::values::json::{CborError, Json};
 use crate::values::{Collection, STREAM_NAME_LEN_MAX};
 
 /// One thing in a file.
@@ -77,7 +77,7 @@ pub enum Reason {
     /// The value has the type of a module, such as `MBbloom--`.
     #[error("its type {0} belongs to a module")]
     ModuleValue(String),
-    /// The value is a JSON document in this encoding, which is not its text.
+    /// The value is a JSON document in this encoding, which is neither text nor CBOR.
     #[error(
         "it is a JSON document in the binary encoding {0}, which NodeSync does not read: \
          `nodesync import --from-redis` without --follow copies it as text"
@@ -86,15 +86,22 @@ pub enum Reason {
     /// The text of a JSON document has this mistake, or exceeds this limit.
     #[error("its JSON text is refused: {0}")]
     JsonText(String),
+    /// The CBOR of a JSON document is invalid, or exceeds a limit.
+    #[error("its JSON document is refused: {0}")]
+    JsonCbor(CborError),
     /// The value is a JSON document, and the file is for a server that would refuse all of it.
     #[error("a JSON document, which needs Redis 8 or a JSON module")]
     NoJsonModule,
     /// The module of search has saved this many indexes, in a form without a public description.
     #[error(
-        "the definitions of indexes ({0}), which NodeSync does not read from RDB: create them by \
-         FT.CREATE, or use `nodesync import --from-redis` without --follow"
+        "the definitions of indexes ({0}) with any aliases and synonyms, which NodeSync does not \
+         read from RDB: use FT.CREATE, `nodesync migrate --indexes`, or `nodesync import \
+         --from-redis` without --follow. NodeSync has no synonyms"
     )]
     Indexes(u64),
+    /// The module of search has saved the words of FT.DICTADD.
+    #[error("the dictionaries of FT.DICTADD: NodeSync has no spell check")]
+    Dictionaries,
     /// The cluster has indexes, and RDB has no form for them that NodeSync could write.
     #[error("RDB has no form for NodeSync's indexes")]
     OwnIndexes,

@@ -14,7 +14,7 @@ use super::item::Reason;
 use super::output::Output;
 use crate::codec::pieces;
 use crate::values::ValueType;
-use crate::values::json::{Json, TextPieces};
+use crate::values::json::{CborError, DOCUMENT_LEN_MAX, Json, Limit, TextPieces};
 
 const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
@@ -28,6 +28,9 @@ const JSON_TEXT: u64 = 3;
 
 /// The text, and after it fields that are no part of the document.
 const JSON_TEXT_AND_FIELDS: u64 = 2;
+
+/// One string of CBOR, as Redis 8.8 saves every document.
+const JSON_CBOR: u64 = 4;
 
 /// The types of the auxiliary data of search.
 const INDEXES_TYPE: &str = "ft_index0";
@@ -48,8 +51,8 @@ pub fn read_module_value(input: &mut Input<impl Read>) -> Result<Result<Json, Re
     let id = input.length()?;
     let encoding = id % (1 << ENCODING_BITS);
     let value = match (id - encoding, encoding) {
-        (JSON_ID, JSON_TEXT | JSON_TEXT_AND_FIELDS) => read_document(input)?,
-        // The binary encodings 0 and 4 have no public description.
+        (JSON_ID, JSON_TEXT | JSON_TEXT_AND_FIELDS | JSON_CBOR) => read_document(input, encoding)?,
+        // The encoding 0 of RedisJSON 1 has no public description.
         (JSON_ID, _) => Err(Reason::JsonEncoding(encoding)),
         _ => Err(Reason::ModuleValue(type_name(id))),
     };
@@ -57,13 +60,27 @@ pub fn read_module_value(input: &mut Input<impl Read>) -> Result<Result<Json, Re
     Ok(value)
 }
 
-fn read_document(input: &mut Input<impl Read>) -> Result<Result<Json, Reason>, Error> {
+fn read_document(
+    input: &mut Input<impl Read>,
+    encoding: u64,
+) -> Result<Result<Json, Reason>, Error> {
     if input.length()? != opcodes::STRING {
         return Err(Error::Damaged("JSON document"));
     }
-    let Some(text) = input.string_unless_long()? else { return Ok(Err(Reason::LongString)) };
+    let Some(bytes) = input.string_unless_long()? else { return Ok(Err(Reason::LongString)) };
     // Other servers have other limits, so a refused text is no damage, and the next keys count.
-    Ok(Json::parse(&text).map_err(|error| Reason::JsonText(error.to_string())))
+    if encoding != JSON_CBOR {
+        return Ok(Json::parse(&bytes).map_err(|error| Reason::JsonText(error.to_string())));
+    }
+    // A float of two bytes takes nine here. The document may grow as far as a text of the allowed
+    // length would: to about twice that length.
+    let len_max = input.value_len_max.unwrap_or(usize::MAX);
+    match Json::of_cbor(&bytes, len_max.saturating_mul(2)) {
+        Err(CborError::Limit(Limit::Document)) if len_max < DOCUMENT_LEN_MAX / 2 => {
+            Err(Error::TooLong(len_max))
+        }
+        document => Ok(document.map_err(Reason::JsonCbor)),
+    }
 }
 
 /// Writes what follows the type and the key of a document.
@@ -95,6 +112,7 @@ pub fn skip_module_data(input: &mut Input<impl Read>) -> Result<Option<Reason>, 
     Ok(match (&*name, &numbers[..]) {
         (INDEXES_TYPE | DICTIONARIES_TYPE, _) if is_empty => None,
         (INDEXES_TYPE, &[_, count]) => Some(Reason::Indexes(count)),
+        (DICTIONARIES_TYPE, _) => Some(Reason::Dictionaries),
         _ => Some(Reason::ModuleData(name)),
     })
 }

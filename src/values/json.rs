@@ -7,6 +7,7 @@
 //! | `node` | values in memory: flat bytes, or trees and chunks above 4 KiB |
 //! | `read` | from a stream of the encoding to a value |
 //! | `parse`, `print` | from text to the encoding; from a value to text |
+//! | `cbor` | from the binary form of Redis to the encoding |
 //! | `path` | both kinds of paths, and their matches |
 //! | `plan`, `merge`, `apply` | the changes of one command; those of a merge patch; their effect |
 //!
@@ -14,6 +15,7 @@
 //! limits. Applying them cannot fail, so a command with several matches is atomic.
 
 mod apply;
+mod cbor;
 mod flat;
 mod limits;
 mod merge;
@@ -27,6 +29,7 @@ mod read;
 #[cfg(test)]
 mod tests;
 
+pub use cbor::CborError;
 pub use flat::{Flat, JsonType, Scalar};
 pub use limits::*;
 pub use node::{FLAT_LEN_MAX, JsonRef};
@@ -66,6 +69,11 @@ impl Json {
     /// The document in a text.
     pub fn parse(text: &[u8]) -> Result<Json, ParseError> {
         parse(text).map(|encoded| Json::of(Flat::trusted(&encoded)))
+    }
+
+    /// The document in CBOR, if its encoding takes at most `len_max` bytes.
+    pub fn of_cbor(bytes: &[u8], len_max: usize) -> Result<Json, CborError> {
+        cbor::transcode(bytes, len_max).map(|encoded| Json::of(Flat::trusted(&encoded)))
     }
 
     /// The document as text without blanks.

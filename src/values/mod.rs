@@ -19,6 +19,7 @@
 //! | `touch`, `prefetch` | bytes into the cache; the pages of several collections |
 //! | `form`, `builder` | the byte form; a collection from entries in any order |
 //! | `geo`, `hyperloglog` | places as scores; counts of distinct elements as texts |
+//! | `half` | floats of 16 bits, for vectors and documents |
 //! | `arguments` | the commands that make a collection |
 //! | `steps` | the count of work, for tests |
 //!
@@ -49,6 +50,7 @@ mod deadlines;
 mod diff;
 mod form;
 pub mod geo;
+pub mod half;
 pub mod hyperloglog;
 mod list;
 mod names;

@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 
-use super::half::{
-    BFLOAT16_FRACTION_BITS, FLOAT16_FRACTION_BITS, narrow, widen_bfloat16, widen_float16,
-};
 use super::kernels::{Summand, sum};
 use super::options::{ElementType, Metric, VectorOptions};
 use crate::search::Error;
+use crate::values::half::{
+    BFLOAT16_FRACTION_BITS, FLOAT16_FRACTION_BITS, narrow, widen_bfloat16, widen_float16,
+};
 
 /// About the allocation in which `Bytes` counts its clones.
 const HANDLE_BYTES: usize = 64;

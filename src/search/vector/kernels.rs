@@ -10,8 +10,8 @@ use std::ops::{Add, Mul, Sub};
 use multiversion::multiversion;
 use multiversion::target::match_target;
 
-use super::half::{widen_bfloat16, widen_float16};
 use super::options::ElementType;
+use crate::values::half::{widen_bfloat16, widen_float16};
 
 /// The number of partial sums. They fill four AVX registers, which hides the latency of additions.
 /// Another number changes the last bits of distances, so nodes of two versions would disagree.

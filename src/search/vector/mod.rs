@@ -3,7 +3,7 @@
 //! | module | holds |
 //! |---|---|
 //! | `options` | the options of a VECTOR field |
-//! | `half`, `kernels`, `distance` | 16-bit floats, sums in a fixed order, the three metrics |
+//! | `kernels`, `distance` | sums in a fixed order, the three metrics |
 //! | `codes` | a vector in one byte for each dimension, and lower bounds for distances |
 //! | `rows`, `table` | copy-on-write pages of rows; the vectors and their documents |
 //! | `links`, `walk`, `layer`, `graph` | HNSW: lists, search, choice of links, nodes |
@@ -16,7 +16,6 @@
 mod codes;
 mod distance;
 mod graph;
-mod half;
 mod index;
 mod kernels;
 mod layer;

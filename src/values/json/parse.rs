@@ -139,7 +139,7 @@ impl<'de> Visitor<'de> for Encoder<'_> {
 
 /// Ends an object. As in JavaScript, a repeated name keeps its first position and its last value.
 #[inline(never)] // keeps the frames of the recursion small
-fn close_object(out: &mut Vec<u8>, object: OpenContainer) {
+pub fn close_object(out: &mut Vec<u8>, object: OpenContainer) {
     let mut names = Vec::with_capacity(object.count);
     names.extend(object.children(out).map(|(name, _)| name));
     if !has_duplicates(&mut names) {

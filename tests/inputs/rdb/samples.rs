@@ -172,7 +172,8 @@ fn documents() -> Vec<u8> {
     file(
         "REDIS0012",
         &[
-            document("binary", 4, b"\xa1", b"\0"),
+            document("cbor", 4, b"\xa1\x61v\x82\x20\xd8\x54\x42\xcd\x34", b"\0"),
+            document("binary", 5, b"\xa1", b"\0"),
             document("cut", 3, b"[1,", b"\0"),
             document("older", 2, b"[1.5,null]", b"\x02\0\0"),
             document("text", 3, b"{\"b\":-1,\"a\":[\"x\"]}", b"\0"),
@@ -320,11 +321,18 @@ fn a_newer_file_is_judged_by_its_types_and_its_family() {
 #[test]
 fn a_document_that_cannot_be_read_is_named_and_the_next_ones_count() {
     let (items, _) = decode(&documents(), usize::MAX).unwrap();
-    let [Item::LeftOut(binary), Item::LeftOut(cut), Item::Key(older), Item::Key(text)] = &items[..]
+    let [
+        Item::Key(cbor),
+        Item::LeftOut(binary),
+        Item::LeftOut(cut),
+        Item::Key(older),
+        Item::Key(text),
+    ] = &items[..]
     else {
         panic!("{items:?}");
     };
-    assert_eq!(binary.reason, Reason::JsonEncoding(4));
+    assert_eq!(binary.reason, Reason::JsonEncoding(5));
+    assert_eq!(shown(&cbor.value), r#"JSON {\"v\":[-1,[0.3]]}"#);
     assert!(matches!(cut.reason, Reason::JsonText(_)), "{cut}");
     assert_eq!(shown(&older.value), "JSON [1.5,null]");
     assert_eq!(shown(&text.value), r#"JSON {\"b\":-1,\"a\":[\"x\"]}"#);

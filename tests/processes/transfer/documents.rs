@@ -43,10 +43,10 @@ fn payload(value: &[u8]) -> Vec<u8> {
 }
 
 /// The payload of a document in this encoding. `rest` follows its text.
-fn payload_in(encoding: u8, text: &str, rest: &[u8]) -> Vec<u8> {
-    let len = (text.len() as u32).to_be_bytes();
+fn payload_in(encoding: u8, text: impl AsRef<[u8]>, rest: &[u8]) -> Vec<u8> {
+    let len = (text.as_ref().len() as u32).to_be_bytes();
     let head = [&USER_VALUE[..ENCODING_AT], &[encoding, 5, 0x80], &len].concat();
-    payload(&[&head, text.as_bytes(), rest].concat())
+    payload(&[&head, text.as_ref(), rest].concat())
 }
 
 fn restore(node: &mut Resp, key: &str, payload: &[u8]) -> Reply {
@@ -76,7 +76,7 @@ fn payloads_of_documents_are_those_of_redis() {
     // One byte, and then that byte for another 264 in each run.
     let compressed = [&b"\x05\xc3\x0e\x44\x21\x001"[..], &b"\xe0\xff\x00".repeat(4), &[0]].concat();
     for (payload, error) in [
-        (payload_in(4, "[1]", b"\x00"), "a JSON document in the binary encoding 4"),
+        (payload_in(5, "[1]", b"\x00"), "a JSON document in the binary encoding 5"),
         (payload_in(3, "[1", b"\x00"), "its JSON text is refused"),
         (payload_in(3, &deep, b"\x00"), "its JSON text is refused"),
         (payload_in(3, "[1]", b""), "Bad data format"),
@@ -176,5 +176,30 @@ fn compare_judges_documents_by_their_content() {
             code,
             &[said],
         );
+    }
+}
+
+#[test]
+fn documents_in_cbor_are_restored_and_imported_within_the_limits() {
+    let _shared = shared();
+    let cluster = empty_cluster(1, &["--max-value-size", "1000"]);
+    let (port, node) = (cluster.nodes[0].port, &mut cluster.nodes[0].resp());
+    // Not recorded, but built by RFC 8949 and RFC 8746.
+    let binary = payload_in(4, b"\xa2\x61v\xd8\x55\x44\xcd\xcc\xcc\x3d\x61n\x21", b"\0");
+    assert!(restore(node, "restored", &binary).is_ok());
+    let file = cluster.scratch.path().join("dump.rdb");
+    let value = &binary[1..binary.len() - 10];
+    fs::write(&file, [b"REDIS0014\x07\x08imported", value, b"\xff", &[0; 8]].concat()).unwrap();
+    assert_ends(&format!("import --node {port} {}", file.display()), 0, &["1 of 1 key"]);
+    for key in ["restored", "imported"] {
+        assert_eq!(text_of(node, key), r#"{"v":[0.1],"n":-2}"#);
+    }
+    for (cbor, error) in [
+        ([&b"\xd8\x54\x59\x03\0"[..], &[0; 768]].concat(), "--max-value-size"),
+        (vec![0x81; 900], "recursion limit exceeded"),
+        (vec![0x9b; 9], "invalid or unknown CBOR"),
+    ] {
+        let reply = restore(node, "restored", &payload_in(4, cbor, b"\0"));
+        assert!(reply.error().is_some_and(|it| it.contains(error)), "{error}: {reply:?}");
     }
 }
