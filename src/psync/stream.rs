@@ -53,13 +53,27 @@ impl Command {
             (command.words[0], command.is_migration) = (b"RESTORE".to_vec(), true);
         } else if command.is(0, "xadd") || command.is(0, "xtrim") {
             command.remove_stream_options();
-        } else if command.is(2, "_forcekeepdocs") && command.is(0, "ft._dropindexifx") {
-            // The source has sent a DEL for each document that goes with the index.
-            command.words = vec![b"FT.DROPINDEX".to_vec(), command.words.swap_remove(1)];
-        } else if let Some((_, name)) = SEARCH_NAMES.iter().find(|(own, _)| command.is(0, own)) {
-            command.words[0] = name.as_bytes().to_vec();
+        } else {
+            command.rename_search_command();
         }
         command
+    }
+
+    /// Replaces an internal command of search by the one for clients.
+    fn rename_search_command(&mut self) {
+        // Redis 8 puts an underscore before each of them.
+        if let Some(name) = self.words.first_mut()
+            && name.get(..4).is_some_and(|prefix| prefix.eq_ignore_ascii_case(b"_ft."))
+        {
+            name.remove(0);
+        }
+        if let Some((_, name)) = SEARCH_NAMES.iter().find(|(own, _)| self.is(0, own)) {
+            self.words[0] = name.as_bytes().to_vec();
+        }
+        if self.is(2, "_forcekeepdocs") && (self.is(0, "ft.dropindex") || self.is(0, "ft.drop")) {
+            // The source has sent a DEL for each document that goes with the index.
+            self.words = vec![b"FT.DROPINDEX".to_vec(), self.words.swap_remove(1)];
+        }
     }
 
     /// Removes IDMP and LIMIT. The source has replaced `~` by `=` with the exact threshold, so it

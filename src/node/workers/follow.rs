@@ -184,6 +184,10 @@ fn log_change(before: &Source, after: &Source) {
         ),
         _ if before.full_copies != after.full_copies => {
             log::info!(target: "NodeSync", "Copying all data of the source {address}");
+            log::info!(
+                target: "NodeSync",
+                "Its ACL users, settings and cached scripts stay behind: see nodesync migrate"
+            );
         }
         (former, Progress::Streaming { offset, .. }) if is_status_new || !former.is_whole() => {
             log::info!(target: "NodeSync", "Following the source {address} from offset {offset}");

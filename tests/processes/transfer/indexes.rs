@@ -36,13 +36,15 @@ const STREAM: &str = "SELECT 0, FT._CREATEIFNX old SCHEMA f TAG, HSET q:1 f a, \
     FT.ALIASUPDATE kept new, FT._ALIASDELIFX gone, \
     MULTI, DEL q:1, FT._DROPINDEXIFX old _FORCEKEEPDOCS, EXEC, SET last 1";
 
-/// An RDB file without keys and without a checksum.
-fn rdb_with(module_data: &[u8]) -> Vec<u8> {
-    [b"REDIS0014", module_data, b"\xff", &[0; 8]].concat()
+/// An RDB file with these items, and without a checksum.
+fn rdb_with(items: &[u8]) -> Vec<u8> {
+    [b"REDIS0014", items, b"\xff", &[0; 8]].concat()
 }
 
-fn stream() -> Vec<u8> {
-    STREAM.split(", ").flat_map(|line| request(&line.split(' ').collect::<Vec<_>>())).collect()
+/// The bytes of [`STREAM`], with this prefix for the commands of search.
+fn stream(prefix: &str) -> Vec<u8> {
+    let lines = STREAM.replace("FT.", prefix);
+    lines.split(", ").flat_map(|line| request(&line.split(' ').collect::<Vec<_>>())).collect()
 }
 
 /// The lines of an export that hold indexes and aliases.
@@ -59,8 +61,8 @@ fn assert_has_stream(catalog: &[String]) {
     assert_eq!(alias, r#"{"alias":["kept","new"]}"#);
 }
 
-/// The port of a source that sends one replica a copy with an index, and then [`STREAM`].
-fn start_source() -> u16 {
+/// The port of a source that sends one replica a copy with these items, and then a stream.
+fn start_source(items: &'static [u8], stream: Vec<u8>) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     thread::spawn(move || {
@@ -74,9 +76,9 @@ fn start_source() -> u16 {
                 _ => replica.write_all(b"+OK\r\n").unwrap(),
             }
         }
-        let copy = rdb_with(ONE_INDEX);
+        let copy = rdb_with(items);
         let head = format!("+FULLRESYNC {} 0\r\n${}\r\n", "a".repeat(40), copy.len());
-        replica.write_all(&[head.into_bytes(), copy, stream()].concat()).unwrap();
+        replica.write_all(&[head.into_bytes(), copy, stream].concat()).unwrap();
         lines.for_each(drop);
     });
     port
@@ -139,9 +141,27 @@ fn the_files_of_redis_name_the_indexes_of_an_rdb_and_bring_those_of_an_aof() {
     assert_ends(&import, 0, &[]);
     fs::write(&file, rdb_with(ONE_INDEX)).unwrap();
     assert_ends(&import, 1, &["not imported: the definitions of indexes (1)"]);
-    fs::write(&file, stream()).unwrap();
-    assert_ends(&import, 1, &["not imported: FT.ALTER idx: Unknown index", "1 of 1 index"]);
-    assert_has_stream(&catalog_of(&cluster.nodes[0]));
+    for prefix in ["FT.", "_FT."] {
+        say(&mut cluster.nodes[0].resp(), "FLUSHALL");
+        fs::write(&file, stream(prefix)).unwrap();
+        assert_ends(&import, 1, &["not imported: FT.ALTER idx: Unknown index", "1 of 1 index"]);
+        assert_has_stream(&catalog_of(&cluster.nodes[0]));
+    }
+}
+
+/// These bytes are not recorded: no server with the modules of Redis 8 was at hand.
+#[test]
+fn a_replica_of_redis_8_takes_documents_in_cbor_and_names_with_an_underscore() {
+    let _shared = shared();
+    let cluster = empty_cluster(1, &[]);
+    let (node, client) = (&cluster.nodes[0], &mut cluster.nodes[0].resp());
+    let document = b"\x07\x01d\x81E\xe2R8\xdf\x91,\x04\x05\x05\xd8\x48\x42\x01\xff\x00";
+    say(client, &format!("REPLICAOF 127.0.0.1 {}", start_source(document, stream("_FT."))));
+    eventually("the stream is applied", SOON, || {
+        ask(client, "EXISTS last").number()?.checked_sub(1)
+    });
+    assert_has_stream(&catalog_of(node));
+    assert_eq!(ask(client, "JSON.GET d").text(), "[1,-1]");
 }
 
 #[test]
@@ -149,7 +169,8 @@ fn a_replica_keeps_its_own_indexes_and_follows_those_of_the_stream() {
     let _shared = shared();
     let cluster = empty_cluster(1, &[]);
     let (node, client) = (&cluster.nodes[0], &mut cluster.nodes[0].resp());
-    say(client, &format!("FT.CREATE by-hand SCHEMA f TAG, REPLICAOF 127.0.0.1 {}", start_source()));
+    let source = start_source(ONE_INDEX, stream("FT."));
+    say(client, &format!("FT.CREATE by-hand SCHEMA f TAG, REPLICAOF 127.0.0.1 {source}"));
     eventually("the stream is applied", SOON, || {
         ask(client, "EXISTS last").number()?.checked_sub(1)
     });
@@ -157,6 +178,7 @@ fn a_replica_keeps_its_own_indexes_and_follows_those_of_the_stream() {
     assert!(catalog[0].contains("by-hand"), "{catalog:?}");
     assert_has_stream(&catalog[1..]);
     assert!(node.log().contains("Not copied from the source: the definitions of indexes (1)"));
+    assert!(node.log().contains("aliases and synonyms") && node.log().contains("ACL users"));
 }
 
 #[test]
