@@ -33,6 +33,7 @@ pub fn import(path: &Path, target: &mut Target, found: &mut Found) -> Result<(),
 fn import_file(path: &Path, target: &mut Target, found: &mut Found) -> Result<(), Failure> {
     let input = Input::open(path)?;
     match input.kind {
+        Kind::Export if input.is_aof_without_select() => aof::import(&[input], target, found),
         Kind::Export => import_export(&input, target, found),
         Kind::Rdb => import_rdb(&input, target, found),
         Kind::Manifest => aof::import(&aof::manifest::open_listed(path, &input)?, target, found),

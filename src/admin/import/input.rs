@@ -1,13 +1,14 @@
 //! An open file or standard input, and what its content shows it to be.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Cursor, Read};
+use std::io::{self, BufReader, Cursor, Read};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use super::progress::Metered;
 use crate::admin::Failure;
 use crate::admin::output::is_stream;
+use crate::admin::transfer::Items;
 use crate::rdb::is_rdb;
 
 /// The first bytes that are examined. Redis's own fields at the head of an RDB file fit into them.
@@ -20,10 +21,13 @@ const READ_BYTES: usize = 256 << 10;
 /// SELECT in lower case.
 const FIRST_COMMANDS: [&[u8]; 3] = [b"$6\r\nSELECT\r\n", b"$5\r\nMULTI\r\n", b"$8\r\nFUNCTION\r\n"];
 
+/// The bytes of an input.
+type Reader<'a> = BufReader<Metered<Box<dyn Read + 'a>>>;
+
 /// The kinds of files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// JSON or RESP, as `nodesync export` writes it.
+    /// JSON or RESP, as `nodesync export` writes it. An AOF without SELECT begins alike.
     Export,
     Rdb,
     /// RDB data that Redis has written as the base of an AOF.
@@ -70,12 +74,33 @@ impl Input {
     }
 
     /// Its bytes from the beginning. A pipe can be read only once.
-    pub fn reader(&self) -> impl BufRead + '_ {
+    pub fn reader(&self) -> Reader<'_> {
         let bytes: Box<dyn Read> = match (&self.file, self.len) {
             (Some(file), Some(len)) => Box::new(FileReader { file, offset: 0 }.take(len)),
             (Some(pipe), None) => Box::new(Cursor::new(&self.head).chain(pipe)),
             (None, _) => Box::new(Cursor::new(&self.head).chain(io::stdin())),
         };
+        self.buffered(bytes)
+    }
+
+    /// True if a [`Kind::Export`] has a command that only an AOF may have. That may be its last
+    /// one, and may delete any earlier key, so a file is read to its end before a key is imported.
+    pub fn is_aof_without_select(&self) -> bool {
+        if !self.head.starts_with(b"*") {
+            return false;
+        }
+        // Only the head of a pipe can be read twice. The mark of a further command keeps a DEL at
+        // the end of the head from looking like a last command.
+        let rest: &[u8] = if self.head.len() as u64 == HEAD_BYTES { b"*" } else { b"" };
+        let mut items = Items::new(match self.len {
+            Some(_) => self.reader(),
+            None => self.buffered(Box::new(Cursor::new(&self.head).chain(rest))),
+        });
+        while let Ok(Some(_)) = items.next() {}
+        items.has_foreign_command
+    }
+
+    fn buffered<'a>(&self, bytes: Box<dyn Read + 'a>) -> Reader<'a> {
         let metered = Metered::new(bytes, self.name.clone(), self.len.unwrap_or_default());
         BufReader::with_capacity(READ_BYTES, metered)
     }

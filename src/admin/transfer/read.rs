@@ -52,6 +52,8 @@ pub struct Items<R> {
     pub libraries: Vec<Vec<u8>>,
     /// The same for indexes and their aliases.
     pub catalog: Catalog,
+    /// True after the error for a whole command that no export has in that place.
+    pub has_foreign_command: bool,
 }
 
 impl<R: BufRead> Items<R> {
@@ -71,6 +73,7 @@ impl<R: BufRead> Items<R> {
             database: 0,
             libraries: Vec::new(),
             catalog: Catalog::default(),
+            has_foreign_command: false,
         }
     }
 
@@ -301,14 +304,20 @@ impl<R: BufRead> Items<R> {
             _ if self.is_step(&words) => return self.steps(words),
             _ if let Some(of) = self.type_built_by(&words) => return self.replayed(of, words),
             _ if self.begun.as_ref() == words.get(1) && words.len() > 2 => {
-                return self.elements(&words).and_then(|item| item.ok_or_else(|| invalid(KNOWN)));
+                return self.elements(&words)?.ok_or_else(|| self.foreign(KNOWN));
             }
-            _ => return Err(invalid(KNOWN)),
+            _ => return Err(self.foreign(KNOWN)),
         }
         let deadline = words.get(4).map(|at| unix_time(at)).transpose()?;
         let mut words = words.into_iter().skip(1);
         let (key, value) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
         Ok(Item::text(key, value, deadline))
+    }
+
+    /// The error for a command that only an AOF may have.
+    fn foreign(&mut self, text: &str) -> io::Error {
+        self.has_foreign_command = true;
+        invalid(format!("{text} (an AOF from a pipe must begin with SELECT: name its file)"))
     }
 
     /// The `ValueType` that a command builds at the key whose value has begun.
@@ -323,6 +332,9 @@ impl<R: BufRead> Items<R> {
         let object = of.replay(&mut std::iter::from_fn(|| {
             let words =
                 next.as_mut().ok()?.take_if(|words| self.type_built_by(words) == Some(of))?;
+            // Only an AOF has JSON.SET with a path or an option.
+            let is_whole = words.len() == 4 && matches!(&words[2][..], b"$" | b".");
+            self.has_foreign_command |= of == ObjectType::Json && !is_whole;
             next = self.next_command();
             Some(words)
         }));
@@ -410,7 +422,9 @@ impl<R: BufRead> Items<R> {
                 return Ok(Some(words));
             }
             if !fields::expire_as_told(part, &words[2..]) {
-                return Err(invalid("HPEXPIREAT takes a time and fields of the HSET before it"));
+                return Err(
+                    self.foreign("HPEXPIREAT takes a time and fields of the HSET before it")
+                );
             }
         }
         Ok(None)

@@ -239,3 +239,31 @@ fn a_new_node_says_how_to_import_the_dump_that_it_finds() {
     }
     assert_eq!(cluster.nodes[0].log().matches("is data of Redis").count(), 1);
 }
+
+#[test]
+fn an_aof_needs_no_select_however_long_it_looks_like_an_export() {
+    let _shared = shared();
+    let cluster = empty_cluster(1, &[]);
+    let (port, node) = (cluster.nodes[0].port, &mut cluster.nodes[0].resp());
+    let path = cluster.scratch.path().join("made.aof");
+    let import = format!("import --node {port} {}", path.display());
+    let long = format!("SET gone {}, SET k 1, INCR k, DEL gone", "x".repeat(2000));
+    for (lines, question, code_from_pipe) in [
+        ("HMSET k f 2", "HGET k f", 0),
+        ("select 0, set k 1, incr k", "GET k", 0),
+        ("SET k 2, SET gone 1, DEL gone", "GET k", 0),
+        ("DEL k, JSON.SET k $ [1], JSON.SET k $[0] 2", "JSON.GET k [0]", 0),
+        (long.as_str(), "GET k", 65),
+    ] {
+        say(node, "FLUSHALL");
+        fs::write(&path, commands(lines)).unwrap();
+        assert_ends(&import, 0, &["imported 1 of 1 key"]);
+        assert_eq!(ask(node, question).text(), "2", "{lines}");
+        let mut from_pipe = command(&format!("import --node {port} -"));
+        let child = from_pipe.stdin(File::open(&path).unwrap()).spawn().unwrap();
+        assert_eq!(result_of(output_of(child)).0, Some(code_from_pipe), "{lines}");
+    }
+    // A cut-off export is damaged, and no AOF.
+    fs::write(&path, &commands(&long)[..1500]).unwrap();
+    assert_ends(&import, 65, &["an argument without its end"]);
+}
