@@ -6,6 +6,7 @@
 //! | `side` | one of the two servers, with a connection to each of its masters |
 //! | `keys` | compares types and expiries, and the first page of each value |
 //! | `values` | the further pages of a long value |
+//! | `sketches` | a filter or a sketch of NodeSync against one of Redis |
 //! | `streams` | the head and the groups of a stream |
 //!
 //! Encodings differ between servers and versions, so it compares what clients can read. It holds
@@ -13,6 +14,7 @@
 
 mod keys;
 mod side;
+mod sketches;
 mod streams;
 mod values;
 
@@ -78,8 +80,17 @@ pub struct CompareArgs {
 pub fn run(args: &CompareArgs) -> Result<(), Failure> {
     let mut comparison = connect(args).map_err(without_verdict)?;
     let compared = comparison.compare_all();
-    let Comparison { keys, libraries, indexes, differences, .. } = comparison;
+    let Comparison { keys, libraries, indexes, differences, pair } = comparison;
     match (differences.len(), compared) {
+        (0, Ok(())) if let Some((count, first)) = &pair.unverified => {
+            let count = counted(*count, "filter or sketch", "filters or sketches");
+            let text = format!(
+                "no difference found, but the items of {count} (the first is {}) cannot be \
+                 compared between NodeSync and Redis. All other data is equal",
+                first.escape_ascii()
+            );
+            Err(Failure::new(NO_VERDICT, text))
+        }
         (0, Ok(())) => {
             let libraries = counted(libraries, "library", "libraries");
             println!("equal: {} and {libraries} of functions", counted_keys(keys));
@@ -109,7 +120,7 @@ fn connect(args: &CompareArgs) -> Result<Comparison, Failure> {
     let node = Side::connect(&node).map_err(Failure::with_remedy)?;
     let other =
         Side::connect(&other).map_err(|it| it.with_password_flag("--with-password-file"))?;
-    let pair = Pair { sides: [node, other], tolerance_ms: args.ttl_tolerance };
+    let pair = Pair { sides: [node, other], tolerance_ms: args.ttl_tolerance, unverified: None };
     Ok(Comparison { pair, keys: 0, libraries: 0, indexes: 0, differences: BTreeSet::new() })
 }
 
@@ -132,10 +143,12 @@ impl Comparison {
     fn compare_all(&mut self) -> Result<(), Failure> {
         let [first, second] = &mut self.pair.sides;
         let libraries = [first.libraries()?, second.libraries()?];
-        let indexes = [first.indexes()?, second.indexes()?];
+        let (first, second) = (first.indexes()?, second.indexes()?);
+        let (indexes, synonyms) = ([first.0, second.0], [first.1, second.1]);
         (self.libraries, self.indexes) = (libraries[0].len(), indexes[0].len());
         self.compare_by_name("library", &libraries, "the code differs");
         self.compare_by_name("index", &indexes, "the definitions differ");
+        self.compare_by_name("synonyms of the index", &synonyms, "the groups differ");
         let [first, second] = &mut self.pair.sides;
         for database in &first.databases()? | &second.databases()? {
             self.pair.sides.iter_mut().try_for_each(|side| side.select(database))?;

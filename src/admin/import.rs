@@ -134,6 +134,7 @@ fn copy(
     found: &mut Found,
 ) -> Result<Option<String>, Failure> {
     let servers = Servers::find(address, login)?;
+    servers.warn_of_users();
     let shards = servers.shards();
     if servers.is_cluster() {
         eprintln!("{address} is in a Redis Cluster: copying its {} masters", shards.len());

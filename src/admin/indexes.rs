@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use super::Failure;
-use super::reply::items;
+use super::reply::{items, word};
 use crate::client::{Connection, Reply};
 use crate::search::{Definition, Error};
 
 /// What FT.INFO does not show, for a message.
-pub const UNSEEN: &str = "aliases, EF_RUNTIME, EPSILON, PHONETIC or TEMPORARY";
+pub const UNSEEN: &str = "aliases, dictionaries, EF_RUNTIME, EPSILON, PHONETIC or TEMPORARY";
 
 /// The words after FT.CREATE of each index, by its name.
 pub type Indexes = BTreeMap<Vec<u8>, Vec<Vec<u8>>>;
@@ -36,19 +36,41 @@ pub fn read(address: &str, server: &mut Connection) -> Result<Option<Indexes>, F
     Ok(Some(indexes))
 }
 
+/// The synonyms of those indexes that have any: each term with a group, in order.
+pub fn synonyms(
+    address: &str,
+    server: &mut Connection,
+    indexes: &Indexes,
+) -> Result<Indexes, Failure> {
+    let mut synonyms = Indexes::new();
+    for name in indexes.keys() {
+        let reply = server.call(&[&b"FT.SYNDUMP"[..], name]);
+        let reply = reply.map_err(Failure::connection(address))?;
+        // NodeSync and Valkey lack the command, and so have none.
+        if let Some(error) = reply.error().filter(|it| !it.starts_with("ERR unknown command")) {
+            let name = name.escape_ascii();
+            eprintln!("warning: {address} does not list the synonyms of the index {name}: {error}");
+        }
+        let mut terms = Vec::new();
+        for (term, groups) in pairs(&reply) {
+            terms.extend(items(groups).iter().map(|group| [term.clone(), word(group)].join(&0)));
+        }
+        if !terms.is_empty() {
+            terms.sort();
+            synonyms.insert(name.clone(), terms);
+        }
+    }
+    Ok(synonyms)
+}
+
+/// Names the synonyms of an index as left out.
+pub fn describe_synonyms(index: &[u8]) -> String {
+    format!("the synonyms of the index {}: NodeSync has none", index.escape_ascii())
+}
+
 /// The definition with these words after FT.CREATE.
 pub fn parse(words: &[Vec<u8>]) -> Result<Definition, Error> {
     Definition::parse(&words.iter().map(Vec::as_slice).collect::<Vec<_>>())
-}
-
-/// The bytes of a name or a number. FT.INFO has simple strings where other commands have bulks.
-fn word(reply: &Reply) -> Vec<u8> {
-    match reply {
-        Reply::Simple(text) => text.clone().into(),
-        Reply::Bulk(bytes) => bytes.clone(),
-        Reply::Integer(number) => number.to_string().into(),
-        _ => Vec::new(),
-    }
 }
 
 fn pairs(map: &Reply) -> impl Iterator<Item = (Vec<u8>, &Reply)> {

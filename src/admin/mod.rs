@@ -11,6 +11,7 @@
 //! | `export`, `import` | all keys out of a cluster and into one, as text or in Redis's files |
 //! | `transfer` | the forms of the text |
 //! | `compare` | whether two running servers hold equal data |
+//! | `carry` | copies the users and indexes of a Redis, and names all that stays behind |
 //! | `servers`, `contents` | the masters of a running server; its databases and libraries |
 //! | `indexes` | the definitions of its indexes |
 //! | `reply` | the parts of a server's reply |
@@ -27,6 +28,8 @@
 //! node uses.
 
 mod backup;
+#[cfg(feature = "tools")]
+mod carry;
 mod check;
 mod compare;
 mod contents;

@@ -10,12 +10,22 @@ pub fn items(reply: &Reply) -> &[Reply] {
 
 /// The value of a name in a map.
 pub fn field<'r>(map: &'r Reply, name: &str) -> Option<&'r Reply> {
-    items(map).chunks(2).find(|pair| bytes(pair.first()) == Some(name.as_bytes()))?.get(1)
+    items(map).chunks(2).find(|pair| word(&pair[0]) == name.as_bytes())?.get(1)
 }
 
 /// The bytes of a bulk string.
 pub fn bytes(reply: Option<&Reply>) -> Option<&[u8]> {
     if let Reply::Bulk(bytes) = reply? { Some(bytes) } else { None }
+}
+
+/// The bytes of a name or a number. Modules send simple strings where Redis sends bulks.
+pub fn word(reply: &Reply) -> Vec<u8> {
+    match reply {
+        Reply::Simple(text) => text.clone().into(),
+        Reply::Bulk(bytes) => bytes.clone(),
+        Reply::Integer(number) => number.to_string().into(),
+        _ => Vec::new(),
+    }
 }
 
 /// An integer that is not negative.

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use super::Failure;
 use super::info::Info;
+use super::reply::strings;
 use crate::client::{Connection, Options, Reply};
 use crate::config::read_password;
 use crate::types::groups::{SlotRange, SlotSet};
@@ -92,6 +93,19 @@ impl Servers {
     /// Connects to one of them.
     pub fn connect(&self, address: &str) -> Result<Connection, Failure> {
         Connection::connect(address, &self.options).map_err(Failure::connection(address))
+    }
+
+    /// Names the source's ACL users, which no import brings. A copy of keys needs no right to list
+    /// them, so a refusal is no failure.
+    pub fn warn_of_users(&self) {
+        let Ok(mut server) = self.connect(&self.named) else { return };
+        // Every server has `default`.
+        if let Ok(Reply::Array(users)) = server.call(&["ACL", "USERS"])
+            && users.len() > 1
+        {
+            let names: Vec<_> = strings(&users).map(|it| it.escape_ascii().to_string()).collect();
+            eprintln!("warning: settings and ACL users stay behind: {}", names.join(", "));
+        }
     }
 
     /// After the copy: the reason why it may lack keys, if there is one.

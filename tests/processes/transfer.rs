@@ -2,12 +2,14 @@
 //! back into a Redis. Another Redis repeats the changes of a cluster. Redis's own digests say
 //! whether the values are still the same.
 
+mod carry;
 mod compare;
 mod documents;
 mod files;
 mod following;
 mod indexes;
 mod long_values;
+mod module_proxy;
 mod sample;
 mod sources;
 mod way_back;

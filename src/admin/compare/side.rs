@@ -104,14 +104,16 @@ impl Side {
         Ok(all)
     }
 
-    /// The indexes of all masters.
-    pub fn indexes(&mut self) -> Result<Indexes, Failure> {
-        let mut all = Indexes::new();
+    /// The indexes of all masters, and their synonyms.
+    pub fn indexes(&mut self) -> Result<(Indexes, Indexes), Failure> {
+        let (mut all, mut synonyms) = (Indexes::new(), Indexes::new());
         for Master { address, connection, .. } in &mut self.masters {
             let indexes = indexes::read(address, connection)?;
-            all.extend(indexes.ok_or_else(|| refuses(address, "FT._LIST or FT.INFO"))?);
+            let indexes = indexes.ok_or_else(|| refuses(address, "FT._LIST or FT.INFO"))?;
+            synonyms.extend(indexes::synonyms(address, connection, &indexes)?);
+            all.extend(indexes);
         }
-        Ok(all)
+        Ok((all, synonyms))
     }
 
     /// Selects a database. Database 0 must come first: a Redis Cluster may refuse SELECT.
@@ -204,6 +206,8 @@ pub struct Pair {
     pub sides: [Side; 2],
     /// Expiries that differ by up to this time count as equal.
     pub tolerance_ms: u64,
+    /// The number of filters and sketches whose items cannot be compared, and the first one.
+    pub unverified: Option<(u64, Key)>,
 }
 
 impl Pair {

@@ -8,6 +8,7 @@ use crate::admin::Failure;
 use crate::admin::reply::{bytes, items, number, page, strings};
 use crate::admin::transfer::PART_BYTES;
 use crate::client::Reply;
+use crate::types::dump::unpack;
 use crate::values::hyperloglog::HyperLogLog;
 use crate::values::json::{Json, StepBudget};
 use crate::values::{Score, ValueType};
@@ -20,6 +21,9 @@ const COUNT_MAX: usize = 10_000;
 
 /// The bytes in the first page of a string. Every HyperLogLog is shorter.
 const FIRST_BYTES: usize = 64 << 10;
+
+/// The bytes of the version and the checksum at the end of a payload of Redis.
+const FOOTER_BYTES: usize = 10;
 
 /// How a value is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,7 +71,7 @@ impl Paging {
         let is_longer = |len| self.len_of(&pages[0]) >= len;
         match self {
             Paging::Json => Some(pages[0] == pages[1] || are_equal_documents(pages)),
-            Paging::Dump => Some(pages[0] == pages[1]),
+            Paging::Dump => compare_payloads(pages),
             Paging::Stream => (pages[0] != pages[1]).then_some(false),
             Paging::Set | Paging::Hash => {
                 let [(None, first), (None, second)] = pages.each_ref().map(page) else {
@@ -145,6 +149,22 @@ impl Paging {
 fn scored(range: &Reply) -> impl Iterator<Item = (Option<&[u8]>, Option<f64>)> {
     let score = |text| bytes(text).and_then(Score::parse).map(Score::get);
     items(range).chunks(2).map(move |member| (bytes(member.first()), score(member.get(1))))
+}
+
+/// Whether two replies to DUMP hold equal values; `None` if only one is in NodeSync's format.
+fn compare_payloads(payloads: &[Reply; 2]) -> Option<bool> {
+    let [Reply::Bulk(first), Reply::Bulk(second)] = payloads else {
+        return Some(payloads[0] == payloads[1]);
+    };
+    match (unpack(first), unpack(second)) {
+        (Some(first), Some(second)) => Some(first == second),
+        // Two versions of Redis write one value with different footers.
+        (None, None) => {
+            let len = first.len().saturating_sub(FOOTER_BYTES);
+            Some(first.len() == second.len() && first[..len] == second[..len])
+        }
+        _ => None,
+    }
 }
 
 /// True for two HyperLogLogs with the same elements. Their bytes may differ, because PFCOUNT caches

@@ -55,6 +55,7 @@ pub fn run(address: &str, login: &Options, destination: &Destination) -> Result<
     let source = Source { servers: &servers, shards: &shards, context: &context };
     // Without the offsets there is no lag and no clean end, so fail before the first write.
     source.offsets()?;
+    servers.warn_of_users();
     let signals = catch_signals()?;
     eprintln!("following {} masters: stop the writers, then press Ctrl-C", shards.len());
     let followed = thread::scope(|scope| {

@@ -115,6 +115,11 @@ impl<'a> Copying<'a> {
             let (address, unseen) = (self.address, indexes::UNSEEN);
             eprintln!("warning: FT.INFO of {address} does not show {unseen}: these are left out");
         }
+        for name in indexes::synonyms(self.address, &mut self.source, &listed)?.keys() {
+            if self.found.catalog.get(name).is_none() {
+                self.found.leave_out(indexes::describe_synonyms(name));
+            }
+        }
         for (name, words) in listed {
             // Each master of a cluster has its own copy.
             if self.found.catalog.get(&name).is_none()
@@ -187,7 +192,7 @@ impl<'a> Copying<'a> {
                 None => self.found.skipped.add(format!("of the type {name}"), key),
             }
         }
-        // Not by DUMP, which has a binary encoding in later versions of Redis.
+        // Not by DUMP, whose encoding changes between versions of Redis.
         for key in self.copy_texts(documents, "JSON.GET", document)? {
             self.found.skipped.add("changed in type: stop the writers".into(), &key);
         }

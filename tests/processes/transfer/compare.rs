@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::module_proxy;
 use super::sample::{
     KEYS, LATER, assert_ends, assert_equal, empty_cluster, expire_fields, fill, say,
 };
@@ -119,4 +120,28 @@ fn compare_stops_after_the_first_differences_and_gives_no_verdict_without_an_ans
     assert_ends(&format!("compare --node {port} --with {url}"), 0, &["equal: 0 keys"]);
     let nobody = Port::take();
     assert_ends(&format!("compare --node {port} --with {}", nobody.number), 74, &[]);
+}
+
+#[test]
+fn a_filter_of_redis_differs_only_by_figures_that_no_hash_function_affects() {
+    const FILTER: module_proxy::Recorded = &[
+        ("TYPE filter", "{ok='MBbloom--'}"),
+        (
+            "BF.INFO filter",
+            "{{ok='Capacity'}, 100, {ok='Size'}, 240, {ok='Number of filters'}, 1, \
+              {ok='Number of items inserted'}, 1, {ok='Expansion rate'}, 2}",
+        ),
+    ];
+    let _shared = shared();
+    let Some(redis) = Redis::start(&[]) else { return };
+    let (cluster, other) = (empty_cluster(1, &[]), module_proxy::start(redis.port.number, FILTER));
+    let (port, node) = (cluster.nodes[0].port, &mut cluster.nodes[0].resp());
+    let compare = format!("compare --node {port} --with {other}");
+    redis.call("SET filter bits");
+    say(node, "BF.ADD filter a");
+    assert_ends(&compare, 3, &["no difference found", "1 filter or sketch (the first is filter)"]);
+    say(node, "SET more 1");
+    assert_ends(&compare, 1, &["more: only at ", "different: 1 "]);
+    say(node, "FLUSHALL, BF.RESERVE filter 0.01 200");
+    assert_ends(&compare, 1, &["filter: `Capacity` of BF.INFO differs"]);
 }

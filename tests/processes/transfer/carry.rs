@@ -1,0 +1,80 @@
+//! `nodesync migrate` copies users and indexes. It and `import` name all that stays behind.
+
+use super::module_proxy::{self, SEARCH};
+use super::sample::{assert_ends, empty_cluster, say};
+use crate::common::client::ask;
+use crate::common::shared;
+use crate::real_redis::{Program, Redis};
+
+const AT_ONCE: [&str; 2] = ["--repl-diskless-sync-delay", "0"];
+
+#[test]
+fn users_keep_their_passwords_and_rights_and_replace_no_user() {
+    let _shared = shared();
+    for program in Program::all() {
+        let (cluster, redis) = (empty_cluster(1, &[]), program.start(&AT_ONCE));
+        let (node, source) = (&cluster.nodes[0], redis.port.number);
+        let migrate = format!("migrate --node {} --from-redis 127.0.0.1:{source}", node.port);
+        let said = assert_ends(&migrate, 0, &[]);
+        assert!(!said.contains("stays behind") && !said.contains("warning"), "{said}");
+        say(
+            &mut redis.resp(),
+            "ACL SETUSER app on >secret ~app:* +@all -@dangerous -script|debug (%R~all:* +get), \
+             ACL SETUSER default -keys, CONFIG SET notify-keyspace-events Ex, EVAL return 0",
+        );
+        assert!(ask(&mut redis.resp(), "SCRIPT DEBUG NO").is_ok());
+        let named = [
+            "NodeSync lacks SCRIPT DEBUG, which the source has executed 1 time",
+            "stays behind: the user app",
+            "stays behind: the user default",
+            "stays behind: the setting notify-keyspace-events xE",
+            "stays behind: the cached scripts",
+        ];
+        assert_ends(&migrate, 0, &named);
+        let copy = format!("{migrate} --users");
+        for _ in 0..2 {
+            let said = assert_ends(&copy, 0, &["stays behind: the user default"]);
+            assert!(!said.contains("the user app"), "{said}");
+        }
+        let app = &mut node.resp();
+        say(app, "KEYS *, AUTH app secret, STRLEN app:1, GET all:1");
+        for line in ["GET other", "STRLEN all:1", "KEYS *"] {
+            assert!(ask(app, line).error().is_some_and(|it| it.starts_with("NOPERM")), "{line}");
+        }
+        redis.call("ACL SETUSER app resetpass >other");
+        assert_ends(&copy, 1, &["not copied: the user app: the cluster has a different one"]);
+        say(app, "AUTH app secret");
+        redis.call("ACL SETUSER default -acl");
+        assert_ends(&copy, 1, &["not copied: any users: the source refuses ACL LIST"]);
+    }
+}
+
+#[test]
+fn a_migration_copies_indexes_and_names_synonyms() {
+    let _shared = shared();
+    let Some(redis) = Redis::start(&AT_ONCE) else { return };
+    let (cluster, source) = (empty_cluster(1, &[]), module_proxy::start(redis.port.number, SEARCH));
+    let node = &cluster.nodes[0];
+    redis.call("HSET book t tome");
+    let migrate = format!("migrate --node {} --from-redis 127.0.0.1:{source}", node.port);
+    let books = "stays behind: the index books";
+    assert_ends(&migrate, 0, &[books, "any aliases", "the setting DEFAULT_DIALECT 2"]);
+    assert_ends(&format!("{migrate} --indexes"), 1, &["not copied: the index shapes: "]);
+    let said = assert_ends(&migrate, 0, &["stays behind: the synonyms of the index books"]);
+    assert!(!said.contains(books) && !said.contains("SYNDUMP"), "{said}");
+    assert!(said.contains("DICTADD, which the source has executed 2 times: this write"), "{said}");
+    assert_eq!(ask(&mut node.resp(), "FT.SEARCH books tome").items()[0].number(), Some(1));
+}
+
+#[test]
+fn import_and_compare_name_synonyms() {
+    let _shared = shared();
+    let Some(redis) = Redis::start(&[]) else { return };
+    let (cluster, source) = (empty_cluster(1, &[]), module_proxy::start(redis.port.number, SEARCH));
+    let port = cluster.nodes[0].port;
+    redis.call("ACL SETUSER app");
+    let named = ["not imported: the synonyms of the index books", "2 parts", "stay behind: app"];
+    assert_ends(&format!("import --node {port} --from-redis 127.0.0.1:{source}"), 1, &named);
+    let named = ["synonyms of the index books: only at ", "different: 2 "];
+    assert_ends(&format!("compare --node {port} --with {source}"), 1, &named);
+}
