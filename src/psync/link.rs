@@ -22,6 +22,10 @@ const ID_LEN: usize = 40;
 /// The longest reply of the handshake.
 const LINE_BYTES_MAX: usize = 4096;
 
+/// The most values in a reply to HELLO or CLUSTER NODES, and the longest string among them.
+const REPLY_VALUES_MAX: usize = 1024;
+const STRING_BYTES_MAX: u64 = 1 << 20;
+
 /// Valkey sends a diskless copy in the format of its replica's version, and by default in one that
 /// cannot hold the TTLs of fields. `rdb` reads the format of this version.
 const VALKEY_VERSION: &str = "9.1.0";
@@ -33,8 +37,6 @@ pub struct Login {
     pub user: Option<String>,
     /// Redis's `masterauth`.
     pub password: Option<String>,
-    /// The port that the source shows for this replica in `INFO replication`.
-    pub port: u16,
 }
 
 /// A place in the history of a source.
@@ -79,14 +81,42 @@ impl<S: Read + Write> Link<S> {
         &mut self.socket
     }
 
-    /// Logs in, and asks for the stream after `from`, or for a full copy.
-    pub fn handshake(&mut self, login: &Login, from: Option<&Position>) -> Result<Resync, Error> {
+    /// Logs in, if the login has a password.
+    pub fn log_in(&mut self, login: &Login) -> Result<(), Error> {
         match (&login.user, &login.password) {
             (Some(user), Some(password)) => _ = self.call("AUTH", &[user, password])?,
             (None, Some(password)) => _ = self.call("AUTH", &[password])?,
             (_, None) => {}
         }
-        self.call("REPLCONF", &["listening-port", &login.port.to_string()])?;
+        Ok(())
+    }
+
+    /// Fails if the source has only a share of the keys of a Redis Cluster.
+    pub fn refuse_shard(&mut self) -> Result<(), Error> {
+        // Every user may send HELLO, but Redis before version 6 knows only CLUSTER.
+        let hello = self.query("HELLO", &["2"])?;
+        let is_cluster = hello.windows(2).any(|pair| pair == ["mode", "cluster"]);
+        if !hello.is_empty() && !is_cluster {
+            return Ok(());
+        }
+        let nodes = self.query("CLUSTER", &["NODES"])?.concat();
+        if has_other_shard(&nodes).unwrap_or(is_cluster) { Err(Error::Shard) } else { Ok(()) }
+    }
+
+    /// Asks for the stream after `from`, or for a full copy.
+    pub fn handshake(&mut self, from: Option<&Position>) -> Result<Resync, Error> {
+        self.psync(from).map_err(|error| match error {
+            Error::Refused { command, reply } if reply.starts_with("ERR unknown command") => {
+                Error::NoReplication { command }
+            }
+            error => error,
+        })
+    }
+
+    fn psync(&mut self, from: Option<&Position>) -> Result<Resync, Error> {
+        // Sentinel reconfigures and promotes the replicas that the source lists, but it never
+        // connects to port 0 (`sentinelReconnectInstance`).
+        self.call("REPLCONF", &["listening-port", "0"])?;
         self.call("REPLCONF", &["capa", "eof", "capa", "psync2"])?;
         match self.call("REPLCONF", &["version", VALKEY_VERSION]) {
             // Redis does not know this option.
@@ -135,7 +165,12 @@ impl<S: Read + Write> Link<S> {
     /// Tells the source that the stream is applied up to `offset`. Its WAIT counts this, and it
     /// drops a replica that is silent for `repl-timeout`: call it about once a second.
     pub fn acknowledge(&mut self, offset: u64) -> io::Result<()> {
-        self.send("REPLCONF", &["ACK", &offset.to_string()])
+        // FAILOVER hands over to the first replica that has acknowledged exactly the source's
+        // offset (`updateFailoverStatus`), so always be one byte off. WAIT still counts this
+        // replica, because its GETACK lengthens the stream. The price is that SHUTDOWN waits for
+        // its whole `shutdown-timeout`.
+        let inexact = offset.checked_sub(1).unwrap_or(1);
+        self.send("REPLCONF", &["ACK", &inexact.to_string()])
     }
 
     fn send(&mut self, name: &str, arguments: &[&str]) -> io::Result<()> {
@@ -153,6 +188,35 @@ impl<S: Read + Write> Link<S> {
         let line = self.reply(name)?;
         let text = line.strip_prefix(b"+").ok_or(Malformed("a reply that Redis does not give"))?;
         Ok(String::from_utf8_lossy(text).into_owned())
+    }
+
+    /// Sends a command, and returns the bulk strings at any depth of its reply; none for an error.
+    fn query(&mut self, name: &'static str, arguments: &[&str]) -> Result<Vec<String>, Error> {
+        self.send(name, arguments)?;
+        let (mut strings, mut values_left) = (Vec::new(), 1_u64);
+        for _ in 0..REPLY_VALUES_MAX {
+            let line = match self.reply(name) {
+                Err(Error::Refused { .. }) => return Ok(Vec::new()),
+                line => line?,
+            };
+            match (line[0], number(&line[1..])) {
+                (b'*', Some(len)) => values_left = values_left.saturating_add(len),
+                (b'$', Some(len)) if len > STRING_BYTES_MAX => break,
+                (b'$', Some(len)) => {
+                    // The next reply skips the line end after the string.
+                    let mut string = FullCopy { link: self, end: End::After(len), ready: 0 };
+                    let mut bytes = Vec::new();
+                    string.read_to_end(&mut bytes)?;
+                    strings.push(String::from_utf8_lossy(&bytes).into_owned());
+                }
+                _ => {}
+            }
+            values_left -= 1;
+            if values_left == 0 {
+                return Ok(strings);
+            }
+        }
+        Err(Malformed("a reply without an end").into())
     }
 
     /// The next line that is not empty: a source sends line feeds while it prepares a copy.
@@ -197,6 +261,15 @@ impl<S: Read + Write> Link<S> {
             }
         }
     }
+}
+
+/// True if a reply to CLUSTER NODES gives slots to a node other than its sender and the sender's
+/// master. A line is `id address flags master ping pong epoch link slot…`.
+fn has_other_shard(nodes: &str) -> Option<bool> {
+    let own = nodes.lines().find(|line| line.contains(" myself,"))?;
+    let (id, master) = (own.split(' ').next(), own.split(' ').nth(3));
+    let mut owners = nodes.lines().filter(|line| line.split(' ').count() > 8);
+    Some(owners.any(|line| ![id, master].contains(&line.split(' ').next())))
 }
 
 fn position(id: &str, offset: Option<u64>) -> Option<Position> {

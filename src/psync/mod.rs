@@ -16,10 +16,10 @@
 //!
 //! ```no_run
 //! # fn follow(socket: std::net::TcpStream) -> Result<(), nodesync::psync::Error> {
-//! use nodesync::psync::{Link, Login, Resync, CommandStream};
+//! use nodesync::psync::{Link, Resync, CommandStream};
 //!
 //! let mut link = Link::new(socket);
-//! let Resync::Full(start) = link.handshake(&Login::default(), None)? else { unreachable!() };
+//! let Resync::Full(start) = link.handshake(None)? else { unreachable!() };
 //! std::io::copy(&mut link.full_copy()?, &mut std::io::sink())?;
 //! link.acknowledge(start.offset)?;
 //! let mut stream = CommandStream::new(start.offset, 0);
@@ -54,6 +54,21 @@ pub enum Error {
         /// The error, which begins with its code, such as `WRONGPASS`.
         reply: String,
     },
+    /// The source does not know a command of the handshake.
+    #[error(
+        "the source has no {command}, like ElastiCache and MemoryDB: stop its writers, and copy \
+         it with nodesync import --from-redis, without --follow"
+    )]
+    NoReplication {
+        /// The name of the command.
+        command: &'static str,
+    },
+    /// The source has only some slots of a Redis Cluster.
+    #[error(
+        "the source is one shard of a Redis Cluster: copy all shards with nodesync import \
+         --from-redis HOST:PORT --follow"
+    )]
+    Shard,
     /// The source does not speak Redis's replication.
     #[error(transparent)]
     Malformed(#[from] Malformed),

@@ -53,7 +53,7 @@ fn a_full_copy_ends_at_its_length_or_its_mark_wherever_the_pieces_end() {
         for piece_len in 1..200 {
             let mut link =
                 link(&format!("{GREETED}\n+FULLRESYNC {ID} 7\r\n\n\n{framed}*"), piece_len);
-            let resync = link.handshake(&Login::default(), None).unwrap();
+            let resync = link.handshake(None).unwrap();
             assert_eq!(resync, Resync::Full(Position { id: ID.into(), offset: 7 }));
             assert_eq!(io::read_to_string(link.full_copy().unwrap()).unwrap(), file);
             assert_eq!(link.receive().unwrap(), b"*");
@@ -66,19 +66,60 @@ fn a_full_copy_ends_at_its_length_or_its_mark_wherever_the_pieces_end() {
 #[test]
 fn a_replica_asks_for_the_byte_after_its_offset_and_takes_a_new_id() {
     let mut link = link(&format!("+OK\r\n{GREETED}+CONTINUE {ID}\r\n"), 5);
-    let login = Login { user: Some("ann".into()), password: Some("secret".into()), port: 5000 };
-    let resync = link.handshake(&login, Some(&Position { id: "old".into(), offset: 41 }));
+    let login = Login { user: Some("ann".into()), password: Some("secret".into()) };
+    link.log_in(&login).unwrap();
+    let resync = link.handshake(Some(&Position { id: "old".into(), offset: 41 }));
     assert_eq!(resync.unwrap(), Resync::Partial(Position { id: ID.into(), offset: 41 }));
     let heard = &link.socket_mut().heard;
-    assert!(heard.starts_with(&resp(&["AUTH ann secret", "REPLCONF listening-port 5000"])));
+    assert!(heard.starts_with(&resp(&["AUTH ann secret", "REPLCONF listening-port 0"])));
     assert!(heard.ends_with(&resp(&["PSYNC old 42"])));
+}
+
+#[test]
+fn a_shard_is_known_by_hello_or_by_cluster_nodes() {
+    let hello = |mode: &str| {
+        format!("*4\r\n$4\r\nmode\r\n${}\r\n{mode}\r\n$0\r\n\r\n*2\r\n*0\r\n:1\r\n", mode.len())
+    };
+    let nodes = |own_role: &str, own_slots: &str, other_slots: &str| {
+        let text = format!(
+            "b :2@3 master - 0 0 1 connected{other_slots}\n\
+             a :1@4 myself,{own_role} 0 0 2 connected{own_slots}\n"
+        );
+        format!("${}\r\n{text}\r\n", text.len())
+    };
+    let (refusal, all) = ("-ERR no\r\n", " 0-16383");
+    let cases = [
+        (hello("standalone"), false),
+        (hello("cluster") + &nodes("master -", all, ""), false),
+        (hello("cluster") + &nodes("slave b", "", all), false),
+        (hello("cluster") + &nodes("master -", "", all), true),
+        (hello("cluster") + &nodes("master -", " 1-16383", " 0"), true),
+        (hello("cluster") + refusal, true),
+        (refusal.to_owned() + &nodes("master -", " 1-16383", " 0"), true),
+        (refusal.repeat(2), false),
+    ];
+    for (replies, is_shard) in cases {
+        for piece_len in 1..20 {
+            let mut link = link(&format!("{replies}{GREETED}+FULLRESYNC {ID} 7\r\n"), piece_len);
+            assert_eq!(link.refuse_shard().is_err(), is_shard, "{replies}");
+            assert!(link.handshake(None).is_ok(), "all of {replies} is read");
+        }
+    }
+}
+
+#[test]
+fn an_acknowledgement_never_qualifies_for_a_failover() {
+    let mut link = link("", 1);
+    link.acknowledge(0).unwrap();
+    link.acknowledge(14).unwrap();
+    assert_eq!(link.socket_mut().heard, resp(&["REPLCONF ACK 1", "REPLCONF ACK 13"]));
 }
 
 #[test]
 fn a_refusal_names_the_command_and_never_the_password() {
     let login = Login { password: Some("secret".into()), ..Login::default() };
     let mut link = link("-ERR unknown command 'AUTH', with args beginning with: 'secret'\r\n", 99);
-    let error = link.handshake(&login, None).unwrap_err();
+    let error = link.log_in(&login).unwrap_err();
     assert_eq!(error.to_string(), "AUTH is refused: ERR unknown command 'AUTH'");
 }
 

@@ -115,11 +115,13 @@ impl Thread<'_> {
 
     /// Makes a connection, and uses it until the follower needs none or another one.
     fn connect(&mut self, source: &Source, from: Option<&Position>) -> Result<(), psync::Error> {
-        let (parameters, port) = (&self.shared.server_info.config, self.shared.advertised().1);
+        let parameters = &self.shared.server_info.config;
         let setting = |name| Some(parameters.get(name)).filter(|value| !value.is_empty());
-        let login = Login { user: setting("masteruser"), password: setting("masterauth"), port };
+        let login = Login { user: setting("masteruser"), password: setting("masterauth") };
         let mut link = Link::new(Socket::connect(self.shared, source)?);
-        self.follower.connected(link.handshake(&login, from)?);
+        link.log_in(&login)?;
+        link.refuse_shard()?;
+        self.follower.connected(link.handshake(from)?);
         if self.next() == Need::Item {
             match self.copy(&mut link) {
                 Ok(()) => {}

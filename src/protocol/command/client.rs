@@ -23,9 +23,22 @@ pub fn getname(_: Args<'_>, conn: &mut ConnState) -> Handled {
 
 /// `CLIENT SETNAME name`: an empty name removes it.
 pub fn setname(args: Args<'_>, conn: &mut ConnState) -> Handled {
+    // The Sentinels of a former source may know this node as a replica. They would promote it, or
+    // send it REPLICAOF and kill its clients. They leave alone a server that they cannot reach.
+    if is_name_of_sentinel(args.at(2)) {
+        conn.closing = true;
+        return Err(Reply::error("ERR Redis Sentinel may not manage a NodeSync node"));
+    }
     conn.profile.name = printable_name(args.at(2), "Client names")?;
     conn.profile.revision += 1;
     now(Reply::OK)
+}
+
+/// True for the name that a Sentinel sets right after AUTH (`sentinelSetClientName`). The name
+/// holds the first eight hexadecimal digits of the Sentinel's id.
+fn is_name_of_sentinel(name: &[u8]) -> bool {
+    let parts = name.strip_prefix(b"sentinel-").and_then(|rest| rest.split_at_checked(8));
+    matches!(parts, Some((id, b"-cmd" | b"-pubsub")) if id.iter().all(u8::is_ascii_hexdigit))
 }
 
 /// `CLIENT SETINFO LIB-NAME|LIB-VER value` (Redis 7.2)

@@ -16,7 +16,7 @@ use crate::admin::import::found::{Found, excerpt};
 use crate::admin::import::rdb_keys;
 use crate::admin::import::target::Target;
 use crate::client::Options;
-use crate::psync::{self, Command, CommandStream, Link, Login, Position, Resync};
+use crate::psync::{self, Command, CommandStream, Link, Position, Resync};
 use crate::types::groups::SlotSet;
 
 /// The most bytes of the stream that go to the cluster together.
@@ -97,7 +97,7 @@ impl Shard {
         context: &Context<'a>,
     ) -> Result<(Link<Socket<'a>>, Resync), psync::Error> {
         let mut link = Link::new(Socket::connect(&self.address(), context.login, context.stop)?);
-        let resync = link.handshake(&Login::default(), from)?;
+        let resync = link.handshake(from)?;
         Ok((link, resync))
     }
 
