@@ -22,7 +22,7 @@ const FIRST_FLAGS: [&str; 8] =
     ["PORT", "PEER", "config", "join", "dir", "bind", "advertise", "requirepass_file"];
 
 /// The commands in the order of the help: everyday use, then data, then tests.
-const COMMAND_ORDER: [&str; 22] = [
+const COMMAND_ORDER: [&str; 23] = [
     "up",
     "cli",
     "status",
@@ -38,6 +38,7 @@ const COMMAND_ORDER: [&str; 22] = [
     "recover",
     "export",
     "import",
+    "migrate",
     "compare",
     "bench",
     "verify",
@@ -53,7 +54,7 @@ Each flag is also a variable, NODESYNC_<FLAG>, and a key in the file of --config
 
 /// The commands that only the feature `tools` has.
 #[cfg(not(feature = "tools"))]
-const LEFT_OUT: [&str; 6] = ["bench", "completions", "lab", "man", "sim", "verify"];
+const LEFT_OUT: [&str; 7] = ["bench", "completions", "lab", "man", "migrate", "sim", "verify"];
 
 /// The wish of a command line.
 pub enum Wish {

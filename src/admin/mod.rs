@@ -1,6 +1,6 @@
 //! The commands with which an operator looks after the data of a cluster: `nodesync backup`,
 //! `restore`, `check`, `recover`, `export`, `import`, `compare` and `config`. Every build of the
-//! server has them.
+//! server has them. The feature `tools` adds `migrate`.
 //!
 //! | file | content |
 //! |---|---|
@@ -9,6 +9,7 @@
 //! | `check` | reads a stopped node's directory |
 //! | `recover` | a directory that founds a new cluster from a survivor's |
 //! | `export`, `import` | all keys out of a cluster and into one, as text or in Redis's files |
+//! | `migrate` | follows a Redis, fences it and takes over |
 //! | `transfer` | the forms of the text |
 //! | `compare` | whether two running servers hold equal data |
 //! | `carry` | copies the users and indexes of a Redis, and names all that stays behind |
@@ -24,8 +25,8 @@
 //! | `failure` | the errors, with their exit codes |
 //!
 //! A backup file has a snapshot of each group (`store/snapshot/backup_file.rs`). Only `backup`,
-//! `export`, `import` and `compare` talk to a node. The other commands work on directories that no
-//! node uses.
+//! `export`, `import`, `migrate` and `compare` talk to a node. The other commands work on
+//! directories that no node uses.
 
 mod backup;
 #[cfg(feature = "tools")]
@@ -39,6 +40,8 @@ mod import;
 mod indexes;
 mod info;
 mod log_listing;
+#[cfg(feature = "tools")]
+mod migrate;
 mod output;
 mod recover;
 mod reply;
@@ -62,12 +65,15 @@ pub enum AdminCommand {
     Restore(Box<restore::RestoreArgs>),
     /// Verifies the checksums in the data directories of stopped nodes, or in backups
     Check(check::CheckArgs),
-    /// Makes a surviving node the first of a new cluster, after a lost quorum or a fatal entry
+    /// Founds a new cluster from a surviving node, after a lost quorum or a fatal entry
     Recover(Box<recover::RecoverArgs>),
     /// Exports all keys as JSON, as RESP for redis-cli --pipe, or as an RDB file
     Export(export::ExportArgs),
     /// Imports keys from an export, from Redis's RDB or AOF files, or from a running Redis
     Import(import::ImportArgs),
+    /// Follows a running Redis, and takes over from it without losing a write
+    #[cfg(feature = "tools")]
+    Migrate(migrate::MigrateArgs),
     /// Says whether two running servers hold equal data
     Compare(compare::CompareArgs),
     /// Checks or shows the settings with which a node would start
@@ -88,6 +94,8 @@ impl AdminCommand {
             AdminCommand::Recover(args) => recover::run(*args),
             AdminCommand::Export(args) => export::run(&args).map_err(Failure::with_remedy),
             AdminCommand::Import(args) => import::run(&args),
+            #[cfg(feature = "tools")]
+            AdminCommand::Migrate(args) => migrate::run(&args),
             AdminCommand::Compare(args) => compare::run(&args),
             AdminCommand::Config { action } => settings::run(action),
         };

@@ -1,6 +1,8 @@
-//! REPLICAOF with real servers of Redis and Valkey as the source. `switch` has the whole way of
-//! docs/coming-from-redis.md.
+//! REPLICAOF with real servers of Redis and Valkey as the source. `switch` moves an application by
+//! hand, `migrate` with the tool of docs/coming-from-redis.md, and `failovers` beside Sentinels.
 
+mod failovers;
+mod migrate;
 mod switch;
 
 use std::fs;

@@ -17,12 +17,12 @@ prints READONLY nodesync cli SET ours 1
 
 # A switch that cannot stop the source's writers must leave the link alone.
 redis-cli -p 6379 CONFIG SET requirepass secret
-prints NOAUTH recipe coming-from-redis 'offset()'
+prints NOAUTH recipe coming-from-redis 'nodesync migrate --node 5000 --from-redis 127.0.0.1:6379 --switch'
 prints READONLY nodesync cli SET ours 1
 REDISCLI_AUTH=secret redis-cli -p 6379 CONFIG SET requirepass ''
 
 redis-cli -p 6379 -n 3 RPUSH last a b
-recipe coming-from-redis 'offset()'
+recipe coming-from-redis 'nodesync migrate --node 5000 --from-redis 127.0.0.1:6379 --switch'
 prints NOREPLICAS redis-cli -p 6379 SET late 1
 recipe coming-from-redis 'nodesync compare'
 prints '^OK$' nodesync cli SET ours 1

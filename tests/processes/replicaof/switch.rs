@@ -1,4 +1,4 @@
-//! The way of docs/coming-from-redis.md: from a Redis under write load to a cluster, through a
+//! A migration without the tool: from a Redis under write load to a cluster, through a
 //! kill -9 of its leader, and back.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -1,0 +1,104 @@
+//! A fence makes a master answer all writes with NOREPLICAS: it demands more replicas than exist.
+//! Unlike CLIENT PAUSE, it never ends by itself, and holds no writes that would run afterwards.
+
+use super::source::Server;
+use crate::admin::failure::Failure;
+use crate::admin::reply::{bytes, field};
+use crate::client::Options;
+
+const MIN_REPLICAS: &str = "min-replicas-to-write";
+const MAX_LAG: &str = "min-replicas-max-lag";
+
+/// A fence adds this to [`MIN_REPLICAS`], so that the former value outlives a killed run.
+const ADDED_REPLICAS: u64 = 99;
+
+/// The fences of one run.
+#[derive(Default)]
+pub struct Fences(Vec<Fence>);
+
+struct Fence {
+    address: String,
+    /// The settings before this run.
+    former: Settings,
+}
+
+#[derive(Clone, Copy)]
+struct Settings {
+    min_replicas: u64,
+    max_lag_s: u64,
+}
+
+impl Fences {
+    /// Fences a server, unless it is fenced already.
+    pub fn set(&mut self, server: &mut Server) -> Result<(), Failure> {
+        let former = Settings::read(server)?;
+        // Note the fence first: a command whose reply is lost may have been executed.
+        self.0.push(Fence { address: server.address.clone(), former });
+        if !former.is_fence() {
+            let min_replicas = former.demanded_replicas() + ADDED_REPLICAS;
+            Settings { min_replicas, max_lag_s: former.max_lag_s.max(1) }.write(server)?;
+        }
+        // Say so at once: a killed run leaves its fences.
+        eprintln!("fenced {} (to undo: {})", server.address, former.command_to_lift());
+        Ok(())
+    }
+
+    /// Lifts the fences that this run has set, the source's first. Returns a line for each server.
+    pub fn lift(self, login: &Options) -> Vec<String> {
+        let lift = |Fence { address, former }: Fence| {
+            let stays = format!("{address} stays fenced until `{}`", former.command_to_lift());
+            // The REPLICAOF NO ONE of an earlier run may still take effect.
+            if former.is_fence() {
+                return stays;
+            }
+            match Server::connect(&address, login).and_then(|mut it| former.write(&mut it)) {
+                Ok(()) => format!("{address} is not fenced"),
+                Err(failure) => format!("{stays}: {}", failure.text),
+            }
+        };
+        self.0.into_iter().rev().map(lift).collect()
+    }
+}
+
+/// The command that lifts a server's fence; `None` if it has no fence.
+pub fn command_to_lift(server: &mut Server) -> Result<Option<String>, Failure> {
+    let settings = Settings::read(server)?;
+    Ok(settings.is_fence().then(|| settings.command_to_lift()))
+}
+
+impl Settings {
+    fn read(server: &mut Server) -> Result<Settings, Failure> {
+        let reply = server.call(&["CONFIG", "GET", "min-replicas-*"])?;
+        let number = |name: &str| {
+            let text = String::from_utf8_lossy(bytes(field(&reply, name)).unwrap_or_default());
+            let lacking = format!("{} has no {name}", server.address);
+            text.parse::<u64>().map_err(|_| Failure::refused(lacking))
+        };
+        Ok(Settings { min_replicas: number(MIN_REPLICAS)?, max_lag_s: number(MAX_LAG)? })
+    }
+
+    fn write(self, server: &mut Server) -> Result<(), Failure> {
+        let present = Settings::read(server)?;
+        // Redis before version 7 takes one setting in a command.
+        if present.min_replicas != self.min_replicas {
+            server.call(&["CONFIG", "SET", MIN_REPLICAS, &self.min_replicas.to_string()])?;
+        }
+        if present.max_lag_s != self.max_lag_s {
+            server.call(&["CONFIG", "SET", MAX_LAG, &self.max_lag_s.to_string()])?;
+        }
+        Ok(())
+    }
+
+    /// A lag of 0 turns the demand off (`checkGoodReplicasStatus`).
+    fn demanded_replicas(self) -> u64 {
+        if self.max_lag_s == 0 { 0 } else { self.min_replicas }
+    }
+
+    fn is_fence(self) -> bool {
+        self.demanded_replicas() >= ADDED_REPLICAS
+    }
+
+    fn command_to_lift(self) -> String {
+        format!("CONFIG SET {MIN_REPLICAS} {}", self.demanded_replicas() % ADDED_REPLICAS)
+    }
+}

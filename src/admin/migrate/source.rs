@@ -1,0 +1,153 @@
+//! The source of a migration, or one of its replicas.
+
+use std::time::{Duration, Instant};
+
+use crate::admin::failure::Failure;
+use crate::admin::info::Info;
+use crate::admin::reply::{items, number, strings};
+use crate::admin::servers::Servers;
+use crate::client::{Connection, Options, Reply};
+use crate::psync::{self, Position, without_arguments};
+use crate::types::join_host_port;
+
+/// Each Sentinel subscribes to this channel, and names its master there every two seconds.
+const HELLO_CHANNEL: &str = "__sentinel__:hello";
+
+/// Those two seconds, and one in which a Sentinel notices that its promotion has succeeded.
+const HELLO_WAIT: Duration = Duration::from_secs(3);
+
+/// A Redis or Valkey.
+pub struct Server {
+    pub address: String,
+    pub login: Options,
+    /// It is never replaced: a server that has restarted has lost its fence.
+    pub connection: Connection,
+}
+
+impl Server {
+    /// Connects and logs in.
+    pub fn connect(address: &str, login: &Options) -> Result<Server, Failure> {
+        let connection =
+            Connection::connect(address, login).map_err(Failure::connection(address))?;
+        Ok(Server { address: address.to_owned(), login: login.clone(), connection })
+    }
+
+    /// Sends a command. An error reply is a failure.
+    pub fn call(&mut self, words: &[&str]) -> Result<Reply, Failure> {
+        match self.connection.call(words).map_err(Failure::connection(&self.address))? {
+            Reply::Error(text) => {
+                let context = format!("{} refuses {}", self.address, words.join(" "));
+                Err(Failure::reply(&context, without_arguments(&text)))
+            }
+            reply => Ok(reply),
+        }
+    }
+
+    /// The default sections of its INFO.
+    pub fn info(&mut self) -> Result<Info, Failure> {
+        Ok(Info::of(&self.call(&["INFO"])?).unwrap_or_default())
+    }
+
+    /// Fails unless this is a master that serves replicas and has all keys.
+    pub fn check(&mut self) -> Result<(), Failure> {
+        self.position()?;
+        // Without arguments PSYNC does nothing, and the error shows whether it exists.
+        let command = "PSYNC";
+        let reply = self.connection.call(&[command]).map_err(Failure::connection(&self.address))?;
+        if reply.error().is_some_and(|text| text.starts_with("ERR unknown command")) {
+            return Err(Failure::refused(psync::Error::NoReplication { command }.to_string()));
+        }
+        self.refuse_shard()
+    }
+
+    /// Fails if another master of its Redis Cluster has slots.
+    pub fn refuse_shard(&self) -> Result<(), Failure> {
+        let shards = Servers::find(&self.address, self.login.clone())?.shards();
+        if shards.iter().any(|(address, _)| *address != self.address) {
+            return Err(Failure::refused(psync::Error::Shard.to_string()));
+        }
+        Ok(())
+    }
+
+    /// The end of its replication stream. Fails unless it is a master.
+    pub fn position(&mut self) -> Result<Position, Failure> {
+        let info = self.info()?;
+        let refused = |why: &str| Err(Failure::refused(format!("{} {why}", self.address)));
+        if info.field("sentinel_masters").is_some() {
+            return refused("is a Sentinel: name its master, which SENTINEL MASTERS shows");
+        }
+        if info.field("nodesync_version").is_some() {
+            return refused("is a NodeSync node: name the cluster with --node");
+        }
+        let offset = info.field("master_repl_offset").and_then(|offset| offset.parse().ok());
+        let (Some(id), Some(offset)) = (info.field("master_replid"), offset) else {
+            return refused("has no replication stream: copy it with nodesync import --from-redis");
+        };
+        if let Some(master) = master_of(&info) {
+            return refused(&format!("is a replica: use --from-redis {master}"));
+        }
+        if info.field("master_failover_state").is_some_and(|state| state != "no-failover") {
+            return refused("is in a FAILOVER: wait for its end");
+        }
+        Ok(Position { id: id.to_owned(), offset })
+    }
+
+    /// True if this replication id is its own, or that of the master from which it took over.
+    pub fn continues(&mut self, id: &str) -> Result<bool, Failure> {
+        let info = self.info()?;
+        Ok([info.field("master_replid"), info.field("master_replid2")].contains(&Some(id)))
+    }
+
+    /// The address under which it knows its master. Fails unless it is a replica with this
+    /// replication id.
+    pub fn master_with(&mut self, id: &str) -> Result<String, Failure> {
+        let info = self.info()?;
+        master_of(&info).filter(|_| info.field("master_replid") == Some(id)).ok_or_else(|| {
+            let address = &self.address;
+            Failure::refused(format!("the source lists {address}, which is not in sync with it"))
+        })
+    }
+
+    /// The addresses of the replicas that could be promoted.
+    pub fn replicas(&mut self) -> Result<Vec<String>, Failure> {
+        let address = |line: &str| {
+            let value = |name: &str| line.split(',').find_map(|part| part.strip_prefix(name));
+            Some(join_host_port(value("ip=")?, value("port=").filter(|port| *port != "0")?))
+        };
+        let info = self.info()?;
+        Ok(info.numbered("slave").filter_map(|(_, line)| address(line)).collect())
+    }
+
+    /// The masters that its Sentinels name during [`HELLO_WAIT`]; none if it has no Sentinels.
+    pub fn masters_of_sentinels(&mut self) -> Result<Vec<String>, Failure> {
+        let mut masters = Vec::new();
+        let subscribers = self.call(&["PUBSUB", "NUMSUB", HELLO_CHANNEL])?;
+        if number(items(&subscribers).get(1)) == Some(0) {
+            return Ok(masters);
+        }
+        let mut listener = Server::connect(&self.address, &self.login)?;
+        listener.call(&["SUBSCRIBE", HELLO_CHANNEL])?;
+        let (started, lost) = (Instant::now(), Failure::connection(&self.address));
+        while masters.is_empty() || started.elapsed() < HELLO_WAIT {
+            if listener.connection.wait(HELLO_WAIT / 10).map_err(lost)? {
+                masters.extend(master_in_hello(&listener.connection.receive().map_err(lost)?));
+            }
+            if started.elapsed() > self.login.timeout {
+                return Err(Failure::refused("the Sentinels of the source name no master"));
+            }
+        }
+        Ok(masters)
+    }
+}
+
+/// The address of a replica's master; `None` in the INFO of a master.
+fn master_of(info: &Info) -> Option<String> {
+    Some(join_host_port(info.field("master_host")?, info.field("master_port")?))
+}
+
+/// A hello is `ip,port,id,epoch` of the Sentinel, and then `name,ip,port,epoch` of its master.
+fn master_in_hello(message: &Reply) -> Option<String> {
+    let hello = str::from_utf8(strings(items(message)).nth(2)?).ok()?;
+    let mut fields = hello.split(',').skip(5);
+    Some(join_host_port(fields.next()?, fields.next()?))
+}
