@@ -121,6 +121,21 @@ pub struct NodeArgs {
     #[arg(value_name = "yes|no", help_heading = heading::SENTINEL)]
     pub sentinel_open_discovery: Switch,
 
+    /// Second port, on which this node is only a Sentinel; usually 26379
+    #[arg(long, env = "NODESYNC_SENTINEL_PORT", value_name = "PORT")]
+    #[arg(help_heading = heading::SENTINEL)]
+    pub sentinel_port: Option<u16>,
+
+    /// Port at which they reach it through a proxy or NAT [default: the same]
+    #[arg(long, env = "NODESYNC_SENTINEL_ADVERTISE_PORT", value_name = "PORT")]
+    #[arg(help_heading = heading::SENTINEL)]
+    pub sentinel_advertise_port: Option<u16>,
+
+    /// Answer SENTINEL on the main port
+    #[arg(long, env = "NODESYNC_SENTINEL_ON_MAIN_PORT", default_value = "yes")]
+    #[arg(value_name = "yes|no", help_heading = heading::SENTINEL)]
+    pub sentinel_on_main_port: Switch,
+
     /// Password of clients and peers (other users of the machine can see it: prefer the file)
     #[arg(long, env = "NODESYNC_REQUIREPASS", hide_env_values = true)]
     #[arg(value_name = "PASSWORD", help_heading = heading::SECURITY)]
@@ -336,6 +351,12 @@ pub struct Config {
     pub master_name: String,
     /// True if these clients need no password for that.
     pub has_open_discovery: bool,
+    /// A second port, on which the node is only a Sentinel.
+    pub sentinel_port: Option<u16>,
+    /// The port that clients are told, if it differs from `sentinel_port`.
+    pub sentinel_advertise_port: Option<u16>,
+    /// True if the node is a Sentinel on `port`.
+    pub is_sentinel_on_main_port: bool,
     /// The data directory.
     pub dir: PathBuf,
     /// The backups that the node writes on a schedule.
@@ -410,6 +431,7 @@ impl Config {
     /// A sentence for the operator.
     pub fn new(args: NodeArgs) -> Result<Config, String> {
         check_numbers(&args)?;
+        check_sentinel_port(&args)?;
         let Place { port, mut peers } = args.place;
         let id = NodeId(args.id.unwrap_or(port.into()));
         peers.sort_by_key(|peer| peer.id);
@@ -440,6 +462,9 @@ impl Config {
             ignores_readonly: args.ignore_readonly == Switch::Yes,
             master_name: args.sentinel_master_name,
             has_open_discovery: args.sentinel_open_discovery == Switch::Yes,
+            sentinel_port: args.sentinel_port,
+            sentinel_advertise_port: args.sentinel_advertise_port,
+            is_sentinel_on_main_port: args.sentinel_on_main_port == Switch::Yes,
             dir: args.dir.unwrap_or_else(default_dir),
             password,
             backups: BackupPlan::new(args.backup_every, args.backup_keep, args.backup_dir),
@@ -492,8 +517,9 @@ impl Config {
         let path = |path: &Option<PathBuf>| {
             path.as_ref().map_or(String::new(), |path| path.display().to_string())
         };
-        // If these are not set, the node itself adds the shares that it has computed.
-        let bound = |max: Option<usize>| max.map(|max| max.to_string()).unwrap_or_default();
+        let switch = |is_on: bool| String::from(if is_on { "yes" } else { "no" });
+        // For memory limits that are not set, the node itself adds the shares that it has computed.
+        let number = |it: Option<usize>| it.map(|it| it.to_string()).unwrap_or_default();
         vec![
             ("advertise", self.advertise.as_ref().map_or(String::new(), ToString::to_string)),
             ("advertise-external", self.endpoints.listed(true)),
@@ -505,7 +531,7 @@ impl Config {
             ("backup-keep", backups.map_or(0, |plan| plan.keep).to_string()),
             ("bind", self.bind.to_string()),
             ("cluster", self.cluster.clone()),
-            ("cluster-enabled", if self.cluster_enabled { "yes" } else { "no" }.into()),
+            ("cluster-enabled", switch(self.cluster_enabled)),
             ("consistency", self.consistency.as_str().into()),
             ("databases", self.databases.to_string()),
             ("dir", self.dir.display().to_string()),
@@ -516,21 +542,21 @@ impl Config {
             ("heartbeat-interval", millis(self.heartbeat_interval)),
             ("http", self.http.to_string()),
             ("id", self.id.to_string()),
-            ("ignore-readonly", if self.ignores_readonly { "yes" } else { "no" }.into()),
+            ("ignore-readonly", switch(self.ignores_readonly)),
             ("io", self.io.as_str().into()),
             ("io-loops", self.io_loops.to_string()),
-            ("lab", if self.is_lab { "yes" } else { "no" }.into()),
+            ("lab", switch(self.is_lab)),
             ("masteruser", self.source_login.user.clone().unwrap_or_default()),
             ("max-backlog", self.backlog_bytes_max.to_string()),
-            ("max-client-memory", bound(self.client_memory_max)),
+            ("max-client-memory", number(self.client_memory_max)),
             ("max-clock-offset", millis(self.clock_offset_max)),
             ("max-key-size", self.key_bytes_max.to_string()),
             ("max-pending", self.pending_bytes_max.to_string()),
             ("max-value-size", self.value_bytes_max.to_string()),
             ("max-version-lead", self.version_lead_max.as_secs().to_string()),
             ("maxclients", self.maxclients.to_string()),
-            ("maxmemory", bound(self.memory_max)),
-            ("maxmemory-clients", bound(self.client_memory_max)),
+            ("maxmemory", number(self.memory_max)),
+            ("maxmemory-clients", number(self.client_memory_max)),
             // CONFIG GET puts in the policy of its client's database.
             ("maxmemory-policy", "noeviction".into()),
             ("port", self.port.to_string()),
@@ -538,16 +564,19 @@ impl Config {
             ("request-timeout", millis(self.request_timeout)),
             ("save", String::new()),
             ("segment-size", self.segment_bytes.to_string()),
+            ("sentinel-advertise-port", number(self.sentinel_advertise_port.map(usize::from))),
             ("sentinel-master-name", self.master_name.clone()),
-            ("sentinel-open-discovery", if self.has_open_discovery { "yes" } else { "no" }.into()),
+            ("sentinel-on-main-port", switch(self.is_sentinel_on_main_port)),
+            ("sentinel-open-discovery", switch(self.has_open_discovery)),
+            ("sentinel-port", number(self.sentinel_port.map(usize::from))),
             ("snapshot-log", self.snapshot_log_bytes.to_string()),
             ("tls-auth-clients", self.tls.asks.to_string()),
             ("tls-ca-cert-file", path(&self.tls.files.authorities)),
             ("tls-cert-file", path(&self.tls.files.certificate)),
             ("tls-key-file", path(&self.tls.files.key)),
-            ("tls-only", if self.tls.only { "yes" } else { "no" }.into()),
+            ("tls-only", switch(self.tls.only)),
             ("tls-peers", self.tls.peers.to_string()),
-            ("tls-replication", if self.tls.replication { "yes" } else { "no" }.into()),
+            ("tls-replication", switch(self.tls.replication)),
             ("tombstone-horizon", self.tombstone_horizon.as_secs().to_string()),
         ]
     }
@@ -568,6 +597,21 @@ fn check_only_loopback(bind: IpAddr, http: Http) -> Result<(), String> {
              --protected-mode no if only trusted hosts reach the network"
         )),
         None => Ok(()),
+    }
+}
+
+fn check_sentinel_port(args: &NodeArgs) -> Result<(), &'static str> {
+    let is_http = |port| matches!(args.http, Http::At(address) if address.port() == port);
+    match (args.sentinel_port, args.sentinel_advertise_port) {
+        (Some(0), _) | (_, Some(0)) => {
+            Err("--sentinel-port and --sentinel-advertise-port must not be 0")
+        }
+        (None, Some(_)) => Err("--sentinel-advertise-port needs --sentinel-port"),
+        // The number of its port alone decides how a connection is served.
+        (Some(port), _) if port == args.place.port || is_http(port) => {
+            Err("--sentinel-port must differ from the main port and from that of --http")
+        }
+        _ => Ok(()),
     }
 }
 
@@ -667,6 +711,10 @@ mod tests {
             ("5000 --http 0.0.0.0:9100", "without a password"),
             ("5000 --feature-level 99", "knows levels 1 to"),
             ("5000 --sentinel-master-name=", "without blanks"),
+            ("5000 --sentinel-port 0", "must not be 0"),
+            ("5000 --sentinel-port 5000", "must differ"),
+            ("5000 --sentinel-port 9100 --http 127.0.0.2:9100", "must differ"),
+            ("5000 --sentinel-advertise-port 26379", "needs --sentinel-port"),
             ("5000 --consistency weak", "weak"),
             ("5000 --maxmemory-policy lru", "allkeys-lru"),
             ("5000 --maxmemory-policy 16:allkeys-lru", "no database 16"),

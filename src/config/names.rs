@@ -32,7 +32,11 @@ const FOREIGN: [(&[&str], &str); 22] = [
         &["cluster-config-file"],
         "leave it out: every node is a member of a cluster, and elects a leader with the others",
     ),
-    (&["sentinel"], "every node is a sentinel: write `--sentinel-master-name NAME`"),
+    (
+        &["sentinel"],
+        "every node is a sentinel: write `--sentinel-master-name NAME`, and `--sentinel-port \
+         26379` for a port of its own",
+    ),
     (&["cluster-node-timeout", "repl-timeout"], "write `--election-timeout MILLISECONDS`"),
     (
         &[

@@ -29,6 +29,7 @@
 //! |---|---|---|---|
 //! | `listener` | a connection | gives it to a front end | `frontend/listener.rs` |
 //! | `http` | a connection | the same for `--http ADDRESS` | `frontend/listener.rs` |
+//! | `sentinel` | a connection | the same for `--sentinel-port` | `frontend/listener.rs` |
 //! | `poll-i` | clients, answers | serves many (`--io poll`), subscribers | `frontend/loops.rs` |
 //! | `client-i` | its client, its answer | serves one (`--io threads`) | `frontend/threads.rs` |
 //! | `client-i` | a browser, a scraper | speaks HTTP, or relays a session | `web/mod.rs` |
@@ -132,7 +133,6 @@ use crate::config::{Config, Http};
 use crate::replica::Input;
 #[doc(hidden)] // For front ends outside of this crate, such as the one of a benchmark.
 pub use frontend::external::{ExternalClient, ExternalNext};
-use frontend::listener;
 use lifecycle::{maintenance, recovery, startup};
 use links::contacts::Sign;
 #[doc(hidden)] // For the program of this crate.
@@ -169,9 +169,7 @@ impl Node {
     /// [`Fatal`], and nothing has been written, if the port is taken or the directory belongs to
     /// another node or cluster, is in use, or holds data that cannot be trusted.
     pub fn start(config: Config, stop: Arc<Stop>) -> Result<Node, Fatal> {
-        let address = SocketAddr::new(config.bind, config.port);
-        let listener = listener::bind(address)
-            .map_err(|error| Fatal::Io(format!("cannot listen on {address}: {error}")))?;
+        let listener = startup::listen_on(SocketAddr::new(config.bind, config.port))?;
         Node::start_on(listener, config, stop)
     }
 
@@ -300,7 +298,9 @@ fn wake_listeners(shared: &Shared) {
         Http::At(address) => Some(address),
         Http::On | Http::Off => None,
     };
-    for mut address in [SocketAddr::new(shared.config.bind, shared.port)].into_iter().chain(own) {
+    let at = |port| SocketAddr::new(shared.config.bind, port);
+    let addresses = [Some(at(shared.port)), shared.config.sentinel_port.map(at), own];
+    for mut address in addresses.into_iter().flatten() {
         match address.ip() {
             IpAddr::V4(ip) if ip.is_unspecified() => address.set_ip(Ipv4Addr::LOCALHOST.into()),
             IpAddr::V6(ip) if ip.is_unspecified() => address.set_ip(Ipv6Addr::LOCALHOST.into()),

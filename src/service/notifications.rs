@@ -17,7 +17,7 @@ pub fn keyspace_topics(listening: &Listening) -> Option<Listening> {
         TopicKind::Shard | TopicKind::Commands => false,
     };
     // A slot-aware client subscribes at each group itself.
-    if listening.begins && (listening.is_unauthenticated || listening.is_slot_aware) {
+    if listening.begins && (listening.is_sentinel_only || listening.is_slot_aware) {
         return None;
     }
     let topics: Vec<_> = listening.topics.iter().filter(may_match).cloned().collect();

@@ -112,6 +112,38 @@ impl MasterWatch {
     }
 }
 
+/// The ports on which a member is a Sentinel. By default that is its main port alone.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SentinelPorts {
+    /// Its `--sentinel-port`, as clients reach it.
+    pub second: Option<u16>,
+    /// True with `--sentinel-on-main-port no`.
+    pub is_main_off: bool,
+}
+
+impl SentinelPorts {
+    /// The port that SENTINEL SENTINELS names for this member, whose main port is `main`.
+    pub fn for_client(self, main: u16, is_at_sentinel_port: bool) -> Option<u16> {
+        // A client of `--sentinel-port` never gets a main port: StackExchange.Redis stops using
+        // Sentinel once one of its sentinels has another mode.
+        if is_at_sentinel_port || self.is_main_off { self.second } else { Some(main) }
+    }
+
+    /// The text that the member sends to its peers.
+    pub fn note(self) -> String {
+        let main = if self.is_main_off { "off" } else { "on" };
+        format!("ports {main} {}", self.second.unwrap_or(0))
+    }
+
+    /// Reads a [note](Self::note). A later release may add words.
+    pub fn from_note(note: &str) -> Option<SentinelPorts> {
+        let mut words = note.strip_prefix("ports ")?.split(' ');
+        let is_main_off = words.next()? == "off";
+        let second: u16 = words.next()?.parse().ok()?;
+        Some(SentinelPorts { second: (second != 0).then_some(second), is_main_off })
+    }
+}
+
 /// The hosts that have asked a node of this group for its master or replicas.
 #[derive(Debug, Default)]
 pub struct SentinelHosts {

@@ -54,7 +54,7 @@ pub enum SentinelChannel {
     Down,
     /// This node has found the same master again.
     Back,
-    /// Only between nodes: the address of a host that uses Sentinel.
+    /// Only between nodes: the address of a host that uses Sentinel, or the sender's ports.
     Host,
 }
 

@@ -23,6 +23,8 @@ struct Place {
     ports: Vec<Port>,
     /// Further flags of the script.
     flags: &'static [&'static str],
+    /// The value of its `--sentinel-port`.
+    sentinel_port: Option<u16>,
 }
 
 /// A process that ends with its value.
@@ -55,7 +57,7 @@ impl Running {
 impl Place {
     fn new() -> Place {
         let (scratch, ports) = (tempfile::tempdir().unwrap(), Port::take_row(3));
-        let place = Place { scratch, ports, flags: &[] };
+        let place = Place { scratch, ports, flags: &[], sentinel_port: None };
         fs::create_dir_all(place.path("target/quick")).unwrap();
         symlink(binary(), place.path("target/quick/nodesync")).unwrap();
         fs::create_dir(place.path("bin")).unwrap();
@@ -81,6 +83,9 @@ impl Place {
         command.args(["-c", "trap '' INT; exec \"$@\"", "sh"]);
         command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/run_cluster.sh"));
         command.args(["--port", &self.ports[0].number.to_string()]).args(self.flags);
+        if let Some(port) = self.sentinel_port {
+            command.args(["--sentinel-port", &port.to_string()]);
+        }
         command.current_dir(self.scratch.path()).stdin(Stdio::null());
         command.env("PATH", format!("{}:{path}", self.path("bin").display()));
         command.env("CARGO_TARGET_DIR", self.path("target"));
@@ -140,6 +145,26 @@ fn every_node_of_the_directory_stops_with_the_script() {
         let ended = node.0.try_wait().unwrap().expect("the script waits for this node, too");
         assert!(ended.success(), "round {round}: {ended}");
         assert!(!said.contains("Killed") && !said.contains("run_cluster.sh: line"), "{said}");
+    }
+}
+
+#[test]
+fn each_node_gets_a_sentinel_port_and_has_it_again_after_a_restart() {
+    let _shared = shared();
+    let (mut place, sentinels) = (Place::new(), Port::take_row(3));
+    place.sentinel_port = Some(place.ports[1].number);
+    assert_eq!(wait(&mut place.script().0).code(), Some(2), "{}", place.said());
+    place.sentinel_port = Some(sentinels[0].number);
+    let _script = place.ready();
+    for verb in ["kill", "start"] {
+        let (dir, port) = (place.path("nodesync-data"), place.ports[0].number);
+        let (code, _, said) = run(&format!("cluster --dir {} {verb} {port}", dir.display()));
+        assert_eq!(code, Some(0), "{said}");
+    }
+    for (main, sentinel) in place.ports.iter().zip(&sentinels) {
+        let mut client = Resp::connect(sentinel.number).unwrap();
+        assert_eq!(client.info("redis_mode"), "sentinel");
+        assert_eq!(client.info("node_id"), main.number.to_string());
     }
 }
 

@@ -16,7 +16,7 @@ use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use crate::common::cluster::{Cluster, run_to_end};
 use crate::common::groups::{Groups, UPPER, key_in};
 use crate::common::tool::run;
-use crate::common::{SOON, eventually, shared, skip};
+use crate::common::{Port, SOON, eventually, shared, skip};
 use crate::page_socket::open_over;
 
 /// An authority, with its certificate in a file.
@@ -126,6 +126,29 @@ fn clients_and_peers_use_tls_beside_clear_text_with_both_front_ends() {
             page.starts_with("HTTP/1.1 200 OK\r\n") && page.ends_with("\r\n\r\nok\n"),
             "{page}"
         );
+    }
+}
+
+#[test]
+fn the_sentinel_port_has_the_tls_of_the_main_port_with_both_front_ends() {
+    let _shared = shared();
+    let scratch = tempfile::tempdir().unwrap();
+    let files = Authority::new(scratch.path(), "ca").issue(scratch.path(), "node");
+    for io in ["poll", "threads"] {
+        let port = Port::take();
+        let flag = format!("--sentinel-port={}", port.number);
+        let mut cluster = cluster(1, &files, &["--io", io, "--tls-only=yes", &flag]);
+        cluster.start_all();
+        let ask = |options: &Options, words: &[&str]| {
+            let connection = Connection::connect(&address(port.number), options);
+            format!("{:?}", connection.map(|mut it| it.call(words)))
+        };
+        eventually("the port answers", SOON, || {
+            ask(&options(&files), &["GET", "k"]).contains("unknown command").then_some(())
+        });
+        assert!(ask(&options(&files), &["SENTINEL", "CKQUORUM", "mymaster"]).contains("1 usable"));
+        let refusal = ask(&Options::default(), &["PING"]);
+        assert!(refusal.contains("TLS"), "{refusal}");
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,6 +13,7 @@ use crate::node::clients::mailbox::NewConnection;
 use crate::node::clients::registry::ConnectedClient;
 use crate::node::clients::strangers::Place;
 use crate::node::peers::receiver;
+use crate::node::state::admission::is_at_sentinel_port;
 use crate::node::state::shared::{PanicWatch, Shared};
 use crate::node::web::{self, Timed};
 use crate::service::SessionDriver;
@@ -204,7 +206,7 @@ pub fn shake_hands<L>(
 ///
 /// # Errors
 /// The errors of the socket, such as `WouldBlock` before the first byte has come.
-pub fn caller<'a, S: Peek>(
+pub fn caller<'a, S: Peek + AsFd>(
     shared: &Shared,
     socket: &'a S,
     tls: &'a mut Option<Tls>,
@@ -219,6 +221,8 @@ where
     let len = look::<S>(shared, socket, tls, &mut first)?;
     let caller = match first[0] {
         _ if len == 0 => return Ok(None),
+        // A firewall may open this port to hosts that must reach neither peers nor the page.
+        _ if is_at_sentinel_port(shared, socket.as_fd()) => Caller::Client,
         handshake::MAGIC_BYTE => Caller::Peer,
         _ if shared.config.http == Http::On && is_http(&first[..len]) => Caller::Web,
         _ => Caller::Client,

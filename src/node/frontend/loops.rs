@@ -23,6 +23,7 @@
 use std::io::{self, ErrorKind};
 use std::mem;
 use std::net::{IpAddr, Shutdown};
+use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -428,9 +429,9 @@ impl ServingLoop<'_> {
             }
             return;
         }
-        match admit(self.shared, &mut Wire::new(&conn.stream, &mut conn.tls), conn.address) {
+        let mut wire = Wire::new(&conn.stream, &mut conn.tls);
+        match admit(self.shared, conn.stream.as_fd(), &mut wire, conn.address) {
             Some((client, driver)) => {
-                client.note_socket(&conn.stream);
                 client.set_place(self.mailbox, key);
                 match &conn.stranger {
                     Some(stranger) if !driver.is_authenticated() => stranger.set_is_client(true),

@@ -10,6 +10,7 @@
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread;
@@ -59,7 +60,7 @@ pub fn serve(shared: &Shared, stream: TcpStream, mut tls: Option<Tls>, address: 
         }
     }
     let mut wire = Wire::new(&*socket, &mut tls);
-    let Some((client, driver)) = admit(shared, &mut wire, address) else {
+    let Some((client, driver)) = admit(shared, stream.as_fd(), &mut wire, address) else {
         wire.end();
         let _ = close_gently(&socket);
         return;
@@ -71,7 +72,6 @@ pub fn serve(shared: &Shared, stream: TcpStream, mut tls: Option<Tls>, address: 
         }
         _ => stranger = None,
     }
-    client.note_socket(&*socket);
     client.set_thread(Arc::downgrade(&socket));
     let charge = Charge::new(&shared.clients.memory, &client);
     let (client, waiter) = (&client, Arc::default());

@@ -70,6 +70,8 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
     let started = Instant::now();
     let Means { certificates, port, room, maxclients_asked, memory } =
         means(&mut config, &listener)?;
+    let sentinel_address = config.sentinel_port.map(|port| SocketAddr::new(config.bind, port));
+    let sentinel_listener = sentinel_address.map(listen_on).transpose()?;
     // Clients that connect from now on wait in the listener's backlog until the recovery is done.
     let mut recovery = Recovery::open(&config)?;
     let ((queues, queue_ends), (loops, idle_loops)) = (queues(), loops(&config)?);
@@ -131,6 +133,7 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
     crash_loop::prepare(&shared);
     let owned = Owned {
         listener,
+        sentinel_listener,
         idle_loops,
         groups_poll,
         heartbeat_stop,
@@ -212,6 +215,7 @@ struct QueueEnds {
 /// Values that will each belong to one thread, until that thread is spawned.
 struct Owned {
     listener: TcpListener,
+    sentinel_listener: Option<TcpListener>,
     idle_loops: Vec<PollLoop>,
     groups_poll: Poll,
     heartbeat_stop: Receiver<()>,
@@ -270,6 +274,9 @@ fn spawn_all(
         shared.core.step_with_clock([Input::Alarm(Alarm::Heartbeat)]);
     }
     threads.spawn("listener", move |shared| listener::run(shared, &listener, hand_over))?;
+    if let Some(sentinel) = owned.sentinel_listener {
+        threads.spawn("sentinel", move |shared| listener::run(shared, &sentinel, hand_over))?;
+    }
     if let Some(web) = web {
         threads.spawn("http", move |shared| listener::run(shared, &web, hand_to_web))?;
     }
@@ -313,9 +320,16 @@ fn spawn_all(
 /// The socket of `--http`, if it has an address of its own.
 fn web_listener(config: &Config) -> Result<Option<TcpListener>, Fatal> {
     let Http::At(address) = config.http else { return Ok(None) };
-    let listener = listener::bind(address)
-        .map_err(|error| Fatal::Io(format!("cannot listen on {address}: {error}")))?;
-    Ok(Some(listener))
+    listen_on(address).map(Some)
+}
+
+/// Binds and listens.
+///
+/// # Errors
+/// The address is in use, or belongs to another machine.
+pub fn listen_on(address: SocketAddr) -> Result<TcpListener, Fatal> {
+    listener::bind(address)
+        .map_err(|error| Fatal::Io(format!("cannot listen on {address}: {error}")))
 }
 
 /// Spawns threads and collects their handles. A thread that panics stops the node.
@@ -448,6 +462,7 @@ fn server_info(config: &Config, port: u16, memory: &MemoryLimits, writer: &Write
         sentinel: SentinelSettings {
             master_name: config.master_name.clone(),
             has_open_discovery: config.has_open_discovery,
+            is_on_main_port: config.is_sentinel_on_main_port,
         },
     }
 }
@@ -470,6 +485,10 @@ fn announce(shared: &Shared, last: Index, maxclients_asked: usize) {
         config.dir.display(),
         shared.recovery.as_millis()
     );
+    if let Some(port) = config.sentinel_port {
+        let address = SocketAddr::new(config.bind, port);
+        log::info!(target: "NodeSync", routine = true; "Sentinel listening on {address}");
+    }
     if let Some(differing) = differing_peers(shared) {
         log::warn!(target: "NodeSync", "{differing}");
     }

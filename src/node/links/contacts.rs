@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 
 use crate::clock::Now;
 use crate::config::PeerAddress;
+use crate::service::SentinelPorts;
 use crate::types::NodeId;
 
 /// News for the detector.
@@ -33,11 +34,17 @@ struct Contact {
     suspected: bool,
 }
 
+/// Where clients reach a peer, by its latest stream.
+struct Advertised {
+    address: Option<PeerAddress>,
+    sentinel_ports: SentinelPorts,
+}
+
 /// The time at which each peer was last heard, written by readers and read by the detector.
 pub struct Contacts {
     table: Mutex<HashMap<NodeId, Contact>>,
     /// Apart from the table: a peer's handshake may come before the roster has entered it there.
-    advertised: Mutex<HashMap<NodeId, Option<PeerAddress>>>,
+    advertised: Mutex<HashMap<NodeId, Advertised>>,
     signs: Sender<Sign>,
 }
 
@@ -99,12 +106,26 @@ impl Contacts {
 
     /// Records the address that the peer advertises, if any.
     pub fn advertises(&self, peer: NodeId, address: Option<PeerAddress>) {
-        self.advertised.lock().insert(peer, address);
+        // The peer may have restarted without its flags, and then sends no note.
+        let sentinel_ports = SentinelPorts::default();
+        self.advertised.lock().insert(peer, Advertised { address, sentinel_ports });
     }
 
     /// The address that the peer advertises.
     pub fn advertised(&self, peer: NodeId) -> Option<PeerAddress> {
-        self.advertised.lock().get(&peer)?.clone()
+        self.advertised.lock().get(&peer)?.address.clone()
+    }
+
+    /// Records the ports on which the peer is a Sentinel.
+    pub fn set_sentinel_ports(&self, peer: NodeId, ports: SentinelPorts) {
+        if let Some(advertised) = self.advertised.lock().get_mut(&peer) {
+            advertised.sentinel_ports = ports;
+        }
+    }
+
+    /// The ports on which the peer is a Sentinel.
+    pub fn sentinel_ports(&self, peer: NodeId) -> SentinelPorts {
+        self.advertised.lock().get(&peer).map(|it| it.sentinel_ports).unwrap_or_default()
     }
 
     /// Sends a sign to the detector.

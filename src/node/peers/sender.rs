@@ -17,6 +17,7 @@ use crate::config::PeerAddress;
 use crate::node::links::link::{LinkNote, PeerLink};
 use crate::node::links::output::LinkOutput;
 use crate::node::process::files::OutgoingSnapshot;
+use crate::node::state::pubsub::sentinel_ports_note;
 use crate::node::state::shared::Shared;
 use crate::replica::Input;
 use crate::tls::{Tls, Wire};
@@ -189,6 +190,9 @@ impl ServingLink<'_> {
         let core = &self.shared.core;
         let _registered = self.shared.stop.register(stream);
         self.link.connected(stream, tls);
+        if let Some(note) = sentinel_ports_note(self.shared) {
+            self.link.relay(&note);
+        }
         core.step([Input::LinkUp(self.peer)]);
         loop {
             let pull = |bytes_max| core.pull(self.peer, bytes_max);

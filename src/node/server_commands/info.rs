@@ -144,7 +144,7 @@ const ON_REQUEST: [&str; 3] = ["Commandstats", "Latencystats", "Stages"];
 /// INFO (Redis): the requested sections, or the default ones, for a client of this database.
 pub fn info(shared: &Shared, wanted: &[String], database: Database) -> String {
     let sections: [(&str, Section); 17] = [
-        ("Server", server),
+        ("Server", |shared, status, out| server(shared, status, "standalone", shared.port, out)),
         ("Clients", clients),
         ("Memory", memory),
         ("Persistence", persistence),
@@ -166,18 +166,10 @@ pub fn info(shared: &Shared, wanted: &[String], database: Database) -> String {
         ("Groups", groups::section),
         ("Keyspace", keyspace),
     ];
-    let is_named = |names: &[&str]| wanted.iter().any(|own| names.contains(&&**own));
-    let all = is_named(&["all", "everything"]);
-    let default = wanted.is_empty() || is_named(&["default"]);
     let status = shared.core.status();
     let mut out = String::new();
     for (name, section) in sections {
-        let is_default = default && !ON_REQUEST.contains(&name);
-        if all || is_default || is_named(&[&name.to_ascii_lowercase()]) {
-            if !out.is_empty() {
-                out.push_str("\r\n");
-            }
-            out.push_str(&format!("# {name}\r\n"));
+        if begin_section(name, wanted, &mut out) {
             section(shared, &status, &mut out);
             if name == "Memory" {
                 eviction(shared, database, &mut out);
@@ -185,6 +177,35 @@ pub fn info(shared: &Shared, wanted: &[String], database: Database) -> String {
         }
     }
     out
+}
+
+/// INFO of a Redis Sentinel. `master` describes the one master that it watches.
+pub fn sentinel_info(shared: &Shared, status: &Status, wanted: &[String], master: &str) -> String {
+    let mut out = String::new();
+    if begin_section("Server", wanted, &mut out) {
+        server(shared, status, "sentinel", shared.config.sentinel_port.unwrap_or(0), &mut out);
+    }
+    if begin_section("Clients", wanted, &mut out) {
+        clients(shared, status, &mut out);
+    }
+    if begin_section("Sentinel", wanted, &mut out) {
+        line(&mut out, "sentinel_masters", 1);
+        line(&mut out, "sentinel_tilt", 0);
+        line(&mut out, "master0", master);
+    }
+    out
+}
+
+/// Appends the heading of a section. False, and appends nothing, if the section is not wanted.
+fn begin_section(name: &str, wanted: &[String], out: &mut String) -> bool {
+    let is_named = |names: &[&str]| wanted.iter().any(|own| names.contains(&&**own));
+    let is_default = (wanted.is_empty() || is_named(&["default"])) && !ON_REQUEST.contains(&name);
+    let is_wanted = is_default || is_named(&["all", "everything", &name.to_ascii_lowercase()]);
+    if is_wanted {
+        let gap = if out.is_empty() { "" } else { "\r\n" };
+        out.push_str(&format!("{gap}# {name}\r\n"));
+    }
+    is_wanted
 }
 
 /// One `name:value` line.
@@ -196,11 +217,11 @@ fn yes_or_no(is: bool) -> &'static str {
     if is { "yes" } else { "no" }
 }
 
-fn server(shared: &Shared, status: &Status, out: &mut String) {
+fn server(shared: &Shared, status: &Status, mode: &str, port: u16, out: &mut String) {
     line(out, "redis_version", REDIS_VERSION);
     line(out, "redis_git_sha1", "00000000");
     line(out, "redis_git_dirty", 0);
-    line(out, "redis_mode", "standalone");
+    line(out, "redis_mode", mode);
     line(out, "nodesync_version", VERSION);
     line(out, "nodesync_commit", COMMIT);
     line(out, "os", std::env::consts::OS);
@@ -220,7 +241,7 @@ fn server(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "feature_level_pending", yes_or_no(status.awaits_level));
     line(out, "users_known", yes_or_no(shared.store.users().are_known()));
     line(out, "tls_certificate_expiry_time", shared.certificate_expiry().unwrap_or(-1));
-    line(out, "tcp_port", shared.port);
+    line(out, "tcp_port", port);
     line(out, "uptime_in_seconds", shared.started.elapsed().as_secs());
     line(out, "uptime_in_days", shared.started.elapsed().as_secs() / 86_400);
     line(out, "server_time_usec", wall_micros());

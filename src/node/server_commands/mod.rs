@@ -47,6 +47,9 @@ pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &Questio
     match question {
         Question::Role => role(shared),
         Question::Sentinel(question) => sentinel::answer(shared, client, *question),
+        Question::Info { sections, .. } if client.latest().1.is_at_sentinel_port => {
+            sentinel::info(shared, client, sections)
+        }
         Question::KillScript { is_function } => {
             shared.scripts.kill(shared.clock.now(), *is_function)
         }

@@ -2,11 +2,12 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use super::info::sentinel_info;
 use super::info::shard::members;
 use crate::node::clients::registry::ConnectedClient;
 use crate::node::state::pubsub;
 use crate::node::state::shared::Shared;
-use crate::protocol::{Profile, Protocol, Reply, SentinelQuestion, SentinelView};
+use crate::protocol::{Profile, Protocol, Reply, SentinelQuestion, SentinelView, ShardNode};
 use crate::replica::Status;
 use crate::service::MasterChange;
 use crate::types::{Consistency, GroupId, SentinelChannel};
@@ -19,8 +20,31 @@ pub fn answer(shared: &Shared, client: &ConnectedClient, question: SentinelQuest
     if question.chooses_node() {
         pubsub::note_sentinel_host(shared, client.address.ip(), status.term);
     }
-    let mut view = view(shared, &status);
-    view.shows_details = client.latest().1.is_authenticated;
+    client_view(shared, client, &status).answer(question)
+}
+
+/// INFO at `--sentinel-port`.
+pub fn info(shared: &Shared, client: &ConnectedClient, wanted: &[String]) -> Reply {
+    let status = announce_master(shared);
+    let former = shared.pubsub.announced.lock().master.clone();
+    let master = client_view(shared, client, &status).summary(former.as_ref());
+    Reply::Verbatim(sentinel_info(shared, &status, wanted, &master))
+}
+
+/// The group as this client may see it, with the addresses that it can use.
+fn client_view<'a>(
+    shared: &'a Shared,
+    client: &ConnectedClient,
+    status: &Status,
+) -> SentinelView<'a> {
+    let (mut view, (_, profile)) = (view(shared, status), client.latest());
+    view.shows_details = profile.is_authenticated;
+    for node in view.nodes.iter().filter(|node| node.id != shared.id) {
+        let ports = shared.contacts.sentinel_ports(node.id);
+        if let Some(port) = ports.for_client(node.port, profile.is_at_sentinel_port) {
+            view.sentinels.push(ShardNode { port, ..node.clone() });
+        }
+    }
     // A single node without `--advertise` knows only its `--bind`, which may be 0.0.0.0.
     let is_unspecified = |host: &str| host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
     if let Some(own) = view.nodes.iter_mut().find(|node| node.id == shared.id)
@@ -29,7 +53,7 @@ pub fn answer(shared: &Shared, client: &ConnectedClient, question: SentinelQuest
     {
         own.host = local.ip().to_canonical().to_string();
     }
-    view.answer(question)
+    view
 }
 
 fn view<'a>(shared: &'a Shared, status: &Status) -> SentinelView<'a> {
@@ -41,6 +65,7 @@ fn view<'a>(shared: &'a Shared, status: &Status) -> SentinelView<'a> {
         master: status.live_leader,
         term: status.term,
         nodes: members(shared, status),
+        sentinels: Vec::new(),
         quorum: status.holders_min + 1,
         has_quorum: status.quorum,
         down_after: shared.config.election_timeout,

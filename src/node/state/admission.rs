@@ -2,8 +2,11 @@
 
 use std::io::Write;
 use std::net::SocketAddr;
+use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+
+use socket2::SockRef;
 
 use super::shared::Shared;
 use crate::node::clients::descriptors::RESERVED;
@@ -23,9 +26,19 @@ pub fn is_crowded(shared: &Shared) -> bool {
     shared.clients.connections() > shared.places()
 }
 
-/// Registers a client and returns its driver. If there are too many clients, tells it so.
+/// True if a connection has come to `--sentinel-port`.
+pub fn is_at_sentinel_port(shared: &Shared, socket: BorrowedFd<'_>) -> bool {
+    let Some(port) = shared.config.sentinel_port else { return false };
+    let local = SockRef::from(&socket).local_addr().ok().and_then(|local| local.as_socket());
+    // In doubt, serve no data.
+    local.is_none_or(|local| local.port() == port)
+}
+
+/// Registers the client of `socket` and returns its driver. If there are too many clients, tells it
+/// so by `stream`.
 pub fn admit(
     shared: &Shared,
+    socket: BorrowedFd<'_>,
     stream: &mut impl Write,
     address: SocketAddr,
 ) -> Option<(Arc<ConnectedClient>, SessionDriver)> {
@@ -48,13 +61,21 @@ pub fn admit(
         let _ = stream.write(TOO_MANY_CLIENTS);
     }
     client.map(|client| {
-        let driver = new_driver(shared, &client);
+        client.note_socket(&socket);
+        let driver = new_driver(shared, &client, is_at_sentinel_port(shared, socket));
         (client, driver)
     })
 }
 
 /// A driver with a new session, for a registered client.
-pub fn new_driver(shared: &Shared, client: &ConnectedClient) -> SessionDriver {
-    let session = Session::new(client.id, Arc::clone(&shared.server_info));
+pub fn new_driver(
+    shared: &Shared,
+    client: &ConnectedClient,
+    is_at_sentinel_port: bool,
+) -> SessionDriver {
+    let mut session = Session::new(client.id, Arc::clone(&shared.server_info));
+    if is_at_sentinel_port {
+        session.serve_only_sentinel();
+    }
     SessionDriver::new(session, shared.config.request_timeout)
 }

@@ -35,7 +35,7 @@ use crate::clock::wall_micros;
 use crate::node::clients::pushes::Said;
 use crate::protocol::{EventClasses, MonitorLine, Push, Question, Reply};
 use crate::service::groups::GroupInput;
-use crate::service::{SubscribersQuery, notify};
+use crate::service::{SentinelPorts, SubscribersQuery, notify};
 use crate::store::Change;
 use crate::types::{NodeId, Publication, Relayed, SentinelChannel, Term};
 
@@ -107,9 +107,24 @@ pub fn note_sentinel_host(shared: &Shared, host: IpAddr, term: Term) {
     }
 }
 
+/// The first publication on each new stream to a peer: the ports on which this node is a Sentinel.
+/// `None` for the default, which the peer assumes after each handshake.
+pub fn sentinel_ports_note(shared: &Shared) -> Option<Arc<Relayed>> {
+    let config = &shared.config;
+    let ports = SentinelPorts {
+        second: config.sentinel_advertise_port.or(config.sentinel_port),
+        is_main_off: !config.is_sentinel_on_main_port,
+    };
+    // Older releases ignore a note on this channel that is no address.
+    let publication = SentinelChannel::Host.message(ports.note());
+    let relayed = Relayed { boot: shared.boot, number: 0, publication };
+    (ports != SentinelPorts::default()).then(|| Arc::new(relayed))
+}
+
 /// Delivers an event of Sentinel to the listeners on this node, authenticated or not.
 pub fn announce(shared: &Shared, event: &Publication) {
-    for table in [&shared.pubsub.subscriptions, &shared.pubsub.unauthenticated] {
+    let main = shared.config.is_sentinel_on_main_port.then_some(&shared.pubsub.subscriptions);
+    for table in [main, Some(&shared.pubsub.sentinel_only)].into_iter().flatten() {
         tell(shared, table, |subscriptions, tell| subscriptions.publish(event, tell));
     }
 }
@@ -117,8 +132,11 @@ pub fn announce(shared: &Shared, event: &Publication) {
 /// Delivers a publication of another node.
 pub fn relayed(shared: &Shared, from: NodeId, relayed: &Relayed) {
     if relayed.publication.sentinel_channel() == Some(SentinelChannel::Host) {
-        if let Ok(host) = String::from_utf8_lossy(&relayed.publication.message).parse() {
+        let note = String::from_utf8_lossy(&relayed.publication.message);
+        if let Ok(host) = note.parse() {
             shared.pubsub.sentinel_hosts.lock().heard(host, shared.clock.now());
+        } else if let Some(ports) = SentinelPorts::from_note(&note) {
+            shared.contacts.set_sentinel_ports(from, ports);
         }
         return;
     }

@@ -28,8 +28,8 @@ pub struct AnnouncedMaster {
 #[derive(Default)]
 pub struct PubSub {
     pub(super) subscriptions: RwLock<ClientSubscriptions>,
-    /// The subscriptions of unauthenticated clients. Only the events of Sentinel reach this table.
-    pub(super) unauthenticated: RwLock<ClientSubscriptions>,
+    /// The subscriptions that get only the events of Sentinel.
+    pub(super) sentinel_only: RwLock<ClientSubscriptions>,
     /// The subscriptions that also get the keyspace notifications of other groups.
     pub(super) of_keyspace: RwLock<ClientSubscriptions>,
     /// True while there are any. Each turn of the thread `groups` reads it.
@@ -60,15 +60,15 @@ impl PubSub {
             return;
         }
         // A client may have subscribed before AUTH, so a subscription ends in both tables.
-        if listening.is_unauthenticated || !listening.begins {
-            self.unauthenticated.write().change(client.id, client, listening);
+        if listening.is_sentinel_only || !listening.begins {
+            self.sentinel_only.write().change(client.id, client, listening);
         }
         if let Some(listening) = keyspace_topics(listening) {
             let mut table = self.of_keyspace.write();
             table.change(client.id, client, &listening);
             self.has_keyspace_listeners.store(table.counts() != [0; 3], Ordering::Relaxed);
         }
-        if !listening.is_unauthenticated {
+        if !listening.is_sentinel_only {
             let mut subscriptions = self.subscriptions.write();
             subscriptions.change(client.id, client, listening);
             self.is_monitored.store(!subscriptions.monitors().is_empty(), Ordering::Relaxed);

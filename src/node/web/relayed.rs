@@ -6,7 +6,7 @@
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
@@ -38,10 +38,9 @@ impl Relayed {
         stream.set_nonblocking(true)?;
         far.set_nonblocking(true)?;
         let _counted = shared.clients.connect();
-        let Some((client, driver)) = admit(shared, &mut far, address) else {
+        let Some((client, driver)) = admit(shared, socket.as_fd(), &mut far, address) else {
             return Ok(Relayed { stream, client: None, began_open: false, _counted });
         };
-        client.note_socket(socket);
         let began_open = driver.is_authenticated();
         // A loop only reads, writes, peeks and shuts down, which every stream socket can do.
         let far = TcpStream::from(OwnedFd::from(far));

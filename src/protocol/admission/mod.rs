@@ -80,6 +80,7 @@ pub fn admit_as<'a>(
         if !command::is_open_for_discovery(conn, spec) {
             return Err(Reply::error("NOAUTH Authentication required.").into());
         }
+        command::check_port(conn, spec, args)?;
     } else if conn.is_limited {
         check_rights(conn, spec, args)?;
     }
@@ -125,6 +126,7 @@ pub fn check_rights<'a>(
     spec: &'static CommandSpec,
     args: Args<'a>,
 ) -> Result<(), Refused<'a>> {
+    command::check_port(conn, spec, args)?;
     if !conn.knows_users && !spec.is_for_health() {
         return Err(users_are_unknown().into());
     }

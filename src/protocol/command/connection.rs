@@ -220,7 +220,7 @@ pub fn hello(args: Args<'_>, conn: &mut ConnState) -> Handled {
     if let Some((user, password)) = credentials {
         authenticate(user, password, conn)?;
     }
-    if !conn.profile.is_authenticated && !conn.server_info.sentinel.has_open_discovery {
+    if !conn.profile.is_authenticated && !conn.has_open_discovery() {
         return Err(Reply::error(
             "NOAUTH HELLO must be called with the client already authenticated, otherwise the \
              HELLO AUTH <user> <pass> option can be used to authenticate the client and select \
@@ -238,16 +238,22 @@ pub fn hello(args: Args<'_>, conn: &mut ConnState) -> Handled {
 fn hello_reply(conn: &ConnState) -> Reply {
     // The id would tell an unauthenticated client how many connections the node has had.
     let id = if conn.profile.is_authenticated { conn.id_number() } else { 0 };
-    Reply::fields([
+    let is_sentinel = conn.profile.is_at_sentinel_port;
+    let mut fields = vec![
         // redis-py enables its cache only for a server with this name and a version from 7.4 on.
         ("server", Reply::text("redis")),
         ("version", Reply::text(conn.server_info.version)),
         ("proto", Reply::Integer(if conn.profile.protocol == Protocol::Resp3 { 3 } else { 2 })),
         ("id", Reply::Integer(id)),
-        ("mode", Reply::text("standalone")),
-        ("role", Reply::text("master")),
-        ("modules", modules::described()),
-    ])
+        ("mode", Reply::text(if is_sentinel { "sentinel" } else { "standalone" })),
+    ];
+    if is_sentinel {
+        fields.push(("modules", Reply::Array(Vec::new())));
+    } else {
+        fields.push(("role", Reply::text("master")));
+        fields.push(("modules", modules::described()));
+    }
+    Reply::fields(fields)
 }
 
 /// A name that CLIENT LIST can print; `subject` begins the error text.
@@ -286,7 +292,11 @@ pub fn nodes(_: Args<'_>, _: &mut ConnState) -> Handled {
 }
 
 /// `ROLE`
-pub fn role(_: Args<'_>, _: &mut ConnState) -> Handled {
+pub fn role(_: Args<'_>, conn: &mut ConnState) -> Handled {
+    if conn.profile.is_at_sentinel_port {
+        let masters = vec![Reply::text(conn.server_info.sentinel.master_name.clone())];
+        return now(Reply::Array(vec![Reply::text("sentinel"), Reply::Array(masters)]));
+    }
     ask(Question::Role)
 }
 

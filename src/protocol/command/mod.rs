@@ -57,7 +57,7 @@ pub use reach::Reach;
 pub(super) use rights::{Denied, check, check_patterns};
 pub(super) use search::variant;
 pub use search_call::{SearchCall, SearchQuery};
-pub(super) use sentinel::is_open_for_discovery;
+pub(super) use sentinel::{check_port, is_open_for_discovery};
 pub(super) use spec::{CommandSpec, Handler, Response, TransactionStep, WITH_WORDS};
 pub use step::{LibraryStep, Queued, ScriptCall, Step};
 pub(super) use table::{TABLE, find};

@@ -74,8 +74,8 @@ fn begin(args: Args<'_>, conn: &mut ConnState, kind: TopicKind, word: &'static s
     };
     // Check all names before any subscription takes effect.
     args.rest(1).try_for_each(|name| check_len(what, name, bytes_max))?;
-    let is_unauthenticated = !conn.profile.is_authenticated;
-    if is_unauthenticated {
+    let is_sentinel_only = !conn.profile.is_authenticated || conn.profile.is_at_sentinel_port;
+    if !conn.profile.is_authenticated {
         check_open_topics(args, conn, kind)?;
     }
     let (mut topics, mut replies) = (Vec::new(), Vec::new());
@@ -87,7 +87,7 @@ fn begin(args: Args<'_>, conn: &mut ConnState, kind: TopicKind, word: &'static s
     }
     conn.note_topics();
     let (begins, ends_tracking, is_slot_aware) = (true, false, conn.profile.is_slot_aware());
-    answer(Listening { begins, topics, ends_tracking, is_unauthenticated, is_slot_aware }, replies)
+    answer(Listening { begins, topics, ends_tracking, is_sentinel_only, is_slot_aware }, replies)
 }
 
 /// Unsubscribes from all that `args` name, or from everything of this kind.

@@ -1,6 +1,7 @@
-//! SENTINEL, and what a client may do before AUTH with `--sentinel-open-discovery yes`.
+//! SENTINEL, the commands of `--sentinel-port`, and those that `--sentinel-open-discovery yes`
+//! allows before AUTH.
 
-use crate::commands::table::{Args, Reply};
+use crate::commands::table::{Args, Reply, unknown_command};
 use crate::protocol::command::connection::{ask, now};
 use crate::protocol::command::question::Question;
 use crate::protocol::command::spec::{CommandSpec, Handled};
@@ -14,6 +15,48 @@ const OPEN_TOPICS_MAX: usize = 16;
 /// The longest channel or pattern of an unauthenticated client, in bytes.
 const OPEN_TOPIC_BYTES_MAX: usize = 64;
 
+/// Refuses the commands that do not exist on `--sentinel-port`, if the client has connected there.
+pub fn check_port(conn: &ConnState, spec: &CommandSpec, args: Args<'_>) -> Result<(), Reply> {
+    const SERVED: [&str; 19] = [
+        "auth",
+        "echo",
+        "hello",
+        "info",
+        "ping",
+        "psubscribe",
+        "punsubscribe",
+        "quit",
+        "reset",
+        "role",
+        "subscribe",
+        "unsubscribe",
+        // Clients set up all their connections alike. MAINT_NOTIFICATIONS is missing, because its
+        // message would send them to a main port.
+        "client|getname",
+        "client|id",
+        "client|no-evict",
+        "client|no-touch",
+        "client|setinfo",
+        "client|setname",
+        "client|tracking",
+    ];
+    let is_served = !conn.profile.is_at_sentinel_port
+        || spec.name.starts_with("sentinel|")
+        || SERVED.contains(&spec.name);
+    if is_served { Ok(()) } else { Err(unknown_command(args)) }
+}
+
+/// With `--sentinel-on-main-port no`, answers there as a Redis that is no Sentinel.
+fn check_enabled(args: Args<'_>, conn: &ConnState) -> Result<(), Reply> {
+    if conn.has_sentinel() { Ok(()) } else { Err(unknown_command(args)) }
+}
+
+/// Asks the node a question without arguments.
+pub fn ask_plain(args: Args<'_>, conn: &ConnState, question: SentinelQuestion) -> Handled {
+    check_enabled(args, conn)?;
+    ask(Question::Sentinel(question))
+}
+
 /// Asks the node, if the request names this group's master.
 pub fn ask_by_name(args: Args<'_>, conn: &ConnState, question: SentinelQuestion) -> Handled {
     check_name(args, conn)?;
@@ -21,12 +64,14 @@ pub fn ask_by_name(args: Args<'_>, conn: &ConnState, question: SentinelQuestion)
 }
 
 fn check_name(args: Args<'_>, conn: &ConnState) -> Result<(), Reply> {
+    check_enabled(args, conn)?;
     let is_known = args.at(2) == conn.server_info.sentinel.master_name.as_bytes();
     if is_known { Ok(()) } else { Err(Reply::error("ERR No such master with that name")) }
 }
 
 /// `SENTINEL GET-MASTER-ADDR-BY-NAME name`
 pub fn master_address(args: Args<'_>, conn: &mut ConnState) -> Handled {
+    check_enabled(args, conn)?;
     if check_name(args, conn).is_err() {
         return now(Reply::NullArray);
     }
@@ -59,13 +104,13 @@ pub fn is_open_for_discovery(conn: &ConnState, spec: &CommandSpec) -> bool {
         "client|setinfo",
         "client|setname",
         "ping",
-        // Such subscriptions get only the events of Sentinel: see `Listening::is_unauthenticated`.
+        // Such subscriptions get only the events of Sentinel: see `Listening::is_sentinel_only`.
         "psubscribe",
         "punsubscribe",
         "subscribe",
         "unsubscribe",
     ];
-    conn.server_info.sentinel.has_open_discovery && OPEN.contains(&spec.name)
+    conn.has_open_discovery() && OPEN.contains(&spec.name)
 }
 
 /// Checks the subscriptions that an unauthenticated client asks for.

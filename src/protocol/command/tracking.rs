@@ -21,6 +21,10 @@ pub fn tracking(args: Args<'_>, conn: &mut ConnState) -> Handled {
     } else {
         return Err(syntax_error());
     };
+    // A Sentinel has no keys, and BCAST would reveal those of the node. But rueidis needs an OK.
+    if conn.profile.is_at_sentinel_port {
+        return now(Reply::OK);
+    }
     ask(Question::Track(wanted))
 }
 

@@ -39,6 +39,8 @@ pub struct Profile {
     pub user: Account,
     /// True if AUTH has succeeded or any password is right.
     pub is_authenticated: bool,
+    /// True if the client has connected to `--sentinel-port`.
+    pub is_at_sentinel_port: bool,
     /// CLIENT SETNAME or HELLO SETNAME; may be empty.
     pub name: String,
     /// CLIENT SETINFO LIB-NAME; may be empty.
@@ -281,6 +283,7 @@ impl ConnState {
     /// Changes to a user and its rights. `is_authenticated`: no further authentication is needed.
     pub fn act_as(&mut self, user: Account, is_authenticated: bool) {
         self.is_limited = !user.rights().is_unlimited() || !self.knows_users;
+        self.is_limited |= self.profile.is_at_sentinel_port;
         let profile = &mut self.profile;
         if (&profile.user, profile.is_authenticated) != (&user, is_authenticated) {
             (profile.user, profile.is_authenticated) = (user, is_authenticated);
@@ -311,6 +314,16 @@ impl ConnState {
         } else if let Some(rights) = users.get(name) {
             self.act_as(Account::new(name, rights), self.profile.is_authenticated);
         }
+    }
+
+    /// True if the node is a Sentinel on the port of this connection.
+    pub fn has_sentinel(&self) -> bool {
+        self.profile.is_at_sentinel_port || self.server_info.sentinel.is_on_main_port
+    }
+
+    /// True if this connection may find the master without authentication.
+    pub fn has_open_discovery(&self) -> bool {
+        self.server_info.sentinel.has_open_discovery && self.has_sentinel()
     }
 
     /// The consistency of `command`, if it comes without WITH.

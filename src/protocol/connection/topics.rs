@@ -25,9 +25,9 @@ pub struct Listening {
     pub topics: Vec<(TopicKind, Value)>,
     /// True if the tracking of keys ends, too.
     pub ends_tracking: bool,
-    /// True if the client subscribes without authentication. It then gets only the events of
-    /// Sentinel, whatever its patterns match.
-    pub is_unauthenticated: bool,
+    /// True if the client subscribes without authentication, or at `--sentinel-port`. It then gets
+    /// only the events of Sentinel, whatever its patterns match.
+    pub is_sentinel_only: bool,
     /// See [`Profile::is_slot_aware`](crate::protocol::Profile::is_slot_aware).
     pub is_slot_aware: bool,
 }

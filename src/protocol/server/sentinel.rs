@@ -16,11 +16,17 @@ pub struct SentinelSettings {
     pub master_name: String,
     /// True if clients may find the master without authentication.
     pub has_open_discovery: bool,
+    /// False if only `--sentinel-port` answers SENTINEL.
+    pub is_on_main_port: bool,
 }
 
 impl Default for SentinelSettings {
     fn default() -> SentinelSettings {
-        SentinelSettings { master_name: "mymaster".into(), has_open_discovery: false }
+        SentinelSettings {
+            master_name: "mymaster".into(),
+            has_open_discovery: false,
+            is_on_main_port: true,
+        }
     }
 }
 
@@ -70,6 +76,8 @@ pub struct SentinelView<'a> {
     pub term: u64,
     /// All members by id.
     pub nodes: Vec<ShardNode>,
+    /// The other members that are sentinels for this client, each with its port for that.
+    pub sentinels: Vec<ShardNode>,
     /// The number of votes that elect a leader.
     pub quorum: usize,
     /// True if so many voters are alive.
@@ -94,8 +102,7 @@ impl SentinelView<'_> {
             (SentinelQuestion::MyId, _) => Reply::text(self.run_id(self.own)),
             (SentinelQuestion::CheckQuorum, _) => self.check_quorum(),
             (SentinelQuestion::Sentinels, _) => {
-                let others = self.nodes.iter().filter(|node| node.id != self.own);
-                Reply::Array(others.map(|node| self.describe_sentinel(node)).collect())
+                Reply::Array(self.sentinels.iter().map(|it| self.describe_sentinel(it)).collect())
             }
             (SentinelQuestion::MasterAddress { prefers_null: true }, None) => Reply::NullArray,
             // Not a master with the flag `s_down`: node-redis would ask this node again for ever.
@@ -113,6 +120,20 @@ impl SentinelView<'_> {
                 Reply::Array(replicas.collect())
             }
         }
+    }
+
+    /// The field `master0` of INFO. During an outage it names `former`, the latest master.
+    pub fn summary(&self, former: Option<&ShardNode>) -> String {
+        let status = if self.master_node().is_some() { "ok" } else { "sdown" };
+        let master = self.master_node().or(former);
+        let replicas = self.replicas().filter(|node| master.is_none_or(|it| it.id != node.id));
+        format!(
+            "name={},status={status},address={},slaves={},sentinels={}",
+            self.master_name,
+            master.map_or(":0".into(), address),
+            replicas.count(),
+            self.sentinels.len() + 1
+        )
     }
 
     /// The master, if there is one.
@@ -197,7 +218,7 @@ impl SentinelView<'_> {
             ("role-reported-time", "0".into()),
             ("config-epoch", self.detail(self.term)),
             ("num-slaves", self.replicas().count().to_string()),
-            ("num-other-sentinels", (self.nodes.len() - 1).to_string()),
+            ("num-other-sentinels", self.sentinels.len().to_string()),
             ("quorum", self.quorum.to_string()),
             ("failover-timeout", self.down_after.as_millis().to_string()),
             ("parallel-syncs", (self.nodes.len() - 1).to_string()),

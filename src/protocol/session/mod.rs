@@ -42,6 +42,7 @@ pub(super) mod remote;
 mod requests;
 mod run;
 mod scripts;
+mod sentinel_port;
 mod transaction;
 mod watched;
 pub(super) mod work;

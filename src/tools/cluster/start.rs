@@ -38,7 +38,8 @@ pub fn start(node: &LocalNode, model: &LocalNode, process: Process) -> io::Resul
             "the others run with --config or --id, which each has for itself: start it by hand";
         return Err(io::Error::new(ErrorKind::Unsupported, text));
     }
-    let words = words.map(|word| exchange(word, model.port, node.port));
+    let mut words: Vec<_> = words.map(|word| exchange(word, model.port, node.port)).collect();
+    shift_sentinel_port(&mut words, i32::from(node.port) - i32::from(model.port));
     let settings = environment.iter().map(|setting| setting.as_bytes()).filter_map(|setting| {
         let at = setting.iter().position(|byte| *byte == b'=')?;
         let (name, value) = (&setting[..at], &setting[at + 1..]);
@@ -103,6 +104,19 @@ fn exchange(word: &[u8], one: u16, other: u16) -> OsString {
         });
     }
     OsString::from_vec(out)
+}
+
+/// Moves `--sentinel-port` as far as the main port has moved: `nodesync up` numbers both alike.
+fn shift_sentinel_port(words: &mut [OsString], distance: i32) {
+    let mut is_value = false;
+    for word in words {
+        let flag = if is_value { "" } else { "--sentinel-port=" };
+        is_value = word.as_bytes() == b"--sentinel-port";
+        let port = word.to_str().and_then(|text| text.strip_prefix(flag)?.parse::<u16>().ok());
+        if let Some(port) = port {
+            *word = format!("{flag}{}", i32::from(port) + distance).into();
+        }
+    }
 }
 
 #[cfg(test)]

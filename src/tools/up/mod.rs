@@ -62,6 +62,10 @@ pub struct UpArgs {
     #[arg(value_parser = value_parser!(u16).range(1..))]
     port: u16,
 
+    /// Sentinel port of the first node; the others take the next ones
+    #[arg(long, value_name = "BASE", value_parser = value_parser!(u16).range(1..))]
+    sentinel_port: Option<u16>,
+
     /// Directory that holds the data directory of each node
     #[arg(long, value_name = "DIR", default_value = DEFAULT_DIR)]
     dir: PathBuf,
@@ -92,6 +96,11 @@ impl UpArgs {
 
     fn ports(&self) -> RangeInclusive<u16> {
         self.port..=*self.ports_of(self.groups - 1).end()
+    }
+
+    /// The Sentinel port of the node with this main port.
+    fn sentinel_port_of(&self, port: u16) -> Option<u16> {
+        self.sentinel_port?.checked_add(port - self.port)
     }
 
     fn dir_of(&self, port: u16) -> PathBuf {

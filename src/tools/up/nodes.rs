@@ -67,6 +67,9 @@ impl<'a> Nodes<'a> {
             command.arg(port.to_string());
             command.args(args.ports_of(group).filter(|other| *other != port).map(address));
             command.arg("--dir").arg(args.dir_of(port));
+            if let Some(sentinel_port) = args.sentinel_port_of(port) {
+                command.arg("--sentinel-port").arg(sentinel_port.to_string());
+            }
             if group > 0 {
                 command.arg("--extend").arg(address(args.port));
             }

@@ -17,6 +17,11 @@ pub fn check(args: &UpArgs) -> Result<(), ToolError> {
     if args.port.checked_add(args.groups * args.nodes - 1).is_none() {
         return Err((USAGE, "--port takes a port; all nodes' ports must be below 65536".into()));
     }
+    let fits = |port| args.sentinel_port_of(port).is_some_and(|it| !args.ports().contains(&it));
+    if args.sentinel_port.is_some() && !args.ports().all(fits) {
+        let text = "the ports from --sentinel-port on must be below 65536, and no main ports";
+        return Err((USAGE, text.into()));
+    }
     let dir = args.dir.display();
     // A group that is left out would take its slots with it.
     let had = fs::read_to_string(args.groups_file()).unwrap_or_default();
@@ -29,7 +34,13 @@ pub fn check(args: &UpArgs) -> Result<(), ToolError> {
     let ids = joined(nodes.iter().map(|(_, id)| id));
     let is_taken = |port: &u16| TcpStream::connect(("127.0.0.1", *port)).is_ok();
     let text = match nodes.len() {
-        0 => args.ports().find(is_taken).map(|port| taken(port, args.port)),
+        0 => args.ports().find_map(|port| {
+            if is_taken(&port) {
+                return Some(taken(port, "--port", args.port));
+            }
+            let port = args.sentinel_port_of(port).filter(is_taken)?;
+            Some(taken(port, "--sentinel-port", args.sentinel_port?))
+        }),
         1 => Some(format!("a node of {dir}/{ports} still runs. Stop it with: kill {ids}")),
         _ => Some(format!("nodes of {dir} still run: {ports}. Stop them with: kill {ids}")),
     };
@@ -37,7 +48,7 @@ pub fn check(args: &UpArgs) -> Result<(), ToolError> {
 }
 
 /// The message for a port on which another process listens.
-fn taken(port: u16, base: u16) -> String {
+fn taken(port: u16, flag: &str, base: u16) -> String {
     let listeners = processes::listeners_on(port);
     let who = match listeners.first() {
         Some(first) => {
@@ -50,7 +61,7 @@ fn taken(port: u16, base: u16) -> String {
         None => "another user's process".into(),
     };
     let other = if base < 60_000 { base + 1000 } else { 5000 };
-    format!("port {port} is taken by {who}\nOr take other ports, such as: --port {other}")
+    format!("port {port} is taken by {who}\nOr take other ports, such as: {flag} {other}")
 }
 
 fn joined(numbers: impl Iterator<Item = impl ToString>) -> String {

@@ -40,8 +40,12 @@ fn discovery_needs_a_password_and_a_right_and_no_client_publishes_an_event() {
     }
 }
 
-/// The commands that do not answer NOAUTH to a request with the fewest arguments.
-fn open_commands(cluster: &Cluster) -> Vec<String> {
+/// The commands that answer a request with the fewest arguments with none of these refusals.
+pub fn served_commands(
+    cluster: &Cluster,
+    connect: &dyn Fn() -> Resp,
+    refusals: &[&str],
+) -> Vec<String> {
     let table = ask(&mut cluster.nodes[0].resp(), "COMMAND");
     let rows = table.items().iter().flat_map(|row| match row.items()[9].items() {
         [] => std::slice::from_ref(row),
@@ -53,8 +57,8 @@ fn open_commands(cluster: &Cluster) -> Vec<String> {
         };
         let mut words: Vec<&str> = name.split('|').collect();
         words.resize(arity.unsigned_abs() as usize, "+x");
-        let reply = Resp::connect(cluster.nodes[0].port).unwrap().call(&words).unwrap();
-        let is_refusal = |text: &str| text.contains("NOAUTH") || text.contains("unauthenticated");
+        let reply = connect().call(&words).unwrap();
+        let is_refusal = |text: &str| refusals.iter().any(|refusal| text.contains(refusal));
         !reply.error().is_some_and(is_refusal)
     };
     rows.filter(is_open).map(|row| row.items()[0].text()).collect()
@@ -65,8 +69,9 @@ fn open_discovery_reveals_addresses_and_events_and_nothing_else() {
     let _shared = shared();
     let mut cluster = with_password(3, &["--sentinel-open-discovery=yes"]);
     let [middle, high] = [1, 2].map(|at| cluster.nodes[at].port);
+    let connect = || Resp::connect(cluster.nodes[0].port).unwrap();
     assert_eq!(
-        open_commands(&cluster).join(" "),
+        served_commands(&cluster, &connect, &["NOAUTH", "unauthenticated"]).join(" "),
         "auth client|maint_notifications client|setinfo client|setname hello ping psubscribe \
          punsubscribe quit reset sentinel|get-master-addr-by-name sentinel|master \
          sentinel|masters sentinel|replicas sentinel|sentinels sentinel|slaves subscribe \

@@ -3,6 +3,7 @@
 mod access;
 mod clients;
 mod decisions;
+mod port;
 
 use std::io::Read;
 

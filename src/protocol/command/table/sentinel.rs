@@ -5,9 +5,8 @@
 
 use super::{ABOUT, ADMIN, NO_KEY, OWN};
 use crate::commands::table::spec;
-use crate::protocol::command::question::Question;
 use crate::protocol::command::spec::{CommandSpec, Handler};
-use crate::protocol::command::{catalog as cat, connection as con, sentinel};
+use crate::protocol::command::{catalog as cat, sentinel};
 use crate::protocol::server::sentinel::SentinelQuestion;
 use Handler::{Catalog, Session};
 
@@ -21,7 +20,7 @@ macro_rules! by_name {
 /// The handler of a question without arguments.
 macro_rules! plain {
     ($question:ident) => {
-        Session(|_, _| con::ask(Question::Sentinel(SentinelQuestion::$question)))
+        Session(|args, conn| sentinel::ask_plain(args, conn, SentinelQuestion::$question))
     };
 }
 
