@@ -69,6 +69,8 @@ pub enum Input {
     /// A session requests a linearizable read. The id comes from
     /// [`Replica::next_read`](super::Replica::next_read).
     Read(ReadId),
+    /// A read that also needs the present time in the log, as long as the log can advance.
+    ReadAfterTick(ReadId),
     /// The session no longer waits for this read.
     CancelRead(ReadId),
     /// A message from a peer.

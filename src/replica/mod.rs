@@ -81,6 +81,7 @@ use pending::{Cancelled, PendingProposals};
 use raft::membership::Membership;
 pub use raft::membership::members_by;
 use raft::read::FollowerReads;
+use raft::tick::Tick;
 use raft::{Leader, Role};
 use restart::Restart;
 pub use settings::Settings;
@@ -128,6 +129,7 @@ pub struct Replica {
     pending: PendingProposals,
     eventual: Eventual,
     follower_reads: FollowerReads,
+    tick: Option<Tick>,
     membership: Membership,
     next_read: u64,
     joining: Joining,
@@ -227,6 +229,7 @@ impl Replica {
             hard,
             log,
             next_read: 0,
+            tick: None,
             joining: Joining::default(),
             restart: Restart::new(now),
             foreign: BTreeMap::new(),
@@ -304,6 +307,7 @@ impl Replica {
         match input {
             Input::Propose { id, commands } => self.propose(now, id, commands, effects),
             Input::Read(id) => self.read(now, id, effects),
+            Input::ReadAfterTick(id) => self.read_after_tick(now, id, effects),
             Input::CancelRead(id) => self.cancel_read(id),
             Input::Message(envelope) => self.receive(now, envelope, effects),
             Input::Alarm(Alarm::Heartbeat) => self.heartbeat_alarm(now, effects),
@@ -353,11 +357,7 @@ impl Replica {
             Input::CheckpointApplied { index, digest } => self.checkpoint_applied(index, digest),
             Input::Stop => self.stop(now, effects),
         }
-        if self.membership.take_news() {
-            self.meet_members(now);
-        }
-        self.release_for_eviction(now, effects);
-        self.serve_eventual(now, effects);
+        self.follow_up(now, effects);
         // The disk syncs anyway, so a drained claim and the commit index can ride along at no cost.
         if effects.persist.len() != before.0 {
             self.persist_drained_claim(now, effects);
@@ -369,6 +369,19 @@ impl Replica {
         }
         if let Err(broken) = self.check() {
             effects.fatal.get_or_insert(broken);
+        }
+    }
+
+    /// Does the work that any input may have made possible.
+    #[inline]
+    fn follow_up(&mut self, now: Now, effects: &mut Effects) {
+        if self.membership.take_news() {
+            self.meet_members(now);
+        }
+        self.release_for_eviction(now, effects);
+        self.serve_eventual(now, effects);
+        if self.tick.is_some() {
+            self.follow_tick(now, effects);
         }
     }
 

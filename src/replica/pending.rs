@@ -99,6 +99,11 @@ impl PendingProposals {
         self.proposals.is_empty()
     }
 
+    /// True if the request `seq` is pending.
+    pub fn contains(&self, seq: u64) -> bool {
+        self.proposals.contains_key(&seq)
+    }
+
     /// Adds a request that was not sent yet.
     pub fn insert(&mut self, id: RequestId, commands: Bytes) {
         self.bytes += commands.len();

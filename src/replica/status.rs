@@ -206,7 +206,11 @@ impl Replica {
             awaited: self.awaited(),
             awaits_level: self.awaits_level(),
             snapshot: self.log.snapshot().index,
-            pending: (self.pending.len(), self.pending.bytes()),
+            // A tick is no request of a client.
+            pending: (
+                self.pending.len().saturating_sub(self.tick.iter().len()),
+                self.pending.bytes(),
+            ),
             log_bytes: self.log.bytes(),
             quorum: self.may_be_led(),
             stamper: self.stamper(),

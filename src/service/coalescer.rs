@@ -129,6 +129,8 @@ enum Contents {
         bytes: usize,
     },
     Read,
+    /// The read of one client. The replica lets such reads share a tick.
+    ReadAfterTick,
     /// The request of one client. The router joins such requests, after it has split them by group.
     Forwarded(ForwardedRequest),
 }
@@ -145,7 +147,7 @@ impl Coalesced {
         match self.contents {
             Contents::Batch { .. } => Some(Lane::Writes),
             Contents::Read => Some(Lane::Reads),
-            Contents::Stamp { .. } | Contents::Forwarded(_) => None,
+            Contents::Stamp { .. } | Contents::ReadAfterTick | Contents::Forwarded(_) => None,
         }
     }
 
@@ -269,6 +271,9 @@ impl Coalescer {
             Request::Forwarded(request) => {
                 self.begin(Contents::Forwarded(request), Requester { client, count: usize::MAX });
             }
+            Request::ReadAfterTick => {
+                self.begin(Contents::ReadAfterTick, Requester { client, count: 0 })
+            }
             Request::Read => {
                 let requester = Requester { client, count: 0 };
                 let is_read = |request: &&mut Coalesced| matches!(request.contents, Contents::Read);
@@ -368,6 +373,7 @@ impl Coalescer {
                 Contents::Batch { parts, .. } => Request::Write(parts.concat().into()),
                 Contents::Stamp { writes, .. } => Request::Stamp(writes),
                 Contents::Read => Request::Read,
+                Contents::ReadAfterTick => Request::ReadAfterTick,
                 Contents::Forwarded(request) => Request::Forwarded(request),
             };
             requests.push((request, ReplyTo { inbox: Arc::clone(&self.inbox), ticket, deadline }));

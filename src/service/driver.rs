@@ -125,6 +125,10 @@ enum Activity {
     Stamp(StampChunks),
     /// A run of strong reads waits until the store may be read.
     Read,
+    /// That run has met an [overdue](Store::is_overdue) key, and is about to ask for a tick.
+    Overdue,
+    /// That run waits for its tick.
+    ReadAfterTick,
     /// A read waits for working memory.
     AwaitMemory(MemoryWait),
     /// KEYS or SCAN, in turns, and the revisions of the layout and of the full copy when it began.
@@ -379,6 +383,7 @@ impl SessionDriver {
             Activity::Held(work) => self.begin(view, *work).or_else(|| self.resume(view)),
             Activity::Walk(walk, layout, copy) => self.walk(view, walk, layout, copy),
             Activity::AwaitMemory(wait) => self.await_memory(view, wait),
+            Activity::Overdue => self.ask(Activity::ReadAfterTick, Request::ReadAfterTick),
             Activity::Pop(popping) => self.pop(view, popping),
             Activity::Refused(refused) => self.ask(refused.0, Request::Forwarded(refused.1)),
             Activity::Retry(retry) => self.retry(view, retry),
@@ -399,6 +404,7 @@ impl SessionDriver {
             Activity::WriteLong(chunks) => self.propose_chunk(view, chunks),
             under_way @ (Activity::Write(_)
             | Activity::Read
+            | Activity::ReadAfterTick
             | Activity::ForwardedJob
             | Activity::Window
             | Activity::FollowCluster
@@ -762,6 +768,9 @@ impl SessionDriver {
             (activity, ClientAnswer::Stamped { existed, by }) => {
                 self.stamped(view, activity, existed, by);
             }
+            (Activity::Read, ClientAnswer::MayRead) if self.meets_overdue(view) => {
+                return self.activity = Activity::Overdue;
+            }
             (_, ClientAnswer::MayRead) => {
                 if self.read(view, false, true).is_none() {
                     // A slot has gone meanwhile, or a key is locked. The work begins again, and
@@ -772,6 +781,13 @@ impl SessionDriver {
         }
         self.forbid_caching(view);
         self.note_time(view);
+    }
+
+    /// True if the reads under way may meet an [overdue](Store::is_overdue) key.
+    #[inline]
+    fn meets_overdue(&self, view: &impl NodeView) -> bool {
+        let store = view.store().filter(|store| store.may_have_overdue(view.clock()));
+        store.is_some_and(|store| store.meets_overdue(&self.reads(), view.clock()))
     }
 
     /// True if this refusal closes the connection instead. Only that makes a client of Sentinel ask
@@ -986,7 +1002,7 @@ impl SessionDriver {
             _ => unserved,
         };
         match activity {
-            Activity::Read => self.session.finish_read(Err(unserved)),
+            Activity::Read | Activity::ReadAfterTick => self.session.finish_read(Err(unserved)),
             Activity::Stamp(_) => self.session.finish_stamp(Err(unserved), None),
             Activity::Administer(_) => self.session.finish_ask(Reply::Unserved(unserved)),
             Activity::ChangePolicy(others) => {

@@ -44,6 +44,9 @@ pub enum Request {
     Stamp(Vec<Write>),
     /// Grant a linearizable read of this node's store: [`Answer::MayRead`].
     Read,
+    /// Grant such a read after an entry with the present time, unless the log cannot advance. It is
+    /// for a read that has met an [overdue](Store::is_overdue) key.
+    ReadAfterTick,
     /// Forward this to the groups that serve it.
     Forwarded(ForwardedRequest),
 }
@@ -55,7 +58,7 @@ pub enum RequestHandle {
     Write(RequestId),
     /// A [`Request::Stamp`].
     Stamp(RequestId),
-    /// A [`Request::Read`].
+    /// A [`Request::Read`] or a [`Request::ReadAfterTick`].
     Read(ReadId),
     /// A [`Request::Forwarded`], which has a time-out of its own.
     Forwarded,
@@ -228,6 +231,10 @@ impl Shell {
             Request::Stamp(writes) => {
                 let id = self.replica.next_stamp(self.store.latest());
                 (RequestHandle::Stamp(id), Input::Stamp { id, writes })
+            }
+            Request::ReadAfterTick => {
+                let id = self.replica.next_read();
+                (RequestHandle::Read(id), Input::ReadAfterTick(id))
             }
             Request::Read => {
                 let id = self.replica.next_read();

@@ -81,6 +81,11 @@ impl Sweeper {
     /// does not lead.
     pub fn next(&mut self, time: Option<UnixTime>, store: &Store) -> Sweep {
         let (Some(time), Some(earliest)) = (time, store.earliest_deadline()) else {
+            // A search raises the bounds by which the reads of a follower rule out overdue keys.
+            let is_stale = store.earliest_deadline().is_some_and(|it| it < store.time());
+            if is_stale && store.heeds_overdue_keys() {
+                store.search_due(store.time(), &mut self.cursor, (KEYS_MAX, RECORDS_MAX));
+            }
             return Sweep::Sleep(IDLE);
         };
         if earliest >= time {
@@ -159,6 +164,27 @@ mod tests {
             }
         }
         panic!("the sweeper never rests");
+    }
+
+    #[test]
+    fn only_an_expired_key_is_overdue_and_only_until_the_log_has_its_time() {
+        let mut writer = Writer::new();
+        let store = writer.store();
+        apply(&mut writer, 1_000, set(b"{k}short", 50));
+        apply(&mut writer, 1_000, set(b"{k}long", 5_000));
+        let overdue = |clock| {
+            ["{k}short", "{k}long", "{k}none"]
+                .map(|key| store.is_overdue(key.as_bytes(), UnixTime(clock)))
+        };
+        assert_eq!(overdue(1_050), [false; 3]);
+        assert_eq!(overdue(1_051), [true, false, false]);
+        apply(&mut writer, 1_051, Bytes::new());
+        assert_eq!(overdue(2_000), [false; 3]);
+
+        apply(&mut writer, 1_052, set(b"{k}short", 5_000));
+        assert!(store.may_have_overdue(UnixTime(2_000)));
+        assert_eq!(Sweeper::default().next(None, &store), Sweep::Sleep(IDLE));
+        assert!(!store.may_have_overdue(UnixTime(2_000)), "a follower raises its bounds too");
     }
 
     #[test]

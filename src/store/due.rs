@@ -10,7 +10,7 @@
 
 use std::fmt;
 use std::mem;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
 
 use super::Store;
 use super::databases::BySlot;
@@ -20,19 +20,24 @@ use crate::types::{Key, Record, UnixTime};
 /// No record has a deadline.
 const NEVER: u64 = u64::MAX;
 
-/// The bounds of a store. All accesses are relaxed, because a bound that is too low only costs a
+/// The bounds of a store. Their accesses are relaxed, because a bound that is too low only costs a
 /// search, and [`Store::search_due`] says why none is too high.
 pub(super) struct Due {
     /// Made for a database at its first deadline.
     slots: BySlot<AtomicU64>,
     /// Not above any of `slots`.
     earliest: AtomicU64,
+    /// Counts the beginnings and the ends of searches, so it is odd during one.
+    searches: AtomicU64,
+    /// Set by [`Store::ignore_overdue_keys`].
+    pub ignores_overdue: AtomicBool,
 }
 
 impl Default for Due {
     fn default() -> Due {
         let slots = BySlot::new(|| (0..SLOTS).map(|_| AtomicU64::new(NEVER)).collect());
-        Due { slots, earliest: AtomicU64::new(NEVER) }
+        let (searches, ignores_overdue) = Default::default();
+        Due { slots, earliest: AtomicU64::new(NEVER), searches, ignores_overdue }
     }
 }
 
@@ -43,6 +48,28 @@ impl fmt::Debug for Due {
 }
 
 impl Due {
+    /// False if no record has an expiry before `time`.
+    #[inline]
+    pub fn any_before(&self, time: UnixTime) -> bool {
+        self.may_be_before(&self.earliest, time)
+    }
+
+    /// False if no record of this slot has an expiry before `time`.
+    pub fn any_in_slot_before(&self, slot: usize, time: UnixTime) -> bool {
+        self.may_be_before(&self.slots[slot], time)
+    }
+
+    /// A search resets bounds for a moment, so other threads read them as under a seqlock.
+    #[inline]
+    fn may_be_before(&self, bound: &AtomicU64, time: UnixTime) -> bool {
+        // Pairs with the end of a search: its corrected bounds are visible.
+        let searches = self.searches.load(Ordering::Acquire);
+        let is_before = bound.load(Ordering::Relaxed) < time.0;
+        // Pairs with the fence of a search: a reader of a reset bound sees that it has begun.
+        fence(Ordering::Acquire);
+        is_before || self.searches.load(Ordering::Relaxed) != (searches & !1)
+    }
+
     /// Notes a deadline in a slot, after its record is in the slot's map.
     pub fn note(&self, slot: usize, deadline: Option<UnixTime>) {
         if let Some(UnixTime(deadline)) = deadline {
@@ -82,6 +109,8 @@ impl Store {
         cursor: &mut usize,
         (keys_max, records_max): (usize, usize),
     ) -> Vec<Key> {
+        self.due.searches.fetch_add(1, Ordering::Relaxed);
+        fence(Ordering::Release);
         // Reset the bounds before reading the maps: a record that this search misses was put in
         // later, and its writer then lowers the bounds again.
         self.due.earliest.store(NEVER, Ordering::Relaxed);
@@ -105,6 +134,7 @@ impl Store {
             earliest = earliest.min(next);
         }
         self.due.earliest.fetch_min(earliest, Ordering::Relaxed);
+        self.due.searches.fetch_add(1, Ordering::Release);
         keys
     }
 

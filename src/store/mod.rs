@@ -26,7 +26,8 @@
 //! records (`due`) and has them removed by the log, which makes tombstones of them. The tombstone
 //! keeps the record's version: nothing was written, so writes win and lose against it as before.
 //! Eventual reads and the remaining time of TTL also look at the node's own clock. Fields of a hash
-//! expire in the same way (`fields.rs`).
+//! expire in the same way (`fields.rs`). A strong read of a key that has expired only by the node's
+//! clock waits for a later entry (`overdue.rs`).
 //!
 //! # The overlay
 //! It holds the writes of eventual sessions on this node that the log has not applied yet. Any
@@ -143,6 +144,7 @@ mod map;
 mod metadata;
 mod optimistic;
 mod optimistic_fields;
+mod overdue;
 mod overlay;
 mod packed_names;
 mod pop_attempts;

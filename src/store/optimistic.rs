@@ -87,6 +87,7 @@ pub struct OptimisticTransaction {
     loaded: Vec<(Key, Value)>,
     /// True if it has forgotten the scripts of the store.
     has_flushed: bool,
+    has_listed_overdue: bool,
     /// From their first use on: the libraries with its own changes, and what the log needs.
     libraries: Option<(Arc<Libraries>, LibraryEffects)>,
 }
@@ -114,6 +115,8 @@ pub struct ReadWriteSet {
     pub newest: Option<Version>,
     /// The digest of the libraries that it has found, if it has used them.
     pub libraries: Option<u64>,
+    /// True if it may have listed an [overdue](Store::is_overdue) key. No state describes that.
+    pub has_listed_overdue: bool,
 }
 
 impl OptimisticTransaction {
@@ -148,6 +151,7 @@ impl OptimisticTransaction {
             write_set: Vec::new(),
             loaded: Vec::new(),
             has_flushed: false,
+            has_listed_overdue: false,
             libraries: None,
         }
     }
@@ -207,6 +211,8 @@ impl OptimisticTransaction {
             }
         });
         touched?;
+        self.has_listed_overdue |=
+            !names_keys && self.store.finds_overdue(&command, self.ledger.time());
         // After the keys are read: a full copy may have begun meanwhile.
         if let Some(rejected) = self.store.refusal_while_following(&command) {
             return Ok(rejected.into());
@@ -572,6 +578,7 @@ impl OptimisticTransaction {
             effects,
             newest,
             libraries: found,
+            has_listed_overdue: self.has_listed_overdue,
         }
     }
 }

@@ -424,7 +424,7 @@ impl FakeNode<'_> {
         let answer = match request {
             Request::Write(bytes) => self.write(&bytes, commands),
             Request::Stamp(writes) => self.stamp(&writes),
-            Request::Read => Answer::MayRead,
+            Request::Read | Request::ReadAfterTick => Answer::MayRead,
             Request::Forwarded(request) => panic!("this cluster has one group: {request:?}"),
         };
         self.setting.refused.map_or(answer, Answer::Unserved)

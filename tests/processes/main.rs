@@ -23,6 +23,7 @@ mod crash_loop;
 mod databases;
 mod eviction;
 mod examples;
+mod expiry;
 mod fields;
 mod figures;
 mod functions;

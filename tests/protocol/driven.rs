@@ -610,7 +610,9 @@ impl Driven {
             Request::Write(commands) => self.node.write(&commands),
             Request::Stamp(writes) => self.node.stamp(&writes),
             Request::Forwarded(request) => panic!("the only group has no {request:?}"),
-            Request::Read => self.node.refuse.map_or(Answer::MayRead, Answer::Unserved),
+            Request::Read | Request::ReadAfterTick => {
+                self.node.refuse.map_or(Answer::MayRead, Answer::Unserved)
+            }
         };
         self.driver.complete(&self.node, answer.for_one_client());
         if is_read {

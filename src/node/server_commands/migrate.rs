@@ -210,6 +210,9 @@ impl<'a> Transfer<'a> {
         }
         if store.layout_revision() == 0 {
             self.ask(Request::Read)?;
+            if store.meets_overdue(&reads, core.time()) {
+                self.ask(Request::ReadAfterTick)?;
+            }
             let clock = core.time();
             let commands = Command::decode_all(&reads).flatten();
             let outcomes = commands.map(|command| store.applied_view(clock).read(&command));

@@ -28,7 +28,8 @@
 //! **Reads** ([`read`]). A linearizable read costs no log entry and trusts no clock (ReadIndex,
 //! thesis §6.4). The leader notes its commit index and confirms its leadership by one round of
 //! heartbeats, which all waiting reads share. The read is served when that index is applied. A
-//! follower requests the index from the leader and then reads its own store.
+//! follower requests the index from the leader and then reads its own store. A read that meets a
+//! key past its expiry first brings the time into the log ([`tick`]).
 //!
 //! **Leadership goes to the highest id** ([`transfer`]): by rank in elections, and by a transfer
 //! when a node of higher rank has come back and caught up (thesis §3.10).
@@ -55,6 +56,7 @@ pub mod long_claims;
 pub mod membership;
 pub mod read;
 pub mod snapshot;
+pub mod tick;
 pub mod transfer;
 
 use std::collections::{BTreeMap, BTreeSet};

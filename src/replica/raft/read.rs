@@ -161,6 +161,9 @@ impl Replica {
 
     pub(in crate::replica) fn cancel_read(&mut self, id: ReadId) {
         self.follower_reads.cancel(id);
+        if let Some(tick) = &mut self.tick {
+            tick.cancel(id);
+        }
         if let Some(leader) = self.leader_state() {
             leader.reads.cancel(id);
         }

@@ -36,6 +36,8 @@ pub(super) struct Popping {
     has_waited: bool,
     /// True until the first request of a consumer, which is due also without an element.
     must_ask: bool,
+    /// True until a strong XREAD has asked for a tick.
+    may_tick: bool,
 }
 
 enum Stage {
@@ -61,7 +63,7 @@ impl Popping {
     ) -> Popping {
         let deadline = patience.map(|patience| now + patience);
         let (stage, must_ask) = (Stage::Look { is_sure: !is_strong }, pop.is_of_consumer());
-        Popping { pop, deadline, stage, has_waited: false, must_ask }
+        Popping { pop, deadline, stage, has_waited: false, must_ask, may_tick: is_strong }
     }
 
     /// The memory of the pop, with its entries in queues.
@@ -95,6 +97,12 @@ impl SessionDriver {
             Stage::Look { is_sure: true }
                 if popping.pop.only_reads() && !needs_log(view, &popping.pop) =>
             {
+                let meets_overdue =
+                    |it: &Store| it.meets_overdue(&popping.pop.command, view.clock());
+                if popping.may_tick && view.store().is_some_and(meets_overdue) {
+                    (popping.stage, popping.may_tick) = (Stage::Asked, false);
+                    return self.ask(Activity::Pop(popping), Request::ReadAfterTick);
+                }
                 let outcome = view.read(&popping.pop.decoded(), view.clock());
                 let popping = self.finish_unless_nil(view, popping, outcome)?;
                 self.join_queues(view, popping, false)

@@ -40,6 +40,8 @@ enum SearchStage {
     Due,
     /// It waits for its ReadIndex, or for the shares of all groups.
     Asked,
+    /// Its index may hold an overdue key, so it waits for a tick.
+    Tick { is_asked: bool },
     /// A thread of search has its job.
     Job,
     /// It deletes these keys. Then it goes on with the `next` query, or drops the index.
@@ -83,6 +85,10 @@ impl SessionDriver {
                     let job = SearchJob::whole(view.now(), Arc::clone(&it.call));
                     it.submit(view, job);
                 }
+                SearchStage::Tick { is_asked: is_asked @ false } => {
+                    *is_asked = true;
+                    return self.ask(Activity::Search(it), Request::ReadAfterTick);
+                }
                 SearchStage::Job => match view.search_end() {
                     // The job has time-outs of its own, so this time only has to be far.
                     None => {
@@ -119,7 +125,7 @@ impl SessionDriver {
                     let commands = take_deletion(keys);
                     return self.ask(Activity::Search(it), Request::Write(commands));
                 }
-                SearchStage::Asked | SearchStage::Deleting { .. } => {
+                SearchStage::Asked | SearchStage::Tick { .. } | SearchStage::Deleting { .. } => {
                     self.activity = Activity::Search(it);
                     return None;
                 }
@@ -135,7 +141,11 @@ impl SessionDriver {
         answer: ClientAnswer<'_>,
     ) -> bool {
         let reply = match (&mut it.stage, answer) {
-            (SearchStage::Asked, ClientAnswer::MayRead) => {
+            (SearchStage::Asked, ClientAnswer::MayRead) if meets_overdue(view, &it.call) => {
+                it.stage = SearchStage::Tick { is_asked: false };
+                None
+            }
+            (SearchStage::Asked | SearchStage::Tick { .. }, ClientAnswer::MayRead) => {
                 it.submit(view, SearchJob::whole(view.now(), Arc::clone(&it.call)));
                 None
             }
@@ -193,6 +203,11 @@ fn first_request(view: &impl NodeView, call: &Arc<SearchCall>) -> Option<Request
         }
         _ => call.query.is_strong.then_some(Request::Read),
     }
+}
+
+/// True if a query may find a key that has expired by this node's clock alone.
+fn meets_overdue(view: &impl NodeView, call: &SearchCall) -> bool {
+    view.store().is_some_and(|store| store.index_has_overdue(call.query.index(), view.clock()))
 }
 
 /// The encoded DEL of the last of these keys, which it removes from them.

@@ -74,6 +74,7 @@ struct Asked {
     handle: RequestHandle,
     deadline: Now,
     then: Then,
+    is_after_tick: bool,
 }
 
 /// What follows the shell's answer.
@@ -91,6 +92,24 @@ enum Then {
     Describe(Recipient<'static>),
     Listen(ListenCall),
     Done,
+}
+
+impl Then {
+    /// True if it is a strong read that may meet an overdue key.
+    fn meets_overdue(&self, cx: &Context<'_>) -> bool {
+        let (store, clock) = (cx.node.store(), cx.node.clock());
+        match self {
+            Then::Read(commands, ..) | Then::ScatterRead(_, commands, Reading::Strong) => {
+                store.meets_overdue(commands, clock)
+            }
+            // A later tick, before validation, would fail each read of fields that keep expiring.
+            Then::Execute(it) => store.meets_overdue(&it.commands, it.time.unwrap_or(clock)),
+            Then::Search(query, ..) => {
+                query.is_strong && store.index_has_overdue(query.index(), clock)
+            }
+            _ => false,
+        }
+    }
 }
 
 /// What a read must see.
@@ -166,6 +185,8 @@ impl Gateway {
     ) -> Option<Body> {
         if is_fresh {
             self.ask(cx, origin, Request::Read, then)
+        } else if then.meets_overdue(cx) {
+            self.ask(cx, origin, Request::ReadAfterTick, then)
         } else {
             self.proceed(cx, origin, then, false)
         }
@@ -326,8 +347,9 @@ impl Gateway {
         then: Then,
     ) -> Option<Body> {
         let (ticket, deadline) = (self.next_ticket(), cx.deadline());
+        let is_after_tick = matches!(request, Request::ReadAfterTick);
         let handle = cx.node.ask(request, ticket, deadline);
-        self.asked.insert(ticket, Asked { origin, handle, deadline, then });
+        self.asked.insert(ticket, Asked { origin, handle, deadline, then, is_after_tick });
         None
     }
 
@@ -428,7 +450,9 @@ impl Gateway {
         if let Some((origin, body)) = self.backups.answered(cx, ticket, &answer) {
             return respond(cx, origin, body);
         }
-        let Some(Asked { origin, then, .. }) = self.asked.remove(&ticket) else { return };
+        let Some(Asked { origin, then, is_after_tick, .. }) = self.asked.remove(&ticket) else {
+            return;
+        };
         cx.hints.follow(cx.node.store());
         let body = match (then, answer) {
             (_, Answer::Unserved(unserved)) => Body::Unserved(unserved),
@@ -449,6 +473,10 @@ impl Gateway {
                 }
             }
             (Then::Listen(call), _) => return self.listeners.add(cx, origin, call),
+            (then, _) if !is_after_tick && then.meets_overdue(cx) => {
+                self.ask(cx, origin, Request::ReadAfterTick, then);
+                return;
+            }
             (then, _) => {
                 let Some(body) = self.proceed(cx, origin, then, false) else { return };
                 body

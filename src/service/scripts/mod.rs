@@ -135,6 +135,8 @@ struct Pending<L> {
     deadline: Now,
     /// True once the store has all that was committed when the job came.
     is_fresh: bool,
+    /// True once it has waited for an entry with a time after its arrival. Once is enough.
+    has_ticked: bool,
     /// True if it needs a round of its own: more than a slice of time, or perhaps much memory.
     is_slow: bool,
     /// The time of its latest run.
@@ -220,6 +222,7 @@ impl<L> Scripts<L> {
             job,
             deadline,
             is_fresh,
+            has_ticked: false,
             is_slow,
             took,
             losses,
@@ -515,7 +518,18 @@ impl<L> Scripts<L> {
             jobs.first().is_some_and(|pending| pending.job.consistency == ReadConsistency::Local);
         let are_fresh = jobs.iter().all(|pending| pending.is_fresh);
         let is_current = is_local && round.is_current();
-        let ReadWriteSet { read_set, mut write_set, effects, newest, libraries } = round.end();
+        let ReadWriteSet {
+            read_set,
+            mut write_set,
+            effects,
+            newest,
+            libraries,
+            has_listed_overdue,
+        } = round.end();
+        // The entry of a round that writes brings the time, and checks the states by it.
+        let needs_tick = !is_local
+            && jobs.iter().any(|pending| !pending.has_ticked)
+            && (has_listed_overdue || effects.is_empty() && has_overdue_key(&**node, &read_set));
         if is_local && is_current {
             self.end(jobs);
         } else if is_local {
@@ -524,6 +538,14 @@ impl<L> Scripts<L> {
         } else if let Some(Err(rejected)) = newest.map(|version| shell.trust(version)) {
             // A version from a wrong clock would win for ever.
             self.refuse(jobs, rejected.into());
+        } else if needs_tick {
+            jobs.iter_mut().for_each(|pending| pending.has_ticked = true);
+            let purpose = if has_listed_overdue {
+                Purpose::Wait
+            } else {
+                Purpose::Confirm(read_set, libraries)
+            };
+            self.ask(now, shell, (Request::ReadAfterTick, purpose), jobs, Rc::default());
         } else if !effects.is_empty() && !jobs.is_empty() {
             let effects = with_receipts(effects, &jobs);
             let commands = match self.claim.take() {
@@ -584,7 +606,11 @@ impl<L> Scripts<L> {
         // An entry of this node is later than all that was committed before it was proposed. A
         // refusal proves nothing: a node far behind its leader also answers OOM.
         let has_caught_up = !matches!(answer, Answer::Unserved(_));
-        jobs.iter_mut().for_each(|pending| pending.is_fresh |= has_caught_up);
+        for pending in &mut jobs {
+            pending.is_fresh |= has_caught_up;
+            // A tick would wait for the job's own claim.
+            pending.has_ticked |= matches!(answer, Answer::Outcomes(..));
+        }
         match (purpose, answer) {
             // The entry was applied, but it may have been a conflict.
             (Purpose::Commit(_), Answer::Unserved(Unserved::Unknown(Unknown::ResultLost))) => {
@@ -800,4 +826,10 @@ fn growth_refusal(answer: &Answer) -> Option<Rejected> {
 /// True if this answer refuses the effects of a round only until keys are evicted.
 fn awaits_eviction(answer: &Answer) -> bool {
     matches!(answer, Answer::Outcomes(all, _) if all.last() == Some(&Outcome::AWAITS_EVICTION))
+}
+
+/// True if one of these keys is [overdue](Store::is_overdue).
+fn has_overdue_key(node: &dyn ScriptNode, read_set: &[(Key, KeyState)]) -> bool {
+    let (store, clock) = (node.store(), node.clock());
+    read_set.iter().any(|(key, _)| store.is_overdue(key, clock))
 }

@@ -262,7 +262,7 @@ impl Branches {
     }
 
     /// Executes the run's latest call on this node's store, after the writes before it. `None` if
-    /// the group must be asked, which waits for locks and reports failures.
+    /// the group must be asked, which waits for locks and ticks, and reports failures.
     fn catch_up(
         &mut self,
         mut local: LocalRun,
@@ -289,7 +289,7 @@ impl Branches {
             if command.may_take_long() {
                 local.work += Estimate::best_case(AppliedSizes(Some(store))).all(encoded).work;
             }
-            if !is_free || local.work > COMMAND_WORK_MAX {
+            if !is_free || local.work > COMMAND_WORK_MAX || store.meets_overdue(encoded, time) {
                 return None;
             }
             latest = Some((position, stage.execute(command, encoded).ok()?));

@@ -12,7 +12,7 @@ use crate::store::base::Base;
 use crate::store::map::Map;
 use crate::store::slot::slot_number;
 use crate::types::groups::SlotSet;
-use crate::types::{Record, WorkingMemory};
+use crate::types::{Record, UnixTime, WorkingMemory};
 
 /// A turn ends after records of this many bytes, …
 const TURN_BYTES: usize = 128 << 10;
@@ -137,6 +137,11 @@ impl Builder {
             && self.leaving.is_empty()
             && self.oversized.is_none()
             && self.index.due(self.position.time).is_none()
+    }
+
+    /// True if a document of the index, or a field of one, has an expiry.
+    pub fn has_expiries(&self) -> bool {
+        self.index.due(UnixTime(u64::MAX)).is_some()
     }
 
     pub fn is_starved(&self) -> bool {

@@ -60,6 +60,8 @@ pub struct DerivedIndex {
     data_bytes: AtomicU64,
     /// True if the builder has changes that are not in the index yet.
     is_behind: AtomicBool,
+    /// False only if the builder is complete, and no document has an expiry.
+    may_have_expiries: AtomicBool,
     /// True from the moment at which the builder takes slots to read until it is complete.
     is_building: AtomicBool,
     /// The last entry of the latest complete version.
@@ -80,6 +82,7 @@ impl DerivedIndex {
             memory,
             data_bytes,
             is_behind,
+            may_have_expiries: AtomicBool::new(true),
             is_building,
             completed,
             failure,
@@ -163,6 +166,9 @@ impl DerivedIndex {
             (is_complete || is_wanted(backlog)).then(|| (mem::take(backlog), position.clone()));
         let has_reload = taken.as_ref().is_some_and(|(backlog, _)| !backlog.reloads.is_empty());
         self.is_behind.store(true, Ordering::Relaxed);
+        // Under the lock: a reader finds a change either in the backlog or in this flag.
+        let has_news = taken.as_ref().is_some_and(|(backlog, _)| !backlog.is_empty());
+        self.may_have_expiries.fetch_or(has_news, Ordering::Relaxed);
         self.is_building.fetch_or(has_reload, Ordering::Relaxed);
         drop(backlogs);
         if matches!(self.failure(), Some(IndexFailure::Discarded(_))) {
@@ -170,7 +176,6 @@ impl DerivedIndex {
             self.is_behind.store(false, Ordering::Relaxed);
             return false;
         }
-        let has_news = taken.as_ref().is_some_and(|(backlog, _)| !backlog.is_empty());
         if let Some((backlog, position)) = taken {
             if !may_grow {
                 builder.remove(&backlog.changed);
@@ -189,6 +194,7 @@ impl DerivedIndex {
         }
         if is_complete {
             self.is_building.store(false, Ordering::Relaxed);
+            self.may_have_expiries.store(builder.has_expiries(), Ordering::Relaxed);
             self.completed.store(builder.applied(), Ordering::Relaxed);
         }
         self.is_behind.store(!is_complete, Ordering::Relaxed);
@@ -248,6 +254,19 @@ impl Indexes {
     pub fn get(&self, definition: &Arc<Definition>) -> Option<Arc<DerivedIndex>> {
         let index = Arc::clone(&self.backlogs.lock().indexes.get(&definition.name)?.0);
         is_same(&index.definition, definition).then_some(index)
+    }
+
+    /// False if no document of an index has an expiry after the entry `applied`.
+    pub(in crate::store) fn may_have_expiries(
+        &self,
+        definition: &Definition,
+        applied: u64,
+    ) -> bool {
+        let backlogs = self.backlogs.lock();
+        backlogs.position.applied < applied
+            || backlogs.indexes.get(&definition.name).is_none_or(|(index, backlog)| {
+                !backlog.is_empty() || index.may_have_expiries.load(Ordering::Relaxed)
+            })
     }
 
     /// All indexes.

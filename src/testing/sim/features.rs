@@ -29,6 +29,8 @@ pub enum Feature {
     Streams,
     /// Clients use hash fields that expire.
     FieldExpiry,
+    /// Strong reads of overdue keys wait for a tick. In the end the sweepers stall.
+    TimelyReads,
     /// Clients use JSON documents and sketches.
     Json,
     /// Clients create, change and query indexes.
@@ -84,7 +86,8 @@ pub enum Feature {
 }
 
 /// The pairs that no run has, each with its reason. A seed that draws both keeps the first.
-const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 8] = [
+const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 9] = [
+    (Feature::Replicaof, Feature::TimelyReads, "no simulated client reads keys of a follower"),
     (Feature::Replicaof, Feature::StuckLogs, "no client can fill the log of a follower"),
     (Feature::Replicaof, Feature::CrashLoops, "no client can write a fatal entry to a follower"),
     (Feature::Replicaof, Feature::Eviction, "a cluster that follows a source never evicts"),
@@ -101,7 +104,7 @@ impl Feature {
         use Feature::*;
         match self {
             Functions | WakeUps | CommitDelays | ClusterFeed | CommitBroadcasts => 2,
-            Streams | FieldExpiry | Json | SuspendedScripts => 3,
+            Streams | FieldExpiry | TimelyReads | Json | SuspendedScripts => 3,
             SlowScripts | Search | Eviction | UpgradeFrom8 | Removals | Tombstones | FullDisks => 5,
             LongResponses | StagedValues | WorkingMemory => 4,
             StuckLogs | CrashLoops | HeavyTransactions | LongRequests | LongCalls => 3,

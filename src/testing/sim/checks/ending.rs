@@ -47,6 +47,7 @@ impl World {
         self.wait("all nodes follow the highest again", RECOVERY_MAX, |world| {
             world.all_serve_under_the_highest()
         });
+        self.read_expired_keys();
         self.recover_from_full_disks();
         self.read_while_logs_are_stuck();
         self.leave_crash_loops();

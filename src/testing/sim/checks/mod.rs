@@ -5,6 +5,7 @@ mod crash_loops;
 pub mod ending;
 mod eventual;
 mod eviction;
+mod expiry;
 mod fairness;
 mod following;
 mod fresh;

@@ -81,7 +81,7 @@ impl World {
         self.note_loss(node, false);
     }
 
-    fn stick_logs(&mut self, is_stuck: bool) {
+    pub(super) fn stick_logs(&mut self, is_stuck: bool) {
         self.nodes.iter_mut().for_each(|machine| machine.disk.is_stuck = is_stuck);
     }
 

@@ -96,6 +96,9 @@ impl World {
     /// The store with which a process begins.
     fn load_store(&mut self, node: usize, snapshot: Option<Snapshot>) -> Writer {
         let mut writer = Writer::new();
+        if !self.plan.has(Feature::TimelyReads) {
+            writer.store().ignore_overdue_keys();
+        }
         if let Some(snapshot) = snapshot {
             writer.restore(self.spoil_snapshot(snapshot));
         }

@@ -108,7 +108,11 @@ impl World {
                 if matches!(request, Request::Read) {
                     client_loop.client_floors.insert(connection, commits);
                 }
+                let needs_tick = matches!(request, Request::ReadAfterTick);
                 client_loop.coalescer.add(connection, request, commands);
+                if needs_tick {
+                    self.coverage.exercise(Feature::TimelyReads);
+                }
                 requests += 1;
             }
         }

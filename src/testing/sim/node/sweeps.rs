@@ -27,6 +27,9 @@ impl World {
     /// The sweep thread of a node wakes up.
     pub fn sweep(&mut self, node: usize) {
         let sleep = self.turn(node, |process, now| {
+            if process.is_sweep_stalled {
+                return LOOK;
+            }
             for (handle, _) in process.changes.extract_if(.., |(_, deadline)| *deadline <= now) {
                 process.shell.cancel(now, handle);
             }

@@ -91,6 +91,8 @@ pub struct Process {
     pub call_reader: CallReader,
     pub uploads: UploadQueue,
     pub sweeper: Sweeper,
+    /// True while the sweep thread gets no processor.
+    pub is_sweep_stalled: bool,
     pub evictor: Evictor,
     /// A copy of [`Plan::tombstone_weight`].
     pub tombstone_weight: u64,
@@ -189,6 +191,7 @@ impl Process {
             evictor: Evictor::new(None, Rng::new(life)),
             tombstone_weight: plan.tombstone_weight,
             sweep: None,
+            is_sweep_stalled: false,
             changes: Vec::new(),
             timers: [None; 4],
             pulls: BTreeSet::new(),
