@@ -125,6 +125,12 @@ impl<'a> Command<'a> {
         matches!(self.scope(), Scope::AllKeys(AllKeysKind::Flush))
     }
 
+    /// True if it flushes database 0, and so drops the indexes of search.
+    pub fn drops_indexes(&self) -> bool {
+        matches!(self, Command::FlushAll(_))
+            || matches!(self, Command::FlushDb(flush) if flush.database == Database::ZERO)
+    }
+
     /// False for the commands that only prepare the store for others.
     pub fn has_outcome(&self) -> bool {
         !matches!(self.scope(), Scope::Preamble)

@@ -201,7 +201,10 @@ impl RoutedCommand {
     /// its commands: then nothing is allocated.
     pub(super) fn unless_served(layout: &Layout, batch: &Bytes) -> Option<Vec<RoutedCommand>> {
         let mut rest = with_bytes(batch).enumerate();
-        let (served, first) = rest.find(|(_, (it, _))| verdict(layout, it) != Verdict::Here)?;
+        // The owner of all slots may have only a copy of the catalog.
+        let (served, first) = rest.find(|(_, (it, _))| {
+            verdict(layout, it) != Verdict::Here || it.drops_indexes() && !layout.keeps_metadata()
+        })?;
         let all = with_bytes(batch).take(served).chain([first]).chain(rest.map(|(_, it)| it));
         Some(all.map(|(it, bytes)| Self::new(&it, batch.slice_ref(bytes))).collect())
     }

@@ -226,6 +226,11 @@ impl<'a> Batch<'a> {
         if watched.iter().any(is_changed) {
             return Ok(Outcome::Nil);
         }
+        if self.level >= Level::DRAINED_GROUPS
+            && let Some(refusal) = self.store.flush_refusal(commands)
+        {
+            return Ok(refusal);
+        }
         let has_budget = self.level >= Level::BUDGETS;
         if let Err(failure) = self.admit_transaction(commands, has_budget) {
             return Ok(Outcome::Failed(failure));

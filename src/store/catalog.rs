@@ -4,21 +4,34 @@
 //! definition that stays the same keeps its address too.
 //!
 //! With several groups the catalog changes in the log of the metadata group alone, also by a flush.
-//! The other groups take a copy (`metadata/copy.rs`). A flush goes to the owners of slots, so it
-//! leaves the indexes, without documents, while the metadata group owns none.
+//! The other groups take a copy (`metadata/copy.rs`). So a flush goes to the metadata group first,
+//! even if that owns no slot.
 
 use std::sync::Arc;
 
 use super::Store;
 use super::apply::Batch;
-use crate::commands::{CatalogChange, error};
+use crate::commands::{CatalogChange, Command, error};
 use crate::search::Catalog;
 use crate::types::{Database, Outcome};
+
+const FLUSH_KEEPS_INDEXES: &str =
+    "ERR another group keeps the indexes: flush outside of MULTI and scripts";
 
 impl Store {
     /// The definitions of indexes as of the last applied entry, or a later one.
     pub fn catalog(&self) -> Arc<Catalog> {
         self.metadata.catalog.get()
+    }
+
+    /// The error for a transaction with these encoded commands, if it would flush the documents of
+    /// indexes that only another group can drop.
+    pub(super) fn flush_refusal(&self, commands: &[u8]) -> Option<Outcome> {
+        let has_copy = self.layout().is_some_and(|layout| !layout.keeps_metadata());
+        let is_refused = has_copy
+            && !self.catalog().is_empty()
+            && Command::decode_all(commands).flatten().any(|it| it.drops_indexes());
+        is_refused.then(|| error(FLUSH_KEEPS_INDEXES))
     }
 }
 

@@ -186,22 +186,8 @@ impl OptimisticTransaction {
     /// # Errors
     /// The command is not done. After a conflict the transaction is of no further use.
     pub fn run(&mut self, mut command: Command<'_>) -> Result<Outcome, Abort> {
-        let layout = command.concerns_all_keys().then(|| self.store.layout()).flatten();
-        match layout.map_or(Verdict::Here, |layout| verdict_on_whole(&layout, &command)) {
-            Verdict::Elsewhere => return Err(Abort::Elsewhere),
-            _ if matches!(command, Command::SwapDb(_)) => {
-                return Ok(Outcome::Failed(Failure::SwapInScript));
-            }
-            // The entry would not notice changed metadata. Only changes of indexes can get here.
-            _ if matches!(command.scope(), Scope::Metadata) => {
-                return Ok(error("ERR indexes cannot be changed inside a MULTI with a script"));
-            }
-            // The patterns of a SORT may name the keys of any group.
-            Verdict::Refused(failure) if failure.needs_transaction() => {
-                return Err(Abort::Elsewhere);
-            }
-            Verdict::Refused(failure) => return Ok(Outcome::Failed(failure)),
-            Verdict::Here => {}
+        if let Some(refusal) = self.refusal(&command)? {
+            return Ok(refusal);
         }
         let (mut touched, mut names_keys) = (Ok(()), false);
         command.for_each_key(&mut |key| {
@@ -262,6 +248,28 @@ impl OptimisticTransaction {
             self.note_write(command);
         }
         Ok(outcome)
+    }
+
+    /// The outcome of a command that no script may run in this group.
+    fn refusal(&self, command: &Command<'_>) -> Result<Option<Outcome>, Abort> {
+        let layout = command.concerns_all_keys().then(|| self.store.layout()).flatten();
+        Ok(match layout.map_or(Verdict::Here, |layout| verdict_on_whole(&layout, command)) {
+            Verdict::Elsewhere => return Err(Abort::Elsewhere),
+            _ if matches!(command, Command::SwapDb(_)) => {
+                Some(Outcome::Failed(Failure::SwapInScript))
+            }
+            // The entry would not notice changed metadata. Only changes of indexes can get here.
+            _ if matches!(command.scope(), Scope::Metadata) => {
+                Some(error("ERR indexes cannot be changed inside a MULTI with a script"))
+            }
+            // The patterns of a SORT may name the keys of any group.
+            Verdict::Refused(failure) if failure.needs_transaction() => {
+                return Err(Abort::Elsewhere);
+            }
+            Verdict::Refused(failure) => Some(Outcome::Failed(failure)),
+            Verdict::Here if command.drops_indexes() => self.store.flush_refusal(&command.to_vec()),
+            Verdict::Here => None,
+        })
     }
 
     /// The work that its latest command has done.

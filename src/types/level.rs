@@ -104,6 +104,10 @@ impl Level {
     /// Tombstones do not count against the memory limit, and leave a history for WATCH.
     pub const TOMBSTONES: Level = Level(9);
 
+    /// The last group of a cluster may follow a source. A transaction cannot flush the documents of
+    /// indexes that a drained group keeps.
+    pub const DRAINED_GROUPS: Level = Level(9);
+
     /// Heartbeats carry the headroom of the disk, and whether the indexes answer queries.
     pub const HEALTH: Level = Level(9);
 

@@ -357,6 +357,7 @@ impl Transaction {
         let items = self.abandon().into_iter();
         let outcomes = match outcome {
             Outcome::All(outcomes) => outcomes,
+            refusal @ Outcome::Error(_) => return Response::plain(Reply::of(refusal)),
             Outcome::Failed(Failure::OUT_OF_MEMORY) => {
                 return Response::plain(Reply::error(DISCARDED_FOR_MEMORY));
             }

@@ -48,6 +48,10 @@ pub(super) struct SubRequest {
     asked: Option<(GroupId, bool)>,
     /// The number of times that it has come back.
     refusals: u32,
+    /// True once a flush has reached the metadata group.
+    has_dropped_indexes: bool,
+    /// True if a flush goes only to the owners of slots.
+    skips_indexes: bool,
 }
 
 /// Which commands of a request must take effect in their order.
@@ -86,7 +90,15 @@ pub(super) struct FanOut {
 
 impl SubRequest {
     fn new(position: usize, command: RoutedCommand, key_positions: Vec<usize>) -> SubRequest {
-        SubRequest { position, command, key_positions, asked: None, refusals: 0 }
+        SubRequest {
+            position,
+            command,
+            key_positions,
+            asked: None,
+            refusals: 0,
+            has_dropped_indexes: false,
+            skips_indexes: false,
+        }
     }
 
     /// True if `test` holds for one of its keys.
@@ -175,6 +187,14 @@ impl SubRequest {
         }
     }
 
+    /// True if it is a flush that must go to the metadata group, although that may own no slot.
+    fn must_drop_indexes(&self) -> bool {
+        self.slots().is_some()
+            && !self.has_dropped_indexes
+            && !self.skips_indexes
+            && self.decoded().drops_indexes()
+    }
+
     /// The group to ask, and true if the keys seem to be in several. `seed` is any number.
     fn destination(&self, hints: &Hints, seed: u64) -> (GroupId, bool) {
         match &self.command.target {
@@ -188,6 +208,7 @@ impl SubRequest {
             Target::Keys { first_slot: None, .. } | Target::Merge => (hints.own(), false),
             Target::MetadataGroup => (hints.metadata_group(), false),
             Target::Leaver(group) => (*group, false),
+            Target::Slots(..) if self.must_drop_indexes() => (hints.metadata_group(), true),
             Target::Slots(slots, _) => {
                 let nth = match self.decoded().without_database().1 {
                     Command::RandomKey(_) => seed as usize % slots.len().max(1),
@@ -271,6 +292,11 @@ impl FanOut {
             }
         }
         self.pending.push_back(SubRequest::new(position, command, Vec::new()));
+    }
+
+    /// Lets the pending flushes go only to the owners of slots.
+    pub fn skip_indexes(&mut self) {
+        self.pending.iter_mut().for_each(|part| part.skips_indexes = true);
     }
 
     /// True if a sub-request waits for its round.
@@ -489,11 +515,13 @@ impl FanOut {
 
     /// Takes the outcome of a command on all keys for some slots. True if it has got any further.
     pub fn cover(&mut self, mut part: SubRequest, covered: &SlotSet, outcome: Outcome) -> bool {
+        let drops_indexes = part.must_drop_indexes() && matches!(outcome, Outcome::Value(_));
+        part.has_dropped_indexes |= drops_indexes;
         let Target::Slots(wanted, _) = &mut part.command.target else { return false };
         let rest = wanted.without(covered);
         let is_last = match outcome {
             Outcome::Failed(_) | Outcome::Error(_) => true,
-            _ if rest == *wanted => {
+            _ if rest == *wanted && !drops_indexes => {
                 self.pending.push_back(part);
                 return false;
             }
@@ -520,7 +548,8 @@ impl FanOut {
     }
 
     fn add_unserved(&mut self, part: &SubRequest, unserved: Unserved) {
-        let has_begun = part.slots().is_some_and(|slots| *slots != SlotSet::of(SlotRange::ALL));
+        let has_begun = part.has_dropped_indexes
+            || part.slots().is_some_and(|slots| *slots != SlotSet::of(SlotRange::ALL));
         let unserved = match unserved {
             // A read has done nothing.
             Unserved::Unknown(Unknown::Dropped) if !part.command.is_write => Rejected::Busy.into(),

@@ -189,6 +189,14 @@ impl Router {
             self.transactions.insert(number, parts);
             return coordinator.take(cx.node.now(), number, Work::Commands(commands), deadline);
         }
+        // A drained group may be stopped before it is removed. Without indexes no flush needs it.
+        let keeper = cx.hints.metadata_group();
+        let is_unheard = keeper != cx.hints.own() && cx.hints.heard(keeper).is_none();
+        if (is_unheard || cx.hints.seems_down(cx.node.now(), keeper))
+            && cx.node.store().catalog().is_empty()
+        {
+            fan_out.skip_indexes();
+        }
         let round = fan_out.next_round(cx.hints, Rng::new(cx.node.now().0 ^ number).bits());
         if round.is_empty() {
             return self.round_ended(cx, number);

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::{ask, assert_error, assert_filled, expect, fill, wait_for_line};
+use super::{ask, assert_error, assert_filled, expect, fill, transaction, wait_for_line};
 use crate::backup::for_node;
 use crate::common::client::{Reply, Resp};
 use crate::common::cluster::{Cluster, Node};
@@ -163,4 +163,46 @@ fn backups_bring_no_removed_group_back() {
         assert_filled(client, &keys);
         expect(client, "ACL DELUSER kept", ":1");
     }
+}
+
+#[test]
+fn a_flush_drops_the_indexes_of_a_drained_group() {
+    let _shared = shared();
+    let mut groups = Groups::halved([1, 1], &[]);
+    slots(groups.node(1), "drain 1");
+    for node in groups.nodes() {
+        let client = &mut node.resp();
+        for flush in ["FLUSHALL", "FLUSHDB"] {
+            expect(client, "FT.CREATE i SCHEMA t TEXT", "+OK");
+            expect(client, "HSET a t word", ":1");
+            eventually("the owner has the index", SOON, || {
+                ask(client, "FT.SEARCH i word").error().is_none().then_some(())
+            });
+            for line in ["SELECT 1", "FLUSHDB", "SELECT 0"] {
+                expect(client, line, "+OK");
+            }
+            assert_eq!(ask(client, "FT._LIST").items().len(), 1);
+            expect(client, flush, "+OK");
+            expect(client, "FT._LIST", "[]");
+            expect(client, "DBSIZE", ":0");
+        }
+    }
+    let client = &mut groups.node(2).resp();
+    expect(client, "FT.CREATE last SCHEMA t TEXT", "+OK");
+    expect(client, "HSET a t word", ":1");
+    eventually("the owner has the index", SOON, || {
+        ask(client, "FT.SEARCH last word").error().is_none().then_some(())
+    });
+    assert_error(&transaction(client, &["FLUSHALL"]), &["keeps the indexes"]);
+    assert_error(&ask(client, "EVAL redis.call('FLUSHALL') 0"), &["keeps the indexes"]);
+    expect(client, "DBSIZE", ":1");
+
+    // Without indexes a flush does not need the drained group.
+    expect(client, "FT.DROPINDEX last", "+OK");
+    eventually("the owner has no index", SOON, || {
+        transaction(client, &["FLUSHALL"]).error().is_none().then_some(())
+    });
+    groups.first.nodes[0].kill();
+    wait_for_states(groups.node(2), "1 silent, 2 serving");
+    expect(client, "FLUSHALL", "+OK");
 }
