@@ -381,6 +381,11 @@ impl Store {
         self.scripts.read().get(sha)
     }
 
+    /// The text of each script, and true if SCRIPT LOAD has brought it.
+    pub fn script_texts(&self) -> Vec<(Value, bool)> {
+        self.scripts.read().texts()
+    }
+
     /// The libraries of functions.
     pub fn libraries(&self) -> Arc<Libraries> {
         self.metadata.libraries.get()

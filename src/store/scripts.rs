@@ -89,6 +89,11 @@ impl Scripts {
         }
     }
 
+    /// Each text, and true if it is kept. Loading them in this order keeps their ages.
+    pub fn texts(&self) -> Vec<(Value, bool)> {
+        self.in_order().filter_map(|it| Some((it.share_value()?, it.version() == KEPT))).collect()
+    }
+
     /// Forgets the recent text at this place.
     fn forget(&mut self, place: usize) {
         let Some(record) = self.recent.remove(place) else { return };

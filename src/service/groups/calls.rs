@@ -67,6 +67,7 @@ pub(super) enum Purpose {
     Gossip(Talk),
     Wait(GroupId, u64),
     Scripts(u64),
+    ScriptHandover(u64),
     Search(u64),
     Relay(u64),
     Listen(ListenPurpose),

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::backup::Member;
-use super::calls::Context;
+use super::calls::{Context, Ended, Purpose};
 use super::discovery::locate;
 use super::gossip::{Gossip, Recipient, describe};
 use super::kept_replies::KeptReplies;
@@ -22,7 +22,7 @@ use super::node::Origin;
 use super::parked_calls::ParkedCalls;
 use super::scatter_read::ScatterRead;
 use super::scatter_search::definitions;
-use super::script_cache;
+use super::script_cache::{self, ScriptHandover};
 use super::transactions::exports::Exports;
 use super::transactions::participant;
 use super::watchers::Watchers;
@@ -54,6 +54,8 @@ pub(super) struct Gateway {
     /// Tickets and deadlines grow together.
     asked: BTreeMap<Ticket, Asked>,
     jobs: BTreeMap<Ticket, Origin>,
+    /// The removals of this group that wait for the handover of its scripts.
+    removals: BTreeMap<Ticket, (Origin, Removal, ScriptHandover)>,
     scatter_reads: VecDeque<(Origin, ScatterRead)>,
     pub watchers: Watchers,
     pub replies: KeptReplies,
@@ -77,6 +79,14 @@ struct Asked {
     is_after_tick: bool,
 }
 
+/// A write that removes this group from the cluster, and is not proposed yet.
+#[derive(Debug)]
+struct Removal {
+    request: Bytes,
+    withheld: Withheld,
+    renderings: Vec<Rendering>,
+}
+
 /// What follows the shell's answer.
 #[derive(Debug)]
 enum Then {
@@ -91,6 +101,7 @@ enum Then {
     Search(SearchQuery, Bytes, SlotSet),
     Describe(Recipient<'static>),
     Listen(ListenCall),
+    Leave(Removal),
     Done,
 }
 
@@ -331,7 +342,43 @@ impl Gateway {
             return Some(Body::Unserved(Rejected::Busy.into()));
         }
         Command::Foreign(Foreign { id, commands: &commands }).encode(&mut request);
+        if decoded.iter().any(is_removal) {
+            // After a ReadIndex this member has all scripts of the group.
+            let removal = Removal { request: request.into(), withheld, renderings };
+            return self.ask(cx, origin, Request::Read, Then::Leave(removal));
+        }
         self.ask(cx, origin, Request::Write(request.into()), Then::Outcomes(withheld, renderings))
+    }
+
+    /// Hands over the next scripts. Proposes the removal once another group has all of them.
+    fn leave(
+        &mut self,
+        cx: &mut Context<'_>,
+        origin: Origin,
+        removal: Removal,
+        mut scripts: ScriptHandover,
+    ) {
+        let ticket = self.next_ticket();
+        if scripts.send(cx, Purpose::ScriptHandover(ticket)) {
+            self.removals.insert(ticket, (origin, removal, scripts));
+        } else {
+            let then = Then::Outcomes(removal.withheld, removal.renderings);
+            self.ask(cx, origin, Request::Write(removal.request), then);
+        }
+    }
+
+    /// Takes the end of a call that has brought scripts to another group.
+    pub fn handed_over(&mut self, cx: &mut Context<'_>, ticket: Ticket, ended: Ended) {
+        let Some((origin, removal, scripts)) = self.removals.remove(&ticket) else { return };
+        let unserved = match ended {
+            Ok(Body::Outcomes(all)) if all.iter().all(|it| *it == Outcome::Done) => {
+                return self.leave(cx, origin, removal, scripts);
+            }
+            Err(unserved) if unserved.is_lack_of_space() => unserved,
+            // Whatever has become of the scripts, this copy of the removal is not done.
+            _ => Rejected::NoOwner.into(),
+        };
+        respond(cx, origin, Body::Unserved(unserved));
     }
 
     fn next_ticket(&mut self) -> Ticket {
@@ -472,6 +519,10 @@ impl Gateway {
                     _ => Body::Unserved(Unknown::Forgotten.into()),
                 }
             }
+            (Then::Leave(removal), _) => {
+                let scripts = ScriptHandover::new(cx);
+                return self.leave(cx, origin, removal, scripts);
+            }
             (Then::Listen(call), _) => return self.listeners.add(cx, origin, call),
             (then, _) if !is_after_tick && then.meets_overdue(cx) => {
                 self.ask(cx, origin, Request::ReadAfterTick, then);
@@ -540,7 +591,9 @@ impl Gateway {
                 return None;
             }
             Then::Describe(recipient) => return Some(description(cx, *recipient)),
-            Then::Done | Then::Outcomes(..) | Then::Listen(_) => return Some(Body::Done(true)),
+            Then::Done | Then::Outcomes(..) | Then::Listen(_) | Then::Leave(_) => {
+                return Some(Body::Done(true));
+            }
         };
         self.parked.add(cx.node.now(), (origin, then), ahead, patience);
         None
@@ -601,6 +654,12 @@ impl Gateway {
         .flatten()
         .min()
     }
+}
+
+fn is_removal(command: &Command<'_>) -> bool {
+    let Command::Group(group) = command else { return false };
+    let step: &GroupStep = &group.step;
+    matches!(step, GroupStep::Leave(_))
 }
 
 fn description(cx: &Context<'_>, recipient: Recipient<'_>) -> Body {

@@ -272,6 +272,7 @@ impl Groups {
                     Purpose::Renewal => {}
                     Purpose::Wait(group, number) => waits.ended(cx, group, number, result),
                     Purpose::Scripts(number) => router.scripts.ended(cx, number, result),
+                    Purpose::ScriptHandover(number) => gateway.handed_over(cx, number, result),
                     Purpose::Search(number) => searches.ended(cx, number, result),
                     Purpose::Move(round) => mover.ended(cx, round, result),
                     Purpose::MoveProgress(group) => move_poll::ended(cx, group, result),

@@ -4,6 +4,7 @@
 //! - SCRIPT LOAD and SCRIPT FLUSH are repeated in every group before their reply.
 //! - The text of an EVAL that another group has run also goes into this group's log. Clients such
 //!   as ioredis send a text once for each connection, and the other group may be down later.
+//! - A group that leaves the cluster first gives its texts to one that stays.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -17,10 +18,13 @@ use crate::commands::{Command, Scripted};
 use crate::protocol::{Job, JobEnd, Reply, Step};
 use crate::script;
 use crate::service::{Answer, Answers, ReplyTo};
-use crate::types::{GroupId, Level, Outcome, Unknown};
+use crate::types::{GroupId, Level, Outcome, Unknown, Value};
 
 /// The longest wait for a text. A client that gets NOSCRIPT sends it again.
 const PATIENCE: Duration = Duration::from_millis(500);
+
+/// From this many bytes on, an entry of a handover takes no further text.
+const HANDOVER_BYTES: usize = 1 << 20;
 
 /// The changes of the cache that the steps of a job will make, each with the position of its step.
 #[derive(Debug, Default)]
@@ -192,6 +196,36 @@ impl ScriptCache {
         for Waiting { reply_to, .. } in mem::take(&mut self.waiting).into_values() {
             answers.push(reply_to, Answer::Unserved(Unknown::Stopped.into()));
         }
+    }
+}
+
+/// The texts that a leaving group has yet to hand over.
+#[derive(Debug)]
+pub(super) struct ScriptHandover(std::vec::IntoIter<(Value, bool)>);
+
+impl ScriptHandover {
+    /// All texts of this group; none if it cannot leave, or has left.
+    pub fn new(cx: &Context<'_>) -> ScriptHandover {
+        let is_drained =
+            cx.hints.layout().is_some_and(|it| it.held().is_empty() && !it.is_removed(it.own));
+        let texts = if is_drained { cx.node.store().script_texts() } else { Vec::new() };
+        ScriptHandover(texts.into_iter())
+    }
+
+    /// Sends the next texts. False if none is left.
+    pub fn send(&mut self, cx: &mut Context<'_>, purpose: Purpose) -> bool {
+        let mut loads = Vec::new();
+        while loads.len() < HANDOVER_BYTES
+            && let Some((text, is_kept)) = self.0.next()
+        {
+            put_load(&text, is_kept, &mut loads);
+        }
+        if loads.is_empty() {
+            return false;
+        }
+        // An owner of slots cannot leave at the same time. The other groups fetch from it.
+        cx.write(cx.hints.owner(0), loads.into(), purpose, cx.deadline());
+        true
     }
 }
 

@@ -206,3 +206,31 @@ fn a_flush_drops_the_indexes_of_a_drained_group() {
     wait_for_states(groups.node(2), "1 silent, 2 serving");
     expect(client, "FLUSHALL", "+OK");
 }
+
+#[test]
+fn scripts_outlive_the_only_group_that_had_them() {
+    let _shared = shared();
+    let mut first = Cluster::start(1, &[]);
+    let old = &mut first.nodes[0].resp();
+    // Together they need more than one entry.
+    let texts = [0, 1, 2].map(|number| format!("return {number}{}", " ".repeat(600_000)));
+    let loaded = texts.map(|text| old.call(&["SCRIPT", "LOAD", &text]).unwrap().text());
+    let text = "return redis.sha1hex(ARGV[1])";
+    let evaluated = old.call(&["EVAL", text, "0", text]).unwrap().text();
+    let second = extend(&first);
+    for group in [&first, &second] {
+        wait_for_states(&group.nodes[0], "1 serving, 2 serving");
+    }
+    slots(&first.nodes[0], "drain 1");
+    slots(&second.nodes[0], "remove 1");
+    first.nodes[0].kill();
+    let new = &mut second.nodes[0].resp();
+    expect(new, &format!("SCRIPT EXISTS {evaluated}"), "[:1]");
+    // Loaded scripts still do not give way to those of EVAL.
+    let texts: Vec<String> = (0..501).map(|number| format!("return -{number}")).collect();
+    let calls: Vec<_> = texts.iter().map(|text| vec!["EVAL", text, "0"]).collect();
+    new.pipeline(&calls).unwrap();
+    for (number, sha) in loaded.iter().enumerate() {
+        expect(new, &format!("EVALSHA {sha} 0"), &format!(":{number}"));
+    }
+}
