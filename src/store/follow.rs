@@ -23,13 +23,17 @@ use crate::commands::{
     Command, EnvelopeKind, FollowStep, Keyspace, Scope, Scripted, SourceBatch, error,
 };
 use crate::search::Catalog;
+use crate::types::groups::GroupStep;
 use crate::types::libraries::Libraries;
-use crate::types::{Database, LinkStatus, Outcome, Progress, Rejected, Source};
+use crate::types::{Database, Level, LinkStatus, Outcome, Progress, Rejected, Source};
 
 const HOLDS_DATA: &str = "ERR this cluster holds data, which the full copy would replace: send \
     FLUSHALL and FUNCTION FLUSH first, or keep the data and use nodesync import --follow";
 
 const HAS_GROUPS: &str = "ERR this cluster has several groups: use nodesync import --follow";
+
+const HAD_GROUPS: &str = "ERR after the removal of a group REPLICAOF needs feature level 9: \
+    upgrade all nodes, or use nodesync import --follow";
 
 const IS_COPYING: &str = "ERR the full copy is not complete: wait for source_sync_in_progress:0 in \
     INFO, or delete the part that has come with REPLICAOF NO ONE FORCE";
@@ -127,6 +131,19 @@ impl Batch<'_> {
     #[cold]
     pub fn refusal_while_following(&self, command: &Command<'_>) -> Option<Outcome> {
         let rejected = self.store.refusal_while_following(command)?;
+        // The last group of a cluster still gets calls: from its own nodes, and from removed ones.
+        if self.layout.is_some() {
+            let step: Option<&GroupStep> =
+                if let Command::Group(group) = command { Some(&group.step) } else { None };
+            match (command, step) {
+                // Each of their commands is judged by itself.
+                (Command::Foreign(_), _) | (_, Some(GroupStep::Scripts { .. })) => return None,
+                (_, Some(GroupStep::Clear(_))) => return Some(rejected.into()),
+                (_, None | Some(GroupStep::Admit { .. } | GroupStep::Transaction(_))) => {}
+                // Without a second group, no other step changes keys.
+                (_, Some(_)) => return None,
+            }
+        }
         Some(match command {
             // As for a changed key, the scripts run again, and then meet the refusal themselves.
             Command::Scripted(_) | Command::Group(_) => Outcome::Nil,
@@ -174,7 +191,12 @@ impl Batch<'_> {
     fn start(&mut self, host: &str, port: u16, former: Option<Source>) -> Outcome {
         let holds_data = self.ledger.totals.stats.keys > 0 || !self.store.libraries().is_empty();
         let (progress, behind_since, full_copies) = match former {
-            None if self.layout.is_some() => return error(HAS_GROUPS),
+            None if self.layout.as_ref().is_some_and(|it| !it.is_last_group()) => {
+                return error(HAS_GROUPS);
+            }
+            None if self.layout.is_some() && self.level < Level::DRAINED_GROUPS => {
+                return error(HAD_GROUPS);
+            }
             None if holds_data => return error(HOLDS_DATA),
             None => (Progress::Nothing, None, 0),
             // The store lacks a write before its offset, so only a full copy can mend it.

@@ -344,6 +344,35 @@ fn a_node_logs_in_by_tls_and_shows_the_password_nowhere() {
 }
 
 #[test]
+fn the_last_group_of_a_cluster_follows_a_source() {
+    let _shared = shared();
+    let Some(source) = Redis::start(&AT_ONCE) else { return };
+    let groups = Groups::halved([1, 1], &[]);
+    let (removed, last) = (groups.node(1), groups.node(2));
+    for step in ["drain", "remove"] {
+        let (code, out, said) = run(&format!("slots {step} 1 --node {}", last.port));
+        assert_eq!(code, Some(0), "{out}{said}");
+    }
+    assert!(ask(&mut last.resp(), "FLUSHALL").is_ok());
+    source.call("SET a copied");
+    follow(last, source.port.number);
+    catch_up(last, &source);
+    source.call("SET b streamed");
+    catch_up(last, &source);
+    assert_equal(last, &source);
+    for node in [last, removed] {
+        let client = &mut node.resp();
+        let sha = ask(client, "SCRIPT LOAD return(redis.call('GET','b'))").text();
+        assert_eq!(ask(client, &format!("EVALSHA {sha} 0")).text(), "streamed");
+        for write in ["SET a 1", "FLUSHALL", "EVAL redis.call('DEL','a') 0"] {
+            assert_refused(client, write, "READONLY");
+        }
+    }
+    assert!(ask(&mut last.resp(), "REPLICAOF NO ONE").is_ok());
+    assert_eq!(ask(&mut last.resp(), "GETDEL a").text(), "copied");
+}
+
+#[test]
 fn replicaof_is_refused_with_groups_below_its_level_and_with_wrong_arguments() {
     let (_shared, nobody) = (shared(), Port::take());
     let line = format!("REPLICAOF 127.0.0.1 {}", nobody.number);

@@ -425,7 +425,7 @@ impl Gateway {
             Some(layout) if layout.groups.len() >= GROUPS_MAX => {
                 Some(Body::Refused(format!("the cluster has {GROUPS_MAX} groups, the most")))
             }
-            None if cx.node.store().is_following() => {
+            _ if cx.node.store().is_following() => {
                 Some(Body::Refused("the cluster follows a source: end REPLICAOF first".into()))
             }
             _ => {
@@ -685,6 +685,7 @@ fn read(cx: &Context<'_>, commands: &[u8], reading: Reading) -> Body {
     } else {
         store.applied_view(clock)
     };
+    let copy_revision = store.copy_revision();
     store.prefetch_commands([commands]);
     let (mut outcomes, mut weight, mut work) = (Vec::new(), 0, 0);
     for command in Command::decode_all(commands).map_while(Result::ok) {
@@ -717,6 +718,9 @@ fn read(cx: &Context<'_>, commands: &[u8], reading: Reading) -> Body {
         if weight >= READ_BYTES || work >= CHUNK_WORK_MAX {
             break;
         }
+    }
+    if !store.was_whole_since(copy_revision) {
+        outcomes.fill(Rejected::Copying.into());
     }
     Body::Outcomes(outcomes)
 }

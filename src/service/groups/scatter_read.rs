@@ -7,7 +7,7 @@ use crate::commands::{Command, DbSize, RandomKey};
 use crate::store::slot::slot_number;
 use crate::store::{Store, Walk};
 use crate::types::groups::{Layout, SlotRange, SlotSet};
-use crate::types::{Database, Elements, Outcome, UnixTime};
+use crate::types::{Database, Elements, Outcome, Rejected, UnixTime};
 
 /// A read of all keys under way.
 #[derive(Debug)]
@@ -19,6 +19,8 @@ pub(super) struct ScatterRead {
     stage: Stage,
     /// True for KEYS of a caller that takes packed names.
     packs: bool,
+    /// The [`Store::copy_revision`] when it began.
+    copy_revision: u64,
 }
 
 #[derive(Debug)]
@@ -37,6 +39,7 @@ impl ScatterRead {
         may_pack: bool,
     ) -> Option<ScatterRead> {
         let layout = store.hold_layout()?;
+        let copy_revision = store.copy_revision();
         let mut slots = wanted.and(&layout.served());
         let stage = match command.without_database() {
             (database, Command::DbSize(DbSize)) => {
@@ -62,7 +65,7 @@ impl ScatterRead {
             }
         };
         let packs = may_pack && matches!(command.without_database().1, Command::Keys(_));
-        Some(ScatterRead { slots, layout: Arc::clone(&layout), stage, packs })
+        Some(ScatterRead { slots, layout: Arc::clone(&layout), stage, packs, copy_revision })
     }
 
     /// Works for one turn. In the end returns the covered slots and their outcome.
@@ -82,6 +85,7 @@ impl ScatterRead {
         };
         let covers = |name: &[u8]| slots.get(slot_number(name));
         let outcome = match outcome {
+            _ if !store.was_whole_since(self.copy_revision) => Rejected::Copying.into(),
             Outcome::Names(mut names) => {
                 names.retain(|name| covers(name));
                 Outcome::Names(names)

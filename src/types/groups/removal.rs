@@ -32,6 +32,11 @@ impl Layout {
         self.groups.keys().copied().filter(|group| !self.is_removed(*group))
     }
 
+    /// True if all other groups are removed, and this one serves.
+    pub fn is_last_group(&self) -> bool {
+        self.ownership == Ownership::Valid && self.remaining().eq([self.own])
+    }
+
     /// True if `theirs` knows of a removal that this layout does not know of.
     pub fn lacks_removals_of(&self, theirs: &Layout) -> bool {
         theirs.last_removed > self.last_removed || self.remaining().any(|it| theirs.is_removed(it))

@@ -135,6 +135,9 @@ impl Member {
         if cx.node.facts().level < Level::BOUNDS {
             return Some(Body::Unserved(Rejected::Loading.into()));
         }
+        if cx.node.store().is_copying() {
+            return Some(Body::Unserved(Rejected::Copying.into()));
+        }
         let (now, lease) = (cx.node.now(), cx.settings.hold_lease);
         // A node's next claim ends its earlier one.
         let is_holding = |part: &Part| {
@@ -163,7 +166,8 @@ impl Member {
         let (.., origin) = part.proposal.take()?;
         let store = cx.node.store();
         let reply = match (answer, &part.stage, store.layout()) {
-            (&Answer::Outcomes(_, index), Stage::Claiming, Some(layout)) => {
+            // A source's full copy may have begun just before the hold.
+            (&Answer::Outcomes(_, index), Stage::Claiming, Some(layout)) if !store.is_copying() => {
                 // The store may be past the hold by now. Then the release is not its next entry.
                 let committed = store.decisions().into_iter().map(|(id, _)| id).collect();
                 let (node, layout) = (cx.settings.id, (*layout).clone());
