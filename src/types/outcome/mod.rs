@@ -235,7 +235,10 @@ pub enum Failure {
     )]
     AllGroups,
     /// The commands and the values of a transaction across groups take too much memory.
-    #[error("not done: a transaction across groups takes up to 128 MB in each group")]
+    #[error(
+        "not done: a transaction across groups takes up to 128 MB in each group, which is 64 MB of \
+         written values"
+    )]
     TransactionTooLarge,
     /// An order names a destination that the cluster does not have.
     #[error("no such group: see SLOTS LIST")]

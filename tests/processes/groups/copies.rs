@@ -2,7 +2,7 @@
 
 use super::{Side, ask, assert_error, expect, transaction};
 use crate::common::client::{Reply, Resp};
-use crate::common::cluster::Cluster;
+use crate::common::cluster::{Cluster, patient_client};
 use crate::common::groups::{Groups, UPPER};
 use crate::common::{SOON, busy, eventually, shared};
 
@@ -39,6 +39,27 @@ fn long_values_keep_their_place_among_the_commands_of_a_transaction() {
         expect(client, &format!("SUNIONSTORE {far} {near}"), ":1500");
         expect(client, &format!("SINTERCARD 2 {near} {far}"), ":1500");
         expect(client, &format!("SORT {far} ALPHA STORE {near}"), ":1500");
+    }
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn a_rename_of_70_megabytes_is_done_or_names_its_real_limit() {
+    let _busy = busy();
+    for level in ["9", "8"] {
+        let groups =
+            Groups::halved([1, 1], &["--feature-level", level, "--request-timeout", "25000"]);
+        let (client, element) = (&mut patient_client(groups.node(1)), "e".repeat(1 << 20));
+        for length in 1..=70 {
+            assert_eq!(client.call(&["RPUSH", "b", &element]).unwrap().number(), Some(length));
+        }
+        if level == "9" {
+            expect(client, "RENAME b a", "+OK");
+            expect(client, "LLEN a", ":70");
+        } else {
+            assert_error(&ask(client, "RENAME b a"), &["not done", "64 MB"]);
+            expect(client, "LLEN b", ":70");
+        }
     }
 }
 
