@@ -20,6 +20,7 @@
 //! | | following a Redis or Valkey; transactions across groups; the definitions of indexes |
 //! | 9 | budgets of work and of working memory; a backup names the group that was asked; |
 //! | | prepared transactions reserve memory; writes at the hard limit wait for eviction |
+//! | | queries check their shares for transactions across groups, and pause these |
 //! | | streams move between groups in patches; transactions stage long values in parts |
 //! | | bounded purges of tombstones, which the memory limit leaves out; the history of deletions |
 //! | | heartbeats carry the headroom of the disk, and whether the indexes answer |
@@ -114,6 +115,9 @@ impl Level {
     /// A node fetches a long response of another group once it has memory for it, and takes the
     /// names of KEYS packed.
     pub const LONG_RESPONSES: Level = Level(9);
+
+    /// A strong query sees each transaction across groups whole.
+    pub const QUERY_CUTS: Level = Level(9);
 
     /// The newest level of the last release.
     pub const RELEASED: Level = Level(8);

@@ -48,6 +48,9 @@ const UNRELEASED: &[&str] = &[
     "Remote",              // src/service/groups/router.rs
     "Window",              // src/service/groups/router.rs
     "RenewReplies",        // src/service/groups/router.rs
+    "CheckedSearch",       // src/service/groups/query_cut.rs
+    "Crossed",             // src/service/groups/query_cut.rs
+    "Pause",               // src/service/groups/query_cut.rs
     "Checkpoint Bounded",  // src/replica/eventual/checkpoints.rs
     "disk_headroom Some",  // src/replica/disk_space.rs
     "request_ticket Some", // src/replica/raft/heartbeat.rs

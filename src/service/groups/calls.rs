@@ -276,7 +276,7 @@ impl Calls {
             Call::Window { .. } => (None, WINDOW_WAIT_MS),
             Call::Watch { millis, .. } => (None, millis),
             // Each copy runs to its end, so a slow query must not go to one member after the other.
-            Call::Search { millis, .. } => (None, millis / 2),
+            Call::Search { millis, .. } | Call::CheckedSearch { millis, .. } => (None, millis / 2),
             Call::Listen(ref call) => (None, call.wait_ms()),
             _ => (None, 0),
         };
@@ -287,6 +287,7 @@ impl Calls {
             Call::AwaitElements { .. }
                 | Call::Fetch { .. }
                 | Call::Dismiss(_)
+                | Call::Pause { .. }
                 | Call::RenewReplies(_)
         );
         let is_publication = matches!(addressed.call, Call::Publish(_) | Call::Deliver(_));

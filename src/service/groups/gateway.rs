@@ -30,6 +30,7 @@ use crate::clock::Now;
 use crate::codec::{ByteForm, Reader};
 use crate::commands::{Command, Foreign};
 use crate::protocol::{Job, JobEnd, Rendering, Reply, SearchQuery};
+use crate::service::search::CutCheck;
 use crate::service::write_chunks::{CHUNK_WORK_MAX, Withheld, work_done};
 use crate::service::{Answer, Request, RequestHandle, SearchEnd, SearchJob, Share, Ticket};
 use crate::store::{AppliedSizes, ServedSizes, Verdict, verdict};
@@ -98,7 +99,7 @@ enum Then {
     ScatterRead(SlotSet, Bytes, Reading),
     Scripts(Vec<Vec<u8>>),
     Definitions(Option<Bytes>),
-    Search(SearchQuery, Bytes, SlotSet),
+    Search(SearchQuery, Bytes, SlotSet, Option<CutCheck>),
     Describe(Recipient<'static>),
     Listen(ListenCall),
     Leave(Removal),
@@ -233,10 +234,6 @@ impl Gateway {
             }
             Call::Scripts(names) => self.ask(cx, origin, Request::Read, Then::Scripts(names)),
             Call::Definitions(it) => self.ask(cx, origin, Request::Read, Then::Definitions(it)),
-            Call::Search { query, definition, slots, .. } => {
-                let is_eventual = !query.is_strong && matches!(origin, Origin::Own(_));
-                self.read(cx, origin, Then::Search(query, definition, slots), !is_eventual)
-            }
             Call::Metadata => {
                 self.ask(cx, origin, Request::Read, Then::Describe(Recipient::AllGroups))
             }
@@ -276,7 +273,7 @@ impl Gateway {
         }
     }
 
-    /// Begins to serve a call of a transaction's coordinator.
+    /// Begins to serve a call of the coordinator of a transaction or a query.
     fn serve_coordinator(
         &mut self,
         cx: &mut Context<'_>,
@@ -292,6 +289,18 @@ impl Gateway {
             }
             Call::Export { id, execute } => {
                 self.ask(cx, origin, Request::Read, Then::Export(id, execute))
+            }
+            Call::Search { query, definition, slots, .. } => {
+                let is_eventual = !query.is_strong && matches!(origin, Origin::Own(_));
+                self.read(cx, origin, Then::Search(query, definition, slots, None), !is_eventual)
+            }
+            Call::CheckedSearch { query, definition, slots, check, .. } => {
+                self.read(cx, origin, Then::Search(query, definition, slots, Some(check)), true)
+            }
+            Call::Pause { id, prefixes, millis } => {
+                let lease = Duration::from_millis(millis).min(cx.settings.request_timeout);
+                cx.hints.pauses.set(cx.node.now(), id, prefixes, lease);
+                Some(Body::Done(true))
             }
             Call::ReadPart { id, offset } => Some(self.exports.part(cx, id, offset)),
             Call::EndExport(id) => Some(self.exports.end(id)),
@@ -583,11 +592,12 @@ impl Gateway {
             }
             Then::Scripts(names) => return Some(script_cache::texts(cx, names)),
             Then::Definitions(index) => return Some(definitions(store, index.as_ref())),
-            Then::Search(query, definition, slots) => {
+            Then::Search(query, definition, slots, check) => {
                 let (query, definition, slots) = (query.clone(), definition.clone(), slots.clone());
                 let ticket = self.next_ticket();
                 self.jobs.insert(ticket, origin);
-                cx.node.search(ticket, SearchJob::share(cx.node.now(), query, definition, slots));
+                let job = SearchJob::share(cx.node.now(), query, definition, slots);
+                cx.node.search(ticket, job.with_check(*check));
                 return None;
             }
             Then::Describe(recipient) => return Some(description(cx, *recipient)),

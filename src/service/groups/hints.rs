@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::message::{Description, MoveProgress};
 use super::move_meter::MoveMeter;
+use super::pauses::Pauses;
 use crate::clock::Now;
 use crate::store::Store;
 use crate::types::groups::{Layout, Owner, Ownership, SlotMap};
@@ -46,6 +47,10 @@ pub(super) struct Hints {
     moves: BTreeMap<GroupId, MoveProgress>,
     /// The move that this node leads.
     pub meter: MoveMeter,
+    /// The pauses that queries have asked of this node.
+    pub pauses: Pauses,
+    /// By the id of each log: an entry that a query has found committed.
+    pub committed: BTreeMap<u64, u64>,
     has_news: bool,
     /// A feature level that this node's group has reached.
     pub own_level: Level,

@@ -6,7 +6,7 @@ use super::listen_calls::{ListenCall, ListenReply};
 use crate::codec::{ByteForm, Malformed, Reader, byte_form};
 use crate::protocol::{Protocol, Rendering, SearchQuery};
 use crate::service::pops::Counts;
-use crate::service::search::Share;
+use crate::service::search::{CutCheck, Share};
 use crate::service::speculation::Executed;
 use crate::store::Resolution;
 use crate::types::groups::{
@@ -117,6 +117,17 @@ pub enum Call {
     /// → `Searched`. A query by this encoded definition, as far as the group serves these slots.
     /// It may run for this time. From level 8 on
     Search { query: SearchQuery, definition: Bytes, slots: SlotSet, millis: u64 },
+    /// `Search` with a check that the share fits those of the other groups. From level 9 on
+    CheckedSearch {
+        query: SearchQuery,
+        definition: Bytes,
+        slots: SlotSet,
+        millis: u64,
+        check: CutCheck,
+    },
+    /// → `Done`. For this time this very member begins no new transaction on keys with these
+    /// prefixes, and no portion of a move. 0 ends the pause. From level 9 on
+    Pause { id: TransactionId, prefixes: Vec<Bytes>, millis: u64 },
     /// → `Fetched`, or `Done` to ask again. A piece of the response that this very member has
     /// offered to the call with this number, on this link. From level 9 on
     Fetch { number: u64, offset: u64 },
@@ -369,6 +380,8 @@ byte_form!(enum Call {
     110 MoveProgress,
     120 Definitions(index),
     121 Search { query, definition, slots, millis },
+    122 CheckedSearch { query, definition, slots, millis, check },
+    123 Pause { id, prefixes, millis },
     130 Fetch { number, offset },
     131 Dismiss(number),
     132 RenderedWrite { id, commands, renderings },

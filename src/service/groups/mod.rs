@@ -29,6 +29,7 @@
 //! | `gateway` | serves calls |
 //! | `scatter_read` | a group's share of KEYS, SCAN, DBSIZE and RANDOMKEY |
 //! | `scatter_search` | a query of search in all groups |
+//! | `query_cut`, `pauses` | such a query sees whole transactions, and pauses them if it must |
 //! | `parked_calls` | calls that wait for the end of transactions |
 //! | `remote_waits` | the keys of other groups that this node's clients wait for |
 //! | `watchers` | the keys of this group that other groups' clients wait for |
@@ -65,6 +66,8 @@ mod mover;
 mod node;
 mod offers;
 mod parked_calls;
+mod pauses;
+mod query_cut;
 mod relay;
 mod remote_replies;
 mod remote_waits;

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use super::calls::{Context, Ended, OWN, Purpose};
 use super::message::{Addressed, Body, Call, Description};
 use super::move_meter::MoveMeter;
+use super::pauses::PauseWait;
 use crate::clock::Now;
 use crate::store::{CopyStream, Store};
 use crate::types::groups::{GroupStep, Layout, Leaving, Order, Ownership, SlotRange, Stage};
@@ -24,7 +25,8 @@ use crate::types::{Index, Level, Outcome, Rejected, UnixTime};
 /// While slots are frozen, the attempt ends after this long without progress.
 const FROZEN_PATIENCE: Duration = Duration::from_secs(1);
 
-/// The pause between two questions to members that have not drained.
+/// The pause between two questions to members that have not drained, and between two looks at the
+/// pauses of queries.
 const DRAIN_PAUSE: Duration = Duration::from_millis(2);
 
 /// The pause after a first failed attempt. It doubles with each further one, …
@@ -64,6 +66,8 @@ pub(super) struct Mover {
     rate: Option<u64>,
     /// Failed attempts in a row.
     failures: u32,
+    /// The queries that the next portion waits for.
+    pause: Option<PauseWait>,
     next_at: Option<Now>,
 }
 
@@ -161,11 +165,24 @@ impl Mover {
                     return self
                         .give_up(cx, &format!("member {away}, which may hold eventual writes"));
                 }
+                if self.is_paused(cx) {
+                    self.resume_at = cx.node.now() + DRAIN_PAUSE;
+                    return;
+                }
                 let purpose = self.next_round(Work::Prove(cx.node.clock()), 1);
                 cx.call(order.to, Call::Describe(None), purpose, cx.deadline());
             }
             _ => self.work = Work::Nothing,
         }
+    }
+
+    /// True while the next portion waits for queries, whose rounds it would spoil.
+    fn is_paused(&mut self, cx: &Context<'_>) -> bool {
+        let (now, pauses) = (cx.node.now(), &cx.hints.pauses);
+        let begin = || pauses.wait(now, cx.settings.request_timeout, &|_| true);
+        let mut wait = self.pause.take().unwrap_or_else(begin);
+        self.pause = wait.next_at(now, pauses).map(|_| wait);
+        self.pause.is_some()
     }
 
     fn next_round(&mut self, work: Work, calls: usize) -> Purpose {

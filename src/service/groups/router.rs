@@ -171,7 +171,7 @@ impl Router {
             Task::Commands(fan_out, form) => (fan_out, *form),
             Task::Job(job) if job.is_transaction(cx.hints) => {
                 if let Task::Job(job) = mem::replace(&mut request.task, Task::Transaction) {
-                    coordinator.take(cx.node.now(), number, Work::Job(job.into_job()), deadline);
+                    coordinator.take(cx, number, Work::Job(job.into_job()), deadline);
                 }
                 return;
             }
@@ -187,7 +187,7 @@ impl Router {
         if let Some(parts) = fan_out.next_transaction(cx.hints) {
             let commands = parts.iter().map(SubRequest::for_log).collect();
             self.transactions.insert(number, parts);
-            return coordinator.take(cx.node.now(), number, Work::Commands(commands), deadline);
+            return coordinator.take(cx, number, Work::Commands(commands), deadline);
         }
         // A drained group may be stopped before it is removed. Without indexes no flush needs it.
         let keeper = cx.hints.metadata_group();

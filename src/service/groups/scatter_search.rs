@@ -5,7 +5,8 @@
 //!    covered, and the owners of the others are asked again. So each slot counts once, and a
 //!    document is found once also while its slot moves.
 //!
-//! Each group answers at an applied index of its own, as for KEYS.
+//! Each group answers at an applied index of its own. For a strong query `query_cut.rs` checks that
+//! these fit together.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -16,6 +17,7 @@ use bytes::Bytes;
 
 use super::calls::{Context, Ended, Purpose, retry_pause};
 use super::message::{Body, Call};
+use super::query_cut::QueryCut;
 use crate::clock::Now;
 use crate::codec::ByteForm;
 use crate::commands::SearchHandler;
@@ -46,6 +48,7 @@ struct ScatterSearch {
     /// The calls of its round that have not ended.
     calls: usize,
     rounds: u32,
+    cut: QueryCut,
     /// The beginning of the next round; `None` during a round.
     next_at: Option<Now>,
     /// It begins no round after this time.
@@ -64,6 +67,7 @@ impl ScatterSearches {
             needs_definition: true,
             calls: 0,
             rounds: 0,
+            cut: QueryCut::default(),
             next_at: Some(cx.node.now()),
             deadline: cx.deadline(),
         };
@@ -76,7 +80,7 @@ impl ScatterSearches {
         self.searches.retain(|number, search| {
             let is_due = search.next_at.take_if(|at| *at <= now).is_some();
             let answer = if is_due { search.begin_round(cx, *number) } else { None };
-            answer.map(|answer| cx.answers.push(search.reply_to.clone(), answer)).is_none()
+            answer.map(|answer| search.end(cx, *number, answer)).is_none()
         });
     }
 
@@ -85,7 +89,7 @@ impl ScatterSearches {
         let Some(mut search) = self.searches.remove(&number) else { return };
         search.calls -= 1;
         match search.take(cx, ended) {
-            Some(answer) => cx.answers.push(search.reply_to, answer),
+            Some(answer) => search.end(cx, number, answer),
             None => _ = self.searches.insert(number, search),
         }
     }
@@ -109,6 +113,11 @@ impl ScatterSearches {
 }
 
 impl ScatterSearch {
+    fn end(&self, cx: &mut Context<'_>, number: u64, answer: Answer) {
+        self.cut.end(cx, number);
+        cx.answers.push(self.reply_to.clone(), answer);
+    }
+
     /// Makes the calls of a round. Returns the client's answer if that is known without them.
     fn begin_round(&mut self, cx: &mut Context<'_>, number: u64) -> Option<Answer> {
         let (purpose, query) = (Purpose::Search(number), &self.call.query);
@@ -134,6 +143,10 @@ impl ScatterSearch {
             self.calls += 1;
             return None;
         }
+        // A query that has got partials during an upgrade goes on without checks.
+        if query.is_strong && self.parts.len() == 1 {
+            self.cut.begin_round(cx, number, &self.parts[0]);
+        }
         let mut by_group: BTreeMap<_, SlotSet> = BTreeMap::new();
         for (slots, owner) in cx.hints.owners().runs() {
             by_group.entry(owner.group).or_default().set(slots, true);
@@ -147,7 +160,11 @@ impl ScatterSearch {
                 return Some(reply(Reply::of_failure(Failure::OwnerNotUpgraded)));
             }
             let (query, definition) = (query.clone(), self.parts[0].clone());
-            let call = Call::Search { query, definition, slots, millis: time.as_millis() as u64 };
+            let millis = time.as_millis() as u64;
+            let call = match self.cut.check(cx, group) {
+                Some(check) => Call::CheckedSearch { query, definition, slots, millis, check },
+                None => Call::Search { query, definition, slots, millis },
+            };
             // The member may wait for its index before the query begins.
             cx.call(group, call, purpose, cx.deadline() + time);
             self.calls += 1;
@@ -187,7 +204,16 @@ impl ScatterSearch {
                     Err(refusal) => return Some(reply(refusal)),
                 }
                 self.missing = self.missing.without(&slots);
-                self.deadline = cx.deadline();
+                if !self.cut.is_contended() {
+                    self.deadline = cx.deadline();
+                }
+            }
+            Ok(Body::Searched(Share::Crossed { log, applied })) => {
+                self.cut.note_crossing(cx, log, applied);
+                // The group may have spent the time on building its index.
+                if !self.cut.is_contended() {
+                    self.deadline = cx.deadline();
+                }
             }
             Ok(Body::Searched(Share::OtherDefinition)) => self.needs_definition = true,
             Ok(Body::Searched(Share::Failed(error))) => return Some(reply(error)),
@@ -206,12 +232,17 @@ impl ScatterSearch {
         if self.calls > 0 {
             return None;
         }
-        if self.missing.is_empty() {
+        let is_complete = self.missing.is_empty();
+        if !self.cut.end_round(is_complete) {
+            self.parts.truncate(1);
+            self.missing = SlotSet::new(true);
+        } else if is_complete {
             return Some(Answer::Shares(mem::take(&mut self.parts)));
         }
-        // The round that asks for the definition is no setback.
-        self.next_at = Some(cx.node.now() + retry_pause(self.rounds - 1));
-        (cx.node.now() >= self.deadline).then_some(Answer::Unserved(Rejected::NoOwner.into()))
+        // The round that asks for the definition is no setback, nor is a complete probe.
+        let setbacks = if is_complete { 0 } else { self.rounds - 1 };
+        self.next_at = Some(cx.node.now() + retry_pause(setbacks));
+        (cx.node.now() >= self.deadline).then_some(Answer::Unserved(self.cut.when_overdue().into()))
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::key_filter::KeyFilter;
-use super::readiness::{Obstacle, Readiness, Share};
+use super::readiness::{CutCheck, Obstacle, Readiness, Share};
 use super::results::MERGE_COPIES;
 use crate::clock::Now;
 use crate::commands::{
@@ -19,8 +19,8 @@ use crate::protocol::{Reply, SearchCall, SearchQuery};
 use crate::search::aggregate::CursorOwner;
 use crate::search::words::Words;
 use crate::search::{Budget, Cursors, Definition, Error, KeyScope, MemoryRefusal};
-use crate::store::{Lag, Store};
-use crate::types::groups::SlotSet;
+use crate::store::{IndexVersion, Lag, Store};
+use crate::types::groups::{Ownership, SlotSet};
 use crate::types::{Rejected, Reserved, WorkingMemory};
 
 /// The longest time that TIMEOUT gives a query, and the meaning of `TIMEOUT 0`.
@@ -56,6 +56,7 @@ pub struct SearchContext<'a> {
 #[derive(Debug)]
 pub struct SearchJob {
     task: Task,
+    check: Option<CutCheck>,
     began: Now,
     readiness: Readiness,
     pause: Duration,
@@ -104,6 +105,8 @@ pub enum SearchEnd {
 enum Stop {
     Wait(Obstacle),
     Fail(Reply),
+    /// A share has failed its check, or was only a probe.
+    Checked(Share),
 }
 
 impl From<Error> for Stop {
@@ -128,9 +131,15 @@ impl SearchJob {
         SearchJob::new(now, Task::Merge(call, parts))
     }
 
+    /// Adds the check of a share.
+    pub(in crate::service) fn with_check(self, check: Option<CutCheck>) -> SearchJob {
+        SearchJob { check, ..self }
+    }
+
     fn new(began: Now, task: Task) -> SearchJob {
         SearchJob {
             task,
+            check: None,
             began,
             readiness: Readiness::default(),
             pause: PAUSE_MIN,
@@ -157,7 +166,8 @@ impl SearchJob {
         // have waited already.
         let awaits_readers = !matches!(self.task, Task::Merge(..))
             && (cx.now)() < self.unchanged_since + cx.patience / 2;
-        let mut run = Run { cx, readiness: &mut self.readiness, memory, awaits_readers };
+        let mut run =
+            Run { cx, readiness: &mut self.readiness, check: self.check, memory, awaits_readers };
         let result = run.reserve(self.start_bytes).and_then(|()| match &self.task {
             Task::Whole(call) => run.whole(call),
             Task::Share { query, definition, slots } => run.share(query, definition, slots),
@@ -171,6 +181,7 @@ impl SearchJob {
                 return SearchProgress::Done(counted(reply, cx.store.working_memory()));
             }
             Ok(end) => return SearchProgress::Done(end),
+            Err(Stop::Checked(share)) => return SearchProgress::Done(SearchEnd::Share(share)),
             Err(Stop::Fail(reply)) => reply,
             // Waiting frees no memory, and mends no index.
             Err(Stop::Wait(lasting @ Obstacle::Index(Lag::OutOfMemory | Lag::Failed(_)))) => {
@@ -191,6 +202,7 @@ impl SearchJob {
 struct Run<'a, 'c> {
     cx: &'a SearchContext<'c>,
     readiness: &'a mut Readiness,
+    check: Option<CutCheck>,
     /// Holds the working memory from the first half of a query to the end of the second.
     memory: Budget<'static>,
     /// True if a long result waits until other clients have read theirs.
@@ -300,7 +312,7 @@ impl Run<'_, '_> {
             return Err(Stop::Fail(Reply::Unserved(Rejected::Copying.into())));
         }
         let layout = version.position.layout.as_ref();
-        let slots = layout.map_or_else(|| wanted.clone(), |layout| wanted.and(&layout.served()));
+        let slots = self.covered(&version, wanted, needs_documents)?;
         // Mostly these are all slots of the index, and no document needs a look.
         let is_part = layout.map_or_else(|| SlotSet::new(true), |layout| layout.held()) != slots;
         let filter = query.readable.as_deref().map(KeyFilter::new);
@@ -322,6 +334,28 @@ impl Run<'_, '_> {
         // Only now is the size of the result known.
         self.reserve(self.memory.reserved())?;
         Ok((partial, slots))
+    }
+
+    /// The `wanted` slots for which a version answers, unless the check ends the job.
+    fn covered(
+        &self,
+        version: &IndexVersion,
+        wanted: &SlotSet,
+        needs_documents: bool,
+    ) -> Result<SlotSet, Stop> {
+        let Some(layout) = &version.position.layout else { return Ok(wanted.clone()) };
+        let Some(check) = self.check else { return Ok(wanted.and(&layout.served())) };
+        if needs_documents && version.crossed_at > check.known {
+            let log = layout.id_of(layout.own).unwrap_or(0);
+            return Err(Stop::Checked(Share::Crossed { log, applied: version.position.applied }));
+        }
+        // A frozen slot counts too: at the ReadIndex no other group had written to it.
+        let is_valid = layout.ownership == Ownership::Valid;
+        let slots = if is_valid { wanted.and(&layout.held()) } else { SlotSet::default() };
+        if check.is_probe {
+            return Err(Stop::Checked(Share::Done { slots, partial: Bytes::new() }));
+        }
+        Ok(slots)
     }
 
     /// Ends a client's command with the result of `merge`.

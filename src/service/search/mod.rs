@@ -22,5 +22,5 @@ mod results;
 
 pub(super) use job::query_time;
 pub use job::{SearchContext, SearchEnd, SearchJob, SearchProgress, cursor_time};
-pub use readiness::Share;
+pub use readiness::{CutCheck, Share};
 pub(super) use results::admit_partial;

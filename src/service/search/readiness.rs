@@ -31,9 +31,28 @@ pub enum Share {
     OtherDefinition,
     /// The error of the query.
     Failed(Reply),
+    /// The index has a crossing after the caller's `CutCheck::known`. From level 9 on.
+    Crossed {
+        /// The id of the group's log.
+        log: u64,
+        /// An entry of that log which is committed, and not before the crossing.
+        applied: u64,
+    },
 }
 
-byte_form!(enum Share { 0 Done { slots, partial }, 1 OtherDefinition, 2 Failed(reply) });
+/// The condition under which a share fits those of the other groups.
+#[derive(Clone, Copy, Debug)]
+pub struct CutCheck {
+    /// An entry of the group's log that was committed before any group was asked.
+    pub known: u64,
+    /// True if the group only checks, and returns an empty partial.
+    pub is_probe: bool,
+}
+
+byte_form!(enum Share {
+    0 Done { slots, partial }, 1 OtherDefinition, 2 Failed(reply), 3 Crossed { log, applied },
+});
+byte_form!(struct CutCheck { known, is_probe });
 
 /// Why a query cannot run yet.
 #[derive(Clone, Debug)]

@@ -59,7 +59,7 @@ impl Batch<'_> {
             Action::Commit { log, prepared, branch } if self.is_decider(*log) => {
                 let checked = self.check(name, *id, branch);
                 if checked.is_ok() {
-                    self.write_effects(&branch.effects)?;
+                    self.write_effects(&branch.effects, !prepared.is_empty())?;
                     locks.change(|locks| locks.keep_decision(name, *id, prepared));
                 }
                 self.unlock(name, *id);
@@ -263,7 +263,7 @@ impl Batch<'_> {
         // the eventual writes that it has made since.
         let version = mem::replace(&mut self.ledger.version, version);
         let time = mem::replace(&mut self.ledger.totals.time, time);
-        let written = self.write_effects(&effects);
+        let written = self.write_effects(&effects, true);
         (self.ledger.version, self.ledger.totals.time) = (version, time);
         // If the decider is restored, the peers ask this group.
         if !peers.is_empty() {
@@ -272,8 +272,10 @@ impl Batch<'_> {
         written
     }
 
-    fn write_effects(&mut self, effects: &[u8]) -> Result<(), Malformed> {
-        self.atomically(|batch| {
+    /// Does the writes of a branch. `is_crossing`: other groups take part in its transaction.
+    fn write_effects(&mut self, effects: &[u8], is_crossing: bool) -> Result<(), Malformed> {
+        self.set_is_crossing(is_crossing);
+        let written = self.atomically(|batch| {
             Command::decode_all(effects).try_for_each(|command| {
                 let (mut command, mut is_held) = (command?, true);
                 // A restored group may have lost the slot of a key that was locked in its backup.
@@ -283,7 +285,15 @@ impl Batch<'_> {
                 keep_ahead(&mut command, batch.now());
                 if is_held { batch.run(&command).map(drop) } else { Ok(()) }
             })
-        })
+        });
+        self.set_is_crossing(false);
+        written
+    }
+
+    fn set_is_crossing(&mut self, is_crossing: bool) {
+        if let Some(changes) = &mut self.changes {
+            changes.indexes.is_crossing = is_crossing;
+        }
     }
 
     /// Ends a transaction in this group for good, and unlocks its keys.

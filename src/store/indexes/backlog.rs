@@ -48,6 +48,8 @@ pub(super) struct Backlog {
     pub reloads: Vec<Arc<Reload>>,
     /// The latest record of each key that was written, a tombstone too.
     pub changed: Map,
+    /// The latest crossing among these changes, or 0: see `IndexVersion::crossed_at`.
+    pub crossed_at: Index,
 }
 
 impl Backlog {

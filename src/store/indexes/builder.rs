@@ -31,6 +31,9 @@ pub struct IndexVersion {
     pub index: Arc<Index>,
     /// The entry.
     pub position: LogPosition,
+    /// The latest *crossing*: an entry in which a transaction across groups has changed documents,
+    /// or in which slots were reloaded, whose records may stem from such a transaction.
+    pub crossed_at: u64,
 }
 
 /// Why there is no version of an index that is recent enough.
@@ -73,6 +76,7 @@ pub(super) struct Builder {
     /// It reaches `position` once all records below are in it. They go in in this order.
     index: Arc<Index>,
     position: LogPosition,
+    crossed_at: u64,
     /// Only the keys of these records count: they leave the index.
     leaving: RecordStack,
     /// A document that has not fitted.
@@ -98,6 +102,7 @@ impl Builder {
         Builder {
             index: Arc::new(Index::new(definition)),
             position: LogPosition::default(),
+            crossed_at: 0,
             leaving: RecordStack::default(),
             oversized: None,
             reading: RecordStack::default(),
@@ -113,7 +118,11 @@ impl Builder {
 
     /// The index as it is, which may be in the middle of an entry or of a build.
     pub fn current(&self) -> IndexVersion {
-        IndexVersion { index: Arc::clone(&self.index), position: self.position.clone() }
+        IndexVersion {
+            index: Arc::clone(&self.index),
+            position: self.position.clone(),
+            crossed_at: self.crossed_at,
+        }
     }
 
     /// The memory of all records at its position.
@@ -191,6 +200,7 @@ impl Builder {
         if !backlog.reloads.is_empty() || position.layout != self.position.layout {
             Arc::make_mut(&mut self.index).begin_numbering();
         }
+        self.crossed_at = self.crossed_at.max(backlog.crossed_at);
         for reload in backlog.reloads {
             self.drop_slots(&reload.slots);
             self.unread.extend(reload.bases.iter().cloned());

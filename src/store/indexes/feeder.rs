@@ -30,8 +30,18 @@ pub(in crate::store) struct Feeder {
     catalog_revision: u64,
     /// By the name of the index. Only the latest record of a key: a long transaction may write one
     /// document again and again.
-    changed: BTreeMap<Bytes, Map>,
+    changed: BTreeMap<Bytes, Changed>,
     reloaded: Option<SlotSet>,
+    /// True while a transaction across groups writes.
+    pub is_crossing: bool,
+}
+
+/// The changes of the current entry for one index.
+#[derive(Debug, Default)]
+struct Changed {
+    records: Map,
+    /// True if a transaction across groups has written one of them.
+    has_crossing: bool,
 }
 
 impl Feeder {
@@ -66,10 +76,9 @@ impl Feeder {
         if Database::of(key) == Database::ZERO {
             let record = LazyCell::new(record);
             for definition in self.catalog.definitions().filter(|it| it.covers(key)) {
-                self.changed
-                    .entry(definition.name.clone())
-                    .or_default()
-                    .put(Record::clone(&record));
+                let changed = self.changed.entry(definition.name.clone()).or_default();
+                changed.records.put(Record::clone(&record));
+                changed.has_crossing |= self.is_crossing;
             }
         }
     }
@@ -107,24 +116,31 @@ impl Feeder {
         }
 
         let mut backlogs = store.indexes.backlogs.lock();
+        let applied = position.applied;
         backlogs.position = position;
         let Backlogs { indexes, dropped: to_free, .. } = &mut *backlogs;
         to_free.extend(dropped.iter().filter_map(|definition| indexes.remove(&definition.name)));
         if let Some(reload) = &reload {
-            indexes.values_mut().for_each(|(_, backlog)| backlog.reload(Arc::clone(reload)));
+            for (_, backlog) in indexes.values_mut() {
+                backlog.reload(Arc::clone(reload));
+                backlog.crossed_at = applied;
+            }
         }
         // The shares are of the end of the entry. They have its writes, unless the slot has left.
         let is_reloaded =
             |key: &[u8]| reload.as_ref().is_some_and(|it| it.slots.get(slot_number(key)));
-        for (name, records) in changed {
+        for (name, Changed { records, has_crossing }) in changed {
             let Some((_, backlog)) = indexes.get_mut(&name) else { continue };
+            if has_crossing {
+                backlog.crossed_at = applied;
+            }
             for record in records.into_records().filter(|record| !is_reloaded(record.key())) {
                 backlog.changed.put(record);
             }
         }
         for definition in created {
-            let backlog =
-                Backlog { reloads: Vec::from_iter(for_created.clone()), ..<_>::default() };
+            let reloads = Vec::from_iter(for_created.clone());
+            let backlog = Backlog { reloads, changed: Map::default(), crossed_at: applied };
             let name = definition.name.clone();
             indexes
                 .insert(name, (Arc::new(DerivedIndex::new(definition, &store.indexes)), backlog));

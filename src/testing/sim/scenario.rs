@@ -46,6 +46,8 @@ pub enum Scenario {
     FeatureLevels,
     /// A query finds a new index, although its node has not heard of the metadata group's upgrade.
     SearchAfterUpgrade,
+    /// Queries count each document once while renames between groups never pause, and a slot moves.
+    SearchAmidRenames,
     /// Locks end soon after the death of the coordinator or of a leader.
     Deaths,
     /// Other keys are served while the decider has no majority, and the locked one waits.

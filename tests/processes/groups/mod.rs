@@ -17,6 +17,7 @@ mod moves;
 mod operators;
 mod outage;
 mod pops;
+mod query_cuts;
 mod removal;
 mod replies;
 mod restore;

@@ -29,6 +29,7 @@ use self::recovery::Recovery;
 use self::steps::{Asker, Steps};
 use super::calls::{Context, Ended, TransactionCall};
 use super::message::Setback;
+use super::pauses::PauseWait;
 use crate::clock::Now;
 use crate::service::speculation::{Speculation, Work, WorkEnd};
 use crate::types::groups::TransactionId;
@@ -38,6 +39,10 @@ use crate::types::{Failure, RequestId, Unserved};
 #[derive(Default)]
 pub(super) struct Coordinator {
     queue: Queue,
+    /// The requests that wait for queries, before they enter the queue.
+    paused: Vec<(Batch, PauseWait)>,
+    /// When the first of these waits may end by itself.
+    resume_at: Option<Now>,
     /// By their numbers.
     attempts: BTreeMap<u64, Attempt>,
     /// The attempts whose calls have all ended.
@@ -55,8 +60,28 @@ pub(super) struct Coordinator {
 
 impl Coordinator {
     /// Takes the work of a request. It begins no attempt after `deadline`.
-    pub fn take(&mut self, now: Now, request: u64, work: Work, deadline: Now) {
-        self.queue.push(Batch::of(now, request, work, deadline));
+    pub fn take(&mut self, cx: &Context<'_>, request: u64, work: Work, deadline: Now) {
+        let (now, pauses) = (cx.node.now(), &cx.hints.pauses);
+        let batch = Batch::of(now, request, work, deadline);
+        let mut wait = pauses.wait(now, cx.settings.request_timeout, &|it| batch.may_write(it));
+        match wait.next_at(now, pauses) {
+            Some(_) => self.paused.push((batch, wait)),
+            None => self.queue.push(batch),
+        }
+    }
+
+    /// Queues the requests whose pauses have ended.
+    fn resume(&mut self, cx: &Context<'_>) {
+        let (now, mut resume_at) = (cx.node.now(), None);
+        let is_over = |(_, wait): &mut (Batch, PauseWait)| {
+            let next_at = wait.next_at(now, &cx.hints.pauses);
+            resume_at = next_at.into_iter().chain(resume_at).min();
+            next_at.is_none()
+        };
+        for (batch, _) in self.paused.extract_if(.., is_over) {
+            self.queue.push(batch.resumed(now));
+        }
+        self.resume_at = resume_at;
     }
 
     /// Takes the ends of requests.
@@ -115,6 +140,7 @@ impl Coordinator {
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         let now = cx.node.now();
         self.advance(cx);
+        self.resume(cx);
         for batch in self.queue.take_ready(now) {
             if batch.keys.iter().any(|key| self.is_finishing(key)) {
                 self.steps.hurry();
@@ -217,7 +243,7 @@ impl Coordinator {
     /// The time at which [`Coordinator::tick`] has work.
     pub fn next_at(&self) -> Option<Now> {
         let times = [self.queue.next_at(), self.renew_at, self.recovery.next_at()];
-        times.into_iter().chain([self.steps.next_at()]).flatten().min()
+        times.into_iter().chain([self.steps.next_at(), self.resume_at]).flatten().min()
     }
 }
 

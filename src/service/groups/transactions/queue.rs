@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use super::key_counts::KeyCounts;
 use crate::clock::Now;
 use crate::commands::Command;
@@ -18,7 +20,7 @@ use crate::service::groups::message::Setback;
 use crate::service::groups::node::{TransactionEnd, TransactionReport};
 use crate::service::speculation::{Work, WorkEnd};
 use crate::store::slot::slot_number;
-use crate::types::{Failure, Key, Outcome, Unserved};
+use crate::types::{Database, Failure, Key, Outcome, Unserved};
 
 /// After this many conflicts a batch locks its keys before it runs.
 const CONFLICTS_BEFORE_LOCKS: u32 = 2;
@@ -79,6 +81,28 @@ impl Batch {
         }
         let (requests, works) = (vec![(request, deadline)], vec![work]);
         Batch { requests, works, keys, bytes, since: now, due_at: now, ..Batch::default() }
+    }
+
+    /// True if it may write a key of database 0 with one of these prefixes.
+    pub fn may_write(&self, prefixes: &[Bytes]) -> bool {
+        let is_covered = |key: &Key| {
+            Database::of(key) == Database::ZERO && prefixes.iter().any(|it| key.starts_with(it))
+        };
+        self.works.iter().any(|work| match work {
+            Work::Commands(commands) => {
+                self.keys.iter().any(is_covered)
+                    && commands.iter().any(|encoded| Command::any_changes_data(encoded))
+            }
+            // A script may use keys that it does not name.
+            Work::Job(_) => true,
+        })
+    }
+
+    /// The batch after its wait for queries, which does not count against its time-outs.
+    pub fn resumed(mut self, now: Now) -> Batch {
+        let waited = now.since(mem::replace(&mut self.due_at, now));
+        self.requests.iter_mut().for_each(|(_, deadline)| *deadline += waited);
+        self
     }
 
     /// True if its next attempt begins with its locks.

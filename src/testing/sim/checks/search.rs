@@ -6,6 +6,7 @@
 //! their own time.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use crate::clock::Now;
 use crate::commands::unless_expired;
@@ -42,6 +43,7 @@ impl World {
         let (state, history) = (searchable(&process.writer.store()), &mut self.searchers.history);
         if history.last().is_none_or(|(_, last)| *last != state) {
             history.push((self.now, state));
+            self.searchers.entries.push(index);
         }
     }
 
@@ -122,15 +124,16 @@ fn searchable(store: &Store) -> Searchable {
     Searchable { keys: (0..KEYS).map(held).collect(), indexes: keeps_metadata.then_some(indexes) }
 }
 
+/// The positions of the states during a query. The first is the one that its request has met.
+pub fn window(answer: &Answer, history: History<'_>) -> Range<usize> {
+    let [sent, answered] = answer.during.map(|time| history.partition_point(|(at, _)| *at <= time));
+    sent.saturating_sub(1)..answered
+}
+
 /// Says how an answer contradicts the histories of all groups, if it does.
 pub fn misfit(answer: &Answer, histories: &[History<'_>]) -> Option<String> {
-    let [sent, answered] = answer.during;
-    // The first state of a window is the one that the request has met.
-    let window = |history: &History<'_>| {
-        let first = history.partition_point(|(at, _)| *at <= sent).saturating_sub(1);
-        history[first..history.partition_point(|(at, _)| *at <= answered)].to_vec()
-    };
-    let windows: Vec<_> = histories.iter().map(window).collect();
+    let sent = answer.during[0];
+    let windows: Vec<_> = histories.iter().map(|it| it[window(answer, it)].to_vec()).collect();
     let states = || windows.iter().flatten().map(|(_, state)| state);
     let has_index = |state: &Searchable| {
         state.indexes.is_some_and(|exist| exist[answer.query.index] == answer.found.is_some())
@@ -170,12 +173,13 @@ pub fn misfit(answer: &Answer, histories: &[History<'_>]) -> Option<String> {
     (is_atomic && !states().any(is_whole)).then(|| format!("{answer:?} mixes states"))
 }
 
-fn is_covered(answer: &Answer, number: usize) -> bool {
+/// True if the index of the answer covers this key.
+pub fn is_covered(answer: &Answer, number: usize) -> bool {
     key(number).starts_with(INDEXES[answer.query.index].1)
 }
 
 /// True if the answer has this key as the query would find it in this state.
-fn agrees(answer: &Answer, number: usize, held: &HeldKey) -> bool {
+pub fn agrees(answer: &Answer, number: usize, held: &HeldKey) -> bool {
     let matches = |document: &&Document| match answer.query.filter {
         Filter::All => true,
         Filter::Tag(tag) => document.tag.as_deref() == Some(tag.as_bytes()),

@@ -1,8 +1,10 @@
 //! Queries across groups: the answers of each world's searchers, judged by the histories of all.
 
 use super::federation::Federation;
+use super::state::transactions::DocumentWrite;
 use crate::testing::sim::checks::ending::SERVICE_MAX;
-use crate::testing::sim::checks::search::{History, misfit, promise};
+use crate::testing::sim::checks::search::{History, agrees, is_covered, misfit, promise, window};
+use crate::testing::sim::state::search::{Answer, QueryKind};
 
 impl Federation {
     /// Judges the latest answers.
@@ -18,10 +20,58 @@ impl Federation {
                 }
                 match misfit(&answer, &histories) {
                     Some(how) => self.fail(promise(&answer), how),
+                    None if let Some(how) = self.fracture(&answer) => {
+                        self.fail("a query sees a transaction whole", how);
+                    }
                     None => self.worlds[place].count_answer(&answer),
                 }
             }
         }
+    }
+
+    /// Names a transaction of which an answer has one write and lacks another, if there is one.
+    fn fracture(&self, answer: &Answer) -> Option<String> {
+        // A node may not have heard of an upgrade yet. Each batch of a cursor has its own time.
+        let has_upgrade = self.worlds.iter().any(|world| !world.plan.old_releases.is_empty());
+        if has_upgrade || answer.query.kind != QueryKind::Search || answer.found.is_none() {
+            return None;
+        }
+        self.transactions.iter().filter(|(_, it)| it.is_committed).find_map(|(id, progress)| {
+            let find = |is_seen: bool| {
+                progress.documents.iter().find(|it| self.is_seen(answer, it) == Some(is_seen))
+            };
+            let (missed, seen) = (find(false)?, find(true)?);
+            Some(format!("{answer:?} has {seen:?} of {id:?}, and lacks {missed:?}"))
+        })
+    }
+
+    /// Whether an answer has a write. `None` unless all states that explain the answer agree.
+    fn is_seen(&self, answer: &Answer, write: &DocumentWrite) -> Option<bool> {
+        let place = (0..self.worlds.len()).find(|place| self.log_of(*place) == write.log)?;
+        let (own, number) = (&self.worlds[place].searchers, write.number);
+        let first_with = match write.entry {
+            None => usize::MAX,
+            Some(entry) => {
+                let at = own.entries.binary_search(&entry).ok()?;
+                let document =
+                    |at: usize| own.history[at].1.keys[number].as_ref().map(|it| &it.document);
+                (document(at.checked_sub(1)?) != document(at)).then_some(at)?
+            }
+        };
+        let mut verdict = None;
+        for (holder, world) in self.worlds.iter().enumerate() {
+            let history = &world.searchers.history;
+            for at in window(answer, history) {
+                let held = history[at].1.keys[number].as_ref();
+                let is_seen = at >= first_with;
+                if held.is_some_and(|held| agrees(answer, number, held))
+                    && (holder != place || *verdict.get_or_insert(is_seen) != is_seen)
+                {
+                    return None;
+                }
+            }
+        }
+        verdict.filter(|_| is_covered(answer, number))
     }
 
     /// Each searcher of a group that is still in the cluster gets an answer.

@@ -34,7 +34,7 @@ impl Federation {
     }
 
     /// The id of a group's log.
-    fn log_of(&self, place: usize) -> u64 {
+    pub fn log_of(&self, place: usize) -> u64 {
         self.ownership.states[place].founding().map_or(0, |founding| founding.id)
     }
 
@@ -75,22 +75,29 @@ impl Federation {
         mut before: Vec<OpenTransaction>,
     ) -> bool {
         let (after, log, mut has_progress) = (self.in_doubt(place), self.log_of(place), false);
+        let entry = self.ownership.states[place].store().applied();
         for TransactionStep { id, action, .. } in transaction_steps(steps) {
             let is_in_doubt = after.iter().any(|open| open.id == *id);
             let has_committed = self.ownership.states[place].store().has_committed(*id);
             let progress = self.transactions.entry(*id).or_default();
             let position = before.iter().position(|open| open.id == *id);
             match (action, position) {
-                (Action::Prepare { .. }, None) if is_in_doubt => {
+                (Action::Prepare { branch, .. }, None) if is_in_doubt => {
+                    progress.note_branch(log, branch);
                     progress.prepared_in.push(log);
                     has_progress = true;
                 }
-                (Action::Commit { prepared, .. }, _) if has_committed && !progress.is_committed => {
+                (Action::Commit { prepared, branch, .. }, _)
+                    if has_committed && !progress.is_committed =>
+                {
                     (progress.is_committed, has_progress) = (true, true);
+                    progress.note_branch(log, branch);
+                    progress.note_end(log, entry);
                     self.check_commit(*id, prepared);
                 }
                 (Action::Finish { .. } | Action::Salvage, Some(position)) if !is_in_doubt => {
                     let is_committed = *action != Action::Finish { is_committed: false };
+                    progress.note_end(log, entry);
                     self.check_finish(place, &before.remove(position), is_committed);
                 }
                 _ => {}

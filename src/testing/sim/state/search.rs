@@ -137,6 +137,8 @@ pub struct Searchers {
     pub answers: Vec<Answer>,
     /// Each state, with the time at which the first node had it.
     pub history: Vec<(Now, Searchable)>,
+    /// The entry that has brought each of these states.
+    pub entries: Vec<u64>,
     /// The latest entry that a node has applied.
     pub applied: u64,
 }

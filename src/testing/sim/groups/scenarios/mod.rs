@@ -7,7 +7,7 @@
 //! | `keys` | what happens to keys while their transaction is in doubt |
 //! | `failures` | deaths, outages, lost replies and restores |
 //! | `removals` | groups that leave |
-//! | `search` | queries during an upgrade |
+//! | `search` | queries during an upgrade, and amid transactions |
 //! | `waits` | clients that wait for elements |
 
 mod failures;
@@ -45,6 +45,7 @@ impl Federation {
             Scenario::Changes => self.follow_changes_in_doubt(),
             Scenario::FeatureLevels => self.upgrade_one_group(),
             Scenario::SearchAfterUpgrade => self.search_after_upgrade(),
+            Scenario::SearchAmidRenames => self.search_amid_renames(),
             Scenario::Deaths => self.kill_at_each_step(),
             Scenario::DeciderDown => self.take_quorum_of_decider(),
             Scenario::HotKey => self.compete_for_hot_key(),

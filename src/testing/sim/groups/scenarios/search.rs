@@ -2,15 +2,57 @@
 
 use std::time::Duration;
 
-use super::stage::{A, C, follower};
+use super::stage::{A, B, C, HOLDS, Pending, follower};
 use crate::testing::sim::checks::ending::{RECOVERY_MAX, SERVICE_MAX};
 use crate::testing::sim::groups::federation::Federation;
+use crate::testing::sim::state::search::{KEYS, key};
+use crate::testing::sim::state::{Address, TAGS};
 use crate::testing::sim::world::World;
 use crate::types::Level;
 
 const QUERY: &str = "FT.SEARCH all * LIMIT 0 0";
 
+/// The number of documents that are renamed, each by a client of another node.
+const DOCUMENTS: usize = KEYS / TAGS.len();
+
+/// The number of clients that query them.
+const READERS: usize = 3;
+
+/// The least number of replies for each of these clients.
+const TURNS: usize = 8;
+
 impl Federation {
+    /// No client pauses, and none may get an error.
+    pub(super) fn search_amid_renames(&mut self) {
+        self.expect(A, "FT.CREATE all PREFIX 1 d: SCHEMA n NUMERIC", "OK");
+        for client in 0..DOCUMENTS {
+            self.expect(A, &format!("HSET {} n 1", renamed(client, 0)), "1");
+        }
+        let mut turns = [0; DOCUMENTS + READERS];
+        let mut pending: Vec<_> = (0..turns.len()).map(|it| self.rename_or_query(it, 0)).collect();
+        let (count, limit) = (format!("[{DOCUMENTS}]"), self.now + RECOVERY_MAX + SERVICE_MAX);
+        while turns.iter().any(|turn| *turn < TURNS) || !self.serves_tag(B, C) {
+            let answered =
+                |it: &Federation| pending.iter().position(|one| it.replies_so_far(one).is_some());
+            self.run_to("a reply", |cluster| answered(cluster).is_some());
+            self.demand(HOLDS, "all clients and the move make progress", self.now < limit);
+            let Some(client) = answered(self).filter(|_| !self.has_failed()) else { return };
+            self.expect_reply(&pending[client], if client < DOCUMENTS { "OK" } else { &count });
+            self.hang_up(&pending[client]);
+            turns[client] += 1;
+            pending[client] = self.rename_or_query(client, turns[client]);
+            if client == DOCUMENTS && turns[client] == TURNS / 2 {
+                self.order_tag(C, C, B);
+            }
+        }
+    }
+
+    fn rename_or_query(&mut self, client: usize, turn: usize) -> Pending {
+        let rename = format!("RENAME {} {}", renamed(client, turn), renamed(client, turn + 1));
+        let node = Address { group: client % 3, node: client / 3 % 3 };
+        self.send_lines(node, if client < DOCUMENTS { &rename } else { QUERY })
+    }
+
     /// A keeps the catalog. It is upgraded and gets an index while C cannot hear it.
     pub(super) fn search_after_upgrade(&mut self) {
         self.expect(C, "HSET d:0{a} n 1", "1");
@@ -30,4 +72,9 @@ impl Federation {
         // A name is a simple string, which a client of the simulator sees as OK.
         self.expect_reply(&list, "[OK]");
     }
+}
+
+/// The key of a client's document after this many renames.
+fn renamed(client: usize, turn: usize) -> String {
+    key(client * TAGS.len() + (client + turn) % 3)
 }
