@@ -55,6 +55,7 @@ mod replicaof;
 mod script_memory;
 mod scripts;
 mod search;
+mod search_in_multi;
 mod search_memory;
 mod secrets;
 mod sentinel;

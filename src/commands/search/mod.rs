@@ -42,8 +42,8 @@ pub use ft_dropindex::{
     DROP_DOCUMENTS_ROWS, FtDropIndex, drop_documents_row, drop_documents_words,
 };
 pub use request::{
-    IndexHandler, IndexShard, ParsedRequest, PendingMerge, SearchCaller, SearchHandler,
-    SearchRequest, SearchResponse, SearchRow, SearchTarget, decode_query_part,
+    IndexHandler, IndexShard, POSITION_ROW, ParsedRequest, PendingMerge, SearchCaller,
+    SearchHandler, SearchRequest, SearchResponse, SearchRow, SearchTarget, decode_query_part,
 };
 
 use super::operation::{Opcodes, opcode_end, operations, peek_tag, positions};

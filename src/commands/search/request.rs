@@ -30,7 +30,18 @@ pub enum SearchHandler {
     Names(fn(&[Bytes]) -> Reply),
     /// The asked node answers alone, from the words after the command's name.
     Local(fn(Words<'_>, &Catalog, &SearchCaller<'_>) -> Result<SearchResponse, Error>),
+    /// The metadata group names the definition, and the asked node checks a query's position in a
+    /// transaction by it.
+    Position,
 }
+
+/// The check before the EXEC of a transaction that writes after a query. No client can name it.
+///
+/// Its words are the query's name, its index, the encoded changes of the catalog before the query,
+/// those after it, and the encoded keys that are written after it. The reply is true if the query
+/// may run after the whole transaction.
+pub const POSITION_ROW: &SearchRow =
+    &read_row("ft.check-position", 5, SearchHandler::Position, "Checks a query in a transaction.");
 
 /// The functions of an `IndexQuery` that need no parsed query.
 #[derive(Clone, Copy)]

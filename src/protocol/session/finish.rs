@@ -71,6 +71,13 @@ impl Session {
 
     /// Finishes a [`Work::Ask`](crate::protocol::Work::Ask).
     pub fn finish_ask(&mut self, answer: Reply) {
+        if self.in_progress == InProgress::Check {
+            self.in_progress = InProgress::Nothing;
+            if let Some(reads) = self.transaction.late_reads() {
+                reads.take_answer(answer);
+            }
+            return;
+        }
         let InProgress::Ask(shape) = self.in_progress else {
             debug_assert!(false, "no question is in progress");
             return;

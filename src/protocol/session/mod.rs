@@ -36,6 +36,7 @@
 mod counting;
 mod finish;
 mod first_lines;
+mod late_reads;
 mod long_request;
 mod redirect;
 pub(super) mod remote;
@@ -129,6 +130,8 @@ enum InProgress {
     Stamp,
     Read,
     Ask(ReplyShape),
+    /// EXEC stays in the input while the node checks a query of its transaction.
+    Check,
     AwaitLevel,
 }
 
@@ -181,8 +184,11 @@ fn queue(
             Err(Reply::error("ERR Command not allowed inside a transaction"))
         }
         Handler::Store(_) => {
-            let mut names = Vec::new();
-            let parsed = read((spec, args), transaction.database(conn), &mut names, conn);
+            let (database, mut names) = (transaction.database(conn), Vec::new());
+            let parsed = read((spec, args), database, &mut names, conn);
+            if let (Ok(parsed), Some(reads)) = (&parsed, transaction.late_reads()) {
+                reads.note_store(&parsed.command, spec, args, database);
+            }
             parsed.iter().for_each(|parsed| conn.caching.note(&parsed.command));
             transaction.push_store(spec.name, parsed, conn)
         }
@@ -337,7 +343,10 @@ impl Session {
                 // No further request can join the run: launch it.
                 Taken::NotYet => return self.launch(),
                 Taken::Ask(question) => {
-                    self.long.permit = None;
+                    // A long transaction needs its permit after the check.
+                    if self.in_progress != InProgress::Check {
+                        self.long.permit = None;
+                    }
                     return Work::Ask(question);
                 }
                 Taken::AwaitLevel => {
@@ -790,6 +799,14 @@ impl Session {
     fn exec(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
         if let Some(reason) = self.transaction.dropped_for() {
             return self.refuse_exec(len, Reply::error(reason));
+        }
+        match self.transaction.late_reads().map_or(Ok(None), |it| it.next_check(&self.conn)) {
+            Ok(None) => {}
+            Ok(Some(check)) => {
+                self.in_progress = InProgress::Check;
+                return Taken::Ask(check);
+            }
+            Err(reason) => return self.refuse_exec(len, reason),
         }
         let commands = match self.transaction.close(&self.conn) {
             Ok(commands) => commands,

@@ -4,7 +4,7 @@
 //! operation. Other commands (PING, PUBLISH, …) are queued as words, and run in order when EXEC is
 //! answered. Some of them need an answer of the node, so the reply to EXEC may take several steps.
 //! A transaction with a script becomes a job instead, whose steps are its scripts and its store
-//! commands.
+//! commands. `late_reads.rs` refuses a transaction in which that order could falsify a query.
 //!
 //! As in Redis, the whole transaction fails if a command does not exist, has too few arguments or
 //! finds no memory. Other wrong arguments fail only their own command.
@@ -33,6 +33,7 @@ use crate::protocol::command::{
 };
 use crate::protocol::connection::state::{ConnState, Standing};
 use crate::protocol::server::info::Limits;
+use crate::protocol::session::late_reads::LateReads;
 use crate::protocol::session::watched::Watched;
 use crate::types::{Database, Failure, Key, KeyState, Outcome, Unknown, User};
 
@@ -76,6 +77,7 @@ struct Queue {
     user: Arc<User>,
     /// The database of the next command, after a queued SELECT.
     database: Option<Database>,
+    late_reads: LateReads,
 }
 
 /// A queued command.
@@ -113,6 +115,11 @@ impl Transaction {
         let is_select =
             |item: &Item| matches!(item, Item::Session { spec, .. } if spec.name == "select");
         self.executing.iter().any(is_select)
+    }
+
+    /// The reads of the open transaction that run after its writes. `None` if EXEC fails anyway.
+    pub fn late_reads(&mut self) -> Option<&mut LateReads> {
+        self.queue.as_mut().filter(|queue| !queue.is_spoiled).map(|queue| &mut queue.late_reads)
     }
 
     /// True if any key is watched.
@@ -257,6 +264,9 @@ impl Transaction {
         if let Some(queue) = &mut self.queue {
             queue.check_len(limits)?;
             queue.words_len += len;
+            if matches!(&step, Ok(Step::Run(call)) if !call.is_read_only) {
+                queue.late_reads.note_opaque_write();
+            }
             queue.items.push(match step {
                 Ok(step) => Item::Script(name, Some(step)),
                 Err(reply) => Item::Reply(name, reply),
@@ -277,6 +287,7 @@ impl Transaction {
             if spec.name == "select" {
                 queue.database = database_named(args.at(1), limits).ok().or(queue.database);
             }
+            queue.late_reads.note_session(spec, args);
             let (request, words) = args.to_owned();
             queue.words_len += request.len();
             queue.items.push(Item::Session { spec, request, words });
@@ -429,7 +440,7 @@ impl Transaction {
 impl Queue {
     /// The length of all commands.
     fn len(&self) -> usize {
-        self.commands.len() + self.words_len
+        self.commands.len() + self.words_len + self.late_reads.bytes()
     }
 
     /// Returns an error if there is no room for another command.

@@ -196,7 +196,12 @@ impl SessionDriver {
 
 /// The request that a query needs before its job.
 fn first_request(view: &impl NodeView, call: &Arc<SearchCall>) -> Option<Request> {
+    let is_only_group = || {
+        let layout = view.store().and_then(|store| store.layout());
+        layout.is_some_and(|layout| layout.remaining().eq([layout.own]))
+    };
     match call.row.handler {
+        SearchHandler::Position if is_only_group() => Some(Request::Read),
         SearchHandler::Local(_) => None,
         _ if layout_revision(view) > 0 => {
             Some(Request::Forwarded(ForwardedRequest::Search(Arc::clone(call))))

@@ -124,7 +124,7 @@ impl ScatterSearch {
         self.rounds += 1;
         if self.needs_definition {
             let group = cx.hints.metadata_group();
-            let names_index = matches!(self.call.row.handler, SearchHandler::Index(_));
+            let names_index = !matches!(self.call.row.handler, SearchHandler::Names(_));
             let index = names_index.then(|| query.index().to_vec().into());
             // An eventual session reads its own group without a ReadIndex.
             let is_local = group == cx.hints.own() && !query.is_strong;
@@ -184,6 +184,9 @@ impl ScatterSearch {
             Ok(Body::Description(description)) => cx.hints.raise_level(&description),
             Ok(Body::Definitions(names)) if let SearchHandler::Names(list) = handler => {
                 return Some(reply(list(&names)));
+            }
+            Ok(Body::Definitions(found)) if matches!(handler, SearchHandler::Position) => {
+                return Some(Answer::Shares(found));
             }
             Ok(Body::Definitions(found))
                 if found.is_empty()

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::key_filter::KeyFilter;
+use super::position::{is_safe_by_definition, is_safe_in_catalog};
 use super::readiness::{CutCheck, Obstacle, Readiness, Share};
 use super::results::MERGE_COPIES;
 use crate::clock::Now;
@@ -229,6 +230,10 @@ impl Run<'_, '_> {
             SearchHandler::Names(list) => {
                 SearchResponse::Reply(list(&self.cx.store.catalog().names()))
             }
+            SearchHandler::Position => {
+                let is_safe = is_safe_in_catalog(&call.query.words, &self.cx.store.catalog());
+                SearchResponse::Reply(Reply::Boolean(is_safe))
+            }
             SearchHandler::Local(serve) => {
                 let (words, catalog) = (slices(&call.query.words[1..]), self.cx.store.catalog());
                 self.cx.with_caller(call, |caller| serve(Words::new(&words), &catalog, caller))?
@@ -277,6 +282,11 @@ impl Run<'_, '_> {
     }
 
     fn merge(&mut self, call: &SearchCall, parts: &[Bytes]) -> Result<SearchEnd, Stop> {
+        if matches!(call.row.handler, SearchHandler::Position) {
+            let found = parts.first().map(|it| decode_query_part::<Definition>(it)).transpose()?;
+            let is_safe = is_safe_by_definition(&call.query.words, found.as_ref());
+            return Ok(SearchEnd::Reply(Reply::Boolean(is_safe)));
+        }
         let definition = &Arc::new(decode_query_part(parts.first().map_or(&[], |it| &it[..]))?);
         let target = SearchTarget { definition, is_single_shard: false };
         let request = &*call.row.parse(&slices(&call.query.words), target)?;

@@ -9,6 +9,7 @@
 //! |---|---|
 //! | `job` | one piece of work for a thread of search, and its result |
 //! | `readiness` | waits until an index has all that a query must see |
+//! | `position` | whether later commands of a transaction change the result of its query |
 //! | `results` | counts partials and replies as working memory |
 //! | `key_filter` | the keys that a user's patterns allow |
 //!
@@ -17,6 +18,7 @@
 
 mod job;
 mod key_filter;
+mod position;
 mod readiness;
 mod results;
 

@@ -28,6 +28,8 @@ impl Federation {
         for client in 0..DOCUMENTS {
             self.expect(A, &format!("HSET {} n 1", renamed(client, 0)), "1");
         }
+        // C may not have its copy of the catalog yet.
+        self.expect(C, &format!("MULTI; {QUERY}; DEL {}; EXEC", renamed(0, 0)), "EXECABORT");
         let mut turns = [0; DOCUMENTS + READERS];
         let mut pending: Vec<_> = (0..turns.len()).map(|it| self.rename_or_query(it, 0)).collect();
         let (count, limit) = (format!("[{DOCUMENTS}]"), self.now + RECOVERY_MAX + SERVICE_MAX);

@@ -1,0 +1,44 @@
+//! Decides whether a query may run after the later commands of its transaction. The words are those
+//! of [`POSITION_ROW`](crate::commands::POSITION_ROW).
+
+use bytes::Bytes;
+
+use crate::codec::Reader;
+use crate::commands::Command;
+use crate::search::{Catalog, Definition};
+
+/// The decision in a cluster of one group, whose transactions may change the catalog.
+pub(super) fn is_safe_in_catalog(words: &[Bytes], catalog: &Catalog) -> bool {
+    let [name, index, earlier, later, keys] = words else { return false };
+    let at_query = changed(catalog, earlier);
+    let at_end = changed(&at_query, later);
+    if &name[..] == b"ft._list" {
+        return at_query.names() == at_end.names();
+    }
+    let definition = at_query.get(index);
+    definition == at_end.get(index) && definition.is_none_or(|it| !covers_any(it, keys))
+}
+
+/// The decision by the present definition alone, which cannot foresee a change of the catalog.
+pub(super) fn is_safe_by_definition(words: &[Bytes], definition: Option<&Definition>) -> bool {
+    let [_, _, earlier, later, keys] = words else { return false };
+    earlier.is_empty() && later.is_empty() && definition.is_none_or(|it| !covers_any(it, keys))
+}
+
+/// The catalog after encoded changes and flushes.
+fn changed(catalog: &Catalog, changes: &[u8]) -> Catalog {
+    let mut catalog = catalog.clone();
+    for command in Command::decode_all(changes).flatten() {
+        match command {
+            // A change that fails here fails in the transaction too.
+            Command::ChangeCatalog(it) => _ = it.change.apply(&mut catalog),
+            _ => catalog = Catalog::default(),
+        }
+    }
+    catalog
+}
+
+fn covers_any(definition: &Definition, keys: &[u8]) -> bool {
+    let mut reader = Reader::new(keys);
+    std::iter::from_fn(|| reader.bytes("key").ok()).any(|key| definition.covers(key))
+}
