@@ -123,6 +123,21 @@ impl Job {
         self.forwarded_steps().iter().map(Step::level).max().unwrap_or_default()
     }
 
+    /// Gives the commands beside its scripts the forms of an older group's feature level.
+    pub fn downgrade(&mut self, level: Level) {
+        for step in &mut self.steps {
+            if let Step::Store(queued) = step
+                && queued.command().level() > level
+            {
+                queued.encoded = {
+                    let mut command = queued.command();
+                    command.downgrade(level);
+                    command.to_vec()
+                };
+            }
+        }
+    }
+
     /// The byte form. Only a job that `stays` on its node may see that node's eventual writes.
     /// `text_of` finds a script by its SHA-1.
     pub fn forward(&self, stays: bool, text_of: &dyn Fn(&[u8]) -> Option<Value>) -> Bytes {

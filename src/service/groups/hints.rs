@@ -199,6 +199,17 @@ impl Hints {
         if group == self.own() { own } else { self.level(group) }
     }
 
+    /// The other groups that may lack the newest feature level, each with its level if known.
+    pub fn older_groups(&self) -> BTreeMap<GroupId, Option<Level>> {
+        let mut older = BTreeMap::new();
+        for &group in self.layout.iter().flat_map(|layout| layout.groups.keys()) {
+            if self.level(group) < Some(Level::NEWEST) {
+                older.insert(group, self.level(group));
+            }
+        }
+        older
+    }
+
     /// Whether a group can take part in transactions. `None` before this node knows its level.
     pub fn has_transactions(&self, group: GroupId) -> Option<bool> {
         self.reached_level(group).map(|level| level >= Level::TRANSACTIONS)

@@ -139,6 +139,9 @@ impl JobForwarding {
             true => cx.hints.metadata_group(),
             false => self.anchor.map_or(cx.hints.own(), |slot| cx.hints.owner(slot)),
         };
+        if let Some(level) = cx.hints.level(self.asked).filter(|level| *level < Level::NEWEST) {
+            self.job.downgrade(level);
+        }
         let needed = self.job.forwarded_level();
         match cx.hints.level(self.asked) {
             Some(level) if level < needed => {

@@ -28,7 +28,7 @@ use crate::protocol::Reply;
 use crate::store::slot::slot_number;
 use crate::store::{AppliedSizes, OptimisticTransaction, Scratch, Store};
 use crate::types::groups::{Branch, Owner, SlotMap, TransactionId};
-use crate::types::{Expiry, GroupId, Key, KeyState, Outcome, REQUEST_COPIES, UnixTime};
+use crate::types::{Expiry, GroupId, Key, KeyState, Level, Outcome, REQUEST_COPIES, UnixTime};
 
 /// The most bytes of the commands and outcomes of all runs.
 const BYTES_MAX: usize = 4 * OptimisticTransaction::BYTES_MAX;
@@ -89,6 +89,10 @@ pub struct Branches {
     bytes: usize,
     pub memory: AttemptMemory,
     staging: Option<Staging>,
+    /// The groups that may lack the newest feature level, each with its level if that is known.
+    pub older_groups: BTreeMap<GroupId, Option<Level>>,
+    /// One of these that cannot read a call. The attempt must end before it sends any.
+    pub too_old: Option<GroupId>,
     /// The reply to TIME. A script that makes keys of it must get the same in each run.
     pub time: Option<Reply>,
     /// The results of `os.clock`, for the same reason.
@@ -142,6 +146,8 @@ impl Branches {
         Branches {
             memory: AttemptMemory::new(store.working_memory()),
             staging: None,
+            older_groups: BTreeMap::new(),
+            too_old: None,
             store,
             owners,
             local: None,
@@ -195,6 +201,8 @@ impl Branches {
             self.run.has_guessed = true;
             return Outcome::OUT_OF_MEMORY;
         }
+        let downgraded = self.downgrade(group, command);
+        let command = downgraded.as_ref().unwrap_or(command);
         let mut writes = Vec::new();
         command.for_each_key(&mut |key| writes.push(self.run.keys.get(key).copied().unwrap_or(0)));
         let (encoded, next) = (Bytes::from(command.to_vec()), self.calls.len());
@@ -244,6 +252,21 @@ impl Branches {
         }
         self.run.has_guessed = true;
         if is_watch { Outcome::Done } else { self.run.scratch.run(&self.store, command) }
+    }
+
+    /// The older form of a command, if its group needs one. Sets `too_old` if there is none.
+    fn downgrade<'c>(&mut self, group: GroupId, command: &Command<'c>) -> Option<Command<'c>> {
+        let level = *self.older_groups.get(&group)?;
+        // No group below this level takes part in a transaction.
+        if command.level() <= Level::TRANSACTIONS {
+            return None;
+        }
+        let mut command = command.clone();
+        command.downgrade(level.unwrap_or(Level::NEWEST));
+        if Some(command.level()) > level {
+            self.too_old = Some(group);
+        }
+        Some(command)
     }
 
     /// Gives a call its result if that does not depend on its keys. `prepare` still locks them.

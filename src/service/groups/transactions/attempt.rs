@@ -140,6 +140,7 @@ impl Attempt {
         let store = Arc::clone(cx.node.store());
         let mut branches = Branches::new(store, cx.hints.owners(), cx.node.clock());
         branches.allow_staging(id, cx.settings.short_value_bytes, staging_groups(cx));
+        branches.older_groups = cx.hints.older_groups();
         branches.memory.set_request_bytes(batch.bytes);
         let mut unlocked = BTreeMap::<_, Vec<_>>::new();
         for key in batch.keys.iter().filter(|_| batch.must_lock()) {
@@ -321,6 +322,13 @@ impl Attempt {
     fn after_run(&mut self, cx: &mut Context<'_>, steps: &mut Steps) -> Progress {
         let is_complete = self.speculation().is_complete();
         let Speculation { branches, works, .. } = self.speculation();
+        if let Some(group) = branches.too_old {
+            return Err(match branches.older_groups[&group] {
+                Some(_) => Setback::Failed(Failure::OwnerNotUpgraded),
+                // The next attempt may know the group's level.
+                None => Setback::Elsewhere,
+            });
+        }
         match branches.memory.lack() {
             _ if branches.is_too_large() => {
                 return Err(Setback::Failed(Failure::TransactionTooLarge));
