@@ -21,6 +21,7 @@
 //! | 9 | budgets of work and of working memory; a backup names the group that was asked; |
 //! | | prepared transactions reserve memory; writes at the hard limit wait for eviction |
 //! | | queries check their shares for transactions across groups, and pause these |
+//! | | further operators of BITOP, ZUNION and JSON; polygons; ties and sums of scores as in Redis |
 //! | | streams move between groups in patches; transactions stage long values in parts |
 //! | | bounded purges of tombstones, which the memory limit leaves out; the history of deletions |
 //! | | heartbeats carry the headroom of the disk, and whether the indexes answer |
@@ -82,6 +83,13 @@ impl Level {
     /// A transaction has one budget of work, and a JSON path one of memory. The dry run counts each
     /// element that a command overwrites. Heartbeats carry a ticket for long requests.
     pub const BUDGETS: Level = Level(9);
+
+    /// `BITOP DIFF`, `DIFF1`, `ANDOR` and `ONE`, `AGGREGATE COUNT`, `BYPOLYGON`, `JSON.NUMPOWBY`.
+    pub const NEWER_OPTIONS: Level = Level(9);
+
+    /// Ties of SORT and of geo searches, and sums of scores, have the results of Redis. A flag in
+    /// the operation asks for them, so older entries keep their results.
+    pub const CORRECTED_RESULTS: Level = Level(9);
 
     /// A prepared transaction reserves the memory that its writes will add.
     pub const RESERVATIONS: Level = Level(9);

@@ -9,16 +9,29 @@ pub(super) const ROWS: &[Row] = &[
     spec("bitop", -4, "write denyoom", &[key(2, "OW update"), keys_from(3, "RO access")],
         Store(bitop), "bitmap",
         "Performs bitwise operations on multiple strings, and stores the result.")
-        .syntax("<AND|OR|XOR|NOT> destkey key..."),
+        .syntax("<AND|OR|XOR|NOT|DIFF|DIFF1|ANDOR|ONE> destkey key..."),
 ];
 
 /// BITOP works on pieces of this length, which stay in the processor's cache.
 const PIECE_LEN: usize = 64 << 10;
 
 fn bitop(args: Args<'_>) -> Parsed<'_> {
-    let hows =
-        [("and", Combine::And), ("or", Combine::Or), ("xor", Combine::Xor), ("not", Combine::Not)];
-    let &(_, how) = hows.iter().find(|(name, _)| args.is(1, name)).ok_or_else(syntax_error)?;
+    let hows = [
+        ("and", Combine::And),
+        ("or", Combine::Or),
+        ("xor", Combine::Xor),
+        ("not", Combine::Not),
+        ("diff", Combine::Diff),
+        ("diff1", Combine::Diff1),
+        ("andor", Combine::AndOr),
+        ("one", Combine::One),
+    ];
+    let &(name, how) = hows.iter().find(|(name, _)| args.is(1, name)).ok_or_else(syntax_error)?;
+    if matches!(how, Combine::Diff | Combine::Diff1 | Combine::AndOr) && args.count() < 5 {
+        let name = name.to_ascii_uppercase();
+        let text = format!("ERR BITOP {name} must be called with at least two source keys.");
+        return Err(Reply::error(text));
+    }
     if how == Combine::Not && args.count() != 4 {
         return Err(Reply::error("ERR BITOP NOT must be called with a single source key."));
     }
@@ -40,18 +53,30 @@ pub enum Combine {
     Or,
     Xor,
     Not,
+    /// The bits of the first value that no other one has.
+    Diff,
+    /// The bits of the other values that the first one lacks.
+    Diff1,
+    /// The bits of the first value that another one has too.
+    AndOr,
+    /// The bits that exactly one value has.
+    One,
 }
 
 scope!(BitOp<'a> = keys { to, from });
 encoding!(BitOp<'a> = 34 { from, to, how });
 bindings!(BitOp<'_> {});
-borrowed_form!(enum Combine { 0 And, 1 Or, 2 Xor, 3 Not });
+borrowed_form!(enum Combine { 0 And, 1 Or, 2 Xor, 3 Not, 4 Diff, 5 Diff1, 6 AndOr, 7 One });
 
 impl<'a> Operation<'a> for BitOp<'a> {
     access!(Write);
 
     fn properties(&self) -> Properties {
-        Properties::new(Level::FIRST, STORES)
+        let level = match self.how {
+            Combine::And | Combine::Or | Combine::Xor | Combine::Not => Level::FIRST,
+            Combine::Diff | Combine::Diff1 | Combine::AndOr | Combine::One => Level::NEWER_OPTIONS,
+        };
+        Properties::new(level, STORES)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -104,13 +129,17 @@ fn combine(how: Combine, values: &[Content<'_>], mut put: impl FnMut(usize, &[u8
     let (mut result, mut other) = (vec![0; PIECE_LEN.min(len)], vec![0; PIECE_LEN.min(len)]);
     let shortest_len = values.iter().map(|value| value.len()).min().unwrap_or(0);
     let mut others = values.get(1..).unwrap_or_default().to_vec();
+    // The bits that any of the other values has so far.
+    let needs_union = matches!(how, Combine::Diff1 | Combine::AndOr | Combine::One);
+    let mut union = vec![0_u8; if needs_union { result.len() } else { 0 }];
     for at in (0..len).step_by(PIECE_LEN) {
         let piece_len = PIECE_LEN.min(len - at);
         let (result, other) = (&mut result[..piece_len], &mut other[..piece_len]);
         let read = values[0].read(at, result);
         result[read..].fill(0);
+        union.fill(0);
         // Only the bytes that a value has cost work: a request may name a long value beside a
-        // million short ones. The zeros after a value change nothing in OR and XOR.
+        // million short ones. The zeros after a value matter only in AND.
         others.retain(|value| value.len() > at);
         for value in &others {
             let read = value.read(at, other);
@@ -120,14 +149,23 @@ fn combine(how: Combine, values: &[Content<'_>], mut put: impl FnMut(usize, &[u8
                 Combine::And => pairs.for_each(|(to, byte)| *to &= byte),
                 Combine::Or => pairs.for_each(|(to, byte)| *to |= byte),
                 Combine::Xor => pairs.for_each(|(to, byte)| *to ^= byte),
-                Combine::Not => {}
+                Combine::Diff => pairs.for_each(|(to, byte)| *to &= !byte),
+                // A bit stays cleared once two values have had it.
+                Combine::One => {
+                    for ((to, byte), seen) in pairs.zip(&union) {
+                        *to = (*to ^ byte) & !(seen & byte);
+                    }
+                }
+                Combine::Not | Combine::Diff1 | Combine::AndOr => {}
             }
+            union.iter_mut().zip(&other[..read]).for_each(|(to, byte)| *to |= byte);
         }
-        if how == Combine::And {
-            result[shortest_len.saturating_sub(at).min(piece_len)..].fill(0);
-        }
-        if how == Combine::Not {
-            result.iter_mut().for_each(|byte| *byte = !*byte);
+        match how {
+            Combine::And => result[shortest_len.saturating_sub(at).min(piece_len)..].fill(0),
+            Combine::Not => result.iter_mut().for_each(|byte| *byte = !*byte),
+            Combine::Diff1 => result.iter_mut().zip(&union).for_each(|(to, any)| *to = !*to & any),
+            Combine::AndOr => result.iter_mut().zip(&union).for_each(|(to, any)| *to &= any),
+            Combine::Or | Combine::Xor | Combine::Diff | Combine::One => {}
         }
         put(at, result);
     }
@@ -144,12 +182,17 @@ mod tests {
             [[5, 2 * PIECE_LEN + 1, PIECE_LEN], [PIECE_LEN + 9, PIECE_LEN + 3, 0], [7, 3, 9]]
         {
             let values = lens.map(value);
-            for how in [Combine::And, Combine::Or, Combine::Xor] {
+            let newer = [Combine::Diff, Combine::Diff1, Combine::AndOr, Combine::One];
+            for how in [Combine::And, Combine::Or, Combine::Xor].into_iter().chain(newer) {
                 let byte = |at: usize| {
                     let [a, b, c] = values.each_ref().map(|it| it.get(at).copied().unwrap_or(0));
                     match how {
                         Combine::And => a & b & c,
                         Combine::Or => a | b | c,
+                        Combine::Diff => a & !(b | c),
+                        Combine::Diff1 => !a & (b | c),
+                        Combine::AndOr => a & (b | c),
+                        Combine::One => (a ^ b ^ c) & !(a & b & c),
                         _ => a ^ b ^ c,
                     }
                 };

@@ -203,12 +203,14 @@ fn bitop_of_long_values_combines_all_of_them() {
     apply(&mut writer, set(b"a", &a));
     apply(&mut writer, set(b"b", &b));
     let combine = |how, a: u8, b: u8| match how {
-        Combine::And => a & b,
+        Combine::And | Combine::AndOr => a & b,
         Combine::Or => a | b,
-        Combine::Xor => a ^ b,
+        Combine::Xor | Combine::One => a ^ b,
         Combine::Not => !a,
+        Combine::Diff => a & !b,
+        Combine::Diff1 => !a & b,
     };
-    for how in [Combine::And, Combine::Or, Combine::Xor, Combine::Not] {
+    for how in [Combine::And, Combine::Or, Combine::Xor, Combine::Not, Combine::Diff1] {
         let from: Vec<&[u8]> = if how == Combine::Not { vec![b"a"] } else { vec![b"a", b"b"] };
         let outcome = apply(&mut writer, Command::BitOp(BitOp { how, to: b"c", from }));
         assert_eq!(outcome, Outcome::Integer(a.len() as i64));
