@@ -242,6 +242,7 @@ fn on_several_collections() -> Vec<Command<'static>> {
             keys: vec![b"z", b"s"],
             weights: vec![score(2.0), score(0.5)],
             aggregate: Aggregate::Max,
+            adds_by_size: true,
             to: Some(b"y"),
             shown,
         }

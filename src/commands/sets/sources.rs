@@ -57,6 +57,14 @@ impl<'r> Sources<'r> {
         Ok(Sources { sets, named })
     }
 
+    /// Sorts `named` by the sizes of the sets, stably. Returns the former position of each key.
+    pub fn sort_by_size(&mut self) -> Vec<usize> {
+        let mut positions: Vec<usize> = (0..self.named.len()).collect();
+        positions.sort_by_key(|at| self.named[*at].map(|index| self.sets[index].count()));
+        self.named = positions.iter().map(|at| self.named[*at]).collect();
+        positions
+    }
+
     /// The members of any set, each where it first appears.
     pub fn union(&self, headroom: &mut Headroom) -> Result<Vec<&'r [u8]>, Failure> {
         let members = self.sets.iter().flat_map(|set| set.from(0)).map(|entry| entry.first);
@@ -67,8 +75,8 @@ impl<'r> Sources<'r> {
         new.map(|member| headroom.take_element(Kind::Set, member).map(|()| member)).collect()
     }
 
-    /// The members of any set with their scores. `weighted` gets the position of a key in the
-    /// request and a score; `add` gets the scores of a member in the order of the request.
+    /// The members of any set with their scores. `weighted` gets the position of a key in `named`
+    /// and a score; `add` gets the scores of a member in that order.
     pub fn scored_union(
         &self,
         weighted: impl Fn(usize, f64) -> f64,

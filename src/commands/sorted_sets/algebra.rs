@@ -14,21 +14,21 @@ pub(super) const ROWS: &[Row] = &[
     spec("zunion", -3, "readonly movablekeys", &[counted(1, "RO access")],
         Store(zunion), "sorted-set",
         "Returns the members that any of the sorted sets has.")
-        .syntax("numkeys key... [WEIGHTS weight...] [AGGREGATE <SUM|MIN|MAX>] [WITHSCORES]"),
+        .syntax("numkeys key... [WEIGHTS weight...] [AGGREGATE <SUM|MIN|MAX|COUNT>] [WITHSCORES]"),
     spec("zinter", -3, "readonly movablekeys", &[counted(1, "RO access")],
         Store(zinter), "sorted-set", "Returns the members that all sorted sets have.")
-        .syntax("numkeys key... [WEIGHTS weight...] [AGGREGATE <SUM|MIN|MAX>] [WITHSCORES]"),
+        .syntax("numkeys key... [WEIGHTS weight...] [AGGREGATE <SUM|MIN|MAX|COUNT>] [WITHSCORES]"),
     spec("zdiff", -3, "readonly movablekeys", &[counted(1, "RO access")], Store(zdiff),
         "sorted-set", "Returns the members of the first sorted set that no other one has.")
         .syntax("numkeys key... [WITHSCORES]"),
     spec("zunionstore", -4, "write denyoom movablekeys",
         &[key(1, "OW update"), counted(2, "RO access")], Store(zunionstore),
         "sorted-set", "Stores the members that any of the sorted sets has.")
-        .syntax("destination numkeys key... [WEIGHTS weight...] [AGGREGATE <SUM|MIN|MAX>]"),
+        .syntax("destination numkeys key... [WEIGHTS weight...] [AGGREGATE <SUM|MIN|MAX|COUNT>]"),
     spec("zinterstore", -4, "write denyoom movablekeys",
         &[key(1, "OW update"), counted(2, "RO access")], Store(zinterstore),
         "sorted-set", "Stores the members that all sorted sets have.")
-        .syntax("destination numkeys key... [WEIGHTS weight...] [AGGREGATE <SUM|MIN|MAX>]"),
+        .syntax("destination numkeys key... [WEIGHTS weight...] [AGGREGATE <SUM|MIN|MAX|COUNT>]"),
     spec("zdiffstore", -4, "write denyoom movablekeys",
         &[key(1, "OW update"), counted(2, "RO access")], Store(zdiffstore),
         "sorted-set", "Stores the members of the first sorted set that no other one has.")
@@ -66,7 +66,8 @@ fn zdiffstore(args: Args<'_>) -> Parsed<'_> {
 fn parse<'a>(args: Args<'a>, name: &str, how: SetOperator, to: Option<&'a [u8]>) -> Parsed<'a> {
     let (keys, first) = source_keys(args, if to.is_some() { 2 } else { 1 }, name)?;
     let (weights, aggregate, shown) = (Vec::new(), Aggregate::Sum, ReplyFormat::Names);
-    let mut algebra = SortedSetAlgebra { how, keys, weights, aggregate, to, shown };
+    let adds_by_size = how != SetOperator::Difference && keys.len() > 1;
+    let mut algebra = SortedSetAlgebra { how, keys, weights, aggregate, adds_by_size, to, shown };
     match algebra.read_options(args, first) {
         Ok(()) => plain(algebra),
         Err(error) => late_error(algebra.keys, error),
@@ -113,6 +114,9 @@ pub struct SortedSetAlgebra<'a> {
     /// One for each key, or none.
     pub weights: Vec<Score>,
     pub aggregate: Aggregate,
+    /// True if scores are added as in Redis, from the smallest set to the largest. Otherwise they
+    /// are added in the order of the keys, which may round differently.
+    pub adds_by_size: bool,
     pub to: Option<&'a [u8]>,
     pub shown: ReplyFormat,
 }
@@ -123,21 +127,30 @@ pub enum Aggregate {
     Sum,
     Min,
     Max,
+    /// The sum of the weights of the sets that have the member.
+    Count,
 }
+
+/// Each at the position of its number in the log.
+const AGGREGATES: [(&str, Aggregate); 4] = [
+    ("sum", Aggregate::Sum),
+    ("min", Aggregate::Min),
+    ("max", Aggregate::Max),
+    ("count", Aggregate::Count),
+];
 
 const SUBTAG: u8 = 5;
 
 scope!(SortedSetAlgebra<'a> = keys { keys, to });
 opcodes!(SortedSetAlgebra<'a> = opcode(MULTI_KEY, SUBTAG));
 bindings!(SortedSetAlgebra<'_> {});
-borrowed_form!(enum Aggregate { 0 Sum, 1 Min, 2 Max });
 
 impl<'a> BorrowedForm<'a> for SortedSetAlgebra<'a> {
     fn encode(&self, out: &mut Vec<u8>) {
         ([MULTI_KEY, SUBTAG], self.how).encode(out);
         self.keys.encode(out);
         self.weights.encode(out);
-        self.aggregate.encode(out);
+        out.push(self.aggregate as u8 | (u8::from(self.adds_by_size) << 2));
         list_of_one::encode(&self.to, out);
         self.shown.encode(out);
     }
@@ -148,13 +161,14 @@ impl<'a> BorrowedForm<'a> for SortedSetAlgebra<'a> {
         if !weights.is_empty() && weights.len() != keys.len() {
             return Err(Malformed("weights"));
         }
-        let (aggregate, to) = (Aggregate::decode(reader)?, list_of_one::decode(reader)?);
+        let bits @ 0..8 = reader.u8("aggregate")? else { return Err(Malformed("aggregate")) };
         Ok(SortedSetAlgebra {
             how,
             keys,
             weights,
-            aggregate,
-            to,
+            aggregate: AGGREGATES[usize::from(bits & 3)].1,
+            adds_by_size: bits & 4 != 0,
+            to: list_of_one::decode(reader)?,
             shown: ReplyFormat::decode(reader)?,
         })
     }
@@ -164,10 +178,17 @@ impl<'a> Operation<'a> for SortedSetAlgebra<'a> {
     access!(Write if |it| it.to.is_some());
 
     fn properties(&self) -> Properties {
-        match self.to {
-            Some(_) => Properties::new(Level::COLLECTIONS, STORES),
-            None => Properties::new(Level::COLLECTIONS, LONG),
-        }
+        let level = match self.aggregate {
+            Aggregate::Count => Level::NEWER_OPTIONS,
+            _ if self.adds_by_size => Level::CORRECTED_RESULTS,
+            _ => Level::COLLECTIONS,
+        };
+        Properties::new(level, if self.to.is_some() { STORES } else { LONG })
+    }
+
+    fn downgrade(&self, log: Level) -> Option<Command<'a>> {
+        (self.adds_by_size && log < Level::CORRECTED_RESULTS)
+            .then(|| SortedSetAlgebra { adds_by_size: false, ..self.clone() }.into())
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -207,12 +228,8 @@ impl SortedSetAlgebra<'_> {
                 index += numkeys;
             } else if adds_scores && rest >= 1 && args.is(index, "aggregate") {
                 index += 1;
-                self.aggregate = match ["sum", "min", "max"].map(|name| args.is(index, name)) {
-                    [true, ..] => Aggregate::Sum,
-                    [_, true, _] => Aggregate::Min,
-                    [.., true] => Aggregate::Max,
-                    _ => return Err(SYNTAX_ERROR),
-                };
+                let named = AGGREGATES.iter().find(|(name, _)| args.is(index, name));
+                self.aggregate = named.ok_or(SYNTAX_ERROR)?.1;
             } else if self.to.is_none() && args.is(index, "withscores") {
                 self.shown = ReplyFormat::Pairs;
             } else {
@@ -249,13 +266,23 @@ impl SortedSetAlgebra<'_> {
         held: &[Option<Record>],
         mut headroom: Headroom,
     ) -> Result<Collection, Failure> {
-        let sources = Sources::of(held, Kind::SortedSet)?;
+        let mut sources = Sources::of(held, Kind::SortedSet)?;
+        let positions = self.adds_by_size.then(|| sources.sort_by_size());
         // Infinity times zero is no number, and neither is infinity less infinity. Redis takes 0.
         let or_zero = |number: f64| if number.is_nan() { 0.0 } else { number };
-        let weight = |at: usize| self.weights.get(at).map_or(1.0, |weight| weight.get());
-        let weighted = |at: usize, score: f64| or_zero(score * weight(at));
+        let product = |at: usize, score: f64| {
+            let position = positions.as_ref().map_or(at, |positions| positions[at]);
+            let weight = self.weights.get(position).map_or(1.0, |weight| weight.get());
+            if self.aggregate == Aggregate::Count { weight } else { score * weight }
+        };
+        // In an intersection Redis takes 0 only for the first product. A later one that is no
+        // number makes a sum 0, and leaves a minimum or a maximum as it is.
+        let keeps_nan = self.adds_by_size && self.how == SetOperator::Intersection;
+        let weighted = |at: usize, score: f64| {
+            if keeps_nan && at > 0 { product(at, score) } else { or_zero(product(at, score)) }
+        };
         let add = |sum: f64, score: f64| match self.aggregate {
-            Aggregate::Sum => or_zero(sum + score),
+            Aggregate::Sum | Aggregate::Count => or_zero(sum + score),
             Aggregate::Min => sum.min(score),
             Aggregate::Max => sum.max(score),
         };

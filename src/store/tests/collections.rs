@@ -63,6 +63,7 @@ fn with_random<T>(rng: &mut Rng, run: impl FnOnce(Command<'_>) -> T) -> T {
                     keys,
                     weights: Vec::new(),
                     aggregate: Aggregate::Max,
+                    adds_by_size: true,
                     to: Some(b"e"),
                     shown: ReplyFormat::Names,
                 }),

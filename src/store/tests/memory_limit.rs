@@ -90,7 +90,15 @@ fn effects<'a>(writer: &Writer, commands: &'a [u8], allows_oom: bool) -> Command
 fn zunionstore(to: &[u8]) -> Command<'_> {
     let (keys, weights, aggregate) = (vec![&b"zset"[..]], Vec::new(), Aggregate::Sum);
     let (how, to, shown) = (SetOperator::Union, Some(to), ReplyFormat::Names);
-    Command::SortedSetAlgebra(SortedSetAlgebra { how, keys, weights, aggregate, to, shown })
+    Command::SortedSetAlgebra(SortedSetAlgebra {
+        how,
+        keys,
+        weights,
+        aggregate,
+        adds_by_size: false,
+        to,
+        shown,
+    })
 }
 
 fn join_twins(how: SetOperator) -> Command<'static> {

@@ -97,7 +97,15 @@ fn command<'w>(rng: &mut Rng, words: &'w [Vec<u8>]) -> Command<'w> {
         (12, Kind::SortedSet) => {
             let (weights, aggregate, shown) = (Vec::new(), Aggregate::Sum, ReplyFormat::Pairs);
             let to = Some(to);
-            Command::SortedSetAlgebra(SortedSetAlgebra { how, keys, weights, aggregate, to, shown })
+            Command::SortedSetAlgebra(SortedSetAlgebra {
+                how,
+                keys,
+                weights,
+                aggregate,
+                adds_by_size: true,
+                to,
+                shown,
+            })
         }
         (13, Kind::SortedSet) => {
             let (range, limit) = (MemberRange::Ranks(0, 200), Limit::default());

@@ -33,7 +33,15 @@ fn sunionstore(keys: Vec<&'static [u8]>) -> Command<'static> {
 fn zunionstore(keys: Vec<&'static [u8]>) -> Command<'static> {
     let (how, weights, aggregate) = (SetOperator::Union, Vec::new(), Aggregate::Sum);
     let (to, shown) = (Some(&b"to"[..]), ReplyFormat::Names);
-    Command::SortedSetAlgebra(SortedSetAlgebra { how, keys, weights, aggregate, to, shown })
+    Command::SortedSetAlgebra(SortedSetAlgebra {
+        how,
+        keys,
+        weights,
+        aggregate,
+        adds_by_size: true,
+        to,
+        shown,
+    })
 }
 
 #[test]

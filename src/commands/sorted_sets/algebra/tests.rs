@@ -18,7 +18,7 @@ fn scores_are_added_in_the_order_of_the_request() {
         let aggregate = [Aggregate::Sum, Aggregate::Sum, Aggregate::Min, Aggregate::Max];
         let aggregate = aggregate[seed as usize % 4];
         let add = |sum: f64, score: f64| match aggregate {
-            Aggregate::Sum => or_zero(sum + score),
+            Aggregate::Sum | Aggregate::Count => or_zero(sum + score),
             Aggregate::Min => sum.min(score),
             Aggregate::Max => sum.max(score),
         };
@@ -35,7 +35,15 @@ fn scores_are_added_in_the_order_of_the_request() {
             };
             let expected = members(&sets, how).into_iter().map(scored).collect();
             let (keys, weights, shown) = (Vec::new(), weights.clone(), ReplyFormat::Pairs);
-            let algebra = SortedSetAlgebra { how, keys, weights, aggregate, to: None, shown };
+            let algebra = SortedSetAlgebra {
+                how,
+                keys,
+                weights,
+                aggregate,
+                adds_by_size: false,
+                to: None,
+                shown,
+            };
             let combined = algebra.combine(&held, Headroom::UNLIMITED).unwrap();
             assert!(combined == Collection::of_scores(expected), "seed {seed}, {how:?}");
         }
