@@ -52,6 +52,11 @@ pub trait CollectionEdit<'a>: Opcodes + Bindings {
     fn aim(&self) -> Aim<'a> {
         Aim::Nothing
     }
+
+    /// [`Operation::downgrade`].
+    fn downgrade(&self, _log: Level) -> Option<Edit<'a>> {
+        None
+    }
 }
 
 /// The [`Properties`] of an edit.
@@ -202,6 +207,10 @@ impl<'a> Operation<'a> for EditCollection<'a> {
 
     fn fields(&self) -> Option<Vec<&'a [u8]>> {
         Some(self.edit.fields())
+    }
+
+    fn downgrade(&self, log: Level) -> Option<Command<'a>> {
+        each_edit!(&self.edit, it => it.downgrade(log)).map(|edit| edit.at(self.key))
     }
 }
 

@@ -50,7 +50,9 @@ fn zadd(args: Args<'_>) -> Parsed<'_> {
         return Err(Reply::error("ERR INCR option supports a single increment-element pair"));
     }
     let member = |at: usize| Ok((parse_score(args.at(at))?, args.at(at + 1)));
-    let members = (first..args.count()).step_by(2).map(member).collect::<Result<_, Reply>>()?;
+    let members: Vec<(Score, &[u8])> =
+        (first..args.count()).step_by(2).map(member).collect::<Result<_, Reply>>()?;
+    when.skips_sum = when.absent && increments && members[0].0.get().is_infinite();
     edit(args, ZAdd { members, when, counts_changes, increments })
 }
 
@@ -81,6 +83,8 @@ pub struct ScoredWhen {
     pub greater: bool,
     /// LT: an existing member takes only a lower score.
     pub less: bool,
+    /// NX is checked before INCR, so a sum that is no number is no error.
+    pub skips_sum: bool,
 }
 
 impl ScoredWhen {
@@ -99,19 +103,26 @@ bindings!(ZAdd<'_> {});
 
 impl<'a> BorrowedForm<'a> for ZAdd<'a> {
     fn encode(&self, out: &mut Vec<u8>) {
-        let ScoredWhen { absent, present, greater, less } = self.when;
-        let flags = [absent, present, greater, less, self.counts_changes, self.increments];
+        let ScoredWhen { absent, present, greater, less, skips_sum } = self.when;
+        let flags =
+            [absent, present, greater, less, self.counts_changes, self.increments, skips_sum];
         let flags: u8 = flags.into_iter().enumerate().map(|(at, flag)| u8::from(flag) << at).sum();
         (ZADD, flags).encode(out);
         self.members.encode(out);
     }
 
     fn decode(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
-        let (_tag, flags @ 0..64) = <(u8, u8)>::decode(reader)? else {
+        let (_tag, flags @ 0..128) = <(u8, u8)>::decode(reader)? else {
             return Err(Malformed("score flags"));
         };
         let has = |at: u8| flags & (1 << at) != 0;
-        let when = ScoredWhen { absent: has(0), present: has(1), greater: has(2), less: has(3) };
+        let when = ScoredWhen {
+            absent: has(0),
+            present: has(1),
+            greater: has(2),
+            less: has(3),
+            skips_sum: has(6),
+        };
         let members = BorrowedForm::decode(reader)?;
         Ok(ZAdd { members, when, counts_changes: has(4), increments: has(5) })
     }
@@ -120,7 +131,14 @@ impl<'a> BorrowedForm<'a> for ZAdd<'a> {
 impl<'a> CollectionEdit<'a> for ZAdd<'a> {
     fn properties(&self) -> EditProperties {
         let is_bulk = self.members.len() > BULK_MIN;
-        EditProperties { kind: Kind::SortedSet, level: Level::COLLECTIONS, flags: GROWS, is_bulk }
+        let level = if self.when.skips_sum { Level::CORRECTED_RESULTS } else { Level::COLLECTIONS };
+        EditProperties { kind: Kind::SortedSet, level, flags: GROWS, is_bulk }
+    }
+
+    fn downgrade(&self, log: Level) -> Option<Edit<'a>> {
+        let when = ScoredWhen { skips_sum: false, ..self.when };
+        (self.when.skips_sum && log < Level::CORRECTED_RESULTS)
+            .then(|| ZAdd { when, ..self.clone() }.into())
     }
 
     fn cost(&self, key: &'a [u8], estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -132,7 +150,7 @@ impl<'a> CollectionEdit<'a> for ZAdd<'a> {
         for &(score, member) in &self.members {
             let old = set.as_ref().score(member);
             let score = match old {
-                Some(old) if self.increments => {
+                Some(old) if self.increments && !self.when.skips_sum => {
                     Score::new(old.get() + score.get()).ok_or(Failure::NotANumber)?
                 }
                 _ => score,

@@ -61,7 +61,8 @@ fn edit<'w>(rng: &mut Rng, kind: Kind, words: &'w [Vec<u8>]) -> Edit<'w> {
             let members = names.iter().take(if increments { 1 } else { 12 });
             let members = members.map(|name| (score(rng), *name)).collect();
             let [absent, greater, less] = [0, 1, 2].map(|which| place == which);
-            let when = ScoredWhen { absent, present: rng.chance(1, 9), greater, less };
+            let when =
+                ScoredWhen { absent, present: rng.chance(1, 9), greater, less, skips_sum: absent };
             Edit::ZAdd(ZAdd { members, when, counts_changes: false, increments })
         }
         _ => Edit::Remove(Remove { kind, names }),
