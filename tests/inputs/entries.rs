@@ -270,7 +270,14 @@ fn on_several_collections() -> Vec<Command<'static>> {
 /// SORT, searches for places, HyperLogLogs and a range, behind the commands on collections.
 fn computed() -> Vec<Command<'static>> {
     let (gets, limit) = (vec![&b"#"[..], b"*->f"], Limit { skip: 1, take: Some(2) });
-    let sorting = SortOptions { by: Some(b"*"), gets, limit, is_alpha: true, is_reversed: true };
+    let sorting = SortOptions {
+        by: Some(b"*"),
+        gets,
+        limit,
+        is_alpha: true,
+        is_reversed: true,
+        has_redis_ties: true,
+    };
     let sort = |key, to| Sort { key, to, options: sorting.clone().into() }.into();
     let (far, unit) = (Score::new(9e3).unwrap(), Unit::Miles);
     let options = GeoOptions { count: Some(2), with_distance: true, ..GeoOptions::default() };

@@ -13,6 +13,7 @@
 mod edit;
 mod elements;
 mod lookup;
+mod partial_sort;
 mod query;
 mod random;
 mod remove;
@@ -21,6 +22,7 @@ mod scan;
 pub use edit::*;
 pub use elements::*;
 pub use lookup::*;
+pub use partial_sort::positions_of_ranks;
 pub use query::*;
 pub use random::*;
 pub use remove::*;

@@ -273,3 +273,21 @@ pub mod list_of_one {
         }
     }
 }
+
+/// Encodes a newer flag in the byte of a released one. While it is false, the byte stays the same.
+pub mod two_flags {
+    use super::{Malformed, Reader};
+
+    /// Appends the byte.
+    pub fn encode([released, newer]: [bool; 2], out: &mut Vec<u8>) {
+        out.push(u8::from(released) | (u8::from(newer) << 1));
+    }
+
+    /// Reads the byte.
+    pub fn decode(reader: &mut Reader<'_>) -> Result<[bool; 2], Malformed> {
+        match reader.u8("two flags")? {
+            bits @ 0..4 => Ok([bits & 1 != 0, bits & 2 != 0]),
+            _ => Err(Malformed("two flags")),
+        }
+    }
+}

@@ -66,6 +66,7 @@ fn parse(args: Args<'_>, may_store: bool) -> Parsed<'_> {
             return Err(syntax_error());
         };
     }
+    sort.has_redis_ties = sort.is_alpha && sort.by.is_some() && !sort.keeps_order();
     plain(Sort { key: args.at(1), to, options: Box::new(sort) })
 }
 
@@ -87,10 +88,17 @@ impl<'a> Operation<'a> for Sort<'a> {
     access!(Write if |it| it.to.is_some());
 
     fn properties(&self) -> Properties {
-        match self.to {
-            Some(_) => Properties::new(Level::STREAMS, STORES),
-            None => Properties::new(Level::STREAMS, LONG),
-        }
+        let level =
+            if self.options.has_redis_ties { Level::CORRECTED_RESULTS } else { Level::STREAMS };
+        Properties::new(level, if self.to.is_some() { STORES } else { LONG })
+    }
+
+    fn downgrade(&self, log: Level) -> Option<Command<'a>> {
+        (self.options.has_redis_ties && log < Level::CORRECTED_RESULTS).then(|| {
+            let mut older = self.clone();
+            older.options.has_redis_ties = false;
+            older.into()
+        })
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {

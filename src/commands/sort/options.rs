@@ -15,19 +15,23 @@ pub struct SortOptions<'a> {
     pub is_alpha: bool,
     /// True if the highest weight comes first.
     pub is_reversed: bool,
+    /// True if equal weights of `BY … ALPHA` are ordered as in Redis, and not by their elements.
+    pub has_redis_ties: bool,
 }
 
 impl<'a> BorrowedForm<'a> for SortOptions<'a> {
     fn encode(&self, out: &mut Vec<u8>) {
         list_of_one::encode(&self.by, out);
         self.gets.encode(out);
-        (self.limit, [self.is_alpha, self.is_reversed]).encode(out);
+        (self.limit, self.is_alpha).encode(out);
+        two_flags::encode([self.is_reversed, self.has_redis_ties], out);
     }
 
     fn decode(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
         let (by, gets) = (list_of_one::decode(reader)?, BorrowedForm::decode(reader)?);
-        let (limit, [is_alpha, is_reversed]) = <(Limit, [bool; 2])>::decode(reader)?;
-        Ok(SortOptions { by, gets, limit, is_alpha, is_reversed })
+        let (limit, is_alpha) = <(Limit, bool)>::decode(reader)?;
+        let [is_reversed, has_redis_ties] = two_flags::decode(reader)?;
+        Ok(SortOptions { by, gets, limit, is_alpha, is_reversed, has_redis_ties })
     }
 }
 

@@ -3,9 +3,12 @@
 //! A short request can ask for a million look-ups of one long value. So each step and each byte
 //! counts against a budget. The budget depends on the data alone, so all replicas decide alike.
 
+use std::ops::Range;
+
 use super::options::{KeyPattern, SortOptions};
+use crate::commands::collections::positions_of_ranks;
 use crate::commands::operation::{Find, Headroom};
-use crate::types::{Database, Failure, Value};
+use crate::types::{Database, Failure, Value, parse_integer};
 use crate::values::{CollectionRef, Kind, Score};
 
 /// The most elements that are sorted, looked up and stored: some seconds at most.
@@ -122,11 +125,17 @@ impl<'f> Sorter<'f> {
             };
             weighed.push((weight, element));
         }
+        let part = options.limit.of(all, false);
+        // Redis takes a sorted set and a large set in the random order of a hash table.
+        let has_order =
+            source.kind() == Kind::List || source.kind() == Kind::Set && !source.is_indexed();
+        if options.has_redis_ties && has_order {
+            return Ok(with_redis_ties(source, &weighed, part, options.is_reversed));
+        }
         // Elements decide between equal weights, so the result does not depend on the algorithm.
         let order = |a: &(Weight, &[u8]), b: &(Weight, &[u8])| {
             if options.is_reversed { b.cmp(a) } else { a.cmp(b) }
         };
-        let part = options.limit.of(all, false);
         if part.end < weighed.len() {
             weighed.select_nth_unstable_by(part.end, order);
         }
@@ -161,6 +170,27 @@ impl<'f> Sorter<'f> {
         self.spend(0, value.as_ref().map_or(0, Value::len))?;
         Ok(value)
     }
+}
+
+/// The elements of these ranks, of a list or a small set. Only their weights are compared.
+fn with_redis_ties<'r>(
+    source: CollectionRef<'_>,
+    weighed: &[(Weight, &'r [u8])],
+    ranks: Range<usize>,
+    is_reversed: bool,
+) -> Vec<&'r [u8]> {
+    let count = weighed.len();
+    // Redis keeps a small set of integers in their order.
+    let by_number = (source.kind() == Kind::Set && source.are_integers()).then(|| {
+        let number = |at: usize| parse_integer(weighed[at].1);
+        positions_of_ranks(count, 0..count, &|a, b| number(a).cmp(&number(b)))
+    });
+    let item = |at: usize| &weighed[by_number.as_ref().map_or(at, |positions| positions[at])];
+    let positions = positions_of_ranks(count, ranks, &|a, b| {
+        let order = item(a).0.cmp(&item(b).0);
+        if is_reversed { order.reverse() } else { order }
+    });
+    positions.into_iter().map(|at| item(at).1).collect()
 }
 
 /// The number in a string, as Redis reads it by `strtod`: up to a zero byte, and 0 if that is all.
