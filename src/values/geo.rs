@@ -42,11 +42,20 @@ pub enum Unit {
 }
 
 /// An area around a point, in any [`Unit`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names say it")]
 pub enum Area {
-    Circle { radius: Score },
-    Rectangle { width: Score, height: Score },
+    Circle {
+        radius: Score,
+    },
+    Rectangle {
+        width: Score,
+        height: Score,
+    },
+    /// Longitudes and latitudes. As in Valkey, its edges are straight lines on a flat map.
+    Polygon {
+        vertices: Vec<[Score; 2]>,
+    },
 }
 
 /// A cell of a grid that halves the map `bits` times in each direction.
@@ -108,6 +117,42 @@ impl Point {
         }
     }
 
+    /// The place with this longitude and latitude.
+    pub fn at([longitude, latitude]: [Score; 2]) -> Point {
+        Point { longitude: longitude.get(), latitude: latitude.get() }
+    }
+
+    /// The centre of a polygon: the direction of the sum of its vertices as unit vectors.
+    pub fn centre_of(vertices: &[[Score; 2]]) -> Point {
+        let (mut x, mut y, mut z) = (0.0_f64, 0.0_f64, 0.0_f64);
+        for vertex in vertices {
+            let Point { longitude, latitude } = Point::at(*vertex);
+            x += cosine(latitude) * cosine(longitude);
+            y += cosine(latitude) * libm::sin(longitude * RADIANS_IN_DEGREE);
+            z += libm::sin(latitude * RADIANS_IN_DEGREE);
+        }
+        Point {
+            longitude: libm::atan2(y, x) / RADIANS_IN_DEGREE,
+            latitude: libm::atan2(z, (x * x + y * y).sqrt()) / RADIANS_IN_DEGREE,
+        }
+    }
+
+    /// True if a ray from here to the east crosses an odd number of a polygon's edges.
+    fn is_in_polygon(self, vertices: &[[Score; 2]]) -> bool {
+        let Some(mut to) = vertices.last().copied().map(Point::at) else { return false };
+        let mut is_inside = false;
+        for vertex in vertices {
+            let from = Point::at(*vertex);
+            if (from.latitude > self.latitude) != (to.latitude > self.latitude) {
+                let (width, height) = (to.longitude - from.longitude, to.latitude - from.latitude);
+                let crossing = width * (self.latitude - from.latitude) / height + from.longitude;
+                is_inside ^= self.longitude < crossing;
+            }
+            to = from;
+        }
+        is_inside
+    }
+
     /// Its coordinates as a reply shows them.
     pub fn coordinates(self) -> [Score; 2] {
         [self.longitude, self.latitude].map(|degrees| Score::new(degrees).unwrap_or_default())
@@ -148,9 +193,9 @@ impl Point {
 
 impl Area {
     /// The distance of a place from the centre in metres, if the area holds the place.
-    pub fn distance_within(self, unit: Unit, centre: Point, place: Point) -> Option<f64> {
+    pub fn distance_within(&self, unit: Unit, centre: Point, place: Point) -> Option<f64> {
         let metres = |length: Score| length.get() * unit.metres();
-        match self {
+        match *self {
             Area::Circle { radius } => {
                 Some(centre.distance(place)).filter(|distance| *distance <= metres(radius))
             }
@@ -161,21 +206,35 @@ impl Area {
                     && place.distance(beside) <= metres(width) / 2.0;
                 is_within.then(|| centre.distance(place))
             }
+            Area::Polygon { ref vertices } => {
+                place.is_in_polygon(vertices).then(|| centre.distance(place))
+            }
         }
     }
 
     /// The scores of the cells that cover it: that of the centre, and up to eight neighbours. Cells
     /// and their order are Redis's, because a search without ASC or DESC shows that order.
-    pub fn scores(self, unit: Unit, centre: Point) -> Vec<Range<Score>> {
-        let (half_width, half_height, reach) = match self {
-            Area::Circle { radius } => (radius.get(), radius.get(), radius.get()),
+    pub fn scores(&self, unit: Unit, mut centre: Point) -> Vec<Range<Score>> {
+        let metres = unit.metres();
+        let (wanted, reach) = match self {
+            Area::Circle { radius } => {
+                let radius = radius.get() * metres;
+                (Edges::around(centre, radius, radius), radius)
+            }
             Area::Rectangle { width, height } => {
                 let (width, height) = (width.get() / 2.0, height.get() / 2.0);
-                (width, height, (width * width + height * height).sqrt())
+                let reach = (width * width + height * height).sqrt();
+                (Edges::around(centre, width * metres, height * metres), reach * metres)
+            }
+            Area::Polygon { vertices } => {
+                // The centre of a wide polygon near a pole may be off the map, and have no cell.
+                centre.latitude = centre.latitude.clamp(-LATITUDE_MAX, LATITUDE_MAX - 1e-9);
+                let edges = Edges::of_polygon(vertices);
+                let reach = edges.farthest_corner(centre);
+                (edges, reach)
             }
         };
-        let wanted = Edges::around(centre, half_width * unit.metres(), half_height * unit.metres());
-        let bits = bits_for(reach * unit.metres(), centre.latitude);
+        let bits = bits_for(reach, centre.latitude);
         let mut cell = Cell::of(centre, bits, LATITUDE_MAX);
         let falls_short = cell.beside(0, 1).edges().north < wanted.north
             || cell.beside(0, -1).edges().south > wanted.south
@@ -203,6 +262,24 @@ impl Area {
 }
 
 impl Edges {
+    /// The bounding box of a polygon.
+    fn of_polygon(vertices: &[[Score; 2]]) -> Edges {
+        let (mut west, mut east) = (LONGITUDE_MAX, -LONGITUDE_MAX);
+        let (mut south, mut north) = (LATITUDE_MAX, -LATITUDE_MAX);
+        for [longitude, latitude] in vertices {
+            (west, east) = (west.min(longitude.get()), east.max(longitude.get()));
+            (south, north) = (south.min(latitude.get()), north.max(latitude.get()));
+        }
+        Edges { west, east, south, north }
+    }
+
+    /// The distance from a place to the farthest corner, in metres.
+    fn farthest_corner(&self, from: Point) -> f64 {
+        let corner = |longitude, latitude| from.distance(Point { longitude, latitude });
+        let side = |longitude| corner(longitude, self.south).max(corner(longitude, self.north));
+        side(self.west).max(side(self.east))
+    }
+
     /// The edges at these distances from a place, in metres.
     fn around(centre: Point, half_width: f64, half_height: f64) -> Edges {
         let degrees = half_height / EARTH_RADIUS / RADIANS_IN_DEGREE;
@@ -331,6 +408,9 @@ mod tests {
             prop_assert!(Point::of_score(score).is_on_map());
             let centre = Point { longitude: longitude.get(), latitude: score.get() };
             Area::Rectangle { width, height }.scores(Unit::Miles, centre);
+            let polygon = Area::Polygon { vertices: vec![[width, height], [longitude, score]] };
+            polygon.scores(Unit::Metres, centre);
+            polygon.distance_within(Unit::Metres, centre, Point::of_score(score));
         }
     }
 }

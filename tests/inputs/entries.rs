@@ -292,6 +292,11 @@ fn computed() -> Vec<Command<'static>> {
         sort(b"y", None),
         search(Some(b"near"), Centre::Member(b"2"), Area::Circle { radius: far }),
         search(None, Centre::At(zero, zero), rectangle),
+        search(
+            Some(b"within"),
+            Centre::At(zero, zero),
+            Area::Polygon { vertices: vec![[zero, zero], [far, zero], [zero, far]] },
+        ),
         PfAdd { key: b"p", elements: vec![b"a"], sparse_len_max: 30 }.into(),
         PfMerge { from: vec![b"p"], to: b"q", sparse_len_max: 30 }.into(),
         PfCount { keys: vec![b"p", b"q"] }.into(),

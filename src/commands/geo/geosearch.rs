@@ -1,10 +1,10 @@
 //! GEOSEARCH, GEOSEARCHSTORE, GEORADIUS, GEORADIUS_RO, GEORADIUSBYMEMBER and GEORADIUSBYMEMBER_RO.
 
 use super::options::{Centre, Draft, Form, GeoOptions, GeoQuery, SOURCE, centre, circle};
-use crate::commands::collections::of_kind;
+use crate::commands::collections::{of_kind, positions_of_ranks};
 use crate::commands::prelude::*;
 use crate::values::Score;
-use crate::values::geo::Point;
+use crate::values::geo::{Area, Point};
 
 /// The destination after an option of GEORADIUS, whose options begin at word `from`.
 const fn stored(name: &'static str, from: usize) -> KeySpec {
@@ -15,15 +15,19 @@ const fn stored(name: &'static str, from: usize) -> KeySpec {
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
     spec("geosearch", -7, "readonly", &[SOURCE], Store(geosearch), "geo",
-        "Returns the members within a circle or a box.")
-        .syntax("key <FROMMEMBER member|FROMLONLAT longitude=double latitude=double> \
-            <BYRADIUS radius=double <M|KM|FT|MI>|BYBOX width=double height=double <M|KM|FT|MI>> \
+        "Returns the members within a circle, a box or a polygon.")
+        .syntax("key <<FROMMEMBER member|FROMLONLAT longitude=double latitude=double> \
+            <BYRADIUS radius=double <M|KM|FT|MI>|BYBOX width=double height=double <M|KM|FT|MI>>|\
+            BYPOLYGON num-vertices=integer longitude1=double latitude1=double \
+            longitude2=double latitude2=double (longitude=double latitude=double)...> \
             [ASC|DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]"),
     spec("geosearchstore", -8, "write denyoom", &[key(1, "OW update"), key(2, "RO access")],
-        Store(geosearchstore), "geo", "Stores the members within a circle or a box.")
+        Store(geosearchstore), "geo", "Stores the members within a circle, a box or a polygon.")
         .syntax("destination source \
-            <FROMMEMBER member|FROMLONLAT longitude=double latitude=double> \
-            <BYRADIUS radius=double <M|KM|FT|MI>|BYBOX width=double height=double <M|KM|FT|MI>> \
+            <<FROMMEMBER member|FROMLONLAT longitude=double latitude=double> \
+            <BYRADIUS radius=double <M|KM|FT|MI>|BYBOX width=double height=double <M|KM|FT|MI>>|\
+            BYPOLYGON num-vertices=integer longitude1=double latitude1=double \
+            longitude2=double latitude2=double (longitude=double latitude=double)...> \
             [ASC|DESC] [COUNT count [ANY]] [STOREDIST]"),
     spec("georadius", -6, "write denyoom movablekeys",
         &[SOURCE, stored("store", 6), stored("storedist", 6)], Store(georadius), "geo",
@@ -94,6 +98,7 @@ encoding!(GeoSearch<'a> = COMPUTED { from as one_key, to as list_of_one } 1 { qu
 bindings!(GeoSearch<'_> {});
 
 /// A member in the area.
+#[derive(Clone, Copy)]
 struct Hit<'r> {
     member: &'r [u8],
     score: Score,
@@ -104,24 +109,45 @@ struct Hit<'r> {
 /// The memory of a [`Hit`]. It is a fixed number, because all replicas must count alike.
 const HIT_BYTES: u64 = 32;
 
+/// The memory to find the rank of a hit for `has_redis_ties`.
+const POSITION_BYTES: u64 = 8;
+
+/// The work of testing one member against one edge of a polygon.
+const EDGE_WORK: u64 = 16;
+
+const TOO_MANY_VERTICES: &str =
+    "ERR not done: the polygon has too many vertices for the number of members near it";
+
 impl<'a> Operation<'a> for GeoSearch<'a> {
     access!(Write if |it| it.to.is_some());
 
     fn properties(&self) -> Properties {
-        match self.to {
-            Some(_) => Properties::new(Level::STREAMS, STORES),
-            None => Properties::new(Level::STREAMS, LONG),
-        }
+        let level = match self.query.area {
+            Area::Polygon { .. } => Level::NEWER_OPTIONS,
+            _ if self.query.options.has_redis_ties => Level::CORRECTED_RESULTS,
+            _ => Level::STREAMS,
+        };
+        Properties::new(level, if self.to.is_some() { STORES } else { LONG })
+    }
+
+    fn downgrade(&self, log: Level) -> Option<Command<'a>> {
+        (self.query.options.has_redis_ties && log < Level::CORRECTED_RESULTS).then(|| {
+            let mut older = self.clone();
+            older.query.options.has_redis_ties = false;
+            older.into()
+        })
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
         let all = estimate.size(self.from);
         let work = (all.count * (ELEMENT_WORK / 8)).min(SEARCH_WORK_MAX);
+        let near = if estimate.is_best_case { 0 } else { all.count };
+        let work = work.max(edge_work(&self.query.area, near).min(COMMAND_WORK_MAX));
         let Some(to) = self.to else { return Cost::of_work(work) };
         let count = all.count.min(self.query.options.count.unwrap_or(all.count));
         let stored = estimate.store(to, Kind::SortedSet, Size { count, ..all });
         // All members in the area are gathered before COUNT cuts them.
-        Cost { work, scratch: stored.scratch + all.count * HIT_BYTES, ..stored }
+        Cost { work, scratch: stored.scratch + all.count * hit_bytes(self.query.options), ..stored }
     }
 
     fn read(&self, keys: &impl Records) -> Ran {
@@ -140,7 +166,11 @@ impl<'a> Operation<'a> for GeoSearch<'a> {
             Outcome::All(parts.into_iter().flatten().collect())
         };
         let held = keys.find(self.from);
-        let (hits, _) = find(held.as_ref(), &self.query, keys.headroom())?;
+        let (hits, visited) = match find(held.as_ref(), &self.query, keys.headroom()) {
+            Err(Failure::TooMuchWork) => return Ok(error(TOO_MANY_VERTICES)),
+            found => found?,
+        };
+        keys.count_read_work(edge_work(&self.query.area, visited));
         Ok(Outcome::All(hits.into_iter().map(item).collect()))
     }
 
@@ -148,7 +178,10 @@ impl<'a> Operation<'a> for GeoSearch<'a> {
         let to = self.to.expect("only a search with a destination writes");
         let GeoQuery { unit, options, .. } = *self.query;
         let held = keys.find(self.from);
-        let (hits, visited) = find(held.as_ref(), &self.query, keys.write_headroom())?;
+        let (hits, visited) = match find(held.as_ref(), &self.query, keys.write_headroom()) {
+            Err(Failure::TooMuchWork) => return Ok(error(TOO_MANY_VERTICES)),
+            found => found?,
+        };
         let scored = hits.into_iter().map(|hit| {
             let distance = || Score::new(hit.distance / unit.metres()).unwrap_or_default();
             (if options.with_distance { distance() } else { hit.score }, hit.member)
@@ -156,7 +189,7 @@ impl<'a> Operation<'a> for GeoSearch<'a> {
         let set = Collection::of_scores(scored.collect());
         drop(held);
         // The search may have visited many more members than the result has.
-        keys.count_work(visited * (ELEMENT_WORK / 2));
+        keys.count_work(visited * (ELEMENT_WORK / 2) + edge_work(&self.query.area, visited));
         let event = if options.is_older_form { "georadiusstore" } else { "geosearchstore" };
         Ok(keys.store(event, to, set))
     }
@@ -166,24 +199,36 @@ impl<'a> Operation<'a> for GeoSearch<'a> {
     }
 }
 
+/// The memory for each member in the area.
+fn hit_bytes(options: GeoOptions) -> u64 {
+    HIT_BYTES + if options.has_redis_ties { POSITION_BYTES } else { 0 }
+}
+
+/// The work of testing this many members against the edges of a polygon.
+fn edge_work(area: &Area, members: u64) -> u64 {
+    let Area::Polygon { vertices } = area else { return 0 };
+    members.saturating_mul(vertices.len() as u64 * EDGE_WORK)
+}
+
 /// The members that a search finds, and the number of members that it has visited.
 fn find<'r>(
     held: Option<&'r Record>,
     query: &GeoQuery<'_>,
     mut headroom: Headroom,
 ) -> Result<(Vec<Hit<'r>>, u64), Failure> {
-    let GeoQuery { centre, area, unit, options } = *query;
+    let GeoQuery { centre, ref area, unit, options } = *query;
     let Some(set) = of_kind(held, Kind::SortedSet)? else { return Ok((Vec::new(), 0)) };
     let centre = match centre {
-        Centre::At(longitude, latitude) => {
-            Point { longitude: longitude.get(), latitude: latitude.get() }
-        }
+        Centre::At(longitude, latitude) => Point::at([longitude, latitude]),
         Centre::Member(member) => Point::of_score(set.score(member).ok_or(Failure::NoSuchPlace)?),
     };
-    let candidates = area.scores(unit, centre).into_iter().flat_map(|cell| {
-        let (first, end) = (set.below(cell.start, false), set.below(cell.end, false));
-        set.from(first).take(end.saturating_sub(first))
-    });
+    let cells = area.scores(unit, centre);
+    let ranks = cells.iter().map(|cell| set.below(cell.start, false)..set.below(cell.end, false));
+    let ranks: Vec<_> = ranks.collect();
+    if edge_work(area, ranks.iter().map(|cell| cell.len() as u64).sum()) > COMMAND_WORK_MAX {
+        return Err(Failure::TooMuchWork);
+    }
+    let candidates = ranks.into_iter().flat_map(|cell| set.from(cell.start).take(cell.len()));
     let mut visited = 0;
     let within = candidates.filter_map(|entry| {
         visited += 1;
@@ -193,13 +238,18 @@ fn find<'r>(
     });
     let count = options.count.and_then(|count| count.try_into().ok()).unwrap_or(usize::MAX);
     let within = within.take(if options.takes_any { count } else { usize::MAX });
-    let within = within.map(|hit| headroom.take(HIT_BYTES).map(|()| hit));
+    let within = within.map(|hit| headroom.take(hit_bytes(options)).map(|()| hit));
     let mut hits = within.collect::<Result<Vec<_>, _>>()?;
-    // A stable sort: members at the same distance stay in the order of their cells.
-    match (options.is_sorted, options.is_reversed) {
-        (false, _) => {}
-        (true, false) => hits.sort_by(|a, b| a.distance.total_cmp(&b.distance)),
-        (true, true) => hits.sort_by(|a, b| b.distance.total_cmp(&a.distance)),
+    let order = |a: &Hit<'_>, b: &Hit<'_>| {
+        let order = a.distance.total_cmp(&b.distance);
+        if options.is_reversed { order.reverse() } else { order }
+    };
+    if options.has_redis_ties && count < hits.len() {
+        let chosen = positions_of_ranks(hits.len(), 0..count, &|a, b| order(&hits[a], &hits[b]));
+        hits = chosen.into_iter().map(|at| hits[at]).collect();
+    } else if options.is_sorted {
+        // A stable sort: members at the same distance stay in the order of their cells.
+        hits.sort_by(order);
     }
     hits.truncate(count);
     hits.iter().try_for_each(|hit| headroom.take_element(Kind::SortedSet, hit.member))?;

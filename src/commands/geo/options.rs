@@ -8,7 +8,7 @@ use crate::values::geo::{Area, Point, Unit};
 pub const SOURCE: KeySpec = key(1, "RO access");
 
 /// What a search looks for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GeoQuery<'a> {
     pub centre: Centre<'a>,
     pub area: Area,
@@ -42,16 +42,40 @@ pub struct GeoOptions {
     pub with_coordinates: bool,
     /// True for GEORADIUS and its relatives, whose notification has another name.
     pub is_older_form: bool,
+    /// True if `count` chooses among members at the same distance as in Redis, and not by cells.
+    pub has_redis_ties: bool,
 }
 
 borrowed_form!(struct GeoQuery<'a> { centre, area, unit, options });
 borrowed_form!(enum Centre<'a> { 0 At(longitude, latitude), 1 Member(member) });
-borrowed_form!(enum Area { 0 Circle { radius }, 1 Rectangle { width, height } });
-borrowed_form!(enum Unit { 0 Metres, 1 Kilometres, 2 Feet, 3 Miles });
-borrowed_form!(struct GeoOptions {
-    count, takes_any, is_sorted, is_reversed, with_distance, with_hash, with_coordinates,
-    is_older_form,
+borrowed_form!(enum Area {
+    0 Circle { radius }, 1 Rectangle { width, height }, 2 Polygon { vertices }
 });
+borrowed_form!(enum Unit { 0 Metres, 1 Kilometres, 2 Feet, 3 Miles });
+
+impl BorrowedForm<'_> for GeoOptions {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.count.encode(out);
+        out.extend([self.takes_any, self.is_sorted, self.is_reversed].map(u8::from));
+        out.extend([self.with_distance, self.with_hash, self.with_coordinates].map(u8::from));
+        two_flags::encode([self.is_older_form, self.has_redis_ties], out);
+    }
+
+    fn decode(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let mut options = GeoOptions {
+            count: BorrowedForm::decode(reader)?,
+            takes_any: reader.bool("flag")?,
+            is_sorted: reader.bool("flag")?,
+            is_reversed: reader.bool("flag")?,
+            with_distance: reader.bool("flag")?,
+            with_hash: reader.bool("flag")?,
+            with_coordinates: reader.bool("flag")?,
+            ..GeoOptions::default()
+        };
+        [options.is_older_form, options.has_redis_ties] = two_flags::decode(reader)?;
+        Ok(options)
+    }
+}
 
 /// The longitude and the latitude in the words `at` and `at + 1`.
 pub fn point(args: Args<'_>, at: usize) -> Result<Point, Reply> {
@@ -97,6 +121,18 @@ fn rectangle(args: Args<'_>, at: usize) -> Result<(Area, Unit), Reply> {
     Ok((Area::Rectangle { width, height }, unit(args.at(at + 2))?))
 }
 
+/// `count (longitude latitude)...`, from word `at` on.
+fn vertices(args: Args<'_>, at: usize) -> Result<Vec<[Score; 2]>, Reply> {
+    let count = parse_integer(args.at(at)).and_then(|count| i32::try_from(count).ok());
+    let count = count.ok_or_else(|| Reply::error("ERR invalid number of vertices"))?;
+    if count < 3 || count as usize > (args.count() - at - 1) / 2 {
+        return Err(Reply::error("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices"));
+    }
+    (0..count as usize)
+        .map(|index| point(args, at + 1 + 2 * index).map(Point::coordinates))
+        .collect()
+}
+
 /// The options that a command takes beside those of all searches.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Form {
@@ -131,7 +167,7 @@ impl<'a> Draft<'a> {
         while at < args.count() {
             at += 1 + self.take_option(args, at, form)?;
         }
-        let Draft { centre, area, mut options, to, stores_distance } = *self;
+        let Draft { centre, mut options, to, stores_distance, .. } = *self;
         let has_details = options.with_distance || options.with_hash || options.with_coordinates;
         if to.is_some() && has_details {
             let name =
@@ -145,12 +181,13 @@ impl<'a> Draft<'a> {
             Reply::error(format!("ERR exactly one of {options} can be specified for {name}"))
         };
         let centre = centre.ok_or_else(|| lacks("FROMMEMBER or FROMLONLAT"))?;
-        let (area, unit) = area.ok_or_else(|| lacks("BYRADIUS and BYBOX"))?;
+        let (area, unit) = self.area.take().ok_or_else(|| lacks("BYRADIUS and BYBOX"))?;
         if options.takes_any && options.count.is_none() {
             return Err(Reply::error("ERR the ANY argument requires COUNT argument"));
         }
         // COUNT without ANY wants the nearest members.
-        options.is_sorted |= options.count.is_some() && !options.takes_any;
+        options.has_redis_ties = options.count.is_some() && !options.takes_any;
+        options.is_sorted |= options.has_redis_ties;
         options.with_distance |= stores_distance;
         Ok(GeoQuery { centre, area, unit, options })
     }
@@ -171,7 +208,10 @@ impl<'a> Draft<'a> {
         }
         // A later centre or area replaces one of the same kind only.
         let is_search = matches!(form, Form::Search | Form::SearchStore);
-        let (old_centre, old_area) = (self.centre, self.area.map(|(area, _)| area));
+        let (old_centre, old_area) = (self.centre, self.area.as_ref().map(|(area, _)| area));
+        // A polygon brings its own centre.
+        let has_polygon = matches!(old_area, Some(Area::Polygon { .. }));
+        let takes_polygon = has_polygon || old_centre.is_none() && old_area.is_none();
         Ok(if is("asc", 0) || is("desc", 0) {
             (options.is_sorted, options.is_reversed) = (true, is("desc", 0));
             0
@@ -185,7 +225,14 @@ impl<'a> Draft<'a> {
         } else if form == Form::SearchStore && is("storedist", 0) {
             self.stores_distance = true;
             0
-        } else if !is_search {
+        } else if is_search && takes_polygon && is("bypolygon", 2) {
+            let vertices = vertices(args, at + 1)?;
+            let values = 1 + 2 * vertices.len();
+            let [longitude, latitude] = Point::centre_of(&vertices).coordinates();
+            self.centre = Some(Centre::At(longitude, latitude));
+            self.area = Some((Area::Polygon { vertices }, Unit::Metres));
+            values
+        } else if !is_search || has_polygon {
             return Err(syntax_error());
         } else if is("frommember", 1) && !matches!(old_centre, Some(Centre::At(..))) {
             self.centre = Some(Centre::Member(args.at(at + 1)));
