@@ -22,7 +22,7 @@ pub use del::{JsonClear, JsonDel};
 pub use get::{JsonGet, JsonMGet};
 pub use inspect::JsonInspect;
 pub use mset::JsonMSet;
-pub use scalars::{JsonNumOp, JsonStrAppend, JsonToggle};
+pub use scalars::{JsonNumOp, JsonStrAppend, JsonToggle, NumOperator};
 pub use set::JsonSet;
 
 pub(super) const ROWS: &[&[super::table::Row]] = &[

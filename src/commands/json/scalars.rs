@@ -1,4 +1,4 @@
-//! JSON.NUMINCRBY, JSON.NUMMULTBY, JSON.STRAPPEND and JSON.TOGGLE.
+//! JSON.NUMINCRBY, JSON.NUMMULTBY, JSON.NUMPOWBY, JSON.STRAPPEND and JSON.TOGGLE.
 
 use std::borrow::Cow;
 
@@ -19,6 +19,9 @@ pub(super) const ROWS: &[Row] = &[
     row("json.nummultby", 4, "write denyoom", CHANGED, nummultby,
         "Multiplies the numbers at a path by a number.")
         .syntax("key path value"),
+    row("json.numpowby", 4, "write denyoom", CHANGED, numpowby,
+        "Raises the numbers at a path to a power.")
+        .syntax("key path value"),
     row("json.strappend", -3, "write denyoom", CHANGED, strappend,
         "Appends a JSON string to the strings at a path.")
         .syntax("key [path] value"),
@@ -27,31 +30,44 @@ pub(super) const ROWS: &[Row] = &[
 ];
 
 fn numincrby(args: Args<'_>) -> Parsed<'_> {
-    JsonNumOp::parse(args, false)
+    JsonNumOp::parse(args, NumOperator::Add)
 }
 
 fn nummultby(args: Args<'_>) -> Parsed<'_> {
-    JsonNumOp::parse(args, true)
+    JsonNumOp::parse(args, NumOperator::Multiply)
 }
 
-/// JSON.NUMINCRBY, JSON.NUMMULTBY → `All`: for RESP2 the results as one text, and for RESP3
-/// as an array of numbers.
+fn numpowby(args: Args<'_>) -> Parsed<'_> {
+    JsonNumOp::parse(args, NumOperator::Power)
+}
+
+/// JSON.NUMINCRBY, JSON.NUMMULTBY, JSON.NUMPOWBY → `All`: for RESP2 the results as one text, and
+/// for RESP3 as an array of numbers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JsonNumOp<'a> {
     pub target: Target<'a>,
     /// The encoding of the number.
     pub operand: Cow<'a, [u8]>,
-    pub multiplies: bool,
+    pub operator: NumOperator,
+}
+
+/// The operator of a [`JsonNumOp`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NumOperator {
+    Add,
+    Multiply,
+    Power,
 }
 
 scope!(JsonNumOp<'a> = keys { target });
-encoding!(JsonNumOp<'a> = JSON {} 4 { target, operand, multiplies });
+encoding!(JsonNumOp<'a> = JSON {} 4 { target, operand, operator });
 bindings!(JsonNumOp<'_> {});
+borrowed_form!(enum NumOperator { 0 Add, 1 Multiply, 2 Power });
 
 impl<'a> JsonNumOp<'a> {
-    fn parse(args: Args<'a>, multiplies: bool) -> Parsed<'a> {
+    fn parse(args: Args<'a>, operator: NumOperator) -> Parsed<'a> {
         let (target, operand) = (Target::parse(args, 1)?, encode_value(args.at(3), "ERR ")?);
-        let operation = JsonNumOp { target, operand, multiplies };
+        let operation = JsonNumOp { target, operand, operator };
         operation.operand().map_err(|_| Reply::error("bad input number"))?;
         formatted(operation, by_protocol)
     }
@@ -66,16 +82,22 @@ impl<'a> JsonNumOp<'a> {
     /// The new number of each match; `None` for a match of another type.
     fn compute(&self, keys: &mut impl Keyspace) -> Result<Vec<Option<Number>>, Refusal> {
         let operand = self.operand()?;
-        let name = if self.multiplies { "json.nummultby" } else { "json.numincrby" };
+        let (name, operate): (_, fn(Number, Number) -> Option<Number>) = match self.operator {
+            NumOperator::Add => ("json.numincrby", Number::checked_add),
+            NumOperator::Multiply => ("json.nummultby", Number::checked_mul),
+            NumOperator::Power => ("json.numpowby", Number::checked_pow),
+        };
         let arguments = &|| vec![text_of(&[Some(operand)], false)];
         let edit = DocumentEdit { target: self.target, name, len: 0, arguments };
-        let operate = if self.multiplies { Number::checked_mul } else { Number::checked_add };
         edit.run_for_each(keys, &|plan, found| {
             let Some(Scalar::Number(old)) = found.value.scalar() else { return Ok(None) };
             // Redis lets an integer wrap around. Here it takes the 64th bit, and then fails.
             let new = operate(old, operand).ok_or_else(|| match (old, operand) {
                 (Number::Float(_), _) | (_, Number::Float(_)) => {
                     Refusal::new("ERR result is not a number")
+                }
+                _ if self.operator == NumOperator::Power => {
+                    Refusal::new("ERR result is not a 64-bit integer")
                 }
                 _ => Failure::Overflow.into(),
             })?;
@@ -119,7 +141,8 @@ impl<'a> Operation<'a> for JsonNumOp<'a> {
     access!(Write);
 
     fn properties(&self) -> Properties {
-        Properties::new(LEVEL, self.target.flags_to_add())
+        let level = if self.operator == NumOperator::Power { Level::NEWER_OPTIONS } else { LEVEL };
+        Properties::new(level, self.target.flags_to_add())
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {

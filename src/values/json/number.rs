@@ -58,6 +58,22 @@ impl Number {
         }
     }
 
+    /// The power, which is an integer if both are. `None` if there is no such number.
+    pub fn checked_pow(self, exponent: Number) -> Option<Number> {
+        match self.exact().zip(exponent.exact()) {
+            // These powers are integers for any exponent.
+            Some((0, 1..)) => Some(self),
+            Some((base @ (1 | -1), exponent)) => {
+                Number::of_integer(base.pow((exponent & 1) as u32))
+            }
+            Some((base, exponent)) => {
+                Number::of_integer(base.checked_pow(exponent.try_into().ok()?)?)
+            }
+            // C libraries round powers differently, and all replicas must store the same.
+            None => Number::of_float(libm::pow(self.to_float(), exponent.to_float())),
+        }
+    }
+
     /// Compares by value, so that 2 equals 2.0.
     pub fn compare(self, other: Number) -> Option<Ordering> {
         match self.exact().zip(other.exact()) {
@@ -75,5 +91,27 @@ impl Number {
             Number::Unsigned(number) => out.extend(digits.format(number).as_bytes()),
             Number::Float(number) => out.extend(ryu::Buffer::new().format(number).as_bytes()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Number::{Float, Integer, Unsigned};
+
+    #[test]
+    fn powers_of_integers_are_exact_or_refused() {
+        let power = |base, exponent| Integer(base).checked_pow(Integer(exponent));
+        assert_eq!(power(2, 63), Some(Unsigned(1 << 63)));
+        assert_eq!(power(-2, 63), Some(Integer(i64::MIN)));
+        assert_eq!([power(0, 0), power(-1, -2), power(1, i64::MAX)], [Some(Integer(1)); 3]);
+        assert_eq!([power(2, 64), power(2, -1), power(0, -1), power(2, (1 << 32) + 1)], [None; 4]);
+    }
+
+    /// If a new version of `libm` changes one bit, replicas of two builds differ.
+    #[test]
+    fn powers_of_floats_never_change() {
+        let power = |at: f64| Float(at * 0.37).checked_pow(Float(at * 0.013 - 5.0)).unwrap();
+        let bits = (1..1000).map(|at| power(f64::from(at)).to_float().to_bits());
+        assert_eq!(bits.fold(0, u64::wrapping_add), 4_093_819_599_981_096_193);
     }
 }
