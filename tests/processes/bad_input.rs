@@ -223,7 +223,7 @@ fn no_command_lets_a_value_grow_beyond_the_limit() {
                 true => &["WITH", "eventual", "APPEND", "k", &whole],
             };
             let refused = resp.call(append).unwrap();
-            let expected = "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
+            let expected = "ERR string exceeds maximum allowed size (--max-value-size)";
             assert_eq!(refused, Reply::Error(expected.into()));
         }
     }

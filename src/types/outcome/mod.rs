@@ -151,7 +151,7 @@ pub enum Failure {
     #[error("increment or decrement would overflow")]
     Overflow,
     /// The value would grow beyond the limit.
-    #[error("string exceeds maximum allowed size (proto-max-bulk-len)")]
+    #[error("string exceeds maximum allowed size (--max-value-size)")]
     TooLong,
     /// The value is no number.
     #[error("value is not a valid float")]
@@ -169,7 +169,7 @@ pub enum Failure {
     #[error("must be exactly 16 hexadecimal characters")]
     NotADigest,
     /// The values are too long to be compared.
-    #[error("Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")]
+    #[error("Insufficient memory, transient memory for LCS exceeds 32 MB")]
     TooLongForLcs,
     /// SORT without ALPHA has met a weight that is no number.
     #[error("One or more scores can't be converted into double")]

@@ -128,6 +128,14 @@ pub fn are_alike(command: &Words, own: &Reply, redis: &Reply, age: i64) -> bool 
         || name(command) == "TDIGEST.INFO" && differ_in_merges(own, redis)
         || [own, redis].iter().all(|reply| is_syntax_error_of_query(reply))
         || name(command) == "FT.INFO" && without_sizes(own) == without_sizes(redis)
+        || differ_in_name_of_limit(own, redis)
+}
+
+/// True if both refuse a long string, and each names its own setting.
+fn differ_in_name_of_limit(own: &Reply, redis: &Reply) -> bool {
+    let (Reply::One('-', own), Reply::One('-', redis)) = (own, redis) else { return false };
+    String::from_utf8_lossy(redis).replace("proto-max-bulk-len", "--max-value-size").as_bytes()
+        == &own[..]
 }
 
 /// True for an error whose further words depend on the tokens of the parser.
