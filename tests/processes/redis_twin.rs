@@ -22,6 +22,7 @@ mod recording;
 mod replay;
 mod reply;
 pub mod twins;
+mod writes;
 
 use std::fmt::Write as _;
 use std::time::SystemTime;

@@ -15,7 +15,7 @@ pub(super) const ROWS: &[Row] = &[
     spec("xadd", -5, WRITE, &[key(1, "RW update")], Store(xadd), "stream",
         "Appends an entry to a stream, and creates the key if it is missing.")
         .syntax("key [NOMKSTREAM] [KEEPREF|DELREF|ACKED] [IDMPAUTO pid|IDMP pid iid] \
-                 [<MAXLEN|MINID> [operator] threshold [LIMIT count]] id (field value)..."),
+                 [<MAXLEN|MINID> [=|~] threshold [LIMIT count]] <*|id> (field value)..."),
 ];
 
 fn xadd(args: Args<'_>) -> Parsed<'_> {

@@ -18,7 +18,7 @@ pub(super) const ROWS: &[Row] = &[
         "A container for the commands on consumer groups.").categories(""),
     spec("xgroup|create", -5, "write denyoom", &[key(2, "RW insert")], Store(create),
         "stream", "Creates a consumer group.")
-        .syntax("key group id [MKSTREAM] [ENTRIESREAD count]"),
+        .syntax("key group <id|$> [MKSTREAM] [ENTRIESREAD count]"),
     spec("xgroup|createconsumer", 5, "write denyoom", &[key(2, "RW insert")],
         Store(createconsumer), "stream", "Creates a consumer.").syntax("key group consumer"),
     spec("xgroup|delconsumer", 5, "write", &[key(2, "RW delete")], Store(delconsumer),
@@ -29,7 +29,8 @@ pub(super) const ROWS: &[Row] = &[
     spec("xgroup|help", 2, ABOUT, NO_KEY, Help, "stream",
         "Returns helpful text about the different subcommands."),
     spec("xgroup|setid", -5, "write", &[key(2, "RW update")], Store(setid), "stream",
-        "Sets the id after which a group delivers.").syntax("key group id [ENTRIESREAD count]"),
+        "Sets the id after which a group delivers.")
+        .syntax("key group <id|$> [ENTRIESREAD count]"),
 ];
 
 fn create(args: Args<'_>) -> Parsed<'_> {

@@ -17,7 +17,7 @@ const LOOKUPS_MAX: usize = 1_000_000;
 pub(super) const ROWS: &[Row] = &[
     spec("xtrim", -4, "write", &[key(1, "RW delete")], Store(xtrim), "stream",
         "Deletes the oldest entries of a stream.")
-        .syntax("key <MAXLEN|MINID> [operator] threshold [LIMIT count] [KEEPREF|DELREF|ACKED]"),
+        .syntax("key <MAXLEN|MINID> [=|~] threshold [LIMIT count] [KEEPREF|DELREF|ACKED]"),
 ];
 
 fn xtrim(args: Args<'_>) -> Parsed<'_> {
