@@ -638,3 +638,18 @@ fn a_batch_of_long_reads_takes_bounded_memory_and_its_writes_are_done() {
     let grown = status_bytes(node, "VmHWM:") - before;
     assert!(grown < GROWTH_MAX, "{grown} bytes");
 }
+
+#[test]
+fn a_polygon_that_would_take_seconds_is_refused() {
+    let _shared = shared();
+    let cluster = single(&[]);
+    let mut client = cluster.nodes[0].resp();
+    let fill = "for n = 1, 10000 do redis.call('GEOADD', 'places', 1, 1, n) end";
+    assert_eq!(client.call(&["EVAL", fill, "0"]).unwrap(), Reply::Nil);
+    let vertices = ["0", "0", "3", "0", "0", "3"].repeat(20_000);
+    for command in [&["GEOSEARCH"][..], &["GEOSEARCHSTORE", "found"]] {
+        let words = [command, &["places", "BYPOLYGON", "60000"], &vertices[..]].concat();
+        let reply = client.call(&words).unwrap();
+        assert!(reply.error().is_some_and(|text| text.contains("too many vertices")), "{reply:?}");
+    }
+}

@@ -6,6 +6,7 @@
 //! one holds new conversations with the `redis-server` on the path, of version 7.0 or newer.
 //! `commands.txt` says which commands need a later one. A failure names the commands before it.
 //! `modules.rs` has the test of JSON, filters and sketches, and `queries.rs` that of queries.
+//! `options.rs` has rare cases, and `writes.rs` compares the lists of commands.
 //!
 //! After a change of `commands.txt`, record anew:
 //!
@@ -16,6 +17,7 @@
 mod connection;
 pub mod language;
 mod modules;
+mod options;
 mod queries;
 mod recorder;
 mod recording;

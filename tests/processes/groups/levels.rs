@@ -7,7 +7,7 @@ use nodesync::types::dump::pack;
 use super::{ask, assert_error, expect, slot_of};
 use crate::common::client::{Reply, Resp};
 use crate::common::cluster::{Node, contents};
-use crate::common::groups::{Groups, UPPER, key_in};
+use crate::common::groups::{Groups, LOWER, UPPER, key_in};
 use crate::common::{SOON, eventually, shared};
 
 const HELD: &str = "--feature-level=6";
@@ -72,6 +72,39 @@ fn a_group_gets_no_command_and_no_library_above_its_level_from_another_group() {
 
     upgrade(&mut groups.second.nodes[0]);
     eventually("XADD is allowed", SOON, || (ask(client, &add) == *"1-1").then_some(()));
+}
+
+#[test]
+fn a_transaction_gives_an_older_group_the_older_form_of_a_command_or_nothing() {
+    let _shared = shared();
+    let mut groups = Groups::halved([1, 1], &["--feature-level=8"]);
+    let node = &mut groups.first.nodes[0];
+    node.stop();
+    node.flags.retain(|flag| flag != "--feature-level=8");
+    node.start();
+    node.wait_until_ready();
+    let client = &mut node.resp();
+    eventually("the level rises", SOON, || (client.info("feature_level") != "8").then_some(()));
+
+    let (near, far) = (key_in(LOWER, "near"), key_in(UPPER, "far"));
+    let add = format!("ZADD {far} inf m");
+    eventually("the other group serves", SOON, || ask(client, &add).number());
+    let newer = format!("ZUNIONSTORE {far} 1 {far} AGGREGATE COUNT");
+    assert_error(&ask(client, &newer), REFUSAL);
+    assert_exec_is_refused(client, &[&format!("INCR {near}"), &newer]);
+    let script = "redis.call('INCR', KEYS[1]) redis.pcall('BITOP', 'ONE', KEYS[2], KEYS[2])";
+    assert_error(&client.call(&["EVAL", script, "2", &near, &far]).unwrap(), REFUSAL);
+    expect(client, &format!("EXISTS {near}"), ":0");
+
+    // Only the older form of this command fails.
+    let corrected = format!("ZADD {far} NX INCR -inf m");
+    assert_error(&ask(client, &corrected), &["NaN"]);
+    for neighbour in [format!("INCR {near}"), format!("EVAL return(1) 1 {far}")] {
+        expect(client, "MULTI", "+OK");
+        expect(client, &neighbour, "+QUEUED");
+        expect(client, &corrected, "+QUEUED");
+        expect(client, "EXEC", "[:1, -ERR resulting score is not a number (NaN)]");
+    }
 }
 
 #[test]
