@@ -18,6 +18,10 @@
 //! Since 57783fee there are also a backup of both groups, and two groups with a transaction in
 //! doubt. `tests/released/record.py` writes these three files.
 //!
+//! Its entries keep their results. `COMMIT.results` has commands that compute, with that program's
+//! replies, and `COMMIT.log` the flag of its level and the directory that they have left.
+//! `record.py` writes these too.
+//!
 //! `tests/core/released_bytes.rs` pins the bytes of each logged operation and of each message.
 
 use std::collections::BTreeSet;
@@ -31,7 +35,7 @@ use base64::prelude::BASE64_STANDARD;
 use nodesync::rdb::{Family, payload};
 use nodesync::types::dump::{Dumped, unpack as unpack_payload};
 use nodesync::types::libraries::Libraries;
-use nodesync::types::{Record, Version};
+use nodesync::types::{Level, Record, Version};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -133,6 +137,36 @@ fn what_was_stored_opens_whole() {
             run(&format!("import --to 127.0.0.1:{} {}", node.port, export.display()));
         assert_eq!(code, Some(0), "{lines}");
         assert_eq!(exported(node), expected, "the export of {}", data.display());
+    }
+}
+
+/// A replica that computed another result from an old entry would differ from its peers.
+#[test]
+fn entries_of_released_levels_keep_their_results() {
+    let _shared = shared();
+    for log in released("log") {
+        // During an upgrade, today's program writes and applies the entries of the release.
+        let (text, scratch) = (fs::read_to_string(&log).unwrap(), tempfile::tempdir().unwrap());
+        let (level, files) = text.split_once('\n').unwrap();
+        let held = Cluster::start(1, &[level]);
+        let node = &held.nodes[0];
+        node.resp().call(&["DEL", "ready"]).unwrap();
+        assert_replies_in(node, &log.with_extension("results"));
+
+        // Afterwards it still replays them: the second start finds the newest level in the log.
+        unpack(files, scratch.path());
+        let mut cluster = Cluster::new(1, &["--id", "22001"]);
+        let upgraded = &mut cluster.nodes[0];
+        upgraded.dir = scratch.path().join("results");
+        for _ in 0..2 {
+            upgraded.start();
+            wait_until_it_serves(upgraded);
+            let newest = Level::NEWEST.to_string();
+            let is_raised = || (upgraded.resp().info("feature_level") == newest).then_some(());
+            eventually("the level rises", SOON, is_raised);
+            assert_eq!(exported(upgraded), exported(node), "{}", log.display());
+            upgraded.kill();
+        }
     }
 }
 
@@ -244,9 +278,14 @@ fn restore(node: &mut Node, backup: &Path, flags: &str) {
 fn assert_replies(node: &Node, data: &Path) {
     let path = data.with_extension("replies");
     // The first release has none.
-    if !path.exists() {
-        return;
+    if path.exists() {
+        assert_replies_in(node, &path);
     }
+}
+
+/// Sends the commands in a file, and requires the replies beside them.
+#[track_caller]
+fn assert_replies_in(node: &Node, path: &Path) {
     let has_own_payloads = path.ends_with("17d770e.replies");
     let mut client = node.resp();
     for line in fs::read_to_string(path).unwrap().lines() {

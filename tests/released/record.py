@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Records what a released program stores: `record.py PROGRAM COMMIT`.
 
-It writes COMMIT.data, COMMIT.jsonl and COMMIT.replies beside this file, from the commands in
+It writes COMMIT.data, .jsonl, .replies, .results and .log beside this file, from the commands in
 `workload`. `tests/processes/released.rs` describes these files, and reads them.
 """
 
@@ -170,10 +170,21 @@ def in_doubt(root: Path) -> str:
     return packed(root, "decider", "in-doubt", "in-doubt.backup")
 
 
+def results(root: Path, commit: str) -> None:
+    """Records a log without a snapshot, and the replies to its commands, which may be errors."""
+    with Node(SINGLE_PORT, root / "results") as node:
+        pairs = [(words, node.call(*words)) for words in section("results")]
+        level = node.call("INFO").split("\nfeature_level:")[1].split()[0]
+    lines = [json.dumps(pair, separators=(",", ":")) for pair in pairs]
+    (HERE / f"{commit}.results").write_text("\n".join(lines) + "\n")
+    (HERE / f"{commit}.log").write_text(f"--feature-level={level}\n" + packed(root, "results"))
+
+
 def main(commit: str) -> None:
     with tempfile.TemporaryDirectory() as scratch:
         root = Path(scratch)
         text = one_group(root, commit) + two_groups(root) + in_doubt(root)
+        results(root, commit)
     (HERE / f"{commit}.data").write_text(text)
 
 
