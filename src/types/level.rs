@@ -25,6 +25,7 @@
 //! | | streams move between groups in patches; transactions stage long values in parts |
 //! | | bounded purges of tombstones, which the memory limit leaves out; the history of deletions |
 //! | | heartbeats carry the headroom of the disk, and whether the indexes answer |
+//! | | users that are kept to databases; a change of an index carries its user's prefixes |
 //!
 //! **Levels up to [`Level::RELEASED`] are frozen:** their bytes and the results of their entries
 //! never change. All work for the coming release shares the next level. A new operation, field or
@@ -126,6 +127,9 @@ impl Level {
 
     /// A strong query sees each transaction across groups whole.
     pub const QUERY_CUTS: Level = Level(9);
+
+    /// Rules keep users to databases, and the log checks the rights to a change of an index.
+    pub const TENANTS: Level = Level(9);
 
     /// The newest level of the last release.
     pub const RELEASED: Level = Level(8);

@@ -67,7 +67,7 @@ pub use source::{LinkStatus, Progress, Source};
 pub use topic::{Publication, Relayed, SentinelChannel, TopicKind};
 pub use users::{
     Grants, KeyAccess, RuleError, SharedUsers, User, Users, hashed_rule, is_removal_at_node,
-    is_user_name, removal_at_node, split_rules,
+    is_user_name, removal_at_node, rule_level, split_rules,
 };
 pub use value::{KeyType, VALUE_LEN_MAX};
 pub use version::{Consistency, Stamp, UnixTime, Version};

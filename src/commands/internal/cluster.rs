@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::transaction::decoded;
 use crate::commands::prelude::*;
 use crate::types::groups::{Action, ForeignId, GroupStep, TransactionStep};
-use crate::types::{Members, control, is_removal_at_node};
+use crate::types::{Members, control, rule_level};
 
 /// Changes the members → `Done`, or `Nil` if another change was faster. It is alone in its batch,
 /// and a replica goes by it as soon as it is in its log.
@@ -76,8 +76,8 @@ impl<'a> Operation<'a> for ChangeUser<'a> {
     access!(Write by store);
 
     fn properties(&self) -> Properties {
-        let is_new = self.rules.iter().flatten().any(|rule| is_removal_at_node(rule));
-        Properties::new(if is_new { Level::SECOND_RELEASE } else { Level::USERS }, CHEAP)
+        let level = self.rules.iter().flatten().map(|rule| rule_level(rule)).max();
+        Properties::new(level.unwrap_or(Level::USERS), CHEAP)
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {

@@ -407,6 +407,7 @@ fn stats(shared: &Shared, _: &Status, out: &mut String) {
         ("acl_access_denied_cmd", Reason::Command),
         ("acl_access_denied_key", Reason::Key),
         ("acl_access_denied_channel", Reason::Channel),
+        ("acl_access_denied_db", Reason::Database),
     ] {
         line(out, name, shared.server_info.access.refused(reason));
     }

@@ -130,7 +130,8 @@ pub fn check_rights<'a>(
     if !conn.knows_users && !spec.is_for_health() {
         return Err(users_are_unknown().into());
     }
-    command::check(conn.profile.user.rights(), spec, args).map_err(Refused::Denied)
+    command::check(conn.profile.user.rights(), spec, args, conn.next_database())
+        .map_err(Refused::Denied)
 }
 
 /// The row of the table that the first word names.
@@ -240,7 +241,12 @@ pub fn read<'a>(
         if let Command::Sort(sort) = &parsed.command
             && conn.is_limited
         {
-            command::check_patterns(conn.profile.user.rights(), (spec, args), &sort.options)?;
+            command::check_patterns(
+                conn.profile.user.rights(),
+                (spec, args),
+                database,
+                &sort.options,
+            )?;
         }
     }
     parsed
@@ -324,7 +330,8 @@ impl BlockingPop {
     /// (`unblockClientOnKey` runs the command anew).
     pub fn is_permitted(&self) -> bool {
         let Some((spec, args)) = self.call() else { return true };
-        self.rights().is_some_and(|rights| command::check(&rights, spec, args).is_ok())
+        let database = self.keys.first().map_or(Database::ZERO, |key| Database::of(key));
+        self.rights().is_some_and(|rights| command::check(&rights, spec, args, database).is_ok())
     }
 }
 

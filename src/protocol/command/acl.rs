@@ -92,11 +92,16 @@ fn find(conn: &ConnState, name: &[u8]) -> Option<User> {
 pub fn getuser(args: Args<'_>, conn: &mut ConnState, _: Table) -> Handled {
     let Some(user) = find(conn, args.at(2)) else { return now(Reply::Null) };
     let rights = |grants: &Grants| {
-        vec![
+        let mut fields = vec![
             ("commands", Reply::text(grants.describe_commands())),
             ("keys", Reply::bulk(&grants.describe_keys())),
             ("channels", Reply::bulk(&grants.describe_channels())),
-        ]
+        ];
+        // Other users keep the reply of Redis, which has no such field.
+        if user.has_database_rules() {
+            fields.push(("databases", Reply::text(grants.describe_databases())));
+        }
+        fields
     };
     let mut flags = vec![Reply::text(if user.is_on { "on" } else { "off" })];
     flags.extend(user.needs_no_password.then(|| Reply::text("nopass")));
@@ -218,6 +223,9 @@ fn names_are_known(rule: &[u8], table: Table) -> bool {
             let category = rule[1..].to_ascii_lowercase();
             category == b"@all" || all_categories(table).iter().any(|it| it.as_bytes() == category)
         }
+        _ if let Some(number) = rule.to_ascii_lowercase().strip_prefix(b"+select|") => {
+            parse_integer(number).is_some()
+        }
         [b'+' | b'-', name @ ..] => catalog::lookup(table, name).is_some(),
         _ => true,
     }
@@ -242,11 +250,11 @@ pub fn dryrun(args: Args<'_>, conn: &mut ConnState, table: Table) -> Handled {
     let spec = table.iter().find(|spec| called.is(0, spec.name));
     let unknown = || Reply::error(format!("ERR Command '{}' not found", excerpt(called.at(0))));
     let spec = spec.ok_or_else(unknown)?.resolve(called)?;
-    let mut checked = check(&user, spec, called);
+    let mut checked = check(&user, spec, called, conn.profile.database);
     if matches!(spec.handler, Handler::With) {
         let inner = called.behind(WITH_WORDS);
         let spec = table.iter().find(|spec| inner.is(0, spec.name)).ok_or_else(unknown)?;
-        checked = checked.and(check(&user, spec.resolve(inner)?, inner));
+        checked = checked.and(check(&user, spec.resolve(inner)?, inner, conn.profile.database));
     }
     match checked {
         Ok(()) => now(Reply::OK),

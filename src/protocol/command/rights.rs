@@ -4,6 +4,8 @@
 //! shows keys without naming them (CHANGES, BACKUP, SYNC, MONITOR) needs the right to read all
 //! keys. A query of search finds only those that the user may read. KEYS, SCAN, RANDOMKEY and
 //! FLUSHALL need only the right to the command, as in Redis.
+//!
+//! A selector with `db=` must also allow each database that the command uses, as in Valkey.
 
 use std::ops::Range;
 
@@ -12,17 +14,17 @@ use bytes::Bytes;
 use crate::commands::table::{Args, Channels, Reply, ShownKeys};
 use crate::commands::{KeyRange, SortOptions};
 use crate::protocol::command::catalog::is_in;
-use crate::protocol::command::spec::CommandSpec;
+use crate::protocol::command::spec::{CommandSpec, Handler};
 use crate::protocol::server::access::Reason;
 use crate::search::Definition;
-use crate::types::{Grants, KeyAccess, User};
+use crate::types::{Database, Grants, KeyAccess, User, parse_integer};
 
 /// A missing right.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Denied<'a> {
     /// The kind of `object`.
     pub reason: Reason,
-    /// The command, key or channel.
+    /// The command, database, key or channel.
     pub object: &'a [u8],
 }
 
@@ -37,6 +39,10 @@ impl Denied<'_> {
             Reason::Channel if names_all => {
                 format!("User {user} has no permissions to access the '{object}' channel")
             }
+            Reason::Database if names_all => {
+                format!("User {user} has no permissions to access database {object}")
+            }
+            Reason::Database => "No permissions to access database".into(),
             Reason::Key => "No permissions to access a key".into(),
             Reason::Channel => "No permissions to access a channel".into(),
             Reason::Auth | Reason::Command => {
@@ -46,7 +52,7 @@ impl Denied<'_> {
     }
 }
 
-/// Checks that one of the user's selectors allows the whole command.
+/// Checks that one of the user's selectors allows the whole command in the `selected` database.
 ///
 /// # Errors
 /// The missing right of the selector that came closest.
@@ -54,10 +60,11 @@ pub fn check<'a>(
     user: &User,
     spec: &'static CommandSpec,
     args: Args<'a>,
+    selected: Database,
 ) -> Result<(), Denied<'a>> {
     let mut closest = None;
     for grants in &user.grants {
-        let Err(denied) = check_grants(grants, spec, args) else { return Ok(()) };
+        let Err(denied) = check_grants(grants, spec, args, selected) else { return Ok(()) };
         let rank = |(place, denied): &(usize, Denied<'_>)| (denied.reason as usize, *place);
         if closest.as_ref().is_none_or(|known| rank(known) < rank(&denied)) {
             closest = Some(denied);
@@ -71,8 +78,13 @@ fn check_grants<'a>(
     grants: &Grants,
     spec: &CommandSpec,
     args: Args<'a>,
+    selected: Database,
 ) -> Result<(), (usize, Denied<'a>)> {
-    if !spec.needs_no_auth() && !allows_command(grants, spec) {
+    if let Some(object) = forbidden_database(grants, spec, args, selected) {
+        return Err((0, Denied { reason: Reason::Database, object }));
+    }
+    let argument = (spec.name == "select").then(|| args.at(1));
+    if !spec.needs_no_auth() && !allows_command(grants, spec, argument) {
         return Err((0, Denied { reason: Reason::Command, object: spec.name.as_bytes() }));
     }
     let denied = |reason, place| (place, Denied { reason, object: args.at(place) });
@@ -113,6 +125,42 @@ fn check_grants<'a>(
     Ok(())
 }
 
+/// The word that names a database which a selector forbids, or the name of the command if it uses
+/// such a database without naming it. A word that is no database gets its own error.
+fn forbidden_database<'a>(
+    grants: &Grants,
+    spec: &CommandSpec,
+    args: Args<'a>,
+    selected: Database,
+) -> Option<&'a [u8]> {
+    grants.databases.as_ref()?;
+    let words = match spec.name {
+        "select" | "swapdb" => 1..args.count(),
+        "move" => 2..3,
+        // Only the option DB has a number.
+        "copy" => 3..args.count(),
+        _ => 0..0,
+    };
+    for word in words.map(|place| args.at(place)) {
+        let number = parse_integer(word).and_then(|number| u8::try_from(number).ok());
+        if number.is_some_and(|number| !grants.allow_database(Database(number))) {
+            return Some(word);
+        }
+    }
+    let uses_keys = matches!(spec.handler, Handler::Store(_))
+        || spec.shown.is_some()
+        || !spec.keys.is_empty() && spec.channels.is_none();
+    let is_allowed = match spec.name {
+        // Indexes cover database 0, whichever one is selected.
+        _ if spec.group == "search" => grants.allow_database(Database::ZERO),
+        "flushall" | "replicaof" | "slaveof" => false,
+        _ if matches!(spec.shown, Some(ShownKeys::All)) => false,
+        "swapdb" => true,
+        _ => !uses_keys || grants.allow_database(selected),
+    };
+    (!is_allowed).then_some(spec.name.as_bytes())
+}
+
 /// Checks that a user may call SORT with these options. Patterns can name any key, so a selector
 /// that allows the command must also let the user read all keys.
 ///
@@ -121,6 +169,7 @@ fn check_grants<'a>(
 pub fn check_patterns(
     user: &User,
     (spec, args): (&CommandSpec, Args<'_>),
+    selected: Database,
     sort: &SortOptions<'_>,
 ) -> Result<(), Reply> {
     let option = match sort.by.is_some() && !sort.keeps_order() {
@@ -130,7 +179,7 @@ pub fn check_patterns(
     };
     let allows = |grants: &Grants| {
         let reads_all = grants.keys.of_all_names().is_some_and(|access| access.reads);
-        reads_all && check_grants(grants, spec, args).is_ok()
+        reads_all && check_grants(grants, spec, args, selected).is_ok()
     };
     let text =
         || format!("ERR {option} option of SORT denied due to insufficient ACL permissions.");
@@ -140,7 +189,7 @@ pub fn check_patterns(
 /// The patterns of the keys that a user may use in the `wanted` way by a command that names none.
 /// `None` for all keys.
 pub fn key_patterns(user: &User, spec: &CommandSpec, wanted: KeyAccess) -> Option<Vec<Bytes>> {
-    let selectors = user.grants.iter().filter(|grants| allows_command(grants, spec));
+    let selectors = user.grants.iter().filter(|grants| allows_search(grants, spec));
     let patterns = selectors.flat_map(|grants| grants.keys.iter());
     let allowed = patterns.filter(|(_, access)| access.covers(wanted));
     allowed.map(|(pattern, _)| (pattern != b"*").then(|| Bytes::copy_from_slice(pattern))).collect()
@@ -165,10 +214,18 @@ fn readable_prefixes(grants: &Grants) -> impl Iterator<Item = &[u8]> {
     readable.filter_map(|(pattern, _)| pattern.strip_suffix(b"*")).filter(is_plain)
 }
 
-/// True if a command is allowed, without regard to its arguments.
-fn allows_command(grants: &Grants, spec: &CommandSpec) -> bool {
+/// True if the keys of a selector count for this command of search.
+fn allows_search(grants: &Grants, spec: &CommandSpec) -> bool {
+    grants.allow_database(Database::ZERO) && allows_command(grants, spec, None)
+}
+
+/// True if a command is allowed, without regard to its keys. `argument` is that of SELECT.
+pub fn allows_command(grants: &Grants, spec: &CommandSpec, argument: Option<&[u8]>) -> bool {
     let concerns = |rule: &str| match rule.strip_prefix('@') {
         Some(_) => is_in(spec, rule),
+        None if let Some(allowed) = rule.strip_prefix("select|") => {
+            argument == Some(allowed.as_bytes())
+        }
         None => {
             let rest = spec.name.strip_prefix(rule);
             rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('|'))

@@ -176,6 +176,8 @@ pub struct ConnState {
     pub is_reset: bool,
     /// True if the client has selected a database that does not exist, and no other one since.
     pub has_lost_database: bool,
+    /// The database of the latest SELECT in the open transaction.
+    pub queued_database: Option<Database>,
     /// Whether the next replies are written.
     pub replies: Replies,
     /// The counts of the commands.
@@ -237,6 +239,7 @@ impl ConnState {
             closing: false,
             is_reset: false,
             has_lost_database: false,
+            queued_database: None,
             replies: Replies::On,
             calls: Calls::default(),
             pause: None,
@@ -355,6 +358,12 @@ impl ConnState {
                 false
             }
         }
+    }
+
+    /// The database of the next command. A queued SELECT changes it for the rest of the queue, and
+    /// for the connection only if the transaction is executed.
+    pub fn next_database(&self) -> Database {
+        self.queued_database.unwrap_or(self.profile.database)
     }
 
     /// Selects a database.

@@ -195,7 +195,8 @@ impl ScriptConn {
         let spec = command::find(args.at(0)).map(|spec| spec.named(args));
         match spec.ok_or("Invalid command passed to redis.acl_check_cmd()")? {
             spec if spec.takes(args.count()) => {
-                Ok(command::check(self.conn.profile.user.rights(), spec, args).is_ok())
+                let profile = &self.conn.profile;
+                Ok(command::check(profile.user.rights(), spec, args, profile.database).is_ok())
             }
             _ => Err("Wrong number of args for redis.acl_check_cmd()".into()),
         }

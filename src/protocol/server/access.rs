@@ -28,14 +28,16 @@ struct Refusals {
     /// The latest first.
     list: VecDeque<Entry>,
     next_id: i64,
-    counts: [u64; 4],
+    counts: [u64; 5],
 }
 
-/// The reason for a refusal.
+/// The reason for a refusal, in the order of the checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
     /// A wrong password, or no such user.
     Auth,
+    /// The user may not use a database.
+    Database,
     /// The user may not call the command.
     Command,
     /// The user may not use a key in this way.
@@ -92,7 +94,7 @@ impl Entry {
 impl Reason {
     /// In Redis's words.
     fn as_str(self) -> &'static str {
-        ["auth", "command", "key", "channel"][self as usize]
+        ["auth", "database", "command", "key", "channel"][self as usize]
     }
 }
 

@@ -54,8 +54,7 @@ impl Session {
     /// of SLOWLOG.
     #[cold]
     fn note_requests(&mut self, took: Duration, bytes: usize, slow: Option<usize>) {
-        let (protocol, database) =
-            (self.conn.profile.protocol, self.transaction.database(&self.conn));
+        let (protocol, database) = (self.conn.profile.protocol, self.conn.next_database());
         // The bytes of a request of several megabytes may be gone already. Then SLOWLOG and MONITOR
         // omit it.
         let requests = self.input.consumed(bytes).unwrap_or_default();

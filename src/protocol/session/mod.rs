@@ -184,7 +184,7 @@ fn queue(
             Err(Reply::error("ERR Command not allowed inside a transaction"))
         }
         Handler::Store(_) => {
-            let (database, mut names) = (transaction.database(conn), Vec::new());
+            let (database, mut names) = (conn.next_database(), Vec::new());
             let parsed = read((spec, args), database, &mut names, conn);
             if let (Ok(parsed), Some(reads)) = (&parsed, transaction.late_reads()) {
                 reads.note_store(&parsed.command, spec, args, database);
@@ -193,10 +193,10 @@ fn queue(
             transaction.push_store(spec.name, parsed, conn)
         }
         Handler::Script(parse) => {
-            let step = parse(args).and_then(|step| step.admitted(transaction.database(conn), conn));
+            let step = parse(args).and_then(|step| step.admitted(conn.next_database(), conn));
             transaction.push_script((spec.name, args.end()), step, &conn.server_info.limits)
         }
-        _ => transaction.push_session(spec, args, &conn.server_info.limits),
+        _ => transaction.push_session(spec, args, conn),
     }
 }
 
@@ -716,7 +716,7 @@ impl Session {
             Handler::Session(run) => {
                 let response = run(args, &mut self.conn);
                 if std::mem::take(&mut self.conn.is_reset) {
-                    self.transaction.discard();
+                    self.transaction.discard(&mut self.conn);
                 }
                 return self.reply_now(len, Some(spec), response);
             }
@@ -730,7 +730,7 @@ impl Session {
             }
             Handler::Transaction(TransactionStep::Exec) => return self.exec(len, spec),
             Handler::Transaction(step) => {
-                let reply = self.transaction.take(step, &self.conn);
+                let reply = self.transaction.take(step, &mut self.conn);
                 return self.reply_now(len, Some(spec), reply.map(Response::plain));
             }
             Handler::With => {
@@ -765,7 +765,7 @@ impl Session {
     /// True if a call waits while the node does not know the feature level of its cluster.
     #[cold]
     fn must_await_level(&self, call: &Call<'_>) -> bool {
-        let database = self.transaction.database(&self.conn);
+        let database = self.conn.next_database();
         !self.is_level_overdue && depends_on_level(call, database, &self.conn)
     }
 
@@ -784,7 +784,7 @@ impl Session {
 
     /// Refuses EXEC itself for this reason. As in Redis, the transaction is over then.
     fn refuse_exec(&mut self, len: usize, reason: Reply) -> Taken {
-        self.transaction.discard();
+        self.transaction.discard(&mut self.conn);
         let reply = match reason {
             Reply::Error(text) => {
                 let reason = text.strip_prefix("ERR ").unwrap_or(&text);
@@ -808,7 +808,7 @@ impl Session {
             }
             Err(reason) => return self.refuse_exec(len, reason),
         }
-        let commands = match self.transaction.close(&self.conn) {
+        let commands = match self.transaction.close(&mut self.conn) {
             Ok(commands) => commands,
             Err(reply) => return self.reply_now(len, Some(spec), Err(reply)),
         };

@@ -75,8 +75,6 @@ struct Queue {
     dropped_for: Option<&'static str>,
     /// The rights with which the commands were checked.
     user: Arc<User>,
-    /// The database of the next command, after a queued SELECT.
-    database: Option<Database>,
     late_reads: LateReads,
 }
 
@@ -104,12 +102,6 @@ impl Transaction {
         self.queue.as_ref().map(|queue| queue.items.len())
     }
 
-    /// The database of the next command. A queued SELECT changes it for the rest of the queue, and
-    /// for the connection only if the transaction is executed.
-    pub fn database(&self, conn: &ConnState) -> Database {
-        self.queue.as_ref().and_then(|queue| queue.database).unwrap_or(conn.profile.database)
-    }
-
     /// True if the transaction that EXEC has proposed holds a SELECT.
     pub fn selects(&self) -> bool {
         let is_select =
@@ -129,7 +121,7 @@ impl Transaction {
 
     /// Handles a step that needs only the queue. An error is the reply. WATCH outside of a
     /// transaction and EXEC also need the store.
-    pub fn take(&mut self, step: TransactionStep, conn: &ConnState) -> Result<Reply, Reply> {
+    pub fn take(&mut self, step: TransactionStep, conn: &mut ConnState) -> Result<Reply, Reply> {
         match (step, &mut self.queue) {
             (TransactionStep::Multi, None) => {
                 self.queue = Some(Queue {
@@ -140,7 +132,7 @@ impl Transaction {
             (TransactionStep::Multi, Some(_)) => {
                 return Err(Reply::error("ERR MULTI calls can not be nested"));
             }
-            (TransactionStep::Discard, Some(_)) => self.discard(),
+            (TransactionStep::Discard, Some(_)) => self.discard(conn),
             (TransactionStep::Discard, None) => {
                 return Err(Reply::error("ERR DISCARD without MULTI"));
             }
@@ -157,8 +149,8 @@ impl Transaction {
     }
 
     /// Drops the queue and the watched keys.
-    pub fn discard(&mut self) {
-        self.queue = None;
+    pub fn discard(&mut self, conn: &mut ConnState) {
+        (self.queue, conn.queued_database) = (None, None);
         self.watched.clear();
     }
 
@@ -280,12 +272,14 @@ impl Transaction {
         &mut self,
         spec: &'static CommandSpec,
         args: Args<'_>,
-        limits: &Limits,
+        conn: &mut ConnState,
     ) -> Result<Reply, Reply> {
+        let limits = &conn.server_info.limits;
         if let Some(queue) = &mut self.queue {
             queue.check_len(limits)?;
             if spec.name == "select" {
-                queue.database = database_named(args.at(1), limits).ok().or(queue.database);
+                conn.queued_database =
+                    database_named(args.at(1), limits).ok().or(conn.queued_database);
             }
             queue.late_reads.note_session(spec, args);
             let (request, words) = args.to_owned();
@@ -297,7 +291,8 @@ impl Transaction {
 
     /// EXEC: closes the queue. Returns the commands for [`Transaction::command`], which the caller
     /// proposes. An error is the reply.
-    pub fn close(&mut self, conn: &ConnState) -> Result<Vec<u8>, Reply> {
+    pub fn close(&mut self, conn: &mut ConnState) -> Result<Vec<u8>, Reply> {
+        conn.queued_database = None;
         let Some(queue) = self.queue.take() else {
             return Err(Reply::error("ERR EXEC without MULTI"));
         };

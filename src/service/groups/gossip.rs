@@ -104,7 +104,7 @@ pub(super) fn describe(cx: &Context<'_>, recipient: Recipient<'_>) -> Option<Des
     };
     let (level, may_be_higher) = recipient.level(cx, &layout);
     let metadata_digest = theirs.map(|theirs| theirs.metadata_digest);
-    // No group below this level reads such a layout, so the copy may be whole.
+    // No group below this level reads such a layout, so the copy may have all its kinds.
     let level = if layout.has_removals() { level.max(Level::BOUNDS) } else { level };
     let (own, own_digest) = (store.metadata().snapshot(), store.metadata().copy_digest(level));
     let is_wanted = layout.keeps_metadata() && metadata_digest != Some(own_digest)
@@ -297,7 +297,7 @@ fn new_part(cx: &Context<'_>, copy: &Bytes) -> Option<Bytes> {
     let level = Some(cx.node.facts().level).filter(|level| *level >= Level::GROUPS)?;
     let part = downgrade_metadata(copy, level);
     let own = cx.node.store().metadata().snapshot();
-    (part.len() == copy.len() || part != own.encode_copy(level)).then_some(part)
+    (part == *copy || part != own.encode_copy(level)).then_some(part)
 }
 
 /// True if slots are without a group that serves them until this group and `other` have talked.

@@ -1,16 +1,18 @@
 //! The copy of the metadata that travels between groups, in a [`GossipReport`].
 //!
 //! It lists the kinds from the newest to the oldest, each in its [`Framing`], and leaves out those
-//! that have their default values. So the copy for a lower feature level is a suffix.
+//! that have their default values. So the copy for a lower feature level is a suffix, except that
+//! its users lack the selectors that such a group could not read.
 
 use std::ops::RangeToInclusive;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::{KINDS, Kind, MetadataSnapshot, SharedMetadata, kinds};
 use crate::codec::{Malformed, Reader, put_bytes};
-use crate::types::Level;
 use crate::types::groups::{GossipReport, Layout};
+use crate::types::{Level, Metadata};
 
 /// Every release with groups knows this level. A sender includes its kinds for any receiver, and
 /// the receiver drops those that its log may not hold yet.
@@ -52,6 +54,9 @@ fn sent_to(level: Level) -> RangeToInclusive<Level> {
 impl MetadataSnapshot {
     /// The copy for a group at this feature level.
     pub fn encode_copy(&self, level: Level) -> Bytes {
+        if let Some(older) = self.with_users_of(level) {
+            return older.encode_copy(level);
+        }
         let mut copy = Vec::new();
         for kind in kinds(sent_to(level)).rev().filter(|kind| !(kind.is_default)(self)) {
             if let Framing::Marked(mark) | Framing::Delimited(mark) = kind.framing {
@@ -66,6 +71,11 @@ impl MetadataSnapshot {
             }
         }
         copy.into()
+    }
+
+    /// The same with the users for a group at this feature level, if those differ.
+    fn with_users_of(&self, level: Level) -> Option<MetadataSnapshot> {
+        Some(MetadataSnapshot { users: Arc::new(self.users.downgraded(level)?), ..self.clone() })
     }
 
     /// Reads a copy. The kinds that it lacks get their default values.
@@ -94,7 +104,9 @@ impl MetadataSnapshot {
 impl SharedMetadata {
     /// The digest of the copy for a group at this feature level.
     pub fn copy_digest(&self, level: Level) -> u64 {
-        self.digest(sent_to(level))
+        let older = self.users.get().downgraded(level);
+        // The digests of the kinds are combined by XOR, so this replaces that of the users.
+        self.digest(sent_to(level)) ^ older.map_or(0, |users| users.digest() ^ self.users.digest())
     }
 }
 
@@ -103,17 +115,27 @@ pub fn downgrade_metadata(copy: &Bytes, level: Level) -> Bytes {
     let mut too_new = KINDS.iter().filter(|kind| kind.level > level.max(Level::GROUPS));
     let mut dropped = MetadataSnapshot::default();
     let rest = too_new.try_rfold(&copy[..], |rest, kind| dropped.decode_kind(kind, rest));
-    copy.slice_ref(rest.unwrap_or(copy))
+    let part = rest.unwrap_or(copy);
+    downgrade_users(part, level).unwrap_or_else(|| copy.slice_ref(part))
 }
 
-/// True if a report's copy has the version of the one in this layout, but may hold more kinds. The
-/// sender has left the newer kinds out of the earlier copy if this group lacked their level then.
+/// A copy with the users for a group at this feature level, if those differ.
+fn downgrade_users(copy: &[u8], level: Level) -> Option<Bytes> {
+    if level >= Level::TENANTS {
+        return None;
+    }
+    Some(MetadataSnapshot::decode_copy(copy).ok()?.with_users_of(level)?.encode_copy(level))
+}
+
+/// True if a report's copy has the version of the one in this layout, but may hold more. The sender
+/// has left newer kinds and rules out of the earlier copy if this group lacked their level then.
 pub fn completes_metadata(layout: &Layout, report: &GossipReport) -> bool {
-    let has_newer_kind = |copy: &Bytes| {
+    let has_newer_part = |copy: &Bytes| {
         KINDS.iter().any(|kind| kind.level > ALWAYS_SENT && kind.framing.strip_mark(copy).is_some())
+            || downgrade_users(copy, ALWAYS_SENT).is_some()
     };
     report.layout.keeps_metadata()
         && !layout.keeps_metadata()
         && report.metadata_version() == layout.metadata_version()
-        && report.metadata.as_ref().is_some_and(has_newer_kind)
+        && report.metadata.as_ref().is_some_and(has_newer_part)
 }

@@ -21,11 +21,12 @@ use bytes::BufMut;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::patterns::Patterns;
-use super::{Index, Level, Metadata, Replicated};
+use super::{Database, Index, Level, Metadata, Replicated};
 use crate::codec::{ByteForm, Malformed, Reader, put_bytes};
 
 pub use rules::{
-    RuleError, hashed_rule, is_removal_at_node, is_user_name, removal_at_node, split_rules,
+    RuleError, hashed_rule, is_removal_at_node, is_user_name, removal_at_node, rule_level,
+    split_rules,
 };
 
 /// The most users of a cluster.
@@ -61,6 +62,8 @@ pub struct Grants {
     pub keys: Patterns<KeyAccess>,
     /// The channels.
     pub channels: Patterns<()>,
+    /// The numbers of the databases, ascending. `None` for all. As in Valkey, they need not exist.
+    pub databases: Option<Vec<u32>>,
     /// True if every command is allowed that `commands` do not mention.
     pub all_commands: bool,
     /// Names of commands, subcommands (`config|get`) and categories (`@read`), in lower case, and
@@ -87,6 +90,12 @@ impl Grants {
             && self.commands.is_empty()
             && self.allow_all_keys()
             && self.allow_all_channels()
+            && self.databases.is_none()
+    }
+
+    /// True if this database may be used.
+    pub fn allow_database(&self, database: Database) -> bool {
+        self.databases.as_ref().is_none_or(|numbers| numbers.contains(&database.0.into()))
     }
 
     /// True if all keys may be read and written.
@@ -177,6 +186,11 @@ impl User {
     /// True if there is nothing that the user may not do.
     pub fn is_unlimited(&self) -> bool {
         self.is_on && self.grants.iter().any(Grants::are_unlimited)
+    }
+
+    /// True if one of its selectors is kept to some databases.
+    pub fn has_database_rules(&self) -> bool {
+        self.grants.iter().any(|grants| grants.databases.is_some())
     }
 
     /// The same user with the node's password among its own: `node` is its digest, if there is one.
@@ -273,6 +287,23 @@ impl Users {
         }
         user.life = if user.is_on { life } else { self.lives + 1 };
         Ok(user)
+    }
+
+    /// The users for a group at this feature level, if it could not read these. A selector that is
+    /// kept to databases allows nothing there: without its rule it would allow all databases.
+    pub fn downgraded(&self, level: Level) -> Option<Users> {
+        if level >= Level::TENANTS || !self.list.values().any(|user| user.has_database_rules()) {
+            return None;
+        }
+        let mut users = self.clone();
+        for user in users.list.values_mut().filter(|user| user.has_database_rules()) {
+            for grants in &mut Arc::make_mut(user).grants {
+                if grants.databases.is_some() {
+                    *grants = Grants::default();
+                }
+            }
+        }
+        Some(users)
     }
 
     /// Deletes a user; false if there is none. `default` stays.

@@ -10,6 +10,8 @@
 //! | `~glob` `%R~glob` `%W~glob` | keys that may be used, only read, only written |
 //! | `resetkeys` `allkeys` | no keys; all keys (`~*`) |
 //! | `&glob` `resetchannels` `allchannels` | channels; none; all (`&*`) |
+//! | `db=1,2` `resetdbs` `alldbs` | only these databases; none; all, as for a new user |
+//! | `+select\|1` | allows SELECT with this argument |
 //! | `+name` `-name` | allows or forbids a command, a subcommand (`config\|get`), a `@category` |
 //! | `nocommands` `allcommands` | `-@all` and `+@all` |
 //! | `(rule …)` `clearselectors` | adds a selector; removes all of them |
@@ -20,7 +22,7 @@
 //! each other's `--requirepass` either, so the node that is asked to take a password away names its
 //! own one ([`removal_at_node`]).
 //!
-//! Left out: `+command|first-argument` for a command without subcommands, which Redis deprecates.
+//! Left out: `+command|first-argument` for other commands than SELECT, which Redis deprecates.
 
 use std::borrow::Cow;
 use std::fmt::{self, Write};
@@ -29,6 +31,7 @@ use sha2::{Digest, Sha256};
 use thiserror::Error;
 
 use super::{Grants, KeyAccess, User};
+use crate::types::Level;
 
 /// Why a rule does not fit, in Redis's words.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -96,6 +99,18 @@ pub fn is_removal_at_node(rule: &[u8]) -> bool {
     rule.first() == Some(&b'!') && rule.contains(&b'@')
 }
 
+/// The feature level from which all nodes know a rule.
+pub fn rule_level(rule: &[u8]) -> Level {
+    if is_removal_at_node(rule) {
+        return Level::SECOND_RELEASE;
+    }
+    let rule = rule.to_ascii_lowercase();
+    let starts = ["db=", "alldbs", "resetdbs", "+select|"];
+    let names_databases = split_rules(rule.strip_prefix(b"(").unwrap_or(&rule))
+        .any(|word| starts.iter().any(|start| word.starts_with(start.as_bytes())));
+    if names_databases { Level::TENANTS } else { Level::USERS }
+}
+
 /// The words of a text with rules; a selector in its parentheses is one word.
 pub fn split_rules(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut rest = text;
@@ -135,6 +150,17 @@ fn parse_digest(text: &[u8]) -> Result<[u8; 32], RuleError> {
         *byte = digit(digits[0])? << 4 | digit(digits[1])?;
     }
     Ok(digest)
+}
+
+/// The numbers in the list of `db=`, ascending and each once.
+fn parse_databases(list: &[u8]) -> Result<Vec<u32>, RuleError> {
+    let mut numbers = Vec::new();
+    for word in String::from_utf8_lossy(list).split(',') {
+        numbers.push(word.parse::<u32>().map_err(|_| RuleError::Syntax)?);
+    }
+    numbers.sort_unstable();
+    numbers.dedup();
+    Ok(numbers)
 }
 
 /// Refuses blanks in the pattern of a rule, as Redis does: they separate rules.
@@ -253,6 +279,9 @@ impl Grants {
                 self.channels.get_or_add(b"*", || ());
             }
             b"resetchannels" => self.channels.clear(),
+            b"alldbs" => self.databases = None,
+            b"resetdbs" => self.databases = Some(Vec::new()),
+            [b'd', b'b', b'=', list @ ..] => self.databases = Some(parse_databases(list)?),
             b"allcommands" | b"+@all" => (self.all_commands, self.commands) = (true, Vec::new()),
             b"nocommands" | b"-@all" => (self.all_commands, self.commands) = (false, Vec::new()),
             _ => match rule.split_first() {
@@ -331,6 +360,17 @@ impl Grants {
         self.channels.iter().map(channel).collect::<Vec<_>>().join(&b' ')
     }
 
+    /// The databases as Valkey's ACL GETUSER shows them.
+    pub fn describe_databases(&self) -> String {
+        let Some(numbers) = &self.databases else { return "alldbs".into() };
+        let mut text = String::new();
+        for number in numbers {
+            text.push_str(if text.is_empty() { "db=" } else { "," });
+            text.push_str(&number.to_string());
+        }
+        text
+    }
+
     /// The commands as ACL GETUSER shows them.
     pub fn describe_commands(&self) -> String {
         let mut text = String::from(if self.all_commands { "+@all" } else { "-@all" });
@@ -353,6 +393,11 @@ impl Grants {
         if !self.channels.is_empty() {
             out.extend_from_slice(&self.describe_channels());
             out.push(b' ');
+        }
+        // Without `alldbs`, older programs and Redis can read the rules of all other users.
+        if let Some(numbers) = &self.databases {
+            out.extend_from_slice(self.describe_databases().as_bytes());
+            out.extend_from_slice(if numbers.is_empty() { b"resetdbs " } else { b" " });
         }
         out.extend_from_slice(self.describe_commands().as_bytes());
     }

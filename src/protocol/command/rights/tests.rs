@@ -30,7 +30,12 @@ fn no_command_reaches_a_key_or_a_channel_of_others() {
         let is_refused = |place, reason| {
             with_request(spec, place, |args| {
                 let expected = Denied { reason, object: b"other" };
-                assert_eq!(check(&limited, spec, args), Err(expected), "{} at {place}", spec.name);
+                assert_eq!(
+                    check(&limited, spec, args, Database::ZERO),
+                    Err(expected),
+                    "{} at {place}",
+                    spec.name
+                );
             });
         };
         let words = |args: Args<'_>| {
@@ -68,7 +73,9 @@ fn commands_without_keys_are_known() {
 fn no_command_is_allowed_that_no_rule_allows() {
     let nobody = user("on allkeys allchannels");
     let free: Vec<_> = catalog::all(TABLE)
-        .filter(|spec| with_request(spec, 0, |args| check(&nobody, spec, args).is_ok()))
+        .filter(|spec| {
+            with_request(spec, 0, |args| check(&nobody, spec, args, Database::ZERO).is_ok())
+        })
         .map(|spec| spec.name)
         .collect();
     assert_eq!(free, ["auth", "hello", "quit", "reset"]);
@@ -78,8 +85,9 @@ fn no_command_is_allowed_that_no_rule_allows() {
 fn whoever_shows_everything_needs_the_right_to_read_everything() {
     for name in ["backup", "changes", "ft.alter", "monitor", "sync"] {
         let spec = catalog::all(TABLE).find(|spec| spec.name == name).expect("it is in the table");
-        let is_allowed =
-            |rules| with_request(spec, 0, |args| check(&user(rules), spec, args).is_ok());
+        let is_allowed = |rules| {
+            with_request(spec, 0, |args| check(&user(rules), spec, args, Database::ZERO).is_ok())
+        };
         assert!(!is_allowed("on +@all ~own"), "{name}");
         assert!(!is_allowed("on +@all %W~*"), "{name}");
         assert!(is_allowed("on +@all %R~*"), "{name}");
@@ -111,7 +119,8 @@ fn operators_are_those_of_the_category_admin() {
         "slowlog|get",
     ] {
         let spec = catalog::all(TABLE).find(|spec| spec.name == name).expect("it is in the table");
-        let checked = with_request(spec, 0, |args| check(&user, spec, args).is_ok());
+        let checked =
+            with_request(spec, 0, |args| check(&user, spec, args, Database::ZERO).is_ok());
         assert!(!checked, "{name}");
     }
 }
