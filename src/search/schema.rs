@@ -194,6 +194,17 @@ impl Definition {
         ])
     }
 
+    /// Checks that each key which the index can cover has one of the `allowed` prefixes.
+    ///
+    /// # Errors
+    /// The reply to a user who has the right to only those.
+    pub fn check_within(&self, allowed: &[Bytes]) -> Result<(), Error> {
+        if self.prefixes.iter().all(|own| allowed.iter().any(|start| own.starts_with(start))) {
+            return Ok(());
+        }
+        Err(Error::new("NOPERM No permissions to access a key"))
+    }
+
     /// True if `key` has one of the prefixes.
     pub fn covers(&self, key: &[u8]) -> bool {
         self.prefixes.iter().any(|prefix| key.starts_with(prefix))

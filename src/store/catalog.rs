@@ -11,9 +11,9 @@ use std::sync::Arc;
 
 use super::Store;
 use super::apply::Batch;
-use crate::commands::{CatalogChange, Command, error};
+use crate::commands::{ChangeCatalog, Command, error};
 use crate::search::Catalog;
-use crate::types::{Database, Outcome};
+use crate::types::{Database, Outcome, Replicated};
 
 const FLUSH_KEEPS_INDEXES: &str =
     "ERR another group keeps the indexes: flush outside of MULTI and scripts";
@@ -33,18 +33,23 @@ impl Store {
             && Command::decode_all(commands).flatten().any(|it| it.drops_indexes());
         is_refused.then(|| error(FLUSH_KEEPS_INDEXES))
     }
+
+    /// A handle on the definitions of indexes, which sees later changes too.
+    pub fn shared_catalog(&self) -> Arc<Replicated<Catalog>> {
+        Arc::clone(&self.metadata.catalog)
+    }
 }
 
 impl Batch<'_> {
     /// Changes the catalog.
-    pub(super) fn change_catalog(&mut self, change: &CatalogChange<'_>) -> Outcome {
+    pub(super) fn change_catalog(&mut self, change: &ChangeCatalog<'_>) -> Outcome {
         // A transaction runs where its keys are, and that group may have only a copy.
         let has_other_groups = self.layout.as_ref().is_some_and(|it| it.remaining().ne([it.own]));
         if self.stage.is_some() && has_other_groups {
             return error("ERR with several groups, indexes cannot be changed inside MULTI");
         }
         let mut catalog = Catalog::clone(&self.catalog());
-        match change.apply(&mut catalog) {
+        match change.apply_to(&mut catalog) {
             Ok(()) => self.put_catalog(catalog),
             Err(refusal) => return error(&refusal.0),
         }

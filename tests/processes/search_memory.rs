@@ -275,7 +275,9 @@ fn read_and_drop(node: &Node, count: usize) {
     eventually("the user exists", SOON, || ask(user, "AUTH ann any").is_ok().then_some(()));
     assert_error(&ask(user, "FT.DROPINDEX docs DD"), &["NOPERM"]);
     assert_eq!(read_cursor(user, "*", "DIALECT 2"), Vec::from_iter(0..count));
-    expect(client, "DEL doc:last", ":1");
+    expect(client, "ACL SETUSER ann ~doc:*", "+OK");
+    let may_drop = || ask(client, "ACL DRYRUN ann FT.DROPINDEX docs DD").is_ok().then_some(());
+    eventually("the user has the prefix", SOON, may_drop);
     expect(user, "FT.DROPINDEX docs DD", "+OK");
     expect(client, "KEYS doc:*", "[]");
 }

@@ -511,7 +511,10 @@ impl Driven {
             consistency,
             config: Parameters::new(config.map(|(name, value)| (name, value.to_owned())).to_vec()),
             awaited: Awaited::default(),
-            access: Access::new(node.store.borrow().writer.store().users().clone()),
+            access: Access::new(
+                node.store.borrow().writer.store().users().clone(),
+                node.store.borrow().writer.store().shared_catalog(),
+            ),
             endpoints: endpoints(),
             sentinel: Default::default(),
         };

@@ -3,9 +3,14 @@
 //! The log holds a command's words, and each replica changes its [`Catalog`] by them
 //! (`store/catalog.rs`).
 
+use std::sync::Arc;
+
+use bytes::Bytes;
+
 use super::{CatalogChange, each_catalog_change};
+use crate::codec::ByteForm;
 use crate::commands::prelude::*;
-use crate::search::{Catalog, Error};
+use crate::search::{Catalog, Definition, Error};
 
 /// The tag of the operations of search.
 const SEARCH: u8 = FAMILY_TAG_MIN + 9;
@@ -30,6 +35,9 @@ pub fn refusal(error: Error) -> Reply {
     Reply::error(error.0)
 }
 
+/// The indexes that one change affects.
+pub type Affected<'c> = [Option<&'c Arc<Definition>>; 2];
+
 /// A command that changes the catalog.
 pub trait CatalogEdit {
     /// The feature level from which a log may hold it.
@@ -38,11 +46,24 @@ pub trait CatalogEdit {
     /// True if it can add data, so that a full memory refuses it.
     fn grows(&self) -> bool;
 
+    /// The existing indexes that it changes, or whose names or aliases it takes. The user needs the
+    /// right to all their prefixes.
+    fn affected<'c>(&self, catalog: &'c Catalog) -> Affected<'c>;
+
     /// Makes the change. An error is the reply, and leaves the catalog unchanged.
     fn apply(&self, catalog: &mut Catalog) -> Result<(), Error>;
 }
 
 impl CatalogChange<'_> {
+    /// Checks that it affects only indexes whose keys all have one of the `allowed` prefixes.
+    ///
+    /// # Errors
+    /// The reply.
+    pub fn check_within(&self, catalog: &Catalog, allowed: &[Bytes]) -> Result<(), Error> {
+        let affected = each_catalog_change!(self, it => it.affected(catalog));
+        affected.into_iter().flatten().try_for_each(|index| index.check_within(allowed))
+    }
+
     /// Makes the change.
     ///
     /// # Errors
@@ -56,16 +77,48 @@ impl CatalogChange<'_> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChangeCatalog<'a> {
     pub change: CatalogChange<'a>,
+    /// The prefixes of the keys to which its user has the right. `None` for all keys. Only the log
+    /// knows which index a name stands for when the change takes effect.
+    pub allowed: Option<Vec<Bytes>>,
 }
 
 scope!(ChangeCatalog<'a> = Scope::Metadata);
-encoding!(ChangeCatalog<'a> = SEARCH {} 0 { change });
+opcodes!(ChangeCatalog<'a> = opcode(SEARCH, 0), opcode(SEARCH, 1));
 bindings!(ChangeCatalog<'_> {});
+
+impl<'a> BorrowedForm<'a> for ChangeCatalog<'a> {
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&[SEARCH, u8::from(self.allowed.is_some())]);
+        self.change.encode(out);
+        if let Some(allowed) = &self.allowed {
+            ByteForm::put(allowed, out);
+        }
+    }
+
+    fn decode(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
+        reader.u8("tag")?;
+        let is_limited = reader.u8("subtag")? == 1;
+        let change = CatalogChange::decode(reader)?;
+        let allowed = if is_limited { Some(ByteForm::take(reader)?) } else { None };
+        Ok(ChangeCatalog { change, allowed })
+    }
+}
 
 impl<'a> ChangeCatalog<'a> {
     /// The operation with this command.
     pub fn new(change: impl Into<CatalogChange<'a>>) -> ChangeCatalog<'a> {
-        ChangeCatalog { change: change.into() }
+        ChangeCatalog { change: change.into(), allowed: None }
+    }
+
+    /// Makes the change, if its user has the right to it.
+    ///
+    /// # Errors
+    /// The reply. The catalog is unchanged.
+    pub fn apply_to(&self, catalog: &mut Catalog) -> Result<(), Error> {
+        if let Some(allowed) = &self.allowed {
+            self.change.check_within(catalog, allowed)?;
+        }
+        self.change.apply(catalog)
     }
 }
 
@@ -74,10 +127,16 @@ impl<'a> Operation<'a> for ChangeCatalog<'a> {
 
     fn properties(&self) -> Properties {
         let (level, grows) = each_catalog_change!(&self.change, it => (it.level(), it.grows()));
+        let level = if self.allowed.is_some() { level.max(Level::TENANTS) } else { level };
         Properties::new(level, if grows { LONG | GROWS } else { LONG })
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
         Cost::of_work(CHANGE_WORK)
+    }
+
+    /// The asked node has checked the rights too, against its own copy of the catalog.
+    fn downgrade(&self, log: Level) -> Option<Command<'a>> {
+        (log < Level::TENANTS).then(|| ChangeCatalog::new(self.change.clone()).into())
     }
 }

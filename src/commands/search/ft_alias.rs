@@ -46,6 +46,10 @@ impl CatalogEdit for FtAliasAdd<'_> {
         true
     }
 
+    fn affected<'c>(&self, catalog: &'c Catalog) -> Affected<'c> {
+        [catalog.get(self.alias), catalog.get(self.index)]
+    }
+
     fn apply(&self, catalog: &mut Catalog) -> Result<(), Error> {
         catalog.add_alias(self.alias, self.index)
     }
@@ -69,6 +73,10 @@ impl CatalogEdit for FtAliasUpdate<'_> {
         true
     }
 
+    fn affected<'c>(&self, catalog: &'c Catalog) -> Affected<'c> {
+        [catalog.get(self.alias), catalog.get(self.index)]
+    }
+
     fn apply(&self, catalog: &mut Catalog) -> Result<(), Error> {
         catalog.update_alias(self.alias, self.index)
     }
@@ -89,6 +97,10 @@ impl CatalogEdit for FtAliasDel<'_> {
 
     fn grows(&self) -> bool {
         false
+    }
+
+    fn affected<'c>(&self, catalog: &'c Catalog) -> Affected<'c> {
+        [catalog.get(self.alias), None]
     }
 
     fn apply(&self, catalog: &mut Catalog) -> Result<(), Error> {

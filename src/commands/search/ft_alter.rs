@@ -8,7 +8,6 @@ use crate::search::{Catalog, Error};
 #[rustfmt::skip]
 pub const ROWS: &[Row] = &[
     row("ft.alter", -6, ADDS, NO_KEY, alter, "Adds fields to an index, and builds it anew.")
-        .shows(ShownKeys::All)
         .syntax("name SCHEMA ADD field type [field type ...]"),
 ];
 
@@ -34,6 +33,10 @@ impl CatalogEdit for FtAlter<'_> {
 
     fn grows(&self) -> bool {
         true
+    }
+
+    fn affected<'c>(&self, catalog: &'c Catalog) -> Affected<'c> {
+        [catalog.get(self.index), None]
     }
 
     fn apply(&self, catalog: &mut Catalog) -> Result<(), Error> {

@@ -36,6 +36,12 @@ impl CatalogEdit for FtCreate<'_> {
         true
     }
 
+    fn affected<'c>(&self, catalog: &'c Catalog) -> Affected<'c> {
+        // The new index would hide an alias of its name, and get the queries for that alias.
+        let name = self.words.first().copied().unwrap_or_default();
+        [catalog.get(name).filter(|index| index.name != name), None]
+    }
+
     fn apply(&self, catalog: &mut Catalog) -> Result<(), Error> {
         catalog.create(Definition::parse(&self.words)?)
     }

@@ -1,7 +1,7 @@
 //! FT.DROPINDEX and FT.DROP. A drop that keeps the documents is a change of the catalog. A drop
 //! that deletes them must ask the index for their keys first, so it begins as a query.
 //!
-//! The keys come in pages, by the query `FT.DROPINDEX index CHECK|DELETE [digest [after]]`. Nodes
+//! The keys come in pages, by the query `FT.DROPINDEX index DELETE [digest [after]]`. Nodes
 //! of older releases send none of these words and expect all keys. They also return all keys,
 //! whatever the words.
 
@@ -86,6 +86,10 @@ impl CatalogEdit for FtDropIndex<'_> {
         false
     }
 
+    fn affected<'c>(&self, catalog: &'c Catalog) -> Affected<'c> {
+        [catalog.get(self.index), None]
+    }
+
     fn apply(&self, catalog: &mut Catalog) -> Result<(), Error> {
         catalog.drop_index(self.index)
     }
@@ -98,11 +102,9 @@ impl FtDropIndex<'_> {
     }
 }
 
-/// The query for the first page of keys. Unless it `deletes`, all pages are checked first, so that
-/// a user who may not delete one of the keys deletes none.
-pub fn drop_documents_words(index: &[u8], deletes: bool) -> Vec<Bytes> {
-    let pass = if deletes { "DELETE" } else { "CHECK" };
-    vec!["FT.DROPINDEX".into(), Bytes::copy_from_slice(index), pass.into()]
+/// The query for the first page of keys.
+pub fn drop_documents_words(index: &[u8]) -> Vec<Bytes> {
+    vec!["FT.DROPINDEX".into(), Bytes::copy_from_slice(index), "DELETE".into()]
 }
 
 /// The query for a page of the documents' keys, in ascending order.
@@ -111,7 +113,6 @@ struct DocumentKeys {
     index: Bytes,
     /// The digest of its definition. Another index might take the name between two pages.
     digest: Bytes,
-    deletes: bool,
     after: Option<Bytes>,
     is_paged: bool,
 }
@@ -121,10 +122,10 @@ impl DocumentKeys {
         self.is_paged && (bytes >= PAGE_BYTES || len >= budget.batch_len_max())
     }
 
-    fn next_words(&self, deletes: bool, after: Option<&Bytes>) -> Vec<Bytes> {
-        let mut words = drop_documents_words(&self.index, deletes);
+    fn next_words(&self, after: &Bytes) -> Vec<Bytes> {
+        let mut words = drop_documents_words(&self.index);
         words.push(self.digest.clone());
-        words.extend(after.cloned());
+        words.push(after.clone());
         words
     }
 }
@@ -141,8 +142,7 @@ impl IndexQuery for DocumentKeys {
 
     /// [`drop_documents_row`] has checked the client's only option.
     fn parse(mut words: Words<'_>, target: SearchTarget<'_>) -> Result<Self, Error> {
-        let deletes = !words.accept("CHECK");
-        let is_paged = !deletes || words.accept("DELETE");
+        let is_paged = words.accept("DELETE");
         let digest = ByteForm::to_bytes(&xxh3_64(&target.definition.to_bytes()));
         if words.next().is_some_and(|first| is_paged && *first != *digest) {
             return Err(Error::new("TRYAGAIN the index has changed meanwhile"));
@@ -150,7 +150,6 @@ impl IndexQuery for DocumentKeys {
         Ok(DocumentKeys {
             digest,
             index: target.definition.name.clone(),
-            deletes,
             after: words.next().map(Bytes::copy_from_slice),
             is_paged,
         })
@@ -186,12 +185,9 @@ impl IndexQuery for DocumentKeys {
             self.is_full(keys.len(), keys.iter().map(|key| key_bytes(key)).sum(), budget)
         };
         let end = partials.iter().filter(is_full).filter_map(|keys| keys.iter().max()).min();
-        let next = match end {
-            Some(_) => Some(self.next_words(self.deletes, end)),
-            None => (!self.deletes).then(|| self.next_words(true, None)),
-        };
+        let next = end.map(|end| self.next_words(end));
         let keys = sorted_union(partials, budget)?;
-        Ok(SearchResponse::DropDocuments { keys, deletes: self.deletes, next })
+        Ok(SearchResponse::DropDocuments { keys, next })
     }
 
     fn unknown_index(_: &[u8]) -> Error {

@@ -132,13 +132,10 @@ pub enum SearchResponse {
     Reply(Reply),
     /// The command goes on with the query of these words.
     Continue(Vec<Bytes>),
-    /// Some keys of an index that is dropped with its documents. The user must have the right to
-    /// delete them all.
+    /// Some keys of an index that is dropped with its documents.
     DropDocuments {
         /// The keys.
         keys: Vec<Bytes>,
-        /// False if the node only checks the rights.
-        deletes: bool,
         /// The words of the query for further keys. Without one the node drops the index.
         next: Option<Vec<Bytes>>,
     },

@@ -326,9 +326,9 @@ fn a_reply_counts_against_the_memory_of_its_query() {
 #[test]
 fn a_drop_does_not_go_on_in_another_index_of_the_same_name() {
     let [own, other] = [SCHEMA, "i PREFIX 1 a SCHEMA t TEXT"].map(|it| index(it, ["a t x"]));
-    let checked = respond(&own, "FT.DROPINDEX i CHECK", &mut Budget::unlimited());
-    let Ok(SearchResponse::DropDocuments { next: Some(next), deletes: false, .. }) = checked else {
-        panic!("{checked:?}")
+    let page = respond(&own, "FT.DROPINDEX i DELETE", &mut Budget::unlimited().with_batches_of(1));
+    let Ok(SearchResponse::DropDocuments { next: Some(next), .. }) = page else {
+        panic!("{page:?}")
     };
     let words: Vec<&[u8]> = next.iter().map(|word| &word[..]).collect();
     let goes_on = |index: &Index| {

@@ -457,7 +457,7 @@ fn server_info(config: &Config, port: u16, memory: &MemoryLimits, writer: &Write
         consistency: config.consistency,
         config: Parameters::new(described).with_policies(writer.store().policies()),
         awaited: Awaited::default(),
-        access: Access::new(writer.store().users().clone()),
+        access: Access::new(writer.store().users().clone(), writer.store().shared_catalog()),
         endpoints: config.endpoints.clone(),
         sentinel: SentinelSettings {
             master_name: config.master_name.clone(),

@@ -130,7 +130,9 @@ pub fn check_rights<'a>(
     if !conn.knows_users && !spec.is_for_health() {
         return Err(users_are_unknown().into());
     }
-    command::check(conn.profile.user.rights(), spec, args, conn.next_database())
+    let user = conn.profile.user.rights();
+    command::check(user, spec, args, conn.next_database())
+        .and_then(|()| command::check_indexes(user, spec, args, &conn.server_info.access.catalog))
         .map_err(Refused::Denied)
 }
 
@@ -238,15 +240,17 @@ pub fn read<'a>(
     let mut parsed = read_in(spec, args, context, names);
     if let Ok(parsed) = &mut parsed {
         parsed.command.configure(conn);
-        if let Command::Sort(sort) = &parsed.command
-            && conn.is_limited
-        {
-            command::check_patterns(
-                conn.profile.user.rights(),
-                (spec, args),
-                database,
-                &sort.options,
-            )?;
+        if conn.is_limited {
+            let user = conn.profile.user.rights();
+            match &mut parsed.command {
+                Command::Sort(sort) => {
+                    command::check_patterns(user, (spec, args), database, &sort.options)?;
+                }
+                Command::ChangeCatalog(change) if log >= Level::TENANTS => {
+                    change.allowed = command::changeable_prefixes(user, spec);
+                }
+                _ => {}
+            }
         }
     }
     parsed

@@ -13,7 +13,7 @@ use crate::commands::{ChangeUser, Command};
 use crate::protocol::command::catalog::{self, all_categories, is_in};
 use crate::protocol::command::connection::{ask, now};
 use crate::protocol::command::question::Question;
-use crate::protocol::command::rights::check;
+use crate::protocol::command::rights::{check, check_indexes};
 use crate::protocol::command::spec::{CommandSpec, Handled, Handler, WITH_WORDS};
 use crate::protocol::connection::state::{ConnState, Standing};
 use crate::protocol::server::info::Password;
@@ -250,11 +250,15 @@ pub fn dryrun(args: Args<'_>, conn: &mut ConnState, table: Table) -> Handled {
     let spec = table.iter().find(|spec| called.is(0, spec.name));
     let unknown = || Reply::error(format!("ERR Command '{}' not found", excerpt(called.at(0))));
     let spec = spec.ok_or_else(unknown)?.resolve(called)?;
-    let mut checked = check(&user, spec, called, conn.profile.database);
+    let check_call = |spec: &'static CommandSpec, args| {
+        check(&user, spec, args, conn.profile.database)
+            .and_then(|()| check_indexes(&user, spec, args, &conn.server_info.access.catalog))
+    };
+    let mut checked = check_call(spec, called);
     if matches!(spec.handler, Handler::With) {
         let inner = called.behind(WITH_WORDS);
         let spec = table.iter().find(|spec| inner.is(0, spec.name)).ok_or_else(unknown)?;
-        checked = checked.and(check(&user, spec.resolve(inner)?, inner, conn.profile.database));
+        checked = checked.and(check_call(spec.resolve(inner)?, inner));
     }
     match checked {
         Ok(()) => now(Reply::OK),

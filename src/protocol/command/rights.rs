@@ -12,12 +12,12 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use crate::commands::table::{Args, Channels, Reply, ShownKeys};
-use crate::commands::{KeyRange, SortOptions};
+use crate::commands::{Command, FtDropIndex, KeyRange, SortOptions, drop_documents_row};
 use crate::protocol::command::catalog::is_in;
 use crate::protocol::command::spec::{CommandSpec, Handler};
 use crate::protocol::server::access::Reason;
-use crate::search::Definition;
-use crate::types::{Database, Grants, KeyAccess, User, parse_integer};
+use crate::search::{Catalog, Definition};
+use crate::types::{Database, Grants, KeyAccess, Replicated, User, parse_integer};
 
 /// A missing right.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -186,32 +186,66 @@ pub fn check_patterns(
     user.grants.iter().any(allows).then_some(()).ok_or_else(|| Reply::error(text()))
 }
 
-/// The patterns of the keys that a user may use in the `wanted` way by a command that names none.
-/// `None` for all keys.
-pub fn key_patterns(user: &User, spec: &CommandSpec, wanted: KeyAccess) -> Option<Vec<Bytes>> {
+/// Checks that a change of the catalog affects only indexes to whose prefixes the user has the
+/// right. This node's catalog may be stale, so the log checks again.
+///
+/// # Errors
+/// The missing right, with the name of the index or the alias.
+pub fn check_indexes<'a>(
+    user: &User,
+    spec: &CommandSpec,
+    args: Args<'a>,
+    catalog: &Replicated<Catalog>,
+) -> Result<(), Denied<'a>> {
+    let ("search", Handler::Store(parse)) = (spec.group, spec.handler) else { return Ok(()) };
+    let Some(allowed) = changeable_prefixes(user, spec) else { return Ok(()) };
+    let command = match drop_documents_row(spec.name, args) {
+        Some(_) => Ok(FtDropIndex::command(args.at(1))),
+        None => parse(args).map(|parsed| parsed.command),
+    };
+    // A wrong request changes nothing, and gets its own error.
+    let Ok(Command::ChangeCatalog(it)) = command else { return Ok(()) };
+    let checked = it.change.check_within(&catalog.get(), &allowed);
+    checked.map_err(|_| Denied { reason: Reason::Key, object: args.at(1) })
+}
+
+/// The prefixes of the keys whose indexes a user may change by this command. `None` for all keys.
+pub fn changeable_prefixes(user: &User, spec: &CommandSpec) -> Option<Vec<Bytes>> {
+    // The statistics of a new field tell of its values.
+    let wanted = KeyAccess { reads: spec.name == "ft.alter", writes: true };
+    let mut allowed = Vec::new();
+    for grants in user.grants.iter().filter(|grants| allows_search(grants, spec)) {
+        allowed.extend(prefixes(grants, wanted).map(Bytes::copy_from_slice));
+    }
+    (!allowed.iter().any(Bytes::is_empty)).then_some(allowed)
+}
+
+/// The patterns of the keys that a user may find by this query. `None` for all keys.
+pub fn readable_patterns(user: &User, spec: &CommandSpec) -> Option<Vec<Bytes>> {
     let selectors = user.grants.iter().filter(|grants| allows_search(grants, spec));
     let patterns = selectors.flat_map(|grants| grants.keys.iter());
-    let allowed = patterns.filter(|(_, access)| access.covers(wanted));
+    let allowed = patterns.filter(|(_, access)| access.reads);
     allowed.map(|(pattern, _)| (pattern != b"*").then(|| Bytes::copy_from_slice(pattern))).collect()
 }
 
 /// True if one pattern such as `app:*` lets the user read each key that a range can hold.
 fn allows_range(grants: &Grants, range: &KeyRange<'_>) -> bool {
-    readable_prefixes(grants).any(|start| range.is_within(start))
+    prefixes(grants, KeyAccess::READ).any(|start| range.is_within(start))
 }
 
 /// The same for each prefix of FT.CREATE. A wrong definition shows nothing, and gets its own error.
 fn allows_prefixes(grants: &Grants, args: Args<'_>) -> bool {
-    let is_allowed = |prefix: &Bytes| readable_prefixes(grants).any(|it| prefix.starts_with(it));
+    let is_allowed =
+        |prefix: &Bytes| prefixes(grants, KeyAccess::READ).any(|it| prefix.starts_with(it));
     let definition = Definition::parse(&args.rest(1).collect::<Vec<_>>());
     definition.iter().flat_map(|definition| &definition.prefixes).all(is_allowed)
 }
 
-/// The plain beginning of each pattern such as `app:*` whose keys the user may read.
-fn readable_prefixes(grants: &Grants) -> impl Iterator<Item = &[u8]> {
+/// The plain beginning of each pattern such as `app:*` whose keys may be used in this way.
+fn prefixes(grants: &Grants, wanted: KeyAccess) -> impl Iterator<Item = &[u8]> {
     let is_plain = |start: &&[u8]| !start.iter().any(|byte| b"*?[\\".contains(byte));
-    let readable = grants.keys.iter().filter(|(_, access)| access.reads);
-    readable.filter_map(|(pattern, _)| pattern.strip_suffix(b"*")).filter(is_plain)
+    let allowed = grants.keys.iter().filter(move |(_, access)| access.covers(wanted));
+    allowed.filter_map(|(pattern, _)| pattern.strip_suffix(b"*")).filter(is_plain)
 }
 
 /// True if the keys of a selector count for this command of search.

@@ -10,12 +10,12 @@ use crate::commands::{
 };
 use crate::protocol::command::connection::ask;
 use crate::protocol::command::question::Question;
-use crate::protocol::command::rights::key_patterns;
+use crate::protocol::command::rights::{changeable_prefixes, readable_patterns};
 use crate::protocol::command::search_call::{SearchCall, SearchQuery};
 use crate::protocol::command::spec::{CommandSpec, Handled, Handler};
 use crate::protocol::connection::state::ConnState;
 use crate::protocol::framing::Protocol;
-use crate::types::{Consistency, Database, KeyAccess};
+use crate::types::{Consistency, Database};
 
 /// The longest command. Each group gets a copy of it.
 const REQUEST_BYTES_MAX: usize = 16 << 20;
@@ -46,19 +46,21 @@ fn call(args: Args<'_>, conn: &mut ConnState, table: &'static [CommandSpec]) -> 
         return Err(Reply::error("ERR the documents of an index are in database 0: select it"));
     }
     let user = conn.profile.user.clone();
-    let keys = conn.is_limited.then(|| {
-        // A cursor may run its FT.AGGREGATE again, which must find no key beyond its own rights.
+    let (mut readable, mut deletable) = (None, None);
+    if conn.is_limited {
+        // The rows of a cursor come from its FT.AGGREGATE, so the rights to that command count.
         let name = if row.name == "ft.cursor" { "ft.aggregate" } else { row.name };
         let spec = table.iter().find(|spec| spec.name == name);
         let spec = spec.expect("the table has named this function");
-        key_patterns(user.rights(), spec, KeyAccess { reads: !deletes, writes: deletes })
-    });
-    // A deletion must not leave documents out: it fails if the user may not delete one of them.
-    let (readable, deletable) =
-        if deletes { (None, keys.flatten()) } else { (keys.flatten(), None) };
+        if deletes {
+            deletable = changeable_prefixes(user.rights(), spec);
+        } else {
+            readable = readable_patterns(user.rights(), spec);
+        }
+    }
     let is_eventual = conn.readonly || conn.profile.consistency == Consistency::Eventual;
     let words = if deletes {
-        drop_documents_words(args.at(1), deletable.is_none())
+        drop_documents_words(args.at(1))
     } else {
         args.rest(0).map(Bytes::copy_from_slice).collect()
     };

@@ -29,7 +29,7 @@ pub struct SearchCall {
     pub row: &'static SearchRow,
     /// The client's user, who owns its cursors.
     pub user: Account,
-    /// The patterns of the keys that it may delete. `None` for all keys.
+    /// The prefixes of the keys that it may delete. `None` for all keys, or if it only reads.
     pub deletable: Option<Vec<Bytes>>,
     /// True if the reply has the shape of RESP3.
     pub is_resp3: bool,

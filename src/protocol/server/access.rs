@@ -7,7 +7,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::commands::table::Reply;
-use crate::types::{SharedUsers, UnixTime};
+use crate::search::Catalog;
+use crate::types::{Replicated, SharedUsers, UnixTime};
 
 /// The most refusals that a node remembers (Redis: acllog-max-len).
 const REFUSALS_MAX: usize = 128;
@@ -20,6 +21,8 @@ const SAME_MILLIS: u64 = 60_000;
 pub struct Access {
     /// The users as of the last applied entry.
     pub users: SharedUsers,
+    /// The definitions of indexes, whose prefixes decide who may change them.
+    pub catalog: Arc<Replicated<Catalog>>,
     refusals: Arc<Mutex<Refusals>>,
 }
 
@@ -99,9 +102,9 @@ impl Reason {
 }
 
 impl Access {
-    /// Access for the users in the store.
-    pub fn new(users: SharedUsers) -> Access {
-        Access { users, refusals: Arc::default() }
+    /// Access for the users and the indexes in the store.
+    pub fn new(users: SharedUsers, catalog: Arc<Replicated<Catalog>>) -> Access {
+        Access { users, catalog, refusals: Arc::default() }
     }
 
     /// The number of refusals for this reason since the process started.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::{Activity, Next, SessionDriver, administered, layout_revision};
 use crate::commands::{
-    Command, Del, FtDropIndex, SearchHandler, delete_cursor_words, retry_in_batches,
+    ChangeCatalog, Command, Del, FtDropIndex, SearchHandler, delete_cursor_words, retry_in_batches,
 };
 use crate::protocol::{Reply, SearchCall};
 use crate::service::completion::ClientAnswer;
@@ -115,7 +115,11 @@ impl SessionDriver {
                 },
                 SearchStage::Deleting { keys, index, next, is_asked: false } if keys.is_empty() => {
                     let Some(call) = next.take() else {
-                        let drop = FtDropIndex::command(index).to_vec();
+                        let change = FtDropIndex { index }.into();
+                        let allowed = it.call.deletable.clone();
+                        let mut drop = Command::from(ChangeCatalog { change, allowed });
+                        drop.downgrade(view.level());
+                        let drop = drop.to_vec();
                         return self.ask(Activity::Administer(1), Request::Write(drop.into()));
                     };
                     it.continue_with(call);

@@ -376,6 +376,10 @@ impl Run<'_, '_> {
         definition: &Definition,
         merge: impl FnOnce(&SearchCaller<'_>, &mut Budget<'_>) -> Result<SearchResponse, Error>,
     ) -> Result<SearchEnd, Stop> {
+        // The session may have seen another index of this name, or none.
+        if let Some(deletable) = &call.deletable {
+            definition.check_within(deletable)?;
+        }
         let cx = self.cx;
         let response =
             cx.with_caller(call, |caller| self.limited(request, |it| merge(caller, it)))?;
@@ -439,12 +443,7 @@ fn end(call: &SearchCall, index: &[u8], response: SearchResponse) -> Result<Sear
     match response {
         SearchResponse::Reply(reply) => Ok(SearchEnd::Reply(reply)),
         SearchResponse::Continue(words) => Ok(SearchEnd::Continue(continued(words))),
-        SearchResponse::DropDocuments { keys, deletes, next } => {
-            let filter = call.deletable.as_deref().map(KeyFilter::new);
-            if filter.is_some_and(|filter| !keys.iter().all(|key| filter.allows(key))) {
-                return Err(Stop::Fail(Reply::error("NOPERM No permissions to access a key")));
-            }
-            let keys = if deletes { keys } else { Vec::new() };
+        SearchResponse::DropDocuments { keys, next } => {
             Ok(SearchEnd::Keys(keys, Bytes::copy_from_slice(index), next.map(continued)))
         }
     }

@@ -128,6 +128,9 @@ impl KeyAccess {
     /// Everything.
     pub const FULL: KeyAccess = KeyAccess { reads: true, writes: true };
 
+    /// Only reading.
+    pub const READ: KeyAccess = KeyAccess { reads: true, writes: false };
+
     /// True if nothing is `wanted` beyond this.
     pub fn covers(self, wanted: KeyAccess) -> bool {
         self.reads >= wanted.reads && self.writes >= wanted.writes

@@ -83,7 +83,7 @@ fn no_command_is_allowed_that_no_rule_allows() {
 
 #[test]
 fn whoever_shows_everything_needs_the_right_to_read_everything() {
-    for name in ["backup", "changes", "ft.alter", "monitor", "sync"] {
+    for name in ["backup", "changes", "monitor", "sync"] {
         let spec = catalog::all(TABLE).find(|spec| spec.name == name).expect("it is in the table");
         let is_allowed = |rules| {
             with_request(spec, 0, |args| check(&user(rules), spec, args, Database::ZERO).is_ok())
