@@ -8,6 +8,7 @@
 pub mod databases;
 pub mod http;
 mod restore;
+mod revocation;
 
 use crate::commands::table::{
     Args, ParsedCommand, Reply, check_len, excerpt, level_is_unknown, longer_than,

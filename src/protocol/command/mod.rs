@@ -54,7 +54,9 @@ pub(super) use pubsub::check_listener;
 pub use question::Migration;
 pub use question::{ClientKind, HotKeysOptions, HotKeysQuestion, Question, Unblocked, Victims};
 pub use reach::Reach;
-pub(super) use rights::{Denied, changeable_prefixes, check, check_indexes, check_patterns};
+pub(super) use rights::{
+    Denied, allows_command, changeable_prefixes, check, check_indexes, check_patterns,
+};
 pub(super) use search::variant;
 pub use search_call::{SearchCall, SearchQuery};
 pub(super) use sentinel::{check_port, is_open_for_discovery};

@@ -126,22 +126,6 @@ impl Profile {
     pub fn is_slot_aware(&self) -> bool {
         self.name.starts_with("slot-aware")
     }
-
-    /// True if a change of the users ends the connection: its user was deleted or disabled, or has
-    /// lost the right to a channel that the connection may listen to.
-    pub fn is_ended_by(&self, users: &Users) -> bool {
-        let (former, [.., monitors]) = (self.user.rights(), self.topics);
-        let is_same = |user: &Arc<User>| user.is_on && user.life == former.life;
-        let Some(user) = users.get(self.user.name()).filter(is_same) else {
-            return self.is_authenticated;
-        };
-        // Most changes concern other users.
-        if Arc::ptr_eq(&user, former) {
-            return false;
-        }
-        let is_deaf = self.topics != [0; 4] && !user.hears_as_much_as(former);
-        is_deaf || monitors > 0 && user != *former && !user.is_unlimited()
-    }
 }
 
 /// Whether the next replies are written: see CLIENT REPLY.
@@ -165,7 +149,7 @@ pub struct ConnState {
     /// False while the node may not have the latest users.
     pub knows_users: bool,
     /// The number of changes of users that the connection has seen.
-    users_revision: u64,
+    pub users_revision: u64,
     /// The number of wrong passwords since the last right one.
     pub wrong_passwords: u32,
     /// True if the latest command was a wrong password and the client must still wait for it.
@@ -291,31 +275,6 @@ impl ConnState {
         if (&profile.user, profile.is_authenticated) != (&user, is_authenticated) {
             (profile.user, profile.is_authenticated) = (user, is_authenticated);
             profile.revision += 1;
-        }
-    }
-
-    /// Applies changes of the users to this connection: see [`Profile::is_ended_by`].
-    pub fn follow_users(&mut self) {
-        let Access { users, .. } = &self.server_info.access;
-        let revision = users.revision();
-        if revision == self.users_revision {
-            return;
-        }
-        self.users_revision = revision;
-        if users.are_known() != self.knows_users {
-            self.knows_users = !self.knows_users;
-            // The client has logged in with the node's own password, which may be wrong for the
-            // user.
-            self.closing |= self.profile.is_authenticated && self.server_info.password.is_some();
-            return self.log_out();
-        }
-        let (users, name) = (users.get(), self.profile.user.name());
-        if self.profile.is_ended_by(&users) {
-            self.closing = true;
-            // Without rights, the rest of a transaction is refused.
-            self.act_as(Account::new(name, Arc::default()), false);
-        } else if let Some(rights) = users.get(name) {
-            self.act_as(Account::new(name, rights), self.profile.is_authenticated);
         }
     }
 

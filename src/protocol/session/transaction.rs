@@ -35,7 +35,7 @@ use crate::protocol::connection::state::{ConnState, Standing};
 use crate::protocol::server::info::Limits;
 use crate::protocol::session::late_reads::LateReads;
 use crate::protocol::session::watched::Watched;
-use crate::types::{Database, Failure, Key, KeyState, Outcome, Unknown, User};
+use crate::types::{Database, Failure, Key, KeyAccess, KeyState, Outcome, Unknown, User};
 
 /// The reply to the EXEC of a transaction for which there is no memory.
 pub(super) const DISCARDED_FOR_MEMORY: &str = "EXECABORT Transaction discarded because of: OOM \
@@ -296,13 +296,13 @@ impl Transaction {
         let Some(queue) = self.queue.take() else {
             return Err(Reply::error("ERR EXEC without MULTI"));
         };
-        let error = match queue.is_spoiled {
-            true => "EXECABORT Transaction discarded because of previous errors.",
-            // Check each command again, as Redis does, and execute those that are still allowed.
-            false if queue.user != *conn.profile.user.rights() => {
-                "EXECABORT Transaction discarded because the rights of the user have changed."
-            }
-            false => "",
+        // The commands were checked when they were queued.
+        let error = if queue.is_spoiled {
+            "EXECABORT Transaction discarded because of previous errors."
+        } else if queue.user != *conn.profile.user.rights() || self.watches_forbidden_key(conn) {
+            "EXECABORT Transaction discarded because the rights of the user have changed."
+        } else {
+            ""
         };
         if !error.is_empty() {
             self.watched.clear();
@@ -310,6 +310,17 @@ impl Transaction {
         }
         self.executing = queue.items;
         Ok(queue.commands)
+    }
+
+    /// True if the user has lost a watched key. The reply to EXEC would tell of its changes.
+    fn watches_forbidden_key(&self, conn: &ConnState) -> bool {
+        let is_allowed = |stored: &[u8]| {
+            let (database, key) = Database::split(stored);
+            let mut selectors = conn.profile.user.rights().grants.iter();
+            selectors
+                .any(|it| it.allow_database(database) && it.allow_key(key, KeyAccess::default()))
+        };
+        conn.is_limited && !self.watched.iter().all(|(stored, _)| is_allowed(stored))
     }
 
     /// The operation that EXEC proposes.

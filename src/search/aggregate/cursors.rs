@@ -22,7 +22,7 @@ const PAGE_PARTS: usize = 8;
 /// The user and the index of a cursor. It does not exist for any other user or index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CursorOwner {
-    /// The name of the user. The rows come from the keys that this user may read.
+    /// The user and its rights. The rows come from the keys that this user may read.
     pub user: Bytes,
     /// The name of the index, not an alias.
     pub index: Bytes,

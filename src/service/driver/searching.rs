@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::listening::OTHER_RIGHTS;
 use super::{Activity, Next, SessionDriver, administered, layout_revision};
 use crate::commands::{
     ChangeCatalog, Command, Del, FtDropIndex, SearchHandler, delete_cursor_words, retry_in_batches,
@@ -113,6 +114,14 @@ impl SessionDriver {
                     Some(SearchEnd::Continue(call)) => it.continue_with(call),
                     Some(SearchEnd::Share(_)) => it.stage = SearchStage::Due,
                 },
+                // The deletion of a large index is long, so check before each entry.
+                SearchStage::Deleting { is_asked: false, .. }
+                    if self.session.has_other_rights() =>
+                {
+                    self.end_query(&mut it, Reply::error(OTHER_RIGHTS));
+                    self.note_time(view);
+                    return None;
+                }
                 SearchStage::Deleting { keys, index, next, is_asked: false } if keys.is_empty() => {
                     let Some(call) = next.take() else {
                         let change = FtDropIndex { index }.into();

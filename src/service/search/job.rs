@@ -6,12 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::key_filter::KeyFilter;
 use super::position::{is_safe_by_definition, is_safe_in_catalog};
 use super::readiness::{CutCheck, Obstacle, Readiness, Share};
 use super::results::MERGE_COPIES;
 use crate::clock::Now;
+use crate::codec::ByteForm;
 use crate::commands::{
     IndexHandler, IndexShard, SearchCaller, SearchHandler, SearchRequest, SearchResponse,
     SearchTarget, decode_query_part, search_row,
@@ -417,7 +419,9 @@ impl SearchContext<'_> {
             is_resp3: call.is_resp3,
             cursor_owner: &|index| {
                 // A user who was deleted or disabled in between is another one.
-                let user = format!("{} {}", call.user.name(), call.user.rights().life);
+                let mut user = format!("{} {} ", call.user.name(), call.user.rights().life);
+                // So is one who may read other keys now: a cursor's rows no longer name their keys.
+                user += &xxh3_64(&call.query.readable.to_bytes()).to_string();
                 CursorOwner { user: user.into(), index: Bytes::copy_from_slice(index) }
             },
             cursors: &|| (self.cursors)(),

@@ -176,16 +176,6 @@ impl User {
         self.needs_no_password || is_open
     }
 
-    /// True if the user may listen to every channel that `other` may listen to.
-    pub fn hears_as_much_as(&self, other: &User) -> bool {
-        let hears = |channel: &[u8]| {
-            let allows =
-                |own: &Grants| own.allow_all_channels() || own.channels.get(channel).is_some();
-            self.grants.iter().any(allows)
-        };
-        other.grants.iter().all(|grants| grants.channels.iter().all(|(channel, ())| hears(channel)))
-    }
-
     /// True if there is nothing that the user may not do.
     pub fn is_unlimited(&self) -> bool {
         self.is_on && self.grants.iter().any(Grants::are_unlimited)

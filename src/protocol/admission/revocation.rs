@@ -1,0 +1,91 @@
+//! The effect of a changed user on its open connections. Subscriptions, MONITOR and tracking send
+//! messages without a further command, so a connection that loses the right to them is closed.
+
+use std::sync::Arc;
+
+use crate::protocol::command::{self, CommandSpec, allows_command};
+use crate::protocol::connection::state::{Account, ConnState, Profile};
+use crate::protocol::server::access::Access;
+use crate::types::{Database, Grants, User, Users};
+
+impl ConnState {
+    /// Applies changes of the users to this connection: see [`Profile::is_ended_by`].
+    pub fn follow_users(&mut self) {
+        let Access { users, .. } = &self.server_info.access;
+        let revision = users.revision();
+        if revision == self.users_revision {
+            return;
+        }
+        self.users_revision = revision;
+        if users.are_known() != self.knows_users {
+            self.knows_users = !self.knows_users;
+            // The client has logged in with the node's own password, which may be wrong for the
+            // user.
+            self.closing |= self.profile.is_authenticated && self.server_info.password.is_some();
+            return self.log_out();
+        }
+        let (users, name) = (users.get(), self.profile.user.name());
+        if self.profile.is_ended_by(&users) {
+            self.closing = true;
+            // Without rights, the rest of a transaction is refused.
+            self.act_as(Account::new(name, Arc::default()), false);
+        } else if let Some(rights) = users.get(name) {
+            self.act_as(Account::new(name, rights), self.profile.is_authenticated);
+        }
+    }
+}
+
+impl Profile {
+    /// True if a change of the users ends the connection: its user was deleted or disabled, or has
+    /// lost the right to messages that the connection may get.
+    pub fn is_ended_by(&self, users: &Users) -> bool {
+        let former = self.user.rights();
+        let is_same = |user: &Arc<User>| user.is_on && user.life == former.life;
+        let Some(user) = users.get(self.user.name()).filter(is_same) else {
+            return self.is_authenticated;
+        };
+        // Most changes concern other users.
+        if Arc::ptr_eq(&user, former) {
+            return false;
+        }
+        let [channels, patterns, shards, monitors] = self.topics;
+        channels > 0 && !keeps_channels(&user, former, row("subscribe"))
+            || patterns > 0 && !keeps_channels(&user, former, row("psubscribe"))
+            || shards > 0 && !keeps_channels(&user, former, row("ssubscribe"))
+            || monitors > 0 && user != *former && !user.is_unlimited()
+            || self.redirect.is_some() && !keeps_tracking(&user, former)
+    }
+}
+
+fn row(name: &str) -> &'static CommandSpec {
+    command::find(name.as_bytes()).expect("the table has this command")
+}
+
+/// True if a user may still subscribe by this command to every channel that it could before.
+fn keeps_channels(user: &User, former: &User, spec: &CommandSpec) -> bool {
+    let subscribes = |grants: &&Grants| allows_command(grants, spec, None);
+    let is_kept = |channel: &[u8]| {
+        let mut selectors = user.grants.iter().filter(subscribes);
+        selectors.any(|it| it.allow_all_channels() || it.channels.get(channel).is_some())
+    };
+    let mut selectors = former.grants.iter().filter(subscribes);
+    selectors.all(|grants| grants.channels.iter().all(|(channel, ())| is_kept(channel)))
+}
+
+/// True if a user may still track keys, and read every key that it could before. A client drops its
+/// cache when its connection closes.
+fn keeps_tracking(user: &User, former: &User) -> bool {
+    let spec = row("client").subcommand(b"tracking").expect("the table has this command");
+    let is_kept = |old: &Grants, pattern: &[u8]| {
+        user.grants.iter().any(|new| {
+            let rights = [new.keys.of_all_names(), new.keys.get(pattern)];
+            rights.into_iter().flatten().any(|access| access.reads)
+                && (new.databases == old.databases
+                    || Database::all().all(|it| new.allow_database(it) || !old.allow_database(it)))
+        })
+    };
+    user.grants.iter().any(|grants| allows_command(grants, spec, None))
+        && former.grants.iter().all(|old| {
+            old.keys.iter().all(|(pattern, access)| !access.reads || is_kept(old, pattern))
+        })
+}
