@@ -450,6 +450,7 @@ fn broken_by(row: &Row, seed: u64) -> Option<String> {
         Mutant::ReadPastLock => Some(Scenario::DeciderDown),
         Mutant::PreparedKeyMoves => Some(Scenario::Move),
         Mutant::MetadataLeftBehind => Some(Scenario::RemovedDecider),
+        Mutant::StaleCatalogTrusted => Some(Scenario::Tenants),
         _ => None,
     };
     let (mutant, trace) = (Some(mutant), TraceDetail::Last(0));

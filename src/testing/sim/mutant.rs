@@ -88,6 +88,8 @@ pub enum Mutant {
     LapseIgnored,
     /// The group that takes over the role of a removed one keeps its own, older users.
     MetadataLeftBehind,
+    /// Only the asked node checks the rights to a change of an index, by its copy of the catalog.
+    StaleCatalogTrusted,
     /// A reader of all groups gets the changes after an arrival before those of the former owner.
     ArrivalNotAwaited,
     /// The commit does not check the keys that were read while a script was suspended.

@@ -48,6 +48,8 @@ pub enum Scenario {
     SearchAfterUpgrade,
     /// Queries count each document once while renames between groups never pause, and a slot moves.
     SearchAmidRenames,
+    /// A user gets no further rights at a group that is older, or whose catalog is stale.
+    Tenants,
     /// Locks end soon after the death of the coordinator or of a leader.
     Deaths,
     /// Other keys are served while the decider has no majority, and the locked one waits.

@@ -48,6 +48,10 @@ impl Federation {
         if !self.ownership.states[place].store().libraries().is_empty() {
             needed = needed.max(Level::STREAMS);
         }
+        let users = self.ownership.states[place].store().users().get();
+        if users.iter().any(|(_, user)| user.has_database_rules()) {
+            needed = needed.max(Level::TENANTS);
+        }
         if needed > level {
             let how = format!("group {place} at level {level}: {} needs {needed}", entry.index);
             self.fail(INVARIANT, how);
@@ -65,7 +69,9 @@ impl Federation {
         let digest = self.metadata_digest(place);
         // A new group enters with the copy for the lowest level.
         if layout.is_none_or(Layout::keeps_metadata) {
-            return self.ownership.metadata_digests.extend([former, digest]);
+            // This copy has all kinds too, but no rules about databases.
+            let older = self.ownership.states[place].store().metadata().copy_digest(Level::SEARCH);
+            return self.ownership.metadata_digests.extend([former, digest, older]);
         }
         // Such a group may still log a copy that it has asked for before its upgrade.
         let began_lower = self.worlds[place].plan.has(Feature::UpgradeFrom6);

@@ -139,7 +139,12 @@ pub fn for_scenario(drawn: Plan, scenario: Scenario, place: usize) -> Plan {
     // No slot moves down a level, so only the first group can stay behind with its keys.
     let is_held =
         matches!(scenario, Scenario::FeatureLevels | Scenario::SearchAfterUpgrade) && place == 0;
-    let old_release = OldRelease { level: Level::STREAMS, until: Duration::MAX };
+    let (is_held, level) = if scenario == Scenario::Tenants {
+        (true, Level::SEARCH)
+    } else {
+        (is_held, Level::STREAMS)
+    };
+    let old_release = OldRelease { level, until: Duration::MAX };
     Plan {
         nodes: 3,
         founders: 3,

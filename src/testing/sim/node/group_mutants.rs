@@ -29,6 +29,13 @@ pub fn spoil_request(mutant: Option<Mutant>, store: &Store, request: Request) ->
     else {
         return request;
     };
+    if mutant == Mutant::StaleCatalogTrusted
+        && let Ok(Command::ChangeCatalog(mut change)) = Command::decode(&mut Reader::new(commands))
+    {
+        change.allowed = None;
+        let commands = &Command::from(change).to_vec();
+        return Request::Write(Command::Foreign(Foreign { id, commands }).to_vec().into());
+    }
     let Ok(Command::Group(group)) = Command::decode(&mut Reader::new(commands)) else {
         return request;
     };

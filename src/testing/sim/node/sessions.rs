@@ -9,8 +9,8 @@ use std::time::Duration;
 use crate::clock::Now;
 use crate::commands::{Command, Get, IncrBy};
 use crate::protocol::{
-    BlockingPop, Job, JobEnd, Limits, Listening, Profile, Push, Question, Reply, ServerInfo,
-    Session,
+    Access, BlockingPop, Job, JobEnd, Limits, Listening, Profile, Push, Question, Reply,
+    ServerInfo, Session,
 };
 use crate::replica::Status;
 use crate::service::{
@@ -223,7 +223,13 @@ impl World {
         } else {
             (&self.plan.limits, self.plan.request_timeout)
         };
-        let session = Session::new(number as u64, server_info(self.nodes[node].id, limits));
+        let (mut info, store) = (
+            server_info(self.nodes[node].id, limits),
+            self.nodes[node].process.as_ref()?.writer.store(),
+        );
+        Arc::make_mut(&mut info).access =
+            Access::new(store.users().clone(), store.shared_catalog());
+        let session = Session::new(number as u64, info);
         let driver = SessionDriver::new(session, timeout);
         let client_loop = self.loop_for(node, number);
         self.connections.push(SimConnection {

@@ -8,6 +8,7 @@
 //! | `failures` | deaths, outages, lost replies and restores |
 //! | `removals` | groups that leave |
 //! | `search` | queries during an upgrade, and amid transactions |
+//! | `tenants` | the rights of users at groups that lag |
 //! | `waits` | clients that wait for elements |
 
 mod failures;
@@ -15,6 +16,7 @@ mod keys;
 mod removals;
 mod search;
 mod stage;
+mod tenants;
 mod waits;
 
 use super::federation::Federation;
@@ -46,6 +48,7 @@ impl Federation {
             Scenario::FeatureLevels => self.upgrade_one_group(),
             Scenario::SearchAfterUpgrade => self.search_after_upgrade(),
             Scenario::SearchAmidRenames => self.search_amid_renames(),
+            Scenario::Tenants => self.keep_tenants_apart(),
             Scenario::Deaths => self.kill_at_each_step(),
             Scenario::DeciderDown => self.take_quorum_of_decider(),
             Scenario::HotKey => self.compete_for_hot_key(),

@@ -1,0 +1,49 @@
+//! The scenario of users at groups that lag behind the metadata group.
+
+use std::time::Duration;
+
+use super::stage::{A, B, C, follower};
+use crate::testing::sim::checks::ending::{RECOVERY_MAX, SERVICE_MAX};
+use crate::testing::sim::groups::federation::Federation;
+use crate::testing::sim::world::World;
+use crate::types::Level;
+
+/// Some rounds of gossip.
+const GOSSIP: Duration = Duration::from_secs(2);
+
+impl Federation {
+    /// All groups begin at level 8. A keeps the metadata, and is upgraded first.
+    pub(super) fn keep_tenants_apart(&mut self) {
+        self.raise_to_newest(A);
+        self.expect(A, "ACL SETUSER app on nopass ~app:* +@all db=0", "OK");
+        self.pass(GOSSIP);
+        self.expect(C, "AUTH app any; SELECT 1", "NOPERM");
+        self.raise_to_newest(B);
+        self.raise_to_newest(C);
+        self.expect(C, "AUTH app any; SELECT 1", "NOPERM");
+        self.expect(C, "AUTH app any; FT.CREATE own PREFIX 1 app: SCHEMA n NUMERIC", "OK");
+
+        // C admits the changes, because it has not heard of the other application's index.
+        self.cut(A, C, SERVICE_MAX);
+        self.expect(A, "FT.CREATE other PREFIX 1 other: SCHEMA n NUMERIC", "OK");
+        self.expect(A, "FT.ALIASADD live other", "OK");
+        let changes = ["FT.DROPINDEX other", "FT.DROPINDEX other DD", "FT.ALIASUPDATE live own"]
+            .map(|line| self.send_lines(follower(C), &format!("AUTH app any; {line}")));
+        self.pass(Duration::from_millis(100));
+        self.links.cuts.clear();
+        self.lose_messages(A, C);
+        for change in &changes {
+            self.expect_reply(change, "NOPERM");
+        }
+        self.expect(C, "AUTH app any; FT.DROPINDEX own DD", "OK");
+    }
+
+    fn raise_to_newest(&mut self, place: usize) {
+        self.act(place, World::calm_down);
+        self.wait("all groups reach the newest level", RECOVERY_MAX, |cluster| {
+            cluster.level(place) == Level::NEWEST
+                && cluster.worlds[place].all_serve_under_the_highest()
+        });
+        self.pass(GOSSIP);
+    }
+}
