@@ -52,6 +52,7 @@ mod redis_client;
 mod redis_twin;
 mod released;
 mod replicaof;
+mod rights;
 mod script_memory;
 mod scripts;
 mod search;
