@@ -237,7 +237,8 @@ fn allows_range(grants: &Grants, range: &KeyRange<'_>) -> bool {
 fn allows_prefixes(grants: &Grants, args: Args<'_>) -> bool {
     let is_allowed =
         |prefix: &Bytes| prefixes(grants, KeyAccess::READ).any(|it| prefix.starts_with(it));
-    let definition = Definition::parse(&args.rest(1).collect::<Vec<_>>());
+    // Parse as the command does: a definition that only the command accepts would pass unchecked.
+    let definition = Definition::clamp_and_parse(&mut args.rest(1).collect::<Vec<_>>());
     definition.iter().flat_map(|definition| &definition.prefixes).all(is_allowed)
 }
 

@@ -31,7 +31,7 @@ fn changed(catalog: &Catalog, changes: &[u8]) -> Catalog {
     for command in Command::decode_all(changes).flatten() {
         match command {
             // A change that fails here fails in the transaction too.
-            Command::ChangeCatalog(it) => _ = it.change.apply(&mut catalog),
+            Command::ChangeCatalog(it) => _ = it.apply_to(&mut catalog),
             _ => catalog = Catalog::default(),
         }
     }

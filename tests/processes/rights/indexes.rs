@@ -24,6 +24,7 @@ fn change_only_own_indexes(node: &Node) {
                        FT.ALIASUPDATE # own; FT.ALIASDEL #";
         denied(user, &changes.replace('#', index));
     }
+    denied(user, "FT.CREATE v SCHEMA v VECTOR HNSW 8 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2 M 256");
     denied(user, "FT.CREATE live PREFIX 1 app: SCHEMA t TAG");
     assert!(format!("{:?}", ask(admin, "ACL LOG 1")).contains("live"));
     assert!(ask(admin, "ACL DRYRUN app FT.ALIASDEL live").text().contains("no permissions"));
