@@ -447,6 +447,7 @@ fn broken_by(row: &Row, seed: u64) -> Option<String> {
     // Few seeds draw the cases in which these bugs show.
     let scenario = match mutant {
         Mutant::AbortByTimeOut => Some(Scenario::Snapshots),
+        Mutant::BranchAboveLevel => Some(Scenario::OlderCommands),
         Mutant::ReadPastLock => Some(Scenario::DeciderDown),
         Mutant::PreparedKeyMoves => Some(Scenario::Move),
         Mutant::MetadataLeftBehind => Some(Scenario::RemovedDecider),

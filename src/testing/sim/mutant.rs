@@ -94,6 +94,8 @@ pub enum Mutant {
     ArrivalNotAwaited,
     /// The commit does not check the keys that were read while a script was suspended.
     AwaitedReadUnchecked,
+    /// The commands of a transaction are not checked against the feature levels of their groups.
+    BranchAboveLevel,
 }
 
 impl Mutant {

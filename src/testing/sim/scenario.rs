@@ -44,6 +44,8 @@ pub enum Scenario {
     Changes,
     /// A group below the feature level takes no part, until it is upgraded.
     FeatureLevels,
+    /// A transaction gives an older group the older form of a command, or is refused whole.
+    OlderCommands,
     /// A query finds a new index, although its node has not heard of the metadata group's upgrade.
     SearchAfterUpgrade,
     /// Queries count each document once while renames between groups never pause, and a slot moves.

@@ -5,7 +5,7 @@ use super::federation::Federation;
 use crate::commands::{Command, Foreign, Scripted};
 use crate::store::SlotCopy;
 use crate::testing::sim::features::Feature;
-use crate::types::groups::{GroupStep, Layout, SlotRange};
+use crate::types::groups::{Action, GroupStep, Layout, SlotRange};
 use crate::types::{Entry, Level, Members, Payload, Rejected, UnixTime, Unserved};
 
 const INVARIANT: &str = "a group gets nothing above its feature level";
@@ -18,6 +18,14 @@ fn level_of(commands: &[u8]) -> Level {
             | Command::Scripted(Scripted::Effects { commands, .. }) => level_of(commands),
             Command::Group(it) if let GroupStep::Scripts { effects, .. } = &*it.step => {
                 level_of(effects)
+            }
+            Command::Group(it) if let GroupStep::Transaction(step) = &*it.step => {
+                match &step.action {
+                    Action::Prepare { branch, .. } | Action::Commit { branch, .. } => {
+                        level_of(&branch.effects)
+                    }
+                    _ => Level::FIRST,
+                }
             }
             _ => Level::FIRST,
         };

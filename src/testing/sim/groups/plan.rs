@@ -141,6 +141,8 @@ pub fn for_scenario(drawn: Plan, scenario: Scenario, place: usize) -> Plan {
         matches!(scenario, Scenario::FeatureLevels | Scenario::SearchAfterUpgrade) && place == 0;
     let (is_held, level) = if scenario == Scenario::Tenants {
         (true, Level::SEARCH)
+    } else if scenario == Scenario::OlderCommands {
+        (place == 0, Level::TRANSACTIONS)
     } else {
         (is_held, Level::STREAMS)
     };

@@ -142,7 +142,10 @@ impl GroupNode for Turn<'_> {
         self.scripts.abandon(ticket);
     }
 
-    fn speculate(&mut self, ticket: Ticket, speculation: Box<Speculation>) {
+    fn speculate(&mut self, ticket: Ticket, mut speculation: Box<Speculation>) {
+        if self.mutant == Some(Mutant::BranchAboveLevel) {
+            speculation.branches.older_groups.clear();
+        }
         self.scripts.speculate(ticket, speculation);
     }
 

@@ -254,6 +254,23 @@ impl Federation {
         self.demand(HOLDS, "`finish` makes one change", self.changes_of("k{b}") == 1);
     }
 
+    pub(super) fn call_older_group(&mut self) {
+        self.demand(OCCURS, "A is below the level", self.level(A) < Level::NEWER_OPTIONS);
+        let corrected = "MULTI; SET k{b} 1; ZUNIONSTORE u{a} 2 z{a} z{a}; EVAL return(7) 0; EXEC";
+        let newer = "MULTI; INCR k{b}; ZUNIONSTORE count{a} 1 z{a} AGGREGATE COUNT; EXEC";
+        self.expect(A, "ZADD z{a} 5 m", "1");
+        for coordinator in [B, C] {
+            self.expect(coordinator, corrected, "[OK, 1, 7]");
+            self.expect(coordinator, newer, "ERR");
+        }
+        self.act(A, World::calm_down);
+        self.wait("all groups reach the newest level", RECOVERY_MAX, |it| {
+            it.level(A) == Level::NEWEST
+        });
+        self.pass(3 * WHILE);
+        self.expect(C, newer, "[2, 1]");
+    }
+
     pub(super) fn upgrade_one_group(&mut self) {
         self.demand(OCCURS, "A is below the level", self.level(A) < Level::TRANSACTIONS);
         for coordinator in [A, B, C] {

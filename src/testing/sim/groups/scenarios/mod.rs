@@ -46,6 +46,7 @@ impl Federation {
             Scenario::LostReply => self.lose_reply_of_commit(),
             Scenario::Changes => self.follow_changes_in_doubt(),
             Scenario::FeatureLevels => self.upgrade_one_group(),
+            Scenario::OlderCommands => self.call_older_group(),
             Scenario::SearchAfterUpgrade => self.search_after_upgrade(),
             Scenario::SearchAmidRenames => self.search_amid_renames(),
             Scenario::Tenants => self.keep_tenants_apart(),
