@@ -266,6 +266,7 @@ impl SessionDriver {
         profile.topics != [0; 4]
             || profile.redirect.is_some()
             || profile.move_notice != MoveNotice::None
+            || profile.takes_role_reminders()
     }
 
     /// See [`Session::end_listening`].

@@ -38,6 +38,7 @@
 //! | `speculation` | the runs of a transaction across groups, before it knows all outcomes |
 //! | `search` | queries: their waits for an index, their limits, their shares in each group |
 //! | `sentinel` | the master that a node names to clients of Sentinel, and when they must leave |
+//! | `role_reminders` | when a new leader makes StackExchange.Redis read the roles again |
 //! | `forwarded` | requests for other groups, decoded once to find their way |
 //! | `groups` | commands for the keys of other groups, and moves of slots |
 //! | `follow` | REPLICAOF on the leader: the copy and the stream of a source become batches |
@@ -69,6 +70,7 @@ mod outside;
 mod parked_reads;
 mod pops;
 mod request_tickets;
+mod role_reminders;
 mod scripts;
 mod search;
 mod sentinel;
@@ -107,6 +109,7 @@ pub use outside::{ApplyWork, Outside};
 pub use parked_reads::ParkedReads;
 pub use pops::{BlockedId, Counts, PopState, PopWork, Popped, Served, WaitingPops, Wants};
 pub use request_tickets::exchange_request_tickets;
+pub use role_reminders::RoleReminders;
 pub use scripts::{ScriptNode, ScriptShell, Scripts, Task};
 pub use search::{SearchContext, SearchEnd, SearchJob, SearchProgress, Share, cursor_time};
 pub use sentinel::{MasterChange, MasterWatch, SentinelHosts, SentinelPorts};

@@ -129,6 +129,16 @@ pub fn announce(shared: &Shared, event: &Publication) {
     }
 }
 
+/// Makes this node's clients of StackExchange.Redis read the roles of the nodes again.
+pub fn remind_of_roles(shared: &Shared) {
+    let said = Said::new(Push::role_reminder(), &shared.clients.memory);
+    for client in shared.clients.list() {
+        if client.latest().1.takes_role_reminders() {
+            client.tell(&said, shared.server_info.limits.push_bytes_max);
+        }
+    }
+}
+
 /// Delivers a publication of another node.
 pub fn relayed(shared: &Shared, from: NodeId, relayed: &Relayed) {
     if relayed.publication.sentinel_channel() == Some(SentinelChannel::Host) {

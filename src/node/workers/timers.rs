@@ -13,10 +13,11 @@ use crate::node::process::supervisor::StatusLine;
 use crate::node::server_commands::eviction::PolicyWatch;
 use crate::node::server_commands::sentinel::watch_master;
 use crate::node::server_commands::users::UserWatch;
+use crate::node::state::pubsub::remind_of_roles;
 use crate::node::state::shared::Shared;
 use crate::node::threading::stop::Fatal;
 use crate::replica::{Alarm, Input, Status};
-use crate::service::exchange_request_tickets;
+use crate::service::{RoleReminders, exchange_request_tickets};
 
 /// After this time, a node that waits for other members logs it. It logs again when the missing
 /// members change.
@@ -28,13 +29,12 @@ const IDLE_STEP: Duration = Duration::from_secs(1);
 /// Raises the heartbeat alarm until the node ends. This thread also does regular work: it passes
 /// the wall clock and the store's memory to the replica, sends access hints, updates the links when
 /// the members change, closes clients that are idle or whose users have changed, announces a new
-/// master to clients of Sentinel, and logs missing members, eviction policies and repeated
-/// warnings.
+/// master to clients, and logs missing members, eviction policies and repeated warnings.
 pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receiver<()>) {
     let started = Instant::now();
     let (mut is_founding, mut told, mut looked_at) = (true, None, started);
     let (mut users, mut status_line) = (UserWatch::default(), StatusLine::default());
-    let mut policies = PolicyWatch::default();
+    let (mut policies, mut reminders) = (PolicyWatch::default(), RoleReminders::default());
     let (mut serves_queries, mut ticket) = (false, None);
     while !shared.stop.is_set() {
         // A note ends the node; otherwise the deadline has passed. Both need no check here, because
@@ -74,6 +74,11 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
         users.look(shared);
         policies.look(shared);
         watch_master(shared);
+        // With `--cluster-enabled no` every node is a master, so an election changes no role.
+        let is_sole_master = shared.config.cluster_enabled && status.leader == Some(shared.id);
+        if is_sole_master && reminders.is_due(shared.clock.now(), status.term) {
+            remind_of_roles(shared);
+        }
         shared.log_limiter.report();
         status_line.refresh(&shared.supervisor, || described(shared));
         if is_founding {

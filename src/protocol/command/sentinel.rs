@@ -51,10 +51,21 @@ fn check_enabled(args: Args<'_>, conn: &ConnState) -> Result<(), Reply> {
     if conn.has_sentinel() { Ok(()) } else { Err(unknown_command(args)) }
 }
 
-/// Asks the node a question without arguments.
-pub fn ask_plain(args: Args<'_>, conn: &ConnState, question: SentinelQuestion) -> Handled {
+/// `SENTINEL MYID`
+pub fn my_id(args: Args<'_>, conn: &mut ConnState) -> Handled {
     check_enabled(args, conn)?;
-    ask(Question::Sentinel(question))
+    ask(Question::Sentinel(SentinelQuestion::MyId))
+}
+
+/// `SENTINEL MASTERS`
+pub fn masters(args: Args<'_>, conn: &mut ConnState) -> Handled {
+    check_enabled(args, conn)?;
+    // This client probes every server in this way whenever it reads the roles. From an answer until
+    // that of its INFO, version 2 takes the node for a Sentinel and sends it no commands.
+    if conn.profile.is_stack_exchange() {
+        return Err(Reply::error("ERR StackExchange.Redis needs --sentinel-port for Sentinel"));
+    }
+    ask(Question::Sentinel(SentinelQuestion::Masters))
 }
 
 /// Asks the node, if the request names this group's master.

@@ -126,6 +126,19 @@ impl Profile {
     pub fn is_slot_aware(&self) -> bool {
         self.name.starts_with("slot-aware")
     }
+
+    /// True if the client is StackExchange.Redis, and has connected to the main port.
+    pub fn is_stack_exchange(&self) -> bool {
+        self.library.starts_with("SE.Redis") && !self.is_at_sentinel_port
+    }
+
+    /// True if the connection gets [`Push::role_reminder`](crate::protocol::Push::role_reminder).
+    pub fn takes_role_reminders(&self) -> bool {
+        // In RESP2 the client has a connection for subscriptions. In RESP3 it obeys the message,
+        // but never subscribes to its channel.
+        let [channels, ..] = self.topics;
+        self.is_stack_exchange() && (self.protocol == Protocol::Resp3 || channels > 0)
+    }
 }
 
 /// Whether the next replies are written: see CLIENT REPLY.

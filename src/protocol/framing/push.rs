@@ -58,6 +58,13 @@ impl Push {
         Push { in_resp2: Some(Reply::Several(Vec::new())), ..Push::new(Reply::Push(words)) }
     }
 
+    /// Makes StackExchange.Redis read the roles of all nodes again. It is the message that this
+    /// client itself publishes after it has changed a master.
+    pub fn role_reminder() -> Push {
+        let words = ["message", "__Booksleeve_MasterChanged", "*"];
+        Push::new(Reply::Push(words.map(Reply::text).into()))
+    }
+
     /// True for messages about changed keys. Only clients with RESP3, or on the channel for them,
     /// get these.
     pub(in crate::protocol) fn is_invalidation(&self) -> bool {

@@ -4,6 +4,7 @@ mod access;
 mod clients;
 mod decisions;
 mod port;
+mod stack_exchange;
 
 use std::io::Read;
 

@@ -48,6 +48,8 @@ fn a_node_is_only_a_sentinel_on_its_sentinel_port_with_both_front_ends() {
         assert_eq!(ask(&mut client, ADDRESS).items()[1], *leader.to_string());
         assert_eq!(field(&ask(&mut client, "HELLO 2"), "mode"), "sentinel");
         assert_eq!(format!("{:?}", ask(&mut client, "ROLE")), r#"["sentinel", ["mymaster"]]"#);
+        assert!(ask(&mut client, "CLIENT SETINFO LIB-NAME SE.Redis").is_ok());
+        assert_eq!(ask(&mut client, "SENTINEL MASTERS").items().len(), 1);
         assert_eq!(client.info("redis_mode"), "sentinel");
         assert_eq!(client.info("tcp_port"), port.to_string());
         assert_eq!(

@@ -17,13 +17,6 @@ macro_rules! by_name {
     };
 }
 
-/// The handler of a question without arguments.
-macro_rules! plain {
-    ($question:ident) => {
-        Session(|args, conn| sentinel::ask_plain(args, conn, SentinelQuestion::$question))
-    };
-}
-
 #[rustfmt::skip]
 pub static SENTINEL: &[CommandSpec] = &[
     spec("sentinel", -2, "", NO_KEY, Catalog(cat::help), "sentinel",
@@ -38,9 +31,9 @@ pub static SENTINEL: &[CommandSpec] = &[
         "Returns helpful text about the different subcommands."),
     spec("sentinel|master", 3, OWN, NO_KEY, by_name!(Master), "sentinel",
         "Returns the state of the leader.").syntax("master-name"),
-    spec("sentinel|masters", 2, OWN, NO_KEY, plain!(Masters), "sentinel",
+    spec("sentinel|masters", 2, OWN, NO_KEY, Session(sentinel::masters), "sentinel",
         "Returns a list with the state of this group's leader."),
-    spec("sentinel|myid", 2, OWN, NO_KEY, plain!(MyId), "sentinel",
+    spec("sentinel|myid", 2, OWN, NO_KEY, Session(sentinel::my_id), "sentinel",
         "Returns the name of the node."),
     spec("sentinel|replicas", 3, OWN, NO_KEY, by_name!(Replicas), "sentinel",
         "Returns the state of each member except the leader.").syntax("master-name"),
