@@ -15,13 +15,13 @@ impl Federation {
     /// All groups begin at level 8. A keeps the metadata, and is upgraded first.
     pub(super) fn keep_tenants_apart(&mut self) {
         self.raise_to_newest(A);
-        self.expect(A, "ACL SETUSER app on nopass ~app:* +@all db=0", "OK");
+        self.expect(A, "ACL SETUSER app on nopass ~d:* +@all db=0", "OK");
         self.pass(GOSSIP);
         self.expect(C, "AUTH app any; SELECT 1", "NOPERM");
         self.raise_to_newest(B);
         self.raise_to_newest(C);
         self.expect(C, "AUTH app any; SELECT 1", "NOPERM");
-        self.expect(C, "AUTH app any; FT.CREATE own PREFIX 1 app: SCHEMA n NUMERIC", "OK");
+        self.expect(C, "AUTH app any; FT.CREATE own PREFIX 1 d: SCHEMA n NUMERIC", "OK");
 
         // C admits the changes, because it has not heard of the other application's index.
         self.cut(A, C, SERVICE_MAX);
@@ -35,7 +35,19 @@ impl Federation {
         for change in &changes {
             self.expect_reply(change, "NOPERM");
         }
-        self.expect(C, "AUTH app any; FT.DROPINDEX own DD", "OK");
+
+        // The user loses its keys while its deletion waits for the share of B.
+        self.expect(C, "HSET d:0{a} n 1", "1");
+        self.pass(GOSSIP);
+        self.cut(B, C, SERVICE_MAX);
+        let deletion = self.send_lines(follower(C), "AUTH app any; FT.DROPINDEX own DD");
+        self.pass(Duration::from_millis(50));
+        self.expect(A, "ACL SETUSER app resetkeys", "OK");
+        self.pass(Duration::from_millis(200));
+        self.links.cuts.clear();
+        self.lose_messages(B, C);
+        self.expect_reply(&deletion, "NOPERM the rights of this user have changed: ask again");
+        self.expect(C, "EXISTS d:0{a}", "1");
     }
 
     fn raise_to_newest(&mut self, place: usize) {
