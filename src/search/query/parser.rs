@@ -257,7 +257,9 @@ impl<'a> Parser<'a> {
     fn term(&mut self, raw: &[u8], spelling: Spelling) -> Parsed {
         let pattern = Pattern::affixed(folded(raw), spelling.is_suffix, spelling.is_prefix);
         match &pattern {
-            Pattern::Word(word) if word.is_empty() => self.check_indexes_empty()?,
+            Pattern::Word(_) if raw.is_empty() => self.check_indexes_empty()?,
+            // A lone backslash does not ask for the empty string.
+            Pattern::Word(word) if word.is_empty() => return Ok(Some(Query::Nothing)),
             Pattern::Word(_) if self.drops(raw, spelling) => return Ok(None),
             _ => {}
         }

@@ -46,6 +46,8 @@ impl<'a> Scanner<'a> {
     fn is_at_token(&self) -> bool {
         match self.rest() {
             [b'=', b'>', ..] => true,
+            // At the end a backslash escapes nothing, so it starts no word.
+            [b'\\'] => false,
             [b'@' | b'$', next, ..] => is_word_byte(*next),
             // An apostrophe in or after a word separates, as in a document.
             [b'\'', rest @ ..] => {
