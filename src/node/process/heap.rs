@@ -40,6 +40,10 @@ pub fn arena_reserve() -> String {
 
 /// Gives mimalloc its arena, if the process has started without one. Call it before any thread.
 pub fn prepare() {
+    if [Resource::Data, Resource::As].iter().any(|it| getrlimit(*it).current.is_some()) {
+        // A block that may be remapped keeps all its addresses when it shrinks.
+        mimalloc::option_set(sys::mi_option_remap_threshold, 0);
+    }
     if mimalloc::option_get(sys::mi_option_arena_reserve) != 0 {
         return;
     }
