@@ -25,6 +25,7 @@ use crate::commands::Event;
 use crate::types::groups::{Owner, SlotRange, SlotSet};
 use crate::types::{
     Database, GroupId, Index, Key, KeyType, Publication, Record, UnixTime, Value, Version,
+    WorkingMemory,
 };
 use crate::values::{Kind, ObjectType};
 
@@ -151,6 +152,12 @@ impl Change {
 /// The changes of an entry may take this much memory in any case.
 const BYTES_MIN: usize = 64 << 20;
 
+/// Edits of this length need a look at the free memory.
+const LONG_EDITS_LEN: usize = 1 << 20;
+
+/// They go into the value, into a buffer that may double, and into their change.
+const EDIT_COPIES: usize = 4;
+
 /// The changes of the latest entry, if anybody wants them.
 #[derive(Debug, Default)]
 pub(super) struct Changes {
@@ -163,6 +170,8 @@ pub(super) struct Changes {
     pub list: Vec<Change>,
     /// The edits of the next change, see [`Change::edits`].
     edits: Vec<u8>,
+    /// True if the process has no memory for the edits of this entry.
+    lacks_memory: bool,
     /// See [`Writer::hidden`](super::Writer::hidden).
     pub hidden: Vec<Key>,
     /// See [`Writer::published`](super::Writer::published).
@@ -252,6 +261,7 @@ impl Changes {
     fn note_write(&mut self, event: Event, record: &Record, existed: bool) {
         let (key, value, edits) = self.news(event, record);
         self.edits.clear();
+        self.edits.shrink_to(LONG_EDITS_LEN);
         match event {
             _ if record.has_value() => {
                 let change = Change::new(self.index, event, key);
@@ -275,7 +285,27 @@ impl Changes {
 
     /// The buffer for the edits of the next write, if changes are wanted.
     pub fn propagated(&mut self) -> Option<&mut Vec<u8>> {
-        self.are_wanted.then_some(&mut self.edits)
+        if !self.are_wanted {
+            return None;
+        }
+        if self.lacks_memory {
+            self.make_bare();
+        }
+        (!self.are_bare).then_some(&mut self.edits)
+    }
+
+    /// Call it before commands whose edits may have this length.
+    #[inline]
+    pub fn expect_edits(&mut self, len: usize, memory: &WorkingMemory) {
+        if len >= LONG_EDITS_LEN && self.are_wanted {
+            self.lacks_memory |= memory.free_in_process() < EDIT_COPIES * len;
+        }
+    }
+
+    fn make_bare(&mut self) {
+        if !std::mem::replace(&mut self.are_bare, true) {
+            self.list.iter_mut().for_each(Change::strip);
+        }
     }
 
     /// The key of a record, with its value or with the edits that have made it.
@@ -314,6 +344,7 @@ impl Changes {
         self.filled.clear();
         self.pop_attempts.clear();
         self.published.clear();
+        self.lacks_memory = false;
         (self.index, self.bytes, self.are_bare, self.has_cleared) = (index, 0, false, false);
     }
 
@@ -328,9 +359,8 @@ impl Changes {
             change.strip();
         }
         self.list.push(change);
-        if self.bytes > self.bytes_max.max(BYTES_MIN) && !self.are_bare {
-            self.are_bare = true;
-            self.list.iter_mut().for_each(Change::strip);
+        if self.bytes > self.bytes_max.max(BYTES_MIN) {
+            self.make_bare();
         }
     }
 }

@@ -255,6 +255,7 @@ impl Writer {
                 Applied::Nothing
             }
             Payload::Batch { stamp, proposal } => {
+                self.changes.expect_edits(proposal.commands.len(), self.store.working_memory());
                 // A list of members counts even in a request that is dropped: replicas use it as
                 // soon as it is in their logs.
                 let members = control::members_in(&proposal.commands);

@@ -115,7 +115,7 @@ impl StreamMut<'_> {
     pub fn add(&mut self, id: StreamId, words: &[&[u8]]) {
         let shape = self.shape(words.iter().copied().step_by(2));
         let kept = words.iter().copied().skip(shape.min(1)).step_by(1 + shape.min(1));
-        let value = kept.fold(Row::key(shape as u8), Row::name);
+        let value = kept.fold(Row::for_names(words).rest(&[shape as u8]), Row::name);
         self.put(&Row::value().id(id), &value);
     }
 
