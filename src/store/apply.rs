@@ -26,7 +26,7 @@ use crate::commands::{
 use crate::types::groups::Layout;
 use crate::types::{
     Database, Expiry, Failure, KeyState, Level, MemoryLimit, Metadata, Outcome, Publication,
-    Record, ReplyBudget, RuleError, UnixTime, is_user_name,
+    Record, ReplyBudget, RuleError, UnixTime, Value, is_user_name,
 };
 
 /// The result of a merged write.
@@ -69,6 +69,8 @@ pub(super) struct Batch<'a> {
     /// The record that the latest SET has replaced, for the next one of the same length. It is in
     /// the processor's cache, and a block from the allocator seldom is.
     pub spare: Option<Record>,
+    /// See [`EditContext::moved`](crate::commands::EditContext::moved).
+    pub moved: Option<Value>,
     /// `None` in a cluster of one group, and in a script's run, which judges each key itself.
     pub layout: Option<Arc<Layout>>,
     /// True once a command of the current connection had the outcome `Elsewhere`.
@@ -104,6 +106,7 @@ impl<'a> Batch<'a> {
             stage,
             writes,
             spare: None,
+            moved: None,
             layout,
             has_refused,
             is_foreign: false,

@@ -8,7 +8,7 @@
 use std::sync::atomic::Ordering;
 
 use super::apply::Batch;
-use super::changes::Modification;
+use super::changes::{Changes, Modification};
 use super::slot::slot_of;
 use super::throttle::WaitFor;
 use crate::commands::{
@@ -68,9 +68,10 @@ impl Batch<'_> {
         let (now, time_of_fields) = (self.now(), self.time_of_fields());
         let wants_outcome = self.want_outcomes;
         let count_before = self.stage.is_some().then(|| collection.as_ref().count());
-        let store = self.store;
-        let (memory, propagated) = (&**store.working_memory(), self.propagated());
-        let context = EditContext { key, now, time_of_fields, wants_outcome, memory, propagated };
+        let (memory, moved) = (&**self.store.working_memory(), self.moved.as_ref());
+        let propagated = self.changes.as_deref_mut().and_then(Changes::propagated);
+        let context =
+            EditContext { key, now, time_of_fields, wants_outcome, memory, moved, propagated };
         let result = edit.apply(collection, context);
         // Small collections count too: the same elements may fill one page on this replica, and
         // two on another.

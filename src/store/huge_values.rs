@@ -1,7 +1,7 @@
 //! The values that have a huge block: a string in one piece, or one element.
 //!
 //! All else is changed and loaded page by page. Such a block is copied whole: by the first EXPIRE
-//! or APPEND of a string, by LMOVE, and while a snapshot is loaded. Those copies cannot be refused,
+//! or APPEND of a string, by SPOP, and while a snapshot is loaded. Those copies cannot be refused,
 //! because all replicas must apply an entry alike. So a node keeps memory free for the largest one.
 
 use std::collections::BTreeMap;

@@ -19,7 +19,7 @@ use crate::commands::{
 };
 use crate::types::groups::SlotSet;
 use crate::types::{
-    Awaited, CHUNKED_LEN_MIN, Database, EvictionPolicy, Failure, Outcome, Record, UnixTime,
+    Awaited, CHUNKED_LEN_MIN, Database, EvictionPolicy, Failure, Outcome, Record, UnixTime, Value,
     Version, WorkingMemory,
 };
 use crate::values::Listed;
@@ -151,6 +151,18 @@ impl Keyspace for Batch<'_> {
 
     fn edit(&mut self, key: &[u8], edit: &Edit<'_>) -> Ran {
         self.edit_collection(key, edit)
+    }
+
+    fn push_moved(&mut self, key: &[u8], push: &Edit<'_>, element: &Value) -> Ran {
+        if element.record().is_large_object() {
+            self.moved = Some(element.clone());
+            if let Some(changes) = &mut self.changes {
+                changes.expect_edits(element.len(), self.store.working_memory());
+            }
+        }
+        let result = self.edit_collection(key, push);
+        self.moved = None;
+        result
     }
 
     fn modify<T: Listed>(

@@ -4,6 +4,7 @@
 use std::ops::Range;
 
 use super::page::{Entries, Entry};
+use super::pages::Pages;
 use super::tree::Found;
 use super::{Collection, CollectionRef, digest};
 
@@ -59,13 +60,29 @@ impl Collection {
     /// Puts an element before the one with this number, or at the end.
     pub fn insert(&mut self, number: usize, element: &[u8]) {
         let entry = Entry::one(element);
+        self.count_inserted(number, entry);
+        self.entries.insert(number, entry);
+        self.spread_if_long();
+    }
+
+    /// The same for the first element of another list. Both lists share a long one.
+    #[cold]
+    pub fn insert_first_of(&mut self, number: usize, other: CollectionRef<'_>) {
+        let Some(entry) = other.get(0) else { return };
+        let single = if let Pages::Tree(tree) = other.entries { tree.first_single() } else { None };
+        let Some(single) = single else { return self.insert(number, entry.first) };
+        self.count_inserted(number, entry);
+        self.entries.insert_single(number, entry, &single);
+    }
+
+    /// Adds an element to digest and length, before it is put in.
+    #[inline(always)] // a call would cost each push
+    fn count_inserted(&mut self, number: usize, entry: Entry<'_>) {
         let before = self.digest_before(number);
         let here = digest(entry).wrapping_mul(power(FACTOR, number));
         let behind = self.digest.wrapping_sub(before).wrapping_mul(FACTOR);
         self.digest = before.wrapping_add(here).wrapping_add(behind);
         self.len += entry.packed_len(self.kind.width());
-        self.entries.insert(number, entry);
-        self.spread_if_long();
     }
 
     /// Replaces an element.

@@ -267,11 +267,12 @@ fn a_reader_that_is_exempt_from_eviction_cannot_keep_more_than_the_process_has()
 }
 
 /// The write of a huge string or element, and commands that touch it.
-const HUGE_CASES: [(&str, &[&str]); 8] = [
+const HUGE_CASES: [(&str, &[&str]); 9] = [
     ("SET key", &["GET key", "EXPIRE key 9999", "APPEND key a"]),
     ("SET key", &["SETRANGE key 0 a", "GETEX key EX 9999"]),
     ("SET key", &["RENAME key new", "GETDEL new"]),
     ("RPUSH key a", &["LINDEX key 1", "LRANGE key 0 -1", "RPOPLPUSH key key", "LPOP key"]),
+    ("RPUSH key", &["MULTI", "RPOPLPUSH key a", "RPOPLPUSH a b", "RPOPLPUSH b c", "EXEC"]),
     ("HSET key a b f", &["HGET key f", "HGETALL key", "HEXPIRE key 9999 FIELDS 1 f"]),
     ("SADD key", &["SRANDMEMBER key", "SMEMBERS key", "SPOP key"]),
     ("ZADD key 1", &["ZRANDMEMBER key", "ZRANGE key 0 -1", "ZPOPMIN key"]),

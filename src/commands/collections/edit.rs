@@ -84,6 +84,8 @@ pub struct EditContext<'c> {
     pub wants_outcome: bool,
     /// The memory of this node, for a [`CopyMeter`].
     pub memory: &'c WorkingMemory,
+    /// The element that LMOVE pushes, if it is so long that it shares its memory.
+    pub moved: Option<&'c Value>,
     /// The output of `propagate` if CHANGES has a reader, for an edit that propagates as it runs.
     pub propagated: Option<&'c mut Vec<u8>>,
 }

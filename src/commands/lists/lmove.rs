@@ -110,7 +110,8 @@ impl LMove<'_> {
         });
         let Some(element) = element else { return Ok(Outcome::Nil) };
         // The push comes first, as in Redis's notifications; also for one list the result is right.
-        keys.edit(to, &Push { elements: vec![&element], end, only_existing: false }.into())?;
+        let push = Push { elements: vec![&element], end, only_existing: false };
+        keys.push_moved(to, &push.into(), &element)?;
         keys.edit(from, &Pop { end: from_end, count: None }.into())
     }
 }

@@ -63,13 +63,17 @@ impl<'a> CollectionEdit<'a> for Push<'a> {
         estimate.add_each(key, Kind::List, self.elements.iter().map(|element| element.len()))
     }
 
-    fn apply(&self, list: &mut Collection, _: EditContext<'_>) -> Result<Edited, Failure> {
+    fn apply(&self, list: &mut Collection, context: EditContext<'_>) -> Result<Edited, Failure> {
         let len = list.as_ref().count();
         if self.only_existing && len == 0 {
             return Ok(Edited::nothing(Outcome::Integer(0)));
         }
         for (number, element) in self.elements.iter().enumerate() {
-            list.insert(if self.end == End::Left { 0 } else { len + number }, element);
+            let number = if self.end == End::Left { 0 } else { len + number };
+            match context.moved.and_then(|moved| moved.record().collection()) {
+                None => list.insert(number, element),
+                Some(slice) => list.insert_first_of(number, slice),
+            }
         }
         let event = if self.end == End::Left { "lpush" } else { "rpush" };
         Ok(Edited::new(event, Outcome::count(len + self.elements.len())))

@@ -8,7 +8,8 @@ use super::event::Event;
 use super::modify::{Held, Propagation, typed};
 use crate::commands::{Command, Edit};
 use crate::types::{
-    Awaited, Database, EvictionPolicy, Failure, Outcome, Record, UnixTime, Version, WorkingMemory,
+    Awaited, Database, EvictionPolicy, Failure, Outcome, Record, UnixTime, Value, Version,
+    WorkingMemory,
 };
 use crate::values::{Collection, Listed};
 
@@ -115,6 +116,14 @@ pub trait Keyspace: Records {
     /// Changes one collection, in place if it is large. A missing key is an empty collection, and
     /// an empty collection is deleted.
     fn edit(&mut self, key: &[u8], edit: &Edit<'_>) -> Result<Outcome, Failure>;
+
+    /// The same for the push of an element from a list. A long one is not copied.
+    fn push_moved(
+        &mut self,
+        key: &[u8],
+        push: &Edit<'_>,
+        element: &Value,
+    ) -> Result<Outcome, Failure>;
 
     /// Changes or creates the value of a key, which must have this type and keeps its expiry. A
     /// failure must leave the value unchanged.

@@ -8,7 +8,7 @@
 
 use triomphe::Arc;
 
-use super::{Child, Node, Splice, Tree, child_of, join_if_small};
+use super::{Child, Found, Node, Splice, Tree, child_of, join_if_small};
 use crate::values::page::{Entry, Page, Width, put_field};
 
 /// From this length on any entry has a leaf of its own, as a list's element has in Redis.
@@ -53,6 +53,23 @@ impl Single {
 }
 
 impl Tree {
+    /// The leaf of the first entry, if it has one of its own.
+    pub fn first_single(&self) -> Option<Single> {
+        let mut node = &self.root;
+        while let Node::Branch(children) = &**node {
+            node = &children.first()?.node;
+        }
+        matches!(**node, Node::Single(_)).then(|| Single(Arc::clone(node)))
+    }
+
+    /// [`Tree::insert`] of an entry that has this leaf in another list.
+    pub fn insert_single(&mut self, number: usize, entry: Entry<'_>, single: &Single) {
+        let (Found { page, before, path }, width) = (self.at(number), self.width);
+        let (at, entry, single) = (page.place(number - before, width), Some(entry), Some(single));
+        let splice = Splice { place: at..at, removed: 0, entry, single, width, order: self.order };
+        self.apply(&path, &splice);
+    }
+
     /// The length of the longest entry if that is huge, or else 0.
     pub fn huge_len(&self) -> usize {
         self.huge_len as usize
