@@ -10,6 +10,7 @@ mod databases;
 mod entries;
 mod fields;
 mod fields_model;
+mod huge_values;
 mod key_order;
 mod long_values;
 mod memory_limit;

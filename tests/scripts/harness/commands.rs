@@ -31,6 +31,7 @@
 //! | `space 1 5000` | tells node 1 that its disk has 5000 usable bytes |
 //! | `store 1 5000` | tells node 1 that its store takes 5000 bytes |
 //! | `store 1 5000 tombstones=900` | … and that its tombstones take 900 more |
+//! | `store 1 5000 reserve=900` | … and that a copy of a huge value would take 900 |
 //! | `worked 1 5000` | tells node 1 that its store has read 5000 bytes of long values for writes |
 //! | `bound 1 9000` | tells node 1 that its data may take 9000 bytes |
 //! | `stamp 1 x=1 y` | node 1's client sets x and deletes y in one eventual request |
@@ -282,6 +283,18 @@ impl Cluster {
         }
     }
 
+    fn measure_store(&mut self, id: NodeId, args: &mut Args<'_>) -> Outcome {
+        let (bytes, applied) = (args.take()?, self.process(id).writer.applied().index);
+        let mut tombstones = self.process(id).writer.store().tombstone_memory();
+        tombstones.bytes = args.key("tombstones", tombstones.bytes)?;
+        let (data, indexes, copy_reserve) = (bytes, 0, args.key("reserve", 0)?);
+        self.step(
+            id,
+            Input::StoreMeasured { bytes, data, indexes, tombstones, copy_reserve, applied },
+        );
+        Ok(())
+    }
+
     fn one_node(&mut self, name: &str, args: &mut Args<'_>) -> Outcome {
         let id = args.node()?;
         match name {
@@ -327,21 +340,7 @@ impl Cluster {
                 self.step(id, Input::SnapshotSent { to, sent });
             }
             "stop" => self.step(id, Input::Stop),
-            "store" => {
-                let (bytes, applied) = (args.take()?, self.process(id).writer.applied().index);
-                let mut tombstones = self.process(id).writer.store().tombstone_memory();
-                tombstones.bytes = args.key("tombstones", tombstones.bytes)?;
-                let (data, indexes, copy_reserve) = (bytes, 0, 0);
-                let input = Input::StoreMeasured {
-                    bytes,
-                    data,
-                    indexes,
-                    tombstones,
-                    copy_reserve,
-                    applied,
-                };
-                self.step(id, input);
-            }
+            "store" => self.measure_store(id, args)?,
             "worked" => self.step(id, Input::StoreWorked(args.take()?)),
             "bound" => self.step(id, Input::MemoryBound(args.take()?)),
             "space" => {
