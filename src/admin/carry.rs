@@ -145,6 +145,7 @@ impl Carry<'_> {
         for name in indexes::synonyms(SOURCE, self.source, &listed)?.keys() {
             lines.push(indexes::describe_synonyms(name));
         }
+        lines.extend(indexes::lowered_options(SOURCE, self.source, &listed)?);
         if !listed.is_empty() {
             lines.push(format!("any {UNSEEN}: FT.INFO does not show them"));
         }

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::Failure;
-use super::reply::{items, word};
+use super::reply::{field, items, number, word};
 use crate::client::{Connection, Reply};
+use crate::search::vector::HnswOptions;
 use crate::search::{Definition, Error};
 
 /// What FT.INFO does not show, for a message.
@@ -66,6 +67,29 @@ pub fn synonyms(
 /// Names the synonyms of an index as left out.
 pub fn describe_synonyms(index: &[u8]) -> String {
     format!("the synonyms of the index {}: NodeSync has none", index.escape_ascii())
+}
+
+/// Names each option of a vector field that [`read`] has lowered to NodeSync's limit.
+pub fn lowered_options(
+    address: &str,
+    server: &mut Connection,
+    indexes: &Indexes,
+) -> Result<Vec<String>, Failure> {
+    let limits = [("M", HnswOptions::M_MAX), ("ef_construction", HnswOptions::EF_CONSTRUCTION_MAX)];
+    let mut lines = Vec::new();
+    for name in indexes.keys() {
+        let info = server.call(&[&b"FT.INFO"[..], name]).map_err(Failure::connection(address))?;
+        for attribute in field(&info, "attributes").map(items).unwrap_or_default() {
+            for (option, max) in limits {
+                if let Some(value) = number(field(attribute, option)).filter(|it| *it > max as u64)
+                {
+                    let name = name.escape_ascii();
+                    lines.push(format!("{option} {value} of the index {name}: lowered to {max}"));
+                }
+            }
+        }
+    }
+    Ok(lines)
 }
 
 /// The definition with these words after FT.CREATE.

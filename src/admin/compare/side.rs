@@ -111,6 +111,9 @@ impl Side {
             let indexes = indexes::read(address, connection)?;
             let indexes = indexes.ok_or_else(|| refuses(address, "FT._LIST or FT.INFO"))?;
             synonyms.extend(indexes::synonyms(address, connection, &indexes)?);
+            for line in indexes::lowered_options(address, connection, &indexes)? {
+                eprintln!("warning: {address}: {line} for the comparison");
+            }
             all.extend(indexes);
         }
         Ok((all, synonyms))

@@ -115,6 +115,9 @@ impl<'a> Copying<'a> {
             let (address, unseen) = (self.address, indexes::UNSEEN);
             eprintln!("warning: FT.INFO of {address} does not show {unseen}: these are left out");
         }
+        for line in indexes::lowered_options(self.address, &mut self.source, &listed)? {
+            eprintln!("warning: {line}");
+        }
         for name in indexes::synonyms(self.address, &mut self.source, &listed)?.keys() {
             if self.found.catalog.get(name).is_none() {
                 self.found.leave_out(indexes::describe_synonyms(name));

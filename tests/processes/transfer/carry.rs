@@ -78,3 +78,28 @@ fn import_and_compare_name_synonyms() {
     let named = ["synonyms of the index books: only at ", "different: 2 "];
     assert_ends(&format!("compare --node {port} --with {source}"), 1, &named);
 }
+
+#[test]
+fn each_tool_accepts_an_index_whose_graph_is_lowered_and_says_so() {
+    const DENSE: module_proxy::Recorded = &[
+        ("FT._LIST", "{'dense'}"),
+        (
+            "FT.INFO dense",
+            "{'attributes', {{'identifier','v','attribute','v','type','VECTOR','algorithm','HNSW',\
+             'data_type','FLOAT32','dim',3,'distance_metric','L2','M',256,'ef_construction',200}}}",
+        ),
+    ];
+    let _shared = shared();
+    let Some(redis) = Redis::start(&AT_ONCE) else { return };
+    let (cluster, source) = (empty_cluster(1, &[]), module_proxy::start(redis.port.number, DENSE));
+    let (node, migrate) = (&cluster.nodes[0], "migrate --indexes --from-redis");
+    let run = |tool: &str| {
+        let line = format!("{tool} 127.0.0.1:{source} --node {}", node.port);
+        assert_ends(&line, 0, &["M 256 of the index dense: lowered to 128"]);
+    };
+    run("import --from-redis");
+    say(&mut node.resp(), "FT.DROPINDEX dense");
+    run(migrate);
+    run(migrate);
+    run("compare --with");
+}
