@@ -193,6 +193,10 @@ fn check_metadata(writer: &Node, reader: &Node) {
     assert_eq!(query("FT.AGGREGATE", "* GROUPBY 0 REDUCE SUM 1 @n AS sum"), "1 sum 3");
     assert_eq!(query("FT.TAGVALS", "t"), "x y");
     assert!(query("FT.INFO", "").contains(" num_docs 2 "));
+    let create = format!("FT.CREATE dropped ON JSON PREFIX 1 {name} SCHEMA $[0] AS n NUMERIC");
+    assert_eq!(ask(writer, &create), *"OK");
+    assert_eq!(ask(reader, "FT.DROPINDEX dropped DD"), *"OK");
+    assert_eq!(ask(writer, &format!("EXISTS {near} {far}")), Reply::Integer(0));
     ask(reader, "SELECT 5");
     eventually("the user and the policy have arrived", SOON, || {
         let has_user = ask(reader, "ACL USERS").items().iter().any(|user| *user == *name);

@@ -2,8 +2,7 @@
 //! that deletes them must ask the index for their keys first, so it begins as a query.
 //!
 //! The keys come in pages, by the query `FT.DROPINDEX index DELETE [digest [after]]`. Nodes
-//! of older releases send none of these words and expect all keys. They also return all keys,
-//! whatever the words.
+//! of older releases know only the client's own words, and expect or return all keys.
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
@@ -105,6 +104,14 @@ impl FtDropIndex<'_> {
 /// The query for the first page of keys.
 pub fn drop_documents_words(index: &[u8]) -> Vec<Bytes> {
     vec!["FT.DROPINDEX".into(), Bytes::copy_from_slice(index), "DELETE".into()]
+}
+
+/// Gives a query the words that a group at this feature level knows.
+pub fn downgrade_query(words: &mut Vec<Bytes>, level: Level) {
+    if level < Level::BUDGETS && words[0] == "FT.DROPINDEX" {
+        words.truncate(2);
+        words.push("DD".into());
+    }
 }
 
 /// The query for a page of the documents' keys, in ascending order.

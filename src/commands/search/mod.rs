@@ -39,7 +39,7 @@ pub use ft_alter::FtAlter;
 pub use ft_create::FtCreate;
 pub use ft_cursor::{delete_cursor_words, retry_in_batches};
 pub use ft_dropindex::{
-    DROP_DOCUMENTS_ROWS, FtDropIndex, drop_documents_row, drop_documents_words,
+    DROP_DOCUMENTS_ROWS, FtDropIndex, downgrade_query, drop_documents_row, drop_documents_words,
 };
 pub use request::{
     IndexHandler, IndexShard, POSITION_ROW, ParsedRequest, PendingMerge, SearchCaller,

@@ -20,7 +20,7 @@ use super::message::{Body, Call};
 use super::query_cut::QueryCut;
 use crate::clock::Now;
 use crate::codec::ByteForm;
-use crate::commands::SearchHandler;
+use crate::commands::{SearchHandler, downgrade_query};
 use crate::protocol::{Reply, SearchCall, SearchQuery};
 use crate::service::search::{Share, admit_partial, query_time};
 use crate::service::{Answer, Answers, ReplyTo};
@@ -159,7 +159,8 @@ impl ScatterSearch {
             if level < Level::SEARCH {
                 return Some(reply(Reply::of_failure(Failure::OwnerNotUpgraded)));
             }
-            let (query, definition) = (query.clone(), self.parts[0].clone());
+            let (mut query, definition) = (query.clone(), self.parts[0].clone());
+            downgrade_query(&mut query.words, cx.hints.reached_level(group).unwrap_or(level));
             let millis = time.as_millis() as u64;
             let call = match self.cut.check(cx, group) {
                 Some(check) => Call::CheckedSearch { query, definition, slots, millis, check },
