@@ -103,6 +103,14 @@ impl Batch<'_> {
         bytes.max(WORKING_BYTES_MIN)
     }
 
+    /// True if a write may copy this many bytes of values that it does not name.
+    pub fn admits_copies(&self, bytes: u64) -> bool {
+        // The stage may hold an earlier copy of them.
+        let bytes = if self.stage.is_some() { 2 * bytes } else { bytes };
+        self.level < Level::BUDGETS
+            || bytes <= self.working_bytes_max().min(self.free().max(COPIES_MIN))
+    }
+
     /// True if writes have outrun eviction, so that a refused one may fit a moment later.
     pub fn awaits_eviction(&self) -> bool {
         // A leader that can evict logs no soft limit (`replica/eviction.rs`).

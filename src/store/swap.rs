@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::apply::Batch;
-use crate::commands::{Event, Keyspace};
+use crate::commands::{Event, Keyspace, SMALL_LEN_MAX};
 use crate::types::{Database, Failure, Outcome, Record};
 
 /// The most keys of both databases. No other entry is applied for about a second.
@@ -30,6 +30,9 @@ impl Batch<'_> {
             return Outcome::Failed(Failure::TooLargeToSwap);
         }
         self.store.count_work(keys * KEY_WORK + bytes);
+        if !self.admits_copies(self.copied_bytes(one) + self.copied_bytes(other)) {
+            return Outcome::OUT_OF_MEMORY;
+        }
         let (version, view) = (self.ledger.version, self.view());
         // By name: the order of the changes must be the same on every replica.
         let mut written = BTreeMap::new();
@@ -45,5 +48,17 @@ impl Batch<'_> {
         }
         self.put_all(Event::SwapTo, written.into_values().collect());
         Outcome::Done
+    }
+
+    /// The most memory for the new records and the tombstones of a database's keys. It follows from
+    /// the sizes alone, because replicas differ in which values they could share.
+    fn copied_bytes(&self, database: Database) -> u64 {
+        let mut bytes = 0;
+        for held in self.view().live_records(database, self.ledger.time()) {
+            let weight = held.value_weight() as u64;
+            bytes += if held.is_text() { weight } else { weight.min(SMALL_LEN_MAX) };
+            bytes += 2 * (held.key().len() as u64 + Record::OVERHEAD_BYTES);
+        }
+        bytes
     }
 }
