@@ -704,6 +704,7 @@ impl SessionDriver {
         if undrained.len() + commands.len() > self.session.limits().request_bytes_max {
             return Err(Rejected::Busy.into());
         }
+        undrained.reserve_exact(commands.len());
         undrained.extend_from_slice(&commands);
         Ok(undrained.into())
     }

@@ -125,6 +125,29 @@ fn a_request_that_can_never_fit_is_refused_before_it_is_read() {
 }
 
 #[test]
+#[ignore = "long: .ci/nightly"]
+fn the_longest_value_that_a_group_accepts_can_be_changed_at_once() {
+    let _shared = shared();
+    for (mode, write) in [("strong", "XADD key * f"), ("eventual", "SET key")] {
+        let cluster =
+            cluster_with(3, 0, &["--max-value-size", "512mb", "--max-client-memory", "0"]);
+        let client = &mut cluster.nodes[0].resp();
+        assert!(ask(client, &format!("CONSISTENCY {mode}")).is_ok());
+        let is_accepted = |megabytes: usize| {
+            let reply = ask(client, &format!("{write} {}", "v".repeat(megabytes * MB)));
+            reply.error().is_none_or(|error| !error.starts_with("OOM "))
+        };
+        assert!((40..=76).rev().step_by(2).any(is_accepted));
+        let expire = || ask(client, "EXPIRE key 9999").number();
+        assert_eq!(eventually("the value is changed", 4 * SOON, expire), 1);
+        for node in &cluster.nodes {
+            let has_expiry = || ask(&mut node.resp(), "TTL key").number().filter(|ttl| *ttl > 0);
+            eventually("each node has the change", 4 * SOON, has_expiry);
+        }
+    }
+}
+
+#[test]
 fn a_request_with_a_million_arguments_fits_beside_the_data() {
     let _shared = shared();
     let cluster = cluster_with(1, 110, &[]);

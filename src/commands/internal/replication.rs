@@ -21,6 +21,8 @@ bindings!(Merge {});
 impl BorrowedForm<'_> for Merge {
     fn encode(&self, out: &mut Vec<u8>) {
         let (key, expiry) = (self.write.key(), self.write.deadline());
+        // The fields after a long value must not double the buffer.
+        out.reserve(self.write.encoded_len());
         match self.write.value() {
             None => (MERGE_DELETION, key).encode(out),
             Some(value) if expiry.is_some() => (MERGE_EXPIRING, [key, value]).encode(out),

@@ -5,7 +5,7 @@ use super::Session;
 use super::work::Work;
 use crate::commands::table::{Args, Reply};
 use crate::protocol::server::long_requests::RequestPermit;
-use crate::types::REQUEST_COPIES;
+use crate::types::{Consistency, REQUEST_COPIES};
 
 /// The memory for each word beside its bytes: its place, its parsed form, and a staged record.
 const WORD_BYTES: usize = 64;
@@ -104,11 +104,29 @@ impl Session {
         let is_admitted = self.long.admitted_len > 0;
         // An admitted request has the block for its bytes already.
         let missing = if is_admitted { peak - self.known_len() } else { peak };
+        if is_admitted && self.lacks_memory_for_copies(missing) {
+            return true;
+        }
         if peak > memory.max_with_spare() {
             return missing > memory.measure().at_least;
         }
         // A full process may have less than the budget. Only the longest requests measure it.
         is_admitted && peak > memory.max() / 2 && missing > memory.free_in_process()
+    }
+
+    /// True if the request exceeds the default `--max-client-memory`, and the process could not
+    /// copy such a value while the log still holds it. Apply cannot refuse that copy.
+    fn lacks_memory_for_copies(&self, missing: usize) -> bool {
+        let memory = &self.conn.server_info.limits.working_memory;
+        let len = self.parser.needed();
+        if len <= memory.max() / 2 {
+            return false;
+        }
+        // A strong command on the key brings an eventual write into the log a second time.
+        let is_eventual = self.conn.profile.consistency == Consistency::Eventual
+            || !self.words.is_empty() && Args::new(self.input.unread(), &self.words).is(0, "with");
+        let copies = 1 + usize::from(is_eventual);
+        missing + copies * len + memory.max() / 4 > memory.free_in_process()
     }
 
     /// The length of the transaction and of the incomplete request, as far as it is announced.
