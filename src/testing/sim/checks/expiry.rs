@@ -69,21 +69,28 @@ impl World {
 
     /// Writes a key, and runs until all clocks have passed its expiry.
     fn write_and_outlive(&mut self, client: usize, write: &str) {
-        let nodes = 0..self.nodes.len();
-        let expiry = nodes.clone().map(|node| self.wall(node) / 1000).max().unwrap_or(0) + TTL_MS;
+        let expiry = self.near_expiry();
         // After a refusal the key is absent anyway.
         let _ = self.call(client, &write.replace("{}", &expiry.to_string()));
-        self.wait("all clocks pass an expiry", SERVICE_MAX, |world| {
-            nodes.clone().all(|node| {
-                let process = world.nodes[node].process.as_ref();
-                let logged =
-                    process.and_then(|it| it.shell.replica().entry_time(world.local(node)));
-                world.wall(node) / 1000 > expiry && logged.is_none_or(|time| time.0 > expiry)
-            })
-        });
+        self.wait("all clocks pass an expiry", SERVICE_MAX, |world| world.has_passed(expiry));
     }
 
-    fn stall_sweeps(&mut self, is_stalled: bool) {
+    /// A time shortly ahead of all clocks, in milliseconds since 1970.
+    pub fn near_expiry(&self) -> u64 {
+        (0..self.nodes.len()).map(|node| self.wall(node) / 1000).max().unwrap_or(0) + TTL_MS
+    }
+
+    /// True if all clocks have passed this time, and a new entry would get a later one.
+    pub fn has_passed(&self, expiry: u64) -> bool {
+        self.nodes.iter().enumerate().all(|(node, machine)| {
+            let replica = machine.process.as_ref().map(|it| it.shell.replica());
+            let logged = replica.and_then(|it| it.entry_time(self.local(node)));
+            self.wall(node) / 1000 > expiry && logged.is_none_or(|time| time.0 > expiry)
+        })
+    }
+
+    /// Stops the sweep threads, or lets them go on.
+    pub fn stall_sweeps(&mut self, is_stalled: bool) {
         for process in self.nodes.iter_mut().filter_map(|node| node.process.as_mut()) {
             process.is_sweep_stalled = is_stalled;
         }

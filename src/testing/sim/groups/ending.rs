@@ -39,6 +39,7 @@ impl Federation {
         let scenes = [
             Self::calm_down,
             Self::search_in_calm,
+            Self::read_expired_keys_in_calm,
             Self::burst_in_calm,
             Self::read_long_value_in_calm,
             Self::remove_in_calm,

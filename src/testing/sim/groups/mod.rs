@@ -24,6 +24,7 @@
 //! | `copies` | values that travel in parts, and their invariants |
 //! | `search` | the answers of queries across groups |
 //! | `bursts` | pipelines and transactions that meet the memory limits |
+//! | `expiry` | reads of a key that has just expired |
 //! | `working_memory` | readers of a value that is long for the budget |
 //! | `scenarios/` | scripted runs for the rare cases |
 //! | `ending` | calm and judgement |
@@ -73,6 +74,7 @@ mod backups;
 mod bursts;
 mod copies;
 mod ending;
+mod expiry;
 mod federation;
 mod followers;
 mod inspectors;

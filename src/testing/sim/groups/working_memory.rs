@@ -58,7 +58,7 @@ impl Federation {
     }
 
     /// Sends a command to any node, and waits. False if it gets an error.
-    fn is_done(&mut self, line: &str) -> bool {
+    pub(super) fn is_done(&mut self, line: &str) -> bool {
         let at = self.any_node();
         let client = self.send_lines(at, &format!("{SELECT}; {line}"));
         self.wait("fresh requests end", RECOVERY_MAX, |it| it.replies_so_far(&client).is_some());
