@@ -68,6 +68,15 @@ pub struct CompareArgs {
     #[arg(long, value_name = "FILE")]
     with_tls_ca_cert_file: Option<PathBuf>,
 
+    /// Certificate to present to the other server, which Redis demands by default
+    #[arg(long, value_name = "FILE")]
+    #[arg(requires = "with_tls_key_file", requires = "with_tls_ca_cert_file")]
+    with_tls_cert_file: Option<PathBuf>,
+
+    /// Private key of that certificate
+    #[arg(long, value_name = "FILE", requires = "with_tls_cert_file")]
+    with_tls_key_file: Option<PathBuf>,
+
     /// Expiries that differ by up to this many milliseconds count as equal
     #[arg(long, value_name = "MS", default_value_t = 1000)]
     ttl_tolerance: u64,
@@ -114,7 +123,8 @@ pub fn run(args: &CompareArgs) -> Result<(), Failure> {
 fn connect(args: &CompareArgs) -> Result<Comparison, Failure> {
     const WHY: &str = "all databases are compared";
     let node = named_nodes(&args.connection)?.without_database(WHY).map_err(Failure::usage)?;
-    let options = login(&args.with_user, &args.with_password_file, &args.with_tls_ca_cert_file)?;
+    let tls = [&args.with_tls_ca_cert_file, &args.with_tls_cert_file, &args.with_tls_key_file];
+    let options = login(&args.with_user, &args.with_password_file, tls)?;
     let other = args.with.resolve(options, "--with-tls-ca-cert-file");
     let other = other.and_then(|other| other.without_database(WHY)).map_err(Failure::usage)?;
     let node = Side::connect(&node).map_err(Failure::with_remedy)?;

@@ -82,6 +82,15 @@ pub struct ImportArgs {
     #[arg(long, value_name = "FILE", requires = "from_redis")]
     from_tls_ca_cert_file: Option<PathBuf>,
 
+    /// Certificate to present to the source, which Redis demands by default
+    #[arg(long, value_name = "FILE")]
+    #[arg(requires = "from_tls_key_file", requires = "from_tls_ca_cert_file")]
+    from_tls_cert_file: Option<PathBuf>,
+
+    /// Private key of that certificate
+    #[arg(long, value_name = "FILE", requires = "from_tls_cert_file")]
+    from_tls_key_file: Option<PathBuf>,
+
     /// After the copy, repeat the source's writes until Ctrl-C or SIGTERM
     #[arg(long, requires = "from_redis", conflicts_with_all = ["from_db", "keep", "file"])]
     follow: bool,
@@ -108,8 +117,9 @@ pub fn run(args: &ImportArgs) -> Result<(), Failure> {
     let (mut found, mut doubt) = (Found::new(), None);
     match (&args.from_redis, &args.file) {
         (Some(address), _) => {
-            let login =
-                login(&args.from_user, &args.from_password_file, &args.from_tls_ca_cert_file)?;
+            let tls =
+                [&args.from_tls_ca_cert_file, &args.from_tls_cert_file, &args.from_tls_key_file];
+            let login = login(&args.from_user, &args.from_password_file, tls)?;
             let with_remedy = |failure: Failure| failure.with_password_flag("--from-password-file");
             if args.follow {
                 return follow::run(address, &login, &destination).map_err(with_remedy);

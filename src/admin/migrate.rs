@@ -68,6 +68,15 @@ pub struct MigrateArgs {
     #[arg(long, value_name = "FILE")]
     from_tls_ca_cert_file: Option<PathBuf>,
 
+    /// Certificate to present to the source, which Redis demands by default
+    #[arg(long, value_name = "FILE")]
+    #[arg(requires = "from_tls_key_file", requires = "from_tls_ca_cert_file")]
+    from_tls_cert_file: Option<PathBuf>,
+
+    /// Private key of that certificate
+    #[arg(long, value_name = "FILE", requires = "from_tls_cert_file")]
+    from_tls_key_file: Option<PathBuf>,
+
     /// Also copy the source's ACL users
     #[arg(long)]
     users: bool,
@@ -109,7 +118,8 @@ pub fn run(args: &MigrateArgs) -> Result<(), Failure> {
     let nodes = named_nodes(&args.connection)?.without_database("all databases are migrated");
     let timeout = Duration::from_secs(args.timeout.into());
     let target = Target::new(nodes.map_err(Failure::usage)?, timeout);
-    let login = login(&args.from_user, &args.from_password_file, &args.from_tls_ca_cert_file)?;
+    let tls = [&args.from_tls_ca_cert_file, &args.from_tls_cert_file, &args.from_tls_key_file];
+    let login = login(&args.from_user, &args.from_password_file, tls)?;
     let mut source = Server::connect(&args.from_redis, &login)?;
     source.check().map_err(|failure| failure.with_password_flag("--from-password-file"))?;
 
@@ -211,8 +221,12 @@ impl Migration<'_> {
             let activity = match self.target.link_state(&goal)? {
                 LinkState::Reached => return Ok(()),
                 LinkState::Down(reason) if worked_at.elapsed() > self.timeout => {
-                    let text =
+                    let mut text =
                         format!("{reason}\nThe cluster keeps trying until REPLICAOF NO ONE.");
+                    // Redis only resets a connection without TLS.
+                    if self.source.login.tls.is_some() {
+                        text += " For TLS, every node needs --tls-replication yes.";
+                    }
                     return Err(Failure::refused(text));
                 }
                 LinkState::Down(reason) => reason,

@@ -8,7 +8,7 @@ use super::Failure;
 use super::info::Info;
 use super::reply::strings;
 use crate::client::{Connection, Options, Reply};
-use crate::config::read_password;
+use crate::config::{TlsFileArgs, read_password};
 use crate::types::groups::{SlotRange, SlotSet};
 use crate::types::join_host_port;
 
@@ -46,18 +46,16 @@ struct Master {
     open_slot: Option<String>,
 }
 
-/// The options for a server that is not the cluster of `--node`, from its flags.
+/// The options for a server that is not the cluster of `--node`, from its flags. `tls_files` are
+/// the authorities, the certificate and its key.
 pub fn login(
     user: &Option<String>,
     password_file: &Option<PathBuf>,
-    tls_authorities: &Option<PathBuf>,
+    tls_files: [&Option<PathBuf>; 3],
 ) -> Result<Options, Failure> {
     let password = read_password(None, password_file.clone()).map_err(Failure::config)?;
-    let options = Options { user: user.clone(), password, ..Options::default() };
-    match tls_authorities {
-        Some(file) => options.with_tls(file).map_err(|error| Failure::config(error.to_string())),
-        None => Ok(options),
-    }
+    let options = TlsFileArgs::of(tls_files).options().map_err(Failure::config)?;
+    Ok(Options { user: user.clone(), password, ..options })
 }
 
 impl Servers {

@@ -12,7 +12,7 @@ use clap::error::{ContextKind, ContextValue};
 use crate::client::Options;
 use crate::config::heading;
 use crate::config::tls::TlsFileArgs;
-use crate::tls::{Certificates, Demand, as_utf8};
+use crate::tls::as_utf8;
 
 /// The credentials of a tool: a user with a password, and the files for TLS.
 #[derive(Clone, Debug, clap::Args)]
@@ -42,9 +42,7 @@ impl AccessArgs {
     /// A sentence for the user: which file cannot be used, and why.
     pub fn options(&self) -> Result<Options, String> {
         let password = self.password()?;
-        let certificates = Certificates::load(self.tls.files()?, Demand::No);
-        let tls = certificates.map_err(|error| error.to_string())?.client();
-        Ok(Options { user: self.user.clone(), password, tls, ..Options::default() })
+        Ok(Options { user: self.user.clone(), password, ..self.tls.options()? })
     }
 
     /// The password of the flag or of its file.

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use crate::client::Options;
 use crate::config::heading;
 use crate::config::values::Switch;
 use crate::tls::{Certificates, Demand, Files, Unfit};
@@ -26,6 +27,19 @@ pub struct TlsFileArgs {
 }
 
 impl TlsFileArgs {
+    /// The authorities, the certificate and its key, from other flags.
+    pub(crate) fn of(files: [&Option<PathBuf>; 3]) -> TlsFileArgs {
+        let [tls_ca_cert_file, tls_cert_file, tls_key_file] = files.map(Option::clone);
+        TlsFileArgs { tls_cert_file, tls_key_file, tls_ca_cert_file }
+    }
+
+    /// The options of a tool's connection with these files, without a login.
+    pub(crate) fn options(&self) -> Result<Options, String> {
+        let certificates = Certificates::load(self.files()?, Demand::No);
+        let tls = certificates.map_err(|error| error.to_string())?.client();
+        Ok(Options { tls, ..Options::default() })
+    }
+
     /// The files.
     ///
     /// # Errors

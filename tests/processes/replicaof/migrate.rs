@@ -13,8 +13,9 @@ use super::{AT_ONCE, assert_refused, empty_cluster, field, follow, wait_for};
 use crate::common::client::{Reply, ask};
 use crate::common::cluster::Node;
 use crate::common::tool::{command, output_of, result_of, run};
-use crate::common::{SOON, eventually, shared};
+use crate::common::{Port, SOON, eventually, shared};
 use crate::real_redis::{Program, Redis};
+use crate::tls::{self, Authority};
 
 pub fn address(server: &Redis) -> String {
     format!("127.0.0.1:{}", server.port.number)
@@ -136,6 +137,35 @@ fn a_source_without_config_is_switched_only_without_a_fence() {
     assert_ends(migrate(node, &source, "--switch --fence none"), 0, "switched in");
     assert_eq!(ask(&mut node.resp(), "DEL last"), Reply::Integer(1));
     assert_ends(migrate(node, &source, "--switch --fence none"), 3, "nothing done");
+}
+
+#[test]
+fn the_tools_log_in_at_a_source_that_demands_a_certificate_and_a_password() {
+    let _shared = shared();
+    let (scratch, tls_port) = (tempfile::tempdir().unwrap(), Port::take());
+    let flags = tls::flags(&Authority::new(scratch.path(), "ca").issue(scratch.path(), "own"));
+    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
+    let port = tls_port.number.to_string();
+    let options = [&flags[..], &AT_ONCE[..], &["--tls-port", port.as_str()]].concat();
+    let Some(source) = Redis::start(&options) else { return };
+    source.call("SET k 1");
+    source.call("CONFIG SET requirepass secret");
+    let file = scratch.path().join("password");
+    std::fs::write(&file, "secret").unwrap();
+    let cluster = empty_cluster(1, &[&flags[..], &["--masterauth", "secret"]].concat());
+    let node = &cluster.nodes[0];
+    let start = |tool: &str, side: &str| {
+        let files = flags.join(" ").replace("--tls", &format!("--{side}-tls"));
+        let login = format!("{files} --{side}-password-file {}", file.display());
+        command(&format!("{tool} 127.0.0.1:{port} --node {} {login}", node.port)).spawn().unwrap()
+    };
+
+    assert_ends(start("migrate --timeout 1 --from-redis", "from"), 1, "--tls-replication yes");
+    assert!(ask(&mut node.resp(), "CONFIG SET tls-replication yes").is_ok());
+    assert_ends(start("migrate --switch --from-redis", "from"), 0, "switched in");
+    assert_eq!(ask(&mut node.resp(), "DEL k"), Reply::Integer(1));
+    assert_ends(start("import --from-redis", "from"), 0, "imported 1 of 1");
+    assert_ends(start("compare --with", "with"), 0, "");
 }
 
 #[test]
