@@ -287,3 +287,23 @@ fn a_switch_waits_for_the_last_write_through_an_election_or_gives_up() {
     assert_ends(tool, 0, "switched in");
     assert_eq!(ask(&mut cluster.nodes[0].resp(), "INCR last"), Reply::Integer(2));
 }
+
+#[test]
+fn writers_get_their_source_back_after_the_timeout() {
+    let _shared = shared();
+    let Some(source) = Redis::start(&AT_ONCE) else { return };
+    let cluster = empty_cluster(1, &[]);
+    let (node, (held, fences)) = (&cluster.nodes[0], mpsc::channel());
+    let proxy = proxy_that_holds_fences(source.port.number, held);
+    let line = format!("migrate --node {} --from-redis 127.0.0.1:{proxy}", node.port);
+    assert_eq!(run(&line).0, Some(0));
+    let tool = command(&format!("{line} --switch --timeout 5")).spawn().unwrap();
+    let hold = fences.recv_timeout(SOON).unwrap();
+    source.call("ACL SETUSER default -psync");
+    source.call("CLIENT KILL TYPE replica");
+    source.call("SET last 1");
+    drop(hold);
+    assert_ends(tool, 1, "not switched: --timeout has passed");
+    assert_eq!(source.call("INCR last"), Reply::Integer(2));
+    assert_refused(&mut node.resp(), "SET k 1", "READONLY");
+}
