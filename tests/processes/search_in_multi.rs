@@ -110,3 +110,28 @@ fn another_group_judges_a_transaction_by_the_latest_catalog() {
         check_writes_after_queries(&mut groups.node(1).resp(), &mut groups.node(2).resp());
     }
 }
+
+#[test]
+fn an_alias_that_moves_during_exec_shows_no_later_write() {
+    let _shared = shared();
+    let cluster = Cluster::start(1, &[]);
+    let (admin, client) = (&mut cluster.nodes[0].resp(), &mut cluster.nodes[0].resp());
+    expect(admin, "FT.CREATE others PREFIX 1 other: SCHEMA n NUMERIC", "+OK");
+    expect(admin, CREATE, "+OK");
+    expect(admin, "HSET other:1 n 1", ":1");
+    for _ in 0..100 {
+        expect(admin, "FT.ALIASUPDATE alias others", "+OK");
+        admin.call(&["HSET", "doc:1", "n", "1"]).unwrap();
+        expect(client, "MULTI", "+OK");
+        expect(client, QUERY, "+QUEUED");
+        expect(client, "DEL doc:1", "+QUEUED");
+        let reply = std::thread::scope(|scope| {
+            scope.spawn(|| expect(admin, "FT.ALIASUPDATE alias docs", "+OK"));
+            client.call(&["EXEC"]).unwrap()
+        });
+        // Before the deletion, each index has one document.
+        if reply.error().is_none() && reply.items()[0].error().is_none() {
+            assert_eq!(reply.items()[0].items()[0].number(), Some(1), "{reply:?}");
+        }
+    }
+}

@@ -66,5 +66,6 @@ fn call(args: Args<'_>, conn: &mut ConnState, table: &'static [CommandSpec]) -> 
     };
     let query = SearchQuery { words, readable, is_strong: deletes || !is_eventual };
     let is_resp3 = conn.profile.protocol == Protocol::Resp3;
-    ask(Question::Search(Arc::new(SearchCall { query, row, user, deletable, is_resp3 })))
+    let call = SearchCall { query, row, user, deletable, later_keys: Bytes::new(), is_resp3 };
+    ask(Question::Search(Arc::new(call)))
 }

@@ -31,6 +31,8 @@ pub struct SearchCall {
     pub user: Account,
     /// The prefixes of the keys that it may delete. `None` for all keys, or if it only reads.
     pub deletable: Option<Vec<Bytes>>,
+    /// The encoded keys that its transaction writes after it. Its index must cover none of them.
+    pub later_keys: Bytes,
     /// True if the reply has the shape of RESP3.
     pub is_resp3: bool,
 }

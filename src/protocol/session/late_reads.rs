@@ -56,6 +56,16 @@ impl LateReads {
         self.changes.len() + self.keys.len() + self.queries.len() * size_of::<QueuedQuery>()
     }
 
+    /// The length of the written keys so far.
+    pub fn keys_len(&self) -> usize {
+        self.keys.len()
+    }
+
+    /// The written keys, after the checks.
+    pub fn into_keys(self) -> Bytes {
+        self.shared.map(|(_, keys)| keys).unwrap_or_default()
+    }
+
     /// Notes a queued command that the session executes.
     pub fn note_session(&mut self, spec: &CommandSpec, args: Args<'_>) {
         let word = match spec.name {
@@ -145,8 +155,7 @@ impl LateReads {
             let (changes, keys) = self.shared.get_or_insert_with(|| {
                 (mem::take(&mut self.changes).into(), mem::take(&mut self.keys).into())
             });
-            let reads_documents = !matches!(name, "ft._list" | "ft.explain" | "ft.explaincli");
-            let keys = if reads_documents { keys.slice(keys_len..) } else { Bytes::new() };
+            let keys = if reads_documents(name) { keys.slice(keys_len..) } else { Bytes::new() };
             let (earlier, later) = (changes.slice(..changes_len), changes.slice(changes_len..));
             if keys.is_empty() && later.is_empty() {
                 continue;
@@ -162,6 +171,7 @@ impl LateReads {
                 row: POSITION_ROW,
                 user: conn.profile.user.clone(),
                 deletable: None,
+                later_keys: Bytes::new(),
                 is_resp3: false,
             }))));
         }
@@ -175,6 +185,21 @@ impl LateReads {
             error => Some(error),
         };
     }
+}
+
+/// Gives a query the written keys from `start` on. Another client may have given the name of its
+/// index to another one since the check.
+pub(super) fn add_later_keys(question: &mut Question, keys: &Bytes, start: usize) {
+    if let Question::Search(call) = question
+        && start < keys.len()
+        && reads_documents(call.row.name)
+    {
+        Arc::make_mut(call).later_keys = keys.slice(start..);
+    }
+}
+
+fn reads_documents(name: &str) -> bool {
+    !matches!(name, "ft._list" | "ft.explain" | "ft.explaincli")
 }
 
 fn refusal(name: &str) -> Reply {

@@ -21,6 +21,8 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use crate::codec::Reader;
 use crate::commands::table::{
     Args, ParsedCommand, Reply, ReplyShape, Span, level_is_unknown, not_in_transactions_yet,
@@ -33,7 +35,7 @@ use crate::protocol::command::{
 };
 use crate::protocol::connection::state::{ConnState, Standing};
 use crate::protocol::server::info::Limits;
-use crate::protocol::session::late_reads::LateReads;
+use crate::protocol::session::late_reads::{LateReads, add_later_keys};
 use crate::protocol::session::watched::Watched;
 use crate::types::{Database, Failure, Key, KeyAccess, KeyState, Outcome, Unknown, User};
 
@@ -51,6 +53,8 @@ pub(super) struct Transaction {
     queue: Option<Queue>,
     /// The items of the transaction that EXEC has proposed.
     executing: Vec<Item>,
+    /// The encoded keys that it writes after its first query.
+    written_keys: Bytes,
     /// The part of the reply to EXEC that is known so far.
     answer: Answer,
 }
@@ -87,8 +91,8 @@ pub(super) enum Item {
     Script(&'static str, Option<Step>),
     /// A command with wrong arguments, and its error.
     Reply(&'static str, Reply),
-    /// A command that the session executes.
-    Session { spec: &'static CommandSpec, request: Vec<u8>, words: Vec<Span> },
+    /// A command that the session executes. `keys_len` is the length of the written keys before it.
+    Session { spec: &'static CommandSpec, request: Vec<u8>, words: Vec<Span>, keys_len: usize },
 }
 
 impl Transaction {
@@ -284,7 +288,8 @@ impl Transaction {
             queue.late_reads.note_session(spec, args);
             let (request, words) = args.to_owned();
             queue.words_len += request.len();
-            queue.items.push(Item::Session { spec, request, words });
+            let keys_len = queue.late_reads.keys_len();
+            queue.items.push(Item::Session { spec, request, words, keys_len });
         }
         Ok(QUEUED)
     }
@@ -308,7 +313,7 @@ impl Transaction {
             self.watched.clear();
             return Err(Reply::error(error));
         }
-        self.executing = queue.items;
+        (self.executing, self.written_keys) = (queue.items, queue.late_reads.into_keys());
         Ok(queue.commands)
     }
 
@@ -418,10 +423,11 @@ impl Transaction {
                     None => (name, Reply::Unserved(Unknown::ResultLost.into())),
                 },
                 Item::Script(name, _) => (name, Reply::Unserved(Unknown::ResultLost.into())),
-                Item::Session { spec, request, words } => {
+                Item::Session { spec, request, words, keys_len } => {
                     match run(spec, Args::new(&request, &words), conn) {
                         Ok(Response::Now(reply, _)) | Err(reply) => (spec.name, reply),
-                        Ok(Response::Ask(question, _)) => {
+                        Ok(Response::Ask(mut question, _)) => {
+                            add_later_keys(&mut question, &self.written_keys, keys_len);
                             return Response::Ask(question, ReplyShape::Exec);
                         }
                     }
@@ -432,6 +438,7 @@ impl Transaction {
             }
             replies.push(reply);
         }
+        self.written_keys = Bytes::new();
         let replies = std::mem::take(&mut self.answer).replies;
         Response::plain(Reply::Array(replies))
     }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::key_filter::KeyFilter;
-use super::position::{is_safe_by_definition, is_safe_in_catalog};
+use super::position::{covers_any, is_safe_by_definition, is_safe_in_catalog};
 use super::readiness::{CutCheck, Obstacle, Readiness, Share};
 use super::results::MERGE_COPIES;
 use crate::clock::Now;
@@ -381,6 +381,9 @@ impl Run<'_, '_> {
         // The session may have seen another index of this name, or none.
         if let Some(deletable) = &call.deletable {
             definition.check_within(deletable)?;
+        }
+        if covers_any(definition, &call.later_keys) {
+            return Err(Error::new("ERR the index has changed during the transaction").into());
         }
         let cx = self.cx;
         let response =

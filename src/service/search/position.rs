@@ -38,7 +38,8 @@ fn changed(catalog: &Catalog, changes: &[u8]) -> Catalog {
     catalog
 }
 
-fn covers_any(definition: &Definition, keys: &[u8]) -> bool {
+/// True if an index covers one of these encoded keys.
+pub(super) fn covers_any(definition: &Definition, keys: &[u8]) -> bool {
     let mut reader = Reader::new(keys);
     std::iter::from_fn(|| reader.bytes("key").ok()).any(|key| definition.covers(key))
 }
