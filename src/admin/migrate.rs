@@ -33,6 +33,7 @@ use super::failure::{Failure, named_nodes};
 use super::info::Info;
 use super::servers::login;
 use crate::config::{ConnectionArgs, server_address};
+use crate::types::Level;
 
 /// The source is fenced only once the cluster lags less than this: writers wait for the rest.
 const LAG_MAX: Duration = Duration::from_millis(500);
@@ -128,6 +129,8 @@ pub fn run(args: &MigrateArgs) -> Result<(), Failure> {
     let is_fenced = migration.check_fence(&link)?;
     migration.follow(&link, is_fenced)?;
     migration.catch_up()?;
+    // Not earlier: a new cluster gets its level just after its first election.
+    warn_of_old_level(&migration.target.info()?);
     migration.carry()?;
     if args.switch {
         return migration.switch();
@@ -351,6 +354,17 @@ impl Migration<'_> {
             ))),
             None => Ok(()),
         }
+    }
+}
+
+/// Warns if the cluster with this INFO gives some of the source's writes another result.
+fn warn_of_old_level(info: &Info) {
+    let level = info.field("feature_level").and_then(|text| text.parse().ok()).map(Level);
+    if let Some(level) = level.filter(|level| *level < Level::CORRECTED_RESULTS) {
+        eprintln!(
+            "warning: at feature level {level}, stored sorts, geo searches and sums of scores can \
+             differ from the source's: check the copy with nodesync compare"
+        );
     }
 }
 

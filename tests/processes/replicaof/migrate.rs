@@ -169,6 +169,14 @@ fn the_tools_log_in_at_a_source_that_demands_a_certificate_and_a_password() {
 }
 
 #[test]
+fn a_cluster_that_keeps_the_old_results_of_writes_gets_a_warning() {
+    let _shared = shared();
+    let Some(source) = Redis::start(&AT_ONCE) else { return };
+    let cluster = empty_cluster(1, &["--feature-level", "8"]);
+    assert_ends(migrate(&cluster.nodes[0], &source, ""), 0, "warning: at feature level 8");
+}
+
+#[test]
 fn a_wrong_address_changes_no_server() {
     let _shared = shared();
     let Some(program) = Program::on_path() else { return };
