@@ -243,7 +243,11 @@ impl Batch<'_> {
             let is_refused = has_budget && budget.admit(&write).is_err();
             let work = estimate.next(&write).work;
             budget.spend(&write, work);
-            is_refused || work / WORK_PER_WORKING_BYTE > self.working_bytes_max()
+            // No estimate knows the copies of SWAPDB.
+            let has_unknown_copies = self.limit.is_set() && matches!(write, Command::SwapDb(_));
+            is_refused
+                || has_unknown_copies
+                || work / WORK_PER_WORKING_BYTE > self.working_bytes_max()
         })
     }
 
@@ -309,7 +313,7 @@ impl Batch<'_> {
                         budget.admit(&command)?;
                     }
                     let may_grow = Estimate::new(&batch).next(&command).growth > 0;
-                    batch.ledger.rewritten = 0;
+                    (batch.ledger.rewritten, batch.ledger.swapped_bytes) = (0, 0);
                     let is_refused = batch.write(&command) == Outcome::OUT_OF_MEMORY;
                     if is_refused || may_grow && batch.used() > limit.max(before) {
                         return Err(Failure::OUT_OF_MEMORY);
@@ -333,7 +337,7 @@ impl Batch<'_> {
 #[derive(Default)]
 struct Staged<'c> {
     by_key: BTreeMap<&'c [u8], StagedValue>,
-    /// The sum of their bytes.
+    /// The sum of their bytes, and of the copies of SWAPDB.
     bytes: u64,
 }
 
@@ -353,6 +357,7 @@ impl<'c> Staged<'c> {
         // Older programs go by the footprint alone, and all replicas must refuse the same writes.
         if real.level >= Level::BUDGETS {
             changed = changed.max(dry_run.ledger.rewritten);
+            self.bytes += dry_run.ledger.swapped_bytes;
         }
         let moved = match command {
             Command::Move(Move { from, .. }) => self.by_key.get(from).copied(),

@@ -59,6 +59,8 @@ pub(super) struct Ledger {
     pub built: u64,
     /// The elements that commands have changed beyond their footprints. Only a dry run reads it.
     pub rewritten: u64,
+    /// The bytes that the latest SWAPDB has copied. Only a dry run reads it.
+    pub swapped_bytes: u64,
     /// Records in chunks, by key, that were written since a digest of the state was last complete.
     unread: BTreeMap<Key, Record>,
 }

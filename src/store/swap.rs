@@ -30,7 +30,8 @@ impl Batch<'_> {
             return Outcome::Failed(Failure::TooLargeToSwap);
         }
         self.store.count_work(keys * KEY_WORK + bytes);
-        if !self.admits_copies(self.copied_bytes(one) + self.copied_bytes(other)) {
+        self.ledger.swapped_bytes = self.copied_bytes(one) + self.copied_bytes(other);
+        if !self.admits_copies(self.ledger.swapped_bytes) {
             return Outcome::OUT_OF_MEMORY;
         }
         let (version, view) = (self.ledger.version, self.view());

@@ -351,3 +351,20 @@ fn a_swap_of_databases_needs_memory_for_its_copies() {
     (0..12).for_each(|key| assert_eq!(ask(client, &format!("DEL {key}")).number(), Some(1)));
     assert!(ask(client, "SWAPDB 0 1").is_ok());
 }
+
+#[test]
+fn the_copies_of_all_swaps_in_a_transaction_add_up() {
+    let _shared = shared();
+    let cluster = single_node(&["--maxmemory", "28mb"]);
+    let client = &mut cluster.nodes[0].resp();
+    for database in 0..4 {
+        write(client, &format!("SELECT {database}"));
+        write(client, &format!("SETRANGE key {} a", 6 * MB));
+    }
+    let lines = ["MULTI", "SWAPDB 3 7", "SWAPDB 2 6", "SWAPDB 1 5", "SWAPDB 0 4", "EXEC"];
+    let [.., exec] = lines.map(|line| ask(client, line));
+    assert!(exec.error().is_some_and(|error| error.contains("OOM ")), "{exec:?}");
+    assert_eq!(ask(client, "DBSIZE").number(), Some(1));
+    ["MULTI", "SWAPDB 3 7", "EXEC"].iter().for_each(|line| write(client, line));
+    assert_eq!(ask(client, "DBSIZE").number(), Some(0));
+}
