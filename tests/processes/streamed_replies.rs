@@ -368,3 +368,27 @@ fn the_copies_of_all_swaps_in_a_transaction_add_up() {
     ["MULTI", "SWAPDB 3 7", "EXEC"].iter().for_each(|line| write(client, line));
     assert_eq!(ask(client, "DBSIZE").number(), Some(0));
 }
+
+/// Writes strings of one megabyte each, in one pipeline after the command `first`.
+fn compute_strings(client: &mut Resp, first: &str, count: usize) {
+    // The first request of a connection chooses its protocol.
+    write(client, "PING");
+    let mut lines = format!("{first}\r\nSETRANGE zeros {MB} a\r\n");
+    lines.extend((0..count).map(|key| format!("BITOP NOT {key} zeros\r\n")));
+    client.send_bytes(lines.as_bytes()).unwrap();
+    for _ in 0..count + 2 {
+        assert_eq!(client.receive().unwrap().error(), None);
+    }
+}
+
+#[test]
+fn sorting_by_long_strings_leaves_no_copies_of_them() {
+    let _shared = shared();
+    let cluster = single_node(&[]);
+    let client = &mut cluster.nodes[0].resp();
+    compute_strings(client, "PING", 140);
+    for key in 0..70 {
+        write(client, &format!("RPUSH list{key} {key} {}", key + 70));
+        write(client, &format!("SORT list{key} BY * ALPHA"));
+    }
+}

@@ -120,8 +120,8 @@ impl<'f> Sorter<'f> {
             let weight = match (by, options.is_alpha || options.keeps_order()) {
                 (None, true) => Weight::None,
                 (None, false) => number(element)?,
-                (Some(by), true) => self.look_up(by, element)?.map_or(Weight::None, Weight::String),
-                (Some(by), false) => number(self.look_up(by, element)?.as_deref().unwrap_or(&[]))?,
+                (Some(by), true) => self.weight(by, element)?.map_or(Weight::None, Weight::String),
+                (Some(by), false) => number(self.weight(by, element)?.as_deref().unwrap_or(&[]))?,
             };
             weighed.push((weight, element));
         }
@@ -141,6 +141,17 @@ impl<'f> Sorter<'f> {
         }
         weighed[..part.end].sort_unstable_by(order);
         Ok(weighed[part].iter().map(|(_, element)| *element).collect())
+    }
+
+    /// The value of BY for an element, in one piece. A stored string in chunks is copied, because
+    /// its record would keep the joined bytes.
+    fn weight(&mut self, by: KeyPattern<'_>, element: &[u8]) -> Result<Option<Value>, Failure> {
+        Ok(match self.look_up(by, element)? {
+            Some(value) if value.record().is_chunked() => {
+                Some(Value::filled(value.len(), |to| _ = value.content().read(0, to)))
+            }
+            other => other,
+        })
     }
 
     /// The string or the field that a pattern names for an element. Other types count as missing.
