@@ -139,7 +139,7 @@ impl Batch<'_> {
 
     /// True if a single write may run.
     #[inline]
-    pub fn admits(&self, command: &Command<'_>) -> bool {
+    pub fn admits(&mut self, command: &Command<'_>) -> bool {
         if !self.limit.is_set() {
             return true;
         }
@@ -150,8 +150,21 @@ impl Batch<'_> {
         !(is_full && flags.grows) && self.has_memory_for(command)
     }
 
-    fn has_memory_for(&self, command: &Command<'_>) -> bool {
-        self.fits(Estimate::new(self).next(command).memory())
+    /// Frees this entry's garbage if the process could not hold it beside all the data that the
+    /// limit allows now. Call it before commands that may add much data. It changes no result.
+    pub fn free_garbage_if_short(&mut self) {
+        // Twice, because the allocator rounds values up.
+        if self.ledger.garbage.is_large()
+            && self.limit.is_set()
+            && self.free() > self.store.working_memory().free_in_process() as u64 / 2
+        {
+            std::mem::take(&mut self.ledger.garbage).free(&mut self.ledger.garbage);
+        }
+    }
+
+    fn has_memory_for(&mut self, command: &Command<'_>) -> bool {
+        self.free_garbage_if_short();
+        self.fits(Estimate::new(&*self).next(command).memory())
             || self.dry_run([command.clone()].into_iter(), false).is_ok()
     }
 

@@ -234,6 +234,7 @@ impl<'a> Batch<'a> {
         {
             return Ok(refusal);
         }
+        self.free_garbage_if_short();
         let has_budget = self.level >= Level::BUDGETS;
         if let Err(failure) = self.admit_transaction(commands, has_budget) {
             return Ok(Outcome::Failed(failure));
@@ -272,6 +273,7 @@ impl<'a> Batch<'a> {
                 {
                     return Ok(Outcome::Nil);
                 }
+                self.free_garbage_if_short();
                 if !self
                     .admits_effects(commands, libraries.as_ref().is_some_and(|it| it.allows_oom))
                 {

@@ -10,10 +10,15 @@ use super::base::Base;
 use super::slot::slots_of;
 use crate::types::Record;
 
+/// Less garbage is not worth a measurement of the memory.
+const LARGE_BYTES_MIN: usize = 4 << 20;
+
 /// What the writer has replaced.
 #[derive(Default)]
 pub struct Garbage {
     objects: Vec<Record>,
+    /// Their weight, except for those that only wait for their readers.
+    object_bytes: usize,
     slots: Vec<Base>,
     /// Of any type, so that this module needs none of those that use it.
     others: Vec<Box<dyn Send>>,
@@ -25,9 +30,17 @@ impl Garbage {
         self.objects.is_empty() && self.slots.is_empty() && self.others.is_empty()
     }
 
+    /// True if the process may have no memory for new data until this is freed.
+    pub fn is_large(&self) -> bool {
+        self.object_bytes >= LARGE_BYTES_MIN || !self.slots.is_empty()
+    }
+
     /// Takes in the large ones of these records, which the store needs no more.
     pub(super) fn add(&mut self, records: impl IntoIterator<Item = Record>) {
-        self.objects.extend(records.into_iter().filter(Record::is_large_object));
+        for object in records.into_iter().filter(Record::is_large_object) {
+            self.object_bytes += object.value_weight();
+            self.objects.push(object);
+        }
     }
 
     /// Takes in the slots of a state that was cleared.
@@ -47,7 +60,7 @@ impl Garbage {
         self.objects.dedup_by_key(|record| record.address());
         let cleared = self.slots.into_iter().flat_map(Base::into_records);
         let records = self.objects.into_iter().chain(cleared);
-        held.add(records.filter(Record::is_shared));
+        held.objects.extend(records.filter(|it| it.is_shared() && it.is_large_object()));
     }
 }
 

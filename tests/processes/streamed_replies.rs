@@ -392,3 +392,13 @@ fn sorting_by_long_strings_leaves_no_copies_of_them() {
         write(client, &format!("SORT list{key} BY * ALPHA"));
     }
 }
+
+#[test]
+fn flushed_data_is_freed_before_new_data_needs_its_memory() {
+    let _shared = shared();
+    let cluster = single_node(&[]);
+    let client = &mut cluster.nodes[0].resp();
+    for flush in ["FLUSHALL", "FLUSHDB", "FLUSHALL"] {
+        compute_strings(client, flush, 140);
+    }
+}

@@ -324,7 +324,11 @@ impl Applier<'_> {
             }
             // After each entry: a node that starts gets all of its log at once.
             if let Some(garbage) = self.writer.take_garbage() {
+                let hold = garbage.is_large().then(|| self.snapshots.begin_freeing());
                 let _ = self.snapshot_work.send(SnapshotWork::Free(garbage));
+                if let Some(hold) = hold {
+                    let _ = self.snapshot_work.send(SnapshotWork::Discard(Box::new(hold)));
+                }
             }
             // Before the client that has made the changes gets its answer.
             self.publish_changes(subscribers, other_proposer(entry, own));

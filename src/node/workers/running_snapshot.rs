@@ -3,7 +3,7 @@
 //! A snapshot keeps each value alive that later entries replace. A few BITOPs replace all data in
 //! less time than the disk needs for it, and no bound counts the old values. So the apply thread
 //! watches the memory of the process, and waits for the snapshot before that runs out. Clients see
-//! slow writes, and no error.
+//! slow writes, and no error. It waits in the same way for deleted data that is not yet freed.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -32,7 +32,8 @@ const READERS_WAIT_MAX: Duration = Duration::from_secs(3);
 /// The snapshots that other threads write, as the apply thread sees them.
 #[derive(Default)]
 pub struct RunningSnapshots {
-    /// The latest of the node's own. They are written one after the other, so it ends last.
+    /// The latest of the node's own, or later garbage. One thread works on them in order, so it
+    /// ends last.
     own: Option<RunningSnapshot>,
     backups: Vec<RunningSnapshot>,
     measured_at: Cell<Option<Instant>>,
@@ -42,6 +43,17 @@ impl RunningSnapshots {
     /// Notes a snapshot that the node begins to write for itself.
     pub fn begin_own(&mut self) -> SnapshotHold {
         let (running, hold) = RunningSnapshot::begin();
+        self.own = Some(running);
+        hold
+    }
+
+    /// Notes much garbage, which the snapshot thread frees after its earlier work.
+    pub fn begin_freeing(&mut self) -> SnapshotHold {
+        let (mut running, hold) = RunningSnapshot::begin();
+        running.is_garbage = true;
+        if let Some(earlier) = self.own.take().filter(|earlier| !earlier.has_ended()) {
+            running = RunningSnapshot { ended: running.ended, ..earlier };
+        }
         self.own = Some(running);
         hold
     }
@@ -103,17 +115,22 @@ struct RunningSnapshot {
     awaited: Arc<AtomicBool>,
     /// The memory of the process when the snapshot began.
     used_at_start: u64,
+    /// True if it only frees values, and writes nothing.
+    is_garbage: bool,
 }
 
 impl RunningSnapshot {
     fn begin() -> (RunningSnapshot, SnapshotHold) {
         let ((under_way, ended), awaited) = (bounded(0), Arc::default());
         let hold = SnapshotHold { _under_way: under_way, awaited: Arc::clone(&awaited) };
-        (RunningSnapshot { ended, awaited, used_at_start: process_used_bytes() }, hold)
+        let used_at_start = process_used_bytes();
+        (RunningSnapshot { ended, awaited, used_at_start, is_garbage: false }, hold)
     }
 
     fn wait(&self, shared: &Shared) {
-        shared.log_limiter.warn("Memory is short: writes wait until the snapshot is written");
+        if !self.is_garbage {
+            shared.log_limiter.warn("Memory is short: writes wait until the snapshot is written");
+        }
         // A backup then stops waiting for its reader.
         self.awaited.store(true, Ordering::Relaxed);
         // A long snapshot must not look like a hung node to the service manager.

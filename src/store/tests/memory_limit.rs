@@ -9,7 +9,8 @@ use crate::store::{Applied, AppliedSizes, Writer};
 use crate::testing::requests;
 use crate::types::libraries::LibraryEffects;
 use crate::types::{
-    ExpireWhen, Expiry, Level, MemoryLimit, Metadata, Outcome, Payload, ReplyBudget, ReplyFormat,
+    ExpireWhen, Expiry, FreeMemory, Level, MemoryLimit, Metadata, Outcome, Payload, ReplyBudget,
+    ReplyFormat,
 };
 use crate::values::geo::{Area, Unit};
 use crate::values::{Kind, Score, StreamId};
@@ -466,5 +467,16 @@ fn each_pending_entry_that_is_overwritten_counts_as_a_copy_from_its_level_on() {
         // The first XNACK removes rows, which every level counts.
         requests::run(&mut writer, &nack);
         assert_eq!(is_refused(&mut writer, &nack), counts_each);
+    }
+}
+
+#[test]
+fn the_writer_frees_flushed_data_itself_only_if_new_data_needs_the_memory() {
+    for (free, is_left) in [(0, false), (1 << 30, true)] {
+        let mut writer = filled();
+        writer.store().working_memory().set_gauge(Box::new(move || FreeMemory::exactly(free)));
+        let limit = above(&writer, 1 << 20, 2 << 20);
+        apply_within(&mut writer, limit, &[FlushAll.into(), zunionstore(b"to")]);
+        assert_eq!(writer.take_garbage().is_some_and(|it| it.is_large()), is_left);
     }
 }
