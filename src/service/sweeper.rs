@@ -32,6 +32,9 @@ const BUSY_INTERVAL: Duration = Duration::from_millis(25);
 /// The most keys of a proposal. The store applies it within two milliseconds.
 const KEYS_MAX: usize = 1_000;
 
+/// The most bytes of these keys, beside the last one. A full node must hold them in its log too.
+const BYTES_MAX: usize = 256 << 10;
+
 /// The most records that one search visits, which takes some 0.2 ms.
 const RECORDS_MAX: usize = 20_000;
 
@@ -117,7 +120,13 @@ impl Sweeper {
             (keys, self.was_small) = (Vec::new(), true);
         }
         let mut commands = Vec::new();
-        let keys = keys.iter().map(|key: &Key| &key[..]).collect();
+        let mut bytes = 0;
+        let fits = |key: &&Key| {
+            let has_room = bytes < BYTES_MAX;
+            bytes += key.len();
+            has_room
+        };
+        let keys = keys.iter().take_while(fits).map(|key| &key[..]).collect();
         Command::DeleteExpired(DeleteExpired { keys }).encode(&mut commands);
         Sweep::Ask(commands.into())
     }
@@ -239,6 +248,16 @@ mod tests {
         }
         assert_eq!(asked_at, [1_005, 1_030, 1_055, 1_065]);
         assert_eq!(store.stats().keys, 0);
+    }
+
+    #[test]
+    fn long_keys_go_in_short_proposals() {
+        let (mut sweeper, mut writer) = (Sweeper::default(), Writer::new());
+        for key in 0..48 {
+            apply(&mut writer, 1_000, set(&vec![key; BYTES_MAX / 8], 10));
+        }
+        let proposals = sweep(&mut sweeper, &mut writer, 2_000);
+        assert_eq!((proposals, writer.store().expired()), (6, 48));
     }
 
     #[test]
