@@ -18,6 +18,8 @@
 //! until the next one. A few short commands can make a long value again and again. So if the
 //! changes take too much memory, they lose their values.
 
+use std::sync::Arc;
+
 use super::PopAttempt;
 use super::indexes::Feeder;
 use crate::codec::{ByteForm, byte_form};
@@ -149,7 +151,7 @@ impl Change {
     }
 }
 
-/// The changes of an entry may take this much memory in any case.
+/// The changes of an entry may take this much memory, if the process has it.
 const BYTES_MIN: usize = 64 << 20;
 
 /// Edits of this length need a look at the free memory.
@@ -165,6 +167,7 @@ pub(super) struct Changes {
     /// The most bytes of changes with their values.
     pub bytes_max: usize,
     bytes: usize,
+    memory: Arc<WorkingMemory>,
     /// The values are missing: they are too large, or a snapshot has brought them.
     pub are_bare: bool,
     pub list: Vec<Change>,
@@ -189,6 +192,10 @@ pub(super) struct Changes {
 }
 
 impl Changes {
+    pub fn new(memory: &Arc<WorkingMemory>) -> Changes {
+        Changes { memory: Arc::clone(memory), ..Changes::default() }
+    }
+
     /// The hook.
     #[inline]
     pub fn notify(&mut self, modification: Modification<'_>) {
@@ -296,9 +303,9 @@ impl Changes {
 
     /// Call it before commands whose edits may have this length.
     #[inline]
-    pub fn expect_edits(&mut self, len: usize, memory: &WorkingMemory) {
+    pub fn expect_edits(&mut self, len: usize) {
         if len >= LONG_EDITS_LEN && self.are_wanted {
-            self.lacks_memory |= memory.free_in_process() < EDIT_COPIES * len;
+            self.lacks_memory |= self.memory.free_in_process() < EDIT_COPIES * len;
         }
     }
 
@@ -354,12 +361,16 @@ impl Changes {
     }
 
     fn add(&mut self, mut change: Change) {
-        self.bytes += change.bytes();
+        let (before, added) = (self.bytes, change.bytes());
+        self.bytes += added;
         if self.are_bare {
             change.strip();
         }
         self.list.push(change);
-        if self.bytes > self.bytes_max.max(BYTES_MIN) {
+        if !self.are_bare
+            && self.bytes > self.bytes_max
+            && (self.bytes > BYTES_MIN || self.memory.is_short_after(before, added))
+        {
             self.make_bare();
         }
     }

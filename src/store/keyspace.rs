@@ -157,7 +157,7 @@ impl Keyspace for Batch<'_> {
         if element.record().is_large_object() {
             self.moved = Some(element.clone());
             if let Some(changes) = &mut self.changes {
-                changes.expect_edits(element.len(), self.store.working_memory());
+                changes.expect_edits(element.len());
             }
         }
         let result = self.edit_collection(key, push);

@@ -89,14 +89,15 @@ pub enum ApplyError {
 impl Writer {
     /// The writer of a new, empty store, which has applied nothing.
     pub fn new() -> Writer {
+        let store = Arc::new(Store::empty());
         Writer {
-            store: Arc::new(Store::empty()),
             requests: AppliedRequests::default(),
             applied: SnapshotMeta::default(),
             founding: None,
             members: None,
             ledger: Ledger::default(),
-            changes: Changes::default(),
+            changes: Changes::new(store.working_memory()),
+            store,
         }
     }
 
@@ -169,7 +170,7 @@ impl Writer {
         self.changes.are_wanted = are_wanted;
     }
 
-    /// Changes of one entry may take this much memory, and 64 MB in any case.
+    /// Changes of one entry may take this much memory, and 64 MB if the process has them.
     pub fn let_changes_take(&mut self, bytes: usize) {
         self.changes.bytes_max = bytes;
     }
@@ -255,7 +256,7 @@ impl Writer {
                 Applied::Nothing
             }
             Payload::Batch { stamp, proposal } => {
-                self.changes.expect_edits(proposal.commands.len(), self.store.working_memory());
+                self.changes.expect_edits(proposal.commands.len());
                 // A list of members counts even in a request that is dropped: replicas use it as
                 // soon as it is in their logs.
                 let members = control::members_in(&proposal.commands);

@@ -43,6 +43,12 @@ const STEP_BYTES: usize = 64 << 10;
 /// A client that reads quickly may get more replies at once than it could leave unread.
 const BATCH_REPLIES_BYTES_MIN: usize = 64 << 20;
 
+/// Values that pile up during an entry cause a measurement after each this many bytes, …
+const PILE_STEP_BYTES: usize = 2 << 20;
+
+/// … which must find this many free.
+const PILE_MARGIN_BYTES: usize = 12 << 20;
+
 /// The budget of a node. The default has no bound.
 pub struct WorkingMemory {
     max: AtomicUsize,
@@ -167,6 +173,14 @@ impl WorkingMemory {
     /// The most bytes that the process can still get.
     pub fn free_in_process(&self) -> usize {
         self.measure().at_most
+    }
+
+    /// True if the process cannot keep more of the values that pile up during an entry. They took
+    /// `before` bytes, and `added` have come. Few values cost no measurement.
+    pub fn is_short_after(&self, before: usize, added: usize) -> bool {
+        before >= PILE_STEP_BYTES
+            && before % PILE_STEP_BYTES + added >= PILE_STEP_BYTES
+            && self.free_in_process() < PILE_MARGIN_BYTES + added
     }
 
     /// The largest result that the process has memory to compute, beside the bytes that other

@@ -402,3 +402,21 @@ fn flushed_data_is_freed_before_new_data_needs_its_memory() {
         compute_strings(client, flush, 140);
     }
 }
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn changes_and_replies_keep_no_more_old_values_than_the_process_can_hold() {
+    let _shared = shared();
+    let cluster = single_node(&["--feed-memory", "1mb"]);
+    let client = &mut cluster.nodes[0].resp();
+    write(client, "SETRANGE a 30000 a");
+    fill_up(client);
+    let renames = "RENAME a b\r\nRENAME b a\r\n".repeat(2_000);
+    client.send_bytes(format!("MULTI\r\n{renames}EXEC\r\n").as_bytes()).unwrap();
+    (0..4_002).for_each(|_| assert_eq!(client.receive().unwrap().error(), None));
+    let reads = String::from_iter((1_000..5_000).map(|time| format!("GETEX a EX {time}\r\n")));
+    client.send_bytes(format!("MULTI\r\n{reads}EXEC\r\n").as_bytes()).unwrap();
+    // The node may close this client.
+    (0..4_002).for_each(|_| _ = client.receive());
+    write(&mut cluster.nodes[0].resp(), "DEL a");
+}

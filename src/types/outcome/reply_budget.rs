@@ -83,6 +83,10 @@ impl ReplyBudget {
         self.left = self.left.saturating_sub(bytes);
         if fits && self.whole < usize::MAX {
             let reserved = self.reserved.get_or_insert_with(|| memory.count(0));
+            // A small, full process has less memory than the least reply budget.
+            if memory.is_short_after(reserved.bytes(), bytes) {
+                (self.left, self.share) = (0, Some(0));
+            }
             reserved.resize(reserved.bytes() + bytes);
         }
         fits
