@@ -48,6 +48,10 @@ pub(super) struct Batch<'a> {
     pub ledger: &'a mut Ledger,
     /// False on the replicas whose clients do not wait for the outcomes: reads are skipped there.
     pub want_outcomes: bool,
+    /// The outcomes of the entry's commands so far.
+    pub outcomes: Vec<Outcome>,
+    /// The length of the strings that were copied since the first of them (`old_strings.rs`).
+    pub copied_len: usize,
     /// The memory that its further outcomes may take.
     pub reply_budget: ReplyBudget,
     /// The encoded commands that share this reply budget.
@@ -96,6 +100,8 @@ impl<'a> Batch<'a> {
             store,
             ledger,
             want_outcomes,
+            outcomes: Vec::new(),
+            copied_len: 0,
             reply_budget: ReplyBudget::UNLIMITED,
             commands: &[],
             level: Level::NEWEST,

@@ -175,6 +175,7 @@ impl Keyspace for Batch<'_> {
     }
 
     fn before_change(&mut self, held: Record) -> Record {
+        self.before_copy(&held);
         // In a transaction the old version of a string stays until the end.
         if self.stage.is_some() { self.in_chunks(held) } else { held }
     }

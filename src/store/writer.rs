@@ -301,7 +301,6 @@ impl Writer {
     ) -> Result<Vec<Outcome>, Malformed> {
         // Allocating at once is cheaper than growing from nothing, as the first push would.
         const FIRST_CAPACITY: usize = 4;
-        let mut outcomes = Vec::with_capacity(if want_outcomes { FIRST_CAPACITY } else { 0 });
         self.ledger.begin(stamp);
         // Time passes first, then the commands run. Relaxed: a reader that finds one of their
         // writes has acquired a lock that was released after this store.
@@ -312,6 +311,7 @@ impl Writer {
             (ReplyBudget::new(&self.store.working_memory), commands, stamp.memory);
         batch.level = self.members.as_ref().map(Members::level).unwrap_or_default();
         batch.throttle = throttle;
+        batch.outcomes = Vec::with_capacity(if want_outcomes { FIRST_CAPACITY } else { 0 });
         // A few commands at a time: what is prefetched for all of a long entry leaves the cache
         // again before its turn.
         let (mut rest, mut group) = (Reader::new(commands), Vec::with_capacity(FIRST_CAPACITY));
@@ -323,11 +323,11 @@ impl Writer {
             self.store.prefetch_keys_of(group.iter());
             for command in &group {
                 if let Some(outcome) = batch.run(command)? {
-                    outcomes.push(outcome);
+                    batch.outcomes.push(outcome);
                 }
             }
         }
-        Ok(outcomes)
+        Ok(batch.outcomes)
     }
 
     /// Takes the next list of members. False if the list is not the next one: another change was

@@ -420,3 +420,18 @@ fn changes_and_replies_keep_no_more_old_values_than_the_process_can_hold() {
     (0..4_002).for_each(|_| _ = client.receive());
     write(&mut cluster.nodes[0].resp(), "DEL a");
 }
+
+#[test]
+fn replies_keep_no_second_version_of_all_strings() {
+    let _shared = shared();
+    let cluster = single_node(&[]);
+    let client = &mut cluster.nodes[0].resp();
+    let value = "v".repeat(2 * MB);
+    (0..62).for_each(|key| write(client, &format!("SET {key} {value}")));
+    let mut lines = String::from_iter((0..62).map(|key| format!("GET {key}\r\n")));
+    lines.extend((0..62).map(|key| format!("EXPIRE {key} 9999\r\n")));
+    client.send_bytes(format!("DEL none\r\n{lines}").as_bytes()).unwrap();
+    // The node may close this client.
+    (0..=2 * 62).for_each(|_| _ = client.receive());
+    assert_eq!(ask(&mut cluster.nodes[0].resp(), "EXISTS 0 61").number(), Some(2));
+}
