@@ -389,6 +389,15 @@ fn deletions_give_space_back_after_another_program_has_filled_the_disks() {
             ask(client, deletion).error().is_none().then_some(())
         });
         keys[..10].iter().for_each(|key| insist(client, key, &value));
+        // Deletions go on while a majority has space, so they may use up all of one member's log.
+        // As the manual says, only more space helps that member.
+        let is_stuck = |node: &&Node| {
+            let log = node.log();
+            log.rfind("no space for another log segment") > log.rfind("The disk has space again")
+        };
+        if is_log_used_up && let Some(stuck) = cluster.nodes.iter().find(is_stuck) {
+            fs::remove_file(inside(stuck).join("ballast")).unwrap();
+        }
         wait_until_healthy(node);
     }
 }
