@@ -137,7 +137,7 @@ fn the_longest_value_that_a_group_accepts_can_be_changed_at_once() {
             let reply = ask(client, &format!("{write} {}", "v".repeat(megabytes * MB)));
             reply.error().is_none_or(|error| !error.starts_with("OOM "))
         };
-        assert!((40..=76).rev().step_by(2).any(is_accepted));
+        assert!((24..=76).rev().step_by(2).any(is_accepted));
         let expire = || ask(client, "EXPIRE key 9999").number();
         assert_eq!(eventually("the value is changed", 4 * SOON, expire), 1);
         for node in &cluster.nodes {

@@ -292,7 +292,8 @@ fn fill_up(client: &mut Resp) {
             count += 1;
         }
     }
-    (0..count.min(60)).for_each(|key| write(client, &format!("DEL {key}")));
+    (0..count.min(100)).for_each(|key| write(client, &format!("DEL {key}")));
+    write(client, "SET last 1");
 }
 
 #[test]
@@ -305,7 +306,7 @@ fn a_node_serves_a_huge_element_and_restarts_with_it() {
             let mut cluster = single_node(HUGE_FLAGS);
             let node = &mut cluster.nodes[0];
             let (client, megabytes) =
-                (&mut node.resp(), if add.starts_with('Z') { 45 } else { 72 });
+                (&mut node.resp(), if add.starts_with('Z') { 45 } else { 54 });
             write(client, &format!("{add} {}", "v".repeat(megabytes * MB)));
             if is_full {
                 fill_up(client);

@@ -14,6 +14,15 @@ const WORD_BYTES: usize = 64;
 /// client that only trickles loses its place.
 const STEP_BYTES: usize = 64 << 10;
 
+/// A request is huge if it exceeds the working memory divided by this.
+const HUGE_PARTS: usize = 4;
+
+/// Beside the entry and the value: a follower keeps its proposal, and XADD or EXPIRE copies again.
+const FURTHER_COPIES: usize = 2;
+
+/// A strong command on its key brings an eventual write into the log a second time.
+const FURTHER_EVENTUAL_COPIES: usize = FURTHER_COPIES + 2;
+
 const TOO_LONG: &str = "OOM the request does not fit into working memory: send it in parts";
 const IN_USE: &str = "TRYAGAIN other requests hold the working memory: the command was not done";
 
@@ -114,19 +123,19 @@ impl Session {
         is_admitted && peak > memory.max() / 2 && missing > memory.free_in_process()
     }
 
-    /// True if the request exceeds the default `--max-client-memory`, and the process could not
-    /// copy such a value while the log still holds it. Apply cannot refuse that copy.
+    /// True if the request is huge, and the process lacks the memory for its worst case. Apply
+    /// cannot refuse a copy.
     fn lacks_memory_for_copies(&self, missing: usize) -> bool {
         let memory = &self.conn.server_info.limits.working_memory;
         let len = self.parser.needed();
-        if len <= memory.max() / 2 {
+        if len <= memory.max() / HUGE_PARTS {
             return false;
         }
-        // A strong command on the key brings an eventual write into the log a second time.
         let is_eventual = self.conn.profile.consistency == Consistency::Eventual
             || !self.words.is_empty() && Args::new(self.input.unread(), &self.words).is(0, "with");
-        let copies = 1 + usize::from(is_eventual);
-        missing + copies * len + memory.max() / 4 > memory.free_in_process()
+        let copies = if is_eventual { FURTHER_EVENTUAL_COPIES } else { FURTHER_COPIES };
+        // The allocator rounds each copy up.
+        missing + copies * (len + len / 8) > memory.free_in_process()
     }
 
     /// The length of the transaction and of the incomplete request, as far as it is announced.
