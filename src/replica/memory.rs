@@ -183,6 +183,9 @@ impl Replica {
     fn hard_limit(&self) -> u64 {
         // A bound that is lowered below the data must still let workers drain their queues.
         let held = self.settings.memory_max.max(self.memory.used_least);
+        if self.settings.is_short_of_addresses && held < MemoryLimit::SMALL_BOUND {
+            return held + self.settings.memory_reserve_min;
+        }
         held.saturating_add(MemoryLimit::reserve(held, self.settings.memory_reserve_min))
     }
 

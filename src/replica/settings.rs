@@ -49,6 +49,8 @@ pub struct Settings {
     pub memory_max: u64,
     /// The least distance between that bound and the hard limit, in bytes.
     pub memory_reserve_min: u64,
+    /// True if the process has no addresses for a greater distance.
+    pub is_short_of_addresses: bool,
     /// The bound on entries that this node receives while its disk takes nothing, in bytes; beyond
     /// it the node follows the leader no more until there is room.
     pub unwritten_bytes_max: usize,
@@ -107,6 +109,7 @@ impl Settings {
             pending_bytes_max: 256 << 20,
             memory_max: 0,
             memory_reserve_min: MemoryLimit::RESERVE_MIN,
+            is_short_of_addresses: false,
             unwritten_bytes_max: 64 << 20,
             wall_micros: 0,
             clock_offset_max: Duration::from_millis(500),

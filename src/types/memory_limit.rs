@@ -28,6 +28,9 @@ impl MemoryLimit {
     /// The length of the byte form.
     pub const ENCODED_LEN: usize = 8 + 8;
 
+    /// Below this bound, a node that is short of addresses keeps only the least reserve.
+    pub const SMALL_BOUND: u64 = 256 << 20;
+
     /// The bytes by which a node may pass this bound on its memory: a quarter, and at least `min`.
     /// With the default bounds, data and clients then leave a quarter of the process's memory.
     pub fn reserve(bound: u64, min: u64) -> u64 {
@@ -36,9 +39,10 @@ impl MemoryLimit {
 
     /// A lower bound of the [reserve](MemoryLimit::reserve) that the hard limit includes.
     pub fn least_reserve(self) -> u64 {
-        let fifth = self.hard / 5;
-        // A lower limit cannot include the usual minimum.
-        if self.hard > Self::RESERVE_MIN { fifth.max(Self::RESERVE_MIN) } else { fifth }
+        // A limit below the usual minimum cannot include that.
+        let is_small =
+            (1..Self::SMALL_BOUND).contains(&self.hard.saturating_sub(Self::RESERVE_MIN));
+        if is_small { Self::RESERVE_MIN } else { self.hard / 5 }
     }
 
     /// True unless it is [`MemoryLimit::NONE`].

@@ -436,3 +436,21 @@ fn replies_keep_no_second_version_of_all_strings() {
     (0..=2 * 62).for_each(|_| _ = client.receive());
     assert_eq!(ask(&mut cluster.nodes[0].resp(), "EXISTS 0 61").number(), Some(2));
 }
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn a_small_process_holds_the_copies_of_a_transaction_up_to_its_hard_limit() {
+    let _shared = shared();
+    let cluster = single_node(&["--feed-memory", "4mb"]);
+    let (client, value) = (&mut cluster.nodes[0].resp(), "v".repeat(30_000));
+    (0..4_300).for_each(|key| write(client, &format!("SET {key} {value}")));
+    for line in ["EXPIRE # 9999", "RENAME # r#", "RENAME r# #"] {
+        let lines = (0..4_300).map(|key| line.replace('#', &key.to_string()) + "\r\n");
+        let lines = String::from_iter(lines);
+        client.send_bytes(format!("MULTI\r\n{lines}EXEC\r\n").as_bytes()).unwrap();
+        (0..=4_300).for_each(|_| assert_eq!(client.receive().unwrap().error(), None));
+        assert!(client.receive().unwrap().error().is_some_and(|error| error.contains("OOM ")));
+        client.send_bytes(lines.as_bytes()).unwrap();
+        (0..4_300).for_each(|_| assert_eq!(client.receive().unwrap().error(), None));
+    }
+}

@@ -365,6 +365,7 @@ fn settings(config: &Config, memory: &MemoryLimits, recovery: &Recovery) -> Sett
         takeover_delay: 2 * config.election_timeout,
         pending_bytes_max: memory.in_flight_bytes(config.pending_bytes_max),
         memory_max: memory.data,
+        is_short_of_addresses: memory.is_short_of_addresses(),
         clock_offset_max: config.clock_offset_max,
         version_lead_max: config.version_lead_max,
         backlog_bytes_max: memory.in_flight_bytes(config.backlog_bytes_max),
