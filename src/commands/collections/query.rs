@@ -12,6 +12,9 @@ use crate::types::{Version, WorkingMemory};
 /// A shorter copy does not ask for the headroom, which may take a measurement.
 const CHECKED_BYTES_MIN: usize = 1 << 20;
 
+/// The memory to leave one expired field out of a shared hash.
+const EXPIRED_FIELD_BYTES: usize = 4 << 10;
+
 /// A read of one collection.
 pub trait CollectionQuery<'a>: Opcodes + Bindings {
     /// Its feature level and its cost flags.
@@ -110,6 +113,9 @@ impl<'r> Queried<'r> {
         let Some((hash, time)) = self.record.and_then(Record::timed_hash).zip(self.time) else {
             return answer(self);
         };
+        // Each removal may copy a page in the hash, and in both trees of its expiries.
+        let copied = hash.weight().min(hash.expired(time.0) * EXPIRED_FIELD_BYTES);
+        CopyMeter::new(self.memory).take(copied)?;
         let rest = Record::of_collection(Version::default(), &[], hash.at_time(time.0), None);
         answer(Queried { record: Some(&rest).filter(|rest| rest.has_value()), time: None, ..self })
     }

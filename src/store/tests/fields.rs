@@ -4,7 +4,9 @@
 use super::{apply, entry, value};
 use crate::commands::*;
 use crate::store::{Applied, OptimisticTransaction, Writer};
-use crate::types::{ExpireWhen, Expiry, Failure, Level, Outcome, Payload, ReplyFormat, UnixTime};
+use crate::types::{
+    ExpireWhen, Expiry, Failure, FreeMemory, Level, Outcome, Payload, ReplyFormat, UnixTime,
+};
 use crate::values::{Collection, Entry, Kind};
 
 /// Applies commands at this time of the log. Returns the last outcome.
@@ -233,4 +235,17 @@ fn random_entries_do_not_repeat_a_long_one_without_a_bound() {
         Some(Failure::TooManyRepeats)
     );
     assert!(draw(b"s", Kind::Set, 10, ReplyFormat::Names).is_ok());
+}
+
+#[test]
+fn a_read_that_must_copy_around_many_expired_fields_needs_the_memory() {
+    let names: Vec<_> = (0..600_u32).map(|number| number.to_le_bytes().repeat(200)).collect();
+    let names: Vec<&[u8]> = names.iter().map(|name| &name[..]).collect();
+    let mut writer = Writer::new();
+    writer.store().working_memory().set_gauge(Box::new(|| FreeMemory::exactly(0)));
+    apply_at(&mut writer, 1, &[set(&names, at(100)), set(&[b"stays"], Expiry::Never)]);
+    let draw = [ask(Query::Random(Random { count: Some(2), shown: ReplyFormat::Names }))];
+    assert_eq!(apply_at(&mut writer, 101, &draw), Outcome::OUT_OF_MEMORY);
+    sweep(&mut writer, 101);
+    assert!(matches!(apply_at(&mut writer, 101, &draw), Outcome::Elements(_)));
 }
