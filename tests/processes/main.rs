@@ -19,6 +19,7 @@ mod cluster_script;
 mod command_line;
 #[path = "../common/mod.rs"]
 mod common;
+mod copying_writes;
 mod crash_loop;
 mod databases;
 mod eviction;
