@@ -107,8 +107,12 @@ impl Batch<'_> {
     pub fn admits_copies(&self, bytes: u64) -> bool {
         // The stage may hold an earlier copy of them.
         let bytes = if self.stage.is_some() { 2 * bytes } else { bytes };
-        self.level < Level::BUDGETS
-            || bytes <= self.working_bytes_max().min(self.free().max(COPIES_MIN))
+        self.level < Level::BUDGETS || bytes <= self.working_bytes_max().min(self.copies_max())
+    }
+
+    /// The most bytes of copies that the limit allows now.
+    pub fn copies_max(&self) -> u64 {
+        self.free().max(COPIES_MIN)
     }
 
     /// True if writes have outrun eviction, so that a refused one may fit a moment later.

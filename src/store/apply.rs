@@ -50,7 +50,9 @@ pub(super) struct Batch<'a> {
     pub want_outcomes: bool,
     /// The outcomes of the entry's commands so far.
     pub outcomes: Vec<Outcome>,
-    /// The length of the strings that were copied since the first of them (`old_strings.rs`).
+    /// The length of the stored values that outcomes share (`old_values.rs`), …
+    pub shared_len: usize,
+    /// … and of the values that were copied since.
     pub copied_len: usize,
     /// The memory that its further outcomes may take.
     pub reply_budget: ReplyBudget,
@@ -101,6 +103,7 @@ impl<'a> Batch<'a> {
             ledger,
             want_outcomes,
             outcomes: Vec::new(),
+            shared_len: 0,
             copied_len: 0,
             reply_budget: ReplyBudget::UNLIMITED,
             commands: &[],
@@ -174,9 +177,7 @@ impl<'a> Batch<'a> {
             }
             command => {
                 let outcome = self.write(command);
-                return Ok(self
-                    .want_outcomes
-                    .then(|| self.reply_budget.take(outcome, &self.store.working_memory)));
+                return Ok(self.want_outcomes.then(|| self.keep_outcome(outcome)));
             }
         };
         Ok(self.want_outcomes.then_some(outcome))
@@ -188,7 +189,7 @@ impl<'a> Batch<'a> {
             return ReplyBudget::DROPPED;
         }
         let outcome = command.read(self);
-        self.reply_budget.take(outcome, &self.store.working_memory)
+        self.keep_outcome(outcome)
     }
 
     /// Call it before the data grows.

@@ -47,6 +47,7 @@ impl Batch<'_> {
             drop(held);
             return self.edit_large(key, edit, is_bulk);
         }
+        held.iter().for_each(|held| self.before_copy(held));
         let mut collection = found.map_or_else(|| Collection::new(kind), CollectionRef::to_owned);
         let edited = self.apply_edit(key, &mut collection, edit)?;
         if let Some(event) = self.announce(edit, &edited, collection.as_ref()) {

@@ -142,7 +142,7 @@ mod large_reads;
 mod ledger;
 mod map;
 mod metadata;
-mod old_strings;
+mod old_values;
 mod optimistic;
 mod optimistic_fields;
 mod overdue;

@@ -230,3 +230,22 @@ fn a_small_process_holds_the_copies_of_a_transaction_up_to_its_hard_limit() {
         (0..4_300).for_each(|_| assert_eq!(client.receive().unwrap().error(), None));
     }
 }
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn the_replies_of_a_transaction_keep_no_more_versions_than_the_process_can_hold() {
+    let _shared = shared();
+    let cluster = single_node(&[]);
+    let client = &mut cluster.nodes[0].resp();
+    write(client, "SETRANGE a 30000 a");
+    (0..500).for_each(|field| write(client, &format!("HSET h {field:060} {field:060}")));
+    for pair in ["GET a\r\nSETBIT a 0 1\r\nSETBIT a 0 0\r\n", "HGETALL h\r\nHINCRBY h n 1\r\n"] {
+        let mut writer = cluster.nodes[0].resp();
+        assert!(ask(&mut writer, "MULTI").is_ok());
+        writer
+            .send_bytes(format!("{}SET done 1\r\nEXEC\r\n", pair.repeat(9_000)).as_bytes())
+            .unwrap();
+        let is_done = || ask(client, "DEL done").number().filter(|count| *count == 1);
+        eventually("the transaction is applied", 4 * SOON, is_done);
+    }
+}

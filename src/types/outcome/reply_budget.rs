@@ -62,6 +62,11 @@ impl ReplyBudget {
         }
     }
 
+    /// False if no outcome may be dropped.
+    pub fn is_limited(&self) -> bool {
+        self.whole < usize::MAX
+    }
+
     /// True if only small outcomes of the current command or transaction stay from now on.
     pub fn is_spent(&self) -> bool {
         self.left == 0
@@ -81,7 +86,7 @@ impl ReplyBudget {
     fn reserve(&mut self, bytes: usize, memory: &Arc<WorkingMemory>) -> bool {
         let fits = if self.is_shared_out { bytes <= self.left } else { !self.is_spent() };
         self.left = self.left.saturating_sub(bytes);
-        if fits && self.whole < usize::MAX {
+        if fits && self.is_limited() {
             let reserved = self.reserved.get_or_insert_with(|| memory.count(0));
             // A small, full process has less memory than the least reply budget.
             if memory.is_short_after(reserved.bytes(), bytes) {
