@@ -699,6 +699,7 @@ impl SessionDriver {
         }
         // A version from a wrong clock would win for ever, so it must not enter the log.
         view.trust(newest)?;
+        view.store().map_or(Ok(()), |store| store.admit_merges(undrained.len()))?;
         // A request on the wire has a maximum length. Once the writes have drained, nothing
         // precedes the commands, so trying again helps.
         if undrained.len() + commands.len() > self.session.limits().request_bytes_max {

@@ -7,10 +7,16 @@ use std::sync::atomic::Ordering;
 use super::Store;
 use super::slot::{Slot, slot_of, slots_of};
 use crate::commands::{Command, Exec, KeyPattern, Merge};
-use crate::types::{Database, Record, Version, Write};
+use crate::types::{Database, Record, Rejected, Version, Write};
 
 /// The most patterns of SORT with which the keys of the overlay are compared.
 const PATTERNS_MAX: usize = 64;
+
+/// Merges may take the working memory divided by this, …
+const MERGES_PARTS: usize = 8;
+
+/// … and this many bytes in any case.
+const MERGES_LEN_MIN: usize = 4 << 20;
 
 /// Adds the patterns of a SORT, or of those in a transaction, to those of their databases.
 fn add_patterns<'a>(command: &Command<'a>, all: &mut BTreeMap<Database, Vec<KeyPattern<'a>>>) {
@@ -110,6 +116,16 @@ impl Store {
                 .retain(|it| patterns.iter().any(|own| own.may_name(Database::split(it.key()).1)));
         }
         writes
+    }
+
+    /// Checks the length of a proposal's merges. No limit refuses them in the log, which gets them
+    /// again at each election.
+    ///
+    /// # Errors
+    /// `Busy`: once the writes have drained, no merges are needed.
+    pub fn admit_merges(&self, len: usize) -> Result<(), Rejected> {
+        let fits = len <= MERGES_LEN_MIN.max(self.working_memory.max() / MERGES_PARTS);
+        if fits { Ok(()) } else { Err(Rejected::Busy) }
     }
 
     fn push_undrained(&self, key: &[u8], merges: &mut Vec<u8>) -> Version {

@@ -206,6 +206,7 @@ impl<'a> Transfer<'a> {
         let (undrained, newest) = store.undrained(&reads);
         if !undrained.is_empty() {
             core.trust(newest)?;
+            store.admit_merges(undrained.len())?;
             self.ask(Request::Write(undrained.into()))?;
         }
         if store.layout_revision() == 0 {

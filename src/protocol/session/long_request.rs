@@ -20,7 +20,7 @@ const HUGE_PARTS: usize = 4;
 /// Beside the entry and the value: a follower keeps its proposal, and XADD or EXPIRE copies again.
 const FURTHER_COPIES: usize = 2;
 
-/// A strong command on its key brings an eventual write into the log a second time.
+/// An eventual write is also in the overlay, and a command on its key copies it from there.
 const FURTHER_EVENTUAL_COPIES: usize = FURTHER_COPIES + 2;
 
 const TOO_LONG: &str = "OOM the request does not fit into working memory: send it in parts";

@@ -535,7 +535,9 @@ impl<L> Scripts<L> {
         } else if is_local {
             self.note_loss(&node.store(), &read_set, &mut jobs);
             self.run_again(jobs);
-        } else if let Some(Err(rejected)) = newest.map(|version| shell.trust(version)) {
+        } else if let Some(Err(rejected)) =
+            newest.map(|it| shell.trust(it).and(node.store().admit_merges(effects.len())))
+        {
             // A version from a wrong clock would win for ever.
             self.refuse(jobs, rejected.into());
         } else if needs_tick {
