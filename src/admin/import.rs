@@ -37,7 +37,7 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::failure::{Failure, named_nodes};
-use super::servers::{Servers, login};
+use super::servers::{Servers, SourceLoginArgs};
 use crate::client::Options;
 use crate::config::{ConnectionArgs, server_address};
 use crate::types::{counted, counted_keys};
@@ -70,26 +70,8 @@ pub struct ImportArgs {
     #[arg(long, value_name = "N", requires = "from_redis")]
     from_db: Option<u32>,
 
-    /// ACL user at the source
-    #[arg(long, value_name = "USER", requires = "from_password_file")]
-    from_user: Option<String>,
-
-    /// File whose first line is the source's password
-    #[arg(long, value_name = "FILE", requires = "from_redis")]
-    from_password_file: Option<PathBuf>,
-
-    /// Connect to the source by TLS, and trust these certificate authorities
-    #[arg(long, value_name = "FILE", requires = "from_redis")]
-    from_tls_ca_cert_file: Option<PathBuf>,
-
-    /// Certificate to present to the source, which Redis demands by default
-    #[arg(long, value_name = "FILE")]
-    #[arg(requires = "from_tls_key_file", requires = "from_tls_ca_cert_file")]
-    from_tls_cert_file: Option<PathBuf>,
-
-    /// Private key of that certificate
-    #[arg(long, value_name = "FILE", requires = "from_tls_cert_file")]
-    from_tls_key_file: Option<PathBuf>,
+    #[command(flatten)]
+    login: SourceLoginArgs,
 
     /// After the copy, repeat the source's writes until Ctrl-C or SIGTERM
     #[arg(long, requires = "from_redis", conflicts_with_all = ["from_db", "keep", "file"])]
@@ -117,9 +99,7 @@ pub fn run(args: &ImportArgs) -> Result<(), Failure> {
     let (mut found, mut doubt) = (Found::new(), None);
     match (&args.from_redis, &args.file) {
         (Some(address), _) => {
-            let tls =
-                [&args.from_tls_ca_cert_file, &args.from_tls_cert_file, &args.from_tls_key_file];
-            let login = login(&args.from_user, &args.from_password_file, tls)?;
+            let login = args.login.options()?;
             let with_remedy = |failure: Failure| failure.with_password_flag("--from-password-file");
             if args.follow {
                 return follow::run(address, &login, &destination).map_err(with_remedy);

@@ -19,7 +19,6 @@ mod fence;
 mod source;
 mod target;
 
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -31,7 +30,7 @@ use self::target::{LinkState, POLL_INTERVAL, Target};
 use super::carry::Carry;
 use super::failure::{Failure, named_nodes};
 use super::info::Info;
-use super::servers::login;
+use super::servers::SourceLoginArgs;
 use crate::config::{ConnectionArgs, server_address};
 use crate::types::Level;
 
@@ -49,7 +48,9 @@ static IS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
 /// The command line of `nodesync migrate`.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:
+#[command(after_help = "The nodes log in at the source with their --masteruser and --masterauth.
+
+Examples:
   nodesync migrate --node 5000 --from-redis 10.0.0.9:6379 --users --indexes
   nodesync migrate --node 5000 --from-redis 10.0.0.9:6379 --switch")]
 pub struct MigrateArgs {
@@ -57,26 +58,8 @@ pub struct MigrateArgs {
     #[arg(long, value_name = "HOST:PORT", value_parser = server_address)]
     from_redis: String,
 
-    /// ACL user of this tool at the source (the nodes log in with their --masteruser)
-    #[arg(long, value_name = "USER", requires = "from_password_file")]
-    from_user: Option<String>,
-
-    /// File whose first line is the source's password (the nodes log in with their --masterauth)
-    #[arg(long, value_name = "FILE")]
-    from_password_file: Option<PathBuf>,
-
-    /// Connect to the source by TLS, and trust these certificate authorities
-    #[arg(long, value_name = "FILE")]
-    from_tls_ca_cert_file: Option<PathBuf>,
-
-    /// Certificate to present to the source, which Redis demands by default
-    #[arg(long, value_name = "FILE")]
-    #[arg(requires = "from_tls_key_file", requires = "from_tls_ca_cert_file")]
-    from_tls_cert_file: Option<PathBuf>,
-
-    /// Private key of that certificate
-    #[arg(long, value_name = "FILE", requires = "from_tls_cert_file")]
-    from_tls_key_file: Option<PathBuf>,
+    #[command(flatten)]
+    login: SourceLoginArgs,
 
     /// Also copy the source's ACL users
     #[arg(long)]
@@ -119,8 +102,7 @@ pub fn run(args: &MigrateArgs) -> Result<(), Failure> {
     let nodes = named_nodes(&args.connection)?.without_database("all databases are migrated");
     let timeout = Duration::from_secs(args.timeout.into());
     let target = Target::new(nodes.map_err(Failure::usage)?, timeout);
-    let tls = [&args.from_tls_ca_cert_file, &args.from_tls_cert_file, &args.from_tls_key_file];
-    let login = login(&args.from_user, &args.from_password_file, tls)?;
+    let login = args.login.options()?;
     let mut source = Server::connect(&args.from_redis, &login)?;
     source.check().map_err(|failure| failure.with_password_flag("--from-password-file"))?;
 

@@ -4,6 +4,8 @@
 
 use std::path::PathBuf;
 
+use clap::Args;
+
 use super::Failure;
 use super::info::Info;
 use super::reply::strings;
@@ -44,6 +46,39 @@ struct Master {
     slots: SlotSet,
     /// A slot that it is migrating or importing. A node reports that only of itself.
     open_slot: Option<String>,
+}
+
+/// A tool's login at the server of `--from-redis`.
+#[derive(Debug, Args)]
+pub struct SourceLoginArgs {
+    /// ACL user at the source
+    #[arg(long, value_name = "USER", requires = "from_password_file")]
+    from_user: Option<String>,
+
+    /// File whose first line is the source's password
+    #[arg(long, value_name = "FILE", requires = "from_redis")]
+    from_password_file: Option<PathBuf>,
+
+    /// Connect to the source by TLS, and trust these certificate authorities
+    #[arg(long, value_name = "FILE", requires = "from_redis")]
+    from_tls_ca_cert_file: Option<PathBuf>,
+
+    /// Certificate to present to the source, which Redis demands by default
+    #[arg(long, value_name = "FILE")]
+    #[arg(requires = "from_tls_key_file", requires = "from_tls_ca_cert_file")]
+    from_tls_cert_file: Option<PathBuf>,
+
+    /// Private key of that certificate
+    #[arg(long, value_name = "FILE", requires = "from_tls_cert_file")]
+    from_tls_key_file: Option<PathBuf>,
+}
+
+impl SourceLoginArgs {
+    /// The options of a connection with this login.
+    pub fn options(&self) -> Result<Options, Failure> {
+        let tls = [&self.from_tls_ca_cert_file, &self.from_tls_cert_file, &self.from_tls_key_file];
+        login(&self.from_user, &self.from_password_file, tls)
+    }
 }
 
 /// The options for a server that is not the cluster of `--node`, from its flags. `tls_files` are
