@@ -31,11 +31,20 @@ impl Batch<'_> {
         if bytes < BYTES_MIN {
             return true;
         }
-        // Their successors must fit below the hard limit.
-        let bytes = (bytes as u64).min(self.copies_max()) as usize;
+        let bytes = bytes.min(self.successor_bytes_max());
         let fits = !self.store.working_memory().is_short_after(self.shared_len, bytes);
         self.shared_len += if fits { bytes } else { 0 };
         fits
+    }
+
+    /// The most memory to keep free for the next version of a shared value.
+    fn successor_bytes_max(&self) -> usize {
+        let working = self.store.working_memory().max();
+        // Above the default maxmemory, one value may exceed the free memory, and stays readable.
+        let has_margin = (1..=working.saturating_add(1).saturating_mul(2) as u64)
+            .contains(&self.store.memory_max());
+        let allowed = self.copies_max() as usize;
+        if has_margin { allowed } else { allowed.min(working / 4) }
     }
 
     /// Call it before a write copies the value of this record.

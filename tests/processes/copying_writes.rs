@@ -249,3 +249,20 @@ fn the_replies_of_a_transaction_keep_no_more_versions_than_the_process_can_hold(
         eventually("the transaction is applied", 4 * SOON, is_done);
     }
 }
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn a_transaction_reads_a_list_that_exceeds_the_free_memory() {
+    let _shared = shared();
+    let cluster = single_node(&[]);
+    let client = &mut cluster.nodes[0].resp();
+    let push = format!("RPUSH key{}", format!(" {}", "v".repeat(990)).repeat(1_000));
+    (0..135).for_each(|_| write(client, &push));
+    for limit in ["150mb", "220mb", "0"] {
+        write(client, &format!("CONFIG SET maxmemory {limit}"));
+        write(client, "SAVE");
+        let lines = ["MULTI", "LPOP key", "LRANGE key 0 0", "LRANGE key 1 1", "EXEC"];
+        let [.., exec] = lines.map(|line| ask(client, line));
+        assert_eq!(exec.items()[2].error(), None, "{limit}");
+    }
+}
