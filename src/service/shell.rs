@@ -294,29 +294,22 @@ impl Shell {
     }
 
     /// Reports that a leader's snapshot has replaced the store. `latest` has its highest version
-    /// and time. If `was_applied` finds a request, it is done, but its outcomes are unknown: a
-    /// snapshot does not hold them.
+    /// and time. A snapshot holds no outcomes, so the requests that it has covered get their
+    /// `lost_result`.
     pub fn restored(
         &mut self,
         latest: Stamp,
-        was_applied: impl Fn(RequestId) -> bool,
+        lost_result: impl Fn(RequestId) -> Option<Unknown>,
         answers: &mut Answers,
     ) {
         self.replica.restored(latest);
-        let done = |handle: &RequestHandle, _: &mut ReplyTo| match handle {
-            RequestHandle::Write(id) => was_applied(*id),
-            _ => false,
-        };
-        // Among groups, "applied" may have been "elsewhere".
-        let has_groups = self.store.layout_revision() > 0;
-        let unknown = if has_groups { Unknown::Forgotten } else { Unknown::ResultLost };
-        let lost: Vec<_> = self.waiting.extract_if(.., done).collect();
-        for (handle, reply_to) in lost {
-            if let RequestHandle::Write(id) = handle {
-                self.replica.cancel(id);
-            }
-            answers.push(reply_to, Answer::Unserved(unknown.into()));
-        }
+        self.waiting.retain(|handle, reply_to| {
+            let RequestHandle::Write(id) = *handle else { return true };
+            let Some(unknown) = lost_result(id) else { return true };
+            self.replica.cancel(id);
+            answers.push(reply_to.clone(), Answer::Unserved(unknown.into()));
+            false
+        });
     }
 
     /// A peer's snapshot is verified and durable on this node.

@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 use super::Store;
 use super::base::Base;
 use super::changes::{Changes, Modification};
+use super::completions::EntryParts;
 use super::ledger::Ledger;
 use super::map::Map;
 use super::slot::{LockOrder, Maps, Replaced, SLOTS, database_of, slot_of, slots_of};
@@ -26,7 +27,7 @@ use crate::commands::{
 use crate::types::groups::Layout;
 use crate::types::{
     Database, Expiry, Failure, KeyState, Level, MemoryLimit, Metadata, Outcome, Publication,
-    Record, ReplyBudget, RuleError, UnixTime, Value, is_user_name,
+    Record, ReplyBudget, RequestId, RuleError, UnixTime, Value, is_user_name,
 };
 
 /// The result of a merged write.
@@ -79,8 +80,12 @@ pub(super) struct Batch<'a> {
     pub moved: Option<Value>,
     /// `None` in a cluster of one group, and in a script's run, which judges each key itself.
     pub layout: Option<Arc<Layout>>,
-    /// True once a command of the current connection had the outcome `Elsewhere`.
+    /// True once the current part of the entry is incomplete. Its further commands are sent back.
     pub has_refused: bool,
+    /// The parts before the current one.
+    pub parts: EntryParts,
+    /// The proposal that is applied.
+    pub proposal: Option<RequestId>,
     /// True while the request of another group runs.
     pub is_foreign: bool,
     /// Called before each write while no slot is locked: see [`Writer::apply_throttled`].
@@ -118,6 +123,8 @@ impl<'a> Batch<'a> {
             moved: None,
             layout,
             has_refused,
+            parts: EntryParts::default(),
+            proposal: None,
             is_foreign: false,
             throttle: None,
         }
@@ -146,6 +153,12 @@ impl<'a> Batch<'a> {
             self.store.note_access(command, self.now());
         }
         if !command.is_write() {
+            if let Command::Watch(watch) = command
+                && self.level >= Level::PIPELINES
+            {
+                let states = self.watch(&watch.keys);
+                return Ok(self.want_outcomes.then_some(states));
+            }
             // A skipped read changes nothing, so replicas that skip it stay equal to those that do
             // not.
             return Ok(self.want_outcomes.then(|| self.allowed_read(command)));
@@ -158,7 +171,11 @@ impl<'a> Batch<'a> {
                 return Ok(None);
             }
             Command::Boundary(_) => {
-                self.has_refused = false;
+                self.end_part();
+                return Ok(None);
+            }
+            Command::After(after) => {
+                self.require(after.predecessor);
                 return Ok(None);
             }
             Command::Exec(Exec { watched, commands }) => {
@@ -167,7 +184,11 @@ impl<'a> Batch<'a> {
                     outcome => outcome,
                 }
             }
-            Command::Scripted(scripted) => self.scripted(scripted)?,
+            Command::Scripted(scripted) => {
+                let outcome = self.scripted(scripted)?;
+                self.has_refused |= outcome != Outcome::Done && self.level >= Level::PIPELINES;
+                outcome
+            }
             Command::Foreign(Foreign { id, commands }) => self.foreign(*id, commands)?,
             Command::Group(group) => self.group_step(&group.step)?,
             Command::Follow(follow) => self.follow(&follow.step)?,
@@ -181,6 +202,20 @@ impl<'a> Batch<'a> {
             }
         };
         Ok(self.want_outcomes.then_some(outcome))
+    }
+
+    /// The states of keys at this position of the entry.
+    #[cold]
+    fn watch(&mut self, keys: &[&[u8]]) -> Outcome {
+        let (latest, now) = (self.ledger.version, self.now());
+        let state = |key: &&[u8]| match self.raw(key).filter(|record| record.is_live(now)) {
+            Some(record) => KeyState::of(&record, now),
+            None => KeyState::Absent(latest),
+        };
+        let states = keys.iter().map(state).collect();
+        // EXEC must tell the entry's later writes from its earlier ones.
+        self.ledger.rise_above(latest);
+        Outcome::States(states)
     }
 
     fn allowed_read(&mut self, command: &Command<'_>) -> Outcome {

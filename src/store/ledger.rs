@@ -156,9 +156,9 @@ impl Ledger {
         self.totals.latest = self.totals.latest.max(version);
     }
 
-    /// Makes the batch's next writes later than a write that the batch has merged.
-    pub fn rise_above(&mut self, merged: Version) {
-        if merged >= self.version {
+    /// Makes the batch's next writes later than a version that the log has held.
+    pub fn rise_above(&mut self, held: Version) {
+        if held >= self.version {
             self.begin(Stamp::default());
         }
     }

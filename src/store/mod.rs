@@ -124,6 +124,7 @@ mod base;
 mod catalog;
 mod changes;
 mod collections;
+mod completions;
 mod databases;
 mod deletions;
 mod dependent_reads;
@@ -182,6 +183,7 @@ use parking_lot::RwLock;
 use crate::types::libraries::Libraries;
 use crate::types::{Database, Index, Record, SharedUsers, UnixTime, Value, Version, WorkingMemory};
 use access::Hints;
+use completions::Completions;
 use databases::{BySlot, Published};
 use deletions::Deletions;
 use due::Due;
@@ -258,6 +260,8 @@ pub struct Store {
     scripts: RwLock<Arc<Scripts>>,
     /// Snapshots share it. Its lock comes before those of slots.
     deletions: RwLock<Arc<Deletions>>,
+    /// No other lock is taken while this one is held.
+    completions: RwLock<Completions>,
     groups: Groups,
     /// Keys evicted since the process started.
     evicted: AtomicU64,
@@ -347,6 +351,7 @@ impl Store {
             metadata: SharedMetadata::default(),
             scripts: RwLock::default(),
             deletions: RwLock::default(),
+            completions: RwLock::default(),
             groups: Groups::default(),
             evicted: AtomicU64::new(0),
             hints: Hints::default(),

@@ -79,19 +79,15 @@ impl Records for View<'_> {
         // Also before the records: a field that expires meanwhile counts as a change.
         let time = self.store.time();
         self.see_all(keys, |held| {
-            let end = held.and_then(Record::timed_hash).and_then(|hash| hash.next_deadline(time.0));
-            states.push(match held.map(Record::version) {
+            states.push(match held {
                 None => KeyState::Absent(latest),
                 // The record is of a batch under way, which may write the key again with the same
                 // version. Version 0 matches no record, so the transaction will not run, and its
                 // client tries again.
-                Some(version) if version > self.store.latest() => {
+                Some(record) if record.version() > self.store.latest() => {
                     KeyState::Present(Version::default())
                 }
-                Some(version) if let Some(end) = end => {
-                    KeyState::PresentUntil(version, UnixTime(end))
-                }
-                Some(version) => KeyState::Present(version),
+                Some(record) => KeyState::of(record, time),
             });
         });
         Outcome::States(states)

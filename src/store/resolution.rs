@@ -35,7 +35,9 @@ impl Snapshot {
         }
         let mut writer = Writer::new();
         drop(writer.restore(self));
-        writer.run(Stamp::default(), &commands, false, None).expect("the steps are well formed");
+        writer
+            .run(None, Stamp::default(), &commands, false, None)
+            .expect("the steps are well formed");
         writer.snapshot()
     }
 }

@@ -25,7 +25,7 @@ use crate::codec::{Malformed, Reader};
 use crate::commands::Command;
 use crate::types::{
     Entry, Founding, Index, Key, Level, Members, Metadata, Outcome, Payload, Publication, Purge,
-    ReplyBudget, SnapshotMeta, Stamp, Version, Write, control,
+    ReplyBudget, RequestId, SnapshotMeta, Stamp, Unknown, Version, Write, control,
 };
 
 /// The right to change a store's base: one for each store.
@@ -124,6 +124,17 @@ impl Writer {
     /// The applied requests.
     pub fn requests(&self) -> &AppliedRequests {
         &self.requests
+    }
+
+    /// The answer to a request that a snapshot has covered; `None` if it is not applied.
+    pub fn lost_result(&self, id: RequestId) -> Option<Unknown> {
+        // An applied entry may have sent its commands back: among groups, and at any level that
+        // keeps completions.
+        let may_skip = !self.store.completions.read().is_empty();
+        let is_done =
+            self.store.layout_revision() == 0 && (!may_skip || self.store.version_of(id).is_some());
+        let lost = if is_done { Unknown::ResultLost } else { Unknown::Forgotten };
+        self.requests.contains(id).then_some(lost)
     }
 
     /// The digest of the records, the floor, the latest version and the metadata. Replicas that
@@ -269,7 +280,7 @@ impl Writer {
                         Applied::Done(vec![if is_next { Outcome::Done } else { Outcome::Nil }])
                     }
                     Admission::Fresh => self
-                        .run(*stamp, &proposal.commands, want_outcomes, throttle)
+                        .run(Some(proposal.id), *stamp, &proposal.commands, want_outcomes, throttle)
                         .map(Applied::Done)
                         .map_err(|malformed| ApplyError::Malformed {
                             index: entry.index,
@@ -294,6 +305,7 @@ impl Writer {
     /// Runs the commands of an entry.
     pub(super) fn run(
         &mut self,
+        id: Option<RequestId>,
         stamp: Stamp,
         commands: &[u8],
         want_outcomes: bool,
@@ -310,7 +322,7 @@ impl Writer {
         (batch.reply_budget, batch.commands, batch.limit) =
             (ReplyBudget::new(&self.store.working_memory), commands, stamp.memory);
         batch.level = self.members.as_ref().map(Members::level).unwrap_or_default();
-        batch.throttle = throttle;
+        (batch.throttle, batch.proposal) = (throttle, id);
         batch.outcomes = Vec::with_capacity(if want_outcomes { FIRST_CAPACITY } else { 0 });
         // A few commands at a time: what is prefetched for all of a long entry leaves the cache
         // again before its turn.
@@ -327,7 +339,12 @@ impl Writer {
                 }
             }
         }
-        Ok(batch.outcomes)
+        batch.end_part();
+        let Batch { outcomes, parts, level, .. } = batch;
+        if let Some(id) = id.filter(|_| level >= Level::PIPELINES) {
+            self.store.completions.write().insert(id, self.ledger.version, parts);
+        }
+        Ok(outcomes)
     }
 
     /// Takes the next list of members. False if the list is not the next one: another change was
@@ -388,6 +405,7 @@ impl Writer {
             groups: self.store.groups.snapshot(),
             source: self.store.source().map(Arc::unwrap_or_clone),
             requests,
+            completions: self.store.completions.read().clone(),
             slots,
             totals,
             parts,
@@ -415,6 +433,7 @@ impl Writer {
             groups,
             source,
             requests,
+            completions,
             mut slots,
             totals,
             parts,
@@ -444,6 +463,7 @@ impl Writer {
         let replace = || self.store.groups.restore(groups, replace);
         let (slots, _) = self.store.following.replace(source, replace);
         (self.applied, self.founding, self.members) = (meta, founding, members);
+        *self.store.completions.write() = completions;
         self.changes.begin(meta.index);
         self.changes.notify(Modification::Load);
         self.feed_indexes();

@@ -17,6 +17,14 @@ pub enum KeyState {
 }
 
 impl KeyState {
+    /// The state of a key whose record is live at `now`.
+    pub fn of(record: &Record, now: UnixTime) -> KeyState {
+        match record.timed_hash().and_then(|hash| hash.next_deadline(now.0)) {
+            Some(end) => KeyState::PresentUntil(record.version(), UnixTime(end)),
+            None => KeyState::Present(record.version()),
+        }
+    }
+
     /// True if a key with this record, a tombstone too, is still in this state at `now`.
     pub fn holds(self, record: Option<&Record>, now: UnixTime) -> bool {
         let exists = record.is_some_and(|record| record.is_live(now));

@@ -26,6 +26,7 @@
 //! | | bounded purges of tombstones, which the memory limit leaves out; the history of deletions |
 //! | | heartbeats carry the headroom of the disk, and whether the indexes answer |
 //! | | users that are kept to databases; a change of an index carries its user's prefixes |
+//! | | proposals name their predecessors; WATCH in the log; scripts on uncommitted rounds |
 //!
 //! **Levels up to [`Level::RELEASED`] are frozen:** their bytes and the results of their entries
 //! never change. All work for the coming release shares the next level. A new operation, field or
@@ -130,6 +131,9 @@ impl Level {
 
     /// Rules keep users to databases, and the log checks the rights to a change of an index.
     pub const TENANTS: Level = Level(9);
+
+    /// A proposal may depend on one that is not committed yet, and the log may hold WATCH.
+    pub const PIPELINES: Level = Level(9);
 
     /// The newest level of the last release.
     pub const RELEASED: Level = Level(8);

@@ -122,6 +122,17 @@ pub struct RequestId {
     pub seq: u64,
 }
 
+/// A part of an earlier proposal of the same process, after which commands must take effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Predecessor {
+    /// The [`RequestId::seq`] of that proposal.
+    pub seq: u64,
+    /// The number of boundaries before the part.
+    pub part: u32,
+}
+
+crate::codec::byte_form!(struct Predecessor { seq, part });
+
 /// Why a request was **certainly not done**; trying again is safe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Rejected {

@@ -5,36 +5,11 @@ use crate::types::KeyType;
 use crate::types::groups::StagedId;
 use crate::values::ObjectType;
 
-const ACROSS_GROUPS: u8 = FAMILY_TAG_MIN + 3;
-const BOUNDARY: u8 = 0;
+pub(super) const ACROSS_GROUPS: u8 = FAMILY_TAG_MIN + 3;
+pub(super) const BOUNDARY: u8 = 0;
 const PUT: u8 = 1;
 const PUT_STAGED: u8 = 2;
-
-/// Separates the commands of two connections in an entry; no outcome. A refused command takes
-/// along only the later commands of its own connection.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Boundary;
-
-impl Boundary {
-    /// Its bytes.
-    pub const ENCODED: &[u8] = &[ACROSS_GROUPS, BOUNDARY];
-}
-
-scope!(Boundary = Scope::Preamble);
-encoding!(Boundary = ACROSS_GROUPS {} BOUNDARY {});
-bindings!(Boundary {});
-
-impl<'a> Operation<'a> for Boundary {
-    access!(Write by store);
-
-    fn properties(&self) -> Properties {
-        Properties::new(Level::TRANSACTIONS, CHEAP)
-    }
-
-    fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
-        Cost::BY_LENGTH
-    }
-}
+pub(super) const AFTER: u8 = 3;
 
 /// Gives a key the value that a command has computed from keys of several groups → `Done`.
 #[derive(Clone, Debug, PartialEq, Eq)]

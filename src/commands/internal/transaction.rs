@@ -3,7 +3,7 @@
 use crate::commands::prelude::*;
 use crate::types::KeyState;
 
-/// WATCH → `States`. It travels between groups, but never through the log.
+/// WATCH → `States`. The log may hold it from [`Level::PIPELINES`] on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Watch<'a> {
     pub keys: Vec<&'a [u8]>,
@@ -92,7 +92,7 @@ impl Command<'_> {
         })
     }
 
-    /// True if the log may hold it.
+    /// True if the log may hold it at every level that knows it.
     pub fn is_loggable(&self) -> bool {
         !matches!(self, Command::Watch(_) | Command::Type(_))
     }

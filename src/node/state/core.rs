@@ -44,7 +44,7 @@ use crate::store::{Snapshot, Store};
 use crate::types::groups::SlotRange;
 use crate::types::{
     Index, Key, Level, MemberChange, Members, NodeId, Rejected, Relayed, RequestId, SnapshotMeta,
-    Stamp, Term, Unchangeable, UnixTime, Version, Write,
+    Stamp, Term, Unchangeable, UnixTime, Unknown, Version, Write,
 };
 
 /// From this many waiting requests on, a client's thread leaves sending to the link's thread, which
@@ -365,9 +365,9 @@ impl Core {
     }
 
     /// See [`Shell::restored`].
-    pub fn restored(&self, latest: Stamp, was_applied: impl Fn(RequestId) -> bool) {
+    pub fn restored(&self, latest: Stamp, lost_result: impl Fn(RequestId) -> Option<Unknown>) {
         let mut answers = Answers::default();
-        self.shell.lock().restored(latest, was_applied, &mut answers);
+        self.shell.lock().restored(latest, lost_result, &mut answers);
         answers.deliver();
     }
 

@@ -163,8 +163,7 @@ impl Applier<'_> {
                 self.publish_changes(subscribers, None);
                 self.note_evictable();
                 core.waits.changed();
-                let requests = self.writer.requests();
-                core.restored(self.writer.latest(), |id| requests.contains(id));
+                core.restored(self.writer.latest(), |id| self.writer.lost_result(id));
                 self.note_cluster();
             }
             ApplyWork::Snapshot(meta) => {

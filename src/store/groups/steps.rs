@@ -7,7 +7,7 @@ use super::copy::Arrived;
 use super::verdict::needs_keys;
 use super::{Arrival, Verdict, verdict};
 use crate::codec::{ByteForm, Malformed, Reader};
-use crate::commands::{Command, Event, Keyspace, Scripted};
+use crate::commands::{Command, EnvelopeKind, Event, Keyspace, Scope, Scripted};
 use crate::store::apply::Batch;
 use crate::store::changes::{Handover, Modification};
 use crate::store::metadata::{MetadataSnapshot, completes_metadata};
@@ -22,8 +22,12 @@ use crate::types::{Failure, Level, Outcome, Record, Rejected, Value};
 impl Batch<'_> {
     /// The outcome of a command that this group does not do.
     pub(in crate::store) fn refusal(&mut self, command: &Command<'_>) -> Option<Outcome> {
-        // In a single group, a write waits for eviction. All later commands wait with it, so that
-        // the last outcome tells a driver whether it must send any again.
+        let keeps_order = self.has_refused && self.level >= Level::PIPELINES;
+        if keeps_order && matches!(command, Command::Scripted(Scripted::Effects { .. })) {
+            return Some(Outcome::Nil);
+        }
+        // In a single group, a write waits for eviction or for its predecessor. All later commands
+        // wait with it, so that the last outcome tells a driver whether it must send any again.
         if self.layout.is_none() && command.has_outcome() {
             return self.has_refused.then(|| self.send_back(command));
         }
@@ -32,6 +36,7 @@ impl Batch<'_> {
         let verdict = match verdict(layout, command) {
             // A client's later command must not overtake the one that is sent again.
             _ if self.has_refused && command.is_on_keys() => Verdict::Elsewhere,
+            _ if keeps_order && is_of_client(command.scope()) => Verdict::Elsewhere,
             Verdict::Here if self.is_blocked(command) => Verdict::Elsewhere,
             verdict => verdict,
         };
@@ -40,7 +45,10 @@ impl Batch<'_> {
         match (verdict, command) {
             (Verdict::Here, _) => None,
             // As for a changed key: the scripts run again, and find out.
-            (_, Command::Scripted(Scripted::Effects { .. })) => Some(Outcome::Nil),
+            (_, Command::Scripted(Scripted::Effects { .. })) => {
+                self.has_refused |= self.level >= Level::PIPELINES;
+                Some(Outcome::Nil)
+            }
             // A restored group is at the first level until its leader has raised it.
             (Verdict::Refused(failure), _)
                 if failure.needs_transaction()
@@ -437,4 +445,9 @@ fn cancel(layout: &mut Layout, reason: &str) -> Outcome {
 
 fn covered(slots: &SlotSet) -> Outcome {
     Outcome::Value(Value::from(&slots.to_bytes()[..]))
+}
+
+/// True for the commands of a pipeline that may name no key, such as FT.CREATE.
+fn is_of_client(scope: Scope<'_>) -> bool {
+    matches!(scope, Scope::Metadata | Scope::Envelope(EnvelopeKind::Transaction(_)))
 }

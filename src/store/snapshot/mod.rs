@@ -28,8 +28,8 @@
 //! floor, ascending; in a cluster of several groups one of *groups* (8) and the pieces of a *copy*
 //! (9) that is on its way in, one of *locks* (12) once a transaction has come, and the pieces of
 //! *staged values* (21; layouts: `groups/`); one of the *source* (11, layout: `types/source.rs`),
-//! while the cluster follows one; one of *deletions* (20, layout: `deletions.rs`), if there are
-//! any; the *end*. Nothing may follow.
+//! while the cluster follows one; one of *deletions* (20, layout: `deletions.rs`) and one of
+//! *completions* (22, layout: `completions.rs`), if there are any; the *end*. Nothing may follow.
 //!
 //! | record | |
 //! |---|---|
@@ -77,6 +77,7 @@ use std::sync::Arc;
 use thiserror::Error;
 
 use super::Stats;
+use super::completions::Completions;
 use super::deletions::Deletions;
 use super::groups::{GroupsSnapshot, Locks, OpenTransaction};
 use super::ledger::Parts;
@@ -110,6 +111,7 @@ const SOURCE: u8 = 11;
 const LOCKS: u8 = 12;
 const DELETIONS: u8 = 20;
 const STAGED: u8 = 21;
+const COMPLETIONS: u8 = 22;
 
 /// A section of records is closed before it would become longer than this.
 const SECTION_LEN: usize = 256 << 10;
@@ -128,6 +130,7 @@ pub struct Snapshot {
     pub(super) groups: Option<GroupsSnapshot>,
     pub(super) source: Option<Source>,
     pub(super) requests: AppliedRequests,
+    pub(super) completions: Completions,
     pub(super) slots: Maps,
     pub(super) totals: Totals,
     pub(super) parts: Parts,
@@ -251,6 +254,7 @@ impl Snapshot {
             groups: self.groups.map(|groups| groups.restored(founding)),
             source: self.source.and_then(|source| source.restored()),
             requests: AppliedRequests::default(),
+            completions: Completions::default(),
             ..self
         }
     }
@@ -281,8 +285,9 @@ impl Snapshot {
         for map in self.slots.values_mut().flatten() {
             *map = map.iter().cloned().collect();
         }
-        // No WATCH outlives a restore, and older programs cannot read the section of deletions.
-        Snapshot { deletions: Arc::default(), freed: Vec::new(), ..self }
+        // No WATCH or proposal outlives a restore, and older programs cannot read these sections.
+        let (deletions, completions, freed) = Default::default();
+        Snapshot { deletions, completions, freed, ..self }
     }
 
     /// The size of the state.
@@ -339,6 +344,10 @@ impl Snapshot {
         if !self.deletions.is_empty() {
             self.deletions.encode(&mut content);
             sink.section(DELETIONS, &mut content)?;
+        }
+        if !self.completions.is_empty() {
+            self.completions.put(&mut content);
+            sink.section(COMPLETIONS, &mut content)?;
         }
         totals.encode(unread, &mut content);
         sink.section(END, &mut content)?;
@@ -416,6 +425,7 @@ impl Snapshot {
         let groups = groups.transpose()?;
         let followed = source.optional(&mut section, SOURCE, Source::take)?;
         let deletions = source.optional(&mut section, DELETIONS, Deletions::decode)?;
+        let completions = source.optional(&mut section, COMPLETIONS, Completions::take)?;
         if section != END {
             return Err(source.corrupt("unknown or misplaced section"));
         }
@@ -433,6 +443,7 @@ impl Snapshot {
             groups,
             source: followed,
             requests,
+            completions: completions.unwrap_or_default(),
             slots,
             totals,
             parts,

@@ -42,7 +42,7 @@ impl Snapshot {
         let mut totals = Totals::default();
         source.sound(totals.stats.read_counts(&mut Reader::new(&source.content)))?;
         source.finish()?;
-        let (metadata, scripts, deletions, groups, source) = Default::default();
+        let (metadata, scripts, deletions, completions, groups, source) = Default::default();
         let (requests, slots, parts, unread, freed) = Default::default();
         Ok(Snapshot {
             meta,
@@ -51,6 +51,7 @@ impl Snapshot {
             metadata,
             scripts,
             deletions,
+            completions,
             groups,
             source,
             requests,

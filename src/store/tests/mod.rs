@@ -5,6 +5,7 @@
 mod catalog;
 mod changes;
 mod collections;
+mod completions;
 mod computed;
 mod databases;
 mod entries;

@@ -162,8 +162,8 @@ impl Cluster {
                 self.say(id, format!("restores the snapshot {}", show::meta(&snapshot.meta())));
                 let process = self.process(id);
                 drop(process.writer.restore(*snapshot));
-                let (latest, requests) = (process.writer.latest(), process.writer.requests());
-                process.shell.restored(latest, |id| requests.contains(id), &mut answers);
+                let writer = &process.writer;
+                process.shell.restored(writer.latest(), |id| writer.lost_result(id), &mut answers);
             }
             ApplyWork::Snapshot(meta) => {
                 let process = self.process(id);

@@ -203,8 +203,7 @@ impl World {
         process.digest = digest;
         process.snapshot = meta.index;
         let Process { shell, writer, .. } = process;
-        let requests = writer.requests();
-        shell.restored(writer.latest(), |id| requests.contains(id), answers);
+        shell.restored(writer.latest(), |id| writer.lost_result(id), answers);
         self.publish_changes(node);
     }
 

@@ -1,0 +1,108 @@
+//! The latest proposals of each node and how they have ended, so that a proposal can depend on one
+//! that is not committed yet.
+//!
+//! A [`Boundary`](crate::commands::Boundary) divides an entry into *parts*. A part is *complete* if
+//! each of its commands has had its final outcome. A part that begins with
+//! [`After`](crate::commands::After) does nothing unless its predecessor is complete. That is
+//! go-back-N: the log buffers nothing, and the proposer sends the skipped commands again.
+//!
+//! The table may forget: a proposal that it lacks counts as incomplete, which only costs a retry.
+//! It is replicated state, because every replica must skip the same commands.
+
+use std::collections::BTreeMap;
+
+use super::Store;
+use super::apply::Batch;
+use crate::codec::byte_form;
+use crate::types::{NodeId, Predecessor, RequestId, Version};
+
+/// The number of proposals that are kept of each node. It decides results, so it is a part of the
+/// log's format.
+const WINDOW: u64 = 256;
+
+/// The ends of the latest proposals of all nodes.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Completions(BTreeMap<NodeId, NodeCompletions>);
+
+/// The ends of the proposals of one node's latest start.
+#[derive(Clone, Debug, Default)]
+struct NodeCompletions {
+    boot: u64,
+    /// Indexed by the proposal's number modulo [`WINDOW`].
+    ring: Vec<Option<Completion>>,
+}
+
+/// The end of one proposal.
+#[derive(Clone, Copy, Debug)]
+struct Completion {
+    seq: u64,
+    /// The version of its last writes.
+    version: Version,
+    /// The [`bit`] of each incomplete part.
+    incomplete: u64,
+}
+
+byte_form!(Completions(BTreeMap<NodeId, NodeCompletions>));
+byte_form!(struct NodeCompletions { boot, ring });
+byte_form!(struct Completion { seq, version, incomplete });
+
+/// Parts beyond 64 share their bits, so an incomplete one makes a few others look incomplete.
+fn bit(part: u32) -> u64 {
+    1 << (part % u64::BITS)
+}
+
+impl Completions {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Records the end of a proposal that the table of requests has admitted.
+    pub fn insert(&mut self, id: RequestId, version: Version, parts: EntryParts) {
+        let node = self.0.entry(id.node).or_default();
+        if node.boot != id.boot {
+            *node = NodeCompletions { boot: id.boot, ring: Vec::new() };
+        }
+        let at = (id.seq % WINDOW) as usize;
+        if node.ring.len() <= at {
+            node.ring.resize(at + 1, None);
+        }
+        node.ring[at] = Some(Completion { seq: id.seq, version, incomplete: parts.incomplete });
+    }
+
+    fn get(&self, id: RequestId) -> Option<Completion> {
+        let node = self.0.get(&id.node).filter(|node| node.boot == id.boot)?;
+        node.ring.get((id.seq % WINDOW) as usize)?.filter(|it| it.seq == id.seq)
+    }
+}
+
+impl Store {
+    /// The version of a proposal's last writes, if all its parts are known to be complete.
+    pub fn version_of(&self, id: RequestId) -> Option<Version> {
+        self.completions.read().get(id).filter(|it| it.incomplete == 0).map(|it| it.version)
+    }
+}
+
+/// The parts of the current entry that have ended.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct EntryParts {
+    count: u32,
+    incomplete: u64,
+}
+
+impl Batch<'_> {
+    /// Ends the current part of the entry.
+    pub fn end_part(&mut self) {
+        if std::mem::take(&mut self.has_refused) {
+            self.parts.incomplete |= bit(self.parts.count);
+        }
+        self.parts.count += 1;
+    }
+
+    /// Skips the rest of the current part, unless `predecessor` is complete.
+    pub fn require(&mut self, predecessor: Predecessor) {
+        let Predecessor { seq, part } = predecessor;
+        let id = self.proposal.map(|own| RequestId { seq, ..own });
+        let ended = id.and_then(|id| self.store.completions.read().get(id));
+        self.has_refused |= ended.is_none_or(|it| it.incomplete & bit(part) != 0);
+    }
+}

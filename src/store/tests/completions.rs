@@ -1,0 +1,84 @@
+//! Proposals that name their predecessors, and WATCH in the log.
+
+use super::{apply, entry, set, snapshot_bytes};
+use crate::commands::{After, Boundary, Command, Exec, Scripted, Watch};
+use crate::store::{Applied, Snapshot, Writer};
+use crate::testing::requests::raise_level;
+use crate::types::{KeyState, Level, NodeId, Outcome, Predecessor, RequestId, Unknown, Version};
+
+fn writer() -> Writer {
+    let mut writer = Writer::new();
+    raise_level(&mut writer, Level::PIPELINES);
+    writer
+}
+
+/// Applies a proposal. Returns its number and its outcomes.
+fn propose(writer: &mut Writer, commands: &[Command<'_>]) -> (u64, Vec<Outcome>) {
+    let entry = entry(writer, commands);
+    let Ok(Applied::Done(outcomes)) = writer.apply(&entry, true) else { panic!("not applied") };
+    (entry.index, outcomes)
+}
+
+fn after(seq: u64, part: u32) -> Command<'static> {
+    After { predecessor: Predecessor { seq, part } }.into()
+}
+
+/// True if a write after this part takes effect.
+fn is_complete(writer: &mut Writer, seq: u64, part: u32) -> bool {
+    propose(writer, &[after(seq, part), set(b"k", b"")]).1 == [Outcome::Done]
+}
+
+#[test]
+fn a_part_that_overtakes_its_predecessor_is_skipped_with_its_successors_alone() {
+    let mut writer = writer();
+    let commands = [after(99, 0), set(b"a", b""), Boundary.into(), set(b"b", b"")];
+    let (seq, outcomes) = propose(&mut writer, &commands);
+    assert_eq!(outcomes, [Outcome::Elsewhere(commands[1].to_vec().into()), Outcome::Done]);
+    assert!(writer.store().newest(b"a").is_none());
+    assert!(!is_complete(&mut writer, seq, 0) && is_complete(&mut writer, seq, 1));
+}
+
+#[test]
+fn a_conflict_of_scripts_skips_the_rest_of_its_part() {
+    let (mut writer, write) = (writer(), set(b"a", b"").to_vec());
+    let effects = |watched| Scripted::Effects { watched, commands: &write, libraries: None }.into();
+    let changed = vec![(&b"a"[..], KeyState::Present(Version(1)))];
+    let (seq, outcomes) =
+        propose(&mut writer, &[effects(changed), effects(vec![]), set(b"a", b"")]);
+    assert!(matches!(outcomes[..], [Outcome::Nil, Outcome::Nil, Outcome::Elsewhere(_)]));
+    assert!(!is_complete(&mut writer, seq, 0));
+}
+
+#[test]
+fn a_replica_from_a_snapshot_skips_the_same_parts() {
+    let mut first = writer();
+    let (done, _) = propose(&mut first, &[set(b"a", b"")]);
+    let (skipped, _) = propose(&mut first, &[after(99, 0), set(b"a", b"")]);
+    let mut second = Writer::new();
+    drop(second.restore(Snapshot::read(&mut &snapshot_bytes(&first)[..]).unwrap()));
+    let lost = |seq| second.lost_result(RequestId { node: NodeId(1), boot: 1, seq });
+    let expected = [Some(Unknown::ResultLost), Some(Unknown::Forgotten), None];
+    assert_eq!([done, skipped, 99].map(lost), expected);
+    assert!(is_complete(&mut second, done, 0) && !is_complete(&mut second, skipped, 0));
+}
+
+#[test]
+fn a_forgotten_predecessor_counts_as_incomplete() {
+    let mut writer = writer();
+    let (seq, _) = propose(&mut writer, &[set(b"a", b"")]);
+    assert_eq!((0..600).filter(|_| is_complete(&mut writer, seq, 0)).count(), 256);
+}
+
+#[test]
+fn a_logged_watch_notices_only_the_later_writes_of_its_entry() {
+    let keys: [&[u8]; 4] = [b"kept", b"absent", b"changed", b"made"];
+    let [kept, _, changed, made] = keys.map(|key| set(key, b""));
+    let (mut writer, watch) = (writer(), Watch { keys: keys.to_vec() }.into());
+    let (_, outcomes) = propose(&mut writer, &[kept, changed.clone(), watch, changed, made]);
+    let Outcome::States(states) = &outcomes[2] else { panic!("{outcomes:?}") };
+    let is_discarded = [0, 1, 2, 3].map(|at| {
+        let exec = Exec { watched: vec![(keys[at], states[at])], commands: &[] };
+        apply(&mut writer, exec.into()) == Outcome::Nil
+    });
+    assert_eq!(is_discarded, [false, false, true, true]);
+}
