@@ -117,7 +117,7 @@ pub use framing::windows::WindowWriter;
 pub use replicated::{Translated, Translator};
 pub use scripting::caller::{Caller, Permits, ScriptConn, Target};
 pub use scripting::forward::ForwardedEnd;
-pub use scripting::job::{Job, JobEnd, ReadConsistency};
+pub use scripting::job::{Job, JobAfter, JobEnd, JobHandle, ReadConsistency};
 pub use scripting::values::result_bytes;
 pub use server::access::{Access, Reason};
 pub use server::event_classes::EventClasses;

@@ -26,6 +26,9 @@ pub enum Step {
     Library(LibraryStep),
     /// Another command of a transaction.
     Store(Queued),
+    /// One encoded command of a pipeline, which may be an EXEC or a WATCH. The log gives its
+    /// outcome. It is in no transaction and no local job, and never travels to another group.
+    Logged(Vec<u8>),
     /// A script that has passed a bound, with its error. It does not run again.
     Failed(Reply),
 }

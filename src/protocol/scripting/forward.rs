@@ -12,7 +12,7 @@ use crate::commands::table::Reply;
 use crate::commands::table::ReplyShape;
 use crate::protocol::command::{LibraryStep, Queued, ScriptCall, Step};
 use crate::protocol::scripting::caller::Caller;
-use crate::protocol::scripting::job::{Job, JobEnd, ReadConsistency};
+use crate::protocol::scripting::job::{Job, JobEnd, JobHandle, ReadConsistency};
 use crate::protocol::server::info::ServerInfo;
 use crate::types::groups::ForeignId;
 use crate::types::{Database, Failure, Key, KeyState, Level, Outcome, UnixTime, Value, Version};
@@ -168,6 +168,7 @@ impl Job {
             Step::Flush => ForwardedStep::Flush,
             Step::Store(queued) => ForwardedStep::Store(queued.encoded.clone()),
             Step::Failed(reply) => ForwardedStep::Failed(reply.clone()),
+            Step::Logged(_) => unreachable!("a job that begins with such a step is returned"),
         };
         let job = ForwardedJob {
             steps: self.forwarded_steps().iter().map(step).collect(),
@@ -225,6 +226,9 @@ impl Job {
             suspended: None,
             caller: Caller::of_identity(caller, server_info, state)?,
             forwarded: Some(id),
+            after: None,
+            handle: JobHandle::default(),
+            publish_barrier: None,
         })
     }
 
@@ -257,7 +261,13 @@ impl Job {
         let keys = if self.tracks_keys { self.forwarded_keys() } else { Vec::new() };
         let read = keys.into_iter().map(|key| (key, KeyState::Present(Version::default())));
         let rest = self.steps.split_off(replies.len().min(self.steps.len()));
-        JobEnd::Done { replies, rest, read: read.collect(), shown: Vec::new() }
+        JobEnd::Done {
+            replies,
+            outcomes: Vec::new(),
+            rest,
+            read: read.collect(),
+            shown: Vec::new(),
+        }
     }
 }
 

@@ -1,5 +1,7 @@
 //! A job: the part of a client's pipeline that needs the interpreter of scripts. It is some calls
-//! of scripts that follow each other, or a whole transaction that has one.
+//! of scripts with the commands between them, or a whole transaction that has a script.
+
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
@@ -9,12 +11,12 @@ use crate::protocol::command::{Queued, Step};
 use crate::protocol::connection::calls::MonitorLine;
 use crate::protocol::scripting::caller::Caller;
 use crate::types::groups::ForeignId;
-use crate::types::{Failure, Key, KeyState, Outcome, Unserved};
+use crate::types::{Failure, Key, KeyState, Outcome, Predecessor, Unserved};
 
 /// Steps of one client that take effect in order.
 #[derive(Debug)]
 pub struct Job {
-    /// Each of them gets one reply.
+    /// A [`Step::Logged`] gets one outcome, and any other step one reply.
     pub steps: Vec<Step>,
     /// True if all must take effect at one moment. Otherwise the job may end after any step.
     pub is_transaction: bool,
@@ -35,6 +37,46 @@ pub struct Job {
     pub caller: Caller,
     /// Set if another node has forwarded it, with the name of the request if it may write.
     pub forwarded: Option<Option<ForeignId>>,
+    /// The client's request in flight that must take effect first.
+    pub after: Option<JobAfter>,
+    /// The name by which the client's next job follows this one. Each submission needs a new one.
+    pub handle: JobHandle,
+    /// From this step on, a script that publishes is not done, and the job ends before it. Its
+    /// message would overtake that of a PUBLISH which the client has sent earlier.
+    pub publish_barrier: Option<usize>,
+}
+
+/// The request that a job follows. Unless all of it takes effect, the job is
+/// [returned](JobEnd::Returned).
+#[derive(Clone, Debug)]
+pub enum JobAfter {
+    /// A part of a proposal.
+    Write(Predecessor),
+    /// A job that was submitted to the node's scripts. The two end in their order.
+    Job(JobHandle),
+}
+
+/// The identity of a submitted job. It outlives the job, because a client can submit a successor
+/// while the job's end is on its way.
+#[derive(Clone, Debug, Default)]
+pub struct JobHandle(Arc<OnceLock<bool>>);
+
+impl JobHandle {
+    /// Once the job has ended: whether each of its steps has had its final result.
+    pub fn has_completed(&self) -> Option<bool> {
+        self.0.get().copied()
+    }
+
+    /// Records the end of the job. Only the first call counts.
+    pub fn end(&self, has_completed: bool) {
+        _ = self.0.set(has_completed);
+    }
+}
+
+impl PartialEq for JobHandle {
+    fn eq(&self, other: &JobHandle) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
 }
 
 /// The state that a job must see.
@@ -51,10 +93,12 @@ pub enum ReadConsistency {
 /// The end of a job.
 #[derive(Debug)]
 pub enum JobEnd {
-    /// It is done.
+    /// Its first steps are done: at least one, and all of a transaction.
     Done {
-        /// One for each step that is done.
+        /// One for each of these steps that is no [`Step::Logged`], …
         replies: Vec<Reply>,
+        /// … and one for each that is. None is [`Outcome::Elsewhere`].
+        outcomes: Vec<Outcome>,
         /// The other steps. They are the next job, once the client has room for their replies.
         rest: Vec<Step>,
         /// If the client tracks keys: those that the job has read, as it has found them.
@@ -62,6 +106,9 @@ pub enum JobEnd {
         /// While a client uses MONITOR: the commands that its scripts have called.
         shown: Vec<MonitorLine>,
     },
+    /// Nothing is done: the request before it is incomplete, or its first step has to go as an
+    /// ordinary write, or has met the publish barrier. All its steps are like a `rest`.
+    Returned(Box<Job>),
     /// A key of WATCH has changed, and nothing is done.
     Discarded,
     /// It has found no moment for itself within the request time-out, and is not done.

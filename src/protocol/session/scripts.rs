@@ -4,7 +4,7 @@ use super::{InProgress, Session, Taken, WriteResults};
 use crate::commands::table::{Reply, ReplyShape};
 use crate::protocol::command::{CommandSpec, ScriptCall, Step};
 use crate::protocol::scripting::caller::Caller;
-use crate::protocol::scripting::job::{Job, JobEnd, ReadConsistency};
+use crate::protocol::scripting::job::{Job, JobEnd, JobHandle, ReadConsistency};
 use crate::protocol::session::run::Route;
 use crate::types::{Consistency, Outcome};
 
@@ -73,6 +73,9 @@ impl Session {
             request_bytes: self.reserved_for_request(),
             caller: Caller::new(&self.conn),
             forwarded: None,
+            after: None,
+            handle: JobHandle::default(),
+            publish_barrier: None,
         }
     }
 
@@ -95,7 +98,9 @@ impl Session {
             }
             JobEnd::Discarded => (vec![Outcome::Nil], Vec::new()),
             JobEnd::Failed(failure) => return self.refuse_with(&Reply::of_failure(failure)),
-            JobEnd::Elsewhere(_) | JobEnd::Forwarded(_) => unreachable!("no end for a client"),
+            JobEnd::Returned(_) | JobEnd::Elsewhere(_) | JobEnd::Forwarded(_) => {
+                unreachable!("no end for a client")
+            }
             JobEnd::Overdue => return self.refuse_with(&Reply::error(OVERDUE)),
             JobEnd::Unserved(unserved) => return self.finish_write(Err(unserved), None),
         };

@@ -227,7 +227,13 @@ impl Round {
             }
         }
         let read = self.with(Workspace::take_read);
-        Ok(JobEnd::Done { replies, rest: Vec::new(), read, shown: Vec::new() })
+        Ok(JobEnd::Done {
+            replies,
+            outcomes: Vec::new(),
+            rest: Vec::new(),
+            read,
+            shown: Vec::new(),
+        })
     }
 
     /// Replaces a step by its error.
@@ -285,6 +291,7 @@ impl Round {
             }
             Step::Store(queued) => queued.reply(self.with(|it| it.run(queued.command()))?, caller),
             Step::Failed(reply) => reply.clone(),
+            Step::Logged(_) => unreachable!("it has an outcome, not a reply"),
         })
     }
 
