@@ -85,10 +85,11 @@ impl Due {
         }
     }
 
-    /// Notes the deadlines of restored records.
-    pub fn note_all(&self, slots: &Maps) {
+    /// Notes the deadlines of restored records, and shows each to `visit` while it is in the cache.
+    pub fn note_all(&self, slots: &Maps, mut visit: impl FnMut(&Record)) {
         for (slot, map) in slots.iter().flat_map(|(database, maps)| slots_of(*database).zip(maps)) {
-            self.note(slot, map.iter().filter_map(Record::first_deadline).min());
+            let records = map.iter().inspect(|record| visit(record));
+            self.note(slot, records.filter_map(Record::first_deadline).min());
         }
     }
 }

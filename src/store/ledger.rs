@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use super::digest::floor_digest;
 use super::garbage::Garbage;
 use super::huge_values::HugeValues;
-use super::slot::Maps;
 use super::tombstones::Tombstones;
 use super::totals::Totals;
 use crate::types::{Database, Key, Record, Stamp, UnixTime, Version};
@@ -66,21 +65,19 @@ pub(super) struct Ledger {
 }
 
 impl Ledger {
-    /// The ledger of restored records, of which the totals lack the digests of `unread`. Walks the
-    /// slots if there may be tombstones or huge values among them.
-    pub fn of(totals: Totals, parts: Parts, slots: &Maps, unread: Vec<Record>) -> Ledger {
+    /// The ledger of restored records, of which the totals lack the digests of `unread`.
+    pub fn of(totals: Totals, parts: Parts, unread: Vec<Record>) -> Ledger {
         let unread = unread.into_iter().map(|record| (record.share_key(), record)).collect();
-        let mut ledger = Ledger { totals, parts, unread, ..Ledger::default() };
-        let needs_walk = totals.stats.tombstones > 0 || totals.stats.bytes >= HUGE_LEN_MIN as u64;
-        for slots in slots.values().filter(|_| needs_walk) {
-            for record in slots.iter().flat_map(|slot| slot.iter()) {
-                match record.has_value() {
-                    true => ledger.huge.add(record),
-                    false => ledger.tombstones.insert(record),
-                }
-            }
+        Ledger { totals, parts, unread, ..Ledger::default() }
+    }
+
+    /// Notes a record that those totals count already.
+    pub fn note_restored(&mut self, record: &Record) {
+        if !record.has_value() {
+            self.tombstones.insert(record);
+        } else if self.totals.stats.bytes >= HUGE_LEN_MIN as u64 {
+            self.huge.add(record);
         }
-        ledger
     }
 
     /// A ledger with the same totals, for writes that are thrown away. It lacks the order of the

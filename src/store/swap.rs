@@ -30,16 +30,17 @@ impl Batch<'_> {
             return Outcome::Failed(Failure::TooLargeToSwap);
         }
         self.store.count_work(keys * KEY_WORK + bytes);
-        self.ledger.swapped_bytes = self.copied_bytes(one) + self.copied_bytes(other);
+        // A key whose deadline has passed stays behind, and the sweeper removes it.
+        let live = [one, other].map(|it| self.view().live_records(it, self.ledger.time()));
+        self.ledger.swapped_bytes = live.iter().flatten().map(copied_bytes).sum();
         if !self.admits_copies(self.ledger.swapped_bytes) {
             return Outcome::OUT_OF_MEMORY;
         }
-        let (version, view) = (self.ledger.version, self.view());
+        let version = self.ledger.version;
         // By name: the order of the changes must be the same on every replica.
         let mut written = BTreeMap::new();
-        for (from, to) in [(one, other), (other, one)] {
-            // A key whose deadline has passed stays behind, and the sweeper removes it.
-            for held in view.live_records(from, self.ledger.time()) {
+        for (records, to) in live.into_iter().zip([other, one]) {
+            for held in records {
                 let name = to.qualify(Database::split(held.key()).1);
                 let moved = Record::with_value_of(&held, version, &name, held.deadline());
                 written.insert(moved.share_key(), moved);
@@ -50,16 +51,12 @@ impl Batch<'_> {
         self.put_all(Event::SwapTo, written.into_values().collect());
         Outcome::Done
     }
+}
 
-    /// The most memory for the new records and the tombstones of a database's keys. It follows from
-    /// the sizes alone, because replicas differ in which values they could share.
-    fn copied_bytes(&self, database: Database) -> u64 {
-        let mut bytes = 0;
-        for held in self.view().live_records(database, self.ledger.time()) {
-            let weight = held.value_weight() as u64;
-            bytes += if held.is_text() { weight } else { weight.min(SMALL_LEN_MAX) };
-            bytes += 2 * (held.key().len() as u64 + Record::OVERHEAD_BYTES);
-        }
-        bytes
-    }
+/// The most memory for the new record and the tombstone of a key. It follows from the sizes alone,
+/// because replicas differ in which values they could share.
+fn copied_bytes(held: &Record) -> u64 {
+    let weight = held.value_weight() as u64;
+    let value_bytes = if held.is_text() { weight } else { weight.min(SMALL_LEN_MAX) };
+    value_bytes + 2 * (held.key().len() as u64 + Record::OVERHEAD_BYTES)
 }

@@ -440,7 +440,7 @@ impl Writer {
             unread,
             freed,
         } = snapshot;
-        let ledger = mem::replace(&mut self.ledger, Ledger::of(totals, parts, &slots, unread));
+        let ledger = mem::replace(&mut self.ledger, Ledger::of(totals, parts, unread));
         // A database that the snapshot lacks is empty now.
         for database in self.store.used_databases() {
             slots.entry(database).or_insert_with(empty_maps);
@@ -448,6 +448,7 @@ impl Writer {
         for database in ledger.databases().skip(1) {
             self.ledger.parts.totals.entry(database).or_default();
         }
+        self.store.due.note_all(&slots, |record| self.ledger.note_restored(record));
         // Before the locks are released: no reader takes a restored key for a live one.
         let publish = || {
             *self.store.scripts.write() = scripts;
@@ -458,7 +459,6 @@ impl Writer {
         self.store.publish_history_bytes(&deletions);
         // Before the slots: the newer history covers the tombstones that they lose.
         *self.store.deletions.write() = deletions;
-        self.store.due.note_all(&slots);
         let replace = || self.store.replace_all(slots, &self.ledger, &[], publish);
         let replace = || self.store.groups.restore(groups, replace);
         let (slots, _) = self.store.following.replace(source, replace);
