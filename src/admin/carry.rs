@@ -142,11 +142,11 @@ impl Carry<'_> {
         let missing = self.missing_users()?.into_iter().chain(self.missing_indexes()?);
         let mut lines: Vec<String> = missing.map(Missing::into_line).collect();
         let listed = indexes::read(SOURCE, self.source)?.unwrap_or_default();
-        for name in indexes::synonyms(SOURCE, self.source, &listed)?.keys() {
+        for name in indexes::synonyms(SOURCE, self.source, &listed.indexes)?.keys() {
             lines.push(indexes::describe_synonyms(name));
         }
-        lines.extend(indexes::lowered_options(SOURCE, self.source, &listed)?);
-        if !listed.is_empty() {
+        lines.extend(listed.lowered);
+        if !listed.indexes.is_empty() {
             lines.push(format!("any {UNSEEN}: FT.INFO does not show them"));
         }
         if self.source_info()?.field("number_of_cached_scripts").is_some_and(|count| count != "0") {
@@ -177,10 +177,10 @@ impl Carry<'_> {
             return Ok(Missing::unlisted("indexes", "the cluster refuses FT._LIST or FT.INFO"));
         };
         let mut missing = Vec::new();
-        for (name, mut words) in theirs {
-            if ours.get(&name) != Some(&words) {
+        for (name, mut words) in theirs.indexes {
+            if ours.indexes.get(&name) != Some(&words) {
                 words.insert(0, b"FT.CREATE".to_vec());
-                missing.push(Missing::new("index", &name, words, ours.contains_key(&name)));
+                missing.push(Missing::new("index", &name, words, ours.indexes.contains_key(&name)));
             }
         }
         Ok(missing)

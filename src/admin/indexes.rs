@@ -14,8 +14,17 @@ pub const UNSEEN: &str = "aliases, dictionaries, EF_RUNTIME, EPSILON, PHONETIC o
 /// The words after FT.CREATE of each index, by its name.
 pub type Indexes = BTreeMap<Vec<u8>, Vec<Vec<u8>>>;
 
+/// The indexes that a server has listed.
+#[derive(Default)]
+pub struct Listing {
+    /// Their definitions, within NodeSync's limits.
+    pub indexes: Indexes,
+    /// A line for each option that was lowered to its limit.
+    pub lowered: Vec<String>,
+}
+
 /// The indexes of a server whose connection is in database 0; `None` if it refuses to list them.
-pub fn read(address: &str, server: &mut Connection) -> Result<Option<Indexes>, Failure> {
+pub fn read(address: &str, server: &mut Connection) -> Result<Option<Listing>, Failure> {
     let mut call = |words: &[&[u8]]| server.call(words).map_err(Failure::connection(address));
     let names = match call(&[b"FT._LIST"])? {
         Reply::Array(names) => names,
@@ -25,16 +34,19 @@ pub fn read(address: &str, server: &mut Connection) -> Result<Option<Indexes>, F
         }
         _ => return Ok(None),
     };
-    let mut indexes = Indexes::new();
+    let mut listing = Listing::default();
     for name in names.iter().map(word) {
         match call(&[b"FT.INFO", &name])? {
-            info @ Reply::Array(_) => _ = indexes.insert(name.clone(), words_of(name, &info)),
+            info @ Reply::Array(_) => {
+                listing.lowered.extend(lowered_options(&name, &info));
+                listing.indexes.insert(name.clone(), words_of(name, &info));
+            }
             // It has been dropped meanwhile.
             Reply::Error(text) if text.to_lowercase().starts_with("unknown index name") => {}
             _ => return Ok(None),
         }
     }
-    Ok(Some(indexes))
+    Ok(Some(listing))
 }
 
 /// The synonyms of those indexes that have any: each term with a group, in order.
@@ -69,27 +81,19 @@ pub fn describe_synonyms(index: &[u8]) -> String {
     format!("the synonyms of the index {}: NodeSync has none", index.escape_ascii())
 }
 
-/// Names each option of a vector field that [`read`] has lowered to NodeSync's limit.
-pub fn lowered_options(
-    address: &str,
-    server: &mut Connection,
-    indexes: &Indexes,
-) -> Result<Vec<String>, Failure> {
+/// Names each option of a vector field in a reply to FT.INFO that exceeds NodeSync's limit.
+fn lowered_options(name: &[u8], info: &Reply) -> Vec<String> {
     let limits = [("M", HnswOptions::M_MAX), ("ef_construction", HnswOptions::EF_CONSTRUCTION_MAX)];
     let mut lines = Vec::new();
-    for name in indexes.keys() {
-        let info = server.call(&[&b"FT.INFO"[..], name]).map_err(Failure::connection(address))?;
-        for attribute in field(&info, "attributes").map(items).unwrap_or_default() {
-            for (option, max) in limits {
-                if let Some(value) = number(field(attribute, option)).filter(|it| *it > max as u64)
-                {
-                    let name = name.escape_ascii();
-                    lines.push(format!("{option} {value} of the index {name}: lowered to {max}"));
-                }
+    for attribute in field(info, "attributes").map(items).unwrap_or_default() {
+        for (option, max) in limits {
+            if let Some(value) = number(field(attribute, option)).filter(|it| *it > max as u64) {
+                let name = name.escape_ascii();
+                lines.push(format!("{option} {value} of the index {name}: lowered to {max}"));
             }
         }
     }
-    Ok(lines)
+    lines
 }
 
 /// The definition with these words after FT.CREATE.

@@ -108,10 +108,11 @@ impl Side {
     pub fn indexes(&mut self) -> Result<(Indexes, Indexes), Failure> {
         let (mut all, mut synonyms) = (Indexes::new(), Indexes::new());
         for Master { address, connection, .. } in &mut self.masters {
-            let indexes = indexes::read(address, connection)?;
-            let indexes = indexes.ok_or_else(|| refuses(address, "FT._LIST or FT.INFO"))?;
+            let listed = indexes::read(address, connection)?;
+            let indexes::Listing { indexes, lowered } =
+                listed.ok_or_else(|| refuses(address, "FT._LIST or FT.INFO"))?;
             synonyms.extend(indexes::synonyms(address, connection, &indexes)?);
-            for line in indexes::lowered_options(address, connection, &indexes)? {
+            for line in lowered {
                 eprintln!("warning: {address}: {line} for the comparison");
             }
             all.extend(indexes);

@@ -107,7 +107,9 @@ impl<'a> Copying<'a> {
 
     /// Reads the definitions of the server's indexes.
     pub fn read_indexes(&mut self) -> Result<(), Failure> {
-        let Some(listed) = indexes::read(self.address, &mut self.source)? else {
+        let Some(indexes::Listing { indexes: listed, lowered }) =
+            indexes::read(self.address, &mut self.source)?
+        else {
             eprintln!("{} does not list its indexes: they are left out", self.address);
             return Ok(());
         };
@@ -115,7 +117,7 @@ impl<'a> Copying<'a> {
             let (address, unseen) = (self.address, indexes::UNSEEN);
             eprintln!("warning: FT.INFO of {address} does not show {unseen}: these are left out");
         }
-        for line in indexes::lowered_options(self.address, &mut self.source, &listed)? {
+        for line in lowered {
             eprintln!("warning: {line}");
         }
         for name in indexes::synonyms(self.address, &mut self.source, &listed)?.keys() {
