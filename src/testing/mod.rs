@@ -4,6 +4,7 @@ pub mod bank;
 mod decisions;
 pub mod linearizability;
 mod memory_disk;
+pub mod pipelines;
 pub mod replay;
 #[cfg(test)]
 pub(crate) mod requests;

@@ -99,6 +99,11 @@ impl History {
         Ok(())
     }
 
+    /// The longest list that a key has had.
+    pub fn list(&self, key: usize) -> &[Id] {
+        self.lists.get(&key).map_or(&[], Vec::as_slice)
+    }
+
     /// Checks the history. The last transaction must have observed all keys at one moment.
     ///
     /// # Errors
@@ -111,14 +116,14 @@ impl History {
         }
         let mut returns = Vec::new();
         for (id, transaction) in self.transactions.iter().enumerate() {
-            let End::Done(returned) = transaction.end else { continue };
-            returns.push((returned, id));
-            self.add_reads(id, &mut graph)?;
             // A request with an unknown result may take effect after the rest of its pipeline.
             let is_done = |it: &Id| matches!(self.transactions[*it].end, End::Done(_));
             if let Some(previous) = transaction.follows.filter(is_done) {
                 graph.add(previous, id);
             }
+            let End::Done(returned) = transaction.end else { continue };
+            returns.push((returned, id));
+            self.add_reads(id, &mut graph)?;
         }
         returns.sort_unstable();
         self.add_real_time(&returns, &mut graph);
@@ -152,7 +157,7 @@ impl History {
 
     fn add_reads(&self, id: Id, graph: &mut Graph) -> Result<(), Anomaly> {
         for &(key, len) in &self.transactions[id].reads {
-            let list = self.lists.get(&key).map_or(&[][..], Vec::as_slice);
+            let list = self.list(key);
             let (seen, later) = list.split_at_checked(len).ok_or(Anomaly::ReadTooMuch(id))?;
             if let Some(&last) = seen.last() {
                 graph.add(last, id);

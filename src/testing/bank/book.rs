@@ -28,7 +28,7 @@ pub struct Book {
 }
 
 /// The end that an error implies; `None` if no request may get it.
-fn end_after(error: &str) -> Option<End> {
+pub fn end_after(error: &str) -> Option<End> {
     match error.split(' ').next()? {
         "UNKNOWN" => Some(End::Unknown),
         word if REFUSALS.contains(&word) => Some(End::Refused),

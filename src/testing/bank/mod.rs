@@ -16,8 +16,8 @@ mod ledger;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use self::book::{Book, text_of};
-pub use self::book::{Finding, Reply};
+use self::book::Book;
+pub use self::book::{Finding, Reply, end_after, text_of};
 use self::jobs::Names;
 pub use self::jobs::{ACCOUNTS, HOT, Job, command};
 use crate::rng::Rng;

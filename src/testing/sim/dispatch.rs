@@ -6,6 +6,7 @@
 use std::cmp::Reverse;
 
 use crate::clock::Now;
+use crate::testing::sim::features::Feature;
 use crate::testing::sim::state::SimEvent;
 use crate::testing::sim::world::World;
 
@@ -28,6 +29,9 @@ impl World {
             self.now = next.at;
             self.steps += 1;
             self.happen(next.event);
+            if self.plan.has(Feature::Pipelines) {
+                self.hear_pipeliners();
+            }
         }
     }
 
@@ -87,6 +91,7 @@ impl World {
             SimEvent::Talk => self.talk(),
             SimEvent::ReadFeed => self.read_feed(),
             SimEvent::SearcherTurn => self.searcher_turn(),
+            SimEvent::PipelinerTurn => self.pipeliner_turn(),
             SimEvent::Relayed(packet) => self.relayed(packet),
             SimEvent::ClientTurn(client) => self.client_turn(client),
             SimEvent::HangUp { connection, request } => {

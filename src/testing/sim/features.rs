@@ -83,10 +83,12 @@ pub enum Feature {
     LongRequests,
     /// Many calls between groups count as long, and hold up their links until they have memory.
     LongCalls,
+    /// Clients keep many requests of all kinds in flight on one connection.
+    Pipelines,
 }
 
 /// The pairs that no run has, each with its reason. A seed that draws both keeps the first.
-const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 9] = [
+const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 10] = [
     (Feature::Replicaof, Feature::TimelyReads, "no simulated client reads keys of a follower"),
     (Feature::Replicaof, Feature::StuckLogs, "no client can fill the log of a follower"),
     (Feature::Replicaof, Feature::CrashLoops, "no client can write a fatal entry to a follower"),
@@ -96,6 +98,7 @@ const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 9] = [
     (Feature::Replicaof, Feature::Bursts, "no client can fill the memory of a follower"),
     (Feature::Replicaof, Feature::HeavyTransactions, "a follower takes no client's transaction"),
     (Feature::Replicaof, Feature::LongRequests, "a follower takes no client's long write"),
+    (Feature::Replicaof, Feature::Pipelines, "a follower takes no client's write"),
 ];
 
 impl Feature {
@@ -104,7 +107,7 @@ impl Feature {
         use Feature::*;
         match self {
             Functions | WakeUps | CommitDelays | ClusterFeed | CommitBroadcasts => 2,
-            Streams | FieldExpiry | TimelyReads | Json | SuspendedScripts => 3,
+            Streams | FieldExpiry | TimelyReads | Json | SuspendedScripts | Pipelines => 3,
             SlowScripts | Search | Eviction | UpgradeFrom8 | Removals | Tombstones | FullDisks => 5,
             LongResponses | StagedValues | WorkingMemory => 4,
             StuckLogs | CrashLoops | HeavyTransactions | LongRequests | LongCalls => 3,

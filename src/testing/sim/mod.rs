@@ -64,6 +64,10 @@
 //!
 //! A script is done whole, once, or not at all: money that scripts move between two keys adds up.
 //!
+//! The requests of one connection take effect in their order, however many are in flight. A reply
+//! shows only committed writes, and a message follows the writes before it
+//! ([`crate::testing::pipelines`]).
+//!
 //! A command on a JSON document changes all values that its path matches, or none, and no others.
 //!
 //! An index that has caught up equals the data. A query answers from one state between its request

@@ -227,7 +227,7 @@ impl Plan {
             self.limits.request_bytes_max = self.limits.request_bytes_max.max(1 << 10);
         }
         // Their requests are long.
-        if self.has(Feature::Json) || self.has_searchers() {
+        if self.has(Feature::Json) || self.has(Feature::Pipelines) || self.has_searchers() {
             self.limits.request_bytes_max = self.limits.request_bytes_max.max(1 << 20);
         }
         // With several groups, database 0 holds the bank and the keys of all clients.

@@ -19,6 +19,7 @@ use crate::testing::sim::state::audience::Audience;
 use crate::testing::sim::state::bursts::Bursts;
 use crate::testing::sim::state::feed_readers::FeedReaders;
 use crate::testing::sim::state::oracle::Oracle;
+use crate::testing::sim::state::pipeliners::Pipeliners;
 use crate::testing::sim::state::search::Searchers;
 use crate::testing::sim::state::source::SourceModel;
 use crate::testing::sim::state::traced_start::TracedStart;
@@ -106,6 +107,7 @@ pub struct World {
     /// Each unanswered request of the greedy clients (`clients/memory.rs`) holds this inbox.
     pub greedy_inbox: Arc<LoopInbox>,
     pub bursts: Bursts,
+    pub pipeliners: Pipeliners,
     pub oracle: Oracle,
     pub promises: Promises,
     pub trace: Trace,
@@ -167,6 +169,7 @@ impl World {
             searchers: Searchers::default(),
             greedy_inbox: Arc::default(),
             bursts: Bursts::default(),
+            pipeliners: Pipeliners::default(),
             oracle: Oracle::new(founders),
             promises: Promises::new(size),
             fault_seed: rng.bits(),
@@ -219,6 +222,9 @@ impl World {
         }
         if self.plan.has_searchers() {
             self.begin_search();
+        }
+        if self.plan.has(Feature::Pipelines) {
+            self.begin_pipeliners();
         }
         self.schedule(self.now + self.plan.quiet, SimEvent::Fault);
         // Listeners know the publications of one group only.

@@ -33,6 +33,7 @@ impl World {
         self.wait("the highest node leads, all serve, all requests end", RECOVERY_MAX, |world| {
             world.all_serve_under_the_highest() && world.load.all_ended()
         });
+        self.wait("each pipelined request ends", RECOVERY_MAX, World::are_pipelines_answered);
         self.wait("queries are answered", SERVICE_MAX, |world| world.searchers.are_content());
         if self.failure.is_none() {
             self.serve_fresh_requests();
@@ -67,6 +68,7 @@ impl World {
         self.check_seed();
         self.check_newest();
         self.check_order();
+        self.judge_pipelines();
         // The end of all processes is no excuse for what they have lost before.
         let histories = self.load.histories();
         self.recover_from_disk();

@@ -365,6 +365,10 @@ impl World {
         process.digest =
             mix(mix(mix(process.digest, entry.index), entry.term), hash_applied(&applied));
         let (digest, life) = (process.digest, process.life);
+        let own = own_request(entry, id, life);
+        if own.is_some() {
+            process.own_messages.get_mut().extend_from_slice(process.writer.published());
+        }
         if matches!(applied, Applied::Done(_))
             && let Some((key, version)) =
                 least.iter().find(|(key, least)| store.version(key) < *least)
@@ -391,7 +395,6 @@ impl World {
         }
         // A client still waits, so no earlier copy of its request may have been executed: that one
         // would have answered it.
-        let own = own_request(entry, id, life);
         let copy = matches!(applied, Applied::Duplicate | Applied::Stale);
         if let Some(own) = own.filter(|own| copy && self.is_waited_for(node, *own)) {
             let how = format!("{own:?} at {}", entry.index);

@@ -7,6 +7,7 @@ mod documents;
 mod hash_fields;
 mod heavy_transactions;
 pub mod memory;
+mod pipeliners;
 mod pubsub;
 mod queues;
 pub mod requests;

@@ -267,7 +267,8 @@ impl World {
         }
         let client = self.connections[connection].client;
         if self.load.clients[client].is_inspector {
-            return self.load.clients[client].replies.extend_from_slice(bytes);
+            self.load.clients[client].replies.extend_from_slice(bytes);
+            return self.take_pipelined_replies(client);
         }
         let mut replies = std::mem::take(&mut self.load.clients[client].replies);
         replies.extend_from_slice(bytes);

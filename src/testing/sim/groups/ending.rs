@@ -129,6 +129,9 @@ impl Federation {
             cluster.worlds.iter().all(|it| it.all_serve_under_the_highest() && it.load.all_ended())
         });
         self.wait("a new group enters its cluster", RECOVERY_MAX, Federation::all_have_entered);
+        self.wait("each pipelined request ends", RECOVERY_MAX, |cluster| {
+            cluster.worlds.iter().all(World::are_pipelines_answered)
+        });
         self.wait("all moves end, and every slot is served", RECOVERY_MAX, Federation::is_at_rest);
     }
 
@@ -285,6 +288,7 @@ impl Federation {
         histories.values_mut().for_each(|history| history.sort_by_key(|it| it.invoked));
         self.restores.excuse(&mut histories);
         self.judge_bank();
+        self.judge_pipelines();
         for place in 0..self.worlds.len() {
             self.check_drained(place, SlotRange::ALL);
             self.worlds[place].compare_states();

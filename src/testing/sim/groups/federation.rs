@@ -17,12 +17,13 @@ use super::state::transactions::Transactions;
 use crate::clock::Now;
 use crate::rng::Rng;
 use crate::store::Snapshot;
+use crate::testing::pipelines::Pipelines;
 use crate::testing::sim::features::Feature;
 use crate::testing::sim::options::Options;
 use crate::testing::sim::plan::Plan;
 use crate::testing::sim::report::GroupCoverage;
 use crate::testing::sim::scenario::Scenario;
-use crate::testing::sim::state::{Address, Membership};
+use crate::testing::sim::state::{Address, Membership, pipeliners};
 use crate::testing::sim::trace::Trace;
 use crate::testing::sim::world::{BEGINNING, World};
 
@@ -45,6 +46,8 @@ pub struct Federation {
     pub backups: Backups,
     pub inspectors: Inspectors,
     pub tellers: Tellers,
+    /// The mixed pipelines of all groups. A world borrows them for each of its steps.
+    pub pipelines: Box<Pipelines>,
     pub listeners: Listeners,
     /// The latest moment of the history, and the latest value that a client has written.
     pub counters: (u64, u64),
@@ -68,6 +71,7 @@ impl Federation {
         let mut cluster = Federation {
             now: BEGINNING,
             tellers: Tellers::new(plan.tellers, groups),
+            pipelines: pipeliners::workload(groups, features, 0),
             plan,
             rng,
             options: options.clone(),
@@ -161,7 +165,9 @@ impl Federation {
         world.now = self.now;
         // All groups write one history, in which no two moments and no two values are equal.
         world.load.swap_counters(&mut self.counters);
+        mem::swap(&mut world.pipeliners.workload, &mut self.pipelines);
         let result = act(world);
+        mem::swap(&mut world.pipeliners.workload, &mut self.pipelines);
         world.load.swap_counters(&mut self.counters);
         (0..world.nodes.len()).for_each(|node| world.wake_groups(node));
         let Membership { outbox, committed, .. } = self.membership(place);
@@ -170,6 +176,7 @@ impl Federation {
             self.send(Address { group: place, node }, sent);
         }
         let steps: Vec<_> = committed.iter().flat_map(|it| self.commit(place, it)).collect();
+        self.hear_pipeliners(place);
         steps.into_iter().for_each(|_| self.strike_at_step(place));
         result
     }

@@ -21,6 +21,7 @@
 //! | `strikes` | faults that know of groups |
 //! | `inspectors` | clients that know the right reply to commands on several slots |
 //! | `tellers` | the clients of the [bank](crate::testing::bank) |
+//! | `pipeliners` | mixed pipelines on the keys of all groups |
 //! | `copies` | values that travel in parts, and their invariants |
 //! | `search` | the answers of queries across groups |
 //! | `bursts` | pipelines and transactions that meet the memory limits |
@@ -84,6 +85,7 @@ mod listeners;
 mod long_calls;
 mod operators;
 mod ownership;
+mod pipeliners;
 mod plan;
 mod removals;
 mod scenarios;

@@ -99,6 +99,7 @@ impl Federation {
         else {
             return;
         };
+        self.restart_pipeliners();
         self.act(place, |it| (0..it.nodes.len()).for_each(|node| it.die(node, Death::PowerCut)));
         self.disconnect(place);
         self.note(place, || format!("IS RESTORED from index {}", backup.meta().index));

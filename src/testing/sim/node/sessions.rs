@@ -147,6 +147,7 @@ impl NodeCommands for RecordingView<'_> {
             _ => return Reply::Error(format!("{question:?}").into()),
         };
         self.talk.borrow_mut().push(Talk::Publish(publication.clone()));
+        self.process.own_messages.borrow_mut().push(publication.clone());
         Reply::Integer(0)
     }
 

@@ -96,6 +96,8 @@ pub enum SimEvent {
     ReadFeed,
     /// A client that searches has its turn.
     SearcherTurn,
+    /// A client with mixed pipelines has its turn.
+    PipelinerTurn,
     /// A publication comes to the end of its link.
     Relayed(RelayPacket),
     /// A client has waited long enough: it hangs up if `request` has no reply.

@@ -14,6 +14,7 @@ mod link;
 mod log_model;
 mod membership;
 pub mod oracle;
+pub mod pipeliners;
 mod process;
 mod promises;
 pub mod search;

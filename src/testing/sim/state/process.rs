@@ -25,7 +25,7 @@ use crate::service::{
 use crate::store::{StoreMemory, Writer};
 use crate::testing::sim::features::Feature;
 use crate::testing::sim::plan::Plan;
-use crate::types::{Index, Level, NodeId, Term};
+use crate::types::{Index, Level, NodeId, Publication, Term};
 
 /// A proposal under way, and the time until which somebody waits for it.
 pub type SweepRequest = (RequestHandle, Now);
@@ -110,6 +110,8 @@ pub struct Process {
     pub heard: Heard,
     /// The number of its own publications.
     pub published: u64,
+    /// The messages of its own clients and their scripts, until a check takes them.
+    pub own_messages: RefCell<Vec<Publication>>,
     pub storage: Storage,
     pub stopping: bool,
     /// The time at which the latest news reaches the detector thread.
@@ -198,6 +200,7 @@ impl Process {
             subscriptions: Subscriptions::default(),
             heard: Heard::default(),
             published: 0,
+            own_messages: RefCell::default(),
             storage: Storage::default(),
             stopping: false,
             detector_news_at: Now(0),

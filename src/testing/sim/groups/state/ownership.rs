@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::commands::{Command, Get};
 use crate::protocol::{RunKeys, Tracking};
 use crate::service::{ChangeSource, Stale, TrackedKeys, stale_after};
+use crate::store::slot::slot_number;
 use crate::store::{Change, SlotCopy, Snapshot, Writer};
 use crate::testing::sim::state::Versions;
 use crate::types::groups::{Layout, Owner, SlotRange};
@@ -80,6 +81,16 @@ impl OwnershipHistory {
             Outcome::Value(value) => Some(value.to_vec()),
             _ => None,
         })
+    }
+
+    /// A string in the group that serves its slot, if one does. An absent key is empty.
+    pub fn served_value(&self, key: &str) -> Option<Vec<u8>> {
+        let key = key.as_bytes();
+        let (place, _) = self.layouts().find(|(_, layout)| layout.serves(slot_number(key)))?;
+        match self.states[place].store().read(&Command::Get(Get { key })) {
+            Outcome::Value(value) => Some(value.to_vec()),
+            _ => Some(Vec::new()),
+        }
     }
 
     /// The keys of these slots that exist at `time`.
