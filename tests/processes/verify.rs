@@ -72,6 +72,8 @@ fn a_live_cluster_is_judged_and_left_as_it_was() {
     let (code, verdict, lines) = run(&format!("--node {} --seconds 2 --seed 1", peers.join(",")));
     assert_eq!(code, Some(0), "{verdict}\n{lines}");
     assert!(verdict.contains("\nlinearizable") && !verdict.contains("faults"), "{verdict}");
+    let pipelined = verdict.split("\npipelines").nth(1).and_then(|it| it.split_whitespace().next());
+    assert!(pipelined.is_some_and(|count| count != "0"), "{verdict}");
     assert_eq!(client.call(&["DBSIZE"]).unwrap(), before);
     assert_eq!(client.get("theirs").as_deref(), Some("untouched"));
 }

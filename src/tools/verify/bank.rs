@@ -17,7 +17,7 @@ pub struct Teller<'a> {
 }
 
 /// A reply in the bank's terms.
-fn convert(reply: client::Reply) -> Reply {
+pub fn convert(reply: client::Reply) -> Reply {
     Ok(match reply {
         client::Reply::Simple(_) => Seen::Done,
         client::Reply::Nil => Seen::Nil,

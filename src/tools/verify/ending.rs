@@ -190,11 +190,11 @@ fn read_values(
     Ok(values)
 }
 
-/// Deletes these keys, those of the bank, and the key of health checks.
-pub fn delete(board: &Board, keys: &BTreeSet<&str>) -> Result<(), String> {
+/// Deletes these keys, those of the bank and of pipelines, and the key of health checks.
+pub fn delete(board: &Board, keys: &BTreeSet<&str>, pipelined: Vec<String>) -> Result<(), String> {
     let mut client = connect(board, 0).map_err(|error| error.to_string())?;
     let keys = keys.iter().chain([&PROBE]).flat_map(|key| names(board.full(key)));
-    let keys: Vec<String> = keys.chain(board.bank.lock().keys()).collect();
+    let keys: Vec<String> = keys.chain(board.bank.lock().keys()).chain(pipelined).collect();
     for keys in keys.chunks(CHUNK) {
         let words = ["WITH", "strong", "DEL"].into_iter().chain(keys.iter().map(String::as_str));
         match client.call(&words.collect::<Vec<_>>()) {

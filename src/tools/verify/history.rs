@@ -130,6 +130,8 @@ pub struct History {
     pub eventual: Vec<EventualRecord>,
     /// The fates of all requests, strong and eventual.
     pub fates: FateCounts,
+    /// The requests of mixed pipelines that are done. They have a record of their own.
+    pub pipelined: usize,
 }
 
 /// The number of requests by fate.

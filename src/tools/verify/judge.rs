@@ -44,6 +44,8 @@ pub struct Judgement {
     pub eventual_keys: usize,
     /// Transactions of the bank.
     pub transactions: usize,
+    /// Requests of mixed pipelines that are done.
+    pub pipelined: usize,
 }
 
 /// Judges a history. `lossless` is true if no process ended during the run; `names` are the nodes'.

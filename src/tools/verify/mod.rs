@@ -5,7 +5,8 @@
 //! its keys afterwards. In both cases concurrent clients talk to all nodes (`workload`), the
 //! history records every operation with its real-time order (`history`), and `judge` decides
 //! whether the consistency that the product promises explains all results. Strong clients also
-//! move money and items in transactions over several keys (`bank`).
+//! move money and items in transactions over several keys (`bank`). One further client at each node
+//! keeps many requests of all kinds in flight (`pipeliner`).
 //!
 //! With `--groups` the temporary cluster has several groups, and moves of slots are among its
 //! faults (`groups`). Links between groups have no proxies of their own.
@@ -27,6 +28,7 @@ mod groups;
 mod history;
 mod judge;
 mod nemesis;
+mod pipeliner;
 mod proxy;
 mod requests;
 mod verdict;
@@ -51,6 +53,7 @@ use cluster::Cluster;
 use history::{History, StrongRecord};
 use judge::{Ends, Judgement};
 use nemesis::{Backup, EndCause, FaultKind, Nemesis};
+use pipeliner::Pipeliners;
 use verdict::VerdictPage;
 use workload::Board;
 
@@ -224,9 +227,11 @@ fn live(plan: &VerifyPlan, mut watch: Watch) -> Result<VerdictPage, ToolError> {
         .map_err(|error| (INCONCLUSIVE, format!("the cluster is not healthy: {error}")))?;
     board.groups = groups::count(&board).map_err(|error| (IO, error))?;
     board.has_transactions = groups::have_transactions(&board).map_err(|error| (IO, error))?;
-    let (verdict, keys) = VerifyRun { plan, board: &board }.run(&mut watch, None)?;
+    let pipeliners = &Pipeliners::new(&board);
+    let (verdict, keys) = VerifyRun { plan, board: &board, pipeliners }.run(&mut watch, None)?;
     let keys: BTreeSet<&str> = keys.iter().map(String::as_str).collect();
-    if let Err(error) = ending::within(&watch, STOP_LIMIT, || ending::delete(&board, &keys)) {
+    let delete = || ending::delete(&board, &keys, pipeliners.keys());
+    if let Err(error) = ending::within(&watch, STOP_LIMIT, delete) {
         eprintln!("nodesync verify: keys {}* were not deleted: {error}", board.prefix);
     }
     Ok(verdict)
@@ -250,7 +255,7 @@ fn spawned(
     ending::within(&watch, ending::RECOVERY, || ending::all_well(&board))
         .and_then(|()| groups::spread(&board, &watch))
         .map_err(|error| (VIOLATION, format!("no working cluster: {error}; logs: {kept}")))?;
-    let run = VerifyRun { plan, board: &board };
+    let run = VerifyRun { plan, board: &board, pipeliners: &Pipeliners::new(&board) };
     let (mut verdict, _) = run.run(&mut watch, Some(&mut cluster))?;
     let complaints = cluster.stop(STOP_LIMIT).map_err(io("stopping the nodes"))?;
     if verdict.judgement.violations.is_empty() {
@@ -268,6 +273,7 @@ fn spawned(
 struct VerifyRun<'a> {
     plan: &'a VerifyPlan,
     board: &'a Board,
+    pipeliners: &'a Pipeliners<'a>,
 }
 
 impl VerifyRun<'_> {
@@ -277,7 +283,7 @@ impl VerifyRun<'_> {
         watch: &mut Watch,
         cluster: Option<&mut Cluster>,
     ) -> Result<(VerdictPage, BTreeSet<String>), ToolError> {
-        let VerifyRun { plan, board } = self;
+        let VerifyRun { plan, board, pipeliners } = self;
         let before = ending::within(watch, ending::RECOVERY, || ending::boots(board))
             .map_err(|error| (IO, error))?;
         watch.begin(plan.time);
@@ -314,7 +320,9 @@ impl VerifyRun<'_> {
             violations.push(violation);
             0
         });
-        let judgement = Judgement { violations, transactions, ..judgement };
+        violations.extend(pipeliners.judge(watch).err());
+        let pipelined = history.pipelined;
+        let judgement = Judgement { violations, transactions, pipelined, ..judgement };
         let strong = history.records.into_iter().map(|record| record.key);
         let keys = strong.chain(history.eventual.into_iter().map(|record| record.key)).collect();
         let gap = board.gap.lock();
@@ -354,7 +362,7 @@ impl VerifyRun<'_> {
 
     /// Runs the clients and, on a temporary cluster, the nemesis.
     fn load(&self, watch: &Watch, cluster: Option<&mut Cluster>) -> Load {
-        let VerifyRun { plan, board } = self;
+        let VerifyRun { plan, board, pipeliners } = self;
         let mut rng = Rng::new(plan.seed);
         let strikes = rng.fork();
         std::thread::scope(|scope| {
@@ -365,6 +373,12 @@ impl VerifyRun<'_> {
                 .map(|client| (client, rng.fork()))
                 .map(|(client, rng)| scope.spawn(move || workload::run(board, client, rng)))
                 .collect();
+            let mut senders = Vec::new();
+            for node in 0..board.addresses.len() {
+                let rng = rng.fork();
+                scope.spawn(move || pipeliners.listen(node));
+                senders.push(scope.spawn(move || pipeliners.send(node, rng)));
+            }
             let (struck, backups, end) = match cluster {
                 Some(cluster) => {
                     let kinds = plan.faults.clone();
@@ -381,6 +395,10 @@ impl VerifyRun<'_> {
             for client in clients {
                 let part = client.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
                 history.add(part);
+            }
+            for sender in senders {
+                history.pipelined +=
+                    sender.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
             }
             let found = backups.iter().flat_map(|backup| self.reads_of(backup, &history)).collect();
             history.records.extend::<Vec<StrongRecord>>(found);

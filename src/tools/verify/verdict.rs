@@ -103,6 +103,8 @@ impl Display for VerdictPage {
             f,
             "bank           {transactions:>10}   transactions checked for strict serializability"
         )?;
+        let pipelined = self.judgement.pipelined;
+        writeln!(f, "pipelines      {pipelined:>10}   further requests checked for their order")?;
         if let Some(why) = self.cut_short {
             writeln!(f, "ended early                {why}")?;
         }

@@ -92,7 +92,8 @@ pub struct Board {
     pub findings: Mutex<Vec<String>>,
     /// The longest gap between acknowledged strong writes.
     pub gap: Mutex<WriteGap>,
-    pause: Duration,
+    /// The mean pause between two requests of a client.
+    pub pause: Duration,
     long_every: u64,
     on_short_keys: AtomicU64,
     on_long_keys: AtomicU64,
@@ -223,11 +224,13 @@ impl Board {
         !self.findings.lock().is_empty()
     }
 
-    fn report(&self, finding: String) {
+    /// Notes an observation that no client may make.
+    pub fn report(&self, finding: String) {
         self.findings.lock().push(finding);
     }
 
-    fn stopped(&self) -> bool {
+    /// True once the clients must finish.
+    pub fn stopped(&self) -> bool {
         self.stop.load(Ordering::Relaxed)
     }
 }
