@@ -20,11 +20,11 @@ pub trait Classifier: Debug + Sync {
     /// True if one of the commands deletes all keys of a database, or of all databases.
     fn flushes(&self, commands: &[u8]) -> bool;
 
-    /// True if the commands must wait for a [claim](super::raft::claims) of these keys.
+    /// True if the commands must wait for a [claim](super::claims) of these keys.
     fn waits_for_claim(&self, commands: &[u8], is_claimed: IsClaimed<'_>) -> bool;
 
-    /// True if the commands must wait for a [long claim](super::raft::long_claims) of these keys.
-    fn waits_for_long_claim(&self, commands: &[u8], is_claimed: IsClaimed<'_>) -> bool;
+    /// True if the commands are the entry of a round of scripts.
+    fn is_round(&self, commands: &[u8]) -> bool;
 }
 
 #[cfg(test)]
@@ -52,8 +52,8 @@ pub(super) mod tests {
             commands.split(|byte| !byte.is_ascii_lowercase()).any(is_claimed)
         }
 
-        fn waits_for_long_claim(&self, commands: &[u8], is_claimed: IsClaimed<'_>) -> bool {
-            self.waits_for_claim(commands, is_claimed)
+        fn is_round(&self, _: &[u8]) -> bool {
+            false
         }
     }
 

@@ -23,9 +23,10 @@ use bytes::Bytes;
 
 use super::detector::Liveness;
 use super::{Envelope, Greeting, WalRecord};
+use crate::clock::Now;
 use crate::types::{
-    Entry, Founding, Index, Members, NodeId, Rejected, RequestId, SnapshotMeta, Term, Unserved,
-    Write, Writes,
+    Entry, Founding, Index, Members, NodeId, Proposal, Rejected, RequestId, SnapshotMeta, Term,
+    Unserved, Write, Writes,
 };
 
 /// The number of a disk job: one step's records, synced together.
@@ -58,6 +59,8 @@ pub enum Input {
         /// Encoded commands, see [`Proposal`](crate::types::Proposal).
         commands: Bytes,
     },
+    /// The scripts have run a proposal of [`Effects::delegated`], or return it.
+    FinishDelegated(Box<DelegatedResult>),
     /// A session requests a version for eventual writes. `id` comes from
     /// [`Replica::next_stamp`](super::Replica::next_stamp).
     Stamp {
@@ -190,6 +193,17 @@ pub enum Input {
     RequestTicket(Option<u64>),
     /// The node is about to stop: take no new requests, hand the leadership over.
     Stop,
+}
+
+/// The entry that takes the place of a delegated proposal.
+#[derive(Clone, Debug)]
+pub struct DelegatedResult {
+    /// The id of the proposal.
+    pub id: RequestId,
+    /// The encoded replies and effects.
+    pub commands: Bytes,
+    /// Granted once the entry is committed, or once this node can no longer commit it.
+    pub read: ReadId,
 }
 
 /// A measurement of the data directory and its file system, in bytes.
@@ -434,6 +448,10 @@ pub struct Effects {
     pub apply: Vec<Apply>,
     /// Reads that may be served once the store has applied this index.
     pub reads: Vec<(ReadId, Index)>,
+    /// The leader's own claims, which are granted without an entry.
+    pub claimed: Vec<Proposal>,
+    /// Proposals for this node's scripts to run, each with the time of its arrival.
+    pub delegated: Vec<(Now, Proposal)>,
     /// Stamped writes of this node's clients: put them into the store's overlay, then answer.
     pub stamped: Vec<(RequestId, Writes)>,
     /// Stamped writes from peers, for the overlay.

@@ -77,7 +77,7 @@ impl Log {
     }
 
     /// The entries from `first` to `last`, both included. All of them must be in memory.
-    pub fn range(&self, first: Index, last: Index) -> impl Iterator<Item = &Entry> {
+    pub fn range(&self, first: Index, last: Index) -> impl DoubleEndedIterator<Item = &Entry> {
         debug_assert!(first > self.base.index && last <= self.last_index());
         let start = (first - self.base.index - 1) as usize;
         let end = (last - self.base.index) as usize;

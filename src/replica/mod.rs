@@ -13,6 +13,8 @@
 //! | `restart` | the entries that a started node must apply before it serves clients |
 //! | [`pending`] | the proposals of this node's own clients, until they are committed |
 //! | [`eventual`] | writes that are answered first and enter the log later |
+//! | [`claims`] | the writes that wait while a script has its turn at their keys |
+//! | [`delegation`] | the proposals whose scripts the leader runs |
 //! | `memory` | the bound on memory, and the writes that it refuses |
 //! | `eviction` | the writes that wait for eviction instead |
 //! | [`log`], [`progress`], [`quorum`] | the parts that Raft is made of |
@@ -34,8 +36,10 @@
 //! [`Effects::after_persist`]. A broken invariant is reported as [`Effects::fatal`], and the node
 //! stops.
 
+pub mod claims;
 mod classifier;
 mod contract;
+pub mod delegation;
 pub mod detector;
 mod disk_space;
 mod disk_watch;
@@ -306,6 +310,7 @@ impl Replica {
         }
         match input {
             Input::Propose { id, commands } => self.propose(now, id, commands, effects),
+            Input::FinishDelegated(result) => self.finish_delegated(now, *result, effects),
             Input::Read(id) => self.read(now, id, effects),
             Input::ReadAfterTick(id) => self.read_after_tick(now, id, effects),
             Input::CancelRead(id) => self.cancel_read(id),

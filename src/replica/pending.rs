@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use super::progress::time_for;
 use crate::clock::Now;
-use crate::types::{NodeId, Proposal, Rejected, RequestId, Unknown, Unserved};
+use crate::types::{NodeId, Proposal, Rejected, RequestId, Unknown, Unserved, control};
 
 #[derive(Clone, Debug)]
 struct PendingProposal {
@@ -139,6 +139,13 @@ impl PendingProposals {
     /// Marks all requests as not sent, because the leader or the link to it is new.
     pub fn send_again(&mut self) {
         self.unsent_from = 0;
+        for pending in self.proposals.values_mut().filter(|pending| pending.sent_count > 0) {
+            // One of these calls may have ended the former leader.
+            if let Some(calls) = control::delegated_in(&pending.commands) {
+                self.bytes -= calls.len();
+                pending.commands = Bytes::from_static(&control::RETURNED);
+            }
+        }
     }
 
     /// True if the oldest request was sent longer than `patience` ago. Long requests have
@@ -234,6 +241,18 @@ mod tests {
         let floors: Vec<u64> = proposals.iter().map(|p| p.floor).collect();
         assert!(floors.windows(2).all(|pair| pair[0] == pair[1]));
         (proposals.iter().map(|p| p.id.seq).collect(), floors.first().copied())
+    }
+
+    #[test]
+    fn delegated_calls_are_sent_once() {
+        let mut pending = pending(0);
+        let delegated = [&control::RETURNED[..], b"calls"].concat();
+        pending.insert(id(1), delegated.clone().into());
+        for expected in [&delegated[..], &control::RETURNED[..]] {
+            pending.send_again();
+            assert_eq!(pending.take_unsent(Now(0), 1)[0].commands, expected);
+            assert_eq!(pending.bytes(), expected.len());
+        }
     }
 
     #[test]

@@ -25,16 +25,17 @@ impl Classifier for CommandClassifier {
         })
     }
 
-    fn waits_for_claim(&self, commands: &[u8], is_claimed: IsClaimed<'_>) -> bool {
-        Command::decode_all(commands).flatten().any(|it| names_claimed_key(&it, is_claimed))
+    fn is_round(&self, commands: &[u8]) -> bool {
+        Command::decode_all(commands).flatten().any(|it| matches!(it, Command::Scripted(_)))
     }
 
-    fn waits_for_long_claim(&self, commands: &[u8], is_claimed: IsClaimed<'_>) -> bool {
+    fn waits_for_claim(&self, commands: &[u8], is_claimed: IsClaimed<'_>) -> bool {
         Command::decode_all(commands).flatten().any(|command| {
             // A sweep removes only expired keys, and all other expiry would wait with it.
             let is_cleanup = matches!(command.scope(), Scope::Cleanup);
-            let writes_all_keys = command.is_write() && command.concerns_all_keys();
-            !is_cleanup && (writes_all_keys || names_claimed_key(&command, is_claimed))
+            command.is_write()
+                && !is_cleanup
+                && (command.concerns_all_keys() || names_claimed_key(&command, is_claimed))
         })
     }
 }
@@ -52,23 +53,20 @@ mod tests {
     use crate::types::Version;
 
     #[test]
-    fn a_long_claim_holds_back_flushes_too_but_no_sweeps() {
+    fn a_claim_holds_back_flushes_too_but_no_sweeps() {
         let (hot, version) = (&b"hot"[..], Version::default());
         let cases = [
-            (Command::set(hot, b""), (true, true)),
-            (Command::set(b"cold", hot), (false, false)),
-            (Scripted::Claim { keys: vec![hot, b"cold"] }.into(), (true, true)),
-            (FlushAll.into(), (false, true)),
-            (DbSize.into(), (false, false)),
-            (DeleteExpired { keys: vec![hot] }.into(), (true, false)),
-            (Evict { victims: vec![(hot, version)], floor: version }.into(), (false, false)),
+            (Command::set(hot, b""), true),
+            (Command::set(b"cold", hot), false),
+            (Scripted::Claim { keys: vec![hot, b"cold"] }.into(), true),
+            (FlushAll.into(), true),
+            (DbSize.into(), false),
+            (DeleteExpired { keys: vec![hot] }.into(), false),
+            (Evict { victims: vec![(hot, version)], floor: version }.into(), false),
         ];
         for (command, expected) in cases {
             let commands = [Command::set(b"first", b"").to_vec(), command.to_vec()].concat();
-            let waits = (
-                CommandClassifier.waits_for_claim(&commands, &|key| key == hot),
-                CommandClassifier.waits_for_long_claim(&commands, &|key| key == hot),
-            );
+            let waits = CommandClassifier.waits_for_claim(&commands, &|key| key == hot);
             assert_eq!(waits, expected, "{command:?}");
         }
     }

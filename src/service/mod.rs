@@ -105,7 +105,7 @@ pub use node_view::{
     WorkPermit,
 };
 pub use notifications::{keyspace_topics, notify};
-pub use outside::{ApplyWork, Outside};
+pub use outside::{ApplyWork, Delegate, Outside};
 pub use parked_reads::ParkedReads;
 pub use pops::{BlockedId, Counts, PopState, PopWork, Popped, Served, WaitingPops, Wants};
 pub use request_tickets::exchange_request_tickets;

@@ -2,9 +2,10 @@
 //! to its threads, the simulator with events of virtual time.
 
 use super::completion::ReplyTo;
+use crate::clock::Now;
 use crate::replica::{Alarm, Envelope, JobNo, WalRecord};
 use crate::store::Snapshot;
-use crate::types::{Entry, Index, NodeId, Rejected, SnapshotMeta};
+use crate::types::{Entry, Index, NodeId, Proposal, Rejected, SnapshotMeta};
 
 /// Work for the owner of the store, to be done in order.
 #[derive(Debug)]
@@ -19,6 +20,12 @@ pub enum ApplyWork {
     Snapshot(SnapshotMeta),
     /// Refuse all reads that wait for an index.
     RefuseReads(Rejected),
+}
+
+/// The way to the scripts of a node, which run the calls that followers delegate.
+pub trait Delegate: Send + Sync + std::fmt::Debug {
+    /// Takes a proposal that has arrived at this time. Called under the core's lock.
+    fn take(&self, arrived: Now, proposal: Proposal);
 }
 
 /// Carries out the decisions of a step. [`Shell::route`](super::Shell::route) calls its methods

@@ -22,10 +22,11 @@ use bytes::Bytes;
 
 use super::completion::{Answer, Answers, ReplyTo};
 use super::forwarded::{ForwardedRequest, Forwarder};
-use super::outside::{ApplyWork, Outside};
+use super::outside::{ApplyWork, Delegate, Outside};
 use crate::clock::Now;
 use crate::replica::{
-    Alarm, Apply, Effects, Event, Input, MemoryPressure, Pull, ReadId, Replica, Unusable,
+    Alarm, Apply, DelegatedResult, Effects, Event, Input, MemoryPressure, Pull, ReadId, Replica,
+    Unusable,
 };
 use crate::store::slot::slot_number;
 use crate::store::{Snapshot, Store};
@@ -38,7 +39,8 @@ use crate::types::{
 /// A client's request to the replicated state.
 #[derive(Debug)]
 pub enum Request {
-    /// Execute these encoded commands in order: [`Answer::Outcomes`].
+    /// Execute these encoded commands in order: [`Answer::Outcomes`]. A leader's own
+    /// [claim](crate::replica::claims) gets [`Answer::MayRead`], for its keys only.
     Write(Bytes),
     /// Stamp eventual writes, here or on another node: [`Answer::Stamped`].
     Stamp(Vec<Write>),
@@ -58,7 +60,7 @@ pub enum RequestHandle {
     Write(RequestId),
     /// A [`Request::Stamp`].
     Stamp(RequestId),
-    /// A [`Request::Read`] or a [`Request::ReadAfterTick`].
+    /// A [`Request::Read`], a [`Request::ReadAfterTick`], or the wait for a delegated round.
     Read(ReadId),
     /// A [`Request::Forwarded`], which has a time-out of its own.
     Forwarded,
@@ -74,6 +76,8 @@ pub struct Shell {
     waiting: BTreeMap<RequestHandle, ReplyTo>,
     /// The way to the node's [`Groups`](super::groups::Groups), if it has any.
     forwarder: Option<Arc<dyn Forwarder>>,
+    /// The way to the node's scripts. Without one, delegated calls return after their time-out.
+    delegate: Option<Arc<dyn Delegate>>,
     /// A snapshot that has just arrived, for the `Apply::Restore` that the same step may decide.
     arrived: Option<Box<Snapshot>>,
     /// The deadlines as the watchers of these alarms know them.
@@ -154,6 +158,7 @@ impl Shell {
             store,
             waiting: BTreeMap::new(),
             forwarder: None,
+            delegate: None,
             arrived: None,
             election_at: Now(u64::MAX),
             drain_at: Now(u64::MAX),
@@ -166,6 +171,11 @@ impl Shell {
     /// Gives the requests that this group does not serve to `forwarder`.
     pub fn set_forwarder(&mut self, forwarder: Arc<dyn Forwarder>) {
         self.forwarder = Some(forwarder);
+    }
+
+    /// Gives the calls that followers delegate to `delegate`.
+    pub fn set_delegate(&mut self, delegate: Arc<dyn Delegate>) {
+        self.delegate = Some(delegate);
     }
 
     fn forward(&self, request: ForwardedRequest, reply_to: ReplyTo) {
@@ -244,6 +254,21 @@ impl Shell {
         self.waiting.insert(handle, reply_to);
         self.step(now, input);
         handle
+    }
+
+    /// Appends `commands` in place of the delegated proposal `id`. After [`Answer::MayRead`], the
+    /// store shows whether they are done.
+    pub fn finish_delegated(
+        &mut self,
+        now: Now,
+        id: RequestId,
+        commands: Bytes,
+        reply_to: ReplyTo,
+    ) -> RequestHandle {
+        let read = self.replica.next_read();
+        self.waiting.insert(RequestHandle::Read(read), reply_to);
+        self.step(now, Input::FinishDelegated(Box::new(DelegatedResult { id, commands, read })));
+        RequestHandle::Read(read)
     }
 
     /// Cancels a request. Returns its answer, which says whether the request may still be done.
@@ -436,6 +461,9 @@ impl Shell {
         // Without a Restore the replica had no use for the snapshot: its log is already beyond it.
         self.arrived = None;
         self.route_answers(outside, after);
+        if !self.effects.claimed.is_empty() || !self.effects.delegated.is_empty() {
+            self.route_to_scripts(outside, after);
+        }
         self.route_alarms(outside);
         after.events.append(&mut self.effects.events);
         self.in_turn = false;
@@ -490,6 +518,29 @@ impl Shell {
             match waiting.remove(&handle) {
                 Some(reply_to) => after.answers.push(reply_to, Answer::Unserved(unserved)),
                 None => *unclaimed_refusals += 1,
+            }
+        }
+    }
+
+    #[cold]
+    fn route_to_scripts(&mut self, outside: &mut dyn Outside, after: &mut AfterStep) {
+        for claim in self.effects.claimed.drain(..) {
+            let Some(reply_to) = self.waiting.remove(&RequestHandle::Write(claim.id)) else {
+                continue;
+            };
+            let applied = self.store.applied();
+            let index = self.replica.index_for_claim(&claim, applied);
+            if index <= applied {
+                after.answers.push(reply_to, Answer::MayRead);
+            } else {
+                // A write that has left the table cannot be cancelled, so its answer must come.
+                let reply_to = ReplyTo { deadline: Now(u64::MAX), ..reply_to };
+                outside.apply(ApplyWork::Read(index, reply_to));
+            }
+        }
+        for (arrived, proposal) in self.effects.delegated.drain(..) {
+            if let Some(delegate) = &self.delegate {
+                delegate.take(arrived, proposal);
             }
         }
     }

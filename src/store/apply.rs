@@ -184,6 +184,9 @@ impl<'a> Batch<'a> {
                     outcome => outcome,
                 }
             }
+            &Command::Scripted(Scripted::Replies(replies)) => {
+                return Ok(self.want_outcomes.then(|| Outcome::Value(replies.into())));
+            }
             Command::Scripted(scripted) => {
                 let outcome = self.scripted(scripted)?;
                 self.has_refused |= outcome != Outcome::Done && self.level >= Level::PIPELINES;
@@ -338,6 +341,8 @@ impl<'a> Batch<'a> {
                 }
             }
             Scripted::Claim { .. } | Scripted::LongClaim { .. } => {}
+            Scripted::Replies(_) => {}
+            Scripted::Returned => return Ok(Outcome::Nil),
             &Scripted::Publish { is_sharded, channel, message } => {
                 let (channel, message) = (channel.into(), message.into());
                 if let Some(changes) = &mut self.changes {

@@ -1,6 +1,7 @@
 //! Control records: the heads of a [`Proposal`](super::Proposal) that address the replica itself.
 //!
 //! A list of members changes the quorum, and a claim asks the leader to hold back other proposals.
+//! Delegated calls are for the leader's scripts, which replace them before they enter the log.
 //! All other bytes of a proposal are opaque to the replica. The store applies control records too,
 //! so `commands` has an operation with the same bytes for each.
 //!
@@ -17,6 +18,28 @@ pub const CLAIM: [u8; 2] = [48, 1];
 
 /// The first bytes of a long claim. Its keys and its milliseconds follow.
 pub const LONG_CLAIM: [u8; 2] = [CLAIM[0], 60];
+
+/// The first bytes of the result of delegated calls. Their replies follow.
+pub const REPLIES: [u8; 2] = [CLAIM[0], 61];
+
+/// The entry of delegated calls that are not done. On the way to the leader the calls follow it.
+pub const RETURNED: [u8; 2] = [CLAIM[0], 62];
+
+/// The encoded calls of a delegated proposal.
+pub fn delegated_in(commands: &[u8]) -> Option<&[u8]> {
+    commands.strip_prefix(&RETURNED).filter(|calls| !calls.is_empty())
+}
+
+/// True if a proposal may begin or end a claim, or hold delegated calls.
+pub fn is_claim_or_delegation(commands: &[u8]) -> bool {
+    matches!(commands.first_chunk::<2>(), Some(&(CLAIM | LONG_CLAIM | RETURNED)))
+}
+
+/// True if a proposal holds nothing but a short claim, or the end of one.
+pub fn is_lone_claim(commands: &[u8]) -> bool {
+    let Some(mut reader) = commands.strip_prefix(&CLAIM).map(Reader::new) else { return false };
+    Vec::<&[u8]>::decode(&mut reader).is_ok() && reader.is_empty()
+}
 
 /// Appends the record that brings these members.
 pub fn put_members(out: &mut Vec<u8>, members: &Members) {

@@ -158,6 +158,8 @@ fn commands() -> Vec<u8> {
         }),
         Command::Scripted(Scripted::Claim { keys: vec![b"a"] }),
         Command::Scripted(Scripted::LongClaim { keys: vec![b"a"], millis: 6_000 }),
+        Command::Scripted(Scripted::Replies(b"a")),
+        Command::Scripted(Scripted::Returned),
         Command::Scripted(Scripted::Publish { is_sharded: false, channel: b"c", message: b"m" }),
         Command::Scripted(Scripted::Load { sha: b"name", text: b"return 1", is_kept: true }),
         Command::Scripted(Scripted::Flush),

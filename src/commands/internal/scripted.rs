@@ -28,6 +28,10 @@ pub enum Scripted<'a> {
     Load { sha: &'a [u8], text: &'a [u8], is_kept: bool },
     /// → `Done`. All texts are forgotten
     Flush,
+    /// → these bytes. The leader has run another node's scripts, and their effects follow
+    Replies(&'a [u8]),
+    /// → `Nil`, and the proposal is not complete. The leader has not run another node's scripts
+    Returned,
 }
 
 const SCRIPTED: u8 = control::CLAIM[0];
@@ -42,6 +46,8 @@ mod tag {
     pub const FLUSH: u8 = 4;
     pub const EFFECTS_OF_FUNCTIONS: u8 = 50;
     pub const LONG_CLAIM: u8 = control::LONG_CLAIM[1];
+    pub const REPLIES: u8 = control::REPLIES[1];
+    pub const RETURNED: u8 = control::RETURNED[1];
 }
 
 opcodes!(Scripted<'a> = SCRIPTED);
@@ -67,6 +73,8 @@ impl<'a> BorrowedForm<'a> for Scripted<'a> {
                 (((SCRIPTED, tag::LOAD), is_kept), [sha, text]).encode(out)
             }
             Scripted::Flush => out.extend([SCRIPTED, tag::FLUSH]),
+            Scripted::Replies(replies) => ((SCRIPTED, tag::REPLIES), replies).encode(out),
+            Scripted::Returned => out.extend(control::RETURNED),
         }
     }
 
@@ -91,6 +99,8 @@ impl<'a> BorrowedForm<'a> for Scripted<'a> {
                 Scripted::Load { sha, text, is_kept }
             }
             tag::FLUSH => Scripted::Flush,
+            tag::REPLIES => Scripted::Replies(BorrowedForm::decode(reader)?),
+            tag::RETURNED => Scripted::Returned,
             _ => return Err(Malformed("tag of a script's command")),
         })
     }
@@ -105,6 +115,7 @@ impl<'a> Scoped<'a> for Scripted<'a> {
             }
             Scripted::Claim { .. } | Scripted::LongClaim { .. } => Scope::Control,
             Scripted::Publish { .. } | Scripted::Load { .. } | Scripted::Flush => Scope::Control,
+            Scripted::Replies(_) | Scripted::Returned => Scope::Control,
         }
     }
 
@@ -114,6 +125,7 @@ impl<'a> Scoped<'a> for Scripted<'a> {
             Scripted::Effects { watched, .. } => watched.visit(visit),
             Scripted::Claim { keys } | Scripted::LongClaim { keys, .. } => keys.visit(visit),
             Scripted::Publish { .. } | Scripted::Load { .. } | Scripted::Flush => {}
+            Scripted::Replies(_) | Scripted::Returned => {}
         }
     }
 
@@ -134,6 +146,7 @@ impl<'a> Operation<'a> for Scripted<'a> {
             Scripted::Effects { commands, .. } => (Level::SCRIPTS, Command::any_grows(commands)),
             Scripted::Load { .. } => (Level::SCRIPTS, true),
             Scripted::LongClaim { .. } => (Level::BOUNDS, false),
+            Scripted::Replies(_) | Scripted::Returned => (Level::PIPELINES, false),
             Scripted::Claim { .. } | Scripted::Publish { .. } | Scripted::Flush => {
                 (Level::SCRIPTS, false)
             }
@@ -148,6 +161,7 @@ impl<'a> Operation<'a> for Scripted<'a> {
             Scripted::Load { text, .. } => Cost::of_growth(text.len() as u64),
             Scripted::Claim { .. } | Scripted::LongClaim { .. } => Cost::BY_LENGTH,
             Scripted::Publish { .. } | Scripted::Flush => Cost::BY_LENGTH,
+            Scripted::Replies(_) | Scripted::Returned => Cost::BY_LENGTH,
         }
     }
 }

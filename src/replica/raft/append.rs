@@ -52,7 +52,7 @@ impl Replica {
     }
 
     /// Makes a proposal the next entry of the leader's log.
-    pub(super) fn append_proposal(
+    pub(in crate::replica) fn append_proposal(
         &mut self,
         stamp: Stamp,
         proposal: Proposal,
@@ -170,6 +170,7 @@ impl Replica {
         if let Some(leader) = self.leader_state() {
             leader.uncommitted.remove(&id);
         }
+        self.report_delegations(effects);
         self.refuse_proposal(id, reason, effects);
     }
 
@@ -425,6 +426,8 @@ impl Replica {
         let is_of_own_term = self.log.term_at(reached) == Some(self.hard.term);
         if reached > self.commit && is_of_own_term {
             self.commit_to(reached, effects);
+            self.answer_own_claims(effects);
+            self.report_delegations(effects);
             // Reads may have waited for the first commit of this term.
             self.start_read_round(now, effects);
             if let Some(delay) = self.settings.commit_broadcast_delay

@@ -8,10 +8,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::claims::Claims;
 use super::read::LeaderReads;
 use super::{Follower, Leader, Role, Votes};
 use crate::clock::Now;
+use crate::replica::claims::Claims;
+use crate::replica::delegation::Delegations;
 use crate::replica::detector::Liveness;
 use crate::replica::progress::Progress;
 use crate::replica::{
@@ -285,7 +286,8 @@ impl Replica {
             no_transfer_before: now,
             transfers_failed: 0,
             broadcast_at: Now(u64::MAX),
-            claims: Claims::new(self.classifier),
+            claims: Claims::new(self.settings.id, self.classifier),
+            delegations: Delegations::default(),
             uncommitted: BTreeSet::new(),
             uncommitted_bytes: 0,
         });
@@ -340,6 +342,7 @@ impl Replica {
         };
         let follower = Follower { leader, heard_at };
         if let Role::Leader(led) = std::mem::replace(&mut self.role, Role::Follower(follower)) {
+            led.delegations.abandon(effects);
             for id in led.reads.into_local() {
                 self.follower_reads.add(id);
             }

@@ -138,6 +138,7 @@ impl Replica {
             self.start_read_round(now, effects);
         }
         self.eventual.pass_time(now);
+        self.return_overdue_delegations(now, effects);
         self.drive_transfer(now, effects);
         self.append_checkpoint(now, effects);
     }

@@ -43,16 +43,11 @@
 //!
 //! **Members** ([`membership`]) come and go one by one (thesis, chapter 4).
 //!
-//! **Claims** ([`claims`]) let a leader hold back writes for a moment, so that a script gets its
-//! turn; [`long_claims`] for as long as it runs.
-//!
 //! **Left out**: reads by lease.
 
 pub mod append;
-pub mod claims;
 pub mod election;
 pub mod heartbeat;
-pub mod long_claims;
 pub mod membership;
 pub mod read;
 pub mod snapshot;
@@ -61,11 +56,12 @@ pub mod transfer;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::claims::Claims;
+use super::delegation::Delegations;
 use super::progress::Progress;
 use super::{Cause, Effects, Envelope, Event, JobNo, Message, Replica};
 use crate::clock::Now;
 use crate::types::{Index, NodeId, Proposal, RequestId, Term};
-use claims::Claims;
 use read::LeaderReads;
 
 /// The highest term that is believed. No honest cluster gets there, and adding 1 never overflows.
@@ -121,6 +117,8 @@ pub struct Leader {
     pub held: Vec<Proposal>,
     /// The keys that scripts have claimed, and the proposals that wait for them.
     pub claims: Claims,
+    /// The proposals that followers have delegated to this node's scripts.
+    pub delegations: Delegations,
     /// No transfer to a node of higher rank before this moment.
     pub no_transfer_before: Now,
     /// The number of transfers that failed.

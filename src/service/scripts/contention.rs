@@ -1,6 +1,6 @@
 //! The keys that others change too often for a script to get through by itself. The node
-//! [claims](crate::replica::raft::claims) them before each round that needs one. A job that loses
-//! all the same gets a [long claim](crate::replica::raft::long_claims) of its own.
+//! [claims](crate::replica::claims) them before each round that needs one. A job that loses
+//! all the same gets a [long claim](crate::replica::claims) of its own.
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -21,8 +21,8 @@
 //!
 //! **Busy keys.** Jobs that wait together run in one [`Round`], and share an entry. A job that
 //! needs a key of an entry under way waits for that entry. If other nodes or plain writes keep
-//! changing a key, the node [claims](crate::replica::raft::claims) it before each round. A job
-//! that keeps losing gets a [long claim](crate::replica::raft::long_claims) and a round of its own:
+//! changing a key, the node [claims](crate::replica::claims) it before each round. A job
+//! that keeps losing gets a [long claim](crate::replica::claims) and a round of its own:
 //! first of its keys, and if that is not enough, of everything.
 //!
 //! ```text
@@ -42,7 +42,7 @@
 //!    writes if the states still hold. A round without writes goes to `confirm` instead.
 //! 4. `answered` releases the replies, or lets the jobs run again. After two conflicts the node
 //!    claims the keys first, and the leader holds back other writes
-//!    (`src/replica/raft/claims.rs:offer`).
+//!    (`src/replica/claims.rs:offer`).
 
 mod contention;
 mod host;
@@ -606,8 +606,12 @@ impl<L> Scripts<L> {
             self.claim = Some(ClaimKind::Abandoned);
         }
         // An entry of this node is later than all that was committed before it was proposed. A
-        // refusal proves nothing: a node far behind its leader also answers OOM.
-        let has_caught_up = !matches!(answer, Answer::Unserved(_));
+        // refusal proves nothing: a node far behind its leader also answers OOM. A leader
+        // grants its own claim without asking whether it still leads.
+        let has_caught_up = !matches!(
+            (&purpose, &answer),
+            (_, Answer::Unserved(_)) | (Purpose::Claim, Answer::MayRead)
+        );
         for pending in &mut jobs {
             pending.is_fresh |= has_caught_up;
             // A tick would wait for the job's own claim.
