@@ -41,6 +41,7 @@ mod long_requests;
 mod memory;
 mod memory_matrix;
 mod node_flag;
+mod overlap;
 mod page_data;
 mod page_socket;
 mod platform;

@@ -42,7 +42,8 @@
 //! | | `nemesis/` | faults, changes of members, upgrades |
 //! | | `clients/` | clients of keys, queues, documents, indexes, scripts, Pub/Sub and CHANGES |
 //! | checks | `checks/` | the invariants of each step; calm and judgement |
-//! | whole runs | `groups/` | several worlds as the groups of one cluster |
+//! | whole runs | `costs` | a test that counts the commits and read rounds of pipelines |
+//! | | `groups/` | several worlds as the groups of one cluster |
 //! | | `run`, `shrink` | one run; the smallest run that fails alike |
 //!
 //! ## Checked
@@ -133,6 +134,8 @@
 
 mod checks;
 mod clients;
+#[cfg(test)]
+mod costs;
 mod dispatch;
 mod faults;
 mod features;

@@ -10,7 +10,10 @@
 //! | `search` | queries during an upgrade, and amid transactions |
 //! | `tenants` | the rights of users at groups that lag |
 //! | `waits` | clients that wait for elements |
+//! | `costs` | a test that counts the commits of pipelines |
 
+#[cfg(test)]
+mod costs;
 mod failures;
 mod keys;
 mod removals;

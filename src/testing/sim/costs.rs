@@ -1,0 +1,277 @@
+//! The cost of a pipeline in commits and read rounds, for every pair of kinds of command.
+//!
+//! The cluster is sound and idle, and only its links take time. So a node has done all that it can
+//! before the next message comes, and the counts are exact.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::protocol::Limits;
+use crate::replica::{Message, Settings};
+use crate::rng::Rng;
+use crate::testing::sim::checks::ending::SERVICE_MAX;
+use crate::testing::sim::clients::requests::{encode, take_all};
+use crate::testing::sim::node::sessions::encoded;
+use crate::testing::sim::options::Options;
+use crate::testing::sim::plan::{Plan, Travel};
+use crate::testing::sim::state::SimEvent;
+use crate::testing::sim::trace::Trace;
+use crate::testing::sim::world::World;
+use crate::types::{Index, Level, NodeId};
+
+/// The time that a message takes from node to node, in microseconds.
+const HOP_MICROS: u64 = 500;
+
+/// A pipeline repeats its pair of requests this often.
+pub const REPEATS: usize = 4;
+
+const FOLLOWER: usize = 0;
+const LEADER: usize = 2;
+
+/// The service that a request needs from a majority.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Need {
+    Nothing,
+    ReadRound,
+    Commit,
+}
+
+const LIBRARY: &str = "#!lua name=costs\n\
+    redis.register_function('count', function(keys) return redis.call('INCR', keys[1]) end)";
+
+pub const SCRIPT: &str = "EVAL return(redis.call('INCR',KEYS[1])) 1 $";
+const SCRIPT_THAT_PUBLISHES: &str = "EVAL return(redis.call('PUBLISH','c','m')) 0";
+const PUBLISH: &str = "PUBLISH c m";
+const MULTI_THAT_PUBLISHES: &str = "MULTI; INCR $; PUBLISH c m; EXEC";
+const WATCHED_MULTI: &str = "WATCH $; MULTI; INCR $; EXEC";
+const MALFORMED: &str = "GET";
+
+/// One request of each kind. `$` stands for its key.
+const KINDS: [(&str, Need); 16] = [
+    ("PING", Need::Nothing),
+    ("SELECT 0", Need::Nothing),
+    ("CLIENT SETNAME name", Need::Nothing),
+    (MALFORMED, Need::Nothing),
+    (PUBLISH, Need::Nothing),
+    ("GET $", Need::ReadRound),
+    ("MULTI; GET $; EXEC", Need::ReadRound),
+    ("EVAL return(redis.call('GET',KEYS[1])) 1 $", Need::ReadRound),
+    ("SET $ 1", Need::Commit),
+    (SCRIPT, Need::Commit),
+    ("FCALL count 1 $", Need::Commit),
+    (SCRIPT_THAT_PUBLISHES, Need::Commit),
+    ("MULTI; INCR $; EXEC", Need::Commit),
+    ("MULTI; EVAL return(redis.call('INCR',KEYS[1])) 1 $; EXEC", Need::Commit),
+    (MULTI_THAT_PUBLISHES, Need::Commit),
+    (WATCHED_MULTI, Need::Commit),
+];
+
+/// Counts the commits and read rounds of some groups, event by event.
+#[derive(Debug, Default)]
+pub struct Meter {
+    /// The longest sequence of entries in which each was appended after the commit of the one
+    /// before it. Entries that are in flight together count once.
+    pub commits: usize,
+    /// The length of the sequence that each entry ends, by its group and its index.
+    depths: BTreeMap<(usize, Index), usize>,
+    /// The rounds of leaders and the requests of followers: group, node and number.
+    rounds: BTreeSet<(usize, usize, u64)>,
+}
+
+impl Meter {
+    /// Looks at the logs, and at the message that arrives next in each group.
+    pub fn observe(&mut self, worlds: &[World]) {
+        for (group, world) in worlds.iter().enumerate() {
+            let leader = world.nodes[LEADER].process.as_ref().unwrap();
+            let (committed, last) = (world.oracle.commits(), leader.log_model.last_index());
+            let depth = self.depths.get(&(group, committed)).copied().unwrap_or(0);
+            self.commits = self.commits.max(depth);
+            for index in committed + 1..=last {
+                self.depths.entry((group, index)).or_insert(self.commits + 1);
+            }
+            let Some(Reverse(next)) = world.queue.peek() else { continue };
+            let SimEvent::Arrive(packet) = &next.event else { continue };
+            let number = match &packet.envelope.message {
+                Message::Heartbeat(heartbeat) if heartbeat.read_round > 0 => heartbeat.read_round,
+                Message::ReadIndex { position } => *position,
+                _ => continue,
+            };
+            self.rounds.insert((group, packet.from, number));
+        }
+    }
+
+    /// The read rounds so far.
+    pub fn read_rounds(&self) -> usize {
+        self.rounds.len()
+    }
+}
+
+/// Lets only the links of a group take time, and stops the entries that no client asks for.
+pub fn idealize(plan: &mut Plan) {
+    plan.travel = Travel {
+        delay_min_micros: HOP_MICROS,
+        delay_spread_micros: 1,
+        spikes: 0,
+        spike_micros: 1,
+        lost: 0,
+        doubled: 0,
+        reorder: false,
+    };
+    (plan.client_micros, plan.wake_micros, plan.sync_micros, plan.apply_micros) = (1, 1, 1, 1);
+    (plan.append_bytes_max, plan.segment_bytes) = (1 << 20, 1 << 20);
+    plan.settings.checkpoint_interval = Duration::from_secs(3_600);
+}
+
+/// The requests of a pipeline that repeats a pair of kinds, each with its key.
+pub fn repeated(kinds: [&str; 2], keys: [&str; 2]) -> Vec<String> {
+    (0..2 * REPEATS).map(|nth| kinds[nth % 2].replace('$', keys[nth % 2])).collect()
+}
+
+/// The bytes of commands that semicolons separate.
+pub fn bytes_of(commands: &str) -> Vec<u8> {
+    commands.split("; ").flat_map(encoded).collect()
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Cost {
+    commits: usize,
+    read_rounds: usize,
+    /// The messages between nodes that the last reply has waited for, one after the other.
+    hops: u64,
+}
+
+/// A group of three nodes, and one client.
+struct Bench {
+    world: World,
+    client: usize,
+    meter: Meter,
+}
+
+impl Bench {
+    fn new(node: usize) -> Bench {
+        let (mut rng, options) = (Rng::new(0), Options { gentle: true, ..Options::default() });
+        let mut plan = Plan {
+            nodes: 3,
+            founders: 3,
+            old_programs: false,
+            change_every: 0,
+            clients: 0,
+            loops: 1,
+            faults: Vec::new(),
+            limits: Limits::default(),
+            settings: Settings::new(NodeId(0), Vec::new()),
+            ..Plan::draw(&mut rng, &options)
+        };
+        idealize(&mut plan);
+        let mut world = World::new(rng, plan, Trace::new(0, false), &options, None);
+        world.calm = true;
+        world.wait("the cluster serves", SERVICE_MAX, |world| {
+            world.all_serve_under_the_highest() && world.oracle.members.level() == Level::NEWEST
+        });
+        let (loader, mut load) = (world.add_reader(node), Vec::new());
+        encode(["FUNCTION", "LOAD", LIBRARY].map(Vec::from).into_iter(), &mut load);
+        let connection = world.connect_client(loader).unwrap();
+        world.send_bytes(connection, &load, false);
+        world.run_until(world.now + Duration::from_secs(1));
+        let client = world.add_reader(node);
+        let mut bench = Bench { world, client, meter: Meter::default() };
+        // The first read of a term may need an entry.
+        bench.cost(&["GET first".into()]);
+        bench
+    }
+
+    fn step(&mut self) {
+        self.meter.observe(std::slice::from_ref(&self.world));
+        self.world.run_for(self.world.now + SERVICE_MAX, self.world.steps + 1);
+        assert_eq!(self.world.failure, None);
+    }
+
+    fn pass(&mut self, micros: u64) {
+        let until = self.world.now + Duration::from_micros(micros);
+        while self.world.queue.peek().is_some_and(|Reverse(next)| next.at <= until) {
+            self.step();
+        }
+        self.world.now = until;
+    }
+
+    /// Sends each piece when the node has dealt with the one before, and long before a commit.
+    fn cost(&mut self, pieces: &[String]) -> Cost {
+        let (begun, commits, rounds) =
+            (self.world.now, self.meter.commits, self.meter.read_rounds());
+        let connection = self.world.connect_client(self.client).unwrap();
+        for piece in pieces {
+            self.world.send_bytes(connection, &bytes_of(piece), false);
+            self.pass(HOP_MICROS / 50);
+        }
+        let commands: Vec<&str> = pieces.iter().flat_map(|piece| piece.split("; ")).collect();
+        let replies = loop {
+            match take_all(&mut self.world.load.clients[self.client].replies, commands.len()) {
+                Some(replies) => break replies,
+                None => self.step(),
+            }
+            assert!(self.world.now < begun + SERVICE_MAX, "no replies to {pieces:?}");
+        };
+        for (command, reply) in commands.into_iter().zip(replies) {
+            assert_eq!(reply.is_err(), command == MALFORMED, "{reply:?} in {pieces:?}");
+        }
+        let hops = (self.world.now.0 - begun.0) / HOP_MICROS;
+        // The round of a read that has gone through the log may still be under way.
+        self.pass(4 * HOP_MICROS);
+        let read_rounds = self.meter.read_rounds() - rounds;
+        Cost { commits: self.meter.commits - commits, read_rounds, hops }
+    }
+}
+
+/// Checks the pipelines of all pairs, on one key and on two. A staggered pipeline comes request by
+/// request, so a node must propose the later ones while the earlier ones are in flight.
+fn check_all_pairs(node: usize, is_staggered: bool) {
+    let mut bench = Bench::new(node);
+    let (write, read) = (bench.cost(&["SET k 1".into()]), bench.cost(&["GET k".into()]));
+    assert_eq!([write.commits, write.read_rounds, read.commits, read.read_rounds], [1, 0, 0, 1]);
+    // Thesis §6.4: a read cannot join a round that has begun before it came.
+    let rounds = 1 + usize::from(is_staggered);
+    let pairs = KINDS.iter().flat_map(|first| KINDS.iter().map(move |second| (*first, *second)));
+    let mut excesses = Vec::new();
+    for ((first, first_need), (second, second_need)) in pairs {
+        for keys in [["a", "a"], ["a", "b"]] {
+            let most = match first_need.max(second_need) {
+                Need::Nothing => Cost { commits: 0, read_rounds: 0, hops: 0 },
+                Need::ReadRound => {
+                    Cost { commits: 0, read_rounds: rounds, hops: rounds as u64 * read.hops }
+                }
+                // A leading read may ask for a round before the node sees the write.
+                Need::Commit => Cost { read_rounds: 1, ..write },
+            };
+            let requests = repeated([first, second], keys);
+            let cost = bench.cost(&if is_staggered { requests } else { vec![requests.join("; ")] });
+            if cost.commits > most.commits
+                || cost.read_rounds > most.read_rounds
+                || cost.hops > most.hops
+            {
+                excesses.push(format!("{first} | {second} | {keys:?}: {cost:?}"));
+            }
+        }
+    }
+    assert!(excesses.is_empty(), "one SET has {write:?}, but:\n{}", excesses.join("\n"));
+}
+
+#[test]
+fn a_pipeline_costs_one_commit_at_the_leader() {
+    check_all_pairs(LEADER, false);
+}
+
+#[test]
+fn a_pipeline_costs_one_commit_at_a_follower() {
+    check_all_pairs(FOLLOWER, false);
+}
+
+#[test]
+fn a_later_request_waits_for_no_commit_at_the_leader() {
+    check_all_pairs(LEADER, true);
+}
+
+#[test]
+fn a_later_request_waits_for_no_commit_at_a_follower() {
+    check_all_pairs(FOLLOWER, true);
+}
