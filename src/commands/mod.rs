@@ -17,6 +17,7 @@
 //! | `collections` | the traits of an edit and a query of one collection, and those of all types |
 //! | `internal` | operations of the cluster itself, such as transactions; the store runs them |
 //! | `sketches` | the generic operations that filters and sketches share |
+//! | `timing` | which operations are timed for SLOWLOG, their names and their fingerprints |
 //! | all others | a family |
 //!
 //! Several commands may share an operation: INCR, DECR and INCRBY are [`IncrBy`]. The commands on
@@ -50,9 +51,11 @@ mod streams;
 mod strings;
 pub mod table;
 mod tdigest;
+mod timing;
 mod top_k;
 
 pub use operation::*;
+pub use timing::{Fingerprint, TIMED_TRANSACTION_BYTES};
 
 // A new operation needs its name here and nowhere else. This list makes `Command`, `Edit` and
 // `Query`, their decoders, and `ROWS`.

@@ -104,7 +104,8 @@ pub use command::{
     MODULES, Position, Question, Queued, Reach, ScriptCall, SearchCall, SearchQuery, Step,
     Unblocked, Victims,
 };
-pub use connection::calls::{Answered, CallCount, KeyUse, MonitorLine, SlowCall};
+pub use connection::calls::{Answered, CallCount, KeyUse, MonitorLine};
+pub use connection::slow_call::{InMulti, SlowCall};
 pub use connection::state::{Account, MoveNotice, Profile};
 pub use connection::topics::Listening;
 pub use connection::tracking::{Choice, RunKeys, Tracking};

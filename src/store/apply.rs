@@ -9,6 +9,7 @@ use std::cell::Cell;
 use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use super::Store;
 use super::base::Base;
@@ -67,6 +68,8 @@ pub(super) struct Batch<'a> {
     pub headroom: Headroom,
     /// The work that commands have counted since a [`WorkBudget`] last took it.
     pub work: Cell<u64>,
+    /// The sum of the execution times that it has reported.
+    reported: Duration,
     /// `None` if the writes are thrown away: in a script's optimistic run, and in a dry run.
     pub changes: Option<&'a mut Changes>,
     /// While a transaction runs.
@@ -116,6 +119,7 @@ impl<'a> Batch<'a> {
             limit: MemoryLimit::NONE,
             headroom: Headroom::UNLIMITED,
             work: Cell::new(0),
+            reported: Duration::ZERO,
             changes,
             stage,
             writes,
@@ -134,7 +138,28 @@ impl<'a> Batch<'a> {
     ///
     /// # Errors
     /// A transaction holds a command that cannot be decoded, or another transaction.
+    #[inline]
     pub fn run(&mut self, command: &Command<'_>) -> Result<Option<Outcome>, Malformed> {
+        // A script is timed as a whole.
+        let is_timed = command.is_timed() && self.changes.is_some();
+        if is_timed { self.run_timed(command) } else { self.run_untimed(command) }
+    }
+
+    #[cold]
+    fn run_timed(&mut self, command: &Command<'_>) -> Result<Option<Outcome>, Malformed> {
+        let (began, reported_before) = (self.store.timer.now(), self.reported);
+        let outcome = self.run_untimed(command);
+        // The long commands of a transaction have reports of their own.
+        let inner = self.reported.saturating_sub(reported_before);
+        let took = self.store.timer.now().since(began).saturating_sub(inner);
+        let proposer = self.changes.as_ref().and_then(|changes| changes.proposer);
+        if self.store.timer.report_command(command, took, proposer) {
+            self.reported += took;
+        }
+        outcome
+    }
+
+    fn run_untimed(&mut self, command: &Command<'_>) -> Result<Option<Outcome>, Malformed> {
         if (self.layout.is_some() || self.has_refused)
             && let Some(refusal) = self.refusal(command)
         {

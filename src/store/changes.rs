@@ -26,7 +26,7 @@ use crate::codec::{ByteForm, byte_form};
 use crate::commands::Event;
 use crate::types::groups::{Owner, SlotRange, SlotSet};
 use crate::types::{
-    Database, GroupId, Index, Key, KeyType, Publication, Record, UnixTime, Value, Version,
+    Database, GroupId, Index, Key, KeyType, NodeId, Publication, Record, UnixTime, Value, Version,
     WorkingMemory,
 };
 use crate::values::{Kind, ObjectType};
@@ -164,6 +164,8 @@ const EDIT_COPIES: usize = 4;
 #[derive(Debug, Default)]
 pub(super) struct Changes {
     pub are_wanted: bool,
+    /// The node that has proposed the latest batch.
+    pub proposer: Option<NodeId>,
     /// The most bytes of changes with their values.
     pub bytes_max: usize,
     bytes: usize,

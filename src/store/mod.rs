@@ -166,6 +166,7 @@ mod swap;
 #[cfg(test)]
 mod tests;
 mod throttle;
+mod timer;
 mod tombstones;
 mod totals;
 mod undrained;
@@ -210,6 +211,7 @@ pub use scratch::Scratch;
 pub use sizes::{AppliedSizes, ServedSizes};
 pub use snapshot::{BackupFile, Manifest, ManifestEntry, Snapshot, SnapshotError, Summary};
 pub use throttle::{Throttle, WaitFor};
+pub use timer::{Execution, ExecutionObserver, ExecutionTimer};
 pub use view::View;
 pub use walk::Walk;
 pub use work_budget::WorkBudget;
@@ -269,6 +271,8 @@ pub struct Store {
     following: Following,
     indexes: Indexes,
     key_orders: KeyOrders,
+    /// Times the commands that may take long.
+    pub timer: ExecutionTimer,
 }
 
 /// The size of a store.
@@ -325,6 +329,7 @@ impl Store {
         let slots = || (0..SLOTS).map(|_| RwLock::default()).collect();
         Store {
             slots: BySlot::new(slots),
+            timer: ExecutionTimer::default(),
             applied: AtomicU64::new(0),
             keys: AtomicU64::new(0),
             bytes: AtomicU64::new(0),

@@ -165,6 +165,15 @@ impl View<'_> {
     /// # Panics
     /// On a command that writes: those go through the log.
     pub fn read(&self, command: &Command<'_>) -> Outcome {
+        if command.is_timed() { self.read_timed(command) } else { self.read_untimed(command) }
+    }
+
+    #[cold]
+    fn read_timed(&self, command: &Command<'_>) -> Outcome {
+        self.store.timer.time(command, &mut || self.read_untimed(command))
+    }
+
+    fn read_untimed(&self, command: &Command<'_>) -> Outcome {
         command.read(self)
     }
 

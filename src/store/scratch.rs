@@ -50,7 +50,9 @@ impl Scratch {
         let mut batch = Batch::new(store, &mut self.ledger, None, true);
         (batch.stage, batch.layout) = (Some(std::mem::take(&mut self.stage)), None);
         batch.headroom = headroom;
-        let outcome = if command.is_write() { batch.write(command) } else { command.read(&batch) };
+        let mut run =
+            || if command.is_write() { batch.write(command) } else { command.read(&batch) };
+        let outcome = if command.is_timed() { store.timer.time(command, &mut run) } else { run() };
         self.stage = batch.stage.take().expect("a command leaves the stage to its transaction");
         outcome
     }

@@ -4,6 +4,7 @@
 
 use std::mem;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::Store;
 use super::map::Map;
@@ -51,6 +52,9 @@ pub struct Walk {
     page: Option<Box<Page>>,
     /// True if a page may build an order for later ones. No other client waits for a walk in parts.
     may_build: bool,
+    /// Its encoded command and the time of its parts so far, for the timer.
+    command: Vec<u8>,
+    took: Duration,
 }
 
 /// The records of a slot at one moment.
@@ -101,6 +105,8 @@ impl Walk {
             packed: None,
             page,
             may_build: false,
+            command: read.to_vec(),
+            took: Duration::ZERO,
         })
     }
 
@@ -181,7 +187,15 @@ impl Store {
     pub fn walk(&self, walk: &mut Walk, work: u64) -> Option<Outcome> {
         walk.may_build = true;
         let (is_newest, clock) = (walk.is_newest, walk.clock);
-        View { is_newest, ..self.applied_view(clock) }.walk(walk, work)
+        let began = self.timer.now();
+        let outcome = View { is_newest, ..self.applied_view(clock) }.walk(walk, work);
+        walk.took += self.timer.now().since(began);
+        if outcome.is_some()
+            && let Some(Ok(command)) = Command::decode_all(&walk.command).next()
+        {
+            self.timer.report_command(&command, walk.took, None);
+        }
+        outcome
     }
 
     /// Goes on with a walk whose reader takes many names as `Elements`. These come with their

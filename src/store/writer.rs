@@ -267,6 +267,7 @@ impl Writer {
                 Applied::Nothing
             }
             Payload::Batch { stamp, proposal } => {
+                self.changes.proposer = Some(proposal.id.node);
                 self.changes.expect_edits(proposal.commands.len());
                 // A list of members counts even in a request that is dropped: replicas use it as
                 // soon as it is in their logs.

@@ -19,12 +19,13 @@ mod page;
 const SELDOM: &str = "master_link_down_since_seconds";
 
 /// Sections of `INFO`, which stand among its fields.
-const SECTIONS: [&str; 3] = ["commandstats", "latencystats", "stages"];
+const SECTIONS: [&str; 4] = ["commandstats", "executionstats", "latencystats", "stages"];
 
 /// Names that vary, each with its first part.
-const VARYING: [(&str, &str); 7] = [
+const VARYING: [(&str, &str); 8] = [
     ("cmdstat_", "cmdstat_NAME"),
     ("errorstat_", "errorstat_CODE"),
+    ("execstat_", "execstat_NAME"),
     ("group", "groupN"),
     ("latency_percentiles_usec_", "latency_percentiles_usec_NAME"),
     ("raft_node", "raft_nodeID"),
@@ -79,6 +80,8 @@ fn the_manual_has_every_figure_and_no_other() {
         eventually("a key is in database 1", SOON, || {
             client.call(&copy).unwrap().error().is_none().then_some(())
         });
+        // Only a long execution has a field.
+        assert_eq!(client.call(&["EVAL", "for i = 1, 1e6 do end", "0"]).unwrap().error(), None);
         if follows {
             let replicaof = ["REPLICAOF", "127.0.0.1", &nobody.number.to_string()];
             assert!(client.call(&["FLUSHALL"]).unwrap().is_ok());

@@ -66,6 +66,7 @@ mod service_manager;
 mod shard;
 mod sim_command;
 mod sketches;
+mod slow_log;
 mod statistics;
 mod status;
 mod streamed_replies;

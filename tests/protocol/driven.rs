@@ -678,6 +678,7 @@ impl FakeNode {
             Question::Kill { is_one: false, .. } | Question::Unblock(..) => Reply::Integer(1),
             Question::SlowLogLen | Question::ResetLatency { .. } => Reply::Integer(0),
             Question::SlowLog { .. }
+            | Question::SlowExecutions(_)
             | Question::SlowTransactions(_)
             | Question::LatencyLatest
             | Question::LatencyHistory { .. } => Reply::Array(Vec::new()),

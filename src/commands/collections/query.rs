@@ -227,7 +227,8 @@ impl<'a> Query<'a> {
         each_query!(self, it => it.aim())
     }
 
-    fn properties(&self) -> QueryProperties {
+    /// [`CollectionQuery::properties`].
+    pub fn properties(&self) -> QueryProperties {
         each_query!(self, it => it.properties())
     }
 

@@ -287,9 +287,11 @@ impl Monitoring for ClientView<'_> {
         awaited: Option<AwaitedEntry>,
     ) {
         let address = self.client.address;
-        let awaited = awaited.filter(|_| !answered.slow.is_empty());
-        let stops = awaited.and_then(|awaited| self.shared.core.timeline.stops(awaited));
-        self.shared.statistics.record(address, profile, answered, stops);
+        self.shared.statistics.record(answered);
+        if !answered.slow.is_empty() {
+            let stops = awaited.and_then(|awaited| self.shared.core.timeline.stops(awaited));
+            self.shared.executions.log_calls(&answered.slow, address, &profile.name, stops);
+        }
         if !answered.shown.is_empty() {
             pubsub::show(self.shared, address, &answered.shown);
         }

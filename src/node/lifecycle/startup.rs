@@ -26,6 +26,7 @@ use crate::node::frontend::loops::PollLoop;
 use crate::node::groups;
 use crate::node::links::contacts::{Contacts, Sign};
 use crate::node::links::cuts::Cuts;
+use crate::node::monitoring::executions::Executions;
 use crate::node::monitoring::samples::Samples;
 use crate::node::monitoring::statistics::Statistics;
 use crate::node::peers::detector;
@@ -113,6 +114,7 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
         groups,
         pubsub: PubSub::default(),
         statistics: statistics(&server_info),
+        executions: Arc::new(Executions::new(config.id, clock, server_info.config.clone())),
         maxclients: AtomicUsize::new(room.clients),
         room,
         strangers: Strangers::new(room.strangers).with_open_discovery(config.has_open_discovery),

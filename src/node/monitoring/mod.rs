@@ -3,6 +3,8 @@
 //! | file | idea |
 //! |---|---|
 //! | `statistics` | calls, errors and latency of each command |
+//! | `executions` | execution times, joined with the slow requests of clients |
+//! | `slow_log` | SLOWLOG, which drops victims before their cause |
 //! | `hot_keys` | HOTKEYS |
 //! | `transactions` | transactions across groups: their sums, and their keys |
 //! | `samples` | figures that need regular samples |
@@ -12,8 +14,10 @@
 //! | `watchers` | the clients of `/events` |
 
 pub mod events;
+pub mod executions;
 mod hot_keys;
 pub mod samples;
+mod slow_log;
 pub mod stages;
 pub mod statistics;
 pub mod timeline;

@@ -1,11 +1,10 @@
 //! The statistics of commands since the start or the latest CONFIG RESETSTAT: COMMANDSTATS,
-//! ERRORSTATS and LATENCYSTATS of INFO, SLOWLOG and LATENCY.
+//! ERRORSTATS and LATENCYSTATS of INFO, and LATENCY.
 //!
 //! Sessions count their own commands, and report them before they write the replies. The table has
 //! shards, so that the threads of the front end seldom share a lock or a cache line.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
@@ -13,10 +12,9 @@ use foldhash::fast::RandomState;
 use parking_lot::Mutex;
 
 use super::hot_keys::HotKeys;
-use super::timeline::Stops;
 use super::transactions::Transactions;
 use crate::clock::wall_micros;
-use crate::protocol::{Answered, CallCount, Parameters, Profile, Reply, SlowCall};
+use crate::protocol::{Answered, CallCount, Parameters, Reply};
 
 /// The number of shards of the table, each with a lock.
 const SHARDS: usize = 8;
@@ -47,7 +45,6 @@ pub struct Statistics {
     /// The time of the latest reply with the code `OOM`.
     last_oom: Mutex<Option<Instant>>,
     rate: Mutex<Rate>,
-    slow: Mutex<SlowLog>,
     samples: Mutex<Samples>,
     /// `latency-monitor-threshold` in milliseconds. 0 means off.
     threshold_ms: AtomicU64,
@@ -95,24 +92,6 @@ struct Rate {
 #[derive(Clone, Debug, Default)]
 struct Histogram(Vec<u64>);
 
-/// The latest slow commands, the newest first.
-#[derive(Default)]
-struct SlowLog {
-    next_id: i64,
-    /// `slowlog-max-len`
-    len_max: usize,
-    entries: VecDeque<SlowEntry>,
-}
-
-struct SlowEntry {
-    id: i64,
-    since_epoch: Duration,
-    call: SlowCall,
-    address: String,
-    name: String,
-    stops: Option<Stops>,
-}
-
 /// The samples of an event as seconds since 1970 and milliseconds, the latest last. Also the
 /// longest latency ever.
 #[derive(Default)]
@@ -122,15 +101,8 @@ struct Samples {
 }
 
 impl Statistics {
-    /// Adds the answered commands of the client at `address`. `stops`: how long each stage of a
-    /// slow write has taken.
-    pub fn record(
-        &self,
-        address: SocketAddr,
-        profile: &Profile,
-        answered: &Answered,
-        stops: Option<Stops>,
-    ) {
+    /// Adds the answered commands of a client.
+    pub fn record(&self, answered: &Answered) {
         let is_tracked = !self.is_untracked.load(Ordering::Relaxed);
         let threshold_ms = self.threshold_ms.load(Ordering::Relaxed);
         let mut slowest = Duration::ZERO;
@@ -160,9 +132,6 @@ impl Statistics {
         if !answered.uses.is_empty() {
             self.hot_keys.record(&answered.uses);
         }
-        if !answered.slow.is_empty() {
-            self.slow.lock().add(&answered.slow, address, &profile.name, stops);
-        }
     }
 
     /// Applies parameters that CONFIG SET has changed.
@@ -170,8 +139,6 @@ impl Statistics {
         let threshold = parameters.get("latency-monitor-threshold").parse().unwrap_or(0);
         self.threshold_ms.store(threshold, Ordering::Relaxed);
         self.is_untracked.store(parameters.get("latency-tracking") == "no", Ordering::Relaxed);
-        let mut slow = self.slow.lock();
-        slow.len_max = parameters.get("slowlog-max-len").parse().unwrap_or(0);
     }
 
     /// CONFIG RESETSTAT. It does not reset SLOWLOG and LATENCY, which have commands for that.
@@ -249,38 +216,6 @@ impl Statistics {
         self.last_oom.lock().map(|time| time.elapsed().as_secs())
     }
 
-    /// SLOWLOG LEN
-    pub fn slow_len(&self) -> Reply {
-        Reply::Integer(self.slow.lock().entries.len() as i64)
-    }
-
-    /// SLOWLOG RESET
-    pub fn reset_slow(&self) -> Reply {
-        self.slow.lock().entries.clear();
-        self.transactions.reset_log();
-        Reply::OK
-    }
-
-    /// SLOWLOG GET: id, time, microseconds, arguments, address and name of the client.
-    ///
-    /// SLOWLOG STAGES: id, microseconds, arguments, and those microseconds by stage.
-    pub fn slow(&self, count: usize, stages: bool) -> Reply {
-        let log = self.slow.lock();
-        let entry = |entry: &SlowEntry| {
-            let SlowCall { args, took } = &entry.call;
-            let args = Reply::Array(args.iter().map(|arg| Reply::bulk(arg)).collect());
-            let id = Reply::Integer(entry.id);
-            if stages {
-                return Reply::Array(vec![id, micros(*took), args, entry.stages()]);
-            }
-            let time = Reply::Integer(entry.since_epoch.as_secs() as i64);
-            let (address, name) = (entry.address.clone(), entry.name.clone());
-            let client = [address, name].map(Reply::text);
-            Reply::Array([id, time, micros(*took), args].into_iter().chain(client).collect())
-        };
-        Reply::Array(log.entries.iter().take(count).map(entry).collect())
-    }
-
     /// LATENCY HISTOGRAM: for each command its calls, and how many took up to 1, 2, 4 … µs.
     pub fn histograms(&self, names: &[String]) -> Reply {
         let is_wanted = |name: &str| {
@@ -344,10 +279,6 @@ impl Statistics {
             ),
         })
     }
-}
-
-fn micros(time: Duration) -> Reply {
-    Reply::Integer(time.as_micros() as i64)
 }
 
 impl Usage {
@@ -439,35 +370,6 @@ impl Histogram {
     }
 }
 
-impl SlowEntry {
-    /// Its time by stage. Empty for a command that did not wait for a log entry.
-    fn stages(&self) -> Reply {
-        let Some(Stops { queue, log, quorum }) = self.stops else { return Reply::Map(vec![]) };
-        let apply = self.call.took.saturating_sub(queue + log + quorum);
-        let stages = [("queue", queue), ("log", log), ("quorum", quorum), ("apply", apply)];
-        Reply::fields(stages.map(|(name, time)| (name, micros(time))))
-    }
-}
-
-impl SlowLog {
-    fn add(&mut self, calls: &[SlowCall], address: SocketAddr, name: &str, stops: Option<Stops>) {
-        for call in calls {
-            let entry = SlowEntry {
-                id: self.next_id,
-                since_epoch: Duration::from_micros(wall_micros()),
-                call: call.clone(),
-                address: address.to_string(),
-                name: name.into(),
-                stops,
-            };
-            self.next_id += 1;
-            self.entries.push_front(entry);
-        }
-        // As in Redis, a smaller limit takes effect with the next entry.
-        self.entries.truncate(self.len_max);
-    }
-}
-
 impl Samples {
     /// As in Redis, only the longest latency of each second is kept.
     fn add(&mut self, took: Duration) {
@@ -514,25 +416,5 @@ mod tests {
         assert_eq!(percentiles, [Some(1), Some(3), Some(103), Some(5_119)]);
         let counts = usage.latencies.by_powers_of_two();
         assert_eq!(counts, [(1, 50), (4, 90), (128, 99), (8192, 100)]);
-    }
-
-    #[test]
-    fn the_log_of_slow_commands_keeps_the_latest() {
-        let statistics = Statistics::default();
-        let slow = (0..5).map(|number: u8| SlowCall {
-            args: vec![vec![b'0' + number]],
-            took: Duration::from_millis(20),
-        });
-        let answered = Answered { slow: slow.collect(), ..Answered::default() };
-        let parameters = Parameters::new(vec![("slowlog-max-len", "3".into())]);
-        statistics.configure(&parameters);
-        let address = SocketAddr::from(([127, 0, 0, 1], 5));
-        statistics.record(address, &Profile::default(), &answered, None);
-        assert_eq!(statistics.slow_len(), Reply::Integer(3));
-        let Reply::Array(entries) = statistics.slow(1, false) else { panic!("it is a list") };
-        let [Reply::Array(entry)] = &entries[..] else { panic!("there is one") };
-        assert_eq!(entry[0], Reply::Integer(4));
-        assert_eq!(entry[2], Reply::Integer(20_000));
-        assert_eq!(entry[3], Reply::Array(vec![Reply::bulk(b"4")]));
     }
 }

@@ -17,7 +17,7 @@ use crate::replica::{PeerStatus, RoleName, Status};
 use crate::types::{
     COMMIT, Database, Index, Level, LinkStatus, NodeId, Progress, Source, VERSION, join_host_port,
 };
-use usage::{command_stats, error_stats, latency_stats, stage_stats};
+use usage::{command_stats, error_stats, execution_stats, latency_stats, stage_stats};
 
 /// The leader. Without a live majority, the node that stamps eventual writes.
 pub(super) fn leader(shared: &Shared) -> Option<NodeId> {
@@ -139,11 +139,11 @@ fn peer_map(shared: &Shared, status: &Status, peer: &PeerStatus) -> Reply {
 type Section = fn(&Shared, &Status, &mut String);
 
 /// The sections that INFO shows only by name, or for `all` and `everything`.
-const ON_REQUEST: [&str; 3] = ["Commandstats", "Latencystats", "Stages"];
+const ON_REQUEST: [&str; 4] = ["Commandstats", "Executionstats", "Latencystats", "Stages"];
 
 /// INFO (Redis): the requested sections, or the default ones, for a client of this database.
 pub fn info(shared: &Shared, wanted: &[String], database: Database) -> String {
-    let sections: [(&str, Section); 17] = [
+    let sections: [(&str, Section); 18] = [
         ("Server", |shared, status, out| server(shared, status, "standalone", shared.port, out)),
         ("Clients", clients),
         ("Memory", memory),
@@ -155,6 +155,7 @@ pub fn info(shared: &Shared, wanted: &[String], database: Database) -> String {
         ("Commandstats", command_stats),
         ("Errorstats", error_stats),
         ("Latencystats", latency_stats),
+        ("Executionstats", execution_stats),
         ("Stages", stage_stats),
         // `redis-cli --cluster` needs this 1. Other clients read `redis_mode`: if it were
         // `cluster`, they would refuse commands on keys of several slots.

@@ -95,13 +95,19 @@ pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &Questio
         Question::Configure(changes) => configure(shared, changes),
         Question::ResetStatistics => {
             statistics.reset();
+            shared.executions.reset_sums();
             clients.reset_counters();
             Reply::OK
         }
-        Question::SlowLog { count, stages } => statistics.slow(*count, *stages),
+        Question::SlowLog { count, stages } => shared.executions.slow(*count, *stages),
+        Question::SlowExecutions(count) => shared.executions.slow_with_execution(*count),
         Question::SlowTransactions(count) => statistics.transactions.log(*count),
-        Question::SlowLogLen => statistics.slow_len(),
-        Question::ResetSlowLog => statistics.reset_slow(),
+        Question::SlowLogLen => shared.executions.slow_len(),
+        Question::ResetSlowLog => {
+            shared.executions.reset_log();
+            statistics.transactions.reset_log();
+            Reply::OK
+        }
         Question::LatencyHistogram { names } => statistics.histograms(names),
         Question::LatencyLatest => statistics.latest(),
         Question::LatencyHistory { event } => statistics.history(event),

@@ -28,6 +28,7 @@ use crate::node::clients::registry::Clients;
 use crate::node::clients::strangers::Strangers;
 use crate::node::links::contacts::Contacts;
 use crate::node::links::cuts::Cuts;
+use crate::node::monitoring::executions::Executions;
 use crate::node::monitoring::samples::{Moment, Samples};
 use crate::node::monitoring::statistics::Statistics;
 use crate::node::process::files::FileSnapshots;
@@ -102,6 +103,8 @@ pub(crate) struct Shared {
     pub feed: RwLock<Feed>,
     /// The statistics of commands.
     pub statistics: Statistics,
+    /// The execution times of commands, and SLOWLOG.
+    pub executions: Arc<Executions>,
     pub memory: MemoryLimits,
     /// Figures of INFO that need regular samples.
     pub samples: Samples,

@@ -42,6 +42,7 @@ pub fn run(
     snapshot_work: &Sender<SnapshotWork>,
 ) {
     shared.store.bound_memory(shared.memory.data);
+    shared.store.timer.report_to(Arc::clone(&shared.executions) as _);
     writer.derive_indexes();
     indexer::note_backlogs(shared);
     let mut reads = ParkedReads::default();

@@ -181,6 +181,11 @@ pub fn slowlog_stages(args: Args<'_>, _: &mut ConnState) -> Handled {
     ask(Question::SlowLog { count: slow_count(args)?, stages: true })
 }
 
+/// `SLOWLOG EXECUTION [count]`
+pub fn slowlog_execution(args: Args<'_>, _: &mut ConnState) -> Handled {
+    ask(Question::SlowExecutions(slow_count(args)?))
+}
+
 /// `SLOWLOG TRANSACTIONS [count]`
 pub fn slowlog_transactions(args: Args<'_>, _: &mut ConnState) -> Handled {
     ask(Question::SlowTransactions(slow_count(args)?))

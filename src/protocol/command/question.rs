@@ -292,6 +292,8 @@ pub enum Question {
         /// True for the time of each stage instead of the client.
         stages: bool,
     },
+    /// SLOWLOG EXECUTION. The answer is an `Array` of at most this many maps, the causes first.
+    SlowExecutions(usize),
     /// SLOWLOG TRANSACTIONS. The answer is an `Array` of at most this many maps, the latest first.
     SlowTransactions(usize),
     /// SLOWLOG LEN.

@@ -7,6 +7,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
+use super::slow_call::{QueuedRequests, SlowCall};
 use crate::commands::table::ReplyShape;
 use crate::types::{Database, Outcome};
 
@@ -26,43 +27,6 @@ pub struct CallCount {
     pub rejected: u64,
     /// The time from the launch of the command to its reply.
     pub took: Duration,
-}
-
-/// The most arguments of a slow command that are kept, as in Redis.
-const SLOW_ARGS_MAX: usize = 32;
-
-/// The most bytes that are kept of each argument.
-const SLOW_ARG_BYTES_MAX: usize = 128;
-
-/// A command that took longer than SLOWLOG allows.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SlowCall {
-    /// The words of the request; long ones are cut.
-    pub args: Vec<Vec<u8>>,
-    /// See [`CallCount::took`].
-    pub took: Duration,
-}
-
-impl SlowCall {
-    /// Keeps as much of `count` words as Redis does.
-    pub fn new<'a>(words: impl Iterator<Item = &'a [u8]>, count: usize, took: Duration) -> Self {
-        let shown = if count > SLOW_ARGS_MAX { SLOW_ARGS_MAX - 1 } else { count };
-        let mut args: Vec<Vec<u8>> = words.take(shown).map(cut).collect();
-        if shown < count {
-            args.push(format!("... ({} more arguments)", count - shown).into());
-        }
-        SlowCall { args, took }
-    }
-}
-
-fn cut(word: &[u8]) -> Vec<u8> {
-    let Some((shown, rest)) = word.split_at_checked(SLOW_ARG_BYTES_MAX) else {
-        return word.to_vec();
-    };
-    match rest.len() {
-        0 => word.to_vec(),
-        more => [shown, format!("... ({more} more bytes)").as_bytes()].concat(),
-    }
 }
 
 /// A command as MONITOR shows it.
@@ -132,6 +96,8 @@ impl Answered {
 #[derive(Debug, Default)]
 pub struct Calls {
     pub answered: Answered,
+    /// Set while a transaction stays open after a run.
+    pub queued: Option<Box<QueuedRequests>>,
     /// The current commands. Successive calls of one command share an entry.
     under_way: Vec<CallCount>,
     /// The entry of the next reply, and the number of calls in it that already have a reply.

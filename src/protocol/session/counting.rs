@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use super::requests::{for_each_request, note_uses, slow_calls};
+use super::requests::{for_each_request, note_uses};
+use super::slow_calls::slow_calls;
 use super::{InProgress, Session};
 use crate::commands::table::Args;
 use crate::protocol::command::{self, CommandSpec};
@@ -48,6 +49,19 @@ impl Session {
         if slow.is_some() || self.conn.is_monitored || self.conn.calls.counts_keys {
             self.note_requests(took, bytes, slow);
         }
+        if self.transaction.is_open() || self.conn.calls.queued.is_some() {
+            self.note_queued(bytes);
+        }
+    }
+
+    /// Keeps the latest `bytes` of requests for SLOWLOG if a transaction stays open after them.
+    #[cold]
+    fn note_queued(&mut self, bytes: usize) {
+        if self.transaction.is_open() {
+            self.conn.calls.queued.get_or_insert_default().add(self.input.consumed(bytes), bytes);
+        } else {
+            self.conn.calls.queued = None;
+        }
     }
 
     /// Reads the latest `bytes` of requests again, for MONITOR, HOTKEYS, and at most `slow` entries
@@ -60,7 +74,8 @@ impl Session {
         let requests = self.input.consumed(bytes).unwrap_or_default();
         let answered = &mut self.conn.calls.answered;
         if let Some(count) = slow {
-            answered.slow.extend(slow_calls(requests, protocol, took, count));
+            let earlier = self.conn.calls.queued.as_deref();
+            answered.slow.extend(slow_calls(earlier, requests, protocol, took, count));
         }
         if self.conn.is_monitored {
             for_each_request(requests, protocol, |request| {

@@ -44,6 +44,7 @@ mod requests;
 mod run;
 mod scripts;
 mod sentinel_port;
+mod slow_calls;
 mod transaction;
 mod watched;
 pub(super) mod work;

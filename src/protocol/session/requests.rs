@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::commands::table::Args;
 use crate::protocol::command;
-use crate::protocol::connection::calls::{Calls, KeyUse, SlowCall};
+use crate::protocol::connection::calls::{Calls, KeyUse};
 use crate::protocol::framing::resp::{Bounds, Parser};
 use crate::protocol::framing::{Protocol, inline, line};
 
@@ -57,23 +57,6 @@ fn key_use(request: Args<'_>, took: Duration, reply_bytes: usize) -> Option<KeyU
     })
 }
 
-/// The latest `count` requests in `bytes`, for SLOWLOG.
-pub(super) fn slow_calls(
-    bytes: &[u8],
-    protocol: Protocol,
-    took: Duration,
-    count: usize,
-) -> Vec<SlowCall> {
-    let mut calls = std::collections::VecDeque::new();
-    for_each_request(bytes, protocol, |request| {
-        calls.extend(excerpt(request, took));
-        if calls.len() > count {
-            calls.pop_front();
-        }
-    });
-    calls.into()
-}
-
 /// Calls a function for each request in `bytes`. They were parsed before, and each has at least one
 /// word.
 pub(super) fn for_each_request(
@@ -106,16 +89,6 @@ pub(super) fn for_each_request(
         }
         bytes = &bytes[len..];
     }
-}
-
-/// The words of a slow command as Redis keeps them. `None` for a command with a password.
-fn excerpt(args: Args<'_>, took: Duration) -> Option<SlowCall> {
-    if ["auth", "hello", "acl", "config"].iter().any(|name| args.is(0, name))
-        || command::secrets_from(args).is_some()
-    {
-        return None;
-    }
-    Some(SlowCall::new(args.rest(0), args.count(), took))
 }
 
 #[cfg(test)]

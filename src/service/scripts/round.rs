@@ -209,7 +209,7 @@ impl Round {
             if at > first && !job.is_transaction && (!has_room() || must_be_first()) {
                 break;
             }
-            match self.run_step(engine, job, at) {
+            match self.run_timed_step(engine, job, at) {
                 Ok(reply) => replies.push(reply),
                 // Without the guess it may not fail. But a client has killed it in any case.
                 Err(Interrupted::Failed(reply))
@@ -249,6 +249,32 @@ impl Round {
         let is_unknown = |sha: Vec<u8>| self.with(|it| it.transaction.script(&sha)).is_none();
         matches!(step, Step::Load(_) | Step::Flush)
             || !has_searched && step.script_names().any(is_unknown)
+    }
+
+    /// Runs a step, and reports its time for SLOWLOG.
+    fn run_timed_step(
+        &self,
+        engine: &mut Engine,
+        job: &mut Job,
+        at: usize,
+    ) -> Result<Reply, Interrupted> {
+        let timer = &self.node.store().timer;
+        let is_timed = match &job.steps[at] {
+            Step::Run(_) => true,
+            // A write is timed where it is applied.
+            Step::Store(queued) => queued.command().is_timed() && !queued.command().is_write(),
+            _ => false,
+        };
+        let began = is_timed.then(|| timer.now());
+        let reply = self.run_step(engine, job, at);
+        match (&job.steps[at], began) {
+            (Step::Run(call), Some(began)) => timer.report_words(&mut call.words(), began),
+            (Step::Store(queued), Some(began)) => {
+                timer.report_command(&queued.command(), timer.now().since(began), None);
+            }
+            _ => {}
+        }
+        reply
     }
 
     fn run_step(

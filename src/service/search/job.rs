@@ -152,6 +152,15 @@ impl SearchJob {
         }
     }
 
+    /// Reports a run for SLOWLOG.
+    fn report_time(&self, store: &Store, began: Now) {
+        let query = match &self.task {
+            Task::Whole(call) | Task::Merge(call, _) => &call.query,
+            Task::Share { query, .. } => query,
+        };
+        store.timer.report_words(&mut query.words.iter().map(|word| &word[..]), began);
+    }
+
     /// Does the job, unless its index is not ready.
     pub fn run(&mut self, cx: &SearchContext<'_>) -> SearchProgress {
         // Slow queries have had all threads. A backlog of them would keep these busy for minutes.
@@ -171,11 +180,13 @@ impl SearchJob {
             && (cx.now)() < self.unchanged_since + cx.patience / 2;
         let mut run =
             Run { cx, readiness: &mut self.readiness, check: self.check, memory, awaits_readers };
+        let began = cx.store.timer.now();
         let result = run.reserve(self.start_bytes).and_then(|()| match &self.task {
             Task::Whole(call) => run.whole(call),
             Task::Share { query, definition, slots } => run.share(query, definition, slots),
             Task::Merge(call, parts) => run.merge(call, parts),
         });
+        self.report_time(cx.store, began);
         if let Err(Stop::Wait(Obstacle::Memory(bytes))) = &result {
             self.start_bytes = *bytes;
         }

@@ -19,13 +19,23 @@ use crate::types::size;
 use rates::{Pair, Rate};
 
 /// The sections of INFO with the sums of a node.
-const SECTIONS: [&str; 6] = ["clients", "stats", "cpu", "commandstats", "stages", "keyspace"];
+const SECTIONS: [&str; 7] =
+    ["clients", "stats", "cpu", "commandstats", "executionstats", "stages", "keyspace"];
 
 /// The seconds of a curve.
 const CURVE_LEN: usize = 50;
 
 /// Most commands in the list.
 const COMMANDS_MAX: usize = 8;
+
+/// Most rows of long executions.
+const EXECUTIONS_MAX: usize = 4;
+
+/// A command has such a row for this long after an execution …
+const EXECUTION_AGE_MAX_MS: u64 = 60_000;
+
+/// … of at least this time, and while its executions take as much of each second.
+const EXECUTION_MIN_MICROS: f64 = 10_000.0;
 
 /// Begins a terminal's screen at its top; what is left of a line, and of the screen.
 const TOP: &str = "\x1b[H";
@@ -155,10 +165,11 @@ fn page(
     busy.sort_by(|(_, one), (_, other)| other.count.total_cmp(&one.count));
     let rows: Vec<Vec<String>> = busy.iter().take(COMMANDS_MAX).map(command_row).collect();
     format!(
-        "{}\n\n{}\n{}\n{}{}",
+        "{}\n\n{}\n{}\n{}{}{}",
         view.headline(),
         curves.collect::<String>(),
         member_table(view, &MEMBER_COLUMNS, members, &LEAST, width),
+        execution_table(view, &pairs),
         if rows.is_empty() { String::new() } else { table(&COMMAND_COLUMNS, &rows) + "\n" },
         view.concern_lines(width),
     )
@@ -215,6 +226,47 @@ const COMMAND_COLUMNS: [Column; 4] = [
 fn command_row((name, rate): &(&str, Rate)) -> Vec<String> {
     let mean = rate.mean().map_or("-".into(), time);
     vec![name.replace('|', " "), count(rate.count), mean, count(rate.failed)]
+}
+
+const EXECUTION_COLUMNS: [Column; 5] = [
+    Column::Left("long execution"),
+    Column::Right("longest"),
+    Column::Right("ago"),
+    Column::Right("busy"),
+    Column::Left("node"),
+];
+
+/// The commands that others wait for, the worst first. They are too rare for the list by rate.
+fn execution_table(view: &ClusterView, pairs: &BTreeMap<(Option<u32>, u32), Pair>) -> String {
+    // By falling weight.
+    let mut found: Vec<(f64, Vec<String>)> = Vec::new();
+    for member in &view.members {
+        let pair = pairs.get(&(member.group, member.id));
+        let Some((report, pair)) = member.report.as_ref().zip(pair) else { continue };
+        for field in report.names("execstat_") {
+            let part = |name: &str| report.parts(field).get(name).copied().unwrap_or(0);
+            let (longest, ago_ms) = (part("longest_usec") as f64, part("longest_ago_ms"));
+            let busy = pair.rate(field).micros;
+            let weight = if ago_ms <= EXECUTION_AGE_MAX_MS { busy.max(longest) } else { busy };
+            let row = vec![
+                field.trim_start_matches("execstat_").replace('|', " "),
+                time(longest),
+                span(ago_ms),
+                format!("{:.0}%", busy / 1e4),
+                member.address.clone(),
+            ];
+            found.insert(found.partition_point(|(other, _)| *other >= weight), (weight, row));
+        }
+    }
+    let mut rows: Vec<Vec<String>> = Vec::new();
+    for (weight, row) in found {
+        // Every member of a group executes a write. The slowest one stands for all.
+        let is_new = rows.iter().all(|shown| shown[0] != row[0]);
+        if is_new && weight >= EXECUTION_MIN_MICROS && rows.len() < EXECUTIONS_MAX {
+            rows.push(row);
+        }
+    }
+    if rows.is_empty() { String::new() } else { table(&EXECUTION_COLUMNS, &rows) + "\n" }
 }
 
 /// A number in at most five characters.

@@ -91,6 +91,11 @@ pub fn latency_stats(shared: &Shared, _: &Status, out: &mut String) {
     }
 }
 
+/// The long executions by command, also those for the clients of other nodes.
+pub fn execution_stats(shared: &Shared, _: &Status, out: &mut String) {
+    shared.executions.for_each_field(&mut |name, value| line(out, name, value));
+}
+
 /// The stages of strong writes: see [`crate::node::monitoring::stages`].
 pub fn stage_stats(shared: &Shared, _: &Status, out: &mut String) {
     for (name, times) in shared.core.stages.all() {

@@ -7,14 +7,28 @@ const ACTIVITY_ROWS = 100;
 /** A measurement of hot keys ends by itself, because it slows down the node. */
 const HOT_SECONDS = 60;
 
+/** The slow commands, the causes first. A user with the right to SLOWLOG GET alone sees no execution times. */
+async function slowEntries() {
+  if (!deniedPanels.has("execution")) {
+    try {
+      const names = ["id", "time", "usec", "command", "addr", "name", "execution-usec"];
+      const entries = await session.call("SLOWLOG", "EXECUTION", ACTIVITY_ROWS);
+      return entries.map(entry => names.map(name => entry.get(name)));
+    } catch (error) {
+      if (error.message.startsWith("NOPERM")) deniedPanels.add("execution");
+    }
+  }
+  return session.call("SLOWLOG", "GET", ACTIVITY_ROWS);
+}
+
 async function slowCommands(content, tools) {
-  const entries = await session.call("SLOWLOG", "GET", ACTIVITY_ROWS);
+  const entries = await slowEntries();
   panelButton(tools, "Reset", () => session.call("SLOWLOG", "RESET")).disabled = entries.length === 0;
   if (entries.length === 0) return "No command was slow.";
-  const body = addTable(content, ["#At", "#Took", "Command", "Client"]);
-  for (const [, at, us, words, address, name] of entries) {
+  const body = addTable(content, ["#At", "#Took", "#Executed", "Command", "Client"]);
+  for (const [, at, us, words, address, name, executed] of entries) {
     const line = words.join(" "), command = line.length > 100 ? beginning(line, 100) + encode("…") : line;
-    addRow(body, [clock(at * 1000), duration(us), command, name || address]);
+    addRow(body, [clock(at * 1000), duration(us), executed ? duration(executed) : "–", command, name || address]);
   }
 }
 

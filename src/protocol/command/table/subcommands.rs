@@ -105,6 +105,9 @@ pub static MODULE: &[CommandSpec] = &[
 
 #[rustfmt::skip]
 pub static SLOWLOG: &[CommandSpec] = &[
+    spec("slowlog|execution", -2, "admin loading stale", NO_KEY, Session(admin::slowlog_execution),
+        "server", "Returns the slow commands with their execution times, the causes first.")
+        .syntax("[count]"),
     spec("slowlog|get", -2, "admin loading stale", NO_KEY, Session(admin::slowlog_get), "server",
         "Returns the latest slow commands.").syntax("[count]"),
     spec("slowlog|help", 2, ABOUT, NO_KEY, Catalog(cat::help), "server", HELP),

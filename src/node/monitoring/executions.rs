@@ -1,0 +1,230 @@
+//! The long executions on this node (`store/timer.rs`): their sums for INFO, and their way into
+//! SLOWLOG.
+//!
+//! A slow execution enters SLOWLOG at once, because its client may be at another node, or gone. If
+//! a client of this node then reports a slow request with the same fingerprint, that request takes
+//! over the time and replaces the entry.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::slow_log::{SlowEntry, SlowLog};
+use super::timeline::Stops;
+use crate::clock::{Clock, Now, wall_micros};
+use crate::commands::Fingerprint;
+use crate::protocol::{InMulti, Parameters, Reply, SlowCall};
+use crate::store::{Execution, ExecutionObserver};
+use crate::types::NodeId;
+
+/// A cause has executed for this fraction of the threshold. That is Redis's default of 10 ms, …
+const CAUSE_DIVISOR: u32 = 10;
+
+/// … and it is never less than this.
+const CAUSE_MIN: Duration = Duration::from_millis(1);
+
+/// The most executions that wait for their requests.
+const UNCLAIMED_MAX: usize = 4096;
+
+/// A client reports its request after the first write of its reply, about this late at most.
+const REPORT_DELAY_MAX: Duration = Duration::from_millis(100);
+
+/// INFO keeps the longest execution of a command for this long, unless a longer one follows.
+const LONGEST_AGE_MAX: Duration = Duration::from_secs(60);
+
+/// Redis's address for a command without a connection. Some libraries fail on an empty one.
+const NO_ADDRESS: &str = "?:0";
+
+/// The long executions of a node, and its SLOWLOG.
+pub struct Executions {
+    node: NodeId,
+    clock: Clock,
+    parameters: Parameters,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The newest first.
+    unclaimed: VecDeque<Unclaimed>,
+    sums: BTreeMap<String, Sums>,
+    log: SlowLog,
+}
+
+/// An execution whose request is not known.
+#[derive(Clone, Copy)]
+struct Unclaimed {
+    fingerprint: Fingerprint,
+    ended: Now,
+    took: Duration,
+    /// Its entry in SLOWLOG.
+    entry_id: Option<i64>,
+}
+
+/// The long executions of one command.
+#[derive(Default)]
+struct Sums {
+    calls: u64,
+    total: Duration,
+    longest: Duration,
+    longest_ended: Now,
+}
+
+impl ExecutionObserver for Executions {
+    fn now(&self) -> Now {
+        self.clock.now()
+    }
+
+    fn shows_keys(&self, took: Duration) -> bool {
+        self.is_cause(took)
+    }
+
+    fn executed(&self, execution: &Execution<'_>) {
+        let &Execution { words, word_count, fingerprint, took, proposer } = execution;
+        let Some(name) = words.first() else { return };
+        let name = String::from_utf8_lossy(name).to_ascii_lowercase();
+        let mut state = self.state.lock();
+        // Under the lock, so that the unclaimed executions are in the order of their ends.
+        let ended = self.clock.now();
+        state.sums.entry(name).or_default().add(took, ended);
+        let len_max = self.parameters.keeps_slow(took).filter(|_| self.is_cause(took));
+        let entry_id = len_max.map(|len_max| {
+            let call = SlowCall::new(words.iter().copied(), word_count, took);
+            let name = proposer.map_or(String::new(), |node| format!("node-{node}"));
+            state.log.add(SlowEntry { name, ..self.entry(call, took, ended) }, len_max)
+        });
+        if proposer.is_none_or(|node| node == self.node) {
+            state.unclaimed.truncate(UNCLAIMED_MAX - 1);
+            state.unclaimed.push_front(Unclaimed { fingerprint, ended, took, entry_id });
+        }
+    }
+}
+
+impl Executions {
+    /// No executions yet.
+    pub fn new(node: NodeId, clock: Clock, parameters: Parameters) -> Executions {
+        Executions { node, clock, parameters, state: Mutex::default() }
+    }
+
+    fn is_cause(&self, execution: Duration) -> bool {
+        execution >= CAUSE_MIN && self.parameters.keeps_slow(execution * CAUSE_DIVISOR).is_some()
+    }
+
+    /// An entry without a client.
+    fn entry(&self, call: SlowCall, execution: Duration, now: Now) -> SlowEntry {
+        SlowEntry {
+            id: 0,
+            unix_seconds: wall_micros() / 1_000_000,
+            began: now - call.took,
+            ended: now,
+            call,
+            execution,
+            is_cause: self.is_cause(execution),
+            address: NO_ADDRESS.into(),
+            name: String::new(),
+            stops: None,
+        }
+    }
+
+    /// Logs the slow calls of the client with this address and name.
+    pub fn log_calls(
+        &self,
+        calls: &[SlowCall],
+        address: SocketAddr,
+        name: &str,
+        stops: Option<Stops>,
+    ) {
+        let Some(len_max) = self.parameters.keeps_slow(Duration::MAX) else { return };
+        let (now, mut queued) = (self.clock.now(), Duration::ZERO);
+        for call in calls {
+            // For each call anew: the apply thread must not wait for a whole pipeline.
+            let mut state = self.state.lock();
+            let claimed = state.claim(call, now);
+            let mut execution = claimed.map_or(Duration::ZERO, |it| it.took);
+            match call.in_multi {
+                InMulti::No => {}
+                InMulti::Queued | InMulti::QueuedEarlier => queued += execution,
+                InMulti::End => execution += std::mem::take(&mut queued),
+            }
+            // Its own reply, QUEUED, was not slow.
+            if call.in_multi == InMulti::QueuedEarlier && !self.is_cause(execution) {
+                continue;
+            }
+            if let Some(id) = claimed.and_then(|it| it.entry_id) {
+                state.log.withdraw(id);
+            }
+            let entry = SlowEntry {
+                ended: claimed.map_or(now, |it| it.ended),
+                address: address.to_string(),
+                name: name.into(),
+                stops,
+                ..self.entry(call.clone(), execution, now)
+            };
+            state.log.add(entry, len_max);
+        }
+    }
+
+    /// SLOWLOG GET, or SLOWLOG STAGES.
+    pub fn slow(&self, count: usize, stages: bool) -> Reply {
+        let reply = if stages { SlowEntry::with_stages } else { SlowEntry::as_in_redis };
+        Reply::Array(self.state.lock().log.latest(count).into_iter().map(reply).collect())
+    }
+
+    /// SLOWLOG EXECUTION
+    pub fn slow_with_execution(&self, count: usize) -> Reply {
+        self.state.lock().log.with_execution(count)
+    }
+
+    /// SLOWLOG LEN
+    pub fn slow_len(&self) -> Reply {
+        Reply::Integer(self.state.lock().log.len() as i64)
+    }
+
+    /// SLOWLOG RESET
+    pub fn reset_log(&self) {
+        self.state.lock().log.clear();
+    }
+
+    /// CONFIG RESETSTAT
+    pub fn reset_sums(&self) {
+        self.state.lock().sums.clear();
+    }
+
+    /// Calls `visit` with the name and the value of each field of INFO EXECUTIONSTATS.
+    pub fn for_each_field(&self, visit: &mut dyn FnMut(&str, &str)) {
+        let now = self.clock.now();
+        for (name, sums) in &self.state.lock().sums {
+            let value = format!(
+                "calls={},usec={},longest_usec={},longest_ago_ms={}",
+                sums.calls,
+                sums.total.as_micros(),
+                sums.longest.as_micros(),
+                now.since(sums.longest_ended).as_millis()
+            );
+            visit(&format!("execstat_{name}"), &value);
+        }
+    }
+}
+
+impl State {
+    /// Takes the execution of a call. Of several attempts, such as a script's, the longest counts.
+    fn claim(&mut self, call: &SlowCall, now: Now) -> Option<Unclaimed> {
+        let (fingerprint, began) = (call.fingerprint?, now - call.took - REPORT_DELAY_MAX);
+        let recent = self.unclaimed.iter().take_while(|it| it.ended >= began).enumerate();
+        let own = recent.filter(|(_, it)| it.fingerprint == fingerprint && it.took <= call.took);
+        let (at, _) = own.max_by_key(|(_, it)| it.took)?;
+        self.unclaimed.remove(at)
+    }
+}
+
+impl Sums {
+    fn add(&mut self, took: Duration, ended: Now) {
+        self.calls += 1;
+        self.total += took;
+        if took >= self.longest || ended.since(self.longest_ended) > LONGEST_AGE_MAX {
+            (self.longest, self.longest_ended) = (took, ended);
+        }
+    }
+}

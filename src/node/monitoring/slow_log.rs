@@ -1,0 +1,229 @@
+//! SLOWLOG: the latest commands for which a client has waited long.
+//!
+//! One long execution makes hundreds of clients wait. So the log keeps *causes*, which have
+//! executed for long themselves, apart from all other entries. An entry that began before a cause
+//! ended may be its victim, and is dropped first.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use super::timeline::Stops;
+use crate::clock::Now;
+use crate::protocol::{Reply, SlowCall};
+
+/// The most timed commands that stay while a later untimed one is dropped.
+const SUSPECTS_MAX: usize = 16;
+
+/// The entries of SLOWLOG. Both lists have the newest first.
+#[derive(Default)]
+pub(super) struct SlowLog {
+    next_id: i64,
+    causes: VecDeque<SlowEntry>,
+    others: VecDeque<SlowEntry>,
+}
+
+/// A slow command.
+pub(super) struct SlowEntry {
+    pub id: i64,
+    pub unix_seconds: u64,
+    /// When its client began to wait.
+    pub began: Now,
+    /// The end of its execution if that is known, and else of the wait.
+    pub ended: Now,
+    pub call: SlowCall,
+    /// Zero unless this node has timed it.
+    pub execution: Duration,
+    pub is_cause: bool,
+    pub address: String,
+    pub name: String,
+    pub stops: Option<Stops>,
+}
+
+impl SlowLog {
+    /// Adds an entry, and returns its id.
+    pub fn add(&mut self, entry: SlowEntry, len_max: usize) -> i64 {
+        let id = self.next_id;
+        self.next_id += 1;
+        let list = if entry.is_cause { &mut self.causes } else { &mut self.others };
+        list.push_front(SlowEntry { id, ..entry });
+        // As in Redis, a smaller limit takes effect with the next entry.
+        while self.len() > len_max {
+            self.drop_one(len_max);
+        }
+        id
+    }
+
+    fn drop_one(&mut self, len_max: usize) {
+        let Some(oldest) = self.others.back() else {
+            self.causes.pop_back();
+            return;
+        };
+        // Old causes must leave room for the waits of a later trouble, such as a slow disk.
+        let is_crowding = self.causes.len() > len_max / 2;
+        if self.causes.pop_back_if(|cause| is_crowding && !oldest.may_await(cause)).is_some() {
+            return;
+        }
+        // A timed command may have executed for long at another node.
+        let is_victim = |it: &SlowEntry| it.call.fingerprint.is_none() && it.may_await(oldest);
+        let suspects = self.others.iter().rev().take(SUSPECTS_MAX + 1).position(is_victim);
+        self.others.remove(self.others.len() - 1 - suspects.unwrap_or(0));
+    }
+
+    /// Removes the entry of an execution, because that of its client's request comes next.
+    pub fn withdraw(&mut self, id: i64) {
+        if let Ok(at) = self.causes.binary_search_by(|cause| id.cmp(&cause.id)) {
+            self.causes.remove(at);
+            // Exporters count slow commands by the latest id.
+            self.next_id -= i64::from(self.next_id == id + 1);
+        }
+    }
+
+    /// SLOWLOG LEN
+    pub fn len(&self) -> usize {
+        self.causes.len() + self.others.len()
+    }
+
+    /// SLOWLOG RESET
+    pub fn clear(&mut self) {
+        self.causes.clear();
+        self.others.clear();
+    }
+
+    /// The latest `count` entries, the newest first. An older cause takes the place of a victim.
+    pub fn latest(&self, count: usize) -> Vec<&SlowEntry> {
+        let (mut causes, mut others) =
+            (self.causes.iter().peekable(), self.others.iter().peekable());
+        let mut shown = Vec::new();
+        while shown.len() < count.min(self.len()) {
+            let other_id = others.peek().map(|other| other.id);
+            shown.extend(causes.next_if(|it| Some(it.id) > other_id).or_else(|| others.next()));
+        }
+        let mut older = Vec::new();
+        shown.reverse();
+        shown.retain(|entry| {
+            let cause = causes.next_if(|cause| !entry.is_cause && entry.may_await(cause));
+            older.extend(cause);
+            cause.is_none()
+        });
+        shown.reverse();
+        shown.append(&mut older);
+        shown
+    }
+
+    /// SLOWLOG EXECUTION: the causes, then the other entries.
+    pub fn with_execution(&self, count: usize) -> Reply {
+        let entries = self.causes.iter().chain(&self.others).take(count);
+        Reply::Array(entries.map(SlowEntry::with_execution).collect())
+    }
+}
+
+impl SlowEntry {
+    fn may_await(&self, earlier: &SlowEntry) -> bool {
+        self.began <= earlier.ended
+    }
+
+    /// For SLOWLOG GET: id, time, microseconds, arguments, address and name of the client.
+    pub fn as_in_redis(&self) -> Reply {
+        Reply::Array(vec![
+            Reply::Integer(self.id),
+            Reply::Integer(self.unix_seconds.cast_signed()),
+            micros(self.call.took),
+            self.args(),
+            Reply::text(self.address.clone()),
+            Reply::text(self.name.clone()),
+        ])
+    }
+
+    /// For SLOWLOG STAGES: id, microseconds, arguments, and those microseconds by stage. A command
+    /// that did not wait for a log entry has no stages.
+    pub fn with_stages(&self) -> Reply {
+        let stages = self.stops.map_or(Reply::Map(vec![]), |Stops { queue, log, quorum }| {
+            let apply = self.call.took.saturating_sub(queue + log + quorum);
+            let stages = [("queue", queue), ("log", log), ("quorum", quorum), ("apply", apply)];
+            Reply::fields(stages.map(|(name, time)| (name, micros(time))))
+        });
+        Reply::Array(vec![Reply::Integer(self.id), micros(self.call.took), self.args(), stages])
+    }
+
+    fn with_execution(&self) -> Reply {
+        Reply::fields([
+            ("id", Reply::Integer(self.id)),
+            ("time", Reply::Integer(self.unix_seconds.cast_signed())),
+            ("usec", micros(self.call.took)),
+            ("execution-usec", micros(self.execution)),
+            ("cause", Reply::Integer(self.is_cause.into())),
+            ("command", self.args()),
+            ("addr", Reply::text(self.address.clone())),
+            ("name", Reply::text(self.name.clone())),
+        ])
+    }
+
+    fn args(&self) -> Reply {
+        Reply::Array(self.call.args.iter().map(|arg| Reply::bulk(arg)).collect())
+    }
+}
+
+fn micros(time: Duration) -> Reply {
+    Reply::Integer(time.as_micros() as i64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::commands::Fingerprint;
+
+    /// A log of four entries after these: `C` is a cause, `t` another timed command, `w` an untimed
+    /// one. The entries of one word overlap in time.
+    fn log_after(words: &str) -> SlowLog {
+        let mut log = SlowLog::default();
+        for (second, word) in (0..).zip(words.split(' ')) {
+            for kind in word.chars() {
+                let call = SlowCall::new(std::iter::empty(), 0, Duration::ZERO);
+                let fingerprint = (kind != 'w').then_some(Fingerprint::EXEC);
+                let entry = SlowEntry {
+                    id: 0,
+                    unix_seconds: second,
+                    began: Now(10 * second),
+                    ended: Now(10 * second + 5),
+                    call: SlowCall { fingerprint, ..call },
+                    execution: Duration::ZERO,
+                    is_cause: kind == 'C',
+                    address: String::new(),
+                    name: String::new(),
+                    stops: None,
+                };
+                log.add(entry, 4);
+            }
+        }
+        log
+    }
+
+    fn ids(words: &str, count: usize) -> Vec<i64> {
+        log_after(words).latest(count).iter().map(|entry| entry.id).collect()
+    }
+
+    #[test]
+    fn unrelated_entries_are_dropped_by_age() {
+        assert_eq!(ids("t w t w w w", 9), [5, 4, 3, 2]);
+        assert_eq!(ids("C C C C C C", 9), [5, 4, 3, 2]);
+    }
+
+    #[test]
+    fn victims_are_dropped_before_their_cause() {
+        assert_eq!(ids("Cwwwwww", 9), [6, 5, 4, 0]);
+        assert_eq!(ids("CCCwwww", 9), [6, 2, 1, 0]);
+        assert_eq!(ids("twwwwww", 9), [6, 5, 4, 0]);
+    }
+
+    #[test]
+    fn old_causes_leave_half_of_the_log_to_later_waits() {
+        assert_eq!(ids("C C C C wwww", 9), [7, 6, 3, 2]);
+    }
+
+    #[test]
+    fn a_short_list_has_the_cause_of_its_entries() {
+        assert_eq!(ids("Cwww", 2), [3, 0]);
+        assert_eq!(ids("C www", 2), [3, 2]);
+        assert!(ids("Cwww", 0).is_empty());
+    }
+}
