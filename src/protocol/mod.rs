@@ -54,13 +54,17 @@
 //! | eventual | SET without options, MSET, DEL, UNLINK | `Stamp`, by one node |
 //! | eventual | every other write, FLUSHALL included | `Write` with `eventual`, one batch |
 //! | eventual | reads | `ReadLocal`, from the state of this node |
-//! | any | scripts, and EXEC with one | `Script`, one [`Job`]; `caller` serves their calls |
+//! | any | a run with a script, an EXEC with one | `Script`, one [`Job`] |
 //!
 //! In a strong batch, the reads go through the log with the writes. So they see the writes before
 //! them and none after them. Reads that go through the names of the store (KEYS, SCAN, RANDOMKEY)
-//! enter the log only in a transaction, and have a run of their own. A command waits for the run
-//! before it if it has another route, or if it is not a store command. So within a pipeline, every
-//! command takes effect after those before it, in any mix of modes.
+//! enter the log only in a transaction, and have a run of their own. Eventual reads and blind
+//! writes go through the log too, while a logged write before them has no answer.
+//!
+//! A request that needs no store (PING, PUBLISH, MULTI) waits within the run for its turn. Several
+//! runs that need a majority may be in flight together ([`Session::next_ahead`]). Any other run
+//! waits for those before it. So within a pipeline, every command takes effect after those before
+//! it, in any mix of modes.
 //!
 //! CONSISTENCY sets the mode of a session's reads and writes. From READONLY to READWRITE, its reads
 //! are eventual in any mode. WITH overrides both for one command. RESET restores

@@ -493,6 +493,7 @@ impl SessionDriver {
             Work::Script { .. } => return self.begin_job(view),
             Work::Ask(question) => return self.answer(view, question),
             Work::AwaitLevel => return self.await_level(view),
+            Work::Resume => unreachable!("no run is launched ahead"),
             Work::AwaitMemory => return self.admit_request(view),
         }
         None
@@ -645,6 +646,7 @@ impl SessionDriver {
         let is_awaited = is_level_awaited(view);
         self.session.set_level(view.level(), is_awaited);
         self.session.set_is_following(view.store().is_some_and(Store::is_following));
+        self.session.set_has_groups(layout_revision(view) > 0);
         self.session.set_clock(view.clock());
         self.session.set_is_monitored(view.is_monitored());
         self.session.set_counts_keys(view.counts_keys());

@@ -62,6 +62,7 @@ impl Pause {
             | Work::Flush
             | Work::Close
             | Work::AwaitLevel
+            | Work::Resume
             | Work::AwaitMemory
             | Work::Delay { .. }
             | Work::Pause(_) => (false, false),

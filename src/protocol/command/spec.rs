@@ -3,7 +3,7 @@
 use crate::commands::table::{Args, Channels, Parsed, Reply, ReplyShape, Spec};
 use crate::protocol::command::question::Question;
 use crate::protocol::command::step::Step;
-use crate::protocol::connection::state::ConnState;
+use crate::protocol::connection::state::{ConnState, SLOT_AWARE};
 
 /// One row of the table: a command, or a subcommand such as `client|id`.
 pub(in crate::protocol) type CommandSpec = Spec<Handler>;
@@ -75,6 +75,50 @@ impl CommandSpec {
     pub fn acts_on_keys_alone(&self) -> bool {
         let reaches_further = self.keys.is_empty() && (self.is_write() || self.is_noscript);
         self.may_be_queued() && !self.runs_at_once() && !self.is_for_operators() && !reaches_further
+    }
+
+    /// Runs a command that needs neither the store nor the interpreter of scripts.
+    pub fn run(
+        &self,
+        args: Args<'_>,
+        conn: &mut ConnState,
+        table: &'static [CommandSpec],
+    ) -> Handled {
+        match self.handler {
+            Handler::Session(run) => run(args, conn),
+            Handler::Access(run) => run(args, conn, table),
+            Handler::Catalog(describe) => describe(args, table).map(Response::plain),
+            _ => Err(Reply::error("ERR this command is not allowed in a transaction")),
+        }
+    }
+
+    /// True for PUBLISH and SPUBLISH.
+    pub fn publishes(&self) -> bool {
+        matches!(self.name, "publish" | "spublish")
+    }
+
+    /// True if the later requests of a pipeline may be read and executed before this call runs: it
+    /// does not change their meaning, and they do not change its reply.
+    pub fn may_be_deferred(&self, args: Args<'_>, conn: &ConnState) -> bool {
+        match self.name {
+            // The keyspace notification of a later write must not overtake the message.
+            "publish" | "spublish" => !conn.server_info.config.notifies_keyspace(),
+            "hello" | "client|setname" => {
+                // The name decides on MOVED, and the protocol on the commands of a subscriber.
+                let is_plain = |it: &[u8]| {
+                    !it.eq_ignore_ascii_case(b"auth") && !it.starts_with(SLOT_AWARE.as_bytes())
+                };
+                let profile = &conn.profile;
+                args.rest(1).all(is_plain) && !profile.is_slot_aware() && profile.topics == [0; 4]
+            }
+            "consistency" => args.count() == 1,
+            "ping" | "echo" | "time" | "leader" | "lolwut" | "cluster|keyslot" | "acl|whoami" => {
+                true
+            }
+            "client|id" | "client|getname" | "client|getredir" | "client|setinfo" => true,
+            "client|reply" | "client|no-evict" => true,
+            name => name.starts_with("pubsub|") || matches!(self.handler, Handler::Catalog(_)),
+        }
     }
 
     /// True if a script may call the command.

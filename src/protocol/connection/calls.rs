@@ -92,14 +92,37 @@ impl Answered {
     }
 }
 
+/// The commands of one run, until all of them are answered.
+#[derive(Debug, Default)]
+pub struct RunCalls {
+    /// Successive calls of one command share an entry.
+    counts: Vec<CallCount>,
+    /// The entries that take no time.
+    untimed: Vec<usize>,
+    /// True if a transaction is open after the last request.
+    pub ends_in_multi: bool,
+    /// A copy of the requests that the receive buffer may no longer hold.
+    pub requests: Vec<u8>,
+    /// The requests as MONITOR shows them.
+    pub shown: Vec<MonitorLine>,
+    /// The position in `shown` for the commands that the run's script calls.
+    pub script_at: usize,
+}
+
+impl RunCalls {
+    pub fn own_bytes(&self) -> usize {
+        self.counts.capacity() * size_of::<CallCount>() + self.requests.capacity()
+    }
+}
+
 /// Counts the commands of one session.
 #[derive(Debug, Default)]
 pub struct Calls {
     pub answered: Answered,
     /// Set while a transaction stays open after a run.
     pub queued: Option<Box<QueuedRequests>>,
-    /// The current commands. Successive calls of one command share an entry.
-    under_way: Vec<CallCount>,
+    /// The current commands.
+    pub run: RunCalls,
     /// The entry of the next reply, and the number of calls in it that already have a reply.
     next: (usize, u64),
     /// The length of the current requests, which stay in the buffer before the unread bytes.
@@ -109,21 +132,19 @@ pub struct Calls {
     pub counts_keys: bool,
     /// Then the length of each reply to the current commands.
     pub reply_lens: Vec<usize>,
-    /// The commands of the current script, which MONITOR shows after its call.
-    pub script_lines: Vec<MonitorLine>,
 }
 
 impl Calls {
     /// Counts a command that is executed, or joins the run.
     pub fn begin(&mut self, name: &'static str) {
-        match self.under_way.last_mut() {
+        match self.run.counts.last_mut() {
             Some(last) if std::ptr::eq(last.name, name) => last.calls += 1,
             last => {
                 if last.is_none() {
                     self.bytes = 0;
                 }
                 let took = Duration::ZERO;
-                self.under_way.push(CallCount { name, calls: 1, failed: 0, rejected: 0, took });
+                self.run.counts.push(CallCount { name, calls: 1, failed: 0, rejected: 0, took });
             }
         }
     }
@@ -131,6 +152,16 @@ impl Calls {
     /// Notes that the request of the latest command is consumed.
     pub fn consume(&mut self, len: usize) {
         self.bytes += len;
+    }
+
+    /// Takes the length of the current requests in the receive buffer, and begins to count anew.
+    pub fn take_bytes(&mut self) -> usize {
+        if self.run.counts.is_empty() { 0 } else { std::mem::take(&mut self.bytes) }
+    }
+
+    /// Counts the latest call without the time of its run: it only waits for earlier replies.
+    pub fn leave_untimed(&mut self) {
+        self.run.untimed.push(self.run.counts.len() - 1);
     }
 
     /// Counts a command that is refused before it is executed.
@@ -141,7 +172,7 @@ impl Calls {
 
     /// Counts the reply to the next command. `error` is the first word of an error.
     pub fn answer(&mut self, error: Option<Cow<'static, str>>) {
-        if let Some(entry) = self.under_way.get_mut(self.next.0) {
+        if let Some(entry) = self.run.counts.get_mut(self.next.0) {
             entry.failed += u64::from(error.is_some());
             self.next.1 += 1;
             if self.next.1 == entry.calls {
@@ -167,7 +198,8 @@ impl Calls {
         self.count_error(code);
     }
 
-    fn count_error(&mut self, code: Cow<'static, str>) {
+    /// Counts an error reply by its first word.
+    pub fn count_error(&mut self, code: Cow<'static, str>) {
         match self.answered.errors.iter_mut().find(|(known, _)| *known == code) {
             Some((_, count)) => *count += 1,
             None => self.answered.errors.push((code, 1)),
@@ -198,22 +230,25 @@ impl Calls {
     /// their requests, if there are any.
     pub fn settle(&mut self) -> Option<(Duration, usize)> {
         let took = std::mem::take(&mut self.took);
-        if self.under_way.is_empty() {
+        if self.run.counts.is_empty() {
             // They are the replies to refused requests.
             self.reply_lens.clear();
             return None;
         }
-        for entry in &mut self.under_way {
+        for entry in &mut self.run.counts {
             entry.took = took;
         }
-        self.answered.calls.append(&mut self.under_way);
+        while let Some(at) = self.run.untimed.pop() {
+            self.run.counts[at].took = Duration::ZERO;
+        }
+        self.answered.calls.append(&mut self.run.counts);
         self.next = (0, 0);
         Some((took, self.bytes))
     }
 
     pub fn own_bytes(&self) -> usize {
-        let counts = self.answered.calls.capacity() + self.under_way.capacity();
+        let counts = self.answered.calls.capacity() * size_of::<CallCount>() + self.run.own_bytes();
         let uses = self.answered.uses.capacity() * size_of::<KeyUse>();
-        counts * size_of::<CallCount>() + uses + self.reply_lens.capacity() * size_of::<usize>()
+        counts + uses + self.reply_lens.capacity() * size_of::<usize>()
     }
 }

@@ -20,6 +20,9 @@ use crate::types::{
     Consistency, Database, EndpointKind, Level, Rejected, TopicKind, UnixTime, User, Users,
 };
 
+/// The beginning of the name of a [slot-aware](Profile::is_slot_aware) connection.
+pub const SLOT_AWARE: &str = "slot-aware";
+
 /// The message that a client wants before its node stops: see CLIENT MAINT_NOTIFICATIONS.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MoveNotice {
@@ -124,7 +127,7 @@ impl Profile {
     /// each group for its share. Nothing else can tell: ioredis and node-redis send CLUSTER SLOTS
     /// on a connection of its own, and tools that are plain clients send it too.
     pub fn is_slot_aware(&self) -> bool {
-        self.name.starts_with("slot-aware")
+        self.name.starts_with(SLOT_AWARE)
     }
 
     /// True if the client is StackExchange.Redis, and has connected to the main port.
@@ -199,6 +202,8 @@ pub struct ConnState {
     pub refused_for_memory: u64,
     /// True if this node knows that the cluster follows a source.
     pub is_following: bool,
+    /// True if the cluster has several groups.
+    pub has_groups: bool,
     /// The slots for which the client gets MOVED, if it is slot-aware.
     pub foreign_slots: Option<SlotSet>,
     /// The cluster's feature level.
@@ -248,6 +253,7 @@ impl ConnState {
             is_monitored: false,
             growth_refusal: None,
             is_following: false,
+            has_groups: false,
             foreign_slots: None,
             level: Level::NEWEST,
             awaits_level: false,
@@ -268,6 +274,19 @@ impl ConnState {
             false if self.awaits_level => Standing::Awaited,
             false => Standing::Refused,
         }
+    }
+
+    /// True if the connection may have several runs in flight.
+    pub fn overlaps_runs(&self) -> bool {
+        // NOLOOP knows the client's own changes by their entry, which must hold nothing else.
+        let has_no_loop = self.caching.tracking.as_ref().is_some_and(|tracking| tracking.no_loop);
+        self.level >= Level::PIPELINES && !has_no_loop
+    }
+
+    /// True if scripts, WATCH and eventual commands may share a run with logged commands. Among
+    /// several groups each of these kinds is forwarded in its own way.
+    pub fn mixes_commands(&self) -> bool {
+        self.overlaps_runs() && !self.has_groups
     }
 
     /// Changes back to the user `default`, who may have to authenticate first.

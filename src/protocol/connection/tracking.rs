@@ -76,7 +76,7 @@ pub struct Caching {
     pub tracking: Option<Tracking>,
     /// True if CLIENT CACHING applies to the next command.
     pub is_called: bool,
-    /// The keys of the commands without a reply.
+    /// The keys of the commands that have not joined a run yet.
     pub keys: RunKeys,
     /// The memory of these keys and of the prefixes. There may be millions, so it is counted as
     /// they are added.
@@ -140,7 +140,15 @@ impl Caching {
         }
     }
 
-    /// Removes the keys of the run, which is answered.
+    /// Moves the keys to the run that their commands have joined. Returns their memory.
+    pub fn move_keys(&mut self, run: &mut RunKeys) -> usize {
+        let RunKeys { read, written } = std::mem::take(&mut self.keys);
+        run.read.extend(read);
+        run.written.extend(written);
+        std::mem::take(&mut self.key_bytes)
+    }
+
+    /// Removes the keys of a transaction that is not executed.
     pub fn forget_keys(&mut self) {
         if !self.keys.are_none() {
             (self.keys, self.key_bytes) = (RunKeys::default(), 0);

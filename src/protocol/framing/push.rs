@@ -15,7 +15,7 @@ pub const CHANNEL: &str = "__redis__:invalidate";
 
 /// A message for any number of clients. It is encoded when the first client of each protocol gets
 /// it. The other clients share the bytes.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Push {
     reply: Reply,
     /// The message in RESP2, if that differs: there it comes on a channel.

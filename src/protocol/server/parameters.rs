@@ -5,7 +5,7 @@
 //! encodings of lists. Tools set them routinely, so they can be set and have no effect.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -133,6 +133,8 @@ struct Shared {
     sparse_len_max: AtomicU32,
     /// `stream-node-max-entries`, cached because many an XADD reads it.
     trim_step: AtomicU64,
+    /// True unless `notify-keyspace-events` is empty, cached because each PUBLISH reads it.
+    notifies_keyspace: AtomicBool,
     /// `maxmemory-policy`, which belongs to the cluster.
     policies: OnceLock<SharedPolicies>,
 }
@@ -145,6 +147,7 @@ impl Default for Shared {
             slow,
             sparse_len_max: AtomicU32::new(3000),
             trim_step: StreamTrim::DEFAULT_STEP.into(),
+            notifies_keyspace: AtomicBool::new(false),
             policies: OnceLock::new(),
         }
     }
@@ -201,6 +204,13 @@ impl Parameters {
         let step = number("stream-node-max-entries").filter(|step| *step > 0);
         let step = step.map_or(StreamTrim::DEFAULT_STEP, i64::cast_unsigned);
         self.0.trim_step.store(step, Ordering::Relaxed);
+        let notifies = values.get("notify-keyspace-events").is_some_and(|it| !it.is_empty());
+        self.0.notifies_keyspace.store(notifies, Ordering::Relaxed);
+    }
+
+    /// True if writes may cause keyspace notifications on this node.
+    pub(in crate::protocol) fn notifies_keyspace(&self) -> bool {
+        self.0.notifies_keyspace.load(Ordering::Relaxed)
     }
 
     /// With `~`, XTRIM and XADD remove entries only in multiples of this number.

@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
-use super::requests::{for_each_request, note_uses};
+use super::requests::note_uses;
 use super::slow_calls::slow_calls;
 use super::{InProgress, Session};
 use crate::commands::table::Args;
 use crate::protocol::command::{self, CommandSpec};
 use crate::protocol::connection::calls::{Answered, MonitorLine};
 use crate::protocol::framing::Protocol;
+
+/// SLOWLOG and MONITOR omit a request rather than copy more than this.
+const COPIED_BYTES_MAX: usize = 4 << 20;
 
 impl Session {
     /// The answered commands that are not yet in the node's statistics.
@@ -41,51 +44,55 @@ impl Session {
     #[inline]
     pub(super) fn settle(&mut self) {
         let is_waiting = self.in_progress != InProgress::Nothing || self.conn.pause.is_some();
-        if is_waiting || !self.run.is_empty() {
+        if is_waiting || !self.run.is_empty() || self.question.is_some() {
             return;
         }
         let Some((took, bytes)) = self.conn.calls.settle() else { return };
         let slow = self.conn.server_info.config.keeps_slow(took);
-        if slow.is_some() || self.conn.is_monitored || self.conn.calls.counts_keys {
+        let calls = &self.conn.calls;
+        let has_copies = !calls.run.requests.is_empty() || !calls.run.shown.is_empty();
+        let has_queued = calls.run.ends_in_multi || calls.queued.is_some();
+        if slow.is_some() || calls.counts_keys || has_copies || has_queued {
             self.note_requests(took, bytes, slow);
         }
-        if self.transaction.is_open() || self.conn.calls.queued.is_some() {
-            self.note_queued(bytes);
+    }
+
+    /// Copies the requests of the run out of the receive buffer, before other bytes follow them.
+    #[inline]
+    pub(super) fn save_requests(&mut self) {
+        if let bytes @ 1..=COPIED_BYTES_MAX = self.conn.calls.take_bytes() {
+            let requests = self.input.consumed(bytes).unwrap_or_default();
+            self.conn.calls.run.requests.extend_from_slice(requests);
         }
     }
 
-    /// Keeps the latest `bytes` of requests for SLOWLOG if a transaction stays open after them.
-    #[cold]
-    fn note_queued(&mut self, bytes: usize) {
-        if self.transaction.is_open() {
-            self.conn.calls.queued.get_or_insert_default().add(self.input.consumed(bytes), bytes);
-        } else {
-            self.conn.calls.queued = None;
-        }
-    }
-
-    /// Reads the latest `bytes` of requests again, for MONITOR, HOTKEYS, and at most `slow` entries
-    /// of SLOWLOG.
+    /// Reads the requests of the run again, for HOTKEYS and at most `slow` entries of SLOWLOG. The
+    /// last `bytes` of them are in the receive buffer.
     #[cold]
     fn note_requests(&mut self, took: Duration, bytes: usize, slow: Option<usize>) {
-        let (protocol, database) = (self.conn.profile.protocol, self.conn.next_database());
-        // The bytes of a request of several megabytes may be gone already. Then SLOWLOG and MONITOR
-        // omit it.
-        let requests = self.input.consumed(bytes).unwrap_or_default();
+        let protocol = self.conn.profile.protocol;
+        // The bytes of a request of several megabytes may be gone already.
+        let mut requests = self.input.consumed(bytes).unwrap_or_default();
+        let mut saved = std::mem::take(&mut self.conn.calls.run.requests);
+        if !saved.is_empty() {
+            saved.extend_from_slice(requests);
+            requests = &saved;
+        }
         let answered = &mut self.conn.calls.answered;
         if let Some(count) = slow {
             let earlier = self.conn.calls.queued.as_deref();
             answered.slow.extend(slow_calls(earlier, requests, protocol, took, count));
         }
-        if self.conn.is_monitored {
-            for_each_request(requests, protocol, |request| {
-                let line = |words| MonitorLine { database, is_of_script: false, words };
-                answered.shown.extend(command::shown(request).map(line));
-            });
-            answered.shown.append(&mut self.conn.calls.script_lines);
-        }
+        answered.shown.extend(std::mem::take(&mut self.conn.calls.run.shown));
         if self.conn.calls.counts_keys {
             note_uses(&mut self.conn.calls, requests, protocol, took);
+        }
+        // SLOWLOG needs the queued requests when their EXEC turns out to be slow.
+        if self.conn.calls.run.ends_in_multi {
+            let kept = Some(requests).filter(|requests| !requests.is_empty());
+            self.conn.calls.queued.get_or_insert_default().add(kept, requests.len().max(bytes));
+        } else {
+            self.conn.calls.queued = None;
         }
     }
 
@@ -97,15 +104,27 @@ impl Session {
                 let is_line = self.conn.profile.protocol == Protocol::Line;
                 self.is_by_hand |= is_line && !spec.is_for_health();
                 self.conn.note_call(spec.name);
+                if self.conn.is_monitored {
+                    self.show_request();
+                }
             }
             None => self.reject(),
         }
         self.conn.profile.queued = self.transaction.queued();
+        self.conn.calls.run.ends_in_multi = self.transaction.is_open();
         if !self.transaction.is_open() {
             self.conn.caching.is_called &= spec.is_some_and(|it| it.name.starts_with("client|"));
-            if self.run.is_empty() {
-                self.conn.caching.forget_keys();
-            }
+        }
+    }
+
+    /// Keeps the first request in the input for MONITOR, which shows it once its run is answered.
+    #[cold]
+    fn show_request(&mut self) {
+        let (request, database) =
+            (Args::new(self.input.unread(), &self.words), self.conn.next_database());
+        if request.end() <= COPIED_BYTES_MAX {
+            let line = |words| MonitorLine { database, is_of_script: false, words };
+            self.conn.calls.run.shown.extend(command::shown(request).map(line));
         }
     }
 

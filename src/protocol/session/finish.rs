@@ -1,14 +1,15 @@
 //! The end of a session's work: the outcomes of the store and the answers of the node become
 //! replies.
 
+use super::run::{Phase, Run};
 use super::{InProgress, Session, WriteResults};
+use crate::commands::Command;
 use crate::commands::table::{Reply, ReplyShape};
-use crate::commands::{Command, Watch};
 use crate::protocol::admission::check_rights;
-use crate::protocol::command::{BlockingPop, Response};
+use crate::protocol::command::BlockingPop;
 use crate::protocol::framing::{Protocol, line, resp};
-use crate::protocol::session::transaction::DISCARDED_FOR_MEMORY;
-use crate::types::{Database, NodeId, Outcome, Rejected, Reserved, Unknown, Unserved};
+use crate::protocol::session::exec_reply::DISCARDED_FOR_MEMORY;
+use crate::types::{Database, Failure, NodeId, Outcome, Rejected, Reserved, Unknown, Unserved};
 
 /// Executes a read. Sets the flag if other clients should have their turn before the next read.
 type Execute<'a> = dyn FnMut(&Command<'_>, &mut bool) -> Outcome + 'a;
@@ -18,7 +19,7 @@ impl Session {
     /// If the work was not served, the reason becomes the reply to each command. `leader` is the
     /// current leader, if known.
     pub fn finish_write(&mut self, result: Result<Vec<Outcome>, Unserved>, leader: Option<NodeId>) {
-        debug_assert_eq!(self.in_progress, InProgress::Write);
+        debug_assert_eq!(self.in_progress, InProgress::Run);
         self.finish_writes(result, leader);
     }
 
@@ -26,7 +27,7 @@ impl Session {
     /// whether its key existed just before it. If the writes were not stamped, the reason becomes
     /// the reply to each command. `stamper` is the node that stamped them, if known.
     pub fn finish_stamp(&mut self, result: Result<Vec<bool>, Unserved>, stamper: Option<NodeId>) {
-        debug_assert_eq!(self.in_progress, InProgress::Stamp);
+        debug_assert_eq!(self.in_progress, InProgress::Run);
         let outcomes = result.map(|existed| self.run.stamped_outcomes(&existed));
         self.finish_writes(outcomes, stamper);
     }
@@ -37,35 +38,37 @@ impl Session {
     /// the output is full, `next` returns the rest of the run as new work. A read that comes
     /// back as [`Outcome::Elsewhere`] stays in progress with the later ones: call again for them.
     pub fn finish_read(&mut self, result: Result<&mut Execute<'_>, Unserved>) {
-        debug_assert_eq!(self.in_progress, InProgress::Read);
+        debug_assert_eq!(self.in_progress, InProgress::Run);
         self.in_progress = InProgress::Nothing;
         self.long.permit = None;
         let read = match result {
             Ok(read) => read,
-            Err(unserved) => return self.refuse(unserved),
+            Err(unserved) => return self.finish_writes(Err(unserved), None),
         };
-        let mut needs_rest = false;
-        while let Some((command, shape)) = self.run.next_command() {
+        let (mut needs_rest, end) = (false, self.run.end());
+        while self.run.answered() < end {
+            let Some((command, shape)) = self.run.next_command() else { break };
             let outcome = read(&command, &mut needs_rest);
-            match (&outcome, &command) {
-                (Outcome::States(states), Command::Watch(Watch { keys })) => {
-                    self.transaction.watch(keys, states);
-                }
-                (Outcome::Elsewhere(encoded), _) => {
-                    self.in_progress = InProgress::Read;
-                    drop(command);
+            drop(command);
+            match &outcome {
+                Outcome::States(states) => self.take_states(states),
+                Outcome::Elsewhere(encoded) => {
+                    (self.in_progress, self.run.phase) = (InProgress::Run, Phase::Rest);
                     return self.run.put_back(encoded.len());
                 }
                 _ => {}
             }
             self.conn.calls.look_up(shape, &outcome);
             self.put(shape, self.limits().reply(shape, outcome));
-            if needs_rest || self.is_output_full() {
+            let must_wait = self.run.is_deferred_due() && !self.answer_deferred();
+            if must_wait || needs_rest || self.is_output_full() {
                 break;
             }
         }
-        if self.run.finish() {
-            self.conn.caching.forget_keys();
+        if self.question.is_some()
+            || !self.run.finish() && (self.run.is_deferred_due() || self.run.has_refusal())
+        {
+            self.write_replies(WriteResults::default());
         }
     }
 
@@ -83,14 +86,12 @@ impl Session {
             return;
         };
         self.in_progress = InProgress::Nothing;
-        match shape {
-            ReplyShape::Exec => {
-                self.transaction.answer(answer);
-                let response = self.transaction.resume(&mut self.conn);
-                self.reply_to_exec(response);
-            }
-            _ => self.put(shape, answer),
-        }
+        let Some(mut reply) = self.asking.take() else {
+            return self.put(shape, answer);
+        };
+        reply.answer(answer);
+        let response = reply.resume(&mut self.conn);
+        self.continue_exec(*reply, response);
     }
 
     /// Keeps the working memory of the latest reply until that is written.
@@ -148,87 +149,105 @@ impl Session {
     }
 
     fn finish_writes(&mut self, result: Result<Vec<Outcome>, Unserved>, by: Option<NodeId>) {
-        match result.map(Vec::into_iter) {
-            Ok(outcomes) => {
-                self.take_results(WriteResults { outcomes, replies: Default::default(), by });
+        let mut outcomes = match result {
+            Ok(outcomes) => outcomes,
+            Err(unserved) => {
+                self.refuse(unserved);
+                return self.take_results(WriteResults::default());
             }
-            Err(unserved) => self.refuse(unserved),
+        };
+        let mut end = self.run.end();
+        // A retry reports a lost majority in the outcomes. Piggybacked commands are still served.
+        if self.run.has_piggybacked()
+            && let Some(&Outcome::Failed(Failure::Unserved(why))) = outcomes.last()
+            && (self.later_runs() == 0 || why == Rejected::NoQuorum.into())
+        {
+            while matches!(outcomes.last(), Some(Outcome::Failed(Failure::Unserved(it))) if *it == why)
+            {
+                outcomes.pop();
+                end -= 1;
+            }
+            self.refuse(why);
         }
+        let (outcomes, replies) = (outcomes.into_iter(), Default::default());
+        self.take_results(WriteResults { end, outcomes, replies, by });
     }
 
     /// Ends the work with the results of its writes.
     pub(super) fn take_results(&mut self, results: WriteResults) {
         self.long.permit = None;
         self.in_progress = InProgress::Nothing;
-        self.conn.caching.forget_keys();
-        self.reply_to_writes(results);
+        self.write_replies(results);
     }
 
-    /// Writes the reply to EXEC, or keeps a question that must be answered first.
-    fn reply_to_exec(&mut self, response: Response) {
-        match response {
-            Response::Now(reply, shape) => self.put(shape, reply),
-            Response::Ask(question, _) => self.question = Some(question),
+    /// True unless the next reply waits for room in the output, or for an answer of the node.
+    pub(super) fn may_reply(&self) -> bool {
+        !self.is_output_full() && self.question.is_none()
+    }
+
+    /// Writes the next replies of the oldest run, as far as they are known and the output has room.
+    pub(super) fn write_replies(&mut self, mut results: WriteResults) {
+        let (start, offset) = (self.run.answered(), self.run.offset());
+        while self.may_reply() {
+            if self.run.is_deferred_due() {
+                self.answer_deferred();
+            } else if self.run.answered() < results.end {
+                self.reply_to_write(&mut results);
+            } else if !self.run.has_refusal() || !self.reply_with_refusal() {
+                break;
+            }
         }
-    }
-
-    /// Writes the replies to finished writes, as far as the output has room.
-    pub(super) fn reply_to_writes(&mut self, mut results: WriteResults) {
-        // Later replies must wait for the reply to EXEC.
-        if self.question.is_some() {
-            self.unreplied = Some(results);
+        if self.question.is_none() && self.run.finish() {
             return;
         }
-        let is_line = self.conn.profile.protocol == Protocol::Line;
-        while !self.is_output_full() && self.question.is_none() {
-            // The next replies come from another job.
-            if results.replies.len() == 0 && self.run.has_steps() {
-                return;
-            }
-            let Some((shape, key)) = self.run.next_write(is_line) else {
-                break;
-            };
-            let reply = match (results.outcomes.next(), key) {
-                (None, _) if let Some(reply) = results.replies.next() => reply,
-                // The most frequent reply needs no `Reply`. The line protocol needs the key for it.
-                (Some(Outcome::Done), key)
-                    if shape == ReplyShape::Stored && key.is_some() == is_line =>
-                {
-                    self.conn.calls.answer(None);
-                    if self.conn.wants_reply() {
-                        let out = self.output.own();
-                        let len = out.len();
-                        match key.map(Database::split) {
-                            Some((_, key)) => line::write_stored(out, key, results.by),
-                            None => out.extend_from_slice(resp::OK),
-                        }
-                        self.conn.calls.note_reply(out.len() - len);
-                    }
-                    continue;
-                }
-                (Some(outcome), _) if shape == ReplyShape::Exec => {
-                    let response = self.transaction.finish(outcome, &mut self.conn);
-                    self.reply_to_exec(response);
-                    continue;
-                }
-                (Some(outcome), _) => {
-                    self.conn.calls.look_up(shape, &outcome);
-                    self.limits().reply(shape, outcome)
-                }
-                (None, _) => {
-                    debug_assert!(false, "fewer outcomes than commands");
-                    Reply::Unserved(Unknown::ResultLost.into())
-                }
-            };
-            self.put(shape, reply);
-        }
-        if !self.run.finish() {
+        self.run.skip_answered(start, offset);
+        if !self.may_reply() {
             self.held_revision += 1;
             self.unreplied = Some(results);
         }
     }
 
-    /// Answers each command of the run with the reason why it was not served.
+    /// Writes the reply to the next command.
+    #[inline]
+    fn reply_to_write(&mut self, results: &mut WriteResults) {
+        let is_line = self.conn.profile.protocol == Protocol::Line;
+        let Some((shape, key)) = self.run.next_write(is_line) else { return results.end = 0 };
+        let outcome = if shape == ReplyShape::Script { None } else { results.outcomes.next() };
+        let reply = match outcome {
+            // The most frequent reply needs no `Reply`. The line protocol needs the key for it.
+            Some(Outcome::Done) if shape == ReplyShape::Stored && key.is_some() == is_line => {
+                self.conn.calls.answer(None);
+                let out = self.output.own();
+                let len = out.len();
+                if self.conn.wants_reply() {
+                    match key.map(Database::split) {
+                        Some((_, key)) => line::write_stored(out, key, results.by),
+                        None => out.extend_from_slice(resp::OK),
+                    }
+                }
+                return self.conn.calls.note_reply(out.len() - len);
+            }
+            Some(outcome) if shape == ReplyShape::Exec => {
+                let reply = self.run.transactions.pop_front().expect("each EXEC has one");
+                return self.reply_to_exec(reply, outcome);
+            }
+            Some(outcome) => {
+                if let Outcome::States(states) = &outcome {
+                    self.take_states(states);
+                }
+                self.conn.calls.look_up(shape, &outcome);
+                self.limits().reply(shape, outcome)
+            }
+            None => results.replies.next().unwrap_or_else(|| {
+                debug_assert!(false, "fewer outcomes than commands");
+                Reply::Unserved(Unknown::ResultLost.into())
+            }),
+        };
+        self.put(shape, reply);
+    }
+
+    /// Lets the reason why the work was not served answer its commands.
+    #[cold]
     fn refuse(&mut self, unserved: Unserved) {
         let awaited = match unserved {
             Unserved::Rejected(Rejected::Joining | Rejected::Loading) => {
@@ -236,24 +255,33 @@ impl Session {
             }
             _ => None,
         };
-        self.refuse_with(&awaited.map_or(Reply::Unserved(unserved), Reply::Loading));
+        // A write that may be done must not be done again, nor be seen by a read before it.
+        let is_sent_write = |run: &Run| run.phase == Phase::Ahead && run.writes_end() > 0;
+        let spares_from = match unserved {
+            Unserved::Rejected(_) => 0,
+            Unserved::Unknown(_) if self.others.iter().any(is_sent_write) => usize::MAX,
+            Unserved::Unknown(_) => self.run.writes_end(),
+        };
+        self.run.refuse(awaited.map_or(Reply::Unserved(unserved), Reply::Loading), spares_from);
     }
 
-    /// Ends the work, and answers each command of the run with this error.
-    pub(super) fn refuse_with(&mut self, reply: &Reply) {
-        self.long.permit = None;
-        self.in_progress = InProgress::Nothing;
-        while let Some(shape) = self.run.next_shape() {
-            let mut reply = reply.clone();
-            if shape == ReplyShape::Exec {
-                self.transaction.abandon();
-                if reply == Reply::Unserved(Rejected::OutOfMemory.into()) {
-                    reply = Reply::error(DISCARDED_FOR_MEMORY);
-                }
+    /// Ends work that is not done, and answers its commands with this error.
+    pub(super) fn refuse_with(&mut self, reply: Reply) {
+        self.run.refuse(reply, 0);
+        self.take_results(WriteResults::default());
+    }
+
+    /// Writes the error for the next command. False if that command is not refused.
+    #[cold]
+    fn reply_with_refusal(&mut self) -> bool {
+        let Some((shape, mut reply)) = self.run.next_refused() else { return false };
+        if shape == ReplyShape::Exec {
+            self.run.transactions.pop_front();
+            if reply == Reply::Unserved(Rejected::OutOfMemory.into()) {
+                reply = Reply::error(DISCARDED_FOR_MEMORY);
             }
-            self.put(shape, reply);
         }
-        self.run.finish();
-        self.conn.caching.forget_keys();
+        self.put(shape, reply);
+        true
     }
 }

@@ -16,6 +16,7 @@
 //!         Stamp { writes }  => have them stamped, then finish_stamp(existed, stamper)
 //!         ReadLocal         => finish_read(access to the state of this node)
 //!         Script { .. }     => run take_job(), then finish_job(its end)
+//!         Resume            => finish the oldest run that next_ahead() has launched
 //!         Ask(question)     => finish_ask(answer)
 //!         Delay(failures)   => wait a while, write nothing meanwhile
 //!         Pause(time)       => the same for this time
@@ -25,15 +26,20 @@
 //! ```
 //!
 //! Rules:
-//! - Replies leave in the order of the requests. Successive store commands with the same route
-//!   share a run. Any other request (PING, a wrong argument, INFO, CONSISTENCY) stays unread until
-//!   the run before it is answered, and takes effect only then.
-//! - One piece of work at a time: until it is finished, `next` returns `Wait`.
+//! - Replies leave in the order of the requests. Successive commands with the same route share a
+//!   run, with the requests between them that need no store (PING, MULTI, a wrong argument). A
+//!   barrier (INFO, AUTH, BLPOP) stays unread until all requests before it are answered.
+//! - `next` returns `Wait` until its work is finished. Meanwhile `next_ahead` launches later runs.
 //! - [`Limits`](crate::protocol::Limits) and the bytes that the client has sent bound the memory.
 //!   If a client does not read its replies, the driver stops serving it: it calls `next` only when
 //!   the output is written.
 
+mod ahead;
 mod counting;
+mod deferred;
+mod dispatch;
+mod exec;
+mod exec_reply;
 mod finish;
 mod first_lines;
 mod late_reads;
@@ -51,15 +57,14 @@ pub(super) mod work;
 
 pub use run::LONG_BATCH_BYTES;
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::commands::Command;
-use crate::commands::table::{Args, ParsedCommand, Reply, ReplyShape, Span};
-use crate::protocol::admission::{Call, admit, check_level, depends_on_level, read, too_long};
-use crate::protocol::command::{
-    self, BlockingPop, CommandSpec, Handler, Question, Response, TransactionStep,
-};
+use crate::commands::table::{Args, Reply, ReplyShape, Span};
+use crate::protocol::admission::too_long;
+use crate::protocol::command::{self, Question};
 use crate::protocol::connection::state::{ConnState, Profile};
 use crate::protocol::connection::topics::Listening;
 use crate::protocol::connection::tracking::{RunKeys, Tracking};
@@ -69,16 +74,16 @@ use crate::protocol::framing::input::{InputBuffer, KEEP_BYTES};
 use crate::protocol::framing::line::{BadLine, Lines};
 use crate::protocol::framing::output::Output;
 use crate::protocol::framing::parts::Parts;
-use crate::protocol::framing::push::Push;
 use crate::protocol::framing::resp::{BadRequest, Parser, Rest, TooLong};
 use crate::protocol::server::info::{Limits, ServerInfo};
+use crate::protocol::session::exec_reply::ExecReply;
 use crate::protocol::session::first_lines::{FirstLines, Speaker};
 use crate::protocol::session::long_request::LongRequest;
-use crate::protocol::session::run::{Route, Run};
+use crate::protocol::session::run::{Phase, Run};
 use crate::protocol::session::transaction::Transaction;
 use crate::protocol::session::work::Work;
 use crate::types::groups::SlotSet;
-use crate::types::{Consistency, Level, NodeId, Outcome, Rejected, UnixTime, Value};
+use crate::types::{Level, NodeId, Outcome, Rejected, UnixTime, Value};
 
 /// One client connection. The module's text shows the loop that drives it.
 pub struct Session {
@@ -97,14 +102,20 @@ pub struct Session {
     /// True once the client has sent a line that no health check sends.
     is_by_hand: bool,
     inline: Inline,
+    /// The oldest run. Within `next_ahead` it is the newest one.
     run: Run,
+    /// The other runs, oldest first. Only the last one may be open.
+    others: VecDeque<Run>,
     transaction: Transaction,
     in_progress: InProgress,
-    /// The results of writes whose replies had no room in the output.
+    /// The results of writes whose replies wait for room in the output, or for `question`.
     unreplied: Option<WriteResults>,
-    /// A question to the node by a command of a transaction. The reply to EXEC waits for its
-    /// answer.
-    question: Option<Question>,
+    /// The question to the node whose answer the next reply needs.
+    question: Option<(Question, ReplyShape)>,
+    /// The transaction that has asked it.
+    asking: Option<Box<ExecReply>>,
+    /// The leader, which the line protocol names in its reply to a SET within a job.
+    leader: Option<NodeId>,
     /// The rest of a reply that had no room in the output.
     parts: Parts,
     output: Output,
@@ -127,9 +138,8 @@ pub struct Session {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum InProgress {
     Nothing,
-    Write,
-    Stamp,
-    Read,
+    /// The commands of the oldest run.
+    Run,
     Ask(ReplyShape),
     /// EXEC stays in the input while the node checks a query of its transaction.
     Check,
@@ -137,7 +147,10 @@ enum InProgress {
 }
 
 /// The outcomes of writes.
+#[derive(Default)]
 struct WriteResults {
+    /// The position in the run after the last command that they answer.
+    end: usize,
     outcomes: std::vec::IntoIter<Outcome>,
     /// Scripts have replies instead.
     replies: std::vec::IntoIter<Reply>,
@@ -172,35 +185,6 @@ enum Taken {
     AwaitLevel,
 }
 
-/// Queues a command between MULTI and EXEC. An error is the reply.
-fn queue(
-    transaction: &mut Transaction,
-    conn: &mut ConnState,
-    call: Call<'_>,
-) -> Result<Reply, Reply> {
-    let Call { spec, args, mode } = call;
-    match spec.handler {
-        _ if mode.is_some() || !spec.may_be_queued() => {
-            transaction.spoil();
-            Err(Reply::error("ERR Command not allowed inside a transaction"))
-        }
-        Handler::Store(_) => {
-            let (database, mut names) = (conn.next_database(), Vec::new());
-            let parsed = read((spec, args), database, &mut names, conn);
-            if let (Ok(parsed), Some(reads)) = (&parsed, transaction.late_reads()) {
-                reads.note_store(&parsed.command, spec, args, database);
-            }
-            parsed.iter().for_each(|parsed| conn.caching.note(&parsed.command));
-            transaction.push_store(spec.name, parsed, conn)
-        }
-        Handler::Script(parse) => {
-            let step = parse(args).and_then(|step| step.admitted(conn.next_database(), conn));
-            transaction.push_script((spec.name, args.end()), step, &conn.server_info.limits)
-        }
-        _ => transaction.push_session(spec, args, conn),
-    }
-}
-
 impl Session {
     /// A new connection. `id` is its number on this node, which CLIENT ID returns.
     pub fn new(id: u64, server_info: Arc<ServerInfo>) -> Session {
@@ -218,10 +202,13 @@ impl Session {
             is_by_hand: false,
             inline: Inline::default(),
             run: Run::default(),
+            others: VecDeque::new(),
             transaction: Transaction::default(),
             in_progress: InProgress::Nothing,
             unreplied: None,
             question: None,
+            asking: None,
+            leader: None,
             parts: Parts::default(),
             output: Output::default(),
             unread: 0,
@@ -236,6 +223,7 @@ impl Session {
     /// before each read. It grows only as the bytes of a large value arrive, and shrinks
     /// afterwards.
     pub fn space(&mut self) -> &mut [u8] {
+        self.save_requests();
         self.output.shrink_to(KEEP_BYTES);
         if self.words.is_empty() {
             self.words.shrink_to(KEEP_BYTES / size_of::<Span>());
@@ -259,7 +247,7 @@ impl Session {
         self.input.unread().len()
     }
 
-    /// Frees the received bytes. The session closes after the run that is under way.
+    /// Frees the received bytes. The session closes after the runs that are under way.
     pub fn drop_input(&mut self) {
         (self.input, self.words) = (InputBuffer::default(), Vec::new());
         self.close();
@@ -283,6 +271,7 @@ impl Session {
         if !is_line || self.input_has_ended || self.input.unread().is_empty() {
             return false;
         }
+        self.save_requests();
         let Some(end) = self.input.space(0).first_mut() else { return false };
         (*end, self.input_has_ended) = (b'\n', true);
         self.input.filled(1);
@@ -301,17 +290,23 @@ impl Session {
             self.parts.write_on(&mut self.output, bytes_max);
             self.update_output_room();
             if let Some(results) = self.unreplied.take() {
-                self.reply_to_writes(results);
+                self.write_replies(results);
             }
             if !self.has_waiting_replies() && std::mem::take(&mut self.owes_flush) {
                 return Work::Flush;
             }
         }
-        if let Some(question) = self.question.take() {
-            self.in_progress = InProgress::Ask(ReplyShape::Exec);
+        if self.question.is_some()
+            && let Some((question, shape)) = self.question.take()
+        {
+            self.in_progress = InProgress::Ask(shape);
             return Work::Ask(question);
         }
         self.settle();
+        if !self.others.is_empty() && self.run.is_empty() {
+            self.advance();
+            return self.next();
+        }
         self.conn.follow_users();
         loop {
             // Delay the client before the reply is written, so that each guess of a password costs
@@ -331,8 +326,8 @@ impl Session {
             if self.is_output_full() {
                 return Work::Flush;
             }
-            // Only a part of the reads or scripts had room for their replies: launch the rest.
-            if self.run.is_under_way() {
+            // The run was launched ahead, or only a part of it has been answered.
+            if self.run.phase != Phase::Open {
                 return self.launch();
             }
             // Without pipelines, two of three rounds of this loop find no bytes.
@@ -374,7 +369,7 @@ impl Session {
     /// true.
     pub fn buffer_unread(&mut self, bytes_max: usize) -> bool {
         self.unread = self.output.len();
-        let is_between = self.run.is_empty() && self.parts.is_empty() && self.question.is_none();
+        let is_between = !self.owes_replies() && self.parts.is_empty() && self.question.is_none();
         let may_end = is_between && self.in_progress == InProgress::Nothing && !self.conn.closing;
         let ends = self.unread >= bytes_max && may_end;
         if ends {
@@ -384,22 +379,6 @@ impl Session {
             ))));
         }
         ends
-    }
-
-    /// Sends a message to the client. False if a reply is partly written: then try again once the
-    /// output is written.
-    pub fn push(&mut self, push: &Push) -> bool {
-        // A message about a changed key must come after the reply with its old value.
-        if self.has_waiting_replies() {
-            return false;
-        }
-        if push.is_invalidation() && !self.conn.hears_of_changes() {
-            return true;
-        }
-        let shares = self.output.shares_added();
-        self.output.put_value(push.encoded(self.conn.profile.protocol));
-        self.held_revision += u64::from(self.output.shares_added() != shares);
-        true
     }
 
     /// Ends all subscriptions, because the client leaves.
@@ -414,7 +393,7 @@ impl Session {
 
     /// The keys of the current run, as far as the client's tracking needs them.
     pub fn run_keys(&self) -> &RunKeys {
-        &self.conn.caching.keys
+        &self.run.keys
     }
 
     /// The memory of this session, without the values that it shares with the store.
@@ -425,7 +404,7 @@ impl Session {
         let commands =
             self.run.own_bytes() + self.transaction.own_bytes() + self.conn.calls.own_bytes();
         let topics = self.conn.topics.own_bytes() + self.conn.caching.own_bytes();
-        self.input.capacity() + words + commands + replies + topics
+        self.input.capacity() + words + commands + replies + topics + self.later_bytes()
     }
 
     /// Increases whenever the session begins to share values with the store. While it stays the
@@ -459,6 +438,16 @@ impl Session {
     /// Sets whether the cluster follows a source, as far as the node knows.
     pub fn set_is_following(&mut self, is_following: bool) {
         self.conn.is_following = is_following;
+    }
+
+    /// Sets whether the cluster has several groups.
+    pub fn set_has_groups(&mut self, has_groups: bool) {
+        self.conn.has_groups = has_groups;
+    }
+
+    /// Sets the current leader, before [`Session::finish_job`].
+    pub fn set_leader(&mut self, leader: Option<NodeId>) {
+        self.leader = leader;
     }
 
     /// Sets the slots for which a slot-aware client gets MOVED.
@@ -498,7 +487,7 @@ impl Session {
 
     /// The number of commands in the run that the driver has taken.
     pub fn commands_under_way(&self) -> usize {
-        self.run.len()
+        self.run.end().saturating_sub(self.run.answered())
     }
 
     /// The encoded commands of the [`Work::Write`] that the driver has taken. Empty if they were
@@ -546,26 +535,15 @@ impl Session {
             self.is_level_overdue = false;
             return if self.input_has_ended { Work::Close } else { Work::Wait };
         }
+        self.in_progress = InProgress::Run;
+        if self.run.phase == Phase::Ahead {
+            self.run.phase = Phase::Launched;
+            return Work::Resume;
+        }
         // The line protocol repeats the key of a SET in its reply, so the run must keep its
         // commands.
         let keep = self.conn.profile.protocol == Protocol::Line;
-        let (in_progress, work) = match self.run.route() {
-            // Reads alone need no log entry: a ReadIndex is enough (thesis §6.4). Reads beside a
-            // write go through the log with it, to see exactly the writes before them.
-            Route::Strong if !self.run.has_write() => (InProgress::Read, Work::Read),
-            Route::ReadLocal => (InProgress::Read, Work::ReadLocal),
-            Route::Script(_) => {
-                (InProgress::Write, Work::Script { may_write: self.run.has_write() })
-            }
-            Route::Stamp => (InProgress::Stamp, Work::Stamp { writes: self.run.take_writes(keep) }),
-            route @ (Route::Strong | Route::Update) => {
-                let eventual = route == Route::Update;
-                let (may_take_long, commands) = (self.run.may_take_long(), self.run.batch(keep));
-                (InProgress::Write, Work::Write { commands, eventual, may_take_long })
-            }
-        };
-        self.in_progress = in_progress;
-        work
+        self.run.launch(keep, self.conn.clock)
     }
 
     /// Takes the first request in the input.
@@ -573,11 +551,14 @@ impl Session {
         if self.refused.is_some() {
             return self.drop_refused();
         }
+        if self.run.is_closed() {
+            return Taken::NotYet;
+        }
         let len = match self.frame() {
             Ok(Some(len)) => len,
             Ok(None) => return Taken::NotYet,
             // Replies keep the order of the requests. That includes the reply to a protocol error.
-            Err(_) if !self.run.is_empty() => return Taken::NotYet,
+            Err(_) if self.owes_replies() => return Taken::NotYet,
             Err(BadFrame::TooLong(word)) => return self.refuse_long(word),
             Err(BadFrame::Unbalanced(len)) => {
                 let text = "ERR unbalanced quotes: close the quote, and put a blank after it";
@@ -676,205 +657,6 @@ impl Session {
         })
     }
 
-    /// The route of a command on data in this mode.
-    fn route(&self, command: &Command<'_>, mode: Consistency) -> Route {
-        match Route::of(command, mode) {
-            // The log refuses the write, unless REPLICAOF NO ONE has come before it.
-            Route::Stamp if self.conn.is_following => Route::Update,
-            route => route,
-        }
-    }
-
-    /// Executes the request in `words`, or adds it to the run. A request that cannot join the run
-    /// stays in the input until the run is answered.
-    fn execute(&mut self, len: usize) -> Taken {
-        let words = Args::new(self.input.unread(), &self.words);
-        let Call { spec, args, mode } = match admit(&self.conn, words) {
-            Ok(call) if self.conn.awaits_level && self.must_await_level(&call) => {
-                return if self.run.is_empty() { Taken::AwaitLevel } else { Taken::NotYet };
-            }
-            Ok(call) => call,
-            Err(refused) => {
-                let reply = refused.reply(&self.conn, self.run.is_empty());
-                return self.refuse_request(len, reply);
-            }
-        };
-        if self.transaction.is_open() && !spec.runs_at_once() {
-            self.long.is_possible = true;
-            let queued = queue(&mut self.transaction, &mut self.conn, Call { spec, args, mode });
-            return self.reply_now(len, Some(spec), queued.map(Response::plain));
-        }
-        let (database, mut names) = (self.conn.profile.database, Vec::new());
-        let parsed = match spec.handler {
-            Handler::Store(_) => read((spec, args), database, &mut names, &self.conn),
-            Handler::Transaction(TransactionStep::Watch) if !self.transaction.is_open() => {
-                self.transaction.read_watch((spec, args), &mut names, &self.conn)
-            }
-            Handler::Script(parse) => return self.join_script((len, spec), parse(args)),
-            // The command may change how later requests are served (CONSISTENCY, HELLO, QUIT), so
-            // it takes effect only after the run before it.
-            _ if !self.run.is_empty() => return Taken::NotYet,
-            Handler::Session(run) => {
-                let response = run(args, &mut self.conn);
-                if std::mem::take(&mut self.conn.is_reset) {
-                    self.transaction.discard(&mut self.conn);
-                }
-                return self.reply_now(len, Some(spec), response);
-            }
-            Handler::Access(run) => {
-                let response = run(args, &mut self.conn, command::TABLE);
-                return self.reply_now(len, Some(spec), response);
-            }
-            Handler::Catalog(describe) => {
-                let reply = describe(args, command::TABLE);
-                return self.reply_now(len, Some(spec), reply.map(Response::plain));
-            }
-            Handler::Transaction(TransactionStep::Exec) => return self.exec(len, spec),
-            Handler::Transaction(step) => {
-                let reply = self.transaction.take(step, &mut self.conn);
-                return self.reply_now(len, Some(spec), reply.map(Response::plain));
-            }
-            Handler::With => {
-                Err(Reply::error("ERR WITH takes a command that reads or writes keys"))
-            }
-        };
-        match parsed {
-            Ok(parsed) => {
-                if let Err(reply) = check_level(&parsed.command, &self.conn) {
-                    return self.reply_now(len, Some(spec), Err(reply));
-                }
-                let mode = mode.unwrap_or_else(|| self.conn.consistency_of(&parsed.command));
-                if let Some(timeout) = spec.timeout(args) {
-                    let pop = BlockingPop::new(&parsed.command).called_by(&self.conn, args);
-                    let (pop, is_strong) = (Arc::new(pop), mode == Consistency::Strong);
-                    let ask = |patience| Question::Pop { pop, patience, is_strong };
-                    let response = timeout.map(|it| Response::Ask(ask(it), parsed.shape));
-                    return self.reply_now(len, Some(spec), response);
-                }
-                let route = self.route(&parsed.command, mode);
-                // Another route or a full run: this command begins the next run.
-                if !self.run.push(&parsed, route, len, &self.conn) {
-                    return Taken::NotYet;
-                }
-                self.conn.caching.note(&parsed.command);
-                self.joined(len, spec)
-            }
-            Err(reply) => self.reply_now(len, Some(spec), Err(reply)),
-        }
-    }
-
-    /// True if a call waits while the node does not know the feature level of its cluster.
-    #[cold]
-    fn must_await_level(&self, call: &Call<'_>) -> bool {
-        let database = self.conn.next_database();
-        !self.is_level_overdue && depends_on_level(call, database, &self.conn)
-    }
-
-    /// Refuses the first request in the input with this reply.
-    fn refuse_request(&mut self, len: usize, reply: Reply) -> Taken {
-        if Args::new(self.input.unread(), &self.words).is(0, "exec") {
-            return self.refuse_exec(len, reply);
-        }
-        self.transaction.spoil();
-        let is_refused = self.conn.growth_refusal.is_some() && self.run.is_empty();
-        if is_refused && reply == Reply::Unserved(Rejected::OutOfMemory.into()) {
-            self.conn.refused_for_memory += 1;
-        }
-        self.reply_now(len, None, Err(reply))
-    }
-
-    /// Refuses EXEC itself for this reason. As in Redis, the transaction is over then.
-    fn refuse_exec(&mut self, len: usize, reason: Reply) -> Taken {
-        self.transaction.discard(&mut self.conn);
-        let reply = match reason {
-            Reply::Error(text) => {
-                let reason = text.strip_prefix("ERR ").unwrap_or(&text);
-                Reply::error(format!("EXECABORT Transaction discarded because of: {reason}"))
-            }
-            unserved => unserved,
-        };
-        self.reply_now(len, None, Err(reply))
-    }
-
-    /// EXEC: the queued commands become one operation of the store.
-    fn exec(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
-        if let Some(reason) = self.transaction.dropped_for() {
-            return self.refuse_exec(len, Reply::error(reason));
-        }
-        match self.transaction.late_reads().map_or(Ok(None), |it| it.next_check(&self.conn)) {
-            Ok(None) => {}
-            Ok(Some(check)) => {
-                self.in_progress = InProgress::Check;
-                return Taken::Ask(check);
-            }
-            Err(reason) => return self.refuse_exec(len, reason),
-        }
-        let commands = match self.transaction.close(&mut self.conn) {
-            Ok(commands) => commands,
-            Err(reply) => return self.reply_now(len, Some(spec), Err(reply)),
-        };
-        if let Some(steps) = self.transaction.take_steps(&commands) {
-            self.run.push_steps(steps, (ReplyShape::Exec, len), self.consistency(), &self.conn);
-            return self.joined(len, spec);
-        }
-        if commands.is_empty() && !self.transaction.watches() {
-            // Without store commands, the store is not needed.
-            let response = self.transaction.finish(Outcome::All(Vec::new()), &mut self.conn);
-            return self.reply_now(len, Some(spec), Ok(response));
-        }
-        let command = self.transaction.command(&commands);
-        let route = Route::of(&command, self.conn.consistency_of(&command));
-        let parsed = ParsedCommand { command, shape: ReplyShape::Exec };
-        // The run is empty, so it takes any command.
-        self.run.push(&parsed, route, self.transaction.command_len(&commands), &self.conn);
-        // The database of the next command depends on whether the transaction is executed.
-        if self.transaction.selects() {
-            self.run.close();
-        }
-        self.joined(len, spec)
-    }
-
-    /// Ends the first request in the input, which has joined the run.
-    fn joined(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
-        self.note_call(Some(spec));
-        self.consume(len);
-        Taken::Done
-    }
-
-    /// Answers the first request in the input, unless the run before it still waits for its
-    /// replies.
-    fn reply_now(
-        &mut self,
-        len: usize,
-        spec: Option<&'static CommandSpec>,
-        response: Result<Response, Reply>,
-    ) -> Taken {
-        if !self.run.is_empty() {
-            return Taken::NotYet;
-        }
-        self.note_call(spec);
-        self.conn.profile.request_bytes = len;
-        let has_return = self.lines.has_return;
-        self.consume(len);
-        match response {
-            // A health check that ends with QUIT expects `+OK`. The lines of telnet end alike, but
-            // a person there has had all replies in the form of the line protocol.
-            Ok(Response::Now(reply, ReplyShape::Status))
-                if !has_return || self.is_by_hand && self.conn.closing =>
-            {
-                self.put(ReplyShape::Plain, reply);
-            }
-            Ok(Response::Now(reply, shape)) => self.put(shape, reply),
-            Err(reply) => self.put(ReplyShape::Plain, reply),
-            Ok(Response::Ask(question, shape)) => {
-                self.in_progress = InProgress::Ask(shape);
-                return Taken::Ask(question);
-            }
-        }
-        self.settle();
-        Taken::Done
-    }
-
     /// True if the rights of the client's user have changed since its latest command.
     pub fn has_other_rights(&mut self) -> bool {
         let before = self.conn.profile.user.clone();
@@ -897,22 +679,29 @@ impl Session {
         self.words.clear();
     }
 
-    /// Appends a reply to the output, unless CLIENT REPLY forbids it.
+    /// Writes the reply to the next call, and counts it.
     fn put(&mut self, shape: ReplyShape, reply: Reply) {
         self.conn.calls.answer(reply.error_code());
+        let len = self.write_reply(shape, reply);
+        self.conn.calls.note_reply(len);
+    }
+
+    /// Appends a reply to the output, unless CLIENT REPLY forbids it. Returns the appended length.
+    #[inline(always)]
+    fn write_reply(&mut self, shape: ReplyShape, reply: Reply) -> usize {
         // The replies to SUBSCRIBE count as messages, and CLIENT REPLY does not affect messages.
         let is_message = matches!(reply, Reply::Several(_));
         if !self.conn.wants_reply() && !is_message {
-            return;
+            return 0;
         }
         let bytes_max = self.output_max();
         let protocol = self.conn.profile.protocol;
         let (shares, len) = (self.output.shares_added(), self.output.len());
         self.parts.begin(&mut self.output, protocol, (shape, reply), bytes_max);
-        self.conn.calls.note_reply(self.output.len() - len);
         if !self.parts.is_empty() || self.output.shares_added() != shares {
             self.update_output_room();
             self.held_revision += 1;
         }
+        self.output.len() - len
     }
 }

@@ -12,7 +12,7 @@ impl Session {
     #[cold]
     pub(super) fn moved_slot(&self) -> Option<u16> {
         // A transaction and its watches belong to this connection.
-        let is_bound = self.transaction.is_open() || self.transaction.watches();
+        let is_bound = self.transaction.is_open() || self.watches();
         if is_bound || !self.conn.profile.is_slot_aware() {
             return None;
         }
@@ -31,9 +31,6 @@ impl Session {
 
     /// Answers the first request in the input with MOVED.
     pub(super) fn redirect(&mut self, len: usize, slot: u16) -> Taken {
-        if !self.run.is_empty() {
-            return Taken::NotYet;
-        }
         let moved = Response::Ask(Question::Shard(ShardQuestion::Moved(slot)), ReplyShape::Plain);
         self.reply_now(len, None, Ok(moved))
     }

@@ -1,6 +1,6 @@
 //! Replies that the owner of a key writes for this session, because they are long.
 
-use super::transaction::Item;
+use super::exec_reply::Item;
 use super::{InProgress, Session};
 use crate::codec::byte_form;
 use crate::commands::table::{PortableShape, ReplyShape};
@@ -55,21 +55,19 @@ impl PortableShape {
 impl Session {
     /// The renderings of the commands under way that have no reply yet.
     pub fn renderings(&self) -> impl Iterator<Item = Rendering> {
-        self.run.unanswered_shapes().iter().map(move |shape| self.rendering(*shape))
-    }
-
-    fn rendering(&self, shape: ReplyShape) -> Rendering {
+        let mut transactions = self.run.transactions.iter();
         let queued = |item: &Item| match item {
             Item::Store(_, shape) => Some(PortableShape::of(*shape)),
             _ => None,
         };
-        match shape {
+        self.run.unanswered_shapes().iter().map(move |shape| match *shape {
             // On a line, the item of a list has other bytes than a whole reply.
             ReplyShape::Exec if self.conn.profile.protocol != Protocol::Line => {
-                Rendering::Queued(self.transaction.executing().iter().filter_map(queued).collect())
+                let items = transactions.next().map_or(&[][..], |reply| reply.items());
+                Rendering::Queued(items.iter().filter_map(queued).collect())
             }
             shape => PortableShape::of(shape).map_or(Rendering::AtCaller, Rendering::Whole),
-        }
+        })
     }
 
     /// The remote reply whose next window the session needs after a

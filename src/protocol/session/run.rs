@@ -1,27 +1,53 @@
-//! A run: the store commands at the front of a pipeline that take one route together, as one write
-//! batch, one request for stamps, or one read of the store.
+//! A run: the requests of a pipeline that travel together, as one write batch, one request for
+//! stamps, one read of the store, or one job. Its *commands* are the store commands, scripts and
+//! transactions. The requests between them need no store, and are [`Deferred`] until their turn.
 //!
 //! A run holds encoded [`Command`]s. A write batch needs this form anyway. A read is decoded again
 //! when it is executed, so that nothing points into the receive buffer while the driver works.
-//! KEYS, SCAN, RANDOMKEY and WATCH stay out of the log, so each has a run of its own. Blind writes
-//! to be stamped are held as [`Write`]s, so that each value is copied only once.
+//! KEYS, SCAN and RANDOMKEY stay out of the log, so each has a run of its own. Blind writes to be
+//! stamped are held as [`Write`]s, so that each value is copied only once.
+
+mod rest;
+mod steps;
+
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 
+use self::rest::{Refusal, Section};
 use crate::codec::Reader;
 use crate::commands::table::{ParsedCommand, ReplyShape};
 use crate::commands::{Command, Get, Set, Type};
 use crate::protocol::command::Step;
+use crate::protocol::connection::calls::RunCalls;
 use crate::protocol::connection::state::ConnState;
+use crate::protocol::connection::tracking::{Caching, RunKeys};
 use crate::protocol::framing::input::KEEP_BYTES;
-use crate::protocol::scripting::job::ReadConsistency;
-use crate::types::{Consistency, Key, Outcome, UnixTime, Write};
+use crate::protocol::session::deferred::Deferred;
+use crate::protocol::session::exec_reply::ExecReply;
+use crate::protocol::session::watched::PendingWatch;
+use crate::protocol::session::work::Work;
+use crate::types::{Consistency, Key, KeyState, Outcome, UnixTime, Write};
 
 /// From this length on, a copy of a write batch takes longer than an entry of its own in the log.
 pub const LONG_BATCH_BYTES: usize = 16 << 10;
 
-/// The most scripts of one run. They wait for each other, and after a conflict all run again.
-const STEPS_MAX: usize = 256;
+/// A run ends once it holds this much memory beside its commands.
+const EXTRA_BYTES_MAX: usize = 1 << 20;
+
+/// How far a run has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// Requests may join.
+    #[default]
+    Open,
+    /// The driver has got it while earlier runs were waiting, and has not resumed it yet.
+    Ahead,
+    /// The driver has got it as a whole.
+    Launched,
+    /// The driver has got the commands that an earlier answer has left, or a section of them.
+    Rest,
+}
 
 /// The way that all commands of a run take.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,8 +61,6 @@ pub(super) enum Route {
     Stamp,
     /// Eventual reads: from the state of this node, at once.
     ReadLocal,
-    /// Scripts: as one job of the node's interpreter.
-    Script(ReadConsistency),
 }
 
 impl Route {
@@ -54,6 +78,7 @@ impl Route {
 /// The commands of one run, in order, with the shapes of their replies.
 #[derive(Debug, Default)]
 pub(super) struct Run {
+    pub(super) phase: Phase,
     /// The route that all these commands take.
     route: Route,
     /// Encoded commands, one after the other.
@@ -64,11 +89,11 @@ pub(super) struct Run {
     shapes: Vec<ReplyShape>,
     /// The number of commands that have their reply.
     answered: usize,
-    /// True if one of them is a write.
-    has_write: bool,
+    /// The position after the last command that may write; 0 if there is none.
+    writes_end: usize,
     /// True if one of them may have to read a long value.
     may_take_long: bool,
-    /// True if no further command may join.
+    /// True if no further request may join.
     is_closed: bool,
     /// The single command of a run that stays out of the log, encoded.
     unlogged: Option<Vec<u8>>,
@@ -80,6 +105,31 @@ pub(super) struct Run {
     step_bytes: usize,
     /// True if the client caches what they read.
     pub(super) tracks_keys: bool,
+    /// The watched keys, if the steps are one transaction. That is the only command then.
+    pub(super) job_watches: Option<Vec<(Key, KeyState)>>,
+    /// The requests between the commands, each with the number of commands before it.
+    deferred: VecDeque<(usize, Deferred)>,
+    /// The reply to each EXEC among the unanswered commands.
+    pub(super) transactions: VecDeque<ExecReply>,
+    /// Each WATCH among the commands.
+    pub(super) watches: Vec<PendingWatch>,
+    /// For each PUBLISH, the number of commands that are answered before its message leaves.
+    publications: Vec<usize>,
+    /// The positions and own routes of the eventual reads and blind writes that go through the log
+    /// with a write before them.
+    piggybacked: Vec<(usize, Route)>,
+    /// The keys that the client's tracking needs.
+    pub(super) keys: RunKeys,
+    /// True if the reply to its EXEC can change the connection, so that no later request is read.
+    pub(super) is_barrier: bool,
+    /// The memory of the fields from `job_watches` on. They are all empty while it is 0.
+    extra_bytes: usize,
+    /// The commands that the driver has, unless it has all the unanswered ones.
+    section: Option<Section>,
+    /// The errors for the next commands. The last one comes first.
+    refusals: Vec<Refusal>,
+    /// The statistics, while the session works on another run.
+    pub(super) calls: RunCalls,
 }
 
 /// The writes of blind commands, and how they belong to the commands.
@@ -121,9 +171,14 @@ impl BlindWrites {
 }
 
 impl Run {
-    /// True if there are no commands.
+    /// True if there are no requests.
     pub(super) fn is_empty(&self) -> bool {
-        self.shapes.is_empty()
+        self.shapes.is_empty() && self.deferred.is_empty()
+    }
+
+    /// True if one of the requests is a command.
+    pub(super) fn has_commands(&self) -> bool {
+        !self.shapes.is_empty()
     }
 
     /// Number of commands, answered or not.
@@ -131,25 +186,52 @@ impl Run {
         self.shapes.len()
     }
 
-    /// The memory of the commands, without shared values.
+    /// The number of commands that have their reply.
+    pub(super) fn answered(&self) -> usize {
+        self.answered
+    }
+
+    /// The position after the last command that the driver has.
+    pub(super) fn end(&self) -> usize {
+        self.section.as_ref().map_or(self.shapes.len(), |section| section.end)
+    }
+
+    /// The memory of the requests, without shared values.
     pub(super) fn own_bytes(&self) -> usize {
         let shapes = self.shapes.capacity() * size_of::<ReplyShape>();
-        self.encoded.capacity() + shapes + self.blind.bytes + self.step_bytes
+        self.encoded.capacity() + shapes + self.blind.bytes + self.step_bytes + self.extra_bytes
     }
 
-    /// True if some commands have a reply and others have not.
-    pub(super) fn is_under_way(&self) -> bool {
-        self.answered > 0
+    /// The position after the last command that may write.
+    pub(super) fn writes_end(&self) -> usize {
+        self.writes_end
     }
 
-    /// True if one of the commands is a write.
-    pub(super) fn has_write(&self) -> bool {
-        self.has_write
+    /// True if the commands are strong reads. These need no log entry: a ReadIndex is enough
+    /// (thesis §6.4). Reads beside a write go through the log with it, to see exactly the writes
+    /// before them.
+    pub(super) fn only_reads(&self) -> bool {
+        self.writes_end == 0 && self.piggybacked.is_empty() && !self.has_scripts()
     }
 
-    /// True if one of the commands may have to read a long value.
-    pub(super) fn may_take_long(&self) -> bool {
-        self.may_take_long
+    /// True if one of the commands needs a majority by itself.
+    pub(super) fn needs_majority(&self) -> bool {
+        matches!(self.route, Route::Strong | Route::Update) && self.len() > self.piggybacked.len()
+    }
+
+    /// True if the commands must see the node's undrained eventual writes in the log.
+    fn is_eventual(&self) -> bool {
+        self.route == Route::Update || !self.piggybacked.is_empty()
+    }
+
+    /// True if no further request may join.
+    pub(super) fn is_closed(&self) -> bool {
+        self.is_closed
+    }
+
+    /// True if its command stays out of the log.
+    pub(super) fn is_unlogged(&self) -> bool {
+        self.unlogged.is_some()
     }
 
     /// The route of the commands.
@@ -171,24 +253,29 @@ impl Run {
         // bytes more than that of a line. The same holds for the writes.
         let is_full = self.shapes.len() >= limits.batch_commands_max
             || self.encoded.len() + self.blind.bytes + len > limits.batch_bytes_max;
-        let seeks_names = parsed.command.seeks_names();
-        let is_alone = self.unlogged.is_some() || seeks_names || !parsed.command.is_loggable();
-        // An empty run takes any command, so a single command may exceed the limits of a batch.
-        if !self.is_empty() && (is_full || is_alone || self.is_closed || route != self.route) {
-            return false;
+        let is_unlogged = parsed.command.seeks_names()
+            || matches!(parsed.command, Command::Watch(_))
+                && (!conn.mixes_commands() || len >= LONG_BATCH_BYTES);
+        // The first command always joins, so a single command may exceed the limits of a batch.
+        if !self.shapes.is_empty() {
+            let is_alone = is_unlogged || self.unlogged.is_some();
+            let is_no_step = self.has_scripts() && !self.takes_as_step(&parsed.command, conn);
+            if is_full || is_alone || is_no_step || route != self.route {
+                return false;
+            }
         }
         self.route = route;
         match &parsed.command {
-            command if seeks_names || matches!(command, Command::Watch(_)) => {
-                self.unlogged = Some(command.to_vec());
-            }
+            command if is_unlogged => self.unlogged = Some(command.to_vec()),
             command if route == Route::Stamp => self.blind.push(command, conn.clock),
             command => {
                 if len >= LONG_BATCH_BYTES && (self.encoded.is_empty() || len > KEEP_BYTES) {
                     self.encoded.reserve_exact(len);
                 }
                 command.encode(&mut self.encoded);
-                self.has_write |= command.is_write();
+                if command.is_write() {
+                    self.writes_end = self.shapes.len() + 1;
+                }
                 self.may_take_long |= command.may_take_long();
             }
         }
@@ -196,73 +283,114 @@ impl Run {
         true
     }
 
-    /// Lets no further command join.
-    pub(super) fn close(&mut self) {
-        self.is_closed = true;
+    /// Notes that the latest command would take this route by itself.
+    pub(super) fn note_piggybacked(&mut self, own: Route) {
+        self.piggybacked.push((self.len() - 1, own));
+        self.add_bytes(size_of::<(usize, Route)>());
     }
 
-    /// Adds the steps of one request of `len` bytes: a script, or EXEC. False if they cannot join.
-    pub(super) fn push_steps(
-        &mut self,
-        steps: impl IntoIterator<Item = Step>,
-        (shape, len): (ReplyShape, usize),
-        consistency: ReadConsistency,
-        conn: &ConnState,
-    ) -> bool {
-        // MONITOR shows the commands of each script right after its call.
-        let is_full = self.steps.len() >= if conn.is_monitored { 1 } else { STEPS_MAX }
-            || self.step_bytes + len > conn.server_info.limits.batch_bytes_max;
-        // A changed key of WATCH must not discard other scripts with its transaction.
-        let joins = self.route == Route::Script(consistency) && self.shapes.first() == Some(&shape);
-        if !self.is_empty() && (is_full || !joins) {
-            return false;
+    /// Notes that the latest command is this WATCH, for the watched keys of this `epoch`.
+    pub(super) fn note_watch(&mut self, command: &Command<'_>, epoch: u64) {
+        let encoded = if self.is_unlogged() { Vec::new() } else { command.to_vec() };
+        self.add_bytes(size_of::<PendingWatch>() + encoded.len());
+        self.watches.push(PendingWatch { position: self.len() - 1, epoch, encoded });
+    }
+
+    /// The command that was answered last, if it is a WATCH of this `epoch`.
+    pub(super) fn answered_watch(&self, epoch: u64) -> Option<Command<'_>> {
+        let at = self.watches.binary_search_by_key(&self.answered, |it| it.position + 1).ok()?;
+        let watch = self.watches.get(at).filter(|watch| watch.epoch == epoch)?;
+        self.unlogged().or_else(|| Command::decode(&mut Reader::new(&watch.encoded)).ok())
+    }
+
+    /// Notes that the latest command is the EXEC with this reply.
+    pub(super) fn note_exec(&mut self, reply: ExecReply) {
+        if reply.publishes() {
+            self.publications.push(self.len());
         }
-        for step in steps {
-            self.has_write |= !step.is_read_only();
-            self.steps.push(step);
+        self.is_barrier |= reply.is_barrier();
+        self.is_closed |= self.is_barrier;
+        self.add_bytes(reply.own_bytes());
+        self.transactions.push_back(reply);
+    }
+
+    /// Adds a request or a message that waits for the replies to all commands so far.
+    pub(super) fn defer(&mut self, deferred: Deferred) {
+        if deferred.publishes() {
+            self.publications.push(self.len());
         }
-        self.tracks_keys |= conn.caching.tracks_reads();
-        (self.route, self.step_bytes) = (Route::Script(consistency), self.step_bytes + len);
-        self.shapes.push(shape);
-        true
+        self.add_bytes(deferred.own_bytes());
+        self.deferred.push_back((self.len(), deferred));
     }
 
-    /// Takes the steps of a run of scripts.
-    pub(super) fn take_steps(&mut self) -> Vec<Step> {
-        std::mem::take(&mut self.steps)
+    /// Takes the tracked keys of the latest command.
+    pub(super) fn take_keys(&mut self, caching: &mut Caching) {
+        let bytes = caching.move_keys(&mut self.keys);
+        self.add_bytes(bytes);
     }
 
-    /// The steps that no job has.
-    pub(super) fn steps(&self) -> &[Step] {
-        &self.steps
+    /// Counts memory beside the commands.
+    fn add_bytes(&mut self, bytes: usize) {
+        self.extra_bytes += bytes;
+        self.is_closed |= self.extra_bytes >= EXTRA_BYTES_MAX;
     }
 
-    /// Takes back the steps that a job has not come to.
-    pub(super) fn put_steps_back(&mut self, steps: Vec<Step>) {
-        self.steps = steps;
+    /// True if a deferred request is the next to be answered.
+    pub(super) fn is_deferred_due(&self) -> bool {
+        self.deferred.front().is_some_and(|(position, _)| *position <= self.answered)
     }
 
-    /// True if the run has steps that no job has.
-    pub(super) fn has_steps(&self) -> bool {
-        !self.steps.is_empty()
+    /// Takes the first deferred request.
+    pub(super) fn next_deferred(&mut self) -> Option<Deferred> {
+        self.deferred.pop_front().map(|(_, deferred)| deferred)
     }
 
-    /// True if the first command is EXEC.
-    pub(super) fn is_exec(&self) -> bool {
-        self.shapes.first() == Some(&ReplyShape::Exec)
+    /// The number of unanswered commands before the first PUBLISH that has not been sent.
+    pub(super) fn next_publication(&self) -> Option<usize> {
+        // The session sends all messages that are due before it launches or resumes a run.
+        let is_unsent = |at: &&usize| self.phase == Phase::Ahead || **at > self.answered;
+        self.publications.iter().find(is_unsent).map(|at| at - self.answered)
     }
 
-    /// The shapes of the replies that are still to come.
+    /// The shapes of the replies that the driver has yet to bring.
     pub(super) fn unanswered_shapes(&self) -> &[ReplyShape] {
-        &self.shapes[self.answered..]
+        self.shapes.get(self.answered..self.end()).unwrap_or_default()
     }
 
-    /// The encoded commands without a reply.
+    /// The store commands among them, encoded.
     pub(super) fn unanswered(&self) -> &[u8] {
-        &self.encoded[self.at..]
+        let end = self.section.as_ref().map_or(self.encoded.len(), |it| it.encoded_end);
+        self.encoded.get(self.at..end).unwrap_or_default()
     }
 
-    /// The same for another group, which must not send a value whose type alone is wanted.
+    /// The work for the unanswered commands. With `keep`, the run can still read them afterwards.
+    #[inline]
+    pub(super) fn launch(&mut self, keep: bool, clock: UnixTime) -> Work {
+        self.phase = if self.phase == Phase::Open { Phase::Launched } else { Phase::Rest };
+        if self.has_scripts() || !self.piggybacked.is_empty() {
+            return self.launch_mixed(clock);
+        }
+        match self.route {
+            Route::Strong if self.writes_end <= self.answered => Work::Read,
+            Route::ReadLocal => Work::ReadLocal,
+            // The run has gone as a job, which has ended early.
+            _ if self.answered > 0 => self.as_write(),
+            Route::Stamp => Work::Stamp { writes: self.take_writes(keep) },
+            Route::Strong | Route::Update => Work::Write {
+                commands: self.batch(keep),
+                eventual: self.route == Route::Update,
+                may_take_long: self.may_take_long,
+            },
+        }
+    }
+
+    /// The unanswered store commands as a write batch. The run keeps them.
+    pub(super) fn as_write(&self) -> Work {
+        let commands = Bytes::copy_from_slice(self.unanswered());
+        Work::Write { commands, eventual: self.is_eventual(), may_take_long: self.may_take_long }
+    }
+
+    /// The unanswered reads for another group, which must not send a value whose type alone is wanted.
     pub(super) fn for_other_group(&self) -> Vec<u8> {
         if let Some(encoded) = &self.unlogged {
             return encoded.clone();
@@ -280,7 +408,7 @@ impl Run {
     }
 
     /// The commands as one write batch. With `keep`, the run can still read them afterwards.
-    pub(super) fn batch(&mut self, keep: bool) -> Bytes {
+    fn batch(&mut self, keep: bool) -> Bytes {
         // Copy a small batch: then the log holds exactly its bytes, and the next run reuses the
         // buffer. Give a large buffer away, and a long one that has no spare room.
         let len = self.encoded.len();
@@ -300,7 +428,7 @@ impl Run {
     }
 
     /// Takes the writes to be stamped. With `keep`, the replies can name their keys.
-    pub(super) fn take_writes(&mut self, keep: bool) -> Vec<Write> {
+    fn take_writes(&mut self, keep: bool) -> Vec<Write> {
         let BlindWrites { writes, commands, keys, .. } = &mut self.blind;
         if keep {
             let mut at = 0;
@@ -340,8 +468,7 @@ impl Run {
     /// The next command without a reply, and its shape. After [`Run::batch`], only if `keep` was
     /// set.
     pub(super) fn next_command(&mut self) -> Option<(Command<'_>, ReplyShape)> {
-        let shape = *self.shapes.get(self.answered)?;
-        self.answered += 1;
+        let shape = self.next_shape()?;
         if self.unlogged.is_some() {
             return self.unlogged().map(|command| (command, shape));
         }
@@ -362,7 +489,7 @@ impl Run {
     /// The shape of the next reply. With `with_key`, also the key if the command is a SET.
     pub(super) fn next_write(&mut self, with_key: bool) -> Option<(ReplyShape, Option<&[u8]>)> {
         // Only the line protocol shows the key. RESP need not decode the command again.
-        if !with_key || matches!(self.route, Route::Script(_)) {
+        if !with_key || self.is_step_next() {
             return self.next_shape().map(|shape| (shape, None));
         }
         if self.route == Route::Stamp {
@@ -384,20 +511,29 @@ impl Run {
         Some(shape)
     }
 
-    /// Empties the run if all commands have a reply. Returns true if it did.
+    /// Empties the run if all requests have a reply. Returns true if it did.
     pub(super) fn finish(&mut self) -> bool {
-        let finished = self.answered == self.shapes.len();
-        if finished {
-            self.encoded.clear();
-            self.encoded.shrink_to(KEEP_BYTES);
-            self.shapes.clear();
-            (self.at, self.answered) = (0, 0);
-            (self.has_write, self.may_take_long, self.unlogged) = (false, false, None);
-            self.is_closed = false;
-            self.blind.clear();
-            self.steps.clear();
-            (self.step_bytes, self.tracks_keys) = (0, false);
+        if self.answered < self.shapes.len() || !self.deferred.is_empty() {
+            return false;
         }
-        finished
+        self.encoded.clear();
+        self.encoded.shrink_to(KEEP_BYTES);
+        self.shapes.clear();
+        if self.extra_bytes > 0 || !self.refusals.is_empty() {
+            self.reset();
+            return true;
+        }
+        (self.phase, self.at, self.answered, self.section) = (Phase::Open, 0, 0, None);
+        (self.writes_end, self.may_take_long, self.unlogged) = (0, false, None);
+        self.blind.clear();
+        (self.step_bytes, self.tracks_keys) = (0, false);
+        true
+    }
+
+    /// Keeps only the buffers that each run needs.
+    #[cold]
+    fn reset(&mut self) {
+        let Run { encoded, shapes, .. } = std::mem::take(self);
+        (self.encoded, self.shapes) = (encoded, shapes);
     }
 }

@@ -1,10 +1,11 @@
 //! The part of a session that gathers scripts into a [`Job`], and writes the replies of the job.
 
 use super::{InProgress, Session, Taken, WriteResults};
-use crate::commands::table::{Reply, ReplyShape};
+use crate::commands::Command;
+use crate::commands::table::Reply;
 use crate::protocol::command::{CommandSpec, ScriptCall, Step};
 use crate::protocol::scripting::caller::Caller;
-use crate::protocol::scripting::job::{Job, JobEnd, JobHandle, ReadConsistency};
+use crate::protocol::scripting::job::{Job, JobEnd, JobHandle};
 use crate::protocol::session::run::Route;
 use crate::types::{Consistency, Outcome};
 
@@ -25,86 +26,97 @@ impl Session {
         };
         let may_be_stale =
             self.conn.readonly || self.conn.profile.consistency == Consistency::Eventual;
-        let consistency = if may_be_stale && step.is_read_only() {
-            ReadConsistency::Local
-        } else {
-            self.consistency()
-        };
-        match self.run.push_steps([step], (ReplyShape::Script, len), consistency, &self.conn) {
-            true => self.joined(len, spec),
-            false => Taken::NotYet,
+        let route =
+            if may_be_stale && step.is_read_only() { Route::ReadLocal } else { self.log_route() };
+        if !self.run.push_step(step, route, len, &self.conn) {
+            return Taken::NotYet;
         }
-    }
-
-    /// What the scripts of this session must see if they may write.
-    pub(super) fn consistency(&self) -> ReadConsistency {
-        match self.conn.profile.consistency {
-            Consistency::Strong => ReadConsistency::Strong,
-            Consistency::Eventual => ReadConsistency::Update,
-        }
+        let taken = self.joined(len, spec);
+        self.conn.calls.run.script_at = self.conn.calls.run.shown.len();
+        taken
     }
 
     /// True unless each step of the [`Work::Script`](crate::protocol::Work::Script) only reads, or
     /// `has_no_writes` finds the flag of that name for its call.
     pub fn job_may_write(&self, has_no_writes: impl Fn(&ScriptCall) -> bool) -> bool {
-        self.run.steps().iter().any(|step| match step {
+        let may_write = |step: &Step| match step {
             Step::Run(call) => !call.is_read_only && !has_no_writes(call),
             Step::Store(queued) => queued.command().is_write(),
             // As in Redis, the texts of scripts do not count as data.
             Step::Load(_) | Step::Flush => false,
             step => !step.is_read_only(),
-        })
+        };
+        self.run.steps().iter().any(may_write) || Command::any_changes_data(self.run.unanswered())
     }
 
     /// The job of a [`Work::Script`](crate::protocol::Work::Script).
     pub fn take_job(&mut self) -> Job {
-        Job {
-            steps: self.run.take_steps(),
-            is_transaction: self.run.is_exec(),
-            watched: if self.run.is_exec() { self.transaction.watched() } else { Vec::new() },
-            consistency: if let Route::Script(consistency) = self.run.route() {
-                consistency
-            } else {
-                ReadConsistency::Strong
-            },
-            tracks_keys: self.run.tracks_keys,
+        self.job_of(0).expect("the run has scripts")
+    }
+
+    /// The run at this position as a job, even if it has no script. `None` for a scan, for a batch
+    /// that was too long to keep, and while another job has its scripts.
+    pub fn job_of(&mut self, at: usize) -> Option<Job> {
+        let follows_message = self.runs().take(at).any(|run| run.next_publication().is_some());
+        let (request_bytes, caller) = (self.reserved_for_request(), Caller::new(&self.conn));
+        let run = self.run_at_mut(at);
+        if run.steps().is_empty() && (run.has_scripts() || run.unanswered().is_empty()) {
+            return None;
+        }
+        let own_message = run.next_publication().filter(|at| *at < run.unanswered_shapes().len());
+        Some(Job {
+            steps: run.take_steps(),
+            is_transaction: run.job_watches.is_some(),
+            watched: run.job_watches.clone().unwrap_or_default(),
+            consistency: run.consistency(),
+            tracks_keys: run.tracks_keys,
             has_searched: false,
             suspended: None,
-            request_bytes: self.reserved_for_request(),
-            caller: Caller::new(&self.conn),
+            request_bytes,
+            caller,
             forwarded: None,
             after: None,
             handle: JobHandle::default(),
-            publish_barrier: None,
-        }
+            publish_barrier: if follows_message { Some(0) } else { own_message },
+        })
+    }
+
+    /// Takes back the steps of the run at this position, whose job has done nothing.
+    pub fn return_steps(&mut self, at: usize, steps: Vec<Step>) {
+        self.run_at_mut(at).put_steps_back(steps);
     }
 
     /// Finishes a [`Work::Script`](crate::protocol::Work::Script).
     pub fn finish_job(&mut self, end: JobEnd) {
-        debug_assert_eq!(self.in_progress, InProgress::Write);
+        debug_assert_eq!(self.in_progress, InProgress::Run);
         let (outcomes, replies) = match end {
-            JobEnd::Done { replies, shown, .. } if self.run.is_exec() => {
-                // As in Redis, MONITOR shows EXEC last.
-                self.conn.calls.answered.shown.extend(shown);
-                self.transaction.take_replies(replies);
-                (vec![Outcome::All(Vec::new())], Vec::new())
-            }
-            JobEnd::Done { replies, rest, shown, .. } => {
+            JobEnd::Done { replies, outcomes, rest, shown, .. } => {
                 if self.conn.is_monitored {
-                    self.conn.calls.script_lines.extend(shown);
+                    let calls = &mut self.conn.calls.run;
+                    let later = calls.shown.split_off(calls.script_at.min(calls.shown.len()));
+                    calls.shown.extend(shown);
+                    calls.shown.extend(later);
                 }
-                self.run.put_steps_back(rest);
-                (Vec::new(), replies)
+                if self.run.job_watches.is_some() {
+                    self.run.transactions[0].take_replies(replies);
+                    (vec![Outcome::All(Vec::new())], Vec::new())
+                } else {
+                    self.run.put_steps_back(rest);
+                    (outcomes, replies)
+                }
+            }
+            JobEnd::Returned(job) => {
+                self.in_progress = InProgress::Nothing;
+                return self.run.put_steps_back(job.steps);
             }
             JobEnd::Discarded => (vec![Outcome::Nil], Vec::new()),
-            JobEnd::Failed(failure) => return self.refuse_with(&Reply::of_failure(failure)),
-            JobEnd::Returned(_) | JobEnd::Elsewhere(_) | JobEnd::Forwarded(_) => {
-                unreachable!("no end for a client")
-            }
-            JobEnd::Overdue => return self.refuse_with(&Reply::error(OVERDUE)),
+            JobEnd::Failed(failure) => return self.refuse_with(Reply::of_failure(failure)),
+            JobEnd::Elsewhere(_) | JobEnd::Forwarded(_) => unreachable!("no end for a client"),
+            JobEnd::Overdue => return self.refuse_with(Reply::error(OVERDUE)),
             JobEnd::Unserved(unserved) => return self.finish_write(Err(unserved), None),
         };
+        let end = self.run.answered() + outcomes.len() + replies.len();
         let (outcomes, replies) = (outcomes.into_iter(), replies.into_iter());
-        self.take_results(WriteResults { outcomes, replies, by: None });
+        self.take_results(WriteResults { end, outcomes, replies, by: self.leader });
     }
 }

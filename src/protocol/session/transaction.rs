@@ -12,58 +12,37 @@
 //! # The path of a transaction
 //!
 //! 1. WATCH is a strong read of versions (`src/store/read.rs:states`), which `watch` keeps.
-//! 2. After MULTI, `push_store` encodes and queues each command. `src/protocol/session/mod.rs:exec`
+//! 2. After MULTI, `push_store` encodes and queues each command. `src/protocol/session/exec.rs:exec`
 //!    makes one command of all, which travels like a strong SET.
 //! 3. `src/store/apply.rs:transaction` does nothing if `is_unchanged` finds another version.
 //!    Otherwise the commands write into a stage of their own, and `src/store/apply.rs:publish`
 //!    shows all records at one moment.
-//! 4. `finish` makes one reply.
+//! 4. `src/protocol/session/exec_reply.rs:finish` makes one reply.
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use crate::codec::Reader;
 use crate::commands::table::{
-    Args, ParsedCommand, Reply, ReplyShape, Span, level_is_unknown, not_in_transactions_yet,
+    Args, ParsedCommand, Reply, ReplyShape, level_is_unknown, not_in_transactions_yet,
 };
 use crate::commands::{Command, Exec, Watch};
-use crate::protocol::admission::check_rights;
 use crate::protocol::admission::databases::{RequestContext, direct};
-use crate::protocol::command::{
-    CommandSpec, Handler, Queued, Response, Step, TABLE, TransactionStep, database_named,
-};
+use crate::protocol::command::{CommandSpec, Queued, Step, TransactionStep, database_named};
 use crate::protocol::connection::state::{ConnState, Standing};
 use crate::protocol::server::info::Limits;
-use crate::protocol::session::late_reads::{LateReads, add_later_keys};
+use crate::protocol::session::exec_reply::{ExecReply, Item};
+use crate::protocol::session::late_reads::LateReads;
 use crate::protocol::session::watched::Watched;
-use crate::types::{Database, Failure, Key, KeyAccess, KeyState, Outcome, Unknown, User};
-
-/// The reply to the EXEC of a transaction for which there is no memory.
-pub(super) const DISCARDED_FOR_MEMORY: &str = "EXECABORT Transaction discarded because of: OOM \
-    command not allowed when used memory > 'maxmemory'.";
+use crate::types::{Database, Key, KeyAccess, KeyState, User};
 
 const QUEUED: Reply = Reply::Simple("QUEUED");
 
-/// A connection's transaction, from WATCH to the reply of EXEC.
+/// A connection's transaction, from WATCH to EXEC.
 #[derive(Debug, Default)]
 pub(super) struct Transaction {
     watched: Watched,
     /// The commands since MULTI.
     queue: Option<Queue>,
-    /// The items of the transaction that EXEC has proposed.
-    executing: Vec<Item>,
-    /// The encoded keys that it writes after its first query.
-    written_keys: Bytes,
-    /// The part of the reply to EXEC that is known so far.
-    answer: Answer,
-}
-
-#[derive(Debug, Default)]
-struct Answer {
-    items: std::vec::IntoIter<Item>,
-    outcomes: std::vec::IntoIter<Outcome>,
-    replies: Vec<Reply>,
 }
 
 #[derive(Debug, Default)]
@@ -80,19 +59,8 @@ struct Queue {
     /// The rights with which the commands were checked.
     user: Arc<User>,
     late_reads: LateReads,
-}
-
-/// A queued command.
-#[derive(Debug)]
-pub(super) enum Item {
-    /// A command that the store executes.
-    Store(&'static str, ReplyShape),
-    /// A command that the interpreter of scripts executes. EXEC takes its step.
-    Script(&'static str, Option<Step>),
-    /// A command with wrong arguments, and its error.
-    Reply(&'static str, Reply),
-    /// A command that the session executes. `keys_len` is the length of the written keys before it.
-    Session { spec: &'static CommandSpec, request: Vec<u8>, words: Vec<Span>, keys_len: usize },
+    /// True if one of the commands is a barrier in a pipeline.
+    is_barrier: bool,
 }
 
 impl Transaction {
@@ -106,11 +74,20 @@ impl Transaction {
         self.queue.as_ref().map(|queue| queue.items.len())
     }
 
-    /// True if the transaction that EXEC has proposed holds a SELECT.
-    pub fn selects(&self) -> bool {
-        let is_select =
-            |item: &Item| matches!(item, Item::Session { spec, .. } if spec.name == "select");
-        self.executing.iter().any(is_select)
+    /// True if EXEC must wait for all earlier replies, and all later requests for its reply.
+    pub fn is_barrier(&self) -> bool {
+        self.queue.as_ref().is_some_and(|queue| queue.is_barrier)
+    }
+
+    /// True if EXEC makes a job.
+    pub fn has_script(&self) -> bool {
+        let is_script = |item: &Item| matches!(item, Item::Script(..));
+        self.queue.as_ref().is_some_and(|queue| queue.items.iter().any(is_script))
+    }
+
+    /// The [`Watched::epoch`] of the watched keys.
+    pub fn epoch(&self) -> u64 {
+        self.watched.epoch
     }
 
     /// The reads of the open transaction that run after its writes. `None` if EXEC fails anyway.
@@ -155,6 +132,7 @@ impl Transaction {
     /// Drops the queue and the watched keys.
     pub fn discard(&mut self, conn: &mut ConnState) {
         (self.queue, conn.queued_database) = (None, None);
+        conn.caching.forget_keys();
         self.watched.clear();
     }
 
@@ -216,7 +194,7 @@ impl Transaction {
             .queue
             .as_ref()
             .map_or(0, |queue| queue.len() + queue.items.len() * size_of::<Item>());
-        self.watched.bytes() + queue + self.executing.len() * size_of::<Item>()
+        self.watched.bytes() + queue
     }
 
     /// Queues a store command, or the error in its arguments.
@@ -285,6 +263,7 @@ impl Transaction {
                 conn.queued_database =
                     database_named(args.at(1), limits).ok().or(conn.queued_database);
             }
+            queue.is_barrier |= !spec.may_be_deferred(args, conn);
             queue.late_reads.note_session(spec, args);
             let (request, words) = args.to_owned();
             queue.words_len += request.len();
@@ -294,27 +273,27 @@ impl Transaction {
         Ok(QUEUED)
     }
 
-    /// EXEC: closes the queue. Returns the commands for [`Transaction::command`], which the caller
-    /// proposes. An error is the reply.
-    pub fn close(&mut self, conn: &mut ConnState) -> Result<Vec<u8>, Reply> {
-        conn.queued_database = None;
-        let Some(queue) = self.queue.take() else {
-            return Err(Reply::error("ERR EXEC without MULTI"));
-        };
+    /// The error with which EXEC fails without the store. The transaction is over then.
+    pub fn abort(&mut self, conn: &mut ConnState) -> Option<Reply> {
+        let Some(queue) = &self.queue else { return Some(Reply::error("ERR EXEC without MULTI")) };
         // The commands were checked when they were queued.
         let error = if queue.is_spoiled {
             "EXECABORT Transaction discarded because of previous errors."
         } else if queue.user != *conn.profile.user.rights() || self.watches_forbidden_key(conn) {
             "EXECABORT Transaction discarded because the rights of the user have changed."
         } else {
-            ""
+            return None;
         };
-        if !error.is_empty() {
-            self.watched.clear();
-            return Err(Reply::error(error));
-        }
-        (self.executing, self.written_keys) = (queue.items, queue.late_reads.into_keys());
-        Ok(queue.commands)
+        self.discard(conn);
+        Some(Reply::error(error))
+    }
+
+    /// Ends the transaction, whose command or steps have joined a run.
+    pub fn close(&mut self, conn: &mut ConnState) -> ExecReply {
+        let queue = self.queue.take().expect("EXEC follows MULTI");
+        self.discard(conn);
+        let database = (!queue.is_barrier).then_some(conn.profile.database);
+        ExecReply::new(queue.items, queue.words_len, queue.late_reads.into_keys(), database)
     }
 
     /// True if the user has lost a watched key. The reply to EXEC would tell of its changes.
@@ -328,21 +307,26 @@ impl Transaction {
         conn.is_limited && !self.watched.iter().all(|(stored, _)| is_allowed(stored))
     }
 
+    /// The encoded store commands since MULTI.
+    pub fn commands(&self) -> &[u8] {
+        self.queue.as_ref().map_or(&[], |queue| &queue.commands)
+    }
+
     /// The operation that EXEC proposes.
-    pub fn command<'a>(&'a self, commands: &'a [u8]) -> Command<'a> {
-        Command::Exec(Exec { watched: self.watched.iter().collect(), commands })
+    pub fn command(&self) -> Command<'_> {
+        Command::Exec(Exec { watched: self.watched.iter().collect(), commands: self.commands() })
     }
 
     /// An upper bound of that operation's length. A buffer that is a byte short would double.
-    pub fn command_len(&self, commands: &[u8]) -> usize {
+    pub fn command_len(&self) -> usize {
         const HEAD_LEN_MAX: usize = 32;
-        HEAD_LEN_MAX + self.watched.bytes() + commands.len()
+        HEAD_LEN_MAX + self.watched.bytes() + self.commands().len()
     }
 
     /// The steps of the job that EXEC makes instead, if the transaction has a script.
-    pub fn take_steps(&mut self, commands: &[u8]) -> Option<Vec<Step>> {
-        self.executing.iter().find(|item| matches!(item, Item::Script(..)))?;
-        let mut reader = Reader::new(commands);
+    pub fn take_steps(&mut self) -> Vec<Step> {
+        let Some(queue) = &mut self.queue else { return Vec::new() };
+        let mut reader = Reader::new(&queue.commands);
         let step = |item: &mut Item| match *item {
             Item::Script(_, ref mut step) => step.take(),
             Item::Store(_, shape) => {
@@ -353,100 +337,12 @@ impl Transaction {
             }
             Item::Reply(..) | Item::Session { .. } => None,
         };
-        Some(self.executing.iter_mut().filter_map(step).collect())
+        queue.items.iter_mut().filter_map(step).collect()
     }
 
     /// The watched keys with their states, for that job.
     pub fn watched(&self) -> Vec<(Key, KeyState)> {
         self.watched.iter().map(|(key, state)| (key.into(), state)).collect()
-    }
-
-    /// Takes the replies of that job. Then no item needs an outcome.
-    pub fn take_replies(&mut self, replies: Vec<Reply>) {
-        let mut replies = replies.into_iter();
-        for item in &mut self.executing {
-            if let Item::Store(name, _) | Item::Script(name, _) = *item
-                && let Some(reply) = replies.next()
-            {
-                *item = Item::Reply(name, reply);
-            }
-        }
-    }
-
-    /// Continues after the store has executed the transaction, with `outcome`. Returns the reply to
-    /// EXEC, or a question that must be answered first.
-    pub fn finish(&mut self, outcome: Outcome, conn: &mut ConnState) -> Response {
-        let items = self.abandon().into_iter();
-        let outcomes = match outcome {
-            Outcome::All(outcomes) => outcomes,
-            refusal @ Outcome::Error(_) => return Response::plain(Reply::of(refusal)),
-            Outcome::Failed(Failure::OUT_OF_MEMORY) => {
-                return Response::plain(Reply::error(DISCARDED_FOR_MEMORY));
-            }
-            Outcome::Failed(
-                failure @ (Failure::SeveralGroups
-                | Failure::AllGroups
-                | Failure::TooLongToForward
-                | Failure::OwnerNotUpgraded
-                | Failure::Unserved(_)),
-            ) => return Response::plain(Reply::of_failure(failure)),
-            Outcome::Failed(failure) => {
-                let error = Reply::error(format!("EXECABORT Transaction {failure}"));
-                return Response::plain(error);
-            }
-            // A watched key has changed.
-            _ => return Response::plain(Reply::NullArray),
-        };
-        self.answer = Answer { items, outcomes: outcomes.into_iter(), replies: Vec::new() };
-        self.resume(conn)
-    }
-
-    /// The items of the transaction that EXEC has proposed.
-    pub fn executing(&self) -> &[Item] {
-        &self.executing
-    }
-
-    /// Adds the answer to a question.
-    pub fn answer(&mut self, reply: Reply) {
-        self.answer.replies.push(reply);
-    }
-
-    /// Continues the reply to EXEC. Returns the reply, or the next question.
-    pub fn resume(&mut self, conn: &mut ConnState) -> Response {
-        conn.follow_users();
-        let Answer { items, outcomes, replies } = &mut self.answer;
-        for item in items {
-            let (name, reply) = match item {
-                Item::Reply(name, reply) => (name, reply),
-                Item::Store(name, shape) => match outcomes.next() {
-                    Some(outcome) => (name, conn.server_info.limits.reply(shape, outcome)),
-                    None => (name, Reply::Unserved(Unknown::ResultLost.into())),
-                },
-                Item::Script(name, _) => (name, Reply::Unserved(Unknown::ResultLost.into())),
-                Item::Session { spec, request, words, keys_len } => {
-                    match run(spec, Args::new(&request, &words), conn) {
-                        Ok(Response::Now(reply, _)) | Err(reply) => (spec.name, reply),
-                        Ok(Response::Ask(mut question, _)) => {
-                            add_later_keys(&mut question, &self.written_keys, keys_len);
-                            return Response::Ask(question, ReplyShape::Exec);
-                        }
-                    }
-                }
-            };
-            if let Some(code) = reply.error_code() {
-                conn.calls.fail_queued(name, code);
-            }
-            replies.push(reply);
-        }
-        self.written_keys = Bytes::new();
-        let replies = std::mem::take(&mut self.answer).replies;
-        Response::plain(Reply::Array(replies))
-    }
-
-    /// Ends an executed transaction whose result is unknown.
-    pub fn abandon(&mut self) -> Vec<Item> {
-        self.watched.clear();
-        std::mem::take(&mut self.executing)
     }
 }
 
@@ -463,22 +359,5 @@ impl Queue {
             return Err(Reply::error("ERR the transaction is too long"));
         }
         Ok(())
-    }
-}
-
-fn run(
-    spec: &'static CommandSpec,
-    args: Args<'_>,
-    conn: &mut ConnState,
-) -> Result<Response, Reply> {
-    // An earlier command of the transaction may have changed the user or its rights.
-    if conn.is_limited {
-        check_rights(conn, spec, args).map_err(|refused| refused.reply(conn, true))?;
-    }
-    match spec.handler {
-        Handler::Session(run) => run(args, conn),
-        Handler::Access(run) => run(args, conn, TABLE),
-        Handler::Catalog(describe) => describe(args, TABLE).map(Response::plain),
-        _ => Err(Reply::error("ERR this command is not allowed in a transaction")),
     }
 }

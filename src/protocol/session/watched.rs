@@ -7,11 +7,24 @@ use crate::types::KeyState;
 /// The memory of a watched key besides its name.
 const KEY_BYTES: usize = 96;
 
+/// A WATCH in a run.
+#[derive(Debug)]
+pub(super) struct PendingWatch {
+    /// The number of commands before it.
+    pub position: usize,
+    /// The [`Watched::epoch`] of its keys.
+    pub epoch: u64,
+    /// The command, unless the run keeps it out of the log.
+    pub encoded: Vec<u8>,
+}
+
 /// Watched keys. A client may watch millions, so their memory is counted as they are added.
 #[derive(Debug, Default)]
 pub(super) struct Watched {
     states: BTreeMap<Vec<u8>, KeyState>,
     bytes: usize,
+    /// Increases when all keys are forgotten. The late answer to an earlier WATCH adds none.
+    pub epoch: u64,
 }
 
 impl Watched {
@@ -25,8 +38,9 @@ impl Watched {
 
     /// Forgets all keys.
     pub fn clear(&mut self) {
+        self.epoch += 1;
         if !self.is_empty() {
-            *self = Watched::default();
+            (self.states, self.bytes) = (BTreeMap::new(), 0);
         }
     }
 

@@ -23,10 +23,10 @@ pub enum Work {
         /// of the whole store. The batch limits bound their number and size; a single longer
         /// command is a batch of its own.
         commands: Bytes,
-        /// True if all of them are eventual writes that depend on the stored value (INCR, SET NX,
-        /// GETSET, FLUSHALL, …). Then the driver puts the node's undrained writes to the same keys
-        /// in front of them, because the log may not hold these yet. False if none of them is
-        /// eventual.
+        /// True if one of them is eventual: a write that depends on the stored value (INCR, SET NX,
+        /// GETSET, FLUSHALL, …), or a command after such a write. Then the driver puts the node's
+        /// undrained writes to the same keys in front of them, because the log may not hold these
+        /// yet.
         eventual: bool,
         /// True if one of them may have to read a long value, which takes long.
         may_take_long: bool,
@@ -49,6 +49,9 @@ pub enum Work {
         /// False if none of its steps can write.
         may_write: bool,
     },
+    /// The oldest run is now one that `next_ahead` has launched. Finish it as the read, the write
+    /// or the job that it has become.
+    Resume,
     /// Answer the question with `finish_ask`.
     Ask(Question),
     /// The next command may need a higher feature level than the node knows of so far. Wait until

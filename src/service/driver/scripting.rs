@@ -72,6 +72,7 @@ impl SessionDriver {
         {
             track(view, read);
         }
+        self.session.set_leader(view.leader());
         self.session.finish_job(end);
         self.note_time(view);
     }

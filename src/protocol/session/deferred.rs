@@ -1,0 +1,158 @@
+//! The requests of a pipeline that need no store, and only wait for the replies before them.
+//!
+//! A request that changes the meaning of later ones (SELECT, MULTI) runs when it is read, and its
+//! reply waits. Any other one runs when its turn comes. So HELLO and CLIENT REPLY change exactly
+//! the replies after them, and PUBLISH follows the commit of the writes before it.
+
+use super::{Session, Taken};
+use crate::commands::table::{Args, Reply, ReplyShape, Span};
+use crate::protocol::command::{CommandSpec, Handler, Response, TABLE};
+use crate::protocol::framing::push::Push;
+use crate::protocol::session::exec_reply::ExecReply;
+use crate::types::Outcome;
+
+/// A request or a message that waits for its turn.
+#[derive(Debug)]
+pub(super) struct Deferred {
+    action: Action,
+    /// True if the statistics have no call for its reply.
+    is_refused: bool,
+}
+
+/// The session's task when that turn comes.
+#[derive(Debug)]
+pub(super) enum Action {
+    /// Write this reply.
+    Reply(Reply),
+    /// Run this command. `has_return`: its line has ended with CRLF.
+    Call { spec: &'static CommandSpec, request: Vec<u8>, words: Vec<Span>, has_return: bool },
+    /// Run a transaction without store commands.
+    Exec(Box<ExecReply>),
+    /// Write this invalidation.
+    Push(Box<Push>),
+}
+
+impl Deferred {
+    /// True if it sends a message to subscribers.
+    pub fn publishes(&self) -> bool {
+        match &self.action {
+            Action::Call { spec, .. } => spec.publishes(),
+            Action::Exec(reply) => reply.publishes(),
+            Action::Reply(_) | Action::Push(_) => false,
+        }
+    }
+
+    /// Its memory, approximately.
+    pub fn own_bytes(&self) -> usize {
+        let held = match &self.action {
+            Action::Reply(Reply::Error(text)) => text.len(),
+            Action::Reply(Reply::Array(items)) => size_of_val(&items[..]),
+            Action::Reply(_) => 0,
+            Action::Call { request, words, .. } => request.len() + size_of_val(&words[..]),
+            Action::Exec(reply) => reply.own_bytes(),
+            Action::Push(push) => size_of::<Push>() + push.len(),
+        };
+        size_of::<Deferred>() + held
+    }
+}
+
+/// True if other calls of the command take time, which share their entry in the statistics.
+fn needs_store(spec: &CommandSpec) -> bool {
+    matches!(spec.handler, Handler::Store(_) | Handler::Script(_))
+        || matches!(spec.name, "exec" | "watch")
+}
+
+impl Session {
+    /// Adds the first request in the input to the run. Without a `spec` it is refused.
+    pub(super) fn defer(
+        &mut self,
+        len: usize,
+        spec: Option<&'static CommandSpec>,
+        action: Action,
+    ) -> Taken {
+        let is_refused = spec.is_none();
+        if is_refused {
+            // Its bytes must not be among the requests that SLOWLOG reads again.
+            self.save_requests();
+        }
+        self.note_call(spec);
+        self.consume(len);
+        if is_refused {
+            self.conn.calls.take_bytes();
+        } else if !spec.is_some_and(needs_store) || self.transaction.is_open() {
+            self.conn.calls.leave_untimed();
+        }
+        self.run.defer(Deferred { action, is_refused });
+        Taken::Done
+    }
+
+    /// Answers the deferred requests whose turn has come. False if the next reply must wait.
+    #[inline(never)]
+    pub(super) fn answer_deferred(&mut self) -> bool {
+        while self.may_reply()
+            && self.run.is_deferred_due()
+            && let Some(Deferred { action, is_refused }) = self.run.next_deferred()
+        {
+            match action {
+                Action::Reply(reply) if is_refused => {
+                    if let Some(code) = reply.error_code() {
+                        self.conn.calls.count_error(code);
+                    }
+                    self.write_reply(ReplyShape::Plain, reply);
+                }
+                Action::Reply(reply) => self.put(ReplyShape::Plain, reply),
+                Action::Call { spec, request, words, has_return } => {
+                    match spec.run(Args::new(&request, &words), &mut self.conn, TABLE) {
+                        Ok(Response::Now(reply, ReplyShape::Status)) if !has_return => {
+                            self.respond(Response::plain(reply));
+                        }
+                        response => self.respond(response.unwrap_or_else(Response::plain)),
+                    }
+                }
+                Action::Exec(reply) => self.reply_to_exec(*reply, Outcome::All(Vec::new())),
+                Action::Push(push) => self.put_push(&push),
+            }
+        }
+        self.may_reply()
+    }
+
+    /// Writes a reply, or keeps the question whose answer it needs.
+    pub(super) fn respond(&mut self, response: Response) {
+        match response {
+            Response::Now(reply, shape) => self.put(shape, reply),
+            Response::Ask(question, shape) => self.question = Some((question, shape)),
+        }
+    }
+
+    /// Sends a message to the client. False if it has to wait: then try again once more replies are
+    /// written.
+    pub fn push(&mut self, push: &Push) -> bool {
+        if !self.parts.is_empty() || self.unreplied.is_some() && self.is_output_full() {
+            return false;
+        }
+        // A message about a changed key must come after each reply that may hold its old value.
+        // Later runs see the change, so the message also leaves a connection that is never idle.
+        if push.is_invalidation()
+            && let Some(at) = self.last_cached_run()
+        {
+            let bytes_max = self.limits().push_bytes_max;
+            let run = self.run_at_mut(at);
+            let has_room = run.own_bytes() < bytes_max;
+            if has_room {
+                let action = Action::Push(Box::new(push.clone()));
+                run.defer(Deferred { action, is_refused: false });
+            }
+            return has_room;
+        }
+        self.put_push(push);
+        true
+    }
+
+    fn put_push(&mut self, push: &Push) {
+        if !push.is_invalidation() || self.conn.hears_of_changes() {
+            let shares = self.output.shares_added();
+            self.output.put_value(push.encoded(self.conn.profile.protocol));
+            self.held_revision += u64::from(self.output.shares_added() != shares);
+        }
+    }
+}

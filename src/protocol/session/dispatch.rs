@@ -1,0 +1,252 @@
+//! The way of one complete request: it joins the run, is answered at once, or waits in the input.
+
+use std::sync::Arc;
+
+use super::deferred::Action;
+use super::run::{LONG_BATCH_BYTES, Route, Run};
+use super::transaction::Transaction;
+use super::{InProgress, Session, Taken};
+use crate::commands::table::{Args, Reply, ReplyShape};
+use crate::commands::{Command, Scope};
+use crate::protocol::admission::{Call, Refused, admit, check_level, depends_on_level, read};
+use crate::protocol::command::{
+    BlockingPop, CommandSpec, Handler, Question, Response, TABLE, TransactionStep,
+};
+use crate::protocol::connection::state::ConnState;
+use crate::types::{Consistency, Rejected};
+
+/// Queues a command between MULTI and EXEC. An error is the reply.
+fn queue(
+    transaction: &mut Transaction,
+    conn: &mut ConnState,
+    call: Call<'_>,
+) -> Result<Reply, Reply> {
+    let Call { spec, args, mode } = call;
+    match spec.handler {
+        _ if mode.is_some() || !spec.may_be_queued() => {
+            transaction.spoil();
+            Err(Reply::error("ERR Command not allowed inside a transaction"))
+        }
+        Handler::Store(_) => {
+            let (database, mut names) = (conn.next_database(), Vec::new());
+            let parsed = read((spec, args), database, &mut names, conn);
+            if let (Ok(parsed), Some(reads)) = (&parsed, transaction.late_reads()) {
+                reads.note_store(&parsed.command, spec, args, database);
+            }
+            parsed.iter().for_each(|parsed| conn.caching.note(&parsed.command));
+            transaction.push_store(spec.name, parsed, conn)
+        }
+        Handler::Script(parse) => {
+            let step = parse(args).and_then(|step| step.admitted(conn.next_database(), conn));
+            transaction.push_script((spec.name, args.end()), step, &conn.server_info.limits)
+        }
+        _ => transaction.push_session(spec, args, conn),
+    }
+}
+
+/// True if the requests before a refused one may remove the reason: a deletion frees memory, and
+/// the rights to an index depend on its definition.
+fn may_be_lifted(refused: &Refused<'_>, words: Args<'_>) -> bool {
+    match refused {
+        Refused::Other(reply) => matches!(reply, Reply::Unserved(_)),
+        Refused::Denied(_) => {
+            words.at(0).get(..3).is_some_and(|it| it.eq_ignore_ascii_case(b"ft."))
+        }
+    }
+}
+
+impl Session {
+    /// The route of a command on data in this mode.
+    fn route(&self, command: &Command<'_>, mode: Consistency) -> Route {
+        match Route::of(command, mode) {
+            // The log refuses the write, unless REPLICAOF NO ONE has come before it.
+            Route::Stamp if self.conn.is_following => Route::Update,
+            route => route,
+        }
+    }
+
+    /// The route of the session's writes that depend on stored values.
+    pub(super) fn log_route(&self) -> Route {
+        match self.conn.profile.consistency {
+            Consistency::Strong => Route::Strong,
+            Consistency::Eventual => Route::Update,
+        }
+    }
+
+    /// True if an eventual read or blind write goes through the log with a write before it. It has
+    /// to wait for that commit anyway, and by its own route the next write would wait too.
+    fn may_piggyback(&self, command: &Command<'_>) -> bool {
+        let route = self.log_route();
+        let carries =
+            |run: &Run| run.route() == route && run.needs_majority() && run.writes_end() > 0;
+        (!self.run.has_commands() || self.run.route() == route)
+            && self.conn.mixes_commands()
+            // The log gets only the undrained writes to keys that a command names.
+            && matches!(command.scope(), Scope::NamedKeys)
+            && self.runs().any(carries)
+    }
+
+    /// Executes the request in `words`, or adds it to the run. A request that cannot join the run
+    /// stays in the input until the run is answered.
+    pub(super) fn execute(&mut self, len: usize) -> Taken {
+        let words = Args::new(self.input.unread(), &self.words);
+        let Call { spec, args, mode } = match admit(&self.conn, words) {
+            Ok(call) if self.conn.awaits_level && self.must_await_level(&call) => {
+                return if self.owes_replies() { Taken::NotYet } else { Taken::AwaitLevel };
+            }
+            Ok(call) => call,
+            Err(it) if self.owes_replies() && may_be_lifted(&it, words) => return Taken::NotYet,
+            Err(refused) => {
+                let reply = refused.reply(&self.conn, true);
+                return self.refuse_request(len, reply);
+            }
+        };
+        if self.transaction.is_open() && !spec.runs_at_once() {
+            self.long.is_possible = true;
+            let queued = queue(&mut self.transaction, &mut self.conn, Call { spec, args, mode });
+            return self.reply_now(len, Some(spec), queued.map(Response::plain));
+        }
+        let (database, mut names) = (self.conn.profile.database, Vec::new());
+        let parsed = match spec.handler {
+            Handler::Store(_) => read((spec, args), database, &mut names, &self.conn),
+            Handler::Transaction(TransactionStep::Watch) if !self.transaction.is_open() => {
+                self.transaction.read_watch((spec, args), &mut names, &self.conn)
+            }
+            Handler::Script(parse) => return self.join_script((len, spec), parse(args)),
+            _ => return self.execute_own(len, spec),
+        };
+        match parsed {
+            Ok(parsed) => {
+                if let Err(reply) = check_level(&parsed.command, &self.conn) {
+                    return self.reply_now(len, Some(spec), Err(reply));
+                }
+                let consistency = mode.unwrap_or_else(|| self.conn.consistency_of(&parsed.command));
+                if let Some(timeout) = spec.timeout(args) {
+                    let pop = BlockingPop::new(&parsed.command).called_by(&self.conn, args);
+                    let (pop, is_strong) = (Arc::new(pop), consistency == Consistency::Strong);
+                    let ask = |patience| Question::Pop { pop, patience, is_strong };
+                    let response = timeout.map(|it| Response::Ask(ask(it), parsed.shape));
+                    return self.reply_now(len, Some(spec), response);
+                }
+                let own = self.route(&parsed.command, consistency);
+                let piggybacks = matches!(own, Route::ReadLocal | Route::Stamp)
+                    && (self.run.writes_end() > 0 || !self.others.is_empty())
+                    && mode.is_none()
+                    && len < LONG_BATCH_BYTES
+                    && self.may_piggyback(&parsed.command);
+                let route = if piggybacks { self.log_route() } else { own };
+                // Another route or a full run: this command begins the next run.
+                if !self.run.push(&parsed, route, len, &self.conn) {
+                    return Taken::NotYet;
+                }
+                if piggybacks {
+                    self.run.note_piggybacked(own);
+                }
+                if matches!(parsed.command, Command::Watch(_)) {
+                    self.run.note_watch(&parsed.command, self.transaction.epoch());
+                }
+                if self.conn.caching.tracking.is_some() {
+                    self.conn.caching.note(&parsed.command);
+                    self.run.take_keys(&mut self.conn.caching);
+                }
+                self.joined(len, spec)
+            }
+            Err(reply) => self.reply_now(len, Some(spec), Err(reply)),
+        }
+    }
+
+    /// Executes a request that is neither a store command nor a script.
+    fn execute_own(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
+        let args = Args::new(self.input.unread(), &self.words);
+        let response = match spec.handler {
+            Handler::Transaction(TransactionStep::Exec) => return self.exec(len, spec),
+            Handler::Transaction(step) => {
+                self.transaction.take(step, &mut self.conn).map(Response::plain)
+            }
+            Handler::With => {
+                Err(Reply::error("ERR WITH takes a command that reads or writes keys"))
+            }
+            // These two change only how the later requests are read.
+            _ if !self.owes_replies() || matches!(spec.name, "select" | "client|caching") => {
+                spec.run(args, &mut self.conn, TABLE)
+            }
+            _ if spec.may_be_deferred(args, &self.conn) => {
+                let ((request, words), has_return) = (args.to_owned(), self.lines.has_return);
+                return self.defer(
+                    len,
+                    Some(spec),
+                    Action::Call { spec, request, words, has_return },
+                );
+            }
+            _ => return Taken::NotYet,
+        };
+        if std::mem::take(&mut self.conn.is_reset) {
+            self.transaction.discard(&mut self.conn);
+        }
+        self.reply_now(len, Some(spec), response)
+    }
+
+    /// True if a call waits while the node does not know the feature level of its cluster.
+    #[cold]
+    fn must_await_level(&self, call: &Call<'_>) -> bool {
+        let database = self.conn.next_database();
+        !self.is_level_overdue && depends_on_level(call, database, &self.conn)
+    }
+
+    /// Refuses the first request in the input with this reply.
+    pub(super) fn refuse_request(&mut self, len: usize, reply: Reply) -> Taken {
+        if Args::new(self.input.unread(), &self.words).is(0, "exec") {
+            return self.refuse_exec(len, reply);
+        }
+        self.transaction.spoil();
+        if reply == Reply::Unserved(Rejected::OutOfMemory.into()) {
+            self.conn.refused_for_memory += 1;
+        }
+        self.reply_now(len, None, Err(reply))
+    }
+
+    /// Ends the first request in the input, which has joined the run.
+    pub(super) fn joined(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
+        self.note_call(Some(spec));
+        self.consume(len);
+        Taken::Done
+    }
+
+    /// Answers the first request in the input, after the requests before it.
+    pub(super) fn reply_now(
+        &mut self,
+        len: usize,
+        spec: Option<&'static CommandSpec>,
+        response: Result<Response, Reply>,
+    ) -> Taken {
+        if self.owes_replies() {
+            return match response {
+                Ok(Response::Now(reply, _)) | Err(reply) => {
+                    self.defer(len, spec, Action::Reply(reply))
+                }
+                Ok(Response::Ask(..)) => Taken::NotYet,
+            };
+        }
+        self.note_call(spec);
+        self.conn.profile.request_bytes = len;
+        let has_return = self.lines.has_return;
+        self.consume(len);
+        match response {
+            // A health check that ends with QUIT expects `+OK`. The lines of telnet end alike, but
+            // a person there has had all replies in the form of the line protocol.
+            Ok(Response::Now(reply, ReplyShape::Status))
+                if !has_return || self.is_by_hand && self.conn.closing =>
+            {
+                self.put(ReplyShape::Plain, reply);
+            }
+            Ok(Response::Now(reply, shape)) => self.put(shape, reply),
+            Err(reply) => self.put(ReplyShape::Plain, reply),
+            Ok(Response::Ask(question, shape)) => {
+                self.in_progress = InProgress::Ask(shape);
+                return Taken::Ask(question);
+            }
+        }
+        self.settle();
+        Taken::Done
+    }
+}

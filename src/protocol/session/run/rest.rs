@@ -1,0 +1,123 @@
+//! The rest of a run that one answer has not settled. It goes on in sections.
+//!
+//! - A job may end before a store command. The store commands up to the next script then go as an
+//!   ordinary write or read, which the driver can retry or forward.
+//! - Eventual reads and blind writes need no majority. If the log refuses the write on which they
+//!   are piggybacked, they take their own routes.
+
+use super::{Phase, Route, Run};
+use crate::codec::Reader;
+use crate::commands::Command;
+use crate::commands::table::{Reply, ReplyShape};
+use crate::protocol::session::work::Work;
+use crate::types::UnixTime;
+
+/// The next store commands of a run.
+#[derive(Debug)]
+pub(super) struct Section {
+    /// The position after the last of them.
+    pub end: usize,
+    /// The offset after its encoding.
+    pub encoded_end: usize,
+}
+
+/// An error that answers all commands up to a position.
+#[derive(Debug)]
+pub(super) struct Refusal {
+    reply: Reply,
+    end: usize,
+    /// From this position on, the piggybacked commands are served instead.
+    spares_from: usize,
+}
+
+impl Run {
+    /// The work for a run with scripts or piggybacked commands.
+    pub(super) fn launch_mixed(&mut self, clock: UnixTime) -> Work {
+        self.section = None;
+        let own_route = self.own_route(self.answered).filter(|_| self.avoids_log());
+        if own_route.is_none() && (self.phase == Phase::Launched || self.is_step_next()) {
+            let may_write = self.writes_end > self.answered;
+            return if self.has_scripts() { Work::Script { may_write } } else { self.as_write() };
+        }
+        self.blind.clear();
+        let mut reader = Reader::new(&self.encoded[self.at..]);
+        let (mut end, mut needs_log) = (self.answered, self.is_eventual());
+        while self.shapes.get(end).is_some_and(|shape| *shape != ReplyShape::Script)
+            && (own_route.is_none() || self.own_route(end) == own_route)
+        {
+            let command = Command::decode(&mut reader).expect("the run holds what was encoded");
+            if own_route == Some(Route::Stamp) {
+                self.blind.push(&command, clock);
+            }
+            needs_log |= command.is_write();
+            end += 1;
+        }
+        self.section = Some(Section { end, encoded_end: self.encoded.len() - reader.rest().len() });
+        match own_route {
+            Some(Route::Stamp) => Work::Stamp { writes: self.take_writes(false) },
+            Some(_) => Work::ReadLocal,
+            None if needs_log => self.as_write(),
+            None => Work::Read,
+        }
+    }
+
+    /// True if the piggybacked commands have no write to travel with.
+    fn avoids_log(&self) -> bool {
+        !self.refusals.is_empty() || !self.needs_majority()
+    }
+
+    /// The own route of the command at this position, if it is piggybacked.
+    fn own_route(&self, position: usize) -> Option<Route> {
+        let at = self.piggybacked.binary_search_by_key(&position, |(at, _)| *at).ok()?;
+        Some(self.piggybacked[at].1)
+    }
+
+    /// True if a refusal of the current work may spare some commands.
+    pub fn has_piggybacked(&self) -> bool {
+        !self.piggybacked.is_empty() && !self.avoids_log()
+    }
+
+    /// Skips the encodings of the commands that were answered from position `start` on, which is
+    /// at `offset`. Replies to writes do not need them, so only a run with a rest pays for this.
+    pub fn skip_answered(&mut self, start: usize, offset: usize) {
+        let mut reader = Reader::new(&self.encoded[offset..]);
+        for shape in &self.shapes[start..self.answered] {
+            // A long batch has gone to the log without a copy, and has no rest.
+            if *shape != ReplyShape::Script && !reader.is_empty() {
+                Command::decode(&mut reader).expect("the run holds what was encoded");
+            }
+        }
+        self.at = self.encoded.len() - reader.rest().len();
+    }
+
+    /// The offset of the first command without a reply.
+    pub fn offset(&self) -> usize {
+        self.at
+    }
+
+    /// Lets an error answer the commands of the current work that get no outcome, except for the
+    /// piggybacked ones from the position `spares_from` on.
+    pub fn refuse(&mut self, reply: Reply, spares_from: usize) {
+        let spares_from = if self.has_piggybacked() { spares_from } else { usize::MAX };
+        self.refusals.push(Refusal { reply, end: self.end(), spares_from });
+    }
+
+    /// True if an error may answer the next command.
+    pub fn has_refusal(&self) -> bool {
+        !self.refusals.is_empty()
+    }
+
+    /// Takes the next command, if an error answers it.
+    #[cold]
+    pub fn next_refused(&mut self) -> Option<(ReplyShape, Reply)> {
+        let position = self.answered;
+        self.shapes.get(position)?;
+        self.refusals.retain(|refusal| refusal.end > position);
+        let refusal = self.refusals.last()?;
+        if position >= refusal.spares_from && self.own_route(position).is_some() {
+            return None;
+        }
+        let reply = refusal.reply.clone();
+        Some((self.next_shape()?, reply))
+    }
+}
