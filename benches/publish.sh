@@ -9,7 +9,7 @@
 #   benches/publish.sh [--quick] TABLE ...
 #                                   prints these tables alone, and leaves the documents as they are:
 #                                   collections memory json documents search applications streams ranges modes groups
-#                                   transactions tls fronts
+#                                   transactions tls fronts zones
 #
 # The first failure ends the run, and both documents stay as they were. The results are in target/publish.
 # Needs the BullMQ of `.ci/install --libraries`, redis-server, redis-cli, redis-benchmark, etcd, openssl and python3:
@@ -22,7 +22,7 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$root"
 out=$root/target/publish
 quick='' write='' resume='' some=''
-tables=(applications profile streams rivals costs failures modes groups transactions tls collections memory json
+tables=(zones applications profile streams rivals costs failures modes groups transactions tls collections memory json
     documents search ranges data fronts)
 usage() { sed -n '2,/^set/{/^#/s/^# \{0,1\}//p}' benches/publish.sh && exit 2; }
 case ${1:-} in
@@ -31,7 +31,7 @@ case ${1:-} in
     --write) write=1 && shift ;;
 esac
 for name in "$@"; do
-    [[ -z $write$resume && $name =~ ^(collections|memory|json|documents|search|applications|streams|ranges|modes|groups|transactions|tls|fronts)$ ]] || usage
+    [[ -z $write$resume && $name =~ ^(collections|memory|json|documents|search|applications|streams|ranges|modes|groups|transactions|tls|fronts|zones)$ ]] || usage
 done
 if [ $# -gt 0 ]; then some=1 out+=-some tables=("$@"); fi
 die() {
@@ -114,6 +114,7 @@ measure() {
         costs) part "$1" cat "$out/rivals/costs.md" ;;
         collections | streams) part "$1" "${rivals[@]}" "--$1" --report "$out/$1" ;;
         applications) part "$1" benches/rivals.sh --rounds ${quick:-5} ${quick:+--quick} "--$1" --report "$out/$1" ;;
+        zones) part "$1" "${rivals[@]}" --zones ;;
         json) part "$1" "${rivals[@]}" --json --servers "$JSON_SERVER" --report "$out/$1" ;;
         documents) part "$1" benches/limits.sh documents ;;
         search) part "$1" benches/search.sh --rounds 1 ;; # It builds three graphs and two large indexes.
@@ -189,7 +190,8 @@ take() {
         $2 == row {
             sub(/, at most.*/, "", $3)
             for (cell = 3; cell <= 6; cell++) sub(/ \(.*/, "", $cell)
-            if (table != "rivals") { $5 = $4; $4 = "" }
+            if (table == "zones") { $3 = $4; $4 = $6; $5 = $6 = "" }
+            else if (table != "rivals") { $5 = $4; $4 = "" }
             line = sprintf("| %s | %s | %s | %s | %s |", label, $3, $4, $5, $6)
             gsub(/\|  /, "| ", line)
             print line
@@ -202,6 +204,8 @@ headline() {
     printf '| | NodeSync | Redis, 2 replicas | Redis alone | etcd |\n|---|---:|---:|---:|---:|\n'
     take rivals 'strong SET' 'strong SETs a second'
     take rivals 'strong GET' 'strong GETs a second'
+    take zones 'web server, requests a second' 'across zones: web requests a second'
+    take zones 'BullMQ, jobs a second' 'across zones: BullMQ jobs a second'
     take failures "pause after \`kill -9\` of the leader" "pause when the leader's process dies"
     take failures "pause after \`SIGSTOP\` of the leader" 'pause when its machine falls silent'
     take data 'ten million keys: memory for each' 'memory for a key'
