@@ -168,6 +168,8 @@ impl<'a> Batch<'a> {
         if self.store.is_following()
             && let Some(refusal) = self.refusal_while_following(command)
         {
+            // Refused effects end their part, like those that have met a changed key.
+            self.has_refused |= refusal == Outcome::Nil && self.level >= Level::PIPELINES;
             return Ok(self.want_outcomes.then_some(refusal));
         }
         if self.stage.is_none() {
@@ -327,6 +329,7 @@ impl<'a> Batch<'a> {
 
     /// True if a key is as an optimistic transaction has found it.
     pub fn is_unchanged(&self, key: &[u8], state: KeyState) -> bool {
+        let state = self.store.resolved(state);
         state.holds(self.raw(key).as_ref(), self.now()) && !self.store.was_deleted_since(key, state)
     }
 

@@ -202,7 +202,9 @@ pub use garbage::Garbage;
 pub use groups::{CopyStream, Locks, OpenTransaction, SlotCopy, Verdict, serves_all, verdict};
 pub use indexes::{DerivedIndex, IndexVersion, Indexes, Lag, LogPosition};
 pub use metadata::{MetadataSnapshot, SharedMetadata, completes_metadata, downgrade_metadata};
-pub use optimistic::{Abort, OptimisticTransaction, ReadWriteSet, Savepoint};
+pub use optimistic::{
+    Abort, OptimisticTransaction, ReadWriteSet, Savepoint, StagedRecord, StagedWrites,
+};
 pub use pop_attempts::{Found, PopAttempt};
 pub use ranges::slots_of_range;
 pub use requests::{Admission, AppliedRequests};

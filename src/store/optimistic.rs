@@ -11,6 +11,9 @@
 //! conflict. The names of the store (KEYS, DBSIZE) are not watched: any new key would be a
 //! conflict.
 //!
+//! **Rounds in flight.** A key that an unapplied entry writes comes from that entry's stage
+//! (`optimistic/staged.rs`). Plain commands may stand between the effects (`optimistic/entry.rs`).
+//!
 //! **Libraries** of functions count as one more key, whose state is their digest.
 //!
 //! **Time.** The transaction has the node's clock, its entry will have the leader's. No decision
@@ -23,10 +26,18 @@
 //! - A change of a stream is logged with the transaction's time, so that it makes the same ids.
 //! - The entry holds only as long as the fields that the transaction has seen
 //!   (`optimistic_fields.rs`).
+//! - An inherited expiry is neither shown nor compared before the log has confirmed it.
+
+mod entry;
+mod staged;
+
+pub use entry::ReadWriteSet;
+pub use staged::{StagedRecord, StagedWrites};
 
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use self::entry::EntryDraft;
 use super::Store;
 use super::apply::Batch;
 use super::groups::{Verdict, verdict_on_whole};
@@ -35,13 +46,12 @@ use super::optimistic_fields::TimedHashes;
 use super::slot::slot_of;
 use super::stage::Stage;
 use crate::commands::{
-    Command, DbSize, Merge, Put, PutStaged, Restore, Scope, Scripted, Sort, Sorted, error,
-    unless_expired,
+    Command, DbSize, Put, PutStaged, Restore, Scope, Scripted, Sort, Sorted, error, unless_expired,
 };
 use crate::types::libraries::{Libraries, LibraryChange, LibraryEffects};
 use crate::types::{
-    Database, Expiry, Failure, Key, KeyState, Level, Metadata, Outcome, Record, UnixTime, Value,
-    Version,
+    Database, ExpireWhen, Expiry, Failure, Key, KeyState, Level, Metadata, Outcome, Record,
+    RequestId, UnixTime, Value, Version,
 };
 
 /// About the memory of a touched key beside its name: its state and its place in the stage.
@@ -54,6 +64,8 @@ pub enum Abort {
     Conflict,
     /// The command may need any key, and another group has some, or a slot is frozen.
     Elsewhere,
+    /// The command needs the result of a write in flight, which no stage shows.
+    Unsettled,
 }
 
 /// Commands on a stage of their own, and what the log needs to repeat them.
@@ -79,9 +91,16 @@ pub struct OptimisticTransaction {
     merged: Vec<Record>,
     /// The encoded writes.
     commands: Vec<u8>,
-    /// Empty. It may have room for the entry with those writes.
-    entry: Vec<u8>,
-    /// The keys of these writes.
+    entry: EntryDraft,
+    /// The writes of the proposals before it, the oldest first, …
+    in_flight: Vec<Arc<StagedWrites>>,
+    /// … and those proposals whose records it has inherited.
+    sources: Vec<RequestId>,
+    /// A staged record with a lower version is none of its writes.
+    first_version: Version,
+    /// True if it has read the names of the store.
+    has_listed: bool,
+    /// The keys of its writes.
     write_set: Vec<Key>,
     /// The scripts that it has loaded, by SHA-1.
     loaded: Vec<(Key, Value)>,
@@ -93,30 +112,13 @@ pub struct OptimisticTransaction {
 }
 
 /// A moment of a transaction, at which [`OptimisticTransaction::finish_at`] can end it.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Savepoint {
     read_set: usize,
     merged: usize,
     commands: usize,
     write_set: usize,
     library_changes: usize,
-}
-
-/// The result of an [`OptimisticTransaction`].
-#[derive(Debug)]
-pub struct ReadWriteSet {
-    /// The keys that it has touched, with their states.
-    pub read_set: Vec<(Key, KeyState)>,
-    /// The keys that it has written.
-    pub write_set: Vec<Key>,
-    /// The encoded commands that do its writes in the log. Empty if it has none.
-    pub effects: Vec<u8>,
-    /// The highest version of the eventual writes among them.
-    pub newest: Option<Version>,
-    /// The digest of the libraries that it has found, if it has used them.
-    pub libraries: Option<u64>,
-    /// True if it may have listed an [overdue](Store::is_overdue) key. No state describes that.
-    pub has_listed_overdue: bool,
 }
 
 impl OptimisticTransaction {
@@ -147,7 +149,11 @@ impl OptimisticTransaction {
             work: 0,
             merged: Vec::new(),
             commands: Vec::new(),
-            entry: Vec::new(),
+            entry: EntryDraft::default(),
+            in_flight: Vec::new(),
+            sources: Vec::new(),
+            first_version: Version::default(),
+            has_listed: false,
             write_set: Vec::new(),
             loaded: Vec::new(),
             has_flushed: false,
@@ -164,6 +170,35 @@ impl OptimisticTransaction {
         (ledger.totals.time, ledger.version) = (time, Version::at(time));
         ledger.log_time = ledger.log_time.min(Some(time));
         transaction
+    }
+
+    /// Lets a new transaction run on the writes of these proposals, the oldest first.
+    pub fn build_on(&mut self, in_flight: Vec<Arc<StagedWrites>>) {
+        // The versions tell its own writes from the records that it finds.
+        let records = in_flight.iter().filter_map(|writes| writes.records.first());
+        let found = records.map(|staged| staged.record.version()).fold(self.horizon, Version::max);
+        self.ledger.version = self.ledger.version.max(found.next_of_log());
+        (self.first_version, self.in_flight) = (self.ledger.version, in_flight);
+    }
+
+    /// True if it has seen writes that may never be applied.
+    pub fn has_inherited(&self) -> bool {
+        !self.sources.is_empty()
+    }
+
+    /// True if a key is on its stage, or on that of a proposal before it.
+    pub fn is_staged(&self, key: &[u8]) -> bool {
+        self.has_touched(key) || self.in_flight(key).is_some()
+    }
+
+    fn has_touched(&self, key: &[u8]) -> bool {
+        let database = Database::of(key);
+        self.stage.as_ref().is_some_and(|it| it.has_cleared(database) || it.get(key).is_some())
+    }
+
+    /// The latest write to a key among the proposals before it.
+    fn in_flight(&self, key: &[u8]) -> Option<(RequestId, &StagedRecord)> {
+        self.in_flight.iter().rev().find_map(|writes| Some((writes.id, writes.get(key)?)))
     }
 
     /// The encoded writes, as the log would hold them.
@@ -189,14 +224,14 @@ impl OptimisticTransaction {
         if let Some(refusal) = self.refusal(&command)? {
             return Ok(refusal);
         }
-        let (mut touched, mut names_keys) = (Ok(()), false);
-        command.for_each_key(&mut |key| {
-            names_keys = true;
-            if touched.is_ok() {
-                touched = self.touch(key);
+        let names_keys = self.touch_keys(&command)?;
+        if !names_keys && !command.is_write() {
+            // The names of the store lack the other keys of the writes that it follows.
+            if self.has_inherited() || self.entry.has_any_unstaged() {
+                return Err(Abort::Unsettled);
             }
-        });
-        touched?;
+            self.has_listed = true;
+        }
         self.has_listed_overdue |=
             !names_keys && self.store.finds_overdue(&command, self.ledger.time());
         // After the keys are read: a full copy may have begun meanwhile.
@@ -248,6 +283,46 @@ impl OptimisticTransaction {
             self.note_write(command);
         }
         Ok(outcome)
+    }
+
+    /// Brings the keys of a command into the stage. Returns whether it names any.
+    ///
+    /// # Errors
+    /// The command cannot run on the stage.
+    pub fn touch_keys(&mut self, command: &Command<'_>) -> Result<bool, Abort> {
+        let (mut touched, mut names_keys) = (Ok(()), false);
+        command.for_each_key(&mut |key| {
+            names_keys = true;
+            if touched.is_ok() {
+                touched = self.touch(key);
+            }
+        });
+        touched?;
+        if self.has_inherited() && self.meets_unconfirmed_expiry(command) {
+            return Err(Abort::Unsettled);
+        }
+        Ok(names_keys)
+    }
+
+    /// True if a command shows or compares an inherited expiry that the store does not have. The
+    /// log may have computed it from another time.
+    fn meets_unconfirmed_expiry(&self, command: &Command<'_>) -> bool {
+        let key = match command {
+            Command::Ttl(ttl) => ttl.key,
+            Command::Expire(expire)
+                if matches!(
+                    expire.when,
+                    ExpireWhen::Later | ExpireWhen::Earlier | ExpireWhen::SetAndEarlier
+                ) =>
+            {
+                expire.key
+            }
+            _ => return false,
+        };
+        let inherited = self.in_flight(key).and_then(|(_, staged)| staged.record.deadline());
+        let staged = self.stage.as_ref().and_then(|stage| stage.get(key)?.deadline());
+        let stored = self.store.slots[slot_of(key)].read().base.get(key).and_then(Record::deadline);
+        inherited.is_some() && staged == inherited && stored != inherited
     }
 
     /// The outcome of a command that no script may run in this group.
@@ -424,13 +499,18 @@ impl OptimisticTransaction {
 
     /// Brings a key into the stage, unless it is there.
     fn touch(&mut self, key: &[u8]) -> Result<(), Abort> {
-        let database = Database::of(key);
-        if self.has_cleared(database) || self.stage.iter().any(|stage| stage.get(key).is_some()) {
+        if self.entry.has_unstaged(key) {
+            return Err(Abort::Unsettled);
+        }
+        if self.has_touched(key) {
             return Ok(());
         }
         // Version 0 matches no record: the key counts among those that have changed.
         let changed = KeyState::Present(Version::default());
-        let record = self.copy(key).inspect_err(|_| self.note_state(key, changed))?;
+        let (source, record) = match self.inherit(key)? {
+            Some((source, record)) => (Some(source), Some(record)),
+            None => (None, self.copy(key).inspect_err(|_| self.note_state(key, changed))?),
+        };
         let record = record.filter(|record| record.is_live(self.store.time()));
         let (record, now) = (record.as_ref(), self.ledger.time());
         if let Some(hash) = record.filter(|record| record.timed_hash().is_some()) {
@@ -451,17 +531,40 @@ impl OptimisticTransaction {
         };
         let newest = self.merged.last().filter(|write| write.key() == key).map(Record::version);
         let absent = KeyState::Absent(self.horizon.max(newest.unwrap_or_default()));
-        self.note_state(key, record.map_or(absent, |held| KeyState::Present(held.version())));
+        let state = match source {
+            Some(source) => KeyState::WrittenBy(source, record.is_some()),
+            None => record.map_or(absent, |held| KeyState::Present(held.version())),
+        };
+        self.note_state(key, state);
         let before = self.ledger.totals.stats;
         self.ledger.add(&staged);
         self.copied_bytes += self.ledger.totals.stats.bytes - before.bytes;
         if staged.has_value() {
-            let place = usize::from(database.0);
+            let place = usize::from(Database::of(key).0);
             self.copied.resize(self.copied.len().max(place + 1), 0);
             self.copied[place] += 1;
         }
         self.stage.iter_mut().for_each(|stage| stage.put(staged.clone()));
         Ok(())
+    }
+
+    /// The record that a proposal in flight gives to a key, if one does.
+    fn inherit(&mut self, key: &[u8]) -> Result<Option<(RequestId, Record)>, Abort> {
+        let Some((source, staged)) = self.in_flight(key) else { return Ok(None) };
+        let record = staged.record.clone();
+        // Only the log knows whether an eventual write is newer than that proposal.
+        let floor = || self.store.floor_of(Database::of(key));
+        let is_undrained =
+            || self.store.slots[slot_of(key)].read().undrained(key, floor()).is_some();
+        if self.has_listed || self.is_newest && is_undrained() {
+            return Err(Abort::Unsettled);
+        }
+        if !self.sources.contains(&source) {
+            self.sources.push(source);
+        }
+        // Even a reply without writes counts only if that proposal does.
+        self.require_entry();
+        Ok(Some((source, record)))
     }
 
     fn note_state(&mut self, key: &[u8], state: KeyState) {
@@ -500,12 +603,14 @@ impl OptimisticTransaction {
         look(horizon)
     }
 
-    /// True if the log has left all keys as the transaction has found them. Eventual writes are not
-    /// in the log yet, and belong to no moment.
+    /// True if the log has left all keys as the transaction has found them. Eventual writes and
+    /// inherited records are not in the log yet, and belong to no moment.
     pub fn is_current(&self) -> bool {
         let merged: HashSet<&[u8]> = self.merged.iter().map(Record::key).collect();
         let mut logged = self.read_set.iter().filter(|(key, _)| !merged.contains(&key[..]));
-        logged.all(|(key, state)| self.store.is_unchanged(key, *state))
+        logged.all(|(key, state)| {
+            matches!(state, KeyState::WrittenBy(..)) || self.store.is_unchanged(key, *state)
+        })
     }
 
     /// About the memory that the transaction has taken.
@@ -515,7 +620,7 @@ impl OptimisticTransaction {
             LibraryChange::Put(library) => library.bytes(),
             LibraryChange::Delete(_) | LibraryChange::Flush => 0,
         });
-        let logged = self.commands.len() + loaded.sum::<usize>();
+        let logged = self.commands.len() + self.entry.bytes.len() + loaded.sum::<usize>();
         made as usize + logged + self.read_set_bytes + self.write_set.len() * KEY_BYTES
     }
 
@@ -527,7 +632,7 @@ impl OptimisticTransaction {
 
     /// Allocates the entry for its writes so far. False if the allocator fails.
     pub fn reserve_entry(&mut self) -> bool {
-        self.entry.try_reserve(self.commands.len() + self.read_set_bytes).is_ok()
+        self.entry.bytes.try_reserve(self.commands.len() + self.read_set_bytes).is_ok()
     }
 
     /// The store that it reads.
@@ -558,45 +663,25 @@ impl OptimisticTransaction {
         self.commands.len() > savepoint.commands
             || self.library_changes().len() > savepoint.library_changes
     }
-
-    /// Ends the transaction as if it had ended at `savepoint`.
-    pub fn finish_at(mut self, savepoint: Savepoint) -> ReadWriteSet {
-        self.read_set.truncate(savepoint.read_set);
-        self.merged.truncate(savepoint.merged);
-        self.write_set.truncate(savepoint.write_set);
-        let (commands, mut effects) = (&self.commands[..savepoint.commands], self.entry);
-        let newest = self.merged.iter().map(Record::version).max();
-        let mut libraries = self.libraries.map(|(_, effects)| Box::new(effects));
-        libraries
-            .iter_mut()
-            .for_each(|effects| effects.changes.truncate(savepoint.library_changes));
-        let found = libraries.as_ref().map(|effects| effects.found);
-        // What a script has seen of eventual writes must come true, also if it has not written.
-        if !commands.is_empty() || savepoint.library_changes > 0 || newest.is_some() {
-            self.merged
-                .into_iter()
-                .for_each(|write| Command::Merge(Merge { write }).encode(&mut effects));
-            let read_set = self.read_set.iter().map(|(key, state)| (&key[..], *state)).collect();
-            Command::Scripted(Scripted::Effects { watched: read_set, commands, libraries })
-                .encode(&mut effects);
-        }
-        ReadWriteSet {
-            read_set: self.read_set,
-            write_set: self.write_set,
-            effects,
-            newest,
-            libraries: found,
-            has_listed_overdue: self.has_listed_overdue,
-        }
-    }
 }
 
 impl Store {
     /// True if the log has left a key as it was found. Versions only grow: so if this holds for
     /// several keys, one after the other, there was a moment at which all had their states.
     pub fn is_unchanged(&self, key: &[u8], state: KeyState) -> bool {
+        let state = self.resolved(state);
         let holds = state.holds(self.slots[slot_of(key)].read().base.get(key), self.time());
         // Check ownership after the read: a key whose slot has moved away looks absent.
         holds && self.serves_key(key)
+    }
+
+    /// Replaces the proposal in a state by its version, if all of that proposal is applied.
+    pub(super) fn resolved(&self, state: KeyState) -> KeyState {
+        let KeyState::WrittenBy(id, exists) = state else { return state };
+        match self.version_of(id) {
+            Some(version) if exists => KeyState::Present(version),
+            Some(version) => KeyState::Absent(version),
+            None => state,
+        }
     }
 }

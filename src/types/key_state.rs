@@ -1,6 +1,6 @@
 //! The states in which WATCH and scripts find keys.
 
-use super::{Record, UnixTime, Version};
+use super::{Record, RequestId, UnixTime, Version};
 use crate::codec::{BorrowedForm, Malformed, Reader, byte_form, owned_form};
 
 /// The state in which WATCH has found a key.
@@ -14,6 +14,9 @@ pub enum KeyState {
     PresentUntil(Version, UnixTime),
     /// Whatever it had, a script has relied on a field that expires after this time.
     Until(UnixTime),
+    /// It was as this proposal in flight leaves it: with a value, or without. The store turns this
+    /// into another state once it has applied all of the proposal.
+    WrittenBy(RequestId, bool),
 }
 
 impl KeyState {
@@ -36,12 +39,14 @@ impl KeyState {
             // A field that expires changes the hash, but not its version.
             KeyState::PresentUntil(found, end) => exists && version == Some(found) && now <= end,
             KeyState::Until(end) => now <= end,
+            KeyState::WrittenBy(..) => false,
         }
     }
 }
 
 byte_form!(enum KeyState {
     0 Absent(version), 1 Present(version), 2 PresentUntil(version, end), 3 Until(end),
+    4 WrittenBy(id, exists),
 });
 
 owned_form!(KeyState);

@@ -51,6 +51,7 @@ const UNRELEASED: &[&str] = &[
     "CheckedSearch",       // src/service/groups/query_cut.rs
     "Crossed",             // src/service/groups/query_cut.rs
     "Pause",               // src/service/groups/query_cut.rs
+    "WrittenBy",           // src/service/scripts/launch.rs
     "Checkpoint Bounded",  // src/replica/eventual/checkpoints.rs
     "disk_headroom Some",  // src/replica/disk_space.rs
     "request_ticket Some", // src/replica/raft/heartbeat.rs

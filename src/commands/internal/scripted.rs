@@ -121,7 +121,7 @@ impl<'a> Scoped<'a> for Scripted<'a> {
 
     fn for_each_key(&self, visit: &mut dyn FnMut(&'a [u8])) {
         match self {
-            // A script watches each key that it writes, too.
+            // Each key that they write is watched too: here, or by earlier effects of the entry.
             Scripted::Effects { watched, .. } => watched.visit(visit),
             Scripted::Claim { keys } | Scripted::LongClaim { keys, .. } => keys.visit(visit),
             Scripted::Publish { .. } | Scripted::Load { .. } | Scripted::Flush => {}
@@ -150,6 +150,14 @@ impl<'a> Operation<'a> for Scripted<'a> {
             Scripted::Claim { .. } | Scripted::Publish { .. } | Scripted::Flush => {
                 (Level::SCRIPTS, false)
             }
+        };
+        let is_inherited =
+            |(_, state): &(&[u8], KeyState)| matches!(state, KeyState::WrittenBy(..));
+        let level = match self {
+            Scripted::Effects { watched, .. } if watched.iter().any(is_inherited) => {
+                Level::PIPELINES
+            }
+            _ => level,
         };
         // A script has done its work once already, within its own limits.
         Properties::new(level, CostFlags { grows, ..CHEAP })

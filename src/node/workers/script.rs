@@ -18,7 +18,8 @@ use crate::node::state::shared::Shared;
 use crate::protocol::{Question, Reply};
 use crate::service::groups::GroupInput;
 use crate::service::{
-    Answer, Inbox, ReplyTo, Request, RequestHandle, ScriptNode, ScriptShell, Scripts, Task, Ticket,
+    Answer, Inbox, ReplyTo, Request, RequestHandle, ScriptNode, ScriptShell, Scripts, SharedInbox,
+    Task, Ticket,
 };
 use crate::store::Store;
 use crate::types::{Rejected, UnixTime, Version};
@@ -77,7 +78,7 @@ struct NodeShell<'a>(&'a Shared);
 
 impl ScriptShell for NodeShell<'_> {
     fn ask(&mut self, request: Request, ticket: Ticket, deadline: Now) -> RequestHandle {
-        let inbox = Arc::clone(&self.0.scripts.mailbox) as Arc<dyn Inbox>;
+        let inbox = Arc::new(SharedInbox(Arc::clone(&self.0.scripts.mailbox) as Arc<dyn Inbox>));
         self.0.core.ask(vec![(request, ReplyTo { inbox, ticket, deadline })])[0]
     }
 

@@ -106,6 +106,22 @@ impl Step {
         called.into_iter().chain(asked.iter().map(Vec::as_slice)).map(<[u8]>::to_ascii_lowercase)
     }
 
+    /// Visits the stored names of the keys that a script declares, or that a command of its
+    /// transaction names. `name` is a buffer.
+    pub fn for_each_declared_key(&self, name: &mut Vec<u8>, visit: &mut dyn FnMut(&[u8])) {
+        match self {
+            Step::Run(call) => {
+                for key in call.keys() {
+                    name.clear();
+                    call.database.qualify_into(key, name);
+                    visit(name);
+                }
+            }
+            Step::Store(queued) => queued.command().for_each_key(&mut |key| visit(key)),
+            _ => {}
+        }
+    }
+
     /// True if it can change the libraries.
     pub fn changes_libraries(&self) -> bool {
         matches!(self, Step::Library(_)) && !self.is_read_only()

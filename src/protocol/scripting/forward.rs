@@ -83,17 +83,7 @@ impl Job {
         self.watched.iter().for_each(|(key, _)| visit(key));
         let mut name = Vec::new();
         for step in self.forwarded_steps() {
-            match step {
-                Step::Run(call) => {
-                    for key in call.keys() {
-                        name.clear();
-                        call.database.qualify_into(key, &mut name);
-                        visit(&name);
-                    }
-                }
-                Step::Store(queued) => queued.command().for_each_key(&mut |key| visit(key)),
-                _ => {}
-            }
+            step.for_each_declared_key(&mut name, &mut visit);
         }
     }
 

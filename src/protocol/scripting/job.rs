@@ -1,6 +1,7 @@
 //! A job: the part of a client's pipeline that needs the interpreter of scripts. It is some calls
 //! of scripts with the commands between them, or a whole transaction that has a script.
 
+use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -46,6 +47,18 @@ pub struct Job {
     pub publish_barrier: Option<usize>,
 }
 
+impl Job {
+    /// True if its steps count together or not at all.
+    pub fn is_one_unit(&self) -> bool {
+        self.is_transaction || self.forwarded.is_some()
+    }
+
+    /// The steps that count together with this one.
+    pub fn unit_at(&self, step: usize) -> Range<usize> {
+        if self.is_one_unit() { 0..self.steps.len() } else { step..self.steps.len().min(step + 1) }
+    }
+}
+
 /// The request that a job follows. Unless all of it takes effect, the job is
 /// [returned](JobEnd::Returned).
 #[derive(Clone, Debug)]
@@ -59,23 +72,33 @@ pub enum JobAfter {
 /// The identity of a submitted job. It outlives the job, because a client can submit a successor
 /// while the job's end is on its way.
 #[derive(Clone, Debug, Default)]
-pub struct JobHandle(Arc<OnceLock<bool>>);
+pub struct JobHandle(Arc<JobProgress>);
+
+#[derive(Debug, Default)]
+struct JobProgress {
+    lane: OnceLock<usize>,
+    has_completed: OnceLock<bool>,
+}
 
 impl JobHandle {
     /// Once the job has ended: whether each of its steps has had its final result.
     pub fn has_completed(&self) -> Option<bool> {
-        self.0.get().copied()
+        self.0.has_completed.get().copied()
+    }
+
+    /// The place at which the node's scripts keep the job, until it ends.
+    pub fn lane(&self) -> Option<usize> {
+        self.0.lane.get().copied().filter(|_| self.has_completed().is_none())
+    }
+
+    /// Records that place.
+    pub fn set_lane(&self, lane: usize) {
+        _ = self.0.lane.set(lane);
     }
 
     /// Records the end of the job. Only the first call counts.
     pub fn end(&self, has_completed: bool) {
-        _ = self.0.set(has_completed);
-    }
-}
-
-impl PartialEq for JobHandle {
-    fn eq(&self, other: &JobHandle) -> bool {
-        Arc::ptr_eq(&self.0, &other.0)
+        _ = self.0.has_completed.set(has_completed);
     }
 }
 
@@ -121,6 +144,33 @@ pub enum JobEnd {
     Failed(Failure),
     /// The encoded [`ForwardedEnd`](crate::protocol::ForwardedEnd) of a job of another node.
     Forwarded(Bytes),
+}
+
+impl JobEnd {
+    /// The end of steps that have these replies, and have read these keys.
+    pub fn of_replies(replies: Vec<Reply>, read: Vec<(Key, KeyState)>) -> JobEnd {
+        JobEnd::Done { replies, outcomes: Vec::new(), rest: Vec::new(), read, shown: Vec::new() }
+    }
+
+    /// The end of one [`Step::Logged`].
+    pub fn of_outcome(outcome: Outcome) -> JobEnd {
+        let (replies, rest, read, shown) = Default::default();
+        JobEnd::Done { replies, outcomes: vec![outcome], rest, read, shown }
+    }
+
+    /// Adds the results of the next steps of a pipeline.
+    pub fn append(&mut self, next: JobEnd) {
+        if let JobEnd::Done { replies, outcomes, read, shown, .. } = self
+            && let JobEnd::Done {
+                replies: more, outcomes: logged, read: keys, shown: lines, ..
+            } = next
+        {
+            replies.extend(more);
+            outcomes.extend(logged);
+            read.extend(keys);
+            shown.extend(lines);
+        }
+    }
 }
 
 impl Queued {

@@ -124,6 +124,10 @@ pub(super) enum Interrupted {
     Stale,
     /// It needs a key of this slot, which this group does not serve or has locked.
     Elsewhere(u16),
+    /// It needs the result of a write in flight, which no stage shows.
+    Unsettled,
+    /// It goes back to its client's session, which has something to do first.
+    Returned,
     /// A key of its round has changed.
     Conflict,
     /// It is too slow to share a round, and must run alone.
@@ -171,7 +175,7 @@ impl Interrupted {
 pub(super) struct Workspace {
     node: Rc<dyn ScriptNode>,
     pub transaction: OptimisticTransaction,
-    result_bytes: usize,
+    pub result_bytes: usize,
     /// The most memory of a script in the interpreter, and as much again for its keys, its writes
     /// and its result.
     pub memory_limit: usize,
@@ -189,6 +193,8 @@ pub(super) struct Workspace {
     is_fresh: bool,
     /// True for jobs that only read, and may see an old state.
     pub passes_locks: bool,
+    /// False while a message of the job would overtake an earlier one of its client.
+    pub may_publish: bool,
     slice_end: Option<Now>,
     /// The keys that the job has read, if its client tracks them.
     read: Option<BTreeSet<Key>>,
@@ -243,6 +249,7 @@ impl Workspace {
             is_over_budget: false,
             is_fresh,
             passes_locks: false,
+            may_publish: true,
             slice_end,
             read,
             shown: Vec::new(),
@@ -381,6 +388,7 @@ impl Workspace {
         }
         let outcome = self.transaction.run(command).map_err(|abort| match abort {
             Abort::Conflict => Interrupted::Conflict,
+            Abort::Unsettled => Interrupted::Unsettled,
             // The command needs all slots, so any that this group lacks shows the way.
             Abort::Elsewhere => {
                 let held = self.node.store().layout().map(|layout| layout.held());
@@ -543,6 +551,9 @@ impl Target for Workspace {
             Question::Time => {
                 self.time = self.node.answer(question);
                 return Ok(self.time.clone());
+            }
+            Question::Publish(_) if !self.may_publish => {
+                return Err(self.stop(Interrupted::Returned));
             }
             // Nobody may hear of a run that is not done.
             Question::Publish(Publication { is_sharded, channel, message }) => {

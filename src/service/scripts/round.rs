@@ -2,17 +2,23 @@
 //! an entry of the log. A later job sees the writes of the earlier ones.
 
 mod functions;
+mod logged;
 mod speculation;
 
+pub(super) use logged::declared_keys;
 pub(super) use speculation::SpeculativeRun;
 
 use std::cell::RefCell;
+use std::ops::Range;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::host::{
     Busy, Interrupted, KILLED, MEMORY_LIMIT_MIN, ScriptHost, ScriptNode, Task, Workspace,
 };
+use super::lane::LaneId;
+use super::requests::{Ran, Tentative};
 use crate::clock::Now;
 use crate::codec::ByteForm;
 use crate::commands::Scripted;
@@ -21,9 +27,9 @@ use crate::protocol::{
     ScriptConn, Step,
 };
 use crate::script::{self, Aborted, Call, Engine, Host, Resp};
-use crate::store::{OptimisticTransaction, ReadWriteSet, Savepoint};
-use crate::types::groups::METADATA_SLOT;
-use crate::types::{Key, KeyState, Level, Rejected, Reserved};
+use crate::store::{OptimisticTransaction, ReadWriteSet, Savepoint, StagedWrites};
+use crate::types::groups::{METADATA_SLOT, Receipt};
+use crate::types::{Key, KeyState, Level, Predecessor, Rejected, Reserved};
 
 /// A round takes no further script after this time, …
 const TIME: Duration = Duration::from_millis(2);
@@ -50,8 +56,10 @@ pub(super) struct Round {
     host: Rc<RefCell<ScriptHost>>,
     consistency: ReadConsistency,
     begun: Now,
-    /// The transaction after the latest job that has ended.
+    /// The transaction after the latest unit that has ended, …
     savepoint: Savepoint,
+    /// … and the size of the results up to the latest one that was launched.
+    launched_bytes: usize,
     /// True once the stage holds the writes of an interrupted job.
     is_spoiled: bool,
 }
@@ -74,8 +82,62 @@ impl Round {
             consistency,
             begun: node.now(),
             savepoint,
+            launched_bytes: 0,
             is_spoiled: false,
         }
+    }
+
+    /// Lets the round run on the writes of these rounds in flight.
+    pub fn build_on(&mut self, in_flight: Vec<Arc<StagedWrites>>) {
+        self.with(|it| it.transaction.build_on(in_flight));
+    }
+
+    /// Lets its further units count only if an earlier proposal is complete.
+    pub fn follow(&mut self, predecessor: Predecessor) {
+        self.with(|it| it.transaction.follow(predecessor));
+    }
+
+    /// Follows a proposal whose answer goes elsewhere. Returns the position of an outcome that
+    /// tells whether that proposal is complete, and cannot fail by a conflict.
+    pub fn check(&mut self, predecessor: Predecessor) -> usize {
+        self.save();
+        self.with(|Workspace { transaction, .. }| {
+            transaction.seal();
+            transaction.follow(predecessor);
+            let outcome = transaction.await_segment();
+            transaction.seal();
+            outcome
+        })
+    }
+
+    /// The position of the outcome that decides its latest script.
+    pub fn await_segment(&mut self) -> usize {
+        self.with(|it| it.transaction.await_segment())
+    }
+
+    /// Describes the unit that has just ended.
+    pub fn launched(&mut self, lane: LaneId, outcome: usize, result: Tentative) -> Ran {
+        let shown = self.take_shown();
+        let (result_bytes, read_set) = self.with(|it| {
+            it.result_bytes += shown.iter().map(|line| line.words.len()).sum::<usize>();
+            (it.result_bytes, it.transaction.read_set().len())
+        });
+        let bytes = result_bytes - std::mem::replace(&mut self.launched_bytes, result_bytes);
+        Ran { lane, outcome, result, bytes, read_set, shown }
+    }
+
+    fn save(&mut self) {
+        self.savepoint = self.with(|it| it.transaction.savepoint());
+    }
+
+    /// True if its jobs see the state of this node, however old.
+    pub fn is_local(&self) -> bool {
+        self.consistency == ReadConsistency::Local
+    }
+
+    /// True once it has used up its time.
+    pub fn is_out_of_time(&self, now: Now) -> bool {
+        now.since(self.begun) >= TIME
     }
 
     /// True if this job may be its next one.
@@ -84,22 +146,23 @@ impl Round {
     }
 
     fn has_room(&self, now: Now) -> bool {
-        now.since(self.begun) < TIME && self.with(|it| it.bytes()) < BYTES
+        !self.is_out_of_time(now) && self.with(|it| it.bytes()) < BYTES
     }
 
     fn with<T>(&self, act: impl FnOnce(&mut Workspace) -> T) -> T {
         act(&mut self.host.borrow_mut().workspace)
     }
 
-    /// Runs a job. `is_fresh`: the store has all that was committed when the job came. Returns the
-    /// end that the job has if the states of the round hold.
+    /// Runs the unit of a job that begins at a step. `is_fresh`: the store has all that the job
+    /// must see. Returns the end that the unit has if the states of the round hold.
     ///
     /// # Errors
-    /// The job has left nothing in the round, and must run again.
+    /// The unit has left nothing in the round, and must run again.
     pub fn run(
         &mut self,
         engine: &mut Engine,
         job: &mut Job,
+        at: usize,
         (is_fresh, is_alone): (bool, bool),
         now: Now,
     ) -> Result<JobEnd, Interrupted> {
@@ -111,7 +174,7 @@ impl Round {
             self.with(|it| it.memory_limit = MEMORY_LIMIT_MIN);
         }
         engine.set_memory_limit(self.with(|it| it.memory_limit));
-        let end = match self.run_steps(engine, job) {
+        let end = match self.run_steps(engine, job, at) {
             Ok(end) if job.forwarded.is_some() => Ok(self.for_its_node(job, forwarded(end))),
             end => end,
         };
@@ -119,10 +182,17 @@ impl Round {
             self.with(|it| (it.transaction.savepoint(), it.has_written_since(self.savepoint)));
         match &end {
             Ok(_) => self.savepoint = savepoint,
-            Err(Interrupted::Busy(_) | Interrupted::Stale | Interrupted::Elsewhere(_)) => {
-                self.is_spoiled |= has_written
-            }
+            Err(
+                Interrupted::Busy(_)
+                | Interrupted::Stale
+                | Interrupted::Elsewhere(_)
+                | Interrupted::Unsettled
+                | Interrupted::Returned,
+            ) => self.is_spoiled |= has_written,
             Err(_) => self.is_spoiled = true,
+        }
+        if end.as_ref().is_err_and(|why| !matches!(why, Interrupted::Suspended(_))) {
+            self.with(|it| it.shown.clear());
         }
         end
     }
@@ -135,28 +205,38 @@ impl Round {
     /// Ends another node's job that has found this slot elsewhere.
     pub fn turn_away(&mut self, job: &Job, slot: u16) -> JobEnd {
         let end = self.for_its_node(job, ForwardedEnd::Elsewhere(slot));
-        self.savepoint = self.with(|it| it.transaction.savepoint());
+        self.save();
         end
     }
 
     /// The end of another node's job.
     fn for_its_node(&self, job: &Job, end: ForwardedEnd) -> JobEnd {
         // Another copy of the job may write, later and at another member. So even an end without
-        // effects needs an entry, which makes it the only one. An empty claim does nothing.
-        if job.forwarded.flatten().is_some() {
-            self.with(|it| it.transaction.add(Scripted::Claim { keys: Vec::new() }));
+        // effects needs an entry, which makes it the only one.
+        let end = end.to_bytes();
+        if let Some(id) = job.forwarded.flatten() {
+            self.with(|it| it.transaction.add_receipt(Receipt { id, response: end.clone() }));
         }
-        JobEnd::Forwarded(end.to_bytes())
+        JobEnd::Forwarded(end)
     }
 
-    fn run_steps(&mut self, engine: &mut Engine, job: &mut Job) -> Result<JobEnd, Interrupted> {
+    fn run_steps(
+        &mut self,
+        engine: &mut Engine,
+        job: &mut Job,
+        at: usize,
+    ) -> Result<JobEnd, Interrupted> {
+        // A transaction across groups takes several scripts of a pipeline in one run.
+        let is_speculative = self.with(|it| it.speculating.is_some());
+        let unit = if is_speculative { 0..job.steps.len() } else { job.unit_at(at) };
+        let steps = &job.steps[unit.clone()];
+        let may_publish = is_speculative || job.publish_barrier.is_none_or(|it| unit.end <= it);
+        self.with(|it| it.may_publish = may_publish);
         let has_groups = job.forwarded.is_none() && self.node.store().layout_revision() > 0;
-        if has_groups && self.with(|it| it.speculating.is_none()) {
-            let needs_groups = |step| self.needs_groups(step, job.has_searched);
+        if has_groups && !is_speculative {
+            let needs_groups = |step| self.needs_groups(step, job.has_searched && at == 0);
             // A change of libraries is forwarded to the metadata group, then to all others.
-            if job.steps.iter().any(Step::changes_libraries)
-                || job.forwarded_steps().iter().any(needs_groups)
-            {
+            if steps.iter().any(Step::changes_libraries) || steps.iter().any(needs_groups) {
                 return Err(Interrupted::Elsewhere(0));
             }
         }
@@ -168,7 +248,7 @@ impl Round {
         }
         // A job that waits for its named keys need not begin.
         let mut name = Vec::with_capacity(NAME_BYTES);
-        for step in &job.steps {
+        for step in steps {
             if let Step::Run(call) = step {
                 for key in call.keys() {
                     name.clear();
@@ -182,38 +262,36 @@ impl Round {
         if !self.with(|it| job.watched.iter().all(|(key, state)| it.watch(key, *state, level))) {
             return Ok(JobEnd::Discarded);
         }
-        let replies = Vec::with_capacity(job.steps.len());
-        self.run_remaining_steps(engine, job, replies, has_groups)
+        let replies = Vec::with_capacity(unit.len());
+        self.run_remaining_steps(engine, job, unit, replies, has_groups)
     }
 
-    /// Runs the steps that have no reply yet.
+    /// Runs these steps, and adds to the replies of those before them.
     fn run_remaining_steps(
         &self,
         engine: &mut Engine,
         job: &mut Job,
+        steps: Range<usize>,
         mut replies: Vec<Reply>,
         has_groups: bool,
     ) -> Result<JobEnd, Interrupted> {
         let scripts_max = self.with(|it| it.speculating.as_ref().map(|it| it.scripts_max));
-        let first = replies.len();
-        for at in first..job.steps.len() {
+        let first = steps.start;
+        for at in steps {
             // All runs of a transaction across groups must take the same steps.
             let is_script = |at| matches!(job.steps[at], Step::Run(_) | Step::Failed(_));
-            let has_room = || {
-                scripts_max.map_or_else(
-                    || self.has_room(self.node.now()),
-                    |most| at < most && is_script(at),
-                )
-            };
+            let has_room = || scripts_max.is_none_or(|most| at < most && is_script(at));
             let must_be_first = || has_groups && self.needs_groups(&job.steps[at], false);
             if at > first && !job.is_transaction && (!has_room() || must_be_first()) {
                 break;
             }
             match self.run_timed_step(engine, job, at) {
                 Ok(reply) => replies.push(reply),
-                // Without the guess it may not fail. But a client has killed it in any case.
+                // It may have failed only on a guess, or on writes that never count. But a client
+                // has killed it in any case.
                 Err(Interrupted::Failed(reply))
-                    if self.with(|it| it.has_guessed()) && reply != Reply::error(KILLED) =>
+                    if self.with(|it| it.has_guessed() || it.transaction.has_inherited())
+                        && reply != Reply::error(KILLED) =>
                 {
                     return Err(Interrupted::Slow);
                 }
@@ -227,20 +305,13 @@ impl Round {
             }
         }
         let read = self.with(Workspace::take_read);
-        Ok(JobEnd::Done {
-            replies,
-            outcomes: Vec::new(),
-            rest: Vec::new(),
-            read,
-            shown: Vec::new(),
-        })
+        Ok(JobEnd::of_replies(replies, read))
     }
 
     /// Replaces a step by its error.
     fn fail_step(&self, job: &mut Job, at: usize, error: &Reply) {
         // A MULTI that is too much work does nothing, like one without scripts.
-        let failed =
-            if self.with(|it| it.is_over_budget) { 0..job.steps.len() } else { at..at + 1 };
+        let failed = if self.with(|it| it.is_over_budget) { job.unit_at(at) } else { at..at + 1 };
         job.steps[failed].fill_with(|| Step::Failed(error.clone()));
     }
 
@@ -439,7 +510,7 @@ impl Round {
         self.with(|it| it.transaction.read_set().to_vec())
     }
 
-    /// Ends the round after its latest job that has ended.
+    /// Ends the round after its latest unit that has ended.
     pub fn end(self) -> ReadWriteSet {
         let host = Rc::into_inner(self.host).expect("the engine keeps no host after a run");
         host.into_inner().workspace.transaction.finish_at(self.savepoint)

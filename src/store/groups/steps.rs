@@ -332,6 +332,7 @@ impl Batch<'_> {
 
     fn scripts(&mut self, receipts: &[Receipt], effects: &[u8]) -> Result<Outcome, Malformed> {
         if receipts.iter().any(|receipt| self.store.foreign_outcome(receipt.id).is_some()) {
+            self.has_refused |= self.level >= Level::PIPELINES;
             return Ok(Outcome::Nil);
         }
         let outcome = self.outcomes_of(effects)?.pop().unwrap_or(Outcome::Nil);

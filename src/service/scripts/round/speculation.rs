@@ -104,9 +104,10 @@ impl SpeculativeRun {
             Some(SuspendedJob { since, caller, replies, .. }) => {
                 job.caller = caller;
                 self.round.host.borrow_mut().skip_time(now.since(since));
-                self.round.run_remaining_steps(engine, job, replies, true)
+                let steps = replies.len()..job.steps.len();
+                self.round.run_remaining_steps(engine, job, steps, replies, true)
             }
-            None => self.round.run(engine, job, (is_fresh, true), now),
+            None => self.round.run(engine, job, 0, (is_fresh, true), now),
         };
         // Each run must draw the same random numbers, or it would make other calls.
         let caller = mem::replace(&mut job.caller, initial);

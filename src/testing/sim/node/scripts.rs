@@ -19,7 +19,7 @@ use crate::replica::ReadId;
 use crate::service::groups::GroupInput;
 use crate::service::{
     Answer, Inbox, RUNS_BEFORE_SUSPENSION, ReplyTo, Request, RequestHandle, ScriptNode,
-    ScriptShell, Shell, Task, Ticket,
+    ScriptShell, SharedInbox, Shell, Task, Ticket,
 };
 use crate::store::Store;
 use crate::testing::sim::features::Feature;
@@ -84,7 +84,8 @@ struct Turn<'a> {
 
 impl ScriptShell for Turn<'_> {
     fn ask(&mut self, request: Request, ticket: Ticket, deadline: Now) -> RequestHandle {
-        let reply_to = ReplyTo { inbox: Arc::clone(&self.inbox), ticket, deadline };
+        let inbox = Arc::new(SharedInbox(Arc::clone(&self.inbox)));
+        let reply_to = ReplyTo { inbox, ticket, deadline };
         if self.moment.now() == self.now {
             return self.shell.ask(self.now, request, reply_to);
         }

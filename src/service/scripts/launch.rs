@@ -1,0 +1,417 @@
+//! Fills a round with the units of the lanes in the queue, and makes the round's request.
+
+use std::collections::BTreeSet;
+use std::mem;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use super::Scripts;
+use super::contention::{ClaimKind, claim};
+use super::host::{Blocker, Busy, Interrupted, ScriptNode};
+use super::lane::{Awaits, LaneId};
+use super::requests::{Purpose, Ran, Reads, ScriptShell, Tentative, UnderWay, lanes_of};
+use super::round::{Round, declared_keys};
+use crate::clock::Now;
+use crate::protocol::{JobEnd, ReadConsistency, Step};
+use crate::service::shell::Request;
+use crate::store::{ReadWriteSet, StagedWrites, Store};
+use crate::types::groups::ForeignId;
+use crate::types::{Key, KeyState, Level, Predecessor, RequestId};
+
+/// The units of a round, and the idle lanes that it has turned down.
+#[derive(Default)]
+struct Triage {
+    ran: Vec<Ran>,
+    /// The rounds in flight that hold earlier units of its lanes.
+    follows: Vec<RequestId>,
+    /// The requests of other nodes among its jobs.
+    forwarded: Vec<ForeignId>,
+    /// The highest feature level that one of its clients has seen.
+    level: Level,
+    /// True if the store may be behind for one of its jobs, …
+    lacks_read_index: bool,
+    /// … or the time of the log.
+    lacks_tick: bool,
+    stale: Vec<LaneId>,
+    claiming: Vec<LaneId>,
+    unsettled: Vec<LaneId>,
+}
+
+/// The turn of one lane in a round.
+struct Turn {
+    lane: LaneId,
+    /// The time after its latest unit.
+    now: Now,
+    /// True while no other job waits for its reply.
+    is_alone: bool,
+    /// True if its client has writes in flight before this round.
+    is_successor: bool,
+    /// The keys that its upcoming scripts declare, once a plain write has needed them.
+    declared: Option<BTreeSet<Key>>,
+}
+
+impl<L> Scripts<L> {
+    /// Runs one round.
+    pub(super) fn launch(
+        &mut self,
+        now: Now,
+        node: &Rc<dyn ScriptNode>,
+        shell: &mut dyn ScriptShell,
+    ) {
+        let contended = self.contention.keys(now);
+        let consistency =
+            self.lanes.front().map_or(ReadConsistency::Strong, |lane| lane.next().0.consistency);
+        let mut round = Round::new(node, consistency, self.busy(consistency, &contended));
+        if consistency != ReadConsistency::Local {
+            round.build_on(self.requests.staged());
+        }
+        let mut triage = Triage::default();
+        self.fill(node, &mut round, &mut triage);
+
+        let (now, first) = (node.now(), self.requests.all.len());
+        let (is_large, is_full) = (round.is_large(), round.is_out_of_time(now));
+        let reserved = round.take_reserved();
+        if !triage.ran.is_empty() {
+            self.conclude(node, shell, round, &mut triage);
+        }
+        if let Some(request) = self.requests.all.get_mut(first) {
+            request.is_exclusive |= is_large;
+            (request.is_full, request._reserved) = (is_full, reserved);
+        }
+        match self.requests.all.last_mut() {
+            Some(latest) => latest.behind.append(&mut triage.unsettled),
+            None => self.lanes.resume(&triage.unsettled),
+        }
+        self.end_claim(now, shell);
+        if !triage.stale.is_empty() {
+            self.requests.ask(now, shell, Request::Read, Purpose::Wait).waiting = triage.stale;
+        }
+        if !triage.claiming.is_empty() {
+            let request = Request::Write(claim(&contended).into());
+            let request = self.requests.ask(now, shell, request, Purpose::Claim);
+            (request.waiting, request.keys) = (triage.claiming, contended);
+        }
+    }
+
+    /// The keys that jobs with this read consistency have to wait for.
+    fn busy(&self, consistency: ReadConsistency, contended: &Rc<[Key]>) -> Vec<Busy> {
+        if consistency == ReadConsistency::Local {
+            return Vec::new();
+        }
+        let requests = &self.requests.all;
+        let keys_of = |it: &UnderWay| (Blocker::Request(it.ticket), Rc::clone(&it.keys));
+        let mut busy: Vec<Busy> =
+            requests.iter().filter(|it| !it.keys.is_empty()).map(keys_of).collect();
+        if self.claim.is_none() && !contended.is_empty() {
+            // A node has one claim at a time.
+            let claim = requests.iter().find(|it| matches!(it.purpose, Purpose::Claim));
+            let blocker = claim.map_or(Blocker::Claim, |claim| Blocker::Request(claim.ticket));
+            busy.push((blocker, Rc::clone(contended)));
+        }
+        busy
+    }
+
+    /// Gives the lanes at the front of the queue their turns, for as long as the round takes them.
+    fn fill(&mut self, node: &Rc<dyn ScriptNode>, round: &mut Round, triage: &mut Triage) {
+        let (mut is_first, is_quiet) = (true, self.requests.all.is_empty());
+        // The entry may get the time of the claim, which is too early for a later job.
+        let has_long_claim = self.claim == Some(ClaimKind::Long);
+        let mut now = node.now();
+        while let Some(lane) = self.lanes.front() {
+            let (job, is_single) = (lane.next().0, lane.is_single() || has_long_claim);
+            // The log drops a later copy of a forwarded job only if another entry has done it.
+            let is_copy = job.forwarded.flatten().is_some_and(|id| triage.forwarded.contains(&id));
+            let has_had_turn = lane.in_flight() == Some(self.requests.next_ticket);
+            let must_wait = is_single
+                || is_copy
+                || has_had_turn
+                || lane.needs_quiet() && !is_quiet
+                || !round.takes(job, now);
+            if !mem::take(&mut is_first) && must_wait {
+                break;
+            }
+            let id = self.lanes.take_front();
+            if has_long_claim {
+                // Others have waited for this run, however late its claim was granted.
+                let deadline = &mut self.lanes[id].attempts.deadline;
+                *deadline = now.max(*deadline);
+            }
+            if self.ends_without_run(node, id, now) {
+                continue;
+            }
+            let is_alone = is_quiet && triage.ran.is_empty();
+            let Some(is_successor) = self.order(id, round, triage) else { continue };
+            let mut turn = Turn { lane: id, now, is_alone, is_successor, declared: None };
+            let result = self.take_turn(node, round, triage, &mut turn);
+            self.lanes[id].took = turn.now.since(now);
+            now = turn.now;
+            match result {
+                Ok(awaits) => self.lanes.set(id, awaits),
+                Err(Interrupted::Conflict) => {
+                    self.lose_round(now, &node.store(), id, round, triage)
+                }
+                Err(interrupted) => self.interrupt(now, id, interrupted, triage),
+            }
+            if is_single {
+                break;
+            }
+        }
+    }
+
+    /// Lets the round follow the requests that a lane's client has in flight. Returns whether there
+    /// are any, or `None` if the lane has to wait for them.
+    fn order(&mut self, id: LaneId, round: &mut Round, triage: &mut Triage) -> Option<bool> {
+        let lane = &mut self.lanes[id];
+        // A local round has no entry that could keep the order.
+        if round.is_local() && (lane.in_flight().is_some() || lane.predecessor().is_some()) {
+            self.lanes.stop(id);
+            return None;
+        }
+        if let Some(ticket) = lane.in_flight() {
+            let Some(staged) = self.requests.find(ticket).and_then(|it| it.staged.as_ref()) else {
+                self.lanes.set(id, Awaits::Answers);
+                return None;
+            };
+            if !triage.follows.contains(&staged.id) {
+                triage.follows.push(staged.id);
+                round.follow(Predecessor { seq: staged.id.seq, part: 0 });
+            }
+            return Some(true);
+        }
+        let Some(predecessor) = lane.predecessor() else { return Some(false) };
+        let outcome = round.check(predecessor);
+        triage.level = triage.level.max(Level::PIPELINES);
+        triage.ran.push(round.launched(id, outcome, Tentative::Check));
+        lane.launch_check(self.requests.next_ticket);
+        Some(true)
+    }
+
+    /// Launches units of a lane. Returns the event that its next unit waits for.
+    fn take_turn(
+        &mut self,
+        node: &Rc<dyn ScriptNode>,
+        round: &mut Round,
+        triage: &mut Triage,
+        turn: &mut Turn,
+    ) -> Result<Awaits, Interrupted> {
+        let is_single = self.lanes[turn.lane].is_single();
+        loop {
+            let result = self.run_unit(round, triage, turn);
+            turn.now = node.now();
+            result?;
+            let lane = &self.lanes[turn.lane];
+            if !lane.has_next() {
+                return Ok(Awaits::Job);
+            }
+            if lane.is_amid_commands() {
+                continue;
+            }
+            if lane.owes_replies(turn.now) {
+                return Ok(Awaits::Stop);
+            }
+            let (job, at) = lane.next();
+            if !round.takes(job, turn.now) || at == 0 && (is_single || lane.is_single()) {
+                let can_follow = job.caller.level >= Level::PIPELINES;
+                return Ok(if can_follow { Awaits::Turn } else { Awaits::Stop });
+            }
+            turn.is_alone &= at > 0;
+        }
+    }
+
+    /// Launches the next unit of a lane.
+    fn run_unit(
+        &mut self,
+        round: &mut Round,
+        triage: &mut Triage,
+        turn: &mut Turn,
+    ) -> Result<(), Interrupted> {
+        let lane = &mut self.lanes[turn.lane];
+        let (is_fresh, elsewhere) =
+            (lane.is_fresh() && !turn.is_successor, lane.attempts.elsewhere);
+        let (job, at) = lane.begin_next(turn.now);
+        let (level, forwarded) = (job.caller.level, job.forwarded.flatten());
+        let (outcome, result) = if matches!(job.steps.get(at), Some(Step::Logged(_))) {
+            let mut is_declared = |key: &[u8]| {
+                turn.declared
+                    .get_or_insert_with(|| declared_keys(&mut lane.upcoming()))
+                    .contains(key)
+            };
+            round.log(lane.next().0, at, &mut is_declared)?
+        } else {
+            let end = match elsewhere {
+                Some(slot) => round.turn_away(job, slot),
+                None => {
+                    round.run(&mut self.engine, job, at, (is_fresh, turn.is_alone), turn.now)?
+                }
+            };
+            (round.await_segment(), Tentative::Staged(end))
+        };
+        triage.level = triage.level.max(level);
+        triage.forwarded.extend(forwarded);
+        triage.lacks_read_index |= !is_fresh;
+        triage.lacks_tick |= !lane.has_ticked();
+        let unit = round.launched(turn.lane, outcome, result);
+        lane.launch(self.requests.next_ticket, unit.bytes);
+        triage.ran.push(unit);
+        Ok(())
+    }
+
+    /// Lets a lane wait for whatever has interrupted its next unit.
+    fn interrupt(&mut self, now: Now, id: LaneId, why: Interrupted, triage: &mut Triage) {
+        let lane = &mut self.lanes[id];
+        let is_idle = lane.in_flight().is_none();
+        lane.attempts.is_slow |= matches!(why, Interrupted::Slow);
+        match why {
+            Interrupted::Conflict | Interrupted::Suspended(_) => {
+                unreachable!("a conflict ends the round, and this engine suspends no script")
+            }
+            Interrupted::Failed(_) => {
+                // Its other steps have not had their time.
+                lane.attempts.deadline += lane.took;
+                self.lanes.resume(&[id]);
+            }
+            Interrupted::Elsewhere(slot) if lane.next().0.forwarded.is_some() => {
+                lane.attempts.elsewhere = Some(slot);
+                self.lanes.resume(&[id]);
+            }
+            // Its own node takes it to the other group.
+            Interrupted::Elsewhere(_) if is_idle => {
+                self.lanes.stop_with(id, |job| JobEnd::Elsewhere(Box::new(job)));
+            }
+            Interrupted::Elsewhere(_) | Interrupted::Returned => self.lanes.stop(id),
+            // Its own rounds may be the cause, and may take it back.
+            _ if !is_idle => self.lanes.set(id, Awaits::Answers),
+            Interrupted::Busy(Blocker::Claim) => triage.claiming.push(id),
+            Interrupted::Busy(Blocker::Request(ticket)) => {
+                let request = self.requests.find(ticket).expect("no answer comes during a round");
+                // Later rounds may write the key again before this one is answered.
+                lane.attempts.delays += u32::from(request.staged.is_some());
+                request.behind.push(id);
+            }
+            Interrupted::Unsettled => {
+                lane.attempts.delays += 1;
+                triage.unsettled.push(id);
+            }
+            Interrupted::Stale => triage.stale.push(id),
+            Interrupted::Shortage(used_max) => self.await_memory(now, id, used_max),
+            Interrupted::Slow => self.lanes.resume(&[id]),
+        }
+    }
+
+    /// Lets the units of a round run again, because the lane `last` has found a key changed.
+    fn lose_round(
+        &mut self,
+        now: Now,
+        store: &Store,
+        last: LaneId,
+        round: &Round,
+        triage: &mut Triage,
+    ) {
+        let mut lanes = lanes_of(&mem::take(&mut triage.ran));
+        if lanes.last() != Some(&last) {
+            lanes.push(last);
+        }
+        self.note_conflict(now, store, &round.touched(), &lanes);
+        lanes.retain(|id| self.lanes.leave_round(*id));
+        if round.is_local() {
+            self.lanes.resume(&lanes);
+        } else {
+            // The store is within an entry. A ReadIndex ends after that.
+            triage.stale.append(&mut lanes);
+        }
+    }
+
+    /// Takes back the units of a round that gets no request. Returns the lanes that are idle now.
+    fn abandon_round(&mut self, triage: &Triage) -> Vec<LaneId> {
+        let mut lanes = lanes_of(&triage.ran);
+        lanes.retain(|id| self.lanes.leave_round(*id));
+        lanes
+    }
+
+    /// Makes the request that the units of a round need before they count, if they need one.
+    fn conclude(
+        &mut self,
+        node: &Rc<dyn ScriptNode>,
+        shell: &mut dyn ScriptShell,
+        round: Round,
+        triage: &mut Triage,
+    ) {
+        let (now, store, is_local) = (node.now(), node.store(), round.is_local());
+        if is_local && round.is_current() {
+            return self.settle_all(now, mem::take(&mut triage.ran));
+        }
+        let set = round.end();
+        let trust = |it| shell.trust(it).and(store.admit_merges(set.effects.len()));
+        if is_local {
+            let lanes = self.abandon_round(triage);
+            self.note_loss(&store, &set.read_set, &lanes);
+            self.lanes.resume(&lanes);
+        } else if let Some(Err(rejected)) = set.newest.map(trust) {
+            // A version from a wrong clock would win for ever.
+            for id in self.abandon_round(triage) {
+                self.lanes.refuse(id, rejected.into());
+            }
+        } else if triage.lacks_tick && set.has_listed_overdue {
+            let lanes = self.abandon_round(triage);
+            self.note_tick(&lanes);
+            self.requests.ask(now, shell, Request::ReadAfterTick, Purpose::Wait).waiting = lanes;
+        } else if !set.effects.is_empty() {
+            // The entry brings the time, and checks the states by it.
+            self.propose(now, shell, set, triage);
+        } else {
+            let ReadWriteSet { read_set, libraries, reads: commands, .. } = set;
+            let (ran, clock) = (mem::take(&mut triage.ran), node.clock());
+            let is_overdue = |(key, _): &(Key, KeyState)| store.is_overdue(key, clock);
+            let needs_tick = triage.lacks_tick && read_set.iter().any(is_overdue);
+            let has_read = !read_set.is_empty() || libraries.is_some() || !commands.is_empty();
+            let reads = Reads { read_set, libraries, commands, clock };
+            let request = if needs_tick {
+                self.note_tick(&lanes_of(&ran));
+                Request::ReadAfterTick
+            } else if triage.lacks_read_index && has_read {
+                Request::Read
+            } else {
+                return self.confirm(now, &store, &reads, ran);
+            };
+            self.requests.ask(now, shell, request, Purpose::Confirm(reads)).ran = ran;
+        }
+    }
+
+    /// Records that the next request waits for an entry with the present time.
+    fn note_tick(&mut self, lanes: &[LaneId]) {
+        for &id in lanes {
+            self.lanes[id].ticked_at = Some(self.requests.next_ticket);
+        }
+    }
+
+    /// Proposes the entry of a round.
+    fn propose(
+        &mut self,
+        now: Now,
+        shell: &mut dyn ScriptShell,
+        set: ReadWriteSet,
+        triage: &mut Triage,
+    ) {
+        let ReadWriteSet { read_set, staged, mut write_set, mut effects, .. } = set;
+        let claim = self.claim.take();
+        if let Some(kind) = claim {
+            effects = [kind.end(), effects].concat();
+            triage.ran.iter_mut().for_each(|unit| unit.outcome += 1);
+        }
+        let request = Request::Write(effects.into());
+        let request = self.requests.ask(now, shell, request, Purpose::Commit(read_set));
+        if let Some(id) = request.id().filter(|_| triage.level >= Level::PIPELINES) {
+            request.staged = Some(Arc::new(StagedWrites { id, records: staged }));
+            request.is_exclusive = set.is_barrier;
+        } else {
+            write_set.extend(staged.iter().map(|it| Key::from(it.record.key())));
+            write_set.sort_unstable();
+        }
+        if !write_set.is_empty() {
+            request.keys = write_set.into();
+        }
+        request.ran = mem::take(&mut triage.ran);
+        (request.follows, request.sources) = (mem::take(&mut triage.follows), set.sources);
+        request.has_long_claim = claim.is_some_and(|kind| kind != ClaimKind::Plain);
+    }
+}

@@ -1,0 +1,224 @@
+//! The requests that the scripts of a node have under way, and how they depend on each other.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::lane::LaneId;
+use crate::clock::Now;
+use crate::protocol::{JobEnd, MonitorLine};
+use crate::service::completion::{Answer, Ticket};
+use crate::service::shell::{Request, RequestHandle};
+use crate::store::StagedWrites;
+use crate::types::{Key, KeyState, Rejected, RequestId, Reserved, UnixTime, Version};
+
+/// With this many requests under way no round begins. So rounds grow with the load.
+const REQUESTS_MAX: usize = 8;
+
+/// A round that has used up its time cannot grow, and counts only against this bound.
+const FULL_REQUESTS_MAX: usize = 32;
+
+/// The shell, as the scripts of its node use it.
+pub trait ScriptShell {
+    /// Makes a request. Its answer must come to
+    /// [`Scripts::answered`](crate::service::Scripts::answered) with this ticket, also if the log
+    /// has sent commands back.
+    fn ask(&mut self, request: Request, ticket: Ticket, deadline: Now) -> RequestHandle;
+
+    /// See [`Shell::cancel`](crate::service::Shell::cancel).
+    fn cancel(&mut self, handle: RequestHandle) -> Option<Answer>;
+
+    /// See [`Shell::trust`](crate::service::Shell::trust).
+    ///
+    /// # Errors
+    /// The reason why the version may not travel into the log now.
+    fn trust(&self, version: Version) -> Result<(), Rejected>;
+}
+
+/// A unit that a round has launched.
+pub(super) struct Ran {
+    pub lane: LaneId,
+    /// The position of the outcome that decides it, among those of the round.
+    pub outcome: usize,
+    pub result: Tentative,
+    /// The size of that result.
+    pub bytes: usize,
+    /// The length of the round's read set after it.
+    pub read_set: usize,
+    /// The commands that its scripts have called, while a client uses MONITOR.
+    pub shown: Vec<MonitorLine>,
+}
+
+/// The result of a unit in flight.
+pub(super) enum Tentative {
+    /// The lane's predecessor is complete, if the outcome is `Done`.
+    Check,
+    /// The unit has this end, if the outcome is `Done`.
+    Staged(JobEnd),
+    /// The outcome is that of the unit's command, unless the log has sent the command back.
+    Logged,
+}
+
+/// The lanes of these units, in their order. A lane has one turn in a round.
+pub(super) fn lanes_of(ran: &[Ran]) -> Vec<LaneId> {
+    let mut lanes: Vec<LaneId> = ran.iter().map(|unit| unit.lane).collect();
+    lanes.dedup();
+    lanes
+}
+
+/// The reason for a request.
+pub(super) enum Purpose {
+    /// The entry of a round that has found these states.
+    Commit(Vec<(Key, KeyState)>),
+    /// A ReadIndex for a round that has only read.
+    Confirm(Reads),
+    /// A ReadIndex before the jobs run, or the end of a claim.
+    Wait,
+    /// A claim before the jobs run.
+    Claim,
+}
+
+/// A round without an entry.
+pub(super) struct Reads {
+    /// The store must still have these states, …
+    pub read_set: Vec<(Key, KeyState)>,
+    /// … and libraries with this digest.
+    pub libraries: Option<u64>,
+    /// Its plain commands, which have not run yet.
+    pub commands: Vec<u8>,
+    pub clock: UnixTime,
+}
+
+/// A request that is not settled.
+pub(super) struct UnderWay {
+    pub ticket: Ticket,
+    pub handle: RequestHandle,
+    pub deadline: Now,
+    pub purpose: Purpose,
+    /// Its answer, while a round that it follows has none.
+    pub answer: Option<Answer>,
+    /// The units of its round, …
+    pub ran: Vec<Ran>,
+    /// … or the lanes that have asked for it before they run.
+    pub waiting: Vec<LaneId>,
+    /// Set if later rounds can follow it, and inherit these records.
+    pub staged: Option<Arc<StagedWrites>>,
+    /// The other keys that it writes or claims, sorted, …
+    pub keys: Rc<[Key]>,
+    /// … and the lanes that wait because they need one of them.
+    pub behind: Vec<LaneId>,
+    /// The rounds that hold earlier units of its lanes, …
+    pub follows: Vec<RequestId>,
+    /// … and those whose records it has inherited.
+    pub sources: Vec<RequestId>,
+    /// True once one of these has failed.
+    pub is_doomed: bool,
+    /// True if its round has used up its time.
+    pub is_full: bool,
+    /// True if no round may begin: it takes much memory, or changes more than its keys.
+    pub is_exclusive: bool,
+    /// The working memory of its entry and of its results.
+    pub _reserved: Option<Reserved>,
+    /// True if it begins a long claim, or ends one with the effects of its job.
+    pub has_long_claim: bool,
+}
+
+impl UnderWay {
+    /// The id of its proposal.
+    pub fn id(&self) -> Option<RequestId> {
+        if let RequestHandle::Write(id) = self.handle { Some(id) } else { None }
+    }
+}
+
+/// The requests under way.
+pub(super) struct Requests {
+    /// The oldest comes first.
+    pub all: Vec<UnderWay>,
+    pub next_ticket: Ticket,
+    timeout: Duration,
+}
+
+impl Requests {
+    pub fn new(timeout: Duration) -> Requests {
+        Requests { all: Vec::new(), next_ticket: 0, timeout }
+    }
+
+    /// Makes a request. The caller adds whatever waits for it.
+    pub fn ask(
+        &mut self,
+        now: Now,
+        shell: &mut dyn ScriptShell,
+        request: Request,
+        purpose: Purpose,
+    ) -> &mut UnderWay {
+        let (ticket, deadline) = (self.next_ticket, now + self.timeout);
+        self.next_ticket += 1;
+        self.all.push(UnderWay {
+            ticket,
+            handle: shell.ask(request, ticket, deadline),
+            deadline,
+            purpose,
+            answer: None,
+            ran: Vec::new(),
+            waiting: Vec::new(),
+            staged: None,
+            keys: Rc::default(),
+            behind: Vec::new(),
+            follows: Vec::new(),
+            sources: Vec::new(),
+            is_doomed: false,
+            is_full: false,
+            is_exclusive: false,
+            _reserved: None,
+            has_long_claim: false,
+        });
+        self.all.last_mut().expect("it was just added")
+    }
+
+    pub fn find(&mut self, ticket: Ticket) -> Option<&mut UnderWay> {
+        self.all.iter_mut().find(|request| request.ticket == ticket)
+    }
+
+    /// True if a round may begin.
+    pub fn has_room(&self) -> bool {
+        // Another job would use up the time of a long claim, or wait for it at the leader.
+        !self.all.iter().any(|request| request.has_long_claim || request.is_exclusive)
+            && self.all.iter().filter(|request| !request.is_full).count() < REQUESTS_MAX
+            && self.all.len() < FULL_REQUESTS_MAX
+    }
+
+    /// The writes on which the next round runs, the oldest first.
+    pub fn staged(&self) -> Vec<Arc<StagedWrites>> {
+        self.all.iter().filter_map(|request| request.staged.clone()).collect()
+    }
+
+    /// Takes out a request with its answer. Each lane settles its units in their order.
+    pub fn take_answered(&mut self) -> Option<(UnderWay, Answer)> {
+        let is_open = |id: &RequestId| self.all.iter().any(|other| other.id() == Some(*id));
+        let is_due = |it: &UnderWay| it.answer.is_some() && !it.follows.iter().any(is_open);
+        let at = self.all.iter().position(is_due)?;
+        let mut request = self.all.remove(at);
+        let answer = request.answer.take()?;
+        Some((request, answer))
+    }
+
+    /// Keeps new rounds from building on those that depend on an incomplete proposal. Otherwise
+    /// each round on a busy key would fail with the one before it, for ever.
+    pub fn doom_successors(&mut self, id: RequestId) {
+        let mut failed = vec![id];
+        for request in &mut self.all {
+            if request.follows.iter().chain(&request.sources).any(|id| failed.contains(id)) {
+                (request.is_doomed, request.staged) = (true, None);
+                failed.extend(request.id());
+            }
+        }
+    }
+
+    /// Drops the units that these lanes have in flight.
+    pub fn forget(&mut self, lanes: &[LaneId]) {
+        // Only a round that follows another one has later units of a lane.
+        for request in self.all.iter_mut().filter(|request| !request.follows.is_empty()) {
+            request.ran.retain(|unit| !lanes.contains(&unit.lane));
+        }
+    }
+}

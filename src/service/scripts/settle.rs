@@ -1,0 +1,282 @@
+//! Takes the answers to requests. The units of a round count up to the first one that has failed;
+//! that one and all later ones run again.
+
+use std::mem;
+use std::time::Duration;
+
+use super::Scripts;
+use super::contention::ClaimKind;
+use super::lane::{Lane, LaneId};
+use super::requests::{Purpose, Ran, Reads, Tentative, UnderWay, lanes_of};
+use crate::clock::Now;
+use crate::protocol::{JobEnd, ReadConsistency};
+use crate::service::completion::{Answer, Ticket};
+use crate::store::Store;
+use crate::types::{Key, KeyState, Level, Metadata, Outcome, Rejected, Unknown, Unserved};
+
+/// The time of a job's lost runs is added to its deadline up to this many long claims.
+const LONG_CLAIMS_IN_TIME: u32 = 2;
+
+impl<L> Scripts<L> {
+    /// Takes the answer to a request.
+    pub fn answered(&mut self, now: Now, store: &Store, ticket: Ticket, answer: Answer) {
+        // A read that was cancelled may still get an answer.
+        let Some(request) = self.requests.find(ticket) else { return };
+        request.answer = Some(answer);
+        while let Some((request, answer)) = self.requests.take_answered() {
+            self.lanes.resume(&request.behind);
+            match answer {
+                Answer::Unserved(unserved) => self.take_refusal(&request, unserved),
+                Answer::Outcomes(all, _) => self.take_result(now, store, request, Some(all)),
+                _ => self.take_result(now, store, request, None),
+            }
+        }
+    }
+
+    /// Takes a request that was served, with its outcomes if it had an entry.
+    fn take_result(
+        &mut self,
+        now: Now,
+        store: &Store,
+        request: UnderWay,
+        outcomes: Option<Vec<Outcome>>,
+    ) {
+        let proposal = request.id();
+        let UnderWay { ticket, purpose, ran, waiting, is_doomed, has_long_claim, .. } = request;
+        for id in ran.iter().map(|unit| unit.lane).chain(waiting.iter().copied()) {
+            let lane = &mut self.lanes[id];
+            // An entry of this node is later than all that was committed before it was proposed.
+            // A leader's own claim has no entry, and proves nothing.
+            if outcomes.is_some() || !matches!(purpose, Purpose::Claim) {
+                lane.fresh_at = Some(ticket);
+            }
+            // A tick would wait for the job's own claim.
+            if outcomes.is_some() {
+                lane.ticked_at = Some(ticket);
+            }
+        }
+        match purpose {
+            Purpose::Commit(read_set) => {
+                if let Some(id) = proposal.filter(|id| store.version_of(*id).is_none()) {
+                    self.requests.doom_successors(id);
+                }
+                let read_set = (!is_doomed).then_some(&read_set[..]);
+                self.settle(now, store, ran, outcomes.unwrap_or_default(), read_set);
+            }
+            Purpose::Confirm(reads) => self.confirm(now, store, &reads, ran),
+            Purpose::Claim => {
+                self.claim = Some(if has_long_claim { ClaimKind::Long } else { ClaimKind::Plain });
+            }
+            Purpose::Wait => {}
+        }
+        self.lanes.resume(&waiting);
+    }
+
+    /// Takes a request that was not served.
+    fn take_refusal(&mut self, request: &UnderWay, unserved: Unserved) {
+        // The leader may have the claim, or may have refused its end with the script's effects.
+        if request.has_long_claim {
+            self.claim = Some(ClaimKind::Abandoned);
+        }
+        if let Some(id) = request.id() {
+            self.requests.doom_successors(id);
+        }
+        let mut lanes = lanes_of(&request.ran);
+        self.requests.forget(&lanes);
+        lanes.extend(&request.waiting);
+        let unserved = match (&request.purpose, unserved) {
+            // The entry was applied, but it may have been a conflict.
+            (Purpose::Commit(_), Unserved::Unknown(Unknown::ResultLost)) => {
+                Unknown::TimedOut.into()
+            }
+            (
+                Purpose::Commit(_),
+                Unserved::Rejected(reason @ (Rejected::OutOfMemory | Rejected::DiskFull)),
+            ) => {
+                lanes.iter().for_each(|id| self.lanes.rewind(*id));
+                // The cause may be among the units that an earlier round has taken back.
+                if request.is_doomed {
+                    return self.lanes.resume(&lanes);
+                }
+                return self.meet_growth_refusal(&lanes, request.ran.len(), reason);
+            }
+            // A local job is served without a leader too.
+            (Purpose::Claim, _)
+                if self.lanes[lanes[0]].first().consistency == ReadConsistency::Local =>
+            {
+                self.lanes[lanes[0]].attempts.losses.time = Duration::ZERO;
+                return self.lanes.resume(&lanes);
+            }
+            (Purpose::Commit(_), _) | (_, Unserved::Rejected(_)) => unserved,
+            // Whatever has become of a claim, its jobs are not done.
+            (_, Unserved::Unknown(_)) => Rejected::NoLeader.into(),
+        };
+        for id in lanes {
+            self.lanes.refuse(id, unserved);
+        }
+    }
+
+    /// Settles fresh units that have only read, if the store still has the states of their round.
+    pub(super) fn confirm(&mut self, now: Now, store: &Store, reads: &Reads, ran: Vec<Ran>) {
+        let Reads { read_set, libraries, commands, clock } = reads;
+        // The states have held before the plain reads. If they still hold afterwards, each script
+        // has seen the store of its position among those reads.
+        let outcomes = store.outcomes_without_entry(commands, *clock);
+        // The locks first: a key that is unlocked later has got its new version before.
+        if !read_set.iter().any(|(key, _)| store.is_locked(key))
+            && read_set.iter().all(|(key, state)| store.is_unchanged(key, *state))
+            && libraries.is_none_or(|found| found == store.libraries().digest())
+        {
+            return self.settle(now, store, ran, outcomes, Some(read_set));
+        }
+        let lanes = self.take_back(&ran);
+        self.note_conflict(now, store, read_set, &lanes);
+        self.lanes.resume(&lanes);
+    }
+
+    /// Settles the units of a round by its outcomes. Without a `read_set`, an earlier round is the
+    /// cause of any failure.
+    fn settle(
+        &mut self,
+        now: Now,
+        store: &Store,
+        mut ran: Vec<Ran>,
+        mut outcomes: Vec<Outcome>,
+        read_set: Option<&[(Key, KeyState)]>,
+    ) {
+        let counts = |unit: &Ran| match (&unit.result, outcomes.get(unit.outcome)) {
+            (_, None | Some(Outcome::Elsewhere(_))) => false,
+            (Tentative::Logged, _) => true,
+            (Tentative::Check | Tentative::Staged(_), Some(outcome)) => *outcome == Outcome::Done,
+        };
+        let failed = ran.split_off(ran.iter().take_while(|unit| counts(unit)).count());
+        let validated = ran.last().map_or(0, |unit| unit.read_set);
+        for unit in ran.iter_mut().filter(|unit| matches!(unit.result, Tentative::Logged)) {
+            let outcome = mem::replace(&mut outcomes[unit.outcome], Outcome::Nil);
+            unit.bytes += outcome.weight();
+            unit.result = Tentative::Staged(JobEnd::of_outcome(outcome));
+        }
+        self.settle_all(now, ran);
+        let Some(first) = failed.first() else { return };
+
+        // Only the units that share the first failed outcome can be its cause.
+        let is_suspect = |unit: &&Ran| read_set.is_some() && unit.outcome == first.outcome;
+        let units = &failed[..failed.iter().take_while(is_suspect).count()];
+        let lanes = self.take_back(&failed);
+        let (suspects, others) = lanes.split_at(lanes_of(units).len());
+        for &id in others {
+            self.lanes[id].attempts.delays += 1;
+        }
+        self.lanes.resume(others);
+        let (Some(read_set), Some(last)) = (read_set, units.last()) else { return };
+        let outcome = outcomes.get(first.outcome);
+        if !matches!(first.result, Tentative::Staged(_)) {
+            // The client's driver knows what a write needs that the log has sent back.
+            self.lanes.stop(first.lane);
+        } else if outcome == Some(&Outcome::OUT_OF_MEMORY) {
+            self.meet_growth_refusal(suspects, units.len(), Rejected::OutOfMemory);
+        } else if outcome == Some(&Outcome::AWAITS_EVICTION) {
+            self.await_eviction(now, suspects);
+        } else {
+            self.note_conflict(now, store, &read_set[validated..last.read_set], suspects);
+            self.lanes.resume(suspects);
+        }
+    }
+
+    /// Lets these units count.
+    pub(super) fn settle_all(&mut self, now: Now, ran: Vec<Ran>) {
+        for Ran { lane, result, bytes, shown: mut lines, .. } in ran {
+            match result {
+                Tentative::Check => self.lanes[lane].settle_check(),
+                Tentative::Staged(mut end) => {
+                    match &mut end {
+                        JobEnd::Done { shown, .. } => *shown = lines,
+                        _ => self.shown.append(&mut lines),
+                    }
+                    self.lanes.settle(lane, end, bytes, now + self.timeout);
+                }
+                Tentative::Logged => unreachable!("its outcome has taken its place"),
+            }
+            self.lanes.wake_if_idle(lane);
+        }
+    }
+
+    /// Takes back units that have done nothing, and the later ones of their lanes. Returns those.
+    fn take_back(&mut self, ran: &[Ran]) -> Vec<LaneId> {
+        let lanes = lanes_of(ran);
+        self.requests.forget(&lanes);
+        lanes.iter().for_each(|id| self.lanes.rewind(*id));
+        lanes
+    }
+
+    /// Takes lanes of which this many units were refused for want of memory or disk space.
+    fn meet_growth_refusal(&mut self, lanes: &[LaneId], units: usize, reason: Rejected) {
+        match *lanes {
+            [only] if units <= self.lanes[only].units_of_first() => {
+                let caller = &mut self.lanes[only].first().caller;
+                if caller.memory_is_full() || caller.growth_refusal == Some(reason) {
+                    return self.lanes.refuse_scripts(only, reason.into());
+                }
+                // The next run does not store its script, so a job that only deletes gets through.
+                // At `maxmemory`, Redis's rules may let other jobs through too.
+                caller.growth_refusal = Some(reason);
+            }
+            // One of the jobs may be the cause, and must not take the others along.
+            _ => lanes.iter().for_each(|id| self.lanes[*id].attempts.is_slow = true),
+        }
+        self.lanes.resume(lanes);
+    }
+
+    /// Takes lanes whose entry has outrun eviction. The leader holds back their next entry until it
+    /// has evicted. This counts as no conflict, because a claim would hold up the evictions.
+    fn await_eviction(&mut self, now: Now, lanes: &[LaneId]) {
+        for &id in lanes.iter().rev() {
+            if now > self.lanes[id].attempts.deadline {
+                self.lanes.refuse_scripts(id, Rejected::OutOfMemory.into());
+            } else {
+                self.lanes.resume(&[id]);
+            }
+        }
+    }
+
+    /// Counts a conflict of lanes that have found these states, and finds the keys to claim.
+    pub(super) fn note_conflict(
+        &mut self,
+        now: Now,
+        store: &Store,
+        read_set: &[(Key, KeyState)],
+        lanes: &[LaneId],
+    ) {
+        self.note_loss(store, read_set, lanes);
+        let conflicts = lanes.iter().map(|id| self.lanes[*id].attempts.losses.conflicts).max();
+        self.contention.note(now, store, read_set, conflicts.unwrap_or(0));
+    }
+
+    /// Counts the lost run of these lanes, and lets one that keeps losing ask for a long claim.
+    pub(super) fn note_loss(
+        &mut self,
+        store: &Store,
+        read_set: &[(Key, KeyState)],
+        lanes: &[LaneId],
+    ) {
+        self.conflicts += lanes.len() as u64;
+        // One at a time: a long claim costs two round trips that no other job shares.
+        let mut may_claim = true;
+        for &id in lanes {
+            let job = self.lanes[id].first();
+            let (level, consistency) = (job.caller.level, job.consistency);
+            let Lane { attempts, took, .. } = &mut self.lanes[id];
+            attempts.losses.conflicts += 1;
+            attempts.losses.time += *took;
+            let keeps_losing =
+                level >= Level::BOUNDS && attempts.losses.need_long_claim(consistency);
+            if keeps_losing && mem::take(&mut may_claim) {
+                attempts.long_claim = Some(attempts.losses.next_long_claim(store, read_set));
+                attempts.is_slow = true;
+                if attempts.losses.long_claims <= LONG_CLAIMS_IN_TIME {
+                    attempts.deadline += *took;
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,305 @@
+//! The entry of an optimistic transaction: its effects, and the plain commands between them.
+//!
+//! ```text
+//! After … │ Effects │ GET a │ SET b │ Effects │ …
+//! ```
+//!
+//! A plain command *passes through*: the log gives its outcome, and it adds nothing to the read
+//! set. It ends a *segment*, which is one [`Scripted::Effects`]. The entry is one part, so a prefix
+//! of it takes effect. A segment therefore validates only the keys that no earlier one has touched.
+
+use std::collections::BTreeSet;
+use std::mem;
+
+use super::staged::{DIVERGENCE_MAX, StagedRecord};
+use super::{OptimisticTransaction, Savepoint};
+use crate::commands::{After, Command, Merge, Scope, Scripted};
+use crate::store::Store;
+use crate::types::groups::{GroupStep, Receipt};
+use crate::types::libraries::LibraryEffects;
+use crate::types::{
+    Database, Key, KeyState, Metadata, Outcome, Predecessor, RequestId, UnixTime, Version,
+};
+
+/// Reads outside the log stop once their outcomes take this much memory.
+const READ_BYTES_MAX: usize = 4 << 20;
+
+/// The entry up to the open segment.
+#[derive(Default)]
+pub(super) struct EntryDraft {
+    pub bytes: Vec<u8>,
+    /// The number of outcomes that these bytes will have.
+    outcomes: usize,
+    /// The start of the open segment.
+    sealed: Savepoint,
+    /// True if a result depends on the open segment.
+    is_awaited: bool,
+    /// The ends of the other nodes' jobs in the open segment.
+    receipts: Vec<Receipt>,
+    /// True if only the log can decide the transaction, even if it has not written.
+    is_required: bool,
+    /// The highest version of the eventual writes in the bytes.
+    newest: Option<Version>,
+    /// The keys that commands have written without the stage.
+    unstaged: BTreeSet<Key>,
+    /// True if such a command may have written any key.
+    has_unstaged_all: bool,
+}
+
+impl EntryDraft {
+    /// True if the entry changes a key in a way that the stage does not show.
+    pub fn has_unstaged(&self, key: &[u8]) -> bool {
+        self.has_unstaged_all || self.unstaged.contains(key)
+    }
+
+    /// True if it changes any key in such a way.
+    pub fn has_any_unstaged(&self) -> bool {
+        self.has_unstaged_all || !self.unstaged.is_empty()
+    }
+
+    fn note_unstaged(&mut self, command: &Command<'_>) {
+        match command {
+            Command::Exec(exec) => {
+                for command in Command::decode_all(exec.commands).flatten() {
+                    self.note_unstaged(&command);
+                }
+            }
+            _ if !command.is_write() => {}
+            _ if command.scope() == Scope::NamedKeys => {
+                command.for_each_key(&mut |key| _ = self.unstaged.insert(key.into()));
+            }
+            _ => self.has_unstaged_all = true,
+        }
+    }
+}
+
+/// The result of an [`OptimisticTransaction`].
+#[derive(Debug)]
+pub struct ReadWriteSet {
+    /// The keys that it has touched, with their states.
+    pub read_set: Vec<(Key, KeyState)>,
+    /// The records that later transactions may inherit, sorted by key.
+    pub staged: Vec<StagedRecord>,
+    /// The other keys that it has written, sorted.
+    pub write_set: Vec<Key>,
+    /// True if it changes more than those keys: a whole database, the scripts or the libraries.
+    pub is_barrier: bool,
+    /// The proposals whose records it has inherited.
+    pub sources: Vec<RequestId>,
+    /// The encoded commands of its entry. Empty if it needs none, …
+    pub effects: Vec<u8>,
+    /// … and then these are for [`Store::outcomes_without_entry`].
+    pub reads: Vec<u8>,
+    /// The highest version of the eventual writes in its entry.
+    pub newest: Option<Version>,
+    /// The digest of the libraries that it has found, if it has used them.
+    pub libraries: Option<u64>,
+    /// True if it may have listed an [overdue](Store::is_overdue) key. No state describes that.
+    pub has_listed_overdue: bool,
+}
+
+impl OptimisticTransaction {
+    /// Gives it an entry even if it only reads.
+    pub fn require_entry(&mut self) {
+        self.entry.is_required = true;
+    }
+
+    /// Lets the open segment and all that follows depend on an earlier proposal.
+    pub fn follow(&mut self, predecessor: Predecessor) {
+        Command::After(After { predecessor }).encode(&mut self.entry.bytes);
+        self.require_entry();
+    }
+
+    /// Logs the end of a job that another node may send again.
+    pub fn add_receipt(&mut self, receipt: Receipt) {
+        self.entry.receipts.push(receipt);
+        self.require_entry();
+    }
+
+    /// The position of the open segment among the entry's outcomes. The results so far count if
+    /// that outcome is `Done`.
+    pub fn await_segment(&mut self) -> usize {
+        self.entry.is_awaited = true;
+        self.entry.outcomes
+    }
+
+    /// Ends the open segment. Earlier savepoints are of no further use.
+    pub fn seal(&mut self) {
+        self.seal_at(self.savepoint());
+    }
+
+    fn seal_at(&mut self, end: Savepoint) {
+        let entry = &mut self.entry;
+        let start = mem::replace(&mut entry.sealed, end);
+        if !mem::take(&mut entry.is_awaited) && start == end {
+            return;
+        }
+        let offset = entry.bytes.len();
+        for write in &self.merged[start.merged..end.merged] {
+            entry.newest = entry.newest.max(Some(write.version()));
+            Command::Merge(Merge { write: write.clone() }).encode(&mut entry.bytes);
+        }
+        let libraries = self.libraries.as_mut().map(|(libraries, effects)| {
+            Box::new(LibraryEffects {
+                // The next segment finds the changes of this one.
+                found: mem::replace(&mut effects.found, libraries.digest()),
+                changes: effects.changes[start.library_changes..end.library_changes].to_vec(),
+                allows_oom: effects.allows_oom,
+            })
+        });
+        let read_set = &self.read_set[start.read_set..end.read_set];
+        let watched = read_set.iter().map(|(key, state)| (&key[..], *state)).collect();
+        let commands = &self.commands[start.commands..end.commands];
+        Command::Scripted(Scripted::Effects { watched, commands, libraries })
+            .encode(&mut entry.bytes);
+        if !entry.receipts.is_empty() {
+            let effects = entry.bytes.split_off(offset).into();
+            let step = GroupStep::Scripts { receipts: mem::take(&mut entry.receipts), effects };
+            entry.bytes.extend_from_slice(&step.command());
+        }
+        entry.outcomes += 1;
+    }
+
+    /// Logs a command without running it. Returns its position among the entry's outcomes.
+    pub fn pass_through(&mut self, command: &Command<'_>, encoded: &[u8]) -> usize {
+        self.seal();
+        let has_merged = self.is_newest && self.merge_undrained(encoded);
+        let raises_version = has_merged || matches!(command, Command::Watch(_));
+        if raises_version {
+            // As in the log. Only the records of the entry's last version can be inherited.
+            self.ledger.version = self.ledger.version.next_of_log();
+        }
+        if !self.entry.is_required {
+            self.entry.is_required = raises_version || !self.is_simple_read(command, encoded);
+        }
+        self.entry.note_unstaged(command);
+        self.entry.bytes.extend_from_slice(encoded);
+        self.entry.outcomes += 1;
+        self.entry.outcomes - 1
+    }
+
+    /// True if a ReadIndex and a look at the store are all that a command needs.
+    fn is_simple_read(&self, command: &Command<'_>, encoded: &[u8]) -> bool {
+        !command.is_write()
+            && command.scope() == Scope::NamedKeys
+            && !command.may_take_long()
+            && !self.store.meets_overdue(encoded, self.ledger.time())
+    }
+
+    /// Logs the eventual writes that an encoded command must see. True if there are any.
+    fn merge_undrained(&mut self, encoded: &[u8]) -> bool {
+        let ((merges, _), before) = (self.store.undrained(encoded), self.entry.bytes.len());
+        for command in Command::decode_all(&merges).flatten() {
+            // A key on the stage has had its merge, and no later segment would notice another one.
+            if let Command::Merge(Merge { write }) = &command
+                && !self.has_touched(write.key())
+            {
+                self.entry.newest = self.entry.newest.max(Some(write.version()));
+                command.encode(&mut self.entry.bytes);
+            }
+        }
+        self.entry.bytes.len() > before
+    }
+
+    /// Ends the transaction as if it had ended at `savepoint`.
+    pub fn finish_at(mut self, savepoint: Savepoint) -> ReadWriteSet {
+        let libraries = self.libraries.as_ref().map(|(_, effects)| effects.found);
+        let has_written = savepoint.commands > 0 || savepoint.library_changes > 0;
+        // What a script has seen of eventual writes must come true, also if it has not written.
+        let has_entry = has_written || savepoint.merged > 0 || self.entry.is_required;
+        if has_entry {
+            self.seal_at(savepoint);
+        }
+        let (staged, write_set) = self.sort_writes(savepoint);
+        let has_cleared =
+            self.stage.as_ref().is_some_and(|it| it.is_cleared || !it.cleared_databases.is_empty());
+        let changes_scripts = self.has_flushed || savepoint.library_changes > 0;
+        self.read_set.truncate(savepoint.read_set);
+        let bytes = self.entry.bytes;
+        let (effects, reads) = if has_entry { (bytes, Vec::new()) } else { (Vec::new(), bytes) };
+        ReadWriteSet {
+            read_set: self.read_set,
+            staged,
+            write_set,
+            is_barrier: has_cleared || changes_scripts || self.entry.has_unstaged_all,
+            sources: self.sources,
+            effects,
+            reads,
+            newest: self.entry.newest,
+            libraries,
+            has_listed_overdue: self.has_listed_overdue,
+        }
+    }
+
+    /// Divides the writes up to `savepoint` into records that can be inherited, and other keys.
+    fn sort_writes(&mut self, savepoint: Savepoint) -> (Vec<StagedRecord>, Vec<Key>) {
+        let mut keys = mem::take(&mut self.write_set);
+        // The stage also has the writes of an interrupted script, which the entry lacks.
+        let mut spoiled = keys.split_off(savepoint.write_set);
+        spoiled.sort_unstable();
+        keys.extend(self.entry.unstaged.iter().cloned());
+        keys.sort_unstable();
+        keys.dedup();
+        let mut staged = Vec::with_capacity(keys.len());
+        keys.retain(|key| {
+            let is_shown = !self.entry.has_unstaged(key)
+                && !self.has_cleared(Database::of(key))
+                && spoiled.binary_search(key).is_err();
+            let stage = self.stage.as_ref().filter(|_| is_shown);
+            let Some(record) = stage.and_then(|stage| stage.get(key)) else { return true };
+            // A write has only named it, as a source for example.
+            if record.version() < self.first_version {
+                return false;
+            }
+            let mut divergence = 0;
+            if record.is_large_object() || record.is_chunked() {
+                let before = self.in_flight(key).map_or(0, |(_, it)| it.divergence);
+                divergence = before + savepoint.commands;
+            }
+            // No state could say which fields the log still has: their expiries differ there.
+            let is_inheritable = record.version() == self.ledger.version
+                && record.timed_hash().is_none()
+                && divergence <= DIVERGENCE_MAX;
+            if is_inheritable {
+                staged.push(StagedRecord { record: record.clone(), divergence });
+            }
+            !is_inheritable
+        });
+        (staged, keys)
+    }
+}
+
+impl Store {
+    /// The outcomes that the log would give to the [`ReadWriteSet::reads`] now. They count if the
+    /// states of the read set still hold afterwards. A read that needs more care is sent back.
+    pub fn outcomes_without_entry(&self, reads: &[u8], clock: UnixTime) -> Vec<Outcome> {
+        let (mut outcomes, mut bytes) = (Vec::new(), 0);
+        for command in Command::decode_all(reads).flatten() {
+            if matches!(command, Command::Scripted(_)) {
+                outcomes.push(Outcome::Done);
+                continue;
+            }
+            // The locks first: a key that is unlocked later has got its new value before.
+            let mut counts = bytes <= READ_BYTES_MAX;
+            command.for_each_key(&mut |key| counts &= !self.is_locked(key));
+            let outcome = self.applied_view(clock).read(&command);
+            // Check ownership after the read: a key whose slot has moved away looks absent.
+            command.for_each_key(&mut |key| counts &= self.serves_key(key));
+            if !counts
+                || outcome == Outcome::OUT_OF_MEMORY
+                || self.refusal_while_following(&command).is_some()
+            {
+                outcomes.push(Outcome::Elsewhere(command.to_vec().into()));
+                return outcomes;
+            }
+            if self.tracks_access() {
+                self.note_access(&command, clock);
+            }
+            bytes += outcome.weight();
+            outcomes.push(outcome);
+        }
+        // The last segment is not among the bytes.
+        outcomes.push(Outcome::Done);
+        outcomes
+    }
+}
