@@ -6,22 +6,27 @@
 //! Coalescing is sound. The joined requests are all under way at the same time, so linearizability
 //! lets them take effect in any order, at one moment too. A batch keeps each client's commands
 //! together and in order, and the log applies a batch once or not at all.
+//!
+//! A write may *follow* the latest write of its client. If that one is not sent yet, the two become
+//! one part of their batch. Otherwise the later one begins with an [`After`] that names the earlier
+//! one's part, and a [`Boundary`] keeps its fate apart from that of the other clients.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::commit_delay::{CommitDelay, Lane, SIBLINGS_MIN};
+use super::commit_delay::{CommitDelay, DelayClass, SIBLINGS_MIN};
 use super::completion::{Answer, ClientAnswer, Inbox, ReplyTo, Ticket};
 use super::forwarded::ForwardedRequest;
 use super::shell::{Request, RequestHandle};
 use crate::clock::Now;
-use crate::commands::Boundary;
+use crate::commands::{After, Boundary, Command};
 use crate::protocol::{LONG_BATCH_BYTES, Limits};
 use crate::store::Store;
-use crate::types::{Level, Write};
+use crate::types::{Level, Predecessor, Write};
 
 /// Lists of requesters that are kept for later requests.
 const SPARE_MAX: usize = 8;
@@ -36,13 +41,34 @@ const SMALL_BYTES: usize = 64 << 10;
 /// beside another request, and it takes all outcomes of its answer.
 pub(super) const WHOLE_ENTRY: usize = usize::MAX / 4;
 
-/// A client whose request was coalesced with others.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// While the unanswered writes have this many bytes, no client sends a run ahead. Such runs must
+/// not fill the replica's queue, or the memory of the log, at the cost of other clients.
+const CONGESTED_BYTES: usize = 4 << 20;
+
+/// The place of a client that has left.
+const GONE: usize = usize::MAX;
+
+/// Tells the requests of one client apart.
+pub type RequestTag = u32;
+
+/// A client whose request is coalesced with others.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Requester {
     /// The client's place in the loop.
     pub client: usize,
     /// The number of its commands or eventual writes, and so of its outcomes in the answer.
     pub count: usize,
+    /// The client's name for the request.
+    pub tag: RequestTag,
+    /// True for a write that must take effect after the client's latest write.
+    pub follows: bool,
+}
+
+impl Requester {
+    /// A client with a single request.
+    pub fn new(client: usize, count: usize) -> Requester {
+        Requester { client, count, tag: 0, follows: false }
+    }
 }
 
 /// An answer to a coalesced request, with the clients that it belongs to.
@@ -56,47 +82,47 @@ pub struct SharedAnswer {
 impl SharedAnswer {
     /// Gives each client its part, in the order in which the requests came. Returns the list of
     /// requesters for [`Coalescer::reuse`].
-    pub fn split(self, mut tell: impl FnMut(usize, ClientAnswer<'_>)) -> Vec<Requester> {
+    pub fn split(self, mut tell: impl FnMut(Requester, ClientAnswer<'_>)) -> Vec<Requester> {
         let SharedAnswer { requesters, answer } = self;
         match answer {
             Answer::Outcomes(outcomes, entry) => {
                 let mut outcomes = outcomes.into_iter();
-                for &Requester { client, count } in &requesters {
-                    let own = outcomes.by_ref().take(count).collect();
-                    tell(client, ClientAnswer::Outcomes(own, entry));
+                for &requester in &requesters {
+                    let own = outcomes.by_ref().take(requester.count).collect();
+                    tell(requester, ClientAnswer::Outcomes(own, entry));
                 }
             }
             Answer::Stamped { existed, by } => {
                 let mut rest = &existed[..];
-                for &Requester { client, count } in &requesters {
-                    let (existed, others) = rest.split_at(count.min(rest.len()));
+                for &requester in &requesters {
+                    let (existed, others) = rest.split_at(requester.count.min(rest.len()));
                     rest = others;
-                    tell(client, ClientAnswer::Stamped { existed, by });
+                    tell(requester, ClientAnswer::Stamped { existed, by });
                 }
             }
             Answer::MayRead => {
-                for requester in &requesters {
-                    tell(requester.client, ClientAnswer::MayRead);
+                for &requester in &requesters {
+                    tell(requester, ClientAnswer::MayRead);
                 }
             }
             Answer::Reply(reply) => {
                 if let [requester] = requesters[..] {
-                    tell(requester.client, ClientAnswer::Reply(reply));
+                    tell(requester, ClientAnswer::Reply(reply));
                 }
             }
             Answer::Shares(parts) => {
                 if let [requester] = requesters[..] {
-                    tell(requester.client, ClientAnswer::Shares(parts));
+                    tell(requester, ClientAnswer::Shares(parts));
                 }
             }
             Answer::Job(end) => {
                 if let [requester] = requesters[..] {
-                    tell(requester.client, ClientAnswer::Job(end));
+                    tell(requester, ClientAnswer::Job(end));
                 }
             }
             Answer::Unserved(unserved) => {
-                for requester in &requesters {
-                    tell(requester.client, ClientAnswer::Unserved(unserved));
+                for &requester in &requesters {
+                    tell(requester, ClientAnswer::Unserved(unserved));
                 }
             }
         }
@@ -104,8 +130,8 @@ impl SharedAnswer {
     }
 
     /// Its clients.
-    pub fn clients(&self) -> impl Iterator<Item = usize> {
-        self.requesters.iter().map(|requester| requester.client)
+    pub fn requesters(&self) -> &[Requester] {
+        &self.requesters
     }
 
     /// The answer for all of them together.
@@ -114,15 +140,52 @@ impl SharedAnswer {
     }
 }
 
+/// The writes of one proposal.
+#[derive(Debug, Default)]
+struct WriteBatch {
+    /// The encoded commands of each requester.
+    runs: Vec<Bytes>,
+    bytes: usize,
+    commands: usize,
+    /// True if a [`Boundary`] stands between the commands of two clients.
+    has_boundaries: bool,
+    /// True if a client needs the name of this proposal for its next request.
+    is_urgent: Cell<bool>,
+}
+
+impl WriteBatch {
+    fn is_long(&self) -> bool {
+        self.runs.first().is_some_and(is_long)
+    }
+
+    fn encode(mut self, requesters: &[Requester]) -> Bytes {
+        if self.runs.len() == 1 {
+            return self.runs.pop().unwrap_or_default();
+        }
+        if !self.has_boundaries {
+            return self.runs.concat().into();
+        }
+        let boundaries = Boundary::ENCODED.len() * (self.runs.len() - 1);
+        let mut encoded = Vec::with_capacity(self.bytes + boundaries);
+        for (at, run) in self.runs.iter().enumerate() {
+            if begins_part(requesters, at) {
+                encoded.extend_from_slice(Boundary::ENCODED);
+            }
+            encoded.extend_from_slice(run);
+        }
+        encoded.into()
+    }
+}
+
+/// True if a boundary precedes this requester, in a batch that has boundaries.
+fn begins_part(requesters: &[Requester], at: usize) -> bool {
+    at > 0 && !requesters[at].follows
+}
+
 /// The contents of a coalesced request.
 #[derive(Debug)]
 enum Contents {
-    /// Encoded commands.
-    Batch {
-        parts: Vec<Bytes>,
-        bytes: usize,
-        commands: usize,
-    },
+    Batch(WriteBatch),
     /// Eventual writes.
     Stamp {
         writes: Vec<Write>,
@@ -143,10 +206,10 @@ struct Coalesced {
 }
 
 impl Coalesced {
-    fn lane(&self) -> Option<Lane> {
+    fn class(&self) -> Option<DelayClass> {
         match self.contents {
-            Contents::Batch { .. } => Some(Lane::Writes),
-            Contents::Read => Some(Lane::Reads),
+            Contents::Batch(_) => Some(DelayClass::Writes),
+            Contents::Read => Some(DelayClass::Reads),
             Contents::Stamp { .. } | Contents::ReadAfterTick | Contents::Forwarded(_) => None,
         }
     }
@@ -154,14 +217,15 @@ impl Coalesced {
     /// The time until which it waits for more clients, unless its siblings are answered before.
     fn delay_until(&self, delay: &CommitDelay) -> Option<Now> {
         let is_small = match &self.contents {
-            Contents::Batch { parts, bytes, commands } => {
-                *commands < SMALL_COUNT
-                    && *bytes < SMALL_BYTES
-                    && !parts.first().is_some_and(is_long)
+            Contents::Batch(batch) => {
+                batch.commands < SMALL_COUNT
+                    && batch.bytes < SMALL_BYTES
+                    && !batch.is_long()
+                    && !batch.is_urgent.get()
             }
             _ => self.requesters.len() < SMALL_COUNT,
         };
-        delay.until(self.lane().filter(|_| is_small)?)
+        delay.until(self.class().filter(|_| is_small)?)
     }
 
     fn is_due(&self, now: Now, delay: &CommitDelay) -> bool {
@@ -169,18 +233,20 @@ impl Coalesced {
     }
 }
 
-/// Joining copies the parts of a batch, so a long one stays alone.
-fn is_long(part: &Bytes) -> bool {
-    part.len() >= LONG_BATCH_BYTES
+/// Joining copies the runs of a batch, so a long one stays alone.
+fn is_long(run: &Bytes) -> bool {
+    run.len() >= LONG_BATCH_BYTES
 }
 
 /// A request that the shell has, and whose answer has not come.
 #[derive(Debug)]
 struct Waiting {
     handle: RequestHandle,
-    lane: Option<Lane>,
+    class: Option<DelayClass>,
     requesters: Vec<Requester>,
     deadline: Now,
+    /// The length of its writes.
+    bytes: usize,
 }
 
 impl Waiting {
@@ -188,9 +254,10 @@ impl Waiting {
         self.handle != RequestHandle::Forwarded
     }
 
-    fn end(self, answer: Answer, delay: &mut CommitDelay) -> SharedAnswer {
-        if let Some(lane) = self.lane {
-            delay.answered(lane, self.requesters.len());
+    fn end(self, answer: Answer, delay: &mut CommitDelay, write_bytes: &mut usize) -> SharedAnswer {
+        *write_bytes -= self.bytes;
+        if let Some(class) = self.class {
+            delay.answered(class, self.requesters.len());
         }
         SharedAnswer { requesters: self.requesters, answer }
     }
@@ -216,8 +283,12 @@ impl Inbox for SharedInbox {
 /// Coalesces the requests of one loop's clients.
 pub struct Coalescer {
     inbox: Arc<dyn Inbox>,
-    /// True if a [`Boundary`] stands between the commands of two clients.
+    /// True if every batch needs boundaries.
     has_boundaries: bool,
+    /// By client: the part that holds its latest write. `None` until that is sent.
+    latest_writes: Vec<Option<Predecessor>>,
+    /// The length of all writes without an answer.
+    write_bytes: usize,
     /// Not sent yet.
     coalesced: Vec<Coalesced>,
     /// By ticket, from `first` on; `None` once the request has its answer.
@@ -236,6 +307,8 @@ impl Coalescer {
         Coalescer {
             inbox: Arc::new(SharedInbox(inbox)),
             has_boundaries: false,
+            latest_writes: Vec::new(),
+            write_bytes: 0,
             coalesced: Vec::new(),
             waiting: VecDeque::new(),
             first: 0,
@@ -262,20 +335,21 @@ impl Coalescer {
         self.has_boundaries = store.layout_revision() > 0 && level >= Level::TRANSACTIONS;
     }
 
-    /// Adds a client's request. `commands` is the number of outcomes that a [`Request::Write`] must
-    /// bring.
-    pub fn add(&mut self, client: usize, request: Request, commands: usize) {
+    /// Adds a client's request.
+    pub fn add(&mut self, requester: Requester, request: Request) {
         match request {
-            Request::Write(bytes) => self.add_batch(Requester { client, count: commands }, bytes),
-            Request::Stamp(writes) => self.add_stamp(client, writes),
+            Request::Write(commands) => self.add_write(requester, commands),
+            Request::Stamp(writes) => {
+                self.add_stamp(Requester { count: writes.len(), ..requester }, writes);
+            }
             Request::Forwarded(request) => {
-                self.begin(Contents::Forwarded(request), Requester { client, count: usize::MAX });
+                self.begin(
+                    Contents::Forwarded(request),
+                    Requester { count: usize::MAX, ..requester },
+                );
             }
-            Request::ReadAfterTick => {
-                self.begin(Contents::ReadAfterTick, Requester { client, count: 0 })
-            }
+            Request::ReadAfterTick => self.begin(Contents::ReadAfterTick, requester),
             Request::Read => {
-                let requester = Requester { client, count: 0 };
                 let is_read = |request: &&mut Coalesced| matches!(request.contents, Contents::Read);
                 match self.coalesced.iter_mut().find(is_read) {
                     // One ReadIndex serves every read that waits when it begins (thesis §6.4).
@@ -286,33 +360,113 @@ impl Coalescer {
         }
     }
 
-    fn add_batch(&mut self, requester: Requester, more: Bytes) {
-        let may_join = !is_long(&more);
-        for request in self.coalesced.iter_mut().rev().take_while(|_| may_join) {
-            let Contents::Batch { parts, bytes, commands } = &mut request.contents else {
-                continue;
-            };
-            if parts.first().is_some_and(is_long) {
-                continue;
-            }
-            // Only the latest batch is tried: one that had no room before will hardly get any.
-            if *bytes + more.len() > self.bytes_max
-                || *commands + requester.count > self.commands_max
-            {
-                break;
-            }
-            *bytes += more.len();
-            *commands += requester.count;
-            parts.push(more);
-            request.requesters.push(requester);
-            return;
+    fn add_write(&mut self, mut requester: Requester, mut run: Bytes) {
+        let Requester { client, count, follows, .. } = requester;
+        if follows && let Some(predecessor) = self.latest_write(client) {
+            let after = Command::After(After { predecessor }).to_vec();
+            // Within a batch, only a run that continues a part counts as following.
+            (run, requester.follows) = ([&after[..], &run[..]].concat().into(), false);
         }
-        let (bytes, commands) = (more.len(), requester.count);
-        self.begin(Contents::Batch { parts: vec![more], bytes, commands }, requester);
+        self.set_latest_write(client, None);
+        let (index, at) = if requester.follows {
+            self.unsent_write(client).expect("a write is either sent or not")
+        } else {
+            let index = self.batch_for(&run, count);
+            (index, self.coalesced[index].requesters.len())
+        };
+        let Coalesced { contents: Contents::Batch(batch), requesters } = &mut self.coalesced[index]
+        else {
+            unreachable!("both searches find batches");
+        };
+        self.write_bytes += run.len();
+        batch.bytes += run.len();
+        batch.commands += count;
+        batch.has_boundaries |= follows && !requester.follows;
+        batch.runs.insert(at, run);
+        requesters.insert(at, requester);
     }
 
-    fn add_stamp(&mut self, client: usize, mut more: Vec<Write>) {
-        let requester = Requester { client, count: more.len() };
+    /// The index of a batch with room for this run, which may be a new one.
+    fn batch_for(&mut self, run: &Bytes, count: usize) -> usize {
+        // Only the latest batch is tried: one that had no room before will hardly get any.
+        let is_short =
+            |it: &Coalesced| matches!(&it.contents, Contents::Batch(it) if !it.is_long());
+        let latest = self.coalesced.iter().rposition(is_short);
+        if let Some(index) = latest.filter(|index| self.has_room(*index, run, count)) {
+            return index;
+        }
+        let contents = Contents::Batch(WriteBatch::default());
+        let requesters = self.spare.pop().unwrap_or_default();
+        self.coalesced.push(Coalesced { contents, requesters });
+        self.coalesced.len() - 1
+    }
+
+    fn has_room(&self, index: usize, run: &Bytes, count: usize) -> bool {
+        let Contents::Batch(batch) = &self.coalesced[index].contents else { return false };
+        !is_long(run)
+            && !batch.is_long()
+            && batch.bytes + run.len() <= self.bytes_max
+            && batch.commands + count <= self.commands_max
+    }
+
+    /// The index of the batch with the client's unsent writes, and the position after them.
+    fn unsent_write(&self, client: usize) -> Option<(usize, usize)> {
+        let all = self.coalesced.iter().enumerate();
+        all.filter(|(_, it)| it.class() == Some(DelayClass::Writes)).find_map(|(index, batch)| {
+            Some((index, batch.requesters.iter().rposition(|it| it.client == client)? + 1))
+        })
+    }
+
+    /// The part that holds the client's latest write. `None` until that is sent.
+    pub(super) fn latest_write(&self, client: usize) -> Option<Predecessor> {
+        self.latest_writes.get(client).copied().flatten()
+    }
+
+    fn set_latest_write(&mut self, client: usize, write: Option<Predecessor>) {
+        if self.latest_writes.len() <= client {
+            self.latest_writes.resize(client + 1, None);
+        }
+        self.latest_writes[client] = write;
+    }
+
+    /// Lets the writes of a new client follow a request that another thread has made for it.
+    pub fn adopt(&mut self, client: usize, request: RequestHandle) {
+        if let RequestHandle::Write(id) = request {
+            self.set_latest_write(client, Some(Predecessor { seq: id.seq, part: 0 }));
+        }
+    }
+
+    /// True if this run can follow the client's latest write now. If not, that must be sent first.
+    pub(super) fn may_follow(&self, client: usize, run: &Bytes, count: usize) -> bool {
+        self.latest_write(client).is_some()
+            || self.unsent_write(client).is_some_and(|(index, _)| self.has_room(index, run, count))
+    }
+
+    /// Lets the client's unsent writes leave without a delay.
+    pub(super) fn hurry(&self, client: usize) {
+        if let Some((index, _)) = self.unsent_write(client)
+            && let Contents::Batch(batch) = &self.coalesced[index].contents
+        {
+            batch.is_urgent.set(true);
+        }
+    }
+
+    /// True while no client may send a run ahead.
+    pub(super) fn is_congested(&self) -> bool {
+        self.write_bytes >= CONGESTED_BYTES
+    }
+
+    /// Notes that a client has left. Its requests go on, but their answers must not reach the next
+    /// client at its place.
+    pub fn forget(&mut self, client: usize) {
+        let unsent = self.coalesced.iter_mut().map(|it| &mut it.requesters);
+        let sent = self.waiting.iter_mut().flatten().map(|it| &mut it.requesters);
+        for requester in unsent.chain(sent).flatten().filter(|it| it.client == client) {
+            requester.client = GONE;
+        }
+    }
+
+    fn add_stamp(&mut self, requester: Requester, mut more: Vec<Write>) {
         let len = more.iter().map(Write::encoded_len).sum::<usize>();
         for request in self.coalesced.iter_mut().rev() {
             let Contents::Stamp { writes, bytes } = &mut request.contents else { continue };
@@ -359,32 +513,45 @@ impl Coalescer {
         let before = self.delay;
         let due = self.coalesced.extract_if(.., |it| it.is_due(now, &before));
         for (ticket, coalesced) in tickets.zip(due) {
-            let (lane, Coalesced { contents, requesters }) = (coalesced.lane(), coalesced);
-            if let Some(lane) = lane {
-                self.delay.sent(lane, now, requesters.len());
+            let (class, Coalesced { contents, requesters }) = (coalesced.class(), coalesced);
+            if let Some(class) = class {
+                self.delay.sent(class, now, requesters.len());
             }
+            let (mut bytes, mut has_boundaries) = (0, self.has_boundaries);
             let request = match contents {
-                Contents::Batch { mut parts, .. } if parts.len() == 1 => {
-                    Request::Write(parts.pop().unwrap_or_default())
+                Contents::Batch(mut batch) => {
+                    batch.has_boundaries |= has_boundaries;
+                    (bytes, has_boundaries) = (batch.bytes, batch.has_boundaries);
+                    Request::Write(batch.encode(&requesters))
                 }
-                Contents::Batch { parts, .. } if self.has_boundaries => {
-                    Request::Write(parts.join(Boundary::ENCODED).into())
-                }
-                Contents::Batch { parts, .. } => Request::Write(parts.concat().into()),
                 Contents::Stamp { writes, .. } => Request::Stamp(writes),
                 Contents::Read => Request::Read,
                 Contents::ReadAfterTick => Request::ReadAfterTick,
                 Contents::Forwarded(request) => Request::Forwarded(request),
             };
             requests.push((request, ReplyTo { inbox: Arc::clone(&self.inbox), ticket, deadline }));
-            lists.push((lane, requesters));
+            lists.push((class, requesters, bytes, has_boundaries));
         }
         // Answers may be in the inbox before `ask` returns. Nothing is lost: this thread alone
         // takes them out, and knows their tickets by then.
         let handles = ask(requests);
         debug_assert_eq!(handles.len(), lists.len());
-        for (handle, (lane, requesters)) in handles.into_iter().zip(lists) {
-            self.waiting.push_back(Some(Waiting { handle, lane, requesters, deadline }));
+        for (handle, (class, requesters, bytes, has_boundaries)) in handles.into_iter().zip(lists) {
+            if let RequestHandle::Write(id) = handle {
+                self.note_parts(id.seq, &requesters, has_boundaries);
+            }
+            self.waiting.push_back(Some(Waiting { handle, class, requesters, deadline, bytes }));
+        }
+    }
+
+    /// Notes for each client of a proposal which part holds its writes.
+    fn note_parts(&mut self, seq: u64, requesters: &[Requester], has_boundaries: bool) {
+        let mut part = 0;
+        for (at, requester) in requesters.iter().enumerate() {
+            part += u32::from(has_boundaries && begins_part(requesters, at));
+            if let Some(latest) = self.latest_writes.get_mut(requester.client) {
+                *latest = Some(Predecessor { seq, part });
+            }
         }
     }
 
@@ -393,7 +560,7 @@ impl Coalescer {
         let at = usize::try_from(ticket.checked_sub(self.first)?).ok()?;
         let waiting = self.waiting.get_mut(at)?.take()?;
         self.forget_answered();
-        Some(waiting.end(answer, &mut self.delay))
+        Some(waiting.end(answer, &mut self.delay, &mut self.write_bytes))
     }
 
     /// Cancels the requests whose time is over at `now`, each by `cancel`.
@@ -417,7 +584,7 @@ impl Coalescer {
             if let Some(answer) = cancel(*handle)
                 && let Some(waiting) = slot.take()
             {
-                settled.push(waiting.end(answer, &mut self.delay));
+                settled.push(waiting.end(answer, &mut self.delay, &mut self.write_bytes));
             }
         }
         self.forget_answered();
@@ -446,3 +613,6 @@ impl Coalescer {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

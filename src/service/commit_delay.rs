@@ -20,12 +20,12 @@ const DELAY_MAX: Duration = Duration::from_millis(2);
 
 /// The requests that wait for each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Lane {
+pub(super) enum DelayClass {
     Writes,
     Reads,
 }
 
-/// The clients that are under way in one lane.
+/// The clients that are under way in one class.
 #[derive(Clone, Copy, Debug, Default)]
 struct Siblings {
     clients: usize,
@@ -35,30 +35,30 @@ struct Siblings {
 /// Decides how long the small requests of one loop wait.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CommitDelay {
-    lanes: [Siblings; 2],
+    classes: [Siblings; 2],
     siblings_min: usize,
 }
 
 impl CommitDelay {
     /// Requests wait while at least `siblings_min` clients are under way.
     pub fn new(siblings_min: usize) -> CommitDelay {
-        CommitDelay { lanes: Default::default(), siblings_min }
+        CommitDelay { classes: Default::default(), siblings_min }
     }
 
     /// Notes a request of this many clients.
-    pub fn sent(&mut self, lane: Lane, now: Now, clients: usize) {
-        let siblings = &mut self.lanes[lane as usize];
+    pub fn sent(&mut self, class: DelayClass, now: Now, clients: usize) {
+        let siblings = &mut self.classes[class as usize];
         *siblings = Siblings { clients: siblings.clients + clients, sent_at: now };
     }
 
     /// Notes the answer to a request of this many clients.
-    pub fn answered(&mut self, lane: Lane, clients: usize) {
-        self.lanes[lane as usize].clients -= clients;
+    pub fn answered(&mut self, class: DelayClass, clients: usize) {
+        self.classes[class as usize].clients -= clients;
     }
 
     /// The time until which a small request waits, if it does.
-    pub fn until(&self, lane: Lane) -> Option<Now> {
-        let Siblings { clients, sent_at } = self.lanes[lane as usize];
+    pub fn until(&self, class: DelayClass) -> Option<Now> {
+        let Siblings { clients, sent_at } = self.classes[class as usize];
         (clients >= self.siblings_min).then(|| sent_at + DELAY_MAX)
     }
 }
@@ -69,7 +69,7 @@ mod tests {
 
     use super::*;
     use crate::protocol::{LONG_BATCH_BYTES, Limits};
-    use crate::service::{Answer, Coalescer, Inbox, Request, RequestHandle, Ticket};
+    use crate::service::{Answer, Coalescer, Inbox, Request, RequestHandle, Requester, Ticket};
 
     struct Nowhere;
 
@@ -101,7 +101,7 @@ mod tests {
     fn with_writers(clients: usize) -> Coalescer {
         let timeout = Duration::from_secs(1);
         let mut coalescer = Coalescer::new(Arc::new(Nowhere), timeout, &Limits::default());
-        (0..clients).for_each(|client| coalescer.add(client, write(9), 1));
+        (0..clients).for_each(|client| coalescer.add(Requester::new(client, 1), write(9)));
         assert_eq!(ask(&mut coalescer, START), 1);
         coalescer
     }
@@ -109,7 +109,7 @@ mod tests {
     #[test]
     fn a_write_behind_many_others_waits_for_their_answer() {
         let mut coalescer = with_writers(SIBLINGS_MIN);
-        coalescer.add(100, write(9), 1);
+        coalescer.add(Requester::new(100, 1), write(9));
         assert!(!coalescer.is_due(START));
         assert_eq!(ask(&mut coalescer, START), 0);
         assert!(coalescer.answered(0, Answer::Outcomes(Vec::new(), 1)).is_some());
@@ -119,7 +119,7 @@ mod tests {
     #[test]
     fn it_leaves_without_that_answer_when_the_delay_is_over() {
         let mut coalescer = with_writers(SIBLINGS_MIN);
-        coalescer.add(100, write(9), 1);
+        coalescer.add(Requester::new(100, 1), write(9));
         assert_eq!(coalescer.deadline(), Some(START + DELAY_MAX));
         assert_eq!(ask(&mut coalescer, START + DELAY_MAX), 1);
     }
@@ -127,7 +127,7 @@ mod tests {
     #[test]
     fn a_write_behind_few_others_leaves_at_once() {
         let mut coalescer = with_writers(SIBLINGS_MIN - 1);
-        coalescer.add(100, write(9), 1);
+        coalescer.add(Requester::new(100, 1), write(9));
         assert_eq!(ask(&mut coalescer, START), 1);
     }
 
@@ -137,8 +137,8 @@ mod tests {
         let (read, stamp) = ((Request::Read, 0), (Request::Stamp(Vec::new()), 0));
         for (request, commands) in [read, stamp, (write(LONG_BATCH_BYTES), 1), pipeline] {
             let mut coalescer = with_writers(SIBLINGS_MIN);
-            coalescer.add(100, write(9), 1);
-            coalescer.add(101, request, commands);
+            coalescer.add(Requester::new(100, 1), write(9));
+            coalescer.add(Requester::new(101, commands), request);
             assert_eq!(ask(&mut coalescer, START), 1);
             assert_eq!(coalescer.gathered(), 1, "the small write still waits");
         }

@@ -36,7 +36,7 @@ use bytes::Bytes;
 use crate::clock::Now;
 use crate::protocol::{JobEnd, Reply};
 use crate::store::{Applied, StateDigest};
-use crate::types::{Entry, Index, NodeId, Outcome, Payload, RequestId, Unserved};
+use crate::types::{Entry, Index, NodeId, Outcome, Payload, RequestId, Unknown, Unserved};
 
 /// The result of a [`Request`](super::Request).
 #[derive(Debug)]
@@ -105,6 +105,17 @@ pub enum ClientAnswer<'a> {
     Shares(Vec<Bytes>),
     /// See [`Answer::Unserved`].
     Unserved(Unserved),
+}
+
+impl ClientAnswer<'_> {
+    /// The reason of an answer that is not the result which its request wants.
+    pub(super) fn unserved(&self) -> Unserved {
+        let ClientAnswer::Unserved(unserved) = self else {
+            debug_assert!(false, "the answer to another kind of request: {self:?}");
+            return Unknown::Forgotten.into();
+        };
+        *unserved
+    }
 }
 
 /// Names one request of an inbox. An inbox never uses a ticket twice.

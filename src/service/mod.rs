@@ -86,12 +86,12 @@ mod wait_queues;
 mod write_chunks;
 
 pub use classifier::CommandClassifier;
-pub use coalescer::{Coalescer, Requester, SharedAnswer, SharedInbox};
+pub use coalescer::{Coalescer, RequestTag, Requester, SharedAnswer, SharedInbox};
 pub use completion::{
     Answer, Answers, ClientAnswer, Consequence, Inbox, ReplyTo, Superseded, Ticket, consequence,
     own_request,
 };
-pub use driver::{Next, SessionDriver, wrong_password_delay};
+pub use driver::{InFlight, Next, SessionDriver, wrong_password_delay};
 pub use evictor::Evictor;
 pub use feed::{Compacted, Feed, Followed, Following, Page};
 pub use follow::{Follower, Need};

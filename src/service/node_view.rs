@@ -165,7 +165,7 @@ pub trait NodeCommands {
     /// once the job has ended.
     fn submit(&self, job: Job);
 
-    /// Takes the end of that job, if it has come.
+    /// Takes the end of the client's oldest job, if it has come.
     fn job_end(&self) -> Option<JobEnd>;
 
     /// Hands a job to a thread of search. The node wakes the client once the job has ended.

@@ -231,6 +231,14 @@ impl WriteChunks {
         Some(WriteChunks::new(chunks, true, &Arc::default()))
     }
 
+    /// True if all `len` bytes of the run are one chunk, which needs no permit.
+    pub fn is_one_short_entry(&self, len: usize) -> bool {
+        let Some(Chunk::Propose { commands, is_long, .. }) = self.chunks.peek() else {
+            return false;
+        };
+        !is_long && commands.len() == len
+    }
+
     /// True if the next chunk may be proposed and is so long that it needs a permit.
     pub fn is_next_long(&self) -> bool {
         matches!(self.chunks.peek(), Some(Chunk::Propose { is_long: true, .. }))

@@ -10,7 +10,7 @@ use mio::Waker;
 
 use super::counted::Counted;
 use crate::node::threading::mailbox::{Mail, Mailbox};
-use crate::service::{Answer, Inbox, SessionDriver, Ticket};
+use crate::service::{Answer, Inbox, RequestHandle, RequestTag, SessionDriver, Ticket};
 use crate::tls::Tls;
 
 /// The loops of a node, for the listener.
@@ -51,6 +51,8 @@ pub struct MovedClient {
     pub driver: SessionDriver,
     /// True if the limits on unauthenticated connections still apply to it.
     pub is_stranger: bool,
+    /// The request that its thread still waits for. The answer follows in [`LoopMail::relayed`].
+    pub request: Option<RequestHandle>,
 }
 
 /// Mail that the loop has not taken yet.
@@ -66,19 +68,22 @@ pub struct LoopMail {
     pub told: Vec<(usize, u64)>,
     /// Clients that a thread has served until now.
     pub moved: Vec<MovedClient>,
+    /// The answers that their threads have got since, each with the client's id.
+    pub relayed: Vec<(u64, RequestTag, Answer)>,
 }
 
 impl Mail for LoopMail {
     const OWNER: &str = "a loop that serves clients";
 
     fn has_work(&self) -> bool {
-        let LoopMail { connections, answers, evicted, evictions, told, moved } = self;
+        let LoopMail { connections, answers, evicted, evictions, told, moved, relayed } = self;
         !(connections.is_empty()
             && answers.is_empty()
             && evicted.is_empty()
             && evictions.is_empty()
             && told.is_empty()
-            && moved.is_empty())
+            && moved.is_empty()
+            && relayed.is_empty())
     }
 
     fn add_answer(&mut self, ticket: Ticket, answer: Answer) {
@@ -103,10 +108,12 @@ impl Loops {
         Ok(())
     }
 
-    /// Gives a client that had a thread to the next loop in turn.
-    pub fn adopt(&self, moved: MovedClient) {
+    /// Gives a client that had a thread to the next loop in turn, and returns its mailbox.
+    pub fn adopt(&self, moved: MovedClient) -> &LoopMailbox {
+        let mailbox = self.next();
         // If the loop has ended, dropping the client closes its connection.
-        let _ = self.next().try_post(moved, |mail, moved| mail.moved.push(moved));
+        let _ = mailbox.try_post(moved, |mail, moved| mail.moved.push(moved));
+        mailbox
     }
 
     fn next(&self) -> &Arc<LoopMailbox> {

@@ -1,6 +1,6 @@
 //! The connected clients, for CLIENT LIST and INFO, and the number of connections.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::os::fd::{AsFd, AsRawFd};
@@ -174,8 +174,8 @@ pub struct ConnectedClient {
     pub closes_itself: AtomicBool,
     /// True while CLIENT PAUSE holds it back.
     pub is_paused: AtomicBool,
-    /// The end of its job, until its driver takes it.
-    pub job_end: Mutex<Option<JobEnd>>,
+    /// The ends of its jobs, in order, until its driver takes them.
+    pub job_ends: Mutex<VecDeque<JobEnd>>,
     /// The same for a job of search.
     pub search_end: Mutex<Option<Box<SearchEnd>>>,
     /// Whether it waits for an event.
@@ -441,7 +441,7 @@ impl Clients {
             pushes: Pushes::default(),
             closes_itself: AtomicBool::new(false),
             is_paused: AtomicBool::new(false),
-            job_end: Mutex::default(),
+            job_ends: Mutex::default(),
             search_end: Mutex::default(),
             blocked: Mutex::default(),
             rests: AtomicBool::new(false),

@@ -71,6 +71,10 @@ pub struct ConnClient {
     pub lingering: Lingering,
     /// Counts the client as busy from its first command to its last reply.
     pub busy: Option<Counted>,
+    /// The number of its requests whose answers have not come.
+    pub requests: usize,
+    /// True if its input has ended while runs were in flight. It gets their replies first.
+    pub has_input_ended: bool,
 }
 
 /// How the loop treats replies that a client does not read.
@@ -96,8 +100,10 @@ pub enum Awaits {
     Turn,
     /// The next phase of this turn: its driver runs, or its replies are written.
     Phase,
-    /// The answer to its request.
+    /// The answer to its request, and nothing else.
     Answer,
+    /// The answer to any of its runs in flight, a message, or more bytes.
+    Runs,
     /// An event of the node, until this time at the latest.
     Event(Instant),
     /// An element of a key. `None`: for ever. The wait also ends when the client leaves.
@@ -161,7 +167,7 @@ impl Conn {
                     Some(since + WRITE_TIMEOUT)
                 }
                 Awaits::Bytes | Awaits::Turn | Awaits::Phase | Awaits::Answer => None,
-                Awaits::BytesUntil(_) | Awaits::Event(_) => None,
+                Awaits::Runs | Awaits::BytesUntil(_) | Awaits::Event(_) => None,
                 Awaits::Delay(_) | Awaits::Element(_) => None,
             },
         }
@@ -227,7 +233,17 @@ impl ConnClient {
         let charge = Charge::new(memory, &client);
         let lingering = Lingering::begin();
         let (awaits, unread) = (Awaits::Bytes, Unread::Block);
-        ConnClient { client, driver, charge, awaits, unread, lingering, busy: None }
+        ConnClient {
+            client,
+            driver,
+            charge,
+            awaits,
+            unread,
+            lingering,
+            busy: None,
+            requests: 0,
+            has_input_ended: false,
+        }
     }
 
     /// True if the session may continue although the socket takes no more output. `bytes_max` is
@@ -237,6 +253,16 @@ impl ConnClient {
             Unread::Block => false,
             Unread::Keep => self.driver.output().len() < bytes_max,
             Unread::End => true,
+        }
+    }
+
+    /// True if the loop may read from the client now. Otherwise its socket gives back pressure.
+    pub fn may_read(&self) -> bool {
+        match self.awaits {
+            Awaits::Bytes | Awaits::BytesUntil(_) | Awaits::BytesOrRoom { .. } => true,
+            Awaits::Runs => !self.has_input_ended && self.driver.wants_input(),
+            Awaits::Turn | Awaits::Phase | Awaits::Answer | Awaits::Event(_) => false,
+            Awaits::Delay(_) | Awaits::Element(_) | Awaits::Room { .. } => false,
         }
     }
 

@@ -17,8 +17,8 @@
 //! more, the loop continues and keeps the replies, up to a share of the memory for clients
 //! ([`unread_max`](crate::node::clients::memory::ClientMemory::unread_max)).
 //!
-//! A connection stays until its request is answered, even if the other end has closed. So its key
-//! in the loop still means the same client when the answer comes.
+//! The loop reads on and writes replies while runs of a client are in flight. If the other end
+//! closes meanwhile, the requests that have arrived are still executed and answered.
 
 use std::io::{self, ErrorKind};
 use std::mem;
@@ -45,7 +45,9 @@ use crate::node::state::admission::{admit, is_crowded, is_strange};
 use crate::node::state::shared::Shared;
 use crate::node::threading::stop::Fatal;
 use crate::protocol::READ_BYTES;
-use crate::service::{Answer, ClientAnswer, Coalescer, Gathering, Inbox, Next, SharedAnswer};
+use crate::service::{
+    Answer, ClientAnswer, Coalescer, Gathering, InFlight, Inbox, Next, RequestTag, SharedAnswer,
+};
 use crate::tls::{Tls, Wire};
 
 /// The token of the waker. No connection has it.
@@ -147,6 +149,8 @@ enum AfterWrite {
     GoOn,
     /// It waits for more bytes.
     Read,
+    /// It waits for its runs in flight.
+    AwaitRuns,
     Close,
 }
 
@@ -161,10 +165,10 @@ struct ServingLoop<'a> {
     ready: Vec<usize>,
     /// Empty: the memory of the latest turn's `ready`.
     served: Vec<usize>,
-    /// Clients whose bytes are read, and whose drivers run in the next phase.
+    /// Clients that have got bytes or answers, and whose drivers run in the next phase.
     filled: Vec<usize>,
-    /// Clients that have all their replies, which are written in the next phase.
-    answered: Vec<usize>,
+    /// Clients that wait once their replies are written, in the next phase.
+    answered: Vec<(usize, AfterWrite)>,
     /// An upper bound of the long input that drivers have taken since the core was last asked.
     unasked_bytes: usize,
     gathering: Gathering,
@@ -201,6 +205,9 @@ impl ServingLoop<'_> {
         }
         for moved in mem::take(&mut self.mail.moved) {
             self.adopt(registry, moved);
+        }
+        for (id, tag, answer) in mem::take(&mut self.mail.relayed) {
+            self.take_relayed(id, tag, answer);
         }
         let mut told = mem::take(&mut self.mail.told);
         for (key, id) in told.drain(..) {
@@ -241,7 +248,7 @@ impl ServingLoop<'_> {
 
     /// Adds a client that a thread has served until now.
     fn adopt(&mut self, registry: &Registry, moved: MovedClient) {
-        let MovedClient { connection, id, driver, is_stranger } = moved;
+        let MovedClient { connection, id, driver, is_stranger, request } = moved;
         let client = self.shared.clients.get(id).expect("only its front end removes a client");
         let NewConnection { stream, tls, address, counted } = connection;
         let mut stream = TcpStream::from_std(stream);
@@ -253,6 +260,10 @@ impl ServingLoop<'_> {
             return leave(self.shared, &client.client, &mut client.driver);
         }
         client.client.set_place(self.mailbox, key);
+        if let Some(request) = request {
+            self.coalescer.adopt(key, request);
+            client.requests = 1;
+        }
         // A stop must wait for the replies that it may still have.
         client.busy = Some(self.shared.clients.busy());
         let conn = entry.insert(Conn::new(stream, tls, address, counted, None));
@@ -264,23 +275,45 @@ impl ServingLoop<'_> {
             conn.stranger = Some(stranger);
         }
         conn.stage = Stage::Client(Box::new(client));
+        // The system does not report bytes that TLS has decrypted already.
+        conn.is_readable = true;
         if conn.has_left_while_blocked() {
             return self.remove(key);
         }
         self.resume(key);
     }
 
-    /// There is news for a client: waiting messages, or the event that it waits for. If it has a
-    /// request under way, messages come after the reply.
+    /// Takes the answer to the request with which a client has left its thread.
+    fn take_relayed(&mut self, id: u64, tag: RequestTag, mut answer: Answer) {
+        let is_client =
+            |conn: &Conn| matches!(&conn.stage, Stage::Client(it) if it.client.id == id);
+        if let Some((key, _)) = self.conns.iter().find(|(_, conn)| is_client(conn)) {
+            self.complete(key, tag, answer.for_one_client());
+            self.run_filled();
+        }
+    }
+
+    /// There is news for a client: messages, the end of a job, or the event that it waits for.
     fn tell(&mut self, key: usize, id: u64) {
-        if let Some(conn @ Conn { stage: Stage::Client(client), .. }) = self.conns.get(key)
-            && client.client.id == id
-            && matches!(client.awaits, Awaits::Bytes | Awaits::Event(_) | Awaits::Element(_))
-        {
-            if conn.has_left_while_blocked() {
-                return self.remove(key);
+        let Some(conn) = self.conns.get_mut(key) else { return };
+        let Stage::Client(client) = &mut conn.stage else { return };
+        match client.awaits {
+            _ if client.client.id != id => {}
+            Awaits::Bytes | Awaits::Runs | Awaits::Event(_) | Awaits::Element(_) => {
+                if conn.has_left_while_blocked() {
+                    return self.remove(key);
+                }
+                self.resume_in_phase(key);
             }
-            self.resume_in_phase(key);
+            // The replies of its jobs count as its memory while it does not read.
+            Awaits::Room { .. } => {
+                let (shared, turn) = (self.shared, self.turn);
+                client.driver.take_job_ends(&ClientView { shared, client: &client.client, turn });
+                let is_over = client.charge.update(&mut client.driver, true);
+                self.make_room(is_over);
+            }
+            // Any other client finds the news when it continues.
+            _ => {}
         }
     }
 
@@ -327,7 +360,9 @@ impl ServingLoop<'_> {
                 {
                     self.ready.push(key);
                 }
-                Awaits::Bytes | Awaits::BytesUntil(_) if conn.is_readable => self.ready.push(key),
+                Awaits::Bytes | Awaits::BytesUntil(_) | Awaits::Runs if conn.is_readable => {
+                    self.ready.push(key);
+                }
                 // Any other client reads later: `is_readable` remembers this edge.
                 _ => {}
             },
@@ -449,17 +484,14 @@ impl ServingLoop<'_> {
     fn read(&mut self, registry: &Registry, key: usize) {
         let Some(conn) = self.conns.get_mut(key) else { return };
         let Stage::Client(client) = &mut conn.stage else { return };
-        // Back pressure: read no more commands while a request or replies of the client wait.
-        let may_read = match client.awaits {
-            Awaits::Bytes | Awaits::BytesUntil(_) | Awaits::BytesOrRoom { .. } => true,
-            Awaits::Turn | Awaits::Phase | Awaits::Answer | Awaits::Event(_) => false,
-            Awaits::Delay(_) | Awaits::Element(_) | Awaits::Room { .. } => false,
-        };
-        if !may_read {
+        if !client.may_read() {
             return;
         }
+        let awaits_runs = matches!(client.awaits, Awaits::Runs);
         let space = client.driver.space();
         match Wire::new(&conn.stream, &mut conn.tls).read_arrived(space) {
+            // The next read, after their replies, finds the end again.
+            Ok((0, _)) if awaits_runs => client.has_input_ended = true,
             Ok((0, _)) if client.driver.end_input() => {
                 conn.is_readable = false;
                 self.resume(key);
@@ -485,6 +517,7 @@ impl ServingLoop<'_> {
             }
             Err(error) if error.kind() == ErrorKind::WouldBlock => conn.is_readable = false,
             Err(error) if error.kind() == ErrorKind::Interrupted => self.ready.push(key),
+            Err(_) if awaits_runs => client.has_input_ended = true,
             Err(error) => {
                 log::debug!(target: "NodeSync", "Client {}: {error}", conn.address);
                 self.remove(key);
@@ -508,7 +541,7 @@ impl ServingLoop<'_> {
         }
     }
 
-    /// Runs the drivers of the clients that have been read, and writes their replies.
+    /// Runs the drivers of the clients that have got bytes or answers, and writes their replies.
     fn run_filled(&mut self) {
         let mut filled = mem::take(&mut self.filled);
         filled.drain(..).for_each(|key| self.resume_in_phase(key));
@@ -527,8 +560,8 @@ impl ServingLoop<'_> {
     /// [`write_answered`](Self::write_answered).
     fn resume_in_phase(&mut self, key: usize) {
         match self.run_driver(key) {
-            Some(AfterWrite::Read) => {
-                self.answered.push(key);
+            Some(then @ (AfterWrite::Read | AfterWrite::AwaitRuns)) => {
+                self.answered.push((key, then));
                 if self.answered.len() >= PHASE_CLIENTS {
                     self.write_answered();
                 }
@@ -541,7 +574,7 @@ impl ServingLoop<'_> {
     /// Writes the replies that have waited for this phase.
     fn write_answered(&mut self) {
         let mut answered = mem::take(&mut self.answered);
-        answered.drain(..).for_each(|key| self.write_and_resume(key, AfterWrite::Read));
+        answered.drain(..).for_each(|(key, then)| self.write_and_resume(key, then));
         self.answered = answered;
     }
 
@@ -560,16 +593,22 @@ impl ServingLoop<'_> {
             let conn = self.conns.get_mut(key)?;
             let Stage::Client(client) = &mut conn.stage else { return None };
             let view = ClientView { shared: self.shared, client: &client.client, turn: self.turn };
-            let next = client.driver.next(&view);
+            let next = client.driver.next_overlapping(&view, &self.coalescer, key);
             // Do this before anything that waits, because a stranger may be closed at any time.
             if conn.stranger.is_some() && client.driver.is_authenticated() {
                 conn.stranger = None;
             }
             match next {
                 Next::Ask(request) => {
-                    client.awaits = Awaits::Answer;
-                    let commands = client.driver.commands_under_way();
-                    self.coalescer.add(key, request, commands);
+                    self.coalescer.add(client.driver.requester(key), request);
+                    client.requests += 1;
+                    if client.driver.has_later_requests() || !client.driver.output().is_empty() {
+                        continue;
+                    }
+                    self.await_answers(key);
+                }
+                Next::Read if client.driver.in_flight() == InFlight::Exclusive => {
+                    self.await_answers(key);
                 }
                 Next::Wait(until) if !client.client.pushes.are_waiting() => {
                     client.publish(self.turn.instant);
@@ -608,11 +647,30 @@ impl ServingLoop<'_> {
                 Next::Read => {
                     client.driver.rest(&view);
                     client.awaits = Awaits::Phase;
-                    return Some(AfterWrite::Read);
+                    let is_idle = client.driver.in_flight() == InFlight::Nothing;
+                    return Some(if is_idle { AfterWrite::Read } else { AfterWrite::AwaitRuns });
                 }
                 Next::Close => return Some(AfterWrite::Close),
             }
             return None;
+        }
+    }
+
+    /// Lets a client wait for its requests in flight.
+    fn await_answers(&mut self, key: usize) {
+        let Some(conn) = self.conns.get_mut(key) else { return };
+        let Stage::Client(client) = &mut conn.stage else { return };
+        if client.driver.in_flight() == InFlight::Exclusive {
+            return client.awaits = Awaits::Answer;
+        }
+        client.awaits = Awaits::Runs;
+        if conn.is_readable && client.may_read() {
+            self.ready.push(key);
+        }
+        // A connection that is never idle would never be charged.
+        if client.driver.has_later_runs() {
+            let is_over = client.charge.update(&mut client.driver, true);
+            self.make_room(is_over);
         }
     }
 
@@ -641,27 +699,21 @@ impl ServingLoop<'_> {
             client.take_pushes();
         }
         let unread_max = self.shared.clients.memory.unread_max();
+        let awaits_runs = then == AfterWrite::AwaitRuns;
+        // Messages that the session refuses even with an empty output wait for a reply.
+        let may_push = !awaits_runs || !client.driver.output().is_empty();
         match client.flush(&mut Wire::new(&conn.stream, &mut conn.tls)) {
+            // A client may send its requests and leave without their replies.
+            Err(_) if awaits_runs && !client.client.is_evicted() => {
+                client.driver.output().take();
+                self.await_answers(key);
+            }
             Err(error) => {
                 log::debug!(target: "NodeSync", "Client {}: {error}", conn.address);
                 self.remove(key);
             }
             Ok(Flushed::Blocked) if !is_closing && client.buffers_unread(unread_max) => {
-                let is_over = client.charge.update(&mut client.driver, true);
-                let ends = client.driver.buffer_unread(unread_max);
-                *flushes += 1;
-                if then == AfterWrite::Read && !ends {
-                    client.awaits = Awaits::BytesOrRoom { since: Instant::now() };
-                    self.watched.watch(key);
-                } else if is_over || *flushes > FLUSHES_MAX {
-                    client.awaits = Awaits::Turn;
-                } else {
-                    return true;
-                }
-                if conn.is_readable || matches!(client.awaits, Awaits::Turn) {
-                    self.ready.push(key);
-                }
-                self.make_room(is_over);
+                return self.keep_unread(key, then, flushes);
             }
             Ok(Flushed::Blocked) => {
                 client.awaits = Awaits::Room { since: Instant::now(), is_closing };
@@ -675,7 +727,8 @@ impl ServingLoop<'_> {
             }
             Ok(Flushed::All) if is_closing => self.linger(key),
             // There was no room for all messages.
-            Ok(Flushed::All) if client.client.pushes.are_waiting() => return true,
+            Ok(Flushed::All) if may_push && client.client.pushes.are_waiting() => return true,
+            Ok(Flushed::All) if awaits_runs => self.await_answers(key),
             Ok(Flushed::All) if then == AfterWrite::Read => {
                 client.rest();
                 // Bytes may have come while the client waited for its reply: the system has
@@ -696,6 +749,31 @@ impl ServingLoop<'_> {
                 return true;
             }
         }
+        false
+    }
+
+    /// Keeps the output of a client that sends and does not read. True if its driver can continue
+    /// at once.
+    fn keep_unread(&mut self, key: usize, then: AfterWrite, flushes: &mut u32) -> bool {
+        let Some(conn) = self.conns.get_mut(key) else { return false };
+        let Stage::Client(client) = &mut conn.stage else { return false };
+        let is_over = client.charge.update(&mut client.driver, true);
+        let ends = client.driver.buffer_unread(self.shared.clients.memory.unread_max());
+        *flushes += 1;
+        if then == AfterWrite::AwaitRuns {
+            client.awaits = Awaits::Runs;
+        } else if then == AfterWrite::Read && !ends {
+            client.awaits = Awaits::BytesOrRoom { since: Instant::now() };
+            self.watched.watch(key);
+        } else if is_over || *flushes > FLUSHES_MAX {
+            client.awaits = Awaits::Turn;
+        } else {
+            return true;
+        }
+        if conn.is_readable || matches!(client.awaits, Awaits::Turn) {
+            self.ready.push(key);
+        }
+        self.make_room(is_over);
         false
     }
 
@@ -751,7 +829,7 @@ impl ServingLoop<'_> {
             if client.client.id != id {
                 continue;
             }
-            if matches!(client.awaits, Awaits::Answer) {
+            if client.requests > 0 && matches!(client.awaits, Awaits::Answer | Awaits::Runs) {
                 // It is closed only in `complete`, but its memory counts as free already.
                 client.driver.drop_input();
             } else {
@@ -763,10 +841,10 @@ impl ServingLoop<'_> {
     /// Gives each client its part of an answer, and continues its driver.
     fn settle(&mut self, answer: SharedAnswer) {
         if matches!(answer.answer(), Answer::MayRead) {
-            self.prefetch(answer.clients());
+            self.prefetch(answer.requesters().iter().map(|it| it.client));
         }
-        let requesters = answer.split(|key, own| self.complete(key, own));
-        self.write_answered();
+        let requesters = answer.split(|it, own| self.complete(it.client, it.tag, own));
+        self.run_filled();
         self.coalescer.reuse(requesters);
     }
 
@@ -779,15 +857,27 @@ impl ServingLoop<'_> {
         self.shared.store.prefetch_commands(reads);
     }
 
-    fn complete(&mut self, key: usize, answer: ClientAnswer<'_>) {
-        // A client that waits for an answer is never removed, so the key still means this client.
-        if let Some(Conn { stage: Stage::Client(client), .. }) = self.conns.get_mut(key) {
-            let view = ClientView { shared: self.shared, client: &client.client, turn: self.turn };
-            client.driver.complete(&view, answer);
-            if client.client.is_evicted() {
-                return self.remove(key);
+    /// Gives a client an answer. [`run_filled`](Self::run_filled) must follow.
+    fn complete(&mut self, key: usize, tag: RequestTag, answer: ClientAnswer<'_>) {
+        let Some(conn) = self.conns.get_mut(key) else { return };
+        let Stage::Client(client) = &mut conn.stage else { return };
+        let view = ClientView { shared: self.shared, client: &client.client, turn: self.turn };
+        client.requests -= 1;
+        client.driver.complete_tagged(&view, tag, answer);
+        match client.awaits {
+            _ if client.client.is_evicted() => self.remove(key),
+            Awaits::Answer | Awaits::Runs if client.requests == 0 => self.resume_in_phase(key),
+            // The same answer may hold further runs of this client: one write takes all replies.
+            Awaits::Answer | Awaits::Runs => {
+                client.awaits = Awaits::Phase;
+                self.filled.push(key);
             }
-            self.resume_in_phase(key);
+            Awaits::Room { .. } => {
+                let is_over = client.charge.update(&mut client.driver, true);
+                self.make_room(is_over);
+            }
+            // Any other client finds the answer when it continues.
+            _ => {}
         }
     }
 
@@ -844,7 +934,7 @@ impl ServingLoop<'_> {
         conn.stranger.iter().for_each(|stranger| stranger.set_is_client(false));
         Wire::new(&conn.stream, &mut conn.tls).end();
         let has_shut_down = conn.stream.shutdown(Shutdown::Write).is_ok();
-        self.leave(&mut before);
+        self.leave(key, &mut before);
         if !has_shut_down {
             return self.remove(key);
         }
@@ -853,8 +943,11 @@ impl ServingLoop<'_> {
     }
 
     /// Removes the client of a connection from the registry.
-    fn leave(&self, stage: &mut Stage) {
+    fn leave(&mut self, key: usize, stage: &mut Stage) {
         if let Stage::Client(client) = stage {
+            if client.requests > 0 {
+                self.coalescer.forget(key);
+            }
             client.publish(self.turn.instant);
             leave(self.shared, &client.client, &mut client.driver);
         }
@@ -863,15 +956,15 @@ impl ServingLoop<'_> {
     fn remove(&mut self, key: usize) {
         if let Some(mut conn) = self.conns.try_remove(key) {
             Wire::new(&conn.stream, &mut conn.tls).end();
-            self.leave(&mut conn.stage);
+            self.leave(key, &mut conn.stage);
         }
     }
 
     /// Removes all clients, because the node has stopped.
     fn end(&mut self) {
-        for (_, mut conn) in mem::take(&mut self.conns) {
+        for (key, mut conn) in mem::take(&mut self.conns) {
             Wire::new(&conn.stream, &mut conn.tls).end();
-            self.leave(&mut conn.stage);
+            self.leave(key, &mut conn.stage);
         }
     }
 }

@@ -6,7 +6,8 @@
 //! (`pushes`). A thread that sleeps in `write` cannot read. So a client also moves when it has
 //! taken no byte of its replies for [`STUCK_AFTER`]: it may want to send a whole pipeline before it
 //! reads. And a client may wait for an element for ever: a thread that sleeps meanwhile would not
-//! see that it has left.
+//! see that it has left. Last, a client moves once it sends requests while a run is in flight: a
+//! thread cannot wait for an answer and for bytes at once.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -16,10 +17,13 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use rustix::event::{PollFd, PollFlags, Timespec};
+
 use super::connection::{
     Caller, FIRST_BYTE_TIMEOUT, STUCK_AFTER, caller, leave, shake_hands, speaks_first,
 };
 use super::view::{ClientView, TurnTime};
+use crate::clock::Now;
 use crate::node::clients::eviction::Charge;
 use crate::node::clients::lingering::close_gently;
 use crate::node::clients::mailbox::{MovedClient, NewConnection};
@@ -30,8 +34,16 @@ use crate::node::state::admission::{admit, is_crowded, is_strange};
 use crate::node::state::shared::Shared;
 use crate::node::threading::waiter::Waiter;
 use crate::node::web;
-use crate::service::{Next, NodeState, Request, SessionDriver};
+use crate::service::{
+    Inbox, Next, NodeState, ReplyTo, Request, RequestHandle, SessionDriver, SharedInbox,
+};
 use crate::tls::{Tls, Wire};
+
+/// While a run is in flight, the thread looks for further requests at this interval, …
+const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// … and after a wait of at least this time. A shorter wait is not worth the system call.
+const LONG_WAIT: Duration = Duration::from_millis(1);
 
 /// Serves a client or a peer until either side ends the connection.
 pub fn serve(shared: &Shared, stream: TcpStream, mut tls: Option<Tls>, address: SocketAddr) {
@@ -74,8 +86,10 @@ pub fn serve(shared: &Shared, stream: TcpStream, mut tls: Option<Tls>, address: 
     }
     client.set_thread(Arc::downgrade(&socket));
     let charge = Charge::new(&shared.clients.memory, &client);
-    let (client, waiter) = (&client, Arc::default());
-    let mut thread = ClientThread { shared, client, driver, charge, waiter, stranger };
+    let (client, waiter) = (&client, Arc::<Waiter>::default());
+    let inbox = Arc::new(SharedInbox(Arc::clone(&waiter) as Arc<dyn Inbox>));
+    let mut thread =
+        ClientThread { shared, client, driver, charge, waiter, inbox, in_flight: None, stranger };
     let ready = stream.set_read_timeout(None);
     let ready = ready.and_then(|()| stream.set_write_timeout(Some(STUCK_AFTER)));
     let ended = match ready.and_then(|()| thread.run(&mut wire)) {
@@ -124,11 +138,17 @@ fn greet<L>(
     None
 }
 
+/// True if a read from the socket would not block.
+fn is_readable(socket: &TcpStream) -> bool {
+    let mut readable = [PollFd::new(socket, PollFlags::IN)];
+    rustix::event::poll(&mut readable, Some(&Timespec::default())) == Ok(1)
+}
+
 /// Why a thread no longer serves a client.
 enum Ended {
     /// The connection is closed.
     Closed,
-    /// The client listens to channels or waits for an element, so a loop must serve it.
+    /// The client listens to channels, waits for an element or overlaps its requests.
     NeedsLoop,
 }
 
@@ -139,6 +159,10 @@ struct ClientThread<'a> {
     driver: SessionDriver,
     charge: Charge,
     waiter: Arc<Waiter>,
+    /// The waiter, for answers in which the driver sees refused commands, as it does in a loop.
+    inbox: Arc<dyn Inbox>,
+    /// The request with which the client moves to a loop, and its deadline.
+    in_flight: Option<(RequestHandle, Now)>,
     /// Set until the client has authenticated.
     stranger: Option<Stranger>,
 }
@@ -158,7 +182,10 @@ impl ClientThread<'_> {
             // A stop waits for busy clients until their replies are written.
             let busy = self.shared.clients.busy();
             let ended = self.execute(wire)?;
-            self.flush(wire)?;
+            // The loop writes the rest: a write that fails here would abandon a request.
+            if self.in_flight.is_none() {
+                self.flush(wire)?;
+            }
             drop(busy);
             if let Some(ended) = ended {
                 return Ok(ended);
@@ -175,7 +202,9 @@ impl ClientThread<'_> {
     /// Moves the client to a loop, with the bytes that it has sent and the session has not parsed.
     /// A thread that sleeps in `read` cannot write messages to its client.
     fn move_to_a_loop(self, socket: &TcpStream, tls: Option<Tls>) {
-        let ClientThread { shared, client, mut driver, charge, stranger, .. } = self;
+        let ClientThread {
+            shared, client, mut driver, charge, stranger, waiter, in_flight, ..
+        } = self;
         let is_stranger = stranger.is_some();
         // The loop makes its own charge, and registers a stranger again.
         drop((charge, stranger));
@@ -183,16 +212,24 @@ impl ClientThread<'_> {
             stream.set_nonblocking(true)?;
             Ok(stream)
         });
-        match stream {
+        let (tag, request) = (driver.requester(0).tag, in_flight.map(|(handle, _)| handle));
+        let mailbox = match stream {
             Ok(stream) => {
                 let (address, counted) = (client.address, shared.clients.connect());
                 let connection = NewConnection { stream, tls, address, counted };
-                let moved = MovedClient { connection, id: client.id, driver, is_stranger };
-                shared.loops.adopt(moved);
+                let moved = MovedClient { connection, id: client.id, driver, is_stranger, request };
+                Some(shared.loops.adopt(moved))
             }
             Err(error) => {
                 shared.log_limiter.warn(&format!("Cannot serve {}: {error}", client.address.ip()));
                 leave(shared, client, &mut driver);
+                None
+            }
+        };
+        if let Some((handle, deadline)) = in_flight {
+            let answer = shared.core.await_answer(handle, &waiter, deadline);
+            if let Some(mailbox) = mailbox {
+                mailbox.post(|mail| mail.relayed.push((client.id, tag, answer)));
             }
         }
     }
@@ -233,15 +270,16 @@ impl ClientThread<'_> {
                 // answers are no longer certain.
                 Next::Ask(_) if self.shared.stop.is_set() => return Ok(Some(Ended::Closed)),
                 Next::Ask(request) => {
-                    self.ask(&view, request);
+                    if !self.ask(&view, wire.socket, request) {
+                        return Ok(Some(Ended::NeedsLoop));
+                    }
                     view.turn = TurnTime::begin(self.shared);
                 }
                 Next::Wait(_) if self.client.is_evicted() => return Ok(Some(Ended::Closed)),
                 Next::Wait(until) => {
-                    self.shared.scripts.call();
-                    self.client.publish(Instant::now(), self.driver.profile());
-                    let until = self.shared.clock.instant(until);
-                    thread::park_timeout(until.saturating_duration_since(Instant::now()));
+                    if !self.sleep(&view, wire.socket, until) {
+                        return Ok(Some(Ended::NeedsLoop));
+                    }
                     view.turn = TurnTime::begin(self.shared);
                 }
             }
@@ -266,10 +304,44 @@ impl ClientThread<'_> {
         self.client.traffic.add_input(len);
     }
 
-    fn ask(&mut self, view: &ClientView<'_>, request: Request) {
-        let deadline = view.now() + self.shared.config.request_timeout;
-        let mut answer = self.shared.core.ask_and_wait(request, &self.waiter, deadline);
+    /// Makes a request, and waits for its answer. False if the client overlaps its requests.
+    fn ask(&mut self, view: &ClientView<'_>, socket: &TcpStream, request: Request) -> bool {
+        let (shared, start) = (self.shared, view.now());
+        let deadline = start + shared.config.request_timeout;
+        let reply_to = ReplyTo { inbox: Arc::clone(&self.inbox), ..self.waiter.open(deadline) };
+        let handle = shared.core.ask_one(request, reply_to);
+        let may_overlap = self.driver.wants_input();
+        let (mut now, mut overlaps) = (start, may_overlap && self.driver.has_later_requests());
+        let mut answer = loop {
+            if overlaps {
+                self.in_flight = Some((handle, deadline));
+                return false;
+            }
+            if !may_overlap || now + LOOK_INTERVAL >= deadline {
+                break shared.core.await_answer(handle, &self.waiter, deadline);
+            }
+            let answer = self.waiter.wait_until(shared.clock.instant(now + LOOK_INTERVAL));
+            now = view.now();
+            overlaps = now >= start + LONG_WAIT && is_readable(socket);
+            if let Some(answer) = answer {
+                break answer;
+            }
+        };
         self.driver.complete(view, answer.for_one_client());
+        !overlaps
+    }
+
+    /// Sleeps until the node wakes the client. False if the client sends requests beside its job.
+    fn sleep(&mut self, view: &ClientView<'_>, socket: &TcpStream, until: Now) -> bool {
+        self.shared.scripts.call();
+        let (start, may_overlap) = (view.now(), self.driver.wants_input());
+        if may_overlap && self.driver.has_later_requests() {
+            return false;
+        }
+        self.client.publish(self.shared.clock.instant(start), self.driver.profile());
+        let until = if may_overlap { until.min(start + LOOK_INTERVAL) } else { until };
+        thread::park_timeout(until.since(start));
+        !(may_overlap && view.now() >= start + LONG_WAIT && is_readable(socket))
     }
 
     /// Updates the memory of the client before it waits.

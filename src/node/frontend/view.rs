@@ -148,7 +148,7 @@ impl NodeCommands for ClientView<'_> {
     }
 
     fn job_end(&self) -> Option<JobEnd> {
-        self.client.job_end.lock().take()
+        self.client.job_ends.lock().pop_front()
     }
 
     fn search(&self, job: SearchJob) {

@@ -318,8 +318,17 @@ impl Core {
     /// Passes one request to the shell and waits for the answer. At `deadline` it cancels the
     /// request; the answer then says whether the request is certainly not done or may be done.
     pub fn ask_and_wait(&self, request: Request, waiter: &Arc<Waiter>, deadline: Now) -> Answer {
-        let reply_to = waiter.open(deadline);
-        let handle = self.turn_in_crowd(CROWD, |shell, now| shell.ask(now, request, reply_to));
+        let handle = self.ask_one(request, waiter.open(deadline));
+        self.await_answer(handle, waiter, deadline)
+    }
+
+    /// Passes the request of a thread that will wait for it to the shell.
+    pub fn ask_one(&self, request: Request, reply_to: ReplyTo) -> RequestHandle {
+        self.turn_in_crowd(CROWD, |shell, now| shell.ask(now, request, reply_to))
+    }
+
+    /// Waits for the answer to such a request, and cancels it at `deadline`.
+    pub fn await_answer(&self, handle: RequestHandle, waiter: &Waiter, deadline: Now) -> Answer {
         let answer = waiter.wait_until(self.clock.instant(deadline));
         // A time-out alone says nothing about the request. The shell knows whether it has left this
         // node: if not, it is certainly not done (`Rejected`); else it may be done (`Unknown`).

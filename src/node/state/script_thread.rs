@@ -10,7 +10,7 @@ use super::groups_thread::GroupsThread;
 use crate::clock::{Clock, Now};
 use crate::node::clients::registry::ConnectedClient;
 use crate::node::threading::mailbox::{Mail, Mailbox};
-use crate::protocol::{Job, JobEnd, Reply};
+use crate::protocol::{Job, JobAfter, JobEnd, Reply};
 use crate::service::groups::GroupInput;
 use crate::service::{Answer, Speculation, Task, Ticket};
 use crate::types::Rejected;
@@ -38,7 +38,7 @@ impl JobOwner {
     pub fn tell(self, end: JobEnd) -> Option<Arc<ConnectedClient>> {
         match self {
             JobOwner::Client(client) => {
-                *client.job_end.lock() = Some(end);
+                client.job_ends.lock().push_back(end);
                 Some(client)
             }
             JobOwner::Call(groups, ticket) => {
@@ -103,8 +103,12 @@ impl Mail for ScriptMail {
 impl ScriptThread {
     /// Takes a job. The thread does not see it before [`ScriptThread::call`].
     pub fn submit(&self, now: Now, owner: JobOwner, job: Job) {
+        // The client would take an end that overtakes another for that of the earlier job.
+        let may_end_now = !matches!(job.after, Some(JobAfter::Job(_)));
         let staged = self.mailbox.try_stage(owner, |mail, owner| mail.jobs.push((now, owner, job)));
-        if let Err(owner) = staged {
+        if let Err(owner) = staged
+            && may_end_now
+        {
             // A client needs no wake-up: it submits in its own turn, and looks for the end in it.
             owner.tell(JobEnd::Unserved(Rejected::Stopping.into()));
         }

@@ -48,7 +48,8 @@ impl Relayed {
         let connection = NewConnection { stream: far, tls: None, address, counted };
         // An adopted client is never taken for a peer or a browser, whatever its first bytes are.
         // Until its login, the relay itself counts as an unauthenticated connection.
-        shared.loops.adopt(MovedClient { connection, id: client.id, driver, is_stranger: false });
+        let (id, is_stranger) = (client.id, false);
+        shared.loops.adopt(MovedClient { connection, id, driver, is_stranger, request: None });
         Ok(Relayed { stream, client: Some(client), began_open, _counted })
     }
 

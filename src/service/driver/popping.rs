@@ -1,4 +1,4 @@
-//! The part of a driver that serves BLPOP and its relatives.
+//! The wait of BLPOP and its relatives.
 //!
 //! An element that is there is popped by an ordinary write. Otherwise the client joins the queues
 //! of its keys, and the node pops for it: see [`pops`](crate::service::pops).
@@ -7,8 +7,8 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::waiting::{UNBLOCKED, waiting_time};
-use super::{Activity, Next, SessionDriver};
+use super::Next;
+use super::context::{Polled, RunContext, UNBLOCKED, waiting_time};
 use crate::clock::Now;
 use crate::protocol::{BlockingPop, Reply, Unblocked};
 use crate::service::completion::ClientAnswer;
@@ -27,11 +27,11 @@ const PATIENCE: Duration = Duration::from_millis(500);
 const QUEUE_ENTRY_BYTES: usize = 200;
 
 /// A client's blocking pop.
-pub(super) struct Popping {
+pub(super) struct PopWait {
     pop: Arc<BlockingPop>,
     /// `None`: it waits for ever.
     deadline: Option<Now>,
-    stage: Stage,
+    stage: PopStage,
     /// True once it has counted as blocked.
     has_waited: bool,
     /// True until the first request of a consumer, which is due also without an element.
@@ -40,12 +40,10 @@ pub(super) struct Popping {
     may_tick: bool,
 }
 
-enum Stage {
+enum PopStage {
     /// The keys must be looked at. `is_sure` if this node knows all elements that were there when
     /// the command came.
     Look { is_sure: bool },
-    /// A request is under way.
-    Asked,
     /// It has found no element, and this node's store would not know better.
     Missed,
     /// The client is in the queues of its keys.
@@ -54,16 +52,16 @@ enum Stage {
     Overdue(BlockedId, Now),
 }
 
-impl Popping {
+impl PopWait {
     pub fn new(
         pop: Arc<BlockingPop>,
         now: Now,
         patience: Option<Duration>,
         is_strong: bool,
-    ) -> Popping {
+    ) -> PopWait {
         let deadline = patience.map(|patience| now + patience);
-        let (stage, must_ask) = (Stage::Look { is_sure: !is_strong }, pop.is_of_consumer());
-        Popping { pop, deadline, stage, has_waited: false, must_ask, may_tick: is_strong }
+        let (stage, must_ask) = (PopStage::Look { is_sure: !is_strong }, pop.is_of_consumer());
+        PopWait { pop, deadline, stage, has_waited: false, must_ask, may_tick: is_strong }
     }
 
     /// The memory of the pop, with its entries in queues.
@@ -71,194 +69,163 @@ impl Popping {
         let keys = self.pop.keys.iter().map(|key| key.len() + QUEUE_ENTRY_BYTES);
         self.pop.own_bytes() + keys.sum::<usize>()
     }
-}
 
-impl SessionDriver {
-    /// True while the client is in the queues of keys, or has not taken the element that it got.
-    pub fn is_blocked_on_keys(&self) -> bool {
-        self.blocked_id().is_some()
-    }
-
-    fn blocked_id(&self) -> Option<BlockedId> {
-        let Activity::Pop(popping) = &self.activity else { return None };
-        let (Stage::Queued(id) | Stage::Overdue(id, _)) = popping.stage else { return None };
+    /// The client's place in the queues of keys, until it has taken the element that it got.
+    pub fn blocked_id(&self) -> Option<BlockedId> {
+        let (PopStage::Queued(id) | PopStage::Overdue(id, _)) = self.stage else { return None };
         Some(id)
     }
 
-    /// Continues a blocking pop. Returns the client's next need until it has its reply.
-    pub(super) fn pop(&mut self, view: &impl NodeView, mut popping: Box<Popping>) -> Option<Next> {
-        match popping.stage {
-            Stage::Look { .. }
-                if popping.has_waited && self.session.refuse_unpermitted(&popping.pop) =>
-            {
-                self.count_wait(view);
-                None
-            }
-            Stage::Look { is_sure: true }
-                if popping.pop.only_reads() && !needs_log(view, &popping.pop) =>
-            {
-                let meets_overdue =
-                    |it: &Store| it.meets_overdue(&popping.pop.command, view.clock());
-                if popping.may_tick && view.store().is_some_and(meets_overdue) {
-                    (popping.stage, popping.may_tick) = (Stage::Asked, false);
-                    return self.ask(Activity::Pop(popping), Request::ReadAfterTick);
-                }
-                let outcome = view.read(&popping.pop.decoded(), view.clock());
-                let popping = self.finish_unless_nil(view, popping, outcome)?;
-                self.join_queues(view, popping, false)
-            }
-            // Its own pop could take an element that is on its way to an earlier client.
-            Stage::Look { .. } if !popping.must_ask && is_behind_others(view, &popping.pop) => {
-                self.join_queues(view, popping, true)
-            }
-            Stage::Look { is_sure } => {
-                let is_due = mem::take(&mut popping.must_ask) || needs_log(view, &popping.pop);
-                let request = if is_due || may_pop(view, &popping.pop) {
-                    Request::Write(popping.pop.command.clone())
-                } else if is_sure {
-                    return self.join_queues(view, popping, false);
-                } else {
-                    // An element may be in the log that this node has not applied yet.
-                    Request::Read
-                };
-                popping.stage = Stage::Asked;
-                self.ask(Activity::Pop(popping), request)
-            }
-            Stage::Missed => self.join_queues(view, popping, false),
-            Stage::Asked => {
-                self.activity = Activity::Pop(popping);
-                None
-            }
-            Stage::Queued(id) => self.wait_in_queues(view, popping, id),
-            Stage::Overdue(id, until) => match view.pop_state(id, true) {
-                PopState::Popped(popped) => self.end_pop(view, popped),
+    /// Continues the pop.
+    pub fn poll(&mut self, cx: &mut RunContext, view: &impl NodeView) -> Polled {
+        match self.stage {
+            PopStage::Look { is_sure } => self.look(cx, view, is_sure),
+            PopStage::Missed => self.join_queues(view, false),
+            PopStage::Queued(id) => self.wait_in_queues(cx, view, id),
+            PopStage::Overdue(id, until) => match view.pop_state(id, true) {
+                PopState::Popped(popped) => end_with(cx, view, popped),
                 PopState::Forwarded if waiting_time(view) < Now(u64::MAX) => {
-                    self.sleep(Activity::Pop(popping), Next::WaitWhileOpen(None))
+                    Polled::Sleep(Next::WaitWhileOpen(None))
                 }
                 PopState::UnderWay | PopState::Forwarded if view.now() < until => {
-                    self.sleep(Activity::Pop(popping), Next::WaitWhileOpen(Some(until)))
+                    Polled::Sleep(Next::WaitWhileOpen(Some(until)))
                 }
                 PopState::UnderWay | PopState::Forwarded | PopState::Nothing | PopState::Denied => {
                     view.leave_queues(id);
-                    self.end_without_element(view)
+                    end_without_element(cx, view)
                 }
             },
         }
     }
 
-    fn join_queues(
+    /// Takes the answer to an attempt, or to a ReadIndex.
+    pub fn take(
         &mut self,
+        cx: &mut RunContext,
         view: &impl NodeView,
-        mut popping: Box<Popping>,
-        must_ask: bool,
-    ) -> Option<Next> {
-        popping.stage = Stage::Queued(view.block_on_keys(&popping.pop, must_ask));
-        self.pop(view, popping)
-    }
-
-    fn wait_in_queues(
-        &mut self,
-        view: &impl NodeView,
-        mut popping: Box<Popping>,
-        id: BlockedId,
-    ) -> Option<Next> {
-        let is_over = popping.deadline.is_some_and(|deadline| view.now() >= deadline);
-        if is_over || view.is_stopping() || view.unblocked().is_some() {
-            popping.stage = Stage::Overdue(id, view.now() + PATIENCE);
-            return self.pop(view, popping);
-        }
-        match view.pop_state(id, false) {
-            PopState::Popped(popped) => return self.end_pop(view, popped),
-            PopState::Denied => return self.look_again(view, popping),
-            PopState::Nothing | PopState::UnderWay | PopState::Forwarded => {}
-        }
-        let until = popping.deadline;
-        self.sleep(Activity::Pop(popping), Next::WaitWhileOpen(until))
-    }
-
-    /// Begins a pop anew whose client has left its queues.
-    fn look_again(&mut self, view: &impl NodeView, mut popping: Box<Popping>) -> Option<Next> {
-        (popping.stage, popping.has_waited) = (Stage::Look { is_sure: false }, true);
-        self.pop(view, popping)
-    }
-
-    /// Ends a blocking pop whose time is over.
-    fn end_without_element(&mut self, view: &impl NodeView) -> Option<Next> {
-        // Nil would mean that there was no element. The client can ask another node.
-        if view.is_stopping() {
-            return Some(Next::Close);
-        }
-        let is_error = view.unblocked() == Some(Unblocked::WithError);
-        // For all forms alike, also those whose reply is a single element.
-        let nothing = if is_error { Reply::error(UNBLOCKED) } else { Reply::NullArray };
-        self.session.finish_ask(nothing);
-        self.count_wait(view);
-        None
-    }
-
-    /// Takes the answer to the request of a blocking pop.
-    pub(super) fn take_pop(
-        &mut self,
-        view: &impl NodeView,
-        popping: Box<Popping>,
         answer: ClientAnswer<'_>,
-    ) {
+    ) -> Polled {
         let has_popped = matches!(answer, ClientAnswer::Outcomes(..));
         let popped = match answer {
             ClientAnswer::Outcomes(mut outcomes, _) => outcomes.pop().unwrap_or(Outcome::Nil),
             ClientAnswer::Unserved(unserved) => Outcome::Failed(Failure::Unserved(unserved)),
             _ => Outcome::Nil,
         };
-        if let Some(mut popping) = self.finish_unless_nil(view, popping, popped) {
-            let has_missed = has_popped && needs_log(view, &popping.pop);
-            popping.stage = if has_missed { Stage::Missed } else { Stage::Look { is_sure: true } };
-            self.activity = Activity::Pop(popping);
+        if self.finish_unless_nil(cx, view, popped) {
+            return cx.done(view);
+        }
+        let has_missed = has_popped && needs_log(view, &self.pop);
+        self.stage = if has_missed { PopStage::Missed } else { PopStage::Look { is_sure: true } };
+        cx.note_time(view);
+        Polled::Continue
+    }
+
+    fn look(&mut self, cx: &mut RunContext, view: &impl NodeView, is_sure: bool) -> Polled {
+        if self.has_waited && cx.session.refuse_unpermitted(&self.pop) {
+            return count_wait(cx, view);
+        }
+        if is_sure && self.pop.only_reads() && !needs_log(view, &self.pop) {
+            let meets_overdue = |it: &Store| it.meets_overdue(&self.pop.command, view.clock());
+            if self.may_tick && view.store().is_some_and(meets_overdue) {
+                self.may_tick = false;
+                return Polled::Ask(Request::ReadAfterTick, 0);
+            }
+            let outcome = view.read(&self.pop.decoded(), view.clock());
+            let is_done = self.finish_unless_nil(cx, view, outcome);
+            return if is_done { Polled::Done } else { self.join_queues(view, false) };
+        }
+        // Its own pop could take an element that is on its way to an earlier client.
+        if !self.must_ask && is_behind_others(view, &self.pop) {
+            return self.join_queues(view, true);
+        }
+        if mem::take(&mut self.must_ask) || needs_log(view, &self.pop) || may_pop(view, &self.pop) {
+            Polled::Ask(Request::Write(self.pop.command.clone()), 1)
+        } else if is_sure {
+            self.join_queues(view, false)
+        } else {
+            // An element may be in the log that this node has not applied yet.
+            Polled::Ask(Request::Read, 0)
         }
     }
 
-    /// Replies with the outcome of an attempt. Returns the pop instead if it has found nothing.
+    fn join_queues(&mut self, view: &impl NodeView, must_ask: bool) -> Polled {
+        self.stage = PopStage::Queued(view.block_on_keys(&self.pop, must_ask));
+        Polled::Continue
+    }
+
+    fn wait_in_queues(
+        &mut self,
+        cx: &mut RunContext,
+        view: &impl NodeView,
+        id: BlockedId,
+    ) -> Polled {
+        let is_over = self.deadline.is_some_and(|deadline| view.now() >= deadline);
+        if is_over || view.is_stopping() || view.unblocked().is_some() {
+            self.stage = PopStage::Overdue(id, view.now() + PATIENCE);
+            return Polled::Continue;
+        }
+        match view.pop_state(id, false) {
+            PopState::Popped(popped) => end_with(cx, view, popped),
+            // The client has left its queues, so the pop begins anew.
+            PopState::Denied => {
+                (self.stage, self.has_waited) = (PopStage::Look { is_sure: false }, true);
+                Polled::Continue
+            }
+            PopState::Nothing | PopState::UnderWay | PopState::Forwarded => {
+                Polled::Sleep(Next::WaitWhileOpen(self.deadline))
+            }
+        }
+    }
+
+    /// Replies with the outcome of an attempt. False if that has found nothing.
     fn finish_unless_nil(
         &mut self,
+        cx: &mut RunContext,
         view: &impl NodeView,
-        mut popping: Box<Popping>,
         outcome: Outcome,
-    ) -> Option<Box<Popping>> {
+    ) -> bool {
         match outcome {
             Outcome::Nil => {}
             // From now on `$` means this moment.
-            Outcome::Names(ids) => popping.pop = Arc::new(popping.pop.behind(&ids)),
+            Outcome::Names(ids) => self.pop = Arc::new(self.pop.behind(&ids)),
             outcome => {
-                if popping.has_waited {
+                if self.has_waited {
                     view.end_wait();
                 }
-                self.session.finish_pop(Ok(outcome));
-                return None;
+                cx.session.finish_pop(Ok(outcome));
+                return true;
             }
         }
-        Some(popping)
+        false
     }
+}
 
-    /// Ends the wait of a blocking pop with what the node has popped.
-    fn end_pop(&mut self, view: &impl NodeView, popped: Popped) -> Option<Next> {
-        self.session.finish_pop(popped);
-        self.count_wait(view);
-        None
-    }
+/// Ends the wait with what the node has popped.
+fn end_with(cx: &mut RunContext, view: &impl NodeView, popped: Popped) -> Polled {
+    cx.session.finish_pop(popped);
+    count_wait(cx, view)
+}
 
-    /// Counts a pop that has waited, without the time of its wait, as Redis does. Nobody may find
-    /// the client served and its command not counted.
-    fn count_wait(&mut self, view: &impl NodeView) {
-        self.session.note_time(Duration::ZERO);
-        self.report(view);
-        view.end_wait();
+/// Ends a blocking pop whose time is over.
+fn end_without_element(cx: &mut RunContext, view: &impl NodeView) -> Polled {
+    // Nil would mean that there was no element. The client can ask another node.
+    if view.is_stopping() {
+        return Polled::Disconnect;
     }
+    let is_error = view.unblocked() == Some(Unblocked::WithError);
+    // For all forms alike, also those whose reply is a single element.
+    let nothing = if is_error { Reply::error(UNBLOCKED) } else { Reply::NullArray };
+    cx.session.finish_ask(nothing);
+    count_wait(cx, view)
+}
 
-    /// Leaves the queues, because the client has left.
-    pub(super) fn leave_queues(&mut self, view: &impl NodeView) {
-        if let Some(id) = self.blocked_id() {
-            view.leave_queues(id);
-        }
-    }
+/// Counts a pop that has waited, without the time of its wait, as Redis does. Nobody may find
+/// the client served and its command not counted.
+fn count_wait(cx: &mut RunContext, view: &impl NodeView) -> Polled {
+    cx.session.note_time(Duration::ZERO);
+    cx.report(view);
+    view.end_wait();
+    Polled::Done
 }
 
 /// True if another group owns one of the keys.

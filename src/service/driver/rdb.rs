@@ -1,11 +1,12 @@
-//! The part of a driver that serves SYNC: a ReadIndex, and then the pieces of an RDB file.
+//! The wait of SYNC: a ReadIndex, and then the pieces of an RDB file.
 //!
 //! The file is no RESP reply, because it lacks the final line break, so it goes to the output as it
 //! is. Once it has begun, only the end of the connection can tell the client of a failure.
 
 use std::time::Duration;
 
-use super::{Activity, Next, SessionDriver};
+use super::Next;
+use super::context::{Polled, RunContext};
 use crate::protocol::{Question, Reply};
 use crate::service::completion::ClientAnswer;
 use crate::service::node_view::NodeView;
@@ -18,51 +19,51 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 const UNREAD_BYTES_MAX: usize = 16 << 20;
 
 /// An RDB file on its way to the client.
-#[derive(Clone, Copy)]
 pub(super) struct RdbTransfer {
-    pub only_functions: bool,
+    only_functions: bool,
     /// True once the client has got a byte of it.
-    pub has_begun: bool,
+    has_begun: bool,
 }
 
-impl SessionDriver {
+impl RdbTransfer {
+    pub fn new(only_functions: bool) -> RdbTransfer {
+        RdbTransfer { only_functions, has_begun: false }
+    }
+
     /// Takes the ReadIndex, after which the node has every write that was acknowledged before SYNC.
-    pub(super) fn begin_rdb(&mut self, transfer: RdbTransfer, answer: &ClientAnswer<'_>) {
+    pub fn take(cx: &mut RunContext, view: &impl NodeView, answer: &ClientAnswer<'_>) -> Polled {
         match answer {
-            ClientAnswer::Unserved(unserved) => self.session.finish_ask(Reply::Unserved(*unserved)),
-            _ => self.activity = Activity::Rdb(transfer),
+            ClientAnswer::MayRead => Polled::Continue,
+            answer => cx.reply(view, Reply::Unserved(answer.unserved())),
         }
     }
 
-    /// Continues SYNC. Returns the client's next need until the file has ended.
-    pub(super) fn send_rdb(&mut self, view: &impl NodeView, transfer: RdbTransfer) -> Option<Next> {
-        let RdbTransfer { only_functions, has_begun } = transfer;
+    /// Sends the next piece, if it is ready.
+    pub fn poll(&mut self, cx: &mut RunContext, view: &impl NodeView) -> Polled {
+        let RdbTransfer { only_functions, has_begun } = *self;
         let must_end = view.is_stopping()
-            || self.session.has_other_rights()
-            || self.session.output().len() > UNREAD_BYTES_MAX;
+            || cx.session.has_other_rights()
+            || cx.session.output().len() > UNREAD_BYTES_MAX;
         let reply = if must_end {
             Reply::Unserved(Rejected::Stopping.into())
         } else {
-            view.answer(self.session.profile(), &Question::Rdb { only_functions })
+            view.answer(cx.session.profile(), &Question::Rdb { only_functions })
         };
         match reply {
-            Reply::Null => {
-                return self.sleep(Activity::Rdb(transfer), Next::Wait(view.now() + LOOK_INTERVAL));
-            }
+            Reply::Null => return Polled::sleep_until(view.now() + LOOK_INTERVAL),
             Reply::Bulk(piece) => {
-                self.session.put_raw(&piece);
-                self.activity = Activity::Rdb(RdbTransfer { has_begun: true, ..transfer });
-                return Some(Next::Flush);
+                cx.session.put_raw(&piece);
+                self.has_begun = true;
+                return Polled::Need(Next::Flush);
             }
             reply if has_begun || must_end => {
-                self.session.finish_ask(Reply::Several(Vec::new()));
+                cx.session.finish_ask(Reply::Several(Vec::new()));
                 if reply != Reply::OK {
-                    self.session.close();
+                    cx.session.close();
                 }
             }
-            refusal => self.session.finish_ask(refusal),
+            refusal => cx.session.finish_ask(refusal),
         }
-        self.note_time(view);
-        None
+        cx.done(view)
     }
 }

@@ -1,19 +1,18 @@
-//! The part of a driver that proposes some commands of a request again.
+//! Proposes some commands of a request again. Its wait sees only their final outcomes.
 //!
 //! - A pipeline of short commands may add more than a cache has free. The store then sends the rest
 //!   back ([`Outcome::Elsewhere`]), and the leader evicts before it takes them again. Among several
 //!   groups the router sends them instead, like all commands with that outcome.
+//! - The store sends a run back in the same way if it does not know the predecessor to be complete.
 //! - A leader without memory or disk space refuses a whole proposal. Its reads and deletions must
 //!   be done.
 
 use std::time::Duration;
 
-use super::waiting::waiting_time;
-use super::{Activity, Next, SessionDriver};
+use super::context::{Polled, RunContext, waiting_time};
 use crate::clock::Now;
 use crate::codec::sharing::LONG_LEN;
 use crate::commands::Command;
-use crate::protocol::Session;
 use crate::service::coalescer::WHOLE_ENTRY;
 use crate::service::completion::ClientAnswer;
 use crate::service::forwarded::with_bytes;
@@ -27,29 +26,73 @@ const PAUSE: Duration = Duration::from_millis(5);
 
 /// A request of which some commands are not done yet.
 pub(super) struct Retry {
-    /// The activity that gets the outcomes in the end.
-    activity: Activity,
     /// One for each command. The pending commands are `Elsewhere`.
     outcomes: Vec<Outcome>,
     /// The entry of the latest outcomes; 0 if there is none.
     entry: Index,
-    /// The time of the next proposal; `None` while one is under way.
-    propose_at: Option<Now>,
+    /// The time of the next proposal.
+    propose_at: Now,
     /// The time at which a command was last done.
     progress_at: Now,
     /// True after a refusal, which the writes of other clients in the proposal may have caused.
     is_alone: bool,
+    /// True for the writes of a run. Any other request has only stood after another client's write
+    /// in its entry, and needs no pause.
+    may_pause: bool,
 }
 
 impl Retry {
-    pub fn new(activity: Activity, outcomes: Vec<Outcome>, entry: Index, now: Now) -> Box<Retry> {
-        let (propose_at, progress_at) = (Some(now), now);
-        Box::new(Retry { activity, outcomes, entry, propose_at, progress_at, is_alone: false })
+    pub fn new(outcomes: Vec<Outcome>, entry: Index, now: Now, may_pause: bool) -> Box<Retry> {
+        let (propose_at, progress_at) = (now, now);
+        Box::new(Retry { outcomes, entry, propose_at, progress_at, is_alone: false, may_pause })
     }
 
-    /// The number of outcomes of its proposal, or [`WHOLE_ENTRY`].
-    pub fn commands_under_way(&self) -> usize {
-        if self.is_alone { WHOLE_ENTRY } else { self.pending().count() }
+    /// Proposes the pending commands when they are due.
+    pub fn poll(&self, cx: &mut RunContext, view: &impl NodeView) -> Polled {
+        if waiting_time(view) < self.propose_at {
+            return Polled::sleep_until(self.propose_at);
+        }
+        // An invalidation may have ended the tracking of a key that is only read now.
+        cx.forbid_caching();
+        let count = if self.is_alone { WHOLE_ENTRY } else { self.pending().count() };
+        let commands = self.pending().collect::<Vec<_>>().concat();
+        Polled::Ask(Request::Write(commands.into()), count)
+    }
+
+    /// Takes the answer to the pending commands. Returns that to the whole request once none is
+    /// pending.
+    pub fn take(
+        &mut self,
+        cx: &mut RunContext,
+        now: Now,
+        answer: ClientAnswer<'_>,
+    ) -> Option<ClientAnswer<'static>> {
+        let pending_before = self.pending().count();
+        match answer {
+            ClientAnswer::Outcomes(outcomes, entry) => {
+                let earlier = std::mem::replace(&mut self.entry, entry);
+                if let Some(own) = &mut cx.own_changes {
+                    own.push(ChangeSource::Entry(earlier));
+                }
+                let pending = self.outcomes.iter_mut().filter(|it| pending_command(it).is_some());
+                pending.zip(outcomes).for_each(|(pending, outcome)| *pending = outcome);
+                // Each entry has had a reply budget of its own.
+                let memory = &cx.session.limits().working_memory;
+                let mut budget = ReplyBudget::new(memory);
+                self.outcomes = self.outcomes.drain(..).map(|it| budget.take(it, memory)).collect();
+            }
+            answer => self.fail(answer.unserved()),
+        }
+        self.propose_at = now;
+        if self.pending().count() < pending_before {
+            self.progress_at = now;
+        } else if now.since(self.progress_at) >= cx.request_timeout {
+            self.fail(Rejected::OutOfMemory.into());
+        } else if self.may_pause {
+            self.propose_at = now + PAUSE;
+        }
+        let is_done = self.pending().next().is_none();
+        is_done.then(|| ClientAnswer::Outcomes(std::mem::take(&mut self.outcomes), self.entry))
     }
 
     /// The encoded commands that are not done.
@@ -70,25 +113,10 @@ impl Retry {
     }
 }
 
-impl Activity {
-    /// The commands of a refused proposal, as if the log had sent each back. `None` if they
-    /// fail as a whole.
-    pub(super) fn as_pending(&self, session: &Session, why: Unserved) -> Option<Vec<Outcome>> {
-        match self {
-            Activity::WriteLong(chunks) => sent_back(chunks.sent(), why),
-            Activity::Write(kept) => {
-                let pending =
-                    sent_back(kept.as_deref().unwrap_or(session.writes_under_way()), why)?;
-                let all_grow = pending.iter().filter_map(pending_command).all(Command::any_grows);
-                (!all_grow).then_some(pending)
-            }
-            _ => None,
-        }
-    }
-}
-
+/// The outcomes of refused commands, as if the log had sent each back.
+///
 /// `None` if the commands bring eventual writes, without which no later command may run.
-fn sent_back(commands: &[u8], why: Unserved) -> Option<Vec<Outcome>> {
+pub(super) fn sent_back(commands: &[u8], why: Unserved) -> Option<Vec<Outcome>> {
     let outcome = |command: &Command<'_>, bytes: &[u8]| {
         // A full node has no memory to copy a long command that is about to fail.
         if bytes.len() >= LONG_LEN && command.grows() {
@@ -103,61 +131,12 @@ fn pending_command(outcome: &Outcome) -> Option<&[u8]> {
     if let Outcome::Elsewhere(command) = outcome { Some(&command[..]) } else { None }
 }
 
-impl SessionDriver {
-    /// Proposes the pending commands when they are due. Returns the client's next need.
-    pub(super) fn retry(&mut self, view: &impl NodeView, mut retry: Box<Retry>) -> Option<Next> {
-        let Some(at) = retry.propose_at else {
-            self.activity = Activity::Retry(retry);
-            return None;
-        };
-        if waiting_time(view) < at {
-            return self.sleep(Activity::Retry(retry), Next::Wait(at));
-        }
-        retry.propose_at = None;
-        // An invalidation may have ended the tracking of a key that is only read now.
-        self.uncached.clone_from(&self.session.run_keys().read);
-        let commands = retry.pending().collect::<Vec<_>>().concat();
-        self.ask(Activity::Retry(retry), Request::Write(commands.into()))
-    }
+/// True if each command that was sent back may add data.
+pub(super) fn all_grow(outcomes: &[Outcome]) -> bool {
+    outcomes.iter().filter_map(pending_command).all(Command::any_grows)
+}
 
-    /// Takes the answer to the pending commands.
-    pub(super) fn take_retry(
-        &mut self,
-        view: &impl NodeView,
-        mut retry: Box<Retry>,
-        answer: ClientAnswer<'_>,
-    ) {
-        let (now, pending_before) = (view.now(), retry.pending().count());
-        match answer {
-            ClientAnswer::Outcomes(outcomes, entry) => {
-                let earlier = std::mem::replace(&mut retry.entry, entry);
-                if let Some(own) = &mut self.own_changes {
-                    own.push(ChangeSource::Entry(earlier));
-                }
-                let pending = retry.outcomes.iter_mut().filter(|it| pending_command(it).is_some());
-                pending.zip(outcomes).for_each(|(pending, outcome)| *pending = outcome);
-                // Each entry has had a reply budget of its own.
-                let memory = &self.session.limits().working_memory;
-                let mut budget = ReplyBudget::new(memory);
-                retry.outcomes =
-                    retry.outcomes.drain(..).map(|it| budget.take(it, memory)).collect();
-            }
-            ClientAnswer::Unserved(unserved) => retry.fail(unserved),
-            _ => debug_assert!(false, "a write has outcomes, or is not served"),
-        }
-        retry.propose_at = Some(now);
-        if retry.pending().count() < pending_before {
-            retry.progress_at = now;
-        } else if now.since(retry.progress_at) >= self.request_timeout {
-            retry.fail(Rejected::OutOfMemory.into());
-        } else if matches!(retry.activity, Activity::Write(_) | Activity::WriteLong(_)) {
-            // Any other request has only stood after another client's write in its entry.
-            retry.propose_at = Some(now + PAUSE);
-        }
-        if retry.pending().next().is_some() {
-            return self.activity = Activity::Retry(retry);
-        }
-        self.activity = retry.activity;
-        self.complete(view, ClientAnswer::Outcomes(retry.outcomes, retry.entry));
-    }
+/// True if the log has sent the command of this outcome back.
+pub(super) fn is_sent_back(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Elsewhere(_))
 }

@@ -1,4 +1,4 @@
-//! The part of a driver that serves the commands of [`search`](crate::service::search).
+//! The wait of the commands of [`search`](crate::service::search).
 //!
 //! No entry reads an index. So FT.DROPINDEX with DD asks for the keys page by page, deletes them
 //! like any client, and drops the index last: after a failure the same command deletes the rest.
@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::listening::OTHER_RIGHTS;
-use super::{Activity, Next, SessionDriver, administered, layout_revision};
+use super::context::{OTHER_RIGHTS, Polled, RunContext, layout_revision};
+use super::exchange::reply_of;
 use crate::commands::{
     ChangeCatalog, Command, Del, FtDropIndex, SearchHandler, delete_cursor_words, retry_in_batches,
 };
@@ -19,13 +19,13 @@ use crate::service::node_view::NodeView;
 use crate::service::search::{SearchEnd, SearchJob};
 use crate::service::shell::Request;
 use crate::service::write_chunks::DEL_KEYS_MAX;
-use crate::types::{Outcome, Rejected, Unknown};
+use crate::types::{Outcome, Unknown};
 
 /// From this many bytes of keys on, an entry that deletes them takes no further one.
 const DELETED_BYTES: usize = 1 << 20;
 
 /// A command of search under way.
-pub(super) struct Searching {
+pub(super) struct SearchWait {
     /// Its current query.
     call: Arc<SearchCall>,
     stage: SearchStage,
@@ -37,173 +37,129 @@ pub(super) struct Searching {
 }
 
 enum SearchStage {
-    /// The query is about to begin.
+    /// The query may need a ReadIndex, or the shares of all groups.
     Due,
-    /// It waits for its ReadIndex, or for the shares of all groups.
-    Asked,
-    /// Its index may hold an overdue key, so it waits for a tick.
-    Tick { is_asked: bool },
+    /// Its index may hold an overdue key, so it needs a tick.
+    Tick,
     /// A thread of search has its job.
     Job,
     /// It deletes these keys. Then it goes on with the `next` query, or drops the index.
-    Deleting { keys: Vec<Bytes>, index: Bytes, next: Option<Arc<SearchCall>>, is_asked: bool },
+    Deleting { keys: Vec<Bytes>, index: Bytes, next: Option<Arc<SearchCall>> },
+    /// It drops this index.
+    Dropping(Bytes),
 }
 
-impl Searching {
-    fn continue_with(&mut self, call: Arc<SearchCall>) {
-        (self.call, self.stage) = (call, SearchStage::Due);
+impl SearchWait {
+    pub fn new(call: Arc<SearchCall>) -> SearchWait {
+        let stage = SearchStage::Due;
+        SearchWait { call, stage, has_deleted: false, opens_cursor: false, error: None }
     }
 
-    fn submit(&mut self, view: &impl NodeView, job: SearchJob) {
-        view.search(job);
-        self.stage = SearchStage::Job;
-    }
-}
-
-impl SessionDriver {
-    /// Begins a command of search.
-    pub(super) fn begin_search(&mut self, call: Arc<SearchCall>) -> Option<Next> {
-        let searching = Searching {
-            call,
-            stage: SearchStage::Due,
-            has_deleted: false,
-            opens_cursor: false,
-            error: None,
-        };
-        self.activity = Activity::Search(Box::new(searching));
-        None
-    }
-
-    /// Continues a command of search. Returns the client's next need, if this command decides it.
-    pub(super) fn search(&mut self, view: &impl NodeView, mut it: Box<Searching>) -> Option<Next> {
-        loop {
-            match &mut it.stage {
-                SearchStage::Due => {
-                    if let Some(request) = first_request(view, &it.call) {
-                        it.stage = SearchStage::Asked;
-                        return self.ask(Activity::Search(it), request);
-                    }
-                    let job = SearchJob::whole(view.now(), Arc::clone(&it.call));
-                    it.submit(view, job);
+    /// Continues the command.
+    pub fn poll(&mut self, cx: &mut RunContext, view: &impl NodeView) -> Polled {
+        match &mut self.stage {
+            SearchStage::Due => match first_request(view, &self.call) {
+                Some(request) => Polled::Ask(request, 0),
+                None => self.submit(view, SearchJob::whole(view.now(), Arc::clone(&self.call))),
+            },
+            SearchStage::Tick => Polled::Ask(Request::ReadAfterTick, 0),
+            SearchStage::Job => match view.search_end() {
+                None => cx.sleep_until_woken(view),
+                Some(SearchEnd::Reply(reply)) => self.end_query(cx, view, reply),
+                Some(SearchEnd::LongReply(reply, reserved)) => {
+                    cx.session.finish_ask(reply);
+                    cx.session.hold(reserved);
+                    cx.done(view)
                 }
-                SearchStage::Tick { is_asked: is_asked @ false } => {
-                    *is_asked = true;
-                    return self.ask(Activity::Search(it), Request::ReadAfterTick);
+                Some(SearchEnd::Keys(keys, index, next)) => {
+                    self.enter(SearchStage::Deleting { keys, index, next })
                 }
-                SearchStage::Job => match view.search_end() {
-                    // The job has time-outs of its own, so this time only has to be far.
-                    None => {
-                        let until = view.now() + self.request_timeout;
-                        return self.sleep(Activity::Search(it), Next::Wait(until));
-                    }
-                    Some(SearchEnd::Reply(reply)) => {
-                        if self.end_query(&mut it, reply) {
-                            self.note_time(view);
-                            return None;
-                        }
-                    }
-                    Some(SearchEnd::LongReply(reply, reserved)) => {
-                        self.session.finish_ask(reply);
-                        self.session.hold(reserved);
-                        self.note_time(view);
-                        return None;
-                    }
-                    Some(SearchEnd::Keys(keys, index, next)) => {
-                        it.stage = SearchStage::Deleting { keys, index, next, is_asked: false };
-                    }
-                    Some(SearchEnd::Continue(call)) => it.continue_with(call),
-                    Some(SearchEnd::Share(_)) => it.stage = SearchStage::Due,
-                },
-                // The deletion of a large index is long, so check before each entry.
-                SearchStage::Deleting { is_asked: false, .. }
-                    if self.session.has_other_rights() =>
-                {
-                    self.end_query(&mut it, Reply::error(OTHER_RIGHTS));
-                    self.note_time(view);
-                    return None;
+                Some(SearchEnd::Continue(call)) => self.continue_with(call),
+                Some(SearchEnd::Share(_)) => self.enter(SearchStage::Due),
+            },
+            // The deletion of a large index is long, so check before each entry.
+            SearchStage::Deleting { .. } if cx.session.has_other_rights() => {
+                self.end_query(cx, view, Reply::error(OTHER_RIGHTS))
+            }
+            SearchStage::Deleting { keys, index, next } if keys.is_empty() => {
+                let index = index.clone();
+                match next.take() {
+                    Some(call) => self.continue_with(call),
+                    None => self.enter(SearchStage::Dropping(index)),
                 }
-                SearchStage::Deleting { keys, index, next, is_asked: false } if keys.is_empty() => {
-                    let Some(call) = next.take() else {
-                        let change = FtDropIndex { index }.into();
-                        let allowed = it.call.deletable.clone();
-                        let mut drop = Command::from(ChangeCatalog { change, allowed });
-                        drop.downgrade(view.level());
-                        let drop = drop.to_vec();
-                        return self.ask(Activity::Administer(1), Request::Write(drop.into()));
-                    };
-                    it.continue_with(call);
-                }
-                SearchStage::Deleting { keys, is_asked: is_asked @ false, .. } => {
-                    *is_asked = true;
-                    let commands = take_deletion(keys);
-                    return self.ask(Activity::Search(it), Request::Write(commands));
-                }
-                SearchStage::Asked | SearchStage::Tick { .. } | SearchStage::Deleting { .. } => {
-                    self.activity = Activity::Search(it);
-                    return None;
-                }
+            }
+            SearchStage::Deleting { keys, .. } => {
+                Polled::Ask(Request::Write(take_deletion(keys)), 1)
+            }
+            SearchStage::Dropping(index) => {
+                let (change, allowed) = (FtDropIndex { index }.into(), self.call.deletable.clone());
+                let mut drop = Command::from(ChangeCatalog { change, allowed });
+                drop.downgrade(view.level());
+                Polled::Ask(Request::Write(drop.to_vec().into()), 1)
             }
         }
     }
 
-    /// Takes the answer to the request of a command of search. True if that has ended the command.
-    pub(super) fn take_search_answer(
+    /// Takes the answer to the command's request.
+    pub fn take(
         &mut self,
+        cx: &mut RunContext,
         view: &impl NodeView,
-        mut it: Searching,
         answer: ClientAnswer<'_>,
-    ) -> bool {
-        let reply = match (&mut it.stage, answer) {
-            (SearchStage::Asked, ClientAnswer::MayRead) if meets_overdue(view, &it.call) => {
-                it.stage = SearchStage::Tick { is_asked: false };
-                None
+    ) -> Polled {
+        match (&self.stage, answer) {
+            (SearchStage::Due, ClientAnswer::MayRead) if meets_overdue(view, &self.call) => {
+                self.enter(SearchStage::Tick)
             }
-            (SearchStage::Asked | SearchStage::Tick { .. }, ClientAnswer::MayRead) => {
-                it.submit(view, SearchJob::whole(view.now(), Arc::clone(&it.call)));
-                None
+            (_, ClientAnswer::MayRead) => {
+                self.submit(view, SearchJob::whole(view.now(), Arc::clone(&self.call)))
             }
-            (SearchStage::Asked, ClientAnswer::Shares(parts)) => {
-                it.submit(view, SearchJob::merge(view.now(), Arc::clone(&it.call), parts));
-                None
+            (_, ClientAnswer::Shares(parts)) => {
+                self.submit(view, SearchJob::merge(view.now(), Arc::clone(&self.call), parts))
             }
-            (SearchStage::Deleting { is_asked, .. }, ClientAnswer::Outcomes(outcomes, _))
+            (SearchStage::Deleting { .. }, ClientAnswer::Outcomes(outcomes, _))
                 if matches!(outcomes[..], [Outcome::Integer(_)]) =>
             {
-                (*is_asked, it.has_deleted) = (false, true);
-                None
+                self.has_deleted = true;
+                Polled::Continue
             }
-            (_, ClientAnswer::Outcomes(outcomes, _)) => Some(administered(outcomes)),
-            (_, ClientAnswer::Reply(reply)) => Some(*reply),
-            (_, ClientAnswer::Unserved(unserved)) => Some(Reply::Unserved(unserved)),
-            _ => Some(Reply::Unserved(Rejected::Stopping.into())),
-        };
-        let has_ended = reply.is_some_and(|reply| self.end_query(&mut it, reply));
-        if !has_ended {
-            self.activity = Activity::Search(Box::new(it));
+            (SearchStage::Dropping(_), answer) => cx.reply(view, reply_of(answer)),
+            (_, answer) => self.end_query(cx, view, reply_of(answer)),
         }
-        has_ended
     }
 
-    /// Takes the reply to a query, or the error of a deletion. True if that has ended the command.
-    fn end_query(&mut self, it: &mut Searching, reply: Reply) -> bool {
-        if let Some(words) = retry_in_batches(it.call.row, &it.call.query.words, &reply) {
-            it.opens_cursor = true;
-            it.continue_with(Arc::new(it.call.continued_by(words)));
-            return false;
+    fn enter(&mut self, stage: SearchStage) -> Polled {
+        self.stage = stage;
+        Polled::Continue
+    }
+
+    fn continue_with(&mut self, call: Arc<SearchCall>) -> Polled {
+        self.call = call;
+        self.enter(SearchStage::Due)
+    }
+
+    fn submit(&mut self, view: &impl NodeView, job: SearchJob) -> Polled {
+        view.search(job);
+        self.enter(SearchStage::Job)
+    }
+
+    /// Takes the reply to a query, or the error of a deletion.
+    fn end_query(&mut self, cx: &mut RunContext, view: &impl NodeView, reply: Reply) -> Polled {
+        if let Some(words) = retry_in_batches(self.call.row, &self.call.query.words, &reply) {
+            self.opens_cursor = true;
+            return self.continue_with(Arc::new(self.call.continued_by(words)));
         }
         // No client could delete this cursor, so it would hold its memory until it expires.
-        if it.opens_cursor
+        if self.opens_cursor
             && !matches!(reply, Reply::Array(_))
-            && let Some(words) = delete_cursor_words(&it.call.query.words)
+            && let Some(words) = delete_cursor_words(&self.call.query.words)
         {
-            (it.opens_cursor, it.error) = (false, Some(reply));
-            it.continue_with(Arc::new(it.call.continued_by(words)));
-            return false;
+            (self.opens_cursor, self.error) = (false, Some(reply));
+            return self.continue_with(Arc::new(self.call.continued_by(words)));
         }
-        let reply = it.error.take().unwrap_or(reply);
-        let reply = if it.has_deleted { Reply::Unserved(Unknown::Partly.into()) } else { reply };
-        self.session.finish_ask(reply);
-        true
+        let reply = self.error.take().unwrap_or(reply);
+        let reply = if self.has_deleted { Reply::Unserved(Unknown::Partly.into()) } else { reply };
+        cx.reply(view, reply)
     }
 }
 

@@ -1,189 +1,273 @@
-//! The part of a driver that waits: for its client, or for events of the node (WAIT, CHANGES,
-//! MEMBER, MIGRATE, SENTINEL, the first feature level of a cluster).
+//! The wait of the oldest run: which kind each piece of work needs.
 
-use std::sync::Arc;
+use std::mem;
+use std::time::Duration;
 
-use super::listening::OTHER_RIGHTS;
-use super::{Activity, Next, SessionDriver};
-use crate::clock::Now;
-use crate::protocol::{Migration, Question, Reply, Unblocked, Work};
+use super::admission::{self, Hold};
+use super::context::{Polled, RunContext, layout_revision};
+use super::events::{AwaitedEvent, await_master};
+use super::exchange::{Exchange, ask_groups, configure, propose};
+use super::popping::PopWait;
+use super::rdb::RdbTransfer;
+use super::reading::ReadWait;
+use super::scripting::JobWait;
+use super::searching::SearchWait;
+use super::writing::{StampWait, WriteWait};
+use super::{Next, wrong_password_delay};
+use crate::protocol::{Question, Reply, Work};
 use crate::service::completion::ClientAnswer;
-use crate::service::feed::{Followed, Following, NO_FEED};
-use crate::service::node_view::{NodeView, Signal};
-use crate::service::sentinel::ELECTION_PATIENCE;
+use crate::service::feed::Following;
+use crate::service::forwarded::{
+    ChangesQuery, ForwardedRequest, ListenRequest, RoutedCommand, SubscribersQuery,
+};
+use crate::service::node_view::NodeView;
+use crate::service::notifications::keyspace_topics;
 use crate::service::shell::Request;
 use crate::service::wait::Wait;
-use crate::types::{Index, Level, MemberChange, Unknown};
+use crate::types::glob::Glob;
 
-/// The most times that MEMBER repeats its change without an event, within the request time-out.
-const MEMBER_RETRIES: u32 = 20;
+const ONE_GROUP: &str = "ERR this cluster has one group: start another one with --extend";
 
-/// The reply to a command whose wait CLIENT UNBLOCK has ended with an error.
-pub(super) const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
+/// What the oldest run waits for. A wait is polled until it asks for something, and then rests
+/// until it takes the answer.
+#[derive(Default)]
+pub(super) enum RunWait {
+    /// Nothing: the session has the next work.
+    #[default]
+    Idle,
+    /// Work that has not begun.
+    Held(Box<Work>),
+    /// A command waits for the feature level.
+    Level,
+    Read(ReadWait),
+    Write(WriteWait),
+    Stamp(StampWait),
+    Job(JobWait),
+    Pop(Box<PopWait>),
+    Search(Box<SearchWait>),
+    Rdb(RdbTransfer),
+    Event(AwaitedEvent),
+    Exchange(Exchange),
+    /// The connection closes without a reply to its work.
+    Disconnect,
+}
 
-impl SessionDriver {
-    /// Tells the node that the client has no more requests. Call it after [`Next::Read`], before
-    /// the output is written: whoever has seen a reply then finds its command in the statistics.
-    pub fn rest(&mut self, view: &impl NodeView) {
-        view.rest(self.session.profile());
-        if !self.session.answered().is_empty() {
-            self.report(view);
-        }
-    }
-
-    /// Continues WAIT. Returns the client's next need until enough other nodes hold the writes.
-    pub(super) fn wait(&mut self, view: &impl NodeView, wait: Wait) -> Option<Next> {
-        view.wake_at(&Signal::Replicas(wait));
-        let Some(holding) = wait.result(waiting_time(view), &view.status()) else {
-            return self.sleep(Activity::Wait(wait), Next::Wait(wait.deadline));
-        };
-        self.end_wait(view, Reply::Integer(holding));
-        None
-    }
-
-    /// Ends a wait with this reply, unless CLIENT UNBLOCK wants an error.
-    pub(super) fn end_wait(&mut self, view: &impl NodeView, reply: Reply) {
-        let is_error = view.unblocked() == Some(Unblocked::WithError);
-        view.end_wait();
-        self.session.finish_ask(if is_error { Reply::error(UNBLOCKED) } else { reply });
-    }
-
-    /// Continues CHANGES. Returns the client's next need if there is no change for it yet.
-    pub(super) fn follow(
-        &mut self,
-        view: &impl NodeView,
-        mut following: Box<Following>,
-    ) -> Option<Next> {
-        view.wake_at(&Signal::Change);
-        let since = following.since.map(|since| since.index);
-        let page = view.changes(since, following.count);
-        // Check the rights after the page is read: so no page holds changes from after a loss of
-        // rights.
-        let reply = match page {
-            _ if self.session.has_other_rights() => Reply::error(OTHER_RIGHTS),
-            None => Reply::error(NO_FEED),
-            Some(page) => match following.take(waiting_time(view), page) {
-                Followed::Done(reply) => reply,
-                Followed::More => {
-                    self.activity = Activity::Follow(following);
-                    return Some(Next::Yield);
-                }
-                Followed::Nothing => {
-                    let until = following.deadline;
-                    return self.sleep(Activity::Follow(following), Next::Wait(until));
-                }
-            },
-        };
-        self.end_wait(view, reply);
-        self.note_time(view);
-        None
-    }
-
-    /// Lets a command wait until the node knows the feature level, as long as SET would wait for a
-    /// leader. Returns the client's next need until then.
-    pub(super) fn await_level(&mut self, view: &impl NodeView) -> Option<Next> {
-        let deadline = self.launched + self.request_timeout;
-        let is_over = waiting_time(view) >= deadline;
-        if is_over || !must_await_progress(view, || is_level_awaited(view)) {
-            self.session.finish_level_wait(is_over && is_level_awaited(view));
-            return None;
-        }
-        // The node has met no leader yet. The replica holds a read while one may come, and refuses
-        // it at once otherwise. One read is enough: further ones could be granted in a busy loop.
-        if view.awaited() == Some(Index::MAX) && !self.has_read_index {
-            return self.ask(Activity::AwaitLevel, Request::Read);
-        }
-        self.sleep(Activity::Held(Box::new(Work::AwaitLevel)), Next::Wait(deadline))
-    }
-
-    /// Takes the answer to the read of a command that waits for the feature level.
-    pub(super) fn take_read_index(&mut self, view: &impl NodeView, answer: &ClientAnswer<'_>) {
-        // After a ReadIndex the node has the latest level. Only a new cluster has yet to raise it.
-        if matches!(answer, ClientAnswer::MayRead) && view.awaits_level() {
-            self.has_read_index = true;
-            self.activity = Activity::Held(Box::new(Work::AwaitLevel));
-        } else {
-            self.session.finish_level_wait(true);
-        }
-    }
-
-    /// Continues MIGRATE. Returns the client's next need until it has ended.
-    pub(super) fn migrate(
-        &mut self,
-        view: &impl NodeView,
-        migration: Arc<Migration>,
-    ) -> Option<Next> {
-        let Some(reply) = view.migrate(&migration) else {
-            // The transfer has time-outs of its own, so this time only has to be far.
-            let until = view.now() + self.request_timeout;
-            return self.sleep(Activity::Migrate(migration), Next::Wait(until));
-        };
-        self.session.finish_ask(reply);
-        self.note_time(view);
-        None
-    }
-
-    /// Answers a question of SENTINEL. Returns the client's next need during an election.
-    pub(super) fn await_master(&mut self, view: &impl NodeView, asked: Question) -> Option<Next> {
-        let deadline = self.launched + ELECTION_PATIENCE;
-        let is_electing = || {
-            let status = view.status();
-            status.quorum && status.live_leader.is_none()
-        };
-        if waiting_time(view) < deadline && must_await_progress(view, is_electing) {
-            return self.sleep(Activity::Held(Box::new(Work::Ask(asked))), Next::Wait(deadline));
-        }
-        let reply = view.answer(self.session.profile(), &asked);
-        self.end_wait(view, reply);
-        self.note_time(view);
-        None
-    }
-
-    /// Continues MEMBER. Returns the client's next need until the change is made.
-    pub(super) fn change_members(
-        &mut self,
-        view: &impl NodeView,
-        change: MemberChange,
-        deadline: Now,
-    ) -> Option<Next> {
-        // Each wake-up proposes the change again: it may have been lost with a leader, or refused
-        // while another change was uncommitted. A learner's promotion is an applied entry, too.
-        view.wake_at(&Signal::Progress);
-        let reply = match view.change_members(&change) {
-            Some(reply) => reply,
-            None if view.is_stopping() => Reply::Unserved(Unknown::Stopped.into()),
-            None if view.now() >= deadline => Reply::Unserved(Unknown::TimedOut.into()),
-            None => {
-                // On an idle cluster a refusal may end without an event on this node, as when the
-                // leader gives up a transfer of its leadership.
-                let retry_at = deadline.min(view.now() + self.request_timeout / MEMBER_RETRIES);
-                return self.sleep(Activity::ChangeMembers(change, deadline), Next::Wait(retry_at));
+impl RunWait {
+    /// Continues the wait.
+    pub fn poll(&mut self, cx: &mut RunContext, view: &impl NodeView) -> Polled {
+        match self {
+            RunWait::Held(work) => {
+                let work = mem::replace(&mut **work, Work::Wait);
+                *self = RunWait::Idle;
+                self.begin(cx, view, work)
             }
+            RunWait::Level => admission::await_level(cx, view),
+            RunWait::Read(reading) => reading.poll(cx, view),
+            RunWait::Write(writing) => writing.poll(cx, view),
+            RunWait::Stamp(stamping) => stamping.poll(),
+            RunWait::Job(scripting) => scripting.poll(cx, view),
+            RunWait::Pop(popping) => popping.poll(cx, view),
+            RunWait::Search(searching) => searching.poll(cx, view),
+            RunWait::Rdb(transfer) => transfer.poll(cx, view),
+            RunWait::Event(event) => event.poll(cx, view),
+            RunWait::Disconnect => Polled::Need(Next::Close),
+            RunWait::Idle | RunWait::Exchange(_) => unreachable!("it has nothing to continue"),
+        }
+    }
+
+    /// Takes the answer to the wait's request. The next request comes only from the next poll.
+    #[inline]
+    pub fn take(
+        &mut self,
+        cx: &mut RunContext,
+        view: &impl NodeView,
+        answer: ClientAnswer<'_>,
+    ) -> Polled {
+        match self {
+            RunWait::Level => admission::take_level(cx, view, &answer),
+            RunWait::Read(reading) => reading.take(cx, view, answer),
+            RunWait::Write(writing) => writing.take(cx, view, answer),
+            RunWait::Stamp(stamping) => stamping.take(cx, view, &answer),
+            RunWait::Job(scripting) => scripting.take(cx, view, answer),
+            RunWait::Pop(popping) => popping.take(cx, view, answer),
+            RunWait::Search(searching) => searching.take(cx, view, answer),
+            RunWait::Rdb(_) => RdbTransfer::take(cx, view, &answer),
+            RunWait::Exchange(exchange) => exchange.take(cx, view, answer),
+            RunWait::Idle | RunWait::Held(_) | RunWait::Event(_) | RunWait::Disconnect => {
+                unreachable!("it has made no request")
+            }
+        }
+    }
+
+    /// Begins a piece of work while nothing waits.
+    pub fn begin(&mut self, cx: &mut RunContext, view: &impl NodeView, work: Work) -> Polled {
+        if let Some(hold) = Hold::of(cx, view, &work) {
+            return hold.apply(cx, view, work);
+        }
+        *self = match work {
+            Work::Read => RunWait::Read(ReadWait::Strong),
+            Work::ReadLocal => RunWait::Read(ReadWait::Local),
+            Work::Stamp { writes } => RunWait::Stamp(StampWait::new(cx, view, writes)),
+            Work::Script { .. } => RunWait::Job(JobWait::default()),
+            Work::AwaitLevel => RunWait::Level,
+            Work::Write { commands, eventual, may_take_long } => {
+                let (writing, first) =
+                    WriteWait::begin(cx, view, commands, eventual, may_take_long);
+                *self = RunWait::Write(writing);
+                return first;
+            }
+            Work::Ask(question) => return self.begin_question(cx, view, question),
+            Work::AwaitMemory => return admission::await_memory(cx, view),
+            Work::Flush => return self.flush_or_relay(cx),
+            Work::Wait => return Polled::Need(Next::Read),
+            Work::WaitFor(time) => return Polled::Need(Next::ReadFor(time)),
+            Work::Close => return Polled::Need(Next::Close),
+            Work::Pause(pause) => {
+                cx.session.note_time(pause);
+                return Polled::Need(Next::Delay(pause));
+            }
+            Work::Delay { wrong_passwords } => {
+                view.note_wrong_password();
+                return Polled::Need(Next::Delay(wrong_password_delay(wrong_passwords)));
+            }
+            Work::Resume => unreachable!("the pipeline has the work of that run"),
         };
-        self.end_wait(view, reply);
-        self.note_time(view);
-        None
+        self.poll(cx, view)
+    }
+
+    /// Begins the wait of a question, if it has one.
+    #[inline(never)]
+    fn begin_question(
+        &mut self,
+        cx: &mut RunContext,
+        view: &impl NodeView,
+        question: Question,
+    ) -> Polled {
+        *self = match question {
+            Question::Wait { replicas, timeout_ms } => {
+                let (now, status) = (view.now(), view.status());
+                let wait = Wait::new(now, &status, replicas, timeout_ms, cx.request_timeout);
+                RunWait::Event(AwaitedEvent::Replicas(wait))
+            }
+            Question::ChangeMembers(change) => {
+                RunWait::Event(AwaitedEvent::Members(change, view.now() + cx.request_timeout))
+            }
+            Question::Migrate(migration) => RunWait::Event(AwaitedEvent::Migration(migration)),
+            Question::Search(call) => RunWait::Search(Box::new(SearchWait::new(call))),
+            Question::Pop { pop, patience, is_strong } => {
+                RunWait::Pop(Box::new(PopWait::new(pop, view.now(), patience, is_strong)))
+            }
+            Question::Changes { .. } => return self.begin_changes(cx, view, question),
+            Question::Rdb { only_functions } => {
+                *self = RunWait::Rdb(RdbTransfer::new(only_functions));
+                return Polled::Ask(Request::Read, 0);
+            }
+            Question::ChangeUsers(commands) | Question::Follow(commands) => {
+                return self.exchange(Exchange::Administer, propose(commands));
+            }
+            Question::ChangePolicy { command, others } => {
+                configure(cx, view, &others.before);
+                return self.exchange(Exchange::ChangePolicy(others), propose(command));
+            }
+            Question::MoveSlots(_) if layout_revision(view) == 0 => {
+                return cx.reply(view, Reply::error(ONE_GROUP));
+            }
+            Question::MoveSlots(step) => {
+                let request = ForwardedRequest::Write(RoutedCommand::decode_all(&step));
+                let ask = Polled::Ask(Request::Forwarded(request), 1);
+                return self.exchange(Exchange::Administer, ask);
+            }
+            Question::Sentinel(asked) if asked.chooses_node() => {
+                return await_master(cx, view, question);
+            }
+            question => return self.answer(cx, view, question),
+        };
+        Polled::Continue
+    }
+
+    /// Answers a question at once, unless it concerns the other groups too.
+    fn answer(&mut self, cx: &mut RunContext, view: &impl NodeView, question: Question) -> Polled {
+        if let Question::Listen(listening, reply) = question {
+            // A client that has stopped listening would take a late message for a reply.
+            view.listen(&listening, &mut |push| _ = cx.session.push(push));
+            let has_groups = layout_revision(view) > 0;
+            if listening.begins && has_groups && keyspace_topics(&listening).is_some() {
+                let request = ListenRequest::Notifications(reply);
+                return self.exchange(Exchange::AskGroups, ask_groups(request));
+            }
+            cx.session.finish_ask(reply);
+            return Polled::Done;
+        }
+        if let Some(request) = for_all_groups(cx, view, &question) {
+            return self.exchange(Exchange::AskGroups, ask_groups(request));
+        }
+        let reply = view.answer(cx.session.profile(), &question);
+        if let (Question::Track(tracking), true) = (question, reply == Reply::OK) {
+            cx.session.set_tracking(tracking);
+        }
+        cx.session.finish_ask(reply);
+        if view.has_closed_itself() {
+            cx.session.close();
+        }
+        cx.done(view)
+    }
+
+    fn begin_changes(&mut self, cx: &RunContext, view: &impl NodeView, asked: Question) -> Polled {
+        // The call may block, so the client gets its earlier replies first.
+        if matches!(asked, Question::Changes { cluster: Some(_), .. })
+            && cx.session.new_output() > 0
+        {
+            return Polled::hold(Work::Ask(asked), view.now());
+        }
+        let Question::Changes { database, since, cluster, pattern, in_commands, count, block_ms } =
+            asked
+        else {
+            unreachable!("the caller has matched it");
+        };
+        let deadline = view.now() + Duration::from_millis(block_ms).min(cx.request_timeout);
+        if let Some(since) = cluster {
+            let query = ChangesQuery { database, pattern, in_commands, count: count as u32 };
+            let request = ListenRequest::Changes { since, query, until: deadline };
+            return self.exchange(Exchange::FollowCluster, ask_groups(request));
+        }
+        let pattern = pattern.map(|pattern| Glob::new(&pattern));
+        let following =
+            Following { database, since, count, pattern, in_commands, deadline, group: None };
+        *self = RunWait::Event(AwaitedEvent::Change(Box::new(following)));
+        Polled::Continue
+    }
+
+    /// Writes the output, or asks for the next window of a remote reply if the output is written.
+    #[cold]
+    fn flush_or_relay(&mut self, cx: &mut RunContext) -> Polled {
+        let Some(id) = cx.session.await_window() else { return Polled::Need(Next::Flush) };
+        let request = ForwardedRequest::Window(id, cx.session.profile().protocol);
+        self.exchange(Exchange::Window, Polled::Ask(Request::Forwarded(request), 0))
+    }
+
+    fn exchange(&mut self, exchange: Exchange, ask: Polled) -> Polled {
+        *self = RunWait::Exchange(exchange);
+        ask
     }
 }
 
-/// True if the node `lags`: then its next [`Signal::Progress`] wakes the client.
-#[inline]
-pub(super) fn must_await_progress(view: &impl NodeView, lags: impl Fn() -> bool) -> bool {
-    if !lags() {
-        return false;
+/// The request that answers a question for all groups, if it is one of PUBSUB, or CONFIG SET of
+/// `notify-keyspace-events`. The latter is done here, and only its reply waits.
+fn for_all_groups(
+    cx: &RunContext,
+    view: &impl NodeView,
+    question: &Question,
+) -> Option<ListenRequest> {
+    // A slot-aware client asks each node itself.
+    if layout_revision(view) == 0 || cx.session.profile().is_slot_aware() {
+        return None;
     }
-    view.wake_at(&Signal::Progress);
-    // The event may have come just before the client has registered.
-    lags()
-}
-
-/// True if the feature level may be higher in a moment: a new or restored cluster is about to raise
-/// it, and a node that still loads the log may find a higher one there.
-pub(super) fn is_level_awaited(view: &impl NodeView) -> bool {
-    view.level() < Level::NEWEST && (view.awaited().is_some() || view.awaits_level())
-}
-
-/// The time for a client that waits. If CLIENT UNBLOCK or a stop ends its wait, its time is over.
-pub(super) fn waiting_time(view: &impl NodeView) -> Now {
-    if view.is_stopping() || view.unblocked().is_some() { Now(u64::MAX) } else { view.now() }
+    match question {
+        Question::Configure(changes)
+            if changes.iter().any(|(name, _)| *name == "notify-keyspace-events") =>
+        {
+            Some(ListenRequest::Notifications(view.answer(cx.session.profile(), question)))
+        }
+        question => SubscribersQuery::of(question).map(ListenRequest::Subscribers),
+    }
 }

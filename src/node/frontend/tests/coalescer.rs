@@ -19,7 +19,9 @@ use crate::node::tests::harness::{start, wait_until_it_serves};
 use crate::node::tests::time::{eventually, in_time};
 use crate::protocol::{LONG_BATCH_BYTES, Limits};
 use crate::rng::Rng;
-use crate::service::{ClientAnswer, Coalescer, Inbox, Request, RequestHandle, SharedAnswer};
+use crate::service::{
+    ClientAnswer, Coalescer, Inbox, Request, RequestHandle, Requester, SharedAnswer,
+};
 use crate::types::Outcome;
 
 /// Clients of one [`Player`].
@@ -80,19 +82,19 @@ impl<'a> Player<'a> {
         let key = key.as_bytes();
         if self.rng.below(3) == 0 {
             self.open[client] = Some(OpenRequest::Read);
-            return self.coalescer.add(client, Request::Read, 0);
+            return self.coalescer.add(Requester::new(client, 0), Request::Read);
         }
         let (text, mut commands) = (self.asked.to_string(), Vec::new());
         let value = text.as_bytes();
         Command::set(key, value).encode(&mut commands);
         Command::Get(Get { key }).encode(&mut commands);
         self.open[client] = Some(OpenRequest::Write(self.asked));
-        self.coalescer.add(client, Request::Write(Bytes::from(commands)), 2);
+        self.coalescer.add(Requester::new(client, 2), Request::Write(Bytes::from(commands)));
     }
 
     /// Gives each client its part of an answer.
     fn settle(&mut self, answer: SharedAnswer) {
-        let requesters = answer.split(|client, own| self.tell(client, own));
+        let requesters = answer.split(|requester, own| self.tell(requester.client, own));
         self.coalescer.reuse(requesters);
     }
 
@@ -227,7 +229,7 @@ fn a_long_write_is_not_copied_and_short_ones_join_around_it() {
     let mut coalescer = Coalescer::new(mailbox, PATIENCE, &Limits::default());
     let long = Bytes::from(vec![0; LONG_BATCH_BYTES]);
     for (client, commands) in ["a".into(), long.clone(), "b".into()].into_iter().enumerate() {
-        coalescer.add(client, Request::Write(commands), 1);
+        coalescer.add(Requester::new(client, 1), Request::Write(commands));
     }
     coalescer.ask(Now(0), |requests| {
         let [(Request::Write(joined), _), (Request::Write(alone), _)] = &requests[..] else {

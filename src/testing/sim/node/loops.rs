@@ -102,14 +102,14 @@ impl World {
         let mut requests = 0;
         for connection in ready.unwrap_or_default() {
             let commits = self.oracle.commits();
-            if let Some((request, commands)) = self.serve(connection)
+            while let Some((request, requester)) = self.serve(connection)
                 && let Some(client_loop) = self.loop_mut(node, place)
             {
                 if matches!(request, Request::Read) {
-                    client_loop.client_floors.insert(connection, commits);
+                    client_loop.client_floors.insert((connection, requester.tag), commits);
                 }
                 let needs_tick = matches!(request, Request::ReadAfterTick);
-                client_loop.coalescer.add(connection, request, commands);
+                client_loop.coalescer.add(requester, request);
                 if needs_tick {
                     self.coverage.exercise(Feature::TimelyReads);
                 }
@@ -189,8 +189,9 @@ impl World {
         // `None`: the request was cancelled.
         let Some(answer) = client_loop.coalescer.answered(ticket, answer) else { return };
         // No client may have joined the request after it was sent.
-        let of_clients = answer.clients().filter_map(|it| client_loop.client_floors.get(&it));
-        let floor = floor.map(|floor| of_clients.copied().fold(floor, Index::max));
+        let reads = answer.requesters().iter().map(|it| (it.client, it.tag));
+        let of_clients = reads.filter_map(|read| client_loop.client_floors.remove(&read));
+        let floor = floor.map(|floor| of_clients.fold(floor, Index::max));
         // Linearizability of reads (thesis §6.4): the store must cover all that any node knew to be
         // committed when the read was requested.
         if matches!(answer.answer(), Answer::MayRead)
@@ -210,7 +211,7 @@ impl World {
     /// Splits an answer among its connections, which may go on at once.
     fn settle(&mut self, node: usize, place: usize, answer: SharedAnswer, writes: &[Write]) {
         let mut rest = writes;
-        let requesters = answer.split(|connection, own_answer| {
+        let requesters = answer.split(|requester, own_answer| {
             let count = match &own_answer {
                 // They were forwarded to another group as strong writes.
                 ClientAnswer::Stamped { by: None, .. }
@@ -231,9 +232,9 @@ impl World {
             } else {
                 self.coverage.answered_by_threads += 1;
             }
-            self.answered(connection, own_answer, own);
+            self.answered(requester, own_answer, own);
             if let Some(client_loop) = self.loop_mut(node, place) {
-                client_loop.ready.insert(connection);
+                client_loop.ready.insert(requester.client);
             }
         });
         if let Some(client_loop) = self.loop_mut(node, place) {

@@ -14,8 +14,8 @@ use crate::protocol::{
 };
 use crate::replica::Status;
 use crate::service::{
-    BlockedId, BlockingPops, ClientAnswer, Compacted, Next, NodeCommands, NodeState, Page,
-    PopState, Request, SessionDriver, StoreReads,
+    BlockedId, BlockingPops, ClientAnswer, Compacted, InFlight, Next, NodeCommands, NodeState,
+    Page, PopState, Request, Requester, SessionDriver, StoreReads,
 };
 use crate::service::{SearchEnd, SearchJob};
 use crate::store::Store;
@@ -160,7 +160,9 @@ impl NodeCommands for RecordingView<'_> {
     }
 
     fn job_end(&self) -> Option<JobEnd> {
-        self.process.job_ends.borrow_mut().remove(&self.connection)
+        let mut ends = self.process.job_ends.borrow_mut();
+        let oldest = ends.iter().position(|(connection, _)| *connection == self.connection)?;
+        Some(ends.remove(oldest).1)
     }
 
     fn search(&self, job: SearchJob) {
@@ -286,38 +288,37 @@ impl World {
         self.has_turn_soon(connection);
     }
 
-    /// A connection goes on until it has to wait. Returns the request that it waits for, if any,
-    /// and the number of outcomes that the answer must have.
-    pub fn serve(&mut self, number: usize) -> Option<(Request, usize)> {
+    /// A connection goes on until it has to wait, or has a request for its loop.
+    pub fn serve(&mut self, number: usize) -> Option<(Request, Requester)> {
         loop {
             let node = self.connections[number].node;
             let clocks = (self.local(node), self.wall(node));
-            let SimConnection { waits_for, driver, .. } = &mut self.connections[number];
+            let SimConnection { waits_for, driver, client_loop, .. } =
+                &mut self.connections[number];
             let driver = driver.as_mut().filter(|_| *waits_for == WaitsFor::Bytes)?;
             let process = self.nodes[node].process.as_ref()?;
             let store = process.writer.store();
             let view = RecordingView::new(clocks, process, &store);
             let view = RecordingView { connection: number, ..view };
-            let next = driver.next(&view);
-            let commands = driver.commands_under_way();
+            let coalescer = &process.loops.get(*client_loop)?.coalescer;
+            let next = driver.next_overlapping(&view, coalescer, number);
+            let (requester, in_flight) = (driver.requester(number), driver.in_flight());
             let polls = !self.plan.has(Feature::WakeUps)
                 && process.awaiting_progress.borrow_mut().remove(&number);
             let incremented = view.incremented.into_inner();
             let local_reads = view.local_reads.into_inner();
             self.wake_scripts(node);
             self.wake_search(node);
-            if !local_reads.is_empty() {
-                self.check_start(node);
-            }
-            for (key, outcome) in local_reads {
-                self.check_read(number, &key, &outcome);
-            }
+            self.check_local_reads(number, &local_reads);
             match next {
                 Next::Ask(request) => {
-                    let connection = &mut self.connections[number];
-                    connection.waits_for = WaitsFor::Answer;
-                    connection.incremented = incremented;
-                    return Some((request, commands));
+                    self.connections[number].incremented =
+                        incremented.map(|it| (requester.tag, it));
+                    return Some((request, requester));
+                }
+                Next::Read if in_flight == InFlight::Exclusive => {
+                    self.connections[number].waits_for = WaitsFor::Answer;
+                    return None;
                 }
                 Next::Wait(_) if polls => {
                     self.has_turn_after(number, POLL_INTERVAL);
@@ -359,10 +360,22 @@ impl World {
         }
     }
 
-    /// Gives the session the bytes that have come. False if there are none.
+    fn check_local_reads(&mut self, number: usize, reads: &[(Key, Outcome)]) {
+        if !reads.is_empty() {
+            self.check_start(self.connections[number].node);
+        }
+        for (key, outcome) in reads {
+            self.check_read(number, key, outcome);
+        }
+    }
+
+    /// Gives the session the bytes that have come. False if it takes none.
     fn feed(&mut self, number: usize) -> bool {
         let SimConnection { driver, inbox, .. } = &mut self.connections[number];
         let Some(driver) = driver.as_mut().filter(|_| !inbox.is_empty()) else { return false };
+        if driver.in_flight() != InFlight::Nothing && !driver.wants_input() {
+            return false;
+        }
         let space = driver.space();
         let len = space.len().min(inbox.len());
         space[..len].copy_from_slice(&inbox[..len]);
@@ -394,7 +407,8 @@ impl World {
 
     /// A connection gets its part of an answer. `writes` are its own stamped writes, if the answer
     /// acknowledges any.
-    pub fn answered(&mut self, number: usize, answer: ClientAnswer<'_>, writes: &[Write]) {
+    pub fn answered(&mut self, requester: Requester, answer: ClientAnswer<'_>, writes: &[Write]) {
+        let Requester { client: number, tag, .. } = requester;
         if !self.connections[number].is_open() {
             return;
         }
@@ -403,8 +417,8 @@ impl World {
         }
         // The increment of an eventual session has read the value that it has changed. So the sum
         // tells which value that was.
-        if let (ClientAnswer::Outcomes(outcomes, _), Some(key)) =
-            (&answer, self.connections[number].incremented.take())
+        if let (ClientAnswer::Outcomes(outcomes, _), Some((_, key))) =
+            (&answer, self.connections[number].incremented.take_if(|(asked, _)| *asked == tag))
             && let [Outcome::Integer(sum)] = outcomes[..]
         {
             let before = match sum - 1 {
@@ -420,12 +434,14 @@ impl World {
         let store = process.writer.store();
         let is_stamped = matches!(answer, ClientAnswer::Stamped { .. });
         let view = RecordingView::new(clocks, process, &store);
-        driver.complete(&RecordingView { connection: number, ..view }, answer);
+        driver.complete_tagged(&RecordingView { connection: number, ..view }, tag, answer);
         // Acknowledged writes without a reply: other parts of them are still to be stamped.
         if is_stamped && driver.output().is_empty() {
             self.coverage.stamped_in_parts += 1;
         }
-        *waits_for = WaitsFor::Bytes;
+        if *waits_for == WaitsFor::Answer {
+            *waits_for = WaitsFor::Bytes;
+        }
     }
 
     /// Either end has closed a connection.

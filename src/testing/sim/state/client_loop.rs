@@ -8,7 +8,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::clock::Now;
-use crate::service::{Answer, Coalescer, Inbox, Ticket};
+use crate::service::{Answer, Coalescer, Inbox, RequestTag, Ticket};
 use crate::testing::sim::features::Feature;
 use crate::testing::sim::plan::Plan;
 use crate::types::{Index, Version, Writes};
@@ -37,8 +37,8 @@ pub struct ClientLoop {
     pub turn_at: Option<Now>,
     /// For each read under way: the number of commits known to any node when it was requested.
     pub read_floors: BTreeMap<Ticket, Index>,
-    /// The same for the latest read of each connection, when the loop took it.
-    pub client_floors: BTreeMap<usize, Index>,
+    /// The same for each read of a connection, when the loop took it.
+    pub client_floors: BTreeMap<(usize, RequestTag), Index>,
     /// For each stamping under way: the latest version that the node had applied when it was asked.
     pub stamp_floors: BTreeMap<Ticket, Version>,
     /// For each stamping that is done and not answered yet: its writes.

@@ -4,15 +4,15 @@ use std::fmt;
 
 use super::promises::Versions;
 use crate::clock::Now;
-use crate::service::SessionDriver;
+use crate::service::{RequestTag, SessionDriver};
 use crate::types::Key;
 
 /// The event without which a connection does not go on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaitsFor {
-    /// Bytes from the client.
+    /// Bytes from the client, or the answer to one of its runs in flight.
     Bytes,
-    /// The answer to a request. Until then the client's bytes stay in the socket.
+    /// The answer to an exclusive request. Until then the client's bytes stay in the socket.
     Answer,
     /// Room for replies: the client takes them slowly.
     Room,
@@ -34,7 +34,7 @@ pub struct SimConnection {
     /// The time at which the latest bytes arrive, to and from the node.
     pub latest: [Now; 2],
     /// The key that an eventual session increments, while that is under way.
-    pub incremented: Option<Key>,
+    pub incremented: Option<(RequestTag, Key)>,
     /// The newest eventual writes that were acknowledged on this connection.
     pub written: Versions,
     /// The requests without a reply, once it is closed.

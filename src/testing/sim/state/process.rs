@@ -82,7 +82,7 @@ pub struct Process {
     /// … the time at which their thread wakes up, …
     pub scripts_at: Option<Now>,
     /// … and their ends, until the connections take them.
-    pub job_ends: RefCell<BTreeMap<usize, JobEnd>>,
+    pub job_ends: RefCell<Vec<(usize, JobEnd)>>,
     pub search: RefCell<SearchThreads>,
     /// Its thread for groups, if there are several.
     pub groups: Option<Box<GroupThread>>,

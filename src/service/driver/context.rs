@@ -1,0 +1,260 @@
+//! What all waits of a driver share: the session, facts about its oldest run, and the result of a
+//! poll.
+
+use std::mem;
+use std::time::Duration;
+
+use super::Next;
+use crate::clock::Now;
+use crate::protocol::{JobHandle, Reply, Session, Unblocked, Work};
+use crate::service::node_view::{AwaitedEntry, NodeView, Signal};
+use crate::service::shell::Request;
+use crate::service::tracking::ChangeSource;
+use crate::store::Store;
+use crate::types::groups::SlotSet;
+use crate::types::{Key, Level, Rejected, Unserved};
+
+/// The reply to a command whose wait CLIENT UNBLOCK has ended with an error.
+pub(super) const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
+
+/// The reply to a command whose user has got other rights while it waited.
+pub(super) const OTHER_RIGHTS: &str = "NOPERM the rights of this user have changed: ask again";
+
+/// The result of polling a wait, or of giving it an answer.
+pub(super) enum Polled {
+    /// The session has the result of its work.
+    Done,
+    /// The work is done, and has taken so long that other clients come first.
+    DoneSlowly,
+    /// The wait can be polled again at once.
+    Continue,
+    /// This work begins anew. If there is a time, the client first sleeps until then at the latest.
+    Restart(Box<Work>, Option<Now>),
+    /// The wait needs the answer to this request, with this many outcomes if it is a write.
+    Ask(Request, usize),
+    /// The wait needs the end of this job, which the node has.
+    Submitted(JobHandle),
+    /// The client gets its earlier replies, and then waits in this way.
+    Sleep(Next),
+    /// The front end must do this before the next poll.
+    Need(Next),
+    /// The connection closes without a reply to this work.
+    Disconnect,
+}
+
+impl Polled {
+    /// Sleeps until the node wakes the client, but at most until this time.
+    pub fn sleep_until(until: Now) -> Polled {
+        Polled::Sleep(Next::Wait(until))
+    }
+
+    /// Sleeps in the same way, and then begins the work anew.
+    pub fn hold(work: Work, until: Now) -> Polled {
+        Polled::Restart(Box::new(work), Some(until))
+    }
+}
+
+/// A session, with the facts about its oldest run that outlast a single wait.
+pub(super) struct RunContext {
+    pub session: Session,
+    pub request_timeout: Duration,
+    /// The time at which the session handed out its current work.
+    pub launched: Now,
+    /// The log entry that the latest answered work has waited for.
+    pub awaited: Option<AwaitedEntry>,
+    /// With NOLOOP: the sources of changes that hold only writes of the run. `None` if its entries
+    /// also bring eventual writes into the log: they may be another client's.
+    pub own_changes: Option<Vec<ChangeSource>>,
+    /// True if the run, or a command that waits for the feature level, has had a ReadIndex.
+    pub has_read_index: bool,
+    /// The keys that the client would cache, although it may hear of no change to them.
+    uncached: Vec<Key>,
+    /// The revision of the layout by which a slot-aware client is redirected.
+    redirects_revision: u64,
+}
+
+impl RunContext {
+    pub fn new(session: Session, request_timeout: Duration) -> RunContext {
+        RunContext {
+            session,
+            request_timeout,
+            launched: Now::default(),
+            awaited: None,
+            own_changes: None,
+            has_read_index: false,
+            uncached: Vec::new(),
+            redirects_revision: 0,
+        }
+    }
+
+    /// The session's next work for its oldest run.
+    #[inline]
+    pub fn next_work(&mut self, view: &impl NodeView) -> Work {
+        let work = self.parse(view, Session::next);
+        // Report now, so that INFO counts all earlier commands of this client.
+        if matches!(work, Work::Ask(_)) || self.session.answered().is_due() {
+            self.report(view);
+        }
+        if !matches!(work, Work::Wait) {
+            let is_asked_by_run =
+                matches!(work, Work::Ask(_)) && self.session.has_waiting_replies();
+            if !is_asked_by_run && !self.session.is_rest() {
+                (self.launched, self.awaited, self.has_read_index) = (view.turn(), None, false);
+            } else {
+                self.launched = self.launched.max(view.turn());
+            }
+        }
+        work
+    }
+
+    /// Lets the session take requests, by the present state of the node.
+    #[inline]
+    pub fn parse<T>(&mut self, view: &impl NodeView, take: impl FnOnce(&mut Session) -> T) -> T {
+        self.session.set_growth_refusal(view.growth_refusal());
+        // In this order: a wait that has just ended must not be paired with the level before it.
+        let is_awaited = is_level_awaited(view);
+        self.session.set_level(view.level(), is_awaited);
+        self.session.set_has_groups(layout_revision(view) > 0);
+        self.session.set_is_following(view.store().is_some_and(Store::is_following));
+        self.session.set_clock(view.clock());
+        self.session.set_is_monitored(view.is_monitored());
+        self.session.set_counts_keys(view.counts_keys());
+        if self.session.profile().is_slot_aware() {
+            self.note_foreign_slots(view);
+        }
+        let before = self.session.refused_for_memory();
+        let taken = take(&mut self.session);
+        let refused = self.session.refused_for_memory() - before;
+        if refused > 0 {
+            view.count_refused_for_memory(refused);
+        }
+        taken
+    }
+
+    /// Tells the session of a slot-aware client for which slots it answers MOVED.
+    #[cold]
+    fn note_foreign_slots(&mut self, view: &impl NodeView) {
+        let Some(store) = view.store() else { return };
+        let revision = store.layout_revision();
+        if mem::replace(&mut self.redirects_revision, revision) != revision
+            && let Some(layout) = store.layout()
+        {
+            // The source of arriving slots may send clients here already: they must not go back.
+            let arriving = layout.arriving.map(|it| SlotSet::of(it.slots)).unwrap_or_default();
+            let foreign = SlotSet::new(true).without(&layout.held().or(&arriving));
+            self.session.set_foreign_slots(foreign);
+        }
+    }
+
+    /// Reports the latest commands for the node's statistics.
+    pub fn report(&mut self, view: &impl NodeView) {
+        view.count_answered(self.session.profile(), self.session.answered(), self.awaited);
+        self.session.forget_answered();
+    }
+
+    /// Tells the session how long its client has waited for the work.
+    pub fn note_time(&mut self, view: &impl NodeView) {
+        let now = view.now();
+        self.session.note_time(now.since(self.launched));
+        // Work may have several parts: the time of the next one begins here.
+        self.launched = now;
+    }
+
+    /// Ends work whose result the session has.
+    pub fn done(&mut self, view: &impl NodeView) -> Polled {
+        self.note_time(view);
+        Polled::Done
+    }
+
+    /// Ends a question of the session with this reply.
+    pub fn reply(&mut self, view: &impl NodeView, reply: Reply) -> Polled {
+        self.session.finish_ask(reply);
+        self.done(view)
+    }
+
+    /// Ends the wait for an event with this reply, unless CLIENT UNBLOCK wants an error.
+    pub fn end_wait(&mut self, view: &impl NodeView, reply: Reply) {
+        let is_error = view.unblocked() == Some(Unblocked::WithError);
+        view.end_wait();
+        self.session.finish_ask(if is_error { Reply::error(UNBLOCKED) } else { reply });
+    }
+
+    /// Sleeps while another thread works for the client. That work has time-outs of its own, so the
+    /// time only has to be far.
+    pub fn sleep_until_woken(&self, view: &impl NodeView) -> Polled {
+        Polled::sleep_until(view.now() + self.request_timeout)
+    }
+
+    /// True if this refusal closes the connection instead. Only that makes a client of Sentinel ask
+    /// for the master again, and a worker of Celery even exits after an error.
+    pub fn must_rediscover(&self, view: &impl NodeView, unserved: Unserved) -> bool {
+        unserved == Rejected::NoQuorum.into() && view.must_rediscover(self.session.profile())
+    }
+
+    /// Does the bookkeeping for a run that is not served.
+    pub fn note_unserved(&mut self, view: &impl NodeView, unserved: Unserved) {
+        if unserved == Rejected::OutOfMemory.into() {
+            view.count_refused_for_memory(self.session.commands_under_way() as u64);
+        }
+        self.end_tracked_writes(view);
+    }
+
+    /// Registers the keys that the client is about to read or write, if it tracks keys.
+    pub fn track(&self, view: &impl NodeView) {
+        let keys = self.session.run_keys();
+        if !keys.are_none() {
+            view.track(keys);
+        }
+    }
+
+    /// True if the run writes, and the client wants no messages about its own changes.
+    pub fn has_tracked_writes(&self) -> bool {
+        !self.session.run_keys().written.is_empty()
+    }
+
+    /// Lets the client hear of the changes that others have made to the keys of its writes.
+    pub fn end_tracked_writes(&mut self, view: &impl NodeView) {
+        if self.has_tracked_writes() {
+            view.end_tracked_writes(&self.own_changes.take().unwrap_or_default());
+        }
+    }
+
+    /// Notes that the client must not cache the keys that the run reads.
+    pub fn forbid_caching(&mut self) {
+        self.uncached.clone_from(&self.session.run_keys().read);
+    }
+
+    /// Tells the client to forget those keys, after the replies with their values.
+    pub fn invalidate_uncached(&mut self, view: &impl NodeView) {
+        if !self.uncached.is_empty() {
+            view.invalidate(&mem::take(&mut self.uncached));
+        }
+    }
+}
+
+/// The [`Store::layout_revision`]: 0 in a cluster of one group.
+pub(super) fn layout_revision(view: &impl NodeView) -> u64 {
+    view.store().map_or(0, Store::layout_revision)
+}
+
+/// True if the node `lags`: then its next [`Signal::Progress`] wakes the client.
+#[inline]
+pub(super) fn must_await_progress(view: &impl NodeView, lags: impl Fn() -> bool) -> bool {
+    if !lags() {
+        return false;
+    }
+    view.wake_at(&Signal::Progress);
+    // The event may have come just before the client has registered.
+    lags()
+}
+
+/// True if the feature level may be higher in a moment: a new or restored cluster is about to raise
+/// it, and a node that still loads the log may find a higher one there.
+pub(super) fn is_level_awaited(view: &impl NodeView) -> bool {
+    view.level() < Level::NEWEST && (view.awaited().is_some() || view.awaits_level())
+}
+
+/// The time for a client that waits. If CLIENT UNBLOCK or a stop ends its wait, its time is over.
+pub(super) fn waiting_time(view: &impl NodeView) -> Now {
+    if view.is_stopping() || view.unblocked().is_some() { Now(u64::MAX) } else { view.now() }
+}

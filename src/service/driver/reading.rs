@@ -1,0 +1,304 @@
+//! The wait of a run that only reads, and the execution of its reads on the client's thread.
+
+use std::borrow::Cow;
+
+use super::Next;
+use super::context::{Polled, RunContext, layout_revision, waiting_time};
+use crate::clock::Now;
+use crate::protocol::{Session, Work};
+use crate::service::completion::ClientAnswer;
+use crate::service::forwarded::{ForwardedRequest, RoutedCommand};
+use crate::service::node_view::{Kind, NodeView};
+use crate::service::shell::Request;
+use crate::service::write_chunks::{CHUNK_WORK_MAX, work_done};
+use crate::store::{ServedSizes, Store, Verdict, Walk, serves_all};
+use crate::types::{Failure, Outcome, Rejected, Shortage, WorkingMemory};
+
+/// Encoded reads up to this length name only a few keys.
+const SHORT_READS_BYTES: usize = 128;
+
+/// A run of reads that is not executed yet.
+pub(super) enum ReadWait {
+    /// Eventual reads, which see this node's undrained writes too.
+    Local,
+    /// Strong reads need a ReadIndex (thesis §6.4), or the outcomes of other groups.
+    Strong,
+    /// They have met an [overdue](Store::is_overdue) key, and need a tick.
+    Tick,
+    /// The first read waits until other requests have freed memory. Its ReadIndex stays valid.
+    Memory { shortage: Shortage, is_local: bool, until: Now },
+    /// KEYS or SCAN, in turns, with the revisions of the store when it began.
+    Walk { walk: Box<Walk>, layout_revision: u64, copy_revision: u64 },
+}
+
+impl ReadWait {
+    /// Executes the reads, or asks for what they need first.
+    #[inline]
+    pub fn poll(&mut self, cx: &mut RunContext, view: &impl NodeView) -> Polled {
+        match self {
+            ReadWait::Local => {
+                view.count(Kind::ReadLocal);
+                self.execute(cx, view, true, true).unwrap_or_else(|| forward(cx, view, true))
+            }
+            // All reads of a run had arrived when its first ones asked.
+            ReadWait::Strong if cx.has_read_index => self.take(cx, view, ClientAnswer::MayRead),
+            ReadWait::Strong => {
+                view.count(Kind::Read);
+                if layout_revision(view) > 0 && !are_served(view, &encoded(&cx.session)) {
+                    return forward(cx, view, false);
+                }
+                Polled::Ask(Request::Read, 0)
+            }
+            ReadWait::Tick => Polled::Ask(Request::ReadAfterTick, 0),
+            ReadWait::Memory { shortage, is_local, until } => {
+                let (needed, is_local, until) = (shortage.0, *is_local, *until);
+                self.await_memory(cx, view, needed, is_local, until)
+            }
+            ReadWait::Walk { walk, layout_revision, copy_revision } => {
+                walk_on(cx, view, walk, *layout_revision, *copy_revision)
+            }
+        }
+    }
+
+    /// Takes a ReadIndex, or the outcomes of forwarded reads.
+    #[inline]
+    pub fn take(
+        &mut self,
+        cx: &mut RunContext,
+        view: &impl NodeView,
+        answer: ClientAnswer<'_>,
+    ) -> Polled {
+        match answer {
+            ClientAnswer::MayRead
+                if matches!(self, ReadWait::Strong) && meets_overdue(cx, view) =>
+            {
+                *self = ReadWait::Tick;
+                return Polled::Continue;
+            }
+            ClientAnswer::MayRead => {
+                cx.has_read_index = true;
+                return self.execute(cx, view, false, true).unwrap_or_else(|| restart(cx, false));
+            }
+            // They may be those of the first reads only. The others become new work.
+            ClientAnswer::Outcomes(outcomes, _) => {
+                let mut outcomes = outcomes.into_iter();
+                cx.session.finish_read(Ok(&mut |_, needs_rest| {
+                    *needs_rest = outcomes.len() <= 1;
+                    outcomes.next().expect("a forwarded read brings at least one outcome")
+                }));
+            }
+            answer => {
+                cx.note_unserved(view, answer.unserved());
+                cx.session.finish_read(Err(answer.unserved()));
+            }
+        }
+        cx.done(view)
+    }
+
+    /// Does the reads, or begins a walk through the store. `None` if this group does not serve
+    /// them. A read that lacks working memory fails, unless it `may_wait`.
+    fn execute(
+        &mut self,
+        cx: &mut RunContext,
+        view: &impl NodeView,
+        is_local: bool,
+        may_wait: bool,
+    ) -> Option<Polled> {
+        // No slot leaves while the reads run.
+        let layout = view.store().and_then(Store::hold_layout);
+        if layout.as_ref().is_some_and(|layout| !serves_all(layout, &encoded(&cx.session))) {
+            return None;
+        }
+        // Nor is a key locked: a transaction that has locked one may be committed already.
+        let locks = view.store().filter(|_| layout.is_some() && !is_local).map(Store::hold_locks);
+        if locks.as_ref().is_some_and(|locks| locks.block_any(&encoded(&cx.session))) {
+            return None;
+        }
+        let copy_revision = view.store().map_or(0, Store::copy_revision);
+        let walk = view.store().and_then(|_| cx.session.unlogged_read_under_way());
+        let walk = walk.and_then(|command| Walk::new(&command, is_local, view.clock()));
+        if let Some(walk) = walk.map(Box::new) {
+            *self = ReadWait::Walk { walk, layout_revision: layout_revision(view), copy_revision };
+            return Some(Polled::Continue);
+        }
+        cx.track(view);
+        // A single short read has too few keys.
+        if cx.session.commands_under_way() > 1 || !are_short(&cx.session) {
+            view.prefetch(cx.session.reads_under_way());
+        }
+        let reader = ReadPass { is_local, may_wait, holds_layout: layout.is_some(), copy_revision };
+        let work = reader.read_all(&mut cx.session, view);
+        cx.note_time(view);
+        Some(match work {
+            Ok(..CHUNK_WORK_MAX) => Polled::Done,
+            Ok(_) => Polled::DoneSlowly,
+            Err(shortage) => {
+                let until = view.now() + cx.request_timeout;
+                *self = ReadWait::Memory { shortage, is_local, until };
+                Polled::Need(Next::Yield)
+            }
+        })
+    }
+
+    /// Reads again once the `needed` bytes are free, or at `until`.
+    #[cold]
+    fn await_memory(
+        &mut self,
+        cx: &mut RunContext,
+        view: &impl NodeView,
+        needed: usize,
+        is_local: bool,
+        until: Now,
+    ) -> Polled {
+        // The last attempt may use the whole budget. If clients that do not read hold the rest,
+        // that takes them above `--max-client-memory`.
+        let may_wait = waiting_time(view) < until;
+        if may_wait && view.store().is_some_and(|it| it.working_memory().free() < needed) {
+            return Polled::sleep_until(view.now() + WorkingMemory::PAUSE);
+        }
+        view.end_wait();
+        let unanswered = cx.session.reads_under_way().len();
+        let polled = self.execute(cx, view, is_local, may_wait);
+        // Another request was faster.
+        if let ReadWait::Memory { until: next, .. } = self
+            && cx.session.reads_under_way().len() == unanswered
+        {
+            *next = until;
+        }
+        match polled {
+            Some(Polled::Done) => Polled::DoneSlowly,
+            Some(polled) => polled,
+            None => restart(cx, is_local),
+        }
+    }
+}
+
+/// The conditions under which reads are executed.
+struct ReadPass {
+    is_local: bool,
+    may_wait: bool,
+    /// True among several groups, where no slot can leave meanwhile.
+    holds_layout: bool,
+    copy_revision: u64,
+}
+
+impl ReadPass {
+    /// Executes reads until the session has enough. Returns their work, or the memory for which the
+    /// next read waits.
+    #[inline]
+    fn read_all(self, session: &mut Session, view: &impl NodeView) -> Result<u64, Shortage> {
+        let ReadPass { is_local, may_wait, holds_layout, copy_revision } = self;
+        let (clock, mut work, mut large) = (view.clock(), 0, None);
+        let touches = |store: &&Store| store.tracks_access() && !session.profile().no_touch;
+        let touched = view.store().filter(touches);
+        session.finish_read(Ok(&mut |command, needs_rest| {
+            if let Some(store) = touched {
+                store.note_access(command, clock);
+            }
+            let mut outcome =
+                if is_local { view.read_local(command, clock) } else { view.read(command, clock) };
+            if let Some(store) = view.store().filter(|it| it.is_large_read(command, &outcome)) {
+                let records =
+                    if is_local { store.newest_view(clock) } else { store.applied_view(clock) };
+                // The run has gone on, so an earlier reply is copied into the output.
+                large = None;
+                match records.read_for_client(command, outcome, may_wait) {
+                    Ok((read, reserved)) => (outcome, large) = (read, Some(Ok(reserved))),
+                    Err(_) if !may_wait => outcome = Rejected::Busy.into(),
+                    Err(shortage) => {
+                        large = Some(Err(shortage));
+                        return Outcome::Elsewhere(command.to_vec().into());
+                    }
+                }
+            }
+            // This thread has stood still from before the second group until after a move.
+            if !holds_layout && view.store().is_some_and(|it| it.verdict(command) != Verdict::Here)
+            {
+                return Outcome::Failed(Failure::Unserved(Rejected::Busy.into()));
+            }
+            if view.store().is_some_and(|it| !it.was_whole_since(copy_revision)) {
+                return Rejected::Copying.into();
+            }
+            if command.may_take_long() {
+                work += work_done(command, &outcome, ServedSizes(view.store()));
+                *needs_rest = work >= CHUNK_WORK_MAX;
+            }
+            outcome
+        }));
+        if let Some(admitted) = large {
+            session.hold(admitted?);
+        }
+        Ok(work)
+    }
+}
+
+/// Continues a walk for one turn.
+fn walk_on(
+    cx: &mut RunContext,
+    view: &impl NodeView,
+    walk: &mut Walk,
+    layout_revision: u64,
+    copy_revision: u64,
+) -> Polled {
+    let store = view.store().expect("only a store has walks");
+    let Some((outcome, reserved)) = store.walk_packing(walk, Walk::TURN_WORK) else {
+        return Polled::Need(Next::Yield);
+    };
+    // Slots may have gone meanwhile.
+    if store.layout_revision() != layout_revision {
+        return forward(cx, view, false);
+    }
+    let is_whole = store.was_whole_since(copy_revision);
+    let mut outcome = Some(if is_whole { outcome } else { Rejected::Copying.into() });
+    let mut take = || outcome.take().expect("a walk is alone in its run");
+    cx.session.finish_read(Ok(&mut |_, _| take()));
+    cx.session.hold(reserved);
+    cx.done(view)
+}
+
+/// Begins reads anew after a slot has gone or a key was locked. They then find that out.
+fn restart(cx: &mut RunContext, is_local: bool) -> Polled {
+    cx.has_read_index = false;
+    Polled::Restart(Box::new(if is_local { Work::ReadLocal } else { Work::Read }), None)
+}
+
+/// Sends the reads to their groups.
+fn forward(cx: &mut RunContext, view: &impl NodeView, is_eventual: bool) -> Polled {
+    cx.track(view);
+    // Later reads must not see an older state than these.
+    cx.has_read_index = false;
+    let mut commands = RoutedCommand::decode_all(&cx.session.reads_for_other_group().into());
+    // A slot-aware client asks each group, and adds up their replies.
+    let store = view.store().filter(|_| cx.session.profile().is_slot_aware());
+    if let Some(own) = store.and_then(Store::layout).map(|layout| layout.held()) {
+        commands.iter_mut().for_each(|command| command.limit_to(&own));
+    }
+    RoutedCommand::set_renderings(&mut commands, cx.session.renderings());
+    Polled::Ask(Request::Forwarded(ForwardedRequest::Read { commands, is_eventual }), 0)
+}
+
+/// True if this group owns the keys of these encoded reads, and none of them is locked.
+pub(super) fn are_served(view: &impl NodeView, reads: &[u8]) -> bool {
+    let store = view.store().filter(|store| store.layout_revision() > 0);
+    store.is_none_or(|store| store.serves(reads) && !store.is_blocked(reads))
+}
+
+/// True if the reads under way are too few to be prefetched by themselves.
+pub(super) fn are_short(session: &Session) -> bool {
+    session.reads_under_way().len() <= SHORT_READS_BYTES
+}
+
+/// The encoded reads under way.
+fn encoded(session: &Session) -> Cow<'_, [u8]> {
+    match session.unlogged_read_under_way() {
+        Some(command) => command.to_vec().into(),
+        None => session.reads_under_way().into(),
+    }
+}
+
+/// True if the reads under way may meet an [overdue](Store::is_overdue) key.
+#[inline]
+fn meets_overdue(cx: &RunContext, view: &impl NodeView) -> bool {
+    let store = view.store().filter(|store| store.may_have_overdue(view.clock()));
+    store.is_some_and(|store| store.meets_overdue(&encoded(&cx.session), view.clock()))
+}
