@@ -1,6 +1,7 @@
 //! Client bytes, in both protocols. For any bytes, in pieces of any size:
 //!
-//! - the driver's commands, questions and output are the same, in order;
+//! - the driver's commands, questions and output are the same, in order. From the level of
+//!   pipelines on, the route of a command depends on its run, and is not compared;
 //! - the output is well-formed RESP, or lines without a carriage return; without a password there
 //!   are as many replies as `reference.rs` counts requests, and the session closes where the
 //!   reference does;
@@ -26,7 +27,7 @@ use nodesync::commands::{
 };
 use nodesync::protocol::{
     Access, Answered, Awaited, BlockingPop, Job, JobEnd, Limits, Listening, Migration, Parameters,
-    Password, Profile, Push, Question, Reply, RunKeys, ServerInfo, Session, Unblocked, Work,
+    Password, Profile, Push, Question, Reply, RunKeys, ServerInfo, Session, Step, Unblocked, Work,
 };
 use nodesync::replica::{Recovered, Replica, Settings, Status};
 use nodesync::rng::Rng;
@@ -53,14 +54,16 @@ const READ_BYTES: usize = 4 << 10;
 const REPLY_BYTES_MAX: usize = 256 << 10;
 
 /// Server of a connection, and the refusal with which its node answers, if any.
+#[derive(Clone)]
 struct Setting {
+    level: Level,
     server_info: Arc<ServerInfo>,
     refused: Option<Unserved>,
     /// True if `reference.rs` knows the expected result.
     plain: bool,
 }
 
-fn settings() -> [Setting; 3] {
+fn settings() -> [Setting; 6] {
     let server_info = |limits, password: Option<&str>, consistency| ServerInfo {
         node: NodeId(5001),
         version: "0.1.0",
@@ -77,19 +80,24 @@ fn settings() -> [Setting; 3] {
     let guarded = server_info(tight(), Some("secret"), Consistency::Eventual);
     let narrow = server_info(tight(), None, Consistency::Eventual);
     let no_quorum = Some(Unserved::Rejected(Rejected::NoQuorum));
-    [
-        Setting { server_info: Arc::new(plain), refused: None, plain: true },
-        Setting { server_info: Arc::new(guarded), refused: no_quorum, plain: false },
-        Setting { server_info: Arc::new(narrow), refused: None, plain: false },
-    ]
+    let level = Level::NEWEST;
+    let newest = [
+        Setting { level, server_info: Arc::new(plain), refused: None, plain: true },
+        Setting { level, server_info: Arc::new(guarded), refused: no_quorum, plain: false },
+        Setting { level, server_info: Arc::new(narrow), refused: None, plain: false },
+    ];
+    let levels = [level, Level::BOUNDS];
+    std::array::from_fn(|at| Setting { level: levels[at / 3], ..newest[at % 3].clone() })
 }
 
 /// Node without state, behind a session.
 struct FakeNode<'a> {
     setting: &'a Setting,
     status: Status,
-    /// Encoded commands and questions in order, each behind a letter for its route.
+    /// Encoded commands in order, each behind a letter for its route.
     trace: RefCell<Vec<u8>>,
+    questions: RefCell<Vec<Question>>,
+    job: RefCell<Option<Job>>,
     /// True once the driver has read undrained writes: the next batch is an eventual session's.
     is_update: Cell<bool>,
 }
@@ -116,7 +124,7 @@ impl NodeState for FakeNode<'_> {
     }
 
     fn level(&self) -> Level {
-        Level::NEWEST
+        self.setting.level
     }
 
     fn awaits_level(&self) -> bool {
@@ -161,16 +169,32 @@ impl StoreReads for FakeNode<'_> {
 
 impl NodeCommands for FakeNode<'_> {
     fn answer(&self, _: &Profile, question: &Question) -> Reply {
-        self.trace.borrow_mut().extend(format!("?{question:?}").into_bytes());
+        self.questions.borrow_mut().push(question.clone());
         answer(question)
     }
 
     fn listen(&self, _: &Listening, _: &mut dyn FnMut(&Push)) {}
 
-    fn submit(&self, _: Job) {}
+    fn submit(&self, job: Job) {
+        self.job.replace(Some(job));
+    }
 
     fn job_end(&self) -> Option<JobEnd> {
-        Some(JobEnd::Overdue)
+        let job = self.job.take()?;
+        if let Some(why) = self.setting.refused {
+            return Some(JobEnd::Unserved(why));
+        }
+        let (mut replies, mut outcomes) = (Vec::new(), Vec::new());
+        for step in &job.steps {
+            match step {
+                Step::Logged(bytes) => {
+                    outcomes.extend(Command::decode_all(bytes).map(|it| outcome(&it.unwrap())))
+                }
+                _ => replies.push(Reply::Null),
+            }
+        }
+        let (rest, read, shown) = Default::default();
+        Some(JobEnd::Done { replies, outcomes, rest, read, shown })
     }
 
     fn search(&self, _: SearchJob) {}
@@ -314,8 +338,8 @@ impl<'a> Conversation<'a> {
         let settings = Settings::new(NodeId(5001), vec![NodeId(5001)]);
         let replica =
             Replica::new(Now(0), settings, Recovered::default(), Rng::new(1), &CommandClassifier);
-        let (trace, is_update) = (RefCell::default(), Cell::default());
-        let node = FakeNode { setting, status: replica.status(), trace, is_update };
+        let (trace, questions, job, is_update) = Default::default();
+        let node = FakeNode { setting, status: replica.status(), trace, questions, job, is_update };
         let mut conversation =
             Conversation { driver, node, received: 0, output: Vec::new(), closed: false };
         let mut rest = bytes;
@@ -381,7 +405,10 @@ impl<'a> Conversation<'a> {
         let trace = |conversation: &Conversation<'_>| {
             conversation.node.trace.borrow().escape_ascii().to_string()
         };
-        assert_eq!(trace(self), trace(other));
+        if self.node.setting.level < Level::PIPELINES {
+            assert_eq!(trace(self), trace(other));
+        }
+        assert_eq!(self.node.questions, other.node.questions);
         assert_eq!(
             self.output.escape_ascii().to_string(),
             other.output.escape_ascii().to_string(),
@@ -438,7 +465,8 @@ impl FakeNode<'_> {
             let command = Command::decode(&mut reader).expect("batches can be decoded");
             writes += usize::from(command.is_write());
             let blind = command.is_blind_write() || !command.is_write();
-            assert!(!is_update || !blind, "no update: {command:?}");
+            let may_piggyback = self.setting.level >= Level::PIPELINES && !outcomes.is_empty();
+            assert!(!is_update || !blind || may_piggyback, "no update: {command:?}");
             self.check_words(&command);
             // After a refusal the driver requests no reads, except in a batch with a write.
             if self.setting.refused.is_none() || command.is_write() {
@@ -547,7 +575,10 @@ fn outcome(command: &Command<'_>) -> Outcome {
             Outcome::Values(keys.iter().copied().map(value_of).collect())
         }
         Command::StrLen(StrLen { key }) => count(key.len()),
-        Command::Exists(Exists { keys }) | Command::Del(Del { keys }) => count(keys.len()),
+        Command::Exists(Exists { keys }) => count(keys.len()),
+        Command::Del(Del { keys }) => {
+            count(keys.iter().filter(|key| digest(key).is_multiple_of(2)).count())
+        }
         Command::DbSize(DbSize) => Outcome::Integer(i64::MAX),
         Command::Keys(Keys { pattern }) => Outcome::Names(names(pattern)),
         Command::Scan(Scan { cursor, pattern, .. }) => {
@@ -580,7 +611,7 @@ fn outcome(command: &Command<'_>) -> Outcome {
         Command::Watch(Watch { keys }) => {
             Outcome::States(keys.iter().map(|_| KeyState::Absent(Version(7))).collect())
         }
-        Command::Exec(Exec { watched, commands }) => match watched.len() % 2 {
+        Command::Exec(Exec { commands, .. }) => match commands.len() % 2 {
             0 => Outcome::All(
                 Command::decode_all(commands)
                     .map(|command| outcome(&command.expect("it can be decoded")))

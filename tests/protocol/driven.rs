@@ -51,7 +51,7 @@ pub struct LoggedStore {
 }
 
 impl LoggedStore {
-    fn run(&mut self, command: &Command<'_>) -> Outcome {
+    pub fn run(&mut self, command: &Command<'_>) -> Outcome {
         if let Some(stated) = &mut self.stated {
             let store = self.writer.store();
             *stated = *stated + Estimate::new(AppliedSizes(Some(&store))).next(command);
@@ -71,7 +71,7 @@ impl LoggedStore {
     }
 
     /// Applies an eventual write; true if the key existed before.
-    fn put_overlay(&mut self, write: &Write) -> bool {
+    pub fn put_overlay(&mut self, write: &Write) -> bool {
         let key = write.key();
         let existed = self.writer.store().newest(key).is_some_and(|record| record.is_live(NOW));
         let expiry = write.deadline().map_or(Expiry::Never, Expiry::At);
@@ -232,7 +232,8 @@ impl FakeNode {
         for command in Command::decode_all(commands) {
             let command = command.expect("batches can be decoded");
             let blind = command.is_blind_write() || !command.is_write();
-            assert!(!is_update || !blind, "an eventual batch holds nothing but updates");
+            let may_piggyback = self.level >= Level::PIPELINES && !encoded.is_empty();
+            assert!(!is_update || !blind || may_piggyback, "a needless use of the log");
             encoded.push(command.to_vec());
             if self.refuse.is_none() {
                 outcomes.push(self.store.borrow_mut().run(&command));

@@ -19,6 +19,7 @@
 mod driven;
 mod limits;
 mod modes;
+mod pipelines;
 mod scripted;
 mod transcript;
 
@@ -27,7 +28,7 @@ use std::error::Error;
 use driven::{Action, Driven, replies, request, unbatched};
 use limits::tight;
 use nodesync::protocol::Limits;
-use nodesync::types::{Consistency, Level, NodeId, Rejected, Unknown, Unserved};
+use nodesync::types::{Consistency, Level, NodeId, Rejected, Unknown, Unserved, Version, Write};
 use proptest::prelude::*;
 
 /// Bytes of a script's text: each character is one byte.
@@ -207,15 +208,26 @@ fn sessions_follow_their_scripts() {
 fn trace(
     limits: &Limits,
     password: Option<&str>,
+    level: Level,
     pieces: &[&[u8]],
 ) -> (Vec<Action>, Vec<u8>, bool) {
     let mut driven = Driven::new(limits.clone(), password);
+    driven.node.level = level;
     for piece in pieces {
         driven.receive(piece);
         driven.serve();
     }
     let log = driven.take_log();
     let mut commands = unbatched(&log);
+    // An eventual command then takes the route of a write that it finds unanswered before it.
+    // So the stored values stand for the commands.
+    if level >= Level::PIPELINES {
+        let write = |(key, value): (Vec<u8>, Option<Vec<u8>>)| {
+            Write::new(Version::default(), &key, value.as_deref())
+        };
+        let values = driven.node.content().into_iter().filter(|(_, value)| value.is_some());
+        commands = vec![Action::Stamp(values.map(write).collect())];
+    }
     commands.extend(log.into_iter().filter(|action| matches!(action, Action::Ask(_))));
     (commands, driven.output, driven.closed)
 }
@@ -355,9 +367,11 @@ proptest! {
         let single: Vec<&[u8]> = bytes.chunks(1).collect();
         let limits = if narrow { tight() } else { Limits::default() };
         let password = protected.then_some("secret");
-        let whole = trace(&limits, password, &[&bytes]);
-        prop_assert_eq!(&trace(&limits, password, &pieces), &whole);
-        prop_assert_eq!(&trace(&limits, password, &single), &whole);
+        for level in [Level::BOUNDS, Level::NEWEST] {
+            let whole = trace(&limits, password, level, &[&bytes]);
+            prop_assert_eq!(&trace(&limits, password, level, &pieces), &whole);
+            prop_assert_eq!(&trace(&limits, password, level, &single), &whole);
+        }
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::iter::zip;
 
 use nodesync::protocol::{Limits, Protocol};
-use nodesync::types::{Consistency, Version, Write};
+use nodesync::types::{Consistency, Level, Version, Write};
 use proptest::prelude::*;
 
 use super::driven::{Action, Driven, Route, replies, request, unbatched};
@@ -150,10 +150,12 @@ fn bytes(words: &[Vec<u8>], on_line: bool) -> Vec<u8> {
 fn run(
     limits: &Limits,
     start: Consistency,
+    level: Level,
     bytes: &[u8],
     protocol: Protocol,
 ) -> (Vec<String>, Driven) {
     let mut driven = Driven::on(RefCell::default(), limits.clone(), None, start);
+    driven.node.level = level;
     driven.receive(bytes);
     driven.serve();
     (replies(&driven.output, protocol), driven)
@@ -189,8 +191,10 @@ proptest! {
                 }
             }
         }
-        let (replies, driven) = run(&limits, start, &mixed, protocol);
-        let (mut expected, reference) = run(&limits, Consistency::Strong, &plain, protocol);
+        // At this level no command is piggybacked on a write before it.
+        let level = Level::BOUNDS;
+        let (replies, driven) = run(&limits, start, level, &mixed, protocol);
+        let (mut expected, reference) = run(&limits, Consistency::Strong, level, &plain, protocol);
         prop_assert_eq!(expected.len(), steps.len());
 
         let mut model = Model { start, chosen: start, readonly: false };
@@ -205,6 +209,9 @@ proptest! {
                 }
             }
         }
+        let (piggybacked, newest) = run(&limits, start, Level::NEWEST, &mixed, protocol);
+        prop_assert_eq!(&piggybacked, &expected);
+        prop_assert_eq!(newest.node.content(), reference.node.content());
         prop_assert_eq!(replies, expected);
         prop_assert_eq!(unbatched(&driven.take_log()), served);
         prop_assert_eq!(driven.node.content(), reference.node.content());

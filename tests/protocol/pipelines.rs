@@ -1,0 +1,408 @@
+//! Any mixed pipeline, cut at any bytes and answered with any lag, gives the bytes that one request
+//! at a time gives. The session and the store are real; a seeded model plays the driver.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use nodesync::commands::{Command, IncrBy};
+use nodesync::protocol::{
+    Job, JobEnd, Limits, Push, Question, Reply, ServerInfo, Session, Step, Tracking, Work,
+};
+use nodesync::rng::Rng;
+use nodesync::types::{Level, NodeId, Outcome, Rejected, Unknown, Unserved};
+
+use super::driven::{LoggedStore, NOW, request};
+
+const LEADER: Option<NodeId> = Some(NodeId(3));
+
+/// `$` stands for a key, and `#` for a new number. The script `say` publishes, the script `look`
+/// does nothing, and the script `count` increments its key.
+const REQUESTS: &str = "SET $ #|SET $ #|INCR $|INCR $|GET $|GET $|MGET a b|DEL $|APPEND $ 1|\
+    LPUSH $ #|BITCOUNT $|DBSIZE|KEYS a|EVAL count 1 $|EVAL count 1 $|EVAL say 0 #|EVAL_RO look 0|\
+    PING|ECHO #|TIME|PUBLISH c #|PUBLISH c #|GET|NONSENSE|INCRBY $ x|SELECT 0|SELECT 1|HELLO 2|\
+    HELLO 3|CLIENT SETNAME n#|CLIENT GETNAME|CLIENT REPLY SKIP|CLIENT REPLY OFF;INCR $;PING;\
+    CLIENT REPLY ON|INFO|MULTI|EXEC|EXEC|DISCARD|WATCH $|UNWATCH|MULTI;INCR $;GET $;EXEC|\
+    WATCH $;MULTI;INCR $;EXEC|WATCH $;INCR $;MULTI;INCR $;EXEC|MULTI;PUBLISH c #;PING;EXEC|\
+    MULTI;SET $ #;PUBLISH c #;EXEC|MULTI;EVAL count 1 $;GET $;EXEC|MULTI;SELECT 1;INCR $;EXEC|\
+    CONSISTENCY eventual|CONSISTENCY strong|READONLY|READWRITE|WITH eventual SET $ #";
+
+/// Everything that must not depend on cuts and lags, besides the replies.
+#[derive(Debug, Default, PartialEq)]
+struct Seen {
+    messages: Vec<Vec<u8>>,
+    /// The calls, failures and rejections of each command.
+    calls: BTreeMap<&'static str, [u64; 3]>,
+    monitored: Vec<String>,
+    /// The keys of each request, for HOTKEYS.
+    keys: Vec<Vec<Box<[u8]>>>,
+}
+
+/// A run that the session has launched ahead.
+enum Flight {
+    Unsent(Work),
+    Written(Vec<Outcome>),
+    Ended(JobEnd),
+}
+
+struct Model {
+    session: Session,
+    store: LoggedStore,
+    rng: Rng,
+    /// The answer to all work that needs a majority, if there is none.
+    refusal: Option<Unserved>,
+    /// The bytes that have not arrived.
+    input: VecDeque<u8>,
+    output: Vec<u8>,
+    flights: VecDeque<Flight>,
+    flights_max: usize,
+    seen: Seen,
+    writes: usize,
+    /// The number of writes that were done when each message left.
+    writes_at_messages: Vec<usize>,
+}
+
+fn session(limits: Limits) -> Session {
+    let mut session =
+        Session::new(1, Arc::new(ServerInfo { limits, ..ServerInfo::new(NodeId(1), "1") }));
+    session.set_clock(NOW);
+    session.set_leader(LEADER);
+    session
+}
+
+fn resp(text: &str) -> Vec<u8> {
+    request(&text.split(' ').map(str::as_bytes).collect::<Vec<_>>())
+}
+
+fn receive(session: &mut Session, bytes: &[u8]) {
+    session.space()[..bytes.len()].copy_from_slice(bytes);
+    session.filled(bytes.len());
+}
+
+impl Model {
+    fn new(seed: u64) -> Model {
+        let mut rng = Rng::new(seed).fork();
+        let mut limits = Limits::default();
+        if rng.chance(1, 3) {
+            limits.batch_commands_max = 1 + rng.below(6) as usize;
+            limits.output_bytes_max = 1 + rng.below(60) as usize;
+        }
+        let mut session = session(limits);
+        session.set_level(if rng.chance(1, 8) { Level::BOUNDS } else { Level::NEWEST }, false);
+        session.set_has_groups(rng.chance(1, 8));
+        session.set_is_monitored(rng.chance(1, 4));
+        session.set_counts_keys(rng.chance(1, 2));
+        Model {
+            session,
+            store: LoggedStore::default(),
+            refusal: rng.chance(1, 5).then_some(Rejected::NoQuorum.into()),
+            rng,
+            input: VecDeque::new(),
+            output: Vec::new(),
+            flights: VecDeque::new(),
+            flights_max: 0,
+            seen: Seen::default(),
+            writes: 0,
+            writes_at_messages: Vec::new(),
+        }
+    }
+
+    /// Serves these bytes until all are answered.
+    fn serve(&mut self, bytes: &[u8]) {
+        self.input.extend(bytes);
+        loop {
+            match self.session.next() {
+                Work::Wait | Work::WaitFor(_) if !self.input.is_empty() => self.read(),
+                Work::Wait => break,
+                Work::WaitFor(_) => {}
+                Work::Flush => self.output.extend(self.session.output().take()),
+                Work::Ask(question) => {
+                    if let Question::Publish(publication) = question {
+                        self.publish(&publication.message);
+                    }
+                    self.session.finish_ask(Reply::Integer(7));
+                }
+                Work::Resume => {
+                    let flight = self.flights.pop_front().expect("it was launched ahead");
+                    self.finish(flight);
+                }
+                work => self.finish(Flight::Unsent(work)),
+            }
+        }
+        assert!(self.flights.is_empty() && self.session.input_len() == 0);
+        self.output.extend(self.session.output().take());
+        self.count();
+    }
+
+    fn read(&mut self) {
+        let most = if self.rng.chance(1, 4) { 600 } else { 60 };
+        let len = self.input.len().min(1 + self.rng.below(most) as usize);
+        receive(&mut self.session, &self.input.drain(..len).collect::<Vec<_>>());
+    }
+
+    fn count(&mut self) {
+        let answered = self.session.answered();
+        for it in &answered.calls {
+            let sum = self.seen.calls.entry(it.name).or_default();
+            *sum = [sum[0] + it.calls, sum[1] + it.failed, sum[2] + it.rejected];
+        }
+        let lines = answered.shown.iter().map(|it| format!("{} {}", it.database, it.words));
+        self.seen.monitored.extend(lines);
+        self.seen.keys.extend(answered.uses.iter().map(|it| it.keys.clone()));
+        self.session.forget_answered();
+    }
+
+    /// Lets more bytes arrive and later runs take effect, and then finishes the oldest run.
+    fn finish(&mut self, oldest: Flight) {
+        while self.rng.chance(5, 6) {
+            if self.session.wants_input() {
+                self.read();
+            }
+            self.flights.extend(self.session.next_ahead().map(Flight::Unsent));
+        }
+        assert_eq!(self.flights.len(), self.session.later_runs());
+        self.flights_max = self.flights_max.max(self.flights.len());
+        let is_local = matches!(oldest, Flight::Unsent(Work::Stamp { .. } | Work::ReadLocal));
+        self.flights.push_front(oldest);
+        if !is_local && !self.session.is_rest() && self.refusal.is_none() {
+            self.execute_ahead();
+        }
+        match self.flights.pop_front().unwrap() {
+            Flight::Written(outcomes) => self.session.finish_write(Ok(outcomes), LEADER),
+            Flight::Ended(end) => self.session.finish_job(end),
+            Flight::Unsent(work) => self.execute(work),
+        }
+        self.session.note_time(Duration::ZERO);
+    }
+
+    /// Executes some runs as writes or jobs, each only after a complete predecessor.
+    fn execute_ahead(&mut self) {
+        for at in 0..self.rng.below(self.flights.len() as u64 + 1) as usize {
+            if matches!(self.flights[at], Flight::Unsent(_)) {
+                let write = self.session.write_of(at).filter(|_| self.rng.chance(2, 3));
+                if let Some(Work::Write { commands, .. }) = write {
+                    let outcomes = self.write(&commands);
+                    assert_eq!(outcomes.len(), self.session.commands_of(at));
+                    self.flights[at] = Flight::Written(outcomes);
+                } else if let Some(job) = self.session.job_of(at) {
+                    self.flights[at] = Flight::Ended(self.run_job(job));
+                }
+            }
+            match &self.flights[at] {
+                Flight::Written(_) | Flight::Ended(JobEnd::Discarded) => {}
+                Flight::Ended(JobEnd::Done { rest, .. }) if rest.is_empty() => {}
+                _ => return,
+            }
+        }
+    }
+
+    fn execute(&mut self, work: Work) {
+        match (work, self.refusal) {
+            (Work::Stamp { writes }, _) => {
+                self.writes += writes.len();
+                let existed = writes.iter().map(|write| self.store.put_overlay(write)).collect();
+                self.session.finish_stamp(Ok(existed), LEADER);
+            }
+            (Work::ReadLocal, _) | (Work::Read, None) => {
+                self.session.finish_read(Ok(&mut |command, needs_rest| {
+                    *needs_rest = self.rng.chance(1, 8);
+                    self.store.run(command)
+                }));
+            }
+            (Work::Read, Some(why)) => self.session.finish_read(Err(why)),
+            (Work::Write { .. } | Work::Script { .. }, Some(why)) => {
+                self.session.finish_write(Err(why), None)
+            }
+            (Work::Write { commands, .. }, None) => {
+                let outcomes = self.write(&commands);
+                assert_eq!(outcomes.len(), self.session.commands_under_way());
+                self.session.finish_write(Ok(outcomes), LEADER);
+            }
+            (Work::Script { .. }, None) => {
+                let job = self.session.take_job();
+                let end = self.run_job(job);
+                self.session.finish_job(end);
+            }
+            (work, _) => panic!("{work:?}"),
+        }
+    }
+
+    fn run(&mut self, command: &Command<'_>) -> Outcome {
+        self.writes += usize::from(Command::any_changes_data(&command.to_vec()));
+        self.store.run(command)
+    }
+
+    fn write(&mut self, commands: &[u8]) -> Vec<Outcome> {
+        Command::decode_all(commands).map(|command| self.run(&command.unwrap())).collect()
+    }
+
+    fn publish(&mut self, message: &[u8]) {
+        self.seen.messages.push(message.to_vec());
+        self.writes_at_messages.push(self.writes);
+    }
+
+    /// Runs any number of the first steps.
+    fn run_job(&mut self, mut job: Job) -> JobEnd {
+        let len = job.steps.len();
+        let says = |at: &usize| matches!(&job.steps[*at], Step::Run(it) if it.script() == b"say");
+        let barrier = (job.publish_barrier.unwrap_or(len)..len).find(says).unwrap_or(len);
+        let done = barrier.min(self.rng.below(3 * len as u64) as usize);
+        if done == 0 || job.is_transaction && done < len {
+            return JobEnd::Returned(Box::new(job));
+        }
+        let store = self.store.writer.store();
+        if !job.watched.iter().all(|(key, state)| store.is_unchanged(key, *state)) {
+            return JobEnd::Discarded;
+        }
+        let (rest, mut replies, mut outcomes) = (job.steps.split_off(done), Vec::new(), Vec::new());
+        for step in &job.steps {
+            match step {
+                Step::Logged(command) => outcomes.extend(self.write(command)),
+                Step::Store(it) => replies.push(it.reply(self.run(&it.command()), &job.caller)),
+                Step::Run(call) => {
+                    call.args().for_each(|message| self.publish(message));
+                    let counted = call
+                        .keys()
+                        .next()
+                        .map(|key| self.run(&Command::IncrBy(IncrBy { key, by: 1 })));
+                    replies.push(counted.map_or(Reply::Null, Reply::of));
+                }
+                step => panic!("{step:?}"),
+            }
+        }
+        JobEnd::Done { replies, outcomes, rest, read: Vec::new(), shown: Vec::new() }
+    }
+}
+
+fn draw_requests(rng: &mut Rng) -> Vec<String> {
+    // Few kinds make each pair of them frequent.
+    let all: Vec<&str> = REQUESTS.split('|').collect();
+    let kinds: Vec<&str> =
+        (0..2 + rng.below(20)).map(|_| all[rng.below(all.len() as u64) as usize]).collect();
+    let first = ["PING", "PING", "CONSISTENCY eventual", "READONLY"][rng.below(4) as usize];
+    let mut requests = vec![first.to_owned()];
+    for number in 0..30 {
+        for text in kinds[rng.below(kinds.len() as u64) as usize].split(';') {
+            let key = if rng.chance(1, 2) { "a" } else { "b" };
+            requests.push(text.replace('$', key).replace('#', &number.to_string()));
+        }
+    }
+    requests
+}
+
+fn check_seeds(seeds: std::ops::Range<u64>) {
+    let mut flights_max = 0;
+    for seed in seeds {
+        let mut rng = Rng::new(seed);
+        let (requests, on_line) = (draw_requests(&mut rng), rng.chance(1, 5));
+        let encode = |it: &String| if on_line { format!("{it}\n").into_bytes() } else { resp(it) };
+        let encoded: Vec<Vec<u8>> = requests.iter().map(encode).collect();
+        let (mut single, mut piped) = (Model::new(seed), Model::new(seed));
+        encoded.iter().for_each(|request| single.serve(request));
+        // The first request decides the protocol.
+        piped.serve(&encoded[0]);
+        piped.serve(&encoded[1..].concat());
+        let case = format!("seed {seed}: {}", requests.join("; "));
+        let text = |model: &Model| model.output.escape_ascii().to_string();
+        assert_eq!(text(&piped), text(&single), "{case}");
+        assert_eq!(piped.seen, single.seen, "{case}");
+        let mut counts = piped.writes_at_messages.iter().zip(&single.writes_at_messages);
+        assert!(counts.all(|(done, before)| done >= before), "an early message, {case}");
+        flights_max = flights_max.max(piped.flights_max);
+    }
+    assert!(flights_max >= 8, "only {flights_max} runs were in flight");
+}
+
+#[test]
+fn cuts_and_lags_change_no_reply() {
+    let count = std::env::var("PIPELINE_SEEDS").map_or(200, |it| it.parse().unwrap());
+    check_seeds(0..count);
+}
+
+fn send(session: &mut Session, requests: &str) {
+    receive(session, &requests.split(';').flat_map(resp).collect::<Vec<_>>());
+}
+
+/// A session whose first run, which has these requests, is in the log.
+fn writing(requests: &str) -> Session {
+    let mut session = session(Limits::default());
+    send(&mut session, requests);
+    assert!(matches!(session.next(), Work::Write { .. }));
+    session.output().take();
+    session
+}
+
+fn output(session: &mut Session) -> String {
+    String::from_utf8(session.output().take()).unwrap().replace("\r\n", " ")
+}
+
+#[test]
+fn only_barriers_hold_back_a_later_write() {
+    let launches = |between: &str| {
+        let mut session = writing("INCR a");
+        send(&mut session, &format!("{between};INCR b"));
+        let works: Vec<Work> = std::iter::from_fn(|| session.next_ahead()).collect();
+        session.input_len() == 0 && works.last().is_some_and(|work| *work != Work::Read)
+    };
+    let passed = "PING|HELLO 3|SELECT 1|CLIENT REPLY OFF|PUBLISH c m|GET|WATCH a|EVAL s 0|\
+        WATCH a;MULTI;INCR a;EXEC|MULTI;EVAL s 0;PUBLISH c m;EXEC|COMMAND COUNT";
+    passed.split('|').for_each(|it| assert!(launches(it), "{it}"));
+    let barriers = "AUTH p|HELLO 3 AUTH u p|READONLY|INFO|BLPOP l 1|SCAN 0|WITH eventual GET a|\
+        MULTI;SELECT 1;EXEC|WATCH a;GET a;MULTI;INCR a;EXEC|CLIENT SETNAME slot-aware";
+    barriers.split('|').for_each(|it| assert!(!launches(it), "{it}"));
+}
+
+#[test]
+fn the_requests_in_flight_are_bounded() {
+    let long = format!("SET k {}", "v".repeat(3_000));
+    for (first, repeated) in
+        [("PING", "INCR a"), ("PING", "PING"), ("MULTI", &long[..]), ("INFO", &long[..])]
+    {
+        let mut session = writing("INCR a");
+        send(&mut session, first);
+        while session.wants_input() {
+            send(&mut session, repeated);
+            session.next_ahead();
+            assert!(session.own_bytes() < 4 << 20 && session.later_runs() < 256);
+        }
+    }
+}
+
+#[test]
+fn an_invalidation_follows_the_replies_in_flight_and_no_later_ones() {
+    let mut session = writing("HELLO 3;INCR a");
+    session.set_tracking(Some(Tracking::default()));
+    send(&mut session, "GET k");
+    assert_eq!(session.next_ahead(), Some(Work::Read));
+    assert!(session.push(&Push::invalidation(None)));
+    send(&mut session, "GET k");
+    assert_eq!(session.next_ahead(), Some(Work::Read));
+    for (number, next) in [(1, Work::Resume), (2, Work::Resume), (3, Work::Wait)] {
+        session.finish_write(Ok(vec![Outcome::Integer(number)]), LEADER);
+        assert_eq!(session.next(), next);
+    }
+    assert_eq!(output(&mut session), ":1 :2 >2 $10 invalidate _ :3 ");
+}
+
+#[test]
+fn after_an_unknown_outcome_only_the_last_eventual_reads_are_served() {
+    let mut session = writing("CONSISTENCY eventual;INCR a;GET a;SET a 5;GET a");
+    assert_eq!(session.commands_under_way(), 4);
+    session.finish_write(Err(Unknown::ResultLost.into()), None);
+    assert_eq!(output(&mut session).matches("-UNKNOWN").count(), 3);
+    assert_eq!((session.next(), session.commands_under_way()), (Work::ReadLocal, 1));
+}
+
+#[test]
+fn each_run_has_its_own_time_and_a_ping_has_none() {
+    let mut session = writing("INCR a;PING");
+    send(&mut session, "DECR a");
+    assert!(session.next_ahead().is_some());
+    for millis in [5, 2] {
+        session.finish_write(Ok(vec![Outcome::Integer(1)]), LEADER);
+        session.note_time(Duration::from_millis(millis));
+        session.next();
+    }
+    let times = session.answered().calls.iter().map(|it| (it.name, it.took.as_millis()));
+    assert_eq!(times.collect::<Vec<_>>(), [("incr", 5), ("ping", 0), ("decr", 2)]);
+}
