@@ -135,7 +135,7 @@ type Path = (&'static str, fn(&Coverage) -> u64);
 
 /// Paths that a later change must not lose unnoticed: without them the simulator would still pass,
 /// and try less.
-const PATHS: [Path; 12] = [
+const PATHS: [Path; 13] = [
     ("a cluster was founded from a state", |c| c.sown),
     ("a client has heard one at another node", |c| c.heard),
     ("a reader has gone on at another node", |c| c.told_elsewhere),
@@ -144,6 +144,7 @@ const PATHS: [Path; 12] = [
     ("workers at all nodes have shared jobs", |c| c.shared),
     ("a script has ended", |c| c.scripts),
     ("a node has claimed keys for its scripts", |c| c.claims),
+    ("a leader has run the scripts of a follower", |c| c.delegations),
     ("requests of several clients were coalesced", |c| c.coalesced),
     ("a loop has answered its clients", |c| c.answered_by_loops),
     ("a thread has answered its client", |c| c.answered_by_threads),

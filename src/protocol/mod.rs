@@ -121,7 +121,7 @@ pub use framing::push::Push;
 pub use framing::windows::WindowWriter;
 pub use replicated::{Translated, Translator};
 pub use scripting::caller::{Caller, Permits, ScriptConn, Target};
-pub use scripting::forward::ForwardedEnd;
+pub use scripting::forward::{DelegatedJob, ForwardedEnd, ReplyShapes};
 pub use scripting::job::{Job, JobAfter, JobEnd, JobHandle, ReadConsistency};
 pub use scripting::values::result_bytes;
 pub use server::access::{Access, Reason};

@@ -390,7 +390,7 @@ mod tests {
     #[test]
     fn delegated_rounds_pass_the_leaders_claim_but_no_held_write_of_their_node() {
         let claims = &mut Claims::new(LEADER, &WordClassifier);
-        let delegated = [control::RETURNED.to_vec(), set(b"hot")];
+        let delegated = [control::DELEGATED.to_vec(), set(b"hot")];
         assert_eq!(offer(claims, (LEADER.0, 1), &[short(&[b"hot"])]), [1]);
         assert_eq!(offer(claims, (1, 2), &[set(b"hot")]), NONE);
         assert_eq!(offer(claims, (1, 3), &delegated), NONE);

@@ -246,7 +246,7 @@ mod tests {
     #[test]
     fn delegated_calls_are_sent_once() {
         let mut pending = pending(0);
-        let delegated = [&control::RETURNED[..], b"calls"].concat();
+        let delegated = [&control::DELEGATED[..], b"calls"].concat();
         pending.insert(id(1), delegated.clone().into());
         for expected in [&delegated[..], &control::RETURNED[..]] {
             pending.send_again();

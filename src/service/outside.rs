@@ -23,9 +23,15 @@ pub enum ApplyWork {
 }
 
 /// The way to the scripts of a node, which run the calls that followers delegate.
-pub trait Delegate: Send + Sync + std::fmt::Debug {
+pub trait Delegate: Send + Sync {
     /// Takes a proposal that has arrived at this time. Called under the core's lock.
-    fn take(&self, arrived: Now, proposal: Proposal);
+    fn accept(&self, arrived: Now, proposal: Proposal);
+}
+
+impl std::fmt::Debug for dyn Delegate {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("the node's scripts")
+    }
 }
 
 /// Carries out the decisions of a step. [`Shell::route`](super::Shell::route) calls its methods

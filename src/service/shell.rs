@@ -540,7 +540,7 @@ impl Shell {
         }
         for (arrived, proposal) in self.effects.delegated.drain(..) {
             if let Some(delegate) = &self.delegate {
-                delegate.take(arrived, proposal);
+                delegate.accept(arrived, proposal);
             }
         }
     }

@@ -22,17 +22,20 @@ pub const LONG_CLAIM: [u8; 2] = [CLAIM[0], 60];
 /// The first bytes of the result of delegated calls. Their replies follow.
 pub const REPLIES: [u8; 2] = [CLAIM[0], 61];
 
-/// The entry of delegated calls that are not done. On the way to the leader the calls follow it.
+/// The entry of delegated calls that are not done.
 pub const RETURNED: [u8; 2] = [CLAIM[0], 62];
+
+/// The first bytes of delegated calls. No operation has them, because they never enter the log.
+pub const DELEGATED: [u8; 2] = [CLAIM[0], 63];
 
 /// The encoded calls of a delegated proposal.
 pub fn delegated_in(commands: &[u8]) -> Option<&[u8]> {
-    commands.strip_prefix(&RETURNED).filter(|calls| !calls.is_empty())
+    commands.strip_prefix(&DELEGATED)
 }
 
 /// True if a proposal may begin or end a claim, or hold delegated calls.
 pub fn is_claim_or_delegation(commands: &[u8]) -> bool {
-    matches!(commands.first_chunk::<2>(), Some(&(CLAIM | LONG_CLAIM | RETURNED)))
+    matches!(commands.first_chunk::<2>(), Some(&(CLAIM | LONG_CLAIM | DELEGATED)))
 }
 
 /// True if a proposal holds nothing but a short claim, or the end of one.

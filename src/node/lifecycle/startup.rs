@@ -77,7 +77,9 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
     let mut recovery = Recovery::open(&config)?;
     let ((queues, queue_ends), (loops, idle_loops)) = (queues(), loops(&config)?);
     let clock = Clock::start();
-    let (shell, groups_poll, groups) = shell(&config, &memory, clock, &mut recovery)?;
+    let (mut shell, groups_poll, groups) = shell(&config, &memory, clock, &mut recovery)?;
+    let scripts = ScriptThread::default();
+    shell.set_delegate(Arc::clone(&scripts.mailbox) as _);
     let Recovery { founders, data_dir, log, snapshots, writer, last, took, trace, .. } = recovery;
     let ((signs, sign_queue), (snapshot_work, snapshot_queue)) = (unbounded(), unbounded());
     let ((sweep, sweep_sooner), (heartbeat, heartbeat_stop)) = (bounded(1), bounded(1));
@@ -109,7 +111,7 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
         founders,
         member_changes: PendingMemberChanges::default(),
         clients,
-        scripts: ScriptThread::default(),
+        scripts,
         search: SearchThreads::new(cursor_seed, memory.query_bytes()),
         groups,
         pubsub: PubSub::default(),

@@ -430,6 +430,7 @@ fn stats(shared: &Shared, _: &Status, out: &mut String) {
     let lost = shared.pubsub.lost.load(Ordering::Relaxed);
     line(out, "pubsub_messages_not_relayed", lost);
     line(out, "scripts_suspended", shared.scripts.suspended_count());
+    line(out, "scripts_delegated", shared.scripts.delegated.load(Ordering::Relaxed));
     line(out, "script_conflicts", shared.scripts.conflicts.load(Ordering::Relaxed));
     let tracked = shared.core.caches.counts();
     line(out, "tracking_total_keys", tracked.keys);

@@ -339,6 +339,16 @@ impl Core {
         answer.unwrap_or_else(|| waiter.wait())
     }
 
+    /// Appends `commands` in place of the delegated proposal `id`.
+    pub fn finish_delegated(
+        &self,
+        id: RequestId,
+        commands: Bytes,
+        reply_to: ReplyTo,
+    ) -> RequestHandle {
+        self.turn(|shell, now| shell.finish_delegated(now, id, commands, reply_to))
+    }
+
     /// Cancels a request and returns its answer. `None` if another answer is already on its way.
     pub fn cancel(&self, handle: RequestHandle) -> Option<Answer> {
         self.turn(|shell, now| shell.cancel(now, handle))

@@ -12,9 +12,9 @@ use crate::node::clients::registry::ConnectedClient;
 use crate::node::threading::mailbox::{Mail, Mailbox};
 use crate::protocol::{Job, JobAfter, JobEnd, Reply};
 use crate::service::groups::GroupInput;
-use crate::service::{Answer, Speculation, Task, Ticket};
-use crate::types::Rejected;
+use crate::service::{Answer, Delegate, Speculation, Task, Ticket};
 use crate::types::libraries::Libraries;
+use crate::types::{Proposal, Rejected};
 
 /// The states of the interpreter.
 const IDLE: u8 = 0;
@@ -60,6 +60,8 @@ pub struct ScriptThread {
     suspended: [SuspendedScripts; 2],
     /// See [`Scripts::conflicts`](crate::service::Scripts::conflicts).
     pub conflicts: AtomicU64,
+    /// The number of script calls that a leader has run for this node.
+    pub delegated: AtomicU64,
     /// See [`Scripts::lua_bytes`](crate::service::Scripts::lua_bytes).
     pub lua_bytes: AtomicU64,
 }
@@ -78,6 +80,8 @@ pub struct ScriptMail {
     pub jobs: Vec<(Now, JobOwner, Job)>,
     pub answers: Vec<(Ticket, Answer)>,
     pub speculations: Vec<(Ticket, Box<Speculation>)>,
+    /// The proposals that followers have delegated, with the times of their arrival.
+    pub guests: Vec<(Now, Proposal)>,
     /// The transactions whose suspended scripts will not be resumed.
     pub abandoned: Vec<Ticket>,
     /// True while the thread could run no new job: then only an answer wakes it.
@@ -88,15 +92,23 @@ impl Mail for ScriptMail {
     const OWNER: &str = "the thread that runs scripts";
 
     fn has_work(&self) -> bool {
-        let ScriptMail { jobs, answers, speculations, abandoned, is_full } = self;
+        let ScriptMail { jobs, answers, speculations, guests, abandoned, is_full } = self;
         !answers.is_empty()
             || !speculations.is_empty()
+            || !guests.is_empty()
             || !abandoned.is_empty()
             || (!jobs.is_empty() && !is_full)
     }
 
     fn add_answer(&mut self, ticket: Ticket, answer: Answer) {
         self.answers.push((ticket, answer));
+    }
+}
+
+impl Delegate for Mailbox<ScriptMail, Condvar> {
+    fn accept(&self, arrived: Now, proposal: Proposal) {
+        // The replica returns a proposal that no thread runs.
+        let _ = self.try_post(proposal, |mail, it| mail.guests.push((arrived, it)));
     }
 }
 

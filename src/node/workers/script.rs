@@ -8,6 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use crate::clock::Now;
 use crate::node::clients::registry::ConnectedClient;
 use crate::node::process::address_space;
@@ -22,7 +24,7 @@ use crate::service::{
     Task, Ticket,
 };
 use crate::store::Store;
-use crate::types::{Rejected, UnixTime, Version};
+use crate::types::{Rejected, RequestId, UnixTime, Version};
 
 /// The most bytes of a script's message in the node's log.
 const MESSAGE_BYTES_MAX: usize = 1 << 10;
@@ -42,10 +44,14 @@ pub fn run(shared: &Arc<Shared>) {
         taken.jobs.drain(..).for_each(|(at, owner, job)| scripts.submit(at, owner, job));
         taken.abandoned.drain(..).for_each(|ticket| scripts.abandon(ticket));
         taken.speculations.drain(..).for_each(|(ticket, it)| scripts.speculate(ticket, it));
+        for (arrived, proposal) in taken.guests.drain(..) {
+            scripts.accept(arrived, &proposal, &shared.server_info, shared.core.time());
+        }
         for (ticket, answer) in taken.answers.drain(..) {
             scripts.answered(shared.clock.now(), &shared.store, ticket, answer);
         }
         thread.conflicts.store(scripts.conflicts(), Ordering::Relaxed);
+        thread.delegated.store(scripts.delegated(), Ordering::Relaxed);
         // These clients must not wait for the next round, which may be long.
         hand_over(shared, &mut scripts);
         if is_open {
@@ -82,6 +88,17 @@ impl ScriptShell for NodeShell<'_> {
         self.0.core.ask(vec![(request, ReplyTo { inbox, ticket, deadline })])[0]
     }
 
+    fn finish_delegated(
+        &mut self,
+        id: RequestId,
+        commands: Bytes,
+        ticket: Ticket,
+        deadline: Now,
+    ) -> RequestHandle {
+        let inbox = Arc::clone(&self.0.scripts.mailbox) as Arc<dyn Inbox>;
+        self.0.core.finish_delegated(id, commands, ReplyTo { inbox, ticket, deadline })
+    }
+
     fn cancel(&mut self, handle: RequestHandle) -> Option<Answer> {
         self.0.core.cancel(handle)
     }
@@ -109,6 +126,14 @@ impl ScriptNode for Node {
     fn time_limit(&self) -> Duration {
         let millis = self.0.server_info.config.get("script-time-limit").parse();
         Duration::from_millis(millis.expect("CONFIG SET takes only numbers"))
+    }
+
+    fn is_leader(&self) -> bool {
+        self.0.core.leader() == Some(self.0.id)
+    }
+
+    fn is_follower(&self) -> bool {
+        self.0.core.leader().is_some_and(|leader| leader != self.0.id)
     }
 
     fn maxmemory(&self) -> Option<usize> {

@@ -79,6 +79,17 @@ impl Caller {
         (self.user.name().to_owned(), (self.id, self.draws))
     }
 
+    /// The rules of its user; none if the user may do everything.
+    pub(in crate::protocol) fn rights(&self) -> Vec<u8> {
+        let user = self.user.rights();
+        if user.is_unlimited() { Vec::new() } else { user.rules() }
+    }
+
+    /// Moves its random numbers past those of this many scripts.
+    pub(in crate::protocol) fn skip_scripts(&mut self, count: usize) {
+        self.draws = self.draws.wrapping_add((count as u64) << 20);
+    }
+
     /// The client of another node, with the rights that this node knows for its user. `None` while
     /// this node may lack the latest users: it would refuse each call, and another member need not.
     pub(in crate::protocol) fn of_identity(
@@ -108,7 +119,7 @@ impl Caller {
         let mut conn = ConnState::new(self.id, Arc::clone(&self.server_info));
         (conn.knows_users, conn.is_script) = (self.knows_users, true);
         conn.act_as(self.user.clone(), true);
-        self.draws = self.draws.wrapping_add(1 << 20);
+        self.skip_scripts(1);
         (conn.profile.protocol, conn.profile.commands) = (Protocol::Resp2, self.draws);
         conn.select(database);
         (conn.level, conn.clock) = (self.level, self.clock);

@@ -1,5 +1,7 @@
 //! A job on its way to a node of the group that owns its keys, and its end on the way back. Of a
 //! transaction all steps travel, of a pipeline of scripts only the first one.
+//!
+//! A unit that a follower delegates to its own leader has the same byte form.
 
 use std::sync::Arc;
 
@@ -31,6 +33,18 @@ pub enum ForwardedEnd {
     Elsewhere(u16),
 }
 
+/// One unit of a job on its way to the leader of its own group.
+#[derive(Debug)]
+pub struct DelegatedJob {
+    job: Bytes,
+    /// The rights of its user at the client's node.
+    rights: Bytes,
+}
+
+/// The positions of the commands in a delegated transaction, with the shapes of their replies.
+#[derive(Debug, Default)]
+pub struct ReplyShapes(Vec<(usize, ReplyShape)>);
+
 struct ForwardedJob {
     steps: Vec<ForwardedStep>,
     is_transaction: bool,
@@ -52,6 +66,7 @@ enum ForwardedStep {
 }
 
 byte_form!(enum ForwardedEnd { 0 Done(replies), 1 Discarded, 2 Elsewhere(slot) });
+byte_form!(struct DelegatedJob { job, rights });
 byte_form!(enum ReadConsistency { 0 Strong, 1 Update, 2 Local });
 byte_form!(struct ForwardedJob { steps, is_transaction, watched, consistency, caller });
 byte_form!(enum ForwardedStep {
@@ -131,6 +146,28 @@ impl Job {
     /// The byte form. Only a job that `stays` on its node may see that node's eventual writes.
     /// `text_of` finds a script by its SHA-1.
     pub fn forward(&self, stays: bool, text_of: &dyn Fn(&[u8]) -> Option<Value>) -> Bytes {
+        self.encode(self.forwarded_steps(), stays, text_of)
+    }
+
+    /// The unit that begins at a step, for the leader of this group.
+    pub fn delegate(&mut self, at: usize) -> (DelegatedJob, ReplyShapes) {
+        let steps = &self.steps[self.unit_at(at)];
+        let job = self.encode(steps, true, &|_| None);
+        let shapes = steps.iter().enumerate().filter_map(|(at, step)| match step {
+            Step::Store(queued) => Some((at, queued.shape)),
+            _ => None,
+        });
+        let shapes = ReplyShapes(shapes.collect());
+        self.caller.skip_scripts(steps.len());
+        (DelegatedJob { job, rights: self.caller.rights().into() }, shapes)
+    }
+
+    fn encode(
+        &self,
+        steps: &[Step],
+        stays: bool,
+        text_of: &dyn Fn(&[u8]) -> Option<Value>,
+    ) -> Bytes {
         let step = |step: &Step| match step {
             Step::Run(call) if call.is_function => ForwardedStep::Function {
                 words: call.words().map(Bytes::copy_from_slice).collect(),
@@ -158,10 +195,10 @@ impl Job {
             Step::Flush => ForwardedStep::Flush,
             Step::Store(queued) => ForwardedStep::Store(queued.encoded.clone()),
             Step::Failed(reply) => ForwardedStep::Failed(reply.clone()),
-            Step::Logged(_) => unreachable!("a job that begins with such a step is returned"),
+            Step::Logged(encoded) => ForwardedStep::Store(encoded.clone()),
         };
         let job = ForwardedJob {
-            steps: self.forwarded_steps().iter().map(step).collect(),
+            steps: steps.iter().map(step).collect(),
             is_transaction: self.is_transaction,
             watched: self.watched.clone(),
             consistency: if stays { self.consistency } else { ReadConsistency::Strong },
@@ -257,6 +294,43 @@ impl Job {
             rest,
             read: read.collect(),
             shown: Vec::new(),
+        }
+    }
+}
+
+impl DelegatedJob {
+    /// About the length of its byte form.
+    pub fn bytes(&self) -> usize {
+        self.job.len() + self.rights.len()
+    }
+
+    /// The unit as a job of this node. `None` if it is malformed, or if its user has other rights
+    /// here: a leader's store can be behind a follower's.
+    pub fn open(
+        &self,
+        server_info: &Arc<ServerInfo>,
+        level: Level,
+        clock: UnixTime,
+    ) -> Option<Job> {
+        let state = (level, clock, false);
+        let mut job = Job::of_forwarded(&self.job, None, Arc::clone(server_info), state)?;
+        job.forwarded = None;
+        if let (false, [Step::Store(queued)]) = (job.is_transaction, &mut job.steps[..]) {
+            job.steps = vec![Step::Logged(std::mem::take(&mut queued.encoded))];
+        }
+        (self.rights == job.caller.rights()).then_some(job)
+    }
+}
+
+impl ReplyShapes {
+    /// Turns the encoded outcomes among the replies of the transaction into replies.
+    pub fn apply(&self, replies: &mut [Reply], caller: &Caller) {
+        for &(at, shape) in &self.0 {
+            if let Some(Reply::Bulk(encoded)) = replies.get(at) {
+                let lost = Outcome::Failed(Failure::TooLongToForward);
+                let outcome = Outcome::from_bytes(encoded).unwrap_or(lost);
+                replies[at] = caller.limits().reply(shape, outcome);
+            }
         }
     }
 }

@@ -1,6 +1,6 @@
-//! The keys that others change too often for a script to get through by itself. The node
-//! [claims](crate::replica::claims) them before each round that needs one. A job that loses
-//! all the same gets a [long claim](crate::replica::claims) of its own.
+//! The keys that others change too often for a script to get through by itself. A follower
+//! delegates the scripts that need one. Otherwise the node [claims](crate::replica::claims) them
+//! before each round. A job that loses all the same gets a long claim of its own.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -14,9 +14,11 @@ use crate::types::{Key, KeyState};
 /// After this many conflicts of a job its changed keys are claimed; after more, all its keys.
 const CONFLICTS_BEFORE_CLAIM: u32 = 2;
 
-/// Keys are claimed for this long. Then a round tries without a claim, which saves a round trip if
-/// the others have gone.
+/// Keys stay contended for this long after the latest sign of other writers.
 const LIFE: Duration = Duration::from_millis(250);
+
+/// The time of a longer list is not prolonged, or the list could grow for ever.
+const KEYS_MAX: usize = 128;
 
 /// A job gets a long claim after this many conflicts, …
 const CONFLICTS_BEFORE_LONG_CLAIM: u32 = 4;
@@ -30,6 +32,10 @@ pub(super) struct Contention {
     /// Sorted.
     keys: Rc<[Key]>,
     until: Now,
+    /// The keys that have cost one entry lately, …
+    suspects: Vec<Key>,
+    /// … and the time at which that is forgotten.
+    suspected_until: Now,
 }
 
 impl Contention {
@@ -41,6 +47,43 @@ impl Contention {
         Rc::clone(&self.keys)
     }
 
+    /// True while any key is contended.
+    pub fn is_on(&self, now: Now) -> bool {
+        now < self.until && !self.keys.is_empty()
+    }
+
+    /// True while any key is contended, or will be after one more conflict.
+    pub fn is_near(&self, now: Now) -> bool {
+        now < self.until.max(self.suspected_until)
+    }
+
+    /// Notes that others still write the keys.
+    pub fn prolong(&mut self, now: Now) {
+        if self.keys.len() <= KEYS_MAX {
+            self.until = now + LIFE;
+        }
+    }
+
+    /// Forgets all keys.
+    pub fn end(&mut self) {
+        *self = Contention::default();
+    }
+
+    /// Notes that an entry with these states has had a conflict. That also fails the rounds which
+    /// build on it, so a key counts from its second one on, whichever jobs have lost.
+    pub fn note_lost_entry(&mut self, now: Now, store: &Store, read_set: &[(Key, KeyState)]) {
+        if now >= self.suspected_until || self.suspects.len() >= KEYS_MAX {
+            self.suspects.clear();
+        }
+        let changed = read_set.iter().filter(|(key, state)| !store.is_unchanged(key, *state));
+        let changed = changed.take(KEYS_MAX).map(|(key, _)| key.clone());
+        let (again, new): (Vec<Key>, Vec<Key>) =
+            changed.partition(|key| self.suspects.contains(key));
+        self.suspects.extend(new);
+        self.suspected_until = now + LIFE;
+        self.add(now, again);
+    }
+
     /// Notes that a job has had this many conflicts, the latest one with these states.
     pub fn note(&mut self, now: Now, store: &Store, read_set: &[(Key, KeyState)], conflicts: u32) {
         if conflicts < CONFLICTS_BEFORE_CLAIM {
@@ -49,12 +92,15 @@ impl Contention {
         let is_wanted = |(key, state): &&(Key, KeyState)| {
             conflicts > CONFLICTS_BEFORE_CLAIM || !store.is_unchanged(key, *state)
         };
+        self.add(now, read_set.iter().filter(is_wanted).map(|(key, _)| key.clone()).collect());
+    }
+
+    fn add(&mut self, now: Now, more: Vec<Key>) {
         let mut keys = self.keys(now).to_vec();
-        // Further keys do not prolong the time, or the list could grow for ever.
         if keys.is_empty() {
             self.until = now + LIFE;
         }
-        keys.extend(read_set.iter().filter(is_wanted).map(|(key, _)| key.clone()));
+        keys.extend(more);
         keys.sort_unstable();
         keys.dedup();
         self.keys = keys.into();

@@ -71,6 +71,16 @@ pub trait ScriptNode {
     /// The longest time of one script.
     fn time_limit(&self) -> Duration;
 
+    /// True while this node leads, as far as it knows.
+    fn is_leader(&self) -> bool {
+        false
+    }
+
+    /// True while it knows that another node leads.
+    fn is_follower(&self) -> bool {
+        false
+    }
+
     /// `maxmemory`, if there is such a limit.
     fn maxmemory(&self) -> Option<usize> {
         None

@@ -75,6 +75,8 @@ pub(super) enum Awaits {
     Answers,
     /// Those answers, after which its client gets all other steps back.
     Stop,
+    /// The end of the present round, after which its next units go to the leader.
+    Delegation,
     /// A call of [`Lanes::resume`] by the holder of its id.
     Holder,
 }
@@ -88,6 +90,8 @@ pub(super) struct Attempts {
     pub is_slow: bool,
     /// The number of times that it has waited for the round of others, or has failed with it.
     pub delays: u32,
+    /// True if the leader has not run it, so that it has to run at this node.
+    pub was_declined: bool,
     pub losses: Losses,
     /// The keys of the long claim that it needs before its next run.
     pub long_claim: Option<Vec<Key>>,
@@ -103,7 +107,7 @@ pub(super) struct Lane<L> {
     before_round: Cursor,
     /// The size of all settled replies.
     settled_bytes: usize,
-    awaits: Awaits,
+    pub awaits: Awaits,
     pub attempts: Attempts,
     /// Its time in its latest round.
     pub took: Duration,
@@ -136,6 +140,14 @@ impl<L> Lane<L> {
             pending.begun = now;
         }
         (&mut pending.job, self.cursor.step)
+    }
+
+    /// The steps of the unit that it has launched last.
+    pub fn latest(&self) -> &[Step] {
+        let Cursor { job, step, .. } = self.cursor;
+        let job = &self.jobs[job - usize::from(step == 0)].job;
+        let end = if step == 0 { job.steps.len() } else { step };
+        &job.steps[job.unit_at(end.saturating_sub(1))]
     }
 
     /// The steps that it has not launched.

@@ -34,6 +34,7 @@ struct Triage {
     lacks_tick: bool,
     stale: Vec<LaneId>,
     claiming: Vec<LaneId>,
+    delegating: Vec<LaneId>,
     unsettled: Vec<LaneId>,
 }
 
@@ -83,6 +84,9 @@ impl<L> Scripts<L> {
             None => self.lanes.resume(&triage.unsettled),
         }
         self.end_claim(now, shell);
+        if !triage.delegating.is_empty() {
+            self.delegate(now, &**node, shell, &triage.delegating);
+        }
         if !triage.stale.is_empty() {
             self.requests.ask(now, shell, Request::Read, Purpose::Wait).waiting = triage.stale;
         }
@@ -94,7 +98,7 @@ impl<L> Scripts<L> {
     }
 
     /// The keys that jobs with this read consistency have to wait for.
-    fn busy(&self, consistency: ReadConsistency, contended: &Rc<[Key]>) -> Vec<Busy> {
+    pub(super) fn busy(&self, consistency: ReadConsistency, contended: &Rc<[Key]>) -> Vec<Busy> {
         if consistency == ReadConsistency::Local {
             return Vec::new();
         }
@@ -139,6 +143,10 @@ impl<L> Scripts<L> {
             if self.ends_without_run(node, id, now) {
                 continue;
             }
+            if self.follows_delegated(now, &**node, id) {
+                self.await_delegation(id, triage);
+                continue;
+            }
             let is_alone = is_quiet && triage.ran.is_empty();
             let Some(is_successor) = self.order(id, round, triage) else { continue };
             let mut turn = Turn { lane: id, now, is_alone, is_successor, declared: None };
@@ -150,12 +158,20 @@ impl<L> Scripts<L> {
                 Err(Interrupted::Conflict) => {
                     self.lose_round(now, &node.store(), id, round, triage)
                 }
+                Err(Interrupted::Busy(Blocker::Claim)) if self.may_delegate(now, &**node, id) => {
+                    self.await_delegation(id, triage);
+                }
                 Err(interrupted) => self.interrupt(now, id, interrupted, triage),
             }
             if is_single {
                 break;
             }
         }
+    }
+
+    fn await_delegation(&mut self, id: LaneId, triage: &mut Triage) {
+        self.lanes.set(id, Awaits::Delegation);
+        triage.delegating.push(id);
     }
 
     /// Lets the round follow the requests that a lane's client has in flight. Returns whether there
@@ -197,9 +213,12 @@ impl<L> Scripts<L> {
         let is_single = self.lanes[turn.lane].is_single();
         loop {
             let result = self.run_unit(round, triage, turn);
-            turn.now = node.now();
+            let begun = mem::replace(&mut turn.now, node.now());
             result?;
             let lane = &self.lanes[turn.lane];
+            if self.contention.is_near(begun) && lane.attempts.elsewhere.is_none() {
+                self.delegator.note_run(&node.store(), lane.latest(), turn.now.since(begun));
+            }
             if !lane.has_next() {
                 return Ok(Awaits::Job);
             }

@@ -27,9 +27,10 @@
 //! steps of its lanes, and a prefix of it takes effect. So the steps that count are always a prefix
 //! of the client's pipeline, and all others run again or go back to the client's session.
 //!
-//! **Busy keys.** If other nodes or plain writes keep changing a key, the node
-//! [claims](crate::replica::claims) it before each round. A job that keeps losing gets a long claim
-//! and a round of its own: first of its keys, and if that is not enough, of everything.
+//! **Busy keys.** If other nodes or plain writes keep changing a key, a follower lets the leader
+//! run the scripts on it (`delegation.rs`). The leader [claims](crate::replica::claims) the key
+//! against plain writes, and so does a follower for a script that has to stay. A job that keeps
+//! losing gets a long claim and a round of its own: first of its keys, and then of everything.
 //!
 //! ```text
 //!             ┌───────── conflict, or the awaited answer ─────────┐
@@ -45,7 +46,8 @@
 //! | `host`, `memory` | the calls and the bounds of a running script |
 //! | `requests` | the rounds in flight, and their dependencies |
 //! | `settle` | turns answers into replies, or into further runs |
-//! | `contention` | the keys that need a claim |
+//! | `contention` | the keys that others keep changing |
+//! | `delegation` | the rounds that the leader runs for followers |
 //! | `speculator` | the runs of transactions across groups |
 //!
 //! # The path of a script
@@ -59,10 +61,11 @@
 //!    writes if the states still hold. A round that only reads the store goes to
 //!    `src/service/scripts/settle.rs:confirm` instead.
 //! 4. `src/service/scripts/settle.rs:answered` releases the replies, or lets the jobs run again.
-//!    After two conflicts the node claims the keys first, and the leader holds back other writes
+//!    After two conflicts the node delegates them, or claims their keys first
 //!    (`src/replica/claims.rs:offer`).
 
 mod contention;
+mod delegation;
 mod host;
 mod lane;
 mod launch;
@@ -80,7 +83,8 @@ use std::mem;
 use std::rc::Rc;
 use std::time::Duration;
 
-use self::contention::{ClaimKind, Contention, long_claim};
+use self::contention::{ClaimKind, Contention, claim, long_claim};
+use self::delegation::{Delegator, GuestRound};
 use self::host::{MEMORY_IS_HELD, MEMORY_LIMIT_MIN};
 use self::lane::{Lane, LaneId, Lanes};
 use self::requests::{Purpose, Requests, UnderWay};
@@ -89,7 +93,7 @@ use super::completion::Ticket;
 use super::shell::Request;
 use super::speculation::Speculation;
 use crate::clock::Now;
-use crate::protocol::{Job, JobEnd, MonitorLine, Reply, Step};
+use crate::protocol::{Job, JobEnd, MonitorLine, ReadConsistency, Reply, Step};
 use crate::script::Engine;
 use crate::types::{Outcome, Rejected, Unknown, WorkingMemory};
 
@@ -110,6 +114,9 @@ pub struct Scripts<L> {
     memory_look: Option<Now>,
     requests: Requests,
     contention: Contention,
+    delegator: Delegator,
+    /// The rounds that followers have delegated to this node.
+    guests: VecDeque<GuestRound>,
     /// The number of runs that have not counted because a key had changed.
     conflicts: u64,
     /// The claim that the node has, from its answer to the request that ends it.
@@ -134,6 +141,8 @@ impl<L> Scripts<L> {
             memory_look: None,
             requests: Requests::new(timeout),
             contention: Contention::default(),
+            delegator: Delegator::default(),
+            guests: VecDeque::new(),
             conflicts: 0,
             claim: None,
             shown: Vec::new(),
@@ -183,6 +192,11 @@ impl<L> Scripts<L> {
         self.conflicts
     }
 
+    /// The number of script calls so far that a leader has run for this node.
+    pub fn delegated(&self) -> u64 {
+        self.delegator.delegated
+    }
+
     /// The memory of the interpreters between two scripts, in bytes.
     pub fn lua_bytes(&self) -> usize {
         self.engine.used_bytes() + self.speculator.lua_bytes()
@@ -190,7 +204,9 @@ impl<L> Scripts<L> {
 
     /// True if a new job could run at once.
     pub fn has_room(&self) -> bool {
-        if self.lanes.front().is_some_and(Lane::needs_quiet) {
+        if self.lanes.front().is_some_and(Lane::needs_quiet)
+            || self.guests.front().is_some_and(GuestRound::needs_quiet)
+        {
             return self.requests.all.is_empty();
         }
         self.requests.has_room()
@@ -198,7 +214,7 @@ impl<L> Scripts<L> {
 
     /// True if [`Scripts::work`] has a round to run.
     pub fn has_round(&self) -> bool {
-        !self.speculations.is_empty() || self.has_own_round()
+        !self.speculations.is_empty() || self.has_own_round() || self.has_guest_round()
     }
 
     fn has_own_round(&self) -> bool {
@@ -231,7 +247,15 @@ impl<L> Scripts<L> {
             let speculation = self.speculator.run(node, &mut self.engine, ticket, *speculation);
             self.speculated.push((ticket, Box::new(speculation)));
         }
+        if self.contention.is_on(now) && node.is_leader() && self.claims_ahead(now, shell) {
+            return;
+        }
+        self.run_guests(node, shell);
         if !self.has_own_round() {
+            // The leader gets another claim cheaply, and its own rounds may be waiting for this one.
+            if self.claim == Some(ClaimKind::Plain) && node.is_leader() {
+                self.end_claim(now, shell);
+            }
             return;
         }
         if self.claim == Some(ClaimKind::Abandoned) {
@@ -241,6 +265,27 @@ impl<L> Scripts<L> {
             return self.claim_for_front(node, shell);
         }
         self.launch(now, node, shell);
+    }
+
+    /// Claims the contended keys before the leader's next rounds. Returns whether it has: as a rule
+    /// the answer is there at the next turn.
+    fn claims_ahead(&mut self, now: Now, shell: &mut dyn ScriptShell) -> bool {
+        if self.requests.all.iter().any(|request| matches!(request.purpose, Purpose::Claim)) {
+            // The claim waits for a write to its keys.
+            self.contention.prolong(now);
+            return false;
+        }
+        let may_need_it = |lane: &Lane<L>| {
+            !lane.attempts.is_slow && lane.next().0.consistency != ReadConsistency::Local
+        };
+        let has_own_round = self.lanes.front().is_some_and(may_need_it) && self.has_room();
+        if self.claim.is_some() || !has_own_round && !self.has_guest_round() {
+            return false;
+        }
+        let keys = self.contention.keys(now);
+        let request = Request::Write(claim(&keys).into());
+        self.requests.ask(now, shell, request, Purpose::Claim).keys = keys;
+        true
     }
 
     /// Lets a lane wait until at most `used_max` bytes of the working memory are in use.

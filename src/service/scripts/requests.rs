@@ -4,9 +4,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use super::lane::LaneId;
 use crate::clock::Now;
-use crate::protocol::{JobEnd, MonitorLine};
+use crate::protocol::{JobEnd, MonitorLine, ReplyShapes};
 use crate::service::completion::{Answer, Ticket};
 use crate::service::shell::{Request, RequestHandle};
 use crate::store::StagedWrites;
@@ -24,6 +26,11 @@ pub trait ScriptShell {
     /// [`Scripts::answered`](crate::service::Scripts::answered) with this ticket, also if the log
     /// has sent commands back.
     fn ask(&mut self, request: Request, ticket: Ticket, deadline: Now) -> RequestHandle;
+
+    /// Appends the entry of a delegated proposal. The answer comes like that of a request.
+    fn finish_delegated(&mut self, _: RequestId, _: Bytes, _: Ticket, _: Now) -> RequestHandle {
+        unreachable!("this shell has given no delegated proposal to the scripts")
+    }
 
     /// See [`Shell::cancel`](crate::service::Shell::cancel).
     fn cancel(&mut self, handle: RequestHandle) -> Option<Answer>;
@@ -47,6 +54,8 @@ pub(super) struct Ran {
     pub read_set: usize,
     /// The commands that its scripts have called, while a client uses MONITOR.
     pub shown: Vec<MonitorLine>,
+    /// True if the leader runs it.
+    pub is_delegated: bool,
 }
 
 /// The result of a unit in flight.
@@ -57,6 +66,14 @@ pub(super) enum Tentative {
     Staged(JobEnd),
     /// The outcome is that of the unit's command, unless the log has sent the command back.
     Logged,
+}
+
+/// What a follower keeps of a delegated unit.
+#[derive(Default)]
+pub(super) struct SentUnit {
+    /// The fingerprints of its scripts.
+    pub scripts: Vec<u64>,
+    pub shapes: ReplyShapes,
 }
 
 /// The lanes of these units, in their order. A lane has one turn in a round.
@@ -121,12 +138,16 @@ pub(super) struct UnderWay {
     pub _reserved: Option<Reserved>,
     /// True if it begins a long claim, or ends one with the effects of its job.
     pub has_long_claim: bool,
+    /// At a follower: its units, if it asks the leader to run them.
+    pub delegated: Vec<SentUnit>,
+    /// At the leader: the follower's proposal whose entry it is.
+    pub guest: Option<RequestId>,
 }
 
 impl UnderWay {
     /// The id of its proposal.
     pub fn id(&self) -> Option<RequestId> {
-        if let RequestHandle::Write(id) = self.handle { Some(id) } else { None }
+        if let RequestHandle::Write(id) = self.handle { Some(id) } else { self.guest }
     }
 }
 
@@ -151,11 +172,31 @@ impl Requests {
         request: Request,
         purpose: Purpose,
     ) -> &mut UnderWay {
+        let handle = shell.ask(request, self.next_ticket, now + self.timeout);
+        self.add(now, handle, purpose)
+    }
+
+    /// Appends `entry` in place of a delegated proposal.
+    pub fn finish_delegated(
+        &mut self,
+        now: Now,
+        shell: &mut dyn ScriptShell,
+        id: RequestId,
+        entry: Vec<u8>,
+    ) -> &mut UnderWay {
+        let handle = shell.finish_delegated(id, entry.into(), self.next_ticket, now + self.timeout);
+        let request = self.add(now, handle, Purpose::Wait);
+        // Its own node decides its size.
+        (request.guest, request.is_full) = (Some(id), true);
+        request
+    }
+
+    fn add(&mut self, now: Now, handle: RequestHandle, purpose: Purpose) -> &mut UnderWay {
         let (ticket, deadline) = (self.next_ticket, now + self.timeout);
         self.next_ticket += 1;
         self.all.push(UnderWay {
             ticket,
-            handle: shell.ask(request, ticket, deadline),
+            handle,
             deadline,
             purpose,
             answer: None,
@@ -171,6 +212,8 @@ impl Requests {
             is_exclusive: false,
             _reserved: None,
             has_long_claim: false,
+            delegated: Vec::new(),
+            guest: None,
         });
         self.all.last_mut().expect("it was just added")
     }
@@ -185,6 +228,13 @@ impl Requests {
         !self.all.iter().any(|request| request.has_long_claim || request.is_exclusive)
             && self.all.iter().filter(|request| !request.is_full).count() < REQUESTS_MAX
             && self.all.len() < FULL_REQUESTS_MAX
+    }
+
+    /// True if a delegated round may begin. Such rounds leave room for the node's own.
+    pub fn has_room_for_guest(&self) -> bool {
+        let guests = self.all.iter().filter(|request| request.guest.is_some());
+        !self.all.iter().any(|request| request.has_long_claim || request.is_exclusive)
+            && guests.count() < FULL_REQUESTS_MAX - REQUESTS_MAX
     }
 
     /// The writes on which the next round runs, the oldest first.

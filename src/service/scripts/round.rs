@@ -92,6 +92,16 @@ impl Round {
         self.with(|it| it.transaction.build_on(in_flight));
     }
 
+    /// Gives it an entry even if it only reads.
+    pub fn require_entry(&mut self) {
+        self.with(|it| it.transaction.require_entry());
+    }
+
+    /// About the memory of its keys, writes and results.
+    pub fn bytes(&self) -> usize {
+        self.with(|it| it.bytes())
+    }
+
     /// Lets its further units count only if an earlier proposal is complete.
     pub fn follow(&mut self, predecessor: Predecessor) {
         self.with(|it| it.transaction.follow(predecessor));
@@ -123,7 +133,7 @@ impl Round {
             (it.result_bytes, it.transaction.read_set().len())
         });
         let bytes = result_bytes - std::mem::replace(&mut self.launched_bytes, result_bytes);
-        Ran { lane, outcome, result, bytes, read_set, shown }
+        Ran { lane, outcome, result, bytes, read_set, shown, is_delegated: false }
     }
 
     fn save(&mut self) {

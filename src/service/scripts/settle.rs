@@ -42,7 +42,7 @@ impl<L> Scripts<L> {
         outcomes: Option<Vec<Outcome>>,
     ) {
         let proposal = request.id();
-        let UnderWay { ticket, purpose, ran, waiting, is_doomed, has_long_claim, .. } = request;
+        let UnderWay { ticket, purpose, mut ran, waiting, is_doomed, has_long_claim, .. } = request;
         for id in ran.iter().map(|unit| unit.lane).chain(waiting.iter().copied()) {
             let lane = &mut self.lanes[id];
             // An entry of this node is later than all that was committed before it was proposed.
@@ -57,11 +57,18 @@ impl<L> Scripts<L> {
         }
         match purpose {
             Purpose::Commit(read_set) => {
+                let outcomes = outcomes.unwrap_or_default();
                 if let Some(id) = proposal.filter(|id| store.version_of(*id).is_none()) {
                     self.requests.doom_successors(id);
+                    if !is_doomed && request.guest.is_some() {
+                        self.contention.note_lost_entry(now, store, &read_set);
+                    }
+                }
+                if !request.delegated.is_empty() {
+                    ran = self.take_report(now, ran, &request.delegated, &outcomes);
                 }
                 let read_set = (!is_doomed).then_some(&read_set[..]);
-                self.settle(now, store, ran, outcomes.unwrap_or_default(), read_set);
+                self.settle(now, store, ran, outcomes, read_set);
             }
             Purpose::Confirm(reads) => self.confirm(now, store, &reads, ran),
             Purpose::Claim => {
@@ -100,6 +107,8 @@ impl<L> Scripts<L> {
                 }
                 return self.meet_growth_refusal(&lanes, request.ran.len(), reason);
             }
+            // The leader's next conflict shows whether it still needs claims.
+            (Purpose::Claim, _) if lanes.is_empty() => return self.contention.end(),
             // A local job is served without a leader too.
             (Purpose::Claim, _)
                 if self.lanes[lanes[0]].first().consistency == ReadConsistency::Local =>
@@ -177,8 +186,17 @@ impl<L> Scripts<L> {
             self.meet_growth_refusal(suspects, units.len(), Rejected::OutOfMemory);
         } else if outcome == Some(&Outcome::AWAITS_EVICTION) {
             self.await_eviction(now, suspects);
+        } else if first.is_delegated {
+            // Only the leader knows the keys, and claims them.
+            self.conflicts += suspects.len() as u64;
+            suspects.iter().for_each(|id| self.lanes[*id].attempts.delays += 1);
+            self.lanes.resume(suspects);
         } else {
-            self.note_conflict(now, store, &read_set[validated..last.read_set], suspects);
+            let read_set = &read_set[validated..last.read_set];
+            if self.lanes[first.lane].first().caller.level >= Level::PIPELINES {
+                self.contention.note_lost_entry(now, store, read_set);
+            }
+            self.note_conflict(now, store, read_set, suspects);
             self.lanes.resume(suspects);
         }
     }
@@ -202,7 +220,7 @@ impl<L> Scripts<L> {
     }
 
     /// Takes back units that have done nothing, and the later ones of their lanes. Returns those.
-    fn take_back(&mut self, ran: &[Ran]) -> Vec<LaneId> {
+    pub(super) fn take_back(&mut self, ran: &[Ran]) -> Vec<LaneId> {
         let lanes = lanes_of(ran);
         self.requests.forget(&lanes);
         lanes.iter().for_each(|id| self.lanes.rewind(*id));

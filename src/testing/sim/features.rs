@@ -85,10 +85,12 @@ pub enum Feature {
     LongCalls,
     /// Clients keep many requests of all kinds in flight on one connection.
     Pipelines,
+    /// Clients of all nodes increment one key, most of them by scripts.
+    BusyKeys,
 }
 
 /// The pairs that no run has, each with its reason. A seed that draws both keeps the first.
-const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 10] = [
+const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 11] = [
     (Feature::Replicaof, Feature::TimelyReads, "no simulated client reads keys of a follower"),
     (Feature::Replicaof, Feature::StuckLogs, "no client can fill the log of a follower"),
     (Feature::Replicaof, Feature::CrashLoops, "no client can write a fatal entry to a follower"),
@@ -99,6 +101,7 @@ const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 10] = [
     (Feature::Replicaof, Feature::HeavyTransactions, "a follower takes no client's transaction"),
     (Feature::Replicaof, Feature::LongRequests, "a follower takes no client's long write"),
     (Feature::Replicaof, Feature::Pipelines, "a follower takes no client's write"),
+    (Feature::Replicaof, Feature::BusyKeys, "a follower takes no client's script"),
 ];
 
 impl Feature {
@@ -109,7 +112,7 @@ impl Feature {
             Functions | WakeUps | CommitDelays | ClusterFeed | CommitBroadcasts => 2,
             Streams | FieldExpiry | TimelyReads | Json | SuspendedScripts | Pipelines => 3,
             SlowScripts | Search | Eviction | UpgradeFrom8 | Removals | Tombstones | FullDisks => 5,
-            LongResponses | StagedValues | WorkingMemory => 4,
+            BusyKeys | LongResponses | StagedValues | WorkingMemory => 4,
             StuckLogs | CrashLoops | HeavyTransactions | LongRequests | LongCalls => 3,
             SearchBatches => 6,
             // Many requests are refused in these runs, which leaves less for the other checks.

@@ -107,6 +107,8 @@ pub struct Coverage {
     pub queries_parked: u64,
     /// Claims of keys for scripts, once for each node that applies one.
     pub claims: u64,
+    /// Rounds that a leader has taken from a follower, once for each node that applies one.
+    pub delegations: u64,
     /// Writes that have filled a cache in calm.
     pub cache_fills: u64,
     /// Directories that came back as older copies.

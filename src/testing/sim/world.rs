@@ -28,7 +28,7 @@ use crate::testing::sim::state::{
     SimConnection, SimDisk, SimEvent, SimLink, SlowRound, Workload,
 };
 use crate::testing::sim::trace::Trace;
-use crate::types::{Index, Level, Members, NodeId};
+use crate::types::{Index, Level, Members, NodeId, RequestId};
 
 /// A node: its machine and its disk, which stay when its process ends, and its process.
 #[derive(Debug, Default)]
@@ -135,6 +135,8 @@ pub struct World {
     pub coverage: Coverage,
     /// The rounds that take time, by node and life of their process.
     pub slow_rounds: BTreeMap<(usize, u64), SlowRound>,
+    /// The proposals that the scripts of a leader have got from followers.
+    pub delegated: BTreeSet<RequestId>,
     /// Its part in a cluster of several groups.
     pub membership: Option<Membership>,
     /// The Redis that the cluster follows, in a run with [`Feature::Replicaof`].
@@ -188,6 +190,7 @@ impl World {
             steps: 0,
             coverage: Coverage::default(),
             slow_rounds: BTreeMap::new(),
+            delegated: BTreeSet::new(),
             membership,
             source: None,
         };

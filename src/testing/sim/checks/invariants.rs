@@ -391,6 +391,8 @@ impl World {
         self.note_searchable(node, entry.index);
         if let (Payload::Batch { proposal, .. }, Applied::Done(_)) = (&entry.payload, &applied) {
             self.check_executed(proposal.id, entry.index);
+            self.coverage.delegations +=
+                u64::from(proposal.commands.starts_with(&control::REPLIES));
             self.coverage.claims += u64::from(control::claim_in(&proposal.commands).is_some());
         }
         // A client still waits, so no earlier copy of its request may have been executed: that one

@@ -22,6 +22,9 @@ use crate::types::Database;
 /// A client hangs up when its first reply has not come within this many request time-outs.
 const PATIENCE: u32 = 3;
 
+/// The beginning of the name of a counter that all clients increment.
+const BUSY: &[u8] = b"k-busy";
+
 impl World {
     /// A client may send its next requests.
     pub fn client_turn(&mut self, client: usize) {
@@ -44,6 +47,9 @@ impl World {
             let parts = self.load.eventual_parts(client, self.now.0, &mut self.rng);
             self.send_requests(client, parts, true);
             return;
+        }
+        if self.plan.has(Feature::BusyKeys) && self.has_scripts() && self.rng.chance(1, 4) {
+            return self.rush_to_busy_key(client);
         }
         if self.plan.has(Feature::Json) && self.rng.chance(1, 2) {
             return self.use_documents(client);
@@ -104,6 +110,18 @@ impl World {
         self.send_requests(client, vec![(key, action)], false);
     }
 
+    /// A client and the next two increment the same key at the same time.
+    fn rush_to_busy_key(&mut self, first: usize) {
+        let key = [BUSY, (self.now.0 / 500_000).to_string().as_bytes()].concat();
+        for next in first..first + 3 {
+            let client = next % self.plan.clients;
+            if (self.load.clients[client].open.len() as u64) < self.plan.pipeline {
+                self.send_requests(client, vec![(key.clone(), Action::Increment(1))], false);
+            }
+        }
+        self.coverage.exercise(Feature::BusyKeys);
+    }
+
     /// A key for a strong session.
     fn key(&mut self, client: usize) -> Vec<u8> {
         if self.rng.chance(1, 20) {
@@ -146,7 +164,8 @@ impl World {
         let alone = self.load.clients[client].open.is_empty() && !pieces;
         let writes = parts.iter().any(|(_, action)| *action != Action::Get);
         let needs_script = [MONEY, SKETCHES].iter().any(|name| parts[0].0.starts_with(name));
-        let by_scripts = self.has_scripts() && (needs_script || self.rng.chance(1, 4));
+        let quarters = if parts[0].0.starts_with(BUSY) { 3 } else { 1 };
+        let by_scripts = self.has_scripts() && (needs_script || self.rng.chance(quarters, 4));
         let means = match by_scripts {
             true if self.plan.has(Feature::Functions) => Means::Functions,
             true => Means::Scripts,

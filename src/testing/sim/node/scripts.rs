@@ -13,6 +13,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+
+use super::sessions::server_info;
 use crate::clock::Now;
 use crate::protocol::{Question, Reply};
 use crate::replica::ReadId;
@@ -25,7 +28,7 @@ use crate::store::Store;
 use crate::testing::sim::features::Feature;
 use crate::testing::sim::state::{FORWARDED, Process, SimEvent, SlowRound};
 use crate::testing::sim::world::World;
-use crate::types::{Rejected, UnixTime, Version};
+use crate::types::{Rejected, RequestId, UnixTime, Version};
 
 /// A slow script takes this long, or up to twice as long. A plain claim is too short for it.
 const SLOW_MICROS: u64 = 60_000;
@@ -40,6 +43,8 @@ struct Moment {
     script_time: Cell<Duration>,
     clock: UnixTime,
     suspends_early: bool,
+    is_leader: bool,
+    has_leader: bool,
 }
 
 impl ScriptNode for Moment {
@@ -57,6 +62,14 @@ impl ScriptNode for Moment {
 
     fn time_limit(&self) -> Duration {
         TIME_LIMIT
+    }
+
+    fn is_leader(&self) -> bool {
+        self.is_leader
+    }
+
+    fn is_follower(&self) -> bool {
+        self.has_leader && !self.is_leader
     }
 
     fn set_task(&self, task: Option<Task<'_>>) {
@@ -92,6 +105,17 @@ impl ScriptShell for Turn<'_> {
         self.slow.requests.push((request, reply_to));
         // The request has no handle yet. No real read has such a number.
         RequestHandle::Read(ReadId(!ticket))
+    }
+
+    fn finish_delegated(
+        &mut self,
+        id: RequestId,
+        commands: Bytes,
+        ticket: Ticket,
+        deadline: Now,
+    ) -> RequestHandle {
+        let reply_to = ReplyTo { inbox: Arc::clone(&self.inbox), ticket, deadline };
+        self.shell.finish_delegated(self.now, id, commands, reply_to)
     }
 
     fn cancel(&mut self, handle: RequestHandle) -> Option<Answer> {
@@ -133,7 +157,16 @@ fn take_turn(
         scripts.answered(now, &store, ticket, answer);
     }
     let script_time = Cell::new(script_time);
-    let moment = Rc::new(Moment { store, now: Cell::new(now), clock, script_time, suspends_early });
+    let (is_leader, has_leader) = (shell.replica().is_leader(), shell.replica().leader().is_some());
+    let moment = Rc::new(Moment {
+        store,
+        now: Cell::new(now),
+        clock,
+        script_time,
+        suspends_early,
+        is_leader,
+        has_leader,
+    });
     let (node, inbox) = (Rc::clone(&moment) as Rc<dyn ScriptNode>, Arc::clone(script_inbox) as _);
     scripts.work(&node, &mut Turn { shell, inbox, now, moment: &moment, slow });
     // A suspended script keeps this moment. It has had its time, and takes none when it resumes.
@@ -152,6 +185,7 @@ impl World {
         let is_slow = every > 0 && self.rng.chance(1, every);
         let micros = if is_slow { SLOW_MICROS + self.rng.below(SLOW_MICROS) } else { 0 };
         let Some(life) = self.life(node) else { return };
+        self.accept_guests(node, clock);
         let mut slow = self.slow_rounds.remove(&(node, life)).unwrap_or_default();
         let busy_until = slow.until;
         let (suspends_early, mut has_suspended) = (self.plan.has(Feature::SuspendedScripts), false);
@@ -197,11 +231,29 @@ impl World {
         self.wake_scripts(node);
     }
 
+    /// Gives that thread the rounds that followers have delegated.
+    fn accept_guests(&mut self, node: usize, clock: UnixTime) {
+        let Some(process) = &self.nodes[node].process else { return };
+        let mut copy = None;
+        for (arrived, proposal) in std::mem::take(&mut *process.guests.0.lock()) {
+            let server_info = server_info(self.nodes[node].id, &self.plan.limits);
+            process.scripts.borrow_mut().accept(arrived, &proposal, &server_info, clock);
+            if !self.delegated.insert(proposal.id) {
+                copy = Some(proposal.id);
+            }
+        }
+        if let Some(id) = copy {
+            self.fail("delegated scripts reach one leader, once", format!("#{node}: {id:?}"));
+        }
+    }
+
     /// Lets that thread wake up when there is work for it.
     pub fn wake_scripts(&mut self, node: usize) {
         let Some(process) = &self.nodes[node].process else { return };
         let scripts = process.scripts.borrow();
-        let has_work = scripts.has_round() || !process.script_inbox.0.lock().is_empty();
+        let has_work = scripts.has_round()
+            || !process.script_inbox.0.lock().is_empty()
+            || !process.guests.0.lock().is_empty();
         let overdue = scripts.deadline().map(|at| self.globally(node, at).max(self.now));
         let (mut at, life) = (has_work.then_some(self.now).or(overdue), process.life);
         if let Some(slow) = self.slow_rounds.get(&(node, life)).filter(|it| it.until > Now(0)) {

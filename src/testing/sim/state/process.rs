@@ -19,13 +19,13 @@ use crate::replica::detector::FailureDetector;
 use crate::replica::{Input, Recovered, Replica, Settings};
 use crate::rng::Rng;
 use crate::service::{
-    ApplyWork, CommandClassifier, Evictor, Feed, Heard, ParkedReads, ReplyTo, Request,
+    ApplyWork, CommandClassifier, Delegate, Evictor, Feed, Heard, ParkedReads, ReplyTo, Request,
     RequestHandle, Scripts, Shell, Subscriptions, Sweeper, Ticket, WaitingPops,
 };
 use crate::store::{StoreMemory, Writer};
 use crate::testing::sim::features::Feature;
 use crate::testing::sim::plan::Plan;
-use crate::types::{Index, Level, NodeId, Publication, Term};
+use crate::types::{Index, Level, NodeId, Proposal, Publication, Term};
 
 /// A proposal under way, and the time until which somebody waits for it.
 pub type SweepRequest = (RequestHandle, Now);
@@ -39,6 +39,16 @@ pub struct SlowRound {
     pub requests: Vec<(Request, ReplyTo)>,
     /// The handles of such requests, by their tickets, until their answers come.
     pub handles: BTreeMap<Ticket, RequestHandle>,
+}
+
+/// The proposals that followers have delegated, on their way to the thread that runs scripts.
+#[derive(Debug, Default)]
+pub struct Guests(pub parking_lot::Mutex<Vec<(Now, Proposal)>>);
+
+impl Delegate for Guests {
+    fn accept(&self, arrived: Now, proposal: Proposal) {
+        self.0.lock().push((arrived, proposal));
+    }
 }
 
 /// One running node.
@@ -79,6 +89,8 @@ pub struct Process {
     pub scripts: RefCell<Scripts<usize>>,
     /// … the answers for them, …
     pub script_inbox: Arc<LoopInbox>,
+    /// The rounds of followers for that thread.
+    pub guests: Arc<Guests>,
     /// … the time at which their thread wakes up, …
     pub scripts_at: Option<Now>,
     /// … and their ends, until the connections take them.
@@ -156,9 +168,12 @@ impl Process {
         }
         writer.derive_indexes();
         let replica = Replica::new(now, settings, recovered, rng, &CommandClassifier);
+        let (mut shell, guests) = (Shell::new(replica, writer.store()), Arc::<Guests>::default());
+        shell.set_delegate(Arc::clone(&guests) as _);
         Process {
             life,
-            shell: Shell::new(replica, writer.store()),
+            shell,
+            guests,
             // A process without loops gets one for each client that connects.
             loops: (0..plan.loops).map(|_| ClientLoop::new(plan)).collect(),
             writer,

@@ -1,0 +1,80 @@
+//! Delegation: a follower lets the leader run its scripts on busy keys.
+//!
+//! Nodes that run scripts on the same key conflict, and a claim costs a follower one more commit.
+//! The leader runs each round on the staged writes of the rounds before it, whichever node they
+//! come from. So a delegated script takes one commit, like a plain write.
+//!
+//! ```text
+//! follower ── Calls ──▶ leader ── Replies │ After … │ Effects │ … ──▶ log ──▶ follower
+//! ```
+//!
+//! The entry has the id of the follower's proposal (`replica/delegation.rs`), and is validated like
+//! any other. The leader runs all units of a round or none. The follower runs a unit itself if the
+//! leader declines it, so slow scripts and the errors of their bounds stay at the client's node.
+//!
+//! **Fatal scripts.** A follower delegates only scripts that it has run to their end itself, with
+//! arguments of about the same size. The leader survives a panic in a delegated run, and no second
+//! leader gets the same calls.
+
+mod follower;
+mod leader;
+
+pub(super) use follower::Delegator;
+pub(super) use leader::GuestRound;
+
+use crate::codec::byte_form;
+use crate::protocol::{DelegatedJob, Reply};
+use crate::types::{Outcome, Predecessor};
+
+/// The content of a delegated proposal.
+#[derive(Default)]
+struct Calls {
+    /// The feature level that the follower's clients have seen.
+    level: u8,
+    /// The follower's rounds in flight that hold earlier units of the same clients.
+    follows: Vec<Followed>,
+    units: Vec<Call>,
+}
+
+struct Followed {
+    seq: u64,
+    is_delegated: bool,
+}
+
+enum Call {
+    /// The following units count only if this write of their client is complete.
+    Check(Predecessor),
+    Job(DelegatedJob),
+}
+
+/// The leader's answer at the head of the entry.
+enum Report {
+    Ran {
+        /// For each unit: the position of its deciding outcome after the report, and its result.
+        results: Vec<(u32, UnitResult)>,
+        /// True if it has written, and would probably have had a conflict at the follower.
+        is_contended: bool,
+        /// True if it had to wait for the commit of another round.
+        has_waited: bool,
+    },
+    /// Nothing is done because of this unit. `needs_node`: it asks for a fact of its client's node.
+    Declined { unit: u32, needs_node: bool },
+}
+
+enum UnitResult {
+    Checked,
+    /// A plain command that has its own outcome in the entry.
+    Logged,
+    /// A plain command that has run on the stage.
+    Outcome(Outcome),
+    Replies(Vec<Reply>),
+}
+
+byte_form!(struct Calls { level, follows, units });
+byte_form!(struct Followed { seq, is_delegated });
+byte_form!(enum Call { 0 Check(predecessor), 1 Job(job) });
+byte_form!(enum Report {
+    0 Ran { results, is_contended, has_waited },
+    1 Declined { unit, needs_node },
+});
+byte_form!(enum UnitResult { 0 Checked, 1 Logged, 2 Outcome(outcome), 3 Replies(replies) });

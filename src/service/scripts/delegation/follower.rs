@@ -1,0 +1,339 @@
+//! The follower's part: it chooses the units to delegate, and settles them by the leader's entry.
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::time::Duration;
+
+use super::{Call, Calls, Followed, Report, UnitResult};
+use crate::clock::Now;
+use crate::codec::ByteForm;
+use crate::protocol::{JobEnd, ReadConsistency, ScriptCall, Step};
+use crate::service::scripts::Scripts;
+use crate::service::scripts::host::ScriptNode;
+use crate::service::scripts::lane::{Awaits, LaneId};
+use crate::service::scripts::requests::{Purpose, Ran, ScriptShell, SentUnit, Tentative, lanes_of};
+use crate::service::shell::Request;
+use crate::store::Store;
+use crate::types::{Level, Metadata, Outcome, RequestId, Unknown, control};
+
+/// A proposal takes no further script after this many, because the leader runs them in one go, …
+const SCRIPTS_MAX: usize = 32;
+
+/// … or after this many bytes. No longer script call is delegated.
+const BYTES_MAX: usize = 256 << 10;
+
+/// A script is delegated if it has ended at its own node within this time, …
+const TIME_MAX: Duration = Duration::from_millis(10);
+
+/// … with calls of up to twice that call's size, and this much more.
+const SPARE_BYTES: usize = 1 << 10;
+
+/// The node forgets all scripts once it knows this many.
+const KNOWN_MAX: usize = 1_024;
+
+/// The node delegates nothing for this long after a leader has not taken a round.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// A script that has needed its own node stays there for this long.
+const STAY: Duration = Duration::from_secs(10);
+
+/// A follower's experience with its scripts and its leader.
+#[derive(Default)]
+pub(in crate::service::scripts) struct Delegator {
+    /// By [`fingerprint`].
+    known: BTreeMap<u64, KnownScript>,
+    paused_until: Now,
+    /// True while each round takes a commit of its own at the leader. Then few large ones are best.
+    sends_one_round: bool,
+    /// The number of script calls that a leader has run for this node.
+    pub delegated: u64,
+}
+
+#[derive(Default)]
+struct KnownScript {
+    /// The size of the longest call that may be delegated.
+    bytes_max: usize,
+    stays_until: Now,
+}
+
+/// A delegated proposal while it is filled.
+#[derive(Default)]
+struct Draft {
+    calls: Calls,
+    follows: Vec<RequestId>,
+    /// Until the answer, a unit's `outcome` is its position in `sent`.
+    ran: Vec<Ran>,
+    sent: Vec<SentUnit>,
+    scripts: usize,
+    bytes: usize,
+}
+
+impl Draft {
+    fn is_full(&self) -> bool {
+        self.scripts >= SCRIPTS_MAX || self.bytes >= BYTES_MAX
+    }
+
+    fn add(&mut self, lane: LaneId, call: Call, sent: SentUnit) {
+        let (outcome, result, shown) = (self.sent.len(), Tentative::Check, Vec::new());
+        self.ran.push(Ran {
+            lane,
+            outcome,
+            result,
+            bytes: 0,
+            read_set: 0,
+            shown,
+            is_delegated: true,
+        });
+        self.scripts += sent.scripts.len();
+        self.sent.push(sent);
+        self.calls.units.push(call);
+    }
+}
+
+/// Identifies the code that a call runs.
+fn fingerprint(store: &Store, call: &ScriptCall) -> u64 {
+    let libraries = if call.is_function { store.libraries().digest() } else { 0 };
+    u64::from(crc32fast::hash(call.script())) ^ libraries
+}
+
+fn size_of_call(call: &ScriptCall) -> usize {
+    call.words().map(|word| word.len() + size_of::<u32>()).sum()
+}
+
+fn calls_in(steps: &[Step]) -> impl Iterator<Item = &ScriptCall> {
+    steps.iter().filter_map(|step| if let Step::Run(call) = step { Some(call) } else { None })
+}
+
+impl Delegator {
+    /// Notes that these steps have run to their end at this node.
+    pub fn note_run(&mut self, store: &Store, steps: &[Step], took: Duration) {
+        if self.known.len() >= KNOWN_MAX {
+            self.known.clear();
+        }
+        for call in calls_in(steps).filter(|_| took <= TIME_MAX) {
+            let known = self.known.entry(fingerprint(store, call)).or_default();
+            let bytes = (2 * size_of_call(call) + SPARE_BYTES).min(BYTES_MAX);
+            known.bytes_max = known.bytes_max.max(bytes);
+        }
+    }
+
+    fn admits(&self, now: Now, store: &Store, step: &Step) -> bool {
+        let mut is_served = true;
+        if store.layout_revision() > 0 {
+            let mut check =
+                |key: &[u8]| is_served &= store.serves_key(key) && !store.is_locked(key);
+            step.for_each_declared_key(&mut Vec::new(), &mut check);
+        }
+        match step {
+            Step::Run(call) => self.known.get(&fingerprint(store, call)).is_some_and(|known| {
+                is_served && now >= known.stays_until && size_of_call(call) <= known.bytes_max
+            }),
+            Step::Store(_) | Step::Logged(_) => is_served,
+            _ => false,
+        }
+    }
+}
+
+impl<L> Scripts<L> {
+    /// True if the leader may run the next unit of a lane.
+    pub(in crate::service::scripts) fn may_delegate(
+        &self,
+        now: Now,
+        node: &dyn ScriptNode,
+        id: LaneId,
+    ) -> bool {
+        let (lane, store) = (&self.lanes[id], node.store());
+        let (job, at) = lane.next();
+        let steps = &job.steps[job.unit_at(at)];
+        // These need this node's eventual writes, its versions, or the keys and calls of the run.
+        let needs_node = job.consistency != ReadConsistency::Strong
+            || job.forwarded.is_some()
+            || !job.watched.is_empty()
+            || job.tracks_keys
+            || node.is_monitored();
+        let has_had_trouble = lane.attempts.was_declined || lane.is_single() || lane.needs_quiet();
+        job.caller.level >= Level::PIPELINES
+            && !needs_node
+            && !has_had_trouble
+            && node.is_follower()
+            && now >= self.delegator.paused_until
+            && (1..=SCRIPTS_MAX).contains(&steps.len())
+            && steps.iter().all(|step| self.delegator.admits(now, &store, step))
+    }
+
+    /// True if the next unit of a lane should follow its earlier ones to the leader. At this node it
+    /// would have to wait for their commit.
+    pub(in crate::service::scripts) fn follows_delegated(
+        &mut self,
+        now: Now,
+        node: &dyn ScriptNode,
+        id: LaneId,
+    ) -> bool {
+        let latest = self.lanes[id].in_flight().and_then(|ticket| self.requests.find(ticket));
+        latest.is_some_and(|request| !request.delegated.is_empty())
+            && self.contention.is_on(now)
+            && self.may_delegate(now, node, id)
+    }
+
+    /// Sends the next units of these lanes to the leader.
+    pub(in crate::service::scripts) fn delegate(
+        &mut self,
+        now: Now,
+        node: &dyn ScriptNode,
+        shell: &mut dyn ScriptShell,
+        lanes: &[LaneId],
+    ) {
+        let (mut draft, mut left) = (Draft::default(), Vec::new());
+        for &id in lanes {
+            // A lost round has taken the lane back.
+            if self.lanes[id].awaits != Awaits::Delegation {
+                continue;
+            }
+            if draft.is_full() {
+                left.push(id);
+            } else {
+                let awaits = self.draft_lane(now, node, id, &mut draft);
+                self.lanes.set(id, awaits);
+            }
+        }
+        self.lanes.resume(&left);
+        if draft.ran.is_empty() {
+            return;
+        }
+        let mut commands = control::DELEGATED.to_vec();
+        draft.calls.put(&mut commands);
+        let request = Request::Write(commands.into());
+        let request = self.requests.ask(now, shell, request, Purpose::Commit(Vec::new()));
+        (request.ran, request.follows, request.delegated) = (draft.ran, draft.follows, draft.sent);
+    }
+
+    /// Adds the units of a lane. Returns the event that its next unit waits for.
+    fn draft_lane(
+        &mut self,
+        now: Now,
+        node: &dyn ScriptNode,
+        id: LaneId,
+        draft: &mut Draft,
+    ) -> Awaits {
+        if let Err(awaits) = self.draft_order(id, draft) {
+            return awaits;
+        }
+        let store = node.store();
+        loop {
+            let lane = &mut self.lanes[id];
+            let (job, at) = lane.begin_next(now);
+            let scripts = calls_in(&job.steps[job.unit_at(at)]);
+            let scripts = scripts.map(|call| fingerprint(&store, call)).collect();
+            let (unit, shapes) = job.delegate(at);
+            draft.calls.level = draft.calls.level.max(job.caller.level.0);
+            draft.bytes += unit.bytes();
+            draft.add(id, Call::Job(unit), SentUnit { scripts, shapes });
+            lane.launch(self.requests.next_ticket, 0);
+            if !lane.has_next() {
+                return Awaits::Job;
+            }
+            if !lane.is_amid_commands()
+                && (draft.is_full() || lane.owes_replies(now) || !self.may_delegate(now, node, id))
+            {
+                return Awaits::Turn;
+            }
+        }
+    }
+
+    /// Lets the draft follow the requests that a lane's client has in flight.
+    ///
+    /// # Errors
+    /// The lane has to wait for this event.
+    fn draft_order(&mut self, id: LaneId, draft: &mut Draft) -> Result<(), Awaits> {
+        let (lane, sends_one_round) = (&mut self.lanes[id], self.delegator.sends_one_round);
+        if let Some(ticket) = lane.in_flight() {
+            let before = self.requests.find(ticket).filter(|it| !it.is_doomed && !sends_one_round);
+            let before = before.ok_or(Awaits::Answers)?;
+            let proposal = before.id().filter(|_| !before.is_exclusive).ok_or(Awaits::Answers)?;
+            if !draft.follows.contains(&proposal) {
+                let is_delegated = !before.delegated.is_empty();
+                draft.follows.push(proposal);
+                draft.calls.follows.push(Followed { seq: proposal.seq, is_delegated });
+            }
+        } else if sends_one_round
+            && let Some(before) = self.requests.all.iter_mut().rfind(|it| !it.delegated.is_empty())
+        {
+            before.behind.push(id);
+            return Err(Awaits::Holder);
+        } else if let Some(predecessor) = lane.predecessor() {
+            draft.add(id, Call::Check(predecessor), SentUnit::default());
+            lane.launch_check(self.requests.next_ticket);
+        }
+        Ok(())
+    }
+
+    /// Gives delegated units the results that the leader has logged. Returns the units that their
+    /// outcomes still have to decide.
+    pub(in crate::service::scripts) fn take_report(
+        &mut self,
+        now: Now,
+        mut ran: Vec<Ran>,
+        sent: &[SentUnit],
+        outcomes: &[Outcome],
+    ) -> Vec<Ran> {
+        let report = match outcomes.first() {
+            // An earlier round has failed, and has taken back all these units.
+            _ if ran.is_empty() => return ran,
+            Some(Outcome::Value(report)) => Some(Report::from_bytes(report)),
+            _ => None,
+        };
+        match report {
+            Some(Ok(Report::Ran { mut results, is_contended, has_waited }))
+                if results.len() == sent.len() =>
+            {
+                self.delegator.sends_one_round = has_waited;
+                if is_contended {
+                    self.contention.prolong(now);
+                }
+                let bytes = outcomes[0].weight() / sent.len();
+                for unit in &mut ran {
+                    let (at, taken) = (unit.outcome, (0, UnitResult::Checked));
+                    let (outcome, result) = mem::replace(&mut results[at], taken);
+                    (unit.outcome, unit.bytes) = (outcome as usize + 1, bytes);
+                    unit.result = self.tentative(unit.lane, result, &sent[at]);
+                }
+                return ran;
+            }
+            Some(Ok(Report::Declined { unit, needs_node })) => {
+                if let Some(unit) = ran.iter().find(|it| it.outcome == unit as usize) {
+                    self.lanes[unit.lane].attempts.was_declined = true;
+                    let stays_until = if needs_node { now + STAY } else { now };
+                    for script in &sent[unit.outcome].scripts {
+                        let known = KnownScript { bytes_max: 0, stays_until };
+                        self.delegator.known.insert(*script, known);
+                    }
+                }
+            }
+            // No sound leader logs this, and its effects may be done.
+            Some(_) => {
+                let lanes = lanes_of(&ran);
+                self.requests.forget(&lanes);
+                lanes.into_iter().for_each(|id| self.lanes.refuse(id, Unknown::Forgotten.into()));
+                return Vec::new();
+            }
+            None => self.delegator.paused_until = now + PAUSE,
+        }
+        let lanes = self.take_back(&ran);
+        lanes.iter().for_each(|id| self.lanes[*id].attempts.delays += 1);
+        self.lanes.resume(&lanes);
+        Vec::new()
+    }
+
+    fn tentative(&mut self, lane: LaneId, result: UnitResult, sent: &SentUnit) -> Tentative {
+        self.delegator.delegated += sent.scripts.len() as u64;
+        match result {
+            UnitResult::Checked => Tentative::Check,
+            UnitResult::Logged => Tentative::Logged,
+            UnitResult::Outcome(outcome) => Tentative::Staged(JobEnd::of_outcome(outcome)),
+            UnitResult::Replies(mut replies) => {
+                sent.shapes.apply(&mut replies, &self.lanes[lane].first().caller);
+                Tentative::Staged(JobEnd::of_replies(replies, Vec::new()))
+            }
+        }
+    }
+}

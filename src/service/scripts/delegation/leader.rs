@@ -1,0 +1,323 @@
+//! The leader's part: it runs the rounds of followers among its own, in the order of their arrival.
+
+use std::cell::Cell;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{Call, Calls, Followed, Report, UnitResult};
+use crate::clock::Now;
+use crate::codec::ByteForm;
+use crate::commands::{Command, Scripted};
+use crate::protocol::{Job, JobEnd, Question, ReadConsistency, Reply, ServerInfo, Step};
+use crate::replica::delegation::DELEGATION_TIMEOUT;
+use crate::script::Engine;
+use crate::service::completion::Ticket;
+use crate::service::scripts::Scripts;
+use crate::service::scripts::contention::ClaimKind;
+use crate::service::scripts::host::{Blocker, Interrupted, MEMORY_LIMIT_MIN, ScriptNode};
+use crate::service::scripts::lane::Lane;
+use crate::service::scripts::requests::{Purpose, ScriptShell, Tentative};
+use crate::service::scripts::round::{Round, declared_keys};
+use crate::store::{ReadWriteSet, StagedWrites, Store};
+use crate::types::{Level, Predecessor, Proposal, RequestId, UnixTime, control};
+
+/// The most memory of a delegated round. Its replies enter the log of every member.
+const BYTES_MAX: usize = 2 << 20;
+
+/// After this many interrupted runs a round lets all others end first. Twice as many decline it.
+const RUNS_BEFORE_QUIET: u32 = 3;
+
+/// A follower's round that waits at the leader.
+pub(in crate::service::scripts) struct GuestRound {
+    id: RequestId,
+    /// From this time on the replica may return it.
+    deadline: Now,
+    follows: Vec<Followed>,
+    units: Vec<Unit>,
+    /// The number of its interrupted runs, …
+    runs: u32,
+    /// … and the request that has interrupted the latest one.
+    behind: Option<Ticket>,
+    /// True once it has needed the commit of another round.
+    has_waited: bool,
+}
+
+enum Unit {
+    Check(Predecessor),
+    /// `None` if this node knows other rights of its user.
+    Job(Option<Box<Job>>),
+}
+
+impl GuestRound {
+    /// True if it runs only while no request is under way.
+    pub fn needs_quiet(&self) -> bool {
+        self.runs >= RUNS_BEFORE_QUIET
+    }
+
+    /// Runs all units. After an error, the length of `results` is the position of its cause.
+    fn run(
+        &mut self,
+        node: &GuestNode,
+        engine: &mut Engine,
+        round: &mut Round,
+        results: &mut Vec<(u32, UnitResult)>,
+    ) -> Result<(), Interrupted> {
+        for before in &self.follows {
+            round.follow(Predecessor { seq: before.seq, part: 0 });
+        }
+        let (mut declared, mut units) = (None, &mut self.units[..]);
+        while let Some((unit, later)) = units.split_first_mut() {
+            let (outcome, result) = match unit {
+                Unit::Check(predecessor) => (round.check(*predecessor), Tentative::Check),
+                Unit::Job(Some(job)) if matches!(job.steps[..], [Step::Logged(_)]) => {
+                    let keys = || declared_keys(&mut later.iter().flat_map(Unit::steps));
+                    round.log(job, 0, &mut |key| declared.get_or_insert_with(keys).contains(key))?
+                }
+                Unit::Job(Some(job)) => {
+                    let end = round.run(engine, job, 0, (false, false), node.now())?;
+                    (round.await_segment(), Tentative::Staged(end))
+                }
+                Unit::Job(None) => return Err(Interrupted::Returned),
+            };
+            if node.was_asked.get() || round.bytes() > BYTES_MAX || node.now() > self.deadline {
+                return Err(Interrupted::Returned);
+            }
+            let result = match result {
+                Tentative::Check => UnitResult::Checked,
+                Tentative::Logged => UnitResult::Logged,
+                Tentative::Staged(JobEnd::Done { replies, mut outcomes, .. }) => {
+                    outcomes.pop().map_or(UnitResult::Replies(replies), UnitResult::Outcome)
+                }
+                Tentative::Staged(_) => return Err(Interrupted::Returned),
+            };
+            results.push((outcome as u32, result));
+            units = later;
+        }
+        Ok(())
+    }
+}
+
+impl Unit {
+    fn steps(&self) -> &[Step] {
+        if let Unit::Job(Some(job)) = self { &job.steps } else { &[] }
+    }
+}
+
+/// The leader as the scripts of other nodes see it. Its clients can neither watch nor kill them.
+struct GuestNode {
+    node: Rc<dyn ScriptNode>,
+    /// True once a script has needed its own node: its log, or the number of its subscribers.
+    was_asked: Cell<bool>,
+}
+
+impl ScriptNode for GuestNode {
+    fn store(&self) -> Arc<Store> {
+        self.node.store()
+    }
+
+    fn now(&self) -> Now {
+        self.node.now()
+    }
+
+    fn clock(&self) -> UnixTime {
+        self.node.clock()
+    }
+
+    fn time_limit(&self) -> Duration {
+        self.node.time_limit()
+    }
+
+    fn maxmemory(&self) -> Option<usize> {
+        // The least memory that any node gives to a script.
+        Some(0)
+    }
+
+    fn has_address_limit(&self) -> bool {
+        self.node.has_address_limit()
+    }
+
+    fn is_killed(&self) -> bool {
+        self.was_asked.get()
+    }
+
+    fn answer(&self, question: &Question) -> Option<Reply> {
+        if matches!(question, Question::Time) {
+            return self.node.answer(question);
+        }
+        self.was_asked.set(true);
+        None
+    }
+
+    fn log(&self, _: u8, _: &[u8]) {
+        self.was_asked.set(true);
+    }
+}
+
+impl<L> Scripts<L> {
+    /// Takes a proposal that a follower has delegated. If it is malformed or overdue, the replica
+    /// returns it.
+    pub fn accept(
+        &mut self,
+        arrived: Now,
+        proposal: &Proposal,
+        server_info: &Arc<ServerInfo>,
+        clock: UnixTime,
+    ) {
+        let calls = control::delegated_in(&proposal.commands).map(Calls::from_bytes);
+        let Some(Ok(Calls { level, follows, units })) = calls else { return };
+        let unit = |call| match call {
+            Call::Check(predecessor) => Unit::Check(predecessor),
+            Call::Job(job) => Unit::Job(job.open(server_info, Level(level), clock).map(Box::new)),
+        };
+        self.guests.push_back(GuestRound {
+            id: proposal.id,
+            deadline: arrived + DELEGATION_TIMEOUT,
+            follows,
+            units: units.into_iter().map(unit).collect(),
+            runs: 0,
+            behind: None,
+            has_waited: false,
+        });
+    }
+
+    /// True if the oldest delegated round can run now.
+    pub(in crate::service::scripts) fn has_guest_round(&self) -> bool {
+        let Some(guest) = self.guests.front() else { return false };
+        // An own job that needs quiet would never find it.
+        if self.lanes.front().is_some_and(Lane::needs_quiet)
+            || self.claim.is_some_and(|kind| kind != ClaimKind::Plain)
+        {
+            return false;
+        }
+        if guest.needs_quiet() {
+            return self.requests.all.is_empty();
+        }
+        self.requests.has_room_for_guest()
+            && self.requests.all.iter().all(|request| Some(request.ticket) != guest.behind)
+    }
+
+    /// Runs the delegated rounds that can run now.
+    pub(in crate::service::scripts) fn run_guests(
+        &mut self,
+        node: &Rc<dyn ScriptNode>,
+        shell: &mut dyn ScriptShell,
+    ) {
+        while self.has_guest_round()
+            && let Some(guest) = self.guests.pop_front()
+        {
+            let now = node.now();
+            if now > guest.deadline || !node.is_leader() {
+                self.requests.finish_delegated(now, shell, guest.id, control::RETURNED.to_vec());
+            } else if self.follows_failure(&node.store(), &guest) {
+                // No unit is to blame. Later rounds must not build on one that is bound to fail.
+                self.decline(now, shell, &guest, guest.units.len(), false);
+            } else if let Some(interrupted) = self.run_guest(node, shell, guest) {
+                return self.guests.push_front(interrupted);
+            }
+        }
+    }
+
+    fn follows_failure(&self, store: &Store, guest: &GuestRound) -> bool {
+        guest.follows.iter().filter(|before| before.is_delegated).any(|before| {
+            let id = RequestId { seq: before.seq, ..guest.id };
+            match self.requests.all.iter().find(|request| request.id() == Some(id)) {
+                Some(request) => request.staged.is_none(),
+                None => store.version_of(id).is_none(),
+            }
+        })
+    }
+
+    /// Runs a delegated round. Returns it if it has to run again.
+    fn run_guest(
+        &mut self,
+        node: &Rc<dyn ScriptNode>,
+        shell: &mut dyn ScriptShell,
+        mut guest: GuestRound,
+    ) -> Option<GuestRound> {
+        let view = Rc::new(GuestNode { node: Rc::clone(node), was_asked: Cell::new(false) });
+        let contended = self.contention.keys(node.now());
+        let busy = self.busy(ReadConsistency::Strong, &contended);
+        let mut round =
+            Round::new(&(Rc::clone(&view) as Rc<dyn ScriptNode>), ReadConsistency::Strong, busy);
+        round.build_on(self.requests.staged());
+        // The follower cannot check the states of a round that only reads.
+        round.require_entry();
+        let mut results = Vec::with_capacity(guest.units.len());
+        let run = || guest.run(&view, &mut self.engine, &mut round, &mut results);
+        // The round has changed nothing that other threads see. The script may end its own node.
+        let result = catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| {
+            self.engine = Engine::new(MEMORY_LIMIT_MIN);
+            Err(Interrupted::Returned)
+        });
+        let (now, may_retry) = (node.now(), guest.runs < 2 * RUNS_BEFORE_QUIET);
+        match result {
+            Ok(()) => {
+                self.propose_for(now, shell, &guest, round.end(), results);
+                return None;
+            }
+            Err(Interrupted::Busy(Blocker::Request(ticket))) if may_retry => {
+                guest.behind = Some(ticket);
+                guest.has_waited |=
+                    self.requests.find(ticket).is_some_and(|it| it.staged.is_some());
+            }
+            Err(Interrupted::Conflict) if may_retry => {
+                self.contention.note_lost_entry(now, &node.store(), &round.touched());
+            }
+            Err(Interrupted::Busy(Blocker::Claim)) if may_retry => {}
+            Err(Interrupted::Unsettled) if !self.requests.all.is_empty() => {
+                (guest.runs, guest.has_waited) = (RUNS_BEFORE_QUIET, true);
+            }
+            Err(_) => {
+                self.decline(now, shell, &guest, results.len(), view.was_asked.get());
+                return None;
+            }
+        }
+        guest.runs += 1;
+        Some(guest)
+    }
+
+    /// Appends the entry of a delegated round.
+    fn propose_for(
+        &mut self,
+        now: Now,
+        shell: &mut dyn ScriptShell,
+        guest: &GuestRound,
+        set: ReadWriteSet,
+        results: Vec<(u32, UnitResult)>,
+    ) {
+        let ReadWriteSet { read_set, staged, write_set, sources, .. } = set;
+        let GuestRound { id, has_waited, .. } = *guest;
+        let claimed = self.contention.keys(now);
+        let has_rivals = has_waited
+            || sources.iter().any(|source| source.node != id.node)
+            || read_set.iter().any(|(key, _)| claimed.binary_search(key).is_ok());
+        let is_contended = has_rivals && !(staged.is_empty() && write_set.is_empty());
+        let entry = entry(&Report::Ran { results, is_contended, has_waited }, &set.effects);
+        let request = self.requests.finish_delegated(now, shell, id, entry);
+        request.purpose = Purpose::Commit(read_set);
+        request.staged = Some(Arc::new(StagedWrites { id, records: staged }));
+        (request.keys, request.is_exclusive) = (write_set.into(), set.is_barrier);
+        request.sources = sources;
+        request.sources.extend(guest.follows.iter().map(|it| RequestId { seq: it.seq, ..id }));
+    }
+
+    fn decline(
+        &mut self,
+        now: Now,
+        shell: &mut dyn ScriptShell,
+        guest: &GuestRound,
+        unit: usize,
+        needs_node: bool,
+    ) {
+        let report = Report::Declined { unit: unit as u32, needs_node };
+        self.requests.finish_delegated(now, shell, guest.id, entry(&report, &control::RETURNED));
+    }
+}
+
+fn entry(report: &Report, commands: &[u8]) -> Vec<u8> {
+    let mut entry = Command::Scripted(Scripted::Replies(&report.to_bytes())).to_vec();
+    entry.extend_from_slice(commands);
+    entry
+}
