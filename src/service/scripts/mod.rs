@@ -74,6 +74,8 @@ mod requests;
 mod round;
 mod settle;
 mod speculator;
+#[cfg(test)]
+mod tests;
 
 pub use host::{ScriptNode, Task};
 pub use requests::ScriptShell;

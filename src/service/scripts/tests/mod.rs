@@ -1,0 +1,282 @@
+//! Rounds in flight and mixed pipelines: their replies, and the round trips that they cost.
+
+mod bench;
+
+use std::time::Duration;
+
+use self::bench::Bench;
+use crate::protocol::{JobAfter, ReadConsistency};
+use crate::rng::Rng;
+use crate::service::scripts::ScriptNode;
+use crate::types::{Level, Predecessor, Rejected, UnixTime, Unknown, Version, Write};
+
+/// A script of this time fills its round.
+const WHOLE_ROUND: Duration = Duration::from_millis(3);
+
+fn bench() -> Bench {
+    Bench::new(Level::NEWEST)
+}
+
+#[track_caller]
+fn expect(bench: &mut Bench, round_trips: usize, ends: &str) {
+    assert_eq!(bench.finish(), (round_trips, ends.to_string()));
+}
+
+#[test]
+fn scripts_on_one_key_share_a_commit_from_level_9_on() {
+    for (level, round_trips) in [(Level::BOUNDS, 2), (Level::PIPELINES, 1)] {
+        let mut bench = Bench::new(level);
+        for request in ["!INCR a", "!INCR a", "!GET a", "!DEL a", "!INCR a"] {
+            bench.send(request);
+        }
+        expect(&mut bench, round_trips, "1 | 2 | 2 | 1 | 1");
+        assert_eq!(bench.scripts.conflicts(), 0);
+    }
+}
+
+#[test]
+fn a_mixed_pipeline_costs_one_commit_in_one_round_or_in_many() {
+    let cases = [
+        ("!INCR a; GET a; !INCR a; GET a", "1 1 2 2"),
+        ("SET a 5; !INCR a; SET a 7; !INCR a", "OK 6 OK 8"),
+        ("!GET a; SET a 1; !GET a; DEL a; !GET a", "$-1 OK 1 1 $-1"),
+        ("!INCR a; INCR b; !INCR a; INCR b; GET b", "1 1 2 2 2"),
+        ("!INCR a; MULTI; INCR a; GET a; EXEC; !INCR a", "1 OK QUEUED QUEUED 2 2 3"),
+        ("!INCR a; WATCH a; MULTI; INCR a; EXEC; !INCR a; !INCR a", "1 OK OK QUEUED 2 3 4"),
+        ("!SET a 1; !COPY a b; !INCR a; !INCR b", "OK 1 2 2"),
+        ("!SET a x; INCR a; !APPEND a y", "OK -ERR 2"),
+    ];
+    for (requests, replies) in cases {
+        for time in [Duration::ZERO, WHOLE_ROUND] {
+            let mut bench = bench();
+            bench.node.script_time.set(time);
+            bench.send(requests);
+            expect(&mut bench, 1, replies);
+        }
+    }
+}
+
+#[test]
+fn plain_commands_add_no_conflicts() {
+    let mut bench = bench();
+    bench.send("!INCR a; INCR b; GET c; !INCR a");
+    bench.write("MSET b 5 c 7");
+    expect(&mut bench, 1, "1 6 7 2");
+}
+
+#[test]
+fn a_conflict_repeats_only_the_steps_from_its_script_on() {
+    let mut bench = bench();
+    let first = bench.send("!INCR a; INCR n; !INCR b; INCR n");
+    bench.send_after(&first, "INCR n");
+    bench.write("SET b 5");
+    expect(&mut bench, 2, "1 1 6 2 | 3");
+    assert_eq!(bench.scripts.conflicts(), 1);
+}
+
+#[test]
+fn reads_and_errors_count_only_if_the_round_before_them_does() {
+    for (request, reply) in [("!GET a", "$-1"), ("!LLEN a", "0"), ("!APPEND a y", "1")] {
+        let mut bench = bench();
+        bench.send("!SET a x");
+        bench.send(request);
+        bench.refuse(Rejected::NoLeader.into());
+        expect(&mut bench, 2, &format!("-CLUSTERDOWN | {reply}"));
+    }
+}
+
+#[test]
+fn a_write_between_two_rounds_fails_the_second() {
+    for first in ["!INCR a", "!DEL a"] {
+        let mut bench = bench();
+        bench.write("SET a 0");
+        bench.send(first);
+        bench.send("!INCR a");
+        bench.serve(0);
+        bench.write("SET a 7");
+        expect(&mut bench, 2, "1 | 8");
+    }
+}
+
+#[test]
+fn no_round_builds_on_a_doomed_one() {
+    let mut bench = bench();
+    bench.send("!INCR a");
+    bench.send("!INCR a");
+    bench.write("SET a 7");
+    bench.serve(0);
+    expect(&mut bench, 2, "8 | 9");
+    assert_eq!(bench.scripts.conflicts(), 1);
+}
+
+#[test]
+fn a_round_that_overtakes_its_predecessor_runs_again() {
+    let mut bench = bench();
+    let first = bench.send("!INCR a; INCR n");
+    bench.send_after(&first, "!INCR b; INCR n");
+    bench.serve(1);
+    expect(&mut bench, 2, "1 1 | 1 2");
+}
+
+#[test]
+fn the_successors_of_an_incomplete_request_come_back_untouched() {
+    let mut bench = bench();
+    let lost = JobAfter::Write(Predecessor { seq: 99, part: 0 });
+    let first = bench.send_after(&lost, "!INCR a; INCR a");
+    let second = bench.send_after(&first, "!INCR a");
+    expect(&mut bench, 1, "? ? | ?");
+    bench.send_after(&second, "!INCR a");
+    expect(&mut bench, 0, "?");
+    let done = bench.write("INCR a");
+    let third = bench.send_after(&done, "!INCR a");
+    expect(&mut bench, 1, "2");
+    bench.send_after(&third, "!INCR a");
+    expect(&mut bench, 1, "3");
+}
+
+#[test]
+fn only_the_steps_in_flight_are_unknown() {
+    let mut bench = bench();
+    bench.node.script_time.set(WHOLE_ROUND);
+    let first = bench.send("!INCR a; !INCR a; INCR b; !DBSIZE");
+    bench.send_after(&first, "!INCR a");
+    bench.serve(0);
+    bench.refuse(Unknown::TimedOut.into());
+    expect(&mut bench, 1, "1 -UNKNOWN -UNKNOWN ? | ?");
+}
+
+#[test]
+fn reads_alone_need_no_entry() {
+    let mut bench = bench();
+    bench.send("!SET a 1");
+    bench.finish();
+    bench.send("!GET a; GET b; !GET a");
+    bench.write("SET b 2");
+    expect(&mut bench, 1, "1 2 1");
+    bench.send("GET b; !GET a");
+    bench.write("MSET a 3 b 3");
+    expect(&mut bench, 1, "3 3");
+    assert_eq!(bench.log.proposals, 3);
+}
+
+#[test]
+fn a_script_waits_for_a_write_that_no_stage_shows() {
+    let cases = [
+        ("SET b 1; !MGET a b", "OK | $-1 1"),
+        ("SET b 1; !DBSIZE", "OK | 1"),
+        ("!INCR a; FLUSHALL; !INCR a", "1 | OK | 1"),
+    ];
+    for (requests, replies) in cases {
+        let mut bench = bench();
+        let before = bench.write("DEL a");
+        bench.send_apart(before, requests);
+        assert_eq!((&bench.finish().1[..], bench.scripts.conflicts()), (replies, 0));
+    }
+}
+
+#[test]
+fn a_later_round_sees_the_expiry_that_the_log_has_computed() {
+    let cases = [
+        ("!SET a 1 PX 9000", "!PEXPIRETIME a", "OK | 1009500"),
+        ("!SET a 1 PX 9000", "!PEXPIREAT a 1009200 GT", "OK | 0"),
+        ("!HSETEX a PX 9000 FIELDS 1 f v", "!HPEXPIRETIME a FIELDS 1 f", "1 | 1009500"),
+    ];
+    for (first, second, replies) in cases {
+        let mut bench = bench();
+        bench.send(first);
+        bench.send(second);
+        expect(&mut bench, 2, replies);
+    }
+}
+
+#[test]
+fn a_script_follows_the_changes_of_the_cache_before_it() {
+    let mut bench = bench();
+    let call = format!("EVALSHA {} 0", crate::script::sha(b"return(1)").escape_ascii());
+    let load = bench.send("SCRIPT LOAD return(1)");
+    bench.send_after(&load, &call);
+    assert!(bench.finish().1.ends_with("| 1"));
+    let flush = bench.send("SCRIPT FLUSH");
+    bench.send_after(&flush, &call);
+    assert_eq!(bench.finish().1, "OK | -NOSCRIPT");
+}
+
+#[test]
+fn a_script_does_not_publish_beyond_the_barrier() {
+    let mut bench = bench();
+    let requests = "!PUBLISH c m; !INCR a; !PUBLISH c m; !INCR a";
+    bench.submit_with(requests, &|job| job.publish_barrier = Some(1));
+    expect(&mut bench, 1, "0 1 ? ?");
+}
+
+#[test]
+fn a_plain_write_without_memory_goes_back_and_takes_no_other_client_along() {
+    let mut bench = bench();
+    bench.submit_with("!DEL a; SET b 1", &|_| {});
+    bench.send("!DEL c");
+    for _ in 0..2 {
+        bench.refuse(Rejected::OutOfMemory.into());
+        bench.work();
+    }
+    assert_eq!(bench.finish().1, "0 ? | 0");
+}
+
+#[test]
+fn large_replies_send_the_later_jobs_back() {
+    let mut bench = bench();
+    let first = bench.send("EVAL return(string.rep('x',2e6)) 0");
+    bench.send_after(&first, "!INCR a");
+    assert!(bench.finish().1.ends_with("x | ?"));
+}
+
+#[test]
+fn the_plain_commands_of_an_eventual_client_see_its_undrained_writes() {
+    let mut bench = bench();
+    let version = Version::new(Version::at(UnixTime(1_000_100)).tick(), 1);
+    let writes = [b"a", b"b"].map(|key| Write::new(version, key, Some(b"5")));
+    bench.node.store().put_overlay(&writes);
+    let requests = "!INCR a; INCR b; GET a; !INCR a";
+    bench.submit_with(requests, &|job| job.consistency = ReadConsistency::Update);
+    expect(&mut bench, 1, "6 6 6 7");
+}
+
+#[test]
+fn random_pipelines_reply_as_if_each_request_came_alone() {
+    const REQUESTS: [&str; 11] = [
+        "INCR $",
+        "GET $",
+        "DEL $ #",
+        "SET $ 3",
+        "MGET $ #",
+        "COPY $ # REPLACE",
+        "RENAME $ #",
+        "RPUSH $ x",
+        "RPOPLPUSH $ #",
+        "PEXPIRE $ 90000",
+        "PERSIST $",
+    ];
+    for seed in 0..60 {
+        let (mut rng, mut alone, mut piped) = (Rng::new(seed), bench(), bench());
+        let (mut after, mut expected) = (piped.write("SET a 1"), Vec::new());
+        alone.write("SET a 1");
+        for _ in 0..10 {
+            let mut job = Vec::new();
+            for _ in 0..=rng.below(4) {
+                let mut pick = |all: &[&'static str]| all[rng.below(all.len() as u64) as usize];
+                let request = [pick(&["", "!"]), pick(&REQUESTS)].concat();
+                let request =
+                    request.replace('$', pick(&["a", "b", "c"])).replace('#', pick(&["d", "e"]));
+                alone.send(&request);
+                expected.push(alone.finish().1);
+                job.push(request);
+            }
+            piped.node.script_time.set(WHOLE_ROUND * rng.below(2) as u32);
+            after = piped.send_apart(after, &job.join("; "));
+            if !piped.log.asked.is_empty() && rng.chance(1, 2) {
+                piped.serve(0);
+            }
+        }
+        assert_eq!(piped.finish().1.replace(" | ", " "), expected.join(" "), "seed {seed}");
+        assert_eq!(piped.scripts.conflicts(), 0, "seed {seed}");
+    }
+}
