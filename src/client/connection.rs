@@ -18,7 +18,7 @@ use rustls::ClientConfig;
 use super::ClientError;
 use crate::tls::{Certificates, Demand, Files, Tls, Wire};
 
-/// Most levels of nested arrays. A node sends at most four.
+/// Most levels of nested arrays. COMMAND DOCS has 14.
 const DEPTH_MAX: usize = 16;
 /// Longest line with a length or a text.
 const LINE_BYTES_MAX: usize = 64 << 10;

@@ -267,7 +267,8 @@ fn resp_reply(output: &[u8], three: bool, depth: usize) -> Result<&[u8], String>
     if text.iter().any(|byte| matches!(byte, b'\r' | b'\n')) {
         return Err("a line break within a line".into());
     }
-    if depth > 12 {
+    // The limit of the crate's own client, which must be able to read every reply.
+    if depth > 16 {
         return Err("too deep".into());
     }
     let number = || integer(text).ok_or_else(|| format!("no number: {}", text.escape_ascii()));
