@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, RecvTimeoutError};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Select};
 
 use crate::node::clients::strangers::PATIENCE;
 use crate::node::peers::roster::{self, Roster};
@@ -149,12 +149,15 @@ fn waits_for_members(shared: &Shared) -> Option<String> {
 
 /// Raises `alarm` until the node ends. A note in `sooner` says that its deadline is now earlier.
 pub fn run(shared: &Shared, alarm: Alarm, sooner: &Receiver<()>) {
+    // `recv_deadline` spins and yields before it sleeps. A `Select` does not.
+    let mut select = Select::new();
+    select.recv(sooner);
     while !shared.stop.is_set() {
-        match sooner.recv_deadline(shared.core.watch(alarm)) {
+        match select.select_deadline(shared.core.watch(alarm)).map(|note| note.recv(sooner)) {
             // The deadline has changed: read it again.
-            Ok(()) => {}
-            Err(RecvTimeoutError::Timeout) => shared.core.step([Input::Alarm(alarm)]),
-            Err(RecvTimeoutError::Disconnected) => return,
+            Ok(Ok(())) => {}
+            Ok(Err(_disconnected)) => return,
+            Err(_timeout) => shared.core.step([Input::Alarm(alarm)]),
         }
     }
 }
