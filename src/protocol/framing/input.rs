@@ -124,6 +124,9 @@ impl InputBuffer {
             };
             self.grown_for = needed;
             self.resize(wanted.min(2 * len).max(unread + READ_BYTES));
+        } else if unread == 0 {
+            // Otherwise long requests would wander to the end, be cut there, and double the buffer.
+            (self.start, self.end) = (0, 0);
         } else if len - self.end < READ_BYTES {
             self.compact();
         }
@@ -212,6 +215,20 @@ mod tests {
         input.consume(needed);
         input.space(0);
         assert_eq!(input.bytes.len(), len);
+    }
+
+    #[test]
+    fn requests_of_one_length_soon_take_one_read_each() {
+        let (mut input, needed) = (InputBuffer::default(), 32_800);
+        while input.end < needed {
+            let left = needed - input.end;
+            receive(&mut input, left, needed);
+        }
+        for _ in 0..50 {
+            input.consume(needed);
+            assert_eq!(receive(&mut input, needed, 0), needed);
+        }
+        assert!(input.bytes.len() < 2 * needed);
     }
 
     #[test]
