@@ -86,7 +86,7 @@ impl Tls {
     /// Writes the records that are ready.
     fn write_on(&mut self, socket: &mut impl Write) -> io::Result<()> {
         while self.0.wants_write() {
-            match self.0.write_tls(socket) {
+            match self.0.write_tls(&mut RecordWriter(&mut *socket)) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
                 Err(error) if error.kind() != ErrorKind::Interrupted => return Err(error),
                 _ => {}
@@ -151,6 +151,27 @@ impl Peek for TcpStream {
 impl Peek for mio::net::TcpStream {
     fn peek(&self, bytes: &mut [u8]) -> io::Result<usize> {
         mio::net::TcpStream::peek(self, bytes)
+    }
+}
+
+/// Sends a lone record by `send`. `rustls` always writes vectors, and `writev` takes a longer way
+/// through the kernel.
+struct RecordWriter<'a>(&'a mut dyn Write);
+
+impl Write for RecordWriter<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes)
+    }
+
+    fn write_vectored(&mut self, records: &[IoSlice<'_>]) -> io::Result<usize> {
+        match records {
+            [record] => self.0.write(record),
+            _ => self.0.write_vectored(records),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
     }
 }
 
