@@ -4,6 +4,8 @@
 //! A piece is a frame of its own kind. Behind the sender's term follow the length of the whole
 //! message (u64) and its next bytes. The pieces of one message come in order, with other frames in
 //! between; those of two messages never mix.
+//!
+//! A message below a megabyte is one frame. Its long fields are not copied either.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -13,13 +15,13 @@ use bytes::{Buf, BufMut, Bytes};
 use super::codec::{frame, head, kind, put_content};
 use super::{FrameError, HEAD_LEN};
 use crate::codec::Malformed;
-use crate::codec::sharing::{self, LONG_LEN};
+use crate::codec::sharing::{self, LONG_LEN, SHARED_LEN_MIN};
 use crate::replica::Envelope;
 
 /// The bytes of the message in one piece. The whole frame fits into the reader's common buffer.
 const PIECE_LEN: usize = 60 << 10;
 
-/// A long message on its way to a peer.
+/// A message on its way to a peer that is long, or has long fields.
 #[derive(Debug)]
 pub struct LongMessage {
     /// The bytes that are not sent yet. The log holds the long parts too.
@@ -32,7 +34,7 @@ impl LongMessage {
     pub fn encode(envelope: Envelope, out: &mut Vec<u8>) -> Option<LongMessage> {
         let (start, mut parts) = (out.len(), Vec::new());
         frame(out, |out| {
-            sharing::encode(out, &mut parts, LONG_LEN, move |out, share| {
+            sharing::encode(out, &mut parts, SHARED_LEN_MIN, move |out, share| {
                 put_content(&envelope, out, share);
             });
         });
@@ -44,6 +46,20 @@ impl LongMessage {
         }
         out.truncate(start);
         Some(LongMessage { total: parts.iter().map(Bytes::len).sum(), parts: parts.into() })
+    }
+
+    /// True if other messages would wait too long behind it as one frame.
+    pub fn needs_pieces(&self) -> bool {
+        HEAD_LEN + self.total >= LONG_LEN
+    }
+
+    /// Appends the head of one frame for the whole message, and returns the rest of that frame.
+    pub fn into_frame(self, out: &mut Vec<u8>) -> VecDeque<Bytes> {
+        let mut checksum = crc32fast::Hasher::new();
+        self.parts.iter().for_each(|part| checksum.update(part));
+        out.put_u32_le(u32::try_from(self.total).expect("limits keep every frame below 4 GiB"));
+        out.put_u32_le(checksum.finalize());
+        self.parts
     }
 
     /// Appends the frames of the next pieces, about `bytes_max` together. False after the last one.

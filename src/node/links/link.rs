@@ -239,7 +239,7 @@ impl PeerLink {
         }
         while let Some(pulled) = pull(MESSAGE_BYTES.min(bytes_max)) {
             output.put(pulled);
-            if output.out.len() >= bytes_max || output.long.is_some() {
+            if output.waiting_bytes() >= bytes_max || output.long.is_some() {
                 // The core may have more, so `pull` and `wanted` are set again.
                 self.want_pull();
                 return true;

@@ -1,12 +1,15 @@
 //! The stream of a link, and the bytes and the snapshot on their way into it.
 
-use std::io::{self, ErrorKind, Write};
+use std::collections::VecDeque;
+use std::io::{self, ErrorKind, IoSlice, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::{Buf, Bytes};
+
 use crate::node::process::files::OutgoingSnapshot;
-use crate::platform::sockets::send_without_waiting;
+use crate::platform::sockets::{send_slices_without_waiting, send_without_waiting};
 use crate::replica::Pull;
 use crate::tls::Tls;
 use crate::types::SnapshotMeta;
@@ -19,6 +22,9 @@ const KEEP_BYTES: usize = 2 << 20;
 /// parts.
 const PIECES_BYTES: usize = 240 << 10;
 
+/// The most parts of one vectored write.
+const PARTS_MAX: usize = 128;
+
 /// The stream, and the bytes on their way into it. The holder of its lock has the right to write.
 #[derive(Default)]
 pub struct LinkOutput {
@@ -26,6 +32,8 @@ pub struct LinkOutput {
     tls: Option<Tls>,
     /// The bytes to be written.
     pub out: Vec<u8>,
+    /// The bytes before `out`. The long parts are shared with the log.
+    parts: VecDeque<Bytes>,
     /// Records of TLS that are not written yet. They come before the other bytes.
     sealed: Vec<u8>,
     /// The rest of a long message, whose next pieces are already in `out`.
@@ -55,15 +63,29 @@ impl LinkOutput {
     /// True if the link's own thread must continue.
     pub fn needs_thread(&self) -> bool {
         !self.out.is_empty()
+            || !self.parts.is_empty()
             || !self.sealed.is_empty()
             || self.long.is_some()
             || self.has_snapshot()
     }
 
+    /// The length of the frames that are neither written nor sealed.
+    pub fn waiting_bytes(&self) -> usize {
+        self.out.len() + self.parts.iter().map(Bytes::len).sum::<usize>()
+    }
+
     /// Adds a message or a snapshot that was pulled from the core.
     pub fn put(&mut self, pulled: Pull) {
         match pulled {
-            Pull::Message(envelope) => self.long = LongMessage::encode(envelope, &mut self.out),
+            Pull::Message(envelope) => match LongMessage::encode(envelope, &mut self.out) {
+                Some(message) if !message.needs_pieces() => {
+                    let mut rest = message.into_frame(&mut self.out);
+                    self.parts.push_back(Bytes::copy_from_slice(&self.out));
+                    self.parts.append(&mut rest);
+                    self.out.clear();
+                }
+                long => self.long = long,
+            },
             Pull::Snapshot(meta) => self.snapshot_wanted = Some(meta),
         }
     }
@@ -84,10 +106,15 @@ impl LinkOutput {
         let Some(mut stream) = self.stream.as_deref() else { return Ok(()) };
         let bytes = if self.tls.is_some() { &self.sealed } else { &self.out };
         let (mut at, mut progress) = (0, Instant::now());
-        while at < bytes.len() {
-            match stream.write(&bytes[at..]) {
+        while at < bytes.len() || !self.parts.is_empty() {
+            let written = if self.parts.is_empty() {
+                stream.write(&bytes[at..]).inspect(|len| at += len)
+            } else {
+                write_parts(&mut self.parts, &mut |slices| stream.write_vectored(slices))
+            };
+            match written {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
-                Ok(len) => (at, progress) = (at + len, Instant::now()),
+                Ok(_) => progress = Instant::now(),
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     if !goes_on(progress.elapsed()) {
@@ -110,9 +137,14 @@ impl LinkOutput {
         let Some(stream) = &self.stream else { return };
         let bytes = if self.tls.is_some() { &mut self.sealed } else { &mut self.out };
         let mut at = 0;
-        while at < bytes.len() {
-            match send_without_waiting(stream, &bytes[at..]) {
-                Ok(len) => at += len,
+        while at < bytes.len() || !self.parts.is_empty() {
+            let written = if self.parts.is_empty() {
+                send_without_waiting(stream, &bytes[at..]).inspect(|len| at += len)
+            } else {
+                write_parts(&mut self.parts, &mut |it| send_slices_without_waiting(stream, it))
+            };
+            match written {
+                Ok(_) => {}
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 // The socket is full or broken. Keep the bytes: the link's thread will continue and
                 // find out. Only that thread ends a link.
@@ -128,6 +160,10 @@ impl LinkOutput {
     /// Makes records of the bytes to be written, if the stream has TLS.
     fn seal(&mut self) -> io::Result<()> {
         let Some(tls) = &mut self.tls else { return Ok(()) };
+        for part in &self.parts {
+            tls.seal(part, &mut self.sealed)?;
+        }
+        self.parts.clear();
         tls.seal(&self.out, &mut self.sealed)?;
         self.out.clear();
         Ok(())
@@ -138,5 +174,65 @@ impl LinkOutput {
             bytes.clear();
             bytes.shrink_to(KEEP_BYTES);
         }
+    }
+}
+
+/// Writes once, and drops the written bytes from `parts`. Returns their number.
+fn write_parts(
+    parts: &mut VecDeque<Bytes>,
+    write: &mut dyn FnMut(&[IoSlice<'_>]) -> io::Result<usize>,
+) -> io::Result<usize> {
+    let slices: Vec<_> = parts.iter().take(PARTS_MAX).map(|part| IoSlice::new(part)).collect();
+    let written = write(&slices)?;
+    let mut left = written;
+    while let Some(part) = parts.pop_front_if(|part| part.len() <= left) {
+        left -= part.len();
+    }
+    if let Some(part) = parts.front_mut() {
+        part.advance(left);
+    }
+    Ok(written)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+    use std::net::TcpListener;
+
+    use socket2::SockRef;
+
+    use super::*;
+    use crate::replica::{Envelope, Message};
+    use crate::types::{NodeId, Proposal, RequestId};
+    use crate::wire::encode;
+
+    #[test]
+    fn long_fields_leave_without_a_copy_and_in_their_places() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let near = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        SockRef::from(&near).set_send_buffer_size(64 << 10).unwrap();
+        let mut far = listener.accept().unwrap().0;
+        let (mut output, mut expected) = (LinkOutput::new(&Arc::new(near), None), Vec::new());
+        for seq in 0..100 {
+            let proposal = |len: u64| Proposal {
+                id: RequestId { node: NodeId(1), boot: 1, seq },
+                floor: 0,
+                commands: (0..len).map(|at| (at % 251 + seq) as u8).collect(),
+            };
+            let lens = [[9, 9, 9], [20_000, 9, 17_000], [9, 33_000, 9]][seq as usize % 3];
+            let message = Message::Forward(lens.map(proposal).into());
+            let envelope = Envelope { from: NodeId(1), to: NodeId(2), term: 1, message };
+            encode(&envelope, &mut expected);
+            output.put(Pull::Message(envelope));
+            // Nobody reads yet, so the socket soon takes only a part.
+            output.write_at_once();
+        }
+        assert!(output.needs_thread() && output.out.capacity() < 4 << 10);
+        let mut received = Vec::new();
+        std::thread::scope(|scope| {
+            scope.spawn(move || output.write(|_| true).unwrap());
+            far.read_to_end(&mut received).unwrap();
+        });
+        assert!(received == expected);
     }
 }

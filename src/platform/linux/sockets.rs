@@ -1,6 +1,6 @@
 //! Sockets, and waits for them.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::net::TcpStream;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::SocketAddr;
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use mio::{Events, Poll};
 use rustix::event::{PollFd, PollFlags, Timespec};
-use rustix::net::{SendFlags, send};
+use rustix::net::{SendAncillaryBuffer, SendFlags, send, sendmsg};
 
 /// True if a server with `SO_REUSEADDR` can listen on a port that another socket has bound.
 pub const CAN_SHARE_BOUND_PORT: bool = true;
@@ -19,6 +19,15 @@ pub const CAN_SHARE_BOUND_PORT: bool = true;
 /// `WouldBlock` if it takes none, and the errors of the socket.
 pub fn send_without_waiting(stream: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
     Ok(send(stream, bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL)?)
+}
+
+/// Sends several slices as [`send_without_waiting`] sends one.
+pub fn send_slices_without_waiting(
+    stream: &TcpStream,
+    slices: &[IoSlice<'_>],
+) -> io::Result<usize> {
+    let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
+    Ok(sendmsg(stream, slices, &mut SendAncillaryBuffer::default(), flags)?)
 }
 
 /// True if the other end has closed or reset a connection that does not block.

@@ -1,6 +1,6 @@
 //! Sockets, and waits for them.
 
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, IoSlice, Write};
 use std::net::TcpStream;
 use std::os::unix::net::SocketAddr;
 use std::time::Duration;
@@ -26,6 +26,11 @@ pub fn send_without_waiting(mut stream: &TcpStream, bytes: &[u8]) -> io::Result<
     }
     // The standard library keeps this write from raising SIGPIPE.
     stream.write(bytes)
+}
+
+/// Sends nothing: only long messages come in slices.
+pub fn send_slices_without_waiting(_: &TcpStream, _: &[IoSlice<'_>]) -> io::Result<usize> {
+    Err(ErrorKind::WouldBlock.into())
 }
 
 /// True if the other end has closed or reset a connection, unless unread bytes come before that.
