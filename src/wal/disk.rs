@@ -6,11 +6,12 @@
 
 use std::fmt::Debug;
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, IoSlice, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Access, StatVfs, access, statvfs};
+use rustix::io::{pwritev, retry_on_intr};
 
 use crate::platform::files;
 
@@ -65,6 +66,20 @@ pub trait Disk: Send + Sync {
     /// Writes all of `bytes` at `offset` (bytes): within the file's length, or at the end of a file
     /// that grows.
     fn write_at(&self, file: &Self::File, offset: u64, bytes: &[u8]) -> io::Result<()>;
+
+    /// Writes slices one after the other, as [`Disk::write_at`] writes one. It may change `slices`.
+    fn write_slices_at(
+        &self,
+        file: &Self::File,
+        mut offset: u64,
+        slices: &mut [IoSlice<'_>],
+    ) -> io::Result<()> {
+        for slice in slices {
+            self.write_at(file, offset, slice)?;
+            offset += slice.len() as u64;
+        }
+        Ok(())
+    }
 
     /// Returns when everything written to the file would survive a power cut (fdatasync; on macOS
     /// `F_FULLFSYNC`).
@@ -219,6 +234,25 @@ impl Disk for FileDisk {
         file.write_all_at(bytes, offset)
     }
 
+    fn write_slices_at(
+        &self,
+        file: &File,
+        mut offset: u64,
+        mut slices: &mut [IoSlice<'_>],
+    ) -> io::Result<()> {
+        // This drops empty slices at the front, so a write of no bytes is a failure.
+        IoSlice::advance_slices(&mut slices, 0);
+        while !slices.is_empty() {
+            let len = retry_on_intr(|| pwritev(file, slices, offset))?;
+            if len == 0 {
+                return Err(ErrorKind::WriteZero.into());
+            }
+            offset += len as u64;
+            IoSlice::advance_slices(&mut slices, len);
+        }
+        Ok(())
+    }
+
     // Measured on two cores: O_DIRECT and O_DSYNC save at most a tenth of the time of a sync, which
     // dozens of clients share, and O_DSYNC through the page cache is slower. They would need
     // aligned buffers, and a tail that is written twice.
@@ -263,6 +297,16 @@ mod tests {
         assert_eq!((bytes[0], bytes[600_000]), (0, b'x'));
         disk.remove("b").unwrap();
         assert!(disk.list().unwrap().is_empty());
+    }
+
+    #[test]
+    fn more_slices_than_one_call_takes_are_all_written() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = FileDisk::new(dir.path());
+        let pieces: Vec<_> = (0..=3_000_usize).map(|at| vec![at as u8; at % 5]).collect();
+        let mut slices: Vec<_> = pieces.iter().map(|piece| IoSlice::new(piece)).collect();
+        disk.write_slices_at(&disk.begin("a").unwrap(), 3, &mut slices).unwrap();
+        assert_eq!(disk.read("a").unwrap()[3..], pieces.concat());
     }
 
     #[test]

@@ -39,7 +39,7 @@ use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes};
 
-use crate::codec::sharing::{self, Share};
+use crate::codec::sharing::{self, SHARED_LEN_MIN, Share};
 use crate::codec::{Malformed, Reader};
 use crate::replica::{HardState, Met, Standing};
 use crate::types::{
@@ -57,9 +57,6 @@ pub(super) const ALIGN: usize = 8;
 pub(super) const CLOSE_LEN: usize = HEADER_LEN;
 
 const LAST: u8 = 1;
-
-/// From this length on, a record gets writes of its own instead of a copy in the batch.
-const LONG_RECORD_LEN: usize = 96 << 10;
 
 /// The segment a frame lies in.
 #[derive(Clone, Copy, Debug)]
@@ -204,7 +201,7 @@ fn put_sharing(
     payload: impl FnOnce(&mut Vec<u8>, Share<'_>),
 ) -> Option<LongRecord> {
     let mut parts = Vec::new();
-    put(out, group, kind, |out| sharing::encode(out, &mut parts, LONG_RECORD_LEN, payload));
+    put(out, group, kind, |out| sharing::encode(out, &mut parts, SHARED_LEN_MIN, payload));
     (!parts.is_empty()).then(|| LongRecord { front: std::mem::take(out), parts })
 }
 

@@ -70,7 +70,7 @@ pub use snapshots::{
 pub use spare::SpareJob;
 
 use std::collections::VecDeque;
-use std::io;
+use std::io::{self, IoSlice};
 use std::mem;
 use std::sync::Arc;
 
@@ -140,6 +140,8 @@ struct Durable {
 /// Records appended since the last commit.
 struct PendingBatch {
     long: Vec<LongRecord>,
+    /// The encoded length of `long`.
+    long_bytes: usize,
     /// The frames after the last long record.
     frames: Vec<u8>,
     /// The latest hard state in the batch.
@@ -152,6 +154,13 @@ struct PendingBatch {
     commit: Index,
     /// The batch's effect on the retention of segments.
     contents: Contents,
+}
+
+impl PendingBatch {
+    fn push_long(&mut self, long: LongRecord) {
+        self.long_bytes += long.encoded_len();
+        self.long.push(long);
+    }
 }
 
 impl<D: Disk> Wal<D> {
@@ -177,6 +186,7 @@ impl<D: Disk> Wal<D> {
             Durable { hard: hard.clone(), snapshot: *snapshot, clock: *clock, commit: *commit };
         let batch = PendingBatch {
             long: Vec::new(),
+            long_bytes: 0,
             frames: Vec::new(),
             hard: None,
             outline: LogOutline::of(&recovered),
@@ -217,7 +227,7 @@ impl<D: Disk> Wal<D> {
                     batch.outline.put_entry(entry.index, entry.term);
                     batch.contents.entry(entry.index);
                     if let Some(long) = frame::put_entry(&mut batch.frames, group, entry) {
-                        batch.long.push(long);
+                        batch.push_long(long);
                     }
                 }
                 WalRecord::Snapshot(meta) if meta.index >= batch.outline.snapshot().index => {
@@ -230,13 +240,13 @@ impl<D: Disk> Wal<D> {
                 WalRecord::Stamped(writes) => {
                     batch.contents.stamped(writes);
                     if let Some(long) = frame::put_stamped(&mut batch.frames, group, writes) {
-                        batch.long.push(long);
+                        batch.push_long(long);
                     }
                 }
                 WalRecord::Held(writes) => {
                     batch.contents.held(writes);
                     if let Some(long) = frame::put_held(&mut batch.frames, group, writes) {
-                        batch.long.push(long);
+                        batch.push_long(long);
                     }
                 }
                 WalRecord::Clock(clock) if *clock > batch.clock => {
@@ -261,11 +271,11 @@ impl<D: Disk> Wal<D> {
 
     /// Bytes that wait for [`Wal::commit`].
     pub fn pending_bytes(&self) -> usize {
-        self.batch.frames.len() + self.batch.long.iter().map(LongRecord::encoded_len).sum::<usize>()
+        self.batch.frames.len() + self.batch.long_bytes
     }
 
     /// Writes the batch and returns when it is durable: one write (two at the beginning of a
-    /// segment, more with long records) and one sync.
+    /// segment) and one sync.
     ///
     /// # Errors
     /// [`WalError::Full`]: nothing is lost, call again. [`WalError::Io`]: the log is unusable until
@@ -381,17 +391,22 @@ impl<D: Disk> Wal<D> {
         let segment = self.segments.back().expect("the current segment is the last");
         let place = Place { log_id: self.options.log_id, segment: segment.number };
         let frames = &mut self.batch.frames;
-        let count = self.batch.long.len();
-        for (at, mut long) in self.batch.long.drain(..).enumerate() {
+        let (start, count) = (current.end, self.batch.long.len());
+        for (at, long) in self.batch.long.iter_mut().enumerate() {
             let ends_batch = at + 1 == count && frames.is_empty();
             long.seal(place, current.end as usize, self.next_batch, ends_batch);
-            for piece in long.pieces() {
-                self.disk.write_at(&current.file, current.end, piece)?;
-                current.end += piece.len() as u64;
-            }
+            current.end += long.encoded_len() as u64;
         }
         frame::seal(frames, place, current.end as usize, self.next_batch, true);
-        self.disk.write_at(&current.file, current.end, frames)?;
+        if count == 0 {
+            self.disk.write_at(&current.file, start, frames)?;
+        } else {
+            let pieces = self.batch.long.iter().flat_map(LongRecord::pieces).chain([&frames[..]]);
+            let mut slices: Vec<_> = pieces.map(IoSlice::new).collect();
+            self.disk.write_slices_at(&current.file, start, &mut slices)?;
+            self.batch.long.clear();
+            self.batch.long_bytes = 0;
+        }
         self.disk.sync(&current.file)?;
 
         // Only a durable record may release a segment, so retention learns of the batch after the
