@@ -19,7 +19,8 @@
 //! first use, so that a sync writes data and no metadata: 0.2 ms where appending to a growing file
 //! takes 0.35 ms. A batch lies in one segment. A batch that does not fit into the rest of the
 //! current segment begins the next one; a batch larger than a segment gets a segment of its own
-//! length. `frame.rs` and `segment.rs` have the byte tables.
+//! length. `frame.rs` and `segment.rs` have the byte tables. Under a load of long batches a segment
+//! gets no zeros (`bulk.rs`).
 //!
 //! # Rules
 //! - A frame's checksum covers its content and its place. A frame's batch number proves that all
@@ -45,6 +46,7 @@
 //! repair of a damaged log: a node with a corrupt log must start with an empty directory and learn
 //! from its peers.
 
+mod bulk;
 mod data_dir;
 mod disk;
 mod error;
@@ -77,6 +79,7 @@ use std::sync::Arc;
 use crate::replica::{HardState, Recovered, WalRecord};
 use crate::types::{GroupId, Index, SnapshotMeta, Version};
 
+use bulk::BatchLengths;
 use frame::{LongRecord, Place};
 use history::LogOutline;
 use retention::{Contents, Segment};
@@ -118,6 +121,7 @@ pub struct Wal<D: Disk> {
     is_outdated: bool,
     durable: Durable,
     batch: PendingBatch,
+    lengths: BatchLengths,
     /// True after a failed write or sync.
     failed: bool,
 }
@@ -204,6 +208,7 @@ impl<D: Disk> Wal<D> {
             is_outdated: found.format != FORMAT,
             durable,
             batch,
+            lengths: BatchLengths::default(),
             failed: false,
         };
         Ok((wal, recovered))
@@ -326,7 +331,7 @@ impl<D: Disk> Wal<D> {
     }
 
     fn commit_batch(&mut self, room: usize) -> Result<(), WalError> {
-        if !self.fits(room) {
+        if !self.fits(room) || self.leaves_bulk_segment() {
             self.roll(room)?;
         }
         self.write_batch()?;
@@ -343,6 +348,22 @@ impl<D: Disk> Wal<D> {
         !self.is_outdated && current.end + need as u64 <= segment.len
     }
 
+    fn leaves_bulk_segment(&self) -> bool {
+        self.segments.back().is_some_and(|segment| segment.is_bulk)
+            && self.lengths.end_bulk()
+            && self.has_spare()
+    }
+
+    /// Makes the file of a bulk segment with room for `need` bytes, if the load calls for one.
+    fn make_bulk_file(&self, need: u64) -> Option<(String, u64)> {
+        let len = self.options.segment_bytes;
+        if need > len || !self.lengths.begin_bulk(len, self.disk.free_bytes()) {
+            return None;
+        }
+        // A quota may refuse it. Then the spare serves, and nothing depends on the failed file.
+        self.spares.reserve(len).ok()
+    }
+
     /// Begins a segment with room for the batch and `room` bytes after it, and writes the preamble
     /// into it.
     fn roll(&mut self, room: usize) -> Result<(), WalError> {
@@ -351,10 +372,11 @@ impl<D: Disk> Wal<D> {
         let need = preamble.len() + self.pending_bytes() + room;
         // Making the file is the only step that needs new room. Until it has its name, nothing
         // refers to it, so a full disk leaves the log as it was.
-        let (file, len) = self.spares.take_or_make(need as u64).map_err(|e| match is_full(&e) {
-            true => WalError::Full,
-            false => WalError::Io(e),
-        })?;
+        let bulk_file = self.make_bulk_file(need as u64);
+        let is_bulk = bulk_file.is_some();
+        let made = bulk_file.map_or_else(|| self.spares.take_or_make(need as u64), Ok);
+        let (file, len) =
+            made.map_err(|e| if is_full(&e) { WalError::Full } else { WalError::Io(e) })?;
         let WalOptions { log_id, group, .. } = self.options;
         let header =
             Header { format: FORMAT, group, log_id, number, first_batch: self.next_batch, len };
@@ -366,7 +388,9 @@ impl<D: Disk> Wal<D> {
         // and recovery takes a segment without a whole first batch as never begun.
         self.disk.write_at(&file, 0, &preamble)?;
         self.is_outdated = false;
-        self.segments.push_back(Segment::new(number, len));
+        let mut segment = Segment::new(number, len);
+        segment.is_bulk = is_bulk;
+        self.segments.push_back(segment);
         self.current = Some(Current { file, end: preamble.len() as u64 });
         Ok(())
     }
@@ -408,10 +432,15 @@ impl<D: Disk> Wal<D> {
             self.batch.long_bytes = 0;
         }
         self.disk.sync(&current.file)?;
+        current.end += frames.len() as u64;
+        self.lengths.note(current.end - start);
+        if segment.is_bulk {
+            // Not this batch: the next one goes on in its last page.
+            self.disk.forget(&current.file, 0, start);
+        }
 
         // Only a durable record may release a segment, so retention learns of the batch after the
         // sync.
-        current.end += frames.len() as u64;
         retention::note_durable(&mut self.segments, mem::take(&mut self.batch.contents));
         self.next_batch += 1;
         if let Some(hard) = self.batch.hard.take() {
@@ -437,7 +466,12 @@ impl<D: Disk> Wal<D> {
             && let Some(oldest) = self.segments.front()
             && !oldest.is_retained(self.durable.snapshot.index)
         {
-            self.spares.recycle(&segment::name(oldest.number), oldest.len)?;
+            let name = segment::name(oldest.number);
+            if oldest.is_bulk {
+                self.disk.remove(&name)?;
+            } else {
+                self.spares.recycle(&name, oldest.len)?;
+            }
             self.segments.pop_front();
             return Ok(true);
         }

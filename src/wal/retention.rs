@@ -42,6 +42,8 @@ pub(super) struct Segment {
     pub number: u64,
     /// The file's length in bytes.
     pub len: u64,
+    /// True if this process has made it as a bulk segment (`bulk.rs`).
+    pub is_bulk: bool,
     /// The highest index of an entry in it, superseded ones included; 0 if there is none.
     highest: Index,
     /// True if recovery takes eventual writes from here.
@@ -51,7 +53,7 @@ pub(super) struct Segment {
 impl Segment {
     /// A segment without records.
     pub(super) fn new(number: u64, len: u64) -> Segment {
-        Segment { number, len, highest: 0, has_eventual: false }
+        Segment { number, len, is_bulk: false, highest: 0, has_eventual: false }
     }
 
     /// True if recovery needs something of the segment, given the index of the durable snapshot

@@ -61,22 +61,25 @@ impl<D: Disk> Spares<D> {
     /// spare, or a new file if no spare is large enough. Returns its name and length. On an error
     /// nothing has changed.
     pub(super) fn take_or_make(&self, len: u64) -> io::Result<(String, u64)> {
+        if len > self.len {
+            // The file is for one long batch. Writing zeros first would double the time for which
+            // the log waits.
+            return self.reserve(len.next_multiple_of(BLOCK_BYTES));
+        }
         let mut inventory = self.inventory.lock();
-        if len <= self.len
-            && let Some(spare) = inventory.ready.pop()
-        {
+        if let Some(spare) = inventory.ready.pop() {
             return Ok((spare, self.len));
         }
         let name = segment::unfinished_name(inventory.number());
         // The lock is not held across I/O: another thread may finish a spare meanwhile.
         drop(inventory);
-        if len <= self.len {
-            self.disk.create(&name, self.len)?;
-            return Ok((name, self.len));
-        }
-        // The file is for one long batch. Writing zeros first would double the time for which the
-        // log waits.
-        let len = len.next_multiple_of(BLOCK_BYTES);
+        self.disk.create(&name, self.len)?;
+        Ok((name, self.len))
+    }
+
+    /// A new file of `len` bytes whose blocks are only reserved. Returns its name and length.
+    pub(super) fn reserve(&self, len: u64) -> io::Result<(String, u64)> {
+        let name = segment::unfinished_name(self.inventory.lock().number());
         self.disk.reserve(&name, len)?;
         Ok((name, len))
     }

@@ -1,5 +1,6 @@
 //! Random histories of a log, and a plain model of the state that they add up to.
 
+mod bulk;
 mod crash;
 mod damage;
 mod eventual;

@@ -1,0 +1,61 @@
+//! The change to bulk segments and back.
+
+use super::*;
+
+const SEGMENT_BYTES: u64 = 2 << 20;
+const LONG: usize = 900 << 10;
+
+/// Commits an entry of each length. Returns the log, and the number of commits that succeeded.
+fn commit_all(disk: &Arc<MemoryDisk>, lens: &[usize]) -> (Wal<MemoryDisk>, usize) {
+    let (mut wal, _) = open(disk, SEGMENT_BYTES);
+    for (at, len) in lens.iter().enumerate() {
+        wal.append(&[hard(1), entry(at as Index + 1, 1, *len)]);
+        if wal.commit().is_err() {
+            return (wal, at);
+        }
+        let _ = wal.spare_wanted().map(SpareJob::run);
+    }
+    (wal, lens.len())
+}
+
+fn disk_for(segments: u64) -> Arc<MemoryDisk> {
+    let disk = Arc::new(MemoryDisk::new());
+    disk.set_capacity(Some(segments * SEGMENT_BYTES));
+    disk
+}
+
+fn which_are_bulk(wal: &Wal<MemoryDisk>) -> Vec<bool> {
+    wal.segments.iter().map(|segment| segment.is_bulk).collect()
+}
+
+#[test]
+fn long_batches_get_bulk_segments_until_short_ones_return() {
+    let disk = disk_for(100);
+    let (wal, count) = commit_all(&disk, &[&[LONG; 7][..], &[10; 60]].concat());
+    assert_eq!(which_are_bulk(&wal), [false, false, true, true, false]);
+    disk.power_cut(&mut Rng::new(1));
+    assert_eq!((count, open(&disk, SEGMENT_BYTES).1.entries.len()), (67, 67));
+}
+
+#[test]
+fn a_nearly_full_disk_and_one_huge_value_get_none() {
+    assert_eq!(which_are_bulk(&commit_all(&disk_for(20), &[LONG; 7]).0), [false; 4]);
+    assert_eq!(which_are_bulk(&commit_all(&disk_for(100), &[8 << 20, LONG]).0), [false; 2]);
+}
+
+#[test]
+fn a_power_cut_at_any_step_into_a_bulk_segment_loses_no_commit() {
+    let changes = |count: usize| {
+        let disk = disk_for(100);
+        commit_all(&disk, &[LONG; 5][..count]);
+        disk.changes()
+    };
+    for stop in changes(4)..=changes(5) {
+        let disk = disk_for(100);
+        disk.stop_after(stop);
+        let (_, committed) = commit_all(&disk, &[LONG; 5]);
+        disk.power_cut(&mut Rng::new(stop));
+        let recovered = open(&disk, SEGMENT_BYTES).1.entries.len();
+        assert!(committed >= 4 && recovered >= committed, "stopped after {stop} changes");
+    }
+}
