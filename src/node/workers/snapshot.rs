@@ -29,6 +29,10 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest rest between two pieces of a snapshot. It bounds the wait of a node that stops.
 const REST_MAX: Duration = Duration::from_millis(20);
 
+/// A log that is this long right after a snapshot will soon reuse the freed pages. Giving them back
+/// at once would cost a page fault for each.
+const BUSY_LOG_BYTES: usize = 32 << 20;
+
 /// Makes a snapshot durable. Returns its length in bytes.
 fn write(
     snapshots: &FileSnapshots,
@@ -110,6 +114,7 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
     let mut spare_failed = false;
     let mut watch = FileWatch::new(&shared.config.dir, shared.boot);
     let mut looked = Instant::now();
+    let mut purge_at: Option<Instant> = None;
     // Collections that clients still read.
     let mut held = Garbage::default();
     shared.samples.dir_bytes.store(watch.bytes(), Ordering::Relaxed);
@@ -121,7 +126,9 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
                 shared.store.fold_deltas().free(&mut held);
                 drop(under_way);
                 // The log up to the snapshot is freed, and an idle node would keep its pages.
-                mimalloc::collect(true);
+                let is_busy = shared.core.status().log_bytes >= BUSY_LOG_BYTES;
+                purge_at = is_busy.then(|| Instant::now() + LOOK_INTERVAL);
+                mimalloc::collect(!is_busy);
             }
             Ok(SnapshotWork::Arrived { from, meta, part }) => arrived(shared, from, meta, part),
             Ok(SnapshotWork::Digest(index, digest)) => {
@@ -145,7 +152,7 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
             shared.core.check_space();
             mem::take(&mut held).free(&mut held);
             // The allocator looks for pages to give back only when it is called.
-            mimalloc::collect(false);
+            mimalloc::collect(purge_at.take_if(|at| *at <= looked).is_some());
             // Writes into deleted files succeed, but the data is lost when the process ends.
             if let Some(lost) = watch.lost() {
                 shared.stop.fail(Fatal::Io(lost));
