@@ -17,6 +17,9 @@ const SHORT_LEN_END: usize = 1 << 7;
 /// The memory of a page grows by steps: one for each new entry would move its bytes each time.
 const ROOM_STEP: usize = 64;
 
+/// The entries between two that a search in order tests first: about the root of a page's count.
+const SKIPPED_ENTRIES: usize = 5;
+
 /// The number of fields of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Width {
@@ -127,6 +130,7 @@ impl<'a> Entries<'a> {
     }
 
     /// The next entry, or `None` if the bytes end before it does. Bytes of this process never do.
+    #[inline]
     fn take_entry(&mut self) -> Option<Entry<'a>> {
         steps::count(1);
         let first = take_field(&mut self.rest)?;
@@ -185,6 +189,27 @@ impl<'a> PageRef<'a> {
     /// The number of entries before a place among the bytes, at which an entry begins.
     pub fn number_at(self, place: usize, width: Width) -> usize {
         Entries::new(&self.bytes[..place], width).count()
+    }
+
+    /// The place of the first entry for which `is_after` holds, or else the end. It must hold for
+    /// all later entries too. To skip an entry costs less than its hash or its score, so most are
+    /// not tested.
+    pub fn partition_place(self, width: Width, is_after: impl Fn(Entry<'a>) -> bool) -> usize {
+        let mut rest = self.entries(width);
+        for skipped in [SKIPPED_ENTRIES, 0] {
+            let mut ahead = rest.clone();
+            while ahead.nth(skipped).is_some_and(|entry| !is_after(entry)) {
+                rest = ahead.clone();
+            }
+        }
+        self.bytes.len() - rest.rest_len()
+    }
+
+    /// The place of the entry with this first field, and the entry.
+    pub fn find_named(self, width: Width, name: &[u8]) -> Option<(Range<usize>, Entry<'a>)> {
+        // Names often share length and prefix. Their last bytes spare most calls of `memcmp`.
+        let is_named = |entry: Entry<'_>| entry.first.last() == name.last() && entry.first == name;
+        self.find(width, is_named).map(|(_, place, entry)| (place, entry))
     }
 
     /// The number and the place of the first entry for which `is_wanted` holds, and the entry.
@@ -334,6 +359,18 @@ mod tests {
             let entry = Entries::new(&bytes, Width::Two).next();
             assert_eq!(entry, Some(Entry::two(&field, b"next")));
             assert_eq!(Entries::check(&bytes, Width::One), Ok(2));
+        }
+    }
+
+    #[test]
+    fn a_search_in_order_finds_each_place() {
+        let mut page = Page::default();
+        for count in 0..20_u8 {
+            for wanted in 0..=count {
+                let place = page.as_ref().partition_place(Width::One, |it| it.first[0] >= wanted);
+                assert_eq!(place, 2 * usize::from(wanted));
+            }
+            page.push(Entry::one(&[count]), Width::One);
         }
     }
 

@@ -82,8 +82,11 @@ impl<'a> Pages<'a> {
     /// that of their hashes.
     pub fn find(self, first: &[u8]) -> Option<Spot<'a>> {
         let mark = if self.order() == Order::Hash { hash(first) } else { 0 };
-        let Found { page, path, .. } = self.around(mark, first);
-        let (_, place, entry) = page.find(self.width(), |entry| entry.first == first)?;
+        let (page, path) = match self {
+            Pages::One { page, .. } => (page, Path::default()),
+            Pages::Tree(tree) => tree.page_around(mark, first),
+        };
+        let (place, entry) = page.find_named(self.width(), first)?;
         Some(Spot { entry, path, place })
     }
 

@@ -7,7 +7,7 @@ use super::names::{SMALL_COUNT_MAX, SMALL_LEN_MAX};
 use super::page::Entry;
 use super::pages::{Pages, Spot};
 use super::score::Score;
-use super::tree::{Found, Order, Single, Tree};
+use super::tree::{Order, Single, Tree};
 use super::{Collection, CollectionRef, Kind, digest};
 
 impl Collection {
@@ -100,9 +100,9 @@ impl Collection {
 
     /// Removes an entry from the order of scores.
     fn take_out(&mut self, member: &[u8], score: Score) {
-        let Found { page, path, .. } = self.entries.around(score.mark(), member);
-        let (_, place, entry) = page
-            .find(self.kind.width(), |entry| entry.first == member)
+        let (page, path) = self.entries.page_around(score.mark(), member);
+        let (place, entry) = page
+            .find_named(self.kind.width(), member)
             .expect("a member with a score is in the order of scores");
         self.digest = self.digest.wrapping_sub(digest(entry));
         self.len -= place.len();

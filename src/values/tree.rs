@@ -392,17 +392,28 @@ impl Tree {
 
     /// The page in which an entry with this mark and this first field stands, or would stand.
     pub fn around(&self, mark: u64, first: &[u8]) -> Found<'_> {
+        self.descend(|children, numbers| {
+            let chosen = self.child_around(children, mark, first);
+            let counts = children[..chosen].iter().map(|child| child.count);
+            (chosen, numbers.start + counts.sum::<usize>())
+        })
+    }
+
+    /// The page of [`Tree::around`] and the way to it, without counting the entries before it.
+    pub fn page_around(&self, mark: u64, first: &[u8]) -> (PageRef<'_>, Path) {
+        let found = self.descend(|children, _| (self.child_around(children, mark, first), 0));
+        (found.page, found.path)
+    }
+
+    #[inline]
+    fn child_around(&self, children: &[Child], mark: u64, first: &[u8]) -> usize {
         let begins_behind = |child: &Child| match child.mark.cmp(&mark) {
             Ordering::Less => false,
             Ordering::Greater => true,
             // The mark may be that of an entry which has gone since.
             Ordering::Equal => self.begins_after(child, mark, first),
         };
-        self.descend(|children, numbers| {
-            let chosen = children[1..].partition_point(|child| !begins_behind(child));
-            let counts = children[..chosen].iter().map(|child| child.count);
-            (chosen, numbers.start + counts.sum::<usize>())
-        })
+        children[1..].partition_point(|child| !begins_behind(child))
     }
 
     /// True if the first entry of a child comes after this one. Out of line, so that the search
@@ -485,10 +496,8 @@ impl Tree {
     pub fn insert_in_order(&mut self, entry: Entry<'_>, shared: Option<&Single>) {
         let Tree { width, order, .. } = *self;
         let key = (order.mark(entry), entry.first);
-        let Found { page, path, .. } = self.around(key.0, key.1);
-        let is_behind = |other: Entry<'_>| (order.mark(other), other.first) > key;
-        let next = page.find(width, is_behind);
-        let at = next.map_or(page.bytes.len(), |(_, place, _)| place.start);
+        let (page, path) = self.page_around(key.0, key.1);
+        let at = page.partition_place(width, |other| (order.mark(other), other.first) > key);
         if shared.is_none() {
             return self.splice(&path, at..at, 0, Some(entry));
         }
