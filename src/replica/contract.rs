@@ -45,6 +45,7 @@ pub enum Alarm {
     Election,
     /// Append the eventual writes that have gathered to the log, and the proposals that have
     /// waited long enough for a script's claim. Broadcast the commit index if the log has paused.
+    /// Ask more peers for a read round that is late.
     Drain,
 }
 

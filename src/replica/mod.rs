@@ -293,9 +293,12 @@ impl Replica {
             Alarm::Heartbeat => self.heartbeat_at,
             Alarm::Election => self.election_at,
             Alarm::Drain => match &self.role {
-                Role::Leader(leader) => {
-                    leader.claims.deadline().min(leader.broadcast_at).min(self.eventual.drain_at())
-                }
+                Role::Leader(leader) => leader
+                    .claims
+                    .deadline()
+                    .min(leader.broadcast_at)
+                    .min(leader.reads.deadline())
+                    .min(self.eventual.drain_at()),
                 _ => self.eventual.drain_at(),
             },
         }
@@ -356,6 +359,7 @@ impl Replica {
                 self.release_claims(now, effects);
                 self.drain(now, effects);
                 self.broadcast_commit(now, effects);
+                self.hedge_read_round(now, effects);
             }
             Input::Stamp { id, writes } => self.request_stamp(id, writes, effects),
             Input::Clock(wall) => self.wall_clock(now, wall, effects),

@@ -64,6 +64,9 @@ pub struct Settings {
     /// The pause in the log after which a leader sends its commit index to all followers. With
     /// `None` they learn it from the next heartbeat.
     pub commit_broadcast_delay: Option<Duration>,
+    /// The time after which a read round that has asked only a majority asks all peers. With `None`
+    /// every round asks all at once.
+    pub read_hedge_delay: Option<Duration>,
     /// The time that eventual writes gather before the leader appends them to the log.
     pub drain_interval: Duration,
     /// The age at which eventual writes that are not in the log yet are written to the disk: half
@@ -115,6 +118,7 @@ impl Settings {
             clock_offset_max: Duration::from_millis(500),
             version_lead_max: Duration::from_secs(24 * 3600),
             commit_broadcast_delay: Some(Duration::from_millis(5)),
+            read_hedge_delay: Some(Duration::from_millis(5)),
             drain_interval: Duration::from_millis(10),
             sync_interval: Duration::from_millis(500),
             backlog_bytes_max: 64 << 20,

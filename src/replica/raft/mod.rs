@@ -50,6 +50,7 @@ pub mod election;
 pub mod heartbeat;
 pub mod membership;
 pub mod read;
+mod read_targets;
 pub mod snapshot;
 pub mod tick;
 pub mod transfer;

@@ -1,11 +1,12 @@
 //! Linearizable reads without a log entry (ReadIndex, thesis §6.4).
 //!
 //! At the leader, reads gather in `open`. A *round* takes all of them, notes the commit index, and
-//! sends a heartbeat with the round's number to all peers. When a majority, the leader included,
+//! sends a heartbeat with the round's number to the peers. When a majority, the leader included,
 //! has echoed the number, no newer leader existed when the round began. So the noted index covers
 //! every write that was acknowledged before the reads arrived. One round is under way at a time;
 //! reads that arrive meanwhile take the next one. A follower gathers reads in the same way and
 //! sends one request for all of them to the leader.
+//! `read_targets.rs` chooses the peers of a round.
 //!
 //! A follower's request is itself an echo: the follower sent it after its reads had arrived, and
 //! was in the leader's term then. If two nodes are a majority, the leader and this follower are
@@ -20,6 +21,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::read_targets::ReadTargets;
 use super::{Follower, Leader, Role};
 use crate::clock::Now;
 use crate::replica::{Effects, Message, ReadId, Replica};
@@ -45,12 +47,22 @@ pub struct LeaderReads {
     index: Index,
     /// The latest round that each peer has echoed.
     echoes: BTreeMap<NodeId, u64>,
+    targets: ReadTargets,
 }
 
 impl LeaderReads {
     /// The number of the latest round.
     pub fn round(&self) -> u64 {
         self.round
+    }
+
+    /// The time at which an unfinished round asks all silent peers.
+    pub fn deadline(&self) -> Now {
+        self.targets.deadline()
+    }
+
+    fn has_echoed(&self, peer: NodeId) -> bool {
+        self.echoes.get(&peer).is_some_and(|round| *round >= self.round)
     }
 
     /// Notes that a peer has echoed rounds up to `round`.
@@ -199,29 +211,48 @@ impl Replica {
         if !is_wanted || !self.may_serve_reads(now, effects) {
             return;
         }
-        let commit = self.commit;
+        let (commit, hedge_delay) = (self.commit, self.settings.read_hedge_delay);
         let Some(Leader { reads, .. }) = self.leader_state() else { return };
         // Steps 2 and 3: note the commit index first, then confirm the leadership.
         reads.round += 1;
         reads.index = commit;
         std::mem::swap(&mut reads.waiting, &mut reads.open);
-        for peer in self.peers() {
+        let targets = reads.targets.begin(now, reads.round, hedge_delay);
+        for peer in self.peers().filter(|id| targets.as_ref().is_none_or(|it| it.contains(id))) {
             effects.send.push(self.heartbeat(now, peer));
         }
         self.finish_read_round(now, effects);
+    }
+
+    /// True if this node leads, and its latest thrifty round has had its time.
+    pub fn is_read_hedge_due(&self, now: Now) -> bool {
+        matches!(&self.role, Role::Leader(leader) if now >= leader.reads.deadline())
+    }
+
+    /// Asks all silent peers, if a thrifty round has not ended in time.
+    pub(in crate::replica) fn hedge_read_round(&mut self, now: Now, effects: &mut Effects) {
+        if self.leader_state().is_some_and(|leader| leader.reads.targets.take_due(now))
+            && let Role::Leader(Leader { reads, .. }) = &self.role
+            && !reads.waiting.is_empty()
+        {
+            for peer in self.peers().filter(|peer| !reads.has_echoed(*peer)) {
+                effects.send.push(self.heartbeat(now, peer));
+            }
+        }
     }
 
     /// Answers the reads of the round under way, once a majority has echoed it.
     pub(super) fn finish_read_round(&mut self, now: Now, effects: &mut Effects) {
         let Role::Leader(leader) = &self.role else { return };
         let (reads, own) = (&leader.reads, self.settings.id);
-        let has_echoed =
-            |id| id == own || reads.echoes.get(&id).is_some_and(|round| *round >= reads.round);
+        let has_echoed = |id| id == own || reads.has_echoed(id);
         if reads.waiting.is_empty() || !self.is_majority(has_echoed) {
             return;
         }
         let Some(leader) = self.leader_state() else { return };
         let reads = &mut leader.reads;
+        let echoed = reads.echoes.iter().filter(|(_, round)| **round >= reads.round);
+        reads.targets.finish(echoed.map(|(peer, _)| *peer));
         let index = reads.index;
         for waiter in std::mem::take(&mut reads.waiting) {
             match waiter {

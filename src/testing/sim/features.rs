@@ -87,6 +87,8 @@ pub enum Feature {
     Pipelines,
     /// Clients of all nodes increment one key, most of them by scripts.
     BusyKeys,
+    /// Frequent read rounds ask only a majority.
+    ThriftyReads,
 }
 
 /// The pairs that no run has, each with its reason. A seed that draws both keeps the first.
@@ -109,7 +111,7 @@ impl Feature {
     fn odds(self) -> u64 {
         use Feature::*;
         match self {
-            Functions | WakeUps | CommitDelays | ClusterFeed | CommitBroadcasts => 2,
+            Functions | WakeUps | CommitDelays | ClusterFeed | CommitBroadcasts | ThriftyReads => 2,
             Streams | FieldExpiry | TimelyReads | Json | SuspendedScripts | Pipelines => 3,
             SlowScripts | Search | Eviction | UpgradeFrom8 | Removals | Tombstones | FullDisks => 5,
             BusyKeys | LongResponses | StagedValues | WorkingMemory => 4,

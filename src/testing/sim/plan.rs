@@ -200,6 +200,9 @@ impl Plan {
     /// Turns features on. `place` is that of the group in a cluster of several.
     pub fn enable(&mut self, features: Features, seed: u64, place: Option<usize>) {
         self.features = features;
+        // Longer than in a server, because simulated clients read far less often.
+        self.settings.read_hedge_delay =
+            self.has(Feature::ThriftyReads).then_some(Duration::from_millis(30));
         if !self.has(Feature::CommitBroadcasts) {
             self.settings.commit_broadcast_delay = None;
         }

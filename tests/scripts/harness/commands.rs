@@ -174,6 +174,9 @@ impl Cluster {
         if !args.key("commit_broadcasts", false)? {
             settings.commit_broadcast_delay = None;
         }
+        if !args.key("thrifty_reads", false)? {
+            settings.read_hedge_delay = None;
+        }
         for id in members {
             self.add(Settings { id, ..settings.clone() }, blank);
         }

@@ -238,6 +238,9 @@ impl World {
                 if alarm == Alarm::Drain && process.shell.replica().is_commit_broadcast_due(now) {
                     self.coverage.exercise(Feature::CommitBroadcasts);
                 }
+                if alarm == Alarm::Drain && process.shell.replica().is_read_hedge_due(now) {
+                    self.coverage.exercise(Feature::ThriftyReads);
+                }
                 let wall = (alarm == Alarm::Heartbeat).then_some(Input::Clock(wall));
                 let ticket = (alarm == Alarm::Heartbeat && self.plan.has(Feature::LongRequests))
                     .then(|| process.uploads.heartbeat(now, &process.shell.replica().status()));
