@@ -3,6 +3,8 @@
 
 #[path = "core/client_api.rs"]
 mod client_api;
+#[path = "core/delegation.rs"]
+mod delegation;
 #[path = "core/directories.rs"]
 mod directories;
 #[path = "core/follow.rs"]

@@ -50,7 +50,8 @@ impl Replica {
     ) -> Option<Proposal> {
         let (id, own) = (proposal.id, self.settings.id);
         let delegations = &mut self.leader_state()?.delegations;
-        // Later rounds rely on the writes "of this id", so no id may run twice.
+        // Later rounds rely on the writes "of this id", so no id may run twice. The calls are sent
+        // in one term only, so a leader need not remember those of its earlier terms.
         let may_be_copy = delegations.latest.get(&id.node).is_some_and(|latest| id <= *latest);
         if may_be_copy || id.node == own {
             return Some(returned(&proposal));

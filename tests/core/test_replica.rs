@@ -2,12 +2,12 @@
 
 use nodesync::clock::Now;
 use nodesync::replica::{
-    Alarm, Apply, Effects, Envelope, Event, Input, Message, Recovered, Replica, Settings, Unusable,
-    VoteReply, WalRecord,
+    Alarm, Apply, Effects, Envelope, Event, Input, Message, ReadId, Recovered, Replica, Settings,
+    Unusable, VoteReply, WalRecord,
 };
 use nodesync::rng::Rng;
 use nodesync::service::CommandClassifier;
-use nodesync::types::{NodeId, Unserved, Version};
+use nodesync::types::{Index, NodeId, Proposal, RequestId, Unserved, Version};
 
 pub const VOTER: NodeId = NodeId(1);
 pub const PEER: NodeId = NodeId(2);
@@ -25,6 +25,12 @@ pub struct TestReplica {
     pub events: Vec<Event>,
     /// Requests that were refused.
     pub refused: Vec<Unserved>,
+    /// Reads that were granted.
+    pub reads: Vec<(ReadId, Index)>,
+    /// Own claims that were granted.
+    pub claimed: Vec<Proposal>,
+    /// Proposals that went to the node's scripts.
+    pub delegated: Vec<RequestId>,
     /// Reason for which the node must stop.
     pub unusable: Option<Unusable>,
 }
@@ -54,6 +60,9 @@ impl TestReplica {
             clock,
             events: Vec::new(),
             refused: Vec::new(),
+            reads: Vec::new(),
+            claimed: Vec::new(),
+            delegated: Vec::new(),
             unusable: None,
         }
     }
@@ -76,6 +85,9 @@ impl TestReplica {
         self.apply.extend(effects.apply);
         self.events.extend(effects.events);
         self.refused.extend(effects.refuse.into_iter().map(|(_, reason)| reason));
+        self.reads.extend(effects.reads);
+        self.claimed.extend(effects.claimed);
+        self.delegated.extend(effects.delegated.iter().map(|(_, proposal)| proposal.id));
         for record in effects.persist {
             if let WalRecord::Clock(clock) = record {
                 self.clock = self.clock.max(clock);

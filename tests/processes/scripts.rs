@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::scope;
 
-use crate::common::client::{Reply, Resp};
+use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::Cluster;
 use crate::common::{SOON, busy, eventually, shared};
 
@@ -58,6 +58,9 @@ fn scripts_on_a_busy_key_are_done_once_while_the_leader_is_killed() {
             (0..CLIENTS).map(|number| scope.spawn(move || work(number))).collect();
         let ends = EndsClients(&is_over);
         all_go_on();
+        let mut follower = cluster.nodes[0].resp();
+        let delegates = || (follower.info("scripts_delegated") != "0").then_some(());
+        eventually("the leader runs a follower's scripts", SOON, delegates);
         cluster.nodes[2].kill();
         all_go_on();
         cluster.nodes[2].start();
@@ -211,6 +214,57 @@ fn beside_rivals<T>(ports: &[u16], [greeting, rival]: [&[&str]; 2], script: impl
         eventually("rivals write", SOON, || (writes.load(Ordering::Relaxed) > 10).then_some(()));
         script()
     })
+}
+
+/// Increments a key of database 0. Returns a key of the client's database, the user's right to
+/// another key, and a random number.
+const WHO_AM_I: &str = "local own = redis.call('get', 'own') redis.call('select', 0) \
+    redis.call('incr', 'sum') while ARGV[1] do end \
+    return {own, redis.acl_check_cmd('get', 'secret') and 'yes' or 'no', math.random(1e9)}";
+
+#[test]
+fn a_script_that_the_leader_runs_keeps_its_user_and_database_and_can_be_killed() {
+    let _busy = busy();
+    let cluster = Cluster::start(3, &[]);
+    cluster.wait_until_ready();
+    let (follower, leader) = (&cluster.nodes[0], &cluster.nodes[2]);
+    cluster.wait_until_led_by(leader.port);
+    beside_rivals(&[leader.port; 3], [&["PING"], &["INCR", "sum"]], || {
+        let (mut admin, mut client) = (follower.resp(), follower.resp());
+        assert!(ask(&mut admin, "ACL SETUSER app on nopass +@all ~own ~sum").is_ok());
+        for line in ["AUTH app any", "SELECT 3", "SET own three"] {
+            assert!(ask(&mut client, line).is_ok());
+        }
+        let delegate = |client: &mut Resp| {
+            let before = client.info("scripts_delegated");
+            eventually("the leader runs the script", SOON, || {
+                let replies = client.pipeline(&vec![vec!["EVAL", WHO_AM_I, "0"]; 2]).unwrap();
+                let items = replies[1].items();
+                assert!(items[0] == *"three" && items[1] == *"no", "{replies:?}");
+                assert_ne!(replies[0], replies[1]);
+                (client.info("scripts_delegated") != before).then_some(())
+            });
+        };
+        delegate(&mut client);
+        client.send(&["EVAL", WHO_AM_I, "0", "for ever"]).unwrap();
+        scope(|scope| {
+            let reader = scope.spawn(|| assert_fails(&client.receive().unwrap(), "killed by user"));
+            // A kill may meet a run that ends at the busy key anyway.
+            eventually("the script is killed", SOON, || {
+                ask(&mut admin, "SCRIPT KILL");
+                reader.is_finished().then_some(())
+            });
+        });
+
+        // A slow script of the leader's own client holds up no follower.
+        delegate(&mut client);
+        let mut slow = leader.resp();
+        assert!(ask(&mut slow, "CONFIG SET script-time-limit 600000").is_ok());
+        slow.send(&["EVAL", ENDLESS, "0"]).unwrap();
+        for _ in 0..10 {
+            assert_eq!(call(&mut client, &["EVAL", WHO_AM_I, "0"]).error(), None);
+        }
+    });
 }
 
 #[test]

@@ -81,7 +81,7 @@ pub struct ScriptMail {
     pub answers: Vec<(Ticket, Answer)>,
     pub speculations: Vec<(Ticket, Box<Speculation>)>,
     /// The proposals that followers have delegated, with the times of their arrival.
-    pub guests: Vec<(Now, Proposal)>,
+    pub delegated_rounds: Vec<(Now, Proposal)>,
     /// The transactions whose suspended scripts will not be resumed.
     pub abandoned: Vec<Ticket>,
     /// True while the thread could run no new job: then only an answer wakes it.
@@ -92,10 +92,10 @@ impl Mail for ScriptMail {
     const OWNER: &str = "the thread that runs scripts";
 
     fn has_work(&self) -> bool {
-        let ScriptMail { jobs, answers, speculations, guests, abandoned, is_full } = self;
+        let ScriptMail { jobs, answers, speculations, delegated_rounds, abandoned, is_full } = self;
         !answers.is_empty()
             || !speculations.is_empty()
-            || !guests.is_empty()
+            || !delegated_rounds.is_empty()
             || !abandoned.is_empty()
             || (!jobs.is_empty() && !is_full)
     }
@@ -108,7 +108,7 @@ impl Mail for ScriptMail {
 impl Delegate for Mailbox<ScriptMail, Condvar> {
     fn accept(&self, arrived: Now, proposal: Proposal) {
         // The replica returns a proposal that no thread runs.
-        let _ = self.try_post(proposal, |mail, it| mail.guests.push((arrived, it)));
+        let _ = self.try_post(proposal, |mail, it| mail.delegated_rounds.push((arrived, it)));
     }
 }
 

@@ -44,7 +44,7 @@ pub fn run(shared: &Arc<Shared>) {
         taken.jobs.drain(..).for_each(|(at, owner, job)| scripts.submit(at, owner, job));
         taken.abandoned.drain(..).for_each(|ticket| scripts.abandon(ticket));
         taken.speculations.drain(..).for_each(|(ticket, it)| scripts.speculate(ticket, it));
-        for (arrived, proposal) in taken.guests.drain(..) {
+        for (arrived, proposal) in taken.delegated_rounds.drain(..) {
             scripts.accept(arrived, &proposal, &shared.server_info, shared.core.time());
         }
         for (ticket, answer) in taken.answers.drain(..) {

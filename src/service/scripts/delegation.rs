@@ -5,7 +5,7 @@
 //! come from. So a delegated script takes one commit, like a plain write.
 //!
 //! ```text
-//! follower ── Calls ──▶ leader ── Replies │ After … │ Effects │ … ──▶ log ──▶ follower
+//! follower ── calls ──▶ leader ── Replies │ After … │ Effects │ … ──▶ log ──▶ follower
 //! ```
 //!
 //! The entry has the id of the follower's proposal (`replica/delegation.rs`), and is validated like
@@ -14,13 +14,15 @@
 //!
 //! **Fatal scripts.** A follower delegates only scripts that it has run to their end itself, with
 //! arguments of about the same size. The leader survives a panic in a delegated run, and no second
-//! leader gets the same calls.
+//! leader gets the same calls. A call that aborts the process only for certain arguments or data can
+//! still end two nodes: the leader, and then its own. The follower cannot tell such a death from any
+//! other, and a failover must not fail the scripts in flight.
 
 mod follower;
 mod leader;
 
 pub(super) use follower::Delegator;
-pub(super) use leader::GuestRound;
+pub(super) use leader::DelegatedRound;
 
 use crate::codec::byte_form;
 use crate::protocol::{DelegatedJob, Reply};
@@ -28,12 +30,12 @@ use crate::types::{Outcome, Predecessor};
 
 /// The content of a delegated proposal.
 #[derive(Default)]
-struct Calls {
+struct DelegatedCalls {
     /// The feature level that the follower's clients have seen.
     level: u8,
     /// The follower's rounds in flight that hold earlier units of the same clients.
     follows: Vec<Followed>,
-    units: Vec<Call>,
+    units: Vec<EncodedUnit>,
 }
 
 struct Followed {
@@ -41,14 +43,14 @@ struct Followed {
     is_delegated: bool,
 }
 
-enum Call {
+enum EncodedUnit {
     /// The following units count only if this write of their client is complete.
     Check(Predecessor),
     Job(DelegatedJob),
 }
 
 /// The leader's answer at the head of the entry.
-enum Report {
+enum LeaderReport {
     Ran {
         /// For each unit: the position of its deciding outcome after the report, and its result.
         results: Vec<(u32, UnitResult)>,
@@ -70,10 +72,10 @@ enum UnitResult {
     Replies(Vec<Reply>),
 }
 
-byte_form!(struct Calls { level, follows, units });
+byte_form!(struct DelegatedCalls { level, follows, units });
 byte_form!(struct Followed { seq, is_delegated });
-byte_form!(enum Call { 0 Check(predecessor), 1 Job(job) });
-byte_form!(enum Report {
+byte_form!(enum EncodedUnit { 0 Check(predecessor), 1 Job(job) });
+byte_form!(enum LeaderReport {
     0 Ran { results, is_contended, has_waited },
     1 Declined { unit, needs_node },
 });

@@ -86,7 +86,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use self::contention::{ClaimKind, Contention, claim, long_claim};
-use self::delegation::{Delegator, GuestRound};
+use self::delegation::{DelegatedRound, Delegator};
 use self::host::{MEMORY_IS_HELD, MEMORY_LIMIT_MIN};
 use self::lane::{Lane, LaneId, Lanes};
 use self::requests::{Purpose, Requests, UnderWay};
@@ -118,7 +118,7 @@ pub struct Scripts<L> {
     contention: Contention,
     delegator: Delegator,
     /// The rounds that followers have delegated to this node.
-    guests: VecDeque<GuestRound>,
+    delegated_rounds: VecDeque<DelegatedRound>,
     /// The number of runs that have not counted because a key had changed.
     conflicts: u64,
     /// The claim that the node has, from its answer to the request that ends it.
@@ -144,7 +144,7 @@ impl<L> Scripts<L> {
             requests: Requests::new(timeout),
             contention: Contention::default(),
             delegator: Delegator::default(),
-            guests: VecDeque::new(),
+            delegated_rounds: VecDeque::new(),
             conflicts: 0,
             claim: None,
             shown: Vec::new(),
@@ -207,7 +207,7 @@ impl<L> Scripts<L> {
     /// True if a new job could run at once.
     pub fn has_room(&self) -> bool {
         if self.lanes.front().is_some_and(Lane::needs_quiet)
-            || self.guests.front().is_some_and(GuestRound::needs_quiet)
+            || self.delegated_rounds.front().is_some_and(DelegatedRound::needs_quiet)
         {
             return self.requests.all.is_empty();
         }
@@ -216,7 +216,7 @@ impl<L> Scripts<L> {
 
     /// True if [`Scripts::work`] has a round to run.
     pub fn has_round(&self) -> bool {
-        !self.speculations.is_empty() || self.has_own_round() || self.has_guest_round()
+        !self.speculations.is_empty() || self.has_own_round() || self.has_delegated_round()
     }
 
     fn has_own_round(&self) -> bool {
@@ -252,7 +252,7 @@ impl<L> Scripts<L> {
         if self.contention.is_on(now) && node.is_leader() && self.claims_ahead(now, shell) {
             return;
         }
-        self.run_guests(node, shell);
+        self.run_delegated_rounds(node, shell);
         if !self.has_own_round() {
             // The leader gets another claim cheaply, and its own rounds may be waiting for this one.
             if self.claim == Some(ClaimKind::Plain) && node.is_leader() {
@@ -281,7 +281,7 @@ impl<L> Scripts<L> {
             !lane.attempts.is_slow && lane.next().0.consistency != ReadConsistency::Local
         };
         let has_own_round = self.lanes.front().is_some_and(may_need_it) && self.has_room();
-        if self.claim.is_some() || !has_own_round && !self.has_guest_round() {
+        if self.claim.is_some() || !has_own_round && !self.has_delegated_round() {
             return false;
         }
         let keys = self.contention.keys(now);

@@ -141,13 +141,13 @@ pub(super) struct UnderWay {
     /// At a follower: its units, if it asks the leader to run them.
     pub delegated: Vec<SentUnit>,
     /// At the leader: the follower's proposal whose entry it is.
-    pub guest: Option<RequestId>,
+    pub replaces: Option<RequestId>,
 }
 
 impl UnderWay {
     /// The id of its proposal.
     pub fn id(&self) -> Option<RequestId> {
-        if let RequestHandle::Write(id) = self.handle { Some(id) } else { self.guest }
+        if let RequestHandle::Write(id) = self.handle { Some(id) } else { self.replaces }
     }
 }
 
@@ -187,7 +187,7 @@ impl Requests {
         let handle = shell.finish_delegated(id, entry.into(), self.next_ticket, now + self.timeout);
         let request = self.add(now, handle, Purpose::Wait);
         // Its own node decides its size.
-        (request.guest, request.is_full) = (Some(id), true);
+        (request.replaces, request.is_full) = (Some(id), true);
         request
     }
 
@@ -213,7 +213,7 @@ impl Requests {
             _reserved: None,
             has_long_claim: false,
             delegated: Vec::new(),
-            guest: None,
+            replaces: None,
         });
         self.all.last_mut().expect("it was just added")
     }
@@ -231,10 +231,10 @@ impl Requests {
     }
 
     /// True if a delegated round may begin. Such rounds leave room for the node's own.
-    pub fn has_room_for_guest(&self) -> bool {
-        let guests = self.all.iter().filter(|request| request.guest.is_some());
+    pub fn has_room_for_delegated(&self) -> bool {
+        let delegated_rounds = self.all.iter().filter(|request| request.replaces.is_some());
         !self.all.iter().any(|request| request.has_long_claim || request.is_exclusive)
-            && guests.count() < FULL_REQUESTS_MAX - REQUESTS_MAX
+            && delegated_rounds.count() < FULL_REQUESTS_MAX - REQUESTS_MAX
     }
 
     /// The writes on which the next round runs, the oldest first.

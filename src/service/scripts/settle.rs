@@ -60,7 +60,7 @@ impl<L> Scripts<L> {
                 let outcomes = outcomes.unwrap_or_default();
                 if let Some(id) = proposal.filter(|id| store.version_of(*id).is_none()) {
                     self.requests.doom_successors(id);
-                    if !is_doomed && request.guest.is_some() {
+                    if !is_doomed && request.replaces.is_some() {
                         self.contention.note_lost_entry(now, store, &read_set);
                     }
                 }

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
 
-use super::{Call, Calls, Followed, Report, UnitResult};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{DelegatedCalls, EncodedUnit, Followed, LeaderReport, UnitResult};
 use crate::clock::Now;
 use crate::codec::ByteForm;
 use crate::protocol::{JobEnd, ReadConsistency, ScriptCall, Step};
@@ -58,8 +60,8 @@ struct KnownScript {
 
 /// A delegated proposal while it is filled.
 #[derive(Default)]
-struct Draft {
-    calls: Calls,
+struct ProposalDraft {
+    calls: DelegatedCalls,
     follows: Vec<RequestId>,
     /// Until the answer, a unit's `outcome` is its position in `sent`.
     ran: Vec<Ran>,
@@ -68,12 +70,12 @@ struct Draft {
     bytes: usize,
 }
 
-impl Draft {
+impl ProposalDraft {
     fn is_full(&self) -> bool {
         self.scripts >= SCRIPTS_MAX || self.bytes >= BYTES_MAX
     }
 
-    fn add(&mut self, lane: LaneId, call: Call, sent: SentUnit) {
+    fn add(&mut self, lane: LaneId, call: EncodedUnit, sent: SentUnit) {
         let (outcome, result, shown) = (self.sent.len(), Tentative::Check, Vec::new());
         self.ran.push(Ran {
             lane,
@@ -93,7 +95,7 @@ impl Draft {
 /// Identifies the code that a call runs.
 fn fingerprint(store: &Store, call: &ScriptCall) -> u64 {
     let libraries = if call.is_function { store.libraries().digest() } else { 0 };
-    u64::from(crc32fast::hash(call.script())) ^ libraries
+    xxh3_64(call.script()) ^ libraries
 }
 
 fn size_of_call(call: &ScriptCall) -> usize {
@@ -183,7 +185,7 @@ impl<L> Scripts<L> {
         shell: &mut dyn ScriptShell,
         lanes: &[LaneId],
     ) {
-        let (mut draft, mut left) = (Draft::default(), Vec::new());
+        let (mut draft, mut left) = (ProposalDraft::default(), Vec::new());
         for &id in lanes {
             // A lost round has taken the lane back.
             if self.lanes[id].awaits != Awaits::Delegation {
@@ -213,7 +215,7 @@ impl<L> Scripts<L> {
         now: Now,
         node: &dyn ScriptNode,
         id: LaneId,
-        draft: &mut Draft,
+        draft: &mut ProposalDraft,
     ) -> Awaits {
         if let Err(awaits) = self.draft_order(id, draft) {
             return awaits;
@@ -227,7 +229,7 @@ impl<L> Scripts<L> {
             let (unit, shapes) = job.delegate(at);
             draft.calls.level = draft.calls.level.max(job.caller.level.0);
             draft.bytes += unit.bytes();
-            draft.add(id, Call::Job(unit), SentUnit { scripts, shapes });
+            draft.add(id, EncodedUnit::Job(unit), SentUnit { scripts, shapes });
             lane.launch(self.requests.next_ticket, 0);
             if !lane.has_next() {
                 return Awaits::Job;
@@ -244,7 +246,7 @@ impl<L> Scripts<L> {
     ///
     /// # Errors
     /// The lane has to wait for this event.
-    fn draft_order(&mut self, id: LaneId, draft: &mut Draft) -> Result<(), Awaits> {
+    fn draft_order(&mut self, id: LaneId, draft: &mut ProposalDraft) -> Result<(), Awaits> {
         let (lane, sends_one_round) = (&mut self.lanes[id], self.delegator.sends_one_round);
         if let Some(ticket) = lane.in_flight() {
             let before = self.requests.find(ticket).filter(|it| !it.is_doomed && !sends_one_round);
@@ -261,7 +263,7 @@ impl<L> Scripts<L> {
             before.behind.push(id);
             return Err(Awaits::Holder);
         } else if let Some(predecessor) = lane.predecessor() {
-            draft.add(id, Call::Check(predecessor), SentUnit::default());
+            draft.add(id, EncodedUnit::Check(predecessor), SentUnit::default());
             lane.launch_check(self.requests.next_ticket);
         }
         Ok(())
@@ -279,11 +281,11 @@ impl<L> Scripts<L> {
         let report = match outcomes.first() {
             // An earlier round has failed, and has taken back all these units.
             _ if ran.is_empty() => return ran,
-            Some(Outcome::Value(report)) => Some(Report::from_bytes(report)),
+            Some(Outcome::Value(report)) => Some(LeaderReport::from_bytes(report)),
             _ => None,
         };
         match report {
-            Some(Ok(Report::Ran { mut results, is_contended, has_waited }))
+            Some(Ok(LeaderReport::Ran { mut results, is_contended, has_waited }))
                 if results.len() == sent.len() =>
             {
                 self.delegator.sends_one_round = has_waited;
@@ -299,7 +301,7 @@ impl<L> Scripts<L> {
                 }
                 return ran;
             }
-            Some(Ok(Report::Declined { unit, needs_node })) => {
+            Some(Ok(LeaderReport::Declined { unit, needs_node })) => {
                 if let Some(unit) = ran.iter().find(|it| it.outcome == unit as usize) {
                     self.lanes[unit.lane].attempts.was_declined = true;
                     let stays_until = if needs_node { now + STAY } else { now };
@@ -316,7 +318,12 @@ impl<L> Scripts<L> {
                 lanes.into_iter().for_each(|id| self.lanes.refuse(id, Unknown::Forgotten.into()));
                 return Vec::new();
             }
-            None => self.delegator.paused_until = now + PAUSE,
+            None => {
+                // One of them may have ended the former leader. Each must run here again first.
+                self.delegator.known.clear();
+                ran.iter().for_each(|unit| self.lanes[unit.lane].attempts.was_declined = true);
+                self.delegator.paused_until = now + PAUSE;
+            }
         }
         let lanes = self.take_back(&ran);
         lanes.iter().for_each(|id| self.lanes[*id].attempts.delays += 1);

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Call, Calls, Followed, Report, UnitResult};
+use super::{DelegatedCalls, EncodedUnit, Followed, LeaderReport, UnitResult};
 use crate::clock::Now;
 use crate::codec::ByteForm;
 use crate::commands::{Command, Scripted};
@@ -30,12 +30,12 @@ const BYTES_MAX: usize = 2 << 20;
 const RUNS_BEFORE_QUIET: u32 = 3;
 
 /// A follower's round that waits at the leader.
-pub(in crate::service::scripts) struct GuestRound {
+pub(in crate::service::scripts) struct DelegatedRound {
     id: RequestId,
     /// From this time on the replica may return it.
     deadline: Now,
     follows: Vec<Followed>,
-    units: Vec<Unit>,
+    units: Vec<DelegatedUnit>,
     /// The number of its interrupted runs, …
     runs: u32,
     /// … and the request that has interrupted the latest one.
@@ -44,13 +44,13 @@ pub(in crate::service::scripts) struct GuestRound {
     has_waited: bool,
 }
 
-enum Unit {
+enum DelegatedUnit {
     Check(Predecessor),
     /// `None` if this node knows other rights of its user.
     Job(Option<Box<Job>>),
 }
 
-impl GuestRound {
+impl DelegatedRound {
     /// True if it runs only while no request is under way.
     pub fn needs_quiet(&self) -> bool {
         self.runs >= RUNS_BEFORE_QUIET
@@ -59,7 +59,7 @@ impl GuestRound {
     /// Runs all units. After an error, the length of `results` is the position of its cause.
     fn run(
         &mut self,
-        node: &GuestNode,
+        node: &RestrictedNode,
         engine: &mut Engine,
         round: &mut Round,
         results: &mut Vec<(u32, UnitResult)>,
@@ -70,16 +70,16 @@ impl GuestRound {
         let (mut declared, mut units) = (None, &mut self.units[..]);
         while let Some((unit, later)) = units.split_first_mut() {
             let (outcome, result) = match unit {
-                Unit::Check(predecessor) => (round.check(*predecessor), Tentative::Check),
-                Unit::Job(Some(job)) if matches!(job.steps[..], [Step::Logged(_)]) => {
-                    let keys = || declared_keys(&mut later.iter().flat_map(Unit::steps));
+                DelegatedUnit::Check(predecessor) => (round.check(*predecessor), Tentative::Check),
+                DelegatedUnit::Job(Some(job)) if matches!(job.steps[..], [Step::Logged(_)]) => {
+                    let keys = || declared_keys(&mut later.iter().flat_map(DelegatedUnit::steps));
                     round.log(job, 0, &mut |key| declared.get_or_insert_with(keys).contains(key))?
                 }
-                Unit::Job(Some(job)) => {
+                DelegatedUnit::Job(Some(job)) => {
                     let end = round.run(engine, job, 0, (false, false), node.now())?;
                     (round.await_segment(), Tentative::Staged(end))
                 }
-                Unit::Job(None) => return Err(Interrupted::Returned),
+                DelegatedUnit::Job(None) => return Err(Interrupted::Returned),
             };
             if node.was_asked.get() || round.bytes() > BYTES_MAX || node.now() > self.deadline {
                 return Err(Interrupted::Returned);
@@ -99,20 +99,20 @@ impl GuestRound {
     }
 }
 
-impl Unit {
+impl DelegatedUnit {
     fn steps(&self) -> &[Step] {
-        if let Unit::Job(Some(job)) = self { &job.steps } else { &[] }
+        if let DelegatedUnit::Job(Some(job)) = self { &job.steps } else { &[] }
     }
 }
 
 /// The leader as the scripts of other nodes see it. Its clients can neither watch nor kill them.
-struct GuestNode {
+struct RestrictedNode {
     node: Rc<dyn ScriptNode>,
     /// True once a script has needed its own node: its log, or the number of its subscribers.
     was_asked: Cell<bool>,
 }
 
-impl ScriptNode for GuestNode {
+impl ScriptNode for RestrictedNode {
     fn store(&self) -> Arc<Store> {
         self.node.store()
     }
@@ -165,13 +165,15 @@ impl<L> Scripts<L> {
         server_info: &Arc<ServerInfo>,
         clock: UnixTime,
     ) {
-        let calls = control::delegated_in(&proposal.commands).map(Calls::from_bytes);
-        let Some(Ok(Calls { level, follows, units })) = calls else { return };
+        let calls = control::delegated_in(&proposal.commands).map(DelegatedCalls::from_bytes);
+        let Some(Ok(DelegatedCalls { level, follows, units })) = calls else { return };
         let unit = |call| match call {
-            Call::Check(predecessor) => Unit::Check(predecessor),
-            Call::Job(job) => Unit::Job(job.open(server_info, Level(level), clock).map(Box::new)),
+            EncodedUnit::Check(predecessor) => DelegatedUnit::Check(predecessor),
+            EncodedUnit::Job(job) => {
+                DelegatedUnit::Job(job.open(server_info, Level(level), clock).map(Box::new))
+            }
         };
-        self.guests.push_back(GuestRound {
+        self.delegated_rounds.push_back(DelegatedRound {
             id: proposal.id,
             deadline: arrived + DELEGATION_TIMEOUT,
             follows,
@@ -183,45 +185,50 @@ impl<L> Scripts<L> {
     }
 
     /// True if the oldest delegated round can run now.
-    pub(in crate::service::scripts) fn has_guest_round(&self) -> bool {
-        let Some(guest) = self.guests.front() else { return false };
+    pub(in crate::service::scripts) fn has_delegated_round(&self) -> bool {
+        let Some(delegated) = self.delegated_rounds.front() else { return false };
         // An own job that needs quiet would never find it.
         if self.lanes.front().is_some_and(Lane::needs_quiet)
             || self.claim.is_some_and(|kind| kind != ClaimKind::Plain)
         {
             return false;
         }
-        if guest.needs_quiet() {
+        if delegated.needs_quiet() {
             return self.requests.all.is_empty();
         }
-        self.requests.has_room_for_guest()
-            && self.requests.all.iter().all(|request| Some(request.ticket) != guest.behind)
+        self.requests.has_room_for_delegated()
+            && self.requests.all.iter().all(|request| Some(request.ticket) != delegated.behind)
     }
 
     /// Runs the delegated rounds that can run now.
-    pub(in crate::service::scripts) fn run_guests(
+    pub(in crate::service::scripts) fn run_delegated_rounds(
         &mut self,
         node: &Rc<dyn ScriptNode>,
         shell: &mut dyn ScriptShell,
     ) {
-        while self.has_guest_round()
-            && let Some(guest) = self.guests.pop_front()
+        while self.has_delegated_round()
+            && let Some(delegated) = self.delegated_rounds.pop_front()
         {
             let now = node.now();
-            if now > guest.deadline || !node.is_leader() {
-                self.requests.finish_delegated(now, shell, guest.id, control::RETURNED.to_vec());
-            } else if self.follows_failure(&node.store(), &guest) {
+            if now > delegated.deadline || !node.is_leader() {
+                self.requests.finish_delegated(
+                    now,
+                    shell,
+                    delegated.id,
+                    control::RETURNED.to_vec(),
+                );
+            } else if self.follows_failure(&node.store(), &delegated) {
                 // No unit is to blame. Later rounds must not build on one that is bound to fail.
-                self.decline(now, shell, &guest, guest.units.len(), false);
-            } else if let Some(interrupted) = self.run_guest(node, shell, guest) {
-                return self.guests.push_front(interrupted);
+                self.decline(now, shell, &delegated, delegated.units.len(), false);
+            } else if let Some(interrupted) = self.run_delegated(node, shell, delegated) {
+                return self.delegated_rounds.push_front(interrupted);
             }
         }
     }
 
-    fn follows_failure(&self, store: &Store, guest: &GuestRound) -> bool {
-        guest.follows.iter().filter(|before| before.is_delegated).any(|before| {
-            let id = RequestId { seq: before.seq, ..guest.id };
+    fn follows_failure(&self, store: &Store, delegated: &DelegatedRound) -> bool {
+        delegated.follows.iter().filter(|before| before.is_delegated).any(|before| {
+            let id = RequestId { seq: before.seq, ..delegated.id };
             match self.requests.all.iter().find(|request| request.id() == Some(id)) {
                 Some(request) => request.staged.is_none(),
                 None => store.version_of(id).is_none(),
@@ -230,13 +237,13 @@ impl<L> Scripts<L> {
     }
 
     /// Runs a delegated round. Returns it if it has to run again.
-    fn run_guest(
+    fn run_delegated(
         &mut self,
         node: &Rc<dyn ScriptNode>,
         shell: &mut dyn ScriptShell,
-        mut guest: GuestRound,
-    ) -> Option<GuestRound> {
-        let view = Rc::new(GuestNode { node: Rc::clone(node), was_asked: Cell::new(false) });
+        mut delegated: DelegatedRound,
+    ) -> Option<DelegatedRound> {
+        let view = Rc::new(RestrictedNode { node: Rc::clone(node), was_asked: Cell::new(false) });
         let contended = self.contention.keys(node.now());
         let busy = self.busy(ReadConsistency::Strong, &contended);
         let mut round =
@@ -244,22 +251,22 @@ impl<L> Scripts<L> {
         round.build_on(self.requests.staged());
         // The follower cannot check the states of a round that only reads.
         round.require_entry();
-        let mut results = Vec::with_capacity(guest.units.len());
-        let run = || guest.run(&view, &mut self.engine, &mut round, &mut results);
+        let mut results = Vec::with_capacity(delegated.units.len());
+        let run = || delegated.run(&view, &mut self.engine, &mut round, &mut results);
         // The round has changed nothing that other threads see. The script may end its own node.
         let result = catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| {
             self.engine = Engine::new(MEMORY_LIMIT_MIN);
             Err(Interrupted::Returned)
         });
-        let (now, may_retry) = (node.now(), guest.runs < 2 * RUNS_BEFORE_QUIET);
+        let (now, may_retry) = (node.now(), delegated.runs < 2 * RUNS_BEFORE_QUIET);
         match result {
             Ok(()) => {
-                self.propose_for(now, shell, &guest, round.end(), results);
+                self.propose_for(now, shell, &delegated, round.end(), results);
                 return None;
             }
             Err(Interrupted::Busy(Blocker::Request(ticket))) if may_retry => {
-                guest.behind = Some(ticket);
-                guest.has_waited |=
+                delegated.behind = Some(ticket);
+                delegated.has_waited |=
                     self.requests.find(ticket).is_some_and(|it| it.staged.is_some());
             }
             Err(Interrupted::Conflict) if may_retry => {
@@ -267,15 +274,15 @@ impl<L> Scripts<L> {
             }
             Err(Interrupted::Busy(Blocker::Claim)) if may_retry => {}
             Err(Interrupted::Unsettled) if !self.requests.all.is_empty() => {
-                (guest.runs, guest.has_waited) = (RUNS_BEFORE_QUIET, true);
+                (delegated.runs, delegated.has_waited) = (RUNS_BEFORE_QUIET, true);
             }
             Err(_) => {
-                self.decline(now, shell, &guest, results.len(), view.was_asked.get());
+                self.decline(now, shell, &delegated, results.len(), view.was_asked.get());
                 return None;
             }
         }
-        guest.runs += 1;
-        Some(guest)
+        delegated.runs += 1;
+        Some(delegated)
     }
 
     /// Appends the entry of a delegated round.
@@ -283,40 +290,45 @@ impl<L> Scripts<L> {
         &mut self,
         now: Now,
         shell: &mut dyn ScriptShell,
-        guest: &GuestRound,
+        delegated: &DelegatedRound,
         set: ReadWriteSet,
         results: Vec<(u32, UnitResult)>,
     ) {
         let ReadWriteSet { read_set, staged, write_set, sources, .. } = set;
-        let GuestRound { id, has_waited, .. } = *guest;
+        let DelegatedRound { id, has_waited, .. } = *delegated;
         let claimed = self.contention.keys(now);
         let has_rivals = has_waited
             || sources.iter().any(|source| source.node != id.node)
             || read_set.iter().any(|(key, _)| claimed.binary_search(key).is_ok());
         let is_contended = has_rivals && !(staged.is_empty() && write_set.is_empty());
-        let entry = entry(&Report::Ran { results, is_contended, has_waited }, &set.effects);
+        let entry = entry(&LeaderReport::Ran { results, is_contended, has_waited }, &set.effects);
         let request = self.requests.finish_delegated(now, shell, id, entry);
         request.purpose = Purpose::Commit(read_set);
         request.staged = Some(Arc::new(StagedWrites { id, records: staged }));
         (request.keys, request.is_exclusive) = (write_set.into(), set.is_barrier);
         request.sources = sources;
-        request.sources.extend(guest.follows.iter().map(|it| RequestId { seq: it.seq, ..id }));
+        request.sources.extend(delegated.follows.iter().map(|it| RequestId { seq: it.seq, ..id }));
     }
 
     fn decline(
         &mut self,
         now: Now,
         shell: &mut dyn ScriptShell,
-        guest: &GuestRound,
+        delegated: &DelegatedRound,
         unit: usize,
         needs_node: bool,
     ) {
-        let report = Report::Declined { unit: unit as u32, needs_node };
-        self.requests.finish_delegated(now, shell, guest.id, entry(&report, &control::RETURNED));
+        let report = LeaderReport::Declined { unit: unit as u32, needs_node };
+        self.requests.finish_delegated(
+            now,
+            shell,
+            delegated.id,
+            entry(&report, &control::RETURNED),
+        );
     }
 }
 
-fn entry(report: &Report, commands: &[u8]) -> Vec<u8> {
+fn entry(report: &LeaderReport, commands: &[u8]) -> Vec<u8> {
     let mut entry = Command::Scripted(Scripted::Replies(&report.to_bytes())).to_vec();
     entry.extend_from_slice(commands);
     entry

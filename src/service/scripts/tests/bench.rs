@@ -30,6 +30,7 @@ pub struct Node {
     now: Cell<Now>,
     /// The time that each script takes.
     pub script_time: Cell<Duration>,
+    pub is_follower: Cell<bool>,
 }
 
 impl ScriptNode for Node {
@@ -47,6 +48,10 @@ impl ScriptNode for Node {
 
     fn time_limit(&self) -> Duration {
         Duration::from_secs(5)
+    }
+
+    fn is_follower(&self) -> bool {
+        self.is_follower.get()
     }
 
     fn set_task(&self, task: Option<Task<'_>>) {
@@ -68,7 +73,7 @@ pub struct Log {
     pub proposals: u64,
 }
 
-fn id(seq: u64) -> RequestId {
+pub fn id(seq: u64) -> RequestId {
     RequestId { node: NodeId(2), boot: 1, seq }
 }
 
@@ -105,8 +110,8 @@ impl Bench {
     pub fn new(level: Level) -> Bench {
         let mut writer = Writer::new();
         raise_level(&mut writer, level);
-        let (now, script_time) = Default::default();
-        let node = Rc::new(Node { store: writer.store(), now, script_time });
+        let (now, script_time, is_follower) = Default::default();
+        let node = Rc::new(Node { store: writer.store(), now, script_time, is_follower });
         let scripts = Scripts::new(Duration::from_secs(60));
         Bench { scripts, node, log: Log::default(), writer, level }
     }

@@ -1,6 +1,7 @@
 //! Rounds in flight and mixed pipelines: their replies, and the round trips that they cost.
 
 mod bench;
+mod delegation;
 
 use std::time::Duration;
 

@@ -185,7 +185,7 @@ impl World {
         let is_slow = every > 0 && self.rng.chance(1, every);
         let micros = if is_slow { SLOW_MICROS + self.rng.below(SLOW_MICROS) } else { 0 };
         let Some(life) = self.life(node) else { return };
-        self.accept_guests(node, clock);
+        self.accept_delegated(node, clock);
         let mut slow = self.slow_rounds.remove(&(node, life)).unwrap_or_default();
         let busy_until = slow.until;
         let (suspends_early, mut has_suspended) = (self.plan.has(Feature::SuspendedScripts), false);
@@ -232,10 +232,10 @@ impl World {
     }
 
     /// Gives that thread the rounds that followers have delegated.
-    fn accept_guests(&mut self, node: usize, clock: UnixTime) {
+    fn accept_delegated(&mut self, node: usize, clock: UnixTime) {
         let Some(process) = &self.nodes[node].process else { return };
         let mut copy = None;
-        for (arrived, proposal) in std::mem::take(&mut *process.guests.0.lock()) {
+        for (arrived, proposal) in std::mem::take(&mut *process.delegated_rounds.0.lock()) {
             let server_info = server_info(self.nodes[node].id, &self.plan.limits);
             process.scripts.borrow_mut().accept(arrived, &proposal, &server_info, clock);
             if !self.delegated.insert(proposal.id) {
@@ -253,7 +253,7 @@ impl World {
         let scripts = process.scripts.borrow();
         let has_work = scripts.has_round()
             || !process.script_inbox.0.lock().is_empty()
-            || !process.guests.0.lock().is_empty();
+            || !process.delegated_rounds.0.lock().is_empty();
         let overdue = scripts.deadline().map(|at| self.globally(node, at).max(self.now));
         let (mut at, life) = (has_work.then_some(self.now).or(overdue), process.life);
         if let Some(slow) = self.slow_rounds.get(&(node, life)).filter(|it| it.until > Now(0)) {

@@ -43,9 +43,9 @@ pub struct SlowRound {
 
 /// The proposals that followers have delegated, on their way to the thread that runs scripts.
 #[derive(Debug, Default)]
-pub struct Guests(pub parking_lot::Mutex<Vec<(Now, Proposal)>>);
+pub struct DelegatedInbox(pub parking_lot::Mutex<Vec<(Now, Proposal)>>);
 
-impl Delegate for Guests {
+impl Delegate for DelegatedInbox {
     fn accept(&self, arrived: Now, proposal: Proposal) {
         self.0.lock().push((arrived, proposal));
     }
@@ -90,7 +90,7 @@ pub struct Process {
     /// … the answers for them, …
     pub script_inbox: Arc<LoopInbox>,
     /// The rounds of followers for that thread.
-    pub guests: Arc<Guests>,
+    pub delegated_rounds: Arc<DelegatedInbox>,
     /// … the time at which their thread wakes up, …
     pub scripts_at: Option<Now>,
     /// … and their ends, until the connections take them.
@@ -168,12 +168,13 @@ impl Process {
         }
         writer.derive_indexes();
         let replica = Replica::new(now, settings, recovered, rng, &CommandClassifier);
-        let (mut shell, guests) = (Shell::new(replica, writer.store()), Arc::<Guests>::default());
-        shell.set_delegate(Arc::clone(&guests) as _);
+        let (mut shell, delegated_rounds) =
+            (Shell::new(replica, writer.store()), Arc::<DelegatedInbox>::default());
+        shell.set_delegate(Arc::clone(&delegated_rounds) as _);
         Process {
             life,
             shell,
-            guests,
+            delegated_rounds,
             // A process without loops gets one for each client that connects.
             loops: (0..plan.loops).map(|_| ClientLoop::new(plan)).collect(),
             writer,
