@@ -31,6 +31,7 @@ mod functions;
 mod groups;
 mod groups_tools;
 mod health;
+mod in_flight;
 mod json;
 mod lab;
 mod last_words;
