@@ -121,11 +121,12 @@ pub trait NodeState {
     /// [`Replica::awaited`](crate::replica::Replica::awaited). `None` once it has.
     fn awaited(&self) -> Option<Index>;
 
-    /// Checks that a version may enter the log: see [`Shell::trust`](super::Shell::trust).
+    /// Checks that undrained writes may enter the log: see
+    /// [`Shell::admit_merges`](super::Shell::admit_merges).
     ///
     /// # Errors
-    /// The reason why the version may not travel into the log now.
-    fn trust(&self, version: Version) -> Result<(), Rejected>;
+    /// The reason why they may not travel into the log now.
+    fn admit_merges(&self, newest: Version, len: usize) -> Result<(), Rejected>;
 
     /// True once the node is asked to stop. That ends all waits.
     fn is_stopping(&self) -> bool;

@@ -369,13 +369,15 @@ impl Shell {
         pulled
     }
 
-    /// Checks whether an undrained write with this version may enter the log, together with a
-    /// command that depends on it.
+    /// Checks whether `len` bytes of undrained writes, up to the version `newest`, may enter the
+    /// log together with a command that depends on them.
     ///
     /// # Errors
     /// The reason why not.
-    pub fn trust(&self, now: Now, version: Version) -> Result<(), Rejected> {
-        self.replica.trust(now, version)
+    pub fn admit_merges(&self, now: Now, newest: Version, len: usize) -> Result<(), Rejected> {
+        // A version from a wrong clock would win for ever.
+        self.replica.trust(now, newest)?;
+        self.store.admit_merges(len)
     }
 
     /// Returns the deadline of the alarm. The caller becomes its watcher, and [`Outside::poke`]

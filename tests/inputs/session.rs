@@ -135,7 +135,7 @@ impl NodeState for FakeNode<'_> {
         None
     }
 
-    fn trust(&self, _: Version) -> Result<(), Rejected> {
+    fn admit_merges(&self, _: Version, _: usize) -> Result<(), Rejected> {
         Ok(())
     }
 

@@ -295,7 +295,7 @@ impl NodeState for FakeNode {
         None
     }
 
-    fn trust(&self, _: Version) -> Result<(), Rejected> {
+    fn admit_merges(&self, _: Version, _: usize) -> Result<(), Rejected> {
         Ok(())
     }
 

@@ -51,7 +51,7 @@ impl ScriptShell for Asked {
         None
     }
 
-    fn trust(&self, _: Version) -> Result<(), Rejected> {
+    fn admit_merges(&self, _: Version, _: usize) -> Result<(), Rejected> {
         Ok(())
     }
 }

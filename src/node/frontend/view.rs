@@ -90,8 +90,8 @@ impl NodeState for ClientView<'_> {
         self.shared.is_outside().then_some(1).or_else(|| self.shared.core.awaited())
     }
 
-    fn trust(&self, version: Version) -> Result<(), Rejected> {
-        self.shared.core.trust(version)
+    fn admit_merges(&self, newest: Version, len: usize) -> Result<(), Rejected> {
+        self.shared.core.admit_merges(newest, len)
     }
 
     fn is_stopping(&self) -> bool {

@@ -172,8 +172,8 @@ impl GroupNode for Node<'_> {
         self.shared.core.cancel(handle)
     }
 
-    fn trust(&self, version: Version) -> Result<(), Rejected> {
-        self.shared.core.trust(version)
+    fn admit_merges(&self, newest: Version, len: usize) -> Result<(), Rejected> {
+        self.shared.core.admit_merges(newest, len)
     }
 
     fn drain(&mut self, freeze: Index, slots: SlotRange) -> bool {

@@ -205,8 +205,7 @@ impl<'a> Transfer<'a> {
         // Otherwise the deletion would beat an acknowledged eventual write that was never sent.
         let (undrained, newest) = store.undrained(&reads);
         if !undrained.is_empty() {
-            core.trust(newest)?;
-            store.admit_merges(undrained.len())?;
+            core.admit_merges(newest, undrained.len())?;
             self.ask(Request::Write(undrained.into()))?;
         }
         if store.layout_revision() == 0 {

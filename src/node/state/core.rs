@@ -354,12 +354,12 @@ impl Core {
         self.turn(|shell, now| shell.cancel(now, handle))
     }
 
-    /// See [`Shell::trust`].
+    /// See [`Shell::admit_merges`].
     ///
     /// # Errors
-    /// The reason why the version must not enter the log now.
-    pub fn trust(&self, version: Version) -> Result<(), Rejected> {
-        self.shell.lock().trust(self.clock.now(), version)
+    /// The reason why the writes must not enter the log now.
+    pub fn admit_merges(&self, newest: Version, len: usize) -> Result<(), Rejected> {
+        self.shell.lock().admit_merges(self.clock.now(), newest, len)
     }
 
     /// See [`Shell::drain`].

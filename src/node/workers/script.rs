@@ -103,8 +103,8 @@ impl ScriptShell for NodeShell<'_> {
         self.0.core.cancel(handle)
     }
 
-    fn trust(&self, version: Version) -> Result<(), Rejected> {
-        self.0.core.trust(version)
+    fn admit_merges(&self, newest: Version, len: usize) -> Result<(), Rejected> {
+        self.0.core.admit_merges(newest, len)
     }
 }
 

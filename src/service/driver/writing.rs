@@ -185,9 +185,7 @@ fn with_undrained(
     if undrained.is_empty() {
         return Ok(commands);
     }
-    // A version from a wrong clock would win for ever, so it must not enter the log.
-    view.trust(newest)?;
-    view.store().map_or(Ok(()), |store| store.admit_merges(undrained.len()))?;
+    view.admit_merges(newest, undrained.len())?;
     // A request on the wire has a maximum length. Once the writes have drained, nothing
     // precedes the commands, so trying again helps.
     if undrained.len() + commands.len() > cx.session.limits().request_bytes_max {

@@ -458,8 +458,7 @@ fn as_strong_writes(cx: &Context<'_>, writes: &[Write]) -> Result<FanOut, Reject
     }
     let (merges, newest) = cx.node.store().undrained(&commands);
     if !merges.is_empty() {
-        cx.node.trust(newest)?;
-        cx.node.store().admit_merges(merges.len())?;
+        cx.node.admit_merges(newest, merges.len())?;
     }
     Ok(FanOut::of_commands(
         RoutedCommand::decode_all(&[merges, commands].concat().into()),

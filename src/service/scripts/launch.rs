@@ -360,13 +360,12 @@ impl<L> Scripts<L> {
             return self.settle_all(now, mem::take(&mut triage.ran));
         }
         let set = round.end();
-        let trust = |it| shell.trust(it).and(store.admit_merges(set.effects.len()));
+        let admit = |it| shell.admit_merges(it, set.effects.len());
         if is_local {
             let lanes = self.abandon_round(triage);
             self.note_loss(&store, &set.read_set, &lanes);
             self.lanes.resume(&lanes);
-        } else if let Some(Err(rejected)) = set.newest.map(trust) {
-            // A version from a wrong clock would win for ever.
+        } else if let Some(Err(rejected)) = set.newest.map(admit) {
             for id in self.abandon_round(triage) {
                 self.lanes.refuse(id, rejected.into());
             }

@@ -35,11 +35,11 @@ pub trait ScriptShell {
     /// See [`Shell::cancel`](crate::service::Shell::cancel).
     fn cancel(&mut self, handle: RequestHandle) -> Option<Answer>;
 
-    /// See [`Shell::trust`](crate::service::Shell::trust).
+    /// See [`Shell::admit_merges`](crate::service::Shell::admit_merges).
     ///
     /// # Errors
-    /// The reason why the version may not travel into the log now.
-    fn trust(&self, version: Version) -> Result<(), Rejected>;
+    /// The reason why the writes may not travel into the log now.
+    fn admit_merges(&self, newest: Version, len: usize) -> Result<(), Rejected>;
 }
 
 /// A unit that a round has launched.

@@ -258,8 +258,8 @@ impl Attempt {
     fn merge(&mut self, cx: &mut Context<'_>, keys: &[Key], is_before_run: bool) -> Progress {
         let (merges, newest) = cx.node.store().undrained(&exists(keys));
         if !merges.is_empty() {
-            let admitted = cx.node.store().admit_merges(merges.len());
-            cx.node.trust(newest).and(admitted).map_err(|rejected| Setback::of(rejected.into()))?;
+            let admitted = cx.node.admit_merges(newest, merges.len());
+            admitted.map_err(|rejected| Setback::of(rejected.into()))?;
             let write = Call::Write { id: cx.next_id(), commands: merges.into() };
             self.call_any(cx, cx.hints.own(), write);
         }

@@ -93,7 +93,7 @@ impl ScriptShell for Log {
         None
     }
 
-    fn trust(&self, _: Version) -> Result<(), Rejected> {
+    fn admit_merges(&self, _: Version, _: usize) -> Result<(), Rejected> {
         Ok(())
     }
 }

@@ -86,7 +86,7 @@ impl ScriptShell for LeaderShell {
         None
     }
 
-    fn trust(&self, _: Version) -> Result<(), Rejected> {
+    fn admit_merges(&self, _: Version, _: usize) -> Result<(), Rejected> {
         Ok(())
     }
 }

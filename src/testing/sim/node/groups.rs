@@ -122,8 +122,8 @@ impl GroupNode for Turn<'_> {
         self.shell.cancel(self.now, handle)
     }
 
-    fn trust(&self, version: Version) -> Result<(), Rejected> {
-        self.shell.trust(self.now, version)
+    fn admit_merges(&self, newest: Version, len: usize) -> Result<(), Rejected> {
+        self.shell.admit_merges(self.now, newest, len)
     }
 
     fn drain(&mut self, freeze: Index, slots: SlotRange) -> bool {

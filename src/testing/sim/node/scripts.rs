@@ -126,8 +126,8 @@ impl ScriptShell for Turn<'_> {
         self.shell.cancel(self.now, late.unwrap_or(handle))
     }
 
-    fn trust(&self, version: Version) -> Result<(), Rejected> {
-        self.shell.trust(self.now, version)
+    fn admit_merges(&self, newest: Version, len: usize) -> Result<(), Rejected> {
+        self.shell.admit_merges(self.now, newest, len)
     }
 }
 

@@ -97,8 +97,8 @@ impl NodeState for RecordingView<'_> {
         self.process.awaited()
     }
 
-    fn trust(&self, version: Version) -> Result<(), Rejected> {
-        self.process.shell.trust(self.now, version)
+    fn admit_merges(&self, newest: Version, len: usize) -> Result<(), Rejected> {
+        self.process.shell.admit_merges(self.now, newest, len)
     }
 
     fn is_stopping(&self) -> bool {
