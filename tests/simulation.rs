@@ -202,6 +202,18 @@ fn transactions_keep_their_work_budget_while_caches_evict() {
 }
 
 #[test]
+fn pipelines_keep_their_order_while_their_requests_overlap() {
+    let paths: [Path; 5] = [
+        ("a request has followed one in flight", |c| c.successors),
+        ("a request was skipped after its predecessor", |c| c.successors_skipped),
+        ("a round has run on the writes of one in flight", |c| c.inherited),
+        ("a round has run on writes that never took effect", |c| c.inherited_lost),
+        ("a leader has run the round of a follower", |c| c.delegations),
+    ];
+    take_paths("pipelines", &paths);
+}
+
+#[test]
 fn deletions_recover_from_full_disks() {
     take_paths("full-disks", &[]);
 }

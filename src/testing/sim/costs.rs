@@ -55,7 +55,7 @@ const KINDS: [(&str, Need); 16] = [
     (MALFORMED, Need::Nothing),
     (PUBLISH, Need::Nothing),
     ("GET $", Need::ReadRound),
-    ("MULTI; GET $; EXEC", Need::ReadRound),
+    ("MULTI; GET $; EXEC", Need::Commit),
     ("EVAL return(redis.call('GET',KEYS[1])) 1 $", Need::ReadRound),
     ("SET $ 1", Need::Commit),
     (SCRIPT, Need::Commit),

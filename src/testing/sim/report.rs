@@ -109,6 +109,14 @@ pub struct Coverage {
     pub claims: u64,
     /// Rounds that a leader has taken from a follower, once for each node that applies one.
     pub delegations: u64,
+    /// Requests that were proposed while their predecessor was in flight, and have taken effect.
+    pub successors: u64,
+    /// Such requests that the log has sent back, because their predecessor was incomplete.
+    pub successors_skipped: u64,
+    /// Keys that a successful round has read from a round in flight.
+    pub inherited: u64,
+    /// Keys that a round has read from a round that then failed.
+    pub inherited_lost: u64,
     /// Writes that have filled a cache in calm.
     pub cache_fills: u64,
     /// Directories that came back as older copies.

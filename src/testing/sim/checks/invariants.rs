@@ -1,5 +1,6 @@
 //! The promises of Raft and of the node, checked after each step. The checks see all nodes at once.
 
+use super::overlap::count_dependencies;
 use crate::replica::{Envelope, Input, Message, Status, WalRecord};
 use crate::service::{
     Answers, ApplyWork, Consequence, ReplyTo, RequestHandle, Superseded, consequence, own_request,
@@ -391,6 +392,9 @@ impl World {
         self.note_searchable(node, entry.index);
         if let (Payload::Batch { proposal, .. }, Applied::Done(_)) = (&entry.payload, &applied) {
             self.check_executed(proposal.id, entry.index);
+            if own.is_some() {
+                count_dependencies(proposal, &store, &mut self.coverage);
+            }
             self.coverage.delegations +=
                 u64::from(proposal.commands.starts_with(&control::REPLIES));
             self.coverage.claims += u64::from(control::claim_in(&proposal.commands).is_some());

@@ -12,6 +12,7 @@ mod fresh;
 mod full_disks;
 mod invariants;
 mod long_requests;
+mod overlap;
 pub mod search;
 mod stuck_logs;
 mod tombstones;
