@@ -1,8 +1,6 @@
-//! Values between Lua and the Redis protocol, by Redis's rules.
+//! A script's result as a value of the Redis protocol, by Redis's rules.
 
-use std::str::FromStr;
-
-use mlua::{Error, IntoLua, Lua, LuaString, Result, Table, Value};
+use mlua::{Error, Lua, LuaString, Result, Table, Value};
 
 use super::run::{Meter, Run};
 use super::{Resp, number};
@@ -13,81 +11,8 @@ const DEPTH_MAX: usize = 128;
 /// Visiting up to this many keys costs less than looking up each tag.
 const SHORT_LIST_MAX: usize = 6;
 
-/// The most memory that a byte of a reply takes in Lua: `+\r\n` becomes a table with a field.
-const HEAP_BYTES_PER_BYTE: usize = 64;
-
-/// Converts the bytes of a command's reply for the script.
-pub fn reply_to_lua(lua: &Lua, run: &Run, mut reply: &[u8]) -> Result<Value> {
-    let _held = Meter::for_reply(lua, run, reply.len())?;
-    let bytes_max = reply.len().saturating_mul(HEAP_BYTES_PER_BYTE);
-    run.allocate(lua, bytes_max, || to_lua(lua, run, &mut reply))
-}
-
-/// Takes the first value from the bytes of a reply.
-fn to_lua(lua: &Lua, run: &Run, reply: &mut &[u8]) -> Result<Value> {
-    run.step(0)?;
-    let string = |bytes: &[u8]| {
-        run.probe_string(lua, bytes.len())?;
-        lua.create_string(bytes).map(Value::String)
-    };
-    let (marker, line) = take_line(reply)?;
-    match marker {
-        b'+' => tagged(lua, "ok", string(line)?),
-        b'-' => tagged(lua, "err", string(line)?),
-        b':' => Ok(Value::Number(parse::<i64>(line)? as f64)),
-        b',' => tagged(lua, "double", Value::Number(parse(line)?)),
-        b'#' => Ok(Value::Boolean(line == b"t")),
-        b'(' => tagged(lua, "big_number", string(line)?),
-        _ if marker == b'_' || line == b"-1" => {
-            Ok(if run.is_resp3.get() { Value::Nil } else { Value::Boolean(false) })
-        }
-        b'$' => string(take_bytes(reply, parse(line)?)?),
-        b'=' => {
-            let bytes = take_bytes(reply, parse(line)?)?;
-            let (format, text) = bytes.split_at_checked("txt:".len()).ok_or_else(malformed)?;
-            let fields = [("string", string(text)?), ("format", string(&format[..3])?)];
-            tagged(lua, "verbatim_string", lua.create_table_from(fields)?.into_lua(lua)?)
-        }
-        b'%' | b'~' => {
-            let (count, is_map) = (parse(line)?, marker == b'%');
-            let table = lua.create_table_with_capacity(0, count)?;
-            for _ in 0..count {
-                let key = to_lua(lua, run, reply)?;
-                let value = if is_map { to_lua(lua, run, reply)? } else { Value::Boolean(true) };
-                table.raw_set(key, value)?;
-            }
-            tagged(lua, if is_map { "map" } else { "set" }, Value::Table(table))
-        }
-        _ => {
-            let count = parse(line)?;
-            let table = lua.create_table_with_capacity(count, 0)?;
-            for index in 1..=count {
-                table.raw_seti(index, to_lua(lua, run, reply)?)?;
-            }
-            Ok(Value::Table(table))
-        }
-    }
-}
-
-/// Takes a line of RESP. Returns its first byte and the others.
-pub fn take_line<'a>(reply: &mut &'a [u8]) -> Result<(u8, &'a [u8])> {
-    let length = reply.iter().position(|byte| *byte == b'\r').ok_or_else(malformed)?;
-    let (marker, line) = take_bytes(reply, length)?.split_first().ok_or_else(malformed)?;
-    Ok((*marker, line))
-}
-
-/// Takes this many bytes, and the end of their line.
-fn take_bytes<'a>(reply: &mut &'a [u8], length: usize) -> Result<&'a [u8]> {
-    Ok(&reply.split_off(..length + 2).ok_or_else(malformed)?[..length])
-}
-
-fn parse<T: FromStr>(line: &[u8]) -> Result<T> {
-    str::from_utf8(line).ok().and_then(|text| text.parse().ok()).ok_or_else(malformed)
-}
-
-fn malformed() -> Error {
-    Error::runtime("the reply of the command is not RESP")
-}
+/// An array of a result gets room for up to this many items at once.
+const FIRST_ITEMS_MAX: usize = 64;
 
 /// Makes a table with one field, such as `{ok = "OK"}`.
 pub fn tagged(lua: &Lua, tag: &str, value: Value) -> Result<Value> {
@@ -164,10 +89,14 @@ impl Reader<'_> {
     }
 
     fn array(&mut self, table: &Table, depth: usize) -> Result<Resp> {
-        let mut items = Vec::new();
+        let mut items = Vec::with_capacity(table.raw_len().min(FIRST_ITEMS_MAX));
         // The first nil ends the array.
         for item in table.sequence_values::<Value>() {
             items.push(self.value(&item?, depth)?);
+        }
+        // The meter has not counted the room after a nil.
+        if items.capacity() <= FIRST_ITEMS_MAX {
+            items.shrink_to_fit();
         }
         Ok(Resp::Array(items))
     }

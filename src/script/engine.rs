@@ -295,21 +295,23 @@ impl Machine {
         call: &Call<'_>,
         entry: Entry<'_>,
     ) -> mlua::Result<(bool, Value)> {
+        let mut bytes = 0;
+        for input in call.keys.iter().chain(call.args) {
+            self.run.probe_string(&self.lua, input.len())?;
+            bytes += input.len() + INPUT_BYTES;
+        }
         let array = |items: &[&[u8]]| {
-            items.iter().try_for_each(|item| self.run.probe_string(&self.lua, item.len()))?;
-            let strings = items.iter().map(LuaString::wrap);
-            let bytes = items.iter().map(|item| item.len() + INPUT_BYTES).sum();
-            let make = || self.lua.create_sequence_from(strings).map(Value::Table);
-            self.run.allocate(&self.lua, bytes, make)
+            self.lua.create_sequence_from(items.iter().map(LuaString::wrap)).map(Value::Table)
         };
-        let (keys, args) = (array(call.keys)?, array(call.args)?);
+        let inputs = || -> mlua::Result<_> { Ok([array(call.keys)?, array(call.args)?]) };
         match entry {
             Entry::Script => {
-                self.run.allocate(&self.lua, 0, || self.set_inputs([keys, args]))?;
+                self.run.allocate(&self.lua, bytes, || self.set_inputs(inputs()?))?;
                 self.xpcall.call((function, &self.report))
             }
             Entry::TopLevel => self.xpcall.call((&self.declare, &self.report, function)),
             Entry::Function(name) => {
+                let [keys, args] = self.run.allocate(&self.lua, bytes, inputs)?;
                 // It must not see the inputs of another client's script.
                 self.set_inputs([Value::Nil, Value::Nil])?;
                 self.xpcall.call((&self.call_function, &self.report, function, name, keys, args))

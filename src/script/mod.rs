@@ -11,7 +11,8 @@
 //! | `prelude.lua` | the globals that a script sees, and how it sees errors |
 //! | `functions`, `functions.lua` | libraries of functions, for FUNCTION LOAD and FCALL |
 //! | `suspension.lua` | suspends a script at a command whose reply its host does not have yet |
-//! | `convert`, `number` | values between Lua and the Redis protocol |
+//! | `call`, `reply` | the words of a command and its reply; that reply as a value of Lua |
+//! | `convert`, `number` | values of Lua as those of the Redis protocol |
 //! | `library` | functions in Rust: `redis`, `cjson`, `cmsgpack`, `bit`, `struct` |
 //!
 //! All scripts of an engine share one Lua state, because a new one costs as much as 200 short runs.
@@ -21,6 +22,7 @@
 //! A run depends on its inputs alone, except where a script looks at the heap: its size, the
 //! address of a table or function in `tostring`, and the order of keys that are such values.
 
+mod call;
 mod convert;
 mod engine;
 mod functions;
@@ -28,6 +30,7 @@ mod json_settings;
 mod library;
 mod number;
 mod random;
+mod reply;
 mod run;
 mod shebang;
 mod source;
@@ -37,6 +40,7 @@ mod varargs;
 
 use sha1::{Digest, Sha1};
 
+pub use call::{CallReply, CallWords, ItemSink, ReplyItem, ReplyItems};
 pub use engine::Engine;
 pub use functions::{Declared, split_library};
 
@@ -86,21 +90,18 @@ pub struct Stopped;
 
 /// The world outside of a script.
 pub trait Host {
-    /// Carries out a command of `redis.call` or `redis.pcall`. `words` is never empty.
-    ///
-    /// Returns the bytes that a client of RESP2 or RESP3 would read, also for a command that fails.
-    /// As [`Resp`], short items would take several times their bytes.
-    fn call(&mut self, words: &[&[u8]], is_resp3: bool) -> Result<Vec<u8>, Stopped>;
+    /// Carries out a command of `redis.call` or `redis.pcall`.
+    fn call(&mut self, words: &CallWords) -> Result<CallReply, Stopped>;
 
     /// Carries out a command at which the script can be suspended. `None` suspends it, and it calls
     /// the same command again after [`Engine::resume`].
-    fn try_call(&mut self, words: &[&[u8]], is_resp3: bool) -> Result<Option<Vec<u8>>, Stopped> {
-        self.call(words, is_resp3).map(Some)
+    fn try_call(&mut self, words: &CallWords) -> Result<Option<CallReply>, Stopped> {
+        self.call(words).map(Some)
     }
 
     /// Answers `redis.acl_check_cmd`. The error is the text, without a code, for an unknown command
     /// or a wrong number of arguments.
-    fn may_call(&mut self, words: &[&[u8]]) -> Result<bool, String>;
+    fn may_call(&mut self, words: &CallWords) -> Result<bool, String>;
 
     /// Takes a message of `redis.log`. Levels go from 0 (debug) to 3 (warning).
     fn log(&mut self, level: u8, message: &[u8]);

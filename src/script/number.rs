@@ -30,6 +30,12 @@ pub fn general(number: f64, digits: usize) -> String {
     if !number.is_finite() {
         return number.to_string().to_lowercase();
     }
+    // Most numbers are short integers. A negative zero keeps its sign.
+    if let Some(whole) = whole(number).filter(|_| number.to_bits() != (-0.0_f64).to_bits())
+        && (whole.unsigned_abs().max(1).ilog10() as usize) < digits
+    {
+        return whole.to_string();
+    }
     let trim = |text: &str| match text.contains('.') {
         true => text.trim_end_matches('0').trim_end_matches('.').to_owned(),
         false => text.to_owned(),
@@ -43,11 +49,16 @@ pub fn general(number: f64, digits: usize) -> String {
     }
 }
 
-/// Prints an argument of a command as Redis 7.2 does: the fewest digits that lose nothing.
-pub fn argument(number: f64) -> String {
-    if let Some(whole) = whole(number).filter(|whole| whole.unsigned_abs() <= 1 << 62) {
-        return whole.to_string();
+/// Prints an argument of a command as Redis 7.2 does, and gives it to `take`.
+pub fn with_argument<T>(number: f64, take: impl FnOnce(&[u8]) -> T) -> T {
+    match whole(number).filter(|whole| whole.unsigned_abs() <= 1 << 62) {
+        Some(whole) => take(itoa::Buffer::new().format(whole).as_bytes()),
+        None => take(shortest(number).as_bytes()),
     }
+}
+
+/// Prints the fewest digits that lose nothing.
+fn shortest(number: f64) -> String {
     if !number.is_finite() {
         return number.to_string().to_lowercase();
     }

@@ -15,6 +15,7 @@ use std::rc::Rc;
 
 use mlua::{Error, Lua, LuaString, Result};
 
+use super::call::CallWords;
 use super::json_settings::JsonSettings;
 use super::random::Random;
 use super::{Aborted, Host, Stopped};
@@ -39,6 +40,12 @@ pub const LONG_STRING_BYTES: usize = 1 << 20;
 
 /// The most that Luau allocates for a string beside its bytes.
 const STRING_HEAD_BYTES: usize = 256;
+
+/// JSON and MessagePack of up to this length are parsed without a limit on the heap, …
+const SHORT_TEXT_BYTES: usize = 8 << 10;
+
+/// … and a byte of them takes at most this much there: it may become a table within a table.
+const PARSED_BYTES_PER_BYTE: usize = 128;
 
 /// The heap may always grow by this much between two safepoints.
 const BLOCK_BYTES_MIN: usize = 2 << 20;
@@ -71,6 +78,8 @@ pub struct Run {
     reserve_at_bytes: Cell<usize>,
     /// The script has called `redis.setresp(3)`.
     pub is_resp3: Cell<bool>,
+    /// The empty buffers for the next command.
+    pub words: Cell<CallWords>,
     /// The generator behind `math.random`.
     pub random: Cell<Random>,
     /// The settings of the global `cjson`.
@@ -254,6 +263,17 @@ impl Run {
         made
     }
 
+    /// Runs `parse`, which makes values of a text of `len` bytes.
+    pub fn allocate_parsed<T>(
+        &self,
+        lua: &Lua,
+        len: usize,
+        parse: impl FnOnce() -> Result<T>,
+    ) -> Result<T> {
+        let bytes = if len <= SHORT_TEXT_BYTES { len * PARSED_BYTES_PER_BYTE } else { usize::MAX };
+        self.allocate(lua, bytes, parse)
+    }
+
     /// Aborts the run unless the allocator has a block for a Lua string of `len` bytes.
     #[inline]
     pub fn probe_string(&self, lua: &Lua, len: usize) -> Result<()> {
@@ -280,6 +300,64 @@ fn has_block(len: usize) -> bool {
     result.is_ok()
 }
 
+/// Lifts the limit of the heap like [`Run::allocate`], but in steps, for a reply of unknown size.
+pub struct Credit<'a> {
+    lua: &'a Lua,
+    run: &'a Run,
+    /// The bytes that may still be allocated. `None` while the limit is in force.
+    left: Option<usize>,
+    /// The size of the reply so far.
+    total: usize,
+}
+
+impl<'a> Credit<'a> {
+    /// Starts with the limit in force.
+    pub fn new(lua: &'a Lua, run: &'a Run) -> Self {
+        Credit { lua, run, left: None, total: 0 }
+    }
+
+    /// Call it before an item of `bytes`, which may take `overhead` more in the heap.
+    pub fn take(&mut self, bytes: usize, overhead: usize) -> Result<()> {
+        let (lua, run, wanted) = (self.lua, self.run, bytes + overhead);
+        // Lua keeps equal strings once, but would hash a long value each time that MGET names it.
+        self.total += bytes;
+        if self.total > run.bytes_max.get() {
+            return Err(run.abort(Aborted::OutOfMemory));
+        }
+        if let Some(left) = self.left.as_mut().filter(|left| **left >= wanted) {
+            *left -= wanted;
+            return Ok(());
+        }
+        self.end()?;
+        let used = lua.used_memory();
+        if used > run.reserve_at_bytes.get() {
+            run.require(lua, Outside::default())?;
+        }
+        // Any new string may double Luau's table of all strings.
+        let growth_max = RESERVE_STEP_BYTES + SLACK_BYTES + used / 2;
+        let room = run.limit_bytes.get().saturating_sub(used).min(run.block_bytes.get());
+        if wanted <= RESERVE_STEP_BYTES && growth_max <= room {
+            self.left = Some(RESERVE_STEP_BYTES - wanted);
+            lua.set_memory_limit(0)?;
+        }
+        Ok(())
+    }
+
+    fn end(&mut self) -> Result<()> {
+        if self.left.take().is_none() {
+            return Ok(());
+        }
+        self.run.enforce_limit(self.lua, self.lua.used_memory())
+    }
+}
+
+impl Drop for Credit<'_> {
+    fn drop(&mut self) {
+        // It fails only for a Lua state with a foreign allocator.
+        let _ = self.end();
+    }
+}
+
 /// Counts memory outside of Lua's heap against the bound of the run, and reserves it at the host,
 /// while one function holds it.
 pub struct Meter<'a> {
@@ -302,7 +380,7 @@ impl<'a> Meter<'a> {
         Meter { lua, run, shares_bound: false, outside: Outside::default(), reserved_bytes: 0 }
     }
 
-    /// Holds the `bytes` of a command's reply while it is converted.
+    /// Holds the `bytes` of an item of a reply while it is converted.
     pub fn for_reply(lua: &'a Lua, run: &'a Run, bytes: usize) -> Result<Self> {
         let mut meter = Meter::for_result(lua, run);
         if bytes > RESERVE_STEP_BYTES {

@@ -24,8 +24,10 @@ fn filled_node() -> Cluster {
 
 fn filled(cluster: Cluster) -> Cluster {
     let client = &mut cluster.nodes[0].resp();
-    for _ in 0..40 {
-        assert_eq!(eval(client, "for _ = 1, 100 do redis.call('RPUSH', 'l', s) end"), Reply::Nil);
+    for batch in 0..40 {
+        // Lua would keep equal elements only once.
+        let body = format!("for i = 1, 100 do redis.call('RPUSH', 'l', i .. s .. {batch}) end");
+        assert_eq!(eval(client, &body), Reply::Nil);
     }
     let mut has_short_log = || client.info("used_memory_log").parse::<u64>().unwrap() < 10_000_000;
     eventually("the log is compacted", SOON, || has_short_log().then_some(()));
@@ -50,6 +52,10 @@ fn a_script_that_exceeds_the_working_memory_does_nothing() {
     let cluster = filled_node();
     let client = &mut cluster.nodes[0].resp();
     let keys = ask(client, "DBSIZE");
+    // The strings leave room for a quarter of the list.
+    let count = granted_megabytes(client).saturating_sub(10) * 100;
+    let list_on_top =
+        format!("for i = 1, {count} do t[i] = s .. i end redis.pcall('LRANGE', 'l', 0, -1)");
     for body in [
         "return s:rep(6000)",
         "for i = 1, 12000 do t[i] = s .. i end",
@@ -57,7 +63,7 @@ fn a_script_that_exceeds_the_working_memory_does_nothing() {
         "for i = 1, 6000 do t[i] = s end pcall(cmsgpack.pack, t)",
         "for i = 1, 6000 do t[i] = s end redis.pcall('RPUSH', 'new', unpack(t))",
         "for i = 1, 6000 do redis.pcall('SET', i, s) end",
-        "redis.pcall('LRANGE', 'l', 0, -1)",
+        list_on_top.as_str(),
     ] {
         let reply = eval(client, &format!("redis.call('SET', 'begun', 1) {body}"));
         let error = reply.error().unwrap_or_default();

@@ -229,8 +229,15 @@ pub enum Standing {
 
 impl ConnState {
     pub fn new(id: u64, server_info: Arc<ServerInfo>) -> ConnState {
+        let mut conn = ConnState::without_user(id, server_info);
+        conn.log_out();
+        conn
+    }
+
+    /// A connection that has no rights until [`ConnState::act_as`].
+    pub fn without_user(id: u64, server_info: Arc<ServerInfo>) -> ConnState {
         let knows_users = server_info.access.users.are_known();
-        let mut conn = ConnState {
+        ConnState {
             id,
             profile: Profile { consistency: server_info.consistency, ..Profile::default() },
             is_limited: true,
@@ -261,9 +268,7 @@ impl ConnState {
             refused_for_memory: 0,
             is_script: false,
             server_info,
-        };
-        conn.log_out();
-        conn
+        }
     }
 
     /// What the cluster's feature level says about `command`.

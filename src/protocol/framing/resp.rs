@@ -372,17 +372,8 @@ pub fn write(out: &mut Output, reply: &Reply, resp3: bool) {
         Reply::Simple(text) => put_line(out, b'+', text),
         Reply::Status(text) => put_line(out, b'+', text),
         Reply::Error(text) => put_line(out, b'-', text),
-        // Clients compare these texts with Redis's, so add nothing to them.
-        Reply::Unserved(it @ Unserved::Rejected(Rejected::OutOfMemory | Rejected::ReadOnly)) => {
-            put_line(out, b'-', &format!("{} {it}", Reply::code(it)));
-        }
-        Reply::Unserved(unserved) => {
-            let (code, consequence) = (Reply::code(unserved), Reply::consequence(unserved));
-            put_line(out, b'-', &format!("{code} {unserved}: {consequence}"));
-        }
-        Reply::Loading(text) => {
-            put_line(out, b'-', &format!("LOADING {text}: the command was not done"));
-        }
+        Reply::Unserved(unserved) => put_line(out, b'-', &unserved_text(unserved)),
+        Reply::Loading(reason) => put_line(out, b'-', &loading_text(reason)),
         Reply::Integer(number) => {
             out.push(b':');
             put_i64(out.own(), *number);
@@ -437,6 +428,21 @@ pub fn write(out: &mut Output, reply: &Reply, resp3: bool) {
         }
         Reply::Verbatim(text) => put_bulk(out, text.as_bytes()),
     }
+}
+
+/// The error of a [`Reply::Unserved`].
+pub fn unserved_text(unserved: &Unserved) -> String {
+    let code = Reply::code(unserved);
+    // Clients compare these texts with Redis's, so add nothing to them.
+    if let Unserved::Rejected(Rejected::OutOfMemory | Rejected::ReadOnly) = unserved {
+        return format!("{code} {unserved}");
+    }
+    format!("{code} {unserved}: {}", Reply::consequence(unserved))
+}
+
+/// The error of a [`Reply::Loading`].
+pub fn loading_text(reason: &str) -> String {
+    format!("LOADING {reason}: the command was not done")
 }
 
 fn put_items(out: &mut Output, marker: u8, items: &[Reply], resp3: bool) {

@@ -11,13 +11,12 @@ use crate::protocol::connection::calls::MonitorLine;
 use crate::protocol::connection::state::{Account, ConnState};
 use crate::protocol::framing::Protocol;
 use crate::protocol::server::info::{Limits, ServerInfo};
-use crate::script::Stopped;
+use crate::script::{CallWords, Stopped};
 use crate::types::{Database, Level, Outcome, Rejected, UnixTime};
 
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 
-/// Room for a usual call, so that the buffers of a script need not grow in steps.
-const REQUEST_BYTES: usize = 512;
+/// Room for a usual call, so that the spans of a script need not grow in steps.
 const REQUEST_WORDS: usize = 16;
 
 /// The store and the node, as a script's commands reach them.
@@ -58,7 +57,6 @@ pub struct Caller {
 pub struct ScriptConn {
     conn: ConnState,
     /// The words of the current call.
-    request: Vec<u8>,
     spans: Vec<Span>,
     /// True unless the current call was refused before it ran.
     is_admitted: bool,
@@ -116,19 +114,14 @@ impl Caller {
 
     /// The connection for its next script. A SELECT of the script changes this one alone.
     pub fn connect(&mut self, database: Database) -> ScriptConn {
-        let mut conn = ConnState::new(self.id, Arc::clone(&self.server_info));
+        let mut conn = ConnState::without_user(self.id, Arc::clone(&self.server_info));
         (conn.knows_users, conn.is_script) = (self.knows_users, true);
         conn.act_as(self.user.clone(), true);
         self.skip_scripts(1);
         (conn.profile.protocol, conn.profile.commands) = (Protocol::Resp2, self.draws);
         conn.select(database);
         (conn.level, conn.clock) = (self.level, self.clock);
-        ScriptConn {
-            conn,
-            request: Vec::with_capacity(REQUEST_BYTES),
-            spans: Vec::with_capacity(REQUEST_WORDS),
-            is_admitted: false,
-        }
+        ScriptConn { conn, spans: Vec::with_capacity(REQUEST_WORDS), is_admitted: false }
     }
 }
 
@@ -144,12 +137,12 @@ impl ScriptConn {
     /// The target has stopped the script.
     pub fn call(
         &mut self,
-        words: &[&[u8]],
+        words: &CallWords,
         permits: Permits,
         target: &mut dyn Target,
     ) -> Result<Reply, Stopped> {
         self.take(words);
-        let (args, conn) = (Args::new(&self.request, &self.spans), &mut self.conn);
+        let (args, conn) = (Args::new(&words.bytes, &self.spans), &mut self.conn);
         // A script that goes on after a failed SELECT has caught its error.
         conn.has_lost_database = false;
         conn.growth_refusal = (!permits.may_grow).then_some(Rejected::OutOfMemory);
@@ -190,9 +183,9 @@ impl ScriptConn {
         self.conn.profile.commands = self.conn.profile.commands.wrapping_sub(1);
     }
 
-    /// The latest call as MONITOR shows it, if it does.
-    pub fn monitor_line(&self) -> Option<MonitorLine> {
-        let words = self.is_admitted.then(|| shown(Args::new(&self.request, &self.spans)))??;
+    /// The latest call, which had these words, as MONITOR shows it, if it does.
+    pub fn monitor_line(&self, words: &CallWords) -> Option<MonitorLine> {
+        let words = self.is_admitted.then(|| shown(Args::new(&words.bytes, &self.spans)))??;
         Some(MonitorLine { database: self.conn.profile.database, is_of_script: true, words })
     }
 
@@ -200,9 +193,9 @@ impl ScriptConn {
     ///
     /// # Errors
     /// There is no such command.
-    pub fn may_call(&mut self, words: &[&[u8]]) -> Result<bool, String> {
+    pub fn may_call(&mut self, words: &CallWords) -> Result<bool, String> {
         self.take(words);
-        let args = Args::new(&self.request, &self.spans);
+        let args = Args::new(&words.bytes, &self.spans);
         let spec = command::find(args.at(0)).map(|spec| spec.named(args));
         match spec.ok_or("Invalid command passed to redis.acl_check_cmd()")? {
             spec if spec.takes(args.count()) => {
@@ -213,13 +206,9 @@ impl ScriptConn {
         }
     }
 
-    fn take(&mut self, words: &[&[u8]]) {
-        self.request.clear();
+    fn take(&mut self, words: &CallWords) {
         self.spans.clear();
-        for word in words {
-            self.spans.push(Span::new(self.request.len(), self.request.len() + word.len()));
-            self.request.extend_from_slice(word);
-        }
+        self.spans.extend(words.bounds().map(|(start, end)| Span::new(start, end)));
     }
 }
 

@@ -4,10 +4,11 @@
 //! |---|---|
 //! | `job` | the scripts of a pipeline, or a transaction that has one |
 //! | `caller` | the client as its scripts call commands |
-//! | `values` | replies as a script gets them, and its result as a reply |
+//! | `items`, `values` | replies as a script gets them; its result as a reply |
 //! | `forward` | a job in bytes, for the group that owns its keys |
 
 pub mod caller;
 pub mod forward;
+mod items;
 pub mod job;
 pub mod values;

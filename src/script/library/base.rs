@@ -2,8 +2,8 @@
 
 use mlua::{Error, IntoLuaMulti, MultiValue, Result, Value};
 
-use super::redis::ErrorReply;
 use super::{Args, Library};
+use crate::script::reply::ErrorReply;
 use crate::script::run::LONG_STRING_BYTES;
 use crate::script::{Aborted, convert, source, varargs};
 

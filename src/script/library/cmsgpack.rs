@@ -133,10 +133,13 @@ fn unpack(args: &Args<'_>, limit: i64, offset: i64) -> Result<MultiValue> {
     let mut unpacker = Unpacker { args, rest };
     let mut meter = args.meter();
     let mut values = MultiValue::new();
-    while !unpacker.rest.is_empty() && (wants_all || values.len() < limit as usize) {
-        meter.spend(size_of::<Value>())?;
-        values.push_back(unpacker.value(0)?);
-    }
+    args.run.allocate_parsed(args.lua, rest.len(), || {
+        while !unpacker.rest.is_empty() && (wants_all || values.len() < limit as usize) {
+            meter.spend(size_of::<Value>())?;
+            values.push_back(unpacker.value(0)?);
+        }
+        Ok(())
+    })?;
     if !wants_all {
         let left = unpacker.rest.len();
         values.push_front(Value::Number(if left == 0 {

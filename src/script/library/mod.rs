@@ -20,6 +20,9 @@ use super::run::{Meter, Run};
 
 pub use base::OUT_OF_MEMORY;
 
+/// Room for a usual string, so that its buffer need not grow in steps.
+const OUTPUT_BYTES: usize = 128;
+
 /// Puts the libraries into `globals`, and returns the helpers that only the prelude gets.
 pub fn install(lua: &Lua, run: &Rc<Run>, globals: &Table) -> Result<Table> {
     let library = |name: &str| -> Result<Library<'_>> {
@@ -127,7 +130,7 @@ impl<'a> Args<'a> {
     }
 
     fn output(&self) -> Output<'a> {
-        Output { meter: self.meter(), bytes: Vec::new() }
+        Output { meter: self.meter(), bytes: Vec::with_capacity(OUTPUT_BYTES) }
     }
 }
 

@@ -1,9 +1,14 @@
 //! The table `redis`: commands, replies and the log.
 
-use mlua::{BorrowedBytes, Error, IntoLuaMulti, MultiValue, Result, Value};
+use mlua::{Error, IntoLuaMulti, MultiValue, Result, Value};
 
 use super::{Args, Library};
+use crate::script::call::{CallReply, CallWords, ReplyItem};
+use crate::script::reply::{ErrorReply, OnError, to_lua};
 use crate::script::{convert, number, sha};
+
+/// The buffers of a longer command are not kept for the next one.
+const KEPT_BYTES_MAX: usize = 64 << 10;
 
 const CONSTANTS: [(&str, u32); 10] = [
     ("LOG_DEBUG", 0),
@@ -18,11 +23,6 @@ const CONSTANTS: [(&str, u32); 10] = [
     ("REDIS_VERSION_NUM", 0x07_04_00),
 ];
 
-/// An error that a script sees as `{err = text}`. The text begins with its code.
-#[derive(Debug, thiserror::Error)]
-#[error("{}", .0.escape_ascii())]
-pub(super) struct ErrorReply(pub Vec<u8>);
-
 fn refusal(text: &str) -> Error {
     Error::external(ErrorReply(format!("ERR {text}").into_bytes()))
 }
@@ -33,11 +33,12 @@ pub(super) fn install(redis: &Library<'_>) -> Result<()> {
         redis.table.raw_set(name, value)?;
     }
     redis.table.raw_set("REDIS_VERSION", "7.4.0")?;
-    redis.add("call", |args| value_or_raise(args, &command(args)?))?;
-    redis.add("pcall", |args| value(args, &command(args)?))?;
+    redis.add("call", |args| command(args, OnError::Raise))?;
+    redis.add("pcall", |args| command(args, OnError::Return))?;
     redis.add("acl_check_cmd", |args| {
         let verdict = with_words(args, |words| args.run.ask(|host| Ok(host.may_call(words))))?;
-        verdict.map_err(refusal)?.map(Value::Boolean).map_err(|text| refusal(&text))
+        let verdict = verdict.map_err(|text| Error::external(ErrorReply(text.into())))?;
+        verdict.map(Value::Boolean).map_err(|text| refusal(&text))
     })?;
     redis.add("error_reply", |args| reply(args, "err", with_code))?;
     redis.add("status_reply", |args| reply(args, "ok", <[u8]>::to_vec))?;
@@ -53,79 +54,57 @@ pub(super) fn install(redis: &Library<'_>) -> Result<()> {
 
 /// Adds the helpers of `suspension.lua`.
 pub(super) fn install_suspending(natives: &Library<'_>) -> Result<()> {
-    natives.add("try_call", |args| try_command(args, value_or_raise))?;
-    natives.add("try_pcall", |args| try_command(args, value))
-}
-
-/// The result of `redis.pcall` for a reply.
-fn value(args: &Args<'_>, reply: &[u8]) -> Result<Value> {
-    convert::reply_to_lua(args.lua, args.run, reply)
-}
-
-/// The result of `redis.call` for a reply.
-fn value_or_raise(args: &Args<'_>, mut reply: &[u8]) -> Result<Value> {
-    if reply.starts_with(b"-") {
-        let (_, text) = convert::take_line(&mut reply)?;
-        return Err(Error::external(ErrorReply(text.to_vec())));
-    }
-    value(args, reply)
+    natives.add("try_call", |args| try_command(args, OnError::Raise))?;
+    natives.add("try_pcall", |args| try_command(args, OnError::Return))
 }
 
 /// Calls a command. Returns true and its converted reply, or false if the script must yield.
-fn try_command(
-    args: &Args<'_>,
-    convert: fn(&Args<'_>, &[u8]) -> Result<Value>,
-) -> Result<MultiValue> {
-    let is_resp3 = args.run.is_resp3.get();
-    let reply = with_words(args, |words| args.run.ask(|host| host.try_call(words, is_resp3)))?;
-    match reply.unwrap_or_else(|text| Some(error_bytes(text))) {
-        Some(reply) => (true, convert(args, &reply)?).into_lua_multi(args.lua),
+fn try_command(args: &Args<'_>, on_error: OnError) -> Result<MultiValue> {
+    let reply = with_words(args, |words| args.run.ask(|host| host.try_call(words)))?;
+    match reply.unwrap_or_else(|text| Some(error(text))) {
+        Some(reply) => {
+            (true, to_lua(args.lua, args.run, reply, on_error)?).into_lua_multi(args.lua)
+        }
         None => false.into_lua_multi(args.lua),
     }
 }
 
-fn error_bytes(text: &str) -> Vec<u8> {
-    format!("-ERR {text}\r\n").into_bytes()
+fn error(text: &'static str) -> CallReply {
+    CallReply::Scalar(ReplyItem::Error(text))
 }
 
-/// Calls a command, and returns the bytes of its reply.
-fn command(args: &Args<'_>) -> Result<Vec<u8>> {
-    let is_resp3 = args.run.is_resp3.get();
-    let reply = with_words(args, |words| args.run.ask(|host| host.call(words, is_resp3)))?;
-    Ok(reply.unwrap_or_else(error_bytes))
-}
-
-/// An argument of a command. A string stays in Lua's heap.
-enum Word {
-    String(BorrowedBytes),
-    Number(String),
+/// Calls a command, and returns its converted reply.
+fn command(args: &Args<'_>, on_error: OnError) -> Result<Value> {
+    let reply = with_words(args, |words| args.run.ask(|host| host.call(words)))?;
+    to_lua(args.lua, args.run, reply.unwrap_or_else(error), on_error)
 }
 
 /// Gives the arguments to `body` as the words of a command. The inner error says why they are none.
 fn with_words<T>(
     args: &Args<'_>,
-    body: impl FnOnce(&[&[u8]]) -> Result<T>,
+    body: impl FnOnce(&CallWords) -> Result<T>,
 ) -> Result<std::result::Result<T, &'static str>> {
     if args.values.is_empty() {
-        return Ok(Err("Please specify at least one argument for this redis lib call"));
+        return Ok(Err("ERR Please specify at least one argument for this redis lib call"));
     }
-    let mut held = Vec::with_capacity(args.values.len());
+    let (mut words, mut meter) = (args.run.words.take(), args.meter());
+    meter.spend(size_of_val(&args.values[..]))?;
     for value in &args.values {
-        held.push(match (value, number::of(value)) {
-            (Value::String(string), _) => Word::String(string.as_bytes()),
-            (_, Some(number)) => Word::Number(number::argument(number)),
-            _ => return Ok(Err("Lua redis lib command arguments must be strings or integers")),
-        });
+        let bytes = &mut words.bytes;
+        match (value, number::of(value)) {
+            (Value::String(string), _) => meter.append(bytes, &string.as_bytes())?,
+            (_, Some(number)) => number::with_argument(number, |text| meter.append(bytes, text))?,
+            _ => return Ok(Err("ERR Lua redis lib command arguments must be strings or integers")),
+        }
+        words.ends.push(words.bytes.len());
     }
-    let words = held.iter().map(|word| match word {
-        Word::String(bytes) => &bytes[..],
-        Word::Number(text) => text.as_bytes(),
-    });
-    let words: Vec<&[u8]> = words.collect();
-    // The host copies each word, even if all are the same string.
-    let mut meter = args.meter();
-    meter.spend(words.iter().map(|word| word.len() + size_of::<Word>()).sum())?;
-    body(&words).map(Ok)
+    let result = body(&words);
+    if words.bytes.len() + size_of_val(&words.ends[..]) <= KEPT_BYTES_MAX {
+        words.bytes.clear();
+        words.ends.clear();
+        args.run.words.set(words);
+    }
+    result.map(Ok)
 }
 
 /// `error_reply` and `status_reply`. As in Redis, they return their own failure and raise nothing.

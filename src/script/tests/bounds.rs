@@ -84,7 +84,7 @@ fn memory_outside_of_lua_counts() {
     ] {
         assert_eq!(bench.run(&format!("{REPEATED} {rest}")), Err(Aborted::OutOfMemory), "{rest}");
     }
-    bench.host.borrow_mut().reply = Some(bulk(&vec![0; 2 * MEMORY_BYTES_MAX]));
+    bench.host.borrow_mut().reply = Some(Resp::Bulk(vec![0; 2 * MEMORY_BYTES_MAX]));
     assert_eq!(bench.run("pcall(redis.call, 'reply')"), Err(Aborted::OutOfMemory));
 }
 
@@ -145,8 +145,23 @@ fn nesting_ends_with_an_error() {
 #[test]
 fn a_script_can_return_a_list_that_fills_its_heap() {
     let (mut bench, count) = (Bench::new(), MEMORY_BYTES_MAX * 3 / 4 / 1000);
-    let items = (0..count).flat_map(|number| bulk(format!("{number:0990}").as_bytes()));
-    bench.host.borrow_mut().reply = Some(format!("*{count}\r\n").bytes().chain(items).collect());
+    let items = (0..count).map(|number| Resp::Bulk(format!("{number:0990}").into()));
+    bench.host.borrow_mut().reply = Some(Resp::Array(items.collect()));
     let result = bench.run("return redis.call('reply')");
     assert!(matches!(result, Ok(Resp::Array(items)) if items.len() == count));
+}
+
+#[test]
+fn the_limit_of_the_heap_holds_within_a_reply_and_after_a_failed_conversion() {
+    let mut bench = Bench::new();
+    // The tables of the first list fill the heap. The second one has a single string.
+    for list in [vec![Resp::Double(1.0); 50_000], vec![Resp::Bulk(vec![0; 100_000]); 30]] {
+        bench.host.borrow_mut().reply = Some(Resp::Array(list));
+        assert_eq!(bench.run("pcall(redis.call, 'reply')"), Err(Aborted::OutOfMemory));
+    }
+    bench.host.borrow_mut().reply = Some(Resp::Set(vec![Resp::Null]));
+    for call in ["redis.call, 'reply'", "cjson.decode, '[1'", "cmsgpack.unpack, '\\129\\192\\1'"] {
+        let script = format!("redis.setresp(3) assert(not pcall({call})) string.rep('x', 1e7)");
+        assert_eq!(bench.run(&script), Err(Aborted::OutOfMemory), "{call}");
+    }
 }

@@ -10,7 +10,10 @@ mod suspension;
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use super::{Aborted, Call, Engine, Host, Resp, Stopped, sha};
+use super::{
+    Aborted, Call, CallReply, CallWords, Engine, Host, ItemSink, ReplyItem, ReplyItems, Resp,
+    Stopped, sha,
+};
 
 const MEMORY_BYTES_MAX: usize = 2 << 20;
 
@@ -18,7 +21,7 @@ const MEMORY_BYTES_MAX: usize = 2 << 20;
 /// other command with its own words. It suspends a script once at each command where it can.
 #[derive(Default)]
 struct Mock {
-    reply: Option<Vec<u8>>,
+    reply: Option<Resp>,
     /// `check_interrupt` stops the run at this question.
     questions_max: Option<usize>,
     questions: usize,
@@ -35,26 +38,54 @@ impl Mock {
     }
 }
 
-fn bulk(bytes: &[u8]) -> Vec<u8> {
-    [format!("${}\r\n", bytes.len()).as_bytes(), bytes, b"\r\n"].concat()
+impl ReplyItems for Resp {
+    fn visit(&self, _: bool, sink: &mut ItemSink<'_>) -> Result<(), Stopped> {
+        sink(match self {
+            Resp::Status(text) => ReplyItem::Status(str::from_utf8(text).unwrap()),
+            Resp::Error(text) => ReplyItem::Error(str::from_utf8(text).unwrap()),
+            Resp::BigNumber(text) => ReplyItem::BigNumber(str::from_utf8(text).unwrap()),
+            Resp::Verbatim { text, .. } => ReplyItem::Verbatim(str::from_utf8(text).unwrap()),
+            Resp::Integer(number) => ReplyItem::Integer(*number),
+            Resp::Bulk(bytes) => ReplyItem::Bulk(bytes),
+            Resp::Null => ReplyItem::Null,
+            Resp::Double(number) => ReplyItem::Double(*number),
+            Resp::Boolean(is_true) => ReplyItem::Boolean(*is_true),
+            Resp::Array(items) => ReplyItem::Array(items.len()),
+            Resp::Set(items) => ReplyItem::Set(items.len()),
+            Resp::Map(pairs) => ReplyItem::Map(pairs.len()),
+        })?;
+        let inner: Vec<&Resp> = match self {
+            Resp::Array(items) | Resp::Set(items) => items.iter().collect(),
+            Resp::Map(pairs) => pairs.iter().flat_map(|(key, value)| [key, value]).collect(),
+            _ => Vec::new(),
+        };
+        inner.into_iter().try_for_each(|item| item.visit(true, sink))
+    }
+}
+
+fn split(words: &CallWords) -> Vec<&[u8]> {
+    words.bounds().map(|(start, end)| &words.bytes[start..end]).collect()
 }
 
 impl Host for Mock {
-    fn call(&mut self, words: &[&[u8]], _: bool) -> Result<Vec<u8>, Stopped> {
+    fn call(&mut self, words: &CallWords) -> Result<CallReply, Stopped> {
+        let words = split(words);
         self.stop_if(words[0] == b"stop")?;
-        Ok(match words[0] {
-            b"fail" => b"-WRONGTYPE no\r\n".to_vec(),
+        let reply = match words[0] {
+            b"fail" => Resp::Error(b"WRONGTYPE no".to_vec()),
             b"reply" => self.reply.clone().expect("the test has set no reply"),
-            _ => bulk(&words.join(&b' ')),
-        })
+            _ => Resp::Bulk(words.join(&b' ')),
+        };
+        Ok(CallReply::Items(Box::new(reply)))
     }
 
-    fn try_call(&mut self, words: &[&[u8]], is_resp3: bool) -> Result<Option<Vec<u8>>, Stopped> {
+    fn try_call(&mut self, words: &CallWords) -> Result<Option<CallReply>, Stopped> {
         self.has_suspended = !self.has_suspended;
-        if self.has_suspended { Ok(None) } else { self.call(words, is_resp3).map(Some) }
+        if self.has_suspended { Ok(None) } else { self.call(words).map(Some) }
     }
 
-    fn may_call(&mut self, words: &[&[u8]]) -> Result<bool, String> {
+    fn may_call(&mut self, words: &CallWords) -> Result<bool, String> {
+        let words = split(words);
         if words[0] == b"fail" { Err("Invalid command".into()) } else { Ok(words[0] == b"get") }
     }
 

@@ -31,18 +31,16 @@ fn every_kind_of_reply_goes_through_a_script_unchanged() {
         Resp::Boolean(false),
         Resp::Map(vec![(bulk("field"), Resp::Integer(1))]),
         Resp::Set(vec![bulk("member")]),
+        Resp::Array(vec![Resp::Array(Vec::new()), Resp::Array(vec![Resp::Map(Vec::new())])]),
         Resp::BigNumber("123".into()),
         Resp::Verbatim { format: *b"txt", text: "a\nb".into() },
     ]);
     let mut bench = Bench::new();
-    let bytes = b"*10\r\n+OK\r\n-ERR no\r\n:-9007199254740992\r\n$2\r\n\0\xff\r\n,0.5\r\n#f\r\n\
-        %1\r\n$5\r\nfield\r\n:1\r\n~1\r\n$6\r\nmember\r\n(123\r\n=7\r\ntxt:a\nb\r\n";
-    bench.host.borrow_mut().reply = Some(bytes.into());
+    bench.host.borrow_mut().reply = Some(reply.clone());
     assert_eq!(bench.run("redis.setresp(3) return redis.call('reply')"), Ok(reply));
 
-    bench.host.borrow_mut().reply = Some(b"_\r\n".into());
+    bench.host.borrow_mut().reply = Some(Resp::Null);
     assert_eq!(bench.show("redis.setresp(3) return type(redis.call('reply'))"), "nil");
-    bench.host.borrow_mut().reply = Some(b"*-1\r\n".into());
     assert_eq!(bench.show("return type(redis.call('reply'))"), "boolean");
 }
 
@@ -63,6 +61,7 @@ fn numbers_print_as_in_c() {
         assert_eq!(number::general(number, 14), text);
     }
     assert_eq!(number::general(0.000_123_456, 3), "0.000123");
+    assert_eq!([-999.0, 1000.0].map(|it| number::general(it, 3)), ["-999", "1e+03"]);
     assert_eq!(number::general(999.9, 3), "1e+03");
 }
 

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use crate::protocol::LibraryStep;
-use crate::script::{self, Call, Declared, Engine, Host, Stopped};
+use crate::script::{self, Call, CallReply, CallWords, Declared, Engine, Host, Stopped};
 use crate::types::libraries::{Function, Library, LibraryChange};
 
 /// The most memory of a library's top level.
@@ -63,11 +63,11 @@ struct TopLevel {
 }
 
 impl Host for TopLevel {
-    fn call(&mut self, _: &[&[u8]], _: bool) -> Result<Vec<u8>, Stopped> {
+    fn call(&mut self, _: &CallWords) -> Result<CallReply, Stopped> {
         Err(Stopped)
     }
 
-    fn may_call(&mut self, _: &[&[u8]]) -> Result<bool, String> {
+    fn may_call(&mut self, _: &CallWords) -> Result<bool, String> {
         Ok(false)
     }
 

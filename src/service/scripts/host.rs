@@ -12,7 +12,7 @@ use crate::commands::{Command, Scripted};
 use crate::protocol::{
     MonitorLine, Permits, Question, Reply, ScriptCall, ScriptConn, Target, result_bytes,
 };
-use crate::script::{Aborted, Host, Resp, Stopped};
+use crate::script::{CallReply, CallWords, Host, Resp, Stopped};
 use crate::service::completion::Ticket;
 use crate::service::speculation::{Branches, RUNS_BEFORE_SUSPENSION};
 use crate::store::slot::slot_number;
@@ -526,13 +526,13 @@ impl Workspace {
     }
 
     /// Keeps the latest call of a script, which had these words, for MONITOR.
-    fn show(&mut self, conn: &ScriptConn, words: &[&[u8]]) {
+    fn show(&mut self, conn: &ScriptConn, words: &CallWords) {
         if self.shown_bytes_left == 0 {
             return;
         }
         // Quotes and a blank come with each word. Escapes make it up to four times as long.
-        let bytes = LINE_BYTES + words.iter().map(|word| word.len() + 3).sum::<usize>();
-        let line = (bytes <= self.shown_bytes_left).then(|| conn.monitor_line()).flatten();
+        let bytes = LINE_BYTES + words.bytes.len() + 3 * words.ends.len();
+        let line = (bytes <= self.shown_bytes_left).then(|| conn.monitor_line(words)).flatten();
         let bytes = line.as_ref().map_or(bytes, |line| LINE_BYTES + line.words.len());
         self.shown_bytes_left = self.shown_bytes_left.saturating_sub(bytes);
         self.shown.extend(line);
@@ -631,7 +631,7 @@ impl ScriptHost {
 }
 
 impl Host for ScriptHost {
-    fn call(&mut self, words: &[&[u8]], is_resp3: bool) -> Result<Vec<u8>, Stopped> {
+    fn call(&mut self, words: &CallWords) -> Result<CallReply, Stopped> {
         self.check_interrupt()?;
         let ScriptHost { workspace, running } = self;
         let Running { conn, permits, .. } = running.as_mut().ok_or(Stopped)?;
@@ -640,16 +640,7 @@ impl Host for ScriptHost {
         permits.may_grow |= workspace.has_called_write;
         let reply = conn.call(words, *permits, workspace)?;
         workspace.show(conn, words);
-        // The buffer of a list doubles as it grows, and the old one lives until it is copied.
-        let (limit, room) = (workspace.memory_limit, workspace.memory.room());
-        reply.for_script(is_resp3, (limit / 2).min(room / 3), room / 2).map_err(|aborted| {
-            let why = match aborted {
-                Aborted::AllocationFailed => Interrupted::allocation_failed(),
-                _ if room / 3 < limit / 2 => workspace.shortage(),
-                _ => Interrupted::too_large(limit),
-            };
-            workspace.stop(why)
-        })
+        Ok(reply.for_script())
     }
 
     fn reserve_memory(&mut self, bytes: usize) -> usize {
@@ -660,9 +651,9 @@ impl Host for ScriptHost {
         self.workspace.memory.latest.block
     }
 
-    fn try_call(&mut self, words: &[&[u8]], is_resp3: bool) -> Result<Option<Vec<u8>>, Stopped> {
+    fn try_call(&mut self, words: &CallWords) -> Result<Option<CallReply>, Stopped> {
         self.workspace.set_suspendable(true);
-        let reply = self.call(words, is_resp3);
+        let reply = self.call(words);
         self.workspace.set_suspendable(false);
         if !matches!(self.workspace.interrupted, Some(Interrupted::Suspended(_))) {
             return reply.map(Some);
@@ -672,7 +663,7 @@ impl Host for ScriptHost {
         Ok(None)
     }
 
-    fn may_call(&mut self, words: &[&[u8]]) -> Result<bool, String> {
+    fn may_call(&mut self, words: &CallWords) -> Result<bool, String> {
         self.running.as_mut().map_or(Ok(false), |running| running.conn.may_call(words))
     }
 

@@ -19,8 +19,10 @@ pub(super) fn decode(args: &Args<'_>, settings: JsonSettings) -> Result<Value> {
         array_mark.insert(args.lua.create_table_from([(ARRAY_MARK, true)])?).set_readonly(true);
     }
     let mut decoder = Decoder { args, settings, array_mark, text: &text, at: 0, token_at: 0 };
-    let first = decoder.token()?;
-    let value = decoder.value(first, 0)?;
+    let value = args.run.allocate_parsed(args.lua, text.len(), || {
+        let first = decoder.token()?;
+        decoder.value(first, 0)
+    })?;
     match decoder.token()? {
         Token::End => Ok(value),
         other => Err(decoder.expected("the end", &other)),
