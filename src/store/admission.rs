@@ -185,6 +185,19 @@ impl Batch<'_> {
             || self.admit_all(commands, allows_oom, false, self.as_applied(commands)).is_ok()
     }
 
+    /// True if the effects of scripts fit so well that they need neither estimate nor dry run.
+    pub fn has_ample_room(&self, decoded: &[Command<'_>], encoded: &[u8]) -> bool {
+        // The work of an edit such as LREM needs no working memory.
+        let is_plain = |command: &Command<'_>| {
+            let flags = command.cost_flags();
+            !flags.amplifies && (!flags.takes_long || matches!(command, Command::EditCollection(_)))
+        };
+        self.level >= Level::PIPELINES
+            && self.used() < self.limit.soft
+            && self.fits(self.used().saturating_add(encoded.len() as u64 * GROWTH_PER_BYTE))
+            && decoded.iter().all(is_plain)
+    }
+
     /// The memory to reserve for encoded effects that are admitted now, and written later.
     pub fn reservation_for(&self, effects: &[u8]) -> u64 {
         if self.level < Level::RESERVATIONS || !self.limit.is_set() {

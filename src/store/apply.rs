@@ -31,6 +31,13 @@ use crate::types::{
     Record, ReplyBudget, RequestId, RuleError, UnixTime, Value, is_user_name,
 };
 
+/// Effects up to this length are decoded only once, and may be installed (`install.rs`). Their
+/// admission depends on it, so a change needs a new feature level.
+pub(super) const SHORT_EFFECTS_BYTES: usize = 128 << 10;
+
+/// About the length of a script's encoded command.
+const EFFECT_BYTES: usize = 32;
+
 /// The result of a merged write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Merged {
@@ -347,18 +354,13 @@ impl<'a> Batch<'a> {
                     return Ok(Outcome::Nil);
                 }
                 self.free_garbage_if_short();
-                if !self
-                    .admits_effects(commands, libraries.as_ref().is_some_and(|it| it.allows_oom))
-                {
+                let short = decode_short(commands)?;
+                let allows_oom = libraries.as_ref().is_some_and(|it| it.allows_oom);
+                let has_room = short.as_ref().is_some_and(|it| self.has_ample_room(it, commands));
+                if !has_room && !self.admits_effects(commands, allows_oom) {
                     return Ok(self.effects_refusal(commands));
                 }
-                let write_keys = |batch: &mut Self| {
-                    Command::decode_all(commands).try_for_each(|command| {
-                        let mut command = command?;
-                        keep_ahead(&mut command, batch.now());
-                        batch.run(&command).map(drop)
-                    })
-                };
+                let write_keys = |batch: &mut Self| batch.run_effects(commands, short);
                 match libraries.as_ref().filter(|it| !it.changes.is_empty()) {
                     // Locked until the keys have changed too: no function sees half of the entry.
                     Some(effects) => store.metadata.libraries.change(|libraries| {
@@ -383,6 +385,34 @@ impl<'a> Batch<'a> {
             Scripted::Flush => *self.store.scripts.write() = Arc::default(),
         }
         Ok(Outcome::Done)
+    }
+
+    /// Performs the admitted effects of scripts. `short` has them decoded, unless they are long.
+    fn run_effects(
+        &mut self,
+        commands: &[u8],
+        short: Option<Vec<Command<'_>>>,
+    ) -> Result<(), Malformed> {
+        let mut plan = short.as_ref().and_then(|it| self.install_plan(commands, it));
+        // The scripts have had the outcomes. But only a node that wants them notes the use of keys.
+        let wanted_outcomes = self.want_outcomes;
+        self.want_outcomes &= self.store.tracks_access();
+        let mut write = |command: &mut Command<'_>| {
+            if plan.as_mut().is_some_and(|plan| self.install(plan, command)) {
+                return Ok(());
+            }
+            keep_ahead(command, self.now());
+            self.run(command).map(drop)
+        };
+        let written = match short {
+            Some(mut decoded) => decoded.iter_mut().try_for_each(write),
+            None => Command::decode_all(commands).try_for_each(|command| write(&mut command?)),
+        };
+        self.want_outcomes = wanted_outcomes;
+        if let Some(plan) = plan {
+            self.end_install(plan);
+        }
+        written
     }
 
     /// Moves the writes of a transaction into their slots, which `were_empty` before it or not.
@@ -654,6 +684,18 @@ impl Store {
         drop(slots);
         replaced
     }
+}
+
+/// Decodes the effects of scripts, unless they are long.
+fn decode_short(commands: &[u8]) -> Result<Option<Vec<Command<'_>>>, Malformed> {
+    if commands.len() > SHORT_EFFECTS_BYTES {
+        return Ok(None);
+    }
+    let mut decoded = Vec::with_capacity(commands.len() / EFFECT_BYTES);
+    for command in Command::decode_all(commands) {
+        decoded.push(command?);
+    }
+    Ok(Some(decoded))
 }
 
 /// The number of these encoded commands. Each command within another group's request counts.

@@ -181,6 +181,8 @@ pub(super) struct Changes {
     pub hidden: Vec<Key>,
     /// See [`Writer::published`](super::Writer::published).
     pub published: Vec<Publication>,
+    /// True if [`Writer::audit_installs`](super::Writer::audit_installs) was called.
+    pub audits_installs: bool,
     pub want_filled: bool,
     /// See [`Writer::filled`](super::Writer::filled).
     pub filled: Vec<Key>,

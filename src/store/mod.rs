@@ -137,6 +137,7 @@ mod garbage;
 mod groups;
 mod huge_values;
 mod indexes;
+mod install;
 mod key_order;
 mod keyspace;
 mod large_reads;
@@ -201,6 +202,7 @@ pub use eviction::EvictingDatabase;
 pub use garbage::Garbage;
 pub use groups::{CopyStream, Locks, OpenTransaction, SlotCopy, Verdict, serves_all, verdict};
 pub use indexes::{DerivedIndex, IndexVersion, Indexes, Lag, LogPosition};
+pub use install::StagedResults;
 pub use metadata::{MetadataSnapshot, SharedMetadata, completes_metadata, downgrade_metadata};
 pub use optimistic::{
     Abort, OptimisticTransaction, ReadWriteSet, Savepoint, StagedRecord, StagedWrites,
@@ -266,6 +268,7 @@ pub struct Store {
     deletions: RwLock<Arc<Deletions>>,
     /// No other lock is taken while this one is held.
     completions: RwLock<Completions>,
+    offers: install::Offers,
     groups: Groups,
     /// Keys evicted since the process started.
     evicted: AtomicU64,
@@ -359,6 +362,7 @@ impl Store {
             scripts: RwLock::default(),
             deletions: RwLock::default(),
             completions: RwLock::default(),
+            offers: install::Offers::default(),
             groups: Groups::default(),
             evicted: AtomicU64::new(0),
             hints: Hints::default(),

@@ -96,6 +96,8 @@ pub struct OptimisticTransaction {
     in_flight: Vec<Arc<StagedWrites>>,
     /// … and those proposals whose records it has inherited.
     sources: Vec<RequestId>,
+    /// The digests of the collections among those records.
+    inherited: Vec<(Key, u64)>,
     /// A staged record with a lower version is none of its writes.
     first_version: Version,
     /// True if it has read the names of the store.
@@ -152,6 +154,7 @@ impl OptimisticTransaction {
             entry: EntryDraft::default(),
             in_flight: Vec::new(),
             sources: Vec::new(),
+            inherited: Vec::new(),
             first_version: Version::default(),
             has_listed: false,
             write_set: Vec::new(),
@@ -559,6 +562,7 @@ impl OptimisticTransaction {
         if self.has_listed || self.is_newest && is_undrained() {
             return Err(Abort::Unsettled);
         }
+        self.inherited.extend(record.collection().map(|it| (Key::from(key), it.digest())));
         if !self.sources.contains(&source) {
             self.sources.push(source);
         }

@@ -181,6 +181,12 @@ impl Writer {
         self.changes.are_wanted = are_wanted;
     }
 
+    /// Executes all effects of scripts from now on, and panics if their staged results differ. The
+    /// simulator needs each change, so its nodes would never use those results.
+    pub fn audit_installs(&mut self) {
+        self.changes.audits_installs = true;
+    }
+
     /// Changes of one entry may take this much memory, and 64 MB if the process has them.
     pub fn let_changes_take(&mut self, bytes: usize) {
         self.changes.bytes_max = bytes;

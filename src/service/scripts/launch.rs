@@ -420,6 +420,7 @@ impl<L> Scripts<L> {
         let request = self.requests.ask(now, shell, request, Purpose::Commit(read_set));
         if let Some(id) = request.id().filter(|_| triage.level >= Level::PIPELINES) {
             request.staged = Some(Arc::new(StagedWrites { id, records: staged }));
+            request._results = set.results;
             request.is_exclusive = set.is_barrier;
         } else {
             write_set.extend(staged.iter().map(|it| Key::from(it.record.key())));

@@ -11,7 +11,7 @@ use crate::clock::Now;
 use crate::protocol::{JobEnd, MonitorLine, ReplyShapes};
 use crate::service::completion::{Answer, Ticket};
 use crate::service::shell::{Request, RequestHandle};
-use crate::store::StagedWrites;
+use crate::store::{StagedResults, StagedWrites};
 use crate::types::{Key, KeyState, Rejected, RequestId, Reserved, UnixTime, Version};
 
 /// With this many requests under way no round begins. So rounds grow with the load.
@@ -120,6 +120,8 @@ pub(super) struct UnderWay {
     pub waiting: Vec<LaneId>,
     /// Set if later rounds can follow it, and inherit these records.
     pub staged: Option<Arc<StagedWrites>>,
+    /// The writer can install these results for as long as they are kept here.
+    pub _results: Option<Arc<StagedResults>>,
     /// The other keys that it writes or claims, sorted, …
     pub keys: Rc<[Key]>,
     /// … and the lanes that wait because they need one of them.
@@ -203,6 +205,7 @@ impl Requests {
             ran: Vec::new(),
             waiting: Vec::new(),
             staged: None,
+            _results: None,
             keys: Rc::default(),
             behind: Vec::new(),
             follows: Vec::new(),

@@ -10,11 +10,14 @@
 
 use std::collections::BTreeSet;
 use std::mem;
+use std::sync::Arc;
 
 use super::staged::{DIVERGENCE_MAX, StagedRecord};
 use super::{OptimisticTransaction, Savepoint};
 use crate::commands::{After, Command, Merge, Scope, Scripted};
 use crate::store::Store;
+use crate::store::apply::SHORT_EFFECTS_BYTES;
+use crate::store::install::StagedResults;
 use crate::types::groups::{GroupStep, Receipt};
 use crate::types::libraries::LibraryEffects;
 use crate::types::{
@@ -80,6 +83,8 @@ pub struct ReadWriteSet {
     pub read_set: Vec<(Key, KeyState)>,
     /// The records that later transactions may inherit, sorted by key.
     pub staged: Vec<StagedRecord>,
+    /// Keep it until the entry is applied, so that the writer can install it.
+    pub results: Option<Arc<StagedResults>>,
     /// The other keys that it has written, sorted.
     pub write_set: Vec<Key>,
     /// True if it changes more than those keys: a whole database, the scripts or the libraries.
@@ -211,6 +216,7 @@ impl OptimisticTransaction {
             self.seal_at(savepoint);
         }
         let (staged, write_set) = self.sort_writes(savepoint);
+        let results = self.offer(&staged, savepoint.commands);
         let has_cleared =
             self.stage.as_ref().is_some_and(|it| it.is_cleared || !it.cleared_databases.is_empty());
         let changes_scripts = self.has_flushed || savepoint.library_changes > 0;
@@ -220,6 +226,7 @@ impl OptimisticTransaction {
         ReadWriteSet {
             read_set: self.read_set,
             staged,
+            results,
             write_set,
             is_barrier: has_cleared || changes_scripts || self.entry.has_unstaged_all,
             sources: self.sources,
@@ -229,6 +236,29 @@ impl OptimisticTransaction {
             libraries,
             has_listed_overdue: self.has_listed_overdue,
         }
+    }
+
+    /// Offers the collections among its records to the writer.
+    fn offer(
+        &mut self,
+        staged: &[StagedRecord],
+        commands_len: usize,
+    ) -> Option<Arc<StagedResults>> {
+        let records = staged.iter().map(|it| &it.record);
+        // A sweep of expired fields changes a hash, but not its version.
+        if !self.timed.is_empty()
+            || self.entry.bytes.len() > SHORT_EFFECTS_BYTES
+            || !records.clone().any(|it| it.collection().is_some())
+        {
+            return None;
+        }
+        let records = records.filter(|it| !it.has_value() || it.collection().is_some());
+        Some(self.store.offers.add(StagedResults {
+            entry: self.entry.bytes.clone(),
+            commands_len,
+            records: records.cloned().collect(),
+            inherited: mem::take(&mut self.inherited),
+        }))
     }
 
     /// Divides the writes up to `savepoint` into records that can be inherited, and other keys.

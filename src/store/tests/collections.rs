@@ -25,7 +25,7 @@ fn end(rng: &mut Rng) -> End {
 }
 
 /// Calls `run` with a random command.
-fn with_random<T>(rng: &mut Rng, run: impl FnOnce(Command<'_>) -> T) -> T {
+pub(super) fn with_random<T>(rng: &mut Rng, run: impl FnOnce(Command<'_>) -> T) -> T {
     let mut key = || KEYS[rng.below(5) as usize];
     let (key, other) = (key(), key());
     let (names, count) = (names(rng), rng.below(60) as i64 - 10);

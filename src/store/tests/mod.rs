@@ -12,6 +12,8 @@ mod entries;
 mod fields;
 mod fields_model;
 mod huge_values;
+#[cfg(debug_assertions)] // it counts steps
+mod install;
 mod key_order;
 mod long_values;
 mod memory_limit;

@@ -305,6 +305,7 @@ impl<L> Scripts<L> {
         let request = self.requests.finish_delegated(now, shell, id, entry);
         request.purpose = Purpose::Commit(read_set);
         request.staged = Some(Arc::new(StagedWrites { id, records: staged }));
+        request._results = set.results;
         (request.keys, request.is_exclusive) = (write_set.into(), set.is_barrier);
         request.sources = sources;
         request.sources.extend(delegated.follows.iter().map(|it| RequestId { seq: it.seq, ..id }));

@@ -145,6 +145,17 @@ pub struct Process {
     pub is_hasty: bool,
 }
 
+/// Asks a writer for all that the checks need.
+fn prepare_writer(writer: &mut Writer, plan: &Plan) {
+    writer.want_changes(true);
+    writer.want_filled(true);
+    writer.audit_installs();
+    if plan.has_searchers() {
+        writer.store().indexes().shorten_turns();
+    }
+    writer.derive_indexes();
+}
+
 impl Process {
     /// A process that begins at `now` with the content of its disk. `digest` belongs to the state
     /// of `writer`.
@@ -161,12 +172,7 @@ impl Process {
         let detector = FailureDetector::new(now, settings.election_timeout, peers);
         let (log_model, handed) = (LogModel::new(&recovered), recovered.snapshot.index);
         let (life, last, term) = (settings.boot, log_model.last_index(), recovered.hard.term);
-        writer.want_changes(true);
-        writer.want_filled(true);
-        if plan.has_searchers() {
-            writer.store().indexes().shorten_turns();
-        }
-        writer.derive_indexes();
+        prepare_writer(&mut writer, plan);
         let replica = Replica::new(now, settings, recovered, rng, &CommandClassifier);
         let (mut shell, delegated_rounds) =
             (Shell::new(replica, writer.store()), Arc::<DelegatedInbox>::default());
