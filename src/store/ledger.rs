@@ -162,6 +162,11 @@ impl Ledger {
 
     /// Adds a record that was written.
     pub fn add(&mut self, record: &Record) {
+        // The stage of a script needs neither digests nor the order of its tombstones.
+        if self.log_time.is_some() {
+            self.parts.change(record.key(), |part| part.count(record));
+            return self.totals.count(record);
+        }
         // A small edit must not read all of a long value.
         if record.is_chunked() {
             self.totals.count(record);
@@ -183,7 +188,8 @@ impl Ledger {
     /// Removes a record that was replaced or forgotten.
     pub fn remove(&mut self, record: &Record) {
         self.huge.remove(record);
-        if record.is_chunked() && self.unread.remove(record.key()).is_some() {
+        let is_staged = self.log_time.is_some();
+        if is_staged || record.is_chunked() && self.unread.remove(record.key()).is_some() {
             self.parts.change(record.key(), |part| part.discount(record));
             return self.totals.discount(record);
         }

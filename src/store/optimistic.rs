@@ -57,6 +57,9 @@ use crate::types::{
 /// About the memory of a touched key beside its name: its state and its place in the stage.
 const KEY_BYTES: usize = 200;
 
+/// A write looks for its key among this many of the latest keys of the read set.
+const RECENT_KEYS: usize = 6;
+
 /// Why a command of an [`OptimisticTransaction`] is not done.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Abort {
@@ -413,7 +416,12 @@ impl OptimisticTransaction {
 
     fn note_write(&mut self, command: Command<'_>) {
         command.encode(&mut self.commands);
-        command.for_each_key(&mut |key| self.write_set.push(key.into()));
+        command.for_each_key(&mut |key| {
+            // A script tends to write the key that it has just touched. That saves a copy.
+            let mut recent = self.read_set.iter().rev().take(RECENT_KEYS);
+            let known = recent.find(|(known, _)| known[..] == *key);
+            self.write_set.push(known.map_or_else(|| Key::from(key), |(known, _)| known.clone()));
+        });
     }
 
     /// Logs a command that concerns no key.
@@ -538,7 +546,8 @@ impl OptimisticTransaction {
             Some(source) => KeyState::WrittenBy(source, record.is_some()),
             None => record.map_or(absent, |held| KeyState::Present(held.version())),
         };
-        self.note_state(key, state);
+        // A tombstone has no value that a share would keep.
+        self.note_read(if record.is_some() { key.into() } else { staged.share_key() }, state);
         let before = self.ledger.totals.stats;
         self.ledger.add(&staged);
         self.copied_bytes += self.ledger.totals.stats.bytes - before.bytes;
@@ -547,7 +556,9 @@ impl OptimisticTransaction {
             self.copied.resize(self.copied.len().max(place + 1), 0);
             self.copied[place] += 1;
         }
-        self.stage.iter_mut().for_each(|stage| stage.put(staged.clone()));
+        if let Some(stage) = &mut self.stage {
+            stage.put(staged);
+        }
         Ok(())
     }
 
@@ -572,9 +583,13 @@ impl OptimisticTransaction {
     }
 
     fn note_state(&mut self, key: &[u8], state: KeyState) {
-        self.read_set_bytes += key.len() + KEY_BYTES;
         // A share of the record's key would keep its value, and the writer would have to copy it.
-        self.read_set.push((key.into(), state));
+        self.note_read(key.into(), state);
+    }
+
+    fn note_read(&mut self, key: Key, state: KeyState) {
+        self.read_set_bytes += key.len() + KEY_BYTES;
+        self.read_set.push((key, state));
     }
 
     /// The store's record of a key, of the same moment as all earlier ones.

@@ -156,6 +156,7 @@ impl<'a> Iterator for Backward<'a> {
     fn next(&mut self) -> Option<Entry<'a>> {
         if self.entries.is_empty() && self.next > 0 {
             let Found { page, before, .. } = self.pages.at(self.next - 1);
+            self.entries.reserve(self.next - before);
             self.entries.extend(page.entries(self.pages.width()).take(self.next - before));
             self.next = before;
         }

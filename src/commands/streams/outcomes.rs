@@ -40,7 +40,13 @@ pub fn number(number: u64) -> Outcome {
 
 /// An id as a string.
 pub fn id_string(id: StreamId) -> Outcome {
-    Outcome::string(id.to_string().as_bytes())
+    let (mut ms, mut seq) = (itoa::Buffer::new(), itoa::Buffer::new());
+    let (ms, seq) = (ms.format(id.ms).as_bytes(), seq.format(id.seq).as_bytes());
+    Outcome::Value(Value::filled(ms.len() + 1 + seq.len(), |to| {
+        to[..ms.len()].copy_from_slice(ms);
+        to[ms.len()] = b'-';
+        to[ms.len() + 1..].copy_from_slice(seq);
+    }))
 }
 
 /// An entry → `All`: its id, and `Names`. A deleted entry has no `fields`, and `Nil` instead.

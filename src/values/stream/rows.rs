@@ -7,7 +7,7 @@ use std::ops::{Deref, Range};
 
 use super::{STREAM_NAME_LEN_MAX, StreamId, StreamMut, StreamRef};
 use crate::values::digest;
-use crate::values::page::{Entry, Width, put_field, take_field};
+use crate::values::page::{Entries, Entry, Width, put_field, take_field};
 use crate::values::tree::{Found, Order};
 
 pub const HEAD: u8 = 0;
@@ -66,9 +66,13 @@ impl Row {
         self
     }
 
-    fn marked(self, mark: u8, number: u64) -> Row {
+    fn marked(mut self, mark: u8, number: u64) -> Row {
         let zeros = number.leading_zeros() as usize / 8;
-        self.rest(&[mark + 8 - zeros as u8]).rest(&number.to_be_bytes()[zeros..])
+        self.0.push(mark + 8 - zeros as u8);
+        // A copy of a fixed length needs no call of `memcpy`.
+        self.0.extend_from_slice(&number.unbounded_shl(8 * zeros as u32).to_be_bytes());
+        self.0.truncate(self.0.len() - zeros);
+        self
     }
 }
 
@@ -174,11 +178,16 @@ impl StreamMut<'_> {
     fn change(&mut self, key: &[u8], new: Option<Entry<'_>>) -> bool {
         let stream = &mut *self.0;
         let Found { page, path, .. } = stream.entries.around(mark(key), key);
-        let (place, old) = match page.find(Width::Two, |row| row.first >= key) {
-            Some((_, place, row)) if row.first == key => (place, Some(digest(row))),
+        // Each XADD changes the head, which is the first row.
+        let is_after = |row: Entry<'_>| row.first >= key;
+        let start = if key == [HEAD] { 0 } else { page.partition_place(Width::Two, is_after) };
+        let mut rest = Entries::new(&page.bytes[start..], Width::Two);
+        let (place, old) = match rest.next() {
+            Some(row) if row.first == key => {
+                (start..page.bytes.len() - rest.rest_len(), Some(digest(row)))
+            }
             _ if new.is_none() => return false,
-            Some((_, place, _)) => (place.start..place.start, None),
-            None => (page.bytes.len()..page.bytes.len(), None),
+            _ => (start..start, None),
         };
         let sum = stream.digest.wrapping_add(new.map_or(0, digest));
         stream.digest = sum.wrapping_sub(old.unwrap_or(0));
