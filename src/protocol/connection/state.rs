@@ -288,8 +288,14 @@ impl ConnState {
         self.level >= Level::PIPELINES && !has_no_loop
     }
 
-    /// True if scripts, WATCH and eventual commands may share a run with logged commands. Among
-    /// several groups each of these kinds is forwarded in its own way.
+    /// True if scripts may share a run with store commands.
+    pub fn mixes_scripts(&self) -> bool {
+        // Only the driver's own forwarding tells a client not to cache the keys of other groups.
+        self.overlaps_runs() && !(self.has_groups && self.caching.tracking.is_some())
+    }
+
+    /// True if WATCH and eventual commands may share a run with logged commands. Among several
+    /// groups each of these kinds is forwarded in its own way.
     pub fn mixes_commands(&self) -> bool {
         self.overlaps_runs() && !self.has_groups
     }

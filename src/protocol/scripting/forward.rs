@@ -1,5 +1,5 @@
 //! A job on its way to a node of the group that owns its keys, and its end on the way back. Of a
-//! transaction all steps travel, of a pipeline of scripts only the first one.
+//! transaction all steps travel, of a pipeline only its bundle (`bundle.rs`).
 //!
 //! A unit that a follower delegates to its own leader has the same byte form.
 
@@ -13,6 +13,7 @@ use crate::commands::table::Args;
 use crate::commands::table::Reply;
 use crate::commands::table::ReplyShape;
 use crate::protocol::command::{LibraryStep, Queued, ScriptCall, Step};
+use crate::protocol::scripting::bundle::for_each_named_key;
 use crate::protocol::scripting::caller::Caller;
 use crate::protocol::scripting::job::{Job, JobEnd, JobHandle, ReadConsistency};
 use crate::protocol::server::info::ServerInfo;
@@ -83,7 +84,11 @@ byte_form!(enum ForwardedStep {
 impl Job {
     /// The steps that travel.
     pub fn forwarded_steps(&self) -> &[Step] {
-        &self.steps[..if self.is_transaction { self.steps.len() } else { self.steps.len().min(1) }]
+        &self.steps[..if self.is_transaction {
+            self.steps.len()
+        } else {
+            self.steps.len().min(self.bundle_len)
+        }]
     }
 
     /// The stored names of the keys that the travelling steps name or watch.
@@ -98,7 +103,7 @@ impl Job {
         self.watched.iter().for_each(|(key, _)| visit(key));
         let mut name = Vec::new();
         for step in self.forwarded_steps() {
-            step.for_each_declared_key(&mut name, &mut visit);
+            for_each_named_key(step, &mut name, &mut visit);
         }
     }
 
@@ -107,6 +112,7 @@ impl Job {
         let bytes = |step: &Step| match step {
             Step::Run(call) => call.words().map(<[u8]>::len).sum(),
             Step::Store(queued) => queued.encoded.len(),
+            Step::Logged(encoded) => encoded.len(),
             _ => 0,
         };
         self.forwarded_steps().iter().map(bytes).sum()
@@ -114,7 +120,10 @@ impl Job {
 
     /// True if a travelling step can write.
     pub fn forwarded_may_write(&self) -> bool {
-        !self.forwarded_steps().iter().all(Step::is_read_only)
+        self.forwarded_steps().iter().any(|step| match step {
+            Step::Logged(encoded) => Command::any_changes_data(encoded),
+            step => !step.is_read_only(),
+        })
     }
 
     /// True if a travelling step can change the libraries, which only the metadata group may.
@@ -243,6 +252,7 @@ impl Job {
             ForwardedStep::Failed(reply) => Some(Step::Failed(reply)),
         };
         Some(Job {
+            bundle_len: steps.len(),
             steps: steps.into_iter().map(step).collect::<Option<_>>()?,
             is_transaction,
             watched,
@@ -276,7 +286,7 @@ impl Job {
     /// The end of a job whose travelling steps have failed.
     pub fn failed_elsewhere(&mut self, failure: Failure) -> JobEnd {
         match failure {
-            Failure::Unserved(unserved) => JobEnd::Unserved(unserved),
+            Failure::Unserved(unserved) => self.unserved_elsewhere(unserved),
             _ if self.is_transaction => JobEnd::Failed(failure),
             _ => self.done_elsewhere(vec![Reply::of_failure(failure)]),
         }
@@ -287,14 +297,9 @@ impl Job {
         // No change in another group reaches this node, so the keys count as changed at once.
         let keys = if self.tracks_keys { self.forwarded_keys() } else { Vec::new() };
         let read = keys.into_iter().map(|key| (key, KeyState::Present(Version::default())));
-        let rest = self.steps.split_off(replies.len().min(self.steps.len()));
-        JobEnd::Done {
-            replies,
-            outcomes: Vec::new(),
-            rest,
-            read: read.collect(),
-            shown: Vec::new(),
-        }
+        let mut end = JobEnd::of_replies(replies, read.collect());
+        self.unbundle(&mut end);
+        end
     }
 }
 

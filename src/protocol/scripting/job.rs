@@ -45,6 +45,8 @@ pub struct Job {
     /// From this step on, a script that publishes is not done, and the job ends before it. Its
     /// message would overtake that of a PUBLISH which the client has sent earlier.
     pub publish_barrier: Option<usize>,
+    /// The number of its first steps that go to other groups together, unless it is a transaction.
+    pub bundle_len: usize,
 }
 
 impl Job {

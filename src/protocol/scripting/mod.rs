@@ -7,6 +7,7 @@
 //! | `items`, `values` | replies as a script gets them; its result as a reply |
 //! | `forward` | a job in bytes, for the group that owns its keys |
 
+pub mod bundle;
 pub mod caller;
 pub mod forward;
 mod items;

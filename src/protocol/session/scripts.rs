@@ -75,6 +75,7 @@ impl Session {
             request_bytes,
             caller,
             forwarded: None,
+            bundle_len: 1,
             after: None,
             handle: JobHandle::default(),
             publish_barrier: if follows_message { Some(0) } else { own_message },

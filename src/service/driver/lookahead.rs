@@ -170,7 +170,7 @@ impl Lookahead<'_> {
 
     fn submit(&mut self, view: &impl NodeView, at: usize, after: Option<JobAfter>) -> SendResult {
         let Some(mut job) = self.cx.session.job_of(at) else { return SendResult::Stalled };
-        if job.consistency == ReadConsistency::Local || !scripting::is_served(view, &job) {
+        if job.consistency == ReadConsistency::Local || !scripting::is_served(view, &mut job) {
             self.cx.session.return_steps(at, job.steps);
             return SendResult::Stalled;
         }

@@ -2,7 +2,7 @@
 
 use super::context::{Polled, RunContext};
 use super::writing::count_out_of_memory;
-use crate::protocol::{Job, JobEnd, JobHandle, RunKeys};
+use crate::protocol::{Job, JobEnd, JobHandle, RunKeys, Step};
 use crate::service::completion::ClientAnswer;
 use crate::service::forwarded::ForwardedRequest;
 use crate::service::node_view::NodeView;
@@ -23,8 +23,8 @@ impl JobWait {
         let job = match self.moving.take() {
             Some(job) => Job { after: None, handle: JobHandle::default(), ..*job },
             None => {
-                let job = cx.session.take_job();
-                self.is_forwarded = !is_served(view, &job);
+                let mut job = cx.session.take_job();
+                self.is_forwarded = !is_served(view, &mut job);
                 job
             }
         };
@@ -81,11 +81,16 @@ pub(super) fn submit(view: &impl NodeView, job: Job, keys: &RunKeys) -> JobHandl
     handle
 }
 
-/// False if the job names a key of another group. The thread for scripts checks this too, but the
-/// way there and back costs two wake-ups.
-pub(super) fn is_served(view: &impl NodeView, job: &Job) -> bool {
+/// False if the job begins with a script on a key of another group, or with steps that alternate
+/// between groups. The thread for scripts checks each key too, but that costs two wake-ups.
+pub(super) fn is_served(view: &impl NodeView, job: &mut Job) -> bool {
     let mut is_served = true;
     if let Some(store) = view.store().filter(|store| store.layout_revision() > 0) {
+        // A plain command comes back from that thread, and goes as an ordinary write.
+        if matches!(job.steps.first(), Some(Step::Logged(_))) {
+            return true;
+        }
+        job.choose_bundle(&|key| Some(store.serves_key(key).into()), &|sha| store.script(sha));
         job.for_each_forwarded_key(|key| is_served = is_served && store.serves_key(key));
     }
     is_served

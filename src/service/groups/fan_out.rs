@@ -19,6 +19,7 @@ use super::hints::Hints;
 use super::levels::{downgraded, is_allowed};
 use crate::codec::{ByteForm, Reader};
 use crate::commands::{Command, Del, Exists, MGet, Watch};
+use crate::protocol::BUNDLE_SWITCHES_MIN;
 use crate::service::forwarded::{RoutedCommand, Target};
 use crate::store::slot::slot_number;
 use crate::types::groups::{GroupStep, SlotRange, SlotSet};
@@ -31,8 +32,6 @@ use crate::types::{
 const BUNDLE_COMMANDS_MAX: usize = 1_000;
 /// … and their most bytes.
 const BUNDLE_BYTES_MAX: usize = 1 << 20;
-/// From this many changes of the group on, a transaction takes fewer rounds than a pipeline.
-const BUNDLE_SWITCHES_MIN: usize = 3;
 /// A long command, which a transaction does twice, becomes one only after this many refusals.
 const LONG_REFUSALS_MAX: u32 = 8;
 

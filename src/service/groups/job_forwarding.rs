@@ -1,5 +1,5 @@
 //! A job whose keys another group may own. A script runs where its keys are, so the job goes there:
-//! a transaction whole, and of a pipeline of scripts the first one.
+//! a transaction whole, and of a pipeline the first steps that form a bundle.
 //!
 //! If that group cannot do it alone, the job becomes a transaction across groups.
 //!
@@ -70,7 +70,7 @@ impl JobForwarding {
         let layout = cx.hints.layout().filter(|_| self.job.forwarded_changes_libraries())?;
         let others = layout.groups.keys().filter(|group| **group != layout.own);
         match others.map(|group| cx.hints.level(*group)).min()? {
-            None => Some(JobEnd::Unserved(Rejected::NoOwner.into())),
+            None => Some(self.job.unserved_elsewhere(Rejected::NoOwner.into())),
             Some(level) if level >= Level::STREAMS => None,
             Some(_) => Some(self.job.failed_elsewhere(Failure::OwnerNotUpgraded)),
         }
@@ -98,8 +98,8 @@ impl JobForwarding {
     }
 
     /// The end of a job whose time is over.
-    pub fn overdue(&self) -> JobEnd {
-        JobEnd::Unserved(match self.spreading {
+    pub fn overdue(&mut self) -> JobEnd {
+        self.job.unserved_elsewhere(match self.spreading {
             Some(_) => Unknown::Partly.into(),
             None => Rejected::NoOwner.into(),
         })
@@ -141,6 +141,7 @@ impl JobForwarding {
         };
         if let Some(level) = cx.hints.level(self.asked).filter(|level| *level < Level::NEWEST) {
             self.job.downgrade(level);
+            self.job.bundle_len = 1;
         }
         let needed = self.job.forwarded_level();
         match cx.hints.level(self.asked) {
@@ -169,7 +170,10 @@ impl JobForwarding {
         let end = match ended {
             Ok(Body::Job(bytes)) => self.job.take_forwarded_end(&bytes),
             Ok(_) => None,
-            Err(unserved) => return Some(JobEnd::Unserved(unserved)),
+            Err(unserved) if unserved.is_lack_of_space() && self.job.bundle_len > 1 => {
+                return self.split();
+            }
+            Err(unserved) => return Some(self.job.unserved_elsewhere(unserved)),
         };
         match end {
             Some(ForwardedEnd::Done(replies)) if changes_libraries => {
@@ -180,6 +184,7 @@ impl JobForwarding {
             Some(ForwardedEnd::Discarded) => Some(JobEnd::Discarded),
             // The role is on its way to the next group.
             Some(ForwardedEnd::Elsewhere(METADATA_SLOT)) => None,
+            Some(ForwardedEnd::Elsewhere(_)) if self.job.bundle_len > 1 => self.split(),
             Some(ForwardedEnd::Elsewhere(slot)) => {
                 let anchor = *self.anchor.get_or_insert(slot);
                 let owners = [anchor, slot].map(|slot| cx.hints.owner(slot));
@@ -193,9 +198,27 @@ impl JobForwarding {
                 }
                 is_crossed.then(|| self.job.failed_elsewhere(Failure::SeveralGroups))
             }
-            None => Some(JobEnd::Unserved(Unknown::Forgotten.into())),
+            None => Some(self.job.unserved_elsewhere(Unknown::Forgotten.into())),
         }
     }
+
+    /// Lets the first script of a refused bundle go again alone: any step may be the cause.
+    fn split(&mut self) -> Option<JobEnd> {
+        self.job.bundle_len = 1;
+        None
+    }
+}
+
+/// Chooses the steps of a job that travel together.
+pub(super) fn choose_bundle(cx: &Context<'_>, job: &mut Job) {
+    let (now, level) = (cx.node.now(), job.caller.level);
+    let owner_of = |key: &[u8]| {
+        let group = cx.hints.owner(slot_number(key));
+        // A group that is down must not hold up the steps for the others.
+        let is_ready = cx.hints.level(group) >= Some(level) && !cx.hints.seems_down(now, group);
+        is_ready.then_some(u64::from(group.0))
+    };
+    job.choose_bundle(&owner_of, &|sha| cx.node.store().script(sha));
 }
 
 /// The feature level that a group is known to have reached.

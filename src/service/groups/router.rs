@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::calls::{Context, Ended, Purpose, retry_pause};
 use super::fan_out::{FanOut, Order, Round, SubRequest};
-use super::job_forwarding::{JobForwarding, Unsent};
+use super::job_forwarding::{JobForwarding, Unsent, choose_bundle};
 use super::message::{Body, Call};
 use super::script_cache::{CacheChanges, ScriptCache};
 use super::transactions::Coordinator;
@@ -117,7 +117,8 @@ impl Router {
                 unreachable!("`Groups` gives these to other parts")
             }
             ForwardedRequest::Job(job) => {
-                let Some(job) = self.scripts.search(cx, job, &reply_to) else { return };
+                let Some(mut job) = self.scripts.search(cx, job, &reply_to) else { return };
+                choose_bundle(cx, &mut job);
                 cache_changes = CacheChanges::of(cx, &job);
                 let mut job = JobForwarding::new(job);
                 match job.refusal(cx) {

@@ -26,11 +26,11 @@ const PATIENCE: Duration = Duration::from_millis(500);
 /// From this many bytes on, an entry of a handover takes no further text.
 const HANDOVER_BYTES: usize = 1 << 20;
 
-/// The changes of the cache that the steps of a job will make, each with the position of its step.
+/// The changes of the cache that the steps of a job make, each with the position of its reply.
 #[derive(Debug, Default)]
 pub(super) struct CacheChanges(Vec<(usize, Change)>);
 
-#[derive(Debug)]
+#[derive(Debug, PartialEq)]
 enum Change {
     Eval(Bytes),
     Load(Bytes),
@@ -59,7 +59,8 @@ impl CacheChanges {
     /// The changes of a job that is about to be forwarded.
     pub fn of(cx: &Context<'_>, job: &Job) -> CacheChanges {
         let (mut changes, mut has_flushed) = (Vec::new(), false);
-        for (position, step) in job.forwarded_steps().iter().enumerate() {
+        let steps = job.forwarded_steps().iter().filter(|step| !matches!(step, Step::Logged(_)));
+        for (position, step) in steps.enumerate() {
             let change = match step {
                 Step::Load(text) => Change::Load(Bytes::copy_from_slice(text)),
                 Step::Flush => Change::Flush,
@@ -121,6 +122,8 @@ impl ScriptCache {
         let is_eval = |(_, change): &(usize, Change)| matches!(change, Change::Eval(_));
         let groups = if changes.iter().all(is_eval) {
             changes.retain(|(_, it)| matches!(it, Change::Eval(text) if !is_cached(cx, text)));
+            // A pipeline often repeats one text.
+            changes.dedup_by(|one, other| one.1 == other.1);
             vec![cx.hints.own()]
         } else {
             all_groups(cx)

@@ -1,6 +1,7 @@
 //! A round: jobs that run one after the other in the same [`OptimisticTransaction`], and so share
 //! an entry of the log. A later job sees the writes of the earlier ones.
 
+mod bundle;
 mod functions;
 mod logged;
 mod speculation;
@@ -21,7 +22,7 @@ use super::lane::LaneId;
 use super::requests::{Ran, Tentative};
 use crate::clock::Now;
 use crate::codec::ByteForm;
-use crate::commands::Scripted;
+use crate::commands::{Command, Scripted};
 use crate::protocol::{
     Caller, ForwardedEnd, Job, JobEnd, MonitorLine, Permits, ReadConsistency, Reply, ScriptCall,
     ScriptConn, Step,
@@ -285,14 +286,13 @@ impl Round {
         mut replies: Vec<Reply>,
         has_groups: bool,
     ) -> Result<JobEnd, Interrupted> {
-        let scripts_max = self.with(|it| it.speculating.as_ref().map(|it| it.scripts_max));
         let first = steps.start;
         for at in steps {
-            // All runs of a transaction across groups must take the same steps.
-            let is_script = |at| matches!(job.steps[at], Step::Run(_) | Step::Failed(_));
-            let has_room = || scripts_max.is_none_or(|most| at < most && is_script(at));
             let must_be_first = || has_groups && self.needs_groups(&job.steps[at], false);
-            if at > first && !job.is_transaction && (!has_room() || must_be_first()) {
+            if at > first
+                && !job.is_transaction
+                && (!self.continues_bundle(job, at) || must_be_first())
+            {
                 break;
             }
             match self.run_timed_step(engine, job, at) {
@@ -320,6 +320,10 @@ impl Round {
 
     /// Replaces a step by its error.
     fn fail_step(&self, job: &mut Job, at: usize, error: &Reply) {
+        // The bounds of scripts do not hold for a plain command. It leaves its bundle instead.
+        if at > 0 && !job.is_transaction && matches!(job.steps[at], Step::Store(_)) {
+            return job.steps.truncate(at);
+        }
         // A MULTI that is too much work does nothing, like one without scripts.
         let failed = if self.with(|it| it.is_over_budget) { job.unit_at(at) } else { at..at + 1 };
         job.steps[failed].fill_with(|| Step::Failed(error.clone()));
@@ -367,7 +371,7 @@ impl Round {
         if job.is_transaction {
             self.with(Workspace::begin_queued);
         }
-        let Job { steps, caller, .. } = job;
+        let Job { steps, caller, is_transaction, .. } = job;
         Ok(match &steps[at] {
             Step::Run(call) if engine.is_suspended() => return self.resume(engine, call, caller),
             Step::Run(call) if call.is_function => return self.call_function(engine, call, caller),
@@ -396,9 +400,13 @@ impl Round {
                 self.with(|it| it.transaction.add(Scripted::Flush));
                 Reply::OK
             }
+            Step::Store(queued) if !*is_transaction => self.run_bundled(queued.command())?,
             Step::Store(queued) => queued.reply(self.with(|it| it.run(queued.command()))?, caller),
             Step::Failed(reply) => reply.clone(),
-            Step::Logged(_) => unreachable!("it has an outcome, not a reply"),
+            Step::Logged(encoded) => {
+                let command = Command::decode_all(encoded).next().and_then(Result::ok);
+                self.run_bundled(command.expect("the session has encoded it"))?
+            }
         })
     }
 

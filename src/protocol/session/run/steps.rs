@@ -34,7 +34,7 @@ impl Run {
 
     fn may_mix(&self, conn: &ConnState) -> bool {
         let is_alone = self.job_watches.is_some() || self.is_unlogged() || self.may_take_long;
-        conn.mixes_commands()
+        conn.mixes_scripts()
             && self.route != Route::ReadLocal
             && !is_alone
             && self.len() < STEPS_MAX

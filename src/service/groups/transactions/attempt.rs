@@ -26,7 +26,6 @@ use super::queue::Batch;
 use super::steps::{Asker, Steps};
 use crate::clock::Now;
 use crate::commands::{Command, Exists};
-use crate::protocol::JobEnd;
 use crate::service::groups::calls::{Context, Ended, Purpose, TransactionCall};
 use crate::service::groups::message::{Body, Call, Execute, Setback};
 use crate::service::groups::node::TransactionEnd;
@@ -50,7 +49,7 @@ const FORGET_WAIT: Duration = Duration::from_millis(50);
 const COMMITTED: Action = Action::Finish { is_committed: true };
 /// A read of nothing, which only a group with a leader and a quorum answers.
 const READ_INDEX: Call = Call::Read { commands: Bytes::new(), is_eventual: false };
-/// The most scripts of one pipeline in a transaction.
+/// The most steps of one pipeline in a transaction.
 const SCRIPTS_MAX: usize = 64;
 /// The copies of a run may take this many bytes for each run so far, which have cost as much.
 const COPY_BYTES_PER_RUN: u64 = 64 << 10;
@@ -554,10 +553,8 @@ impl Attempt {
     pub fn take_ends(&mut self) -> Vec<(u64, WorkEnd)> {
         let Speculation { works, mut ends, .. } = *self.speculation.take().expect("it has run");
         for (work, end) in works.into_iter().zip(&mut ends) {
-            if let (Work::Job(mut job), WorkEnd::Job(JobEnd::Done { replies, rest, .. })) =
-                (work, end)
-            {
-                *rest = job.steps.split_off(replies.len());
+            if let (Work::Job(mut job), WorkEnd::Job(end)) = (work, end) {
+                job.unbundle(end);
             }
         }
         self.batch.requests.iter().map(|(request, _)| *request).zip(ends).collect()

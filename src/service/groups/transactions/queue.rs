@@ -153,8 +153,9 @@ impl Batch {
     /// One batch for the first command or script of each request.
     pub fn split(mut self) -> Vec<Batch> {
         for work in &mut self.works {
-            if let Work::Commands(commands) = work {
-                commands.truncate(1);
+            match work {
+                Work::Commands(commands) => commands.truncate(1),
+                Work::Job(job) => job.bundle_len = 1,
             }
         }
         let all = self.requests.iter().zip(mem::take(&mut self.works));

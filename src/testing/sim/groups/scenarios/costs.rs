@@ -13,16 +13,16 @@ use crate::testing::sim::trace::Trace;
 const PLACES: [[&str; 2]; 3] = [["j{a}", "k{a}"], ["j{b}", "k{b}"], ["j{a}", "k{b}"]];
 
 /// Pairs of requests, and the most commits of their pipeline for each of the [`PLACES`]. Two logs
-/// have no common order, so a request must wait for a write of another group before it.
+/// have no common order, so requests that alternate between them become a transaction.
 const PAIRS: [([&str; 2], [usize; 3]); 8] = [
-    (["SET $ 1", "SET $ 1"], [1, 1, 2 * REPEATS]),
-    (["SET $ 1", "GET $"], [1, 1, REPEATS]),
+    (["SET $ 1", "SET $ 1"], [1, 1, 2]),
+    (["SET $ 1", "GET $"], [1, 1, 2]),
     (["SET $ 1", "PING"], [1, 1, 1]),
     (["SET $ 1", "PUBLISH c m"], [1, 1, 1]),
-    (["MULTI; INCR $; EXEC", "MULTI; INCR $; EXEC"], [1, 1, 2 * REPEATS]),
-    ([SCRIPT, SCRIPT], [1, 1, 2 * REPEATS]),
-    ([SCRIPT, "SET $ 1"], [1, 1, 2 * REPEATS]),
-    ([SCRIPT, "GET $"], [1, 1, REPEATS]),
+    (["MULTI; INCR $; EXEC", "MULTI; INCR $; EXEC"], [1, 1, 2]),
+    ([SCRIPT, SCRIPT], [1, 1, 2]),
+    ([SCRIPT, "SET $ 1"], [1, 1, 2]),
+    ([SCRIPT, "GET $"], [1, 1, 2]),
 ];
 
 /// The commits of a pipeline at a follower of the first group.
@@ -47,7 +47,7 @@ fn commits_of(cluster: &mut Federation, commands: &str) -> usize {
 }
 
 #[test]
-fn a_pipeline_pays_a_commit_for_each_change_of_group() {
+fn a_pipeline_costs_one_commit_in_any_group_and_two_across_groups() {
     let options = Options { scenario: Some(Scenario::Move), ..Options::default() };
     let mut cluster = Federation::new(0, &options, &Trace::new(0, false));
     cluster.worlds.iter_mut().for_each(|world| idealize(&mut world.plan));

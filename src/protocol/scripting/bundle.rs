@@ -1,0 +1,123 @@
+//! A bundle: the first steps of a pipeline that leave their group together. They go to the
+//! group that owns their keys, or become one transaction if they alternate between groups.
+//!
+//! A bundle begins with a script, and may end after any step. Its plain commands run on the stage
+//! like those of a MULTI, and their outcomes travel as encoded replies.
+
+use crate::codec::ByteForm;
+use crate::commands::table::Reply;
+use crate::commands::{Command, Scope};
+use crate::protocol::command::Step;
+use crate::protocol::scripting::job::{Job, JobEnd, ReadConsistency};
+use crate::types::{Failure, Level, Outcome, Unknown, Unserved, Value};
+
+/// The most steps of a bundle. A conflict on any of their keys lets all of them run again.
+const STEPS_MAX: usize = 64;
+
+/// A bundle takes no further step beyond this many bytes, with the texts of its scripts.
+const BYTES_MAX: usize = 1 << 20;
+
+/// From this many changes of the group on, a transaction takes fewer rounds than a pipeline.
+pub const BUNDLE_SWITCHES_MIN: usize = 3;
+
+impl Job {
+    /// Sets [`Job::bundle_len`]. `owner_of` gives the number of a key's group, if that can take a
+    /// bundle, and `text_of` finds a script by its SHA-1.
+    pub fn choose_bundle(
+        &mut self,
+        owner_of: &dyn Fn(&[u8]) -> Option<u64>,
+        text_of: &dyn Fn(&[u8]) -> Option<Value>,
+    ) {
+        self.bundle_len = 1;
+        // Without space, each step needs its own verdict.
+        let may_bundle = self.caller.level >= Level::PIPELINES
+            && self.caller.growth_refusal.is_none()
+            && self.consistency != ReadConsistency::Local;
+        if !may_bundle || self.is_transaction || !matches!(self.steps[..], [Step::Run(_), _, ..]) {
+            return;
+        }
+        let (mut latest, mut switches, mut bytes, mut name) = (None, 0, 0, Vec::new());
+        // Another group does not know which messages have to wait.
+        let most = self.publish_barrier.unwrap_or(STEPS_MAX).min(STEPS_MAX);
+        for (at, step) in self.steps.iter().enumerate().take(most) {
+            let Some(len) = bundled_len(step, text_of) else { break };
+            let (mut has_keys, mut has_owners) = (false, true);
+            for_each_named_key(step, &mut name, &mut |key| {
+                let owner = owner_of(key);
+                switches += usize::from(latest.is_some() && latest != owner);
+                (latest, has_keys, has_owners) = (owner, true, has_owners && owner.is_some());
+            });
+            bytes += len;
+            if !has_keys || !has_owners || bytes > BYTES_MAX {
+                break;
+            }
+            if switches == 0 || switches >= BUNDLE_SWITCHES_MIN {
+                self.bundle_len = at + 1;
+            }
+        }
+    }
+
+    /// Completes the end of its first steps, which has a reply for each: the plain commands get
+    /// their outcomes, and the other steps become the rest.
+    pub fn unbundle(&mut self, end: &mut JobEnd) {
+        let JobEnd::Done { replies, outcomes, rest, .. } = end else { return };
+        *rest = self.steps.split_off(replies.len().min(self.steps.len()));
+        let failed = |why| Outcome::Failed(Failure::Unserved(why));
+        for (step, reply) in self.steps.iter().zip(std::mem::take(replies)) {
+            match (step, reply) {
+                (Step::Logged(_), Reply::Unserved(why)) => outcomes.push(failed(why)),
+                (Step::Logged(_), Reply::Bulk(it))
+                    if let Ok(outcome) = Outcome::from_bytes(&it) =>
+                {
+                    outcomes.push(outcome);
+                }
+                (Step::Logged(_), _) => outcomes.push(failed(Unknown::ResultLost.into())),
+                (_, reply) => replies.push(reply),
+            }
+        }
+    }
+
+    /// The end of a job whose bundle was not served. The next plain command that is certainly not
+    /// done gets its own try: it may be for another group, or need no space.
+    pub fn unserved_elsewhere(&mut self, why: Unserved) -> JobEnd {
+        let first = if matches!(why, Unserved::Unknown(_)) { self.bundle_len } else { 1 };
+        // A transaction across groups takes the scripts right after its bundle along.
+        let is_plain = |at: &usize| matches!(self.steps[*at], Step::Logged(_));
+        match (first..self.steps.len()).find(is_plain) {
+            Some(count) => self.done_elsewhere(vec![Reply::Unserved(why); count]),
+            None => JobEnd::Unserved(why),
+        }
+    }
+}
+
+/// Visits the stored names of the keys that any kind of step names. `name` is a buffer.
+pub(super) fn for_each_named_key(step: &Step, name: &mut Vec<u8>, visit: &mut dyn FnMut(&[u8])) {
+    let Step::Logged(encoded) = step else { return step.for_each_declared_key(name, visit) };
+    for command in Command::decode_all(encoded).flatten() {
+        command.for_each_key(&mut |key| visit(key));
+    }
+}
+
+/// About the bytes of a step in a bundle. `None` if it cannot be in one.
+fn bundled_len(step: &Step, text_of: &dyn Fn(&[u8]) -> Option<Value>) -> Option<usize> {
+    match step {
+        Step::Run(call) => {
+            let text_len = match step.script_names().next() {
+                Some(sha) => text_of(&sha)?.len(),
+                None => 0,
+            };
+            Some(text_len + call.words().map(<[u8]>::len).sum::<usize>())
+        }
+        Step::Logged(encoded) => can_be_staged(encoded).then_some(encoded.len()),
+        _ => None,
+    }
+}
+
+fn can_be_staged(commands: &[u8]) -> bool {
+    Command::decode_all(commands).flatten().all(|command| match command {
+        Command::Exec(exec) => exec.watched.is_empty() && can_be_staged(exec.commands),
+        // Only the log knows the versions and the exact expiries at this position.
+        Command::Watch(_) | Command::Ttl(_) => false,
+        command => command.scope() == Scope::NamedKeys && !command.may_take_long(),
+    })
+}
