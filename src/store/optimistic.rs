@@ -34,7 +34,7 @@ mod staged;
 pub use entry::ReadWriteSet;
 pub use staged::{StagedRecord, StagedWrites};
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use self::entry::EntryDraft;
@@ -101,6 +101,10 @@ pub struct OptimisticTransaction {
     sources: Vec<RequestId>,
     /// The digests of the collections among those records.
     inherited: Vec<(Key, u64)>,
+    /// The expiries that the log computes anew by its own time: those that it has set, …
+    own_expiries: BTreeSet<UnixTime>,
+    /// … and those that it has inherited. They go by value, because RENAME and COPY pass them on.
+    inherited_expiries: BTreeSet<UnixTime>,
     /// A staged record with a lower version is none of its writes.
     first_version: Version,
     /// True if it has read the names of the store.
@@ -158,6 +162,8 @@ impl OptimisticTransaction {
             in_flight: Vec::new(),
             sources: Vec::new(),
             inherited: Vec::new(),
+            own_expiries: BTreeSet::new(),
+            inherited_expiries: BTreeSet::new(),
             first_version: Version::default(),
             has_listed: false,
             write_set: Vec::new(),
@@ -254,7 +260,9 @@ impl OptimisticTransaction {
             _ => None,
         };
         // An expiry that has passed is logged as 0, which `keep_ahead` leaves in the past.
+        let mut sets_expiry = false;
         command.change_expiries(|expiry| {
+            sets_expiry |= matches!(expiry, Expiry::At(_) | Expiry::After(_));
             if matches!(*expiry, Expiry::At(at) if at <= self.ledger.time()) {
                 *expiry = Expiry::At(UnixTime(0));
             }
@@ -285,6 +293,12 @@ impl OptimisticTransaction {
             if let Command::PutStaged(put) = &command {
                 self.meet_staged(put);
             }
+            if let Some(stage) = self.stage.as_ref().filter(|_| sets_expiry) {
+                let expiries = &mut self.own_expiries;
+                command.for_each_key(&mut |key| {
+                    expiries.extend(stage.get(key).and_then(Record::deadline))
+                });
+            }
             command.resolve_conditions(&outcome);
             self.note_write(command);
         }
@@ -304,14 +318,13 @@ impl OptimisticTransaction {
             }
         });
         touched?;
-        if self.has_inherited() && self.meets_unconfirmed_expiry(command) {
+        if !self.inherited_expiries.is_empty() && self.meets_unconfirmed_expiry(command) {
             return Err(Abort::Unsettled);
         }
         Ok(names_keys)
     }
 
-    /// True if a command shows or compares an inherited expiry that the store does not have. The
-    /// log may have computed it from another time.
+    /// True if a command shows or compares an inherited expiry that the log may not have.
     fn meets_unconfirmed_expiry(&self, command: &Command<'_>) -> bool {
         let key = match command {
             Command::Ttl(ttl) => ttl.key,
@@ -325,10 +338,8 @@ impl OptimisticTransaction {
             }
             _ => return false,
         };
-        let inherited = self.in_flight(key).and_then(|(_, staged)| staged.record.deadline());
         let staged = self.stage.as_ref().and_then(|stage| stage.get(key)?.deadline());
-        let stored = self.store.slots[slot_of(key)].read().base.get(key).and_then(Record::deadline);
-        inherited.is_some() && staged == inherited && stored != inherited
+        staged.is_some_and(|expiry| self.inherited_expiries.contains(&expiry))
     }
 
     /// The outcome of a command that no script may run in this group.
@@ -535,6 +546,7 @@ impl OptimisticTransaction {
         let staged = match record {
             // Only the log's time ends a key, and this node's clock may be ahead of it.
             Some(held) if held.deadline().is_some_and(|deadline| deadline < now) => {
+                self.own_expiries.insert(now);
                 Record::with_value_of(held, held.version(), key, Some(now))
             }
             Some(held) => held.clone(),
@@ -566,6 +578,7 @@ impl OptimisticTransaction {
     fn inherit(&mut self, key: &[u8]) -> Result<Option<(RequestId, Record)>, Abort> {
         let Some((source, staged)) = self.in_flight(key) else { return Ok(None) };
         let record = staged.record.clone();
+        let unconfirmed = record.deadline().filter(|_| !staged.has_exact_expiry);
         // Only the log knows whether an eventual write is newer than that proposal.
         let floor = || self.store.floor_of(Database::of(key));
         let is_undrained =
@@ -577,6 +590,8 @@ impl OptimisticTransaction {
         if !self.sources.contains(&source) {
             self.sources.push(source);
         }
+        // The stage keeps a key alive up to this node's time.
+        self.inherited_expiries.extend(unconfirmed.map(|expiry| expiry.max(self.ledger.time())));
         // Even a reply without writes counts only if that proposal does.
         self.require_entry();
         Ok(Some((source, record)))

@@ -291,7 +291,11 @@ impl OptimisticTransaction {
                 && record.timed_hash().is_none()
                 && divergence <= DIVERGENCE_MAX;
             if is_inheritable {
-                staged.push(StagedRecord { record: record.clone(), divergence });
+                let has_exact_expiry = record.deadline().is_none_or(|expiry| {
+                    !self.own_expiries.contains(&expiry)
+                        && !self.inherited_expiries.contains(&expiry)
+                });
+                staged.push(StagedRecord { record: record.clone(), has_exact_expiry, divergence });
             }
             !is_inheritable
         });

@@ -17,6 +17,8 @@ pub(super) const DIVERGENCE_MAX: usize = 1 << 20;
 pub struct StagedRecord {
     /// The record, or a tombstone.
     pub record: Record,
+    /// False if a transaction has set its expiry since it came from the store.
+    pub(super) has_exact_expiry: bool,
     /// For a large value: the length of the entries since it came from the store.
     pub(super) divergence: usize,
 }

@@ -180,14 +180,24 @@ fn a_later_round_sees_the_expiry_that_the_log_has_computed() {
     let cases = [
         ("!SET a 1 PX 9000", "!PEXPIRETIME a", "OK | 1009500"),
         ("!SET a 1 PX 9000", "!PEXPIREAT a 1009200 GT", "OK | 0"),
+        ("!SET a 1 PX 9000", "!RENAME a b; !PEXPIRETIME b", "OK | OK 1009500"),
         ("!HSETEX a PX 9000 FIELDS 1 f v", "!HPEXPIRETIME a FIELDS 1 f", "1 | 1009500"),
     ];
     for (first, second, replies) in cases {
         let mut bench = bench();
         bench.send(first);
         bench.send(second);
-        expect(&mut bench, 2, replies);
+        assert_eq!(bench.finish().1, replies);
     }
+}
+
+#[test]
+fn an_expiry_from_the_store_is_inherited_without_a_wait() {
+    let mut bench = bench();
+    bench.write("SET a 1 PX 9000");
+    bench.send("!INCR a");
+    bench.send("!INCR a; !PEXPIRETIME a");
+    expect(&mut bench, 1, "2 | 3 1009500");
 }
 
 #[test]
