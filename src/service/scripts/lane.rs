@@ -66,7 +66,7 @@ struct Cursor {
 
 /// The event that lets a lane go on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Awaits {
+pub(super) enum LaneWait {
     /// Its turn in the queue.
     Turn,
     /// Another job: it has launched all that it has.
@@ -107,7 +107,7 @@ pub(super) struct Lane<L> {
     before_round: Cursor,
     /// The size of all settled replies.
     settled_bytes: usize,
-    pub awaits: Awaits,
+    pub awaits: LaneWait,
     pub attempts: Attempts,
     /// Its time in its latest round.
     pub took: Duration,
@@ -187,7 +187,7 @@ impl<L> Lane<L> {
     }
 
     /// True if it runs only while no request is under way.
-    pub fn needs_quiet(&self) -> bool {
+    pub fn needs_drain(&self) -> bool {
         self.attempts.is_slow || self.attempts.delays >= DELAYS_MAX
     }
 
@@ -308,8 +308,8 @@ impl<L> Lanes<L> {
         let Some(id) = id else { return self.ended.push(pending.end(false)) };
         pending.job.handle.set_lane(id);
         self[id].jobs.push_back(pending);
-        if self[id].awaits == Awaits::Job {
-            self.set(id, Awaits::Turn);
+        if self[id].awaits == LaneWait::Job {
+            self.set(id, LaneWait::Turn);
         }
     }
 
@@ -319,7 +319,7 @@ impl<L> Lanes<L> {
             cursor: Cursor::default(),
             before_round: Cursor::default(),
             settled_bytes: 0,
-            awaits: Awaits::Job,
+            awaits: LaneWait::Job,
             attempts: Attempts { deadline, ..Attempts::default() },
             took: Duration::ZERO,
             fresh_at: None,
@@ -344,16 +344,16 @@ impl<L> Lanes<L> {
     pub fn take_front(&mut self) -> LaneId {
         let id = self.queue.pop_front().expect("the caller has looked at it");
         let lane = &mut self[id];
-        (lane.awaits, lane.before_round) = (Awaits::Holder, lane.cursor);
+        (lane.awaits, lane.before_round) = (LaneWait::Holder, lane.cursor);
         id
     }
 
     /// Lets a lane wait for an event. Its turn comes after those of all others.
-    pub fn set(&mut self, id: LaneId, awaits: Awaits) {
-        if mem::replace(&mut self[id].awaits, awaits) == Awaits::Turn {
+    pub fn set(&mut self, id: LaneId, awaits: LaneWait) {
+        if mem::replace(&mut self[id].awaits, awaits) == LaneWait::Turn {
             self.queue.retain(|other| *other != id);
         }
-        if awaits == Awaits::Turn {
+        if awaits == LaneWait::Turn {
             self.queue.push_back(id);
         }
     }
@@ -361,8 +361,8 @@ impl<L> Lanes<L> {
     /// Puts lanes at the front of the queue, in their order.
     pub fn resume(&mut self, ids: &[LaneId]) {
         for &id in ids.iter().rev() {
-            self.set(id, Awaits::Holder);
-            self[id].awaits = Awaits::Turn;
+            self.set(id, LaneWait::Holder);
+            self[id].awaits = LaneWait::Turn;
             self.queue.push_front(id);
         }
     }
@@ -373,7 +373,7 @@ impl<L> Lanes<L> {
         lane.cursor.in_flight -= 1;
         lane.settled_bytes += bytes;
         // A lane that waits for its answers has tried its next unit already.
-        let is_slow = lane.attempts.is_slow && lane.awaits == Awaits::Answers;
+        let is_slow = lane.attempts.is_slow && lane.awaits == LaneWait::Answers;
         lane.attempts = Attempts { deadline, is_slow, ..Attempts::default() };
         lane.jobs[0].settle(unit);
         if let Some(pending) = lane.jobs.pop_front_if(|it| it.settled == it.job.steps.len()) {
@@ -388,9 +388,9 @@ impl<L> Lanes<L> {
         if lane.in_flight().is_some() {
             return;
         }
-        if lane.jobs.is_empty() || lane.awaits == Awaits::Stop {
+        if lane.jobs.is_empty() || lane.awaits == LaneWait::Stop {
             self.close(id);
-        } else if lane.awaits == Awaits::Answers {
+        } else if lane.awaits == LaneWait::Answers {
             self.resume(&[id]);
         }
     }
@@ -398,7 +398,7 @@ impl<L> Lanes<L> {
     /// Takes back a lane's units in flight, which have done nothing. The caller then holds it.
     pub fn rewind(&mut self, id: LaneId) {
         self[id].rewind();
-        self.set(id, Awaits::Holder);
+        self.set(id, LaneWait::Holder);
     }
 
     /// Takes back a lane's units in the present round. True if it is idle now, and the caller holds
@@ -407,13 +407,13 @@ impl<L> Lanes<L> {
         let lane = &mut self[id];
         lane.cursor = lane.before_round;
         let is_idle = lane.in_flight().is_none();
-        self.set(id, if is_idle { Awaits::Holder } else { Awaits::Answers });
+        self.set(id, if is_idle { LaneWait::Holder } else { LaneWait::Answers });
         is_idle
     }
 
     /// Launches no more of a lane. Its client gets the other steps back.
     pub fn stop(&mut self, id: LaneId) {
-        self.set(id, Awaits::Stop);
+        self.set(id, LaneWait::Stop);
         self.wake_if_idle(id);
     }
 
@@ -461,7 +461,7 @@ impl<L> Lanes<L> {
 
     /// Ends all jobs of a lane after their settled steps.
     fn close(&mut self, id: LaneId) {
-        self.set(id, Awaits::Holder);
+        self.set(id, LaneWait::Holder);
         let jobs = &mut self.all[id].jobs;
         while let Some(pending) = jobs.pop_front() {
             self.ended.push(pending.end(false));

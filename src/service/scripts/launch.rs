@@ -8,8 +8,10 @@ use std::sync::Arc;
 use super::Scripts;
 use super::contention::{ClaimKind, claim};
 use super::host::{Blocker, Busy, Interrupted, ScriptNode};
-use super::lane::{Awaits, LaneId};
-use super::requests::{Purpose, Ran, Reads, ScriptShell, Tentative, UnderWay, lanes_of};
+use super::lane::{LaneId, LaneWait};
+use super::requests::{
+    LaunchedUnit, Purpose, ReadOnlyRound, ScriptShell, Tentative, UnderWay, lanes_of,
+};
 use super::round::{Round, declared_keys};
 use crate::clock::Now;
 use crate::protocol::{JobEnd, ReadConsistency, Step};
@@ -21,7 +23,7 @@ use crate::types::{Key, KeyState, Level, Predecessor, RequestId};
 /// The units of a round, and the idle lanes that it has turned down.
 #[derive(Default)]
 struct Triage {
-    ran: Vec<Ran>,
+    ran: Vec<LaunchedUnit>,
     /// The rounds in flight that hold earlier units of its lanes.
     follows: Vec<RequestId>,
     /// The requests of other nodes among its jobs.
@@ -117,7 +119,7 @@ impl<L> Scripts<L> {
 
     /// Gives the lanes at the front of the queue their turns, for as long as the round takes them.
     fn fill(&mut self, node: &Rc<dyn ScriptNode>, round: &mut Round, triage: &mut Triage) {
-        let (mut is_first, is_quiet) = (true, self.requests.all.is_empty());
+        let (mut is_first, is_drained) = (true, self.requests.all.is_empty());
         // The entry may get the time of the claim, which is too early for a later job.
         let has_long_claim = self.claim == Some(ClaimKind::Long);
         let mut now = node.now();
@@ -129,7 +131,7 @@ impl<L> Scripts<L> {
             let must_wait = is_single
                 || is_copy
                 || has_had_turn
-                || lane.needs_quiet() && !is_quiet
+                || lane.needs_drain() && !is_drained
                 || !round.takes(job, now);
             if !mem::take(&mut is_first) && must_wait {
                 break;
@@ -147,7 +149,7 @@ impl<L> Scripts<L> {
                 self.await_delegation(id, triage);
                 continue;
             }
-            let is_alone = is_quiet && triage.ran.is_empty();
+            let is_alone = is_drained && triage.ran.is_empty();
             let Some(is_successor) = self.order(id, round, triage) else { continue };
             let mut turn = Turn { lane: id, now, is_alone, is_successor, declared: None };
             let result = self.take_turn(node, round, triage, &mut turn);
@@ -170,7 +172,7 @@ impl<L> Scripts<L> {
     }
 
     fn await_delegation(&mut self, id: LaneId, triage: &mut Triage) {
-        self.lanes.set(id, Awaits::Delegation);
+        self.lanes.set(id, LaneWait::Delegation);
         triage.delegating.push(id);
     }
 
@@ -185,7 +187,7 @@ impl<L> Scripts<L> {
         }
         if let Some(ticket) = lane.in_flight() {
             let Some(staged) = self.requests.find(ticket).and_then(|it| it.staged.as_ref()) else {
-                self.lanes.set(id, Awaits::Answers);
+                self.lanes.set(id, LaneWait::Answers);
                 return None;
             };
             if !triage.follows.contains(&staged.id) {
@@ -209,7 +211,7 @@ impl<L> Scripts<L> {
         round: &mut Round,
         triage: &mut Triage,
         turn: &mut Turn,
-    ) -> Result<Awaits, Interrupted> {
+    ) -> Result<LaneWait, Interrupted> {
         let is_single = self.lanes[turn.lane].is_single();
         loop {
             let result = self.run_unit(round, triage, turn);
@@ -220,18 +222,18 @@ impl<L> Scripts<L> {
                 self.delegator.note_run(&node.store(), lane.latest(), turn.now.since(begun));
             }
             if !lane.has_next() {
-                return Ok(Awaits::Job);
+                return Ok(LaneWait::Job);
             }
             if lane.is_amid_commands() {
                 continue;
             }
             if lane.owes_replies(turn.now) {
-                return Ok(Awaits::Stop);
+                return Ok(LaneWait::Stop);
             }
             let (job, at) = lane.next();
             if !round.takes(job, turn.now) || at == 0 && (is_single || lane.is_single()) {
                 let can_follow = job.caller.level >= Level::PIPELINES;
-                return Ok(if can_follow { Awaits::Turn } else { Awaits::Stop });
+                return Ok(if can_follow { LaneWait::Turn } else { LaneWait::Stop });
             }
             turn.is_alone &= at > 0;
         }
@@ -299,7 +301,7 @@ impl<L> Scripts<L> {
             }
             Interrupted::Elsewhere(_) | Interrupted::Returned => self.lanes.stop(id),
             // Its own rounds may be the cause, and may take it back.
-            _ if !is_idle => self.lanes.set(id, Awaits::Answers),
+            _ if !is_idle => self.lanes.set(id, LaneWait::Answers),
             Interrupted::Busy(Blocker::Claim) => triage.claiming.push(id),
             Interrupted::Busy(Blocker::Request(ticket)) => {
                 let request = self.requests.find(ticket).expect("no answer comes during a round");
@@ -382,7 +384,7 @@ impl<L> Scripts<L> {
             let is_overdue = |(key, _): &(Key, KeyState)| store.is_overdue(key, clock);
             let needs_tick = triage.lacks_tick && read_set.iter().any(is_overdue);
             let has_read = !read_set.is_empty() || libraries.is_some() || !commands.is_empty();
-            let reads = Reads { read_set, libraries, commands, clock };
+            let reads = ReadOnlyRound { read_set, libraries, commands, clock };
             let request = if needs_tick {
                 self.note_tick(&lanes_of(&ran));
                 Request::ReadAfterTick

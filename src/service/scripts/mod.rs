@@ -206,8 +206,8 @@ impl<L> Scripts<L> {
 
     /// True if a new job could run at once.
     pub fn has_room(&self) -> bool {
-        if self.lanes.front().is_some_and(Lane::needs_quiet)
-            || self.delegated_rounds.front().is_some_and(DelegatedRound::needs_quiet)
+        if self.lanes.front().is_some_and(Lane::needs_drain)
+            || self.delegated_rounds.front().is_some_and(DelegatedRound::needs_drain)
         {
             return self.requests.all.is_empty();
         }

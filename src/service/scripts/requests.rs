@@ -43,7 +43,7 @@ pub trait ScriptShell {
 }
 
 /// A unit that a round has launched.
-pub(super) struct Ran {
+pub(super) struct LaunchedUnit {
     pub lane: LaneId,
     /// The position of the outcome that decides it, among those of the round.
     pub outcome: usize,
@@ -77,7 +77,7 @@ pub(super) struct SentUnit {
 }
 
 /// The lanes of these units, in their order. A lane has one turn in a round.
-pub(super) fn lanes_of(ran: &[Ran]) -> Vec<LaneId> {
+pub(super) fn lanes_of(ran: &[LaunchedUnit]) -> Vec<LaneId> {
     let mut lanes: Vec<LaneId> = ran.iter().map(|unit| unit.lane).collect();
     lanes.dedup();
     lanes
@@ -88,7 +88,7 @@ pub(super) enum Purpose {
     /// The entry of a round that has found these states.
     Commit(Vec<(Key, KeyState)>),
     /// A ReadIndex for a round that has only read.
-    Confirm(Reads),
+    Confirm(ReadOnlyRound),
     /// A ReadIndex before the jobs run, or the end of a claim.
     Wait,
     /// A claim before the jobs run.
@@ -96,7 +96,7 @@ pub(super) enum Purpose {
 }
 
 /// A round without an entry.
-pub(super) struct Reads {
+pub(super) struct ReadOnlyRound {
     /// The store must still have these states, …
     pub read_set: Vec<(Key, KeyState)>,
     /// … and libraries with this digest.
@@ -115,7 +115,7 @@ pub(super) struct UnderWay {
     /// Its answer, while a round that it follows has none.
     pub answer: Option<Answer>,
     /// The units of its round, …
-    pub ran: Vec<Ran>,
+    pub ran: Vec<LaunchedUnit>,
     /// … or the lanes that have asked for it before they run.
     pub waiting: Vec<LaneId>,
     /// Set if later rounds can follow it, and inherit these records.
@@ -131,7 +131,7 @@ pub(super) struct UnderWay {
     /// … and those whose records it has inherited.
     pub sources: Vec<RequestId>,
     /// True once one of these has failed.
-    pub is_doomed: bool,
+    pub is_aborted: bool,
     /// True if its round has used up its time.
     pub is_full: bool,
     /// True if no round may begin: it takes much memory, or changes more than its keys.
@@ -210,7 +210,7 @@ impl Requests {
             behind: Vec::new(),
             follows: Vec::new(),
             sources: Vec::new(),
-            is_doomed: false,
+            is_aborted: false,
             is_full: false,
             is_exclusive: false,
             _reserved: None,
@@ -257,11 +257,11 @@ impl Requests {
 
     /// Keeps new rounds from building on those that depend on an incomplete proposal. Otherwise
     /// each round on a busy key would fail with the one before it, for ever.
-    pub fn doom_successors(&mut self, id: RequestId) {
+    pub fn cascade_abort(&mut self, id: RequestId) {
         let mut failed = vec![id];
         for request in &mut self.all {
             if request.follows.iter().chain(&request.sources).any(|id| failed.contains(id)) {
-                (request.is_doomed, request.staged) = (true, None);
+                (request.is_aborted, request.staged) = (true, None);
                 failed.extend(request.id());
             }
         }

@@ -19,7 +19,7 @@ use super::host::{
     Busy, Interrupted, KILLED, MEMORY_LIMIT_MIN, ScriptHost, ScriptNode, Task, Workspace,
 };
 use super::lane::LaneId;
-use super::requests::{Ran, Tentative};
+use super::requests::{LaunchedUnit, Tentative};
 use crate::clock::Now;
 use crate::codec::ByteForm;
 use crate::commands::{Command, Scripted};
@@ -127,14 +127,14 @@ impl Round {
     }
 
     /// Describes the unit that has just ended.
-    pub fn launched(&mut self, lane: LaneId, outcome: usize, result: Tentative) -> Ran {
+    pub fn launched(&mut self, lane: LaneId, outcome: usize, result: Tentative) -> LaunchedUnit {
         let shown = self.take_shown();
         let (result_bytes, read_set) = self.with(|it| {
             it.result_bytes += shown.iter().map(|line| line.words.len()).sum::<usize>();
             (it.result_bytes, it.transaction.read_set().len())
         });
         let bytes = result_bytes - std::mem::replace(&mut self.launched_bytes, result_bytes);
-        Ran { lane, outcome, result, bytes, read_set, shown, is_delegated: false }
+        LaunchedUnit { lane, outcome, result, bytes, read_set, shown, is_delegated: false }
     }
 
     fn save(&mut self) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::Scripts;
 use super::contention::ClaimKind;
 use super::lane::{Lane, LaneId};
-use super::requests::{Purpose, Ran, Reads, Tentative, UnderWay, lanes_of};
+use super::requests::{LaunchedUnit, Purpose, ReadOnlyRound, Tentative, UnderWay, lanes_of};
 use crate::clock::Now;
 use crate::protocol::{JobEnd, ReadConsistency};
 use crate::service::completion::{Answer, Ticket};
@@ -42,7 +42,8 @@ impl<L> Scripts<L> {
         outcomes: Option<Vec<Outcome>>,
     ) {
         let proposal = request.id();
-        let UnderWay { ticket, purpose, mut ran, waiting, is_doomed, has_long_claim, .. } = request;
+        let UnderWay { ticket, purpose, mut ran, waiting, is_aborted, has_long_claim, .. } =
+            request;
         for id in ran.iter().map(|unit| unit.lane).chain(waiting.iter().copied()) {
             let lane = &mut self.lanes[id];
             // An entry of this node is later than all that was committed before it was proposed.
@@ -59,15 +60,15 @@ impl<L> Scripts<L> {
             Purpose::Commit(read_set) => {
                 let outcomes = outcomes.unwrap_or_default();
                 if let Some(id) = proposal.filter(|id| store.version_of(*id).is_none()) {
-                    self.requests.doom_successors(id);
-                    if !is_doomed && request.replaces.is_some() {
+                    self.requests.cascade_abort(id);
+                    if !is_aborted && request.replaces.is_some() {
                         self.contention.note_lost_entry(now, store, &read_set);
                     }
                 }
                 if !request.delegated.is_empty() {
                     ran = self.take_report(now, ran, &request.delegated, &outcomes);
                 }
-                let read_set = (!is_doomed).then_some(&read_set[..]);
+                let read_set = (!is_aborted).then_some(&read_set[..]);
                 self.settle(now, store, ran, outcomes, read_set);
             }
             Purpose::Confirm(reads) => self.confirm(now, store, &reads, ran),
@@ -86,7 +87,7 @@ impl<L> Scripts<L> {
             self.claim = Some(ClaimKind::Abandoned);
         }
         if let Some(id) = request.id() {
-            self.requests.doom_successors(id);
+            self.requests.cascade_abort(id);
         }
         let mut lanes = lanes_of(&request.ran);
         self.requests.forget(&lanes);
@@ -102,7 +103,7 @@ impl<L> Scripts<L> {
             ) => {
                 lanes.iter().for_each(|id| self.lanes.rewind(*id));
                 // The cause may be among the units that an earlier round has taken back.
-                if request.is_doomed {
+                if request.is_aborted {
                     return self.lanes.resume(&lanes);
                 }
                 return self.meet_growth_refusal(&lanes, request.ran.len(), reason);
@@ -126,8 +127,14 @@ impl<L> Scripts<L> {
     }
 
     /// Settles fresh units that have only read, if the store still has the states of their round.
-    pub(super) fn confirm(&mut self, now: Now, store: &Store, reads: &Reads, ran: Vec<Ran>) {
-        let Reads { read_set, libraries, commands, clock } = reads;
+    pub(super) fn confirm(
+        &mut self,
+        now: Now,
+        store: &Store,
+        reads: &ReadOnlyRound,
+        ran: Vec<LaunchedUnit>,
+    ) {
+        let ReadOnlyRound { read_set, libraries, commands, clock } = reads;
         // The states have held before the plain reads. If they still hold afterwards, each script
         // has seen the store of its position among those reads.
         let outcomes = store.outcomes_without_entry(commands, *clock);
@@ -149,11 +156,11 @@ impl<L> Scripts<L> {
         &mut self,
         now: Now,
         store: &Store,
-        mut ran: Vec<Ran>,
+        mut ran: Vec<LaunchedUnit>,
         mut outcomes: Vec<Outcome>,
         read_set: Option<&[(Key, KeyState)]>,
     ) {
-        let counts = |unit: &Ran| match (&unit.result, outcomes.get(unit.outcome)) {
+        let counts = |unit: &LaunchedUnit| match (&unit.result, outcomes.get(unit.outcome)) {
             (_, None | Some(Outcome::Elsewhere(_))) => false,
             (Tentative::Logged, _) => true,
             (Tentative::Check | Tentative::Staged(_), Some(outcome)) => *outcome == Outcome::Done,
@@ -169,7 +176,7 @@ impl<L> Scripts<L> {
         let Some(first) = failed.first() else { return };
 
         // Only the units that share the first failed outcome can be its cause.
-        let is_suspect = |unit: &&Ran| read_set.is_some() && unit.outcome == first.outcome;
+        let is_suspect = |unit: &&LaunchedUnit| read_set.is_some() && unit.outcome == first.outcome;
         let units = &failed[..failed.iter().take_while(is_suspect).count()];
         let lanes = self.take_back(&failed);
         let (suspects, others) = lanes.split_at(lanes_of(units).len());
@@ -202,8 +209,8 @@ impl<L> Scripts<L> {
     }
 
     /// Lets these units count.
-    pub(super) fn settle_all(&mut self, now: Now, ran: Vec<Ran>) {
-        for Ran { lane, result, bytes, shown: mut lines, .. } in ran {
+    pub(super) fn settle_all(&mut self, now: Now, ran: Vec<LaunchedUnit>) {
+        for LaunchedUnit { lane, result, bytes, shown: mut lines, .. } in ran {
             match result {
                 Tentative::Check => self.lanes[lane].settle_check(),
                 Tentative::Staged(mut end) => {
@@ -220,7 +227,7 @@ impl<L> Scripts<L> {
     }
 
     /// Takes back units that have done nothing, and the later ones of their lanes. Returns those.
-    pub(super) fn take_back(&mut self, ran: &[Ran]) -> Vec<LaneId> {
+    pub(super) fn take_back(&mut self, ran: &[LaunchedUnit]) -> Vec<LaneId> {
         let lanes = lanes_of(ran);
         self.requests.forget(&lanes);
         lanes.iter().for_each(|id| self.lanes.rewind(*id));

@@ -12,8 +12,10 @@ use crate::codec::ByteForm;
 use crate::protocol::{JobEnd, ReadConsistency, ScriptCall, Step};
 use crate::service::scripts::Scripts;
 use crate::service::scripts::host::ScriptNode;
-use crate::service::scripts::lane::{Awaits, LaneId};
-use crate::service::scripts::requests::{Purpose, Ran, ScriptShell, SentUnit, Tentative, lanes_of};
+use crate::service::scripts::lane::{LaneId, LaneWait};
+use crate::service::scripts::requests::{
+    LaunchedUnit, Purpose, ScriptShell, SentUnit, Tentative, lanes_of,
+};
 use crate::service::shell::Request;
 use crate::store::Store;
 use crate::types::{Level, Metadata, Outcome, RequestId, Unknown, control};
@@ -64,7 +66,7 @@ struct ProposalDraft {
     calls: DelegatedCalls,
     follows: Vec<RequestId>,
     /// Until the answer, a unit's `outcome` is its position in `sent`.
-    ran: Vec<Ran>,
+    ran: Vec<LaunchedUnit>,
     sent: Vec<SentUnit>,
     scripts: usize,
     bytes: usize,
@@ -77,7 +79,7 @@ impl ProposalDraft {
 
     fn add(&mut self, lane: LaneId, call: EncodedUnit, sent: SentUnit) {
         let (outcome, result, shown) = (self.sent.len(), Tentative::Check, Vec::new());
-        self.ran.push(Ran {
+        self.ran.push(LaunchedUnit {
             lane,
             outcome,
             result,
@@ -153,7 +155,7 @@ impl<L> Scripts<L> {
             || !job.watched.is_empty()
             || job.tracks_keys
             || node.is_monitored();
-        let has_had_trouble = lane.attempts.was_declined || lane.is_single() || lane.needs_quiet();
+        let has_had_trouble = lane.attempts.was_declined || lane.is_single() || lane.needs_drain();
         job.caller.level >= Level::PIPELINES
             && !needs_node
             && !has_had_trouble
@@ -188,7 +190,7 @@ impl<L> Scripts<L> {
         let (mut draft, mut left) = (ProposalDraft::default(), Vec::new());
         for &id in lanes {
             // A lost round has taken the lane back.
-            if self.lanes[id].awaits != Awaits::Delegation {
+            if self.lanes[id].awaits != LaneWait::Delegation {
                 continue;
             }
             if draft.is_full() {
@@ -216,7 +218,7 @@ impl<L> Scripts<L> {
         node: &dyn ScriptNode,
         id: LaneId,
         draft: &mut ProposalDraft,
-    ) -> Awaits {
+    ) -> LaneWait {
         if let Err(awaits) = self.draft_order(id, draft) {
             return awaits;
         }
@@ -232,12 +234,12 @@ impl<L> Scripts<L> {
             draft.add(id, EncodedUnit::Job(unit), SentUnit { scripts, shapes });
             lane.launch(self.requests.next_ticket, 0);
             if !lane.has_next() {
-                return Awaits::Job;
+                return LaneWait::Job;
             }
             if !lane.is_amid_commands()
                 && (draft.is_full() || lane.owes_replies(now) || !self.may_delegate(now, node, id))
             {
-                return Awaits::Turn;
+                return LaneWait::Turn;
             }
         }
     }
@@ -246,12 +248,12 @@ impl<L> Scripts<L> {
     ///
     /// # Errors
     /// The lane has to wait for this event.
-    fn draft_order(&mut self, id: LaneId, draft: &mut ProposalDraft) -> Result<(), Awaits> {
+    fn draft_order(&mut self, id: LaneId, draft: &mut ProposalDraft) -> Result<(), LaneWait> {
         let (lane, sends_one_round) = (&mut self.lanes[id], self.delegator.sends_one_round);
         if let Some(ticket) = lane.in_flight() {
-            let before = self.requests.find(ticket).filter(|it| !it.is_doomed && !sends_one_round);
-            let before = before.ok_or(Awaits::Answers)?;
-            let proposal = before.id().filter(|_| !before.is_exclusive).ok_or(Awaits::Answers)?;
+            let before = self.requests.find(ticket).filter(|it| !it.is_aborted && !sends_one_round);
+            let before = before.ok_or(LaneWait::Answers)?;
+            let proposal = before.id().filter(|_| !before.is_exclusive).ok_or(LaneWait::Answers)?;
             if !draft.follows.contains(&proposal) {
                 let is_delegated = !before.delegated.is_empty();
                 draft.follows.push(proposal);
@@ -261,7 +263,7 @@ impl<L> Scripts<L> {
             && let Some(before) = self.requests.all.iter_mut().rfind(|it| !it.delegated.is_empty())
         {
             before.behind.push(id);
-            return Err(Awaits::Holder);
+            return Err(LaneWait::Holder);
         } else if let Some(predecessor) = lane.predecessor() {
             draft.add(id, EncodedUnit::Check(predecessor), SentUnit::default());
             lane.launch_check(self.requests.next_ticket);
@@ -274,10 +276,10 @@ impl<L> Scripts<L> {
     pub(in crate::service::scripts) fn take_report(
         &mut self,
         now: Now,
-        mut ran: Vec<Ran>,
+        mut ran: Vec<LaunchedUnit>,
         sent: &[SentUnit],
         outcomes: &[Outcome],
-    ) -> Vec<Ran> {
+    ) -> Vec<LaunchedUnit> {
         let report = match outcomes.first() {
             // An earlier round has failed, and has taken back all these units.
             _ if ran.is_empty() => return ran,

@@ -27,7 +27,7 @@ use crate::types::{Level, Predecessor, Proposal, RequestId, UnixTime, control};
 const BYTES_MAX: usize = 2 << 20;
 
 /// After this many interrupted runs a round lets all others end first. Twice as many decline it.
-const RUNS_BEFORE_QUIET: u32 = 3;
+const RUNS_BEFORE_DRAIN: u32 = 3;
 
 /// A follower's round that waits at the leader.
 pub(in crate::service::scripts) struct DelegatedRound {
@@ -52,8 +52,8 @@ enum DelegatedUnit {
 
 impl DelegatedRound {
     /// True if it runs only while no request is under way.
-    pub fn needs_quiet(&self) -> bool {
-        self.runs >= RUNS_BEFORE_QUIET
+    pub fn needs_drain(&self) -> bool {
+        self.runs >= RUNS_BEFORE_DRAIN
     }
 
     /// Runs all units. After an error, the length of `results` is the position of its cause.
@@ -187,13 +187,13 @@ impl<L> Scripts<L> {
     /// True if the oldest delegated round can run now.
     pub(in crate::service::scripts) fn has_delegated_round(&self) -> bool {
         let Some(delegated) = self.delegated_rounds.front() else { return false };
-        // An own job that needs quiet would never find it.
-        if self.lanes.front().is_some_and(Lane::needs_quiet)
+        // An own job that waits for all rounds to drain would starve.
+        if self.lanes.front().is_some_and(Lane::needs_drain)
             || self.claim.is_some_and(|kind| kind != ClaimKind::Plain)
         {
             return false;
         }
-        if delegated.needs_quiet() {
+        if delegated.needs_drain() {
             return self.requests.all.is_empty();
         }
         self.requests.has_room_for_delegated()
@@ -258,7 +258,7 @@ impl<L> Scripts<L> {
             self.engine = Engine::new(MEMORY_LIMIT_MIN);
             Err(Interrupted::Returned)
         });
-        let (now, may_retry) = (node.now(), delegated.runs < 2 * RUNS_BEFORE_QUIET);
+        let (now, may_retry) = (node.now(), delegated.runs < 2 * RUNS_BEFORE_DRAIN);
         match result {
             Ok(()) => {
                 self.propose_for(now, shell, &delegated, round.end(), results);
@@ -274,7 +274,7 @@ impl<L> Scripts<L> {
             }
             Err(Interrupted::Busy(Blocker::Claim)) if may_retry => {}
             Err(Interrupted::Unsettled) if !self.requests.all.is_empty() => {
-                (delegated.runs, delegated.has_waited) = (RUNS_BEFORE_QUIET, true);
+                (delegated.runs, delegated.has_waited) = (RUNS_BEFORE_DRAIN, true);
             }
             Err(_) => {
                 self.decline(now, shell, &delegated, results.len(), view.was_asked.get());

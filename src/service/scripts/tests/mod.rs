@@ -100,7 +100,7 @@ fn a_write_between_two_rounds_fails_the_second() {
 }
 
 #[test]
-fn no_round_builds_on_a_doomed_one() {
+fn no_round_builds_on_an_aborted_one() {
     let mut bench = bench();
     bench.send("!INCR a");
     bench.send("!INCR a");
