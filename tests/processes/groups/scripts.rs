@@ -5,7 +5,7 @@ use nodesync::script::sha;
 use super::{Side, ask, assert_error, expect};
 use crate::common::client::{Reply, Resp};
 use crate::common::groups::Groups;
-use crate::common::shared;
+use crate::common::{SOON, eventually, shared};
 
 /// A script that no group knows yet, and its SHA-1. It returns its key.
 fn new_script(name: &str) -> (String, String) {
@@ -86,5 +86,43 @@ fn a_script_writes_times_random_numbers_and_addresses_to_another_group() {
         let script = format!("local value = {value} value = tostring(value) {push} return value");
         let reply = client.call(&["EVAL", &script, "2", &near, &far]).unwrap();
         assert_eq!(ask(client, &format!("LPOP {far} 2")), Reply::Array(vec![reply]), "{script}");
+    }
+}
+
+#[test]
+fn each_command_of_a_bundle_keeps_its_own_reply() {
+    let _shared = shared();
+    let groups = Groups::halved([1, 1], &[]);
+    let [side, _] = Side::both(&groups);
+    let (client, far, long) = (&mut side.node.resp(), side.foreign("far"), side.foreign("long"));
+    let count = |key: &str| format!("EVAL return(redis.call('INCR',KEYS[1])) 1 {key}");
+    let (get, value) = (format!("GET {far}"), "v".repeat(300_000));
+    // With the first key one group gets the bundle. With the second it is a transaction.
+    for key in [side.foreign("n"), side.own("n")] {
+        let (count, incr) = (&count(&key)[..], format!("INCR {far}"));
+        let (set, push) = (format!("SET {far} 5"), format!("LPUSH {far} e"));
+        let lines = [count, &set, count, &push, "MULTI", &incr, &get, "EXEC", count, &get];
+        let replies = pipeline(client, &lines);
+        assert!(replies.starts_with("[:1, +OK, :2, -WRONGTYPE"), "{replies}");
+        assert!(replies.ends_with(r#"+QUEUED, [:6, "6"], :3, "6"]"#), "{replies}");
+
+        // This outcome is too long for the entry of a forwarded bundle.
+        client.set(&long, &value);
+        let take = format!("GETDEL {long}");
+        let lines = [count, &take, count, &take].map(|it| it.split(' ').collect::<Vec<_>>());
+        let replies = client.pipeline(&lines).unwrap();
+        assert!(replies[1].text() == value && replies[3] != replies[1]);
+        assert_eq!(replies[2], Reply::Integer(5));
+    }
+
+    expect(&mut side.other.resp(), "CONFIG SET maxmemory 1", "+OK");
+    let (set, del) = (format!("SET {far} 6"), format!("DEL {far}"));
+    eventually("the group is full", SOON, || ask(client, &set).error().map(drop));
+    let look = format!("EVAL return(redis.call('EXISTS',KEYS[1])) 1 {far}");
+    for (script, last, end) in
+        [(count(&side.own("m")), &get, r#":2, "6"]"#), (look, &del, ":1, :1]")]
+    {
+        let replies = pipeline(client, &[&script, &set, &script, last]);
+        assert!(replies.starts_with("[:1, -OOM") && replies.ends_with(end), "{replies}");
     }
 }
