@@ -465,7 +465,7 @@ impl FakeNode<'_> {
             let command = Command::decode(&mut reader).expect("batches can be decoded");
             writes += usize::from(command.is_write());
             let blind = command.is_blind_write() || !command.is_write();
-            let may_piggyback = self.setting.level >= Level::PIPELINES && !outcomes.is_empty();
+            let may_piggyback = self.setting.level >= Level::PIPELINES && expected > 1;
             assert!(!is_update || !blind || may_piggyback, "no update: {command:?}");
             self.check_words(&command);
             // After a refusal the driver requests no reads, except in a batch with a write.

@@ -94,6 +94,8 @@ pub enum Route {
     EventualLog,
     /// Strong reads, after a ReadIndex.
     ReadIndex,
+    /// The rest of those reads, for which that ReadIndex still holds.
+    SameReadIndex,
     /// Eventual reads of the node's own state.
     Local,
 }
@@ -121,7 +123,11 @@ pub enum Action {
 pub fn unbatched(log: &[Action]) -> Vec<Action> {
     let split = |action: &Action| match action {
         Action::Run(route, commands) => {
-            let route = if *route == Route::ReadIndex { Route::Log } else { *route };
+            let route = if matches!(route, Route::ReadIndex | Route::SameReadIndex) {
+                Route::Log
+            } else {
+                *route
+            };
             commands.iter().map(|command| Action::Run(route, vec![command.clone()])).collect()
         }
         Action::Stamp(writes) => {
@@ -144,6 +150,8 @@ pub struct FakeNode {
     log: RefCell<Vec<Action>>,
     /// Encoded commands of the read in progress.
     reading: RefCell<Vec<Vec<u8>>>,
+    /// Their route, unless they follow a ReadIndex at once.
+    read_route: Cell<Route>,
     /// True once the driver has read undrained writes: the next batch is an eventual session's.
     is_update: Cell<bool>,
     /// The end of the client's job.
@@ -189,6 +197,7 @@ impl FakeNode {
             status: replica.status(),
             log: RefCell::default(),
             reading: RefCell::default(),
+            read_route: Cell::new(Route::Local),
             is_update: Cell::default(),
             search_end: RefCell::default(),
             job_end: RefCell::default(),
@@ -216,11 +225,12 @@ impl FakeNode {
     fn note_local_read(&self) {
         let commands = self.reading.take();
         if !commands.is_empty() {
-            self.note(Action::Run(Route::Local, commands));
+            self.note(Action::Run(self.read_route.get(), commands));
         }
     }
 
-    fn run_read(&self, command: &Command<'_>) -> Outcome {
+    fn run_read(&self, route: Route, command: &Command<'_>) -> Outcome {
+        self.read_route.set(route);
         assert!(!command.is_write(), "a read must not write");
         self.reading.borrow_mut().push(command.to_vec());
         self.store.borrow_mut().run(command)
@@ -232,7 +242,8 @@ impl FakeNode {
         for command in Command::decode_all(commands) {
             let command = command.expect("batches can be decoded");
             let blind = command.is_blind_write() || !command.is_write();
-            let may_piggyback = self.level >= Level::PIPELINES && !encoded.is_empty();
+            let may_piggyback =
+                self.level >= Level::PIPELINES && Command::decode_all(commands).count() > 1;
             assert!(!is_update || !blind || may_piggyback, "a needless use of the log");
             encoded.push(command.to_vec());
             if self.refuse.is_none() {
@@ -306,11 +317,11 @@ impl NodeState for FakeNode {
 
 impl StoreReads for FakeNode {
     fn read(&self, command: &Command<'_>, _: UnixTime) -> Outcome {
-        self.run_read(command)
+        self.run_read(Route::SameReadIndex, command)
     }
 
     fn read_local(&self, command: &Command<'_>, _: UnixTime) -> Outcome {
-        self.run_read(command)
+        self.run_read(Route::Local, command)
     }
 
     fn store(&self) -> Option<&Store> {
