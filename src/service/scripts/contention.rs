@@ -17,6 +17,9 @@ const CONFLICTS_BEFORE_CLAIM: u32 = 2;
 /// Keys stay contended for this long after the latest sign of other writers.
 const LIFE: Duration = Duration::from_millis(250);
 
+/// With this many contended keys, further ones are likely.
+const WIDESPREAD_KEYS: usize = 8;
+
 /// The time of a longer list is not prolonged, or the list could grow for ever.
 const KEYS_MAX: usize = 128;
 
@@ -50,6 +53,11 @@ impl Contention {
     /// True while any key is contended.
     pub fn is_on(&self, now: Now) -> bool {
         now < self.until && !self.keys.is_empty()
+    }
+
+    /// True if many keys are contended.
+    pub fn is_widespread(&self) -> bool {
+        self.keys.len() >= WIDESPREAD_KEYS
     }
 
     /// True while any key is contended, or will be after one more conflict.

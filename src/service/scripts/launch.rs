@@ -145,7 +145,7 @@ impl<L> Scripts<L> {
             if self.ends_without_run(node, id, now) {
                 continue;
             }
-            if self.follows_delegated(now, &**node, id) {
+            if self.contention.is_on(now) && self.prefers_leader(now, &**node, id) {
                 self.await_delegation(id, triage);
                 continue;
             }

@@ -165,18 +165,23 @@ impl<L> Scripts<L> {
             && steps.iter().all(|step| self.delegator.admits(now, &store, step))
     }
 
-    /// True if the next unit of a lane should follow its earlier ones to the leader. At this node it
-    /// would have to wait for their commit.
-    pub(in crate::service::scripts) fn follows_delegated(
+    /// True if the next unit of a lane should go to the leader, whichever keys it needs.
+    pub(in crate::service::scripts) fn prefers_leader(
         &mut self,
         now: Now,
         node: &dyn ScriptNode,
         id: LaneId,
     ) -> bool {
-        let latest = self.lanes[id].in_flight().and_then(|ticket| self.requests.find(ticket));
-        latest.is_some_and(|request| !request.delegated.is_empty())
-            && self.contention.is_on(now)
-            && self.may_delegate(now, node, id)
+        let lane = &self.lanes[id];
+        // At this node it would have to wait for the commit of its lane's earlier units.
+        let latest = lane.in_flight().and_then(|ticket| self.requests.find(ticket));
+        let follows_delegated = latest.is_some_and(|request| !request.delegated.is_empty());
+        // Finding each of many busy keys by its own conflicts would fail most rounds.
+        let (job, at) = lane.next();
+        let is_at_risk = self.contention.is_widespread()
+            && self.claim.is_none()
+            && calls_in(&job.steps[job.unit_at(at)]).any(|call| !call.is_read_only);
+        (follows_delegated || is_at_risk) && self.may_delegate(now, node, id)
     }
 
     /// Sends the next units of these lanes to the leader.

@@ -301,3 +301,21 @@ fn the_scripts_of_a_tracking_client_stay_at_its_node() {
     pair.expect(2, "1");
     assert!(pair.sent.is_empty());
 }
+
+#[test]
+fn scripts_on_other_keys_are_delegated_only_beside_many_busy_keys() {
+    let mut pair = Pair::new();
+    pair.follower.send("!INCR z");
+    pair.expect(1, "1");
+    assert!(pair.sent.is_empty());
+    pair.follower.send("!MSET b 1 c 1 d 1 e 1 f 1 g 1 h 1");
+    for _ in 0..2 {
+        pair.follower.work();
+        pair.follower.write("MSET b 2 c 2 d 2 e 2 f 2 g 2 h 2");
+        pair.follower.serve(0);
+    }
+    pair.expect(1, "OK");
+    pair.follower.send("!INCR z");
+    pair.expect(1, "2");
+    assert_eq!(pair.sent.len(), 2);
+}
