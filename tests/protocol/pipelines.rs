@@ -25,6 +25,7 @@ const REQUESTS: &str = "SET $ #|SET $ #|INCR $|INCR $|GET $|GET $|MGET a b|DEL $
     CLIENT REPLY ON|INFO|MULTI|EXEC|EXEC|DISCARD|WATCH $|UNWATCH|MULTI;INCR $;GET $;EXEC|\
     WATCH $;MULTI;INCR $;EXEC|WATCH $;INCR $;MULTI;INCR $;EXEC|MULTI;PUBLISH c #;PING;EXEC|\
     MULTI;SET $ #;PUBLISH c #;EXEC|MULTI;EVAL count 1 $;GET $;EXEC|MULTI;SELECT 1;INCR $;EXEC|\
+    MULTI;SELECT 1;INCR $;SELECT 0;EXEC|WATCH $;MULTI;PING;EXEC|\
     CONSISTENCY eventual|CONSISTENCY strong|READONLY|READWRITE|WITH eventual SET $ #";
 
 /// Everything that must not depend on cuts and lags, besides the replies.
@@ -345,7 +346,8 @@ fn only_barriers_hold_back_a_later_write() {
         session.input_len() == 0 && works.last().is_some_and(|work| *work != Work::Read)
     };
     let passed = "PING|HELLO 3|SELECT 1|CLIENT REPLY OFF|PUBLISH c m|GET|WATCH a|EVAL s 0|\
-        WATCH a;MULTI;INCR a;EXEC|MULTI;EVAL s 0;PUBLISH c m;EXEC|COMMAND COUNT";
+        WATCH a;MULTI;INCR a;EXEC|MULTI;EVAL s 0;PUBLISH c m;EXEC|COMMAND COUNT|\
+        MULTI;SELECT 1;INCR a;SELECT 0;EXEC";
     passed.split('|').for_each(|it| assert!(launches(it), "{it}"));
     let barriers = "AUTH p|HELLO 3 AUTH u p|READONLY|INFO|BLPOP l 1|SCAN 0|WITH eventual GET a|\
         MULTI;SELECT 1;EXEC|WATCH a;GET a;MULTI;INCR a;EXEC|CLIENT SETNAME slot-aware";

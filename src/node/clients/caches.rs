@@ -16,8 +16,8 @@
 //! 3. A write: `src/store/changes.rs:notify` lists the changed keys, and
 //!    `src/node/workers/apply.rs:publish_changes` hands them to `src/service/tracking.rs:changed`.
 //!    For eventual writes `src/node/state/core.rs:tell_caches` does so.
-//! 4. The message leaves like a published one (`state/pubsub.rs`), and never before a reply that may
-//!    hold the old value (`src/protocol/session/deferred.rs:push`).
+//! 4. The message leaves like a published one (`state/pubsub.rs`), and never before a reply that
+//!    may hold the old value (`src/protocol/session/deferred.rs:push`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};

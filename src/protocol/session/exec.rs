@@ -11,7 +11,7 @@ use crate::types::{KeyState, Outcome};
 impl Session {
     /// EXEC: the queued commands become one operation of the store, or one job.
     pub(super) fn exec(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
-        if self.transaction.is_barrier() && self.owes_replies() || self.awaits_watch() {
+        if self.transaction.is_barrier(&self.conn) && self.owes_replies() || self.awaits_watch() {
             return Taken::NotYet;
         }
         if let Some(reason) = self.transaction.dropped_for() {
@@ -38,7 +38,8 @@ impl Session {
             // As in Redis, MONITOR shows EXEC after the commands of its scripts.
             self.conn.calls.run.script_at = self.conn.calls.run.shown.len();
         } else if self.transaction.commands().is_empty() && !self.transaction.watches() {
-            return self.exec_without_store(len, spec);
+            // The answer to WATCH decides whether the store is needed.
+            return if self.watches() { Taken::NotYet } else { self.exec_without_store(len, spec) };
         } else {
             let parsed =
                 ParsedCommand { command: self.transaction.command(), shape: ReplyShape::Exec };

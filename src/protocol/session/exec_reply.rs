@@ -154,6 +154,10 @@ fn run(
     database: Option<Database>,
     conn: &mut ConnState,
 ) -> Result<Response, Reply> {
+    // The transaction ends in the database in which it began, and the connection may have left it.
+    if database.is_some() && spec.name == "select" {
+        return Ok(Response::plain(Reply::OK));
+    }
     // An earlier command of the transaction may have changed the user or its rights.
     if conn.is_limited {
         let later = std::mem::replace(&mut conn.queued_database, database);

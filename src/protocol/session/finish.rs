@@ -162,9 +162,8 @@ impl Session {
             && let Some(&Outcome::Failed(Failure::Unserved(why))) = outcomes.last()
             && (self.later_runs() == 0 || why == Rejected::NoQuorum.into())
         {
-            while matches!(outcomes.last(), Some(Outcome::Failed(Failure::Unserved(it))) if *it == why)
-            {
-                outcomes.pop();
+            let refused = Outcome::Failed(Failure::Unserved(why));
+            while outcomes.pop_if(|outcome| *outcome == refused).is_some() {
                 end -= 1;
             }
             self.refuse(why);

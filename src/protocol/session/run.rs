@@ -390,7 +390,7 @@ impl Run {
         Work::Write { commands, eventual: self.is_eventual(), may_take_long: self.may_take_long }
     }
 
-    /// The unanswered reads for another group, which must not send a value whose type alone is wanted.
+    /// The unanswered reads for another group. It must not send a value whose type is wanted.
     pub(super) fn for_other_group(&self) -> Vec<u8> {
         if let Some(encoded) = &self.unlogged {
             return encoded.clone();

@@ -12,8 +12,8 @@
 //! # The path of a transaction
 //!
 //! 1. WATCH is a strong read of versions (`src/store/read.rs:states`), which `watch` keeps.
-//! 2. After MULTI, `push_store` encodes and queues each command. `src/protocol/session/exec.rs:exec`
-//!    makes one command of all, which travels like a strong SET.
+//! 2. After MULTI, `push_store` encodes and queues each command.
+//!    `src/protocol/session/exec.rs:exec` makes one command of all, which travels like a strong SET.
 //! 3. `src/store/apply.rs:transaction` does nothing if `is_unchanged` finds another version.
 //!    Otherwise the commands write into a stage of their own, and `src/store/apply.rs:publish`
 //!    shows all records at one moment.
@@ -75,8 +75,10 @@ impl Transaction {
     }
 
     /// True if EXEC must wait for all earlier replies, and all later requests for its reply.
-    pub fn is_barrier(&self) -> bool {
-        self.queue.as_ref().is_some_and(|queue| queue.is_barrier)
+    pub fn is_barrier(&self, conn: &ConnState) -> bool {
+        // The database of the next command would depend on whether the transaction is executed.
+        conn.next_database() != conn.profile.database
+            || self.queue.as_ref().is_some_and(|queue| queue.is_barrier)
     }
 
     /// True if EXEC makes a job.
@@ -260,10 +262,13 @@ impl Transaction {
         if let Some(queue) = &mut self.queue {
             queue.check_len(limits)?;
             if spec.name == "select" {
-                conn.queued_database =
-                    database_named(args.at(1), limits).ok().or(conn.queued_database);
+                let selected = database_named(args.at(1), limits).ok();
+                conn.queued_database = selected.or(conn.queued_database);
+                // Rights may depend on the database, and a wrong number takes the database away.
+                queue.is_barrier |= selected.is_none() || conn.is_limited || conn.has_lost_database;
+            } else {
+                queue.is_barrier |= !spec.may_be_deferred(args, conn);
             }
-            queue.is_barrier |= !spec.may_be_deferred(args, conn);
             queue.late_reads.note_session(spec, args);
             let (request, words) = args.to_owned();
             queue.words_len += request.len();
@@ -290,9 +295,9 @@ impl Transaction {
 
     /// Ends the transaction, whose command or steps have joined a run.
     pub fn close(&mut self, conn: &mut ConnState) -> ExecReply {
+        let database = (!self.is_barrier(conn)).then_some(conn.profile.database);
         let queue = self.queue.take().expect("EXEC follows MULTI");
         self.discard(conn);
-        let database = (!queue.is_barrier).then_some(conn.profile.database);
         ExecReply::new(queue.items, queue.words_len, queue.late_reads.into_keys(), database)
     }
 
