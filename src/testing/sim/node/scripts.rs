@@ -82,8 +82,9 @@ impl ScriptNode for Moment {
         if self.suspends_early { 0 } else { RUNS_BEFORE_SUSPENSION }
     }
 
-    fn answer(&self, _: &Question) -> Option<Reply> {
-        None
+    fn answer(&self, question: &Question) -> Option<Reply> {
+        // Only the number of subscribers: the message itself travels in the log.
+        matches!(question, Question::Publish(_)).then_some(Reply::Integer(0))
     }
 }
 
