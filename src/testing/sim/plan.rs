@@ -237,6 +237,10 @@ impl Plan {
         if self.has_searchers() && place.is_none() {
             self.flushes_documents = Feature::Search.parameters(seed).chance(1, 3);
         }
+        if self.has(Feature::BusyKeys) {
+            self.limits.request_bytes_max = self.limits.request_bytes_max.max(1 << 10);
+            self.clients = self.clients.max(4);
+        }
         if self.has(Feature::Replicaof) {
             self.clients = 0;
         }

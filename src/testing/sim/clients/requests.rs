@@ -43,13 +43,13 @@ impl World {
         if !up || open >= self.plan.pipeline {
             return;
         }
+        if self.plan.has(Feature::BusyKeys) && self.rng.chance(1, 3) {
+            return self.rush_to_busy_key(client);
+        }
         if self.rng.chance(self.plan.eventual_share, 4) {
             let parts = self.load.eventual_parts(client, self.now.0, &mut self.rng);
             self.send_requests(client, parts, true);
             return;
-        }
-        if self.plan.has(Feature::BusyKeys) && self.has_scripts() && self.rng.chance(1, 4) {
-            return self.rush_to_busy_key(client);
         }
         if self.plan.has(Feature::Json) && self.rng.chance(1, 2) {
             return self.use_documents(client);
@@ -112,7 +112,7 @@ impl World {
 
     /// A client and the next two increment the same key at the same time.
     fn rush_to_busy_key(&mut self, first: usize) {
-        let key = [BUSY, (self.now.0 / 500_000).to_string().as_bytes()].concat();
+        let key = [BUSY, (self.now.0 / 1_000_000).to_string().as_bytes()].concat();
         for next in first..first + 3 {
             let client = next % self.plan.clients;
             if (self.load.clients[client].open.len() as u64) < self.plan.pipeline {
