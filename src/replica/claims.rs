@@ -22,10 +22,8 @@
 //! and a new leader knows none.
 
 use std::collections::BTreeMap;
-use std::mem;
 use std::time::Duration;
 
-use super::raft::Role;
 use super::{Classifier, Effects, Replica};
 use crate::clock::Now;
 use crate::types::{Index, Key, NodeId, Payload, Proposal, RequestId, control};
@@ -228,8 +226,8 @@ impl Replica {
     }
 
     /// True while this node leads, and a script has claimed everything.
-    pub(super) fn is_everything_claimed(&self) -> bool {
-        matches!(&self.role, Role::Leader(leader) if leader.claims.holds_everything())
+    pub(super) fn is_everything_claimed(&mut self) -> bool {
+        self.leader_state().is_some_and(|leader| leader.claims.holds_everything())
     }
 
     /// Lets `change` work on a leader's claims, and passes on the proposals that it finds ready.
@@ -263,15 +261,11 @@ impl Replica {
 
     /// Reports the leader's own claims whose keys have no uncommitted writes.
     pub(super) fn answer_own_claims(&mut self, effects: &mut Effects) {
-        let Role::Leader(leader) = &mut self.role else { return };
-        if leader.claims.unanswered.is_empty() {
-            return;
-        }
-        for (proposal, index) in mem::take(&mut leader.claims.unanswered) {
-            if index > self.commit {
-                leader.claims.unanswered.push((proposal, index));
-                continue;
-            }
+        let commit = self.commit;
+        while let Some(leader) = self.leader_state()
+            && let Some(at) = leader.claims.unanswered.iter().position(|(_, at)| *at <= commit)
+        {
+            let (proposal, _) = leader.claims.unanswered.remove(at);
             leader.uncommitted.remove(&proposal.id);
             self.pending.committed(proposal.id);
             effects.claimed.push(proposal);

@@ -254,7 +254,7 @@ impl<L> Scripts<L> {
         }
         self.run_delegated_rounds(node, shell);
         if !self.has_own_round() {
-            // The leader gets another claim cheaply, and its own rounds may be waiting for this one.
+            // The leader gets another claim cheaply, and its own rounds may wait for this one.
             if self.claim == Some(ClaimKind::Plain) && node.is_leader() {
                 self.end_claim(now, shell);
             }
