@@ -46,15 +46,22 @@ pub fn to_resp(lua: &Lua, run: &Run, tags: &Tags, value: &Value) -> Result<Resp>
         .value(value, 0)
 }
 
-/// True for a table of a few elements that certainly has no tag.
-fn is_short_list(table: &Table) -> bool {
-    let mut entries = 0;
-    let visit = |key: Value, _: bool| {
+/// The elements of a table that has a few and nothing else, followed by nils.
+fn short_list(table: &Table) -> Option<[Value; SHORT_LIST_MAX]> {
+    if !(1..=SHORT_LIST_MAX).contains(&table.raw_len()) {
+        return None;
+    }
+    let (mut elements, mut entries) = (<[Value; SHORT_LIST_MAX]>::default(), 0);
+    let walk = table.for_each(|key: Value, value: Value| {
         entries += 1;
         // Only an error ends the walk, and this one allocates nothing.
-        if key.is_string() || entries > SHORT_LIST_MAX { Err(Error::StackError) } else { Ok(()) }
-    };
-    (1..=SHORT_LIST_MAX).contains(&table.raw_len()) && table.for_each(visit).is_ok()
+        if entries > SHORT_LIST_MAX || number::of(&key) != Some(entries as f64) {
+            return Err(Error::StackError);
+        }
+        elements[entries - 1] = value;
+        Ok(())
+    });
+    walk.is_ok().then_some(elements)
 }
 
 struct Reader<'a> {
@@ -75,7 +82,14 @@ impl Reader<'_> {
             Value::Table(_) if depth == DEPTH_MAX => {
                 Resp::Error(b"ERR reached lua stack limit".to_vec())
             }
-            Value::Table(table) if is_short_list(table) => self.array(table, depth + 1)?,
+            Value::Table(table) if let Some(elements) = short_list(table) => {
+                let len = elements.iter().take_while(|it| !it.is_nil()).count();
+                let mut items = Vec::with_capacity(len);
+                for element in &elements[..len] {
+                    items.push(self.value(element, depth + 1)?);
+                }
+                Resp::Array(items)
+            }
             Value::Table(table) => match self.tagged(table, depth + 1)? {
                 Some(resp) => resp,
                 None => self.array(table, depth + 1)?,

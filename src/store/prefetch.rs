@@ -61,6 +61,15 @@ impl Store {
         self.prefetch(&targets[..len]);
     }
 
+    /// Brings the records of these keys into the cache.
+    pub fn prefetch_keys(&self, keys: &[&[u8]]) {
+        for group in keys.chunks(GROUP) {
+            let targets: [Target<'_>; GROUP] =
+                array::from_fn(|at| (group.get(at).copied().unwrap_or_default(), Aim::Nothing));
+            self.prefetch(&targets[..group.len()]);
+        }
+    }
+
     /// Looks up at most [`GROUP`] keys, step by step.
     fn prefetch(&self, targets: &[Target<'_>]) {
         if targets.len() < KEYS_MIN {

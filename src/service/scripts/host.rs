@@ -10,7 +10,7 @@ use super::memory::{RoundMemory, SMALL_BYTES};
 use crate::clock::Now;
 use crate::commands::{Command, Scripted};
 use crate::protocol::{
-    MonitorLine, Permits, Question, Reply, ScriptCall, ScriptConn, Target, result_bytes,
+    MonitorLine, Permits, Question, Reply, ScriptCall, ScriptConn, Step, Target, result_bytes,
 };
 use crate::script::{CallReply, CallWords, Host, Resp, Stopped};
 use crate::service::completion::Ticket;
@@ -333,6 +333,23 @@ impl Workspace {
         self.check_served(key)?;
         let has_key = |(_, keys): &&Busy| keys.binary_search_by(|own| own[..].cmp(key)).is_ok();
         self.busy.iter().find(has_key).map_or(Ok(()), |(it, _)| Err(Interrupted::Busy(*it)))
+    }
+
+    /// Checks the keys that scripts declare: a job that would wait for one need not begin.
+    pub fn check_declared(&self, steps: &[Step]) -> Result<(), Interrupted> {
+        if self.busy.is_empty() && self.transaction.store().layout_revision() == 0 {
+            return Ok(());
+        }
+        let mut name = Vec::new();
+        for step in steps {
+            let Step::Run(call) = step else { continue };
+            for key in call.keys() {
+                name.clear();
+                call.database.qualify_into(key, &mut name);
+                self.check_free(&name)?;
+            }
+        }
+        Ok(())
     }
 
     /// Checks that the store has all that was committed when the job came.

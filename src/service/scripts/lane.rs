@@ -340,6 +340,11 @@ impl<L> Lanes<L> {
         self.queue.front().map(|id| &self.all[*id])
     }
 
+    /// The lanes that await their turn, in their order.
+    pub fn queued(&self) -> impl ExactSizeIterator<Item = &Lane<L>> {
+        self.queue.iter().map(|id| &self.all[*id])
+    }
+
     /// Begins the turn of that lane. The caller holds it from now on.
     pub fn take_front(&mut self) -> LaneId {
         let id = self.queue.pop_front().expect("the caller has looked at it");

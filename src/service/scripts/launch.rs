@@ -18,7 +18,13 @@ use crate::protocol::{JobEnd, ReadConsistency, Step};
 use crate::service::shell::Request;
 use crate::store::{ReadWriteSet, StagedWrites, Store};
 use crate::types::groups::ForeignId;
-use crate::types::{Key, KeyState, Level, Predecessor, RequestId};
+use crate::types::{Database, Key, KeyState, Level, Predecessor, RequestId};
+
+/// A round prefetches keys if this many lanes wait, …
+const PREFETCHED_LANES_MIN: usize = 8;
+
+/// … and for at most this many.
+const PREFETCHED_LANES_MAX: usize = 128;
 
 /// The units of a round, and the idle lanes that it has turned down.
 #[derive(Default)]
@@ -69,6 +75,7 @@ impl<L> Scripts<L> {
             round.build_on(self.requests.staged());
         }
         let mut triage = Triage::default();
+        self.prefetch(&**node);
         self.fill(node, &mut round, &mut triage);
 
         let (now, first) = (node.now(), self.requests.all.len());
@@ -115,6 +122,24 @@ impl<L> Scripts<L> {
             busy.push((blocker, Rc::clone(contended)));
         }
         busy
+    }
+
+    /// Looks up the first key of each waiting script, so that their cache misses overlap.
+    fn prefetch(&self, node: &dyn ScriptNode) {
+        let lanes = self.lanes.queued().take(PREFETCHED_LANES_MAX);
+        if lanes.len() < PREFETCHED_LANES_MIN {
+            return;
+        }
+        let mut keys = Vec::with_capacity(lanes.len());
+        for (job, at) in lanes.map(|lane| lane.next()) {
+            // The stored name of a key in another database would need a copy.
+            if let Some(Step::Run(call)) = job.steps.get(at)
+                && call.database == Database::ZERO
+            {
+                keys.extend(call.keys().next());
+            }
+        }
+        node.store().prefetch_keys(&keys);
     }
 
     /// Gives the lanes at the front of the queue their turns, for as long as the round takes them.

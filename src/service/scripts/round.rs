@@ -45,9 +45,6 @@ const LARGE_BYTES: usize = 16 << 20;
 /// and runs again when it is alone.
 const SLICE: Duration = Duration::from_millis(20);
 
-/// Room for the stored name of a usual key.
-const NAME_BYTES: usize = 128;
-
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 const WRITE_FLAG: &str = "ERR Can not execute a script with write flag using *_ro command.";
 
@@ -257,17 +254,7 @@ impl Round {
         {
             return Err(Interrupted::Elsewhere(METADATA_SLOT));
         }
-        // A job that waits for its named keys need not begin.
-        let mut name = Vec::with_capacity(NAME_BYTES);
-        for step in steps {
-            if let Step::Run(call) = step {
-                for key in call.keys() {
-                    name.clear();
-                    call.database.qualify_into(key, &mut name);
-                    self.with(|it| it.check_free(&name))?;
-                }
-            }
-        }
+        self.with(|it| it.check_declared(steps))?;
         job.watched.iter().try_for_each(|(key, _)| self.with(|it| it.check_served(key)))?;
         let level = job.caller.level;
         if !self.with(|it| job.watched.iter().all(|(key, state)| it.watch(key, *state, level))) {
