@@ -21,6 +21,8 @@ pub const SEEN: &str = "SEEN list=";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Append,
+    /// An eventual update. It goes through the log too, but in a run of its own.
+    EventualAppend,
     Get,
     ScriptRewrite,
     /// A script reads the second key, and appends to the first.
@@ -70,7 +72,8 @@ impl Kind {
     /// Draws a kind. A connection without scripts reaches the log by another path.
     pub fn draw(rng: &mut Rng, has_scripts: bool) -> Kind {
         match rng.below(if has_scripts { 40 } else { 24 }) {
-            0..7 => Kind::Append,
+            0..6 => Kind::Append,
+            6 => Kind::EventualAppend,
             7..12 => Kind::Get,
             12..14 => Kind::Multi,
             14 => Kind::MultiRead,
@@ -107,6 +110,7 @@ impl Kind {
             Kind::MultiScript => return multi(vec!["GET", other], rewrite),
             Kind::MultiPublish => return multi(append, publish),
             Kind::Append => append,
+            Kind::EventualAppend => [vec!["WITH", "eventual"], append].concat(),
             Kind::Get => vec!["GET", key],
             Kind::ScriptRewrite => rewrite,
             Kind::ScriptOfTwoKeys => vec!["EVAL", READ_AND_APPEND, "2", key, other, mark],
@@ -129,9 +133,8 @@ impl Kind {
     pub fn accesses(self) -> &'static [Access] {
         use Kind::*;
         match self {
-            Append | ScriptRewrite | ScriptUndeclared | ScriptPublish | MultiPublish => {
-                &[Access::Append(0)]
-            }
+            Append | EventualAppend | ScriptRewrite | ScriptUndeclared | ScriptPublish
+            | MultiPublish => &[Access::Append(0)],
             Get | ScriptRead | ScriptError => &[Access::Read(0)],
             ScriptOfTwoKeys | MultiScript => &[Access::Read(1), Access::Append(0)],
             Multi => &[Access::Append(0), Access::Append(1)],

@@ -241,6 +241,10 @@ impl Plan {
             self.limits.request_bytes_max = self.limits.request_bytes_max.max(1 << 10);
             self.clients = self.clients.max(4);
         }
+        if self.has(Feature::Pipelines) {
+            // Early faults or old programs would keep many clusters at the first feature level.
+            (self.quiet, self.old_programs) = (self.quiet.max(Duration::from_secs(1)), false);
+        }
         if self.has(Feature::Replicaof) {
             self.clients = 0;
         }

@@ -18,8 +18,11 @@ use crate::types::{Database, Outcome};
 /// The turns of a rush follow each other within a commit, so that requests overlap and conflict.
 const RUSH_TURNS: u64 = 16;
 
-/// The longest pause between two rushes, in microseconds.
-const PAUSE_MICROS: u64 = 600_000;
+/// The longest pause between two rushes, in microseconds, …
+const PAUSE_MICROS: u64 = 200_000;
+
+/// … and after a refusal, because further refusals would prove little.
+const BACKOFF_MICROS: u64 = 600_000;
 
 impl World {
     /// Adds these clients to a new world.
@@ -35,7 +38,8 @@ impl World {
             return;
         }
         let hop_micros = self.plan.travel.delay_min_micros + self.plan.sync_micros;
-        let longest = if self.rng.chance(1, RUSH_TURNS) { PAUSE_MICROS } else { hop_micros };
+        let rest_micros = if self.pipeliners.is_served { PAUSE_MICROS } else { BACKOFF_MICROS };
+        let longest = if self.rng.chance(1, RUSH_TURNS) { rest_micros } else { hop_micros };
         let pause = Duration::from_micros(1 + self.rng.below(longest));
         self.schedule(self.now + pause, SimEvent::PipelinerTurn);
         let nth = self.rng.below(PIPELINERS as u64) as usize;
@@ -70,6 +74,7 @@ impl World {
             && let Some((id, count)) = pipeline.oldest()
             && let Some(replies) = take_all(&mut self.load.clients[client].replies, count)
         {
+            self.pipeliners.is_served = replies.iter().all(Result::is_ok);
             match self.pipeliners.workload.end(pipeline, &replies, self.load.moment()) {
                 Ok(End::Done(_)) if count > 1 => self.coverage.exercise(Feature::Pipelines),
                 Ok(_) => {}

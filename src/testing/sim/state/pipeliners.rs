@@ -19,6 +19,8 @@ pub struct Pipeliners {
     pub clients: Vec<usize>,
     /// The latest connection of each, by that place.
     pub connections: BTreeMap<usize, Pipeline>,
+    /// True if the latest reply was no error.
+    pub is_served: bool,
     /// Messages that the cluster has yet to compare with the committed states of its groups.
     pub messages: Vec<Value>,
 }
