@@ -365,7 +365,7 @@ fn the_requests_in_flight_are_bounded() {
         while session.wants_input() {
             send(&mut session, repeated);
             session.next_ahead();
-            assert!(session.own_bytes() < 4 << 20 && session.later_runs() < 256);
+            assert!(session.own_bytes() < 1 << 20 && session.later_runs() < 256);
         }
     }
 }

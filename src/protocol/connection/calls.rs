@@ -154,6 +154,11 @@ impl Calls {
         self.bytes += len;
     }
 
+    /// The length of the current requests, which are copied before more bytes are read.
+    pub fn request_bytes(&self) -> usize {
+        self.bytes + self.run.requests.len()
+    }
+
     /// Takes the length of the current requests in the receive buffer, and begins to count anew.
     pub fn take_bytes(&mut self) -> usize {
         if self.run.counts.is_empty() { 0 } else { std::mem::take(&mut self.bytes) }

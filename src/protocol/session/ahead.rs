@@ -14,8 +14,9 @@ use crate::protocol::connection::tracking::RunKeys;
 /// The most runs after the oldest one. Each transaction with a script is a run.
 const RUNS_MAX: usize = 255;
 
-/// No further run begins once the runs hold this much memory.
-const RUN_BYTES_MAX: usize = 2 << 20;
+/// No further run begins once the runs hold this much memory. It counts for `--max-client-memory`,
+/// and batches of this size gain little from overlapping.
+const RUN_BYTES_MAX: usize = 512 << 10;
 
 /// A longer request or transaction is read only after all replies, because it may need working
 /// memory.
@@ -75,7 +76,8 @@ impl Session {
             && !is_long
             && is_reading
             && self.others.len() < RUNS_MAX
-            && self.run.own_bytes() + self.later_bytes() < RUN_BYTES_MAX
+            && self.run.own_bytes() + self.conn.calls.request_bytes() + self.later_bytes()
+                < RUN_BYTES_MAX
     }
 
     /// The number of runs that [`Session::next_ahead`] has launched, and that follow the oldest.

@@ -13,7 +13,7 @@
 //!
 //! 1. WATCH is a strong read of versions (`src/store/read.rs:states`), which `watch` keeps.
 //! 2. After MULTI, `push_store` encodes and queues each command.
-//!    `src/protocol/session/exec.rs:exec` makes one command of all, which travels like a strong SET.
+//!    `src/protocol/session/exec.rs:exec` makes one command of all, which travels like a SET.
 //! 3. `src/store/apply.rs:transaction` does nothing if `is_unchanged` finds another version.
 //!    Otherwise the commands write into a stage of their own, and `src/store/apply.rs:publish`
 //!    shows all records at one moment.
