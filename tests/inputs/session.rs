@@ -235,6 +235,10 @@ impl Throttling for FakeNode<'_> {
         Some(Arc::new(()))
     }
 
+    fn has_room_to_overlap(&self, _: usize) -> bool {
+        true
+    }
+
     fn growth_refusal(&self) -> Option<Rejected> {
         None
     }

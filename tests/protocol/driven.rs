@@ -416,6 +416,10 @@ impl Throttling for FakeNode {
         Some(Arc::new(()))
     }
 
+    fn has_room_to_overlap(&self, _: usize) -> bool {
+        true
+    }
+
     fn growth_refusal(&self) -> Option<Rejected> {
         None
     }

@@ -118,6 +118,12 @@ impl ClientMemory {
         self.bytes() > self.max()
     }
 
+    /// True if a client with `own` bytes may take requests beside those in flight. Its memory may
+    /// double by that. Half of the limit stays free, so that no client is closed for such requests.
+    pub fn has_room_to_overlap(&self, own: usize) -> bool {
+        self.bytes().saturating_add(2 * own) <= self.max() / 2
+    }
+
     /// Counts `bytes` that clients share and that are not a value of the store.
     pub fn hold(self: &Arc<ClientMemory>, bytes: usize) -> Held {
         self.shared.fetch_add(bytes, Ordering::Relaxed);

@@ -257,10 +257,14 @@ impl ConnClient {
     }
 
     /// True if the loop may read from the client now. Otherwise its socket gives back pressure.
-    pub fn may_read(&self) -> bool {
+    pub fn may_read(&self, memory: &ClientMemory) -> bool {
         match self.awaits {
             Awaits::Bytes | Awaits::BytesUntil(_) | Awaits::BytesOrRoom { .. } => true,
-            Awaits::Runs => !self.has_input_ended && self.driver.wants_input(),
+            Awaits::Runs => {
+                !self.has_input_ended
+                    && self.driver.wants_input()
+                    && memory.has_room_to_overlap(self.driver.own_bytes())
+            }
             Awaits::Turn | Awaits::Phase | Awaits::Answer | Awaits::Event(_) => false,
             Awaits::Delay(_) | Awaits::Element(_) | Awaits::Room { .. } => false,
         }

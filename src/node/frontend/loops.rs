@@ -484,7 +484,7 @@ impl ServingLoop<'_> {
     fn read(&mut self, registry: &Registry, key: usize) {
         let Some(conn) = self.conns.get_mut(key) else { return };
         let Stage::Client(client) = &mut conn.stage else { return };
-        if !client.may_read() {
+        if !client.may_read(&self.shared.clients.memory) {
             return;
         }
         let awaits_runs = matches!(client.awaits, Awaits::Runs);
@@ -664,7 +664,7 @@ impl ServingLoop<'_> {
             return client.awaits = Awaits::Answer;
         }
         client.awaits = Awaits::Runs;
-        if conn.is_readable && client.may_read() {
+        if conn.is_readable {
             self.ready.push(key);
         }
         // A connection that is never idle would never be charged.

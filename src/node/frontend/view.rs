@@ -206,6 +206,10 @@ impl Throttling for ClientView<'_> {
         self.shared.core.waits.permit().map(|permit| Arc::new(permit) as WorkPermit)
     }
 
+    fn has_room_to_overlap(&self, own_bytes: usize) -> bool {
+        self.shared.clients.memory.has_room_to_overlap(own_bytes)
+    }
+
     fn growth_refusal(&self) -> Option<Rejected> {
         self.shared.core.growth_refusal()
     }

@@ -41,6 +41,10 @@ impl Throttling for RecordingView<'_> {
         Some(Arc::new(()))
     }
 
+    fn has_room_to_overlap(&self, _: usize) -> bool {
+        true
+    }
+
     fn growth_refusal(&self) -> Option<Rejected> {
         None
     }
