@@ -94,8 +94,8 @@ pub enum Route {
     EventualLog,
     /// Strong reads, after a ReadIndex.
     ReadIndex,
-    /// The rest of those reads, for which that ReadIndex still holds.
-    SameReadIndex,
+    /// Reads of the applied state that need no new ReadIndex.
+    Applied,
     /// Eventual reads of the node's own state.
     Local,
 }
@@ -123,7 +123,7 @@ pub enum Action {
 pub fn unbatched(log: &[Action]) -> Vec<Action> {
     let split = |action: &Action| match action {
         Action::Run(route, commands) => {
-            let route = if matches!(route, Route::ReadIndex | Route::SameReadIndex) {
+            let route = if matches!(route, Route::ReadIndex | Route::Applied) {
                 Route::Log
             } else {
                 *route
@@ -317,7 +317,7 @@ impl NodeState for FakeNode {
 
 impl StoreReads for FakeNode {
     fn read(&self, command: &Command<'_>, _: UnixTime) -> Outcome {
-        self.run_read(Route::SameReadIndex, command)
+        self.run_read(Route::Applied, command)
     }
 
     fn read_local(&self, command: &Command<'_>, _: UnixTime) -> Outcome {

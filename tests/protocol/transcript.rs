@@ -15,7 +15,7 @@
 //! | `log` | is one entry of the log |
 //! | `eventual log` | is one entry, after the node's undrained eventual writes to its keys |
 //! | `read index` | reads after a ReadIndex; the line lists no refused read, and none of a script |
-//! | `same read index` | is the rest of those reads, after a flush or a question |
+//! | `applied` | reads the applied state: the rest of such a run, or the keys of a blocking pop |
 //! | `local` | reads the node's own state |
 //! | `stamp` | is eventual blind writes |
 //!
@@ -124,7 +124,7 @@ fn run(route: Route, encoded: &[u8]) -> String {
         Route::Log => "log",
         Route::EventualLog => "eventual log",
         Route::ReadIndex => "read index",
-        Route::SameReadIndex => "same read index",
+        Route::Applied => "applied",
         Route::Local => "local",
     };
     if encoded.is_empty() { route.into() } else { format!("{route}: {}", commands(encoded)) }
