@@ -43,8 +43,10 @@ const LIBRARY: &str = "#!lua name=costs\n\
 pub const SCRIPT: &str = "EVAL return(redis.call('INCR',KEYS[1])) 1 $";
 const SCRIPT_THAT_PUBLISHES: &str = "EVAL return(redis.call('PUBLISH','c','m')) 0";
 const PUBLISH: &str = "PUBLISH c m";
-const MULTI_THAT_PUBLISHES: &str = "MULTI; INCR $; PUBLISH c m; EXEC";
-const WATCHED_MULTI: &str = "WATCH $; MULTI; INCR $; EXEC";
+const READ: &str = "GET $";
+const READING_MULTI: &str = "MULTI; GET $; EXEC";
+const READING_SCRIPT: &str = "EVAL return(redis.call('GET',KEYS[1])) 1 $";
+const MULTI_WITH_SCRIPT: &str = "MULTI; EVAL return(redis.call('INCR',KEYS[1])) 1 $; EXEC";
 const MALFORMED: &str = "GET";
 
 /// One request of each kind. `$` stands for its key.
@@ -54,17 +56,17 @@ const KINDS: [(&str, Need); 16] = [
     ("CLIENT SETNAME name", Need::Nothing),
     (MALFORMED, Need::Nothing),
     (PUBLISH, Need::Nothing),
-    ("GET $", Need::ReadRound),
-    ("MULTI; GET $; EXEC", Need::Commit),
-    ("EVAL return(redis.call('GET',KEYS[1])) 1 $", Need::ReadRound),
+    (READ, Need::ReadRound),
+    (READING_MULTI, Need::Commit),
+    (READING_SCRIPT, Need::ReadRound),
     ("SET $ 1", Need::Commit),
     (SCRIPT, Need::Commit),
     ("FCALL count 1 $", Need::Commit),
     (SCRIPT_THAT_PUBLISHES, Need::Commit),
     ("MULTI; INCR $; EXEC", Need::Commit),
-    ("MULTI; EVAL return(redis.call('INCR',KEYS[1])) 1 $; EXEC", Need::Commit),
-    (MULTI_THAT_PUBLISHES, Need::Commit),
-    (WATCHED_MULTI, Need::Commit),
+    (MULTI_WITH_SCRIPT, Need::Commit),
+    ("MULTI; INCR $; PUBLISH c m; EXEC", Need::Commit),
+    ("WATCH $; MULTI; INCR $; EXEC", Need::Commit),
 ];
 
 /// Counts the commits and read rounds of some groups, event by event.
@@ -176,8 +178,9 @@ impl Bench {
         world.run_until(world.now + Duration::from_secs(1));
         let client = world.add_reader(node);
         let mut bench = Bench { world, client, meter: Meter::default() };
-        // The first read of a term may need an entry.
-        bench.cost(&["GET first".into()]);
+        // The first read of a term may need an entry, and the first EVAL stores its script.
+        bench.cost(&[READ.into()]);
+        bench.cost(&[READING_SCRIPT.into()]);
         bench
     }
 
@@ -223,26 +226,66 @@ impl Bench {
     }
 }
 
+/// A pipeline that repeats two kinds of request.
+struct Case {
+    kinds: [&'static str; 2],
+    needs: [Need; 2],
+    shares_key: bool,
+    is_staggered: bool,
+}
+
+impl Case {
+    /// Its highest cost, from that of a single write and a single read. Each exception to the rule
+    /// of one commit or one read round stands here.
+    fn most(&self, write: Cost, read: Cost) -> Cost {
+        let Case { kinds, needs, shares_key, is_staggered } = *self;
+        let [first, second] = kinds;
+        let is_script = |kind: &str| kind.contains("EVAL") || kind.starts_with("FCALL");
+        let has_several_runs = is_staggered || kinds.contains(&MULTI_WITH_SCRIPT);
+        let has_reads = needs.contains(&Need::ReadRound);
+        // Thesis §6.4: a read cannot join a round that has begun before it came.
+        let read_rounds = usize::from(has_reads) * (1 + usize::from(has_several_runs));
+        // The thread for scripts takes a client's next request after the round of its reading one.
+        let script_rounds = usize::from(is_staggered && first == READING_SCRIPT);
+        if !needs.contains(&Need::Commit) {
+            // A plain read between two scripts in flight keeps its place by an entry.
+            let commits = usize::from(is_staggered && kinds == [READ, READING_SCRIPT]);
+            let read_rounds = read_rounds + script_rounds;
+            return Cost { commits, read_rounds, hops: read_rounds as u64 * read.hops };
+        }
+        let mut commits = 1;
+        // The first script needs the result of a plain write that was proposed without it.
+        let is_plain_write =
+            needs[0] == Need::Commit && !is_script(first) && first != READING_MULTI;
+        if has_several_runs && shares_key && is_plain_write && is_script(second) {
+            commits = 2;
+        }
+        // The message of a script travels in the log, and must not overtake one that does not.
+        if kinds.contains(&SCRIPT_THAT_PUBLISHES) && kinds.iter().any(|it| it.contains(PUBLISH)) {
+            commits = if kinds.contains(&PUBLISH) { REPEATS } else { 2 * REPEATS };
+        }
+        let hops = commits as u64 * write.hops + script_rounds as u64 * read.hops;
+        // Reads that end the pipeline wait for their rounds, which run beside the commit.
+        let last_read_hops = if second == READ { read_rounds as u64 * read.hops } else { 0 };
+        Cost { commits, read_rounds, hops: hops.max(last_read_hops) }
+    }
+}
+
 /// Checks the pipelines of all pairs, on one key and on two. A staggered pipeline comes request by
 /// request, so a node must propose the later ones while the earlier ones are in flight.
 fn check_all_pairs(node: usize, is_staggered: bool) {
     let mut bench = Bench::new(node);
     let (write, read) = (bench.cost(&["SET k 1".into()]), bench.cost(&["GET k".into()]));
     assert_eq!([write.commits, write.read_rounds, read.commits, read.read_rounds], [1, 0, 0, 1]);
-    // Thesis §6.4: a read cannot join a round that has begun before it came.
-    let rounds = 1 + usize::from(is_staggered);
     let pairs = KINDS.iter().flat_map(|first| KINDS.iter().map(move |second| (*first, *second)));
     let mut excesses = Vec::new();
     for ((first, first_need), (second, second_need)) in pairs {
-        for keys in [["a", "a"], ["a", "b"]] {
-            let most = match first_need.max(second_need) {
-                Need::Nothing => Cost { commits: 0, read_rounds: 0, hops: 0 },
-                Need::ReadRound => {
-                    Cost { commits: 0, read_rounds: rounds, hops: rounds as u64 * read.hops }
-                }
-                // A leading read may ask for a round before the node sees the write.
-                Need::Commit => Cost { read_rounds: 1, ..write },
-            };
+        let has_two_keys = first.contains('$') && second.contains('$');
+        for keys in [["a", "a"], ["a", "b"]].into_iter().take(1 + usize::from(has_two_keys)) {
+            let needs = [first_need, second_need];
+            let shares_key = has_two_keys && keys[0] == keys[1];
+            let most =
+                Case { kinds: [first, second], needs, shares_key, is_staggered }.most(write, read);
             let requests = repeated([first, second], keys);
             let cost = bench.cost(&if is_staggered { requests } else { vec![requests.join("; ")] });
             if cost.commits > most.commits
