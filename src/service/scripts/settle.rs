@@ -166,6 +166,8 @@ impl<L> Scripts<L> {
             (Tentative::Check | Tentative::Staged(_), Some(outcome)) => *outcome == Outcome::Done,
         };
         let failed = ran.split_off(ran.iter().take_while(|unit| counts(unit)).count());
+        let is_check = |unit: &&LaunchedUnit| matches!(unit.result, Tentative::Check);
+        let after_write = ran.iter().rfind(is_check).map(|unit| unit.lane);
         let validated = ran.last().map_or(0, |unit| unit.read_set);
         for unit in ran.iter_mut().filter(|unit| matches!(unit.result, Tentative::Logged)) {
             let outcome = mem::replace(&mut outcomes[unit.outcome], Outcome::Nil);
@@ -193,8 +195,9 @@ impl<L> Scripts<L> {
             self.meet_growth_refusal(suspects, units.len(), Rejected::OutOfMemory);
         } else if outcome == Some(&Outcome::AWAITS_EVICTION) {
             self.await_eviction(now, suspects);
-        } else if first.is_delegated {
-            // Only the leader knows the keys, and claims them.
+        } else if first.is_delegated || after_write == Some(first.lane) {
+            // Only the leader knows the keys of a delegated unit. And a conflict with the client's
+            // own write is no contention: the next run sees that write.
             self.conflicts += suspects.len() as u64;
             suspects.iter().for_each(|id| self.lanes[*id].attempts.delays += 1);
             self.lanes.resume(suspects);

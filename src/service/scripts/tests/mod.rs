@@ -136,6 +136,19 @@ fn the_successors_of_an_incomplete_request_come_back_untouched() {
 }
 
 #[test]
+fn conflicts_with_the_write_before_a_job_cause_no_claim() {
+    let mut bench = bench();
+    for _ in 0..4 {
+        // The job's entry takes the next number.
+        let write = Predecessor { seq: bench.log.proposals + 2, part: 0 };
+        bench.send_after(&JobAfter::Write(write), "!INCR a");
+        bench.write("SET a 5");
+        expect(&mut bench, 2, "6");
+    }
+    assert_eq!(bench.log.proposals, 4 * 3);
+}
+
+#[test]
 fn only_the_steps_in_flight_are_unknown() {
     let mut bench = bench();
     bench.node.script_time.set(WHOLE_ROUND);
