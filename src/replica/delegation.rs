@@ -19,7 +19,7 @@ use crate::types::{NodeId, Proposal, RequestId, control};
 
 /// The leader returns calls that it has not run by then: a slow script of its own clients must not
 /// hold up other nodes.
-pub const DELEGATION_TIMEOUT: Duration = Duration::from_millis(100);
+pub const DELEGATION_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The delegated proposals at a leader.
 #[derive(Debug, Default)]

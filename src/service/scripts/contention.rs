@@ -14,8 +14,9 @@ use crate::types::{Key, KeyState};
 /// After this many conflicts of a job its changed keys are claimed; after more, all its keys.
 const CONFLICTS_BEFORE_CLAIM: u32 = 2;
 
-/// Keys stay contended for this long after the latest sign of other writers.
-const LIFE: Duration = Duration::from_millis(250);
+/// Keys stay contended for this long after the latest sign of other writers. That sign comes with
+/// a commit, which may be slow.
+const LIFE: Duration = Duration::from_secs(1);
 
 /// With this many contended keys, further ones are likely.
 const WIDESPREAD_KEYS: usize = 8;

@@ -90,8 +90,10 @@ pub(super) struct Attempts {
     pub is_slow: bool,
     /// The number of times that it has waited for the round of others, or has failed with it.
     pub delays: u32,
-    /// True if the leader has not run it, so that it has to run at this node.
+    /// True if the leader has not run it, until it has run to its end at this node.
     pub was_declined: bool,
+    /// The number of times that delegating it was in vain.
+    pub failed_delegations: u32,
     pub losses: Losses,
     /// The keys of the long claim that it needs before its next run.
     pub long_claim: Option<Vec<Key>>,

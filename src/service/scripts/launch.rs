@@ -242,7 +242,8 @@ impl<L> Scripts<L> {
             let result = self.run_unit(round, triage, turn);
             let begun = mem::replace(&mut turn.now, node.now());
             result?;
-            let lane = &self.lanes[turn.lane];
+            let lane = &mut self.lanes[turn.lane];
+            lane.attempts.was_declined = false;
             if self.contention.is_near(begun) && lane.attempts.elsewhere.is_none() {
                 self.delegator.note_run(&node.store(), lane.latest(), turn.now.since(begun));
             }

@@ -199,7 +199,7 @@ impl<L> Scripts<L> {
             // Only the leader knows the keys of a delegated unit. And a conflict with the client's
             // own write is no contention: the next run sees that write.
             self.conflicts += suspects.len() as u64;
-            suspects.iter().for_each(|id| self.lanes[*id].attempts.delays += 1);
+            lanes.iter().for_each(|id| self.lanes[*id].attempts.failed_delegations += 1);
             self.lanes.resume(suspects);
         } else {
             let read_set = &read_set[validated..last.read_set];

@@ -32,11 +32,14 @@ const TIME_MAX: Duration = Duration::from_millis(10);
 /// … with calls of up to twice that call's size, and this much more.
 const SPARE_BYTES: usize = 1 << 10;
 
+/// After this many failed delegations a unit stays at its node, where it can get a long claim.
+const FAILURES_MAX: u32 = 4;
+
 /// The node forgets all scripts once it knows this many.
 const KNOWN_MAX: usize = 1_024;
 
 /// The node delegates nothing for this long after a leader has not taken a round.
-const PAUSE: Duration = Duration::from_millis(500);
+const PAUSE: Duration = Duration::from_secs(1);
 
 /// A script that has needed its own node stays there for this long.
 const STAY: Duration = Duration::from_secs(10);
@@ -155,7 +158,7 @@ impl<L> Scripts<L> {
             || !job.watched.is_empty()
             || job.tracks_keys
             || node.is_monitored();
-        let has_had_trouble = lane.attempts.was_declined || lane.is_single() || lane.needs_drain();
+        let has_had_trouble = lane.attempts.was_declined || lane.is_single() || lane.attempts.failed_delegations >= FAILURES_MAX;
         job.caller.level >= Level::PIPELINES
             && !needs_node
             && !has_had_trouble
@@ -333,7 +336,7 @@ impl<L> Scripts<L> {
             }
         }
         let lanes = self.take_back(&ran);
-        lanes.iter().for_each(|id| self.lanes[*id].attempts.delays += 1);
+        lanes.iter().for_each(|id| self.lanes[*id].attempts.failed_delegations += 1);
         self.lanes.resume(&lanes);
         Vec::new()
     }

@@ -234,7 +234,7 @@ fn the_leader_claims_a_key_that_plain_writes_keep_changing() {
 
 #[test]
 fn a_script_leaves_its_node_only_after_a_run_with_arguments_of_that_size() {
-    let long = format!("!SET a {}", "x".repeat(5_000));
+    let long = format!("!SET a {}", "x".repeat(2_000));
     for request in ["EVAL return(redis.call('set',KEYS[1],1)) 1 a", &long] {
         let mut pair = Pair::new();
         for sent in 0..2 {
