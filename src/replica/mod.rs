@@ -67,7 +67,9 @@ use bytes::Bytes;
 
 use crate::clock::Now;
 use crate::rng::Rng;
-use crate::types::{Index, NodeId, Rejected, RequestId, SnapshotMeta, Stamp, Term, Unknown};
+use crate::types::{
+    Index, NodeId, Rejected, RequestId, SnapshotMeta, Stamp, Term, Unknown, control,
+};
 pub use classifier::{Classifier, IsClaimed};
 pub use contract::*;
 use detector::Liveness;
@@ -516,6 +518,9 @@ impl Replica {
             && self.pending.bytes() >= self.settings.pending_bytes_max
             // The pending writes may be waiting for this very eviction.
             && !self.classifier.is_eviction(&commands)
+            // Or for the claim that it ends. A node has one claim at a time, so these are few.
+            && control::claim_in(&commands).is_none()
+            && control::long_claim_in(&commands).is_none()
         {
             Some(Rejected::Busy)
         } else {

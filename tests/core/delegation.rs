@@ -1,5 +1,6 @@
 //! A leader's own claims, and the proposals that followers delegate to it.
 
+use bytes::Bytes;
 use nodesync::commands::{Command, Scripted};
 use nodesync::replica::delegation::DELEGATION_TIMEOUT;
 use nodesync::replica::{
@@ -130,4 +131,17 @@ fn a_leader_does_not_run_the_calls_of_its_former_term_again() {
     assert!(node.replica.is_leader());
     forward(node, 1, &control::DELEGATED);
     assert_eq!(node.delegated, [id(1)]);
+}
+
+#[test]
+fn the_writes_that_a_claim_holds_back_do_not_keep_out_its_end() {
+    let node = &mut leader();
+    claim(node, &[b"hot"]);
+    let commands: Bytes = Command::set(b"hot", &vec![0; 1 << 20]).to_vec().into();
+    while node.refused.is_empty() {
+        let id = node.replica.next_request();
+        node.step(Input::Propose { id, commands: commands.clone() });
+    }
+    claim(node, &[]);
+    assert_eq!((node.refused.len(), node.claimed.len()), (1, 2));
 }
