@@ -107,7 +107,7 @@ pub struct Coverage {
     pub queries_parked: u64,
     /// Claims of keys for scripts, once for each node that applies one.
     pub claims: u64,
-    /// Rounds that a leader has taken from a follower, once for each node that applies one.
+    /// Rounds that a leader has taken from a follower.
     pub delegations: u64,
     /// Requests that were proposed while their predecessor was in flight, and have taken effect.
     pub successors: u64,

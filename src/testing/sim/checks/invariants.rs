@@ -395,8 +395,6 @@ impl World {
             if own.is_some() {
                 count_dependencies(proposal, &store, &mut self.coverage);
             }
-            self.coverage.delegations +=
-                u64::from(proposal.commands.starts_with(&control::REPLIES));
             self.coverage.claims += u64::from(control::claim_in(&proposal.commands).is_some());
         }
         // A client still waits, so no earlier copy of its request may have been executed: that one

@@ -23,6 +23,7 @@ pub fn count_dependencies(proposal: &Proposal, store: &Store, coverage: &mut Cov
                     coverage.inherited_lost += u64::from(!is_complete(source));
                 }
             }
+            Command::Scripted(Scripted::Replies(_)) => coverage.delegations += 1,
             _ => {}
         }
     }

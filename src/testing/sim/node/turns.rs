@@ -37,8 +37,12 @@ impl World {
         process.shell.begin_turn();
         let result = act(process, now);
         process.shell.route(&mut decisions, &mut after);
+        let has_delegated = !process.delegated_rounds.0.lock().is_empty();
         if process.awaited_state() != before {
             self.wake_for_progress(node);
+        }
+        if has_delegated {
+            self.wake_scripts(node);
         }
         self.note_members(node);
         self.record_status(node);
