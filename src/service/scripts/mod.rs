@@ -211,7 +211,7 @@ impl<L> Scripts<L> {
         {
             return self.requests.all.is_empty();
         }
-        self.requests.has_room()
+        self.requests.has_room() && !self.waits_for_leader()
     }
 
     /// True if [`Scripts::work`] has a round to run.

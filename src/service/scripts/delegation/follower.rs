@@ -35,6 +35,13 @@ const SPARE_BYTES: usize = 1 << 10;
 /// After this many failed delegations a unit stays at its node, where it can get a long claim.
 const FAILURES_MAX: u32 = 4;
 
+/// While this many rounds that are not full are with the leader, …
+const ROUNDS_IN_FLIGHT_MAX: usize = 3;
+
+/// … with this many units in all, the next one waits and grows. The leader runs the scripts of all
+/// nodes on one thread, and pays for each round.
+const LOADED_UNITS: usize = 8;
+
 /// The node forgets all scripts once it knows this many.
 const KNOWN_MAX: usize = 1_024;
 
@@ -142,6 +149,13 @@ impl Delegator {
 }
 
 impl<L> Scripts<L> {
+    /// True if no round should begin before the leader has answered one.
+    pub(in crate::service::scripts) fn waits_for_leader(&self) -> bool {
+        let sizes = self.requests.all.iter().map(|request| request.delegated.len());
+        let sizes = sizes.filter(|size| (1..SCRIPTS_MAX).contains(size));
+        sizes.clone().count() >= ROUNDS_IN_FLIGHT_MAX && sizes.sum::<usize>() >= LOADED_UNITS
+    }
+
     /// True if the leader may run the next unit of a lane.
     pub(in crate::service::scripts) fn may_delegate(
         &self,
@@ -158,7 +172,9 @@ impl<L> Scripts<L> {
             || !job.watched.is_empty()
             || job.tracks_keys
             || node.is_monitored();
-        let has_had_trouble = lane.attempts.was_declined || lane.is_single() || lane.attempts.failed_delegations >= FAILURES_MAX;
+        let has_had_trouble = lane.attempts.was_declined
+            || lane.is_single()
+            || lane.attempts.failed_delegations >= FAILURES_MAX;
         job.caller.level >= Level::PIPELINES
             && !needs_node
             && !has_had_trouble

@@ -26,6 +26,10 @@ use crate::types::{Level, Predecessor, Proposal, RequestId, UnixTime, control};
 /// The most memory of a delegated round. Its replies enter the log of every member.
 const BYTES_MAX: usize = 2 << 20;
 
+/// A turn begins no further delegated round after this time. The jobs and the replies of the
+/// leader's own clients wait for the end of the turn.
+const TURN_TIME: Duration = Duration::from_millis(2);
+
 /// After this many interrupted runs a round lets all others end first. Twice as many decline it.
 const RUNS_BEFORE_DRAIN: u32 = 3;
 
@@ -206,10 +210,15 @@ impl<L> Scripts<L> {
         node: &Rc<dyn ScriptNode>,
         shell: &mut dyn ScriptShell,
     ) {
+        let mut turn_end = None;
         while self.has_delegated_round()
             && let Some(delegated) = self.delegated_rounds.pop_front()
         {
             let now = node.now();
+            // All rounds that have waited for a claim share it.
+            if now > *turn_end.get_or_insert(now + TURN_TIME) && self.claim.is_none() {
+                return self.delegated_rounds.push_front(delegated);
+            }
             if now > delegated.deadline || !node.is_leader() {
                 self.requests.finish_delegated(
                     now,

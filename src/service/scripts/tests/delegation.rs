@@ -319,3 +319,12 @@ fn scripts_on_other_keys_are_delegated_only_beside_many_busy_keys() {
     pair.expect(1, "2");
     assert_eq!(pair.sent.len(), 2);
 }
+
+#[test]
+fn delegated_rounds_grow_with_the_load() {
+    let mut pair = Pair::new();
+    for _ in 0..10 {
+        pair.follower.send("!INCR a; !INCR a; !INCR a");
+    }
+    assert_eq!((pair.finish().0, pair.sent.len()), (2, 4));
+}
