@@ -1,12 +1,22 @@
 //! Bulk segments: the log under a load of long batches.
 //!
 //! Zeros make each sync of a segment cheaper, but double the bytes that are written. A segment that
-//! takes only a few dozen syncs does not repay them. So a bulk segment is only reserved, and its
-//! synced pages leave the page cache, where the next batch reuses them. It is not recycled, because
-//! a short write into a page that is not cached would wait for a read.
+//! takes only a few dozen syncs does not repay them. So a bulk segment is only reserved. Its writes
+//! bypass the page cache, because fresh pages cost the kernel more than the write itself. It is not
+//! recycled: a short write into a page that is not cached would wait for a read.
 //!
 //! The spare stays unused meanwhile, and the log changes to it once the batches are short again.
 //! Recovery sees no difference: reserved blocks read as zeros.
+
+use std::io;
+
+use super::disk::Disk;
+
+/// Direct I/O needs offsets, lengths and addresses that are multiples of this.
+const BLOCK_LEN: usize = 4 << 10;
+
+/// The most bytes of one write.
+const WRITE_LEN: usize = 1 << 20;
 
 /// From this mean length of a batch on, the next segment is a bulk segment, …
 const BEGIN_BYTES: u64 = 192 << 10;
@@ -36,11 +46,66 @@ impl BatchLengths {
     /// True if the next segment should be a bulk segment.
     pub(super) fn begin_bulk(self, segment_bytes: u64, free_bytes: Option<u64>) -> bool {
         self.mean >= BEGIN_BYTES
+            && segment_bytes.is_multiple_of(BLOCK_LEN as u64)
             && free_bytes.is_some_and(|free| free / FREE_SEGMENTS_MIN >= segment_bytes)
     }
 
     /// True if the log should leave a bulk segment before it is full.
     pub(super) fn end_bulk(self) -> bool {
         self.mean < END_BYTES
+    }
+}
+
+/// Writes a file of zeros from its beginning, in whole blocks.
+///
+/// A partial last block is written again with the next batch, as the page cache would do. Its
+/// synced bytes stay the same, so a torn write cannot damage them.
+pub(super) struct BlockWriter {
+    /// It never grows, so it never moves.
+    buffer: Vec<u8>,
+    /// The first aligned place in `buffer`.
+    start: usize,
+    /// The offset of that place in the file.
+    offset: u64,
+}
+
+impl BlockWriter {
+    pub(super) fn new() -> BlockWriter {
+        let mut buffer = Vec::<u8>::with_capacity(BLOCK_LEN + WRITE_LEN);
+        let start = buffer.as_ptr().addr().wrapping_neg() % BLOCK_LEN;
+        buffer.resize(start, 0);
+        BlockWriter { buffer, start, offset: 0 }
+    }
+
+    /// Appends bytes. The last ones reach the file only with [`BlockWriter::flush`].
+    pub(super) fn put<D: Disk>(
+        &mut self,
+        disk: &D,
+        file: &D::File,
+        mut bytes: &[u8],
+    ) -> io::Result<()> {
+        while let Some((fitting, rest)) = bytes.split_at_checked(WRITE_LEN - self.filled()) {
+            self.buffer.extend_from_slice(fitting);
+            self.flush(disk, file)?;
+            bytes = rest;
+        }
+        self.buffer.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    /// Writes all bytes, and keeps those of a partial block.
+    pub(super) fn flush<D: Disk>(&mut self, disk: &D, file: &D::File) -> io::Result<()> {
+        let (start, len) = (self.start, self.filled());
+        self.buffer.resize(start + len.next_multiple_of(BLOCK_LEN), 0);
+        disk.write_at(file, self.offset, &self.buffer[start..])?;
+        let whole = len - len % BLOCK_LEN;
+        self.buffer.truncate(start + len);
+        self.buffer.drain(start..start + whole);
+        self.offset += whole as u64;
+        Ok(())
+    }
+
+    fn filled(&self) -> usize {
+        self.buffer.len() - self.start
     }
 }

@@ -85,6 +85,9 @@ pub trait Disk: Send + Sync {
     /// `F_FULLFSYNC`).
     fn sync(&self, file: &Self::File) -> io::Result<()>;
 
+    /// Asks for direct I/O. It lasts while all writes to this open file are aligned.
+    fn bypass_cache(&self, _file: &Self::File) {}
+
     /// Drops these bytes from the page cache: they are synced and will not be read soon.
     fn forget(&self, _file: &Self::File, _offset: u64, _len: u64) {}
 }
@@ -231,7 +234,14 @@ impl Disk for FileDisk {
     }
 
     fn write_at(&self, file: &File, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        file.write_all_at(bytes, offset)
+        match file.write_all_at(bytes, offset) {
+            // The file system may accept direct I/O, and then demand a larger alignment.
+            Err(error) if error.kind() == ErrorKind::InvalidInput => {
+                files::set_direct(file, false);
+                file.write_all_at(bytes, offset)
+            }
+            written => written,
+        }
     }
 
     fn write_slices_at(
@@ -254,10 +264,14 @@ impl Disk for FileDisk {
     }
 
     // Measured on two cores: O_DIRECT and O_DSYNC save at most a tenth of the time of a sync, which
-    // dozens of clients share, and O_DSYNC through the page cache is slower. They would need
-    // aligned buffers, and a tail that is written twice.
+    // dozens of clients share, and O_DSYNC through the page cache is slower. Only long batches
+    // gain by O_DIRECT (`bulk.rs`), and they still need this sync.
     fn sync(&self, file: &File) -> io::Result<()> {
         file.sync_data()
+    }
+
+    fn bypass_cache(&self, file: &File) {
+        files::set_direct(file, true);
     }
 
     fn forget(&self, file: &File, offset: u64, len: u64) {
@@ -297,6 +311,16 @@ mod tests {
         assert_eq!((bytes[0], bytes[600_000]), (0, b'x'));
         disk.remove("b").unwrap();
         assert!(disk.list().unwrap().is_empty());
+    }
+
+    #[test]
+    fn a_write_that_direct_io_refuses_goes_through_the_cache() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = FileDisk::new(dir.path());
+        let file = disk.begin("a").unwrap();
+        disk.bypass_cache(&file);
+        disk.write_at(&file, 1, b"odd").unwrap();
+        assert_eq!(disk.read("a").unwrap(), b"\0odd");
     }
 
     #[test]

@@ -79,7 +79,7 @@ use std::sync::Arc;
 use crate::replica::{HardState, Recovered, WalRecord};
 use crate::types::{GroupId, Index, SnapshotMeta, Version};
 
-use bulk::BatchLengths;
+use bulk::{BatchLengths, BlockWriter};
 use frame::{LongRecord, Place};
 use history::LogOutline;
 use retention::{Contents, Segment};
@@ -131,6 +131,8 @@ struct Current<F> {
     file: F,
     /// The offset of the next batch, in bytes.
     end: u64,
+    /// The writer of a bulk segment.
+    blocks: Option<BlockWriter>,
 }
 
 /// The state as of the last commit, which the next segment repeats at its beginning.
@@ -180,7 +182,7 @@ impl<D: Disk> Wal<D> {
         let current = match (found.segments.back(), found.end) {
             (Some(last), Some(end)) => {
                 let file = disk.open(&segment::name(last.number))?;
-                Some(Current { file, end })
+                Some(Current { file, end, blocks: None })
             }
             _ => None,
         };
@@ -280,7 +282,7 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Writes the batch and returns when it is durable: one write (two at the beginning of a
-    /// segment) and one sync.
+    /// segment, one for each megabyte in a bulk segment) and one sync.
     ///
     /// # Errors
     /// [`WalError::Full`]: nothing is lost, call again. [`WalError::Io`]: the log is unusable until
@@ -384,14 +386,20 @@ impl<D: Disk> Wal<D> {
         let name = segment::name(number);
         self.disk.rename(&file, &name)?;
         let file = self.disk.open(&name)?;
+        let mut blocks = is_bulk.then(BlockWriter::new);
         // Not synced here: the first batch's sync makes header, preamble and batch durable at once,
         // and recovery takes a segment without a whole first batch as never begun.
-        self.disk.write_at(&file, 0, &preamble)?;
+        if let Some(blocks) = &mut blocks {
+            self.disk.bypass_cache(&file);
+            blocks.put(&*self.disk, &file, &preamble)?;
+        } else {
+            self.disk.write_at(&file, 0, &preamble)?;
+        }
         self.is_outdated = false;
         let mut segment = Segment::new(number, len);
         segment.is_bulk = is_bulk;
         self.segments.push_back(segment);
-        self.current = Some(Current { file, end: preamble.len() as u64 });
+        self.current = Some(Current { file, end: preamble.len() as u64, blocks });
         Ok(())
     }
 
@@ -422,22 +430,23 @@ impl<D: Disk> Wal<D> {
             current.end += long.encoded_len() as u64;
         }
         frame::seal(frames, place, current.end as usize, self.next_batch, true);
-        if count == 0 {
+        let long = mem::take(&mut self.batch.long);
+        self.batch.long_bytes = 0;
+        let pieces = || long.iter().flat_map(LongRecord::pieces).chain([&frames[..]]);
+        if let Some(blocks) = &mut current.blocks {
+            for piece in pieces() {
+                blocks.put(&*self.disk, &current.file, piece)?;
+            }
+            blocks.flush(&*self.disk, &current.file)?;
+        } else if count == 0 {
             self.disk.write_at(&current.file, start, frames)?;
         } else {
-            let pieces = self.batch.long.iter().flat_map(LongRecord::pieces).chain([&frames[..]]);
-            let mut slices: Vec<_> = pieces.map(IoSlice::new).collect();
+            let mut slices: Vec<_> = pieces().map(IoSlice::new).collect();
             self.disk.write_slices_at(&current.file, start, &mut slices)?;
-            self.batch.long.clear();
-            self.batch.long_bytes = 0;
         }
         self.disk.sync(&current.file)?;
         current.end += frames.len() as u64;
         self.lengths.note(current.end - start);
-        if segment.is_bulk {
-            // Not this batch: the next one goes on in its last page.
-            self.disk.forget(&current.file, 0, start);
-        }
 
         // Only a durable record may release a segment, so retention learns of the batch after the
         // sync.

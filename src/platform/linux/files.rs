@@ -5,11 +5,16 @@ use std::io;
 use std::num::NonZeroU64;
 use std::path::Path;
 
-use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate, statfs};
+use rustix::fs::{Advice, FallocateFlags, OFlags, fadvise, fallocate, fcntl_setfl, statfs};
 
 /// Allocates the blocks of the first `len` bytes without writing them.
 pub fn allocate(file: &File, len: u64) -> io::Result<()> {
     Ok(fallocate(file, FallocateFlags::empty(), 0, len)?)
+}
+
+/// Turns direct I/O on or off, for a file without other status flags. A file system may refuse it.
+pub fn set_direct(file: &File, is_direct: bool) {
+    let _ = fcntl_setfl(file, if is_direct { OFlags::DIRECT } else { OFlags::empty() });
 }
 
 /// Drops bytes of a file from the page cache. It is a hint: a file system may ignore it.

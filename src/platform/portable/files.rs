@@ -9,6 +9,9 @@ pub fn allocate(_file: &File, _len: u64) -> io::Result<()> {
     Err(ErrorKind::Unsupported.into())
 }
 
+/// Leaves all writes to the page cache.
+pub fn set_direct(_file: &File, _is_direct: bool) {}
+
 /// Leaves the page cache to the system.
 pub fn drop_from_cache(_file: &File, _offset: u64, _len: u64) {}
 

@@ -59,3 +59,21 @@ fn a_power_cut_at_any_step_into_a_bulk_segment_loses_no_commit() {
         assert!(committed >= 4 && recovered >= committed, "stopped after {stop} changes");
     }
 }
+
+#[test]
+fn a_real_file_has_all_flushed_bytes_and_then_zeros() {
+    let dir = tempfile::tempdir().unwrap();
+    let disk = FileDisk::new(dir.path());
+    disk.reserve("a", 4 << 20).unwrap();
+    let file = disk.open("a").unwrap();
+    disk.bypass_cache(&file);
+    let (mut blocks, mut expected, mut end) = (BlockWriter::new(), vec![0_u8; 4 << 20], 0_usize);
+    for len in [4_095_usize, 1, 1 << 20, 0, 9, (2 << 20) + 5_000, 3] {
+        let bytes: Vec<u8> = (end..end + len).map(|at| (at % 251) as u8).collect();
+        blocks.put(&disk, &file, &bytes).unwrap();
+        blocks.flush(&disk, &file).unwrap();
+        expected[end..end + len].copy_from_slice(&bytes);
+        end += len;
+        assert!(disk.read("a").unwrap() == expected, "after {len} bytes");
+    }
+}
