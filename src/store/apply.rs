@@ -205,11 +205,12 @@ impl<'a> Batch<'a> {
                 return Ok(None);
             }
             Command::Boundary(_) => {
-                self.end_part();
+                self.parts.end(mem::take(&mut self.has_refused));
                 return Ok(None);
             }
             Command::After(after) => {
-                self.require(after.predecessor);
+                let may_follow = |own| self.store.is_complete(own, after.predecessor);
+                self.has_refused |= !self.proposal.is_some_and(may_follow);
                 return Ok(None);
             }
             Command::Exec(Exec { watched, commands }) => {

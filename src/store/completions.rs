@@ -12,7 +12,6 @@
 use std::collections::BTreeMap;
 
 use super::Store;
-use super::apply::Batch;
 use crate::codec::byte_form;
 use crate::types::{NodeId, Predecessor, RequestId, Version};
 
@@ -76,6 +75,12 @@ impl Completions {
 }
 
 impl Store {
+    /// True if the predecessor of the proposal `own` is known to be complete.
+    pub(super) fn is_complete(&self, own: RequestId, predecessor: Predecessor) -> bool {
+        let ended = self.completions.read().get(RequestId { seq: predecessor.seq, ..own });
+        ended.is_some_and(|it| it.incomplete & bit(predecessor.part) == 0)
+    }
+
     /// The version of a proposal's last writes, if all its parts are known to be complete.
     pub fn version_of(&self, id: RequestId) -> Option<Version> {
         self.completions.read().get(id).filter(|it| it.incomplete == 0).map(|it| it.version)
@@ -89,20 +94,12 @@ pub(super) struct EntryParts {
     incomplete: u64,
 }
 
-impl Batch<'_> {
-    /// Ends the current part of the entry.
-    pub fn end_part(&mut self) {
-        if std::mem::take(&mut self.has_refused) {
-            self.parts.incomplete |= bit(self.parts.count);
+impl EntryParts {
+    /// Ends the current part.
+    pub fn end(&mut self, is_incomplete: bool) {
+        if is_incomplete {
+            self.incomplete |= bit(self.count);
         }
-        self.parts.count += 1;
-    }
-
-    /// Skips the rest of the current part, unless `predecessor` is complete.
-    pub fn require(&mut self, predecessor: Predecessor) {
-        let Predecessor { seq, part } = predecessor;
-        let id = self.proposal.map(|own| RequestId { seq, ..own });
-        let ended = id.and_then(|id| self.store.completions.read().get(id));
-        self.has_refused |= ended.is_none_or(|it| it.incomplete & bit(part) != 0);
+        self.count += 1;
     }
 }

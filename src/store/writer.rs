@@ -346,7 +346,7 @@ impl Writer {
                 }
             }
         }
-        batch.end_part();
+        batch.parts.end(batch.has_refused);
         let Batch { outcomes, parts, level, .. } = batch;
         if let Some(id) = id.filter(|_| level >= Level::PIPELINES) {
             self.store.completions.write().insert(id, self.ledger.version, parts);
