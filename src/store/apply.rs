@@ -378,6 +378,7 @@ impl<'a> Batch<'a> {
                 let (channel, message) = (channel.into(), message.into());
                 if let Some(changes) = &mut self.changes {
                     changes.published.push(Publication { is_sharded, channel, message });
+                    changes.published_after.push(changes.list.len());
                 }
             }
             Scripted::Load { sha, text, is_kept } => {

@@ -181,6 +181,8 @@ pub(super) struct Changes {
     pub hidden: Vec<Key>,
     /// See [`Writer::published`](super::Writer::published).
     pub published: Vec<Publication>,
+    /// For each of those messages, the number of changes before it.
+    pub published_after: Vec<usize>,
     /// True if [`Writer::audit_installs`](super::Writer::audit_installs) was called.
     pub audits_installs: bool,
     pub want_filled: bool,
@@ -355,6 +357,7 @@ impl Changes {
         self.filled.clear();
         self.pop_attempts.clear();
         self.published.clear();
+        self.published_after.clear();
         self.lacks_memory = false;
         (self.index, self.bytes, self.are_bare, self.has_cleared) = (index, 0, false, false);
     }

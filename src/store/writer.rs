@@ -215,6 +215,11 @@ impl Writer {
         &self.changes.published
     }
 
+    /// For each of those messages, the number of [`Writer::changes`] before it.
+    pub fn published_after(&self) -> &[usize] {
+        &self.changes.published_after
+    }
+
     /// Starts or stops noting the keys of [`Writer::filled`], from the next entry on.
     pub fn want_filled(&mut self, are_wanted: bool) {
         self.changes.want_filled = are_wanted;

@@ -235,6 +235,22 @@ fn a_subscription_is_heard_between_its_confirmations() {
     assert_eq!(rest, b"+OK\r\n");
 }
 
+#[test]
+fn the_message_of_a_script_keeps_its_place_among_notifications() {
+    let _shared = shared();
+    let cluster = Cluster::start(1, &[]);
+    let mut client = cluster.nodes[0].resp();
+    client.call(&["CONFIG", "SET", "notify-keyspace-events", "K$"]).unwrap();
+    let mut listener = listener(&cluster.nodes[0], &["SUBSCRIBE", "c", "__keyspace@0__:w"]);
+    // One entry holds all three, as it does for a pipeline.
+    let script =
+        "redis.call('SET', 'w', 1) redis.call('PUBLISH', 'c', 'm') redis.call('INCR', 'w')";
+    client.call(&["EVAL", script, "0"]).unwrap();
+    for expected in ["set", "m", "incrby"] {
+        assert_eq!(words(listener.receive().unwrap())[2], expected);
+    }
+}
+
 /// Every node tells its own clients of all changes, in the order of the log, each one once.
 #[test]
 fn each_node_notifies_its_clients_of_every_change() {

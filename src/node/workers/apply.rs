@@ -161,7 +161,7 @@ impl Applier<'_> {
                 let replaced = Box::new(self.writer.restore(*snapshot));
                 // Freeing a large state takes long, so leave it to the snapshot thread.
                 let _ = self.snapshot_work.send(SnapshotWork::Discard(replaced));
-                self.publish_changes(subscribers, None);
+                self.publish_changes(subscribers, None, false);
                 self.note_evictable();
                 core.waits.changed();
                 core.restored(self.writer.latest(), |id| self.writer.lost_result(id));
@@ -232,8 +232,8 @@ impl Applier<'_> {
     }
 
     /// Passes on the changes of the latest entry or snapshot. `proposer` is the other node that has
-    /// proposed the entry.
-    fn publish_changes(&self, wanted: Subscribers, proposer: Option<NodeId>) {
+    /// proposed the entry. The messages of its scripts go out if it `is_news`.
+    fn publish_changes(&self, wanted: Subscribers, proposer: Option<NodeId>, is_news: bool) {
         let (writer, index) = (&self.writer, self.writer.applied().index);
         let (caches, pops) = (&self.shared.core.caches, &self.shared.core.pops);
         if caches.are_used() {
@@ -250,9 +250,6 @@ impl Applier<'_> {
                 pops.all_changed();
             }
         }
-        if wanted.notifications {
-            pubsub::tell_changes(self.shared, writer.changes());
-        }
         if wanted.feed && writer.changes_are_bare() {
             self.shared.feed.write().restart(index);
         } else if wanted.feed {
@@ -261,6 +258,21 @@ impl Applier<'_> {
                 let _ = self.snapshot_work.send(SnapshotWork::Discard(Box::new(old)));
             }
         }
+        // A script's message keeps its place among the notifications of its client's writes.
+        let mut notified = 0;
+        let mut notify_until = |end: usize| {
+            if wanted.notifications {
+                pubsub::tell_changes(self.shared, &writer.changes()[notified..end]);
+            }
+            notified = end;
+        };
+        if is_news {
+            for (publication, &after) in writer.published().iter().zip(writer.published_after()) {
+                notify_until(after);
+                pubsub::deliver(self.shared, publication);
+            }
+        }
+        notify_until(writer.changes().len());
     }
 
     /// Tells other groups what they wait for of the latest entry. This node may have proposed it.
@@ -331,12 +343,9 @@ impl Applier<'_> {
                 }
             }
             // Before the client that has made the changes gets its answer.
-            self.publish_changes(subscribers, other_proposer(entry, own));
+            self.publish_changes(subscribers, other_proposer(entry, own), is_news);
             self.tell_other_groups(own.is_some());
             users.iter().for_each(|change| change.log(self.shared));
-            for publication in self.writer.published().iter().filter(|_| is_news) {
-                pubsub::deliver(self.shared, publication);
-            }
             match consequence(entry.index, own, applied) {
                 Ok(Some(Consequence::Answer(id, answer))) => self.done.push((id, answer)),
                 Ok(Some(Consequence::Digest(index, digest))) => self.tell_digest(index, digest),
