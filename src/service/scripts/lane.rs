@@ -111,6 +111,9 @@ pub(super) struct Lane<L> {
     settled_bytes: usize,
     pub awaits: LaneWait,
     pub attempts: Attempts,
+    /// True while all its plain writes run on the stage, because its scripts need more keys than
+    /// they declare.
+    pub stages_writes: bool,
     /// Its time in its latest round.
     pub took: Duration,
     /// The store has all that was committed when this request was made.
@@ -238,6 +241,8 @@ impl<L> Lane<L> {
 
     /// Takes back all units in flight.
     fn rewind(&mut self) {
+        // A staged write may have caused the conflict.
+        self.stages_writes = false;
         let step = self.jobs.front().map_or(0, |pending| pending.settled);
         self.cursor = Cursor { step, bytes: self.settled_bytes, ..Cursor::default() };
     }
@@ -323,6 +328,7 @@ impl<L> Lanes<L> {
             settled_bytes: 0,
             awaits: LaneWait::Job,
             attempts: Attempts { deadline, ..Attempts::default() },
+            stages_writes: false,
             took: Duration::ZERO,
             fresh_at: None,
             ticked_at: None,

@@ -279,9 +279,11 @@ impl<L> Scripts<L> {
         let (level, forwarded) = (job.caller.level, job.forwarded.flatten());
         let (outcome, result) = if matches!(job.steps.get(at), Some(Step::Logged(_))) {
             let mut is_declared = |key: &[u8]| {
-                turn.declared
-                    .get_or_insert_with(|| declared_keys(&mut lane.upcoming()))
-                    .contains(key)
+                lane.stages_writes
+                    || turn
+                        .declared
+                        .get_or_insert_with(|| declared_keys(&mut lane.upcoming()))
+                        .contains(key)
             };
             round.log(lane.next().0, at, &mut is_declared)?
         } else {
@@ -327,7 +329,11 @@ impl<L> Scripts<L> {
             }
             Interrupted::Elsewhere(_) | Interrupted::Returned => self.lanes.stop(id),
             // Its own rounds may be the cause, and may take it back.
-            _ if !is_idle => self.lanes.set(id, LaneWait::Answers),
+            _ if !is_idle => {
+                lane.stages_writes |=
+                    matches!(why, Interrupted::Unsettled | Interrupted::Busy(Blocker::Request(_)));
+                self.lanes.set(id, LaneWait::Answers);
+            }
             Interrupted::Busy(Blocker::Claim) => triage.claiming.push(id),
             Interrupted::Busy(Blocker::Request(ticket)) => {
                 let request = self.requests.find(ticket).expect("no answer comes during a round");

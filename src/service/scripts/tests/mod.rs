@@ -189,6 +189,13 @@ fn a_script_waits_for_a_write_that_no_stage_shows() {
 }
 
 #[test]
+fn scripts_on_undeclared_keys_wait_only_for_the_first_plain_write() {
+    let mut bench = bench();
+    bench.send("INCR b; !EXISTS a b; INCR c; !EXISTS a c; INCR d; !EXISTS a d");
+    expect(&mut bench, 2, "1 1 1 1 1 1");
+}
+
+#[test]
 fn a_later_round_sees_the_expiry_that_the_log_has_computed() {
     let cases = [
         ("!SET a 1 PX 9000", "!PEXPIRETIME a", "OK | 1009500"),
