@@ -75,6 +75,8 @@ pub struct ConnClient {
     pub requests: usize,
     /// True if its input has ended while runs were in flight. It gets their replies first.
     pub has_input_ended: bool,
+    /// True if replies were written while runs were in flight, since it was last idle.
+    pub has_early_replies: bool,
 }
 
 /// How the loop treats replies that a client does not read.
@@ -243,6 +245,7 @@ impl ConnClient {
             busy: None,
             requests: 0,
             has_input_ended: false,
+            has_early_replies: false,
         }
     }
 
@@ -279,7 +282,7 @@ impl ConnClient {
     /// Marks the client as idle: it has all replies, and may send its next request.
     pub fn rest(&mut self) {
         self.awaits = Awaits::Bytes;
-        self.busy = None;
+        (self.busy, self.has_early_replies) = (None, false);
         self.client.rests.store(true, Ordering::Relaxed);
     }
 

@@ -702,12 +702,16 @@ impl ServingLoop<'_> {
         let awaits_runs = then == AfterWrite::AwaitRuns;
         // Messages that the session refuses even with an empty output wait for a reply.
         let may_push = !awaits_runs || !client.driver.output().is_empty();
-        match client.flush(&mut Wire::new(&conn.stream, &mut conn.tls)) {
-            // A client may send its requests and leave without their replies.
-            Err(_) if awaits_runs && !client.client.is_evicted() => {
-                client.driver.output().take();
-                self.await_answers(key);
-            }
+        client.has_early_replies |= awaits_runs && may_push;
+        let mut flushed = client.flush(&mut Wire::new(&conn.stream, &mut conn.tls));
+        // A client may send its requests and leave. An early reply then resets the connection,
+        // which must not drop the later requests.
+        let goes_on = awaits_runs || then == AfterWrite::Read && client.has_early_replies;
+        if flushed.is_err() && goes_on && !client.client.is_evicted() {
+            client.driver.output().take();
+            (flushed, conn.is_readable) = (Ok(Flushed::All), true);
+        }
+        match flushed {
             Err(error) => {
                 log::debug!(target: "NodeSync", "Client {}: {error}", conn.address);
                 self.remove(key);
