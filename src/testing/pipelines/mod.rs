@@ -20,7 +20,6 @@ use std::ops::Range;
 
 use self::kinds::{Access, Arguments, Kind, SEEN};
 use self::record::{Abort, Record, Sent};
-use crate::client::encode;
 use crate::rng::Rng;
 use crate::testing::bank::{Finding, Reply, end_after, text_of};
 use crate::testing::linearizability::Seen;
@@ -149,9 +148,14 @@ impl Pipelines {
     }
 
     /// Begins a few requests at the moment `invoked`, unless the connection has enough in flight.
-    /// Returns their bytes.
-    pub fn begin(&mut self, pipeline: &mut Pipeline, rng: &mut Rng, invoked: u64) -> Vec<u8> {
-        let mut bytes = Vec::new();
+    /// Returns the words of their commands.
+    pub fn begin(
+        &mut self,
+        pipeline: &mut Pipeline,
+        rng: &mut Rng,
+        invoked: u64,
+    ) -> Vec<Vec<String>> {
+        let mut commands = Vec::new();
         for _ in 0..[1, 1, 1, 2, 4, 12][rng.below(6) as usize] {
             if pipeline.open.len() >= IN_FLIGHT_MAX || self.requests() >= REQUESTS_MAX {
                 break;
@@ -167,9 +171,9 @@ impl Pipelines {
             let own = first + SHARED_KEYS + pipeline.client;
             let is_shared = rng.chance(pipeline.shared_quarters, 4);
             let keys = if is_shared { [shared, own] } else { [own, shared] };
-            bytes.extend(self.begin_request(pipeline, kind, keys, invoked));
+            commands.extend(self.begin_request(pipeline, kind, keys, invoked));
         }
-        bytes
+        commands
     }
 
     fn begin_request(
@@ -178,7 +182,7 @@ impl Pipelines {
         kind: Kind,
         keys: [usize; 2],
         invoked: u64,
-    ) -> Vec<u8> {
+    ) -> Vec<Vec<String>> {
         let (id, client, appends) = (self.requests(), pipeline.client, kind.appends());
         let previous = pipeline.latest_sent.replace(id).map(|it| &self.record.requests[it]);
         let connection = previous.map_or(id, |it| it.connection);
@@ -200,9 +204,7 @@ impl Pipelines {
             database: &database,
         });
         pipeline.open.push_back((id, commands.len()));
-        let mut bytes = Vec::new();
-        commands.iter().for_each(|words| encode(words, &mut bytes));
-        bytes
+        commands.into_iter().map(|words| words.into_iter().map(str::to_owned).collect()).collect()
     }
 
     /// Takes the replies to the [oldest](Pipeline::oldest) request of a connection.

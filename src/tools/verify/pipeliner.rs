@@ -73,7 +73,10 @@ impl<'a> Pipeliners<'a> {
         let (mut connection, pipeline) = (self.connect(node)?, &mut Pipeline::new(node, rng));
         for _ in (0..CONNECTION_RUSHES).take_while(|_| !self.board.stopped()) {
             for _ in 0..RUSH_SENDS {
-                let bytes = self.workload.lock().begin(pipeline, rng, self.board.tickets.draw());
+                let mut bytes = Vec::new();
+                for words in self.workload.lock().begin(pipeline, rng, self.board.tickets.draw()) {
+                    client::encode(&words, &mut bytes);
+                }
                 if !bytes.is_empty() {
                     connection.send(&bytes)?;
                 }

@@ -4,7 +4,7 @@
 use std::mem;
 use std::time::Duration;
 
-use super::requests::take_all;
+use super::requests::{encode, take_all};
 use crate::commands::{Command, Get};
 use crate::testing::linearizability::Seen;
 use crate::testing::pipelines::Pipeline;
@@ -58,7 +58,10 @@ impl World {
         let Some(pipeline) = self.pipeliners.connections.get_mut(&client) else { return };
         let workload = &mut self.pipeliners.workload;
         let first = workload.requests();
-        let bytes = workload.begin(pipeline, &mut self.rng, self.load.moment());
+        let mut bytes = Vec::new();
+        for words in workload.begin(pipeline, &mut self.rng, self.load.moment()) {
+            encode(words.into_iter().map(String::into_bytes), &mut bytes);
+        }
         if bytes.is_empty() {
             return;
         }
