@@ -133,4 +133,4 @@ pub use server::sentinel::{SentinelQuestion, SentinelSettings, SentinelView};
 pub use server::shard::{Condition, Shard, ShardNode, ShardQuestion, Topology};
 pub use session::remote::Rendering;
 pub use session::work::Work;
-pub use session::{LONG_BATCH_BYTES, Session};
+pub use session::{LONG_BATCH_BYTES, Session, ValueSize};

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use nodesync::commands::{Command, IncrBy};
+use nodesync::commands::{Command, IncrBy, Size};
 use nodesync::protocol::{
     Job, JobEnd, Limits, Push, Question, Reply, ServerInfo, Session, Step, Tracking, Work,
 };
@@ -93,6 +93,8 @@ impl Model {
         session.set_has_groups(rng.chance(1, 8));
         session.set_is_monitored(rng.chance(1, 4));
         session.set_counts_keys(rng.chance(1, 2));
+        let len = if rng.chance(1, 4) { 2 << 20 } else { 1 };
+        session.set_sizes(Arc::new(move |_: &[u8]| Size::of_string(len)));
         Model {
             session,
             store: LoggedStore::default(),
@@ -407,4 +409,20 @@ fn each_run_has_its_own_time_and_a_ping_has_none() {
     }
     let times = session.answered().calls.iter().map(|it| (it.name, it.took.as_millis()));
     assert_eq!(times.collect::<Vec<_>>(), [("incr", 5), ("ping", 0), ("decr", 2)]);
+}
+
+#[test]
+fn few_long_replies_are_in_flight_together() {
+    let in_flight = |requests: &str| {
+        let mut session = session(Limits::default());
+        session.set_sizes(Arc::new(|_: &[u8]| Size { len: 1 << 20, count: 100, weight: 1 << 20 }));
+        send(&mut session, &[requests; 20].join(";"));
+        session.next();
+        while session.next_ahead().is_some() {}
+        (0..=session.later_runs()).map(|at| session.commands_of(at)).sum::<usize>()
+    };
+    assert_eq!(in_flight("INCR a;PING;JSON.GET j"), 8);
+    assert_eq!(in_flight("EVAL s 0;DUMP h"), 8);
+    assert_eq!(in_flight("MULTI;DUMP h;PTTL h;EXEC"), 4);
+    assert_eq!(in_flight("HSET h f v;PING;HGET h f"), 40);
 }

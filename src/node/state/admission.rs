@@ -9,11 +9,13 @@ use std::sync::atomic::Ordering;
 use socket2::SockRef;
 
 use super::shared::Shared;
+use crate::commands::Sizes;
 use crate::node::clients::descriptors::RESERVED;
 use crate::node::clients::registry::ConnectedClient;
 use crate::node::clients::strangers::TOO_MANY_CLIENTS;
 use crate::protocol::Session;
 use crate::service::SessionDriver;
+use crate::store::ServedSizes;
 
 /// True if a new connection counts as a stranger until it has authenticated.
 pub fn is_strange(shared: &Shared) -> bool {
@@ -74,6 +76,8 @@ pub fn new_driver(
     is_at_sentinel_port: bool,
 ) -> SessionDriver {
     let mut session = Session::new(client.id, Arc::clone(&shared.server_info));
+    let store = Arc::clone(&shared.store);
+    session.set_sizes(Arc::new(move |key: &[u8]| ServedSizes(Some(&store)).size(key)));
     if is_at_sentinel_port {
         session.serve_only_sentinel();
     }

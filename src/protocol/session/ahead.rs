@@ -34,7 +34,7 @@ impl Session {
             return None;
         }
         self.conn.follow_users();
-        if !self.may_run_ahead() {
+        if !self.may_run_ahead() || self.expects_long_replies() {
             return None;
         }
         // Requests always join `self.run`, so the newest run takes that place for a moment.
@@ -42,7 +42,11 @@ impl Session {
             if self.later_runs() < self.others.len() { self.others.pop_back() } else { None };
         let oldest = self.switch_to(open.unwrap_or_default());
         self.others.push_front(oldest);
+        self.other_reply_bytes = self.others.iter().map(|run| run.reply_bytes).sum();
         while !self.input.unread().is_empty() && matches!(self.take_request(), Taken::Done) {}
+        // The next run needs the estimate for the last command too.
+        self.expects_long_replies();
+        self.other_reply_bytes = 0;
         // A scan cannot go through the log before a write, and must not see that write.
         let may_launch = self.run.needs_majority()
             && (self.run.only_reads() || !self.others.iter().any(Run::is_unlogged));

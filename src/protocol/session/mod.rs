@@ -46,6 +46,7 @@ mod late_reads;
 mod long_request;
 mod redirect;
 pub(super) mod remote;
+mod reply_sizes;
 mod requests;
 mod run;
 mod scripts;
@@ -55,6 +56,7 @@ mod transaction;
 mod watched;
 pub(super) mod work;
 
+pub use reply_sizes::ValueSize;
 pub use run::LONG_BATCH_BYTES;
 
 use std::collections::VecDeque;
@@ -106,6 +108,9 @@ pub struct Session {
     run: Run,
     /// The other runs, oldest first. Only the last one may be open.
     others: VecDeque<Run>,
+    /// Within `next_ahead`: the expected length of their replies. Otherwise 0.
+    other_reply_bytes: u64,
+    value_size: Option<ValueSize>,
     transaction: Transaction,
     in_progress: InProgress,
     /// The results of writes whose replies wait for room in the output, or for `question`.
@@ -203,6 +208,8 @@ impl Session {
             inline: Inline::default(),
             run: Run::default(),
             others: VecDeque::new(),
+            other_reply_bytes: 0,
+            value_size: None,
             transaction: Transaction::default(),
             in_progress: InProgress::Nothing,
             unreplied: None,
@@ -551,7 +558,8 @@ impl Session {
         if self.refused.is_some() {
             return self.drop_refused();
         }
-        if self.run.is_closed() {
+        let is_mixed = self.run.is_mixed() || !self.others.is_empty();
+        if is_mixed && (self.run.is_closed() || self.expects_long_replies()) {
             return Taken::NotYet;
         }
         let len = match self.frame() {

@@ -85,6 +85,9 @@ pub(super) struct Run {
     encoded: Vec<u8>,
     /// The offset in `encoded` of the first command without a reply.
     at: usize,
+    /// The expected length of the replies to the commands before the offset `estimated`.
+    pub(super) reply_bytes: u64,
+    estimated: usize,
     /// The shape of each command's reply.
     shapes: Vec<ReplyShape>,
     /// The number of commands that have their reply.
@@ -222,6 +225,17 @@ impl Run {
     /// True if the commands must see the node's undrained eventual writes in the log.
     fn is_eventual(&self) -> bool {
         self.route == Route::Update || !self.piggybacked.is_empty()
+    }
+
+    /// True if it is more than a plain batch of store commands. Only such a run can be closed.
+    pub(super) fn is_mixed(&self) -> bool {
+        self.extra_bytes > 0 || self.has_scripts()
+    }
+
+    /// The encoded commands that have joined since the previous call.
+    pub(super) fn take_unestimated(&mut self) -> &[u8] {
+        let start = std::mem::replace(&mut self.estimated, self.encoded.len());
+        self.encoded.get(start..).unwrap_or_default()
     }
 
     /// True if no further request may join.
@@ -527,6 +541,7 @@ impl Run {
         (self.writes_end, self.may_take_long, self.unlogged) = (0, false, None);
         self.blind.clear();
         (self.step_bytes, self.tracks_keys) = (0, false);
+        (self.reply_bytes, self.estimated) = (0, 0);
         true
     }
 

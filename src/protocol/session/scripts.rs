@@ -28,7 +28,8 @@ impl Session {
             self.conn.readonly || self.conn.profile.consistency == Consistency::Eventual;
         let route =
             if may_be_stale && step.is_read_only() { Route::ReadLocal } else { self.log_route() };
-        if !self.run.push_step(step, route, len, &self.conn) {
+        let must_wait = self.run.has_commands() && self.expects_long_replies();
+        if must_wait || !self.run.push_step(step, route, len, &self.conn) {
             return Taken::NotYet;
         }
         let taken = self.joined(len, spec);
