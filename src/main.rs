@@ -16,7 +16,7 @@ use anstream::{AutoStream, ColorChoice};
 use command_line::{Command, Wish};
 use nix::sys::signal::{SigSet, Signal};
 use nodesync::config::{Config, KEPT_SETTINGS, NodeArgs, Switch, unknown_variables};
-use nodesync::node::{Fatal, Log, LogStyle, Node, Stop, address_limit, heap};
+use nodesync::node::{Fatal, Log, LogStyle, Node, Stop, address_limit, fatal_signals, heap};
 use nodesync::platform::own_process::is_ignored;
 
 // mimalloc keeps blocks of one size together, so a look-up touches fewer pages, and it gives the
@@ -169,5 +169,6 @@ fn run(args: NodeArgs, stop: Arc<Stop>) -> Result<(), Fatal> {
         stop_of_signal.ask();
     })
     .map_err(|error| Fatal::Io(format!("cannot handle signals: {error}")))?;
+    fatal_signals::install();
     Node::start(config, stop)?.run_until_stopped()
 }

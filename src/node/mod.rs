@@ -138,6 +138,7 @@ use links::contacts::Sign;
 #[doc(hidden)] // For the program of this crate.
 pub use process::address_space::limit as address_limit;
 #[doc(hidden)] // For the program of this crate.
+pub use process::fatal_signals;
 pub use process::heap;
 use process::logging;
 pub use process::logging::{Log, LogStyle};

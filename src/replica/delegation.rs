@@ -15,11 +15,11 @@ use bytes::Bytes;
 
 use super::{DelegatedResult, Effects, ReadId, Replica};
 use crate::clock::Now;
-use crate::types::{NodeId, Proposal, RequestId, control};
+use crate::types::{NodeId, Proposal, Rejected, RequestId, control};
 
 /// The leader returns calls that it has not run by then: a slow script of its own clients must not
 /// hold up other nodes.
-pub const DELEGATION_TIMEOUT: Duration = Duration::from_millis(250);
+pub const DELEGATION_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// The delegated proposals at a leader.
 #[derive(Debug, Default)]
@@ -91,6 +91,14 @@ impl Replica {
         {
             let (proposal, _) = leader.delegations.running.remove(0);
             self.replace_delegated(now, proposal, effects);
+        }
+    }
+
+    /// Refuses the proposals that the scripts have. Their nodes must not run them either.
+    pub(super) fn refuse_delegations(&mut self, effects: &mut Effects) {
+        let Some(leader) = self.leader_state() else { return };
+        for (proposal, _) in std::mem::take(&mut leader.delegations.running) {
+            self.refuse_held(proposal.id, Rejected::Stopping, effects);
         }
     }
 

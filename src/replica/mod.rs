@@ -316,6 +316,7 @@ impl Replica {
         match input {
             Input::Propose { id, commands } => self.propose(now, id, commands, effects),
             Input::FinishDelegated(result) => self.finish_delegated(now, *result, effects),
+            Input::DelegatedRunCrashed => self.refuse_delegations(effects),
             Input::Read(id) => self.read(now, id, effects),
             Input::ReadAfterTick(id) => self.read_after_tick(now, id, effects),
             Input::CancelRead(id) => self.cancel_read(id),
@@ -357,12 +358,7 @@ impl Replica {
             Input::StoreWorked(bytes) => self.store_worked(bytes, effects),
             Input::Evictable(evictable) => self.eviction.evictable = evictable,
             Input::MemoryBound(bytes) => self.bound_memory(now, bytes, effects),
-            Input::Alarm(Alarm::Drain) => {
-                self.release_claims(now, effects);
-                self.drain(now, effects);
-                self.broadcast_commit(now, effects);
-                self.hedge_read_round(now, effects);
-            }
+            Input::Alarm(Alarm::Drain) => self.drain_alarm(now, effects),
             Input::Stamp { id, writes } => self.request_stamp(id, writes, effects),
             Input::Clock(wall) => self.wall_clock(now, wall, effects),
             Input::CheckpointApplied { index, digest } => self.checkpoint_applied(index, digest),
@@ -381,6 +377,13 @@ impl Replica {
         if let Err(broken) = self.check() {
             effects.fatal.get_or_insert(broken);
         }
+    }
+
+    fn drain_alarm(&mut self, now: Now, effects: &mut Effects) {
+        self.release_claims(now, effects);
+        self.drain(now, effects);
+        self.broadcast_commit(now, effects);
+        self.hedge_read_round(now, effects);
     }
 
     /// Does the work that any input may have made possible.

@@ -77,6 +77,63 @@ fn scripts_on_a_busy_key_are_done_once_while_the_leader_is_killed() {
     assert_eq!(last.number(), Some(sums.len() as u64 + 1));
 }
 
+/// Sends SIGABRT to the thread of a node that runs scripts. Linux prefers the thread that is named.
+#[cfg(target_os = "linux")]
+fn abort_interpreter(process: u32) {
+    use rustix::process::{Pid, Signal, kill_process};
+
+    let mut threads = std::fs::read_dir(format!("/proc/{process}/task")).unwrap().flatten();
+    let is_script = |thread: &std::fs::DirEntry| {
+        std::fs::read_to_string(thread.path().join("comm")).is_ok_and(|name| name == "script\n")
+    };
+    let thread = threads.find(is_script).unwrap().file_name();
+    let thread = Pid::from_raw(thread.to_str().unwrap().parse().unwrap()).unwrap();
+    kill_process(thread, Signal::ABORT).unwrap();
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_script_in_which_the_leader_crashes_is_refused_and_runs_nowhere_else() {
+    let _busy = busy();
+    let mut cluster = Cluster::start(3, &[]);
+    cluster.wait_until_ready();
+    let script = "local sum, begun = redis.call('incr', KEYS[1]), os.clock() \
+        while os.clock() - begun < 0.002 do end return sum";
+    let ports = [cluster.nodes[0].port, cluster.nodes[1].port];
+    let (done, refused, is_over) = (AtomicU64::new(0), AtomicU64::new(0), AtomicBool::new(false));
+    let work = |port: u16| {
+        let mut client = Resp::connect(port).unwrap();
+        while !is_over.load(Ordering::Relaxed) {
+            let reply = call(&mut client, &["EVAL", script, "1", "sum"]);
+            if reply.error().is_some() {
+                assert_fails(&reply, "shutting down");
+                refused.fetch_add(1, Ordering::Relaxed);
+            } else {
+                done.fetch_add(1, Ordering::Relaxed);
+            }
+        }
+    };
+    scope(|scope| {
+        let _ends = EndsClients(&is_over);
+        for port in ports.repeat(4) {
+            scope.spawn(move || work(port));
+        }
+        let mut follower = cluster.nodes[0].resp();
+        // A signal between two runs is an ordinary failover.
+        eventually("the leader crashes in a run", 4 * SOON, || {
+            cluster.wait_until_led_by(cluster.nodes[2].port);
+            let mut count = || follower.info("scripts_delegated").parse::<u64>().unwrap();
+            let before = count();
+            eventually("the leader runs scripts", SOON, || (count() > before + 20).then_some(()));
+            abort_interpreter(cluster.nodes[2].pid());
+            assert_eq!(cluster.nodes[2].wait(SOON).code(), None);
+            cluster.nodes[2].start();
+            (refused.load(Ordering::Relaxed) > 0).then_some(())
+        });
+    });
+    assert_eq!(ask(&mut cluster.nodes[0].resp(), "GET sum").number(), Some(done.into_inner()));
+}
+
 /// Ends the clients of a test, also if it fails.
 struct EndsClients<'a>(&'a AtomicBool);
 

@@ -5,7 +5,7 @@
 //! few bytes while a third of the limit is free. Here it gets an arena that is writable only where
 //! it is in use. The size of the process then also tells how much more will fit.
 //!
-//! This is the only file with `unsafe`: mimalloc has no safe interface to such an arena.
+//! This file needs `unsafe`: mimalloc has no safe interface to such an arena.
 
 #![allow(unsafe_code)]
 

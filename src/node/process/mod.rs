@@ -9,9 +9,11 @@
 //! | `files` | the types of the log and the snapshots on the file system |
 //! | `logging` | the lines of the log, and the thread that writes them to standard error |
 //! | `log_limiter` | logs a repeated warning once, and later the number of repetitions |
+//! | `fatal_signals` | lets a crashing leader refuse the delegated script that has caused it |
 //! | `supervisor` | reports to systemd |
 
 pub mod address_space;
+pub mod fatal_signals;
 pub mod files;
 pub mod gauge;
 pub mod heap;

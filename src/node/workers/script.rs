@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use crate::clock::Now;
 use crate::node::clients::registry::ConnectedClient;
-use crate::node::process::address_space;
+use crate::node::process::{address_space, fatal_signals};
 use crate::node::server_commands;
 use crate::node::state::pubsub;
 use crate::node::state::script_thread::{JobOwner, ScriptMail};
@@ -134,6 +134,10 @@ impl ScriptNode for Node {
 
     fn is_follower(&self) -> bool {
         self.0.core.leader().is_some_and(|leader| leader != self.0.id)
+    }
+
+    fn set_delegated_run(&self, is_running: bool) {
+        fatal_signals::set_delegated_run(is_running);
     }
 
     fn maxmemory(&self) -> Option<usize> {

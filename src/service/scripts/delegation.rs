@@ -13,10 +13,9 @@
 //! leader declines it, so slow scripts and the errors of their bounds stay at the client's node.
 //!
 //! **Fatal scripts.** A follower delegates only scripts that it has run to their end itself, with
-//! arguments of about the same size. The leader survives a panic in a delegated run, and no proposal
-//! reaches a second leader. A call that aborts the process only for certain arguments or data
-//! can still end two nodes: the leader, and then its own. The follower cannot tell such a death
-//! from any other, and a failover must not fail the scripts in flight.
+//! arguments of about the same size, and no proposal reaches a second leader. The leader survives a
+//! panic in a delegated run. After a crash it refuses the proposal before it ends
+//! (`node/process/fatal_signals.rs`), so the follower answers with an error and does not run it.
 
 mod follower;
 mod leader;

@@ -81,6 +81,9 @@ pub trait ScriptNode {
         false
     }
 
+    /// Reports that the scripts of a follower begin to run, or have ended.
+    fn set_delegated_run(&self, _is_running: bool) {}
+
     /// `maxmemory`, if there is such a limit.
     fn maxmemory(&self) -> Option<usize> {
         None

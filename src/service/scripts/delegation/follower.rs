@@ -131,6 +131,11 @@ impl Delegator {
         }
     }
 
+    /// Lets each script run at this node again before it is delegated.
+    pub fn distrust_scripts(&mut self) {
+        self.known.clear();
+    }
+
     fn admits(&self, now: Now, store: &Store, step: &Step) -> bool {
         let mut is_served = true;
         if store.layout_revision() > 0 {
@@ -346,7 +351,7 @@ impl<L> Scripts<L> {
             }
             None => {
                 // One of them may have ended the former leader. Each must run here again first.
-                self.delegator.known.clear();
+                self.delegator.distrust_scripts();
                 ran.iter().for_each(|unit| self.lanes[unit.lane].attempts.was_declined = true);
                 self.delegator.paused_until = now + PAUSE;
             }

@@ -36,7 +36,7 @@ const RUNS_BEFORE_DRAIN: u32 = 3;
 /// A follower's round that waits at the leader.
 pub(in crate::service::scripts) struct DelegatedRound {
     id: RequestId,
-    /// From this time on the replica may return it.
+    /// No unit begins after this time, so that the replica does not return one that runs.
     deadline: Now,
     follows: Vec<Followed>,
     units: Vec<DelegatedUnit>,
@@ -179,7 +179,7 @@ impl<L> Scripts<L> {
         };
         self.delegated_rounds.push_back(DelegatedRound {
             id: proposal.id,
-            deadline: arrived + DELEGATION_TIMEOUT,
+            deadline: arrived + DELEGATION_TIMEOUT * 2 / 3,
             follows,
             units: units.into_iter().map(unit).collect(),
             runs: 0,
@@ -262,11 +262,13 @@ impl<L> Scripts<L> {
         round.require_entry();
         let mut results = Vec::with_capacity(delegated.units.len());
         let run = || delegated.run(&view, &mut self.engine, &mut round, &mut results);
+        node.set_delegated_run(true);
         // The round has changed nothing that other threads see. The script may end its own node.
         let result = catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| {
             self.engine = Engine::new(MEMORY_LIMIT_MIN);
             Err(Interrupted::Returned)
         });
+        node.set_delegated_run(false);
         let (now, may_retry) = (node.now(), delegated.runs < 2 * RUNS_BEFORE_DRAIN);
         match result {
             Ok(()) => {
