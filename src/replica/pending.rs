@@ -84,9 +84,17 @@ impl PendingProposals {
         self.bytes
     }
 
-    /// The bytes of the longest pending request. Visits all of them.
-    pub fn longest_bytes(&self) -> usize {
-        self.proposals.values().map(|pending| pending.commands.len()).max().unwrap_or(0)
+    /// The bytes of the longest pending request, and of those with claims. Visits all of them.
+    pub fn exempt_bytes(&self) -> usize {
+        let (mut longest, mut of_claims) = (0, 0);
+        for commands in self.proposals.values().map(|pending| &pending.commands) {
+            if control::claim_in(commands).is_some() || control::long_claim_in(commands).is_some() {
+                of_claims += commands.len();
+            } else {
+                longest = commands.len().max(longest);
+            }
+        }
+        longest + of_claims
     }
 
     /// The number of pending requests.

@@ -237,9 +237,9 @@ impl Replica {
         }
     }
 
-    /// The most bytes by which the pending requests may exceed their bound: those of one request.
-    pub fn longest_pending_bytes(&self) -> usize {
-        self.pending.longest_bytes()
+    /// The most bytes by which the pending requests may exceed their bound.
+    pub fn exempt_pending_bytes(&self) -> usize {
+        self.pending.exempt_bytes()
     }
 
     /// Its leader, while it hears both the leader and a majority. Sentinel names it as the master.

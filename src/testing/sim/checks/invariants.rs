@@ -294,17 +294,17 @@ impl World {
         let uncommitted = (settings.pending_bytes_max.min(1 << 15) * self.nodes.len()) as u64;
         let meanwhile = ENTRY * self.oracle.behind_snapshot_max;
         let disk_max = snapshots + segments + log + hard_states + waiting + uncommitted + meanwhile;
-        // Below the bound one more request is taken, however long it is.
+        // Below the bound one more request is taken, however long it is. A claim always is.
         let (requests, bytes) = status.pending;
         let process = self.nodes[node].process.as_ref();
-        let longest = || process.map_or(0, |it| it.shell.replica().longest_pending_bytes());
+        let exempt = || process.map_or(0, |it| it.shell.replica().exempt_pending_bytes());
         // So is an eviction, beside any others.
         let pending_max =
             settings.pending_bytes_max + if self.plan.has(Feature::Eviction) { ONE } else { 0 };
         // So is one more append, whose last entry may merge a whole backlog of eventual writes.
         let unwritten_max =
             settings.unwritten_bytes_max + self.plan.append_bytes_max + self.oracle.entry_bytes_max;
-        let broken = if bytes > pending_max && bytes > pending_max + longest() {
+        let broken = if bytes > pending_max && bytes > pending_max + exempt() {
             Some(format!("{bytes} bytes pending in {requests} requests"))
         } else if status.unwritten > unwritten_max {
             Some(format!("{} bytes in memory that the disk does not take", status.unwritten))
