@@ -11,7 +11,7 @@
 //! 1. `CLIENT TRACKING ON`: `src/protocol/command/tracking.rs:tracking` reads the options, and
 //!    `track` notes the client.
 //! 2. GET: `src/protocol/connection/tracking.rs:note` keeps the key in the session. Right before
-//!    the store is read, `src/service/driver.rs:track` names it to the node's table
+//!    the store is read, `src/service/driver/context.rs:track` names it to the node's table
 //!    (`src/service/tracking.rs:note`).
 //! 3. A write: `src/store/changes.rs:notify` lists the changed keys, and
 //!    `src/node/workers/apply.rs:publish_changes` hands them to `src/service/tracking.rs:changed`.

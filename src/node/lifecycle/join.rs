@@ -10,7 +10,7 @@
 //! 1. `founders` and `join` send the two requests.
 //! 2. The asked node passes `MEMBER JOIN` to its thread `sweep`
 //!    (`src/node/server_commands/members.rs:change_members`), which proposes the next list of
-//!    members (`src/types/members.rs:after`). `src/service/driver/waiting.rs:change_members` waits
+//!    members (`src/types/members.rs:after`). `src/service/driver/events.rs:change_members` waits
 //!    until it is committed.
 //! 3. The leader appends the list unless `src/replica/raft/membership.rs:members_refusal` has a
 //!    reason. Every replica uses the list in its log
