@@ -10,12 +10,17 @@ use crate::types::{Database, Grants, User, Users};
 
 impl ConnState {
     /// Applies changes of the users to this connection: see [`Profile::is_ended_by`].
+    #[inline]
     pub fn follow_users(&mut self) {
-        let Access { users, .. } = &self.server_info.access;
-        let revision = users.revision();
-        if revision == self.users_revision {
-            return;
+        let revision = self.server_info.access.users.revision();
+        if revision != self.users_revision {
+            self.apply_users(revision);
         }
+    }
+
+    #[cold]
+    fn apply_users(&mut self, revision: u64) {
+        let Access { users, .. } = &self.server_info.access;
         self.users_revision = revision;
         if users.are_known() != self.knows_users {
             self.knows_users = !self.knows_users;

@@ -233,6 +233,7 @@ impl Calls {
 
     /// Ends the current commands, which are all answered. Returns their time and the length of
     /// their requests, if there are any.
+    #[inline(always)]
     pub fn settle(&mut self) -> Option<(Duration, usize)> {
         let took = std::mem::take(&mut self.took);
         if self.run.counts.is_empty() {

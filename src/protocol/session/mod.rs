@@ -337,11 +337,15 @@ impl Session {
             if self.run.phase != Phase::Open {
                 return self.launch();
             }
-            // Without pipelines, two of three rounds of this loop find no bytes.
+            // Without pipelines, every other call finds no bytes.
             if self.input.unread().is_empty() && self.refused.is_none() {
                 return self.launch();
             }
             match self.take_request() {
+                // A request that has joined the run has changed nothing that is checked above.
+                Taken::Done if self.run.has_commands() && self.input.unread().is_empty() => {
+                    return self.launch();
+                }
                 Taken::Done => {}
                 // No further request can join the run: launch it.
                 Taken::NotYet => return self.launch(),
@@ -689,7 +693,9 @@ impl Session {
 
     /// Writes the reply to the next call, and counts it.
     fn put(&mut self, shape: ReplyShape, reply: Reply) {
-        self.conn.calls.answer(reply.error_code());
+        // The most frequent replies need no look for an error.
+        let is_value = matches!(reply, Reply::Bulk(_) | Reply::Integer(_) | Reply::Array(_));
+        self.conn.calls.answer(if is_value { None } else { reply.error_code() });
         let len = self.write_reply(shape, reply);
         self.conn.calls.note_reply(len);
     }

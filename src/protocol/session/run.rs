@@ -378,7 +378,7 @@ impl Run {
     }
 
     /// The work for the unanswered commands. With `keep`, the run can still read them afterwards.
-    #[inline]
+    #[inline(always)]
     pub(super) fn launch(&mut self, keep: bool, clock: UnixTime) -> Work {
         self.phase = if self.phase == Phase::Open { Phase::Launched } else { Phase::Rest };
         if self.has_scripts() || !self.piggybacked.is_empty() {
@@ -481,6 +481,7 @@ impl Run {
 
     /// The next command without a reply, and its shape. After [`Run::batch`], only if `keep` was
     /// set.
+    #[inline(always)]
     pub(super) fn next_command(&mut self) -> Option<(Command<'_>, ReplyShape)> {
         let shape = self.next_shape()?;
         if self.unlogged.is_some() {
@@ -539,7 +540,9 @@ impl Run {
         }
         (self.phase, self.at, self.answered, self.section) = (Phase::Open, 0, 0, None);
         (self.writes_end, self.may_take_long, self.unlogged) = (0, false, None);
-        self.blind.clear();
+        if !self.blind.commands.is_empty() {
+            self.blind.clear();
+        }
         (self.step_bytes, self.tracks_keys) = (0, false);
         (self.reply_bytes, self.estimated) = (0, 0);
         true
