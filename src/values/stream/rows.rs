@@ -178,9 +178,13 @@ impl StreamMut<'_> {
     fn change(&mut self, key: &[u8], new: Option<Entry<'_>>) -> bool {
         let stream = &mut *self.0;
         let Found { page, path, .. } = stream.entries.around(mark(key), key);
-        // Each XADD changes the head, which is the first row.
         let is_after = |row: Entry<'_>| row.first >= key;
-        let start = if key == [HEAD] { 0 } else { page.partition_place(Width::Two, is_after) };
+        let start = if key == [HEAD] || new.is_none() {
+            // The head and the rows that a trim removes stand first, where skipping only costs.
+            page.find(Width::Two, is_after).map_or(page.bytes.len(), |(_, place, _)| place.start)
+        } else {
+            page.partition_place(Width::Two, is_after)
+        };
         let mut rest = Entries::new(&page.bytes[start..], Width::Two);
         let (place, old) = match rest.next() {
             Some(row) if row.first == key => {
