@@ -29,6 +29,7 @@ const UNSTATED: &[(&str, &str)] = &[
     ("XTRIM groups MINID $few ACKED", "the store ends it after a million looks"),
     ("end\" 1 zset $k", "a script has its own limits of time and memory"),
     ("end\" 1 timed $k", "a script has its own limits of time and memory"),
+    ("'INCR', key) end\" $k k{key:#}", "the store keeps at most 128 KB of effects decoded"),
     ("SWAPDB 0 1", "the store refuses more than 250,000 keys or 256 MB"),
     ("=> RANDOMKEY", "the keys of one slot; it only reads"),
 ];
