@@ -697,8 +697,6 @@ fn decode_short(commands: &[u8]) -> Result<Option<Vec<Command<'_>>>, Malformed> 
     for command in Command::decode_all(commands) {
         decoded.push(command?);
     }
-    // It stays while the entry makes its records.
-    decoded.shrink_to_fit();
     Ok(Some(decoded))
 }
 
