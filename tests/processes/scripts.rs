@@ -302,7 +302,8 @@ fn a_script_that_the_leader_runs_keeps_its_user_and_database_and_can_be_killed()
                 (client.info("scripts_delegated") != before).then_some(())
             });
         };
-        delegate(&mut client);
+        // The leader runs many of these twice, which must not give them the next call's numbers.
+        (0..20).for_each(|_| delegate(&mut client));
         client.send(&["EVAL", WHO_AM_I, "0", "for ever"]).unwrap();
         scope(|scope| {
             let reader = scope.spawn(|| assert_fails(&client.receive().unwrap(), "killed by user"));

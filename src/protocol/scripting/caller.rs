@@ -19,6 +19,11 @@ const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 /// Room for a usual call, so that the spans of a script need not grow in steps.
 const REQUEST_WORDS: usize = 16;
 
+/// The distances between the random numbers of a connection's jobs, and of a job's copies. Their
+/// multiples lie far apart: they are the fractions of the golden ratio and of the root of two.
+const JOB_STRIDE: u64 = 0x9e37_79b9_7f4a_7c15;
+const COPY_STRIDE: u64 = 0x6a09_e667_f3bc_c909;
+
 /// The store and the node, as a script's commands reach them.
 pub trait Target {
     /// Performs a command on keys.
@@ -63,12 +68,12 @@ pub struct ScriptConn {
 }
 
 impl Caller {
-    /// The client of this connection, as it is now.
-    pub(in crate::protocol) fn new(conn: &ConnState) -> Caller {
+    /// The client of this connection, as it is now, for its job with this number.
+    pub(in crate::protocol) fn new(conn: &ConnState, job: u64) -> Caller {
         let ConnState { id, knows_users, level, clock, growth_refusal, .. } = *conn;
         let (server_info, user) = (Arc::clone(&conn.server_info), conn.profile.user.clone());
-        // Far from the numbers of the connection's own commands.
-        let draws = conn.profile.commands.rotate_left(32);
+        // The count of commands would not do: jobs that are sent again share it, and the clock.
+        let draws = job.wrapping_mul(JOB_STRIDE);
         Caller { id, server_info, user, knows_users, level, clock, draws, growth_refusal }
     }
 
@@ -83,9 +88,9 @@ impl Caller {
         if user.is_unlimited() { Vec::new() } else { user.rules() }
     }
 
-    /// Moves its random numbers past those of this many scripts.
-    pub(in crate::protocol) fn skip_scripts(&mut self, count: usize) {
-        self.draws = self.draws.wrapping_add((count as u64) << 20);
+    /// Moves its random numbers far from those of a copy, however often that runs its scripts.
+    pub(in crate::protocol) fn skip_copy(&mut self) {
+        self.draws = self.draws.wrapping_add(COPY_STRIDE);
     }
 
     /// The client of another node, with the rights that this node knows for its user. `None` while
@@ -117,7 +122,7 @@ impl Caller {
         let mut conn = ConnState::without_user(self.id, Arc::clone(&self.server_info));
         (conn.knows_users, conn.is_script) = (self.knows_users, true);
         conn.act_as(self.user.clone(), true);
-        self.skip_scripts(1);
+        self.draws = self.draws.wrapping_add(1 << 20);
         (conn.profile.protocol, conn.profile.commands) = (Protocol::Resp2, self.draws);
         conn.select(database);
         (conn.level, conn.clock) = (self.level, self.clock);

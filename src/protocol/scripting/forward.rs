@@ -167,7 +167,7 @@ impl Job {
             _ => None,
         });
         let shapes = ReplyShapes(shapes.collect());
-        self.caller.skip_scripts(steps.len());
+        self.caller.skip_copy();
         (DelegatedJob { job, rights: self.caller.rights().into() }, shapes)
     }
 

@@ -130,6 +130,8 @@ pub struct Session {
     output_room: usize,
     /// See [`Session::held_revision`].
     held_revision: u64,
+    /// The number of its jobs so far.
+    jobs: u64,
     /// True while the front end holds the memory of replies that wait for room in the output.
     owes_flush: bool,
     /// True once the client sends no more.
@@ -220,6 +222,7 @@ impl Session {
             output: Output::default(),
             unread: 0,
             held_revision: 0,
+            jobs: 0,
             owes_flush: false,
             input_has_ended: false,
             is_level_overdue: false,

@@ -59,7 +59,9 @@ impl Session {
     /// that was too long to keep, and while another job has its scripts.
     pub fn job_of(&mut self, at: usize) -> Option<Job> {
         let follows_message = self.runs().take(at).any(|run| run.next_publication().is_some());
-        let (request_bytes, caller) = (self.reserved_for_request(), Caller::new(&self.conn));
+        self.jobs += 1;
+        let (request_bytes, caller) =
+            (self.reserved_for_request(), Caller::new(&self.conn, self.jobs));
         let run = self.run_at_mut(at);
         if run.steps().is_empty() && (run.has_scripts() || run.unanswered().is_empty()) {
             return None;
