@@ -274,7 +274,10 @@ fn exercise_pairs(groups: usize, has_transferred: fn(&Report) -> bool) -> Vec<Re
     let mut reports = Vec::new();
     while !missing.is_empty() {
         assert!(reports.len() < PAIR_RUNS_MAX, "never exercised in one run: {missing:#?}");
-        let rank = |drawn: &BTreeSet<_>| (drawn.intersection(&missing).count(), drawn.len());
+        // The last pair is a rare one, and further features would only take its turns.
+        let company = |len: usize| if missing.len() == 1 { usize::MAX - len } else { len };
+        let rank =
+            |drawn: &BTreeSet<_>| (drawn.intersection(&missing).count(), company(drawn.len()));
         let seed = *seeds.iter().max_by_key(|(_, drawn)| rank(drawn)).unwrap().0;
         seeds.remove(&seed);
         let report = run_seed(seed, &options);
