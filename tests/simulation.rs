@@ -43,7 +43,10 @@ const FURTHER_SEEDS: RangeInclusive<u64> = 16..=239;
 const PAIR_SEEDS: RangeInclusive<u64> = 0..=9_999;
 
 /// The most runs that all pairs may need.
-const PAIR_RUNS_MAX: usize = 60;
+const PAIR_RUNS_MAX: usize = 150;
+
+/// This many missing pairs are searched in runs with few other features.
+const LAST_PAIRS: usize = 20;
 
 /// Seed of the short run of two groups.
 const SHORT_GROUP_SEED: u64 = 1;
@@ -274,8 +277,8 @@ fn exercise_pairs(groups: usize, has_transferred: fn(&Report) -> bool) -> Vec<Re
     let mut reports = Vec::new();
     while !missing.is_empty() {
         assert!(reports.len() < PAIR_RUNS_MAX, "never exercised in one run: {missing:#?}");
-        // The last pair is a rare one, and further features would only take its turns.
-        let company = |len: usize| if missing.len() == 1 { usize::MAX - len } else { len };
+        // The last pairs are rare ones, and further features would only take their turns.
+        let company = |len: usize| if missing.len() <= LAST_PAIRS { usize::MAX - len } else { len };
         let rank =
             |drawn: &BTreeSet<_>| (drawn.intersection(&missing).count(), company(drawn.len()));
         let seed = *seeds.iter().max_by_key(|(_, drawn)| rank(drawn)).unwrap().0;
@@ -286,6 +289,7 @@ fn exercise_pairs(groups: usize, has_transferred: fn(&Report) -> bool) -> Vec<Re
         missing = &missing - &exercised;
         reports.push(report);
     }
+    println!("all pairs of features in {} runs", reports.len());
     reports
 }
 
