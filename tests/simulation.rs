@@ -45,6 +45,9 @@ const PAIR_SEEDS: RangeInclusive<u64> = 0..=9_999;
 /// The most runs that all pairs may need.
 const PAIR_RUNS_MAX: usize = 150;
 
+/// The most seeds that are replayed until each feature has taken effect.
+const REPLAYS_MAX: usize = 15;
+
 /// This many missing pairs are searched in runs with few other features.
 const LAST_PAIRS: usize = 20;
 
@@ -451,6 +454,42 @@ fn a_seed_replays_exactly_with_its_features_named() {
     let first = [0, 1, 2].map(|seed| hash(seed, None));
     assert_eq!(first, [0, 1, 2].map(|seed| hash(seed, Some(options.features_of(seed)))));
     assert!(first.windows(2).all(|pair| pair[0] != pair[1]));
+}
+
+/// Runs a seed twice, and compares the traces, which show the contents of messages too.
+fn replay(seed: u64, options: &Options) -> Report {
+    let options = Options { trace: TraceDetail::Everything, ..options.clone() };
+    let [first, second] = [seed; 2].map(|seed| run_seed(seed, &options));
+    let difference = first.lines.iter().zip(&second.lines).find(|(one, other)| one != other);
+    assert_eq!(difference, None, "--seed {seed} --groups {}", options.groups);
+    assert_eq!(first.trace_hash, second.trace_hash);
+    first
+}
+
+#[test]
+#[ignore = "long: .ci/run"]
+fn each_feature_replays_exactly_in_one_group_and_in_several() {
+    // Here the order of a hash table decides the batches of a cursor.
+    let features = Some("staged-values,search-batches".parse().unwrap());
+    replay(3, &Options { features, groups: 2, ..Options::default() });
+    for groups in [1, 2] {
+        let options = of_groups(groups, Options::default());
+        let mut missing: Features =
+            allowed_pairs(groups).into_iter().flat_map(Features::iter).collect();
+        let mut seeds: BTreeMap<_, _> =
+            PAIR_SEEDS.map(|it| (it, options.features_of(it))).collect();
+        for _ in 0..REPLAYS_MAX {
+            let rank = |drawn: Features| drawn.iter().filter(|it| missing.has(*it)).count();
+            let seed = *seeds.iter().max_by_key(|(_, drawn)| rank(**drawn)).unwrap().0;
+            seeds.remove(&seed);
+            let exercised = replay(seed, &options).coverage.exercised();
+            missing = exercised.iter().fold(missing, Features::without);
+            if missing == Features::NONE {
+                break;
+            }
+        }
+        assert_eq!(missing, Features::NONE, "never replayed with {groups} groups");
+    }
 }
 
 #[test]

@@ -137,6 +137,33 @@ const RESERVED: &[Reserved] = &[
         places: &[],
     },
     Reserved {
+        // A simulation does not replay if the order of such a table decides anything.
+        rule: "randomly seeded hash tables",
+        paths: &[
+            "std::collections::HashMap",
+            "std::collections::HashSet",
+            "std::hash::RandomState",
+            "foldhash",
+        ],
+        places: &[
+            "src/node/",
+            "src/admin/",
+            "src/tools/",
+            "src/client/",
+            "src/store/entropy.rs",
+            // These have fixed seeds, or never depend on the order.
+            "src/commands/sets/sources.rs",
+            "src/replica/eventual/outbox.rs",
+            "src/search/aggregate/grouping.rs",
+            "src/store/groups/locks.rs",
+            "src/store/optimistic.rs",
+            "src/store/optimistic_fields.rs",
+            "src/store/undrained.rs",
+            "src/testing/linearizability/",
+            "src/testing/sim/state/oracle.rs",
+        ],
+    },
+    Reserved {
         rule: "the real clock",
         paths: &["std::time::Instant", "std::time::SystemTime"],
         places: &[

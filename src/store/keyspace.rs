@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use super::apply::Batch;
 use super::changes::Modification;
+use super::entropy::random;
 use super::pop_attempts::PopAttempt;
-use super::read::random;
 use super::slot::{Replaced, slot_of};
 use super::stage::Stage;
 use super::view::View;

@@ -5,19 +5,18 @@
 use std::hash::{Hash, Hasher};
 use std::hint::black_box;
 
-use foldhash::fast::RandomState;
 use hashbrown::hash_map::RawEntryMut;
 use hashbrown::{Equivalent, HashMap};
 use triomphe::Arc;
 
+use super::entropy::RandomHash;
 use crate::types::Record;
 use crate::values::steps;
 
 /// A table with room for fewer keys than this is not worth shrinking.
 const SHRINK_CAPACITY_MIN: usize = 64;
 
-/// Seeded at random, so that clients cannot choose keys that collide.
-type Table = HashMap<ByKey, (), RandomState>;
+type Table = HashMap<ByKey, (), RandomHash>;
 
 /// Records by their keys. A clone shares the table, and the first change copies it.
 #[derive(Clone, Debug, Default)]

@@ -130,6 +130,7 @@ mod deletions;
 mod dependent_reads;
 mod digest;
 mod due;
+mod entropy;
 mod eviction;
 mod fields;
 mod follow;
@@ -198,6 +199,7 @@ use slot::{SLOTS, Slot};
 
 pub use changes::{Change, Handover};
 pub use digest::StateDigest;
+pub use entropy::seed_entropy;
 pub use eviction::EvictingDatabase;
 pub use garbage::Garbage;
 pub use groups::{CopyStream, Locks, OpenTransaction, SlotCopy, Verdict, serves_all, verdict};

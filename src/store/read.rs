@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use parking_lot::RwLock;
 
 use super::Store;
+use super::entropy::random;
 use super::slot::{LockOrder, SLOTS, Slot, slot_of, slots_of};
 use super::view::View;
 use super::walk::Walk;
@@ -196,9 +197,4 @@ impl View<'_> {
         }
         Outcome::Nil
     }
-}
-
-/// A random number: the hash of no bytes under a new random seed.
-pub(super) fn random() -> u64 {
-    std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), ())
 }

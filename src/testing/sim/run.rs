@@ -3,6 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crate::rng::Rng;
+use crate::store::seed_entropy;
 use crate::testing::sim::features::Feature;
 use crate::testing::sim::groups;
 use crate::testing::sim::options::{Options, TraceDetail};
@@ -30,6 +31,7 @@ pub fn run(seed: u64, options: &Options) -> Result<Report, Box<Violation>> {
 }
 
 fn attempt(seed: u64, options: &Options, trace: Trace) -> Result<Report, Box<Violation>> {
+    seed_entropy(seed);
     if options.group_count() > 1 {
         return groups::attempt(seed, options, &trace);
     }

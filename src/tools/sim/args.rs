@@ -23,8 +23,8 @@ The simulator: a whole cluster in one process, seed by seed.
 Replicas, log, snapshots, sessions and failure detectors are the server's own code; clocks, disks, \
 links and clients are simulated. One number, the seed, decides everything: the size of the \
 cluster, its load, and the faults with their times. The same seed gives the same run, event for \
-event, on any machine. Invariants are checked after each step; at the end all nodes must recover \
-and agree, and the history that the clients saw must be linearizable.";
+event, on any machine of the same architecture. Invariants are checked after each step; at the end \
+all nodes must recover and agree, and the history that the clients saw must be linearizable.";
 
 const EXAMPLES: &str = "\
 Examples:
