@@ -227,11 +227,15 @@ impl World {
         }
         let term_start = process.led_from;
         let before = std::mem::replace(&mut process.reached, (status.term, status.commit));
+        let has_counted = leads && !has_begun && status.commit > before.1;
         let text = || format!("#{node}: {status:?}");
         let is_write = |handle: &&RequestHandle| matches!(handle, RequestHandle::Write(_));
         let waiting = process.shell.waiting().filter(is_write).count();
         let broken = if status.term < before.0 || status.commit < before.1 {
             Some("term and commit never fall")
+        } else if has_counted && process.log_model.term_at(status.commit) != Some(status.term) {
+            // Figure 8 needs two more changes of leader to lose such an entry, which is rare.
+            Some("a leader commits only with an entry of its own term")
         } else if status.commit != process.handed {
             Some("all that is committed is applied")
         } else if status.pending.0 > waiting {
