@@ -16,7 +16,7 @@ use anstream::{AutoStream, ColorChoice};
 use command_line::{Command, Wish};
 use nix::sys::signal::{SigSet, Signal};
 use nodesync::config::{Config, KEPT_SETTINGS, NodeArgs, Switch, unknown_variables};
-use nodesync::node::{Fatal, Log, LogStyle, Node, Stop, address_limit, fatal_signals, heap};
+use nodesync::node::{Fatal, Log, LogStyle, Node, Stop, address_limit, heap, serve_if_interpreter};
 use nodesync::platform::own_process::is_ignored;
 
 // mimalloc keeps blocks of one size together, so a look-up touches fewer pages, and it gives the
@@ -30,6 +30,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 static SIGNALS: AtomicU32 = AtomicU32::new(0);
 
 fn main() -> ExitCode {
+    if serve_if_interpreter() {
+        return ExitCode::SUCCESS;
+    }
     restart_if_addresses_are_limited();
     heap::prepare();
     let args = match command_line::read(std::env::args_os().collect()) {
@@ -169,6 +172,5 @@ fn run(args: NodeArgs, stop: Arc<Stop>) -> Result<(), Fatal> {
         stop_of_signal.ask();
     })
     .map_err(|error| Fatal::Io(format!("cannot handle signals: {error}")))?;
-    fatal_signals::install();
     Node::start(config, stop)?.run_until_stopped()
 }

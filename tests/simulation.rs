@@ -230,6 +230,11 @@ fn stuck_logs_stop_no_reads_and_crash_loops_end() {
 }
 
 #[test]
+fn a_fatal_script_ends_only_the_leader() {
+    take_paths("fatal-scripts", &[]);
+}
+
+#[test]
 fn members_take_turns_for_long_requests() {
     take_paths("long-requests", &[]);
 }

@@ -59,7 +59,7 @@ const LAYERS: &[(&str, &str)] = &[
     (
         "testing",
         "types codec clock rng replica store wal wire protocol service values commands psync rdb \
-         search",
+         script search",
     ),
     (
         "tools",

@@ -137,9 +137,9 @@ use lifecycle::{maintenance, recovery, startup};
 use links::contacts::Sign;
 #[doc(hidden)] // For the program of this crate.
 pub use process::address_space::limit as address_limit;
-#[doc(hidden)] // For the program of this crate.
-pub use process::fatal_signals;
 pub use process::heap;
+#[doc(hidden)] // For the program of this crate.
+pub use process::interpreter::serve_if_interpreter;
 use process::logging;
 pub use process::logging::{Log, LogStyle};
 pub use process::memory::MemoryLimits;

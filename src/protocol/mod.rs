@@ -106,7 +106,7 @@ pub use command::Migration;
 pub use command::{
     BlockingPop, ClientKind, ClusterPosition, HotKeysOptions, HotKeysQuestion, LibraryStep,
     MODULES, Position, Question, Queued, Reach, ScriptCall, SearchCall, SearchQuery, Step,
-    Unblocked, Victims,
+    Suspicion, Unblocked, Victims,
 };
 pub use connection::calls::{Answered, CallCount, KeyUse, MonitorLine};
 pub use connection::slow_call::{InMulti, SlowCall};

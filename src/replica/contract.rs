@@ -62,8 +62,6 @@ pub enum Input {
     },
     /// The scripts have run a proposal of [`Effects::delegated`], or return it.
     FinishDelegated(Box<DelegatedResult>),
-    /// The interpreter has crashed in such a proposal, and the process is about to end.
-    DelegatedRunCrashed,
     /// A session requests a version for eventual writes. `id` comes from
     /// [`Replica::next_stamp`](super::Replica::next_stamp).
     Stamp {

@@ -15,7 +15,7 @@ use bytes::Bytes;
 
 use super::{DelegatedResult, Effects, ReadId, Replica};
 use crate::clock::Now;
-use crate::types::{NodeId, Proposal, Rejected, RequestId, control};
+use crate::types::{NodeId, Proposal, RequestId, control};
 
 /// The leader returns calls that it has not run by then: a slow script of its own clients must not
 /// hold up other nodes.
@@ -91,14 +91,6 @@ impl Replica {
         {
             let (proposal, _) = leader.delegations.running.remove(0);
             self.replace_delegated(now, proposal, effects);
-        }
-    }
-
-    /// Refuses the proposals that the scripts have. Their nodes must not run them either.
-    pub(super) fn refuse_delegations(&mut self, effects: &mut Effects) {
-        let Some(leader) = self.leader_state() else { return };
-        for (proposal, _) in std::mem::take(&mut leader.delegations.running) {
-            self.refuse_held(proposal.id, Rejected::Stopping, effects);
         }
     }
 

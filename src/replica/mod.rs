@@ -316,7 +316,6 @@ impl Replica {
         match input {
             Input::Propose { id, commands } => self.propose(now, id, commands, effects),
             Input::FinishDelegated(result) => self.finish_delegated(now, *result, effects),
-            Input::DelegatedRunCrashed => self.refuse_delegations(effects),
             Input::Read(id) => self.read(now, id, effects),
             Input::ReadAfterTick(id) => self.read_after_tick(now, id, effects),
             Input::CancelRead(id) => self.cancel_read(id),

@@ -13,6 +13,7 @@
 //! | `suspension.lua` | suspends a script at a command whose reply its host does not have yet |
 //! | `call`, `reply` | the words of a command and its reply; that reply as a value of Lua |
 //! | `convert`, `number` | values of Lua as those of the Redis protocol |
+//! | `isolated` | a run in the engine of another process |
 //! | `library` | functions in Rust: `redis`, `cjson`, `cmsgpack`, `bit`, `struct` |
 //!
 //! All scripts of an engine share one Lua state, because a new one costs as much as 200 short runs.
@@ -26,6 +27,7 @@ mod call;
 mod convert;
 mod engine;
 mod functions;
+mod isolated;
 mod json_settings;
 mod library;
 mod number;
@@ -43,6 +45,7 @@ use sha1::{Digest, Sha1};
 pub use call::{CallReply, CallWords, ItemSink, ReplyItem, ReplyItems};
 pub use engine::Engine;
 pub use functions::{Declared, split_library};
+pub use isolated::{Channel, Invocation, Isolated};
 
 /// The stack that a thread needs to run any script. Luau, its compiler and the libraries recurse.
 pub const STACK_BYTES_MIN: usize = 8 << 20;

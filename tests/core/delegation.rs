@@ -7,7 +7,7 @@ use nodesync::replica::{
     Alarm, AppendAck, DelegatedResult, HardState, Heartbeat, Input, Message, ReadId, Recovered,
     Standing, VoteReply, WalRecord,
 };
-use nodesync::types::{Entry, Payload, Proposal, Rejected, RequestId, control};
+use nodesync::types::{Entry, Payload, Proposal, RequestId, control};
 
 use super::test_replica::{PEER, TestReplica, VOTER};
 
@@ -146,21 +146,4 @@ fn the_writes_that_a_claim_holds_back_do_not_keep_out_its_end() {
     }
     claim(node, &[]);
     assert_eq!((node.refused.len(), node.claimed.len()), (1, 2));
-}
-
-#[test]
-fn a_crashing_leader_refuses_its_unfinished_calls_and_never_returns_them() {
-    let node = &mut leader();
-    forward(node, 1, &control::DELEGATED);
-    forward(node, 2, &control::DELEGATED);
-    finish(node, 1);
-    node.sent.clear();
-    node.step(Input::DelegatedRunCrashed);
-    let refusal = Message::Refuse { ids: vec![id(2)], reason: Rejected::Stopping };
-    assert_eq!((node.sent[0].to, &node.sent[0].message), (PEER, &refusal));
-    node.now += DELEGATION_TIMEOUT;
-    // The acknowledgement keeps the leader in office.
-    commit(node);
-    node.raise(Alarm::Heartbeat);
-    assert_eq!(appended(node), [(id(1), replies())]);
 }

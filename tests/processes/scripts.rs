@@ -77,61 +77,64 @@ fn scripts_on_a_busy_key_are_done_once_while_the_leader_is_killed() {
     assert_eq!(last.number(), Some(sums.len() as u64 + 1));
 }
 
-/// Sends SIGABRT to the thread of a node that runs scripts. Linux prefers the thread that is named.
+/// The child of a process, with its processor time in ticks.
 #[cfg(target_os = "linux")]
-fn abort_interpreter(process: u32) {
-    use rustix::process::{Pid, Signal, kill_process};
-
-    let mut threads = std::fs::read_dir(format!("/proc/{process}/task")).unwrap().flatten();
-    let is_script = |thread: &std::fs::DirEntry| {
-        std::fs::read_to_string(thread.path().join("comm")).is_ok_and(|name| name == "script\n")
-    };
-    let thread = threads.find(is_script).unwrap().file_name();
-    let thread = Pid::from_raw(thread.to_str().unwrap().parse().unwrap()).unwrap();
-    kill_process(thread, Signal::ABORT).unwrap();
+fn child_of(process: u32) -> Option<(i32, u32)> {
+    std::fs::read_dir("/proc").unwrap().flatten().find_map(|entry| {
+        let stat = std::fs::read_to_string(entry.path().join("stat")).ok()?;
+        let field = |at: usize| stat.rsplit(") ").next()?.split(' ').nth(at)?.parse::<u32>().ok();
+        let id: i32 = entry.file_name().to_str()?.parse().ok()?;
+        (field(1)? == process).then_some((id, field(11)? + field(12)?))
+    })
 }
 
+/// The test acts as the OOM killer: the leader never answers a call, and the process that runs
+/// this call next is killed.
 #[test]
 #[cfg(target_os = "linux")]
-fn a_script_in_which_the_leader_crashes_is_refused_and_runs_nowhere_else() {
+fn a_script_that_may_have_killed_the_leader_cannot_kill_its_own_node() {
+    use rustix::process::{Pid, Signal, kill_process};
+
+    use crate::common::cluster::patient_client;
+
+    const SCRIPT: &str = "redis.call('incr', KEYS[1]) local own = redis.call('incr', 'own') \
+        while ARGV[1] do end return own";
     let _busy = busy();
-    let mut cluster = Cluster::start(3, &[]);
+    let mut cluster = Cluster::start(3, &["--request-timeout", "60000"]);
     cluster.wait_until_ready();
-    let script = "local sum, begun = redis.call('incr', KEYS[1]), os.clock() \
-        while os.clock() - begun < 0.002 do end return sum";
-    let ports = [cluster.nodes[0].port, cluster.nodes[1].port];
-    let (done, refused, is_over) = (AtomicU64::new(0), AtomicU64::new(0), AtomicBool::new(false));
-    let work = |port: u16| {
-        let mut client = Resp::connect(port).unwrap();
-        while !is_over.load(Ordering::Relaxed) {
-            let reply = call(&mut client, &["EVAL", script, "1", "sum"]);
-            if reply.error().is_some() {
-                assert_fails(&reply, "shutting down");
-                refused.fetch_add(1, Ordering::Relaxed);
-            } else {
-                done.fetch_add(1, Ordering::Relaxed);
-            }
-        }
-    };
-    scope(|scope| {
-        let _ends = EndsClients(&is_over);
-        for port in ports.repeat(4) {
-            scope.spawn(move || work(port));
-        }
-        let mut follower = cluster.nodes[0].resp();
-        // A signal between two runs is an ordinary failover.
-        eventually("the leader crashes in a run", 4 * SOON, || {
-            cluster.wait_until_led_by(cluster.nodes[2].port);
-            let mut count = || follower.info("scripts_delegated").parse::<u64>().unwrap();
-            let before = count();
-            eventually("the leader runs scripts", SOON, || (count() > before + 20).then_some(()));
-            abort_interpreter(cluster.nodes[2].pid());
-            assert_eq!(cluster.nodes[2].wait(SOON).code(), None);
-            cluster.nodes[2].start();
-            (refused.load(Ordering::Relaxed) > 0).then_some(())
+    let (mut client, follower) = (patient_client(&cluster.nodes[0]), cluster.nodes[0].pid());
+    let harmless = vec!["EVAL", SCRIPT, "1", "sum"];
+    let calls = [harmless.clone(), [&harmless[..], &["fatal"]].concat(), harmless.clone()];
+    // On a loaded machine the key may not be busy any more. Then the call meets its time limit.
+    eventually("a child runs the fatal call", 4 * SOON, || {
+        let leader = cluster.nodes[2].port;
+        cluster.wait_until_led_by(leader);
+        let done = beside_rivals(&[leader; 3], [&["PING"], &["INCR", "sum"]], || {
+            let mut client = cluster.nodes[0].resp();
+            let before = client.info("scripts_delegated");
+            eventually("the leader runs the script", SOON, || {
+                let done = call(&mut client, &harmless).number();
+                done.filter(|_| client.info("scripts_delegated") != before)
+            })
         });
+        cluster.nodes[2].signal(Signal::STOP);
+        let replies = scope(|scope| {
+            let caller = scope.spawn(|| client.pipeline(&calls).unwrap());
+            eventually("the calls end", 2 * SOON, || {
+                if let Some((child, 30..)) = child_of(follower) {
+                    // It may have ended meanwhile.
+                    let _ = kill_process(Pid::from_raw(child).unwrap(), Signal::KILL);
+                }
+                caller.is_finished().then_some(())
+            });
+            caller.join().unwrap()
+        });
+        cluster.nodes[2].kill();
+        cluster.nodes[2].start();
+        assert_eq!([replies[0].number(), replies[2].number()], [Some(done + 1), Some(done + 2)]);
+        replies[1].error().unwrap().contains("has crashed its interpreter").then_some(())
     });
-    assert_eq!(ask(&mut cluster.nodes[0].resp(), "GET sum").number(), Some(done.into_inner()));
+    eventually("the idle child ends", SOON, || child_of(follower).is_none().then_some(()));
 }
 
 /// Ends the clients of a test, also if it fails.

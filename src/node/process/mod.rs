@@ -9,14 +9,14 @@
 //! | `files` | the types of the log and the snapshots on the file system |
 //! | `logging` | the lines of the log, and the thread that writes them to standard error |
 //! | `log_limiter` | logs a repeated warning once, and later the number of repetitions |
-//! | `fatal_signals` | lets a crashing leader refuse the delegated script that has caused it |
+//! | `interpreter` | the child process for scripts that may have ended a leader |
 //! | `supervisor` | reports to systemd |
 
 pub mod address_space;
-pub mod fatal_signals;
 pub mod files;
 pub mod gauge;
 pub mod heap;
+pub mod interpreter;
 pub mod log_limiter;
 pub mod logging;
 pub mod memory;

@@ -3,6 +3,7 @@
 //! One interpreter serves all clients of a node, as in Redis. While it computes, all other commands
 //! go on.
 
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,12 +13,14 @@ use bytes::Bytes;
 
 use crate::clock::Now;
 use crate::node::clients::registry::ConnectedClient;
-use crate::node::process::{address_space, fatal_signals};
+use crate::node::process::address_space;
+use crate::node::process::interpreter::{self, ChildInterpreter};
 use crate::node::server_commands;
 use crate::node::state::pubsub;
 use crate::node::state::script_thread::{JobOwner, ScriptMail};
 use crate::node::state::shared::Shared;
 use crate::protocol::{Question, Reply};
+use crate::script::Isolated;
 use crate::service::groups::GroupInput;
 use crate::service::{
     Answer, Inbox, ReplyTo, Request, RequestHandle, ScriptNode, ScriptShell, Scripts, SharedInbox,
@@ -29,16 +32,26 @@ use crate::types::{Rejected, RequestId, UnixTime, Version};
 /// The most bytes of a script's message in the node's log.
 const MESSAGE_BYTES_MAX: usize = 1 << 10;
 
+/// The isolated interpreter ends this long after its latest script has begun.
+const CHILD_LIFE: Duration = Duration::from_secs(2);
+
+/// That interpreter between two scripts, with the time of its end.
+type IdleChild = RefCell<Option<(Rc<ChildInterpreter>, Now)>>;
+
 /// Runs scripts until the mailbox is closed.
 pub fn run(shared: &Arc<Shared>) {
     let (thread, mut shell) = (&shared.scripts, NodeShell(shared));
-    let node: Rc<dyn ScriptNode> = Rc::new(Node(Arc::clone(shared)));
+    let child = Rc::new(IdleChild::default());
+    let node: Rc<dyn ScriptNode> = Rc::new(Node(Arc::clone(shared), Rc::clone(&child)));
     let mut scripts = Scripts::new(shared.config.request_timeout);
     let (mut taken, mut is_open) = (ScriptMail::default(), true);
     while is_open {
         if !scripts.has_round() {
             thread.mailbox.with_mail(|mail| mail.is_full = !scripts.has_room());
-            thread.mailbox.sleep(scripts.deadline().map(|at| shared.clock.instant(at)));
+            child.borrow_mut().take_if(|(_, until)| *until <= shared.clock.now());
+            let child_end = child.borrow().as_ref().map(|(_, until)| *until);
+            let deadline = scripts.deadline().into_iter().chain(child_end).min();
+            thread.mailbox.sleep(deadline.map(|at| shared.clock.instant(at)));
         }
         is_open = thread.mailbox.take(&mut taken);
         taken.jobs.drain(..).for_each(|(at, owner, job)| scripts.submit(at, owner, job));
@@ -108,7 +121,7 @@ impl ScriptShell for NodeShell<'_> {
     }
 }
 
-struct Node(Arc<Shared>);
+struct Node(Arc<Shared>, Rc<IdleChild>);
 
 impl ScriptNode for Node {
     fn store(&self) -> Arc<Store> {
@@ -136,8 +149,23 @@ impl ScriptNode for Node {
         self.0.core.leader().is_some_and(|leader| leader != self.0.id)
     }
 
-    fn set_delegated_run(&self, is_running: bool) {
-        fatal_signals::set_delegated_run(is_running);
+    fn can_isolate(&self) -> bool {
+        interpreter::is_available()
+    }
+
+    fn isolated_interpreter(&self) -> Option<Rc<dyn Isolated>> {
+        let child = match self.1.take().filter(|(child, _)| child.is_alive()) {
+            Some((child, _)) => child,
+            None => match ChildInterpreter::start() {
+                Ok(child) => Rc::new(child),
+                Err(error) => {
+                    log::warn!(target: "NodeSync", "Cannot start a process for a script: {error}");
+                    return None;
+                }
+            },
+        };
+        self.1.replace(Some((Rc::clone(&child), self.now() + CHILD_LIFE)));
+        Some(child)
     }
 
     fn maxmemory(&self) -> Option<usize> {

@@ -8,8 +8,8 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Select};
 
 use crate::node::clients::strangers::PATIENCE;
 use crate::node::peers::roster::{self, Roster};
+use crate::node::process::address_space;
 use crate::node::process::supervisor::StatusLine;
-use crate::node::process::{address_space, fatal_signals};
 use crate::node::server_commands::eviction::PolicyWatch;
 use crate::node::server_commands::sentinel::watch_master;
 use crate::node::server_commands::users::UserWatch;
@@ -40,8 +40,6 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
         // A note ends the node; otherwise the deadline has passed. Both need no check here, because
         // an early heartbeat does no harm.
         sleep_until(shared.core.watch(Alarm::Heartbeat), stopped);
-        // Before the alarm, which would let the followers run those scripts.
-        fatal_signals::report_crash(|| shared.core.step([Input::DelegatedRunCrashed]));
         shared.core.step_with_clock([shared.measure_store(), Input::Alarm(Alarm::Heartbeat)]);
         let stored = shared.store.memory();
         shared.store.working_memory().set_spare(shared.memory.spare_bytes(stored));

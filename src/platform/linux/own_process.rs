@@ -2,7 +2,9 @@
 
 use std::ffi::CString;
 use std::fs::read_to_string;
+use std::io;
 use std::num::NonZeroU64;
+use std::path::PathBuf;
 
 use nix::sys::signal::Signal;
 use rustix::param::{clock_ticks_per_second, page_size};
@@ -40,6 +42,16 @@ pub fn is_ignored(signal: Signal) -> bool {
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
     mask.is_some_and(|mask| mask >> (signal as i32 - 1) & 1 == 1)
+}
+
+/// The running program, even after an upgrade has replaced its file.
+pub fn program() -> io::Result<PathBuf> {
+    Ok("/proc/self/exe".into())
+}
+
+/// Makes this process the first victim of the OOM killer, if the system allows that.
+pub fn volunteer_for_oom_killer() {
+    let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
 }
 
 /// Renames the calling thread in the system's list.

@@ -1,5 +1,8 @@
 //! This process and its threads.
 
+use std::io;
+use std::path::PathBuf;
+
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::signal::Signal;
 use nix::sys::time::{TimeVal, TimeValLike};
@@ -27,6 +30,14 @@ pub fn processor_seconds() -> (f64, f64) {
 pub fn is_ignored(_signal: Signal) -> bool {
     false
 }
+
+/// The file from which this process was started.
+pub fn program() -> io::Result<PathBuf> {
+    std::env::current_exe()
+}
+
+/// Does nothing: only Linux lets a process choose.
+pub fn volunteer_for_oom_killer() {}
 
 /// A thread keeps the name that it was started with.
 pub fn set_thread_name(_name: &str) {}

@@ -1,5 +1,8 @@
 //! The commands that the interpreter of scripts runs, as their handlers return them.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use bytes::Bytes;
 
 use crate::codec::byte_form;
@@ -74,6 +77,28 @@ pub struct ScriptCall {
     pub is_function: bool,
     /// True for EVAL_RO, EVALSHA_RO and FCALL_RO.
     pub is_read_only: bool,
+    /// The mark of its latest delegation to a leader.
+    pub suspicion: Option<Suspicion>,
+}
+
+/// Marks the calls of one delegated proposal, any of which may kill the leader. It stays with a
+/// call that returns to its session, or becomes a transaction across groups.
+#[derive(Clone, Debug, Default)]
+pub struct Suspicion {
+    is_cleared: Arc<AtomicBool>,
+}
+
+impl Suspicion {
+    /// Notes that the leader has survived the calls.
+    pub fn clear(&self) {
+        self.is_cleared.store(true, Ordering::Relaxed);
+    }
+}
+
+impl PartialEq for Suspicion {
+    fn eq(&self, other: &Suspicion) -> bool {
+        Arc::ptr_eq(&self.is_cleared, &other.is_cleared)
+    }
 }
 
 /// A command on keys in a transaction.
@@ -171,7 +196,21 @@ impl ScriptCall {
     ) -> Self {
         let (request, words) = args.to_owned();
         let (database, is_function) = (Database::ZERO, false);
-        ScriptCall { request, words, keys, database, is_by_sha, is_function, is_read_only }
+        ScriptCall {
+            request,
+            words,
+            keys,
+            database,
+            is_by_sha,
+            is_function,
+            is_read_only,
+            suspicion: None,
+        }
+    }
+
+    /// True if a leader has got this call, and is not known to have survived it.
+    pub fn is_suspect(&self) -> bool {
+        self.suspicion.as_ref().is_some_and(|it| !it.is_cleared.load(Ordering::Relaxed))
     }
 
     /// The same for a function.

@@ -1,6 +1,7 @@
 //! Scripts against a host that records their commands.
 
 mod bounds;
+mod isolated;
 mod language;
 mod libraries;
 mod replies;

@@ -13,9 +13,9 @@
 //! leader declines it, so slow scripts and the errors of their bounds stay at the client's node.
 //!
 //! **Fatal scripts.** A follower delegates only scripts that it has run to their end itself, with
-//! arguments of about the same size, and no proposal reaches a second leader. The leader survives a
-//! panic in a delegated run. After a crash it refuses the proposal before it ends
-//! (`node/process/fatal_signals.rs`), so the follower answers with an error and does not run it.
+//! arguments of about the same size. One may still kill the leader, and no follower can tell that
+//! from any other death. So a call is *suspect* from its delegation until the leader reports on it.
+//! A suspect reaches no second leader, and runs only in a child process (`round/isolation.rs`).
 
 mod follower;
 mod leader;

@@ -12,7 +12,7 @@ use crate::commands::{Command, Scripted};
 use crate::protocol::{
     MonitorLine, Permits, Question, Reply, ScriptCall, ScriptConn, Step, Target, result_bytes,
 };
-use crate::script::{CallReply, CallWords, Host, Resp, Stopped};
+use crate::script::{CallReply, CallWords, Host, Isolated, Resp, Stopped};
 use crate::service::completion::Ticket;
 use crate::service::speculation::{Branches, RUNS_BEFORE_SUSPENSION};
 use crate::store::slot::slot_number;
@@ -81,8 +81,15 @@ pub trait ScriptNode {
         false
     }
 
-    /// Reports that the scripts of a follower begin to run, or have ended.
-    fn set_delegated_run(&self, _is_running: bool) {}
+    /// True if it has an isolated interpreter. Otherwise it delegates no script.
+    fn can_isolate(&self) -> bool {
+        false
+    }
+
+    /// Starts that interpreter, unless it runs. `None` if the start fails.
+    fn isolated_interpreter(&self) -> Option<Rc<dyn Isolated>> {
+        None
+    }
 
     /// `maxmemory`, if there is such a limit.
     fn maxmemory(&self) -> Option<usize> {

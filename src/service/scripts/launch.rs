@@ -167,7 +167,9 @@ impl<L> Scripts<L> {
                 let deadline = &mut self.lanes[id].attempts.deadline;
                 *deadline = now.max(*deadline);
             }
-            if self.ends_without_run(node, id, now) {
+            if self.ends_without_run(node, id, now)
+                || self.contention.is_on(now) && self.awaits_report(id)
+            {
                 continue;
             }
             if self.contention.is_on(now) && self.prefers_leader(now, &**node, id) {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::lane::LaneId;
 use crate::clock::Now;
-use crate::protocol::{JobEnd, MonitorLine, ReplyShapes};
+use crate::protocol::{JobEnd, MonitorLine, ReplyShapes, Suspicion};
 use crate::service::completion::{Answer, Ticket};
 use crate::service::shell::{Request, RequestHandle};
 use crate::store::{StagedResults, StagedWrites};
@@ -74,6 +74,8 @@ pub(super) struct SentUnit {
     /// The fingerprints of its scripts.
     pub scripts: Vec<u64>,
     pub shapes: ReplyShapes,
+    /// The mark that its calls carry. `None` for the check of a predecessor.
+    pub suspicion: Option<Suspicion>,
 }
 
 /// The lanes of these units, in their order. A lane has one turn in a round.

@@ -3,6 +3,7 @@
 
 mod bundle;
 mod functions;
+mod isolation;
 mod logged;
 mod speculation;
 
@@ -435,6 +436,10 @@ impl Round {
         }
         let may_write = !call.is_read_only && !flags.no_writes;
         let permits = Permits { may_write, may_grow: !is_full || flags.allow_oom };
+        if call.is_suspect() {
+            let result = self.run_isolated(call, &sha, text, None, caller, permits)?;
+            return self.finish_script(result, caller);
+        }
         let (keys, args): (Vec<_>, Vec<_>) = (call.keys().collect(), call.args().collect());
         let result =
             self.hosted(Task::Script, caller.connect(call.database), permits, |seed, host| {

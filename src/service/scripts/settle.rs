@@ -89,10 +89,6 @@ impl<L> Scripts<L> {
         if let Some(id) = request.id() {
             self.requests.cascade_abort(id);
         }
-        // The leader may have crashed in one of the calls, and its client may repeat it.
-        if !request.delegated.is_empty() && unserved == Unserved::Rejected(Rejected::Stopping) {
-            self.delegator.distrust_scripts();
-        }
         let mut lanes = lanes_of(&request.ran);
         self.requests.forget(&lanes);
         lanes.extend(&request.waiting);

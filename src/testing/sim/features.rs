@@ -89,10 +89,12 @@ pub enum Feature {
     BusyKeys,
     /// Frequent read rounds ask only a majority.
     ThriftyReads,
+    /// In the end a delegated script kills each interpreter that runs it.
+    FatalScripts,
 }
 
 /// The pairs that no run has, each with its reason. A seed that draws both keeps the first.
-const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 11] = [
+const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 12] = [
     (Feature::Replicaof, Feature::TimelyReads, "no simulated client reads keys of a follower"),
     (Feature::Replicaof, Feature::StuckLogs, "no client can fill the log of a follower"),
     (Feature::Replicaof, Feature::CrashLoops, "no client can write a fatal entry to a follower"),
@@ -104,6 +106,7 @@ const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 11] = [
     (Feature::Replicaof, Feature::LongRequests, "a follower takes no client's long write"),
     (Feature::Replicaof, Feature::Pipelines, "a follower takes no client's write"),
     (Feature::Replicaof, Feature::BusyKeys, "a follower takes no client's script"),
+    (Feature::Replicaof, Feature::FatalScripts, "a follower takes no client's script"),
 ];
 
 impl Feature {
@@ -114,7 +117,7 @@ impl Feature {
             Functions | WakeUps | CommitDelays | ClusterFeed | CommitBroadcasts | ThriftyReads => 2,
             Streams | FieldExpiry | TimelyReads | Json | SuspendedScripts | Pipelines => 3,
             SlowScripts | Search | Eviction | UpgradeFrom8 | Removals | Tombstones | FullDisks => 5,
-            BusyKeys | LongResponses | StagedValues | WorkingMemory => 4,
+            BusyKeys | FatalScripts | LongResponses | StagedValues | WorkingMemory => 4,
             StuckLogs | CrashLoops | HeavyTransactions | LongRequests | LongCalls => 3,
             SearchBatches => 6,
             // Many requests are refused in these runs, which leaves less for the other checks.
@@ -137,6 +140,7 @@ impl Feature {
         match self {
             Feature::Replicaof if groups > 1 => Some("only a single group can follow a source"),
             Feature::LongRequests if groups > 1 => Some("the turn concerns a single group"),
+            Feature::FatalScripts if groups > 1 => Some("delegation concerns a single group"),
             Feature::CrashLoops if groups > 1 => Some("a crash loop concerns a single node"),
             Feature::FullDisks | Feature::StuckLogs if groups > 1 => {
                 Some("only the run of a single group fills its disks")

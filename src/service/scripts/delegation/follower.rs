@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{DelegatedCalls, EncodedUnit, Followed, LeaderReport, UnitResult};
 use crate::clock::Now;
 use crate::codec::ByteForm;
-use crate::protocol::{JobEnd, ReadConsistency, ScriptCall, Step};
+use crate::protocol::{JobEnd, ReadConsistency, ScriptCall, Step, Suspicion};
 use crate::service::scripts::Scripts;
 use crate::service::scripts::host::ScriptNode;
 use crate::service::scripts::lane::{LaneId, LaneWait};
@@ -80,6 +80,7 @@ struct ProposalDraft {
     sent: Vec<SentUnit>,
     scripts: usize,
     bytes: usize,
+    suspicion: Suspicion,
 }
 
 impl ProposalDraft {
@@ -118,6 +119,11 @@ fn calls_in(steps: &[Step]) -> impl Iterator<Item = &ScriptCall> {
     steps.iter().filter_map(|step| if let Step::Run(call) = step { Some(call) } else { None })
 }
 
+/// The mark that all calls of a proposal share.
+fn suspicion_of(sent: &[SentUnit]) -> Option<&Suspicion> {
+    sent.iter().find_map(|unit| unit.suspicion.as_ref())
+}
+
 impl Delegator {
     /// Notes that these steps have run to their end at this node.
     pub fn note_run(&mut self, store: &Store, steps: &[Step], took: Duration) {
@@ -131,11 +137,6 @@ impl Delegator {
         }
     }
 
-    /// Lets each script run at this node again before it is delegated.
-    pub fn distrust_scripts(&mut self) {
-        self.known.clear();
-    }
-
     fn admits(&self, now: Now, store: &Store, step: &Step) -> bool {
         let mut is_served = true;
         if store.layout_revision() > 0 {
@@ -144,6 +145,8 @@ impl Delegator {
             step.for_each_declared_key(&mut Vec::new(), &mut check);
         }
         match step {
+            // It may have ended one leader already.
+            Step::Run(call) if call.is_suspect() => false,
             Step::Run(call) => self.known.get(&fingerprint(store, call)).is_some_and(|known| {
                 is_served && now >= known.stays_until && size_of_call(call) <= known.bytes_max
             }),
@@ -159,6 +162,26 @@ impl<L> Scripts<L> {
         let sizes = self.requests.all.iter().map(|request| request.delegated.len());
         let sizes = sizes.filter(|size| (1..SCRIPTS_MAX).contains(size));
         sizes.clone().count() >= ROUNDS_IN_FLIGHT_MAX && sizes.sum::<usize>() >= LOADED_UNITS
+    }
+
+    /// Lets a lane wait if the leader still has calls that a failed round has taken back. Its report
+    /// spares them the isolated interpreter. Returns whether the lane waits.
+    pub(in crate::service::scripts) fn awaits_report(&mut self, id: LaneId) -> bool {
+        let lane = &self.lanes[id];
+        let has_call = |suspicion: &Suspicion| {
+            let is_marked = |call: &ScriptCall| call.suspicion.as_ref() == Some(suspicion);
+            lane.upcoming().any(|step| matches!(step, Step::Run(call) if is_marked(call)))
+        };
+        if lane.in_flight().is_some() {
+            return false;
+        }
+        let mut aborted = self.requests.all.iter_mut().filter(|request| request.is_aborted);
+        let Some(request) = aborted.rfind(|it| suspicion_of(&it.delegated).is_some_and(has_call))
+        else {
+            return false;
+        };
+        request.behind.push(id);
+        true
     }
 
     /// True if the leader may run the next unit of a lane.
@@ -184,6 +207,7 @@ impl<L> Scripts<L> {
             && !needs_node
             && !has_had_trouble
             && node.is_follower()
+            && node.can_isolate()
             && now >= self.delegator.paused_until
             && (1..=SCRIPTS_MAX).contains(&steps.len())
             && steps.iter().all(|step| self.delegator.admits(now, &store, step))
@@ -260,7 +284,13 @@ impl<L> Scripts<L> {
             let (unit, shapes) = job.delegate(at);
             draft.calls.level = draft.calls.level.max(job.caller.level.0);
             draft.bytes += unit.bytes();
-            draft.add(id, EncodedUnit::Job(unit), SentUnit { scripts, shapes });
+            let (steps, suspicion) = (job.unit_at(at), Some(draft.suspicion.clone()));
+            for step in &mut job.steps[steps] {
+                if let Step::Run(call) = step {
+                    call.suspicion.clone_from(&suspicion);
+                }
+            }
+            draft.add(id, EncodedUnit::Job(unit), SentUnit { scripts, shapes, suspicion });
             lane.launch(self.requests.next_ticket, 0);
             if !lane.has_next() {
                 return LaneWait::Job;
@@ -309,6 +339,12 @@ impl<L> Scripts<L> {
         sent: &[SentUnit],
         outcomes: &[Outcome],
     ) -> Vec<LaunchedUnit> {
+        // Any report shows that the leader has outlived these calls.
+        if matches!(outcomes.first(), Some(Outcome::Value(_)))
+            && let Some(suspicion) = suspicion_of(sent)
+        {
+            suspicion.clear();
+        }
         let report = match outcomes.first() {
             // An earlier round has failed, and has taken back all these units.
             _ if ran.is_empty() => return ran,
@@ -351,7 +387,7 @@ impl<L> Scripts<L> {
             }
             None => {
                 // One of them may have ended the former leader. Each must run here again first.
-                self.delegator.distrust_scripts();
+                self.delegator.known.clear();
                 ran.iter().for_each(|unit| self.lanes[unit.lane].attempts.was_declined = true);
                 self.delegator.paused_until = now + PAUSE;
             }

@@ -262,13 +262,11 @@ impl<L> Scripts<L> {
         round.require_entry();
         let mut results = Vec::with_capacity(delegated.units.len());
         let run = || delegated.run(&view, &mut self.engine, &mut round, &mut results);
-        node.set_delegated_run(true);
         // The round has changed nothing that other threads see. The script may end its own node.
         let result = catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| {
             self.engine = Engine::new(MEMORY_LIMIT_MIN);
             Err(Interrupted::Returned)
         });
-        node.set_delegated_run(false);
         let (now, may_retry) = (node.now(), delegated.runs < 2 * RUNS_BEFORE_DRAIN);
         match result {
             Ok(()) => {

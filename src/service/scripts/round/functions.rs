@@ -59,8 +59,13 @@ impl Round {
         }
         let (keys, args): (Vec<_>, Vec<_>) = (call.keys().collect(), call.args().collect());
         let sha = library.sha[..].try_into().unwrap_or_else(|_| script::sha(&library.code));
-        let (conn, permits) =
-            (caller.connect(call.database), Permits { may_write, may_grow: true });
+        let permits = Permits { may_write, may_grow: true };
+        if call.is_suspect() {
+            let name = Some(&function.name[..]);
+            let result = self.run_isolated(call, &sha, &library.code, name, caller, permits)?;
+            return self.with(|it| it.keep_result(result));
+        }
+        let conn = caller.connect(call.database);
         let result = self.hosted(Task::Function(call), conn, permits, |seed, host| {
             let call = Call { sha: &sha, text: &library.code, keys: &keys, args: &args, seed };
             engine.run_function(&call, &function.name, host)

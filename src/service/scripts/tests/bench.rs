@@ -1,6 +1,6 @@
 //! The scripts of one node, with a log that applies a proposal only when a test says so.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use bytes::Bytes;
 use crate::clock::Now;
 use crate::protocol::{Job, JobAfter, JobEnd, JobHandle, Question, Reply, ServerInfo, Session};
 use crate::replica::ReadId;
+use crate::script::{Aborted, Engine, Host, Invocation, Isolated, Resp};
 use crate::service::completion::{Answer, Ticket};
 use crate::service::scripts::{ScriptNode, ScriptShell, Scripts, Task};
 use crate::service::shell::{Request, RequestHandle};
@@ -31,6 +32,23 @@ pub struct Node {
     /// The time that each script takes.
     pub script_time: Cell<Duration>,
     pub is_follower: Cell<bool>,
+    pub isolated: Rc<CountingInterpreter>,
+}
+
+/// An isolated interpreter that counts its runs, and dies at the argument `fatal`.
+#[derive(Default)]
+pub struct CountingInterpreter(pub Cell<usize>);
+
+impl Isolated for CountingInterpreter {
+    fn run(
+        &self,
+        invocation: &Invocation<'_>,
+        host: &Rc<RefCell<dyn Host>>,
+    ) -> Option<Result<Resp, Aborted>> {
+        self.0.set(self.0.get() + 1);
+        let result = invocation.run(&mut Engine::new(0), host);
+        (!invocation.call.args.contains(&&b"fatal"[..])).then_some(result)
+    }
 }
 
 impl ScriptNode for Node {
@@ -52,6 +70,14 @@ impl ScriptNode for Node {
 
     fn is_follower(&self) -> bool {
         self.is_follower.get()
+    }
+
+    fn can_isolate(&self) -> bool {
+        true
+    }
+
+    fn isolated_interpreter(&self) -> Option<Rc<dyn Isolated>> {
+        Some(Rc::clone(&self.isolated) as _)
     }
 
     fn set_task(&self, task: Option<Task<'_>>) {
@@ -110,8 +136,8 @@ impl Bench {
     pub fn new(level: Level) -> Bench {
         let mut writer = Writer::new();
         raise_level(&mut writer, level);
-        let (now, script_time, is_follower) = Default::default();
-        let node = Rc::new(Node { store: writer.store(), now, script_time, is_follower });
+        let (now, script_time, is_follower, isolated) = Default::default();
+        let node = Rc::new(Node { store: writer.store(), now, script_time, is_follower, isolated });
         let scripts = Scripts::new(Duration::from_secs(60));
         Bench { scripts, node, log: Log::default(), writer, level }
     }

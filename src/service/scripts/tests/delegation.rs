@@ -286,6 +286,37 @@ fn returned_scripts_run_at_their_own_node_and_timed_out_ones_are_unknown() {
 }
 
 #[test]
+fn calls_without_a_report_run_isolated_and_only_a_fatal_one_fails() {
+    let mut pair = Pair::new();
+    pair.follower.send("!INCR a; !SET a fatal; !INCR a");
+    pair.follower.log.asked[0].2 = Request::Write(control::RETURNED.to_vec().into());
+    assert_eq!(pair.finish().1, "1 -ERR 2");
+    assert!(pair.follower.node.isolated.0.take() >= 3);
+    pair.follower.send("!INCR a");
+    assert_eq!((&pair.finish().1[..], pair.follower.node.isolated.0.get()), ("3", 0));
+}
+
+#[test]
+fn a_call_that_an_earlier_conflict_takes_back_waits_for_its_own_report() {
+    for (has_leader_died, ends) in [(false, "6 | OK"), (true, "6 | -ERR")] {
+        let mut pair = Pair::new();
+        let first = pair.follower.send("!INCR a");
+        pair.follower.send_after(&first, "!SET a fatal");
+        pair.work();
+        pair.follower.write("SET a 5");
+        let mut second = pair.shell.finished.remove(1);
+        pair.commit();
+        pair.work();
+        assert_eq!((pair.sent.len(), pair.follower.log.asked.len()), (2, 1));
+        if has_leader_died {
+            second.1 = control::RETURNED.to_vec().into();
+        }
+        pair.shell.finished.push(second);
+        assert_eq!(pair.finish().1, ends);
+    }
+}
+
+#[test]
 fn a_round_waits_at_the_leader_for_writes_that_it_cannot_inherit() {
     let mut pair = Pair::new();
     pair.follower.send("!DEL a; !HSETEX a PX 9000 FIELDS 1 f v");

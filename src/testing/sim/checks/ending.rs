@@ -53,6 +53,7 @@ impl World {
         self.read_while_logs_are_stuck();
         self.leave_crash_loops();
         self.take_turns_for_long_requests();
+        self.survive_a_fatal_script();
         self.wait("expired keys are deleted", SERVICE_MAX, |world| {
             let stores = world.nodes.iter().filter_map(|node| node.process.as_ref());
             stores.map(|process| process.writer.store().stats()).all(|stats| stats.expires == 0)

@@ -7,6 +7,7 @@ mod eventual;
 mod eviction;
 mod expiry;
 mod fairness;
+mod fatal_scripts;
 mod following;
 mod fresh;
 mod full_disks;

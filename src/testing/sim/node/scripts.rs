@@ -8,7 +8,7 @@
 //! In some seeds a script takes time. Its round is computed at once, and the thread then keeps the
 //! requests and replies of the round until that time is over.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +19,7 @@ use super::sessions::server_info;
 use crate::clock::Now;
 use crate::protocol::{Question, Reply};
 use crate::replica::ReadId;
+use crate::script::{Aborted, Engine, Host, Invocation, Isolated, Resp};
 use crate::service::groups::GroupInput;
 use crate::service::{
     Answer, Inbox, RUNS_BEFORE_SUSPENSION, ReplyTo, Request, RequestHandle, ScriptNode,
@@ -26,7 +27,7 @@ use crate::service::{
 };
 use crate::store::Store;
 use crate::testing::sim::features::Feature;
-use crate::testing::sim::state::{FORWARDED, Process, SimEvent, SlowRound};
+use crate::testing::sim::state::{Death, FORWARDED, Process, SimEvent, SlowRound};
 use crate::testing::sim::world::World;
 use crate::types::{Rejected, RequestId, UnixTime, Version};
 
@@ -45,6 +46,25 @@ struct Moment {
     suspends_early: bool,
     is_leader: bool,
     has_leader: bool,
+    interpreter: Rc<Interpreter>,
+}
+
+/// A script that calls TIME kills its interpreter, and with it the node unless it is isolated.
+#[derive(Default)]
+struct Interpreter {
+    has_crashed: Cell<bool>,
+}
+
+impl Isolated for Interpreter {
+    fn run(
+        &self,
+        invocation: &Invocation<'_>,
+        host: &Rc<RefCell<dyn Host>>,
+    ) -> Option<Result<Resp, Aborted>> {
+        let is_node_dead = self.has_crashed.take();
+        let result = invocation.run(&mut Engine::new(0), host);
+        (!self.has_crashed.replace(is_node_dead)).then_some(result)
+    }
 }
 
 impl ScriptNode for Moment {
@@ -72,6 +92,14 @@ impl ScriptNode for Moment {
         self.has_leader && !self.is_leader
     }
 
+    fn can_isolate(&self) -> bool {
+        true
+    }
+
+    fn isolated_interpreter(&self) -> Option<Rc<dyn Isolated>> {
+        Some(Rc::clone(&self.interpreter) as _)
+    }
+
     fn set_task(&self, task: Option<Task<'_>>) {
         if task.is_some() {
             self.now.set(self.now.get() + self.script_time.get());
@@ -83,6 +111,9 @@ impl ScriptNode for Moment {
     }
 
     fn answer(&self, question: &Question) -> Option<Reply> {
+        if matches!(question, Question::Time) {
+            self.interpreter.has_crashed.set(true);
+        }
         // Only the number of subscribers: the message itself travels in the log.
         matches!(question, Question::Publish(_)).then_some(Reply::Integer(0))
     }
@@ -100,7 +131,7 @@ impl ScriptShell for Turn<'_> {
     fn ask(&mut self, request: Request, ticket: Ticket, deadline: Now) -> RequestHandle {
         let inbox = Arc::new(SharedInbox(Arc::clone(&self.inbox)));
         let reply_to = ReplyTo { inbox, ticket, deadline };
-        if self.moment.now() == self.now {
+        if self.moment.now() == self.now && !self.moment.interpreter.has_crashed.get() {
             return self.shell.ask(self.now, request, reply_to);
         }
         self.slow.requests.push((request, reply_to));
@@ -115,6 +146,9 @@ impl ScriptShell for Turn<'_> {
         ticket: Ticket,
         deadline: Now,
     ) -> RequestHandle {
+        if self.moment.interpreter.has_crashed.get() {
+            return RequestHandle::Read(ReadId(!ticket));
+        }
         let reply_to = ReplyTo { inbox: Arc::clone(&self.inbox), ticket, deadline };
         self.shell.finish_delegated(self.now, id, commands, reply_to)
     }
@@ -167,6 +201,7 @@ fn take_turn(
         suspends_early,
         is_leader,
         has_leader,
+        interpreter: Rc::default(),
     });
     let (node, inbox) = (Rc::clone(&moment) as Rc<dyn ScriptNode>, Arc::clone(script_inbox) as _);
     scripts.work(&node, &mut Turn { shell, inbox, now, moment: &moment, slow });
@@ -175,7 +210,8 @@ fn take_turn(
     if moment.now() > now {
         slow.until = moment.now();
     }
-    moment.now() == now
+    slow.has_crashed = moment.interpreter.has_crashed.get();
+    moment.now() == now && !slow.has_crashed
 }
 
 impl World {
@@ -218,6 +254,10 @@ impl World {
             process.job_ends.get_mut().extend(ended);
             connections
         });
+        if slow.has_crashed {
+            self.die(node, Death::Killed);
+            return self.note_loss(node, false);
+        }
         if slow.until > busy_until && !self.calm {
             self.coverage.exercise(Feature::SlowScripts);
         }

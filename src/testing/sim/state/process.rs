@@ -39,6 +39,8 @@ pub struct SlowRound {
     pub requests: Vec<(Request, ReplyTo)>,
     /// The handles of such requests, by their tickets, until their answers come.
     pub handles: BTreeMap<Ticket, RequestHandle>,
+    /// True if the round never ends, because a script has killed the process.
+    pub has_crashed: bool,
 }
 
 /// The proposals that followers have delegated, on their way to the thread that runs scripts.

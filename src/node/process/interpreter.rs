@@ -1,0 +1,109 @@
+//! The child process that runs the scripts which may have ended a leader.
+//!
+//! It is this program again, with a socket as its standard input. A node starts it for the first
+//! such script, and ends it soon after the last one.
+
+use std::cell::RefCell;
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, Stdio};
+use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use crate::platform::own_process::{program, volunteer_for_oom_killer};
+use crate::script::{Aborted, Channel, Host, Invocation, Isolated, Resp, STACK_BYTES_MIN};
+
+/// The only argument of the child.
+const ARGUMENT: &str = "--isolated-interpreter";
+
+/// A child that is silent for this long counts as dead. A running script keeps asking its host.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+
+static IS_AVAILABLE: AtomicBool = AtomicBool::new(false);
+
+/// Serves the parent and returns true, if this process is such a child. Otherwise lets the nodes of
+/// this process start one.
+pub fn serve_if_interpreter() -> bool {
+    if std::env::args_os().nth(1).is_none_or(|word| word != ARGUMENT) {
+        IS_AVAILABLE.store(true, Ordering::Relaxed);
+        return false;
+    }
+    volunteer_for_oom_killer();
+    let serve = || channel(io::stdin().as_fd().try_clone_to_owned()?.into())?.serve();
+    // The parent reports each failure, because it loses the connection.
+    let _ =
+        std::thread::Builder::new().stack_size(STACK_BYTES_MIN).spawn(serve).map(|it| it.join());
+    true
+}
+
+/// False in another program that embeds a node: it would not know the child's argument.
+pub fn is_available() -> bool {
+    IS_AVAILABLE.load(Ordering::Relaxed)
+}
+
+fn channel(socket: UnixStream) -> io::Result<Channel> {
+    Ok(Channel::new(Box::new(socket.try_clone()?), Box::new(socket)))
+}
+
+/// A child, which ends with this value.
+pub struct ChildInterpreter {
+    child: RefCell<Child>,
+    channel: RefCell<Channel>,
+}
+
+impl ChildInterpreter {
+    /// Starts a child, and waits until it is ready.
+    pub fn start() -> io::Result<ChildInterpreter> {
+        let (own, other) = UnixStream::pair()?;
+        own.set_read_timeout(Some(SILENCE_MAX))?;
+        own.set_write_timeout(Some(SILENCE_MAX))?;
+        let channel = RefCell::new(channel(own)?);
+        let child = Command::new(program()?)
+            .arg0("nodesync")
+            .arg(ARGUMENT)
+            .stdin(OwnedFd::from(other))
+            .stdout(Stdio::null())
+            .spawn()?;
+        let interpreter = ChildInterpreter { child: RefCell::new(child), channel };
+        interpreter.channel.borrow_mut().await_engine()?;
+        Ok(interpreter)
+    }
+
+    /// True until the process has ended.
+    pub fn is_alive(&self) -> bool {
+        matches!(self.child.borrow_mut().try_wait(), Ok(None))
+    }
+
+    /// Ends the process, and describes its exit status.
+    fn end(&self) -> String {
+        let mut child = self.child.borrow_mut();
+        // It may have ended already.
+        let _ = child.kill();
+        child.wait().map_or_else(|error| error.to_string(), |status| status.to_string())
+    }
+}
+
+impl Isolated for ChildInterpreter {
+    fn run(
+        &self,
+        invocation: &Invocation<'_>,
+        host: &Rc<RefCell<dyn Host>>,
+    ) -> Option<Result<Resp, Aborted>> {
+        let result = self.channel.borrow_mut().run(invocation, &mut *host.borrow_mut());
+        if result.is_err() {
+            let (sha, status) = (String::from_utf8_lossy(invocation.call.sha), self.end());
+            let name = invocation.function.unwrap_or(&sha);
+            log::warn!(target: "NodeSync", "Script {name} has crashed its interpreter ({status})");
+        }
+        result.ok()
+    }
+}
+
+impl Drop for ChildInterpreter {
+    fn drop(&mut self) {
+        self.end();
+    }
+}
