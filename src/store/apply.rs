@@ -81,6 +81,8 @@ pub(super) struct Batch<'a> {
     pub changes: Option<&'a mut Changes>,
     /// While a transaction runs.
     pub stage: Option<Stage>,
+    /// True in the run of an eventual session's script, whose listings see the overlay too.
+    pub lists_newest: bool,
     /// The number of its writes.
     pub writes: u64,
     /// The record that the latest SET has replaced, for the next one of the same length. It is in
@@ -137,6 +139,7 @@ impl<'a> Batch<'a> {
             parts: EntryParts::default(),
             proposal: None,
             is_foreign: false,
+            lists_newest: false,
             throttle: None,
         }
     }

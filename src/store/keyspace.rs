@@ -267,7 +267,8 @@ impl Batch<'_> {
 
     /// The store with the writes of the transaction that runs, for walks over its names.
     pub(super) fn view(&self) -> View<'_> {
-        View { stage: self.stage.as_ref(), ..self.store.applied_view(self.now()) }
+        let (stage, is_newest) = (self.stage.as_ref(), self.lists_newest);
+        View { stage, is_newest, ..self.store.applied_view(self.now()) }
     }
 
     /// The same record, with a long value in chunks, so that its copies share them. It also takes

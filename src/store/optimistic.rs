@@ -271,6 +271,7 @@ impl OptimisticTransaction {
         let mut batch = Batch::new(&self.store, &mut self.ledger, None, true);
         (batch.stage, batch.layout) = (self.stage.take(), None);
         batch.headroom = self.store.headroom();
+        batch.lists_newest = self.is_newest;
         let outcome = match (&command, sorted) {
             (_, Some(Err(failure))) => Some(Outcome::Failed(failure)),
             (Command::Sort(sort), Some(Ok(sorted))) => Some(sort.finish(sorted, &mut batch)),
@@ -417,7 +418,9 @@ impl OptimisticTransaction {
     /// The number of a database's keys that are not in the stage.
     fn others(&self, database: Database) -> i64 {
         let copied = self.copied.get(usize::from(database.0)).copied().unwrap_or(0);
-        let others = self.store.stats_of(database).keys.saturating_sub(copied);
+        let ahead = if self.is_newest { self.store.keys_ahead(database) } else { 0 };
+        let keys = self.store.stats_of(database).keys.saturating_add_signed(ahead);
+        let others = keys.saturating_sub(copied);
         if self.has_cleared(database) { 0 } else { others.cast_signed() }
     }
 

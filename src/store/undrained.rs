@@ -18,13 +18,16 @@ const MERGES_PARTS: usize = 8;
 /// … and this many bytes in any case.
 const MERGES_LEN_MIN: usize = 4 << 20;
 
-/// Adds the patterns of a SORT, or of those in a transaction, to those of their databases.
+/// Adds the patterns of a SORT, or of those in a transaction, to those of their databases. A
+/// listing, such as KEYS or DBSIZE, counts as the pattern `*`.
 fn add_patterns<'a>(command: &Command<'a>, all: &mut BTreeMap<Database, Vec<KeyPattern<'a>>>) {
     let mut add = |command: &Command<'a>| {
         if let Command::Sort(sort) = command
             && sort.has_patterns()
         {
             all.entry(Database::of(sort.key)).or_default().extend(sort.patterns());
+        } else if command.is_listing() {
+            all.entry(command.without_database().0).or_default().extend(KeyPattern::of(b"*"));
         }
     };
     match command {
@@ -75,8 +78,8 @@ impl Store {
 
     /// Encoded merges to be put in front of encoded commands that go through the log, so that these
     /// commands see what eventual reads see on this node: one merge for each key that they name, or
-    /// may name by a pattern of SORT, and whose newest write the log has not applied yet. Also the
-    /// highest version among them. Cheap while the overlay is empty.
+    /// may find by a listing or a pattern of SORT, and whose newest write the log has not applied
+    /// yet. Also the highest version among them. Cheap while the overlay is empty.
     pub fn undrained(&self, commands: &[u8]) -> (Vec<u8>, Version) {
         let (mut merges, mut newest) = (Vec::new(), Version::default());
         // A session's own writes are counted before their answer, so a session that looks for its

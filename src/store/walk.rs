@@ -284,17 +284,18 @@ impl View<'_> {
     pub(super) fn maps(self, place: usize, slot: &Slot) -> (Map, Map) {
         let (mut base, delta) = slot.base.parts();
         let mut over: Map = delta.cloned().collect();
-        if let Some(stage) = self.stage {
-            if stage.has_cleared(database_of(place)) {
-                (base, over) = Default::default();
-            }
-            stage.slot(place).for_each(|record| drop(over.put(record.clone())));
-        }
         if self.is_newest {
             let floor = self.store.floor_of(database_of(place));
             let overlaid = slot.overlay.iter();
             let counting = overlaid.filter_map(|record| slot.undrained(record.key(), floor));
             counting.for_each(|record| drop(over.put(record.clone())));
+        }
+        // A transaction's own writes come after the eventual ones.
+        if let Some(stage) = self.stage {
+            if stage.has_cleared(database_of(place)) {
+                (base, over) = Default::default();
+            }
+            stage.slot(place).for_each(|record| drop(over.put(record.clone())));
         }
         (base, over)
     }

@@ -7,7 +7,9 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::commands::*;
-use crate::store::Store;
+use crate::store::{OptimisticTransaction, Store};
+use crate::testing::requests;
+use crate::types::MemoryLimit;
 
 fn newest(store: &Store, key: &[u8]) -> Outcome {
     store.read_newest(&Command::Get(Get { key }))
@@ -140,6 +142,39 @@ fn what_is_undrained_stands_in_front_of_the_commands_that_need_it() {
     assert_eq!(store.overlaid(), 1);
     assert!(store.undrained(&bytes).0.is_empty());
     assert!(store.undrained(&bytes[..3]).0.is_empty(), "half a command names no key");
+}
+
+#[test]
+fn listings_in_scripts_and_transactions_see_undrained_writes() {
+    let mut writer = Writer::new();
+    let store = writer.store();
+    apply(&mut writer, set(b"gone", b"base"));
+    let at = writer.latest().version.0 + 1;
+    store.put_overlay(&[write(b"a", Some(b"1"), at), write(b"b", Some(b"1"), at)]);
+    store.put_overlay(&[write(b"gone", None, at)]);
+    for (is_newest, request, expected) in [
+        (false, "GET a", "gone"),
+        (true, "GET a", "a b"),
+        (true, "DEL a", "b"),
+        (true, "MSET a 2 c 2 gone 2", "a b c gone"),
+        (true, "FLUSHALL", ""),
+    ] {
+        let mut script = OptimisticTransaction::new(writer.store(), UnixTime(0), is_newest);
+        let [_, keys, size] = [request, "KEYS *", "DBSIZE"].map(|request| {
+            let encoded = requests::encoded(request);
+            let command = Command::decode_all(&encoded).next().unwrap().unwrap();
+            script.run(command).unwrap()
+        });
+        let Outcome::Names(names) = keys else { panic!("{keys:?}") };
+        let mut names: Vec<_> = names.iter().map(|it| it.escape_ascii().to_string()).collect();
+        names.sort();
+        assert_eq!(names.join(" "), expected, "{request}");
+        assert_eq!(size, Outcome::Integer(names.len() as i64), "{request}");
+    }
+    let multi = requests::encoded("INCR n; DBSIZE");
+    let commands = [store.undrained(&multi).0, multi].concat();
+    let outcome = requests::apply(&mut writer, commands, MemoryLimit::NONE);
+    assert_eq!(outcome, Outcome::All(vec![Outcome::Integer(1), Outcome::Integer(3)]));
 }
 
 #[derive(Clone, Debug)]
