@@ -357,7 +357,7 @@ impl Branches {
 
     /// The keys of the [wanted](Branches::wanted) calls on which this group has not reported yet.
     pub fn unread_keys(&self, group: GroupId) -> Vec<Key> {
-        let mut keys = self.guessed_keys(&self.wanted().remove(&group).unwrap_or_default());
+        let mut keys = self.guessed_keys(&self.wanted().remove(&group).unwrap_or_default(), 1);
         keys.retain(|key| !self.states.contains_key(key));
         keys
     }
@@ -401,14 +401,15 @@ impl Branches {
         calls.iter().map(|it| &self.calls[*it].command[..]).collect::<Vec<_>>().concat().into()
     }
 
-    /// The keys at which one of these calls has got a guess without a copy.
-    pub fn guessed_keys(&self, calls: &[usize]) -> Vec<Key> {
-        let mut keys = BTreeSet::new();
+    /// The keys without a copy at which at least `guesses_min` of these calls have got a guess.
+    pub fn guessed_keys(&self, calls: &[usize], guesses_min: usize) -> Vec<Key> {
+        let mut keys = BTreeMap::<&[u8], usize>::new();
         let guessed = calls.iter().map(|it| &self.calls[*it]).filter(|it| it.result.is_none());
         for command in guessed.flat_map(|call| Command::decode_all(&call.command).flatten()) {
-            command.for_each_key(&mut |key| _ = keys.insert(key));
+            command.for_each_key(&mut |key| *keys.entry(key).or_default() += 1);
         }
-        keys.into_iter().filter(|key| !self.copies.contains_key(*key)).map(Key::from).collect()
+        keys.retain(|key, guesses| *guesses >= guesses_min && !self.copies.contains_key(*key));
+        keys.into_keys().map(Key::from).collect()
     }
 
     /// Takes a group's report on these calls.

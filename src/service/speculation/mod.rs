@@ -33,7 +33,7 @@ pub use self::branches::{Branches, Executed, LongValue, ValueSource};
 pub use self::memory::MemoryLack;
 pub use self::stage::{BranchStage, StageError};
 use crate::commands::Command;
-use crate::protocol::{Job, JobEnd};
+use crate::protocol::{Job, JobEnd, Step};
 use crate::types::Outcome;
 
 /// From this run on the guesses are made with copies of the keys, as for a loop that pops until its
@@ -90,6 +90,15 @@ impl Speculation {
     /// calls, and gets its error in the next run.
     pub fn is_complete(&self) -> bool {
         !self.branches.has_guessed() && self.ends.len() == self.works.len()
+    }
+
+    /// True if more than one script may take part.
+    pub fn has_several_scripts(&self) -> bool {
+        let scripts = |work: &Work| match work {
+            Work::Job(job) => job.steps.iter().filter(|it| matches!(it, Step::Run(_))).count(),
+            Work::Commands(_) => 0,
+        };
+        self.works.iter().map(scripts).sum::<usize>() > 1
     }
 
     /// Runs it, unless it needs the interpreter. True if it has run.

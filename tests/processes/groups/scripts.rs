@@ -126,3 +126,29 @@ fn each_command_of_a_bundle_keeps_its_own_reply() {
         assert!(replies.starts_with("[:1, -OOM") && replies.ends_with(end), "{replies}");
     }
 }
+
+#[test]
+fn rate_limiters_on_one_key_share_the_round_trips_of_their_transaction() {
+    let _shared = shared();
+    let groups = Groups::halved([1, 1], &[]);
+    let [side, _] = Side::both(&groups);
+    let (client, near, far) = (&mut side.node.resp(), side.own("n"), side.foreign("n"));
+    expect(client, &format!("SET {far} 5 EX 1000"), "+OK");
+    expect(client, "ACL SETUSER default -echo", "+OK");
+    // ACL LOG counts the refusal in each run.
+    let probe = format!("EVAL redis.pcall('ECHO','x') 1 {near}");
+    for condition in ["n==1", "redis.call('TTL',KEYS[1])<0"] {
+        let limiter = format!(
+            "EVAL local\tn=redis.call('INCR',KEYS[1])\
+             if({condition})then\tredis.call('EXPIRE',KEYS[1],1000)end 1 {far}"
+        );
+        let lines = [&probe[..], &limiter[..]].repeat(12);
+        // A run that is slow on a busy machine is cut short, and repeated.
+        eventually("three runs suffice", SOON, || {
+            expect(client, "ACL LOG RESET", "+OK");
+            assert!(!pipeline(client, &lines).contains('-'));
+            let refusals = ask(client, "ACL LOG").items()[0].items()[1].number().unwrap();
+            (13..=3 * 12).contains(&refusals).then_some(())
+        });
+    }
+}

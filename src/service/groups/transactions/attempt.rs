@@ -53,6 +53,10 @@ const READ_INDEX: Call = Call::Read { commands: Bytes::new(), is_eventual: false
 const SCRIPTS_MAX: usize = 64;
 /// The copies of a run may take this many bytes for each run so far, which have cost as much.
 const COPY_BYTES_PER_RUN: u64 = 64 << 10;
+/// In the first runs of several scripts, a key with this many guesses is copied, …
+const EARLY_COPY_GUESSES_MIN: usize = 3;
+/// … and the copies may take this many bytes for each run so far.
+const EARLY_COPY_BYTES_PER_RUN: u64 = 8 << 10;
 
 /// The result of an attempt for its requests.
 pub(super) enum Conclusion {
@@ -387,12 +391,21 @@ impl Attempt {
         let speculation = self.speculation();
         let (branches, wanted) = (&speculation.branches, speculation.branches.wanted());
         let runs = branches.runs();
-        let wants_copies = runs >= RUNS_BEFORE_COPIES && !branches.is_waiting();
+        // One wrongly guessed write voids the outcomes of all later calls on its key. Without a
+        // copy, scripts that share a key would need a round trip each.
+        let is_early = runs < RUNS_BEFORE_COPIES;
+        let wants_copies =
+            !branches.is_waiting() && (!is_early || speculation.has_several_scripts());
+        let (guesses_min, bytes_per_run) = if is_early {
+            (EARLY_COPY_GUESSES_MIN, EARLY_COPY_BYTES_PER_RUN)
+        } else {
+            (1, COPY_BYTES_PER_RUN)
+        };
         let call = |(group, calls): (&GroupId, &Vec<usize>)| {
-            let keys = if wants_copies { branches.guessed_keys(calls) } else { Vec::new() };
+            let keys =
+                if wants_copies { branches.guessed_keys(calls, guesses_min) } else { Vec::new() };
             let (commands, time) = (branches.commands(calls), branches.time_of(*group));
-            let execute =
-                Execute { holder, commands, time, copies: (keys, runs * COPY_BYTES_PER_RUN) };
+            let execute = Execute { holder, commands, time, copies: (keys, runs * bytes_per_run) };
             // The commit checks the states, so a member that lags only costs an attempt. After a
             // transfer that is too dear.
             let is_fresh = has_staged || has_failed && time.is_none();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::commands::{COMMAND_WORK_MAX, Command, Dump, Estimate, Event, Put};
+use crate::commands::{COMMAND_WORK_MAX, Command, Dump, Estimate, Event, Put, Ttl};
 use crate::service::forwarded::with_bytes;
 use crate::service::groups::message::{Execute, Setback};
 use crate::service::speculation::{BranchStage, Executed, StageError};
@@ -68,7 +68,12 @@ fn copy(store: &Store, keys: &[Key], mut bytes_max: u64) -> Vec<(Key, Bytes)> {
         let outcome = store.read(&Dump::of(key));
         bytes_max = bytes_max.checked_sub(outcome.weight() as u64)?;
         let (Outcome::Value(value) | Outcome::Object(value)) = outcome else { return None };
-        Some((key.clone(), Put::encoded(Event::Restore, key, Some(&value), None).into()))
+        // Many rate limiters write only if their key has no TTL.
+        let expiry = match store.read(&Command::Ttl(Ttl { key })) {
+            Outcome::Lifetime(lifetime) => lifetime.deadline,
+            _ => None,
+        };
+        Some((key.clone(), Put::encoded(Event::Restore, key, Some(&value), expiry).into()))
     };
     keys.iter().filter_map(copy).collect()
 }

@@ -63,7 +63,7 @@ impl Coordinator {
             let results = with_bytes(&commands)
                 .map(|(it, bytes)| stage.execute(it, bytes).unwrap())
                 .collect();
-            let copies = branches.guessed_keys(&calls).into_iter().filter_map(copy).collect();
+            let copies = branches.guessed_keys(&calls, 1).into_iter().filter_map(copy).collect();
             let report = Executed { time, results, read_set: stage.read_set().to_vec(), copies };
             branches.take(group, &calls, report).unwrap();
         }
