@@ -9,7 +9,7 @@ use crate::commands::table::Reply;
 use crate::commands::{Command, Scope};
 use crate::protocol::command::Step;
 use crate::protocol::scripting::job::{Job, JobEnd, ReadConsistency};
-use crate::types::{Failure, Level, Outcome, Unknown, Unserved, Value};
+use crate::types::{Failure, Level, Outcome, Rejected, Unknown, Unserved, Value};
 
 /// The most steps of a bundle. A conflict on any of their keys lets all of them run again.
 const STEPS_MAX: usize = 64;
@@ -78,15 +78,24 @@ impl Job {
     }
 
     /// The end of a job whose bundle was not served. The next plain command that is certainly not
-    /// done gets its own try: it may be for another group, or need no space.
+    /// done gets its own try: it may be for another group.
     pub fn unserved_elsewhere(&mut self, why: Unserved) -> JobEnd {
-        let first = if matches!(why, Unserved::Unknown(_)) { self.bundle_len } else { 1 };
-        // A transaction across groups takes the scripts right after its bundle along.
-        let is_plain = |at: &usize| matches!(self.steps[*at], Step::Logged(_));
-        match (first..self.steps.len()).find(is_plain) {
-            Some(count) => self.done_elsewhere(vec![Reply::Unserved(why); count]),
-            None => JobEnd::Unserved(why),
+        if self.is_transaction || self.steps.len() == 1 {
+            return JobEnd::Unserved(why);
         }
+        let (failed, not_done) = match why {
+            Unserved::Unknown(_) => (self.forwarded_steps().len(), Rejected::NoOwner.into()),
+            Unserved::Rejected(_) => (1, why),
+        };
+        let mut replies = vec![Reply::Unserved(why); failed];
+        // The time-outs of scripts in a row must not add up. But a full group refuses at once, and
+        // the next script may need no space.
+        if !why.is_lack_of_space() {
+            let scripts =
+                self.steps[failed..].iter().take_while(|it| !matches!(it, Step::Logged(_)));
+            replies.resize(failed + scripts.count(), Reply::Unserved(not_done));
+        }
+        self.done_elsewhere(replies)
     }
 }
 

@@ -1,9 +1,11 @@
-//! The groups' caches of scripts look like one.
+//! Scripts among several groups: their caches look like one, and pipelines travel as bundles.
 
 use nodesync::script::sha;
+use rustix::process::Signal;
 
 use super::{Side, ask, assert_error, expect};
 use crate::common::client::{Reply, Resp};
+use crate::common::cluster::Node;
 use crate::common::groups::Groups;
 use crate::common::{SOON, eventually, shared};
 
@@ -125,6 +127,11 @@ fn each_command_of_a_bundle_keeps_its_own_reply() {
         let replies = pipeline(client, &[&script, &set, &script, last]);
         assert!(replies.starts_with("[:1, -OOM") && replies.ends_with(end), "{replies}");
     }
+    // A script for the group with memory does not share the refusal of the one before it.
+    let near = side.own("m");
+    let both = format!("EVAL redis.call('MSET',KEYS[1],0,KEYS[2],0) 2 {near} {far}");
+    let replies = pipeline(client, &[&both, &count(&near)]);
+    assert!(replies.starts_with("[-OOM") && replies.ends_with(":3]"), "{replies}");
 }
 
 #[test]
@@ -150,5 +157,58 @@ fn rate_limiters_on_one_key_share_the_round_trips_of_their_transaction() {
             let refusals = ask(client, "ACL LOG").items()[0].items()[1].number().unwrap();
             (13..=3 * 12).contains(&refusals).then_some(())
         });
+    }
+}
+
+/// Sends a pipeline of increments while a node is stopped. Each has its own key: `o` is a plain
+/// command in the client's group, `f` one in the other group, `O` and `F` are scripts, and `U` is a
+/// script that does not declare its key. Checks each reply against the data, and returns `?` for
+/// UNKNOWN, `-` for another error, and `+` for success.
+fn fates(side: &Side<'_>, stopped: &Node, steps: &str) -> String {
+    let (client, mut keys, mut lines) = (&mut side.node.resp(), Vec::new(), Vec::new());
+    for (at, step) in steps.chars().enumerate() {
+        let name = format!("{steps}{at}");
+        let key = if "oO".contains(step) { side.own(&name) } else { side.foreign(&name) };
+        lines.push(match step {
+            'o' | 'f' => format!("INCR {key}"),
+            'U' => format!("EVAL return(redis.call('INCR',ARGV[1])) 0 {key}"),
+            _ => format!("EVAL return(redis.call('INCR',KEYS[1])) 1 {key}"),
+        });
+        keys.push(key);
+    }
+    let mut served = |line: String| {
+        eventually(&line, SOON, || Some(ask(client, &line)).filter(|it| it.error().is_none()))
+    };
+    served(format!("DEL {}", keys.join(" ")));
+    // The read waits until the deletion has unlocked the keys.
+    served(format!("MGET {}", keys.join(" ")));
+    let requests: Vec<Vec<_>> = lines.iter().map(|line| line.split(' ').collect()).collect();
+    stopped.signal(Signal::STOP);
+    let replies = side.node.resp().pipeline(&requests).unwrap();
+    stopped.signal(Signal::CONT);
+    let values = served(format!("MGET {}", keys.join(" ")));
+    let fate = |(reply, value): (&Reply, &Reply)| match (reply.error(), &format!("{value:?}")[..]) {
+        (None, "\"1\"") => '+',
+        (Some(error), "nil" | "\"1\"") if error.starts_with("UNKNOWN") => '?',
+        (Some(_), "nil") => '-',
+        _ => panic!("{steps}: {replies:?} have left {values:?}"),
+    };
+    replies.iter().zip(values.items()).map(fate).collect()
+}
+
+#[test]
+fn exactly_the_commands_of_a_bundle_without_a_result_are_unknown() {
+    let _shared = shared();
+    let groups = Groups::halved([2, 1], &["--request-timeout", "1000"]);
+    let [side, _] = Side::both(&groups);
+    let peer = groups.first.nodes.iter().find(|node| node.port != side.node.port).unwrap();
+    for (stopped, steps, expected) in [
+        // The other group gets three steps.
+        (side.other, "FfFOo", "???-+"),
+        // The decider loses its majority. The transaction takes the script after its bundle along.
+        (peer, "FoFoUf", "?????+"),
+    ] {
+        // On a busy machine a group may seem to be down already, and then gets no bundle.
+        eventually(steps, SOON, || (fates(&side, stopped, steps) == expected).then_some(()));
     }
 }

@@ -26,6 +26,7 @@ use super::queue::Batch;
 use super::steps::{Asker, Steps};
 use crate::clock::Now;
 use crate::commands::{Command, Exists};
+use crate::protocol::JobEnd;
 use crate::service::groups::calls::{Context, Ended, Purpose, TransactionCall};
 use crate::service::groups::message::{Body, Call, Execute, Setback};
 use crate::service::groups::node::TransactionEnd;
@@ -571,6 +572,18 @@ impl Attempt {
             }
         }
         self.batch.requests.iter().map(|(request, _)| *request).zip(ends).collect()
+    }
+
+    /// Takes its requests back, after [`Conclusion::Unknown`]. The bundle of each job becomes the
+    /// steps that the latest run has taken, because exactly those may be done.
+    pub fn take_doubtful_batch(&mut self) -> Batch {
+        let Speculation { works, ends, .. } = self.speculation();
+        for pair in works.iter_mut().zip(ends.iter()) {
+            if let (Work::Job(job), WorkEnd::Job(JobEnd::Done { replies, .. })) = pair {
+                job.bundle_len = replies.len();
+            }
+        }
+        self.take_batch()
     }
 
     /// Takes its requests back, after any other conclusion.

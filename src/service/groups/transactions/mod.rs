@@ -188,7 +188,7 @@ impl Coordinator {
                     self.ended.extend(attempt.take_ends());
                 }
                 Some(Conclusion::Unknown(unknown)) => {
-                    attempt.take_batch().fail(
+                    attempt.take_doubtful_batch().fail(
                         cx,
                         Failure::Unserved(unknown.into()),
                         &mut self.ended,
