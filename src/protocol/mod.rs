@@ -120,7 +120,7 @@ pub use framing::output::Output;
 pub use framing::push::Push;
 pub use framing::windows::WindowWriter;
 pub use replicated::{Translated, Translator};
-pub use scripting::bundle::BUNDLE_SWITCHES_MIN;
+pub use scripting::bundle::{BUNDLE_SCRIPTS_MAX, BUNDLE_SWITCHES_MIN};
 pub use scripting::caller::{Caller, Permits, ScriptConn, Target};
 pub use scripting::forward::{DelegatedJob, ForwardedEnd, ReplyShapes};
 pub use scripting::job::{Job, JobAfter, JobEnd, JobHandle, ReadConsistency};

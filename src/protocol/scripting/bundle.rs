@@ -1,8 +1,8 @@
 //! A bundle: the first steps of a pipeline that leave their group together. They go to the
 //! group that owns their keys, or become one transaction if they alternate between groups.
 //!
-//! A bundle begins with a script, and may end after any step. Its plain commands run on the stage
-//! like those of a MULTI, and their outcomes travel as encoded replies.
+//! A bundle has at least one script, and may end after any step. Its plain commands run on the
+//! stage like those of a MULTI, and their outcomes travel as encoded replies.
 
 use crate::codec::ByteForm;
 use crate::commands::table::Reply;
@@ -12,7 +12,10 @@ use crate::protocol::scripting::job::{Job, JobEnd, ReadConsistency};
 use crate::types::{Failure, Level, Outcome, Rejected, Unknown, Unserved, Value};
 
 /// The most steps of a bundle. A conflict on any of their keys lets all of them run again.
-const STEPS_MAX: usize = 64;
+const STEPS_MAX: usize = 256;
+
+/// The most scripts among them. In a transaction each may need round trips of its own.
+pub const BUNDLE_SCRIPTS_MAX: usize = 64;
 
 /// A bundle takes no further step beyond this many bytes, with the texts of its scripts.
 const BYTES_MAX: usize = 1 << 20;
@@ -33,10 +36,11 @@ impl Job {
         let may_bundle = self.caller.level >= Level::PIPELINES
             && self.caller.growth_refusal.is_none()
             && self.consistency != ReadConsistency::Local;
-        if !may_bundle || self.is_transaction || !matches!(self.steps[..], [Step::Run(_), _, ..]) {
+        if !may_bundle || self.is_transaction || self.steps.len() < 2 {
             return;
         }
         let (mut latest, mut switches, mut bytes, mut name) = (None, 0, 0, Vec::new());
+        let mut scripts = 0;
         // Another group does not know which messages have to wait.
         let most = self.publish_barrier.unwrap_or(STEPS_MAX).min(STEPS_MAX);
         for (at, step) in self.steps.iter().enumerate().take(most) {
@@ -48,13 +52,20 @@ impl Job {
                 (latest, has_keys, has_owners) = (owner, true, has_owners && owner.is_some());
             });
             bytes += len;
-            if !has_keys || !has_owners || bytes > BYTES_MAX {
+            scripts += usize::from(matches!(step, Step::Run(_)));
+            if !has_keys || !has_owners || bytes > BYTES_MAX || scripts > BUNDLE_SCRIPTS_MAX {
                 break;
             }
-            if switches == 0 || switches >= BUNDLE_SWITCHES_MIN {
+            if scripts > 0 && (switches == 0 || switches >= BUNDLE_SWITCHES_MIN) {
                 self.bundle_len = at + 1;
             }
         }
+    }
+
+    /// True if its first step is a plain command in no bundle. That goes as an ordinary request,
+    /// which cannot conflict, and whose reply may have any length.
+    pub fn begins_with_lone_command(&self) -> bool {
+        matches!(self.forwarded_steps(), [Step::Logged(_)])
     }
 
     /// Completes the end of its first steps, which has a reply for each: the plain commands get

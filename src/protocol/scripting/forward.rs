@@ -18,7 +18,9 @@ use crate::protocol::scripting::caller::Caller;
 use crate::protocol::scripting::job::{Job, JobEnd, JobHandle, ReadConsistency};
 use crate::protocol::server::info::ServerInfo;
 use crate::types::groups::ForeignId;
-use crate::types::{Database, Failure, Key, KeyState, Level, Outcome, UnixTime, Value, Version};
+use crate::types::{
+    Database, Failure, Key, KeyState, Level, Outcome, UnixTime, Unserved, Value, Version,
+};
 
 /// The deepest nesting of a reply: that of a script's result, and some room.
 const DEPTH_MAX: usize = 110;
@@ -293,7 +295,13 @@ impl Job {
     }
 
     /// The end of a job whose travelling steps have these replies.
-    pub fn done_elsewhere(&mut self, replies: Vec<Reply>) -> JobEnd {
+    pub fn done_elsewhere(&mut self, mut replies: Vec<Reply>) -> JobEnd {
+        // A plain command that is certainly not done goes again, as an ordinary request.
+        if let [Step::Logged(_), ..] = self.steps[..]
+            && let [Reply::Error(_) | Reply::Unserved(Unserved::Rejected(_)), ..] = replies[..]
+        {
+            replies.clear();
+        }
         // No change in another group reaches this node, so the keys count as changed at once.
         let keys = if self.tracks_keys { self.forwarded_keys() } else { Vec::new() };
         let read = keys.into_iter().map(|key| (key, KeyState::Present(Version::default())));

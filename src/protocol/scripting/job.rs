@@ -118,7 +118,8 @@ pub enum ReadConsistency {
 /// The end of a job.
 #[derive(Debug)]
 pub enum JobEnd {
-    /// Its first steps are done: at least one, and all of a transaction.
+    /// Its first steps are done: all of a transaction, and none only if the first is a plain
+    /// command that has to go as an ordinary request.
     Done {
         /// One for each of these steps that is no [`Step::Logged`], …
         replies: Vec<Reply>,

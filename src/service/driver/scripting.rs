@@ -2,7 +2,7 @@
 
 use super::context::{Polled, RunContext};
 use super::writing::count_out_of_memory;
-use crate::protocol::{Job, JobEnd, JobHandle, RunKeys, Step};
+use crate::protocol::{Job, JobEnd, JobHandle, RunKeys};
 use crate::service::completion::ClientAnswer;
 use crate::service::forwarded::ForwardedRequest;
 use crate::service::node_view::NodeView;
@@ -81,16 +81,16 @@ pub(super) fn submit(view: &impl NodeView, job: Job, keys: &RunKeys) -> JobHandl
     handle
 }
 
-/// False if the job begins with a script on a key of another group, or with steps that alternate
-/// between groups. The thread for scripts checks each key too, but that costs two wake-ups.
+/// False if the job begins with a script or a bundle that has a key of another group. The thread
+/// for scripts checks each key too, but that costs two wake-ups.
 pub(super) fn is_served(view: &impl NodeView, job: &mut Job) -> bool {
     let mut is_served = true;
     if let Some(store) = view.store().filter(|store| store.layout_revision() > 0) {
-        // A plain command comes back from that thread, and goes as an ordinary write.
-        if matches!(job.steps.first(), Some(Step::Logged(_))) {
+        job.choose_bundle(&|key| Some(store.serves_key(key).into()), &|sha| store.script(sha));
+        // A command for another group comes back from that thread.
+        if job.begins_with_lone_command() {
             return true;
         }
-        job.choose_bundle(&|key| Some(store.serves_key(key).into()), &|sha| store.script(sha));
         job.for_each_forwarded_key(|key| is_served = is_served && store.serves_key(key));
     }
     is_served

@@ -37,7 +37,7 @@ pub(super) struct JobForwarding {
 pub(super) enum Unsent {
     /// This node has not heard the feature level of the group yet.
     LevelIsUnknown,
-    /// That level is too low, and the job has this end.
+    /// That level is too low, or the first step needs no job. The job has this end.
     Refused(Box<JobEnd>),
 }
 
@@ -79,7 +79,10 @@ impl JobForwarding {
     /// True if the job must run as a transaction across groups: its keys are in several groups, or
     /// one of them is locked.
     pub fn is_transaction(&self, hints: &Hints) -> bool {
-        if self.spreading.is_some() || self.job.forwarded_changes_libraries() {
+        if self.spreading.is_some()
+            || self.job.forwarded_changes_libraries()
+            || self.job.begins_with_lone_command()
+        {
             return false;
         }
         let owner = |key: Key| hints.owner(slot_number(&key));
@@ -143,6 +146,9 @@ impl JobForwarding {
             self.job.downgrade(level);
             self.job.bundle_len = 1;
         }
+        if self.job.begins_with_lone_command() {
+            return Err(Unsent::Refused(Box::new(self.job.done_elsewhere(Vec::new()))));
+        }
         let needed = self.job.forwarded_level();
         match cx.hints.level(self.asked) {
             Some(level) if level < needed => {
@@ -202,7 +208,7 @@ impl JobForwarding {
         }
     }
 
-    /// Lets the first script of a refused bundle go again alone: any step may be the cause.
+    /// Lets the first step of a refused bundle go again alone: any step may be the cause.
     fn split(&mut self) -> Option<JobEnd> {
         self.job.bundle_len = 1;
         None

@@ -308,9 +308,8 @@ impl Round {
 
     /// Replaces a step by its error.
     fn fail_step(&self, job: &mut Job, at: usize, error: &Reply) {
-        // The bounds of scripts do not hold for a plain command. It leaves its bundle instead.
-        if at > 0 && !job.is_transaction && matches!(job.steps[at], Step::Store(_)) {
-            return job.steps.truncate(at);
+        if self.leave_bundle(job, at, error) {
+            return;
         }
         // A MULTI that is too much work does nothing, like one without scripts.
         let failed = if self.with(|it| it.is_over_budget) { job.unit_at(at) } else { at..at + 1 };

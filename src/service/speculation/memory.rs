@@ -41,6 +41,11 @@ impl AttemptMemory {
         self.lack
     }
 
+    /// Ends the attempt after this run, so that its requests go again one by one.
+    pub fn give_up(&mut self) {
+        self.lack.get_or_insert(MemoryLack::Passing);
+    }
+
     /// Reserves more bytes, unless the attempt must end for them.
     pub(super) fn add(&mut self, bytes: usize) {
         if self.admits(bytes) {

@@ -4,9 +4,9 @@ use nodesync::script::sha;
 use rustix::process::Signal;
 
 use super::{Side, ask, assert_error, expect};
-use crate::common::client::{Reply, Resp};
+use crate::common::client::{Reply, Resp, request};
 use crate::common::cluster::Node;
-use crate::common::groups::Groups;
+use crate::common::groups::{Groups, UPPER};
 use crate::common::{SOON, eventually, shared};
 
 /// A script that no group knows yet, and its SHA-1. It returns its key.
@@ -115,6 +115,14 @@ fn each_command_of_a_bundle_keeps_its_own_reply() {
         let replies = client.pipeline(&lines).unwrap();
         assert!(replies[1].text() == value && replies[3] != replies[1]);
         assert_eq!(replies[2], Reply::Integer(5));
+
+        // This one is too long for a transaction too, as the first step or as a later one.
+        for (start, last) in [(0, ":8]"), (1, ":10]")] {
+            expect(client, &format!("SETRANGE {long} 8999999 v"), ":9000000");
+            let replies = pipeline(client, &[count, &take, count, &take, count][start..]);
+            assert!(replies.contains("$9000000 bytes, :"), "{replies}");
+            assert!(replies.ends_with(&format!("nil, {last}")), "{replies}");
+        }
     }
 
     expect(&mut side.other.resp(), "CONFIG SET maxmemory 1", "+OK");
@@ -127,6 +135,9 @@ fn each_command_of_a_bundle_keeps_its_own_reply() {
         let replies = pipeline(client, &[&script, &set, &script, last]);
         assert!(replies.starts_with("[:1, -OOM") && replies.ends_with(end), "{replies}");
     }
+    let script = count(&side.own("k"));
+    let replies = pipeline(client, &[&set, &script, &get, &script]);
+    assert!(replies.starts_with("[-OOM") && replies.ends_with(":1, nil, :2]"), "{replies}");
     // A script for the group with memory does not share the refusal of the one before it.
     let near = side.own("m");
     let both = format!("EVAL redis.call('MSET',KEYS[1],0,KEYS[2],0) 2 {near} {far}");
@@ -204,11 +215,30 @@ fn exactly_the_commands_of_a_bundle_without_a_result_are_unknown() {
     let peer = groups.first.nodes.iter().find(|node| node.port != side.node.port).unwrap();
     for (stopped, steps, expected) in [
         // The other group gets three steps.
-        (side.other, "FfFOo", "???-+"),
+        (side.other, "fFfOo", "???-+"),
         // The decider loses its majority. The transaction takes the script after its bundle along.
         (peer, "FoFoUf", "?????+"),
     ] {
         // On a busy machine a group may seem to be down already, and then gets no bundle.
         eventually(steps, SOON, || (fates(&side, stopped, steps) == expected).then_some(()));
+    }
+}
+
+#[test]
+fn long_replies_in_a_bundle_exhaust_no_memory_and_fail_no_script() {
+    let _shared = shared();
+    let groups = Groups::capped(300, &[]);
+    groups.move_slots(UPPER, 2);
+    let [side, _] = Side::both(&groups);
+    let (client, far) = (&mut side.node.resp(), side.foreign("long"));
+    expect(client, &format!("SETRANGE {far} 4999999 v"), ":5000000");
+    let (near, count) = (side.own("n"), "return redis.call('INCR', KEYS[1])");
+    let (script, get) = (request(&["EVAL", count, "1", &near]), request(&["GET", &far]));
+    client.send_bytes(&[script, get.repeat(20)].concat().repeat(3)).unwrap();
+    for count in 1..=3 {
+        assert_eq!(client.receive().unwrap(), Reply::Integer(count));
+        for _ in 0..20 {
+            assert_eq!(format!("{:?}", client.receive().unwrap()), "$5000000 bytes");
+        }
     }
 }

@@ -26,7 +26,7 @@ use super::queue::Batch;
 use super::steps::{Asker, Steps};
 use crate::clock::Now;
 use crate::commands::{Command, Exists};
-use crate::protocol::JobEnd;
+use crate::protocol::{BUNDLE_SCRIPTS_MAX, JobEnd};
 use crate::service::groups::calls::{Context, Ended, Purpose, TransactionCall};
 use crate::service::groups::message::{Body, Call, Execute, Setback};
 use crate::service::groups::node::TransactionEnd;
@@ -50,8 +50,6 @@ const FORGET_WAIT: Duration = Duration::from_millis(50);
 const COMMITTED: Action = Action::Finish { is_committed: true };
 /// A read of nothing, which only a group with a leader and a quorum answers.
 const READ_INDEX: Call = Call::Read { commands: Bytes::new(), is_eventual: false };
-/// The most steps of one pipeline in a transaction.
-const SCRIPTS_MAX: usize = 64;
 /// The copies of a run may take this many bytes for each run so far, which have cost as much.
 const COPY_BYTES_PER_RUN: u64 = 64 << 10;
 /// In the first runs of several scripts, a key with this many guesses is copied, …
@@ -150,7 +148,7 @@ impl Attempt {
         for key in batch.keys.iter().filter(|_| batch.must_lock()) {
             unlocked.entry(branches.owner(key)).or_default().push(key.clone());
         }
-        let scripts_max = if batch.is_alone { 1 } else { SCRIPTS_MAX };
+        let scripts_max = if batch.is_alone { 1 } else { BUNDLE_SCRIPTS_MAX };
         let speculation = Speculation::new(mem::take(&mut batch.works), branches, scripts_max);
         Attempt {
             id,

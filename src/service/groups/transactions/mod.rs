@@ -214,7 +214,11 @@ impl Coordinator {
             Setback::Failed(_) | Setback::Stuck | Setback::NoMemory if !batch.is_alone => {
                 // They share keys, and each conflict between them would repeat a transfer.
                 let is_serial = batch.has_long_value;
-                return self.queue.push_split(batch.split(), is_serial);
+                let mut batches = batch.split();
+                for plain in batches.extract_if(.., |it| it.is_lone_command_of_job()) {
+                    plain.hand_back(&mut self.ended);
+                }
+                return self.queue.push_split(batches, is_serial);
             }
             Setback::Failed(Failure::SeveralGroups) if batch.is_job_of_one_old_group(cx.hints) => {
                 return batch.hand_back(&mut self.ended);

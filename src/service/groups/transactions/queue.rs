@@ -199,6 +199,11 @@ impl Batch {
             && old.is_some_and(|old| owners.all(|it| it == old))
     }
 
+    /// True if it is one job, of whose bundle only a plain command is left.
+    pub fn is_lone_command_of_job(&self) -> bool {
+        matches!(&self.works[..], [Work::Job(job)] if job.begins_with_lone_command())
+    }
+
     /// Returns its jobs to the router, which forwards them.
     pub fn hand_back(self, ended: &mut Vec<(u64, WorkEnd)>) {
         for ((request, _), work) in self.requests.into_iter().zip(self.works) {

@@ -12,14 +12,19 @@ use crate::types::{Failure, Outcome};
 /// round has this many bytes, and no plain command with a longer outcome.
 const BYTES_MAX: usize = 256 << 10;
 
+/// The same bound for a transaction across groups. Its coordinator copies each outcome, also if
+/// many steps have read the same long value.
+const TRANSACTION_BYTES_MAX: usize = 8 << 20;
+
 impl Round {
     /// True if the unit of a pipeline goes on with this step.
     pub(super) fn continues_bundle(&self, job: &Job, at: usize) -> bool {
         if let Some(most) = self.with(|it| it.speculating.as_ref().map(|it| it.scripts_max)) {
-            // All runs of a transaction across groups must take the same steps.
+            // Runs with the same outcomes must take the same steps, so time does not count.
             let is_script = matches!(job.steps[at], Step::Run(_) | Step::Failed(_));
-            return at < job.publish_barrier.unwrap_or(most).min(most)
-                && (is_script || at < job.bundle_len);
+            let goes_along = is_script && at < job.publish_barrier.unwrap_or(most).min(most);
+            return (goes_along || most > 1 && at < job.bundle_len)
+                && self.with(|it| it.result_bytes) < TRANSACTION_BYTES_MAX;
         }
         // A script may be allowed to add data at `maxmemory`. No later step may profit.
         job.caller.growth_refusal.is_none()
@@ -29,11 +34,41 @@ impl Round {
 
     /// Runs a plain command of a bundle. The reply is its encoded outcome.
     pub(super) fn run_bundled(&self, command: Command<'_>) -> Result<Reply, Interrupted> {
-        let outcome = self.with(|workspace| match workspace.branches() {
-            Some(branches) => Ok(branches.run(command)),
-            None => run_forwarded(workspace, command),
+        let outcome = self.with(|workspace| {
+            let Some(branches) = workspace.branches() else {
+                return run_forwarded(workspace, command);
+            };
+            let outcome = branches.run(command);
+            workspace.result_bytes += weigh(&outcome, TRANSACTION_BYTES_MAX)?;
+            Ok(outcome)
         })?;
         Ok(Reply::bulk(&outcome.to_bytes()))
+    }
+
+    /// Takes a step that has passed a bound out of its bundle. False if it must get this error.
+    pub(super) fn leave_bundle(&self, job: &mut Job, at: usize, error: &Reply) -> bool {
+        let has_code = |code: &str| matches!(error, Reply::Error(it) if it.starts_with(code));
+        let lacks_memory = has_code("OOM") || has_code("TRYAGAIN");
+        let may_be_crowded_out = job.bundle_len > 1
+            && self.with(|it| {
+                it.speculating.as_ref().is_some_and(|it| {
+                    it.scripts_max > 1 && (lacks_memory || it.branches.is_too_large())
+                })
+            });
+        let split = || _ = self.with(|it| it.branches().map(|it| it.memory.give_up()));
+        match job.steps[at] {
+            _ if job.is_transaction => return false,
+            // The bounds of scripts do not hold for a plain command.
+            Step::Store(_) if at > 0 => job.steps.truncate(at),
+            Step::Logged(_) if at > 0 => job.bundle_len = at,
+            // The client's node takes this error for "not done", and sends an ordinary request.
+            Step::Store(_) => job.steps = vec![Step::Failed(error.clone())],
+            Step::Logged(_) => split(),
+            // The outcomes of the other steps may have taken the memory of the script.
+            _ if may_be_crowded_out => split(),
+            _ => return false,
+        }
+        true
     }
 }
 
@@ -47,8 +82,11 @@ fn run_forwarded(workspace: &mut Workspace, command: Command<'_>) -> Result<Outc
     } else {
         workspace.run(command)?
     };
-    if outcome.weight() > BYTES_MAX {
-        return Err(Interrupted::Failed(Reply::of_failure(Failure::TooLongToForward)));
-    }
-    workspace.count_result(outcome.weight()).map(|()| outcome)
+    workspace.count_result(weigh(&outcome, BYTES_MAX)?).map(|()| outcome)
+}
+
+/// The weight of an outcome, unless it is too long for its bundle.
+fn weigh(outcome: &Outcome, bytes_max: usize) -> Result<usize, Interrupted> {
+    let too_long = || Interrupted::Failed(Reply::of_failure(Failure::TooLongToForward));
+    Some(outcome.weight()).filter(|bytes| *bytes <= bytes_max).ok_or_else(too_long)
 }

@@ -14,7 +14,7 @@ const PLACES: [[&str; 2]; 3] = [["j{a}", "k{a}"], ["j{b}", "k{b}"], ["j{a}", "k{
 
 /// Pairs of requests, and the most commits of their pipeline for each of the [`PLACES`]. Two logs
 /// have no common order, so requests that alternate between them become a transaction.
-const PAIRS: [([&str; 2], [usize; 3]); 8] = [
+const PAIRS: [([&str; 2], [usize; 3]); 11] = [
     (["SET $ 1", "SET $ 1"], [1, 1, 2]),
     (["SET $ 1", "GET $"], [1, 1, 2]),
     (["SET $ 1", "PING"], [1, 1, 1]),
@@ -23,6 +23,9 @@ const PAIRS: [([&str; 2], [usize; 3]); 8] = [
     ([SCRIPT, SCRIPT], [1, 1, 2]),
     ([SCRIPT, "SET $ 1"], [1, 1, 2]),
     ([SCRIPT, "GET $"], [1, 1, 2]),
+    (["SET $ 1", SCRIPT], [1, 1, 2]),
+    (["GET $", SCRIPT], [1, 1, 2]),
+    (["MULTI; INCR $; EXEC", SCRIPT], [1, 1, 2]),
 ];
 
 /// The commits of a pipeline at a follower of the first group.
@@ -61,4 +64,9 @@ fn a_pipeline_costs_one_commit_in_any_group_and_two_across_groups() {
         }
     }
     assert!(excesses.is_empty(), "{excesses:?}");
+
+    // The hundred concurrent requests of a web server.
+    let script = SCRIPT.replace('$', "limit{b}");
+    let requests = format!("INCR s{{b}}; GET s{{a}}; {script}; INCR s{{a}}");
+    assert_eq!(commits_of(&mut cluster, &[&requests[..]; 25].join("; ")), 2);
 }
