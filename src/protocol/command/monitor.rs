@@ -4,22 +4,24 @@ use std::fmt::Write;
 
 use crate::commands::table::Args;
 use crate::protocol::command::migrate::secrets_from;
+use crate::protocol::command::spec::without_mode;
 use crate::protocol::command::table::find;
 
-/// ReplyFormat in place of a password.
+/// Shown in place of a password.
 const REDACTED: &str = "(redacted)";
 
 /// The words of a request in quotes, separated by blanks. `None` for the commands of operators,
 /// which Redis hides too: CONFIG SET may contain a secret.
 pub fn shown(args: Args<'_>) -> Option<String> {
-    let spec = find(args.at(0))?.named(args);
+    let inner = without_mode(args);
+    let (spec, prefix_len) = (find(inner.at(0))?.named(inner), args.count() - inner.count());
     if spec.is_for_operators() {
         return None;
     }
     let mut text = String::new();
     // A password with blanks but without quotes is several words.
     let mut is_secret = false;
-    let secrets_from = secrets_from(args);
+    let secrets_from = secrets_from(inner).map(|first| prefix_len + first);
     for (index, word) in args.rest(0).enumerate() {
         text.push_str(if index > 0 { " \"" } else { "\"" });
         if is_secret || secrets_from.is_some_and(|first| index >= first) {
@@ -28,7 +30,7 @@ pub fn shown(args: Args<'_>) -> Option<String> {
             put_escaped(&mut text, word);
         }
         text.push('"');
-        is_secret |= spec.name == "auth" || spec.name == "hello" && args.is(index, "auth");
+        is_secret |= matches!(spec.name, "auth" | "hello") && args.is(index, "auth");
     }
     Some(text)
 }
@@ -74,6 +76,11 @@ mod tests {
             (
                 &[b"MIGRATE", b"h", b"1", b"k", b"0", b"9", b"AUTH2", b"u", b"secret"],
                 r#""MIGRATE" "h" "1" "k" "0" "9" "AUTH2" "(redacted)" "(redacted)""#,
+            ),
+            (&[b"WITH", b"STRONG", b"AUTH", b"pw"], r#""WITH" "STRONG" "AUTH" "(redacted)""#),
+            (
+                &[b"WITH", b"STRONG", b"MIGRATE", b"h", b"1", b"k", b"0", b"9", b"AUTH", b"pw"],
+                r#""WITH" "STRONG" "MIGRATE" "h" "1" "k" "0" "9" "AUTH" "(redacted)""#,
             ),
             (&[b"AUTH", b"secret"], r#""AUTH" "(redacted)""#),
             (&[b"auth", b"default", b"secret"], r#""auth" "(redacted)" "(redacted)""#),

@@ -56,6 +56,14 @@ pub enum TransactionStep {
 /// The number of words before the inner command of WITH.
 pub const WITH_WORDS: usize = 2;
 
+/// A request without its prefixes `WITH mode`.
+pub fn without_mode(mut request: Args<'_>) -> Args<'_> {
+    while request.is(0, "with") && request.count() > WITH_WORDS {
+        request = request.behind(WITH_WORDS);
+    }
+    request
+}
+
 impl CommandSpec {
     /// True if the command runs at once, even between MULTI and EXEC.
     pub fn runs_at_once(&self) -> bool {

@@ -34,13 +34,8 @@ pub(super) fn note_uses(calls: &mut Calls, requests: &[u8], protocol: Protocol, 
 
 /// The use by a request that has taken this long, and whose reply has this length.
 fn key_use(request: Args<'_>, took: Duration, reply_bytes: usize) -> Option<KeyUse> {
-    let (spec, args) = match command::find(request.at(0))?.named(request) {
-        spec if spec.name == "with" && request.count() > command::WITH_WORDS => {
-            let args = request.behind(command::WITH_WORDS);
-            (command::find(args.at(0))?.named(args), args)
-        }
-        spec => (spec, request),
-    };
+    let args = command::without_mode(request);
+    let spec = command::find(args.at(0))?.named(args);
     // The "keys" of SPUBLISH and its relatives are channels.
     if !spec.takes(args.count()) || spec.names_channels() {
         return None;

@@ -49,7 +49,8 @@ struct CallReader {
 impl CallReader {
     /// The call of a request that may have been timed, or that `is_wanted` anyway.
     fn read(&mut self, request: Args<'_>, is_wanted: bool) -> Option<SlowCall> {
-        let (mut in_multi, mut fingerprint) = (InMulti::No, fingerprint(request));
+        let inner = command::without_mode(request);
+        let (mut in_multi, mut fingerprint) = (InMulti::No, fingerprint(inner));
         if request.is(0, "multi") {
             self.queued_bytes = Some(0);
         } else if request.is(0, "exec") || request.is(0, "discard") {
@@ -61,7 +62,7 @@ impl CallReader {
             in_multi = InMulti::Queued;
         }
         let is_kept = is_wanted || fingerprint.is_some() || in_multi == InMulti::End;
-        if !is_kept || may_hold_password(request) {
+        if !is_kept || may_hold_password(inner) {
             return None;
         }
         let call = SlowCall::new(request.rest(0), request.count(), self.took);
@@ -75,9 +76,7 @@ fn may_hold_password(args: Args<'_>) -> bool {
 }
 
 /// The fingerprint of a request whose execution is timed.
-fn fingerprint(request: Args<'_>) -> Option<Fingerprint> {
-    let has_mode = request.is(0, "with") && request.count() > command::WITH_WORDS;
-    let args = if has_mode { request.behind(command::WITH_WORDS) } else { request };
+fn fingerprint(args: Args<'_>) -> Option<Fingerprint> {
     let spec = command::variant(command::find(args.at(0))?.resolve(args).ok()?, args);
     if let Handler::Store(parse) = spec.handler {
         let command = parse(args).ok()?.command;
@@ -111,6 +110,15 @@ mod tests {
         assert_ne!(plain.fingerprint, alpha.fingerprint);
         assert_eq!(plain.fingerprint, with.fingerprint);
         assert_eq!(set.args[1], b"b");
+    }
+
+    #[test]
+    fn no_prefix_brings_a_password_into_the_log() {
+        for prefix in ["", "WITH STRONG ", "with eventual WITH STRONG "] {
+            for request in ["AUTH pw", "ACL SETUSER u >pw", "MIGRATE h 1 k 0 9 AUTH pw"] {
+                assert!(calls(None, &format!("{prefix}{request}\n"), 1).is_empty(), "{request}");
+            }
+        }
     }
 
     #[test]
