@@ -274,7 +274,7 @@ impl Replica {
 
     /// The index that a store at `applied` must reach for a claim of [`Effects::claimed`].
     pub fn index_for_claim(&self, claim: &Proposal, applied: Index) -> Index {
-        self.last_write(claim, applied.max(self.log.base_index()), self.commit)
+        self.last_write(claim, applied.max(self.log.cache_base()), self.commit)
     }
 
     /// The last entry after `known` and up to `last` that may write a claimed key, or else `known`.

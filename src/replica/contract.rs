@@ -22,7 +22,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::detector::Liveness;
-use super::{Envelope, Greeting, WalRecord};
+use super::{Envelope, Greeting, StoredAppend, WalRecord};
 use crate::clock::Now;
 use crate::types::{
     Entry, Founding, Index, Members, NodeId, Proposal, Rejected, RequestId, SnapshotMeta, Term,
@@ -135,6 +135,8 @@ pub enum Input {
     },
     /// The snapshot that [`Apply::Snapshot`] asked for could not be written.
     SnapshotFailed,
+    /// The entries of a [`Pull::Stored`], which end at this index, could not be read.
+    EntriesUnreadable(Index),
     /// A peer's snapshot of this many bytes has found no space on the disk.
     NoSpaceForSnapshot(u64),
     /// A restart must know that the log is committed up to here, which it is.
@@ -476,6 +478,8 @@ pub struct Effects {
 pub enum Pull {
     /// Send this message.
     Message(Envelope),
+    /// Read entries from the disk and send them, or else report [`Input::EntriesUnreadable`].
+    Stored(Box<StoredAppend>),
     /// Send this snapshot, then report [`Input::SnapshotSent`].
     Snapshot(SnapshotMeta),
 }

@@ -63,7 +63,7 @@ impl DiskMeter {
 impl Replica {
     /// Takes in a measurement that includes all durable entries.
     pub(super) fn disk_measured(&mut self, space: Option<DiskSpace>, effects: &mut Effects) {
-        let first = self.durable.max(self.log.base_index()) + 1;
+        let first = self.durable.max(self.log.cache_base()) + 1;
         let unwritten = self.log.range(first, self.log.last_index()).map(Entry::encoded_len);
         let meter = &mut self.disk_meter;
         meter.written_bytes = self.log.bytes_taken() - unwritten.sum::<usize>() as u64;

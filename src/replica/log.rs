@@ -1,22 +1,32 @@
-//! The replicated log in memory: the latest snapshot, and the entries after a base at or before it.
-//! The segments on disk belong to `wal`.
+//! The replicated log: the latest snapshot, and the entries after a base at or before it. The older
+//! entries may be evicted from memory (`entry_cache.rs`). The segments on disk belong to `wal`.
 //!
 //! Rules: indexes have no gap; terms never fall; entries at or before the snapshot are committed
-//! and never truncated. Some entries before the snapshot stay in memory, so that a peer a little
-//! behind gets them instead of the whole snapshot.
+//! and never truncated. Some entries before the snapshot stay, so that a peer a little behind
+//! gets them instead of the whole snapshot.
 
 use std::collections::VecDeque;
 
+use super::stored::{EVICTED_LEN_MAX, StoredEntries};
 use crate::types::{Entry, Index, SnapshotMeta, Term};
+
+/// An entry that only the disk holds.
+#[derive(Clone, Copy, Debug)]
+struct EvictedEntry {
+    term: Term,
+    encoded_len: usize,
+}
 
 /// The entries after a base, and the latest snapshot.
 #[derive(Clone, Debug, Default)]
 pub struct Log {
-    /// The position of the entry before the first one in memory.
+    /// The position of the entry before the first one.
     base: SnapshotMeta,
+    evicted: VecDeque<EvictedEntry>,
+    /// The entries after the evicted ones.
     entries: VecDeque<Entry>,
     snapshot: SnapshotMeta,
-    /// The encoded length of all entries.
+    /// The encoded length of `entries`.
     bytes: usize,
     /// The encoded length of all entries that this value has ever taken in.
     bytes_taken: u64,
@@ -27,7 +37,8 @@ impl Log {
     pub fn new(snapshot: SnapshotMeta, entries: Vec<Entry>) -> Log {
         let bytes: usize = entries.iter().map(Entry::encoded_len).sum();
         let bytes_taken = bytes as u64;
-        let log = Log { base: snapshot, entries: entries.into(), snapshot, bytes, bytes_taken };
+        let (evicted, entries) = (VecDeque::new(), entries.into());
+        let log = Log { base: snapshot, evicted, entries, snapshot, bytes, bytes_taken };
         debug_assert!(log.entries.iter().zip(snapshot.index + 1..).all(|(e, i)| e.index == i));
         log
     }
@@ -47,40 +58,85 @@ impl Log {
         self.bytes_taken
     }
 
-    /// The index before the first entry kept in memory.
+    /// The index before the first entry.
     pub fn base_index(&self) -> Index {
         self.base.index
     }
 
+    /// The index before the first entry in memory.
+    pub fn cache_base(&self) -> Index {
+        self.base.index + self.evicted.len() as Index
+    }
+
     /// The last index; the base's if there are no entries.
     pub fn last_index(&self) -> Index {
-        self.base.index + self.entries.len() as Index
+        self.cache_base() + self.entries.len() as Index
     }
 
     /// The term at the last index.
     pub fn last_term(&self) -> Term {
-        self.entries.back().map_or(self.base.term, |entry| entry.term)
+        self.term_at(self.last_index()).unwrap_or(self.base.term)
     }
 
-    /// The term at `index`, if that is the base or an entry in memory.
+    /// The term at `index`, if that is the base or an entry.
     pub fn term_at(&self, index: Index) -> Option<Term> {
         if index == self.base.index {
             return Some(self.base.term);
         }
-        self.get(index).map(|entry| entry.term)
+        self.get(index).map(|entry| entry.term).or_else(|| Some(self.evicted_at(index)?.term))
+    }
+
+    /// The encoded length of the entry at `index`.
+    pub fn len_at(&self, index: Index) -> Option<usize> {
+        self.get(index)
+            .map(Entry::encoded_len)
+            .or_else(|| Some(self.evicted_at(index)?.encoded_len))
+    }
+
+    fn evicted_at(&self, index: Index) -> Option<&EvictedEntry> {
+        self.evicted.get(usize::try_from(index.checked_sub(self.base.index + 1)?).ok()?)
+    }
+
+    /// The evicted entries from `first` on for one append of about `bytes_max`, and their length.
+    /// `None` if the first one is not evicted.
+    pub fn stored_from(&self, first: Index, bytes_max: usize) -> Option<(StoredEntries, usize)> {
+        let EvictedEntry { term, encoded_len: mut bytes } = *self.evicted_at(first)?;
+        let mut last = first;
+        while let Some(next) = self.evicted_at(last + 1)
+            && next.term == term
+            && bytes + next.encoded_len <= bytes_max
+        {
+            bytes += next.encoded_len;
+            last += 1;
+        }
+        Some((StoredEntries { first, last, term }, bytes))
+    }
+
+    /// Evicts committed entries up to `last`, while those in memory exceed `bytes_max`.
+    pub fn evict(&mut self, last: Index, bytes_max: usize) {
+        // The last entry stays: it tells whether a checkpoint is due.
+        let last = last.min(self.last_index().saturating_sub(1));
+        let may_go = |it: &mut Entry| it.index <= last && it.encoded_len() <= EVICTED_LEN_MAX;
+        while self.bytes > bytes_max
+            && let Some(entry) = self.entries.pop_front_if(may_go)
+        {
+            let encoded_len = entry.encoded_len();
+            self.bytes -= encoded_len;
+            self.evicted.push_back(EvictedEntry { term: entry.term, encoded_len });
+        }
     }
 
     /// The entry at `index`, if it is in memory.
     pub fn get(&self, index: Index) -> Option<&Entry> {
-        let offset = index.checked_sub(self.base.index + 1)?;
+        let offset = index.checked_sub(self.cache_base() + 1)?;
         self.entries.get(usize::try_from(offset).ok()?)
     }
 
     /// The entries from `first` to `last`, both included. All of them must be in memory.
     pub fn range(&self, first: Index, last: Index) -> impl DoubleEndedIterator<Item = &Entry> {
-        debug_assert!(first > self.base.index && last <= self.last_index());
-        let start = (first - self.base.index - 1) as usize;
-        let end = (last - self.base.index) as usize;
+        debug_assert!(first > self.cache_base() && last <= self.last_index());
+        let start = (first - self.cache_base() - 1) as usize;
+        let end = (last - self.cache_base()) as usize;
         self.entries.range(start..end.max(start))
     }
 
@@ -96,7 +152,7 @@ impl Log {
     /// Removes the entries from `first` on. The caller has checked that they are not committed.
     pub fn truncate(&mut self, first: Index) {
         debug_assert!(first > self.snapshot.index);
-        let kept = (first - self.base.index - 1) as usize;
+        let kept = (first - self.cache_base() - 1) as usize;
         self.bytes -= self.entries.iter().skip(kept).map(Entry::encoded_len).sum::<usize>();
         self.entries.truncate(kept);
     }
@@ -106,6 +162,11 @@ impl Log {
     pub fn compact(&mut self, meta: SnapshotMeta, keep_after: Index) {
         debug_assert!(self.term_at(meta.index) == Some(meta.term) && keep_after <= meta.index);
         self.snapshot = meta;
+        while self.base.index < keep_after
+            && let Some(EvictedEntry { term, .. }) = self.evicted.pop_front()
+        {
+            self.base = SnapshotMeta { index: self.base.index + 1, term };
+        }
         while self.base.index < keep_after {
             let Some(entry) = self.entries.pop_front() else { break };
             self.bytes -= entry.encoded_len();
@@ -134,7 +195,8 @@ impl Log {
     /// position can agree with a log that holds `prev_term` at `prev_index`.
     pub fn hint(&self, prev_index: Index, prev_term: Term) -> (Index, Term) {
         // Terms never fall along the log, so a binary search finds the position.
-        let older = self.entries.partition_point(|entry| entry.term <= prev_term) as Index;
+        let older = self.evicted.partition_point(|entry| entry.term <= prev_term) as Index
+            + self.entries.partition_point(|entry| entry.term <= prev_term) as Index;
         let index = (self.base.index + older).min(prev_index).max(self.base.index);
         (index, self.term_at(index).unwrap_or(self.base.term))
     }

@@ -80,7 +80,7 @@ impl Replica {
         applied: Index,
         effects: &mut Effects,
     ) {
-        let (first, last) = (applied.max(self.log.base_index()) + 1, self.log.last_index());
+        let (first, last) = (applied.max(self.log.cache_base()) + 1, self.log.last_index());
         let unapplied = (first <= last).then(|| self.log.range(first, last));
         let unapplied: usize = unapplied.into_iter().flatten().map(Entry::encoded_len).sum();
         (self.memory.store, self.memory.data, self.memory.indexes) = (bytes, data, indexes);

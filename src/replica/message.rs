@@ -266,6 +266,9 @@ pub enum WalRecord {
     /// The log is committed up to here, at least; never beyond its last entry. A later record never
     /// falls below an earlier one.
     Commit(Index),
+    /// Keep the entries after this index for peers, although a snapshot covers them. It replaces
+    /// the previous request, and is not stored: a restart ends it.
+    Retain(Option<Index>),
 }
 
 /// Raft's persistent state beside the log (Raft figure 2), the node's standing, and what it knows

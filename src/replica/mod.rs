@@ -20,6 +20,7 @@
 //! | [`log`], [`progress`], [`quorum`] | the parts that Raft is made of |
 //! | [`detector`] | the failure detector; owned by its own thread, not by the replica |
 //! | `durability` | disk jobs: which part of the log is durable here |
+//! | `entry_cache`, `stored` | the entries that stay in memory, and those that a link reads back |
 //! | `disk_space` | the reserve for deletions and a snapshot, and the writes that it refuses |
 //! | `snapshot_backoff` | the pauses between snapshots that find no space |
 //! | `disk_watch` | disks that are full or do not answer: what a node can still do |
@@ -44,6 +45,7 @@ pub mod detector;
 mod disk_space;
 mod disk_watch;
 mod durability;
+mod entry_cache;
 pub mod eventual;
 mod eviction;
 pub mod greeting;
@@ -59,6 +61,7 @@ mod restart;
 mod settings;
 mod snapshot_backoff;
 mod status;
+mod stored;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -76,6 +79,7 @@ use detector::Liveness;
 use disk_space::DiskMeter;
 use disk_watch::DiskWatch;
 use durability::DiskJob;
+use entry_cache::LogRetention;
 use eventual::Eventual;
 use eviction::Eviction;
 pub use eviction::MemoryPressure;
@@ -93,6 +97,7 @@ use restart::Restart;
 pub use settings::Settings;
 use snapshot_backoff::SnapshotBackoff;
 pub use status::{PeerStatus, RoleName, Status};
+pub use stored::{EVICTED_LEN_MAX, StoredAppend, StoredEntries};
 
 /// If a log may hold a request, it waits this long for a lost majority, in election timeouts: 3 s
 /// by default, enough for a supervisor to start the processes again.
@@ -130,6 +135,7 @@ pub struct Replica {
     rng: Rng,
     hard: HardState,
     log: Log,
+    retention: LogRetention,
     role: Role,
     peers: BTreeMap<NodeId, PeerState>,
     pending: PendingProposals,
@@ -223,6 +229,7 @@ impl Replica {
         let mut replica = Replica {
             durable_standing: greeting::DurableStanding::of(settings.id, &hard),
             durable: log.last_index(),
+            retention: LogRetention::new(snapshot.index),
             commit: snapshot.index,
             peers: settings.peers().map(|id| (id, PeerState::new(now))).collect(),
             pending: PendingProposals::new(settings.id, settings.boot),
@@ -334,6 +341,7 @@ impl Replica {
             Input::LinkUp(peer) => self.link_up(now, peer, effects),
             Input::Persisted(job) => self.persisted(now, job, effects),
             Input::SnapshotTaken { meta, bytes } => self.snapshot_taken(meta, bytes, effects),
+            Input::EntriesUnreadable(last) => self.entries_unreadable(last, effects),
             Input::SnapshotFailed => self.snapshot_failed(now),
             Input::PersistCommit(index) if index > self.commit_written => {
                 self.persist_commit(now, effects);
@@ -352,6 +360,7 @@ impl Replica {
             Input::StoreMeasured { bytes, data, indexes, tombstones, copy_reserve, applied } => {
                 self.memory.copy_reserve = copy_reserve;
                 self.eventual.floor.measured(tombstones);
+                self.evict_entries(applied, effects);
                 self.store_measured(bytes, data, indexes, applied, effects);
             }
             Input::StoreWorked(bytes) => self.store_worked(bytes, effects),
@@ -625,6 +634,8 @@ impl Replica {
             "the commit index lies beyond the log"
         } else if self.durable > last {
             "the durable index lies beyond the log"
+        } else if self.log.cache_base() > self.durable.max(snapshot) {
+            "an entry is neither in memory nor on disk"
         } else if self.log.last_term() > self.hard.term {
             "the log holds a term that has not begun"
         } else if self.is_leader() && !self.is_voter() {

@@ -86,8 +86,10 @@ pub struct Settings {
     /// The first pause after a snapshot has found no space. With `None` there is neither a pause
     /// nor a retry: the next snapshot comes when it is due.
     pub snapshot_retry_delay: Option<Duration>,
-    /// The bytes of entries before the snapshot that stay in memory for followers a little behind.
+    /// The bytes of entries before the snapshot that stay for followers a little behind.
     pub log_retain_bytes: usize,
+    /// The bytes of entries that stay in memory after they are applied and replicated.
+    pub log_cache_bytes: usize,
 }
 
 impl Settings {
@@ -128,6 +130,7 @@ impl Settings {
             snapshot_log_bytes: 64 << 20,
             snapshot_retry_delay: Some(Duration::from_secs(1)),
             log_retain_bytes: 16 << 20,
+            log_cache_bytes: 4 << 20,
         }
     }
 

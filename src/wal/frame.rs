@@ -272,15 +272,30 @@ fn seal_header(frame: &mut [u8], place: Place, offset: usize, batch: u64, is_las
 
 /// The frame at `offset` of a segment's bytes, if there is a valid one.
 pub(super) fn read(segment: &[u8], place: Place, offset: usize) -> Option<LogFrame<'_>> {
-    let rest = segment.get(offset..)?;
+    read_first(segment.get(offset..)?, place, offset)
+}
+
+/// The length of the frame with which `rest` begins at `offset`, if its header is valid.
+pub(super) fn announced_len(rest: &[u8], place: Place, offset: usize) -> Option<usize> {
     let header: &[u8; HEADER_LEN] = rest.first_chunk()?;
-    // The cheap check comes first: it proves the length before the payload is hashed by it.
     // RecordKind 0 is no record: zeros are the unwritten rest of a segment.
     if header[20] == 0 || check(header, place, offset).to_le_bytes() != header[22..24] {
         return None;
     }
+    Some(padded(u32::from_le_bytes(array(&header[4..]))))
+}
+
+/// True if a valid header announces an entry.
+pub(super) fn is_entry(header: &[u8]) -> bool {
+    header[20] == RecordKind::Entry as u8
+}
+
+/// The frame with which `rest` begins at `offset`, if it is valid.
+pub(super) fn read_first(rest: &[u8], place: Place, offset: usize) -> Option<LogFrame<'_>> {
+    // The cheap check comes first: it proves the length before the payload is hashed by it.
+    let frame = rest.get(..announced_len(rest, place, offset)?)?;
+    let header = &frame[..HEADER_LEN];
     let len = u32::from_le_bytes(array(&header[4..]));
-    let frame = rest.get(..padded(len))?;
     if checksum(frame, place, offset).to_le_bytes() != header[..4] {
         return None;
     }

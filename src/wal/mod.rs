@@ -6,7 +6,7 @@
 //! [`Wal::append`] encodes records into memory. [`Wal::commit`] writes everything appended since
 //! the last commit, the *batch*, and returns when the batch would survive a power cut. One sync
 //! therefore pays for all records that have gathered. [`Wal::open`] replays the records and returns
-//! the state that they add up to.
+//! the state that they add up to. A [`LogReader`] reads entries back while the log is in use.
 //!
 //! # Files
 //! ```text
@@ -33,6 +33,7 @@
 //!   record, the clock and the commit index, so these never hold back an older segment. Eventual
 //!   writes are not repeated: a node that holds some for long appends a `Held` now and then, or its
 //!   log grows.
+//! - [`WalRecord::Retain`] keeps segments for longer, unless the disk is full.
 //! - A dropped segment becomes a spare. Its old frames are invalid in its new life, because the
 //!   checksum includes the segment's number.
 //! - After a failed write or sync the state of the file is unknown, so the log refuses all further
@@ -53,6 +54,7 @@ mod error;
 mod frame;
 mod history;
 mod identity;
+mod reader;
 mod recover;
 mod retention;
 mod segment;
@@ -66,6 +68,7 @@ pub use data_dir::{Crashes, DataDir, DataDirError, FileWatch, LOCK, StartTrace, 
 pub use disk::{Disk, FileDisk};
 pub use error::WalError;
 pub use identity::Identity;
+pub use reader::LogReader;
 pub use snapshots::{
     IncomingSnapshot, OutgoingSnapshot, SnapshotReader, SnapshotWriter, Snapshots, is_full,
 };
@@ -122,6 +125,8 @@ pub struct Wal<D: Disk> {
     durable: Durable,
     batch: PendingBatch,
     lengths: BatchLengths,
+    /// The latest [`WalRecord::Retain`].
+    retained_after: Option<Index>,
     /// True after a failed write or sync.
     failed: bool,
 }
@@ -211,6 +216,7 @@ impl<D: Disk> Wal<D> {
             durable,
             batch,
             lengths: BatchLengths::default(),
+            retained_after: None,
             failed: false,
         };
         Ok((wal, recovered))
@@ -267,8 +273,14 @@ impl<D: Disk> Wal<D> {
                     frame::put_commit(&mut batch.frames, group, *commit);
                 }
                 WalRecord::Commit(_) => (),
+                WalRecord::Retain(after) => self.retained_after = *after,
             }
         }
+    }
+
+    /// A reader of this log, for any thread.
+    pub fn reader(&self) -> LogReader<D> {
+        LogReader::new(Arc::clone(&self.disk), self.options)
     }
 
     /// True if nothing was ever committed here: there is no segment.
@@ -303,6 +315,8 @@ impl<D: Disk> Wal<D> {
         }
         let committed = self.commit_batch(room);
         self.failed = matches!(committed, Err(WalError::Io(_)));
+        // A follower can do with a snapshot, but no write can do without space.
+        self.retained_after.take_if(|_| matches!(committed, Err(WalError::Full)));
         committed
     }
 
@@ -474,6 +488,7 @@ impl<D: Disk> Wal<D> {
         if self.segments.len() > 1
             && let Some(oldest) = self.segments.front()
             && !oldest.is_retained(self.durable.snapshot.index)
+            && !self.retained_after.is_some_and(|after| oldest.is_retained(after))
         {
             let name = segment::name(oldest.number);
             if oldest.is_bulk {

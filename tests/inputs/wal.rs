@@ -153,6 +153,7 @@ fn apply(state: &mut Recovered, record: &WalRecord) {
         WalRecord::Stamped(writes) => state.held.extend_from_slice(writes),
         WalRecord::Held(writes) => state.held = writes.to_vec(),
         WalRecord::Clock(clock) => state.clock = state.clock.max(*clock),
+        WalRecord::Retain(_) => {}
         WalRecord::Commit(commit) => state.commit = state.commit.max(*commit),
     }
 }

@@ -102,6 +102,7 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
         core: Core::new(shell, queues, clock, writer.store(), caches, Arc::clone(&stop)),
         feed: RwLock::new(Feed::new(config.feed_bytes_max, writer.applied().index)),
         store: writer.store(),
+        log_reader: log.reader(),
         snapshots,
         snapshot_work,
         sweep: SweepAlarm::new(sweep),

@@ -8,7 +8,7 @@
 //!
 //! **Order.** Posted messages leave in the order of their posting, pulled messages in the order of
 //! their pulling, and no message that is posted after a pull overtakes the messages of that pull,
-//! except a long one, which travels in pieces. The reverse is not promised. A flush takes the
+//! except one in pieces or from the disk. The reverse is not promised. A flush takes the
 //! posted messages first and then pulls. A message that is posted between these two leaves behind
 //! the pulled ones, though they may have been decided later. Raft needs no more: the replica takes
 //! messages in any order (§5.3 compares the logs again; the simulator shuffles them), so order only
@@ -229,8 +229,8 @@ impl PeerLink {
         bytes_max: usize,
         pull: &mut impl FnMut(usize) -> Option<Pull>,
     ) -> bool {
-        // Pulled messages keep their order: the next one follows the last piece of a long one.
-        if output.long.is_some() {
+        // Pulled messages keep their order: the next one waits for a long or a stored one.
+        if output.has_unfinished_message() {
             self.wanted.store(true, Ordering::Release);
             return true;
         }
@@ -239,7 +239,7 @@ impl PeerLink {
         }
         while let Some(pulled) = pull(MESSAGE_BYTES.min(bytes_max)) {
             output.put(pulled);
-            if output.waiting_bytes() >= bytes_max || output.long.is_some() {
+            if output.waiting_bytes() >= bytes_max || output.has_unfinished_message() {
                 // The core may have more, so `pull` and `wanted` are set again.
                 self.want_pull();
                 return true;

@@ -10,7 +10,7 @@ use bytes::{Buf, Bytes};
 
 use crate::node::process::files::OutgoingSnapshot;
 use crate::platform::sockets::{send_slices_without_waiting, send_without_waiting};
-use crate::replica::Pull;
+use crate::replica::{Pull, StoredAppend};
 use crate::tls::Tls;
 use crate::types::SnapshotMeta;
 use crate::wire::LongMessage;
@@ -38,6 +38,8 @@ pub struct LinkOutput {
     sealed: Vec<u8>,
     /// The rest of a long message, whose next pieces are already in `out`.
     pub long: Option<LongMessage>,
+    /// The next append, whose entries the link's thread must read from the disk.
+    pub stored: Option<Box<StoredAppend>>,
     /// The snapshot to be sent next.
     pub snapshot_wanted: Option<SnapshotMeta>,
     /// The snapshot that is being sent, and the term in which the sending began.
@@ -60,12 +62,17 @@ impl LinkOutput {
         self.snapshot.is_some() || self.snapshot_wanted.is_some()
     }
 
+    /// True if the latest pulled message is not whole in the output yet.
+    pub fn has_unfinished_message(&self) -> bool {
+        self.long.is_some() || self.stored.is_some()
+    }
+
     /// True if the link's own thread must continue.
     pub fn needs_thread(&self) -> bool {
         !self.out.is_empty()
             || !self.parts.is_empty()
             || !self.sealed.is_empty()
-            || self.long.is_some()
+            || self.has_unfinished_message()
             || self.has_snapshot()
     }
 
@@ -86,6 +93,7 @@ impl LinkOutput {
                 }
                 long => self.long = long,
             },
+            Pull::Stored(append) => self.stored = Some(append),
             Pull::Snapshot(meta) => self.snapshot_wanted = Some(meta),
         }
     }

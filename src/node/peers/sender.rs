@@ -16,10 +16,10 @@ use crate::clock::Now;
 use crate::config::PeerAddress;
 use crate::node::links::link::{LinkNote, PeerLink};
 use crate::node::links::output::LinkOutput;
-use crate::node::process::files::OutgoingSnapshot;
+use crate::node::process::files::{FileLogReader, OutgoingSnapshot};
 use crate::node::state::pubsub::sentinel_ports_note;
 use crate::node::state::shared::Shared;
-use crate::replica::Input;
+use crate::replica::{Input, Pull, StoredAppend};
 use crate::tls::{Tls, Wire};
 use crate::types::{MemberChange, NodeId, SnapshotMeta};
 use crate::wire::encode_chunk;
@@ -194,9 +194,10 @@ impl ServingLink<'_> {
             self.link.relay(&note);
         }
         core.step([Input::LinkUp(self.peer)]);
+        let mut reader = self.shared.log_reader.clone();
         loop {
             let pull = |bytes_max| core.pull(self.peer, bytes_max);
-            self.link.work(pull, |output| self.write(output))?;
+            self.link.work(pull, |output| self.write(output, &mut reader))?;
             match notes.recv_timeout(self.shared.config.election_timeout) {
                 Ok(LinkNote::Work | LinkNote::Reconnect) | Err(RecvTimeoutError::Timeout) => {}
                 Ok(LinkNote::Stop) | Err(RecvTimeoutError::Disconnected) => return Ok(Stopped),
@@ -215,7 +216,10 @@ impl ServingLink<'_> {
 
     /// Writes the output, then the next part of a long message or a snapshot. Only one part at a
     /// time, so that the caller can gather new messages before the next one.
-    fn write(&self, output: &mut LinkOutput) -> io::Result<()> {
+    fn write(&self, output: &mut LinkOutput, reader: &mut FileLogReader) -> io::Result<()> {
+        if let Some(append) = output.stored.take() {
+            self.read_entries(output, reader, *append);
+        }
         output.put_pieces();
         if let Some(meta) = output.snapshot_wanted.take() {
             self.open_snapshot(output, meta);
@@ -230,6 +234,24 @@ impl ServingLink<'_> {
             }
         }
         output.write(|pause| pause < WRITE_TIMEOUT && !self.is_stale())
+    }
+
+    fn read_entries(
+        &self,
+        output: &mut LinkOutput,
+        reader: &mut FileLogReader,
+        append: StoredAppend,
+    ) {
+        match reader.read(append.entries) {
+            Ok(entries) => output.put(Pull::Message(append.complete(entries))),
+            Err(error) => {
+                let peer = self.peer;
+                let warning =
+                    format!("Cannot read the log for {peer}, which gets a snapshot: {error}");
+                self.shared.log_limiter.warn(&warning);
+                self.shared.core.step([Input::EntriesUnreadable(append.entries.last)]);
+            }
+        }
     }
 
     fn open_snapshot(&self, output: &mut LinkOutput, meta: SnapshotMeta) {

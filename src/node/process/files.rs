@@ -5,6 +5,9 @@ use crate::wal::{self, FileDisk, SnapshotWriter, Snapshots, Wal};
 /// The log.
 pub type FileWal = Wal<FileDisk>;
 
+/// Reads entries back from the log.
+pub type FileLogReader = wal::LogReader<FileDisk>;
+
 /// The directory's snapshots.
 pub type FileSnapshots = Snapshots<FileDisk>;
 

@@ -31,7 +31,7 @@ use crate::node::links::cuts::Cuts;
 use crate::node::monitoring::executions::Executions;
 use crate::node::monitoring::samples::{Moment, Samples};
 use crate::node::monitoring::statistics::Statistics;
-use crate::node::process::files::FileSnapshots;
+use crate::node::process::files::{FileLogReader, FileSnapshots};
 use crate::node::process::log_limiter::LogLimiter;
 use crate::node::process::memory::{MemoryLimits, MemoryParts};
 use crate::node::process::supervisor::Supervisor;
@@ -77,6 +77,7 @@ pub(crate) struct Shared {
     pub start_trace: Arc<StartTrace>,
     pub core: Core,
     pub store: Arc<Store>,
+    pub log_reader: FileLogReader,
     pub snapshots: FileSnapshots,
     pub snapshot_work: Sender<SnapshotWork>,
     pub sweep: SweepAlarm,

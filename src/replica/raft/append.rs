@@ -5,8 +5,8 @@ use super::Role;
 use crate::clock::Now;
 use crate::replica::progress::ProgressState;
 use crate::replica::{
-    Append, AppendAck, Apply, Effects, Event, Heartbeat, Message, Pull, Replica, Unusable,
-    WalRecord,
+    Append, AppendAck, Apply, Effects, Event, Heartbeat, Message, Pull, Replica, StoredAppend,
+    Unusable, WalRecord,
 };
 use crate::types::{
     Entry, Founding, Index, NodeId, Payload, Proposal, Rejected, RequestId, Stamp, Term,
@@ -221,6 +221,9 @@ impl Replica {
             return Some(Pull::Snapshot(snapshot));
         }
         let prev_index = progress.next - 1;
+        if prev_index < self.log.cache_base() {
+            return self.pull_stored(now, peer, prev_index, bytes_max);
+        }
         // All entries after `next`, up to the bound: the batch is as large as the load.
         let (mut entries, mut bytes) = (Vec::new(), 0);
         if prev_index < last {
@@ -237,6 +240,22 @@ impl Replica {
         self.leader_state()?.progress.get_mut(&peer)?.sent(now, sent_last, bytes, commit);
         let append = Append { prev_index, prev_term, commit, entries };
         Some(Pull::Message(self.envelope(peer, Message::Append(append))))
+    }
+
+    /// An append of the evicted entries after `prev_index`.
+    fn pull_stored(
+        &mut self,
+        now: Now,
+        peer: NodeId,
+        prev_index: Index,
+        bytes_max: usize,
+    ) -> Option<Pull> {
+        let (entries, bytes) = self.log.stored_from(prev_index + 1, bytes_max)?;
+        let (prev_term, commit) = (self.log.term_at(prev_index)?, self.commit);
+        self.leader_state()?.progress.get_mut(&peer)?.sent(now, entries.last, bytes, commit);
+        let append = Append { prev_index, prev_term, commit, entries: Vec::new() };
+        let envelope = self.envelope(peer, Message::Append(append));
+        Some(Pull::Stored(Box::new(StoredAppend { envelope, entries })))
     }
 
     pub(super) fn receive_append(
@@ -317,7 +336,7 @@ impl Replica {
         if index > self.commit {
             return false;
         }
-        // An entry before those in memory cannot be compared; it is in the snapshot.
+        // An entry before the base cannot be compared; it is in the snapshot.
         let Some(ours) = self.log.term_at(index).filter(|ours| *ours != theirs) else {
             return false;
         };

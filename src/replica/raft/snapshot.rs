@@ -13,13 +13,12 @@ use crate::types::{Founding, Index, Members, NodeId, SnapshotMeta, conflict};
 /// A snapshot is due when the log since the last one is at least the last snapshot's length divided
 /// by this, …
 ///
-/// With a smaller part a large state is written out all the time; with a larger one the log in
-/// memory grows.
+/// With a smaller part a large state is written out all the time; with a larger one a restart
+/// replays more.
 const SNAPSHOT_PART: u64 = 4;
 
-/// … but no later than after this many times `snapshot_log_bytes`, because that log is in memory.
-///
-/// Rarer snapshots need a log whose older entries a slow follower reads from disk.
+/// … but no later than after this many times `snapshot_log_bytes`, because a start reads that log
+/// into memory.
 const SNAPSHOT_LOGS_MAX: u64 = 8;
 
 /// This much work (`commands::Cost`) counts as one byte of log: a restart repeats both. A node
@@ -31,11 +30,11 @@ const WORK_PART: u64 = 32;
 
 /// The bound on entries before the snapshot that are kept for live followers, as a multiple of
 /// `snapshot_log_bytes`.
-const RETENTION_LOGS_MAX: usize = 4;
+pub(in crate::replica) const RETENTION_LOGS_MAX: usize = 4;
 
 impl Replica {
-    /// Compacts the log up to a durable snapshot of this node. On disk the log may begin after the
-    /// snapshot; in memory some entries before it stay for followers a little behind.
+    /// Compacts the log up to a durable snapshot of this node. Some entries before it stay for
+    /// followers a little behind.
     pub(in crate::replica) fn snapshot_taken(
         &mut self,
         meta: SnapshotMeta,
@@ -53,6 +52,7 @@ impl Replica {
             return;
         }
         self.log.compact(meta, self.retain_after(meta.index));
+        self.update_retention(effects);
         self.schedule_rewrite();
         effects.persist.push(WalRecord::Snapshot(meta));
     }
@@ -82,7 +82,7 @@ impl Replica {
     }
 
     /// The least log between two snapshots.
-    fn snapshot_log_bytes(&self) -> usize {
+    pub(in crate::replica) fn snapshot_log_bytes(&self) -> usize {
         self.settings.snapshot_log_bytes.min(self.log_bytes_within_bound())
     }
 
@@ -133,16 +133,16 @@ impl Replica {
         self.snapshot_under_way
     }
 
-    /// The index after which the log in memory is kept when the log on disk begins after
-    /// `snapshot`. At least one entry before `snapshot` stays, unless it is long and no follower
-    /// needs it. Within a bound, all stay that a live follower needs.
+    /// The index after which the log is kept despite a `snapshot`. At least one entry before the
+    /// snapshot stays, unless it is long and no follower needs it. Within a bound, all stay that a
+    /// live follower needs.
     fn retain_after(&self, snapshot: Index) -> Index {
         let (needed_after, log_bytes) =
             (self.needed_by_followers_after(), self.snapshot_log_bytes());
         let retain = self.settings.log_retain_bytes.min(self.log_bytes_within_bound() / 4);
         let (mut after, mut bytes) = (snapshot, 0);
         while after > self.log.base_index() {
-            bytes += self.log.get(after).map_or(0, |entry| entry.encoded_len());
+            bytes += self.log.len_at(after).unwrap_or(0);
             let is_needed = needed_after.is_some_and(|needed| after > needed);
             let bound = if is_needed { log_bytes * RETENTION_LOGS_MAX } else { retain };
             if bytes > bound && (after < snapshot || bytes >= LONG_LEN && !is_needed) {
@@ -154,7 +154,7 @@ impl Replica {
     }
 
     /// The index after which the slowest live follower of this leader needs the entries.
-    fn needed_by_followers_after(&self) -> Option<Index> {
+    pub(in crate::replica) fn needed_by_followers_after(&self) -> Option<Index> {
         let Role::Leader(leader) = &self.role else { return None };
         // A follower without disk space may never take its entries, so they give way to data.
         let is_given_up = |peer: &NodeId| {
@@ -211,6 +211,7 @@ impl Replica {
             self.bytes_since_snapshot = 0;
             self.schedule_rewrite();
             self.learn_founding(founding, effects);
+            self.update_retention(effects);
             effects.persist.push(WalRecord::Snapshot(meta));
             effects.apply.push(Apply::Restore(meta));
         }

@@ -89,6 +89,8 @@ pub enum Feature {
     BusyKeys,
     /// Frequent read rounds ask only a majority.
     ThriftyReads,
+    /// Few entries stay in memory, so followers catch up from the leader's disk.
+    EntryCache,
     /// In the end a delegated script kills each interpreter that runs it.
     FatalScripts,
 }
@@ -119,6 +121,7 @@ impl Feature {
             SlowScripts | Search | Eviction | UpgradeFrom8 | Removals | Tombstones | FullDisks => 5,
             BusyKeys | FatalScripts | LongResponses | StagedValues | WorkingMemory => 4,
             StuckLogs | CrashLoops | HeavyTransactions | LongRequests | LongCalls => 3,
+            EntryCache => 2,
             SearchBatches => 6,
             // Many requests are refused in these runs, which leaves less for the other checks.
             Maxmemory | Bursts | UpgradeFrom6 | Replicaof => 8,

@@ -203,6 +203,9 @@ impl Plan {
         // Longer than in a server, because simulated clients read far less often.
         self.settings.read_hedge_delay =
             self.has(Feature::ThriftyReads).then_some(Duration::from_millis(30));
+        if self.has(Feature::EntryCache) {
+            self.settings.log_cache_bytes = 100;
+        }
         if !self.has(Feature::CommitBroadcasts) {
             self.settings.commit_broadcast_delay = None;
         }

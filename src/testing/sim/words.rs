@@ -103,6 +103,8 @@ fn record(record: &WalRecord) -> String {
         WalRecord::Stamped(writes) => format!("stamped {}", list_of(writes)),
         WalRecord::Held(writes) => format!("held {}", list_of(writes)),
         WalRecord::Clock(up_to) => format!("clock up to {}", version(*up_to)),
+        WalRecord::Retain(Some(index)) => format!("retains entries after {index}"),
+        WalRecord::Retain(None) => "retains no entries".into(),
         WalRecord::Commit(index) => format!("committed up to {index}"),
     }
 }

@@ -4,6 +4,7 @@ mod bulk;
 mod crash;
 mod damage;
 mod eventual;
+mod reader;
 mod space;
 
 use std::sync::Arc;
@@ -81,6 +82,7 @@ fn apply(state: &mut Recovered, record: &WalRecord) {
         WalRecord::Stamped(writes) => state.held.extend(writes.iter().cloned()),
         WalRecord::Held(writes) => state.held = writes.iter().cloned().collect(),
         WalRecord::Clock(clock) => state.clock = state.clock.max(*clock),
+        WalRecord::Retain(_) => {}
         WalRecord::Commit(commit) => state.commit = state.commit.max(*commit),
     }
 }

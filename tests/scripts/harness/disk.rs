@@ -42,6 +42,7 @@ impl Disk {
             WalRecord::Stamped(writes) => self.held.extend_from_slice(&writes),
             WalRecord::Held(writes) => self.held = writes.to_vec(),
             WalRecord::Clock(clock) => self.clock = clock,
+            WalRecord::Retain(_) => {}
             WalRecord::Commit(commit) => {
                 let last = self.entries.last().map_or(self.snapshot.index, |kept| kept.index);
                 assert!(commit <= last, "a commit beyond the log on disk");

@@ -104,6 +104,7 @@ pub fn record(record: &WalRecord) -> String {
         WalRecord::Stamped(writes) => format!("stamped {}", self::writes(writes)),
         WalRecord::Held(writes) => format!("held {}", self::writes(writes)),
         WalRecord::Clock(up_to) => format!("clock up to {}", version(*up_to)),
+        WalRecord::Retain(after) => format!("retain {after:?}"),
         WalRecord::Commit(index) => format!("commit {index}"),
     }
 }

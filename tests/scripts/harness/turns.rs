@@ -238,6 +238,7 @@ impl Cluster {
         while let Some(pull) = self.process(id).shell.pull(now, peer, bytes_max) {
             match pull {
                 Pull::Message(envelope) => self.post(envelope),
+                Pull::Stored(_) => unreachable!("the entries of a script fit into the cache"),
                 Pull::Snapshot(meta) => {
                     let snapshot = Box::new(self.node(id).disk.snapshots[&meta].clone());
                     let open = self.network.send((id, peer), Freight::Snapshot(snapshot));

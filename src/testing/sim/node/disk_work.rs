@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use crate::clock::Now;
-use crate::replica::{Input, Standing};
+use crate::replica::{Input, Standing, StoredAppend};
 use crate::store::SnapshotError;
 use crate::testing::LogJob;
 use crate::testing::sim::features::Feature;
@@ -111,6 +111,7 @@ impl World {
     /// The log has found no room. It tries again, and tells the replica once.
     fn log_is_full(&mut self, node: usize) {
         let Some(life) = self.life(node) else { return };
+        self.nodes[node].disk.was_full = true;
         self.schedule(self.now + FULL_RETRY, SimEvent::SyncAgain { node, life });
         let Some(storage) = self.storage(node) else { return };
         if !std::mem::replace(&mut storage.log_full, true) {
@@ -318,6 +319,20 @@ impl World {
             let term = process.shell.replica().status().term;
             process.storage.outgoing.insert(to, (term, snapshot));
             self.schedule(self.now, SimEvent::SendChunk { from, to, life, generation });
+        }
+    }
+
+    /// The thread of a link reads evicted entries and sends them. Now and then the read fails.
+    pub fn send_stored(&mut self, from: usize, append: StoredAppend) {
+        self.coverage.exercise(Feature::EntryCache);
+        let (disk, wanted) = (&self.nodes[from].disk, append.entries);
+        let fails = !self.calm && self.rng.chance(self.plan.snapshots_failed, 20_000);
+        match disk.read_entries(wanted) {
+            Ok(entries) if !fails => self.post(from, append.complete(entries)),
+            Err(error) if !disk.was_full => {
+                self.fail("the disk holds each evicted entry", format!("{wanted:?}: {error}"));
+            }
+            _ => self.step(from, vec![Input::EntriesUnreadable(wanted.last)]),
         }
     }
 

@@ -281,6 +281,7 @@ impl World {
             let Some(process) = &mut self.nodes[from].process else { return };
             match process.shell.pull(now, peer, bytes_max) {
                 Some(Pull::Message(envelope)) => self.post(from, envelope),
+                Some(Pull::Stored(append)) => self.send_stored(from, *append),
                 Some(Pull::Snapshot(meta)) => self.send_snapshot(from, to, generation, meta),
                 None => return,
             }

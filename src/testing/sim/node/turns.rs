@@ -248,8 +248,14 @@ impl World {
                 let wall = (alarm == Alarm::Heartbeat).then_some(Input::Clock(wall));
                 let ticket = (alarm == Alarm::Heartbeat && self.plan.has(Feature::LongRequests))
                     .then(|| process.uploads.heartbeat(now, &process.shell.replica().status()));
+                let measured = (alarm == Alarm::Heartbeat && self.plan.has(Feature::EntryCache))
+                    .then(|| process.measure_store());
                 // As in a server, a new ticket travels with the next heartbeat.
-                wall.into_iter().chain([Input::Alarm(alarm)]).chain(ticket).collect()
+                wall.into_iter()
+                    .chain(measured)
+                    .chain([Input::Alarm(alarm)])
+                    .chain(ticket)
+                    .collect()
             }
             Timer::Alarm(_) => Vec::new(),
             Timer::Detector => {

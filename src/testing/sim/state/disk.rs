@@ -13,11 +13,11 @@ use std::io;
 use std::sync::Arc;
 
 use super::log_model::LogModel;
-use crate::replica::{DiskSpace, Greeting, HardState, Recovered, WalRecord};
+use crate::replica::{DiskSpace, Greeting, HardState, Recovered, StoredEntries, WalRecord};
 use crate::rng::Rng;
 use crate::store::{Snapshot, SnapshotError};
 use crate::testing::{LogJob, MemoryDisk};
-use crate::types::{Members, NodeId, SnapshotMeta};
+use crate::types::{Entry, Members, NodeId, SnapshotMeta};
 use crate::wal::{
     self, Disk as _, OutgoingSnapshot, SnapshotWriter, Snapshots, SpareJob, Wal, WalError,
     WalOptions,
@@ -89,6 +89,8 @@ pub struct SimDisk {
     doubtful: Option<LogModel>,
     /// True while no entry finds space, as if each were longer than the spare segments.
     pub is_stuck: bool,
+    /// True once the log has found no space. It then gives up the entries retained for peers.
+    pub was_full: bool,
     /// Jobs being synced.
     writing: Vec<LogJob>,
     /// The jobs in `writing` are appended. (A full disk may make them wait for their sync.)
@@ -119,6 +121,7 @@ impl SimDisk {
             synced: LogModel::default(),
             doubtful: None,
             is_stuck: false,
+            was_full: false,
             writing: Vec::new(),
             appended: false,
             queue: VecDeque::new(),
@@ -171,6 +174,11 @@ impl SimDisk {
         let Some(log) = &mut self.log else { return Ok(()) };
         log.append(&[WalRecord::Hard(HardState::default())]);
         log.commit()
+    }
+
+    /// Reads entries back from the open log.
+    pub fn read_entries(&self, entries: StoredEntries) -> io::Result<Vec<Entry>> {
+        self.log.as_ref().ok_or(io::ErrorKind::NotConnected)?.reader().read(entries)
     }
 
     /// Queues a job behind all others.

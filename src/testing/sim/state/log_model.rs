@@ -74,6 +74,7 @@ impl LogModel {
             WalRecord::Stamped(writes) => self.held.extend(writes.iter().cloned()),
             WalRecord::Held(writes) => self.held = writes.to_vec(),
             WalRecord::Clock(version) => self.clock = self.clock.max(*version),
+            WalRecord::Retain(_) => {}
             WalRecord::Commit(index) => {
                 if *index > self.last_index() {
                     return Err(format!("commit {index} after entry {}", self.last_index()));

@@ -1,0 +1,66 @@
+//! Entries that are read back from a running log.
+
+use super::*;
+use crate::replica::{EVICTED_LEN_MAX, StoredEntries};
+
+fn commit(wal: &mut Wal<MemoryDisk>, records: &[WalRecord]) {
+    wal.append(records);
+    wal.commit().unwrap();
+    while wal.drop_oldest().unwrap() {}
+}
+
+fn read(wal: &Wal<MemoryDisk>, first: Index, last: Index) -> Option<Vec<WalRecord>> {
+    let entries = wal.reader().read(StoredEntries { first, last, term: 1 }).ok()?;
+    Some(entries.into_iter().map(WalRecord::Entry).collect())
+}
+
+#[test]
+fn every_entry_is_found_among_superseded_ones_in_recycled_segments() {
+    for seed in 0..30 {
+        let (mut wal, mut state) = open(&Arc::new(MemoryDisk::new()), 2_000);
+        let mut rng = Rng::new(seed);
+        for term in 1..40 {
+            let replaced = rng.below(4).min(state.entries.len() as u64);
+            let first = state.snapshot.index + state.entries.len() as Index + 1 - replaced;
+            let mut records = vec![WalRecord::Stamped(writes(term, 0, 0))];
+            records.extend((first..=first + rng.below(5)).map(|index| entry(index, term, 150)));
+            if rng.chance(1, 8) {
+                records.push(WalRecord::Snapshot(SnapshotMeta { index: first, term }));
+            }
+            records.iter().for_each(|record| apply(&mut state, record));
+            commit(&mut wal, &records);
+            let mut continuing = wal.reader();
+            for run in state.entries.chunk_by(|one, next| one.term == next.term) {
+                let (first, term) = (run[0].index, run[0].term);
+                let wanted = StoredEntries { first, last: first + run.len() as Index - 1, term };
+                assert_eq!(wal.reader().read(wanted).unwrap(), run, "seed {seed}");
+                assert_eq!(continuing.read(wanted).unwrap(), run, "seed {seed}");
+            }
+        }
+    }
+}
+
+#[test]
+fn retained_entries_outlive_their_snapshot_until_they_are_released() {
+    let (mut wal, _) = open(&Arc::new(MemoryDisk::new()), 2_000);
+    let entries: Vec<_> = (1..=20).map(|index| entry(index, 1, 900)).collect();
+    entries.chunks(1).for_each(|batch| commit(&mut wal, batch));
+    let snapshot = WalRecord::Snapshot(SnapshotMeta { index: 18, term: 1 });
+    commit(&mut wal, &[WalRecord::Retain(Some(5)), snapshot]);
+    assert_eq!(read(&wal, 6, 20).unwrap(), entries[5..]);
+    assert_eq!(read(&wal, 1, 20), None);
+    commit(&mut wal, &[WalRecord::Retain(None)]);
+    assert_eq!(read(&wal, 6, 20), None);
+}
+
+#[test]
+fn a_damaged_entry_is_an_error_and_a_long_one_is_passed_over() {
+    let disk = Arc::new(MemoryDisk::new());
+    let (mut wal, _) = open(&disk, 2_000);
+    commit(&mut wal, &[entry(1, 1, 1_500)]);
+    commit(&mut wal, &[entry(2, 1, EVICTED_LEN_MAX), entry(3, 1, 100_000)]);
+    assert!(read(&wal, 1, 1).is_some());
+    disk.write_at(&disk.open(&segment::name(1)).unwrap(), 1_000, b"rot").unwrap();
+    assert_eq!(read(&wal, 1, 1), None);
+    assert_eq!(read(&wal, 3, 3).unwrap(), [entry(3, 1, 100_000)]);
+}
