@@ -1,6 +1,7 @@
 //! Nodes that return after an absence, and the bound of the log on disk.
 
 use std::fs;
+use std::os::unix::fs::FileExt;
 
 use crate::common::client::Resp;
 use crate::common::cluster::{Cluster, Node};
@@ -50,6 +51,44 @@ fn a_node_that_was_away_for_long_gets_a_snapshot() {
     cluster.start_all();
     cluster.wait_until_ready();
     cluster.nodes.iter().for_each(|node| check(node, 100, "without 2", 19));
+}
+
+/// A cluster whose first node has missed 12 MB of entries, which have left the leader's memory.
+fn with_evicted_entries() -> Cluster {
+    let mut cluster = Cluster::start(3, &["--segment-size", "1mb"]);
+    cluster.nodes[0].kill();
+    let mut client = cluster.nodes[2].resp();
+    overwrite(&mut client, 200, 60, "missed");
+    eventually("the eviction of the log", SOON, || {
+        (client.info("used_memory_log").parse::<u64>().unwrap() <= 4 << 20).then_some(())
+    });
+    cluster
+}
+
+#[test]
+fn a_node_that_was_away_gets_the_log_from_the_leaders_disk() {
+    let _shared = shared();
+    let mut cluster = with_evicted_entries();
+    cluster.nodes[0].start();
+    cluster.wait_until_ready();
+    check(&cluster.nodes[0], 200, "missed", 59);
+    assert!(!cluster.nodes[0].log().contains(" received from "));
+}
+
+#[test]
+fn a_snapshot_replaces_entries_that_are_damaged_on_the_leaders_disk() {
+    let _shared = shared();
+    let mut cluster = with_evicted_entries();
+    for node in &cluster.nodes[1..] {
+        let path = node.dir.join("wal-0000000000000003.log");
+        let segment = fs::OpenOptions::new().write(true).open(path).unwrap();
+        segment.write_all_at(&[0xff; 2_000], 10_000).unwrap();
+    }
+    cluster.nodes[0].start();
+    cluster.wait_until_ready();
+    check(&cluster.nodes[0], 200, "missed", 59);
+    assert!(cluster.nodes[0].log().contains(" received from "));
+    assert!(cluster.nodes.iter().any(|node| node.log().contains("is missing or damaged")));
 }
 
 #[test]
