@@ -11,44 +11,36 @@
 //! Readiness is edge-triggered: the system reports only changes. So a connection remembers that
 //! there may be more to read, and is registered only once.
 //!
-//! While a client does not read its replies, the loop normally reads no more of its requests. But
-//! some clients send a whole pipeline before they read, and both sides would wait for ever. So if
-//! the client has taken nothing for [`STUCK_AFTER`](super::connection::STUCK_AFTER) and has sent
-//! more, the loop continues and keeps the replies, up to a share of the memory for clients
-//! ([`unread_max`](crate::node::clients::memory::ClientMemory::unread_max)).
-//!
 //! The loop reads on and writes replies while runs of a client are in flight. If the other end
 //! closes meanwhile, the requests that have arrived are still executed and answered.
 
+mod arrivals;
+mod closing;
+mod writing;
+
 use std::io::{self, ErrorKind};
 use std::mem;
-use std::net::{IpAddr, Shutdown};
-use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use mio::event::Event;
-use mio::net::TcpStream;
-use mio::{Events, Interest, Poll, Registry, Token, Waker};
+use mio::{Events, Poll, Registry, Token, Waker};
 use slab::Slab;
 
-use super::conn::{Awaits, Conn, ConnClient, Flushed, Stage, Unread};
-use super::connection::{Caller, FIRST_BYTE_TIMEOUT, caller, leave, speaks_first};
+use super::conn::{Awaits, Conn, Stage};
 use super::view::{ClientView, TurnTime};
 use super::watched::Watched;
 use crate::clock::Now;
-use crate::node::clients::lingering::{Lingering, Lingers};
-use crate::node::clients::mailbox::{Eviction, LoopMail, LoopMailbox, MovedClient, NewConnection};
-use crate::node::clients::strangers::{Place, Stranger, TOO_MANY_CLIENTS};
-use crate::node::state::admission::{admit, is_crowded, is_strange};
+use crate::node::clients::lingering::Lingers;
+use crate::node::clients::mailbox::{LoopMail, LoopMailbox};
 use crate::node::state::shared::Shared;
 use crate::node::threading::stop::Fatal;
 use crate::protocol::READ_BYTES;
 use crate::service::{
     Answer, ClientAnswer, Coalescer, Gathering, InFlight, Inbox, Next, RequestTag, SharedAnswer,
 };
-use crate::tls::{Tls, Wire};
+use crate::tls::Wire;
 
 /// The token of the waker. No connection has it.
 const WAKER: Token = Token(usize::MAX);
@@ -68,12 +60,6 @@ const ASKS_MAX: usize = 4;
 /// After this many received bytes, the core is asked before the turn ends. No limit counts the
 /// copies of requests in the coalescer, but the core refuses those that do not fit.
 const UNASKED_BYTES_MAX: usize = 2 << 20;
-
-/// The most reads from a stranger before it is closed.
-const EVICTED_READS: usize = 16;
-
-/// The number of full outputs, 64 KB each, that a client may get in one turn.
-const FLUSHES_MAX: u32 = 8;
 
 /// A loop that does not serve yet.
 pub struct PollLoop {
@@ -134,12 +120,6 @@ impl PollLoop {
         mailbox.take(&mut LoopMail::default());
         serving.end();
     }
-}
-
-/// Registers a connection of a loop as a stranger.
-fn stranger(shared: &Shared, mailbox: &Arc<LoopMailbox>, key: usize, address: IpAddr) -> Stranger {
-    let place = Place::Loop { mailbox: Arc::clone(mailbox), key };
-    shared.strangers.take_in(Instant::now(), address, place)
 }
 
 /// What a client does once its output is written.
@@ -225,64 +205,6 @@ impl ServingLoop<'_> {
         self.mail.answers = answers; // Reuse the memory for the next mail.
     }
 
-    /// Adds a new connection.
-    fn take(&mut self, registry: &Registry, connection: NewConnection) {
-        let NewConnection { stream, tls, address, counted } = connection;
-        let is_crowded = is_crowded(self.shared);
-        let until = is_crowded.then(|| Instant::now() + FIRST_BYTE_TIMEOUT);
-        let mut stream = TcpStream::from_std(stream);
-        let entry = self.conns.vacant_entry();
-        let (key, both) = (entry.key(), Interest::READABLE | Interest::WRITABLE);
-        if let Err(error) = registry.register(&mut stream, Token(key), both) {
-            self.shared.log_limiter.warn(&format!("Cannot serve {}: {error}", address.ip()));
-            return;
-        }
-        let conn = entry.insert(Conn::new(stream, tls, address, counted, until));
-        if is_strange(self.shared) {
-            conn.stranger = Some(stranger(self.shared, self.mailbox, key, address.ip()));
-        }
-        if is_crowded {
-            self.watched.watch(key);
-        }
-    }
-
-    /// Adds a client that a thread has served until now.
-    fn adopt(&mut self, registry: &Registry, moved: MovedClient) {
-        let MovedClient { connection, id, driver, is_stranger, request } = moved;
-        let client = self.shared.clients.get(id).expect("only its front end removes a client");
-        let NewConnection { stream, tls, address, counted } = connection;
-        let mut stream = TcpStream::from_std(stream);
-        let entry = self.conns.vacant_entry();
-        let (key, both) = (entry.key(), Interest::READABLE | Interest::WRITABLE);
-        let mut client = ConnClient::new(&self.shared.clients.memory, client, driver);
-        if let Err(error) = registry.register(&mut stream, Token(key), both) {
-            self.shared.log_limiter.warn(&format!("Cannot serve {}: {error}", address.ip()));
-            return leave(self.shared, &client.client, &mut client.driver);
-        }
-        client.client.set_place(self.mailbox, key);
-        if let Some(request) = request {
-            self.coalescer.adopt(key, request);
-            client.requests = 1;
-        }
-        // A stop must wait for the replies that it may still have.
-        client.busy = Some(self.shared.clients.busy());
-        let conn = entry.insert(Conn::new(stream, tls, address, counted, None));
-        if is_stranger {
-            // Its time for AUTH still counts from its arrival.
-            let place = Place::Loop { mailbox: Arc::clone(self.mailbox), key };
-            let stranger = self.shared.strangers.take_in(client.client.since, address.ip(), place);
-            stranger.set_is_client(true);
-            conn.stranger = Some(stranger);
-        }
-        conn.stage = Stage::Client(Box::new(client));
-        // The system does not report bytes that TLS has decrypted already.
-        conn.is_readable = true;
-        if conn.has_left_while_blocked() {
-            return self.remove(key);
-        }
-        self.resume(key);
-    }
-
     /// Takes the answer to the request with which a client has left its thread.
     fn take_relayed(&mut self, id: u64, tag: RequestTag, mut answer: Answer) {
         let is_client =
@@ -315,28 +237,6 @@ impl ServingLoop<'_> {
             // Any other client finds the news when it continues.
             _ => {}
         }
-    }
-
-    /// Closes a stranger and tells it why. There is no time to linger, because its place is needed.
-    /// But its input is read: unread bytes would turn the end into a reset, which loses the reason.
-    fn evict(&mut self, eviction: &Eviction) {
-        let Some(conn) = self.conns.get_mut(eviction.key) else { return };
-        if conn.stranger.as_ref().is_some_and(|stranger| stranger.number == eviction.number) {
-            let mut lingering = Lingering::begin();
-            let mut drop_more = || lingering.read_on(&mut conn.stream) == Lingers::Readable;
-            let _ = (0..EVICTED_READS).all(|_| drop_more());
-            self.dismiss(eviction.key, eviction.reason);
-        }
-    }
-
-    /// Tells the other end why it is closed, if it can read clear text.
-    fn dismiss(&mut self, key: usize, reason: &[u8]) {
-        let Some(conn) = self.conns.get_mut(key) else { return };
-        let is_silent = matches!(conn.stage, Stage::New(_)) && conn.tls.is_none();
-        if !is_silent || speaks_first(self.shared) {
-            Wire::new(&conn.stream, &mut conn.tls).end_with(reason);
-        }
-        self.remove(key);
     }
 
     /// Records an event of the system for a connection.
@@ -434,52 +334,6 @@ impl ServingLoop<'_> {
         }
     }
 
-    /// Detects the kind of a connection by its first bytes. Keeps a client, and gives any other
-    /// kind to a thread of the pool.
-    fn identify(&mut self, registry: &Registry, key: usize) {
-        let Some(conn) = self.conns.get_mut(key) else { return };
-        let caller = match caller::<TcpStream>(self.shared, &conn.stream, &mut conn.tls) {
-            Ok(Some(caller)) => caller,
-            Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                conn.is_readable = false;
-                // A handshake must end in time, also on a node without a password.
-                match conn.tls.as_ref().map(Tls::is_handshaking) {
-                    Some(true) if conn.stranger.is_none() => {
-                        let ip = conn.address.ip();
-                        conn.stranger = Some(stranger(self.shared, self.mailbox, key, ip));
-                    }
-                    Some(false) if !is_strange(self.shared) => conn.stranger = None,
-                    _ => {}
-                }
-                return;
-            }
-            Ok(None) => return self.linger(key),
-            Err(_) => return self.remove(key),
-        };
-        if caller != Caller::Client {
-            let conn = self.conns.remove(key);
-            let address = conn.address.ip();
-            if let Err(error) = conn.hand_to_the_pool(self.shared, registry, caller) {
-                self.shared.log_limiter.warn(&format!("Cannot serve {address}: {error}"));
-            }
-            return;
-        }
-        let mut wire = Wire::new(&conn.stream, &mut conn.tls);
-        match admit(self.shared, conn.stream.as_fd(), &mut wire, conn.address) {
-            Some((client, driver)) => {
-                client.set_place(self.mailbox, key);
-                match &conn.stranger {
-                    Some(stranger) if !driver.is_authenticated() => stranger.set_is_client(true),
-                    _ => conn.stranger = None,
-                }
-                let memory = &self.shared.clients.memory;
-                conn.stage = Stage::Client(Box::new(ConnClient::new(memory, client, driver)));
-                self.ready.push(key);
-            }
-            None => self.linger(key),
-        }
-    }
-
     /// Reads once from a client, if the client waits for bytes.
     fn read(&mut self, registry: &Registry, key: usize) {
         let Some(conn) = self.conns.get_mut(key) else { return };
@@ -568,22 +422,6 @@ impl ServingLoop<'_> {
             }
             Some(then) => self.write_and_resume(key, then),
             None => {}
-        }
-    }
-
-    /// Writes the replies that have waited for this phase.
-    fn write_answered(&mut self) {
-        let mut answered = mem::take(&mut self.answered);
-        answered.drain(..).for_each(|(key, then)| self.write_and_resume(key, then));
-        self.answered = answered;
-    }
-
-    fn write_and_resume(&mut self, key: usize, mut then: AfterWrite) {
-        let mut flushes = 0;
-        while self.write(key, then, &mut flushes)
-            && let Some(next) = self.run_driver(key)
-        {
-            then = next;
         }
     }
 
@@ -689,159 +527,6 @@ impl ServingLoop<'_> {
         self.make_room(is_over);
     }
 
-    /// Writes a client's output. True if its driver can continue at once. `flushes` counts how
-    /// often that was so in this turn.
-    fn write(&mut self, key: usize, then: AfterWrite, flushes: &mut u32) -> bool {
-        let Some(conn) = self.conns.get_mut(key) else { return false };
-        let Stage::Client(client) = &mut conn.stage else { return false };
-        let is_closing = then == AfterWrite::Close;
-        if !is_closing {
-            client.take_pushes();
-        }
-        let unread_max = self.shared.clients.memory.unread_max();
-        let awaits_runs = then == AfterWrite::AwaitRuns;
-        // Messages that the session refuses even with an empty output wait for a reply.
-        let may_push = !awaits_runs || !client.driver.output().is_empty();
-        client.has_early_replies |= awaits_runs && may_push;
-        let mut flushed = client.flush(&mut Wire::new(&conn.stream, &mut conn.tls));
-        // A client may send its requests and leave. An early reply then resets the connection,
-        // which must not drop the later requests.
-        let goes_on = awaits_runs || then == AfterWrite::Read && client.has_early_replies;
-        if flushed.is_err() && goes_on && !client.client.is_evicted() {
-            client.driver.output().take();
-            (flushed, conn.is_readable) = (Ok(Flushed::All), true);
-        }
-        match flushed {
-            Err(error) => {
-                log::debug!(target: "NodeSync", "Client {}: {error}", conn.address);
-                self.remove(key);
-            }
-            Ok(Flushed::Blocked) if !is_closing && client.buffers_unread(unread_max) => {
-                return self.keep_unread(key, then, flushes);
-            }
-            Ok(Flushed::Blocked) => {
-                client.awaits = Awaits::Room { since: Instant::now(), is_closing };
-                client.lingering = Lingering::begin();
-                if conn.is_readable && is_closing {
-                    self.ready.push(key);
-                }
-                let is_over = client.charge.update(&mut client.driver, true);
-                self.watched.watch(key);
-                self.make_room(is_over);
-            }
-            Ok(Flushed::All) if is_closing => self.linger(key),
-            // There was no room for all messages.
-            Ok(Flushed::All) if may_push && client.client.pushes.are_waiting() => return true,
-            Ok(Flushed::All) if awaits_runs => self.await_answers(key),
-            Ok(Flushed::All) if then == AfterWrite::Read => {
-                client.rest();
-                // Bytes may have come while the client waited for its reply: the system has
-                // reported them then.
-                let is_over = client.charge.update(&mut client.driver, false);
-                if conn.is_readable {
-                    self.ready.push(key);
-                }
-                self.make_room(is_over);
-            }
-            // After this many outputs, other clients get their turn, even if this one reads fast.
-            Ok(Flushed::All) if *flushes == FLUSHES_MAX => {
-                client.awaits = Awaits::Turn;
-                self.ready.push(key);
-            }
-            Ok(Flushed::All) => {
-                *flushes += 1;
-                return true;
-            }
-        }
-        false
-    }
-
-    /// Keeps the output of a client that sends and does not read. True if its driver can continue
-    /// at once.
-    fn keep_unread(&mut self, key: usize, then: AfterWrite, flushes: &mut u32) -> bool {
-        let Some(conn) = self.conns.get_mut(key) else { return false };
-        let Stage::Client(client) = &mut conn.stage else { return false };
-        let is_over = client.charge.update(&mut client.driver, true);
-        let ends = client.driver.buffer_unread(self.shared.clients.memory.unread_max());
-        *flushes += 1;
-        if then == AfterWrite::AwaitRuns {
-            client.awaits = Awaits::Runs;
-        } else if then == AfterWrite::Read && !ends {
-            client.awaits = Awaits::BytesOrRoom { since: Instant::now() };
-            self.watched.watch(key);
-        } else if is_over || *flushes > FLUSHES_MAX {
-            client.awaits = Awaits::Turn;
-        } else {
-            return true;
-        }
-        if conn.is_readable || matches!(client.awaits, Awaits::Turn) {
-            self.ready.push(key);
-        }
-        self.make_room(is_over);
-        false
-    }
-
-    /// Writes the rest of a client's replies, because the socket has room again.
-    fn write_on(&mut self, key: usize, is_closing: bool) {
-        let Some(conn) = self.conns.get_mut(key) else { return };
-        let Stage::Client(client) = &mut conn.stage else { return };
-        match client.flush(&mut Wire::new(&conn.stream, &mut conn.tls)) {
-            // There was no room after all. The same event may have reported bytes to read.
-            Ok(Flushed::Blocked) if client.unread != Unread::Block => {
-                if conn.is_readable {
-                    self.ready.push(key);
-                }
-            }
-            Ok(Flushed::Blocked) => {
-                // The client has taken some bytes, so its time-out begins again.
-                client.awaits = Awaits::Room { since: Instant::now(), is_closing };
-            }
-            Ok(Flushed::All) if is_closing => self.linger(key),
-            Ok(Flushed::All) => self.resume(key),
-            Err(_) => self.remove(key),
-        }
-    }
-
-    /// Drops the input of a client that is being closed: many clients read replies only after they
-    /// have sent all.
-    fn drop_input(&mut self, key: usize) {
-        let Some(conn) = self.conns.get_mut(key) else { return };
-        let Stage::Client(client) = &mut conn.stage else { return };
-        let lingers = client.lingering.read_on(&mut conn.stream);
-        conn.is_readable = lingers == Lingers::Readable;
-        if conn.is_readable {
-            self.ready.push(key);
-        }
-    }
-
-    /// If `is_over`, closes clients, because all clients together take too much memory.
-    fn make_room(&mut self, is_over: bool) {
-        if is_over {
-            self.shared.clients.make_room();
-            // Close them at once, because other clients of this turn will take more memory.
-            self.close_evicted(self.mailbox.with_mail(|mail| mem::take(&mut mail.evicted)));
-        }
-    }
-
-    /// Closes the clients of this loop that were chosen to free memory.
-    fn close_evicted(&mut self, evicted: Vec<(usize, u64)>) {
-        for (key, id) in evicted {
-            let Some(Conn { stage: Stage::Client(client), .. }) = self.conns.get_mut(key) else {
-                continue;
-            };
-            // If the client has left, its key may belong to another one.
-            if client.client.id != id {
-                continue;
-            }
-            if client.requests > 0 && matches!(client.awaits, Awaits::Answer | Awaits::Runs) {
-                // It is closed only in `complete`, but its memory counts as free already.
-                client.driver.drop_input();
-            } else {
-                self.remove(key);
-            }
-        }
-    }
-
     /// Gives each client its part of an answer, and continues its driver.
     fn settle(&mut self, answer: SharedAnswer) {
         if matches!(answer.answer(), Answer::MayRead) {
@@ -919,56 +604,6 @@ impl ServingLoop<'_> {
                 Some(_) => self.watched.watch(key),
                 None => {}
             }
-        }
-    }
-
-    /// Closes a connection whose deadline has passed.
-    fn time_out(&mut self, key: usize) {
-        match self.conns.get(key) {
-            Some(Conn { stage: Stage::New(_), .. }) => self.dismiss(key, TOO_MANY_CLIENTS),
-            _ => self.remove(key),
-        }
-    }
-
-    /// Closes a connection gently, so that the client can read its last replies. A stranger stays
-    /// registered as one, because its place may be needed meanwhile.
-    fn linger(&mut self, key: usize) {
-        let Some(conn) = self.conns.get_mut(key) else { return };
-        let mut before = mem::replace(&mut conn.stage, Stage::Lingering(Lingering::begin()));
-        conn.stranger.iter().for_each(|stranger| stranger.set_is_client(false));
-        Wire::new(&conn.stream, &mut conn.tls).end();
-        let has_shut_down = conn.stream.shutdown(Shutdown::Write).is_ok();
-        self.leave(key, &mut before);
-        if !has_shut_down {
-            return self.remove(key);
-        }
-        self.ready.push(key);
-        self.watched.watch(key);
-    }
-
-    /// Removes the client of a connection from the registry.
-    fn leave(&mut self, key: usize, stage: &mut Stage) {
-        if let Stage::Client(client) = stage {
-            if client.requests > 0 {
-                self.coalescer.forget(key);
-            }
-            client.publish(self.turn.instant);
-            leave(self.shared, &client.client, &mut client.driver);
-        }
-    }
-
-    fn remove(&mut self, key: usize) {
-        if let Some(mut conn) = self.conns.try_remove(key) {
-            Wire::new(&conn.stream, &mut conn.tls).end();
-            self.leave(key, &mut conn.stage);
-        }
-    }
-
-    /// Removes all clients, because the node has stopped.
-    fn end(&mut self) {
-        for (key, mut conn) in mem::take(&mut self.conns) {
-            Wire::new(&conn.stream, &mut conn.tls).end();
-            self.leave(key, &mut conn.stage);
         }
     }
 }

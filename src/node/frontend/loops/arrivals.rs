@@ -1,0 +1,131 @@
+//! New connections of a loop: their registration, and their way to a client or to the pool.
+
+use std::io::ErrorKind;
+use std::net::IpAddr;
+use std::os::fd::AsFd;
+use std::sync::Arc;
+use std::time::Instant;
+
+use mio::net::TcpStream;
+use mio::{Interest, Registry, Token};
+
+use super::ServingLoop;
+use crate::node::clients::mailbox::{LoopMailbox, MovedClient, NewConnection};
+use crate::node::clients::strangers::{Place, Stranger};
+use crate::node::frontend::conn::{Conn, ConnClient, Stage};
+use crate::node::frontend::connection::{Caller, FIRST_BYTE_TIMEOUT, caller, leave};
+use crate::node::state::admission::{admit, is_crowded, is_strange};
+use crate::node::state::shared::Shared;
+use crate::tls::{Tls, Wire};
+
+/// Registers a connection of a loop as a stranger.
+fn stranger(shared: &Shared, mailbox: &Arc<LoopMailbox>, key: usize, address: IpAddr) -> Stranger {
+    let place = Place::Loop { mailbox: Arc::clone(mailbox), key };
+    shared.strangers.take_in(Instant::now(), address, place)
+}
+
+impl ServingLoop<'_> {
+    /// Adds a new connection.
+    pub(super) fn take(&mut self, registry: &Registry, connection: NewConnection) {
+        let NewConnection { stream, tls, address, counted } = connection;
+        let is_crowded = is_crowded(self.shared);
+        let until = is_crowded.then(|| Instant::now() + FIRST_BYTE_TIMEOUT);
+        let mut stream = TcpStream::from_std(stream);
+        let entry = self.conns.vacant_entry();
+        let (key, both) = (entry.key(), Interest::READABLE | Interest::WRITABLE);
+        if let Err(error) = registry.register(&mut stream, Token(key), both) {
+            self.shared.log_limiter.warn(&format!("Cannot serve {}: {error}", address.ip()));
+            return;
+        }
+        let conn = entry.insert(Conn::new(stream, tls, address, counted, until));
+        if is_strange(self.shared) {
+            conn.stranger = Some(stranger(self.shared, self.mailbox, key, address.ip()));
+        }
+        if is_crowded {
+            self.watched.watch(key);
+        }
+    }
+
+    /// Adds a client that a thread has served until now.
+    pub(super) fn adopt(&mut self, registry: &Registry, moved: MovedClient) {
+        let MovedClient { connection, id, driver, is_stranger, request } = moved;
+        let client = self.shared.clients.get(id).expect("only its front end removes a client");
+        let NewConnection { stream, tls, address, counted } = connection;
+        let mut stream = TcpStream::from_std(stream);
+        let entry = self.conns.vacant_entry();
+        let (key, both) = (entry.key(), Interest::READABLE | Interest::WRITABLE);
+        let mut client = ConnClient::new(&self.shared.clients.memory, client, driver);
+        if let Err(error) = registry.register(&mut stream, Token(key), both) {
+            self.shared.log_limiter.warn(&format!("Cannot serve {}: {error}", address.ip()));
+            return leave(self.shared, &client.client, &mut client.driver);
+        }
+        client.client.set_place(self.mailbox, key);
+        if let Some(request) = request {
+            self.coalescer.adopt(key, request);
+            client.requests = 1;
+        }
+        // A stop must wait for the replies that it may still have.
+        client.busy = Some(self.shared.clients.busy());
+        let conn = entry.insert(Conn::new(stream, tls, address, counted, None));
+        if is_stranger {
+            // Its time for AUTH still counts from its arrival.
+            let place = Place::Loop { mailbox: Arc::clone(self.mailbox), key };
+            let stranger = self.shared.strangers.take_in(client.client.since, address.ip(), place);
+            stranger.set_is_client(true);
+            conn.stranger = Some(stranger);
+        }
+        conn.stage = Stage::Client(Box::new(client));
+        // The system does not report bytes that TLS has decrypted already.
+        conn.is_readable = true;
+        if conn.has_left_while_blocked() {
+            return self.remove(key);
+        }
+        self.resume(key);
+    }
+
+    /// Detects the kind of a connection by its first bytes. Keeps a client, and gives any other
+    /// kind to a thread of the pool.
+    pub(super) fn identify(&mut self, registry: &Registry, key: usize) {
+        let Some(conn) = self.conns.get_mut(key) else { return };
+        let caller = match caller::<TcpStream>(self.shared, &conn.stream, &mut conn.tls) {
+            Ok(Some(caller)) => caller,
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                conn.is_readable = false;
+                // A handshake must end in time, also on a node without a password.
+                match conn.tls.as_ref().map(Tls::is_handshaking) {
+                    Some(true) if conn.stranger.is_none() => {
+                        let ip = conn.address.ip();
+                        conn.stranger = Some(stranger(self.shared, self.mailbox, key, ip));
+                    }
+                    Some(false) if !is_strange(self.shared) => conn.stranger = None,
+                    _ => {}
+                }
+                return;
+            }
+            Ok(None) => return self.linger(key),
+            Err(_) => return self.remove(key),
+        };
+        if caller != Caller::Client {
+            let conn = self.conns.remove(key);
+            let address = conn.address.ip();
+            if let Err(error) = conn.hand_to_the_pool(self.shared, registry, caller) {
+                self.shared.log_limiter.warn(&format!("Cannot serve {address}: {error}"));
+            }
+            return;
+        }
+        let mut wire = Wire::new(&conn.stream, &mut conn.tls);
+        match admit(self.shared, conn.stream.as_fd(), &mut wire, conn.address) {
+            Some((client, driver)) => {
+                client.set_place(self.mailbox, key);
+                match &conn.stranger {
+                    Some(stranger) if !driver.is_authenticated() => stranger.set_is_client(true),
+                    _ => conn.stranger = None,
+                }
+                let memory = &self.shared.clients.memory;
+                conn.stage = Stage::Client(Box::new(ConnClient::new(memory, client, driver)));
+                self.ready.push(key);
+            }
+            None => self.linger(key),
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! Closes connections of a loop: gently, for their memory or their place, or at a deadline.
+
+use std::mem;
+use std::net::Shutdown;
+
+use super::ServingLoop;
+use crate::node::clients::lingering::{Lingering, Lingers};
+use crate::node::clients::mailbox::Eviction;
+use crate::node::clients::strangers::TOO_MANY_CLIENTS;
+use crate::node::frontend::conn::{Awaits, Conn, Stage};
+use crate::node::frontend::connection::{leave, speaks_first};
+use crate::tls::Wire;
+
+/// The most reads from a stranger before it is closed.
+const EVICTED_READS: usize = 16;
+
+impl ServingLoop<'_> {
+    /// Closes a stranger and tells it why. There is no time to linger, because its place is needed.
+    /// But its input is read: unread bytes would turn the end into a reset, which loses the reason.
+    pub(super) fn evict(&mut self, eviction: &Eviction) {
+        let Some(conn) = self.conns.get_mut(eviction.key) else { return };
+        if conn.stranger.as_ref().is_some_and(|stranger| stranger.number == eviction.number) {
+            let mut lingering = Lingering::begin();
+            let mut drop_more = || lingering.read_on(&mut conn.stream) == Lingers::Readable;
+            let _ = (0..EVICTED_READS).all(|_| drop_more());
+            self.dismiss(eviction.key, eviction.reason);
+        }
+    }
+
+    /// Tells the other end why it is closed, if it can read clear text.
+    fn dismiss(&mut self, key: usize, reason: &[u8]) {
+        let Some(conn) = self.conns.get_mut(key) else { return };
+        let is_silent = matches!(conn.stage, Stage::New(_)) && conn.tls.is_none();
+        if !is_silent || speaks_first(self.shared) {
+            Wire::new(&conn.stream, &mut conn.tls).end_with(reason);
+        }
+        self.remove(key);
+    }
+
+    /// Drops the input of a client that is being closed: many clients read replies only after they
+    /// have sent all.
+    pub(super) fn drop_input(&mut self, key: usize) {
+        let Some(conn) = self.conns.get_mut(key) else { return };
+        let Stage::Client(client) = &mut conn.stage else { return };
+        let lingers = client.lingering.read_on(&mut conn.stream);
+        conn.is_readable = lingers == Lingers::Readable;
+        if conn.is_readable {
+            self.ready.push(key);
+        }
+    }
+
+    /// If `is_over`, closes clients, because all clients together take too much memory.
+    pub(super) fn make_room(&mut self, is_over: bool) {
+        if is_over {
+            self.shared.clients.make_room();
+            // Close them at once, because other clients of this turn will take more memory.
+            self.close_evicted(self.mailbox.with_mail(|mail| mem::take(&mut mail.evicted)));
+        }
+    }
+
+    /// Closes the clients of this loop that were chosen to free memory.
+    pub(super) fn close_evicted(&mut self, evicted: Vec<(usize, u64)>) {
+        for (key, id) in evicted {
+            let Some(Conn { stage: Stage::Client(client), .. }) = self.conns.get_mut(key) else {
+                continue;
+            };
+            // If the client has left, its key may belong to another one.
+            if client.client.id != id {
+                continue;
+            }
+            if client.requests > 0 && matches!(client.awaits, Awaits::Answer | Awaits::Runs) {
+                // It is closed only in `complete`, but its memory counts as free already.
+                client.driver.drop_input();
+            } else {
+                self.remove(key);
+            }
+        }
+    }
+
+    /// Closes a connection whose deadline has passed.
+    pub(super) fn time_out(&mut self, key: usize) {
+        match self.conns.get(key) {
+            Some(Conn { stage: Stage::New(_), .. }) => self.dismiss(key, TOO_MANY_CLIENTS),
+            _ => self.remove(key),
+        }
+    }
+
+    /// Closes a connection gently, so that the client can read its last replies. A stranger stays
+    /// registered as one, because its place may be needed meanwhile.
+    pub(super) fn linger(&mut self, key: usize) {
+        let Some(conn) = self.conns.get_mut(key) else { return };
+        let mut before = mem::replace(&mut conn.stage, Stage::Lingering(Lingering::begin()));
+        conn.stranger.iter().for_each(|stranger| stranger.set_is_client(false));
+        Wire::new(&conn.stream, &mut conn.tls).end();
+        let has_shut_down = conn.stream.shutdown(Shutdown::Write).is_ok();
+        self.leave(key, &mut before);
+        if !has_shut_down {
+            return self.remove(key);
+        }
+        self.ready.push(key);
+        self.watched.watch(key);
+    }
+
+    /// Removes the client of a connection from the registry.
+    fn leave(&mut self, key: usize, stage: &mut Stage) {
+        if let Stage::Client(client) = stage {
+            if client.requests > 0 {
+                self.coalescer.forget(key);
+            }
+            client.publish(self.turn.instant);
+            leave(self.shared, &client.client, &mut client.driver);
+        }
+    }
+
+    pub(super) fn remove(&mut self, key: usize) {
+        if let Some(mut conn) = self.conns.try_remove(key) {
+            Wire::new(&conn.stream, &mut conn.tls).end();
+            self.leave(key, &mut conn.stage);
+        }
+    }
+
+    /// Removes all clients, because the node has stopped.
+    pub(super) fn end(&mut self) {
+        for (key, mut conn) in mem::take(&mut self.conns) {
+            Wire::new(&conn.stream, &mut conn.tls).end();
+            self.leave(key, &mut conn.stage);
+        }
+    }
+}
