@@ -246,6 +246,9 @@ impl SessionDriver {
     /// Makes the first of the later runs the oldest.
     fn resume(&mut self, view: &impl NodeView) -> Polled {
         let run = self.pipeline.pop();
+        if run.is_proposed() && self.cx.has_tracked_writes() {
+            self.cx.own_changes = Some(Vec::new());
+        }
         match run.state {
             RunState::Unsent => self.waiting.begin(&mut self.cx, view, run.work),
             RunState::Sent(sent) => {
@@ -272,6 +275,14 @@ impl SessionDriver {
     #[inline]
     fn take(&mut self, view: &impl NodeView, mut answer: ClientAnswer<'_>) -> Polled {
         match answer {
+            ClientAnswer::Outcomes(outcomes, entry)
+                if self.has_pending_states() && outcomes.iter().any(is_sent_back) =>
+            {
+                return writing::hand_back(&mut self.cx, view, outcomes, entry);
+            }
+            ClientAnswer::Unserved(why) if why.is_lack_of_space() && self.has_pending_states() => {
+                return writing::hand_back(&mut self.cx, view, Vec::new(), 0);
+            }
             ClientAnswer::Outcomes(outcomes, entry)
                 if layout_revision(view) > 0 && outcomes.iter().any(is_sent_back) =>
             {
@@ -303,6 +314,12 @@ impl SessionDriver {
             (self.retry, answer) = (None, whole);
         }
         self.waiting.take(&mut self.cx, view, answer)
+    }
+
+    /// True if the oldest run waits for a write that only the session can send again.
+    #[inline]
+    fn has_pending_states(&self) -> bool {
+        self.cx.session.has_pending_states() && matches!(self.waiting, RunWait::Write(_))
     }
 
     /// Acts on the progress of the wait. Returns the client's next need, if that follows from it.
@@ -347,9 +364,7 @@ impl SessionDriver {
         // Later runs can follow only a request that stands for its whole run.
         let way = match (&request, writing) {
             (Request::Read, _) if matches!(self.waiting, RunWait::Read(_)) => SentAs::ReadIndex,
-            (Request::Write(_), Some(WriteWait::Whole(_))) if !self.cx.has_tracked_writes() => {
-                SentAs::Log(None)
-            }
+            (Request::Write(_), Some(WriteWait::Whole(_))) => SentAs::Log(None),
             _ => SentAs::Exclusive,
         };
         let count = if self.cx.own_changes.is_some() { WHOLE_ENTRY } else { count };

@@ -247,7 +247,7 @@ pub trait KeyTracking {
 
     /// Ends a tracked run with writes, whose outcomes the client has: see
     /// [`TrackedKeys::end_writes`](super::TrackedKeys::end_writes).
-    fn end_tracked_writes(&self, own: &[ChangeSource]);
+    fn end_tracked_writes(&self, run: u64, own: &[ChangeSource]);
 
     /// Tells the clients that track these keys that they have changed.
     fn invalidate(&self, keys: &[Key]);

@@ -27,6 +27,9 @@ const ITEM_BYTES: usize = size_of::<u64>();
 /// clients more than there are clients that track keys.
 const LEFT_MAX: usize = 16;
 
+/// A client has at most this many writes in flight. So of more changes, one is another client's.
+const CHANGES_MAX: usize = 256;
+
 /// The tracked keys of a node's clients. `L` is the way to a client.
 #[derive(Debug)]
 pub struct TrackedKeys<L> {
@@ -61,7 +64,7 @@ struct Client<L> {
     way: L,
     tracking: Tracking,
     /// The keys that the client is writing, and what has changed each of them meanwhile.
-    writes: BTreeMap<Key, ChangedBy>,
+    writes: BTreeMap<Key, OwnWrite>,
 }
 
 /// The source of a change.
@@ -73,11 +76,15 @@ pub enum ChangeSource {
     Other,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ChangedBy {
-    Nothing,
-    One(ChangeSource),
-    Several,
+/// A key that runs of a client with NOLOOP are writing.
+#[derive(Debug, Default)]
+struct OwnWrite {
+    /// The number of the last of them.
+    last_run: u64,
+    /// The changes that may be the client's own.
+    changes: Vec<ChangeSource>,
+    /// True if the client may read the key after its write, and so cache it again.
+    is_read: bool,
 }
 
 /// The sizes of the table, for INFO.
@@ -105,14 +112,15 @@ pub struct TrackingLimits {
 }
 
 impl<L> Client<L> {
-    /// Notes a change of a key that the client itself is writing. False if it is not writing it.
+    /// Notes a change that may be the client's own. False if the client must hear of it now.
     fn may_write(&mut self, key: &Key, source: ChangeSource) -> bool {
-        let Some(changed_by) = self.writes.get_mut(key) else { return false };
-        *changed_by = match *changed_by {
-            ChangedBy::Nothing => ChangedBy::One(source),
-            same @ ChangedBy::One(entry @ ChangeSource::Entry(_)) if entry == source => same,
-            _ => ChangedBy::Several,
-        };
+        let Some(OwnWrite { changes, .. }) = self.writes.get_mut(key) else { return false };
+        if changes.len() >= CHANGES_MAX {
+            return false;
+        }
+        if source == ChangeSource::Other || changes.last() != Some(&source) {
+            changes.push(source);
+        }
         true
     }
 }
@@ -142,7 +150,8 @@ impl<L: Clone> TrackedKeys<L> {
             for prefix in tracking.prefixes.iter().flatten() {
                 self.prefixes.entry(prefix.clone()).or_default().insert(id);
             }
-            let client = Client { way, tracking, writes: BTreeMap::new() };
+            let client =
+                Client { way, tracking, writes: old.map(|old| old.writes).unwrap_or_default() };
             self.clients.insert(id, client);
         }
         if self.clients.is_empty() {
@@ -184,7 +193,15 @@ impl<L: Clone> TrackedKeys<L> {
     /// Registers a client for the keys of a run that it is about to execute.
     pub fn note(&mut self, id: u64, run: &RunKeys) {
         let Some(client) = self.clients.get_mut(&id) else { return };
-        client.writes.extend(run.written.iter().map(|key| (key.clone(), ChangedBy::Nothing)));
+        for key in &run.written {
+            let write = client.writes.entry(key.clone()).or_default();
+            write.last_run = write.last_run.max(run.number);
+        }
+        for key in &run.read {
+            if let Some(write) = client.writes.get_mut(key) {
+                write.is_read = true;
+            }
+        }
         for key in &run.read {
             let Some(ids) = self.keys.get_mut(key) else {
                 self.keys.insert(key.clone(), vec![id]);
@@ -232,7 +249,7 @@ impl<L: Clone> TrackedKeys<L> {
         let Some(ids) = self.keys.remove(key) else { return };
         self.items -= ids.len();
         self.key_bytes -= key.len();
-        let mut ways = Vec::new();
+        let (mut ways, mut kept) = (Vec::new(), Vec::new());
         for id in ids {
             // The client may have left, or may have changed to broadcast mode.
             let client = self.clients.get_mut(&id);
@@ -241,7 +258,13 @@ impl<L: Clone> TrackedKeys<L> {
             };
             if change.is_none_or(|source| !client.may_write(key, source)) {
                 ways.push(client.way.clone());
+            } else if client.writes[key].is_read {
+                kept.push(id);
             }
+        }
+        if !kept.is_empty() {
+            (self.items, self.key_bytes) = (self.items + kept.len(), self.key_bytes + key.len());
+            self.keys.insert(key.clone(), kept);
         }
         if !ways.is_empty() {
             tell(Some(vec![key.clone()]), ways);
@@ -291,22 +314,35 @@ impl<L: Clone> TrackedKeys<L> {
         }
     }
 
-    /// Ends the writes of a client's latest run. `own` are the sources that have certainly made
+    /// Ends the writes of a client's oldest run. `own` are the sources that have certainly made
     /// no other client's changes.
     pub fn end_writes(
         &mut self,
         id: u64,
+        run: u64,
         own: &[ChangeSource],
         mut tell: impl FnMut(Stale, Vec<L>),
     ) {
         let Some(client) = self.clients.get_mut(&id) else { return };
-        let is_told = |(key, changed_by)| match changed_by {
-            ChangedBy::Nothing => None,
-            ChangedBy::One(source) if own.contains(&source) => None,
-            ChangedBy::One(_) | ChangedBy::Several => Some(key),
+        let is_later = |change: &ChangeSource| match (change, own.last()) {
+            (ChangeSource::Entry(index), Some(ChangeSource::Entry(last))) => index > last,
+            _ => false,
         };
-        let told: Vec<Key> =
-            std::mem::take(&mut client.writes).into_iter().filter_map(is_told).collect();
+        let mut told = Vec::new();
+        client.writes.retain(|key, OwnWrite { last_run, changes, .. }| {
+            for source in own {
+                if let Some(at) = changes.iter().position(|change| change == source) {
+                    changes.remove(at);
+                }
+            }
+            // A later entry may be that of a later run.
+            let (count, has_later_run) = (changes.len(), *last_run > run);
+            changes.retain(|change| has_later_run && is_later(change));
+            if changes.len() < count {
+                told.push(key.clone());
+            }
+            has_later_run
+        });
         if !told.is_empty() {
             tell(Some(told), vec![client.way.clone()]);
         }
@@ -374,11 +410,11 @@ mod tests {
         }
 
         fn read(&mut self, id: u64, names: &str) {
-            self.tracked.note(id, &RunKeys { read: keys(names), written: Vec::new() });
+            self.tracked.note(id, &RunKeys { read: keys(names), ..RunKeys::default() });
         }
 
         fn write(&mut self, id: u64, names: &str) {
-            self.tracked.note(id, &RunKeys { read: Vec::new(), written: keys(names) });
+            self.tracked.note(id, &RunKeys { written: keys(names), ..RunKeys::default() });
         }
 
         #[track_caller]
@@ -391,7 +427,7 @@ mod tests {
 
         #[track_caller]
         fn end_writes(&mut self, id: u64, entry: Index, expected: &[&str]) {
-            self.tracked.end_writes(id, &[ChangeSource::Entry(entry)], hear(&mut self.said));
+            self.tracked.end_writes(id, 0, &[ChangeSource::Entry(entry)], hear(&mut self.said));
             self.expect(expected);
         }
 
@@ -488,6 +524,33 @@ mod tests {
         table.change("x", &[]);
         table.change("y", &["3: y"]);
         table.end_writes(3, 6, &[]);
+    }
+
+    #[test]
+    fn each_run_in_flight_accounts_for_its_own_entry() {
+        let mut table = Table::default();
+        table.broadcast(1, "k", true);
+        for number in 1..=3 {
+            table.tracked.note(1, &RunKeys { read: Vec::new(), written: keys("k"), number });
+        }
+        (1..=4).for_each(|_| table.change("k", &[]));
+        for (run, entry, told) in [(1, 1, &[][..]), (2, 3, &["1: k"][..]), (3, 4, &[][..])] {
+            table.tracked.end_writes(1, run, &[ChangeSource::Entry(entry)], hear(&mut table.said));
+            table.expect(told);
+        }
+        table.change("k", &["1: k"]);
+    }
+
+    #[test]
+    fn a_read_after_an_own_write_in_flight_stays_tracked() {
+        let mut table = Table::default();
+        table.track(1, Tracking { no_loop: true, ..Tracking::default() });
+        table.write(1, "k");
+        table.read(1, "k");
+        table.change("k", &[]);
+        table.end_writes(1, 1, &[]);
+        table.change("k", &["1: k"]);
+        assert_eq!((table.counts(), table.tracked.bytes()), ((0, 0), 0));
     }
 
     #[test]

@@ -193,7 +193,7 @@ impl<'a> Batch<'a> {
             if let Command::Watch(watch) = command
                 && self.level >= Level::PIPELINES
             {
-                let states = self.watch(&watch.keys);
+                let states = self.watch(watch);
                 return Ok(self.want_outcomes.then_some(states));
             }
             // A skipped read changes nothing, so replicas that skip it stay equal to those that do
@@ -216,18 +216,14 @@ impl<'a> Batch<'a> {
                 self.has_refused |= !self.proposal.is_some_and(may_follow);
                 return Ok(None);
             }
-            Command::Exec(Exec { watched, commands }) => {
-                match self.transaction(watched, commands)? {
-                    Outcome::Failed(Failure::OUT_OF_MEMORY) => self.memory_refusal(command),
-                    outcome => outcome,
-                }
-            }
+            Command::Exec(exec) => self.exec(command, exec)?,
             &Command::Scripted(Scripted::Replies(replies)) => {
                 return Ok(self.want_outcomes.then(|| Outcome::Value(replies.into())));
             }
             Command::Scripted(scripted) => {
                 let outcome = self.scripted(scripted)?;
-                self.has_refused |= outcome != Outcome::Done && self.level >= Level::PIPELINES;
+                let is_done = outcome == Outcome::Done || command.is_message();
+                self.has_refused |= !is_done && self.level >= Level::PIPELINES;
                 outcome
             }
             Command::Foreign(Foreign { id, commands }) => self.foreign(*id, commands)?,
@@ -243,20 +239,6 @@ impl<'a> Batch<'a> {
             }
         };
         Ok(self.want_outcomes.then_some(outcome))
-    }
-
-    /// The states of keys at this position of the entry.
-    #[cold]
-    fn watch(&mut self, keys: &[&[u8]]) -> Outcome {
-        let (latest, now) = (self.ledger.version, self.now());
-        let state = |key: &&[u8]| match self.raw(key).filter(|record| record.is_live(now)) {
-            Some(record) => KeyState::of(&record, now),
-            None => KeyState::Absent(latest),
-        };
-        let states = keys.iter().map(state).collect();
-        // EXEC must tell the entry's later writes from its earlier ones.
-        self.ledger.rise_above(latest);
-        Outcome::States(states)
     }
 
     fn allowed_read(&mut self, command: &Command<'_>) -> Outcome {
@@ -294,24 +276,24 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// Runs the commands of a transaction as one moment for every reader, unless a watched key has
-    /// changed.
-    fn transaction(
-        &mut self,
-        watched: &[(&[u8], KeyState)],
-        commands: &[u8],
-    ) -> Result<Outcome, Malformed> {
+    /// Runs the transaction of this command, unless a watched key has changed.
+    fn exec(&mut self, command: &Command<'_>, exec: &Exec<'_>) -> Result<Outcome, Malformed> {
         if self.stage.is_some() {
             return Err(Malformed("transaction within a transaction"));
         }
-        let is_changed = |(key, state): &(&[u8], KeyState)| {
-            let state = self.store.watched_state(key, *state, self.level);
-            !state.holds(self.raw(key).as_ref(), self.now())
-                || self.store.may_be_deleted_since(key, state)
-        };
-        if watched.iter().any(is_changed) {
-            return Ok(Outcome::Nil);
-        }
+        Ok(match self.are_as_watched(&exec.watched) {
+            // Its session gets the states with the answer to the WATCH, and sends it again.
+            None => self.send_back(command),
+            Some(false) => Outcome::Nil,
+            Some(true) => match self.transaction(exec.commands)? {
+                Outcome::Failed(Failure::OUT_OF_MEMORY) => self.memory_refusal(command),
+                outcome => outcome,
+            },
+        })
+    }
+
+    /// Runs the commands of a transaction as one moment for every reader.
+    fn transaction(&mut self, commands: &[u8]) -> Result<Outcome, Malformed> {
         if self.level >= Level::DRAINED_GROUPS
             && let Some(refusal) = self.store.flush_refusal(commands)
         {
@@ -377,11 +359,19 @@ impl<'a> Batch<'a> {
             Scripted::Claim { .. } | Scripted::LongClaim { .. } => {}
             Scripted::Replies(_) => {}
             Scripted::Returned => return Ok(Outcome::Nil),
-            &Scripted::Publish { is_sharded, channel, message } => {
+            &Scripted::Publish { is_sharded, channel, message }
+            | &Scripted::Relay { is_sharded, channel, message } => {
                 let (channel, message) = (channel.into(), message.into());
+                let is_relayed = matches!(scripted, Scripted::Relay { .. });
                 if let Some(changes) = &mut self.changes {
-                    changes.published.push(Publication { is_sharded, channel, message });
-                    changes.published_after.push(changes.list.len());
+                    let publication = Publication { is_sharded, channel, message };
+                    return Ok(changes.publish(publication, is_relayed, self.want_outcomes));
+                }
+            }
+            // Among groups, nothing would check that this one still has the keys.
+            Scripted::Unchanged { watched } => {
+                if self.layout.is_some() || self.are_as_watched(watched) != Some(true) {
+                    return Ok(Outcome::Nil);
                 }
             }
             Scripted::Load { sha, text, is_kept } => {

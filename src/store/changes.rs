@@ -26,8 +26,8 @@ use crate::codec::{ByteForm, byte_form};
 use crate::commands::Event;
 use crate::types::groups::{Owner, SlotRange, SlotSet};
 use crate::types::{
-    Database, GroupId, Index, Key, KeyType, NodeId, Publication, Record, UnixTime, Value, Version,
-    WorkingMemory,
+    Database, GroupId, Index, Key, KeyType, NodeId, Outcome, Publication, Record, UnixTime, Value,
+    Version, WorkingMemory,
 };
 use crate::values::{Kind, ObjectType};
 
@@ -160,6 +160,15 @@ const LONG_EDITS_LEN: usize = 1 << 20;
 /// They go into the value, into a buffer that may double, and into their change.
 const EDIT_COPIES: usize = 4;
 
+/// Counts the listeners of a message on this node.
+pub(super) struct ListenerCount(pub Box<dyn Fn(&Publication) -> usize + Send + Sync>);
+
+impl std::fmt::Debug for ListenerCount {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("ListenerCount")
+    }
+}
+
 /// The changes of the latest entry, if anybody wants them.
 #[derive(Debug, Default)]
 pub(super) struct Changes {
@@ -181,8 +190,9 @@ pub(super) struct Changes {
     pub hidden: Vec<Key>,
     /// See [`Writer::published`](super::Writer::published).
     pub published: Vec<Publication>,
-    /// For each of those messages, the number of changes before it.
-    pub published_after: Vec<usize>,
+    /// For each of those messages, the number of changes before it, and whether it is relayed.
+    pub published_after: Vec<(usize, bool)>,
+    pub listener_count: Option<ListenerCount>,
     /// True if [`Writer::audit_installs`](super::Writer::audit_installs) was called.
     pub audits_installs: bool,
     pub want_filled: bool,
@@ -200,6 +210,16 @@ pub(super) struct Changes {
 impl Changes {
     pub fn new(memory: &Arc<WorkingMemory>) -> Changes {
         Changes { memory: Arc::clone(memory), ..Changes::default() }
+    }
+
+    /// Adds a message, and returns the outcome of its command.
+    pub fn publish(&mut self, message: Publication, is_relayed: bool, is_wanted: bool) -> Outcome {
+        // Count now: by the time of the reply, a listener may have had the message and left.
+        let count = self.listener_count.as_ref().filter(|_| is_relayed && is_wanted);
+        let listeners = count.map_or(0, |count| count.0(&message));
+        self.published.push(message);
+        self.published_after.push((self.list.len(), is_relayed));
+        if is_relayed { Outcome::Integer(listeners as i64) } else { Outcome::Done }
     }
 
     /// The hook.

@@ -6,6 +6,9 @@
 //! [`After`](crate::commands::After) does nothing unless its predecessor is complete. That is
 //! go-back-N: the log buffers nothing, and the proposer sends the skipped commands again.
 //!
+//! The table also has the states that the latest WATCHes have found, for an EXEC that was proposed
+//! before their answers.
+//!
 //! The table may forget: a proposal that it lacks counts as incomplete, which only costs a retry.
 //! It is replicated state, because every replica must skip the same commands.
 
@@ -13,11 +16,14 @@ use std::collections::BTreeMap;
 
 use super::Store;
 use crate::codec::byte_form;
-use crate::types::{NodeId, Predecessor, RequestId, Version};
+use crate::types::{KeyState, NodeId, Predecessor, RequestId, Version, WatchId};
 
 /// The number of proposals that are kept of each node. It decides results, so it is a part of the
 /// log's format.
 const WINDOW: u64 = 256;
+
+/// The number of WATCHes that are kept of each node. It is a part of the format too.
+const WATCHES: usize = 128;
 
 /// The ends of the latest proposals of all nodes.
 #[derive(Clone, Debug, Default)]
@@ -29,6 +35,8 @@ struct NodeCompletions {
     boot: u64,
     /// Indexed by the proposal's number modulo [`WINDOW`].
     ring: Vec<Option<Completion>>,
+    /// Oldest first.
+    watches: Vec<(WatchId, Vec<KeyState>)>,
 }
 
 /// The end of one proposal.
@@ -42,7 +50,7 @@ struct Completion {
 }
 
 byte_form!(Completions(BTreeMap<NodeId, NodeCompletions>));
-byte_form!(struct NodeCompletions { boot, ring });
+byte_form!(struct NodeCompletions { boot, ring, watches });
 byte_form!(struct Completion { seq, version, incomplete });
 
 /// Parts beyond 64 share their bits, so an incomplete one makes a few others look incomplete.
@@ -57,15 +65,36 @@ impl Completions {
 
     /// Records the end of a proposal that the table of requests has admitted.
     pub fn insert(&mut self, id: RequestId, version: Version, parts: EntryParts) {
-        let node = self.0.entry(id.node).or_default();
-        if node.boot != id.boot {
-            *node = NodeCompletions { boot: id.boot, ring: Vec::new() };
-        }
+        let node = self.of_proposer(id);
         let at = (id.seq % WINDOW) as usize;
         if node.ring.len() <= at {
             node.ring.resize(at + 1, None);
         }
         node.ring[at] = Some(Completion { seq: id.seq, version, incomplete: parts.incomplete });
+    }
+
+    fn of_proposer(&mut self, id: RequestId) -> &mut NodeCompletions {
+        let node = self.0.entry(id.node).or_default();
+        if node.boot != id.boot {
+            *node = NodeCompletions { boot: id.boot, ..NodeCompletions::default() };
+        }
+        node
+    }
+
+    /// Records the states that a WATCH in this proposal has found.
+    pub fn insert_watch(&mut self, id: RequestId, watch: WatchId, states: Vec<KeyState>) {
+        let watches = &mut self.of_proposer(id).watches;
+        if watches.len() >= WATCHES {
+            watches.remove(0);
+        }
+        watches.push((watch, states));
+    }
+
+    /// The state of the nth key of an earlier WATCH of this proposal's process.
+    pub fn watched(&self, id: RequestId, watch: WatchId, nth: u32) -> Option<KeyState> {
+        let node = self.0.get(&id.node).filter(|node| node.boot == id.boot)?;
+        let (_, states) = node.watches.iter().rfind(|(known, _)| *known == watch)?;
+        states.get(nth as usize).copied()
     }
 
     fn get(&self, id: RequestId) -> Option<Completion> {

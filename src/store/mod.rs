@@ -174,6 +174,7 @@ mod totals;
 mod undrained;
 mod view;
 mod walk;
+mod watch;
 mod work_budget;
 mod writer;
 

@@ -210,14 +210,20 @@ impl Writer {
         &self.changes.hidden
     }
 
-    /// The messages that the scripts of the latest entry have published, in order.
+    /// The messages of the latest entry, in order.
     pub fn published(&self) -> &[Publication] {
         &self.changes.published
     }
 
-    /// For each of those messages, the number of [`Writer::changes`] before it.
-    pub fn published_after(&self) -> &[usize] {
+    /// For each of those messages, the number of [`Writer::changes`] before it, and true if only
+    /// the proposer sends it.
+    pub fn published_after(&self) -> &[(usize, bool)] {
         &self.changes.published_after
+    }
+
+    /// Sets the source of the reply to a PUBLISH in the log. Without one, the reply is 0.
+    pub fn count_listeners_by(&mut self, count: Box<dyn Fn(&Publication) -> usize + Send + Sync>) {
+        self.changes.listener_count = Some(super::changes::ListenerCount(count));
     }
 
     /// Starts or stops noting the keys of [`Writer::filled`], from the next entry on.

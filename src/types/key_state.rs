@@ -17,9 +17,25 @@ pub enum KeyState {
     /// It was as this proposal in flight leaves it: with a value, or without. The store turns this
     /// into another state once it has applied all of the proposal.
     WrittenBy(RequestId, bool),
+    /// It was as this WATCH in flight finds its nth key. The log looks that state up.
+    Pending(WatchId, u32),
+}
+
+/// The name of a WATCH among those of one process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WatchId {
+    /// The id of the connection.
+    pub client: u64,
+    /// The number of its earlier commands.
+    pub number: u64,
 }
 
 impl KeyState {
+    /// True if only the log knows it.
+    pub fn is_pending(self) -> bool {
+        matches!(self, KeyState::Pending(..))
+    }
+
     /// The state of a key whose record is live at `now`.
     pub fn of(record: &Record, now: UnixTime) -> KeyState {
         match record.timed_hash().and_then(|hash| hash.next_deadline(now.0)) {
@@ -39,14 +55,16 @@ impl KeyState {
             // A field that expires changes the hash, but not its version.
             KeyState::PresentUntil(found, end) => exists && version == Some(found) && now <= end,
             KeyState::Until(end) => now <= end,
-            KeyState::WrittenBy(..) => false,
+            KeyState::WrittenBy(..) | KeyState::Pending(..) => false,
         }
     }
 }
 
 byte_form!(enum KeyState {
     0 Absent(version), 1 Present(version), 2 PresentUntil(version, end), 3 Until(end),
-    4 WrittenBy(id, exists),
+    4 WrittenBy(id, exists), 9 Pending(watch, nth),
 });
+byte_form!(struct WatchId { client, number });
 
 owned_form!(KeyState);
+owned_form!(WatchId);

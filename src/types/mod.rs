@@ -51,7 +51,7 @@ pub use float::FLOAT_LEN_END;
 pub use founding::{Founding, conflict};
 pub use free_memory::FreeMemory;
 pub use integer::{INTEGER_LEN_MAX, parse_integer};
-pub use key_state::KeyState;
+pub use key_state::{KeyState, WatchId};
 pub use level::Level;
 pub use members::{Member, MemberChange, Members, Unchangeable};
 pub use memory_limit::MemoryLimit;

@@ -269,7 +269,7 @@ impl Administration for FakeNode<'_> {
 impl KeyTracking for FakeNode<'_> {
     fn track(&self, _: &RunKeys) {}
 
-    fn end_tracked_writes(&self, _: &[ChangeSource]) {}
+    fn end_tracked_writes(&self, _: u64, _: &[ChangeSource]) {}
 
     fn invalidate(&self, _: &[Key]) {}
 }
@@ -612,7 +612,7 @@ fn outcome(command: &Command<'_>) -> Outcome {
         | Command::Move(_) => Outcome::Integer(1),
         Command::Ttl(Ttl { key }) if digest(key).is_multiple_of(3) => Outcome::Nil,
         Command::Ttl(_) => Outcome::Lifetime(LIFETIME),
-        Command::Watch(Watch { keys }) => {
+        Command::Watch(Watch { keys, .. }) => {
             Outcome::States(keys.iter().map(|_| KeyState::Absent(Version(7))).collect())
         }
         Command::Exec(Exec { commands, .. }) => match commands.len() % 2 {

@@ -458,7 +458,7 @@ impl KeyTracking for FakeNode {
         }
     }
 
-    fn end_tracked_writes(&self, own: &[ChangeSource]) {
+    fn end_tracked_writes(&self, _: u64, own: &[ChangeSource]) {
         self.note(Action::EndTrackedWrites(own.to_vec()));
     }
 

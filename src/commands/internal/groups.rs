@@ -10,6 +10,7 @@ pub(super) const BOUNDARY: u8 = 0;
 const PUT: u8 = 1;
 const PUT_STAGED: u8 = 2;
 pub(super) const AFTER: u8 = 3;
+pub(super) const NAMED_WATCH: u8 = 4;
 
 /// Gives a key the value that a command has computed from keys of several groups → `Done`.
 #[derive(Clone, Debug, PartialEq, Eq)]

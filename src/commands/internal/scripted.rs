@@ -24,6 +24,11 @@ pub enum Scripted<'a> {
     LongClaim { keys: Vec<&'a [u8]>, millis: u32 },
     /// → `Done`. Each node tells its own listeners
     Publish { is_sharded: bool, channel: &'a [u8], message: &'a [u8] },
+    /// → the number of listeners on the proposer. Only that node sends the message, as for PUBLISH
+    Relay { is_sharded: bool, channel: &'a [u8], message: &'a [u8] },
+    /// → `Done`, or `Nil` and the proposal is not complete if one of these keys of WATCH has
+    /// changed. The effects of a transaction follow
+    Unchanged { watched: Vec<(&'a [u8], KeyState)> },
     /// → `Done`. A text that `is_kept` stays until `Flush`; others give way to newer ones
     Load { sha: &'a [u8], text: &'a [u8], is_kept: bool },
     /// → `Done`. All texts are forgotten
@@ -48,6 +53,8 @@ mod tag {
     pub const LONG_CLAIM: u8 = control::LONG_CLAIM[1];
     pub const REPLIES: u8 = control::REPLIES[1];
     pub const RETURNED: u8 = control::RETURNED[1];
+    pub const RELAY: u8 = 70;
+    pub const UNCHANGED: u8 = 71;
 }
 
 opcodes!(Scripted<'a> = SCRIPTED);
@@ -68,6 +75,13 @@ impl<'a> BorrowedForm<'a> for Scripted<'a> {
             Scripted::LongClaim { ref keys, millis } => control::put_long_claim(out, keys, millis),
             Scripted::Publish { is_sharded, channel, message } => {
                 (((SCRIPTED, tag::PUBLISH), is_sharded), [channel, message]).encode(out);
+            }
+            Scripted::Relay { is_sharded, channel, message } => {
+                (((SCRIPTED, tag::RELAY), is_sharded), [channel, message]).encode(out);
+            }
+            Scripted::Unchanged { ref watched } => {
+                out.extend([SCRIPTED, tag::UNCHANGED]);
+                watched.encode(out);
             }
             Scripted::Load { sha, text, is_kept } => {
                 (((SCRIPTED, tag::LOAD), is_kept), [sha, text]).encode(out)
@@ -94,6 +108,11 @@ impl<'a> BorrowedForm<'a> for Scripted<'a> {
                 let (is_sharded, (channel, message)) = BorrowedForm::decode(reader)?;
                 Scripted::Publish { is_sharded, channel, message }
             }
+            tag::RELAY => {
+                let (is_sharded, (channel, message)) = BorrowedForm::decode(reader)?;
+                Scripted::Relay { is_sharded, channel, message }
+            }
+            tag::UNCHANGED => Scripted::Unchanged { watched: Vec::decode(reader)? },
             tag::LOAD => {
                 let (is_kept, (sha, text)) = BorrowedForm::decode(reader)?;
                 Scripted::Load { sha, text, is_kept }
@@ -116,6 +135,7 @@ impl<'a> Scoped<'a> for Scripted<'a> {
             Scripted::Claim { .. } | Scripted::LongClaim { .. } => Scope::Control,
             Scripted::Publish { .. } | Scripted::Load { .. } | Scripted::Flush => Scope::Control,
             Scripted::Replies(_) | Scripted::Returned => Scope::Control,
+            Scripted::Relay { .. } | Scripted::Unchanged { .. } => Scope::Control,
         }
     }
 
@@ -125,7 +145,8 @@ impl<'a> Scoped<'a> for Scripted<'a> {
             Scripted::Effects { watched, .. } => watched.visit(visit),
             Scripted::Claim { keys } | Scripted::LongClaim { keys, .. } => keys.visit(visit),
             Scripted::Publish { .. } | Scripted::Load { .. } | Scripted::Flush => {}
-            Scripted::Replies(_) | Scripted::Returned => {}
+            Scripted::Replies(_) | Scripted::Returned | Scripted::Relay { .. } => {}
+            Scripted::Unchanged { watched } => watched.visit(visit),
         }
     }
 
@@ -147,6 +168,7 @@ impl<'a> Operation<'a> for Scripted<'a> {
             Scripted::Load { .. } => (Level::SCRIPTS, true),
             Scripted::LongClaim { .. } => (Level::BOUNDS, false),
             Scripted::Replies(_) | Scripted::Returned => (Level::PIPELINES, false),
+            Scripted::Relay { .. } | Scripted::Unchanged { .. } => (Level::PIPELINES, false),
             Scripted::Claim { .. } | Scripted::Publish { .. } | Scripted::Flush => {
                 (Level::SCRIPTS, false)
             }
@@ -170,11 +192,17 @@ impl<'a> Operation<'a> for Scripted<'a> {
             Scripted::Claim { .. } | Scripted::LongClaim { .. } => Cost::BY_LENGTH,
             Scripted::Publish { .. } | Scripted::Flush => Cost::BY_LENGTH,
             Scripted::Replies(_) | Scripted::Returned => Cost::BY_LENGTH,
+            Scripted::Relay { .. } | Scripted::Unchanged { .. } => Cost::BY_LENGTH,
         }
     }
 }
 
 impl Command<'_> {
+    /// True for the message of a PUBLISH.
+    pub fn is_message(&self) -> bool {
+        matches!(self, Command::Scripted(Scripted::Relay { .. }))
+    }
+
     /// True if it holds effects of scripts that load or delete libraries of functions.
     pub fn changes_libraries(&self) -> bool {
         matches!(self, Command::Scripted(Scripted::Effects { libraries: Some(it), .. })

@@ -1,23 +1,46 @@
 //! WATCH and EXEC.
 
+use super::groups::{ACROSS_GROUPS, NAMED_WATCH};
 use crate::commands::prelude::*;
-use crate::types::KeyState;
+use crate::types::{KeyState, WatchId};
+
+const WATCH: u8 = 51;
 
 /// WATCH → `States`. The log may hold it from [`Level::PIPELINES`] on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Watch<'a> {
     pub keys: Vec<&'a [u8]>,
+    /// With a name, the log keeps its states for an EXEC that is proposed before its answer.
+    pub id: Option<WatchId>,
 }
 
 scope!(Watch<'a> = keys { keys });
-encoding!(Watch<'a> = 51 { keys });
+opcodes!(Watch<'a> = WATCH, opcode(ACROSS_GROUPS, NAMED_WATCH));
 bindings!(Watch<'_> {});
+
+impl<'a> BorrowedForm<'a> for Watch<'a> {
+    fn encode(&self, out: &mut Vec<u8>) {
+        match self.id {
+            Some(id) => ((ACROSS_GROUPS, NAMED_WATCH), id).encode(out),
+            None => out.push(WATCH),
+        }
+        self.keys.encode(out);
+    }
+
+    fn decode(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
+        let id = match reader.u8("tag")? {
+            WATCH => None,
+            _ => Some(<(u8, WatchId)>::decode(reader)?.1),
+        };
+        Ok(Watch { keys: Vec::decode(reader)?, id })
+    }
+}
 
 impl<'a> Operation<'a> for Watch<'a> {
     access!(Read);
 
     fn properties(&self) -> Properties {
-        Properties::new(Level::FIRST, CHEAP)
+        Properties::new(if self.id.is_some() { Level::PIPELINES } else { Level::FIRST }, CHEAP)
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -64,6 +87,8 @@ impl<'a> Operation<'a> for Exec<'a> {
 
     fn properties(&self) -> Properties {
         let level = decoded(self.commands).map(|command| command.level()).max();
+        let is_pending = self.watched.iter().any(|(_, state)| state.is_pending());
+        let level = level.max(is_pending.then_some(Level::PIPELINES));
         Properties::new(level.unwrap_or_default(), self.cost_flags())
     }
 

@@ -130,9 +130,9 @@ impl Caches {
     }
 
     /// Ends the writes of a client, which has their outcomes: see [`TrackedKeys::end_writes`].
-    pub fn end_writes(&self, client: &ConnectedClient, own: &[ChangeSource]) {
+    pub fn end_writes(&self, client: &ConnectedClient, run: u64, own: &[ChangeSource]) {
         let tell = |stale, ways| self.tell(stale, ways);
-        self.table.lock().end_writes(client.id, own, tell);
+        self.table.lock().end_writes(client.id, run, own, tell);
     }
 
     /// Reports that the store has changed or deleted these keys.

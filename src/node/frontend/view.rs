@@ -255,8 +255,8 @@ impl KeyTracking for ClientView<'_> {
         self.shared.core.caches.note(self.client, run);
     }
 
-    fn end_tracked_writes(&self, own: &[ChangeSource]) {
-        self.shared.core.caches.end_writes(self.client, own);
+    fn end_tracked_writes(&self, run: u64, own: &[ChangeSource]) {
+        self.shared.core.caches.end_writes(self.client, run, own);
     }
 
     fn invalidate(&self, keys: &[Key]) {

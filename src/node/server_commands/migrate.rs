@@ -369,8 +369,12 @@ impl<'a> Transfer<'a> {
 
 /// Appends the reads of a key: its state before all else, and its expiry around its value.
 fn put_reads(key: &[u8], out: &mut Vec<u8>) {
-    let reads: [Command<'_>; READS_PER_KEY] =
-        [Watch { keys: vec![key] }.into(), Ttl { key }.into(), Dump::of(key), Ttl { key }.into()];
+    let reads: [Command<'_>; READS_PER_KEY] = [
+        Watch { keys: vec![key], id: None }.into(),
+        Ttl { key }.into(),
+        Dump::of(key),
+        Ttl { key }.into(),
+    ];
     reads.iter().for_each(|read| read.encode(out));
 }
 

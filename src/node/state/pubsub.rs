@@ -123,7 +123,7 @@ pub fn sentinel_ports_note(shared: &Shared) -> Option<Arc<Relayed>> {
 
 /// Delivers an event of Sentinel to the listeners on this node, authenticated or not.
 pub fn announce(shared: &Shared, event: &Publication) {
-    let main = shared.config.is_sentinel_on_main_port.then_some(&shared.pubsub.subscriptions);
+    let main = shared.config.is_sentinel_on_main_port.then_some(&*shared.pubsub.subscriptions);
     for table in [main, Some(&shared.pubsub.sentinel_only)].into_iter().flatten() {
         tell(shared, table, |subscriptions, tell| subscriptions.publish(event, tell));
     }

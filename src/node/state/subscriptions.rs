@@ -27,7 +27,7 @@ pub struct AnnouncedMaster {
 /// The listeners of a node, and its publications.
 #[derive(Default)]
 pub struct PubSub {
-    pub(super) subscriptions: RwLock<ClientSubscriptions>,
+    pub(super) subscriptions: Arc<RwLock<ClientSubscriptions>>,
     /// The subscriptions that get only the events of Sentinel.
     pub(super) sentinel_only: RwLock<ClientSubscriptions>,
     /// The subscriptions that also get the keyspace notifications of other groups.
@@ -105,6 +105,12 @@ impl PubSub {
     /// True if keyspace notifications are on.
     pub fn wants_changes(&self) -> bool {
         self.events.load(Ordering::Relaxed) != 0
+    }
+
+    /// A function that counts the listeners of a message, for the store's writer.
+    pub fn listener_count(&self) -> Box<dyn Fn(&Publication) -> usize + Send + Sync> {
+        let table = Arc::clone(&self.subscriptions);
+        Box::new(move |publication| table.read().publish(publication, |_, _| {}))
     }
 
     /// The reply to PUBLISH in a script, whose message leaves only with its entry.

@@ -44,6 +44,7 @@ pub fn run(
     shared.store.bound_memory(shared.memory.data);
     shared.store.timer.report_to(Arc::clone(&shared.executions) as _);
     writer.derive_indexes();
+    writer.count_listeners_by(shared.pubsub.listener_count());
     indexer::note_backlogs(shared);
     let mut reads = ParkedReads::default();
     let mut applier = Applier {
@@ -161,7 +162,8 @@ impl Applier<'_> {
                 let replaced = Box::new(self.writer.restore(*snapshot));
                 // Freeing a large state takes long, so leave it to the snapshot thread.
                 let _ = self.snapshot_work.send(SnapshotWork::Discard(replaced));
-                self.publish_changes(subscribers, None, false);
+                self.publish_changes(subscribers, None);
+                self.send_messages(subscribers, false, false);
                 self.note_evictable();
                 core.waits.changed();
                 core.restored(self.writer.latest(), |id| self.writer.lost_result(id));
@@ -232,8 +234,8 @@ impl Applier<'_> {
     }
 
     /// Passes on the changes of the latest entry or snapshot. `proposer` is the other node that has
-    /// proposed the entry. The messages of its scripts go out if it `is_news`.
-    fn publish_changes(&self, wanted: Subscribers, proposer: Option<NodeId>, is_news: bool) {
+    /// proposed the entry.
+    fn publish_changes(&self, wanted: Subscribers, proposer: Option<NodeId>) {
         let (writer, index) = (&self.writer, self.writer.applied().index);
         let (caches, pops) = (&self.shared.core.caches, &self.shared.core.pops);
         if caches.are_used() {
@@ -258,7 +260,13 @@ impl Applier<'_> {
                 let _ = self.snapshot_work.send(SnapshotWork::Discard(Box::new(old)));
             }
         }
-        // A script's message keeps its place among the notifications of its client's writes.
+    }
+
+    /// Sends the notifications and messages of the latest entry. Those that each node delivers by
+    /// itself go out if the entry `is_news`.
+    fn send_messages(&self, wanted: Subscribers, is_own: bool, is_news: bool) {
+        let writer = &self.writer;
+        // A message keeps its place among the notifications of its client's writes.
         let mut notified = 0;
         let mut notify_until = |end: usize| {
             if wanted.notifications {
@@ -266,10 +274,14 @@ impl Applier<'_> {
             }
             notified = end;
         };
-        if is_news {
-            for (publication, &after) in writer.published().iter().zip(writer.published_after()) {
-                notify_until(after);
-                pubsub::deliver(self.shared, publication);
+        for (message, &(after, is_relayed)) in
+            writer.published().iter().zip(writer.published_after())
+        {
+            notify_until(after);
+            if is_relayed && is_own {
+                pubsub::publish_in_group(self.shared, message);
+            } else if !is_relayed && is_news {
+                pubsub::deliver(self.shared, message);
             }
         }
         notify_until(writer.changes().len());
@@ -343,7 +355,8 @@ impl Applier<'_> {
                 }
             }
             // Before the client that has made the changes gets its answer.
-            self.publish_changes(subscribers, other_proposer(entry, own), is_news);
+            self.publish_changes(subscribers, other_proposer(entry, own));
+            self.send_messages(subscribers, own.is_some(), is_news);
             self.tell_other_groups(own.is_some());
             users.iter().for_each(|change| change.log(self.shared));
             match consequence(entry.index, own, applied) {

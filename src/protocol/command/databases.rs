@@ -33,6 +33,7 @@ pub fn select(args: Args<'_>, conn: &mut ConnState) -> Handled {
     // refuse all commands until it selects one that exists.
     conn.has_lost_database = selected.is_err();
     conn.select(selected?);
+    conn.selecting = 0..0;
     now(Reply::OK)
 }
 

@@ -123,7 +123,7 @@ impl CommandSpec {
             "ping" | "echo" | "time" | "leader" | "lolwut" | "cluster|keyslot" | "acl|whoami" => {
                 true
             }
-            "client|id" | "client|getname" | "client|getredir" | "client|setinfo" => true,
+            "client|id" | "client|getname" | "client|setinfo" => true,
             "client|reply" | "client|no-evict" => true,
             name => name.starts_with("pubsub|") || matches!(self.handler, Handler::Catalog(_)),
         }

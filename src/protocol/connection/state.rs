@@ -2,6 +2,7 @@
 //! the part of a session that commands see and change.
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -178,6 +179,13 @@ pub struct ConnState {
     pub has_lost_database: bool,
     /// The database of the latest SELECT in the open transaction.
     pub queued_database: Option<Database>,
+    /// The epochs of the transactions in flight whose outcomes decide the selected database.
+    pub selecting: Range<u64>,
+    /// True once the message of a PUBLISH has travelled with a run.
+    pub relays_messages: bool,
+    /// The options that the node keeps until CLIENT TRACKING OFF has its turn, with the number of
+    /// commands before that one.
+    pub ending_tracking: Option<Box<(Tracking, u64)>>,
     /// Whether the next replies are written.
     pub replies: Replies,
     /// The counts of the commands.
@@ -249,6 +257,9 @@ impl ConnState {
             is_reset: false,
             has_lost_database: false,
             queued_database: None,
+            selecting: 0..0,
+            relays_messages: false,
+            ending_tracking: None,
             replies: Replies::On,
             calls: Calls::default(),
             pause: None,
@@ -283,9 +294,7 @@ impl ConnState {
 
     /// True if the connection may have several runs in flight.
     pub fn overlaps_runs(&self) -> bool {
-        // NOLOOP knows the client's own changes by their entry, which must hold nothing else.
-        let has_no_loop = self.caching.tracking.as_ref().is_some_and(|tracking| tracking.no_loop);
-        self.level >= Level::PIPELINES && !has_no_loop
+        self.level >= Level::PIPELINES
     }
 
     /// True if scripts may share a run with store commands.
@@ -396,7 +405,7 @@ impl ConnState {
     pub fn end_listening(&mut self) -> Listening {
         let topics = self.topics.take();
         self.note_topics();
-        let ends_tracking = self.caching.tracking.is_some();
+        let ends_tracking = self.caching.tracking.is_some() || self.ending_tracking.is_some();
         if ends_tracking {
             self.set_tracking(None);
         }
@@ -410,7 +419,7 @@ impl ConnState {
         self.profile.broadcasts =
             tracking.as_ref().is_some_and(|tracking| tracking.prefixes.is_some());
         self.profile.revision += 1;
-        self.caching = Caching::new(tracking);
+        (self.caching, self.ending_tracking) = (Caching::new(tracking), None);
     }
 
     /// True while the client listens to channels in RESP2, where a message looks like a reply.

@@ -37,6 +37,15 @@ pub enum Choice {
 }
 
 impl Tracking {
+    /// True if these options bring each invalidation that `earlier` ones would bring.
+    pub fn covers(&self, earlier: &Tracking) -> bool {
+        let has_keys = match (&self.prefixes, &earlier.prefixes) {
+            (Some(own), Some(earlier)) => own.is_superset(earlier),
+            (own, earlier) => own == earlier,
+        };
+        has_keys && self.redirect == earlier.redirect
+    }
+
     /// The reply to CLIENT TRACKINGINFO. `is_called`: CLIENT CACHING applies to the next command.
     /// `is_broken`: the client that should get the messages has left.
     pub fn describe(tracking: Option<&Tracking>, is_called: bool, is_broken: bool) -> Reply {
@@ -94,6 +103,8 @@ pub struct RunKeys {
     pub read: Vec<Key>,
     /// Keys that the run writes, if the client does not want messages about its own changes.
     pub written: Vec<Key>,
+    /// A number that is higher for each later run of the connection.
+    pub number: u64,
 }
 
 impl RunKeys {
@@ -142,7 +153,7 @@ impl Caching {
 
     /// Moves the keys to the run that their commands have joined. Returns their memory.
     pub fn move_keys(&mut self, run: &mut RunKeys) -> usize {
-        let RunKeys { read, written } = std::mem::take(&mut self.keys);
+        let RunKeys { read, written, .. } = std::mem::take(&mut self.keys);
         run.read.extend(read);
         run.written.extend(written);
         std::mem::take(&mut self.key_bytes)

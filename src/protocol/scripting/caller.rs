@@ -56,6 +56,8 @@ pub struct Caller {
     draws: u64,
     /// The refusal of new data, if the job has met one: memory or disk space is missing.
     pub growth_refusal: Option<Rejected>,
+    /// True if the messages of its scripts take the path of PUBLISH, to stay in order with those.
+    pub relays_messages: bool,
 }
 
 /// The connection by which one script calls commands.
@@ -74,7 +76,17 @@ impl Caller {
         let (server_info, user) = (Arc::clone(&conn.server_info), conn.profile.user.clone());
         // The count of commands would not do: jobs that are sent again share it, and the clock.
         let draws = job.wrapping_mul(JOB_STRIDE);
-        Caller { id, server_info, user, knows_users, level, clock, draws, growth_refusal }
+        Caller {
+            id,
+            server_info,
+            user,
+            knows_users,
+            level,
+            clock,
+            draws,
+            growth_refusal,
+            relays_messages: conn.relays_messages && !conn.has_groups,
+        }
     }
 
     /// What another node needs to act for the client: its user, its id and its draws.
@@ -103,7 +115,17 @@ impl Caller {
         let users = Some(&server_info.access.users).filter(|users| users.are_known())?;
         let (user, knows_users) = (Account::new(&name, users.get().get(&name)?), true);
         let growth_refusal = memory_is_full.then_some(Rejected::OutOfMemory);
-        Some(Caller { id, server_info, user, knows_users, level, clock, draws, growth_refusal })
+        Some(Caller {
+            id,
+            server_info,
+            user,
+            knows_users,
+            level,
+            clock,
+            draws,
+            growth_refusal,
+            relays_messages: false,
+        })
     }
 
     /// True if Redis's rules for scripts at `maxmemory` apply.

@@ -2,6 +2,7 @@
 //! of scripts with the commands between them, or a whole transaction that has a script.
 
 use std::ops::Range;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -80,6 +81,8 @@ pub struct JobHandle(Arc<JobProgress>);
 struct JobProgress {
     lane: OnceLock<usize>,
     has_completed: OnceLock<bool>,
+    /// The position after the last step that has run on a guess.
+    guessed_end: AtomicUsize,
 }
 
 impl JobHandle {
@@ -91,6 +94,11 @@ impl JobHandle {
     /// The place at which the node's scripts keep the job, until it ends.
     pub fn lane(&self) -> Option<usize> {
         self.0.lane.get().copied().filter(|_| self.has_completed().is_none())
+    }
+
+    /// True if this step may run on a guess. It gets only one, or a wrong one would repeat.
+    pub fn take_guess(&self, step: usize) -> bool {
+        self.0.guessed_end.fetch_max(step + 1, Ordering::Relaxed) <= step
     }
 
     /// Records that place.

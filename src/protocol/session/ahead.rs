@@ -9,7 +9,9 @@ use std::{iter, mem};
 use super::run::{Phase, Run};
 use super::work::Work;
 use super::{InProgress, Session, Taken, WriteResults};
+use crate::commands::table::Reply;
 use crate::protocol::connection::tracking::RunKeys;
+use crate::types::Rejected;
 
 /// The most runs after the oldest one. Each transaction with a script is a run.
 const RUNS_MAX: usize = 255;
@@ -29,6 +31,8 @@ impl Session {
     /// Launches the next run while the work of the oldest one is unfinished. The work is a `Read`,
     /// a `Write` or a `Script`, and its run is at [`Session::later_runs`]. `None` if the next
     /// request is incomplete or a barrier, or if too much is in flight.
+    ///
+    /// The work may also be a question for [`Session::finish_tracking`], which launches no run.
     pub fn next_ahead(&mut self) -> Option<Work> {
         if self.input.unread().is_empty() && self.later_runs() == self.others.len() {
             return None;
@@ -43,23 +47,39 @@ impl Session {
         let oldest = self.switch_to(open.unwrap_or_default());
         self.others.push_front(oldest);
         self.other_reply_bytes = self.others.iter().map(|run| run.reply_bytes).sum();
-        while !self.input.unread().is_empty() && matches!(self.take_request(), Taken::Done) {}
+        let mut taken = Taken::Done;
+        while !self.input.unread().is_empty() && matches!(taken, Taken::Done) {
+            taken = self.take_request();
+        }
         // The next run needs the estimate for the last command too.
         self.expects_long_replies();
         self.other_reply_bytes = 0;
-        // A scan cannot go through the log before a write, and must not see that write.
-        let may_launch = self.run.needs_majority()
-            && (self.run.only_reads() || !self.others.iter().any(Run::is_unlogged));
-        let work = may_launch.then(|| self.run.launch(true, self.conn.clock));
-        if may_launch {
-            self.run.phase = Phase::Ahead;
-        }
+        let work = match taken {
+            Taken::Ask(question) => Some(Work::Ask(question)),
+            _ => self.launch_ahead(),
+        };
         let oldest = self.others.pop_front().expect("it was put there above");
         let newest = self.switch_to(oldest);
         if !newest.is_empty() {
             self.others.push_back(newest);
         }
         work
+    }
+
+    /// Launches the newest run, unless it has to wait until it is the oldest.
+    fn launch_ahead(&mut self) -> Option<Work> {
+        // Messages alone stay out of the log, unless they hold up a request that cannot join them.
+        let holds_up = self.run.has_only_messages() && !self.input.unread().is_empty();
+        // A scan cannot go through the log before a write, and must not see that write.
+        let may_launch = (self.run.needs_majority() || holds_up)
+            && (self.run.only_reads() && !holds_up || !self.others.iter().any(Run::is_unlogged));
+        if !may_launch {
+            return None;
+        }
+        let work =
+            if holds_up { self.run.as_write() } else { self.run.launch(true, self.conn.clock) };
+        self.run.phase = Phase::Ahead;
+        Some(work)
     }
 
     /// True if more bytes of the client may give [`Session::next_ahead`] a run.
@@ -137,10 +157,10 @@ impl Session {
 
     /// The position of the last launched run whose replies the client may cache.
     pub(super) fn last_cached_run(&self) -> Option<usize> {
+        let caches_all = self.conn.profile.broadcasts || self.conn.ending_tracking.is_some();
         (0..=self.later_runs()).rev().find(|at| {
             let run = self.run_at(*at);
-            let is_cached =
-                self.conn.profile.broadcasts || run.tracks_keys || !run.keys.read.is_empty();
+            let is_cached = caches_all || run.tracks_keys || !run.keys.read.is_empty();
             is_cached && run.phase != Phase::Open
         })
     }
@@ -162,6 +182,10 @@ impl Session {
             self.others.shrink_to(KEPT_RUNS);
         }
         self.switch_to(next);
+        // No command has joined them. The session sends the messages of a refused run by itself.
+        if self.run.phase == Phase::Open && self.run.has_only_messages() {
+            self.run.refuse(Reply::Unserved(Rejected::Busy.into()), 0);
+        }
         self.write_replies(WriteResults::default());
     }
 

@@ -14,7 +14,7 @@ use crate::types::Outcome;
 /// A request or a message that waits for its turn.
 #[derive(Debug)]
 pub(super) struct Deferred {
-    action: Action,
+    pub action: Action,
     /// True if the statistics have no call for its reply.
     is_refused: bool,
 }
@@ -30,6 +30,8 @@ pub(super) enum Action {
     Exec(Box<ExecReply>),
     /// Write this invalidation.
     Push(Box<Push>),
+    /// Answer the CLIENT TRACKING OFF that has come after this number of commands.
+    EndTracking(u64),
 }
 
 impl Deferred {
@@ -38,7 +40,7 @@ impl Deferred {
         match &self.action {
             Action::Call { spec, .. } => spec.publishes(),
             Action::Exec(reply) => reply.publishes(),
-            Action::Reply(_) | Action::Push(_) => false,
+            Action::Reply(_) | Action::Push(_) | Action::EndTracking(_) => false,
         }
     }
 
@@ -47,7 +49,7 @@ impl Deferred {
         let held = match &self.action {
             Action::Reply(Reply::Error(text)) => text.len(),
             Action::Reply(Reply::Array(items)) => size_of_val(&items[..]),
-            Action::Reply(_) => 0,
+            Action::Reply(_) | Action::EndTracking(_) => 0,
             Action::Call { request, words, .. } => request.len() + size_of_val(&words[..]),
             Action::Exec(reply) => reply.own_bytes(),
             Action::Push(push) => size_of::<Push>() + push.len(),
@@ -111,6 +113,7 @@ impl Session {
                 }
                 Action::Exec(reply) => self.reply_to_exec(*reply, Outcome::All(Vec::new())),
                 Action::Push(push) => self.put_push(&push),
+                Action::EndTracking(number) => self.end_tracking(number),
             }
         }
         self.may_reply()

@@ -147,7 +147,7 @@ impl Session {
                 }
                 if self.conn.caching.tracking.is_some() {
                     self.conn.caching.note(&parsed.command);
-                    self.run.take_keys(&mut self.conn.caching);
+                    self.run.take_keys(&mut self.conn);
                 }
                 self.joined(len, spec)
             }
@@ -166,9 +166,15 @@ impl Session {
             Handler::With => {
                 Err(Reply::error("ERR WITH takes a command that reads or writes keys"))
             }
-            // These two change only how the later requests are read.
-            _ if !self.owes_replies() || matches!(spec.name, "select" | "client|caching") => {
+            // These concern only how the later requests are read.
+            _ if !self.owes_replies()
+                || matches!(spec.name, "select" | "client|caching" | "client|getredir") =>
+            {
                 spec.run(args, &mut self.conn, TABLE)
+            }
+            _ if spec.name == "client|tracking" => return self.track_ahead(len, spec),
+            _ if spec.publishes() && self.carries_messages(len, false) => {
+                return self.carry_message(len, spec);
             }
             _ if spec.may_be_deferred(args, &self.conn) => {
                 let ((request, words), has_return) = (args.to_owned(), self.lines.has_return);

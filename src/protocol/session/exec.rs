@@ -1,17 +1,29 @@
 //! EXEC in a pipeline: when its transaction may join a run, and how its reply is written.
 
+use std::iter;
+
 use super::deferred::Action;
-use super::exec_reply::ExecReply;
+use super::exec_reply::{ExecReply, Item};
+use super::messages::encode_messages;
+use super::watched::{LateStates, Watched};
 use super::{InProgress, Session, Taken};
-use crate::commands::table::{ParsedCommand, Reply, ReplyShape};
-use crate::commands::{Command, Watch};
-use crate::protocol::command::{CommandSpec, Response};
-use crate::types::{KeyState, Outcome};
+use crate::commands::Watch;
+use crate::commands::table::{Args, Reply, ReplyShape};
+use crate::protocol::command::{self, CommandSpec, Handler, Queued, Response, Step};
+use crate::types::{Key, KeyState, Outcome};
 
 impl Session {
     /// EXEC: the queued commands become one operation of the store, or one job.
     pub(super) fn exec(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
-        if self.transaction.is_barrier(&self.conn) && self.owes_replies() || self.awaits_watch() {
+        let Some(pending) = self.pending_states() else { return Taken::NotYet };
+        let is_local = self.transaction.commands().is_empty()
+            && !self.transaction.has_script()
+            && !self.transaction.watches();
+        let needs_store = !is_local || !pending.is_empty();
+        let messages = self.carried_messages(needs_store);
+        if self.transaction.is_barrier(&self.conn) && self.owes_replies()
+            || !messages.is_empty() && self.owes_message()
+        {
             return Taken::NotYet;
         }
         if let Some(reason) = self.transaction.dropped_for() {
@@ -28,28 +40,76 @@ impl Session {
         if let Some(error) = self.transaction.abort(&mut self.conn) {
             return self.reply_now(len, Some(spec), Err(error));
         }
-        let (route, command_len) = (self.log_route(), self.transaction.command_len());
-        if self.transaction.has_script() {
-            if self.run.has_commands() {
-                return Taken::NotYet;
-            }
-            let (steps, watched) = (self.transaction.take_steps(), self.transaction.watched());
-            self.run.push_transaction(steps, watched, route, command_len, &self.conn);
-            // As in Redis, MONITOR shows EXEC after the commands of its scripts.
-            self.conn.calls.run.script_at = self.conn.calls.run.shown.len();
-        } else if self.transaction.commands().is_empty() && !self.transaction.watches() {
-            // The answer to WATCH decides whether the store is needed.
-            return if self.watches() { Taken::NotYet } else { self.exec_without_store(len, spec) };
-        } else {
-            let parsed =
-                ParsedCommand { command: self.transaction.command(), shape: ReplyShape::Exec };
-            if !self.run.push(&parsed, route, command_len, &self.conn) {
-                return Taken::NotYet;
-            }
+        if !needs_store && messages.is_empty() {
+            return self.exec_without_store(len, spec);
         }
-        self.run.take_keys(&mut self.conn.caching);
-        self.run.note_exec(self.transaction.close(&mut self.conn));
+        let carried = messages.len();
+        if !self.push_transaction(&pending, messages, needs_store) {
+            return Taken::NotYet;
+        }
+        self.conn.relays_messages |= carried > 0;
+        self.run.take_keys(&mut self.conn);
+        let mut reply = self.transaction.close(&mut self.conn);
+        (reply.carried, reply.is_local) = (carried, is_local);
+        if !pending.is_empty() {
+            let position = self.run.len() - 1;
+            reply.pending = Some(Box::new(LateStates { position, answers: Vec::new() }));
+        }
+        self.run.note_exec(reply);
         self.joined(len, spec)
+    }
+
+    /// The encoded messages of the open transaction, if its run carries them.
+    fn carried_messages(&mut self, needs_store: bool) -> Vec<Vec<u8>> {
+        let mut messages = Vec::new();
+        if !self.transaction.items().iter().any(Item::publishes) {
+            return messages;
+        }
+        let len = self.transaction.queued_len();
+        if !self.transaction.is_barrier(&self.conn) && self.carries_messages(len, needs_store) {
+            messages = encode_messages(self.transaction.items(), &mut self.conn);
+        }
+        // The keyspace notification of a later write must not overtake a message.
+        if messages.is_empty() && self.conn.server_info.config.notifies_keyspace() {
+            self.transaction.set_barrier();
+        }
+        messages
+    }
+
+    /// Adds the open transaction to the run, with further watched keys and with its messages. False
+    /// if it cannot join.
+    fn push_transaction(
+        &mut self,
+        pending: &[(Key, KeyState)],
+        messages: Vec<Vec<u8>>,
+        needs_store: bool,
+    ) -> bool {
+        let route = self.log_route();
+        let len = self.transaction.command_len()
+            + Watched::bytes_of(pending.iter().map(|(key, _)| &key[..]))
+            + messages.iter().map(Vec::len).sum::<usize>();
+        if !self.transaction.has_script() {
+            let commands;
+            let mut exec = self.transaction.command();
+            exec.watched.extend(pending.iter().map(|(key, state)| (&key[..], *state)));
+            if !messages.is_empty() {
+                commands = [exec.commands, &messages.concat()[..]].concat();
+                exec.commands = &commands;
+            }
+            return self.run.push_exec(exec, !needs_store, route, len, &self.conn);
+        }
+        if self.run.has_commands() {
+            return false;
+        }
+        let (mut steps, mut watched) = (self.transaction.take_steps(), self.transaction.watched());
+        for encoded in messages {
+            steps.push(Step::Store(Queued { encoded, shape: ReplyShape::Plain }));
+        }
+        watched.extend_from_slice(pending);
+        self.run.push_transaction(steps, watched, route, len, &self.conn);
+        // As in Redis, MONITOR shows EXEC after the commands of its scripts.
+        self.conn.calls.run.script_at = self.conn.calls.run.shown.len();
+        true
     }
 
     fn exec_without_store(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
@@ -82,25 +142,64 @@ impl Session {
             || self.runs().any(|it| it.watches.last().map(|it| it.epoch) == epoch)
     }
 
-    /// True if EXEC needs the states from a WATCH that has no answer yet.
-    ///
-    /// A WATCH right before its EXEC in the same run needs none: it can take effect at the moment
-    /// of the transaction, even if that is sent again. With a command between them it cannot.
-    fn awaits_watch(&self) -> bool {
-        let epoch = self.transaction.epoch();
-        let own = self.run.watches.iter().rev().take_while(|watch| watch.epoch == epoch);
-        own.zip(1..).any(|(watch, distance)| watch.position + distance != self.run.len())
-            || self.others.iter().any(|run| run.watches.last().is_some_and(|it| it.epoch == epoch))
+    /// The keys of the WATCHes in flight that EXEC must check. `None` if it must wait for them.
+    fn pending_states(&self) -> Option<Vec<(Key, KeyState)>> {
+        let (epoch, mut pending) = (self.transaction.epoch(), Vec::new());
+        // A WATCH right before its EXEC in the same run needs no check: it can take effect at the
+        // moment of the transaction, even if that is sent again.
+        let mut next = (!self.transaction.commands().is_empty()).then(|| self.run.len());
+        for run in self.runs() {
+            for watch in run.watches.iter().rev().take_while(|watch| watch.epoch == epoch) {
+                if next == Some(watch.position + 1) {
+                    next = Some(watch.position);
+                    continue;
+                }
+                let Watch { keys, id } = watch.command()?;
+                for (key, nth) in keys.into_iter().zip(0..) {
+                    pending.push((Key::from(key), KeyState::Pending(id?, nth)));
+                }
+            }
+            next = None;
+        }
+        Some(pending)
     }
 
     /// Takes the outcome of the WATCH that is being answered.
     #[cold]
     pub(super) fn take_states(&mut self, states: &[KeyState]) {
-        if let Some(Command::Watch(Watch { keys })) =
-            self.run.answered_watch(self.transaction.epoch())
-        {
-            self.transaction.watch(&keys, states);
+        let Some((Watch { keys, id }, epoch)) = self.run.answered_watch() else { return };
+        if epoch == self.transaction.epoch() {
+            return self.transaction.watch(&keys, states);
         }
+        let runs = iter::once(&mut self.run).chain(&mut self.others);
+        let next = runs.flat_map(|run| &mut run.transactions).find(|it| !it.is_implicit);
+        if let Some(reply) = next.filter(|it| it.epoch == epoch)
+            && let (Some(pending), Some(id)) = (&mut reply.pending, id)
+        {
+            pending.answers.push((id, states.to_vec()));
+            reply.is_local = false;
+        }
+    }
+
+    /// True if an EXEC of the current work names a WATCH instead of its states. Such work must be
+    /// one request to this group, and only the session can send a part of it again.
+    #[inline]
+    pub fn has_pending_states(&self) -> bool {
+        self.run.next_pending().is_some_and(|position| position < self.run.end())
+    }
+
+    /// True if the first request in the input needs the database that an EXEC in flight decides.
+    pub(super) fn awaits_database(&self) -> bool {
+        let conn = &self.conn;
+        if conn.selecting.is_empty() || conn.queued_database.is_some() {
+            return false;
+        }
+        let args = Args::new(self.input.unread(), &self.words);
+        let has_keys = command::find(args.at(0)).map(|it| it.named(args)).is_some_and(|spec| {
+            matches!(spec.handler, Handler::Store(_) | Handler::Script(_) | Handler::With)
+                || spec.name == "watch"
+        });
+        has_keys || conn.is_limited || conn.is_monitored
     }
 
     /// Writes the reply to EXEC, or keeps a question that must be answered first.

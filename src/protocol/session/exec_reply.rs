@@ -8,7 +8,8 @@ use crate::protocol::admission::check_rights;
 use crate::protocol::command::{CommandSpec, Response, Step, TABLE};
 use crate::protocol::connection::state::ConnState;
 use crate::protocol::session::late_reads::add_later_keys;
-use crate::types::{Database, Failure, Outcome, Unknown};
+use crate::protocol::session::watched::LateStates;
+use crate::types::{Database, Failure, Outcome, Unknown, Unserved};
 
 /// The reply to the EXEC of a transaction for which there is no memory.
 pub(super) const DISCARDED_FOR_MEMORY: &str = "EXECABORT Transaction discarded because of: OOM \
@@ -27,6 +28,13 @@ pub(super) enum Item {
     Session { spec: &'static CommandSpec, request: Vec<u8>, words: Vec<Span>, keys_len: usize },
 }
 
+impl Item {
+    /// True for a PUBLISH whose message is not known to be sent.
+    pub fn publishes(&self) -> bool {
+        matches!(self, Item::Session { spec, .. } if spec.publishes())
+    }
+}
+
 /// A transaction from EXEC to its reply.
 #[derive(Debug, Default)]
 pub(super) struct ExecReply {
@@ -40,6 +48,18 @@ pub(super) struct ExecReply {
     database: Option<Database>,
     outcomes: std::vec::IntoIter<Outcome>,
     replies: Vec<Reply>,
+    /// The epoch of its watched keys. It differs for each transaction of a connection.
+    pub epoch: u64,
+    /// Set while its command names a WATCH instead of the states.
+    pub pending: Option<Box<LateStates>>,
+    /// The database of the later requests, if the transaction is executed.
+    pub selects: Option<Database>,
+    /// The number of messages that follow its store commands.
+    pub carried: usize,
+    /// True if the session can execute it by itself, should the log refuse it.
+    pub is_local: bool,
+    /// True if it stands for a PUBLISH outside of MULTI.
+    pub is_implicit: bool,
 }
 
 impl ExecReply {
@@ -49,8 +69,13 @@ impl ExecReply {
         written_keys: Bytes,
         database: Option<Database>,
     ) -> ExecReply {
-        let (outcomes, replies) = Default::default();
-        ExecReply { items: items.into_iter(), words_len, written_keys, database, outcomes, replies }
+        ExecReply { items: items.into_iter(), words_len, written_keys, database, ..Self::default() }
+    }
+
+    /// The reply to a carried PUBLISH, which is the only item.
+    pub fn of_publish(items: Vec<Item>, len: usize, database: Database) -> ExecReply {
+        let reply = ExecReply::new(items, len, Bytes::new(), Some(database));
+        ExecReply { carried: 1, is_local: true, is_implicit: true, ..reply }
     }
 
     /// True if no later request may be read before this reply.
@@ -58,9 +83,9 @@ impl ExecReply {
         self.database.is_none()
     }
 
-    /// True if one of the commands is PUBLISH.
+    /// True if it has a message that its run does not carry.
     pub fn publishes(&self) -> bool {
-        self.items().iter().any(|it| matches!(it, Item::Session { spec, .. } if spec.publishes()))
+        self.carried == 0 && self.items().iter().any(Item::publishes)
     }
 
     /// The memory of the commands.
@@ -78,12 +103,38 @@ impl ExecReply {
                 *item = Item::Reply(name, reply);
             }
         }
+        self.take_counts(&mut replies);
+    }
+
+    /// Takes the replies to the carried messages. The session sends those that get none.
+    fn take_counts(&mut self, counts: &mut dyn Iterator<Item = Reply>) {
+        let messages = self.items.as_mut_slice().iter_mut().filter(|item| item.publishes());
+        for (item, count) in messages.zip(counts) {
+            if let Item::Session { spec, .. } = *item {
+                *item = Item::Reply(spec.name, count);
+            }
+        }
+    }
+
+    /// Decides its SELECT, unless a later one has superseded that.
+    pub fn settle_database(&self, is_executed: bool, conn: &mut ConnState) {
+        if let Some(database) = self.selects.filter(|_| conn.selecting.contains(&self.epoch)) {
+            conn.selecting.start = self.epoch + 1;
+            if is_executed {
+                conn.select(database);
+            }
+        }
     }
 
     /// Continues after the store has executed the transaction, with `outcome`. Returns the reply to
     /// EXEC, or a question that must be answered first.
-    pub fn finish(&mut self, outcome: Outcome, conn: &mut ConnState) -> Response {
-        let outcomes = match outcome {
+    pub fn finish(&mut self, mut outcome: Outcome, conn: &mut ConnState) -> Response {
+        let may_be_done = |it: &Failure| matches!(it, Failure::Unserved(Unserved::Unknown(_)));
+        if self.is_local && matches!(&outcome, Outcome::Failed(it) if !may_be_done(it)) {
+            outcome = Outcome::All(Vec::new());
+        }
+        self.settle_database(matches!(outcome, Outcome::All(_)), conn);
+        let mut outcomes = match outcome {
             Outcome::All(outcomes) => outcomes,
             refusal @ Outcome::Error(_) => return Response::plain(Reply::of(refusal)),
             Outcome::Failed(Failure::OUT_OF_MEMORY) => {
@@ -103,6 +154,10 @@ impl ExecReply {
             // A watched key has changed.
             _ => return Response::plain(Reply::NullArray),
         };
+        if self.carried > 0 {
+            let first = outcomes.len().saturating_sub(self.carried);
+            self.take_counts(&mut outcomes.drain(first..).map(Reply::of));
+        }
         self.outcomes = outcomes.into_iter();
         self.resume(conn)
     }
@@ -120,7 +175,7 @@ impl ExecReply {
     /// Continues the reply to EXEC. Returns the reply, or the next question.
     pub fn resume(&mut self, conn: &mut ConnState) -> Response {
         conn.follow_users();
-        let ExecReply { items, outcomes, replies, written_keys, database, .. } = self;
+        let ExecReply { items, outcomes, replies, written_keys, database, is_implicit, .. } = self;
         for item in items {
             let (name, reply) = match item {
                 Item::Reply(name, reply) => (name, reply),
@@ -144,7 +199,8 @@ impl ExecReply {
             }
             replies.push(reply);
         }
-        Response::plain(Reply::Array(std::mem::take(replies)))
+        let only = replies.pop_if(|_| *is_implicit);
+        Response::plain(only.unwrap_or_else(|| Reply::Array(std::mem::take(replies))))
     }
 }
 
@@ -154,7 +210,7 @@ fn run(
     database: Option<Database>,
     conn: &mut ConnState,
 ) -> Result<Response, Reply> {
-    // The transaction ends in the database in which it began, and the connection may have left it.
+    // Only the last SELECT counts, and `settle_database` has dealt with that.
     if database.is_some() && spec.name == "select" {
         return Ok(Response::plain(Reply::OK));
     }

@@ -48,6 +48,11 @@ impl Session {
         let (mut needs_rest, end) = (false, self.run.end());
         while self.run.answered() < end {
             let Some((command, shape)) = self.run.next_command() else { break };
+            if shape == ReplyShape::Exec {
+                drop(command);
+                self.send_carried();
+                break;
+            }
             let outcome = read(&command, &mut needs_rest);
             drop(command);
             match &outcome {
@@ -70,6 +75,21 @@ impl Session {
         {
             self.write_replies(WriteResults::default());
         }
+    }
+
+    /// Executes the next transaction, which has not reached the log and needs no store.
+    #[cold]
+    fn send_carried(&mut self) {
+        let reply = self.run.transactions.pop_front().expect("each EXEC has one");
+        self.reply_to_exec(reply, Outcome::All(Vec::new()));
+    }
+
+    /// Finishes a write that [has pending states](Session::has_pending_states) with the outcomes of
+    /// its first commands. The others are not done, and become new work.
+    pub fn finish_prefix(&mut self, outcomes: Vec<Outcome>, by: Option<NodeId>) {
+        let end = self.run.answered() + outcomes.len();
+        let (outcomes, replies) = (outcomes.into_iter(), Default::default());
+        self.take_results(WriteResults { end, outcomes, replies, by });
     }
 
     /// Finishes a [`Work::Ask`](crate::protocol::Work::Ask).
@@ -275,7 +295,13 @@ impl Session {
     fn reply_with_refusal(&mut self) -> bool {
         let Some((shape, mut reply)) = self.run.next_refused() else { return false };
         if shape == ReplyShape::Exec {
-            self.run.transactions.pop_front();
+            let may_be_done = matches!(reply, Reply::Unserved(Unserved::Unknown(_)));
+            if self.run.transactions[0].is_local && !may_be_done {
+                self.send_carried();
+                return true;
+            }
+            let refused = self.run.transactions.pop_front().expect("each EXEC has one");
+            refused.settle_database(false, &mut self.conn);
             if reply == Reply::Unserved(Rejected::OutOfMemory.into()) {
                 reply = Reply::error(DISCARDED_FOR_MEMORY);
             }

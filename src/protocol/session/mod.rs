@@ -44,6 +44,7 @@ mod finish;
 mod first_lines;
 mod late_reads;
 mod long_request;
+mod messages;
 mod redirect;
 pub(super) mod remote;
 mod reply_sizes;
@@ -52,6 +53,7 @@ mod run;
 mod scripts;
 mod sentinel_port;
 mod slow_calls;
+mod tracking;
 mod transaction;
 mod watched;
 pub(super) mod work;
@@ -584,6 +586,9 @@ impl Session {
         if self.words.is_empty() {
             self.consume(len);
             return Taken::Done;
+        }
+        if is_mixed && self.awaits_database() {
+            return Taken::NotYet;
         }
         if self.conn.foreign_slots.is_some()
             && let Some(slot) = self.moved_slot()

@@ -17,11 +17,11 @@ use bytes::Bytes;
 use self::rest::{Refusal, Section};
 use crate::codec::Reader;
 use crate::commands::table::{ParsedCommand, ReplyShape};
-use crate::commands::{Command, Get, Set, Type};
+use crate::commands::{Command, Exec, Get, Set, Type, Watch};
 use crate::protocol::command::Step;
 use crate::protocol::connection::calls::RunCalls;
 use crate::protocol::connection::state::ConnState;
-use crate::protocol::connection::tracking::{Caching, RunKeys};
+use crate::protocol::connection::tracking::RunKeys;
 use crate::protocol::framing::input::KEEP_BYTES;
 use crate::protocol::session::deferred::Deferred;
 use crate::protocol::session::exec_reply::ExecReply;
@@ -116,7 +116,11 @@ pub(super) struct Run {
     pub(super) transactions: VecDeque<ExecReply>,
     /// Each WATCH among the commands.
     pub(super) watches: Vec<PendingWatch>,
-    /// For each PUBLISH, the number of commands that are answered before its message leaves.
+    /// The number of commands that only carry messages.
+    pub(super) messages: usize,
+    /// True if it has piggybacked commands, or an EXEC that names a WATCH in flight.
+    may_have_sections: bool,
+    /// For each message that is not carried, the number of commands before it.
     publications: Vec<usize>,
     /// The positions and own routes of the eventual reads and blind writes that go through the log
     /// with a write before them.
@@ -219,7 +223,19 @@ impl Run {
 
     /// True if one of the commands needs a majority by itself.
     pub(super) fn needs_majority(&self) -> bool {
-        matches!(self.route, Route::Strong | Route::Update) && self.len() > self.piggybacked.len()
+        matches!(self.route, Route::Strong | Route::Update)
+            && self.len() > self.piggybacked.len() + self.messages
+    }
+
+    /// True if its commands only carry messages.
+    pub(super) fn has_only_messages(&self) -> bool {
+        self.messages > 0 && self.messages == self.len()
+    }
+
+    /// True if it has a message that is not carried, and may not be sent yet.
+    pub(super) fn has_publications(&self) -> bool {
+        self.next_publication().is_some()
+            || self.phase == Phase::Open && self.is_deferred_due() && !self.publications.is_empty()
     }
 
     /// True if the commands must see the node's undrained eventual writes in the log.
@@ -297,9 +313,28 @@ impl Run {
         true
     }
 
+    /// Adds a transaction without scripts. One that `only_publishes` counts as a read.
+    pub(super) fn push_exec(
+        &mut self,
+        exec: Exec<'_>,
+        only_publishes: bool,
+        route: Route,
+        len: usize,
+        conn: &ConnState,
+    ) -> bool {
+        let parsed = ParsedCommand { command: Command::Exec(exec), shape: ReplyShape::Exec };
+        let writes_end = self.writes_end;
+        let has_joined = self.push(&parsed, route, len, conn);
+        if has_joined && only_publishes {
+            (self.writes_end, self.messages) = (writes_end, self.messages + 1);
+        }
+        has_joined
+    }
+
     /// Notes that the latest command would take this route by itself.
     pub(super) fn note_piggybacked(&mut self, own: Route) {
         self.piggybacked.push((self.len() - 1, own));
+        self.may_have_sections = true;
         self.add_bytes(size_of::<(usize, Route)>());
     }
 
@@ -310,11 +345,14 @@ impl Run {
         self.watches.push(PendingWatch { position: self.len() - 1, epoch, encoded });
     }
 
-    /// The command that was answered last, if it is a WATCH of this `epoch`.
-    pub(super) fn answered_watch(&self, epoch: u64) -> Option<Command<'_>> {
+    /// The command that was answered last, with its epoch, if it is a WATCH.
+    pub(super) fn answered_watch(&self) -> Option<(Watch<'_>, u64)> {
         let at = self.watches.binary_search_by_key(&self.answered, |it| it.position + 1).ok()?;
-        let watch = self.watches.get(at).filter(|watch| watch.epoch == epoch)?;
-        self.unlogged().or_else(|| Command::decode(&mut Reader::new(&watch.encoded)).ok())
+        let watch = &self.watches[at];
+        match self.unlogged() {
+            Some(Command::Watch(command)) => Some((command, watch.epoch)),
+            _ => Some((watch.command()?, watch.epoch)),
+        }
     }
 
     /// Notes that the latest command is the EXEC with this reply.
@@ -322,6 +360,7 @@ impl Run {
         if reply.publishes() {
             self.publications.push(self.len());
         }
+        self.may_have_sections |= reply.pending.is_some();
         self.is_barrier |= reply.is_barrier();
         self.is_closed |= self.is_barrier;
         self.add_bytes(reply.own_bytes());
@@ -338,8 +377,9 @@ impl Run {
     }
 
     /// Takes the tracked keys of the latest command.
-    pub(super) fn take_keys(&mut self, caching: &mut Caching) {
-        let bytes = caching.move_keys(&mut self.keys);
+    pub(super) fn take_keys(&mut self, conn: &mut ConnState) {
+        let bytes = conn.caching.move_keys(&mut self.keys);
+        self.keys.number = conn.profile.commands;
         self.add_bytes(bytes);
     }
 
@@ -352,6 +392,11 @@ impl Run {
     /// True if a deferred request is the next to be answered.
     pub(super) fn is_deferred_due(&self) -> bool {
         self.deferred.front().is_some_and(|(position, _)| *position <= self.answered)
+    }
+
+    /// The latest deferred request.
+    pub(super) fn last_deferred(&mut self) -> Option<&mut Deferred> {
+        self.deferred.back_mut().map(|(_, deferred)| deferred)
     }
 
     /// Takes the first deferred request.
@@ -381,7 +426,7 @@ impl Run {
     #[inline(always)]
     pub(super) fn launch(&mut self, keep: bool, clock: UnixTime) -> Work {
         self.phase = if self.phase == Phase::Open { Phase::Launched } else { Phase::Rest };
-        if self.has_scripts() || !self.piggybacked.is_empty() {
+        if self.has_scripts() || self.may_have_sections {
             return self.launch_mixed(clock);
         }
         match self.route {
@@ -414,6 +459,9 @@ impl Run {
         for (command, shape) in commands.zip(&self.shapes[self.answered..]) {
             match (command, shape) {
                 (Command::Get(Get { key }), ReplyShape::Kind) => Command::Type(Type { key }),
+                (Command::Watch(watch), _) => Command::Watch(Watch { id: None, ..watch }),
+                // The session sends these messages by itself.
+                (_, ReplyShape::Exec) => continue,
                 (command, _) => command,
             }
             .encode(&mut encoded);

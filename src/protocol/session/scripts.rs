@@ -52,6 +52,7 @@ impl Session {
 
     /// The job of a [`Work::Script`](crate::protocol::Work::Script).
     pub fn take_job(&mut self) -> Job {
+        self.run.fill_in_states();
         self.job_of(0).expect("the run has scripts")
     }
 

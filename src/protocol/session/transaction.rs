@@ -14,7 +14,7 @@
 //! 1. WATCH is a strong read of versions (`src/store/read.rs:states`), which `watch` keeps.
 //! 2. After MULTI, `push_store` encodes and queues each command.
 //!    `src/protocol/session/exec.rs:exec` makes one command of all, which travels like a SET.
-//! 3. `src/store/apply.rs:transaction` does nothing if `is_unchanged` finds another version.
+//! 3. `src/store/apply.rs:exec` does nothing if `are_as_watched` finds another version.
 //!    Otherwise the commands write into a stage of their own, and `src/store/apply.rs:publish`
 //!    shows all records at one moment.
 //! 4. `src/protocol/session/exec_reply.rs:finish` makes one reply.
@@ -33,9 +33,12 @@ use crate::protocol::server::info::Limits;
 use crate::protocol::session::exec_reply::{ExecReply, Item};
 use crate::protocol::session::late_reads::LateReads;
 use crate::protocol::session::watched::Watched;
-use crate::types::{Database, Key, KeyAccess, KeyState, User};
+use crate::types::{Database, Key, KeyAccess, KeyState, User, WatchId};
 
 const QUEUED: Reply = Reply::Simple("QUEUED");
+
+/// Every member keeps the states of a named WATCH, so one with more keys gets no name.
+const NAMED_KEYS_MAX: usize = 64;
 
 /// A connection's transaction, from WATCH to EXEC.
 #[derive(Debug, Default)]
@@ -63,6 +66,11 @@ struct Queue {
     is_barrier: bool,
 }
 
+/// The database in which the open transaction ends, if the connection may be in another one.
+fn selected(conn: &ConnState) -> Option<Database> {
+    conn.queued_database.filter(|it| *it != conn.profile.database || !conn.selecting.is_empty())
+}
+
 impl Transaction {
     /// True between MULTI and EXEC.
     pub fn is_open(&self) -> bool {
@@ -76,9 +84,21 @@ impl Transaction {
 
     /// True if EXEC must wait for all earlier replies, and all later requests for its reply.
     pub fn is_barrier(&self, conn: &ConnState) -> bool {
-        // The database of the next command would depend on whether the transaction is executed.
-        conn.next_database() != conn.profile.database
+        // MONITOR shows each later command with its database.
+        conn.is_monitored && selected(conn).is_some()
             || self.queue.as_ref().is_some_and(|queue| queue.is_barrier)
+    }
+
+    /// Makes the open transaction a barrier.
+    pub fn set_barrier(&mut self) {
+        if let Some(queue) = &mut self.queue {
+            queue.is_barrier = true;
+        }
+    }
+
+    /// The commands since MULTI.
+    pub fn items(&self) -> &[Item] {
+        self.queue.as_ref().map_or(&[], |queue| &queue.items)
     }
 
     /// True if EXEC makes a job.
@@ -153,7 +173,10 @@ impl Transaction {
         if self.watched.bytes() + Watched::bytes_of(args.rest(1)) > limits.request_bytes_max / 2 {
             return Err(Reply::error("ERR too many watched keys"));
         }
-        let mut command = Command::Watch(Watch { keys: args.rest(1).collect() });
+        let keys: Vec<&[u8]> = args.rest(1).collect();
+        let is_named = conn.overlaps_runs() && !conn.has_groups && keys.len() <= NAMED_KEYS_MAX;
+        let id = is_named.then_some(WatchId { client: conn.id, number: conn.profile.commands });
+        let mut command = Command::Watch(Watch { keys, id });
         let context = RequestContext { database: conn.profile.database, limits, log: conn.level };
         direct(&mut command, (spec, args), context, names)?;
         Ok(ParsedCommand { command, shape: ReplyShape::Plain })
@@ -266,7 +289,7 @@ impl Transaction {
                 conn.queued_database = selected.or(conn.queued_database);
                 // Rights may depend on the database, and a wrong number takes the database away.
                 queue.is_barrier |= selected.is_none() || conn.is_limited || conn.has_lost_database;
-            } else {
+            } else if !spec.publishes() {
                 queue.is_barrier |= !spec.may_be_deferred(args, conn);
             }
             queue.late_reads.note_session(spec, args);
@@ -297,8 +320,15 @@ impl Transaction {
     pub fn close(&mut self, conn: &mut ConnState) -> ExecReply {
         let database = (!self.is_barrier(conn)).then_some(conn.profile.database);
         let queue = self.queue.take().expect("EXEC follows MULTI");
+        let written_keys = queue.late_reads.into_keys();
+        let mut reply = ExecReply::new(queue.items, queue.words_len, written_keys, database);
+        (reply.epoch, reply.selects) = (self.epoch(), database.and(selected(conn)));
+        if reply.selects.is_some() {
+            let start = if conn.selecting.is_empty() { reply.epoch } else { conn.selecting.start };
+            conn.selecting = start..reply.epoch + 1;
+        }
         self.discard(conn);
-        ExecReply::new(queue.items, queue.words_len, queue.late_reads.into_keys(), database)
+        reply
     }
 
     /// True if the user has lost a watched key. The reply to EXEC would tell of its changes.
@@ -318,8 +348,8 @@ impl Transaction {
     }
 
     /// The operation that EXEC proposes.
-    pub fn command(&self) -> Command<'_> {
-        Command::Exec(Exec { watched: self.watched.iter().collect(), commands: self.commands() })
+    pub fn command(&self) -> Exec<'_> {
+        Exec { watched: self.watched.iter().collect(), commands: self.commands() }
     }
 
     /// An upper bound of that operation's length. A buffer that is a byte short would double.

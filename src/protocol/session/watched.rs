@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::types::KeyState;
+use crate::codec::Reader;
+use crate::commands::{Command, Watch};
+use crate::types::{KeyState, WatchId};
 
 /// The memory of a watched key besides its name.
 const KEY_BYTES: usize = 96;
@@ -16,6 +18,35 @@ pub(super) struct PendingWatch {
     pub epoch: u64,
     /// The command, unless the run keeps it out of the log.
     pub encoded: Vec<u8>,
+}
+
+impl PendingWatch {
+    /// The command, unless the run keeps it out of the log.
+    pub fn command(&self) -> Option<Watch<'_>> {
+        match Command::decode(&mut Reader::new(&self.encoded)) {
+            Ok(Command::Watch(watch)) => Some(watch),
+            _ => None,
+        }
+    }
+}
+
+/// The answers to the WATCHes that were in flight when their EXEC joined a run.
+#[derive(Debug)]
+pub(super) struct LateStates {
+    /// The number of commands before the EXEC.
+    pub position: usize,
+    pub answers: Vec<(WatchId, Vec<KeyState>)>,
+}
+
+impl LateStates {
+    /// Replaces a pending state. False if its WATCH has failed, so that the key is not watched.
+    pub fn fill_in(&self, state: &mut KeyState) -> bool {
+        let KeyState::Pending(id, nth) = *state else { return true };
+        let answer = self.answers.iter().find(|(answered, _)| *answered == id);
+        let Some((_, states)) = answer else { return false };
+        *state = states[nth as usize];
+        true
+    }
 }
 
 /// Watched keys. A client may watch millions, so their memory is counted as they are added.

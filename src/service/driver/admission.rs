@@ -60,6 +60,7 @@ impl Hold {
 fn refuse(cx: &mut RunContext, view: &impl NodeView, work: &Work, unserved: Unserved) {
     match work {
         Work::Write { .. } | Work::Script { .. } => {
+            cx.end_tracked_writes(view);
             cx.session.finish_write(Err(unserved), view.leader());
         }
         Work::Stamp { .. } => cx.session.finish_stamp(Err(unserved), None),

@@ -215,7 +215,8 @@ impl RunContext {
     /// Lets the client hear of the changes that others have made to the keys of its writes.
     pub fn end_tracked_writes(&mut self, view: &impl NodeView) {
         if self.has_tracked_writes() {
-            view.end_tracked_writes(&self.own_changes.take().unwrap_or_default());
+            let run = self.session.run_keys().number;
+            view.end_tracked_writes(run, &self.own_changes.take().unwrap_or_default());
         }
     }
 

@@ -16,8 +16,8 @@ use super::context::RunContext;
 use super::pipeline::{Pipeline, SendPoint, SentAs};
 use super::waiting::RunWait;
 use super::{Next, reading, routing, scripting, writing};
-use crate::protocol::{JobAfter, ReadConsistency, Session, Work};
-use crate::service::coalescer::Coalescer;
+use crate::protocol::{JobAfter, Question, ReadConsistency, Session, Work};
+use crate::service::coalescer::{Coalescer, WHOLE_ENTRY};
 use crate::service::node_view::{Kind, NodeView};
 use crate::service::shell::Request;
 
@@ -72,8 +72,14 @@ impl Lookahead<'_> {
 
     /// The work of a later run, which the session may have to parse first.
     fn work_at(&mut self, view: &impl NodeView, at: usize) -> Option<Work> {
-        if self.pipeline.work_at(at).is_none() {
-            self.pipeline.push(self.cx.parse(view, Session::next_ahead)?, view.turn());
+        while self.pipeline.work_at(at).is_none() {
+            match self.cx.parse(view, Session::next_ahead)? {
+                Work::Ask(ref question @ Question::Track(ref tracking)) => {
+                    let answer = view.answer(self.cx.session.profile(), question);
+                    self.cx.session.finish_tracking(tracking.clone(), answer);
+                }
+                work => self.pipeline.push(work, view.turn()),
+            }
         }
         self.pipeline.work_at(at).cloned()
     }
@@ -106,9 +112,7 @@ impl Lookahead<'_> {
     /// True if the run at this position can begin now, and needs one request to this group.
     fn may_send(&self, view: &impl NodeView, at: usize, work: &Work) -> bool {
         let session = &self.cx.session;
-        // With NOLOOP, a write needs an entry of its own.
-        let has_tracked_writes = !session.keys_of(at).written.is_empty();
-        if has_tracked_writes || view.paused_until(work).is_some() || is_too_early(view, work) {
+        if view.paused_until(work).is_some() || is_too_early(view, work) {
             return false;
         }
         match work {
@@ -156,7 +160,9 @@ impl Lookahead<'_> {
         commands: Bytes,
         follows: bool,
     ) -> SendResult {
-        let count = self.cx.session.commands_of(at);
+        // NOLOOP knows the client's own changes by their entry, which must hold nothing else.
+        let is_alone = !self.cx.session.keys_of(at).written.is_empty();
+        let count = if is_alone { WHOLE_ENTRY } else { self.cx.session.commands_of(at) };
         if follows && !self.coalescer.may_follow(self.client, &commands, count) {
             return self.await_proposal();
         }

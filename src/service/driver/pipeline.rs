@@ -76,6 +76,15 @@ pub(super) enum RunState {
 }
 
 impl LaterRun {
+    /// True if it was sent as a write.
+    pub fn is_proposed(&self) -> bool {
+        matches!(
+            self.state,
+            RunState::Sent(SentRun { way: SentAs::Log(_), .. })
+                | RunState::Answered(SentAs::Log(_), _)
+        )
+    }
+
     fn sent(&self) -> Option<&SentRun> {
         if let RunState::Sent(sent) = &self.state { Some(sent) } else { None }
     }

@@ -64,6 +64,8 @@ impl JobWait {
             }
             _ => {}
         }
+        // An earlier attempt of the run may have been a write.
+        cx.end_tracked_writes(view);
         cx.session.set_leader(view.leader());
         cx.session.finish_job(end);
         cx.done(view)
@@ -74,7 +76,7 @@ impl JobWait {
 pub(super) fn submit(view: &impl NodeView, job: Job, keys: &RunKeys) -> JobHandle {
     // A job shares its entry with other clients, so NOLOOP cannot tell its changes from theirs.
     if !keys.read.is_empty() {
-        view.track(&RunKeys { read: keys.read.clone(), written: Vec::new() });
+        view.track(&RunKeys { read: keys.read.clone(), ..RunKeys::default() });
     }
     let handle = job.handle.clone();
     view.submit(job);
@@ -100,7 +102,7 @@ pub(super) fn is_served(view: &impl NodeView, job: &mut Job) -> bool {
 /// have missed a change: it hears of that right after the reply.
 fn track(view: &impl NodeView, read: &[(Key, KeyState)]) {
     let names = read.iter().map(|(key, _)| Database::client_key(key.clone())).collect();
-    view.track(&RunKeys { read: names, written: Vec::new() });
+    view.track(&RunKeys { read: names, ..RunKeys::default() });
     let Some(store) = view.store() else { return };
     let changed = read.iter().filter(|(key, state)| !store.is_unchanged(key, *state));
     view.invalidate(&changed.map(|(key, _)| key.clone()).collect::<Vec<_>>());

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use super::context::{Polled, RunContext, waiting_time};
-use super::retrying::{all_grow, sent_back};
+use super::context::{Polled, RunContext, layout_revision, waiting_time};
+use super::retrying::{all_grow, is_sent_back, sent_back};
 use crate::service::chunks::StampChunks;
 use crate::service::completion::ClientAnswer;
 use crate::service::node_view::{AwaitedEntry, Kind, NodeView, Signal};
@@ -11,7 +11,7 @@ use crate::service::shell::Request;
 use crate::service::tracking::ChangeSource;
 use crate::service::write_chunks::WriteChunks;
 use crate::store::AppliedSizes;
-use crate::types::{Failure, Outcome, Rejected, Unserved, Write};
+use crate::types::{Failure, Index, Outcome, Rejected, Unserved, Write};
 
 /// A run on its way through the log.
 pub(super) enum WriteWait {
@@ -47,7 +47,11 @@ impl WriteWait {
         if cx.has_tracked_writes() && commands.len() == own_len {
             cx.own_changes = Some(Vec::new());
         }
-        if let Some(mut chunks) = chunks_of(cx, view, &commands, may_take_long) {
+        let chunks = chunks_of(cx, view, &commands, may_take_long);
+        if cx.session.has_pending_states() && (chunks.is_some() || layout_revision(view) > 0) {
+            return (WriteWait::Whole(None), hand_back(cx, view, Vec::new(), 0));
+        }
+        if let Some(mut chunks) = chunks {
             let polled = match chunks.done(Vec::new()) {
                 Some(refused) => finish(cx, view, refused),
                 None => Polled::Continue,
@@ -160,6 +164,25 @@ fn finish(cx: &mut RunContext, view: &impl NodeView, outcomes: Vec<Outcome>) -> 
     count_out_of_memory(view, &outcomes);
     cx.end_tracked_writes(view);
     cx.session.finish_write(Ok(outcomes), view.leader());
+    cx.done(view)
+}
+
+/// Ends a write with the outcomes that an entry has decided. The session sends the other commands
+/// again, because it has to fill in the states of their WATCHes.
+#[cold]
+pub(super) fn hand_back(
+    cx: &mut RunContext,
+    view: &impl NodeView,
+    mut outcomes: Vec<Outcome>,
+    entry: Index,
+) -> Polled {
+    outcomes.truncate(outcomes.iter().take_while(|it| !is_sent_back(it)).count());
+    count_out_of_memory(view, &outcomes);
+    if let Some(own) = &mut cx.own_changes {
+        own.push(ChangeSource::Entry(entry));
+    }
+    cx.end_tracked_writes(view);
+    cx.session.finish_prefix(outcomes, view.leader());
     cx.done(view)
 }
 

@@ -215,6 +215,8 @@ pub(super) struct Workspace {
     pub passes_locks: bool,
     /// False while a message of the job would overtake an earlier one of its client.
     pub may_publish: bool,
+    /// True if only this node sends the messages of the job.
+    pub relays_messages: bool,
     slice_end: Option<Now>,
     /// The keys that the job has read, if its client tracks them.
     read: Option<BTreeSet<Key>>,
@@ -270,6 +272,7 @@ impl Workspace {
             is_fresh,
             passes_locks: false,
             may_publish: true,
+            relays_messages: false,
             slice_end,
             read,
             shown: Vec::new(),
@@ -404,6 +407,9 @@ impl Workspace {
         if keys == 0 && !command.is_write() {
             self.check_fresh()?;
         }
+        if let Command::Scripted(Scripted::Relay { is_sharded, channel, message }) = command {
+            return self.relay(is_sharded, channel, message);
+        }
         self.has_called_write |= command.is_write();
         if let Some(Speculating { branches, is_suspendable, .. }) = self.speculating.as_deref_mut()
         {
@@ -440,6 +446,23 @@ impl Workspace {
             self.check_fresh()?;
         }
         self.check_size().map(|()| outcome)
+    }
+
+    /// Adds the PUBLISH of a transaction that runs on the stage.
+    #[cold]
+    fn relay(
+        &mut self,
+        is_sharded: bool,
+        channel: &[u8],
+        message: &[u8],
+    ) -> Result<Outcome, Interrupted> {
+        self.transaction.add(Scripted::Relay { is_sharded, channel, message });
+        let (channel, message) = (channel.into(), message.into());
+        let question = Question::Publish(Publication { is_sharded, channel, message });
+        match self.node.answer(&question) {
+            Some(Reply::Integer(count)) => self.check_size().map(|()| Outcome::Integer(count)),
+            _ => Err(Interrupted::Returned),
+        }
     }
 
     /// Counts the result of a script, which waits for the entry of its round.
@@ -594,10 +617,11 @@ impl Target for Workspace {
             }
             // Nobody may hear of a run that is not done.
             Question::Publish(Publication { is_sharded, channel, message }) => {
-                self.transaction.add(Scripted::Publish {
-                    is_sharded: *is_sharded,
-                    channel,
-                    message,
+                let is_sharded = *is_sharded;
+                self.transaction.add(if self.relays_messages {
+                    Scripted::Relay { is_sharded, channel, message }
+                } else {
+                    Scripted::Publish { is_sharded, channel, message }
                 });
                 self.check_size().map_err(|interrupted| self.stop(interrupted))?;
             }

@@ -241,6 +241,7 @@ impl Round {
         let steps = &job.steps[unit.clone()];
         let may_publish = is_speculative || job.publish_barrier.is_none_or(|it| unit.end <= it);
         self.with(|it| it.may_publish = may_publish);
+        self.with(|it| it.relays_messages = job.caller.relays_messages);
         let has_groups = job.forwarded.is_none() && self.node.store().layout_revision() > 0;
         if has_groups && !is_speculative {
             let needs_groups = |step| self.needs_groups(step, job.has_searched && at == 0);
@@ -258,7 +259,15 @@ impl Round {
         self.with(|it| it.check_declared(steps))?;
         job.watched.iter().try_for_each(|(key, _)| self.with(|it| it.check_served(key)))?;
         let level = job.caller.level;
-        if !self.with(|it| job.watched.iter().all(|(key, state)| it.watch(key, *state, level))) {
+        let is_own = !is_speculative && job.forwarded.is_none();
+        if is_own && job.watched.iter().any(|(_, state)| state.is_pending()) {
+            let watched = job.watched.iter().map(|(key, state)| (&key[..], *state)).collect();
+            if !self.guess_unchanged(job, at, watched) {
+                return Err(Interrupted::Returned);
+            }
+        } else if !self
+            .with(|it| job.watched.iter().all(|(key, state)| it.watch(key, *state, level)))
+        {
             return Ok(JobEnd::Discarded);
         }
         let replies = Vec::with_capacity(unit.len());

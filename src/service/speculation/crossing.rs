@@ -38,6 +38,11 @@ impl Branches {
                 command.encode(&mut self.run.keyless);
                 Outcome::Done
             }
+            // Its transaction has begun before the second group.
+            _ if command.is_message() => {
+                command.encode(&mut self.run.keyless);
+                Outcome::Integer(0)
+            }
             (_, None) if command.is_write() => Outcome::Failed(Failure::SeveralGroups),
             (_, None) => self.run.scratch.run(&self.store, &command),
             (_, Some(group)) if !is_crossing => self.call(group, &command),

@@ -67,7 +67,7 @@ impl EntryDraft {
                     self.note_unstaged(&command);
                 }
             }
-            _ if !command.is_write() => {}
+            _ if !command.is_write() || command.scope() == Scope::Control => {}
             _ if command.scope() == Scope::NamedKeys => {
                 command.for_each_key(&mut |key| _ = self.unstaged.insert(key.into()));
             }

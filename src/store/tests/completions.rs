@@ -73,7 +73,7 @@ fn a_forgotten_predecessor_counts_as_incomplete() {
 fn a_logged_watch_notices_only_the_later_writes_of_its_entry() {
     let keys: [&[u8]; 4] = [b"kept", b"absent", b"changed", b"made"];
     let [kept, _, changed, made] = keys.map(|key| set(key, b""));
-    let (mut writer, watch) = (writer(), Watch { keys: keys.to_vec() }.into());
+    let (mut writer, watch) = (writer(), Watch { keys: keys.to_vec(), id: None }.into());
     let (_, outcomes) = propose(&mut writer, &[kept, changed.clone(), watch, changed, made]);
     let Outcome::States(states) = &outcomes[2] else { panic!("{outcomes:?}") };
     let is_discarded = [0, 1, 2, 3].map(|at| {

@@ -116,7 +116,9 @@ fn swapdb_moves_deadlines_and_changes_the_watched_keys_of_either_database() {
         Command::Set(Set { key: b"k", value: b"v", when: When::Always, get: false, expiry }),
     );
     let (store, keys) = (writer.store(), vec![&b"k"[..], &moved, b"absent"]);
-    let Outcome::States(states) = store.read(&Command::Watch(Watch { keys: keys.clone() })) else {
+    let Outcome::States(states) =
+        store.read(&Command::Watch(Watch { keys: keys.clone(), id: None }))
+    else {
         panic!()
     };
     writer.want_changes(true);

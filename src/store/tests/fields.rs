@@ -102,7 +102,7 @@ fn a_hash_ends_with_its_last_field() {
 fn watch_sees_a_field_expire_whether_it_is_removed_or_not() {
     for (time, is_swept, is_done) in [(100, true, true), (101, false, false), (101, true, false)] {
         let mut writer = three_fields();
-        let states = writer.store().read(&Command::Watch(Watch { keys: vec![b"h"] }));
+        let states = writer.store().read(&Command::Watch(Watch { keys: vec![b"h"], id: None }));
         let Outcome::States(states) = states else { panic!() };
         if is_swept {
             sweep(&mut writer, time);

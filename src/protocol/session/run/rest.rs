@@ -4,6 +4,7 @@
 //!   ordinary write or read, which the driver can retry or forward.
 //! - Eventual reads and blind writes need no majority. If the log refuses the write on which they
 //!   are piggybacked, they take their own routes.
+//! - An EXEC that names a WATCH in flight goes again with the states from the answer to that.
 
 use super::{Phase, Route, Run};
 use crate::codec::Reader;
@@ -31,7 +32,7 @@ pub(super) struct Refusal {
 }
 
 impl Run {
-    /// The work for a run with scripts or piggybacked commands.
+    /// The work for a run that may have sections.
     pub(super) fn launch_mixed(&mut self, clock: UnixTime) -> Work {
         self.section = None;
         let own_route = self.own_route(self.answered).filter(|_| self.avoids_log());
@@ -40,9 +41,12 @@ impl Run {
             return if self.has_scripts() { Work::Script { may_write } } else { self.as_write() };
         }
         self.blind.clear();
+        self.fill_in_states();
+        let pending = self.next_pending();
         let mut reader = Reader::new(&self.encoded[self.at..]);
         let (mut end, mut needs_log) = (self.answered, self.is_eventual());
         while self.shapes.get(end).is_some_and(|shape| *shape != ReplyShape::Script)
+            && pending != Some(end)
             && (own_route.is_none() || self.own_route(end) == own_route)
         {
             let command = Command::decode(&mut reader).expect("the run holds what was encoded");
@@ -59,6 +63,33 @@ impl Run {
             None if needs_log => self.as_write(),
             None => Work::Read,
         }
+    }
+
+    /// The position of the next EXEC that names a WATCH instead of its states.
+    #[inline]
+    pub fn next_pending(&self) -> Option<usize> {
+        if !self.may_have_sections {
+            return None;
+        }
+        self.transactions.iter().find_map(|it| Some(it.pending.as_ref()?.position))
+    }
+
+    /// Gives the next command its states, if it is such an EXEC. Each WATCH before it is answered.
+    pub fn fill_in_states(&mut self) {
+        let (next, position) = (self.transactions.front_mut(), self.answered);
+        let pending = next.and_then(|it| it.pending.take_if(|it| it.position == position));
+        let Some(pending) = pending else { return };
+        if let Some(watched) = &mut self.job_watches {
+            return watched.retain_mut(|(_, state)| pending.fill_in(state));
+        }
+        let mut reader = Reader::new(&self.encoded[self.at..]);
+        let Ok(Command::Exec(mut exec)) = Command::decode(&mut reader) else {
+            unreachable!("the run holds what was encoded");
+        };
+        exec.watched.retain_mut(|(_, state)| pending.fill_in(state));
+        let (end, exec) = (self.encoded.len() - reader.rest().len(), Command::Exec(exec).to_vec());
+        self.encoded.splice(self.at..end, exec);
+        self.estimated = self.encoded.len();
     }
 
     /// True if the piggybacked commands have no write to travel with.

@@ -9,6 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{DelegatedCalls, EncodedUnit, Followed, LeaderReport, UnitResult};
 use crate::clock::Now;
 use crate::codec::ByteForm;
+use crate::commands::Command;
 use crate::protocol::{JobEnd, ReadConsistency, ScriptCall, Step, Suspicion};
 use crate::service::scripts::Scripts;
 use crate::service::scripts::host::ScriptNode;
@@ -150,7 +151,8 @@ impl Delegator {
             Step::Run(call) => self.known.get(&fingerprint(store, call)).is_some_and(|known| {
                 is_served && now >= known.stays_until && size_of_call(call) <= known.bytes_max
             }),
-            Step::Store(_) | Step::Logged(_) => is_served,
+            Step::Store(queued) => is_served && !queued.command().is_message(),
+            Step::Logged(encoded) => is_served && !needs_own_node(encoded),
             _ => false,
         }
     }
@@ -410,4 +412,14 @@ impl<L> Scripts<L> {
             }
         }
     }
+}
+
+/// True for an EXEC that only its own node can run on the stage: that counts the listeners of its
+/// messages, and knows whether it has guessed its watched keys before.
+fn needs_own_node(encoded: &[u8]) -> bool {
+    let Some(Ok(Command::Exec(exec))) = Command::decode_all(encoded).next() else { return false };
+    let has_any = |are_messages| {
+        Command::decode_all(exec.commands).flatten().any(|it| it.is_message() == are_messages)
+    };
+    !exec.watched.is_empty() || has_any(true) && has_any(false)
 }

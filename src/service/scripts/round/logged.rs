@@ -6,12 +6,12 @@
 use std::collections::BTreeSet;
 
 use super::Round;
-use crate::commands::{Command, Scope};
+use crate::commands::{Command, Scope, Scripted};
 use crate::protocol::{Job, JobEnd, Step};
 use crate::service::scripts::host::{Interrupted, Workspace};
 use crate::service::scripts::requests::Tentative;
 use crate::store::Abort;
-use crate::types::{Key, Outcome};
+use crate::types::{Key, KeyState, Outcome};
 
 /// A round looks this many steps ahead for the keys of scripts.
 const LOOKAHEAD_STEPS: usize = 1_024;
@@ -51,8 +51,15 @@ impl Round {
         if lacks_space && command.grows() || !self.with(|it| is_served(it, &command)) {
             return Err(Interrupted::Returned);
         }
+        let mut is_staged = !lacks_space && self.with(|it| needs_stage(it, &command, is_declared));
+        if is_staged
+            && let Command::Exec(exec) = &command
+            && !exec.watched.is_empty()
+        {
+            is_staged = self.guess_unchanged(job, at, exec.watched.clone());
+        }
         let result = self.with(|workspace| {
-            if lacks_space || !prepare_stage(workspace, &command, is_declared)? {
+            if !is_staged || !prepare_stage(workspace, &command)? {
                 let outcome = workspace.transaction.pass_through(&command, encoded);
                 return Ok((outcome, Tentative::Logged));
             }
@@ -69,6 +76,23 @@ impl Round {
             Err(_) => self.is_spoiled = true,
         }
         result
+    }
+
+    /// Lets the transaction at a step run on the guess that its watched keys are unchanged. The log
+    /// checks that, and a wrong guess is a conflict. False if the step may not guess.
+    pub(super) fn guess_unchanged(
+        &mut self,
+        job: &Job,
+        at: usize,
+        watched: Vec<(&[u8], KeyState)>,
+    ) -> bool {
+        let may_guess = self.node.store().layout_revision() == 0 && job.handle.take_guess(at);
+        if may_guess {
+            let check = Command::Scripted(Scripted::Unchanged { watched });
+            self.with(|it| it.transaction.pass_through(&check, &check.to_vec()));
+            self.save();
+        }
+        may_guess
     }
 }
 
@@ -90,30 +114,31 @@ fn all_inner(command: &Command<'_>, test: fn(&Command<'_>) -> bool) -> bool {
     }
 }
 
-/// Brings the keys of a command into the stage if it should run there. Returns whether it should.
-fn prepare_stage(
-    workspace: &mut Workspace,
+/// True if a command should run on the stage.
+fn needs_stage(
+    workspace: &Workspace,
     command: &Command<'_>,
     is_declared: &mut dyn FnMut(&[u8]) -> bool,
-) -> Result<bool, Interrupted> {
-    // Only the log knows the states of a WATCH at this position, and the exact expiries.
-    let can_be_staged = !all_inner(command, |it| !it.is_write())
-        && !matches!(command, Command::Exec(exec) if !exec.watched.is_empty())
+) -> bool {
+    // Only the log knows the exact expiries at this position.
+    let can_be_staged = !all_inner(command, |it| !it.is_write() || it.is_message())
         && all_inner(command, |it| {
-            it.scope() == Scope::NamedKeys && !matches!(it, Command::Ttl(_))
+            it.scope() == Scope::NamedKeys && !matches!(it, Command::Ttl(_)) || it.is_message()
         })
         && !workspace.transaction.is_following();
     if !can_be_staged {
-        return Ok(false);
+        return false;
     }
     let (mut is_needed, mut is_free) = (false, true);
     command.for_each_key(&mut |key| {
         is_needed = is_needed || workspace.transaction.is_staged(key) || is_declared(key);
         is_free &= workspace.check_free(key).is_ok();
     });
-    if !is_needed || !is_free {
-        return Ok(false);
-    }
+    is_needed && is_free
+}
+
+/// Brings the keys of a command into the stage. Returns whether it can run there.
+fn prepare_stage(workspace: &mut Workspace, command: &Command<'_>) -> Result<bool, Interrupted> {
     match workspace.transaction.touch_keys(command) {
         Err(Abort::Conflict) => Err(Interrupted::Conflict),
         touched => Ok(touched.is_ok()),

@@ -79,7 +79,7 @@ impl Administration for RecordingView<'_> {
 impl KeyTracking for RecordingView<'_> {
     fn track(&self, _: &RunKeys) {}
 
-    fn end_tracked_writes(&self, _: &[ChangeSource]) {}
+    fn end_tracked_writes(&self, _: u64, _: &[ChangeSource]) {}
 
     fn invalidate(&self, _: &[Key]) {}
 }

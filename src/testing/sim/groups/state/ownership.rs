@@ -146,6 +146,6 @@ impl Cache {
             changes.iter().filter(|it| it.is_new && Database::of(&it.key) == Database::ZERO);
         let read: Vec<Key> = written.map(|it| Key::from(&it.key[..])).filter(held).collect();
         keys.extend(read.iter().cloned());
-        table.note(CLIENT, &RunKeys { read, written: Vec::new() });
+        table.note(CLIENT, &RunKeys { read, ..RunKeys::default() });
     }
 }

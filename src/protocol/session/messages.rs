@@ -1,0 +1,82 @@
+//! PUBLISH among requests in flight.
+//!
+//! As a rule the session sends a message when its turn comes. By then a later write may have had
+//! its keyspace notification, or a later script may have published. Where that can happen, the run
+//! *carries* the message: this node sends it when it applies that position of the log.
+//!
+//! A PUBLISH is carried as a transaction of its own, and counts as a read: only a write or a script
+//! takes it into the log. If it certainly does not get there, the session sends it after all.
+
+use super::exec_reply::{ExecReply, Item};
+use super::run::Run;
+use super::{Session, Taken};
+use crate::commands::table::Args;
+use crate::commands::{Command, Exec, Scripted};
+use crate::protocol::command::{CommandSpec, Question, Response, TABLE};
+use crate::protocol::connection::state::ConnState;
+use crate::types::Publication;
+
+/// The log does not carry the messages of a longer request or transaction.
+const CARRIED_BYTES_MAX: usize = 64 << 10;
+
+/// The encoded command for each PUBLISH among these items. Empty if one of them has an error.
+pub(super) fn encode_messages(items: &[Item], conn: &mut ConnState) -> Vec<Vec<u8>> {
+    let mut encoded = Vec::new();
+    for item in items.iter().filter(|item| item.publishes()) {
+        if let Item::Session { spec, request, words, .. } = item
+            && let Ok(Response::Ask(Question::Publish(publication), _)) =
+                spec.run(Args::new(request, words), conn, TABLE)
+        {
+            let Publication { is_sharded, ref channel, ref message } = publication;
+            encoded.push(Command::from(Scripted::Relay { is_sharded, channel, message }).to_vec());
+        } else {
+            return Vec::new();
+        }
+    }
+    encoded
+}
+
+impl Session {
+    /// True if a run should carry the messages of a request of `len` bytes.
+    pub(super) fn carries_messages(&self, len: usize, needs_store: bool) -> bool {
+        let may_be_overtaken = self.jobs > 0
+            || self.conn.server_info.config.notifies_keyspace()
+            || self.runs().any(Run::has_scripts);
+        // A message by itself needs no majority. Among groups, no single log has the order.
+        may_be_overtaken
+            && (needs_store || self.runs().any(Run::needs_majority))
+            && self.conn.overlaps_runs()
+            && !self.conn.has_groups
+            && len <= CARRIED_BYTES_MAX
+    }
+
+    /// True if the session has yet to send a message, which a carried one would overtake.
+    pub(super) fn owes_message(&self) -> bool {
+        self.runs().any(Run::has_publications)
+    }
+
+    /// Lets the run carry the PUBLISH at the front of the input.
+    pub(super) fn carry_message(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
+        let args = Args::new(self.input.unread(), &self.words);
+        let (request, words) = args.to_owned();
+        let items = vec![Item::Session { spec, request, words, keys_len: 0 }];
+        let Some(commands) = encode_messages(&items, &mut self.conn).pop() else {
+            let error = spec.run(args, &mut self.conn, TABLE);
+            return self.reply_now(len, Some(spec), error);
+        };
+        let (exec, route) = (Exec { watched: Vec::new(), commands: &commands }, self.log_route());
+        if self.owes_message() || !self.run.push_exec(exec, true, route, len, &self.conn) {
+            return Taken::NotYet;
+        }
+        self.run.note_exec(ExecReply::of_publish(items, len, self.conn.profile.database));
+        self.conn.relays_messages = true;
+        self.joined(len, spec);
+        self.conn.calls.leave_untimed();
+        Taken::Done
+    }
+
+    /// True if the oldest run carries a message that needs no store.
+    pub fn has_messages(&self) -> bool {
+        self.run.messages > 0
+    }
+}

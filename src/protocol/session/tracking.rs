@@ -1,0 +1,52 @@
+//! CLIENT TRACKING among requests in flight. An invalidation too many does no harm, but a missing
+//! one does. So the node begins to track when ON is read, and stops only when OFF has its turn.
+
+use super::deferred::Action;
+use super::{Session, Taken};
+use crate::commands::table::{Args, Reply, ReplyShape};
+use crate::protocol::command::{CommandSpec, Question, Response, TABLE};
+use crate::protocol::connection::tracking::Tracking;
+
+impl Session {
+    /// Takes a CLIENT TRACKING that follows unanswered requests.
+    pub(super) fn track_ahead(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
+        let args = Args::new(self.input.unread(), &self.words);
+        let wanted = match spec.run(args, &mut self.conn, TABLE) {
+            Ok(Response::Ask(Question::Track(wanted), _)) => wanted,
+            response => return self.reply_now(len, Some(spec), response),
+        };
+        let ending = self.conn.ending_tracking.as_ref().map(|it| &it.0);
+        let held = self.conn.caching.tracking.as_ref().or(ending);
+        let Some(wanted) = wanted else {
+            let number = self.conn.profile.commands;
+            let ending = held.map(|held| Box::new((held.clone(), number)));
+            self.conn.set_tracking(None);
+            self.conn.ending_tracking = ending;
+            return self.defer(len, Some(spec), Action::EndTracking(number));
+        };
+        // Only `next_ahead` can ask out of turn.
+        if self.others.is_empty() || held.is_some_and(|held| !wanted.covers(held)) {
+            return Taken::NotYet;
+        }
+        self.defer(len, Some(spec), Action::Reply(Reply::OK));
+        Taken::Ask(Question::Track(Some(wanted)))
+    }
+
+    /// Takes the node's answer to the [`Question::Track`] that [`Session::next_ahead`] has asked.
+    pub fn finish_tracking(&mut self, tracking: Option<Tracking>, answer: Reply) {
+        if answer == Reply::OK {
+            self.conn.set_tracking(tracking);
+        } else if let Some(deferred) = self.others.back_mut().and_then(|run| run.last_deferred()) {
+            deferred.action = Action::Reply(answer);
+        }
+    }
+
+    /// Answers the OFF after this number of commands. A later ON or OFF may have superseded it.
+    pub(super) fn end_tracking(&mut self, number: u64) {
+        if self.conn.ending_tracking.as_ref().is_some_and(|it| it.1 == number) {
+            self.respond(Response::Ask(Question::Track(None), ReplyShape::Plain));
+        } else {
+            self.put(ReplyShape::Plain, Reply::OK);
+        }
+    }
+}

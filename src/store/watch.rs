@@ -1,0 +1,41 @@
+//! WATCH in the log: the states that it finds, and their check at EXEC.
+
+use super::apply::Batch;
+use crate::commands::Watch;
+use crate::types::{KeyState, Outcome};
+
+impl Batch<'_> {
+    /// The states of keys at this position of the entry.
+    #[cold]
+    pub fn watch(&mut self, watch: &Watch<'_>) -> Outcome {
+        let (latest, now) = (self.ledger.version, self.ledger.time());
+        let state = |key: &&[u8]| match self.raw(key).filter(|record| record.is_live(now)) {
+            Some(record) => KeyState::of(&record, now),
+            None => KeyState::Absent(latest),
+        };
+        let states: Vec<KeyState> = watch.keys.iter().map(state).collect();
+        if let (Some(proposal), Some(id)) = (self.proposal, watch.id) {
+            self.store.completions.write().insert_watch(proposal, id, states.clone());
+        }
+        // EXEC must tell the entry's later writes from its earlier ones.
+        self.ledger.rise_above(latest);
+        Outcome::States(states)
+    }
+
+    /// True if no watched key has changed. `None` if that depends on a WATCH that the log has not
+    /// had, or has forgotten.
+    pub fn are_as_watched(&self, watched: &[(&[u8], KeyState)]) -> Option<bool> {
+        for &(key, mut state) in watched {
+            if let KeyState::Pending(watch, nth) = state {
+                state = self.store.completions.read().watched(self.proposal?, watch, nth)?;
+            }
+            let state = self.store.watched_state(key, state, self.level);
+            if !state.holds(self.raw(key).as_ref(), self.ledger.time())
+                || self.store.may_be_deleted_since(key, state)
+            {
+                return Some(false);
+            }
+        }
+        Some(true)
+    }
+}
