@@ -26,7 +26,6 @@ use std::sync::atomic::Ordering;
 
 use super::Store;
 use super::apply::{Batch, keep_ahead};
-use super::stage::Stage;
 use super::work_budget::WorkBudget;
 use crate::commands::{
     Command, CostFlags, Estimate, Headroom, Move, SMALL_LEN_MAX, Scope, Scripted, Size, Sizes,
@@ -318,7 +317,7 @@ impl Batch<'_> {
     ) -> Result<u64, Failure> {
         let mut ledger = self.ledger.for_dry_run();
         let mut batch = Batch::new(self.store, &mut ledger, None, false);
-        batch.stage = Some(Stage::default());
+        batch.stage = Some(Box::default());
         (batch.throttle, batch.level) = (self.throttle, self.level);
         // Above the limit, a script that deletes a job may still add less than it has freed.
         let mut limit = self.limit.hard.max(self.used());

@@ -36,7 +36,10 @@ use crate::types::{
 pub(super) const SHORT_EFFECTS_BYTES: usize = 128 << 10;
 
 /// About the length of a script's encoded command.
-const EFFECT_BYTES: usize = 32;
+pub(super) const EFFECT_BYTES: usize = 32;
+
+/// The stage of a round of scripts begins with room for up to this many keys.
+pub(super) const STAGE_KEYS: usize = 100;
 
 /// The result of a merged write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,8 +82,8 @@ pub(super) struct Batch<'a> {
     reported: Duration,
     /// `None` if the writes are thrown away: in a script's optimistic run, and in a dry run.
     pub changes: Option<&'a mut Changes>,
-    /// While a transaction runs.
-    pub stage: Option<Stage>,
+    /// While a transaction runs. Boxed, because each call of a script moves it in and out.
+    pub stage: Option<Box<Stage>>,
     /// True in the run of an eventual session's script, whose listings see the overlay too.
     pub lists_newest: bool,
     /// The number of its writes.
@@ -151,7 +154,7 @@ impl<'a> Batch<'a> {
     #[inline]
     pub fn run(&mut self, command: &Command<'_>) -> Result<Option<Outcome>, Malformed> {
         // A script is timed as a whole.
-        let is_timed = command.is_timed() && self.changes.is_some();
+        let is_timed = self.changes.is_some() && command.is_timed();
         if is_timed { self.run_timed(command) } else { self.run_untimed(command) }
     }
 
@@ -388,6 +391,9 @@ impl<'a> Batch<'a> {
         commands: &[u8],
         short: Option<Vec<Command<'_>>>,
     ) -> Result<(), Malformed> {
+        if let (Some(stage), Some(decoded)) = (&mut self.stage, &short) {
+            stage.reserve(decoded.len().min(STAGE_KEYS));
+        }
         let mut plan = short.as_ref().and_then(|it| self.install_plan(commands, it));
         // The scripts have had the outcomes. But only a node that wants them notes the use of keys.
         let wanted_outcomes = self.want_outcomes;
@@ -411,7 +417,7 @@ impl<'a> Batch<'a> {
     }
 
     /// Moves the writes of a transaction into their slots, which `were_empty` before it or not.
-    pub fn publish(&mut self, mut stage: Stage, were_empty: bool) {
+    pub fn publish(&mut self, stage: &mut Stage, were_empty: bool) {
         if let Some(catalog) = stage.catalog.take() {
             self.store.metadata.catalog.set(catalog);
         }
@@ -426,15 +432,17 @@ impl<'a> Batch<'a> {
             let version = self.ledger.version;
             self.store.note_deletions(stage.flushed_keys.iter().map(|key| (&key[..], version)));
         }
-        let records = stage.into_records();
-        let replaced = match cleared.is_empty() || were_empty {
-            true => self.store.put_all(&records),
-            false => self.empty_slots(&cleared, &records),
+        let records = stage.take_records();
+        let replaced = if cleared.is_empty() || were_empty {
+            self.store.put_sorted(&records)
+        } else {
+            let records: Vec<Record> = records.iter().map(|(_, record)| record.clone()).collect();
+            self.empty_slots(&cleared, &records)
         };
         // The ledger has them already.
-        for (record, replaced) in records.iter().zip(replaced) {
+        for ((slot, record), replaced) in records.iter().zip(replaced) {
             self.supersede(replaced.overlay, !record.has_value());
-            self.store.due.note_record(record);
+            self.store.due.note(*slot, record.first_deadline());
         }
     }
 
@@ -481,13 +489,15 @@ impl<'a> Batch<'a> {
 
     /// The record of a key, a tombstone or one whose deadline has passed too.
     pub fn raw(&self, key: &[u8]) -> Option<Record> {
-        if let Some(stage) = &self.stage {
-            if let Some(record) = stage.get(key) {
-                return Some(record.clone());
-            }
-            if stage.has_cleared(Database::of(key)) {
-                return None;
-            }
+        let staged = self.stage.as_ref().and_then(|stage| stage.get(key));
+        staged.cloned().or_else(|| self.unstaged(key))
+    }
+
+    /// Like [`Batch::raw`], for a key that is not on the stage.
+    #[inline]
+    pub fn unstaged(&self, key: &[u8]) -> Option<Record> {
+        if self.stage.as_ref().is_some_and(|stage| stage.has_cleared(Database::of(key))) {
+            return None;
         }
         self.store.slots[slot_of(key)].read().base.get(key).cloned()
     }
@@ -675,6 +685,22 @@ impl Store {
         let mut slots: Vec<_> = order.slots.iter().map(|&slot| self.slots[slot].write()).collect();
         for (record, &place) in records.iter().zip(&order.places) {
             replaced.push(self.put_into(&mut slots[place], record));
+        }
+        drop(slots);
+        replaced
+    }
+
+    /// Like [`Store::put_all`], for records that come with their slots, in the order of those.
+    fn put_sorted(&self, records: &[(usize, Record)]) -> Vec<Replaced> {
+        let by_slot = || records.chunk_by(|one, other| one.0 == other.0);
+        let mut replaced = Vec::with_capacity(records.len());
+        let mut slots = Vec::with_capacity(records.len().min(SLOTS));
+        // Lock order: ascending, and each slot once.
+        slots.extend(by_slot().map(|same| self.slots[same[0].0].write()));
+        for (same, slot) in by_slot().zip(&mut slots) {
+            for (_, record) in same {
+                replaced.push(self.put_into(slot, record));
+            }
         }
         drop(slots);
         replaced

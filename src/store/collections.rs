@@ -133,13 +133,14 @@ impl Batch<'_> {
         keeps_version: bool,
         change: impl FnOnce(&mut Self, &mut Object) -> Result<(Option<Event>, Outcome), Failure>,
     ) -> Ran {
-        let place = slot_of(key);
+        let position = self.stage.as_ref().map(|stage| stage.position(key));
+        let place = if position.is_some() { 0 } else { slot_of(key) };
         let (store, mut freed) = (self.store, Vec::new());
         let mut slot = None;
         let is_copied = is_bulk && (self.stage.is_some() || self.has_room_for_copy(key));
         let taken = match &mut self.stage {
             _ if is_copied => None,
-            Some(stage) => stage.take(key),
+            Some(stage) => position.and_then(Result::ok).and_then(|at| stage.take(at)),
             None => slot.insert(store.slots[place].write()).base.take(key, &mut freed),
         };
         // In a transaction the first change of a key leaves the base alone.
@@ -154,8 +155,8 @@ impl Batch<'_> {
         if let Some(frequency) = frequency.filter(|_| event.is_some()) {
             changed.set_frequency(frequency);
         }
-        let overlay = if let Some(stage) = &mut self.stage {
-            stage.put(changed.clone());
+        let overlay = if let (Some(stage), Some(position)) = (&mut self.stage, position) {
+            stage.put_at(position, changed.clone());
             None
         } else {
             let mut slot = slot.unwrap_or_else(|| store.slots[place].write());

@@ -17,6 +17,8 @@ use parking_lot::Mutex;
 
 use super::apply::Batch;
 use super::changes::Modification;
+use super::optimistic::StagedRecord;
+use super::stage::key_hash;
 use crate::commands::{Command, Edit, Event, Keyspace, Records, Scope};
 use crate::types::{Key, Level, Record};
 
@@ -30,8 +32,8 @@ pub struct StagedResults {
     pub(super) entry: Vec<u8>,
     /// The length of all its effects' commands. One segment must have them all.
     pub(super) commands_len: usize,
-    /// Collections and tombstones, sorted by key.
-    pub(super) records: Vec<Record>,
+    /// Collections and tombstones, sorted by hash.
+    pub(super) records: Vec<StagedRecord>,
     /// The digests of the collections that came from another stage, and not from the store.
     pub(super) inherited: Vec<(Key, u64)>,
 }
@@ -46,7 +48,7 @@ impl StagedResults {
     }
 
     fn position(&self, key: &[u8]) -> Option<usize> {
-        self.records.binary_search_by(|record| record.key().cmp(key)).ok()
+        StagedRecord::find(&self.records, key_hash(key), key)
     }
 }
 
@@ -175,7 +177,8 @@ impl Batch<'_> {
             }
             return true;
         }
-        let (staged, held, version) = (&plan.results.records[at], self.find(key), self.version());
+        let staged = &plan.results.records[at].record;
+        let (held, version) = (self.find(key), self.version());
         let record = if staged.has_value() {
             // An edit keeps the expiry, unless it has emptied the collection.
             let expiry = staged.deadline().and(held.as_ref().and_then(Record::deadline));

@@ -11,7 +11,6 @@ use super::changes::Modification;
 use super::entropy::random;
 use super::pop_attempts::PopAttempt;
 use super::slot::{Replaced, slot_of};
-use super::stage::Stage;
 use super::view::View;
 use super::walk::Walk;
 use crate::commands::{
@@ -98,12 +97,9 @@ impl Keyspace for Batch<'_> {
     }
 
     fn put(&mut self, event: Event, record: Record) -> Option<Record> {
-        let replaced = if self.stage.is_some() {
-            let base = self.raw(record.key());
-            if let Some(stage) = &mut self.stage {
-                stage.put(record.clone());
-                stage.event = event;
-            }
+        let replaced = if let Some(stage) = &mut self.stage {
+            stage.event = event;
+            let base = stage.put(record.clone()).or_else(|| self.unstaged(record.key()));
             Replaced { base, ..Replaced::default() }
         } else {
             let slot = slot_of(record.key());
@@ -141,10 +137,10 @@ impl Keyspace for Batch<'_> {
             return work(self);
         }
         let was_empty = self.is_store_empty();
-        self.stage = Some(Stage::default());
+        self.stage = Some(Box::default());
         let result = work(self);
-        if let Some(stage) = self.stage.take() {
-            self.publish(stage, was_empty);
+        if let Some(mut stage) = self.stage.take() {
+            self.publish(&mut stage, was_empty);
         }
         result
     }
@@ -267,7 +263,7 @@ impl Batch<'_> {
 
     /// The store with the writes of the transaction that runs, for walks over its names.
     pub(super) fn view(&self) -> View<'_> {
-        let (stage, is_newest) = (self.stage.as_ref(), self.lists_newest);
+        let (stage, is_newest) = (self.stage.as_deref(), self.lists_newest);
         View { stage, is_newest, ..self.store.applied_view(self.now()) }
     }
 
@@ -281,7 +277,7 @@ impl Batch<'_> {
         let chunked = Record::with_value_of(&held, held.version(), held.key(), held.deadline());
         self.ledger.huge.remove(&held);
         match &mut self.stage {
-            Some(stage) if stage.get(held.key()).is_some() => stage.put(chunked.clone()),
+            Some(stage) if stage.get(held.key()).is_some() => _ = stage.put(chunked.clone()),
             _ => {
                 let mut freed = Vec::new();
                 let mut slot = self.store.slots[slot_of(held.key())].write();

@@ -39,12 +39,12 @@ use std::sync::Arc;
 
 use self::entry::EntryDraft;
 use super::Store;
-use super::apply::Batch;
+use super::apply::{Batch, EFFECT_BYTES, STAGE_KEYS};
 use super::groups::{Verdict, verdict_on_whole};
 use super::ledger::Ledger;
 use super::optimistic_fields::TimedHashes;
 use super::slot::slot_of;
-use super::stage::Stage;
+use super::stage::{Stage, key_hash};
 use crate::commands::{
     Command, DbSize, Put, PutStaged, Restore, Scope, Scripted, Sort, Sorted, error, unless_expired,
 };
@@ -56,9 +56,6 @@ use crate::types::{
 
 /// About the memory of a touched key beside its name: its state and its place in the stage.
 const KEY_BYTES: usize = 200;
-
-/// A write looks for its key among this many of the latest keys of the read set.
-const RECENT_KEYS: usize = 6;
 
 /// Why a command of an [`OptimisticTransaction`] is not done.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,7 +73,7 @@ pub struct OptimisticTransaction {
     store: Arc<Store>,
     /// True if it sees this node's eventual writes that the log has not applied.
     is_newest: bool,
-    stage: Option<Stage>,
+    stage: Option<Box<Stage>>,
     /// The account of the stage alone.
     ledger: Ledger,
     /// The bytes of the records that came from the store, …
@@ -109,8 +106,8 @@ pub struct OptimisticTransaction {
     first_version: Version,
     /// True if it has read the names of the store.
     has_listed: bool,
-    /// The keys of its writes.
-    write_set: Vec<Key>,
+    /// The number of its writes, with one for each key of a command.
+    writes: u32,
     /// The scripts that it has loaded, by SHA-1.
     loaded: Vec<(Key, Value)>,
     /// True if it has forgotten the scripts of the store.
@@ -126,7 +123,7 @@ pub struct Savepoint {
     read_set: usize,
     merged: usize,
     commands: usize,
-    write_set: usize,
+    writes: u32,
     library_changes: usize,
 }
 
@@ -147,7 +144,7 @@ impl OptimisticTransaction {
         OptimisticTransaction {
             store,
             is_newest,
-            stage: Some(Stage::default()),
+            stage: Some(Box::default()),
             ledger,
             copied_bytes: 0,
             copied: Vec::new(),
@@ -166,7 +163,7 @@ impl OptimisticTransaction {
             inherited_expiries: BTreeSet::new(),
             first_version: Version::default(),
             has_listed: false,
-            write_set: Vec::new(),
+            writes: 0,
             loaded: Vec::new(),
             has_flushed: false,
             has_listed_overdue: false,
@@ -190,6 +187,13 @@ impl OptimisticTransaction {
         let records = in_flight.iter().filter_map(|writes| writes.records.first());
         let found = records.map(|staged| staged.record.version()).fold(self.horizon, Version::max);
         self.ledger.version = self.ledger.version.max(found.next_of_log());
+        // Rounds that follow each other have about the same size, so its buffers need not grow.
+        if let (Some(stage), Some(latest)) = (&mut self.stage, in_flight.last()) {
+            let keys = (2 * latest.records.len()).min(STAGE_KEYS);
+            stage.reserve(keys);
+            self.read_set.reserve(keys);
+            self.commands.reserve(keys * 2 * EFFECT_BYTES);
+        }
         (self.first_version, self.in_flight) = (self.ledger.version, in_flight);
     }
 
@@ -200,7 +204,7 @@ impl OptimisticTransaction {
 
     /// True if a key is on its stage, or on that of a proposal before it.
     pub fn is_staged(&self, key: &[u8]) -> bool {
-        self.has_touched(key) || self.in_flight(key).is_some()
+        self.has_touched(key) || self.in_flight(key_hash(key), key).is_some()
     }
 
     fn has_touched(&self, key: &[u8]) -> bool {
@@ -208,9 +212,11 @@ impl OptimisticTransaction {
         self.stage.as_ref().is_some_and(|it| it.has_cleared(database) || it.get(key).is_some())
     }
 
-    /// The latest write to a key among the proposals before it.
-    fn in_flight(&self, key: &[u8]) -> Option<(RequestId, &StagedRecord)> {
-        self.in_flight.iter().rev().find_map(|writes| Some((writes.id, writes.get(key)?)))
+    /// The latest write to a key with this hash, among the proposals before it.
+    fn in_flight(&self, hash: u64, key: &[u8]) -> Option<(RequestId, &StagedRecord)> {
+        self.in_flight.iter().rev().find_map(|writes| {
+            Some((writes.id, &writes.records[StagedRecord::find(&writes.records, hash, key)?]))
+        })
     }
 
     /// The encoded writes, as the log would hold them.
@@ -301,7 +307,7 @@ impl OptimisticTransaction {
                 });
             }
             command.resolve_conditions(&outcome);
-            self.note_write(command);
+            self.note_write(&command);
         }
         Ok(outcome)
     }
@@ -428,13 +434,12 @@ impl OptimisticTransaction {
         self.stage.as_ref().is_some_and(|stage| stage.has_cleared(database))
     }
 
-    fn note_write(&mut self, command: Command<'_>) {
+    fn note_write(&mut self, command: &Command<'_>) {
         command.encode(&mut self.commands);
+        let Some(stage) = &mut self.stage else { return };
         command.for_each_key(&mut |key| {
-            // A script tends to write the key that it has just touched. That saves a copy.
-            let mut recent = self.read_set.iter().rev().take(RECENT_KEYS);
-            let known = recent.find(|(known, _)| known[..] == *key);
-            self.write_set.push(known.map_or_else(|| Key::from(key), |(known, _)| known.clone()));
+            self.writes += 1;
+            stage.note_write(key, self.writes);
         });
     }
 
@@ -506,7 +511,9 @@ impl OptimisticTransaction {
 
     /// True if a key is as WATCH has found it. Then the transaction depends on that.
     pub fn watch(&mut self, key: &Key, state: KeyState, level: Level) -> bool {
-        let is_written = self.has_cleared(Database::of(key)) || self.write_set.contains(key);
+        let row = self.stage.as_ref().and_then(|stage| stage.row(key));
+        let is_written =
+            self.has_cleared(Database::of(key)) || row.is_some_and(|row| row.last_write > 0);
         // WATCH may have looked at another group. Later checks compare with this log's versions.
         let noted = match state {
             KeyState::Absent(seen) => KeyState::Absent(self.store.local_version(key, seen)),
@@ -527,12 +534,17 @@ impl OptimisticTransaction {
         if self.entry.has_unstaged(key) {
             return Err(Abort::Unsettled);
         }
-        if self.has_touched(key) {
-            return Ok(());
+        match self.stage.as_ref().map(|stage| stage.position(key)) {
+            Some(Err(hash)) if !self.has_cleared(Database::of(key)) => self.add_key(hash, key),
+            _ => Ok(()),
         }
+    }
+
+    /// Brings a new key with this hash into the stage and the read set.
+    fn add_key(&mut self, hash: u64, key: &[u8]) -> Result<(), Abort> {
         // Version 0 matches no record: the key counts among those that have changed.
         let changed = KeyState::Present(Version::default());
-        let (source, record) = match self.inherit(key)? {
+        let (source, record) = match self.inherit(hash, key)? {
             Some((source, record)) => (Some(source), Some(record)),
             None => (None, self.copy(key).inspect_err(|_| self.note_state(key, changed))?),
         };
@@ -572,14 +584,14 @@ impl OptimisticTransaction {
             self.copied[place] += 1;
         }
         if let Some(stage) = &mut self.stage {
-            stage.put(staged);
+            stage.put_at(Err(hash), staged);
         }
         Ok(())
     }
 
     /// The record that a proposal in flight gives to a key, if one does.
-    fn inherit(&mut self, key: &[u8]) -> Result<Option<(RequestId, Record)>, Abort> {
-        let Some((source, staged)) = self.in_flight(key) else { return Ok(None) };
+    fn inherit(&mut self, hash: u64, key: &[u8]) -> Result<Option<(RequestId, Record)>, Abort> {
+        let Some((source, staged)) = self.in_flight(hash, key) else { return Ok(None) };
         let record = staged.record.clone();
         let unconfirmed = record.deadline().filter(|_| !staged.has_exact_expiry);
         // Only the log knows whether an eventual write is newer than that proposal.
@@ -658,7 +670,7 @@ impl OptimisticTransaction {
             LibraryChange::Delete(_) | LibraryChange::Flush => 0,
         });
         let logged = self.commands.len() + self.entry.bytes.len() + loaded.sum::<usize>();
-        made as usize + logged + self.read_set_bytes + self.write_set.len() * KEY_BYTES
+        made as usize + logged + self.read_set_bytes + self.writes as usize * KEY_BYTES
     }
 
     /// Grows the buffer of its writes shortly before it is full. False if the allocator fails,
@@ -685,12 +697,12 @@ impl OptimisticTransaction {
     /// The present moment.
     pub fn savepoint(&self) -> Savepoint {
         let (read_set, merged) = (self.read_set.len(), self.merged.len());
-        let (commands, write_set) = (self.commands.len(), self.write_set.len());
+        let (commands, writes) = (self.commands.len(), self.writes);
         Savepoint {
             read_set,
             merged,
             commands,
-            write_set,
+            writes,
             library_changes: self.library_changes().len(),
         }
     }

@@ -13,7 +13,7 @@ const GUESS_PARTS: u64 = 8;
 
 /// A keyspace that begins empty, and whose time stands still.
 pub struct Scratch {
-    stage: Stage,
+    stage: Box<Stage>,
     ledger: Ledger,
 }
 
@@ -22,7 +22,7 @@ impl Scratch {
     pub fn new(time: UnixTime) -> Scratch {
         let mut ledger = Ledger::default();
         (ledger.totals.time, ledger.version) = (time, Version::at(time));
-        Scratch { stage: Stage::cleared(), ledger }
+        Scratch { stage: Box::new(Stage::cleared()), ledger }
     }
 
     /// Gives a new key a value. A long one is shared.

@@ -1,19 +1,47 @@
 //! The writes of a transaction before other readers see them.
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::hash::BuildHasher;
+use std::sync::{Arc, LazyLock};
 
-use super::map::Map;
+use foldhash::fast::RandomState;
+use hashbrown::HashTable;
+
 use super::slot::slot_of;
 use crate::commands::Event;
 use crate::search::Catalog;
 use crate::types::{Database, Record};
+use crate::values::steps;
+
+/// Seeded at random, so that clients cannot choose keys that collide.
+static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::default);
+
+/// The hash by which all stages of this process find a key.
+pub(super) fn key_hash(key: &[u8]) -> u64 {
+    HASHER.hash_one(key)
+}
+
+/// A key on a stage.
+#[derive(Debug)]
+pub(super) struct StageRow {
+    /// `None` between [`Stage::take`] and [`Stage::put_at`].
+    pub record: Option<Record>,
+    pub hash: u64,
+    /// In an optimistic transaction: the number of the first write that has named the key, …
+    pub first_write: u32,
+    /// … and of the last one. Writes count from 1.
+    pub last_write: u32,
+}
 
 /// The writes of a transaction that only its own commands see.
 #[derive(Debug, Default)]
 pub(super) struct Stage {
-    records: Map,
+    rows: Vec<StageRow>,
+    /// The positions of the rows, by their hashes.
+    index: HashTable<u32>,
+    /// The position that was found last. A command looks its key up several times.
+    latest: Cell<usize>,
     /// The same records with their slots, in that order. Only a walk over the names of the store
     /// needs them so. Every change drops them.
     by_slot: OnceCell<Vec<(usize, Record)>>,
@@ -35,19 +63,32 @@ impl Stage {
         Stage { is_cleared: true, ..Stage::default() }
     }
 
+    /// Makes room for this many further keys.
+    pub fn reserve(&mut self, keys: usize) {
+        self.rows.reserve(keys);
+        self.index.reserve(keys, |at| self.rows[*at as usize].hash);
+    }
+
     /// Clears all databases.
     pub fn clear(&mut self) {
         let mut flushed_keys = std::mem::take(&mut self.flushed_keys);
-        flushed_keys.extend(self.records.iter().map(|record| Box::from(record.key())));
+        flushed_keys.extend(self.records().map(|record| Box::from(record.key())));
         *self = Stage { flushed_keys, ..Stage::cleared() };
     }
 
     /// Clears one database.
     pub fn clear_database(&mut self, database: Database) {
-        let keys = self.records.iter().map(Record::key);
-        self.flushed_keys.extend(keys.filter(|key| Database::of(key) == database).map(Box::from));
-        self.changed().remove_if(|record| Database::of(record.key()) == database);
         self.cleared_databases.insert(database);
+        if self.records().all(|record| Database::of(record.key()) != database) {
+            return;
+        }
+        (self.index, self.by_slot) = Default::default();
+        for row in std::mem::take(&mut self.rows) {
+            match row.record.as_ref().map(Record::key) {
+                Some(key) if Database::of(key) == database => self.flushed_keys.push(key.into()),
+                _ => self.push(row),
+            }
+        }
     }
 
     /// True if the transaction has removed the records that the store holds in this database.
@@ -55,42 +96,137 @@ impl Stage {
         self.is_cleared || self.cleared_databases.contains(&database)
     }
 
+    /// The position of a key, until a database is cleared.
+    ///
+    /// # Errors
+    /// The key is not on the stage, and has this [`key_hash`].
+    pub fn position(&self, key: &[u8]) -> Result<usize, u64> {
+        let has_key = |row: &StageRow| row.record.as_ref().is_some_and(|it| it.key() == key);
+        if !self.rows.get(self.latest.get()).is_some_and(has_key) {
+            let hash = key_hash(key);
+            let found = self.index.find(hash, |at| has_key(&self.rows[*at as usize]));
+            self.latest.set(*found.ok_or(hash)? as usize);
+        }
+        Ok(self.latest.get())
+    }
+
+    /// The row of a key.
+    pub fn row(&self, key: &[u8]) -> Option<&StageRow> {
+        Some(&self.rows[self.position(key).ok()?])
+    }
+
     /// The record of a key that the transaction has written.
     pub fn get(&self, key: &[u8]) -> Option<&Record> {
-        self.records.get(key)
+        self.row(key)?.record.as_ref()
     }
 
-    /// Puts a record in the place of an earlier one.
-    pub fn put(&mut self, record: Record) {
-        self.changed().put(record);
+    /// Puts a record in; returns the staged record that it replaces.
+    pub fn put(&mut self, record: Record) -> Option<Record> {
+        self.put_at(self.position(record.key()), record)
     }
 
-    /// Takes the record of a key out, to be changed and put in again.
-    pub fn take(&mut self, key: &[u8]) -> Option<Record> {
-        self.changed().remove(key)
-    }
-
-    fn changed(&mut self) -> &mut Map {
+    /// Like [`Stage::put`], with the [position](Stage::position) of the record's key.
+    pub fn put_at(&mut self, position: Result<usize, u64>, record: Record) -> Option<Record> {
         self.by_slot.take();
-        &mut self.records
+        match position {
+            Ok(at) => self.rows[at].record.replace(record),
+            Err(hash) => {
+                self.push(StageRow { record: Some(record), hash, first_write: 0, last_write: 0 });
+                None
+            }
+        }
+    }
+
+    fn push(&mut self, row: StageRow) {
+        let at = u32::try_from(self.rows.len()).expect("no transaction has 2^32 keys");
+        self.index.insert_unique(row.hash, at, |at| self.rows[*at as usize].hash);
+        self.latest.set(self.rows.len());
+        self.rows.push(row);
+    }
+
+    /// Takes the record at a position out, to be changed and put there again.
+    pub fn take(&mut self, at: usize) -> Option<Record> {
+        self.by_slot.take();
+        self.rows[at].record.take()
+    }
+
+    /// Notes that the write with this number has named a key.
+    pub fn note_write(&mut self, key: &[u8], number: u32) {
+        let Ok(at) = self.position(key) else { return };
+        let row = &mut self.rows[at];
+        if row.first_write == 0 {
+            row.first_write = number;
+        }
+        row.last_write = number;
+    }
+
+    fn records(&self) -> impl Iterator<Item = &Record> {
+        steps::count(self.rows.len());
+        self.rows.iter().filter_map(|row| row.record.as_ref())
     }
 
     /// The records of one slot.
     pub fn slot(&self, slot: usize) -> impl Iterator<Item = &Record> {
-        let all = self.by_slot.get_or_init(|| in_order(self.records.iter().cloned()));
+        let all =
+            self.by_slot.get_or_init(|| in_order(self.records().cloned().map(with_slot).collect()));
         let from = &all[all.partition_point(|(own, _)| *own < slot)..];
         from.iter().take_while(move |(own, _)| *own == slot).map(|(_, record)| record)
     }
 
-    /// All records, in the same order on every replica.
-    pub fn into_records(self) -> Vec<Record> {
-        in_order(self.records.into_records()).into_iter().map(|(_, record)| record).collect()
+    /// Removes all rows.
+    pub fn take_rows(&mut self) -> Vec<StageRow> {
+        (self.index, self.by_slot) = Default::default();
+        std::mem::take(&mut self.rows)
+    }
+
+    /// Removes all records. They come with their slots, in the same order on every replica.
+    pub fn take_records(&mut self) -> Vec<(usize, Record)> {
+        let mut all = Vec::with_capacity(self.rows.len());
+        all.extend(self.take_rows().into_iter().filter_map(|row| row.record.map(with_slot)));
+        in_order(all)
     }
 }
 
-/// Records with their slots, sorted by slot and key.
-fn in_order(records: impl Iterator<Item = Record>) -> Vec<(usize, Record)> {
-    let mut all: Vec<_> = records.map(|record| (slot_of(record.key()), record)).collect();
+fn with_slot(record: Record) -> (usize, Record) {
+    (slot_of(record.key()), record)
+}
+
+/// Sorts records by slot and key.
+fn in_order(mut all: Vec<(usize, Record)>) -> Vec<(usize, Record)> {
     all.sort_unstable_by(|(a, one), (b, other)| a.cmp(b).then_with(|| one.key().cmp(other.key())));
     all
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::rng::Rng;
+    use crate::types::Version;
+
+    #[test]
+    fn it_is_a_map_also_after_a_database_was_cleared() {
+        let (mut rng, mut stage, mut plain) = (Rng::new(1), Stage::default(), BTreeMap::new());
+        for version in 0..5_000 {
+            let database = Database(rng.below(3) as u8);
+            let key = database.qualify(&rng.below(20).to_le_bytes());
+            let record = Record::new(Version(version), &key, None);
+            let position = stage.position(&key);
+            match rng.below(50) {
+                0 => {
+                    stage.clear_database(database);
+                    plain.retain(|key: &Vec<u8>, _| Database::of(key) != database);
+                }
+                1..20 => {
+                    let taken = position.ok().and_then(|at| stage.take(at));
+                    assert_eq!(taken, plain.insert(key.to_vec(), record.clone()));
+                    stage.put_at(position, record);
+                }
+                _ => assert_eq!(stage.put(record.clone()), plain.insert(key.to_vec(), record)),
+            }
+            assert_eq!(stage.get(&key), plain.get(&key[..]));
+        }
+        assert_eq!(stage.take_records(), in_order(plain.into_values().map(with_slot).collect()));
+    }
 }

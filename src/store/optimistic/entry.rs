@@ -18,6 +18,7 @@ use crate::commands::{After, Command, Merge, Scope, Scripted};
 use crate::store::Store;
 use crate::store::apply::SHORT_EFFECTS_BYTES;
 use crate::store::install::StagedResults;
+use crate::store::stage::StageRow;
 use crate::types::groups::{GroupStep, Receipt};
 use crate::types::libraries::LibraryEffects;
 use crate::types::{
@@ -26,6 +27,9 @@ use crate::types::{
 
 /// Reads outside the log stop once their outcomes take this much memory.
 const READ_BYTES_MAX: usize = 4 << 20;
+
+/// About the length of an encoded key with its state.
+const STATE_BYTES: usize = 40;
 
 /// The entry up to the open segment.
 #[derive(Default)]
@@ -52,7 +56,7 @@ pub(super) struct EntryDraft {
 impl EntryDraft {
     /// True if the entry changes a key in a way that the stage does not show.
     pub fn has_unstaged(&self, key: &[u8]) -> bool {
-        self.has_unstaged_all || self.unstaged.contains(key)
+        self.has_unstaged_all || !self.unstaged.is_empty() && self.unstaged.contains(key)
     }
 
     /// True if it changes any key in such a way.
@@ -81,7 +85,7 @@ impl EntryDraft {
 pub struct ReadWriteSet {
     /// The keys that it has touched, with their states.
     pub read_set: Vec<(Key, KeyState)>,
-    /// The records that later transactions may inherit, sorted by key.
+    /// The records that later transactions may inherit, sorted by hash.
     pub staged: Vec<StagedRecord>,
     /// Keep it until the entry is applied, so that the writer can install it.
     pub results: Option<Arc<StagedResults>>,
@@ -155,6 +159,8 @@ impl OptimisticTransaction {
         let read_set = &self.read_set[start.read_set..end.read_set];
         let watched = read_set.iter().map(|(key, state)| (&key[..], *state)).collect();
         let commands = &self.commands[start.commands..end.commands];
+        let len = commands.len() + read_set.len() * STATE_BYTES;
+        entry.bytes.reserve(len.min(SHORT_EFFECTS_BYTES));
         Command::Scripted(Scripted::Effects { watched, commands, libraries })
             .encode(&mut entry.bytes);
         if !entry.receipts.is_empty() {
@@ -244,61 +250,65 @@ impl OptimisticTransaction {
         staged: &[StagedRecord],
         commands_len: usize,
     ) -> Option<Arc<StagedResults>> {
-        let records = staged.iter().map(|it| &it.record);
+        let is_collection = |it: &StagedRecord| it.record.collection().is_some();
         // A sweep of expired fields changes a hash, but not its version.
         if !self.timed.is_empty()
             || self.entry.bytes.len() > SHORT_EFFECTS_BYTES
-            || !records.clone().any(|it| it.collection().is_some())
+            || !staged.iter().any(is_collection)
         {
             return None;
         }
-        let records = records.filter(|it| !it.has_value() || it.collection().is_some());
+        let mut records = staged.to_vec();
+        records.retain(|it| !it.record.has_value() || is_collection(it));
         Some(self.store.offers.add(StagedResults {
             entry: self.entry.bytes.clone(),
             commands_len,
-            records: records.cloned().collect(),
+            records,
             inherited: mem::take(&mut self.inherited),
         }))
     }
 
     /// Divides the writes up to `savepoint` into records that can be inherited, and other keys.
     fn sort_writes(&mut self, savepoint: Savepoint) -> (Vec<StagedRecord>, Vec<Key>) {
-        let mut keys = mem::take(&mut self.write_set);
-        // The stage also has the writes of an interrupted script, which the entry lacks.
-        let mut spoiled = keys.split_off(savepoint.write_set);
-        spoiled.sort_unstable();
-        keys.extend(self.entry.unstaged.iter().cloned());
-        keys.sort_unstable();
-        keys.dedup();
-        let mut staged = Vec::with_capacity(keys.len());
-        keys.retain(|key| {
-            let is_shown = !self.entry.has_unstaged(key)
-                && !self.has_cleared(Database::of(key))
-                && spoiled.binary_search(key).is_err();
-            let stage = self.stage.as_ref().filter(|_| is_shown);
-            let Some(record) = stage.and_then(|stage| stage.get(key)) else { return true };
+        let Some(stage) = &mut self.stage else { return Default::default() };
+        let rows = stage.take_rows();
+        let mut keys: Vec<Key> = self.entry.unstaged.iter().cloned().collect();
+        keys.extend(stage.flushed_keys.iter().map(|key| Key::from(&key[..])));
+        let mut staged = Vec::with_capacity(rows.len().min(savepoint.writes as usize));
+        for StageRow { record, hash, first_write, last_write } in rows {
+            let is_written = (1..=savepoint.writes).contains(&first_write);
+            let Some(record) = record.filter(|_| is_written) else { continue };
+            let key = record.key();
+            // The stage also has the writes of an interrupted script, which the entry lacks.
+            let is_shown = last_write <= savepoint.writes
+                && !self.entry.has_unstaged(key)
+                && !self.has_cleared(Database::of(key));
             // A write has only named it, as a source for example.
-            if record.version() < self.first_version {
-                return false;
+            if is_shown && record.version() < self.first_version {
+                continue;
             }
             let mut divergence = 0;
             if record.is_large_object() || record.is_chunked() {
-                let before = self.in_flight(key).map_or(0, |(_, it)| it.divergence);
+                let before = self.in_flight(hash, key).map_or(0, |(_, it)| it.divergence);
                 divergence = before + savepoint.commands;
             }
             // No state could say which fields the log still has: their expiries differ there.
-            let is_inheritable = record.version() == self.ledger.version
+            let is_inheritable = is_shown
+                && record.version() == self.ledger.version
                 && record.timed_hash().is_none()
                 && divergence <= DIVERGENCE_MAX;
-            if is_inheritable {
-                let has_exact_expiry = record.deadline().is_none_or(|expiry| {
-                    !self.own_expiries.contains(&expiry)
-                        && !self.inherited_expiries.contains(&expiry)
-                });
-                staged.push(StagedRecord { record: record.clone(), has_exact_expiry, divergence });
+            if !is_inheritable {
+                keys.push(key.into());
+                continue;
             }
-            !is_inheritable
-        });
+            let has_exact_expiry = record.deadline().is_none_or(|expiry| {
+                !self.own_expiries.contains(&expiry) && !self.inherited_expiries.contains(&expiry)
+            });
+            staged.push(StagedRecord { record, hash, has_exact_expiry, divergence });
+        }
+        staged.sort_unstable_by_key(|it| it.hash);
+        keys.sort_unstable();
+        keys.dedup();
         (staged, keys)
     }
 }

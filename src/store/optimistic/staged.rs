@@ -17,6 +17,8 @@ pub(super) const DIVERGENCE_MAX: usize = 1 << 20;
 pub struct StagedRecord {
     /// The record, or a tombstone.
     pub record: Record,
+    /// The hash of its key on a stage.
+    pub(in crate::store) hash: u64,
     /// False if a transaction has set its expiry since it came from the store.
     pub(super) has_exact_expiry: bool,
     /// For a large value: the length of the entries since it came from the store.
@@ -28,13 +30,15 @@ pub struct StagedRecord {
 pub struct StagedWrites {
     /// The proposal, which may be another node's.
     pub id: RequestId,
-    /// Sorted by key.
+    /// Sorted by hash.
     pub records: Vec<StagedRecord>,
 }
 
-impl StagedWrites {
-    pub(super) fn get(&self, key: &[u8]) -> Option<&StagedRecord> {
-        let at = self.records.binary_search_by(|staged| staged.record.key().cmp(key)).ok()?;
-        Some(&self.records[at])
+impl StagedRecord {
+    /// The position of a key with this hash, among records that are sorted by hash.
+    pub(in crate::store) fn find(all: &[StagedRecord], hash: u64, key: &[u8]) -> Option<usize> {
+        let first = all.partition_point(|staged| staged.hash < hash);
+        let mut alike = all[first..].iter().take_while(|staged| staged.hash == hash);
+        Some(first + alike.position(|staged| staged.record.key() == key)?)
     }
 }
