@@ -52,7 +52,9 @@ impl<'a> CollectionRef<'a> {
     pub fn to_owned(self) -> Collection {
         let CollectionRef { kind, digest, len, entries, members, deadlines } = self;
         let entries = match entries {
-            Pages::One { page, width, order } => Tree::of_page(Page::copy_of(page), width, order),
+            Pages::One { page, width, order } => {
+                Tree::of_page(Page::copy_for_edit(page), width, order)
+            }
             Pages::Tree(tree) => tree.clone(),
         };
         let deadlines = deadlines.get().map(|set| Box::new(set.to_owned()));

@@ -6,7 +6,7 @@ use std::ops::Range;
 use super::page::{Entries, Entry};
 use super::pages::Pages;
 use super::tree::Found;
-use super::{Collection, CollectionRef, digest};
+use super::{COPIED_SLICE_LEN_MAX, Collection, CollectionRef, digest};
 
 /// A list in one page may have this many bytes: a change copies all of them.
 pub(super) const PAGE_LEN_MAX: usize = 2 << 10;
@@ -104,6 +104,23 @@ impl Collection {
         if self.entries.as_page().is_some_and(|page| page.bytes.len() > PAGE_LEN_MAX) {
             self.entries.spread();
         }
+    }
+
+    /// Removes the last element, and shows it to `see`. To find it takes a pass over its page, so
+    /// this costs half as much as a read and a removal. False if the element is long, and stays.
+    pub fn pop_short_last(&mut self, see: &mut dyn FnMut(&[u8])) -> bool {
+        let (width, last) = (self.kind.width(), self.entries.count().saturating_sub(1));
+        let Found { page, before, path } = self.entries.at(last);
+        let place = page.place(last - before, width)..page.bytes.len();
+        let entry = Entries::new(&page.bytes[place.start..], width).next();
+        let Some(entry) = entry.filter(|_| place.len() <= COPIED_SLICE_LEN_MAX) else {
+            return false;
+        };
+        see(entry.first);
+        self.digest = self.digest.wrapping_sub(digest(entry).wrapping_mul(power(FACTOR, last)));
+        self.len -= place.len();
+        self.entries.splice(&path, place, 1, None);
+        true
     }
 
     /// Removes elements.

@@ -181,9 +181,21 @@ impl<'a> PageRef<'a> {
         if number >= self.count {
             return self.bytes.len();
         }
-        let mut entries = self.entries(width);
-        (0..number).for_each(|_| _ = entries.next());
-        self.bytes.len() - entries.rest_len()
+        steps::count(number);
+        let mut at = 0;
+        // RPOP and XADD pass a whole page, so this reads nothing but the lengths.
+        for _ in 0..if width == Width::Two { 2 * number } else { number } {
+            at += match usize::from(self.bytes[at]) {
+                len @ ..SHORT_LEN_END => 1 + len,
+                _ => take_field(&mut &self.bytes[at..]).map_or(0, packed_len),
+            };
+        }
+        at
+    }
+
+    /// The entries from this number on.
+    pub fn entries_from(self, number: usize, width: Width) -> Entries<'a> {
+        Entries::new(&self.bytes[self.place(number, width)..], width)
     }
 
     /// The number of entries before a place among the bytes, at which an entry begins.
@@ -243,6 +255,13 @@ impl Page {
         Page { bytes: page.bytes.to_vec(), count: page.count }
     }
 
+    /// A copy with room for a short entry, which would otherwise move it again.
+    pub fn copy_for_edit(page: PageRef<'_>) -> Page {
+        let mut bytes = Vec::with_capacity(page.bytes.len() + ROOM_STEP);
+        bytes.extend_from_slice(page.bytes);
+        Page { bytes, count: page.count }
+    }
+
     /// The entries, to read them.
     pub fn as_ref(&self) -> PageRef<'_> {
         PageRef { bytes: &self.bytes, count: self.count }
@@ -285,7 +304,9 @@ impl Page {
         if len > old_len {
             self.bytes.resize(len, 0);
         }
-        self.bytes.copy_within(place.end..place.end + tail, tail_at);
+        if tail > 0 && len != old_len {
+            self.bytes.copy_within(place.end..place.end + tail, tail_at);
+        }
         self.bytes.truncate(len);
         if let Some(entry) = entry {
             let mut at = place.start;

@@ -133,8 +133,7 @@ impl<'a> Iterator for Forward<'a> {
         }
         // The way down is taken once for each page.
         let Found { page, before, .. } = self.pages.at(self.next);
-        self.entries = page.entries(self.pages.width());
-        (before..self.next).for_each(|_| _ = self.entries.next());
+        self.entries = page.entries_from(self.next - before, self.pages.width());
         self.next = before + page.count;
         self.entries.next()
     }

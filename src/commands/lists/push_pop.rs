@@ -137,6 +137,12 @@ impl<'a> CollectionEdit<'a> for Pop {
     }
 
     fn apply(&self, list: &mut Collection, _: EditContext<'_>) -> Result<Edited, Failure> {
+        if self.end == End::Right && self.count.is_none() {
+            let mut popped = Outcome::Nil;
+            if list.pop_short_last(&mut |element| popped = Outcome::Value(element.into())) {
+                return Ok(Edited::new("rpop", popped));
+            }
+        }
         let (held, is_left) = (list.as_ref(), self.end == End::Left);
         let (len, count) = (held.count(), count_to_pop(self.count, held.count()));
         let start = if is_left { 0 } else { len - count };

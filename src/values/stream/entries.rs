@@ -4,9 +4,9 @@
 
 use std::ops::Range;
 
-use super::rows::{ENTRY, Row, RowReader, SHAPE};
+use super::rows::{ENTRY, NUMBER_LEN_MAX, Row, RowReader, SHAPE, pack_into};
 use super::{StreamId, StreamMut, StreamRef};
-use crate::values::page::{Entries, Entry, Width};
+use crate::values::page::{Entries, Entry, Width, take_field};
 
 /// The most shapes of a stream. XADD looks at all of them, and they stay for ever.
 const SHAPES_MAX: usize = 16;
@@ -38,13 +38,17 @@ impl<'a> Iterator for Fields<'a> {
     }
 }
 
+/// The packed names of each shape among the first of these rows.
+fn shapes_in<'a>(rows: impl Iterator<Item = Entry<'a>>) -> impl Iterator<Item = &'a [u8]> {
+    let rows = rows.take_while(|row| row.first.first() <= Some(&SHAPE));
+    rows.filter(|row| row.first.first() == Some(&SHAPE)).take(SHAPES_MAX).map(|row| row.second)
+}
+
 impl<'a> Shapes<'a> {
     /// The shapes among the first of these rows.
     pub fn of(rows: impl Iterator<Item = Entry<'a>>) -> Shapes<'a> {
         let mut shapes = Shapes::default();
-        let rows = rows.map(|row| (row.first.first(), row.second));
-        let rows = rows.take_while(|(table, _)| *table <= Some(&SHAPE));
-        for (_, names) in rows.filter(|(table, _)| *table == Some(&SHAPE)).take(SHAPES_MAX) {
+        for names in shapes_in(rows) {
             shapes.names[shapes.count] = names;
             shapes.count += 1;
         }
@@ -113,27 +117,36 @@ impl<'a> StreamRef<'a> {
 impl StreamMut<'_> {
     /// Adds an entry, with names and values in turn. The head is the caller's to change.
     pub fn add(&mut self, id: StreamId, words: &[&[u8]]) {
-        let shape = self.shape(words.iter().copied().step_by(2));
-        let kept = words.iter().copied().skip(shape.min(1)).step_by(1 + shape.min(1));
-        let value = kept.fold(Row::for_names(words).rest(&[shape as u8]), Row::name);
-        self.put(&Row::value().id(id), &value);
-    }
-
-    /// The number of the shape with these names, which may be new. 0 if there is no room for it.
-    fn shape<'n>(&mut self, names: impl Iterator<Item = &'n [u8]> + Clone) -> usize {
-        if names.clone().map(|name| name.len() + 2).sum::<usize>() > SHAPE_LEN_MAX {
-            return 0;
-        }
-        let (wanted, known) = (names.fold(Row::value(), Row::name), self.as_ref().shapes());
-        let count = known.count;
-        match known.names[..count].iter().position(|names| **names == *wanted) {
-            Some(place) => place + 1,
-            None if count == SHAPES_MAX => 0,
-            None => {
-                self.put(&Row::key(SHAPE).number(count as u64), &wanted);
-                count + 1
+        let shape = self.shape(words);
+        let mut value = Row::for_names(words).rest(&[shape as u8]);
+        for (at, word) in words.iter().enumerate() {
+            if shape == 0 || at % 2 == 1 {
+                value = value.name(word);
             }
         }
+        self.put(pack_into(&mut [0; 2 * NUMBER_LEN_MAX], &[id], &[]), &value);
+    }
+
+    /// The number of the shape with the names among these words, which may be new. 0 if there is no
+    /// room for it.
+    fn shape(&mut self, words: &[&[u8]]) -> usize {
+        let names = || words.chunks(2).map(|pair| pair[0]);
+        if names().map(|name| name.len() + 2).sum::<usize>() > SHAPE_LEN_MAX {
+            return 0;
+        }
+        let len: usize = names().map(|name| Entry::one(name).packed_len(Width::One)).sum();
+        let mut count = 0;
+        for mut known in shapes_in(self.0.as_ref().from(0)) {
+            count += 1;
+            if known.len() == len && names().all(|name| take_field(&mut known) == Some(name)) {
+                return count;
+            }
+        }
+        if count == SHAPES_MAX {
+            return 0;
+        }
+        self.put(&Row::key(SHAPE).number(count as u64), &names().fold(Row::value(), Row::name));
+        count + 1
     }
 
     /// Removes an entry; true if there was one. The head is the caller's to change.

@@ -43,7 +43,7 @@ pub use step::Step;
 pub(super) use rows::are_sound;
 
 use super::{Collection, CollectionRef, Kind};
-use rows::{HEAD, Row, RowReader};
+use rows::{HEAD, NUMBER_LEN_MAX, RowReader, pack_into};
 
 /// The longest name of a group, a consumer, a producer or a message. Many rows repeat it.
 pub const STREAM_NAME_LEN_MAX: usize = 512;
@@ -130,7 +130,6 @@ impl StreamMut<'_> {
     pub fn set_head(&mut self, head: Head) {
         let Head { last, deleted, added, once_seconds, once_count, once_added, duplicates } = head;
         let numbers = [added, once_seconds, once_count, once_added, duplicates];
-        let value = numbers.into_iter().fold(Row::value().id(last).id(deleted), Row::number);
-        self.put(&[HEAD], &value);
+        self.put(&[HEAD], pack_into(&mut [0; 9 * NUMBER_LEN_MAX], &[last, deleted], &numbers));
     }
 }

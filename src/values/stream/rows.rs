@@ -8,7 +8,7 @@ use std::ops::{Deref, Range};
 use super::{STREAM_NAME_LEN_MAX, StreamId, StreamMut, StreamRef};
 use crate::values::digest;
 use crate::values::page::{Entries, Entry, Width, put_field, take_field};
-use crate::values::tree::{Found, Order};
+use crate::values::tree::{Found, Order, Tree};
 
 pub const HEAD: u8 = 0;
 pub const SHAPE: u8 = 1;
@@ -21,6 +21,9 @@ pub const ONCE_BY_NAME: u8 = 7;
 pub const ONCE_BY_PRODUCER: u8 = 8;
 /// No key of an entry begins with a lower byte.
 pub const ENTRY: u8 = 0xf0;
+
+/// The longest byte form of a number.
+pub const NUMBER_LEN_MAX: usize = 9;
 
 /// A key or a value that is being written.
 #[derive(Clone, Debug)]
@@ -55,6 +58,7 @@ impl Row {
     }
 
     /// A name behind its length.
+    #[inline]
     pub fn name(mut self, name: &[u8]) -> Row {
         put_field(&mut self.0, name);
         self
@@ -67,13 +71,41 @@ impl Row {
     }
 
     fn marked(mut self, mark: u8, number: u64) -> Row {
-        let zeros = number.leading_zeros() as usize / 8;
-        self.0.push(mark + 8 - zeros as u8);
+        let (bytes, len) = pack_number(mark, number);
         // A copy of a fixed length needs no call of `memcpy`.
-        self.0.extend_from_slice(&number.unbounded_shl(8 * zeros as u32).to_be_bytes());
-        self.0.truncate(self.0.len() - zeros);
+        self.0.extend_from_slice(&bytes);
+        self.0.truncate(self.0.len() - NUMBER_LEN_MAX + len);
         self
     }
+}
+
+/// The byte form of a number with `mark` added to its first byte, and the length of that form.
+#[inline]
+fn pack_number(mark: u8, number: u64) -> ([u8; NUMBER_LEN_MAX], usize) {
+    let zeros = number.leading_zeros() as usize / 8;
+    let mut bytes = [mark + 8 - zeros as u8; NUMBER_LEN_MAX];
+    bytes[1..].copy_from_slice(&number.unbounded_shl(8 * zeros as u32).to_be_bytes());
+    (bytes, NUMBER_LEN_MAX - zeros)
+}
+
+/// Writes ids and then numbers like a [`Row`], but allocates nothing. `buffer` must have
+/// [`NUMBER_LEN_MAX`] bytes for each number.
+#[inline]
+pub fn pack_into<'b>(buffer: &'b mut [u8], ids: &[StreamId], numbers: &[u64]) -> &'b [u8] {
+    let mut end = 0;
+    let mut put = |mark, number| {
+        let (bytes, len) = pack_number(mark, number);
+        buffer[end..end + NUMBER_LEN_MAX].copy_from_slice(&bytes);
+        end += len;
+    };
+    for id in ids {
+        put(ENTRY, id.ms);
+        put(0, id.seq);
+    }
+    for number in numbers {
+        put(0, *number);
+    }
+    &buffer[..end]
 }
 
 impl Deref for Row {
@@ -177,14 +209,7 @@ impl StreamMut<'_> {
     /// Puts `new` in the place of a key; true if there was a row.
     fn change(&mut self, key: &[u8], new: Option<Entry<'_>>) -> bool {
         let stream = &mut *self.0;
-        let Found { page, path, .. } = stream.entries.around(mark(key), key);
-        let is_after = |row: Entry<'_>| row.first >= key;
-        let start = if key == [HEAD] || new.is_none() {
-            // The head and the rows that a trim removes stand first, where skipping only costs.
-            page.find(Width::Two, is_after).map_or(page.bytes.len(), |(_, place, _)| place.start)
-        } else {
-            page.partition_place(Width::Two, is_after)
-        };
+        let (Found { page, path, .. }, start) = locate(&stream.entries, key, new.is_some());
         let mut rest = Entries::new(&page.bytes[start..], Width::Two);
         let (place, old) = match rest.next() {
             Some(row) if row.first == key => {
@@ -214,6 +239,29 @@ impl StreamMut<'_> {
     pub(super) fn remove_beginning(&mut self, prefix: &[u8]) {
         self.remove_rows(self.as_ref().beginning(prefix));
     }
+}
+
+/// The page of a key, and the place in it at which its row stands or belongs.
+fn locate<'t>(rows: &'t Tree, key: &[u8], is_put: bool) -> (Found<'t>, usize) {
+    // XADD changes the first row and appends a last one. Neither needs a search.
+    if key == [HEAD] {
+        return (rows.at(0), 0);
+    }
+    let is_after = |row: Entry<'_>| row.first >= key;
+    if is_put && key.first() >= Some(&ENTRY) {
+        let found = rows.at(rows.count());
+        let last = found.page.entries_from(found.page.count.saturating_sub(1), Width::Two).next();
+        if last.is_some_and(|row| !is_after(row)) {
+            return (found, found.page.bytes.len());
+        }
+    }
+    let found = rows.around(mark(key), key);
+    let page = found.page;
+    if is_put {
+        return (found, page.partition_place(Width::Two, is_after));
+    }
+    // The rows that a trim removes stand first, where skipping only costs.
+    (found, page.find(Width::Two, is_after).map_or(page.bytes.len(), |(_, place, _)| place.start))
 }
 
 fn mark(key: &[u8]) -> u64 {
