@@ -601,11 +601,7 @@ impl<'a> Batch<'a> {
         let Some(changes) = &mut self.changes else { return };
         // Relaxed: no other memory depends on these counters.
         match modification {
-            // Only the one writer counts, so each write can do without a locked instruction.
-            Modification::Write { .. } => {
-                let count = &self.store.changes;
-                count.store(count.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
-            }
+            Modification::Write { .. } => self.store.count_change(),
             Modification::Expiry(_) => _ = self.store.expired.fetch_add(1, Ordering::Relaxed),
             Modification::ExpiryOfAllFields(hash) => {
                 let fields = hash.collection().map_or(0, |hash| hash.count());
@@ -633,6 +629,12 @@ impl<'a> Batch<'a> {
 }
 
 impl Store {
+    /// Counts a write. Only the one writer counts, so it can do without a locked instruction.
+    #[inline]
+    pub(super) fn count_change(&self) {
+        self.changes.store(self.changes.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
+    }
+
     /// The databases that have slots.
     pub(super) fn used_databases(&self) -> Vec<Database> {
         self.slots.used().map(|(database, _)| database).collect()

@@ -8,15 +8,14 @@
 //! - **Version, expiry and digest.** The record gets the entry's version and the store's expiry.
 //!   The digest of a collection depends on its content alone.
 //! - **Admission** comes before, and reads the commands on all nodes alike.
-//! - **Events.** Each skipped edit counts as a change, and wakes blocked clients. Nothing is
-//!   installed while CHANGES, notifications, tracking, indexes or LRU need the single edits.
+//! - **Events.** Each skipped edit counts as a change, and each key wakes blocked clients. Nothing
+//!   is installed while CHANGES, notifications, tracking, indexes or LRU need the single edits.
 
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
 use super::apply::Batch;
-use super::changes::Modification;
 use super::optimistic::StagedRecord;
 use super::stage::key_hash;
 use crate::commands::{Command, Edit, Event, Keyspace, Records, Scope};
@@ -170,10 +169,10 @@ impl Batch<'_> {
 
     fn install_key(&mut self, plan: &mut InstallPlan, key: &[u8]) -> bool {
         let Some(at) = plan.skipped(key) else { return false };
-        if let KeyPlan::Installed(record) = &plan.keys[at] {
-            let former = record.key_type();
+        if matches!(plan.keys[at], KeyPlan::Installed(_)) {
+            // Its first edit has woken the blocked clients.
             if !plan.is_audit {
-                self.notify(Modification::Write { event: UNSEEN_EVENT, record, former });
+                self.store.count_change();
             }
             return true;
         }
