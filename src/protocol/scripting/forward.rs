@@ -7,11 +7,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::codec::{ByteForm, Malformed, Reader, byte_form};
+use crate::codec::fallible::make_room;
+use crate::codec::{ByteForm, Malformed, Reader, byte_form, put_bytes, put_count};
 use crate::commands::Command;
-use crate::commands::table::Args;
-use crate::commands::table::Reply;
-use crate::commands::table::ReplyShape;
+use crate::commands::table::{Args, Reply, ReplyShape, Span};
 use crate::protocol::command::{LibraryStep, Queued, ScriptCall, Step};
 use crate::protocol::scripting::bundle::for_each_named_key;
 use crate::protocol::scripting::caller::Caller;
@@ -24,6 +23,12 @@ use crate::types::{
 
 /// The deepest nesting of a reply: that of a script's result, and some room.
 const DEPTH_MAX: usize = 110;
+
+/// About the length of the fields that follow the words of a job's only call.
+const JOB_TAIL_BYTES: usize = 64;
+
+/// An array gets room for this many items before they are read. Its count may be wrong.
+const ITEMS_AHEAD_MAX: usize = 16;
 
 /// The end of a job, as the node that has run it reports it.
 #[derive(Debug)]
@@ -58,15 +63,19 @@ struct ForwardedJob {
 }
 
 enum ForwardedStep {
-    Run { words: Vec<Bytes>, keys: u32, database: u8, is_by_sha: bool, is_read_only: bool },
+    Run { words: EncodedWords, keys: u32, database: u8, is_by_sha: bool, is_read_only: bool },
     Load(Vec<u8>),
     Exists(Vec<Vec<u8>>),
     Flush,
     Store(Vec<u8>),
     Failed(Reply),
-    Function { words: Vec<Bytes>, keys: u32, database: u8, is_read_only: bool },
+    Function { words: EncodedWords, keys: u32, database: u8, is_read_only: bool },
     Library(LibraryStep),
 }
+
+/// The words of a call, in the byte form of a list. A job queue's call has some thirty, so they get
+/// no allocations of their own.
+struct EncodedWords(Vec<u8>);
 
 byte_form!(enum ForwardedEnd { 0 Done(replies), 1 Discarded, 2 Elsewhere(slot) });
 byte_form!(struct DelegatedJob { job, rights });
@@ -181,18 +190,17 @@ impl Job {
     ) -> Bytes {
         let step = |step: &Step| match step {
             Step::Run(call) if call.is_function => ForwardedStep::Function {
-                words: call.words().map(Bytes::copy_from_slice).collect(),
+                words: EncodedWords::of(call, call.script()),
                 keys: call.keys().count() as u32,
                 database: call.database.0,
                 is_read_only: call.is_read_only,
             },
             Step::Library(step) => ForwardedStep::Library(step.clone()),
             Step::Run(call) => {
-                let mut words: Vec<Bytes> = call.words().map(Bytes::copy_from_slice).collect();
                 let is_needed = call.is_by_sha && !stays;
                 let text =
                     is_needed.then(|| text_of(&call.script().to_ascii_lowercase())).flatten();
-                text.iter().for_each(|text| words[1] = Bytes::copy_from_slice(text));
+                let words = EncodedWords::of(call, text.as_deref().unwrap_or(call.script()));
                 ForwardedStep::Run {
                     words,
                     keys: call.keys().count() as u32,
@@ -230,14 +238,14 @@ impl Job {
             ForwardedJob::from_bytes(bytes).ok()?;
         let step = |step| match step {
             ForwardedStep::Run { words, keys, database, is_by_sha, is_read_only } => {
-                let (request, spans) = Args::join(&words).filter(|_| words.len() > 2)?;
+                let (request, spans) = words.join().filter(|(_, spans)| spans.len() > 2)?;
                 let args = Args::new(&request, &spans);
                 let mut call = ScriptCall::new(args, keys as usize, is_by_sha, is_read_only);
                 call.database = Database(database);
                 Some(Step::Run(call))
             }
             ForwardedStep::Function { words, keys, database, is_read_only } => {
-                let (request, spans) = Args::join(&words).filter(|_| words.len() > 2)?;
+                let (request, spans) = words.join().filter(|(_, spans)| spans.len() > 2)?;
                 let args = Args::new(&request, &spans);
                 let mut call = ScriptCall::of_function(args, keys as usize, is_read_only);
                 call.database = Database(database);
@@ -348,6 +356,48 @@ impl ReplyShapes {
     }
 }
 
+impl EncodedWords {
+    /// The words of a call, with `script` in the place of its second one.
+    fn of(call: &ScriptCall, script: &[u8]) -> EncodedWords {
+        let words = || call.words().enumerate().map(|(at, it)| if at == 1 { script } else { it });
+        let (count, len) = words().fold((0, 0), |(count, len), it| (count + 1, len + it.len()));
+        let mut bytes = Vec::with_capacity((1 + count) * size_of::<u32>() + len);
+        put_count(&mut bytes, count);
+        words().for_each(|word| put_bytes(&mut bytes, word));
+        EncodedWords(bytes)
+    }
+
+    /// The words in a row, and their places. `None` if they are too long for a request.
+    fn join(&self) -> Option<(Vec<u8>, Vec<Span>)> {
+        u32::try_from(self.0.len()).ok()?;
+        let (mut reader, mut request) = (Reader::new(&self.0), Vec::with_capacity(self.0.len()));
+        let mut spans = Vec::with_capacity(reader.count(size_of::<u32>(), "words").ok()?);
+        while let Ok(word) = reader.bytes("word") {
+            request.extend_from_slice(word);
+            spans.push(Span::new(request.len() - word.len(), request.len()));
+        }
+        Some((request, spans))
+    }
+}
+
+impl ByteForm for EncodedWords {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.reserve(self.0.len() + JOB_TAIL_BYTES);
+        out.extend_from_slice(&self.0);
+    }
+
+    fn take(reader: &mut Reader<'_>) -> Result<EncodedWords, Malformed> {
+        let (all, mut copy) = (reader.rest(), Vec::new());
+        for _ in 0..reader.count(size_of::<u32>(), "words")? {
+            reader.bytes("word")?;
+        }
+        let bytes = &all[..all.len() - reader.rest().len()];
+        make_room(&mut copy, bytes.len())?;
+        copy.extend_from_slice(bytes);
+        Ok(EncodedWords(copy))
+    }
+}
+
 impl ByteForm for Reply {
     /// Only the replies of steps have one.
     fn put(&self, out: &mut Vec<u8>) {
@@ -393,8 +443,11 @@ fn take_nested(reader: &mut Reader<'_>, depth: usize) -> Result<Reply, Malformed
         7 => Reply::Bulk(ByteForm::take(reader)?),
         8 => Reply::Verbatim(ByteForm::take(reader)?),
         tag @ (9 | 10) if depth > 0 => {
-            let items = (0..reader.count(1, "items")?).map(|_| item(reader));
-            let items = items.collect::<Result<_, _>>()?;
+            let count = reader.count(1, "items")?;
+            let mut items = Vec::with_capacity(count.min(ITEMS_AHEAD_MAX));
+            for _ in 0..count {
+                items.push(item(reader)?);
+            }
             if tag == 9 { Reply::Array(items) } else { Reply::Set(items) }
         }
         11 if depth > 0 => {

@@ -166,8 +166,8 @@ impl<L> Scripts<L> {
         sizes.clone().count() >= ROUNDS_IN_FLIGHT_MAX && sizes.sum::<usize>() >= LOADED_UNITS
     }
 
-    /// Lets a lane wait if the leader still has calls that a failed round has taken back. Its report
-    /// spares them the isolated interpreter. Returns whether the lane waits.
+    /// Lets a lane wait if the leader still has calls that a failed round has taken back. Its
+    /// report spares them the isolated interpreter. Returns whether the lane waits.
     pub(in crate::service::scripts) fn awaits_report(&mut self, id: LaneId) -> bool {
         let lane = &self.lanes[id];
         let has_call = |suspicion: &Suspicion| {
