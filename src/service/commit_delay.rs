@@ -16,7 +16,7 @@ use crate::clock::Now;
 pub(super) const SIBLINGS_MIN: usize = 16;
 
 /// It waits at most until this time after the latest request.
-const DELAY_MAX: Duration = Duration::from_millis(2);
+pub(super) const DELAY_MAX: Duration = Duration::from_millis(2);
 
 /// The requests that wait for each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -78,7 +78,10 @@ impl<L> Scripts<L> {
         self.prefetch(&**node);
         self.fill(node, &mut round, &mut triage);
 
-        let (now, first) = (node.now(), self.requests.all.len());
+        let (begun, now, first) = (now, node.now(), self.requests.all.len());
+        if self.lanes.front().is_none() {
+            self.requests.begin_delay(now, now.since(begun));
+        }
         let (is_large, is_full) = (round.is_large(), round.is_out_of_time(now));
         let reserved = round.take_reserved();
         if !triage.ran.is_empty() {

@@ -211,7 +211,9 @@ impl<L> Scripts<L> {
         {
             return self.requests.all.is_empty();
         }
-        self.requests.has_room() && !self.waits_for_leader()
+        // Other writers wait for the end of a claim.
+        let is_delayed = self.claim.is_none() && self.requests.delayed_until().is_some();
+        self.requests.has_room() && !is_delayed && !self.waits_for_leader()
     }
 
     /// True if [`Scripts::work`] has a round to run.
@@ -223,15 +225,18 @@ impl<L> Scripts<L> {
         if self.lanes.front().is_none() { self.claim.is_some() } else { self.has_room() }
     }
 
-    /// The time at which the oldest request is overdue, or a job looks for memory again.
+    /// The time at which the oldest request is overdue, a job looks for memory again, or the commit
+    /// delay ends.
     pub fn deadline(&self) -> Option<Now> {
         let unanswered = self.requests.all.iter().filter(|request| request.answer.is_none());
-        unanswered.map(|request| request.deadline).chain(self.memory_look).min()
+        let deadlines = unanswered.map(|request| request.deadline);
+        deadlines.chain(self.memory_look).chain(self.requests.delayed_until()).min()
     }
 
     /// Cancels overdue requests, and runs one round if there is one.
     pub fn work(&mut self, node: &Rc<dyn ScriptNode>, shell: &mut dyn ScriptShell) {
         let now = node.now();
+        self.requests.advance(now);
         let is_overdue = |it: &&mut UnderWay| it.answer.is_none() && it.deadline <= now;
         while let Some(request) = self.requests.all.iter_mut().find(is_overdue) {
             // Without an answer from `cancel`, another one is on its way.

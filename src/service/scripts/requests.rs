@@ -9,6 +9,7 @@ use bytes::Bytes;
 use super::lane::LaneId;
 use crate::clock::Now;
 use crate::protocol::{JobEnd, MonitorLine, ReplyShapes, Suspicion};
+use crate::service::commit_delay::{DELAY_MAX, SIBLINGS_MIN};
 use crate::service::completion::{Answer, Ticket};
 use crate::service::shell::{Request, RequestHandle};
 use crate::store::{StagedResults, StagedWrites};
@@ -19,6 +20,13 @@ const REQUESTS_MAX: usize = 8;
 
 /// A round that has used up its time cannot grow, and counts only against this bound.
 const FULL_REQUESTS_MAX: usize = 32;
+
+/// Under load the next round waits this many times as long as the latest one has run. An entry
+/// costs the nodes as much as a few long scripts, so only a busy interpreter gains by waiting.
+const DELAY_FACTOR: u32 = 3;
+
+/// A shorter delay is not worth its timer.
+const DELAY_MIN: Duration = Duration::from_micros(200);
 
 /// The shell, as the scripts of its node use it.
 pub trait ScriptShell {
@@ -161,11 +169,13 @@ pub(super) struct Requests {
     pub all: Vec<UnderWay>,
     pub next_ticket: Ticket,
     timeout: Duration,
+    /// The end of the commit delay after the latest round.
+    delay_end: Option<Now>,
 }
 
 impl Requests {
     pub fn new(timeout: Duration) -> Requests {
-        Requests { all: Vec::new(), next_ticket: 0, timeout }
+        Requests { all: Vec::new(), next_ticket: 0, timeout, delay_end: None }
     }
 
     /// Makes a request. The caller adds whatever waits for it.
@@ -233,6 +243,23 @@ impl Requests {
         !self.all.iter().any(|request| request.has_long_claim || request.is_exclusive)
             && self.all.iter().filter(|request| !request.is_full).count() < REQUESTS_MAX
             && self.all.len() < FULL_REQUESTS_MAX
+    }
+
+    /// Begins the commit delay after a round that has taken this time, and all waiting jobs.
+    pub fn begin_delay(&mut self, now: Now, took: Duration) {
+        let delay = (took * DELAY_FACTOR).min(DELAY_MAX);
+        self.delay_end = (delay >= DELAY_MIN).then_some(now + delay);
+    }
+
+    /// Ends the commit delay if its time has come.
+    pub fn advance(&mut self, now: Now) {
+        self.delay_end.take_if(|end| *end <= now);
+    }
+
+    /// The time until which the next round waits for more jobs, if it does.
+    pub fn delayed_until(&self) -> Option<Now> {
+        let units = || self.all.iter().map(|request| request.ran.len()).sum::<usize>();
+        self.delay_end.filter(|_| units() >= SIBLINGS_MIN)
     }
 
     /// True if a delegated round may begin. Such rounds leave room for the node's own.

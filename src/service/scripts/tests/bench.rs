@@ -28,7 +28,7 @@ const LEADER_CLOCK: UnixTime = UnixTime(1_000_500);
 
 pub struct Node {
     store: Arc<Store>,
-    now: Cell<Now>,
+    pub now: Cell<Now>,
     /// The time that each script takes.
     pub script_time: Cell<Duration>,
     pub is_follower: Cell<bool>,

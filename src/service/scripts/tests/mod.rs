@@ -58,6 +58,25 @@ fn a_mixed_pipeline_costs_one_commit_in_one_round_or_in_many() {
 }
 
 #[test]
+fn a_round_waits_for_more_jobs_only_after_many_long_scripts() {
+    for (scripts, micros, is_delayed) in [(16, 100, true), (15, 100, false), (16, 1, false)] {
+        let mut bench = bench();
+        bench.node.script_time.set(Duration::from_micros(micros));
+        bench.send(&vec!["!INCR a"; scripts].join("; "));
+        let end = bench.node.now() + Duration::from_millis(2);
+        bench.send("!INCR b");
+        assert_eq!(bench.log.asked.len(), if is_delayed { 1 } else { 2 });
+        if is_delayed {
+            // The delay ends without an answer.
+            assert_eq!(bench.scripts.deadline(), Some(end));
+            bench.node.now.set(end);
+            bench.scripts.work(&(bench.node.clone() as _), &mut bench.log);
+        }
+        assert_eq!(bench.finish().0, 1);
+    }
+}
+
+#[test]
 fn plain_commands_add_no_conflicts() {
     let mut bench = bench();
     bench.send("!INCR a; INCR b; GET c; !INCR a");
