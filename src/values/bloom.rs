@@ -20,7 +20,9 @@ use std::ops::Range;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::sketch::{ItemHash, Layout, Sketch, TABLE_LEN_MAX, WORD_LEN, below, table_memory};
+use super::sketch::{
+    ItemHash, Layout, Sketch, TABLE_LEN_MAX, WORD_LEN, below, header_of, table_memory,
+};
 use crate::codec::{ByteForm, Malformed, byte_form};
 
 /// The most hash functions of a sub-filter, for an error rate of 2^-128. Each sub-filter has one
@@ -105,9 +107,7 @@ impl Layout for BloomLayout {
     }
 
     fn header(&self) -> Vec<u8> {
-        let mut header = MAGIC.to_vec();
-        (self.options, self.items).put(&mut header);
-        header
+        header_of(MAGIC, &(self.options, self.items))
     }
 
     fn table_len(&self) -> usize {

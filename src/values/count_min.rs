@@ -15,7 +15,7 @@
 #[cfg(test)]
 mod tests;
 
-use super::sketch::{Dimensions, ItemHash, Layout, Loadable, PAGE_LEN, Sketch};
+use super::sketch::{Dimensions, ItemHash, Layout, Loadable, PAGE_LEN, Sketch, header_of};
 use super::steps;
 use crate::codec::{ByteForm, Malformed};
 
@@ -76,9 +76,7 @@ impl Layout for CountMinLayout {
     }
 
     fn header(&self) -> Vec<u8> {
-        let mut header = MAGIC.to_vec();
-        (self.dimensions, self.total).put(&mut header);
-        header
+        header_of(MAGIC, &(self.dimensions, self.total))
     }
 
     fn table_len(&self) -> usize {

@@ -111,7 +111,9 @@ impl fmt::Display for Score {
         if number.is_infinite() {
             return f.write_str(if number > 0.0 { "inf" } else { "-inf" });
         }
-        if number == number.trunc() && number.abs() <= PLAIN_MAX {
+        // These are plain with any number of digits, so they need not be printed twice.
+        let has_small_exponent = (1e-3..1e4).contains(&number.abs());
+        if has_small_exponent || number == number.trunc() && number.abs() <= PLAIN_MAX {
             return write!(f, "{number}");
         }
         let text = format!("{number:e}");
@@ -149,6 +151,9 @@ mod tests {
             ("1e22", "1e+22"),
             ("1.5e-10", "1.5e-10"),
             ("0.000001", "0.000001"),
+            ("0.0012345678", "0.0012345678"),
+            ("0.00012345678", "1.2345678e-4"),
+            ("9999.1234567", "9999.1234567"),
             ("-inf", "-inf"),
             ("+Infinity", "inf"),
         ] {

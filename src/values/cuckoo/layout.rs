@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use crate::codec::{ByteForm, Malformed, byte_form};
-use crate::values::sketch::{Layout, TABLE_LEN_MAX, WORD_LEN};
+use crate::values::sketch::{Layout, TABLE_LEN_MAX, WORD_LEN, header_of};
 
 /// The most sub-filters, as in Redis. Each adds to the error rate and to the work of a look-up.
 pub const FILTERS_MAX: u8 = 32;
@@ -105,9 +105,7 @@ impl Layout for CuckooLayout {
     }
 
     fn header(&self) -> Vec<u8> {
-        let mut header = MAGIC.to_vec();
-        ((self.options, self.filters.len() as u8), (self.items, self.deleted)).put(&mut header);
-        header
+        header_of(MAGIC, &((self.options, self.filters.len() as u8), (self.items, self.deleted)))
     }
 
     fn table_len(&self) -> usize {

@@ -7,7 +7,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::table::{COPIED_PER_WORD, Table, WORD_LEN};
 use crate::codec::pieces::{self, Pieces};
-use crate::codec::{Malformed, StreamReader};
+use crate::codec::{ByteForm, Malformed, StreamReader};
 use crate::values::{CommandWords, ValueType};
 
 /// The most bytes of a table, like those of a string.
@@ -18,6 +18,15 @@ pub const DUMP_CHUNK_LEN: usize = 256 << 10;
 
 /// The iterator that comes with the header. Each other one is 1 more than the bytes dumped so far.
 pub const HEADER_ITERATOR: u64 = 1;
+
+/// A header with these fields. Each write needs one for the digest, so it is allocated only once.
+pub fn header_of(magic: &[u8], fields: &impl ByteForm) -> Vec<u8> {
+    const CAPACITY: usize = 64;
+    let mut header = Vec::with_capacity(CAPACITY);
+    header.extend_from_slice(magic);
+    fields.put(&mut header);
+    header
+}
 
 /// All of a sketch but its table. It tells the memory of a sketch before that is taken.
 pub trait Layout: Clone + Debug + Eq {

@@ -3,7 +3,7 @@
 use super::heap::SLOT_BYTES;
 use crate::codec::{ByteForm, Malformed, byte_form};
 use crate::rng::mix;
-use crate::values::sketch::{Dimensions, ItemHash, Layout, Sketch, table_memory};
+use crate::values::sketch::{Dimensions, ItemHash, Layout, Sketch, header_of, table_memory};
 
 /// The most leading items.
 pub const K_MAX: u32 = 100_000;
@@ -69,9 +69,7 @@ impl Layout for TopKLayout {
     }
 
     fn header(&self) -> Vec<u8> {
-        let mut header = MAGIC.to_vec();
-        (self.options, self.additions).put(&mut header);
-        header
+        header_of(MAGIC, &(self.options, self.additions))
     }
 
     fn table_len(&self) -> usize {
