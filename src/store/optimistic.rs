@@ -29,6 +29,7 @@
 //! - An inherited expiry is neither shown nor compared before the log has confirmed it.
 
 mod entry;
+mod prediction;
 mod staged;
 
 pub use entry::ReadWriteSet;
@@ -570,6 +571,10 @@ impl OptimisticTransaction {
         let newest = self.merged.last().filter(|write| write.key() == key).map(Record::version);
         let absent = KeyState::Absent(self.horizon.max(newest.unwrap_or_default()));
         let state = match source {
+            Some(prediction::SOURCE) => {
+                let is_exact = self.in_flight(hash, key).is_some_and(|(_, it)| it.has_exact_expiry);
+                KeyState::of_content(record, is_exact).unwrap_or(changed)
+            }
             Some(source) => KeyState::WrittenBy(source, record.is_some()),
             None => record.map_or(absent, |held| KeyState::Present(held.version())),
         };
@@ -657,9 +662,7 @@ impl OptimisticTransaction {
     pub fn is_current(&self) -> bool {
         let merged: HashSet<&[u8]> = self.merged.iter().map(Record::key).collect();
         let mut logged = self.read_set.iter().filter(|(key, _)| !merged.contains(&key[..]));
-        logged.all(|(key, state)| {
-            matches!(state, KeyState::WrittenBy(..)) || self.store.is_unchanged(key, *state)
-        })
+        logged.all(|(key, state)| state.is_inherited() || self.store.is_unchanged(key, *state))
     }
 
     /// About the memory that the transaction has taken.

@@ -1,6 +1,8 @@
 //! The states in which WATCH and scripts find keys.
 
-use super::{Record, RequestId, UnixTime, Version};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use super::{Content, Record, RequestId, UnixTime, Version};
 use crate::codec::{BorrowedForm, Malformed, Reader, byte_form, owned_form};
 
 /// The state in which WATCH has found a key.
@@ -19,6 +21,9 @@ pub enum KeyState {
     WrittenBy(RequestId, bool),
     /// It was as this WATCH in flight finds its nth key. The log looks that state up.
     Pending(WatchId, u32),
+    /// Whatever its version, it had the content with this digest. With `true`, the digest covers the
+    /// time of its expiry, and not only whether it has one.
+    Content(u64, bool),
 }
 
 /// The name of a WATCH among those of one process.
@@ -44,6 +49,27 @@ impl KeyState {
         }
     }
 
+    /// The [`KeyState::Content`] of a key with this live record, or without one. `None` unless it
+    /// is a string in one piece, or a collection whose fields do not expire.
+    #[cold]
+    pub fn of_content(record: Option<&Record>, has_exact_expiry: bool) -> Option<KeyState> {
+        let Some(record) = record else { return Some(KeyState::Content(0, has_exact_expiry)) };
+        let value = match (record.content(), record.object()) {
+            (Some(Content::Whole(value)), _) => xxh3_64(value),
+            (_, Some(it)) if record.collection().is_some() && record.timed_hash().is_none() => {
+                xxh3_64_with_seed(&[it.object_type().tag()], it.digest())
+            }
+            _ => return None,
+        };
+        let expiry = record.deadline().map_or(0, |it| if has_exact_expiry { it.0 } else { 1 });
+        Some(KeyState::Content(xxh3_64_with_seed(&expiry.to_le_bytes(), value), has_exact_expiry))
+    }
+
+    /// True if it describes the result of a write in flight.
+    pub fn is_inherited(self) -> bool {
+        matches!(self, KeyState::WrittenBy(..) | KeyState::Content(..))
+    }
+
     /// True if a key with this record, a tombstone too, is still in this state at `now`.
     pub fn holds(self, record: Option<&Record>, now: UnixTime) -> bool {
         let exists = record.is_some_and(|record| record.is_live(now));
@@ -55,6 +81,9 @@ impl KeyState {
             // A field that expires changes the hash, but not its version.
             KeyState::PresentUntil(found, end) => exists && version == Some(found) && now <= end,
             KeyState::Until(end) => now <= end,
+            KeyState::Content(_, is_exact) => {
+                KeyState::of_content(record.filter(|_| exists), is_exact) == Some(self)
+            }
             KeyState::WrittenBy(..) | KeyState::Pending(..) => false,
         }
     }
@@ -62,7 +91,7 @@ impl KeyState {
 
 byte_form!(enum KeyState {
     0 Absent(version), 1 Present(version), 2 PresentUntil(version, end), 3 Until(end),
-    4 WrittenBy(id, exists), 9 Pending(watch, nth),
+    4 WrittenBy(id, exists), 5 Pending(watch, nth), 6 Content(digest, has_exact_expiry),
 });
 byte_form!(struct WatchId { client, number });
 

@@ -173,8 +173,7 @@ impl<'a> Operation<'a> for Scripted<'a> {
                 (Level::SCRIPTS, false)
             }
         };
-        let is_inherited =
-            |(_, state): &(&[u8], KeyState)| matches!(state, KeyState::WrittenBy(..));
+        let is_inherited = |(_, state): &(&[u8], KeyState)| state.is_inherited();
         let level = match self {
             Scripted::Effects { watched, .. } if watched.iter().any(is_inherited) => {
                 Level::PIPELINES

@@ -274,6 +274,7 @@ impl Job {
             caller: Caller::of_identity(caller, server_info, state)?,
             forwarded: Some(id),
             after: None,
+            earlier_commands: Vec::new(),
             handle: JobHandle::default(),
             publish_barrier: None,
         })

@@ -41,6 +41,8 @@ pub struct Job {
     pub forwarded: Option<Option<ForeignId>>,
     /// The client's request in flight that must take effect first.
     pub after: Option<JobAfter>,
+    /// After a write: the encoded commands that the client has in flight, unless they are long.
+    pub earlier_commands: Vec<u8>,
     /// The name by which the client's next job follows this one. Each submission needs a new one.
     pub handle: JobHandle,
     /// From this step on, a script that publishes is not done, and the job ends before it. Its

@@ -81,6 +81,7 @@ impl Session {
             forwarded: None,
             bundle_len: 1,
             after: None,
+            earlier_commands: Vec::new(),
             handle: JobHandle::default(),
             publish_barrier: if follows_message { Some(0) } else { own_message },
         })

@@ -25,6 +25,9 @@ use crate::service::shell::Request;
 /// send all further commands of a busy connection through the thread for scripts.
 const PLAIN_JOBS_MAX: usize = 256;
 
+/// A job predicts the results of at most this many bytes of the writes before it.
+const PREDICTED_BYTES_MAX: usize = 64 << 10;
+
 /// The result of an attempt to send a run.
 enum SendResult {
     /// The node's scripts have it.
@@ -180,6 +183,13 @@ impl Lookahead<'_> {
         if job.consistency == ReadConsistency::Local || !scripting::is_served(view, &mut job) {
             self.cx.session.return_steps(at, job.steps);
             return SendResult::Stalled;
+        }
+        if matches!(after, Some(JobAfter::Write(_))) {
+            let writes = self.pipeline.writes_in_flight().map(|at| self.cx.session.encoded_of(at));
+            let writes: Vec<&[u8]> = writes.collect();
+            if writes.iter().map(|it| it.len()).sum::<usize>() <= PREDICTED_BYTES_MAX {
+                job.earlier_commands = writes.concat();
+            }
         }
         job.after = after;
         let handle = scripting::submit(view, job, self.cx.session.keys_of(at));

@@ -243,6 +243,12 @@ impl Pipeline {
         })
     }
 
+    /// The positions of the writes in flight.
+    pub fn writes_in_flight(&self) -> impl Iterator<Item = usize> {
+        let all = [self.oldest.as_ref()].into_iter().chain(self.later.iter().map(LaterRun::sent));
+        all.enumerate().filter_map(|(at, sent)| matches!(sent?.way, SentAs::Log(_)).then_some(at))
+    }
+
     /// The job in flight that ends next.
     pub fn oldest_job(&self) -> Option<RequestTag> {
         if self.jobs == 0 {

@@ -181,6 +181,7 @@ impl<L> Scripts<L> {
             }
             let is_alone = is_drained && triage.ran.is_empty();
             let Some(is_successor) = self.order(id, round, triage) else { continue };
+            self.predict(id, &**node, round);
             let mut turn = Turn { lane: id, now, is_alone, is_successor, declared: None };
             let result = self.take_turn(node, round, triage, &mut turn);
             self.lanes[id].took = turn.now.since(now);
@@ -232,6 +233,18 @@ impl<L> Scripts<L> {
         triage.ran.push(round.launched(id, outcome, Tentative::Check));
         lane.launch_check(self.requests.next_ticket);
         Some(true)
+    }
+
+    /// Lets the scripts of a lane see the plain writes that its client has in flight.
+    fn predict(&mut self, id: LaneId, node: &dyn ScriptNode, round: &mut Round) {
+        let lane = &mut self.lanes[id];
+        let Some(Predecessor { seq, .. }) = lane.predecessor() else { return };
+        let is_applied =
+            |own: RequestId| node.store().version_of(RequestId { seq, ..own }).is_some();
+        if !self.requests.latest_own.is_some_and(is_applied) {
+            let declared = declared_keys(&mut lane.upcoming());
+            round.predict(&lane.first().earlier_commands, &declared);
+        }
     }
 
     /// Launches units of a lane. Returns the event that its next unit waits for.

@@ -168,6 +168,8 @@ pub(super) struct Requests {
     /// The oldest comes first.
     pub all: Vec<UnderWay>,
     pub next_ticket: Ticket,
+    /// The latest proposal of this node.
+    pub latest_own: Option<RequestId>,
     timeout: Duration,
     /// The end of the commit delay after the latest round.
     delay_end: Option<Now>,
@@ -175,7 +177,7 @@ pub(super) struct Requests {
 
 impl Requests {
     pub fn new(timeout: Duration) -> Requests {
-        Requests { all: Vec::new(), next_ticket: 0, timeout, delay_end: None }
+        Requests { all: Vec::new(), next_ticket: 0, latest_own: None, timeout, delay_end: None }
     }
 
     /// Makes a request. The caller adds whatever waits for it.
@@ -187,6 +189,9 @@ impl Requests {
         purpose: Purpose,
     ) -> &mut UnderWay {
         let handle = shell.ask(request, self.next_ticket, now + self.timeout);
+        if let RequestHandle::Write(id) = handle {
+            self.latest_own = Some(id);
+        }
         self.add(now, handle, purpose)
     }
 

@@ -480,7 +480,10 @@ fn add_state(known: &mut Vec<KeyState>, state: KeyState) -> Result<(), Changed> 
     let version = |state: &KeyState| match *state {
         KeyState::Present(version) | KeyState::PresentUntil(version, _) => Some(Some(version)),
         KeyState::Absent(_) => Some(None),
-        KeyState::Until(_) | KeyState::WrittenBy(..) | KeyState::Pending(..) => None,
+        KeyState::Until(_)
+        | KeyState::WrittenBy(..)
+        | KeyState::Pending(..)
+        | KeyState::Content(..) => None,
     };
     let implies = |earlier: &KeyState| match (*earlier, state) {
         (KeyState::Absent(earlier), KeyState::Absent(later)) => earlier <= later,

@@ -32,6 +32,11 @@ pub(in crate::service::scripts) fn declared_keys(
 }
 
 impl Round {
+    /// Lets it find these keys as the encoded commands in flight will probably leave them.
+    pub fn predict(&mut self, commands: &[u8], keys: &BTreeSet<Key>) {
+        self.with(|it| it.transaction.predict(commands, &|key| keys.contains(key)));
+    }
+
     /// Adds the plain command at a step of a job. `is_declared` is true for the keys of the
     /// client's later scripts. Returns the position of the deciding outcome, and the result.
     ///
