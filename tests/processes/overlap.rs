@@ -81,3 +81,40 @@ fn a_loop_proposes_later_requests_before_earlier_ones_commit() {
 fn a_thread_proposes_later_requests_before_earlier_ones_commit() {
     later_requests_are_proposed_before_earlier_ones_commit("threads");
 }
+
+/// Sends the commands that semicolons separate at once, and returns their replies.
+fn pipeline(client: &mut Resp, commands: &str) -> Vec<Reply> {
+    let encode = |command: &str| request(&command.split(' ').collect::<Vec<_>>());
+    client.send_bytes(&commands.split("; ").flat_map(encode).collect::<Vec<_>>()).unwrap();
+    commands.split("; ").map(|_| client.receive().unwrap()).collect()
+}
+
+#[test]
+fn messages_share_the_entry_of_their_pipeline_and_keep_their_order() {
+    const REPEATS: usize = 30;
+    let _shared = shared();
+    let mut cluster = Cluster::new(3, &[]);
+    cluster.start_all();
+    cluster.wait_until_ready();
+    let mut subscribers: Vec<Resp> = cluster.nodes.iter().map(|node| node.resp()).collect();
+    for subscriber in &mut subscribers {
+        ask(subscriber, "SUBSCRIBE c");
+    }
+    let mut client = cluster.nodes[0].resp();
+    ask(&mut client, "CONFIG SET notify-keyspace-events E$");
+    ask(&mut client, "INCR warm");
+    ask(&mut subscribers[0], "SUBSCRIBE __keyevent@0__:set");
+    let before = index(&mut client, "applied");
+    let piece = "SET a 1; PUBLISH c b; MULTI; SET c 1; PUBLISH c d; EXEC";
+    let replies = pipeline(&mut client, &[piece; REPEATS].join("; "));
+    assert!(replies.chunks(6).all(|it| it[1] == Reply::Integer(1) && it[5].items()[1] == it[1]));
+    assert!(index(&mut client, "applied") - before < REPEATS as u64);
+    let piece = "EVAL return(redis.call('PUBLISH','c','e')) 0; PUBLISH c f";
+    pipeline(&mut client, &[piece; REPEATS].join("; "));
+    ask(&mut client, "PUBLISH c g");
+    for (subscriber, first) in subscribers.iter_mut().zip(["a b c d ", "b d ", "b d "]) {
+        for message in format!("{}{}g", first.repeat(REPEATS), "e f ".repeat(REPEATS)).split(' ') {
+            assert_eq!(subscriber.receive().unwrap().items()[2], *message);
+        }
+    }
+}

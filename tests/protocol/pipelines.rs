@@ -26,6 +26,8 @@ const REQUESTS: &str = "SET $ #|SET $ #|INCR $|INCR $|GET $|GET $|MGET a b|DEL $
     WATCH $;MULTI;INCR $;EXEC|WATCH $;INCR $;MULTI;INCR $;EXEC|MULTI;PUBLISH c #;PING;EXEC|\
     MULTI;SET $ #;PUBLISH c #;EXEC|MULTI;EVAL count 1 $;GET $;EXEC|MULTI;SELECT 1;INCR $;EXEC|\
     MULTI;SELECT 1;INCR $;SELECT 0;EXEC|WATCH $;MULTI;PING;EXEC|\
+    WATCH $;GET $;MULTI;INCR $;EXEC|WATCH $;INCR $;MULTI;SELECT 1;EXEC|\
+    CLIENT TRACKING ON NOLOOP|CLIENT TRACKING OFF|CLIENT GETREDIR|\
     CONSISTENCY eventual|CONSISTENCY strong|READONLY|READWRITE|WITH eventual SET $ #";
 
 /// Everything that must not depend on cuts and lags, besides the replies.
@@ -80,6 +82,21 @@ fn receive(session: &mut Session, bytes: &[u8]) {
     session.filled(bytes.len());
 }
 
+/// Launches the next run. The node accepts each CLIENT TRACKING before it.
+fn next_run(session: &mut Session) -> Option<Work> {
+    loop {
+        match session.next_ahead()? {
+            Work::Ask(Question::Track(tracking)) => session.finish_tracking(tracking, Reply::OK),
+            work => return Some(work),
+        }
+    }
+}
+
+/// True for an EXEC that names a WATCH. The model's log keeps none, so the session fills them in.
+fn is_pending(command: &Command<'_>) -> bool {
+    matches!(command, Command::Exec(it) if it.watched.iter().any(|(_, state)| state.is_pending()))
+}
+
 impl Model {
     fn new(seed: u64) -> Model {
         let mut rng = Rng::new(seed).fork();
@@ -95,9 +112,11 @@ impl Model {
         session.set_counts_keys(rng.chance(1, 2));
         let len = if rng.chance(1, 4) { 2 << 20 } else { 1 };
         session.set_sizes(Arc::new(move |_: &[u8]| Size::of_string(len)));
+        let mut store = LoggedStore::default();
+        store.writer.count_listeners_by(Box::new(|_| 7));
         Model {
             session,
-            store: LoggedStore::default(),
+            store,
             refusal: rng.chance(1, 5).then_some(Rejected::NoQuorum.into()),
             rng,
             input: VecDeque::new(),
@@ -119,6 +138,10 @@ impl Model {
                 Work::Wait => break,
                 Work::WaitFor(_) => {}
                 Work::Flush => self.output.extend(self.session.output().take()),
+                Work::Ask(Question::Track(tracking)) => {
+                    self.session.set_tracking(tracking);
+                    self.session.finish_ask(Reply::OK);
+                }
                 Work::Ask(question) => {
                     if let Question::Publish(publication) = question {
                         self.publish(&publication.message);
@@ -161,7 +184,7 @@ impl Model {
             if self.session.wants_input() {
                 self.read();
             }
-            self.flights.extend(self.session.next_ahead().map(Flight::Unsent));
+            self.flights.extend(next_run(&mut self.session).map(Flight::Unsent));
         }
         assert_eq!(self.flights.len(), self.session.later_runs());
         self.flights_max = self.flights_max.max(self.flights.len());
@@ -171,7 +194,7 @@ impl Model {
             self.execute_ahead();
         }
         match self.flights.pop_front().unwrap() {
-            Flight::Written(outcomes) => self.session.finish_write(Ok(outcomes), LEADER),
+            Flight::Written(outcomes) => self.finish_write(outcomes),
             Flight::Ended(end) => self.session.finish_job(end),
             Flight::Unsent(work) => self.execute(work),
         }
@@ -185,14 +208,14 @@ impl Model {
                 let write = self.session.write_of(at).filter(|_| self.rng.chance(2, 3));
                 if let Some(Work::Write { commands, .. }) = write {
                     let outcomes = self.write(&commands);
-                    assert_eq!(outcomes.len(), self.session.commands_of(at));
                     self.flights[at] = Flight::Written(outcomes);
                 } else if let Some(job) = self.session.job_of(at) {
                     self.flights[at] = Flight::Ended(self.run_job(job));
                 }
             }
             match &self.flights[at] {
-                Flight::Written(_) | Flight::Ended(JobEnd::Discarded) => {}
+                Flight::Written(all) if all.len() == self.session.commands_of(at) => {}
+                Flight::Ended(JobEnd::Discarded) => {}
                 Flight::Ended(JobEnd::Done { rest, .. }) if rest.is_empty() => {}
                 _ => return,
             }
@@ -218,8 +241,7 @@ impl Model {
             }
             (Work::Write { commands, .. }, None) => {
                 let outcomes = self.write(&commands);
-                assert_eq!(outcomes.len(), self.session.commands_under_way());
-                self.session.finish_write(Ok(outcomes), LEADER);
+                self.finish_write(outcomes);
             }
             (Work::Script { .. }, None) => {
                 let job = self.session.take_job();
@@ -230,13 +252,33 @@ impl Model {
         }
     }
 
+    fn finish_write(&mut self, outcomes: Vec<Outcome>) {
+        if self.session.has_pending_states() {
+            return self.session.finish_prefix(outcomes, LEADER);
+        }
+        assert_eq!(outcomes.len(), self.session.commands_under_way());
+        self.session.finish_write(Ok(outcomes), LEADER);
+    }
+
     fn run(&mut self, command: &Command<'_>) -> Outcome {
-        self.writes += usize::from(Command::any_changes_data(&command.to_vec()));
-        self.store.run(command)
+        let changes_data = |it: &Command<'_>| it.is_write() && !it.is_message();
+        self.writes += usize::from(match command {
+            Command::Exec(it) => {
+                Command::decode_all(it.commands).flatten().any(|it| changes_data(&it))
+            }
+            command => changes_data(command),
+        });
+        let outcome = self.store.run(command);
+        if command.is_write() {
+            let published = self.store.writer.published().to_vec();
+            published.iter().for_each(|it| self.publish(&it.message));
+        }
+        outcome
     }
 
     fn write(&mut self, commands: &[u8]) -> Vec<Outcome> {
-        Command::decode_all(commands).map(|command| self.run(&command.unwrap())).collect()
+        let commands = Command::decode_all(commands).map(Result::unwrap);
+        commands.take_while(|it| !is_pending(it)).map(|command| self.run(&command)).collect()
     }
 
     fn publish(&mut self, message: &[u8]) {
@@ -249,6 +291,11 @@ impl Model {
         let len = job.steps.len();
         let says = |at: &usize| matches!(&job.steps[*at], Step::Run(it) if it.script() == b"say");
         let barrier = (job.publish_barrier.unwrap_or(len)..len).find(says).unwrap_or(len);
+        let comes_back = |step: &Step| match step {
+            Step::Logged(it) => Command::decode_all(it).flatten().any(|it| is_pending(&it)),
+            _ => job.watched.iter().any(|(_, state)| state.is_pending()),
+        };
+        let barrier = barrier.min(job.steps.iter().position(comes_back).unwrap_or(len));
         let done = barrier.min(self.rng.below(3 * len as u64) as usize);
         if done == 0 || job.is_transaction && done < len {
             return JobEnd::Returned(Box::new(job));
@@ -344,15 +391,16 @@ fn only_barriers_hold_back_a_later_write() {
     let launches = |between: &str| {
         let mut session = writing("INCR a");
         send(&mut session, &format!("{between};INCR b"));
-        let works: Vec<Work> = std::iter::from_fn(|| session.next_ahead()).collect();
+        let works: Vec<Work> = std::iter::from_fn(|| next_run(&mut session)).collect();
         session.input_len() == 0 && works.last().is_some_and(|work| *work != Work::Read)
     };
     let passed = "PING|HELLO 3|SELECT 1|CLIENT REPLY OFF|PUBLISH c m|GET|WATCH a|EVAL s 0|\
         WATCH a;MULTI;INCR a;EXEC|MULTI;EVAL s 0;PUBLISH c m;EXEC|COMMAND COUNT|\
-        MULTI;SELECT 1;INCR a;SELECT 0;EXEC";
+        MULTI;SELECT 1;INCR a;SELECT 0;EXEC|MULTI;SELECT 1;INCR a;EXEC;SELECT 0|\
+        WATCH a;GET a;MULTI;INCR a;EXEC|CLIENT TRACKING ON NOLOOP;INCR a;CLIENT TRACKING OFF";
     passed.split('|').for_each(|it| assert!(launches(it), "{it}"));
     let barriers = "AUTH p|HELLO 3 AUTH u p|READONLY|INFO|BLPOP l 1|SCAN 0|WITH eventual GET a|\
-        MULTI;SELECT 1;EXEC|WATCH a;GET a;MULTI;INCR a;EXEC|CLIENT SETNAME slot-aware";
+        MULTI;SELECT 1;EXEC|SUBSCRIBE c|CLIENT SETNAME slot-aware";
     barriers.split('|').for_each(|it| assert!(!launches(it), "{it}"));
 }
 
@@ -425,4 +473,15 @@ fn few_long_replies_are_in_flight_together() {
     assert_eq!(in_flight("EVAL s 0;DUMP h"), 8);
     assert_eq!(in_flight("MULTI;DUMP h;PTTL h;EXEC"), 4);
     assert_eq!(in_flight("HSET h f v;PING;HGET h f"), 40);
+}
+
+#[test]
+fn the_session_sends_a_carried_message_only_if_the_log_certainly_has_not() {
+    for (why, is_sent) in [(Rejected::NoQuorum.into(), true), (Unknown::TimedOut.into(), false)] {
+        let mut session = session(Limits::default());
+        send(&mut session, "EVAL s 0;PUBLISH c m");
+        assert!(matches!(session.next(), Work::Script { .. }));
+        session.finish_write(Err(why), None);
+        assert_eq!(matches!(session.next(), Work::Ask(Question::Publish(_))), is_sent);
+    }
 }

@@ -40,6 +40,11 @@ pub enum Kind {
     MultiRead,
     MultiScript,
     MultiPublish,
+    /// A transaction ends in database 0. The next request selects that of the keys again.
+    MultiSelect,
+    /// With NOLOOP, each run with a write has an entry of its own.
+    TrackingOn,
+    TrackingOff,
     Watch,
     Unwatch,
     Publish,
@@ -75,12 +80,17 @@ impl Kind {
             0..6 => Kind::Append,
             6 => Kind::EventualAppend,
             7..12 => Kind::Get,
-            12..14 => Kind::Multi,
+            12 => Kind::Multi,
+            13 => [Kind::Multi, Kind::MultiSelect][rng.below(2) as usize],
             14 => Kind::MultiRead,
             15 => Kind::MultiPublish,
             16..19 => Kind::Watch,
             19..22 => Kind::Publish,
-            22 => Kind::Ping,
+            22 => match rng.below(6) {
+                0 => Kind::TrackingOn,
+                1..4 => Kind::TrackingOff,
+                _ => Kind::Ping,
+            },
             23 => [Kind::Unwatch, Kind::Select, Kind::Malformed][rng.below(3) as usize],
             24..29 => Kind::ScriptRewrite,
             29..32 => Kind::ScriptOfTwoKeys,
@@ -95,7 +105,14 @@ impl Kind {
 
     /// True if its last command is EXEC.
     pub fn is_transaction(self) -> bool {
-        matches!(self, Kind::Multi | Kind::MultiRead | Kind::MultiScript | Kind::MultiPublish)
+        matches!(
+            self,
+            Kind::Multi
+                | Kind::MultiRead
+                | Kind::MultiScript
+                | Kind::MultiPublish
+                | Kind::MultiSelect
+        )
     }
 
     /// The words of its commands.
@@ -109,6 +126,9 @@ impl Kind {
             Kind::MultiRead => return multi(vec!["GET", key], vec!["STRLEN", other]),
             Kind::MultiScript => return multi(vec!["GET", other], rewrite),
             Kind::MultiPublish => return multi(append, publish),
+            Kind::MultiSelect => return multi(append, vec!["SELECT", "0"]),
+            Kind::TrackingOn => vec!["CLIENT", "TRACKING", "ON", "NOLOOP"],
+            Kind::TrackingOff => vec!["CLIENT", "TRACKING", "OFF"],
             Kind::Append => append,
             Kind::EventualAppend => [vec!["WITH", "eventual"], append].concat(),
             Kind::Get => vec!["GET", key],
@@ -134,12 +154,13 @@ impl Kind {
         use Kind::*;
         match self {
             Append | EventualAppend | ScriptRewrite | ScriptUndeclared | ScriptPublish
-            | MultiPublish => &[Access::Append(0)],
+            | MultiPublish | MultiSelect => &[Access::Append(0)],
             Get | ScriptRead | ScriptError => &[Access::Read(0)],
             ScriptOfTwoKeys | MultiScript => &[Access::Read(1), Access::Append(0)],
             Multi => &[Access::Append(0), Access::Append(1)],
             MultiRead => &[Access::Read(0), Access::Read(1)],
             ScriptMissing | Watch | Unwatch | Publish | Ping | Select | Malformed => &[],
+            TrackingOn | TrackingOff => &[],
         }
     }
 

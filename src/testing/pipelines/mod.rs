@@ -160,8 +160,9 @@ impl Pipelines {
             if pipeline.open.len() >= IN_FLIGHT_MAX || self.requests() >= REQUESTS_MAX {
                 break;
             }
+            let latest = pipeline.latest_sent.map(|id| self.record.requests[id].kind);
             let kind = match Kind::draw(rng, pipeline.has_scripts) {
-                _ if pipeline.latest_sent.is_none() => Kind::Select,
+                _ if matches!(latest, None | Some(Kind::MultiSelect)) => Kind::Select,
                 // The checks follow one watched key.
                 Kind::Watch if pipeline.has_sent_watch => Kind::Multi,
                 kind => kind,
@@ -279,6 +280,7 @@ impl Pipelines {
                 return Ok(End::Refused);
             }
             (Kind::Watch | Kind::Unwatch | Kind::Select, Ok(Seen::Done)) => {}
+            (Kind::TrackingOn | Kind::TrackingOff, Ok(Seen::Done)) => {}
             (Kind::Publish, Ok(Seen::Integer(_))) => {}
             (Kind::Ping, Ok(Seen::Value(mark))) if id_of(mark) == Some(id) => {}
             (_, Ok(seen)) => self.take_values(pipeline, id, seen)?,
@@ -293,7 +295,8 @@ impl Pipelines {
             Seen::List(values) => values.as_slice(),
             value => std::slice::from_ref(value),
         };
-        if values.len() != kind.accesses().len() + usize::from(kind == Kind::MultiPublish) {
+        let others = usize::from(matches!(kind, Kind::MultiPublish | Kind::MultiSelect));
+        if values.len() != kind.accesses().len() + others {
             return Err(self.misfit(id, seen));
         }
         for (access, value) in kind.accesses().iter().zip(values) {

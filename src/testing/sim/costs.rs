@@ -47,10 +47,12 @@ const READ: &str = "GET $";
 const READING_MULTI: &str = "MULTI; GET $; EXEC";
 const READING_SCRIPT: &str = "EVAL return(redis.call('GET',KEYS[1])) 1 $";
 const MULTI_WITH_SCRIPT: &str = "MULTI; EVAL return(redis.call('INCR',KEYS[1])) 1 $; EXEC";
+const WATCHED_SCRIPT: &str = "WATCH $; MULTI; EVAL return(redis.call('INCR',KEYS[1])) 1 $; EXEC";
+const TRACKED_WRITE: &str = "CLIENT TRACKING ON NOLOOP; INCR $; CLIENT TRACKING OFF";
 const MALFORMED: &str = "GET";
 
 /// One request of each kind. `$` stands for its key.
-const KINDS: [(&str, Need); 16] = [
+const KINDS: [(&str, Need); 20] = [
     ("PING", Need::Nothing),
     ("SELECT 0", Need::Nothing),
     ("CLIENT SETNAME name", Need::Nothing),
@@ -67,6 +69,10 @@ const KINDS: [(&str, Need); 16] = [
     (MULTI_WITH_SCRIPT, Need::Commit),
     ("MULTI; INCR $; PUBLISH c m; EXEC", Need::Commit),
     ("WATCH $; MULTI; INCR $; EXEC", Need::Commit),
+    ("WATCH $; GET $; MULTI; INCR $; EXEC", Need::Commit),
+    (WATCHED_SCRIPT, Need::Commit),
+    ("MULTI; SELECT 1; INCR $; EXEC; SELECT 0", Need::Commit),
+    (TRACKED_WRITE, Need::Commit),
 ];
 
 /// Counts the commits and read rounds of some groups, event by event.
@@ -230,7 +236,6 @@ impl Bench {
 struct Case {
     kinds: [&'static str; 2],
     needs: [Need; 2],
-    shares_key: bool,
     is_staggered: bool,
 }
 
@@ -238,36 +243,30 @@ impl Case {
     /// Its highest cost, from that of a single write and a single read. Each exception to the rule
     /// of one commit or one read round stands here.
     fn most(&self, write: Cost, read: Cost) -> Cost {
-        let Case { kinds, needs, shares_key, is_staggered } = *self;
+        let Case { kinds, needs, is_staggered } = *self;
         let [first, second] = kinds;
-        let is_script = |kind: &str| kind.contains("EVAL") || kind.starts_with("FCALL");
-        let has_several_runs = is_staggered || kinds.contains(&MULTI_WITH_SCRIPT);
-        let has_reads = needs.contains(&Need::ReadRound);
+        let ends_run =
+            |kind: &&str| [MULTI_WITH_SCRIPT, WATCHED_SCRIPT, TRACKED_WRITE].contains(kind);
+        let has_several_runs = is_staggered || kinds.iter().any(ends_run);
+        let has_reads = needs.contains(&Need::ReadRound) || kinds.contains(&WATCHED_SCRIPT);
         // Thesis §6.4: a read cannot join a round that has begun before it came.
         let read_rounds = usize::from(has_reads) * (1 + usize::from(has_several_runs));
         // The thread for scripts takes a client's next request after the round of its reading one.
-        let script_rounds = usize::from(is_staggered && first == READING_SCRIPT);
-        if !needs.contains(&Need::Commit) {
+        let script_rounds = usize::from(
+            is_staggered && (first == READING_SCRIPT || kinds == [PUBLISH, READING_SCRIPT]),
+        );
+        // Any script may publish, so a message between scripts keeps its place by an entry.
+        let carries_message = kinds.contains(&READING_SCRIPT) && kinds.contains(&PUBLISH);
+        if !needs.contains(&Need::Commit) && !carries_message {
             // A plain read between two scripts in flight keeps its place by an entry.
             let commits = usize::from(is_staggered && kinds == [READ, READING_SCRIPT]);
             let read_rounds = read_rounds + script_rounds;
             return Cost { commits, read_rounds, hops: read_rounds as u64 * read.hops };
         }
-        let mut commits = 1;
-        // The first script needs the result of a plain write that was proposed without it.
-        let is_plain_write =
-            needs[0] == Need::Commit && !is_script(first) && first != READING_MULTI;
-        if has_several_runs && shares_key && is_plain_write && is_script(second) {
-            commits = 2;
-        }
-        // The message of a script travels in the log, and must not overtake one that does not.
-        if kinds.contains(&SCRIPT_THAT_PUBLISHES) && kinds.iter().any(|it| it.contains(PUBLISH)) {
-            commits = if kinds.contains(&PUBLISH) { REPEATS } else { 2 * REPEATS };
-        }
-        let hops = commits as u64 * write.hops + script_rounds as u64 * read.hops;
+        let hops = write.hops + script_rounds as u64 * read.hops;
         // Reads that end the pipeline wait for their rounds, which run beside the commit.
         let last_read_hops = if second == READ { read_rounds as u64 * read.hops } else { 0 };
-        Cost { commits, read_rounds, hops: hops.max(last_read_hops) }
+        Cost { commits: 1, read_rounds, hops: hops.max(last_read_hops) }
     }
 }
 
@@ -283,9 +282,7 @@ fn check_all_pairs(node: usize, is_staggered: bool) {
         let has_two_keys = first.contains('$') && second.contains('$');
         for keys in [["a", "a"], ["a", "b"]].into_iter().take(1 + usize::from(has_two_keys)) {
             let needs = [first_need, second_need];
-            let shares_key = has_two_keys && keys[0] == keys[1];
-            let most =
-                Case { kinds: [first, second], needs, shares_key, is_staggered }.most(write, read);
+            let most = Case { kinds: [first, second], needs, is_staggered }.most(write, read);
             let requests = repeated([first, second], keys);
             let cost = bench.cost(&if is_staggered { requests } else { vec![requests.join("; ")] });
             if cost.commits > most.commits
@@ -317,4 +314,14 @@ fn a_later_request_waits_for_no_commit_at_the_leader() {
 #[test]
 fn a_later_request_waits_for_no_commit_at_a_follower() {
     check_all_pairs(FOLLOWER, true);
+}
+
+#[test]
+fn an_exec_waits_for_no_watch_that_is_proposed_or_reading() {
+    let mut bench = Bench::new(FOLLOWER);
+    let write = bench.cost(&["SET k 1".into()]);
+    for watch in ["WATCH k", "INCR k; WATCH k"] {
+        let cost = bench.cost(&[watch, "GET k", "MULTI; INCR k; EXEC"].map(String::from));
+        assert_eq!((cost.commits, cost.hops), (1, write.hops), "{watch}");
+    }
 }
