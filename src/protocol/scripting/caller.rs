@@ -67,6 +67,8 @@ pub struct ScriptConn {
     spans: Vec<Span>,
     /// True unless the current call was refused before it ran.
     is_admitted: bool,
+    /// True once a command may have changed the state of the connection.
+    has_run_session_command: bool,
 }
 
 impl Caller {
@@ -139,16 +141,32 @@ impl Caller {
         &self.server_info.limits
     }
 
-    /// The connection for its next script. A SELECT of the script changes this one alone.
-    pub fn connect(&mut self, database: Database) -> ScriptConn {
-        let mut conn = ConnState::without_user(self.id, Arc::clone(&self.server_info));
-        (conn.knows_users, conn.is_script) = (self.knows_users, true);
-        conn.act_as(self.user.clone(), true);
+    /// The connection for its next script. A SELECT of the script changes this one alone. `spare`
+    /// is that of an earlier script, which it reuses if a new one would be the same.
+    pub fn connect(
+        &mut self,
+        database: Database,
+        spare: Option<Box<ScriptConn>>,
+    ) -> Box<ScriptConn> {
+        let spare = spare.filter(|spare| {
+            !spare.has_run_session_command
+                && spare.conn.profile.user == self.user
+                && spare.conn.knows_users == self.knows_users
+                && Arc::ptr_eq(&spare.conn.server_info, &self.server_info)
+        });
+        let mut script_conn = spare.unwrap_or_else(|| {
+            let mut conn = ConnState::without_user(self.id, Arc::clone(&self.server_info));
+            (conn.knows_users, conn.is_script) = (self.knows_users, true);
+            conn.act_as(self.user.clone(), true);
+            let spans = Vec::with_capacity(REQUEST_WORDS);
+            Box::new(ScriptConn { conn, spans, is_admitted: false, has_run_session_command: false })
+        });
+        let conn = &mut script_conn.conn;
         self.draws = self.draws.wrapping_add(1 << 20);
         (conn.profile.protocol, conn.profile.commands) = (Protocol::Resp2, self.draws);
         conn.select(database);
-        (conn.level, conn.clock) = (self.level, self.clock);
-        ScriptConn { conn, spans: Vec::with_capacity(REQUEST_WORDS), is_admitted: false }
+        (conn.id, conn.level, conn.clock) = (self.id, self.level, self.clock);
+        script_conn
     }
 }
 
@@ -193,7 +211,10 @@ impl ScriptConn {
                     Err(reply) => Err(reply),
                 }
             }
-            Handler::Session(run) => run(args, conn),
+            Handler::Session(run) => {
+                self.has_run_session_command = true;
+                run(args, conn)
+            }
             Handler::Catalog(describe) => describe(args, TABLE).map(Response::plain),
             _ => Err(Reply::error(NOT_ALLOWED)),
         };
@@ -273,6 +294,20 @@ fn admit_to_script(
 mod tests {
     use super::*;
     use crate::types::NodeId;
+
+    #[test]
+    fn a_reused_connection_has_the_rights_and_the_database_of_its_new_client() {
+        let info = Arc::new(ServerInfo::new(NodeId(1), "1"));
+        let state = (Level::NEWEST, UnixTime(1), false);
+        let mut first = Caller::of_identity(("default".into(), (1, 0)), info, state).unwrap();
+        for (user, is_limited) in [(first.user.clone(), false), (Account::default(), true)] {
+            let second = Caller { id: 2, user, ..first.clone() };
+            let spare = first.connect(Database(1), None);
+            let reused = second.clone().connect(Database::ZERO, Some(spare));
+            assert_eq!((reused.conn.is_limited, reused.conn.profile.database.0), (is_limited, 0));
+            assert_eq!(reused.lot(), second.clone().connect(Database::ZERO, None).lot());
+        }
+    }
 
     #[test]
     fn a_node_acts_for_the_client_of_another_one_only_once_it_has_the_latest_users() {

@@ -635,11 +635,13 @@ impl Target for Workspace {
 pub(super) struct ScriptHost {
     pub workspace: Workspace,
     running: Option<Running>,
+    /// The connection of the latest script that has ended.
+    pub spare_conn: Option<Box<ScriptConn>>,
 }
 
 /// The script that runs.
 struct Running {
-    conn: ScriptConn,
+    conn: Box<ScriptConn>,
     permits: Permits,
     is_load: bool,
     begun: Now,
@@ -647,11 +649,11 @@ struct Running {
 
 impl ScriptHost {
     pub fn new(workspace: Workspace) -> ScriptHost {
-        ScriptHost { workspace, running: None }
+        ScriptHost { workspace, running: None, spare_conn: None }
     }
 
     /// Begins a script.
-    pub fn begin(&mut self, task: Task<'_>, conn: ScriptConn, permits: Permits) {
+    pub fn begin(&mut self, task: Task<'_>, conn: Box<ScriptConn>, permits: Permits) {
         let Workspace { node, time, has_called_write, .. } = &mut self.workspace;
         (*time, *has_called_write) = (None, false);
         node.set_task(Some(task));
@@ -671,7 +673,7 @@ impl ScriptHost {
 
     /// Ends the script. Returns the reason if the host has stopped it.
     pub fn end(&mut self) -> Option<Interrupted> {
-        self.running = None;
+        self.spare_conn = self.running.take().map(|running| running.conn);
         // Otherwise a kill after its last call would be lost, and the script would run again.
         if self.workspace.has_guessed() && self.workspace.node.is_killed() {
             self.workspace.stop(Interrupted::Failed(Reply::error(KILLED)));
@@ -684,7 +686,7 @@ impl ScriptHost {
 impl Host for ScriptHost {
     fn call(&mut self, words: &CallWords) -> Result<CallReply, Stopped> {
         self.check_interrupt()?;
-        let ScriptHost { workspace, running } = self;
+        let ScriptHost { workspace, running, .. } = self;
         let Running { conn, permits, .. } = running.as_mut().ok_or(Stopped)?;
         // As in Redis, a script that has begun to write is not broken off for want of memory. Its
         // entry is refused as a whole if it would pass the hard limit.

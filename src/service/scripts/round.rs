@@ -26,12 +26,12 @@ use crate::codec::ByteForm;
 use crate::commands::{Command, Scripted};
 use crate::protocol::{
     Caller, ForwardedEnd, Job, JobEnd, MonitorLine, Permits, ReadConsistency, Reply, ScriptCall,
-    ScriptConn, Step,
+    Step,
 };
 use crate::script::{self, Aborted, Call, Engine, Host, Resp};
 use crate::store::{OptimisticTransaction, ReadWriteSet, Savepoint, StagedWrites};
 use crate::types::groups::{METADATA_SLOT, Receipt};
-use crate::types::{Key, KeyState, Level, Predecessor, Rejected, Reserved};
+use crate::types::{Database, Key, KeyState, Level, Predecessor, Rejected, Reserved};
 
 /// A round takes no further script after this time, …
 const TIME: Duration = Duration::from_millis(2);
@@ -449,10 +449,9 @@ impl Round {
             return self.finish_script(result, caller);
         }
         let (keys, args): (Vec<_>, Vec<_>) = (call.keys().collect(), call.args().collect());
-        let result =
-            self.hosted(Task::Script, caller.connect(call.database), permits, |seed, host| {
-                engine.run(&Call { sha: &sha, text, keys: &keys, args: &args, seed }, host)
-            })?;
+        let result = self.hosted(Task::Script, caller, call.database, permits, |seed, host| {
+            engine.run(&Call { sha: &sha, text, keys: &keys, args: &args, seed }, host)
+        })?;
         self.finish_script(result, caller)
     }
 
@@ -480,10 +479,12 @@ impl Round {
     fn hosted<T>(
         &self,
         task: Task<'_>,
-        conn: ScriptConn,
+        caller: &mut Caller,
+        database: Database,
         permits: Permits,
         run: impl FnOnce(u64, &Rc<RefCell<dyn Host>>) -> Result<T, Aborted>,
     ) -> Result<T, Interrupted> {
+        let conn = caller.connect(database, self.host.borrow_mut().spare_conn.take());
         let seed = conn.lot();
         self.host.borrow_mut().begin(task, conn, permits);
         self.end_task(run(seed, &(Rc::clone(&self.host) as Rc<RefCell<dyn Host>>)))

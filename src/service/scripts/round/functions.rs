@@ -65,8 +65,8 @@ impl Round {
             let result = self.run_isolated(call, &sha, &library.code, name, caller, permits)?;
             return self.with(|it| it.keep_result(result));
         }
-        let conn = caller.connect(call.database);
-        let result = self.hosted(Task::Function(call), conn, permits, |seed, host| {
+        let task = Task::Function(call);
+        let result = self.hosted(task, caller, call.database, permits, |seed, host| {
             let call = Call { sha: &sha, text: &library.code, keys: &keys, args: &args, seed };
             engine.run_function(&call, &function.name, host)
         })?;
@@ -185,9 +185,9 @@ impl Round {
         if caller.memory_is_full() {
             return Err(Unchanged::Refused(Reply::Unserved(Rejected::OutOfMemory.into())));
         }
-        let (sha, conn) = (script::sha(code), caller.connect(Database::ZERO));
+        let sha = script::sha(code);
         let permits = Permits { may_write: false, may_grow: false };
-        let declared = self.hosted(Task::Load, conn, permits, |seed, host| {
+        let declared = self.hosted(Task::Load, caller, Database::ZERO, permits, |seed, host| {
             engine.declare(&Call { sha: &sha, text: code, keys: &[], args: &[], seed }, host)
         });
         let function = |Declared { name, description, flags }| Function {

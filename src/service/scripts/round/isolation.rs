@@ -25,7 +25,7 @@ impl Round {
         let task = if function.is_some() { Task::Function(call) } else { Task::Script };
         let (keys, args): (Vec<_>, Vec<_>) = (call.keys().collect(), call.args().collect());
         let memory_bytes_max = self.with(|it| it.memory_limit);
-        let result = self.hosted(task, caller.connect(call.database), permits, |seed, host| {
+        let result = self.hosted(task, caller, call.database, permits, |seed, host| {
             let call = &Call { sha, text, keys: &keys, args: &args, seed };
             interpreter.run(&Invocation { call, function, memory_bytes_max }, host).transpose()
         })?;
