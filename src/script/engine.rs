@@ -4,12 +4,12 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use mlua::{Function, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState};
+use mlua::{Function, Lua, LuaOptions, RegistryKey, StdLib, Table};
 
-use super::convert::{self, Tags};
 use super::functions::{self, Declared, split_library};
-use super::run::{Outside, Run};
-use super::{Aborted, COMPILE_ERROR, Call, Flags, Host, Resp, library, shebang, source};
+use super::run::Outside;
+use super::vm::{OUT_OF_MEMORY, Stack, Value, Vm};
+use super::{Aborted, COMPILE_ERROR, Call, Flags, Host, Resp, convert, library, shebang, source};
 
 /// The cache holds at most this many scripts,
 const CACHE_SCRIPTS_MAX: usize = 2000;
@@ -18,9 +18,6 @@ const CACHE_BYTES_MAX: usize = 8 << 20;
 
 /// A run that leaves more than this in the heap is followed by a full collection.
 const LEFTOVER_BYTES_MAX: usize = 1 << 20;
-
-/// The most memory of a key or an argument in Lua, beside its bytes.
-const INPUT_BYTES: usize = 128;
 
 /// Compiles and runs scripts, one at a time.
 pub struct Engine {
@@ -63,10 +60,14 @@ impl Engine {
     pub fn resume(&mut self) -> Result<Resp, Aborted> {
         let Suspended { name, bytes_before } =
             self.suspended.take().expect("a script is suspended");
-        let Machine { lua, run, proceed, .. } = &*self.machine();
-        let proceed = proceed.as_ref().expect("the engine is suspendable");
-        // Other requests may have taken memory meanwhile.
-        let returned = run.reserve(lua, Outside::default()).and_then(|_| proceed.call(()));
+        let Machine { vm, handles, .. } = self.machine();
+        let returned = vm.enter(|stack| {
+            // Other requests may have taken memory meanwhile.
+            stack.run().reserve(stack.lua(), Outside::default())?;
+            stack.push_registered(handles.proceed.as_ref().expect("the engine is suspendable"));
+            stack.call(0);
+            reply(stack, handles.proceed.as_ref(), name.as_deref())
+        });
         self.finish(returned, name.as_deref(), bytes_before)
     }
 
@@ -121,34 +122,34 @@ impl Engine {
             Err(reply) => return Ok(Resp::Error(convert::one_line(reply))),
         };
         // The bound comes on top of the cache, which therefore takes nothing from a script.
-        let Machine { lua, run, .. } = &*machine;
-        let bytes_before = lua.used_memory();
-        let returned = run
-            .begin(lua, host, call.seed, bytes_max)
-            .and_then(|()| machine.call(&function, call, entry));
+        let Machine { vm, handles, .. } = machine;
+        let bytes_before = vm.lua().used_memory();
         let name = match entry {
             Entry::Script => Some(&call.sha[..]),
             Entry::Function(name) => Some(name.as_bytes()),
             Entry::TopLevel => None,
         };
+        let returned = vm.enter(|stack| {
+            stack.run().begin(stack.lua(), host, call.seed, bytes_max)?;
+            handles.call(stack, &function, call, entry)?;
+            reply(stack, handles.proceed.as_ref(), name)
+        });
         self.finish(returned, name, bytes_before)
     }
 
-    /// Ends a run by the results of its `xpcall`, unless it is suspended. A top level has no name.
+    /// Ends a run with its reply, unless it is suspended. A top level has no name.
     fn finish(
         &mut self,
-        returned: mlua::Result<(bool, Value)>,
+        returned: mlua::Result<Option<Resp>>,
         name: Option<&[u8]>,
         bytes_before: usize,
     ) -> Result<Resp, Aborted> {
-        if self.is_suspendable && self.machine().is_suspension(&returned) {
+        let Some(outcome) = returned.transpose() else {
             self.suspended = Some(Suspended { name: name.map(<[u8]>::to_vec), bytes_before });
             return Err(Aborted::Suspended);
-        }
+        };
         let machine = self.machine();
-        let outcome =
-            returned.and_then(|(has_returned, value)| machine.reply(has_returned, value, name));
-        let outcome = match (machine.run.end(&machine.lua), outcome) {
+        let outcome = match (machine.vm.run().end(machine.vm.lua()), outcome) {
             (Some(reason), _) => Err(reason),
             (None, Ok(reply)) => Ok(reply),
             (None, Err(mlua::Error::MemoryError(_))) => Err(Aborted::OutOfMemory),
@@ -163,7 +164,7 @@ impl Engine {
 
     /// The memory of the Lua state with its compiled scripts, in bytes. 0 while there is none.
     pub fn used_bytes(&self) -> usize {
-        self.machine.as_ref().map_or(0, |machine| machine.lua.used_memory())
+        self.machine.as_ref().map_or(0, |machine| machine.vm.lua().used_memory())
     }
 
     fn machine(&mut self) -> &mut Machine {
@@ -189,7 +190,7 @@ enum Entry<'a> {
 
 #[derive(Clone)]
 struct Script {
-    function: Function,
+    function: Rc<RegistryKey>,
     flags: Flags,
 }
 
@@ -198,22 +199,23 @@ struct Machine {
     /// By SHA-1, and by whether the text is compiled as a library.
     cache: BTreeMap<([u8; 40], bool), Script>,
     cache_bytes: usize,
+    handles: Handles,
+    vm: Vm,
+}
+
+/// The values of Lua with which runs begin.
+struct Handles {
     /// The read-only globals of all scripts.
-    globals: Table,
+    globals: RegistryKey,
     /// The results of `functions.lua`.
-    library_globals: Table,
-    declare: Function,
-    call_function: Function,
-    /// The names `KEYS` and `ARGV`.
-    input_names: [LuaString; 2],
-    /// Luau's `xpcall`, and the prelude's handler for errors that a script does not catch.
-    xpcall: Function,
-    report: Function,
-    /// In a suspendable engine: the function that resumes a script.
-    proceed: Option<Function>,
-    tags: Tags,
-    run: Rc<Run>,
-    lua: Lua,
+    library_globals: RegistryKey,
+    declare: RegistryKey,
+    call_function: RegistryKey,
+    /// The prelude's handler for errors that a script does not catch.
+    report: RegistryKey,
+    /// In a suspendable engine: the functions that start and resume a script.
+    start: Option<RegistryKey>,
+    proceed: Option<RegistryKey>,
 }
 
 impl Machine {
@@ -221,45 +223,33 @@ impl Machine {
         // The prelude chooses from these what a script gets.
         let libraries =
             StdLib::COROUTINE | StdLib::TABLE | StdLib::STRING | StdLib::MATH | StdLib::DEBUG;
-        let lua = Lua::new_with(libraries, LuaOptions::new())?;
-        let run = Rc::new(Run::default());
-        let globals = lua.create_table()?;
-        let natives = library::install(&lua, &run, &globals)?;
+        let mut vm = Vm::new(Lua::new_with(libraries, LuaOptions::new())?)?;
+        let new_table = || vm.lua().create_registry_value(vm.lua().create_table()?);
+        let (globals, natives) = (new_table()?, new_table()?);
+        vm.enter(|stack| library::install(stack, &globals, &natives))?;
+        let lua = vm.lua();
         // No script reaches Luau's own globals, so the prelude may use its fast built-in calls.
         lua.globals().set_safeenv(true);
         let prelude = lua.load(include_str!("prelude.lua")).set_name("=prelude");
         let report = prelude.call((&globals, &natives))?;
-        let (xpcall, proceed): (Function, Option<Function>) = if is_suspendable {
+        let (start, proceed) = if is_suspendable {
             let suspension = lua.load(include_str!("suspension.lua")).set_name("=prelude");
             let strings: Table = lua.globals().get::<Function>("getmetatable")?.call("")?;
-            let changed = [&globals, &strings];
+            let changed = [lua.registry_value(&globals)?, strings];
             changed.iter().for_each(|table| table.set_readonly(false));
             let results = suspension.call((&globals, &natives))?;
             changed.iter().for_each(|table| table.set_readonly(true));
             results
         } else {
-            (lua.globals().get("xpcall")?, None)
+            (None, None)
         };
         // Under the prelude's name, so that errors skip its lines too.
         let functions = lua.load(include_str!("functions.lua")).set_name("=prelude");
         let (library_globals, declare, call_function) = functions.call(&globals)?;
-        let shared = Rc::clone(&run);
-        lua.set_interrupt(move |lua| shared.safepoint(lua).map(|()| VmState::Continue));
-        Ok(Machine {
-            cache: BTreeMap::new(),
-            cache_bytes: 0,
-            globals,
-            library_globals,
-            declare,
-            call_function,
-            input_names: [lua.create_string("KEYS")?, lua.create_string("ARGV")?],
-            xpcall,
-            proceed,
-            report,
-            tags: Tags::new(&lua)?,
-            run,
-            lua,
-        })
+        vm.enable_safepoints();
+        let handles =
+            Handles { globals, library_globals, declare, call_function, report, start, proceed };
+        Ok(Machine { cache: BTreeMap::new(), cache_bytes: 0, handles, vm })
     }
 
     fn script(&mut self, sha: &[u8; 40], text: &[u8], is_library: bool) -> Result<Script, Vec<u8>> {
@@ -272,97 +262,143 @@ impl Machine {
             false => shebang::split(text)?,
         };
         let (kind, name, globals) = match is_library {
-            true => ("function", "user_function", self.library_globals.clone()),
-            false => ("script (new function)", "user_script", self.globals.clone()),
+            true => ("function", "user_function", &self.handles.library_globals),
+            false => ("script (new function)", "user_script", &self.handles.globals),
         };
         let failed = |problem| error_reply(&format!("{COMPILE_ERROR} {kind}: {name}:{problem}"));
         let bytecode = source::compile(text).map_err(failed)?;
+        let lua = self.vm.lua();
         // Start again when it is full: the few scripts in frequent use come back at once.
         if self.cache.len() >= CACHE_SCRIPTS_MAX || self.cache_bytes > CACHE_BYTES_MAX {
             self.cache.clear();
             self.cache_bytes = 0;
-            self.lua.gc_collect().map_err(|error| error_reply(&error.to_string()))?;
+            lua.expire_registry_values();
+            lua.gc_collect().map_err(|error| error_reply(&error.to_string()))?;
         }
-        let function = source::load(&self.lua, &bytecode, name, globals)
+        let function = lua
+            .registry_value(globals)
+            .and_then(|globals| source::load(lua, &bytecode, name, globals))
+            .map(Rc::new)
             .map_err(|error| error_reply(&error.to_string()))?;
         self.cache_bytes += bytecode.len();
         Ok(self.cache.entry(key).or_insert(Script { function, flags }).clone())
     }
 
-    fn call(
-        &self,
-        function: &Function,
-        call: &Call<'_>,
-        entry: Entry<'_>,
-    ) -> mlua::Result<(bool, Value)> {
-        let mut bytes = 0;
-        for input in call.keys.iter().chain(call.args) {
-            self.run.probe_string(&self.lua, input.len())?;
-            bytes += input.len() + INPUT_BYTES;
-        }
-        let array = |items: &[&[u8]]| {
-            self.lua.create_sequence_from(items.iter().map(LuaString::wrap)).map(Value::Table)
-        };
-        let inputs = || -> mlua::Result<_> { Ok([array(call.keys)?, array(call.args)?]) };
-        match entry {
-            Entry::Script => {
-                self.run.allocate(&self.lua, bytes, || self.set_inputs(inputs()?))?;
-                self.xpcall.call((function, &self.report))
-            }
-            Entry::TopLevel => self.xpcall.call((&self.declare, &self.report, function)),
-            Entry::Function(name) => {
-                let [keys, args] = self.run.allocate(&self.lua, bytes, inputs)?;
-                // It must not see the inputs of another client's script.
-                self.set_inputs([Value::Nil, Value::Nil])?;
-                self.xpcall.call((&self.call_function, &self.report, function, name, keys, args))
-            }
-        }
-    }
-
-    /// True if these results mean that the script is suspended. No script can forge them.
-    fn is_suspension(&self, returned: &mlua::Result<(bool, Value)>) -> bool {
-        matches!(returned, Ok((_, Value::Function(it))) if Some(it) == self.proceed.as_ref())
-    }
-
-    /// Converts the result of a script, or the report of its error.
-    fn reply(&self, has_returned: bool, value: Value, name: Option<&[u8]>) -> mlua::Result<Resp> {
-        if has_returned {
-            return convert::to_resp(&self.lua, &self.run, &self.tags, &value);
-        }
-        let Value::Table(report) = value else {
-            // The handler itself has failed.
-            return Err(match value.to_string()? {
-                text if text == library::OUT_OF_MEMORY => mlua::Error::MemoryError(text),
-                text => mlua::Error::runtime(text),
-            });
-        };
-        let mut text = report.raw_get::<LuaString>("text")?.as_bytes().to_vec();
-        let Some(name) = name else {
-            text.splice(..0, *b"ERR Error registering functions: ");
-            return Ok(Resp::Error(convert::one_line(text)));
-        };
-        if let Some(place) = report.raw_get::<Option<LuaString>>("place")? {
-            text.extend([b" script: ", name, b", on @", &place.as_bytes(), b"."].concat());
-        }
-        Ok(Resp::Error(convert::one_line(text)))
-    }
-
-    fn set_inputs(&self, inputs: [Value; 2]) -> mlua::Result<()> {
-        self.globals.set_readonly(false);
-        let mut pairs = self.input_names.iter().zip(inputs);
-        let result = pairs.try_for_each(|(name, input)| self.globals.raw_set(name, input));
-        self.globals.set_readonly(true);
-        result
-    }
-
     /// Frees what a large run has left. Returns whether the next script may use this state.
-    fn tidy_up(&self, bytes_before: usize) -> bool {
-        let is_small = || self.lua.used_memory() <= bytes_before + LEFTOVER_BYTES_MAX;
-        let collect = || {
-            self.set_inputs([Value::Boolean(false), Value::Boolean(false)])?;
-            self.lua.gc_collect()
+    fn tidy_up(&mut self, bytes_before: usize) -> bool {
+        let is_small = |vm: &Vm| vm.lua().used_memory() <= bytes_before + LEFTOVER_BYTES_MAX;
+        let collect = |stack: &mut Stack<'_>| {
+            self.handles.set_inputs(stack, None)?;
+            stack.lua().gc_collect()
         };
         // Stacks that have grown stay large, so a collection may not be enough.
-        is_small() || (collect().is_ok() && is_small())
+        is_small(&self.vm) || (self.vm.enter(collect).is_ok() && is_small(&self.vm))
     }
+}
+
+impl Handles {
+    /// Runs a compiled text, and leaves the two results of its `xpcall` on the stack.
+    fn call(
+        &self,
+        stack: &mut Stack<'_>,
+        function: &RegistryKey,
+        call: &Call<'_>,
+        entry: Entry<'_>,
+    ) -> mlua::Result<()> {
+        // A function must not see the inputs of another client's script.
+        self.set_inputs(stack, (entry == Entry::Script).then_some(call))?;
+        if let Some(start) = &self.start {
+            stack.push_registered(start);
+        }
+        stack.push_registered(&self.report);
+        stack.push_registered(match entry {
+            Entry::Script => function,
+            Entry::TopLevel => &self.declare,
+            Entry::Function(_) => &self.call_function,
+        });
+        let arguments = match entry {
+            Entry::Script => 0,
+            Entry::TopLevel => {
+                stack.push_registered(function);
+                1
+            }
+            Entry::Function(name) => {
+                stack.push_registered(function);
+                stack.push_string(name.as_bytes())?;
+                push_list(stack, call.keys)?;
+                push_list(stack, call.args)?;
+                4
+            }
+        };
+        if self.start.is_some() {
+            stack.call(2 + arguments);
+        } else {
+            stack.xpcall(arguments);
+        }
+        Ok(())
+    }
+
+    /// Sets or removes `KEYS` and `ARGV`. After an error the globals stay writable, but no script
+    /// starts until this has succeeded.
+    fn set_inputs(&self, stack: &mut Stack<'_>, call: Option<&Call<'_>>) -> mlua::Result<()> {
+        stack.push_registered(&self.globals);
+        stack.set_readonly(false);
+        for (name, items) in [(c"KEYS", call.map(|it| it.keys)), (c"ARGV", call.map(|it| it.args))]
+        {
+            match items {
+                Some(items) => push_list(stack, items)?,
+                None => stack.push(Value::Nil)?,
+            }
+            stack.set_field(name);
+        }
+        stack.set_readonly(true);
+        Ok(())
+    }
+}
+
+fn push_list(stack: &mut Stack<'_>, items: &[&[u8]]) -> mlua::Result<()> {
+    stack.push_table(items.len(), 0);
+    for (index, item) in items.iter().enumerate() {
+        stack.run().follow_heap(stack.lua())?;
+        stack.push_string(item)?;
+        stack.set_element(index + 1);
+    }
+    Ok(())
+}
+
+/// Converts the results of `xpcall`: a script's result, or the report of its error. `None` if the
+/// script is suspended.
+fn reply(
+    stack: &Stack<'_>,
+    proceed: Option<&RegistryKey>,
+    name: Option<&[u8]>,
+) -> mlua::Result<Option<Resp>> {
+    let bytes = |value: Value<'_>| match value {
+        Value::String(bytes) => Some(bytes.to_vec()),
+        _ => None,
+    };
+    let report = match (stack.peek(1), stack.peek(0)) {
+        (Value::Boolean(true), result) => {
+            return convert::to_resp(stack.lua(), stack.run(), result).map(Some);
+        }
+        (_, Value::Table(report)) => report,
+        // No script has this function, so none can forge a suspension.
+        (_, Value::Function) if proceed.is_some_and(|it| stack.has_on_top(it)) => return Ok(None),
+        // The handler itself has failed.
+        (_, problem) => {
+            return Err(match String::from_utf8_lossy(&bytes(problem).unwrap_or_default()) {
+                text if text == OUT_OF_MEMORY => mlua::Error::MemoryError(text.into()),
+                text => mlua::Error::runtime(text),
+            });
+        }
+    };
+    let mut text = report.field(c"text", bytes).unwrap_or_default();
+    match (name, report.field(c"place", bytes)) {
+        (None, _) => _ = text.splice(..0, *b"ERR Error registering functions: "),
+        (Some(name), Some(place)) => {
+            text.extend([b" script: ", name, b", on @", &place, b"."].concat())
+        }
+        (Some(_), None) => {}
+    }
+    Ok(Some(Resp::Error(convert::one_line(text))))
 }

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `engine` | the Lua state, the cache of compiled scripts, a run from start to reply |
 //! | `run` | what belongs to one run: its host, and its bounds of time and memory |
+//! | `vm` | calls between Rust and Lua, with their values on Luau's stack |
 //! | `source`, `varargs`, `shebang` | the text of a script to bytecode and flags |
 //! | `prelude.lua` | the globals that a script sees, and how it sees errors |
 //! | `functions`, `functions.lua` | libraries of functions, for FUNCTION LOAD and FCALL |
@@ -39,6 +40,7 @@ mod source;
 #[cfg(test)]
 mod tests;
 mod varargs;
+mod vm;
 
 use sha1::{Digest, Sha1};
 

@@ -1,28 +1,20 @@
 //! Numbers of Lua, and the two ways in which Redis prints them.
 
-use mlua::Value;
-
 /// The digits with which Lua 5.1 prints a number.
 pub const LUA_DIGITS: usize = 14;
 
-/// Returns the number in a value. Lua has only doubles, but `mlua` hands whole ones out apart.
-pub fn of(value: &Value) -> Option<f64> {
-    match *value {
-        Value::Integer(whole) => Some(whole as f64),
-        Value::Number(number) => Some(number),
-        _ => None,
-    }
-}
+/// The first number above the integers of 64 bits.
+const BEYOND: f64 = (1u64 << 63) as f64;
 
 /// Returns the integer that equals `number`, if there is one.
 pub fn whole(number: f64) -> Option<i64> {
-    const BEYOND: f64 = (1u64 << 63) as f64;
-    (number.fract() == 0.0 && (-BEYOND..BEYOND).contains(&number)).then_some(number as i64)
+    let whole = number as i64;
+    (whole as f64 == number && number < BEYOND).then_some(whole)
 }
 
 /// Cuts the fraction off. Out of range the result is the lowest integer, as for Redis on x86.
 pub fn truncate(number: f64) -> i64 {
-    whole(number.trunc()).unwrap_or(i64::MIN)
+    if number < BEYOND { number as i64 } else { i64::MIN }
 }
 
 /// Prints like C's `%.{digits}g`.
@@ -49,11 +41,20 @@ pub fn general(number: f64, digits: usize) -> String {
     }
 }
 
-/// Prints an argument of a command as Redis 7.2 does, and gives it to `take`.
-pub fn with_argument<T>(number: f64, take: impl FnOnce(&[u8]) -> T) -> T {
-    match whole(number).filter(|whole| whole.unsigned_abs() <= 1 << 62) {
-        Some(whole) => take(itoa::Buffer::new().format(whole).as_bytes()),
-        None => take(shortest(number).as_bytes()),
+/// Prints the arguments of a command as Redis 7.2 does.
+#[derive(Default)]
+pub struct ArgumentPrinter {
+    integer: itoa::Buffer,
+    other: String,
+}
+
+impl ArgumentPrinter {
+    pub fn print(&mut self, number: f64) -> &[u8] {
+        if let Some(whole) = whole(number).filter(|whole| whole.unsigned_abs() <= 1 << 62) {
+            return self.integer.format(whole).as_bytes();
+        }
+        self.other = shortest(number);
+        self.other.as_bytes()
     }
 }
 

@@ -54,9 +54,6 @@ end
 
 -- Gives an error the form that it has in Redis.
 local function mend(problem)
-    if type(problem) == "userdata" then
-        problem = native.explain(problem)
-    end
     check_memory(problem)
     if type(problem) ~= "string" then
         return problem
@@ -342,7 +339,7 @@ end
 ---- Code ----
 
 function globals.loadstring(text, name)
-    return native.load(text, name, globals)
+    return native.load(text, name)
 end
 
 function globals.load(read, name)
@@ -353,7 +350,7 @@ function globals.load(read, name)
         end
         pieces[#pieces + 1] = piece
     end
-    return native.load(concat(pieces), name or "=(load)", globals)
+    return native.load(concat(pieces), name or "=(load)")
 end
 
 -- No bytecode can be loaded, so a script gets only the signature, which `loadstring` refuses.

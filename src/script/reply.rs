@@ -1,25 +1,20 @@
 //! The reply of a command as a value of Lua, by Redis's rules.
 
-use mlua::{Error, Lua, Result, Table, Value};
+use std::ffi::CStr;
+
+use mlua::{Error, Result};
 
 use super::call::{CallReply, ReplyItem};
-use super::convert::{one_line, tagged};
-use super::run::{Credit, Meter, Run};
+use super::convert::one_line;
+use super::run::Meter;
+use super::vm::{ErrorReply, Stack, Value};
 use super::{Aborted, Stopped};
-
-/// The most memory of an item in Lua beside its bytes: a verbatim string has two tables.
-const ITEM_BYTES: usize = 512;
 
 /// The memory of an element of an array, …
 const ELEMENT_BYTES: usize = 16;
 
 /// … and the most memory of a key with its value.
 const PAIR_BYTES: usize = 64;
-
-/// An error that a script sees as `{err = text}`. The text begins with its code.
-#[derive(Debug, thiserror::Error)]
-#[error("{}", .0.escape_ascii())]
-pub struct ErrorReply(pub Vec<u8>);
 
 /// The treatment of a command that has failed.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,22 +25,15 @@ pub enum OnError {
     Return,
 }
 
-/// Converts a reply.
-pub fn to_lua(lua: &Lua, run: &Run, reply: CallReply, on_error: OnError) -> Result<Value> {
+/// Pushes a reply as one value.
+pub fn push_reply(stack: &mut Stack<'_>, reply: CallReply, on_error: OnError) -> Result<()> {
     if let CallReply::Scalar(ReplyItem::Integer(integer)) = reply {
-        return Ok(Value::Number(integer as f64));
+        return stack.push(Value::Number(integer as f64));
     }
-    let mut builder = Builder {
-        lua,
-        run,
-        credit: Credit::new(lua, run),
-        on_error,
-        innermost: None,
-        outer: Vec::new(),
-        result: Value::Nil,
-    };
+    let run = stack.run();
+    let mut builder = Builder { stack, on_error, bytes: 0, innermost: None, outer: Vec::new() };
     match reply {
-        CallReply::Scalar(item) => builder.add(item)?,
+        CallReply::Scalar(item) => builder.add(item),
         CallReply::Items(items) => {
             let mut failure = None;
             // Only the sink stops a visit, and it keeps the reason.
@@ -55,142 +43,150 @@ pub fn to_lua(lua: &Lua, run: &Run, reply: CallReply, on_error: OnError) -> Resu
                     Stopped
                 })
             });
-            failure.map_or(Ok(()), Err)?;
+            failure.map_or(Ok(()), Err)
         }
     }
-    Ok(builder.result)
 }
 
-/// A table that lacks items.
+/// A table on the stack that lacks items.
 struct OpenTable {
-    table: Table,
     kind: TableKind,
-    len: usize,
+    /// A map has two items for each pair.
+    items: usize,
     filled: usize,
 }
 
+#[derive(Clone, Copy, PartialEq)]
 enum TableKind {
     Array,
     Set,
-    /// It holds a key until the value comes.
-    Map(Option<Value>),
+    Map,
 }
 
-struct Builder<'a> {
-    lua: &'a Lua,
-    run: &'a Run,
-    credit: Credit<'a>,
+struct Builder<'s, 'a> {
+    stack: &'s mut Stack<'a>,
     on_error: OnError,
+    /// The size of the reply so far.
+    bytes: usize,
     /// It stands apart, so that a flat list needs no vector.
     innermost: Option<OpenTable>,
     outer: Vec<OpenTable>,
-    result: Value,
 }
 
-impl<'a> Builder<'a> {
+impl<'a> Builder<'_, 'a> {
     fn add(&mut self, item: ReplyItem<'_>) -> Result<()> {
-        let value = match item {
-            ReplyItem::Integer(integer) => Value::Number(integer as f64),
-            ReplyItem::Boolean(is_true) => Value::Boolean(is_true),
-            ReplyItem::Null if self.run.is_resp3.get() => Value::Nil,
-            ReplyItem::Null => Value::Boolean(false),
+        match item {
+            ReplyItem::Integer(integer) => self.stack.push(Value::Number(integer as f64))?,
+            ReplyItem::Boolean(is_true) => self.stack.push(Value::Boolean(is_true))?,
+            ReplyItem::Null if self.stack.run().is_resp3.get() => self.stack.push(Value::Nil)?,
+            ReplyItem::Null => self.stack.push(Value::Boolean(false))?,
             ReplyItem::Bulk(bytes) => self.string(bytes)?,
             ReplyItem::Pieces(len, append) => {
-                let (meter, mut bytes) = (self.make_room(len)?, Vec::new());
+                let (_meter, mut bytes) = (self.make_room(len)?, Vec::new());
                 let reserved = bytes.try_reserve_exact(len);
-                reserved.map_err(|_| self.run.abort(Aborted::AllocationFailed))?;
+                reserved.map_err(|_| self.stack.run().abort(Aborted::AllocationFailed))?;
                 append(&mut bytes);
-                Value::String(meter.into_string(&bytes)?)
+                self.stack.push_string(&bytes)?;
             }
             ReplyItem::Error(text)
                 if self.on_error == OnError::Raise && self.innermost.is_none() =>
             {
                 return Err(Error::external(ErrorReply(one_line(text.into()))));
             }
-            ReplyItem::Error(text) => self.line("err", text)?,
-            ReplyItem::Status(text) => self.line("ok", text)?,
-            ReplyItem::BigNumber(digits) => self.line("big_number", digits)?,
+            ReplyItem::Error(text) => self.line(c"err", text)?,
+            ReplyItem::Status(text) => self.line(c"ok", text)?,
+            ReplyItem::BigNumber(digits) => self.line(c"big_number", digits)?,
             ReplyItem::Double(number) => {
                 self.make_room(0)?;
-                tagged(self.lua, "double", Value::Number(number))?
+                self.stack.push_tagged(c"double", Value::Number(number))?;
             }
             ReplyItem::Verbatim(text) => {
-                let (text, format) = (self.string(text.as_bytes())?, self.string(b"txt")?);
-                let fields = self.lua.create_table_from([("string", text), ("format", format)])?;
-                tagged(self.lua, "verbatim_string", Value::Table(fields))?
+                self.stack.push_table(0, 1);
+                self.stack.push_table(0, 2);
+                for (name, value) in [(c"string", text), (c"format", "txt")] {
+                    self.string(value.as_bytes())?;
+                    self.stack.set_field(name);
+                }
+                self.stack.set_field(c"verbatim_string");
             }
             ReplyItem::Array(len) => return self.open(TableKind::Array, len),
             ReplyItem::Set(len) => return self.open(TableKind::Set, len),
-            ReplyItem::Map(len) => return self.open(TableKind::Map(None), len),
-        };
-        self.place(value)
+            ReplyItem::Map(len) => return self.open(TableKind::Map, len),
+        }
+        self.place()
     }
 
     /// Prepares the heap for an item of this size. Keep the meter until the item is made.
+    #[inline]
     fn make_room(&mut self, bytes: usize) -> Result<Meter<'a>> {
-        self.run.step(bytes)?;
-        self.credit.take(bytes, ITEM_BYTES)?;
-        Meter::for_reply(self.lua, self.run, bytes)
+        let (lua, run) = (self.stack.lua(), self.stack.run());
+        run.step(bytes)?;
+        // Lua keeps equal strings once, but would hash a long value each time that MGET names it.
+        self.bytes += bytes;
+        if self.bytes > run.bytes_max() {
+            return Err(run.abort(Aborted::OutOfMemory));
+        }
+        run.follow_heap(lua)?;
+        Meter::for_reply(lua, run, bytes)
     }
 
-    fn string(&mut self, bytes: &[u8]) -> Result<Value> {
-        self.make_room(bytes.len())?.into_string(bytes).map(Value::String)
+    fn string(&mut self, bytes: &[u8]) -> Result<()> {
+        let _meter = self.make_room(bytes.len())?;
+        self.stack.push_string(bytes)
     }
 
-    /// Makes a table such as `{ok = "OK"}`.
-    fn line(&mut self, tag: &str, text: &str) -> Result<Value> {
-        let text = if text.contains(['\r', '\n']) {
-            self.string(&one_line(text.into()))?
-        } else {
-            self.string(text.as_bytes())?
-        };
-        tagged(self.lua, tag, text)
+    /// Pushes a table such as `{ok = "OK"}`.
+    fn line(&mut self, tag: &CStr, text: &str) -> Result<()> {
+        let _meter = self.make_room(text.len())?;
+        if text.contains(['\r', '\n']) {
+            return self.stack.push_tagged(tag, Value::String(&one_line(text.into())));
+        }
+        self.stack.push_tagged(tag, Value::String(text.as_bytes()))
     }
 
     fn open(&mut self, kind: TableKind, len: usize) -> Result<()> {
-        let (elements, pairs) = if matches!(kind, TableKind::Array) { (len, 0) } else { (0, len) };
+        let (elements, pairs) = if kind == TableKind::Array { (len, 0) } else { (0, len) };
         let _meter = self.make_room(elements * ELEMENT_BYTES + pairs * PAIR_BYTES)?;
-        let table = self.lua.create_table_with_capacity(elements, pairs)?;
-        let table = OpenTable { table, kind, len, filled: 0 };
-        if len == 0 {
-            return self.close(table);
+        if kind != TableKind::Array {
+            // This table gets the tag.
+            self.stack.push_table(0, 1);
         }
-        if let Some(outer) = self.innermost.replace(table) {
+        self.stack.push_table(elements, pairs);
+        if len == 0 {
+            return self.close(kind);
+        }
+        let items = if kind == TableKind::Map { 2 * len } else { len };
+        if let Some(outer) = self.innermost.replace(OpenTable { kind, items, filled: 0 }) {
             self.outer.push(outer);
         }
         Ok(())
     }
 
-    fn close(&mut self, full: OpenTable) -> Result<()> {
-        let table = Value::Table(full.table);
-        let value = match full.kind {
-            TableKind::Array => table,
-            TableKind::Set => tagged(self.lua, "set", table)?,
-            TableKind::Map(_) => tagged(self.lua, "map", table)?,
-        };
-        self.place(value)
+    fn close(&mut self, kind: TableKind) -> Result<()> {
+        match kind {
+            TableKind::Array => {}
+            TableKind::Set => self.stack.set_field(c"set"),
+            TableKind::Map => self.stack.set_field(c"map"),
+        }
+        self.place()
     }
 
-    /// Puts a finished value into the innermost table, or makes it the result.
-    fn place(&mut self, value: Value) -> Result<()> {
-        let Some(open) = &mut self.innermost else {
-            self.result = value;
-            return Ok(());
-        };
-        match &mut open.kind {
-            TableKind::Array => open.table.raw_seti(open.filled + 1, value)?,
-            TableKind::Set => open.table.raw_set(value, Value::Boolean(true))?,
-            TableKind::Map(held) => {
-                let Some(key) = held.take() else {
-                    *held = Some(value);
-                    return Ok(());
-                };
-                open.table.raw_set(key, value)?;
-            }
-        }
+    /// Moves the top value into the innermost table, or leaves it as the result.
+    fn place(&mut self) -> Result<()> {
+        let Some(open) = &mut self.innermost else { return Ok(()) };
         open.filled += 1;
-        let Some(full) = self.innermost.take_if(|it| it.filled == it.len) else { return Ok(()) };
+        match open.kind {
+            TableKind::Array => self.stack.set_element(open.filled),
+            TableKind::Set => {
+                self.stack.push(Value::Boolean(true))?;
+                self.stack.set_pair()?;
+            }
+            // A key waits on the stack for its value.
+            TableKind::Map if open.filled % 2 == 1 => {}
+            TableKind::Map => self.stack.set_pair()?,
+        }
+        let Some(full) = self.innermost.take_if(|it| it.filled == it.items) else { return Ok(()) };
         self.innermost = self.outer.pop();
-        self.close(full)
+        self.close(full.kind)
     }
 }

@@ -13,7 +13,7 @@ use std::hint::black_box;
 use std::panic::{self, AssertUnwindSafe};
 use std::rc::Rc;
 
-use mlua::{Error, Lua, LuaString, Result};
+use mlua::{Error, Lua, Result};
 
 use super::call::CallWords;
 use super::json_settings::JsonSettings;
@@ -26,9 +26,6 @@ const STEPS_PER_QUESTION: usize = 1000;
 /// Going through this many bytes counts as a step.
 const BYTES_PER_STEP: usize = 8 << 10;
 
-/// Luau takes memory in pages, and its own tables grow in steps.
-const SLACK_BYTES: usize = 1 << 20;
-
 /// The host hears of the run's memory whenever that has grown by this much.
 const RESERVE_STEP_BYTES: usize = 256 << 10;
 
@@ -40,12 +37,6 @@ pub const LONG_STRING_BYTES: usize = 1 << 20;
 
 /// The most that Luau allocates for a string beside its bytes.
 const STRING_HEAD_BYTES: usize = 256;
-
-/// JSON and MessagePack of up to this length are parsed without a limit on the heap, …
-const SHORT_TEXT_BYTES: usize = 8 << 10;
-
-/// … and a byte of them takes at most this much there: it may become a table within a table.
-const PARSED_BYTES_PER_BYTE: usize = 128;
 
 /// The heap may always grow by this much between two safepoints.
 const BLOCK_BYTES_MIN: usize = 2 << 20;
@@ -78,8 +69,8 @@ pub struct Run {
     reserve_at_bytes: Cell<usize>,
     /// The script has called `redis.setresp(3)`.
     pub is_resp3: Cell<bool>,
-    /// The empty buffers for the next command.
-    pub words: Cell<CallWords>,
+    /// The buffers for the words of a command.
+    pub words: RefCell<CallWords>,
     /// The generator behind `math.random`.
     pub random: Cell<Random>,
     /// The settings of the global `cjson`.
@@ -166,6 +157,7 @@ impl Run {
     }
 
     /// Reserves the heap and the memory outside of it, or aborts the run.
+    #[cold]
     fn require(&self, lua: &Lua, outside: Outside) -> Result<()> {
         // Luau refuses an allocation without collecting first, and its collector falls behind a
         // loop that makes long strings. Garbage must not count against the bound.
@@ -190,11 +182,13 @@ impl Run {
     }
 
     /// Aborts the run, and returns the error to raise. The first reason stays.
+    #[cold]
     pub fn abort(&self, reason: Aborted) -> Error {
         self.aborted.borrow_mut().get_or_insert(reason);
         Error::runtime("the script was aborted")
     }
 
+    #[inline]
     fn check(&self) -> Result<()> {
         let reason = self.aborted.borrow().clone();
         reason.map_or(Ok(()), |reason| Err(self.abort(reason)))
@@ -218,12 +212,18 @@ impl Run {
     }
 
     /// Counts one step that goes through `bytes`, and asks the host when that is due.
+    #[inline]
     pub fn step(&self, bytes: usize) -> Result<()> {
         let steps = self.steps.get() + 1 + bytes / BYTES_PER_STEP;
         if steps < STEPS_PER_QUESTION {
             self.steps.set(steps);
             return Ok(());
         }
+        self.ask_to_go_on()
+    }
+
+    #[cold]
+    fn ask_to_go_on(&self) -> Result<()> {
         self.steps.set(0);
         self.questions.set((self.questions.get() + 1) % QUESTIONS_PER_RENEWAL);
         if self.questions.get() == 0 {
@@ -233,51 +233,39 @@ impl Run {
     }
 
     /// Enforces the bounds while Lua code runs.
+    #[inline]
     pub fn safepoint(&self, lua: &Lua) -> Result<()> {
         self.check()?;
-        let used = lua.used_memory();
-        if used > self.reserve_at_bytes.get() {
-            self.require(lua, Outside::default())?;
-        }
+        let used = self.follow_heap(lua)?;
         // One comparison or search since the last safepoint may have read all the script's memory.
         self.floor_bytes.set(self.floor_bytes.get().min(used));
         self.step(used - self.floor_bytes.get())
     }
 
-    /// Runs `make`, which adds at most `bytes_max` to the heap and runs no code of the script.
-    ///
-    /// Under a limit of memory, `mlua` guards each new string and each element of a table by a
-    /// `pcall` with two new closures. So the limit is lifted meanwhile, if it is far enough away.
-    pub fn allocate<T>(
-        &self,
-        lua: &Lua,
-        bytes_max: usize,
-        make: impl FnOnce() -> Result<T>,
-    ) -> Result<T> {
-        if bytes_max.saturating_add(SLACK_BYTES) > self.room(lua) {
-            return make();
+    /// Reserves the growth of the heap if that is due, which moves its limit. Returns its size.
+    #[inline]
+    pub fn follow_heap(&self, lua: &Lua) -> Result<usize> {
+        let used = lua.used_memory();
+        if used > self.reserve_at_bytes.get() {
+            self.require(lua, Outside::default())?;
         }
-        lua.set_memory_limit(0)?;
-        let made = make();
-        self.enforce_limit(lua, lua.used_memory())?;
-        made
+        Ok(used)
     }
 
-    /// Runs `parse`, which makes values of a text of `len` bytes.
-    pub fn allocate_parsed<T>(
-        &self,
-        lua: &Lua,
-        len: usize,
-        parse: impl FnOnce() -> Result<T>,
-    ) -> Result<T> {
-        let bytes = if len <= SHORT_TEXT_BYTES { len * PARSED_BYTES_PER_BYTE } else { usize::MAX };
-        self.allocate(lua, bytes, parse)
+    /// The most that the run may add to the heap.
+    pub fn bytes_max(&self) -> usize {
+        self.bytes_max.get()
     }
 
     /// Aborts the run unless the allocator has a block for a Lua string of `len` bytes.
     #[inline]
     pub fn probe_string(&self, lua: &Lua, len: usize) -> Result<()> {
-        if len < LONG_STRING_BYTES || len > self.room(lua) {
+        if len < LONG_STRING_BYTES { Ok(()) } else { self.probe_long_string(lua, len) }
+    }
+
+    #[cold]
+    fn probe_long_string(&self, lua: &Lua, len: usize) -> Result<()> {
+        if len > self.room(lua) {
             return Ok(());
         }
         if !has_block(len + STRING_HEAD_BYTES) {
@@ -298,64 +286,6 @@ fn has_block(len: usize) -> bool {
     // The compiler may remove an allocation that has no use.
     black_box(block);
     result.is_ok()
-}
-
-/// Lifts the limit of the heap like [`Run::allocate`], but in steps, for a reply of unknown size.
-pub struct Credit<'a> {
-    lua: &'a Lua,
-    run: &'a Run,
-    /// The bytes that may still be allocated. `None` while the limit is in force.
-    left: Option<usize>,
-    /// The size of the reply so far.
-    total: usize,
-}
-
-impl<'a> Credit<'a> {
-    /// Starts with the limit in force.
-    pub fn new(lua: &'a Lua, run: &'a Run) -> Self {
-        Credit { lua, run, left: None, total: 0 }
-    }
-
-    /// Call it before an item of `bytes`, which may take `overhead` more in the heap.
-    pub fn take(&mut self, bytes: usize, overhead: usize) -> Result<()> {
-        let (lua, run, wanted) = (self.lua, self.run, bytes + overhead);
-        // Lua keeps equal strings once, but would hash a long value each time that MGET names it.
-        self.total += bytes;
-        if self.total > run.bytes_max.get() {
-            return Err(run.abort(Aborted::OutOfMemory));
-        }
-        if let Some(left) = self.left.as_mut().filter(|left| **left >= wanted) {
-            *left -= wanted;
-            return Ok(());
-        }
-        self.end()?;
-        let used = lua.used_memory();
-        if used > run.reserve_at_bytes.get() {
-            run.require(lua, Outside::default())?;
-        }
-        // Any new string may double Luau's table of all strings.
-        let growth_max = RESERVE_STEP_BYTES + SLACK_BYTES + used / 2;
-        let room = run.limit_bytes.get().saturating_sub(used).min(run.block_bytes.get());
-        if wanted <= RESERVE_STEP_BYTES && growth_max <= room {
-            self.left = Some(RESERVE_STEP_BYTES - wanted);
-            lua.set_memory_limit(0)?;
-        }
-        Ok(())
-    }
-
-    fn end(&mut self) -> Result<()> {
-        if self.left.take().is_none() {
-            return Ok(());
-        }
-        self.run.enforce_limit(self.lua, self.lua.used_memory())
-    }
-}
-
-impl Drop for Credit<'_> {
-    fn drop(&mut self) {
-        // It fails only for a Lua state with a foreign allocator.
-        let _ = self.end();
-    }
 }
 
 /// Counts memory outside of Lua's heap against the bound of the run, and reserves it at the host,
@@ -381,6 +311,7 @@ impl<'a> Meter<'a> {
     }
 
     /// Holds the `bytes` of an item of a reply while it is converted.
+    #[inline]
     pub fn for_reply(lua: &'a Lua, run: &'a Run, bytes: usize) -> Result<Self> {
         let mut meter = Meter::for_result(lua, run);
         if bytes > RESERVE_STEP_BYTES {
@@ -390,6 +321,7 @@ impl<'a> Meter<'a> {
     }
 
     /// Accounts for `bytes` before they are allocated. This is also a step of the run.
+    #[inline]
     pub fn spend(&mut self, bytes: usize) -> Result<()> {
         self.outside.bytes = self.outside.bytes.saturating_add(bytes);
         if self.outside.bytes > self.reserved_bytes + RESERVE_STEP_BYTES {
@@ -399,17 +331,12 @@ impl<'a> Meter<'a> {
     }
 
     /// Accounts for `bytes`, and appends them to `buffer`.
+    #[inline]
     pub fn append(&mut self, buffer: &mut Vec<u8>, bytes: &[u8]) -> Result<()> {
         self.spend(bytes.len())?;
         buffer.try_reserve(bytes.len()).map_err(|_| self.run.abort(Aborted::AllocationFailed))?;
         buffer.extend_from_slice(bytes);
         Ok(())
-    }
-
-    /// Copies a finished buffer into the heap.
-    pub fn into_string(self, bytes: &[u8]) -> Result<LuaString> {
-        self.run.probe_string(self.lua, bytes.len())?;
-        self.lua.create_string(bytes)
     }
 
     /// Copies a string of a result.
@@ -421,6 +348,7 @@ impl<'a> Meter<'a> {
         Ok(copy)
     }
 
+    #[cold]
     fn reserve(&mut self) -> Result<()> {
         if !self.is_within_bound() {
             self.lua.gc_collect()?;
@@ -440,6 +368,7 @@ impl<'a> Meter<'a> {
 }
 
 impl Drop for Meter<'_> {
+    #[inline]
     fn drop(&mut self) {
         if self.reserved_bytes > 0 {
             // The heap gets its room back. This fails only if the run is aborted already.

@@ -4,7 +4,7 @@
 //! declares `arg`, and keeps every line where it is.
 
 use mlua::chunk::{ChunkMode, Compiler};
-use mlua::{Function, Lua, Table};
+use mlua::{Lua, RegistryKey, Table};
 
 use super::varargs::Varargs;
 
@@ -26,9 +26,10 @@ pub fn compile(source: &[u8]) -> Result<Vec<u8>, String> {
 }
 
 /// Makes a function of the bytecode that [`compile`] returned. Errors in it begin with `name`.
-pub fn load(lua: &Lua, bytecode: &[u8], name: &str, globals: Table) -> mlua::Result<Function> {
+pub fn load(lua: &Lua, bytecode: &[u8], name: &str, globals: Table) -> mlua::Result<RegistryKey> {
     let chunk = lua.load(bytecode).set_mode(ChunkMode::Binary);
-    chunk.set_name(format!("={name}")).set_environment(globals).into_function()
+    let chunk = chunk.set_name(format!("={name}")).set_environment(globals);
+    lua.create_registry_value(chunk.into_function()?)
 }
 
 /// Lua 5.1 reads CR, LF and a pair of both as one line feed, also in a string.

@@ -1,8 +1,8 @@
 -- Lets `redis.call` and `redis.pcall` suspend a script. Only a suspendable engine runs this file.
 --
 -- The script runs in a coroutine that it cannot tell from the main thread.
--- The results are `start`, which stands in for `xpcall`, and `proceed`, which resumes the script.
--- Both return `false, proceed` if the script is suspended.
+-- The results are `start`, an `xpcall` that takes its handler first, and `proceed`, which resumes
+-- the script. Both return `false, proceed` if the script is suspended.
 local globals, native = ...
 local running, yield = coroutine.running, coroutine.yield
 
@@ -122,8 +122,8 @@ getmetatable("").__index = strings
 globals.redis, globals.server = table.freeze(redis), redis
 globals.coroutine = table.freeze(coroutines)
 
-local function protected(...)
-    return xpcall(...)
+local function protected(handler, callee, ...)
+    return xpcall(callee, handler, ...)
 end
 
 local function start(...)

@@ -1,60 +1,40 @@
 //! The parts of Lua's base library, and of the prelude, that cannot be written in Lua.
 
-use mlua::{Error, IntoLuaMulti, MultiValue, Result, Value};
+use mlua::{RegistryKey, Result, Table};
 
 use super::{Args, Library};
-use crate::script::reply::ErrorReply;
 use crate::script::run::LONG_STRING_BYTES;
-use crate::script::{Aborted, convert, source, varargs};
-
-/// The error that Luau raises when an allocation fails.
-pub const OUT_OF_MEMORY: &str = "not enough memory";
+use crate::script::vm::{OUT_OF_MEMORY, Value};
+use crate::script::{Aborted, source, varargs};
 
 /// The compiler needs about this much memory for a byte of dense source.
 const COMPILER_BYTES_PER_BYTE: usize = 64;
 
+/// The name under which the registry has the globals for `load`.
+const GLOBALS: &str = "globals";
+
 /// Adds the helpers of the prelude.
-pub(super) fn install(natives: &Library<'_>) -> Result<()> {
-    natives.table.raw_set("OUT_OF_MEMORY", OUT_OF_MEMORY)?;
-    natives.table.raw_set("PACK", varargs::PACK)?;
-    natives.add::<()>("abort_for_memory", |args| Err(args.run.abort(Aborted::OutOfMemory)))?;
-    natives.table.raw_set("LONG_STRING_BYTES", LONG_STRING_BYTES)?;
-    natives.add::<()>("probe_string", |args| {
-        args.run.probe_string(args.lua, args.integer(0)? as usize)
-    })?;
-    natives.add("explain", explain)?;
+pub(super) fn install(natives: &mut Library<'_, '_>, globals: &RegistryKey) -> Result<()> {
+    natives.add_constant("OUT_OF_MEMORY", Value::String(OUT_OF_MEMORY.as_bytes()))?;
+    natives.add_constant("PACK", Value::String(varargs::PACK.as_bytes()))?;
+    natives.add("abort_for_memory", |args| Err(args.run.abort(Aborted::OutOfMemory)))?;
+    natives.add_constant("LONG_STRING_BYTES", Value::Number(LONG_STRING_BYTES as f64))?;
+    natives
+        .add("probe_string", |args| args.run.probe_string(args.lua, args.integer(0)? as usize))?;
     natives.add("find", find)?;
+    let lua = natives.stack.lua();
+    lua.set_named_registry_value(GLOBALS, lua.registry_value::<Table>(globals)?)?;
     natives.add("load", load)
 }
 
-/// Turns the error of a function in Rust into the string or table that Redis raises.
-fn explain(args: &Args<'_>) -> Result<Value> {
-    let mut error = match args.values.first() {
-        Some(Value::Error(error)) => &**error,
-        other => return Ok(other.cloned().unwrap_or_default()),
-    };
-    while let Error::CallbackError { cause, .. } = error {
-        error = cause;
-    }
-    let string = |text: &[u8]| args.lua.create_string(text).map(Value::String);
-    if let Some(ErrorReply(text)) = error.downcast_ref() {
-        return convert::tagged(args.lua, "err", string(text)?);
-    }
-    // The prelude replaces its own name by the line of the script.
-    match error {
-        Error::MemoryError(_) => Err(args.run.abort(Aborted::OutOfMemory)),
-        // `mlua` appends a traceback to an error of a table, such as a key that is nil.
-        Error::RuntimeError(text) => {
-            let text = text.split("\nstack traceback:").next().unwrap_or_default();
-            string(format!("prelude:0: {text}").as_bytes())
-        }
-        other => string(format!("prelude:0: {other}").as_bytes()),
-    }
+/// `os.clock`.
+pub(super) fn clock(args: &mut Args<'_, '_>) -> Result<()> {
+    args.push_number(args.run.ask(|host| Ok(host.seconds()))?)
 }
 
 /// `string.find` for a plain text, in linear time. Luau's takes the product of both lengths.
-fn find(args: &Args<'_>) -> Result<MultiValue> {
-    let (subject, needle) = (args.string(0)?.as_bytes(), args.string(1)?.as_bytes());
+fn find(args: &mut Args<'_, '_>) -> Result<()> {
+    let (subject, needle) = (args.string(0)?, args.string(1)?);
     let length = subject.len() as i64;
     let start = match args.integer_or(2, 1)? {
         from_end @ ..0 => length + from_end,
@@ -62,28 +42,34 @@ fn find(args: &Args<'_>) -> Result<MultiValue> {
     };
     let start = start.clamp(0, length) as usize;
     match memchr::memmem::find(&subject[start..], &needle) {
-        Some(at) => (start + at + 1, start + at + needle.len()).into_lua_multi(args.lua),
-        None => Value::Nil.into_lua_multi(args.lua),
+        Some(at) => {
+            args.push_number((start + at + 1) as f64)?;
+            args.push_number((start + at + needle.len()) as f64)
+        }
+        None => args.stack.push(Value::Nil),
     }
 }
 
-/// `loadstring(text, name)`, with the globals as third argument. The text is always source.
-fn load(args: &Args<'_>) -> Result<MultiValue> {
-    let text = args.string(0)?.as_bytes();
-    let Some(Value::Table(globals)) = args.values.get(2) else {
-        return Err(args.wrong_type(2, "table"));
-    };
+/// `loadstring(text, name)`. The text is always source.
+fn load(args: &mut Args<'_, '_>) -> Result<()> {
+    let text = args.string(0)?;
     // Compiling is slow beside a step, so the host is asked each time.
     args.run.ask(|host| host.check_interrupt())?;
     let mut meter = args.meter();
     meter.spend(text.len().min(source::BYTES_MAX) * COMPILER_BYTES_PER_BYTE)?;
-    let name = if args.has(1) { args.string(1)?.as_bytes() } else { args.string(0)?.as_bytes() };
+    let name = if args.has(1) { args.string(1)? } else { args.string(0)? };
     let name = chunk_name(&name);
     match source::compile(&text) {
         Ok(bytecode) => {
-            source::load(args.lua, &bytecode, &name, globals.clone())?.into_lua_multi(args.lua)
+            let globals = args.lua.named_registry_value(GLOBALS)?;
+            let function = source::load(args.lua, &bytecode, &name, globals)?;
+            args.stack.push_registered(&function);
+            args.lua.remove_registry_value(function)
         }
-        Err(problem) => (Value::Nil, format!("{name}:{problem}")).into_lua_multi(args.lua),
+        Err(problem) => {
+            args.stack.push(Value::Nil)?;
+            args.push_string(format!("{name}:{problem}").as_bytes())
+        }
     }
 }
 
@@ -99,16 +85,17 @@ fn chunk_name(name: &[u8]) -> String {
 }
 
 /// `collectgarbage`. It ignores the options that tune the collector, which all scripts share.
-pub(super) fn collect_garbage(args: &Args<'_>) -> Result<Value> {
-    let option = if args.has(0) { args.string(0)?.to_string_lossy() } else { "collect".into() };
-    match option.as_str() {
+pub(super) fn collect_garbage(args: &mut Args<'_, '_>) -> Result<()> {
+    let option = if args.has(0) { args.string(0)? } else { b"collect".into() };
+    match &*String::from_utf8_lossy(&option) {
         "collect" => {
             args.run.ask(|host| host.check_interrupt())?;
-            args.lua.gc_collect().map(|()| Value::Number(0.0))
+            args.lua.gc_collect()?;
+            args.push_number(0.0)
         }
-        "count" => Ok(Value::Number(args.lua.used_memory() as f64 / 1024.0)),
-        "step" => args.lua.gc_step().map(Value::Boolean),
-        "stop" | "restart" | "setpause" | "setstepmul" => Ok(Value::Number(0.0)),
-        _ => Err(args.bad(0, &format!("invalid option '{option}'"))),
+        "count" => args.push_number(args.lua.used_memory() as f64 / 1024.0),
+        "step" => args.stack.push(Value::Boolean(args.lua.gc_step()?)),
+        "stop" | "restart" | "setpause" | "setstepmul" => args.push_number(0.0),
+        option => Err(args.bad(0, &format!("invalid option '{option}'"))),
     }
 }

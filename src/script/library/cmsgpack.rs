@@ -1,9 +1,11 @@
 //! The table `cmsgpack`: MessagePack as Redis writes and reads it, without `bin` and `ext`.
 
-use mlua::{Error, MultiValue, Result, Table, Value};
+use mlua::{Error, Result};
 
 use super::{Args, Library, Output, Shape};
 use crate::script::number;
+use crate::script::run::Run;
+use crate::script::vm::{Stack, Table, Value};
 
 /// A table below this depth is packed as nil. That is how Redis ends a table that contains itself.
 const PACK_DEPTH_MAX: usize = 16;
@@ -29,44 +31,41 @@ const SHORT_ARRAY: u8 = 0x90;
 const SHORT_STRING: u8 = 0xa0;
 
 /// Fills the table.
-pub(super) fn install(cmsgpack: &Library<'_>) -> Result<()> {
+pub(super) fn install(cmsgpack: &mut Library<'_, '_>) -> Result<()> {
     cmsgpack.add("pack", pack)?;
     cmsgpack.add("unpack", |args| unpack(args, 0, 0))?;
     cmsgpack.add("unpack_one", |args| unpack(args, 1, args.integer_or(1, 0)?))?;
     cmsgpack.add("unpack_limit", |args| unpack(args, args.integer(1)?, args.integer_or(2, 0)?))
 }
 
-fn pack(args: &Args<'_>) -> Result<Value> {
-    if args.values.is_empty() {
+fn pack(args: &mut Args<'_, '_>) -> Result<()> {
+    if args.count() == 0 {
         return Err(Error::runtime("bad argument #0 to 'pack' (MessagePack pack needs input.)"));
     }
-    let mut packer = Packer { args, out: args.output() };
-    args.values.iter().try_for_each(|value| packer.value(value, 0))?;
-    packer.out.finish()
+    let mut packer = Packer { run: args.run, out: args.output() };
+    (0..args.count()).try_for_each(|index| packer.value(args.value(index), 0))?;
+    args.push_string(&packer.out.bytes)
 }
 
 struct Packer<'a> {
-    args: &'a Args<'a>,
+    run: &'a Run,
     out: Output<'a>,
 }
 
 impl Packer<'_> {
-    fn value(&mut self, value: &Value, depth: usize) -> Result<()> {
+    fn value(&mut self, value: Value<'_>, depth: usize) -> Result<()> {
         match value {
-            Value::Boolean(boolean) => self.out.push(&[if *boolean { TRUE } else { FALSE }]),
-            Value::String(string) => {
-                let bytes = string.as_bytes();
+            Value::Boolean(boolean) => self.out.push(&[if boolean { TRUE } else { FALSE }]),
+            Value::String(bytes) => {
                 match bytes.len() {
                     length @ ..32 => self.out.push(&[SHORT_STRING | length as u8])?,
                     length => self.unsigned(STRING_8, 1, length as u64)?,
                 }
-                self.out.push(&bytes)
+                self.out.push(bytes)
             }
             Value::Table(table) if depth < PACK_DEPTH_MAX => self.table(table, depth + 1),
-            _ => match number::of(value) {
-                Some(number) => self.number(number),
-                None => self.out.push(&[NIL]),
-            },
+            Value::Number(number) => self.number(number),
+            _ => self.out.push(&[NIL]),
         }
     }
 
@@ -98,8 +97,8 @@ impl Packer<'_> {
         self.out.push(&number.to_be_bytes()[8 - width..])
     }
 
-    fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
-        let Shape { entries, last_index } = Shape::of(self.args.run, table)?;
+    fn table(&mut self, table: Table<'_>, depth: usize) -> Result<()> {
+        let Shape { entries, last_index } = Shape::of(self.run, table)?;
         let is_array = last_index == Some(entries);
         let (short, long) = if is_array { (SHORT_ARRAY, ARRAY_16) } else { (SHORT_MAP, MAP_16) };
         match entries {
@@ -107,19 +106,20 @@ impl Packer<'_> {
             _ => self.unsigned(long, 2, entries as u64)?,
         }
         if is_array {
-            return (1..=entries).try_for_each(|index| self.value(&table.raw_get(index)?, depth));
+            return (1..=entries)
+                .try_for_each(|index| table.element(index, |it| self.value(it, depth)));
         }
-        table.for_each(|key: Value, value: Value| {
-            self.value(&key, depth)?;
-            self.value(&value, depth)
+        table.for_each(&mut |key, value| {
+            self.value(key, depth)?;
+            self.value(value, depth)
         })
     }
 }
 
 /// Returns up to `limit` values from `offset` on, and before them the next offset (-1 at the end).
 /// If both are 0, it returns all values and no offset.
-fn unpack(args: &Args<'_>, limit: i64, offset: i64) -> Result<MultiValue> {
-    let input = args.string(0)?.as_bytes();
+fn unpack(args: &mut Args<'_, '_>, limit: i64, offset: i64) -> Result<()> {
+    let input = args.string(0)?;
     if offset < 0 || limit < 0 {
         let text =
             format!("Invalid request to unpack with offset of {offset} and limit of {limit}.");
@@ -130,34 +130,33 @@ fn unpack(args: &Args<'_>, limit: i64, offset: i64) -> Result<MultiValue> {
         return Err(Error::runtime(text));
     };
     let wants_all = limit == 0 && offset == 0;
-    let mut unpacker = Unpacker { args, rest };
-    let mut meter = args.meter();
-    let mut values = MultiValue::new();
-    args.run.allocate_parsed(args.lua, rest.len(), || {
-        while !unpacker.rest.is_empty() && (wants_all || values.len() < limit as usize) {
-            meter.spend(size_of::<Value>())?;
-            values.push_back(unpacker.value(0)?);
-        }
-        Ok(())
-    })?;
+    if !wants_all {
+        // The place of the next offset.
+        args.stack.push(Value::Nil)?;
+    }
+    let (mut unpacker, mut count) = (Unpacker { stack: args.stack, rest }, 0);
+    while !unpacker.rest.is_empty() && (wants_all || count < limit) {
+        unpacker.stack.reserve_result()?;
+        unpacker.value(0)?;
+        count += 1;
+    }
     if !wants_all {
         let left = unpacker.rest.len();
-        values.push_front(Value::Number(if left == 0 {
-            -1.0
-        } else {
-            (input.len() - left) as f64
-        }));
+        args.stack.reserve_result()?;
+        args.push_number(if left == 0 { -1.0 } else { (input.len() - left) as f64 })?;
+        args.stack.replace_first();
     }
-    Ok(values)
+    Ok(())
 }
 
-struct Unpacker<'a> {
-    args: &'a Args<'a>,
-    rest: &'a [u8],
+/// Pushes the values that it reads.
+struct Unpacker<'s, 'a> {
+    stack: &'s mut Stack<'a>,
+    rest: &'s [u8],
 }
 
-impl<'a> Unpacker<'a> {
-    fn take(&mut self, length: u64) -> Result<&'a [u8]> {
+impl<'s> Unpacker<'s, '_> {
+    fn take(&mut self, length: u64) -> Result<&'s [u8]> {
         let taken = usize::try_from(length).ok().and_then(|length| self.rest.split_off(..length));
         taken.ok_or_else(|| Error::runtime("Missing bytes in input."))
     }
@@ -166,8 +165,8 @@ impl<'a> Unpacker<'a> {
         Ok(self.take(width)?.iter().fold(0, |number, &byte| number << 8 | u64::from(byte)))
     }
 
-    fn value(&mut self, depth: usize) -> Result<Value> {
-        self.args.run.step(0)?;
+    fn value(&mut self, depth: usize) -> Result<()> {
+        self.stack.run().step(0)?;
         if depth > UNPACK_DEPTH_MAX {
             return Err(Error::runtime("Too many nested data structures in input."));
         }
@@ -183,11 +182,14 @@ impl<'a> Unpacker<'a> {
                 let length = self.unsigned(2 << (tag - MAP_16))?;
                 self.map(length, depth + 1)
             }
-            _ => self.scalar(tag),
+            _ => {
+                let scalar = self.scalar(tag)?;
+                self.stack.push(scalar)
+            }
         }
     }
 
-    fn scalar(&mut self, tag: u8) -> Result<Value> {
+    fn scalar(&mut self, tag: u8) -> Result<Value<'s>> {
         Ok(match tag {
             ..SHORT_MAP | 0xe0.. => Value::Number((tag as i8).into()),
             NIL => Value::Nil,
@@ -209,24 +211,27 @@ impl<'a> Unpacker<'a> {
         })
     }
 
-    fn string(&mut self, length: u64) -> Result<Value> {
-        self.args.lua.create_string(self.take(length)?).map(Value::String)
+    fn string(&mut self, length: u64) -> Result<Value<'s>> {
+        self.take(length).map(Value::String)
     }
 
-    fn array(&mut self, length: u64, depth: usize) -> Result<Value> {
+    fn array(&mut self, length: u64, depth: usize) -> Result<()> {
         // No room is reserved: the input may claim any length.
-        let table = self.args.lua.create_table()?;
+        self.stack.push_table(0, 0);
         for index in 1..=length {
-            table.raw_set(index, self.value(depth)?)?;
+            self.value(depth)?;
+            self.stack.set_element(index as usize);
         }
-        Ok(Value::Table(table))
+        Ok(())
     }
 
-    fn map(&mut self, length: u64, depth: usize) -> Result<Value> {
-        let table = self.args.lua.create_table()?;
+    fn map(&mut self, length: u64, depth: usize) -> Result<()> {
+        self.stack.push_table(0, 0);
         for _ in 0..length {
-            table.raw_set(self.value(depth)?, self.value(depth)?)?;
+            self.value(depth)?;
+            self.value(depth)?;
+            self.stack.set_pair()?;
         }
-        Ok(Value::Table(table))
+        Ok(())
     }
 }

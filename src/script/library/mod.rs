@@ -1,7 +1,6 @@
 //! The functions in Rust that scripts call, and what they have in common.
 //!
-//! A function fails with an `mlua::Error`. A script never sees that as such: whatever catches an
-//! error first passes it through `explain` in `base`.
+//! A function pushes its results. It fails with an `mlua::Error`, which `vm` raises in the script.
 
 mod base;
 mod bit;
@@ -11,90 +10,98 @@ mod random;
 mod redis;
 mod structs;
 
-use std::rc::Rc;
+use std::borrow::Cow;
 
-use mlua::{Error, IntoLuaMulti, Lua, LuaString, MultiValue, Result, Table, Value};
+use mlua::{Error, Lua, RegistryKey, Result};
 
 use super::number;
 use super::run::{Meter, Run};
-
-pub use base::OUT_OF_MEMORY;
+use super::vm::{Stack, Table, Value};
 
 /// Room for a usual string, so that its buffer need not grow in steps.
 const OUTPUT_BYTES: usize = 128;
 
-/// Puts the libraries into `globals`, and returns the helpers that only the prelude gets.
-pub fn install(lua: &Lua, run: &Rc<Run>, globals: &Table) -> Result<Table> {
-    let library = |name: &str| -> Result<Library<'_>> {
-        let table = lua.create_table()?;
-        globals.raw_set(name, &table)?;
-        Ok(Library { lua, run, table })
-    };
-    redis::install(&library("redis")?)?;
-    cjson::install(&library("cjson")?, &run.json)?;
-    cmsgpack::install(&library("cmsgpack")?)?;
-    bit::install(&library("bit")?)?;
-    structs::install(&library("struct")?)?;
-    random::install(&library("math")?)?;
-    library("os")?.add("clock", |args| args.run.ask(|host| Ok(host.seconds())))?;
-    Library { lua, run, table: globals.clone() }.add("collectgarbage", base::collect_garbage)?;
-    let natives = Library { lua, run, table: lua.create_table()? };
-    base::install(&natives)?;
-    redis::install_suspending(&natives)?;
-    Ok(natives.table)
+/// Puts the libraries into the table `globals`, and the helpers of the prelude into `natives`.
+pub fn install(stack: &mut Stack<'_>, globals: &RegistryKey, natives: &RegistryKey) -> Result<()> {
+    stack.push_registered(globals);
+    let mut table = Library { stack };
+    table.add_table("redis", redis::install)?;
+    table.add_table("cjson", |cjson| cjson::install(cjson, &cjson.stack.run().json))?;
+    table.add_table("cmsgpack", cmsgpack::install)?;
+    table.add_table("bit", bit::install)?;
+    table.add_table("struct", structs::install)?;
+    table.add_table("math", random::install)?;
+    table.add_table("os", |os| os.add("clock", base::clock))?;
+    table.add("collectgarbage", base::collect_garbage)?;
+    table.stack.push_registered(natives);
+    base::install(&mut table, globals)?;
+    redis::install_suspending(&mut table)
 }
 
-/// A table that is being filled with functions.
-struct Library<'a> {
-    lua: &'a Lua,
-    run: &'a Rc<Run>,
-    table: Table,
+/// Fills the table on top of a stack.
+struct Library<'s, 'a> {
+    stack: &'s mut Stack<'a>,
 }
 
-impl Library<'_> {
-    /// Adds a function. It is a pointer, so that `mlua`'s glue is compiled once for each `R`.
-    fn add<R>(&self, name: &'static str, body: fn(&Args<'_>) -> Result<R>) -> Result<()>
-    where
-        R: IntoLuaMulti + 'static,
-    {
+impl Library<'_, '_> {
+    /// Adds a function. It is a pointer, so that the closure around it is compiled once.
+    fn add(&mut self, name: &'static str, body: fn(&mut Args<'_, '_>) -> Result<()>) -> Result<()> {
         self.add_closure(name, body)
     }
 
     /// Adds a function that has a state of its own.
-    fn add_closure<R: IntoLuaMulti + 'static>(
-        &self,
+    fn add_closure(
+        &mut self,
         name: &'static str,
-        body: impl Fn(&Args<'_>) -> Result<R> + 'static,
+        body: impl Fn(&mut Args<'_, '_>) -> Result<()> + 'static,
     ) -> Result<()> {
-        let run = Rc::clone(self.run);
-        let function = move |lua: &Lua, values: MultiValue| {
-            body(&Args { lua, run: &run, name, values: values.into_vec() })
-        };
-        self.table.raw_set(name, self.lua.create_function(function)?)
+        self.stack.push_string(name.as_bytes())?;
+        self.stack.push_function(Box::new(move |stack| {
+            body(&mut Args { lua: stack.lua(), run: stack.run(), name, stack })
+        }));
+        self.stack.set_pair()
+    }
+
+    fn add_constant(&mut self, name: &str, value: Value<'_>) -> Result<()> {
+        self.stack.push_string(name.as_bytes())?;
+        self.stack.push(value)?;
+        self.stack.set_pair()
+    }
+
+    fn add_table(&mut self, name: &str, fill: fn(&mut Self) -> Result<()>) -> Result<()> {
+        self.stack.push_string(name.as_bytes())?;
+        self.stack.push_table(0, 0);
+        fill(self)?;
+        self.stack.set_pair()
     }
 }
 
 /// The arguments of a function, read by the rules of Lua 5.1. Indexes start at 0.
-struct Args<'a> {
+struct Args<'s, 'a> {
     lua: &'a Lua,
-    run: &'a Rc<Run>,
+    run: &'a Run,
     name: &'static str,
-    values: Vec<Value>,
+    stack: &'s mut Stack<'a>,
 }
 
-impl<'a> Args<'a> {
+impl<'a> Args<'_, 'a> {
+    fn count(&self) -> usize {
+        self.stack.argument_count()
+    }
+
+    /// Returns an argument, or nil if it is missing.
+    fn value(&self, index: usize) -> Value<'_> {
+        self.stack.argument(index).unwrap_or(Value::Nil)
+    }
+
     /// Returns whether the argument is there and is not nil.
     fn has(&self, index: usize) -> bool {
-        self.values.get(index).is_some_and(|value| !value.is_nil())
+        !matches!(self.value(index), Value::Nil)
     }
 
     /// Returns a number, which may be given as a string.
     fn number(&self, index: usize) -> Result<f64> {
-        let number = match self.values.get(index) {
-            Some(text @ Value::String(_)) => self.lua.coerce_number(text.clone())?,
-            other => other.and_then(number::of),
-        };
-        number.ok_or_else(|| self.wrong_type(index, "number"))
+        self.stack.number_argument(index).ok_or_else(|| self.wrong_type(index, "number"))
     }
 
     fn integer(&self, index: usize) -> Result<i64> {
@@ -106,14 +113,24 @@ impl<'a> Args<'a> {
     }
 
     /// Returns a string, which may be given as a number.
-    fn string(&self, index: usize) -> Result<LuaString> {
-        match self.values.get(index) {
-            Some(Value::String(string)) => Ok(string.clone()),
-            other => match other.and_then(number::of) {
-                Some(number) => self.lua.create_string(number::general(number, number::LUA_DIGITS)),
-                None => Err(self.wrong_type(index, "string")),
-            },
+    fn string(&self, index: usize) -> Result<Cow<'a, [u8]>> {
+        if let Some(bytes) = self.stack.string_argument(index) {
+            return Ok(bytes.into());
         }
+        match self.value(index) {
+            Value::Number(it) => Ok(number::general(it, number::LUA_DIGITS).into_bytes().into()),
+            _ => Err(self.wrong_type(index, "string")),
+        }
+    }
+
+    /// Adds a number to the results.
+    fn push_number(&mut self, number: f64) -> Result<()> {
+        self.stack.push(Value::Number(number))
+    }
+
+    /// Adds a string to the results.
+    fn push_string(&mut self, bytes: &[u8]) -> Result<()> {
+        self.stack.push_string(bytes)
     }
 
     fn bad(&self, index: usize, problem: &str) -> Error {
@@ -121,7 +138,7 @@ impl<'a> Args<'a> {
     }
 
     fn wrong_type(&self, index: usize, expected: &str) -> Error {
-        let found = self.values.get(index).map_or("no value", type_name);
+        let found = self.stack.argument(index).map_or("no value", type_name);
         self.bad(index, &format!("{expected} expected, got {found}"))
     }
 
@@ -135,11 +152,16 @@ impl<'a> Args<'a> {
 }
 
 /// Returns what Lua's `type` returns.
-fn type_name(value: &Value) -> &'static str {
+fn type_name(value: Value<'_>) -> &'static str {
     match value {
-        Value::Integer(_) => "number",
-        Value::LightUserData(_) => "userdata",
-        other => other.type_name(),
+        Value::Nil => "nil",
+        Value::Boolean(_) => "boolean",
+        Value::Number(_) => "number",
+        Value::String(_) => "string",
+        Value::Table(_) => "table",
+        Value::Null => "userdata",
+        Value::Function => "function",
+        Value::Thread => "thread",
     }
 }
 
@@ -153,10 +175,6 @@ impl Output<'_> {
     fn push(&mut self, bytes: &[u8]) -> Result<()> {
         self.meter.append(&mut self.bytes, bytes)
     }
-
-    fn finish(self) -> Result<Value> {
-        self.meter.into_string(&self.bytes).map(Value::String)
-    }
 }
 
 /// What the keys of a table say about whether it is an array.
@@ -167,10 +185,13 @@ struct Shape {
 }
 
 impl Shape {
-    fn of(run: &Run, table: &Table) -> Result<Shape> {
+    fn of(run: &Run, table: Table<'_>) -> Result<Shape> {
         let mut shape = Shape { entries: 0, last_index: Some(0) };
-        table.for_each(|key: Value, _: Value| {
-            let index = number::of(&key).and_then(number::whole).filter(|&index| index > 0);
+        table.for_each(&mut |key, _| {
+            let index = match key {
+                Value::Number(key @ 1.0..) => number::whole(key),
+                _ => None,
+            };
             shape.entries += 1;
             shape.last_index =
                 shape.last_index.zip(index).map(|(last, new)| last.max(new as usize));

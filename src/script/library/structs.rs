@@ -3,7 +3,7 @@
 //! Sizes and the default order of bytes are those of x86-64 on every machine, so that all nodes
 //! agree.
 
-use mlua::{Error, MultiValue, Result, Value};
+use mlua::{Error, Result};
 
 use super::{Args, Library};
 use crate::script::number;
@@ -11,7 +11,7 @@ use crate::script::number;
 const INTEGER_BYTES_MAX: usize = 32;
 
 /// Fills the table.
-pub(super) fn install(structs: &Library<'_>) -> Result<()> {
+pub(super) fn install(structs: &mut Library<'_, '_>) -> Result<()> {
     structs.add("pack", pack)?;
     structs.add("unpack", unpack)?;
     structs.add("size", size)
@@ -40,21 +40,20 @@ struct Field {
 
 /// Reads a format from field to field.
 struct Format<'a> {
-    args: &'a Args<'a>,
     rest: &'a [u8],
     is_big_endian: bool,
     alignment: usize,
 }
 
 impl<'a> Format<'a> {
-    fn new(args: &'a Args<'a>, text: &'a [u8]) -> Self {
-        Format { args, rest: text, is_big_endian: false, alignment: 1 }
+    fn new(text: &'a [u8]) -> Self {
+        Format { rest: text, is_big_endian: false, alignment: 1 }
     }
 
     /// Returns the next field, which follows `offset` bytes of data.
-    fn next(&mut self, offset: usize) -> Result<Option<Field>> {
+    fn next(&mut self, args: &Args<'_, '_>, offset: usize) -> Result<Option<Field>> {
         while let Some(&option @ 1..) = self.rest.split_off_first() {
-            self.args.run.step(0)?;
+            args.run.step(0)?;
             let integer = if option.is_ascii_lowercase() { Kind::Signed } else { Kind::Unsigned };
             let (kind, size) = match option {
                 b'b' | b'B' => (integer, 1),
@@ -67,7 +66,7 @@ impl<'a> Format<'a> {
                 b'c' => (Kind::Chars, self.count(1)?),
                 b's' => (Kind::Terminated, 0),
                 _ => {
-                    self.set(option)?;
+                    self.set(args, option)?;
                     continue;
                 }
             };
@@ -78,7 +77,7 @@ impl<'a> Format<'a> {
         Ok(None)
     }
 
-    fn set(&mut self, option: u8) -> Result<()> {
+    fn set(&mut self, args: &Args<'_, '_>, option: u8) -> Result<()> {
         match option {
             b' ' => {}
             b'<' | b'>' => self.is_big_endian = option == b'>',
@@ -88,7 +87,7 @@ impl<'a> Format<'a> {
             },
             _ => {
                 let problem = format!("invalid format option '{}'", option.escape_ascii());
-                return Err(self.args.bad(0, &problem));
+                return Err(args.bad(0, &problem));
             }
         }
         Ok(())
@@ -143,18 +142,18 @@ impl<'a> Format<'a> {
     }
 }
 
-fn pack(args: &Args<'_>) -> Result<Value> {
-    let text = args.string(0)?.as_bytes();
-    let mut format = Format::new(args, &text);
+fn pack(args: &mut Args<'_, '_>) -> Result<()> {
+    let text = args.string(0)?;
+    let mut format = Format::new(&text);
     let mut out = args.output();
     let mut index = 0;
-    while let Some(field) = format.next(out.bytes.len())? {
+    while let Some(field) = format.next(args, out.bytes.len())? {
         out.push(&[0; INTEGER_BYTES_MAX][..field.gap])?;
         index += usize::from(field.kind != Kind::Padding);
         match field.kind {
             Kind::Padding => out.push(&[0])?,
             Kind::Chars | Kind::Terminated => {
-                let string = args.string(index)?.as_bytes();
+                let string = args.string(index)?;
                 let part = if field.size == 0 { Some(&*string) } else { string.get(..field.size) };
                 out.push(part.ok_or_else(|| args.bad(index, "string too short"))?)?;
                 out.push(if field.kind == Kind::Terminated { &[0] } else { &[] })?;
@@ -162,29 +161,27 @@ fn pack(args: &Args<'_>) -> Result<Value> {
             _ => out.push(&format.write(&field, args.number(index)?))?,
         }
     }
-    out.finish()
+    args.push_string(&out.bytes)
 }
 
 /// Returns the values, and then the position after them.
-fn unpack(args: &Args<'_>) -> Result<MultiValue> {
-    let (text, data) = (args.string(0)?.as_bytes(), args.string(1)?.as_bytes());
+fn unpack(args: &mut Args<'_, '_>) -> Result<()> {
+    let (text, data) = (args.string(0)?, args.string(1)?);
     let mut at = match args.integer_or(2, 1)? {
         position @ 1.. => position as usize - 1,
         _ => return Err(args.bad(2, "offset must be 1 or greater")),
     };
-    let mut format = Format::new(args, &text);
-    let mut meter = args.meter();
-    let mut values = MultiValue::new();
-    while let Some(field) = format.next(at)? {
-        meter.spend(size_of::<Value>())?;
+    let mut format = Format::new(&text);
+    while let Some(field) = format.next(args, at)? {
+        args.stack.reserve_result()?;
         at += field.gap;
-        let too_short = || args.bad(1, "data string too short");
-        let rest = data.get(at..).ok_or_else(too_short)?;
+        let too_short = |args: &Args<'_, '_>| args.bad(1, "data string too short");
+        let rest = data.get(at..).ok_or_else(|| too_short(args))?;
         let size = match field.kind {
             // The value before it is its length, and is not returned.
             Kind::Chars if field.size == 0 => {
                 // It may be a string of digits.
-                let length = args.lua.coerce_number(values.pop_back().unwrap_or_default())?;
+                let length = args.stack.pop_number();
                 let missing = || Error::runtime("format 'c0' needs a previous size");
                 number::truncate(length.ok_or_else(missing)?) as usize
             }
@@ -192,28 +189,28 @@ fn unpack(args: &Args<'_>) -> Result<MultiValue> {
                 .ok_or_else(|| Error::runtime("unfinished string in data"))?,
             _ => field.size,
         };
-        let bytes = rest.get(..size).ok_or_else(too_short)?;
+        let bytes = rest.get(..size).ok_or_else(|| too_short(args))?;
         at += size + usize::from(field.kind == Kind::Terminated);
-        values.push_back(match field.kind {
-            Kind::Padding => continue,
-            Kind::Chars | Kind::Terminated => Value::String(args.lua.create_string(bytes)?),
-            _ => Value::Number(format.read(&field, bytes)),
-        });
+        match field.kind {
+            Kind::Padding => {}
+            Kind::Chars | Kind::Terminated => args.push_string(bytes)?,
+            _ => args.push_number(format.read(&field, bytes))?,
+        }
     }
-    values.push_back(Value::Number((at + 1) as f64));
-    Ok(values)
+    args.stack.reserve_result()?;
+    args.push_number((at + 1) as f64)
 }
 
-fn size(args: &Args<'_>) -> Result<f64> {
-    let text = args.string(0)?.as_bytes();
-    let mut format = Format::new(args, &text);
+fn size(args: &mut Args<'_, '_>) -> Result<()> {
+    let text = args.string(0)?;
+    let mut format = Format::new(&text);
     let mut total = 0;
-    while let Some(field) = format.next(total)? {
+    while let Some(field) = format.next(args, total)? {
         total += match (field.kind, field.size) {
             (Kind::Terminated, _) => return Err(args.bad(0, "option 's' has no fixed size")),
             (Kind::Chars, 0) => return Err(args.bad(0, "option 'c0' has no fixed size")),
             (_, size) => field.gap + size,
         };
     }
-    Ok(total as f64)
+    args.push_number(total as f64)
 }

@@ -62,7 +62,16 @@ fn a_search_without_safepoints_is_linear_or_refused() {
 #[test]
 fn no_script_can_catch_the_end_of_its_memory() {
     let mut bench = Bench::new();
-    for body in ["string.rep('x', 1e8)", "cjson.encode(t)"] {
+    for body in [
+        "string.rep('x', 1e8)",
+        "cjson.encode(t)",
+        // Here Luau throws through functions in Rust.
+        "cjson.decode('[' .. ('{},'):rep(1e5) .. '1]')",
+        "cmsgpack.unpack('\\220\\255\\255' .. ('\\144'):rep(65535))",
+        // Here the stack cannot grow.
+        "cmsgpack.unpack(s .. s)",
+        "struct.unpack(('b'):rep(2e5), s .. s)",
+    ] {
         for catcher in CATCHERS {
             let script = format!("{REPEATED} local function f() {body} end {catcher} return 1");
             assert_eq!(bench.run(&script), Err(Aborted::OutOfMemory), "{script}");

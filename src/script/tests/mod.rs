@@ -7,6 +7,7 @@ mod libraries;
 mod replies;
 mod sandbox;
 mod suspension;
+mod vm;
 
 use std::cell::RefCell;
 use std::rc::Rc;

@@ -1,30 +1,34 @@
 //! `cjson.decode`.
 
-use mlua::{Error, Result, Table, Value};
+use mlua::{Error, Result};
 
 use super::{ARRAY_MARK, DEPTH_MAX, JsonSettings, Switch};
 use crate::script::library::Args;
+use crate::script::vm::Value;
 
 /// Returns the value of the JSON text in the only argument.
-pub(super) fn decode(args: &Args<'_>, settings: JsonSettings) -> Result<Value> {
-    if args.values.len() != 1 {
+pub(super) fn decode(args: &mut Args<'_, '_>, settings: JsonSettings) -> Result<()> {
+    if args.count() != 1 {
         return Err(args.bad(0, "expected 1 argument"));
     }
-    let text = args.string(0)?.as_bytes();
+    let text = args.string(0)?;
     if text.len() >= 2 && text[..2].contains(&0) {
         return Err(Error::runtime("JSON parser does not support UTF-16 or UTF-32"));
     }
-    let mut array_mark = None;
-    if settings.marks_arrays == Switch::On {
-        array_mark.insert(args.lua.create_table_from([(ARRAY_MARK, true)])?).set_readonly(true);
+    let marks_arrays = settings.marks_arrays == Switch::On;
+    if marks_arrays {
+        // The metatable of all arrays waits below the result.
+        args.stack.push_tagged(ARRAY_MARK, Value::Boolean(true))?;
+        args.stack.set_readonly(true);
     }
-    let mut decoder = Decoder { args, settings, array_mark, text: &text, at: 0, token_at: 0 };
-    let value = args.run.allocate_parsed(args.lua, text.len(), || {
-        let first = decoder.token()?;
-        decoder.value(first, 0)
-    })?;
+    let mut decoder = Decoder { args, settings, text: &text, at: 0, token_at: 0 };
+    let first = decoder.token()?;
+    decoder.value(first, 0)?;
+    if marks_arrays {
+        decoder.args.stack.replace_first();
+    }
     match decoder.token()? {
-        Token::End => Ok(value),
+        Token::End => Ok(()),
         other => Err(decoder.expected("the end", &other)),
     }
 }
@@ -32,28 +36,30 @@ pub(super) fn decode(args: &Args<'_>, settings: JsonSettings) -> Result<Value> {
 enum Token {
     /// One of `{}[]:,`.
     Mark(u8),
-    /// A string, a number, a boolean or null.
-    Scalar(Value),
+    /// A string, which is on the stack already.
+    String,
+    /// A number, a boolean or null.
+    Scalar(Value<'static>),
     End,
     /// No token, and why.
     Invalid(&'static str),
 }
 
-struct Decoder<'a> {
-    args: &'a Args<'a>,
+/// Pushes the values that it reads.
+struct Decoder<'d, 's, 'a> {
+    args: &'d mut Args<'s, 'a>,
     settings: JsonSettings,
-    /// The metatable of arrays, if they get one.
-    array_mark: Option<Table>,
-    text: &'a [u8],
+    text: &'d [u8],
     at: usize,
     /// Where the last token starts, or where it turned out to be invalid.
     token_at: usize,
 }
 
-impl Decoder<'_> {
-    fn value(&mut self, first: Token, depth: usize) -> Result<Value> {
+impl Decoder<'_, '_, '_> {
+    fn value(&mut self, first: Token, depth: usize) -> Result<()> {
         match first {
-            Token::Scalar(value) => Ok(value),
+            Token::String => Ok(()),
+            Token::Scalar(value) => self.args.stack.push(value),
             Token::Mark(b'[' | b'{') if depth >= self.settings.decode_depth_max.min(DEPTH_MAX) => {
                 let (depth, at) = (depth + 1, self.at);
                 let text = "Found too many nested data structures";
@@ -65,34 +71,38 @@ impl Decoder<'_> {
         }
     }
 
-    fn array(&mut self, depth: usize) -> Result<Value> {
-        let table = self.args.lua.create_table()?;
-        let mut next = self.first_inside(b']')?;
+    fn array(&mut self, depth: usize) -> Result<()> {
+        self.args.stack.push_table(0, 0);
+        let (mut next, mut len) = (self.first_inside(b']')?, 0);
         while let Some(token) = next {
-            table.raw_push(self.value(token, depth)?)?;
+            self.value(token, depth)?;
+            len += 1;
+            self.args.stack.set_element(len);
             next = self.next_inside(b']', "comma or array end")?;
         }
-        if self.array_mark.is_some() {
-            table.set_metatable(self.array_mark.clone())?;
+        if self.settings.marks_arrays == Switch::On {
+            self.args.stack.push_first();
+            self.args.stack.set_metatable();
         }
-        Ok(Value::Table(table))
+        Ok(())
     }
 
-    fn object(&mut self, depth: usize) -> Result<Value> {
-        let table = self.args.lua.create_table()?;
+    fn object(&mut self, depth: usize) -> Result<()> {
+        self.args.stack.push_table(0, 0);
         let mut next = self.first_inside(b'}')?;
         while let Some(token) = next {
-            let Token::Scalar(key @ Value::String(_)) = token else {
+            let Token::String = token else {
                 return Err(self.expected("object key string", &token));
             };
             let first = match self.token()? {
                 Token::Mark(b':') => self.token()?,
                 other => return Err(self.expected("colon", &other)),
             };
-            table.raw_set(key, self.value(first, depth)?)?;
+            self.value(first, depth)?;
+            self.args.stack.set_pair()?;
             next = self.next_inside(b'}', "comma or object end")?;
         }
-        Ok(Value::Table(table))
+        Ok(())
     }
 
     /// Returns the token that starts the first item, unless there is no item.
@@ -119,7 +129,7 @@ impl Decoder<'_> {
             Token::Mark(b']') => "T_ARR_END",
             Token::Mark(b':') => "T_COLON",
             Token::Mark(_) => "T_COMMA",
-            Token::Scalar(Value::String(_)) => "T_STRING",
+            Token::String => "T_STRING",
             Token::Scalar(Value::Number(_)) => "T_NUMBER",
             Token::Scalar(Value::Boolean(_)) => "T_BOOLEAN",
             Token::Scalar(_) => "T_NULL",
@@ -141,7 +151,7 @@ impl Decoder<'_> {
             [b'"', ..] => return self.string(),
             _ if rest.starts_with(b"true") => (Token::Scalar(Value::Boolean(true)), 4),
             _ if rest.starts_with(b"false") => (Token::Scalar(Value::Boolean(false)), 5),
-            _ if rest.starts_with(b"null") => (Token::Scalar(Value::NULL), 4),
+            _ if rest.starts_with(b"null") => (Token::Scalar(Value::Null), 4),
             _ => {
                 let is_lenient = self.settings.decode_invalid_numbers == Switch::On;
                 match (number(rest, is_lenient), rest[0]) {
@@ -166,7 +176,7 @@ impl Decoder<'_> {
             let (character, length) = match rest {
                 [b'"', ..] => {
                     self.at += 1;
-                    return out.finish().map(Token::Scalar);
+                    return self.args.push_string(&out.bytes).map(|()| Token::String);
                 }
                 [b'\\', b'u', ..] => match unicode_escape(rest) {
                     Some(found) => found,

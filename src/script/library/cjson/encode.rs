@@ -1,43 +1,48 @@
 //! `cjson.encode`.
 
-use mlua::{Error, Result, Table, Value};
+use mlua::{Error, Result};
 
 use super::{ARRAY_MARK, DEPTH_MAX, JsonSettings, Switch};
 use crate::script::library::{Args, Output, Shape, type_name};
 use crate::script::number;
+use crate::script::run::Run;
+use crate::script::vm::{Table, Value};
 
 /// Returns the JSON text of the only argument.
-pub(super) fn encode(args: &Args<'_>, settings: JsonSettings) -> Result<Value> {
-    let [value] = &args.values[..] else {
+pub(super) fn encode(args: &mut Args<'_, '_>, settings: JsonSettings) -> Result<()> {
+    if args.count() != 1 {
         return Err(args.bad(0, "expected 1 argument"));
-    };
-    let mut encoder = Encoder { args, out: args.output(), settings };
-    encoder.value(value, 0)?;
-    encoder.out.finish()
+    }
+    let mut encoder = Encoder { run: args.run, out: args.output(), settings };
+    encoder.value(args.value(0), 0)?;
+    args.push_string(&encoder.out.bytes)
 }
 
 fn cannot(kind: &str, reason: &str) -> Error {
     Error::runtime(format!("Cannot serialise {kind}: {reason}"))
 }
 
+fn has_array_mark(metatable: Value<'_>) -> bool {
+    let Value::Table(fields) = metatable else { return false };
+    fields.field(ARRAY_MARK, |mark| !matches!(mark, Value::Nil | Value::Boolean(false)))
+}
+
 struct Encoder<'a> {
-    args: &'a Args<'a>,
+    run: &'a Run,
     out: Output<'a>,
     settings: JsonSettings,
 }
 
 impl Encoder<'_> {
-    fn value(&mut self, value: &Value, depth: usize) -> Result<()> {
+    fn value(&mut self, value: Value<'_>, depth: usize) -> Result<()> {
         match value {
-            Value::String(string) => self.string(&string.as_bytes()),
+            Value::String(string) => self.string(string),
             Value::Boolean(true) => self.out.push(b"true"),
             Value::Boolean(false) => self.out.push(b"false"),
             Value::Table(table) => self.table(table, depth + 1),
-            _ if value.is_nil() || value.is_null() => self.out.push(b"null"),
-            _ => match number::of(value) {
-                Some(number) => self.number(number),
-                None => Err(cannot(type_name(value), "type not supported")),
-            },
+            Value::Nil | Value::Null => self.out.push(b"null"),
+            Value::Number(number) => self.number(number),
+            Value::Function | Value::Thread => Err(cannot(type_name(value), "type not supported")),
         }
     }
 
@@ -65,7 +70,7 @@ impl Encoder<'_> {
         self.out.push(b"\"")
     }
 
-    fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
+    fn table(&mut self, table: Table<'_>, depth: usize) -> Result<()> {
         if depth > self.settings.encode_depth_max.min(DEPTH_MAX) {
             return Err(Error::runtime(format!("Cannot serialise, excessive nesting ({depth})")));
         }
@@ -75,21 +80,18 @@ impl Encoder<'_> {
         self.out.push(b"[")?;
         for index in 1..=length {
             self.out.push(if index == 1 { b"" } else { b"," })?;
-            self.value(&table.raw_get(index)?, depth)?;
+            table.element(index, |value| self.value(value, depth))?;
         }
         self.out.push(b"]")
     }
 
     /// Returns the last index if the table is to be an array. An empty table is an object, unless
     /// it is marked.
-    fn array_length(&self, table: &Table) -> Result<Option<usize>> {
-        if let Some(metatable) = table.metatable()
-            && metatable.raw_get::<bool>(ARRAY_MARK)?
-        {
-            return Ok(Some(table.raw_len()));
+    fn array_length(&self, table: Table<'_>) -> Result<Option<usize>> {
+        if table.metatable(has_array_mark) {
+            return Ok(Some(table.len()));
         }
-        let Shape { entries, last_index: Some(last @ 1..) } = Shape::of(self.args.run, table)?
-        else {
+        let Shape { entries, last_index: Some(last @ 1..) } = Shape::of(self.run, table)? else {
             return Ok(None);
         };
         let JsonSettings { sparse_ratio: ratio, sparse_safe: safe, .. } = self.settings;
@@ -100,21 +102,22 @@ impl Encoder<'_> {
         Ok((!is_too_sparse).then_some(last))
     }
 
-    fn object(&mut self, table: &Table, depth: usize) -> Result<()> {
+    fn object(&mut self, table: Table<'_>, depth: usize) -> Result<()> {
         self.out.push(b"{")?;
-        for (index, pair) in table.pairs::<Value, Value>().enumerate() {
-            let (key, value) = pair?;
-            self.out.push(if index == 0 { b"" } else { b"," })?;
-            self.key(&key)?;
-            self.value(&value, depth)?;
-        }
+        let mut separator: &[u8] = b"";
+        table.for_each(&mut |key, value| {
+            self.out.push(separator)?;
+            separator = b",";
+            self.key(key)?;
+            self.value(value, depth)
+        })?;
         self.out.push(b"}")
     }
 
-    fn key(&mut self, key: &Value) -> Result<()> {
-        match (key, number::of(key)) {
-            (Value::String(string), _) => self.string(&string.as_bytes())?,
-            (_, Some(number)) => {
+    fn key(&mut self, key: Value<'_>) -> Result<()> {
+        match key {
+            Value::String(string) => self.string(string)?,
+            Value::Number(number) => {
                 self.out.push(b"\"")?;
                 self.number(number)?;
                 self.out.push(b"\"")?;

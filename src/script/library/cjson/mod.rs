@@ -6,25 +6,30 @@ mod decode;
 mod encode;
 
 use std::cell::Cell;
+use std::ffi::CStr;
 use std::rc::Rc;
 
-use mlua::{IntoLuaMulti, Result, Table, Value};
+use mlua::Result;
 
 use super::{Args, Library};
 use crate::script::json_settings::{DEPTH_MAX, JsonSettings, Switch};
 use crate::script::number;
+use crate::script::vm::Value;
 
 /// A table is an array, also an empty one, if its metatable has this field.
-const ARRAY_MARK: &str = "__is_cjson_array";
+const ARRAY_MARK: &CStr = c"__is_cjson_array";
 
 /// Fills the table. Its functions share `settings`.
-pub(super) fn install(cjson: &Library<'_>, settings: &Rc<Cell<JsonSettings>>) -> Result<()> {
+pub(super) fn install(
+    cjson: &mut Library<'_, '_>,
+    settings: &Rc<Cell<JsonSettings>>,
+) -> Result<()> {
     const ANY: usize = i32::MAX as usize;
-    cjson.table.raw_set("null", Value::NULL)?;
-    cjson.table.raw_set("_NAME", "cjson")?;
-    cjson.table.raw_set("_VERSION", "2.1.0")?;
+    cjson.add_constant("null", Value::Null)?;
+    cjson.add_constant("_NAME", Value::String(b"cjson"))?;
+    cjson.add_constant("_VERSION", Value::String(b"2.1.0"))?;
     cjson.add("new", new)?;
-    let cjson = Module { library: cjson, settings };
+    let mut cjson = Module { library: Library { stack: cjson.stack }, settings };
     cjson.add("encode", |args, settings| encode::encode(args, *settings))?;
     cjson.add("decode", |args, settings| decode::decode(args, *settings))?;
     cjson.add("encode_max_depth", |args, it| count(args, 0, &mut it.encode_depth_max, 1, ANY))?;
@@ -42,33 +47,30 @@ pub(super) fn install(cjson: &Library<'_>, settings: &Rc<Cell<JsonSettings>>) ->
         .add("decode_array_with_array_mt", |args, it| switch(args, &mut it.marks_arrays, false))?;
     cjson.add("encode_keep_buffer", |args, it| switch(args, &mut it.keep_buffer, false))?;
     cjson.add("encode_sparse_array", |args, settings| {
-        Ok((
-            switch(args, &mut settings.sparse_as_object, false)?,
-            count(args, 1, &mut settings.sparse_ratio, 0, ANY)?,
-            count(args, 2, &mut settings.sparse_safe, 0, ANY)?,
-        ))
+        switch(args, &mut settings.sparse_as_object, false)?;
+        count(args, 1, &mut settings.sparse_ratio, 0, ANY)?;
+        count(args, 2, &mut settings.sparse_safe, 0, ANY)
     })
 }
 
 /// `cjson.new`: another such table, with settings of its own.
-fn new(args: &Args<'_>) -> Result<Table> {
-    let library = Library { lua: args.lua, run: args.run, table: args.lua.create_table()? };
-    install(&library, &Rc::default())?;
-    Ok(library.table)
+fn new(args: &mut Args<'_, '_>) -> Result<()> {
+    args.stack.push_table(0, 0);
+    install(&mut Library { stack: args.stack }, &Rc::default())
 }
 
 /// A table `cjson` that is being filled.
-struct Module<'a> {
-    library: &'a Library<'a>,
-    settings: &'a Rc<Cell<JsonSettings>>,
+struct Module<'s, 'a> {
+    library: Library<'s, 'a>,
+    settings: &'s Rc<Cell<JsonSettings>>,
 }
 
-impl Module<'_> {
+impl Module<'_, '_> {
     /// Adds a function. What it changes in the settings counts if it succeeds.
-    fn add<R: IntoLuaMulti + 'static>(
-        &self,
+    fn add(
+        &mut self,
         name: &'static str,
-        body: fn(&Args<'_>, &mut JsonSettings) -> Result<R>,
+        body: fn(&mut Args<'_, '_>, &mut JsonSettings) -> Result<()>,
     ) -> Result<()> {
         let shared = Rc::clone(self.settings);
         self.library.add_closure(name, move |args| {
@@ -80,26 +82,26 @@ impl Module<'_> {
 
 /// Sets a number if the argument is there, and returns the setting.
 fn count(
-    args: &Args<'_>,
+    args: &mut Args<'_, '_>,
     index: usize,
     setting: &mut usize,
     min: usize,
     max: usize,
-) -> Result<f64> {
+) -> Result<()> {
     let wanted = usize::try_from(args.integer_or(index, *setting as i64)?).ok();
     *setting = wanted
         .filter(|wanted| (min..=max).contains(wanted))
         .ok_or_else(|| args.bad(0, &format!("expected integer between {min} and {max}")))?;
-    Ok(*setting as f64)
+    args.push_number(*setting as f64)
 }
 
 /// Sets a switch if the first argument is there, and returns the setting.
-fn switch(args: &Args<'_>, setting: &mut Switch, may_be_null: bool) -> Result<Value> {
-    *setting = match args.values.first() {
-        None | Some(Value::Nil) => *setting,
-        Some(Value::Boolean(true)) => Switch::On,
-        Some(Value::Boolean(false)) => Switch::Off,
-        Some(_) => match args.string(0)?.to_string_lossy().as_str() {
+fn switch(args: &mut Args<'_, '_>, setting: &mut Switch, may_be_null: bool) -> Result<()> {
+    *setting = match args.value(0) {
+        Value::Nil => *setting,
+        Value::Boolean(true) => Switch::On,
+        Value::Boolean(false) => Switch::Off,
+        _ => match &*String::from_utf8_lossy(&args.string(0)?) {
             "on" => Switch::On,
             "off" => Switch::Off,
             "null" if may_be_null => Switch::Null,
@@ -107,7 +109,7 @@ fn switch(args: &Args<'_>, setting: &mut Switch, may_be_null: bool) -> Result<Va
         },
     };
     match *setting {
-        Switch::Null => args.lua.create_string("null").map(Value::String),
-        other => Ok(Value::Boolean(other == Switch::On)),
+        Switch::Null => args.push_string(b"null"),
+        other => args.stack.push(Value::Boolean(other == Switch::On)),
     }
 }
