@@ -335,13 +335,6 @@ impl RemoteHost {
         self.0.borrow_mut().put(kind, number, bytes).map_err(|_| Stopped)
     }
 
-    /// Breaks the connection. The engine takes a failed visit for an empty reply, and the host must
-    /// get no result that is built on it.
-    fn hang_up(&self) -> Stopped {
-        self.0.replace(Channel::new(Box::new(io::empty()), Box::new(io::sink())));
-        Stopped
-    }
-
     fn answer(&self) -> Result<Frame, Stopped> {
         self.0.borrow_mut().take().ok().filter(|frame| frame.kind != ABORTED).ok_or(Stopped)
     }
@@ -383,8 +376,7 @@ impl ReplyItems for RemoteHost {
     fn visit(&self, is_resp3: bool, sink: &mut ItemSink<'_>) -> Result<(), Stopped> {
         self.put(VISIT, is_resp3.into(), b"")?;
         // The whole reply first, because the sink has its own questions to the host.
-        let reply = self.0.borrow_mut().take_value();
-        let reply = reply.map_err(|_| self.hang_up())?;
+        let reply = self.0.borrow_mut().take_value().map_err(|_| Stopped)?;
         walk(&reply, &mut |value| sink(item_of(value)).map_err(|_| ErrorKind::Other.into()))
             .map_err(|_| Stopped)
     }

@@ -36,14 +36,14 @@ pub fn push_reply(stack: &mut Stack<'_>, reply: CallReply, on_error: OnError) ->
         CallReply::Scalar(item) => builder.add(item),
         CallReply::Items(items) => {
             let mut failure = None;
-            // Only the sink stops a visit, and it keeps the reason.
-            let _ = items.visit(run.is_resp3.get(), &mut |item: ReplyItem<'_>| {
+            let visited = items.visit(run.is_resp3.get(), &mut |item: ReplyItem<'_>| {
                 builder.add(item).map_err(|error| {
                     failure = Some(error);
                     Stopped
                 })
             });
-            failure.map_or(Ok(()), Err)
+            // Without a reason of the sink, an isolated engine has lost its host.
+            visited.map_err(|Stopped| failure.unwrap_or_else(|| run.abort(Aborted::Stopped)))
         }
     }
 }
