@@ -169,7 +169,7 @@ fn take_paths(features: &str, paths: &[Path]) {
             idle = coverage.exercised().iter().fold(idle, Features::without);
         }
         if missed.is_empty() && idle == Features::NONE {
-            return;
+            return println!("all paths of {features} in {} runs", seed + 1);
         }
     }
     let missed: Vec<_> = missed.iter().map(|(path, _)| path).collect();

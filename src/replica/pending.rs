@@ -84,17 +84,19 @@ impl PendingProposals {
         self.bytes
     }
 
-    /// The bytes of the longest pending request, and of those with claims. Visits all of them.
-    pub fn exempt_bytes(&self) -> usize {
-        let (mut longest, mut of_claims) = (0, 0);
+    /// The bytes of the longest pending request, and of those with claims; and the number of the
+    /// latter. Visits all requests.
+    pub fn exempt(&self) -> (usize, usize) {
+        let (mut longest, mut of_claims, mut claims) = (0, 0, 0);
         for commands in self.proposals.values().map(|pending| &pending.commands) {
             if control::claim_in(commands).is_some() || control::long_claim_in(commands).is_some() {
                 of_claims += commands.len();
+                claims += 1;
             } else {
                 longest = commands.len().max(longest);
             }
         }
-        longest + of_claims
+        (longest + of_claims, claims)
     }
 
     /// The number of pending requests.

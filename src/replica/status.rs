@@ -237,9 +237,10 @@ impl Replica {
         }
     }
 
-    /// The most bytes by which the pending requests may exceed their bound.
-    pub fn exempt_pending_bytes(&self) -> usize {
-        self.pending.exempt_bytes()
+    /// The most bytes by which the pending requests may exceed their bound, and the number of the
+    /// requests that begin or end a claim.
+    pub fn exempt_pending(&self) -> (usize, usize) {
+        self.pending.exempt()
     }
 
     /// Its leader, while it hears both the leader and a majority. Sentinel names it as the master.

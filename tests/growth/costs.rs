@@ -29,14 +29,17 @@ const UNSTATED: &[(&str, &str)] = &[
     ("XTRIM groups MINID $few ACKED", "the store ends it after a million looks"),
     ("end\" 1 zset $k", "a script has its own limits of time and memory"),
     ("end\" 1 timed $k", "a script has its own limits of time and memory"),
-    ("'INCR', key) end\" $k k{key:#}", "the store keeps at most 128 KB of effects decoded"),
     ("SWAPDB 0 1", "the store refuses more than 250,000 keys or 256 MB"),
     ("=> RANDOMKEY", "the keys of one slot; it only reads"),
 ];
 
+/// The end of a case that may hold a tenth more memory than it states, because the store keeps up
+/// to 128 KB of a script's effects decoded. Its other figures must hold.
+const DECODED_EFFECTS: &str = "'INCR', key) end\" $k k{key:#}";
+
 /// The faults of a case: figures that fall short, or an excuse that it no longer needs.
 pub fn faults(text: &str, small: &Measured, large: &Measured) -> Vec<String> {
-    let shortfalls = shortfalls(small, large);
+    let shortfalls = shortfalls(small, large, text.ends_with(DECODED_EFFECTS));
     match UNSTATED.iter().find(|(part, _)| text.ends_with(part)) {
         None => shortfalls,
         Some((part, _)) if shortfalls.is_empty() => vec![format!("remove {part} from UNSTATED")],
@@ -46,7 +49,7 @@ pub fn faults(text: &str, small: &Measured, large: &Measured) -> Vec<String> {
 
 /// The figures that fall short at the larger size. The counts at the smaller size are taken off, so
 /// that no fixed part counts.
-fn shortfalls(small: &Measured, large: &Measured) -> Vec<String> {
+fn shortfalls(small: &Measured, large: &Measured, decodes_effects: bool) -> Vec<String> {
     let Measured { stated, request_len, reply_len, growth, .. } = *large;
     let removed = growth.min(0).unsigned_abs();
     let own_len = request_len + reply_len + removed;
@@ -64,7 +67,8 @@ fn shortfalls(small: &Measured, large: &Measured) -> Vec<String> {
     if large.has_written {
         let logged = request_len * STEPS_PER_BYTE + large.effort / WORK_PER_STEP;
         figures.push(("work toward a snapshot", steps, logged));
-        figures.push(("stated memory", held, stated.memory() + own_len * MEMORY_PER_BYTE));
+        let memory = stated.memory() + own_len * MEMORY_PER_BYTE;
+        figures.push(("stated memory", held, memory + u64::from(decodes_effects) * memory / 10));
     }
     figures.retain(|(_, counted, covered)| counted > covered);
     let shown = |(name, counted, covered)| format!("{name} covers {covered} of {counted}");

@@ -50,6 +50,10 @@ pub struct Setting {
     pub has_groups: bool,
     /// True if a request may be refused because several groups own its keys.
     pub may_lack_transactions: bool,
+    /// True if the user may lack a right, such as that to publish.
+    pub may_lack_rights: bool,
+    /// True if the caller hears every message. A subscriber misses some when it reconnects.
+    pub hears_all: bool,
 }
 
 /// The client's end of one connection. Dropping it leaves its open requests unknown.
@@ -262,8 +266,9 @@ impl Pipelines {
             }
             (Kind::ScriptMissing, Err(error)) if error.starts_with("NOSCRIPT") => {}
             (Kind::Malformed, Err(error)) if error.starts_with("ERR wrong number") => {}
-            // The user of `verify` may lack the right to publish.
-            (_, Err(error)) if error.starts_with("NOPERM") => return Ok(End::Refused),
+            (_, Err(error)) if error.starts_with("NOPERM") && self.setting.may_lack_rights => {
+                return Ok(End::Refused);
+            }
             (_, Err(error))
                 if error.contains("CROSSSLOT") && self.setting.may_lack_transactions =>
             {
@@ -305,7 +310,7 @@ impl Pipelines {
                 Access::Append(nth) => (keys[nth], 1),
             };
             let len = match value {
-                Seen::Integer(bytes) => *bytes as usize / MARK_LEN,
+                Seen::Integer(bytes) if *bytes % MARK_LEN as i64 == 0 => *bytes as usize / MARK_LEN,
                 list => self.observe(key, list)?,
             };
             let found = len.checked_sub(appended).ok_or_else(|| self.misfit(id, seen))?;
@@ -372,6 +377,7 @@ impl Pipelines {
                 return Err((record::COMMITTED, how));
             }
         }
-        self.record.judge()
+        self.record.judge()?;
+        if self.setting.hears_all { self.record.find_lost_message() } else { Ok(()) }
     }
 }

@@ -12,6 +12,7 @@ pub const ONCE: &str = "a pipelined request is done at most once";
 pub const NOT_DONE: &str = "a refused request is not done";
 pub const MESSAGE_AFTER_WRITE: &str = "a message follows the writes before it";
 pub const MESSAGES_IN_ORDER: &str = "a connection's messages come once, and in order";
+pub const MESSAGE_SENT: &str = "a request that is done has sent its message";
 pub const WATCH_IN_PLACE: &str = "only a write after WATCH stops a transaction";
 
 /// The most requests that a finding lists.
@@ -82,6 +83,19 @@ impl Record {
                 && earlier > id
             {
                 return Err((MESSAGES_IN_ORDER, self.describe(&[earlier, id])));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that no message is missing from a record that has all of them.
+    pub fn find_lost_message(&self) -> Result<(), Finding> {
+        let heard: BTreeSet<Id> = self.messages.iter().copied().collect();
+        for (id, Sent { kind, .. }) in self.requests.iter().enumerate() {
+            let publishes =
+                matches!(kind, Kind::Publish | Kind::MultiPublish | Kind::ScriptPublish);
+            if publishes && self.is_done(id) && !heard.contains(&id) {
+                return Err((MESSAGE_SENT, self.describe(&[id])));
             }
         }
         Ok(())

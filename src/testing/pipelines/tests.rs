@@ -54,6 +54,8 @@ fn a_write_is_done_as_its_reply_says() {
     assert_eq!(verdict(&[(Append, Ok(len(1)))], &[]), Err(COMMITTED));
     let dirty = [(Append, Err("UNKNOWN".into())), (ScriptRead, Ok(list(&[0])))];
     assert_eq!([verdict(&dirty, &[0]), verdict(&dirty, &[])], [Ok(()), Err(COMMITTED)]);
+    assert_eq!(verdict(&[(Append, Err("NOPERM".into()))], &[]), Err(REPLIES_FIT));
+    assert_eq!(verdict(&[(Append, Ok(Seen::Integer(8)))], &[0]), Err(REPLIES_FIT));
     assert_eq!(verdict(&[(Ping, Ok(list(&[1])))], &[]), Err(REPLIES_FIT));
 }
 
@@ -73,6 +75,7 @@ fn messages_come_once_and_in_order_after_their_write() {
     let hearing = |messages: &[Id], committed: &[Id]| -> Result<(), &'static str> {
         let publish = || (Publish, Ok(Seen::Integer(1)));
         let mut pipelines = answered(&[(Append, Ok(len(1))), publish(), publish()])?;
+        pipelines.setting.hears_all = true;
         for message in messages.iter().map(|id| mark_of(*id)) {
             assert_eq!(pipelines.hear(message.as_bytes()).unwrap(), "pipe0");
             pipelines.read_after_message(message.as_bytes(), text_of(&list(committed)).unwrap());
@@ -80,6 +83,7 @@ fn messages_come_once_and_in_order_after_their_write() {
         pipelines.judge(&[list(&[0])]).map_err(|it| it.0)
     };
     assert_eq!(hearing(&[1, 2], &[0]), Ok(()));
+    assert_eq!(hearing(&[2], &[0]), Err(MESSAGE_SENT));
     assert_eq!(hearing(&[1], &[]), Err(MESSAGE_AFTER_WRITE));
     assert_eq!([hearing(&[2, 1], &[0]), hearing(&[1, 1], &[0])], [Err(MESSAGES_IN_ORDER); 2]);
 }

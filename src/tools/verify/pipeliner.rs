@@ -49,6 +49,8 @@ impl<'a> Pipeliners<'a> {
             clients: board.addresses.len(),
             has_groups: board.groups > 1,
             may_lack_transactions: !board.has_transactions,
+            may_lack_rights: true,
+            hears_all: false,
         };
         Pipeliners { board, workload: Mutex::new(Pipelines::new(setting)) }
     }

@@ -16,6 +16,9 @@ use crate::types::{
     Entry, Index, Member, Members, NodeId, Payload, RequestId, SnapshotMeta, Term, control,
 };
 
+/// Each of a node's 32 rounds in flight may end a claim. One more may end, and one begin.
+const PENDING_CLAIMS_MAX: usize = 34;
+
 impl World {
     /// A vote leaves its node. It must be that node's only one in its term, in all its lives
     /// (§5.2).
@@ -301,14 +304,15 @@ impl World {
         // Below the bound one more request is taken, however long it is. A claim always is.
         let (requests, bytes) = status.pending;
         let process = self.nodes[node].process.as_ref();
-        let exempt = || process.map_or(0, |it| it.shell.replica().exempt_pending_bytes());
         // So is an eviction, beside any others.
         let pending_max =
             settings.pending_bytes_max + if self.plan.has(Feature::Eviction) { ONE } else { 0 };
         // So is one more append, whose last entry may merge a whole backlog of eventual writes.
         let unwritten_max =
             settings.unwritten_bytes_max + self.plan.append_bytes_max + self.oracle.entry_bytes_max;
-        let broken = if bytes > pending_max && bytes > pending_max + exempt() {
+        let beyond = process.filter(|_| bytes > pending_max);
+        let (exempt, claims) = beyond.map_or((0, 0), |it| it.shell.replica().exempt_pending());
+        let broken = if bytes > pending_max + exempt || claims > PENDING_CLAIMS_MAX {
             Some(format!("{bytes} bytes pending in {requests} requests"))
         } else if status.unwritten > unwritten_max {
             Some(format!("{} bytes in memory that the disk does not take", status.unwritten))

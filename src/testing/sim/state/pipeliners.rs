@@ -36,5 +36,7 @@ pub fn workload(groups: usize, features: Features, restores: usize) -> Box<Pipel
         clients: groups * PIPELINERS,
         has_groups,
         may_lack_transactions: has_groups && features.has(Feature::UpgradeFrom6),
+        may_lack_rights: false,
+        hears_all: !has_groups,
     }))
 }
