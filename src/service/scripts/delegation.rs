@@ -57,6 +57,8 @@ enum LeaderReport {
         is_contended: bool,
         /// True if it had to wait for the commit of another round.
         has_waited: bool,
+        /// The time from its arrival at the leader to the end of its run.
+        took_micros: u64,
     },
     /// Nothing is done because of this unit. `needs_node`: it asks for a fact of its client's node.
     Declined { unit: u32, needs_node: bool },
@@ -75,7 +77,7 @@ byte_form!(struct DelegatedCalls { level, follows, units });
 byte_form!(struct Followed { seq, is_delegated });
 byte_form!(enum EncodedUnit { 0 Check(predecessor), 1 Job(job) });
 byte_form!(enum LeaderReport {
-    0 Ran { results, is_contended, has_waited },
+    0 Ran { results, is_contended, has_waited, took_micros },
     1 Declined { unit, needs_node },
 });
 byte_form!(enum UnitResult { 0 Checked, 1 Logged, 2 Outcome(outcome), 3 Replies(replies) });

@@ -34,7 +34,7 @@ use crate::types::groups::{METADATA_SLOT, Receipt};
 use crate::types::{Database, Key, KeyState, Level, Predecessor, Rejected, Reserved};
 
 /// A round takes no further script after this time, …
-const TIME: Duration = Duration::from_millis(2);
+pub(super) const ROUND_TIME: Duration = Duration::from_millis(8);
 
 /// … or once it has this many bytes.
 const BYTES: usize = 1 << 20;
@@ -146,7 +146,7 @@ impl Round {
 
     /// True once it has used up its time.
     pub fn is_out_of_time(&self, now: Now) -> bool {
-        now.since(self.begun) >= TIME
+        now.since(self.begun) >= ROUND_TIME
     }
 
     /// True if this job may be its next one.

@@ -66,7 +66,8 @@ impl<L> Scripts<L> {
                     }
                 }
                 if !request.delegated.is_empty() {
-                    ran = self.take_report(now, ran, &request.delegated, &outcomes);
+                    let round_trip = now.since(request.deadline - self.timeout);
+                    ran = self.take_report(now, ran, &request.delegated, round_trip, &outcomes);
                 }
                 let read_set = (!is_aborted).then_some(&read_set[..]);
                 self.settle(now, store, ran, outcomes, read_set);

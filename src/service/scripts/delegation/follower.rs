@@ -43,6 +43,10 @@ const ROUNDS_IN_FLIGHT_MAX: usize = 3;
 /// nodes on one thread, and pays for each round.
 const LOADED_UNITS: usize = 8;
 
+/// One such round is enough while rounds spend this share of their round trip at the leader's
+/// interpreter. Then processor time limits the throughput more than the network does.
+const BUSY_LEADER_PERCENT: u32 = 16;
+
 /// The node forgets all scripts once it knows this many.
 const KNOWN_MAX: usize = 1_024;
 
@@ -60,6 +64,8 @@ pub(in crate::service::scripts) struct Delegator {
     paused_until: Now,
     /// True while each round takes a commit of its own at the leader. Then few large ones are best.
     sends_one_round: bool,
+    /// The moving average of the share of a round trip that is spent at the leader's interpreter.
+    leader_percent: u32,
     /// The number of script calls that a leader has run for this node.
     pub delegated: u64,
 }
@@ -138,6 +144,12 @@ impl Delegator {
         }
     }
 
+    /// Notes that a round has spent `at_leader` of its round trip at the leader's interpreter.
+    fn note_round_trip(&mut self, at_leader: Duration, round_trip: Duration) {
+        let percent = 100 * at_leader.min(round_trip).as_micros() / round_trip.as_micros().max(1);
+        self.leader_percent = (3 * self.leader_percent + percent as u32) / 4;
+    }
+
     fn admits(&self, now: Now, store: &Store, step: &Step) -> bool {
         let mut is_served = true;
         if store.layout_revision() > 0 {
@@ -163,7 +175,9 @@ impl<L> Scripts<L> {
     pub(in crate::service::scripts) fn waits_for_leader(&self) -> bool {
         let sizes = self.requests.all.iter().map(|request| request.delegated.len());
         let sizes = sizes.filter(|size| (1..SCRIPTS_MAX).contains(size));
-        sizes.clone().count() >= ROUNDS_IN_FLIGHT_MAX && sizes.sum::<usize>() >= LOADED_UNITS
+        let is_busy = self.delegator.leader_percent >= BUSY_LEADER_PERCENT;
+        let rounds_max = if is_busy { 1 } else { ROUNDS_IN_FLIGHT_MAX };
+        sizes.clone().count() >= rounds_max && sizes.sum::<usize>() >= LOADED_UNITS
     }
 
     /// Lets a lane wait if the leader still has calls that a failed round has taken back. Its
@@ -339,6 +353,7 @@ impl<L> Scripts<L> {
         now: Now,
         mut ran: Vec<LaunchedUnit>,
         sent: &[SentUnit],
+        round_trip: Duration,
         outcomes: &[Outcome],
     ) -> Vec<LaunchedUnit> {
         // Any report shows that the leader has outlived these calls.
@@ -354,10 +369,11 @@ impl<L> Scripts<L> {
             _ => None,
         };
         match report {
-            Some(Ok(LeaderReport::Ran { mut results, is_contended, has_waited }))
+            Some(Ok(LeaderReport::Ran { mut results, is_contended, has_waited, took_micros }))
                 if results.len() == sent.len() =>
             {
                 self.delegator.sends_one_round = has_waited;
+                self.delegator.note_round_trip(Duration::from_micros(took_micros), round_trip);
                 if is_contended {
                     self.contention.prolong(now);
                 }

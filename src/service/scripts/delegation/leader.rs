@@ -19,16 +19,15 @@ use crate::service::scripts::contention::ClaimKind;
 use crate::service::scripts::host::{Blocker, Interrupted, MEMORY_LIMIT_MIN, ScriptNode};
 use crate::service::scripts::lane::Lane;
 use crate::service::scripts::requests::{Purpose, ScriptShell, Tentative};
-use crate::service::scripts::round::{Round, declared_keys};
+use crate::service::scripts::round::{ROUND_TIME, Round, declared_keys};
 use crate::store::{ReadWriteSet, StagedWrites, Store};
 use crate::types::{Level, Predecessor, Proposal, RequestId, UnixTime, control};
 
 /// The most memory of a delegated round. Its replies enter the log of every member.
 const BYTES_MAX: usize = 2 << 20;
 
-/// A turn begins no further delegated round after this time. The jobs and the replies of the
-/// leader's own clients wait for the end of the turn.
-const TURN_TIME: Duration = Duration::from_millis(2);
+/// No unit begins this long after its arrival, so that the replica does not return one that runs.
+const WAIT_MAX: Duration = Duration::from_millis(DELEGATION_TIMEOUT.as_millis() as u64 * 2 / 3);
 
 /// After this many interrupted runs a round lets all others end first. Twice as many decline it.
 const RUNS_BEFORE_DRAIN: u32 = 3;
@@ -36,8 +35,7 @@ const RUNS_BEFORE_DRAIN: u32 = 3;
 /// A follower's round that waits at the leader.
 pub(in crate::service::scripts) struct DelegatedRound {
     id: RequestId,
-    /// No unit begins after this time, so that the replica does not return one that runs.
-    deadline: Now,
+    arrived: Now,
     follows: Vec<Followed>,
     units: Vec<DelegatedUnit>,
     /// The number of its interrupted runs, …
@@ -71,6 +69,7 @@ impl DelegatedRound {
         for before in &self.follows {
             round.follow(Predecessor { seq: before.seq, part: 0 });
         }
+        let deadline = self.arrived + WAIT_MAX;
         let (mut declared, mut units) = (None, &mut self.units[..]);
         while let Some((unit, later)) = units.split_first_mut() {
             let (outcome, result) = match unit {
@@ -85,7 +84,7 @@ impl DelegatedRound {
                 }
                 DelegatedUnit::Job(None) => return Err(Interrupted::Returned),
             };
-            if node.was_asked.get() || round.bytes() > BYTES_MAX || node.now() > self.deadline {
+            if node.was_asked.get() || round.bytes() > BYTES_MAX || node.now() > deadline {
                 return Err(Interrupted::Returned);
             }
             let result = match result {
@@ -179,7 +178,7 @@ impl<L> Scripts<L> {
         };
         self.delegated_rounds.push_back(DelegatedRound {
             id: proposal.id,
-            deadline: arrived + DELEGATION_TIMEOUT * 2 / 3,
+            arrived,
             follows,
             units: units.into_iter().map(unit).collect(),
             runs: 0,
@@ -215,11 +214,12 @@ impl<L> Scripts<L> {
             && let Some(delegated) = self.delegated_rounds.pop_front()
         {
             let now = node.now();
-            // All rounds that have waited for a claim share it.
-            if now > *turn_end.get_or_insert(now + TURN_TIME) && self.claim.is_none() {
+            // Followers get as much of a turn as the leader's own clients. But all rounds that have
+            // waited for a claim share it.
+            if now > *turn_end.get_or_insert(now + ROUND_TIME) && self.claim.is_none() {
                 return self.delegated_rounds.push_front(delegated);
             }
-            if now > delegated.deadline || !node.is_leader() {
+            if now > delegated.arrived + WAIT_MAX || !node.is_leader() {
                 self.requests.finish_delegated(
                     now,
                     shell,
@@ -310,7 +310,9 @@ impl<L> Scripts<L> {
             || sources.iter().any(|source| source.node != id.node)
             || read_set.iter().any(|(key, _)| claimed.binary_search(key).is_ok());
         let is_contended = has_rivals && !(staged.is_empty() && write_set.is_empty());
-        let entry = entry(&LeaderReport::Ran { results, is_contended, has_waited }, &set.effects);
+        let took_micros = now.0.saturating_sub(delegated.arrived.0);
+        let report = LeaderReport::Ran { results, is_contended, has_waited, took_micros };
+        let entry = entry(&report, &set.effects);
         let request = self.requests.finish_delegated(now, shell, id, entry);
         request.purpose = Purpose::Commit(read_set);
         request.staged = Some(Arc::new(StagedWrites { id, records: staged }));

@@ -359,3 +359,20 @@ fn delegated_rounds_grow_with_the_load() {
     }
     assert_eq!((pair.finish().0, pair.sent.len()), (2, 4));
 }
+
+#[test]
+fn a_busy_leader_gets_one_round_at_a_time_unless_the_network_takes_far_longer() {
+    for (network_millis, rounds) in [(0, 1), (500, 2)] {
+        let mut pair = Pair::new();
+        pair.node.pace.set(Duration::from_micros(100));
+        pair.follower.send("!INCR a");
+        pair.work();
+        let clock = &pair.follower.node.now;
+        clock.set(pair.node.now() + Duration::from_millis(network_millis));
+        pair.finish();
+        pair.follower.send(&["!INCR a"; 8].join("; "));
+        pair.follower.send("!INCR a");
+        assert_eq!(pair.follower.log.asked.len(), rounds);
+        assert_eq!(pair.finish().1, "2 3 4 5 6 7 8 9 | 10");
+    }
+}

@@ -12,7 +12,7 @@ use crate::service::scripts::ScriptNode;
 use crate::types::{Level, Predecessor, Rejected, UnixTime, Unknown, Version, Write};
 
 /// A script of this time fills its round.
-const WHOLE_ROUND: Duration = Duration::from_millis(3);
+const WHOLE_ROUND: Duration = Duration::from_millis(9);
 
 fn bench() -> Bench {
     Bench::new(Level::NEWEST)
