@@ -26,6 +26,9 @@ use crate::types::{Failure, Key, Outcome, Predecessor, Unserved};
 /// may not be reading them.
 const REPLY_BYTES_MAX: usize = 1 << 20;
 
+/// The number of launched jobs that hint at the keys of the next scripts.
+const PREVIOUS_JOBS: usize = 4;
+
 /// A job goes no further after this time, so that its client gets the replies so far.
 const JOB_TIME_MAX: Duration = Duration::from_millis(250);
 
@@ -159,6 +162,13 @@ impl<L> Lane<L> {
     pub fn upcoming(&self) -> impl Iterator<Item = &Step> {
         let jobs = self.jobs.range(self.cursor.job..);
         jobs.flat_map(|pending| &pending.job.steps).skip(self.cursor.step)
+    }
+
+    /// The last steps of its previous few jobs, and the upcoming ones. Scripts that have yet to
+    /// arrive are likely to need the same keys.
+    pub fn nearby_steps(&self) -> impl Iterator<Item = &Step> {
+        let previous = self.jobs.range(..self.cursor.job).rev().take(PREVIOUS_JOBS);
+        previous.filter_map(|pending| pending.job.steps.last()).chain(self.upcoming())
     }
 
     /// The request of its latest unit in flight; `None` if it is idle.

@@ -55,7 +55,7 @@ struct Turn {
     is_alone: bool,
     /// True if its client has writes in flight before this round.
     is_successor: bool,
-    /// The keys that its upcoming scripts declare, once a plain write has needed them.
+    /// The keys that its nearby scripts declare, once a plain write has needed them.
     declared: Option<BTreeSet<Key>>,
 }
 
@@ -242,7 +242,7 @@ impl<L> Scripts<L> {
         let is_applied =
             |own: RequestId| node.store().version_of(RequestId { seq, ..own }).is_some();
         if !self.requests.latest_own.is_some_and(is_applied) {
-            let declared = declared_keys(&mut lane.upcoming());
+            let declared = declared_keys(&mut lane.nearby_steps());
             round.predict(&lane.first().earlier_commands, &declared);
         }
     }
@@ -300,7 +300,7 @@ impl<L> Scripts<L> {
                 lane.stages_writes
                     || turn
                         .declared
-                        .get_or_insert_with(|| declared_keys(&mut lane.upcoming()))
+                        .get_or_insert_with(|| declared_keys(&mut lane.nearby_steps()))
                         .contains(key)
             };
             round.log(lane.next().0, at, &mut is_declared)?
