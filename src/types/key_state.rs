@@ -21,8 +21,8 @@ pub enum KeyState {
     WrittenBy(RequestId, bool),
     /// It was as this WATCH in flight finds its nth key. The log looks that state up.
     Pending(WatchId, u32),
-    /// Whatever its version, it had the content with this digest. With `true`, the digest covers the
-    /// time of its expiry, and not only whether it has one.
+    /// Whatever its version, it had the content with this digest. With `true`, the digest covers
+    /// the time of its expiry, and not only whether it has one.
     Content(u64, bool),
 }
 
