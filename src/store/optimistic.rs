@@ -425,8 +425,7 @@ impl OptimisticTransaction {
     /// The number of a database's keys that are not in the stage.
     fn others(&self, database: Database) -> i64 {
         let copied = self.copied.get(usize::from(database.0)).copied().unwrap_or(0);
-        let ahead = if self.is_newest { self.store.keys_ahead(database) } else { 0 };
-        let keys = self.store.stats_of(database).keys.saturating_add_signed(ahead);
+        let keys = self.store.count_keys(database, self.is_newest);
         let others = keys.saturating_sub(copied);
         if self.has_cleared(database) { 0 } else { others.cast_signed() }
     }

@@ -180,9 +180,7 @@ impl View<'_> {
 
     /// The number of keys in a database.
     fn count(&self, database: Database) -> i64 {
-        let ahead = if self.is_newest { self.store.keys_ahead(database) } else { 0 };
-        // The two numbers may be of two moments, so their sum may fall below zero.
-        (self.store.stats_of(database).keys.cast_signed() + ahead).max(0)
+        self.store.count_keys(database, self.is_newest).cast_signed()
     }
 
     /// The first key that exists from a random slot on, among its neighbours a random one.

@@ -12,6 +12,9 @@ use crate::types::{Database, Record, Rejected, Version, Write};
 /// The most patterns of SORT with which the keys of the overlay are compared.
 const PATTERNS_MAX: usize = 64;
 
+/// DBSIZE counts the overlay at most this often. On a busy node the log's count never rests.
+const COUNTS_MAX: usize = 2;
+
 /// Merges may take the working memory divided by this, …
 const MERGES_PARTS: usize = 8;
 
@@ -149,11 +152,10 @@ impl Store {
         }
     }
 
-    /// The number of keys that eventual readers find in a database, minus that of strong readers:
-    /// slot by slot.
-    pub(super) fn keys_ahead(&self, database: Database) -> i64 {
-        if self.overlaid() == 0 {
-            return 0;
+    /// The number of keys in a database. With `is_newest`, those that eventual readers find.
+    pub(super) fn count_keys(&self, database: Database, is_newest: bool) -> u64 {
+        if !is_newest || self.overlaid() == 0 {
+            return self.stats_of(database).keys;
         }
         let ahead = |slot: &Slot| -> i64 {
             // Like the count of the log's records, with keys whose deadlines have just passed.
@@ -162,6 +164,18 @@ impl Store {
             let difference = |key| live(slot.newest(key, floor)) - live(slot.base.get(key));
             slot.overlay.iter().map(|record| difference(record.key())).sum()
         };
-        slots_of(database).map(|slot| ahead(&self.slots[slot].read())).sum()
+        let has_overlay = |slot: &usize| !self.slots[*slot].read().overlay.is_empty();
+        let slots: Vec<usize> = slots_of(database).filter(has_overlay).collect();
+        // A write that drains between the two counts would be in both. So the long search for the
+        // slots comes first, and a change of the log's count repeats the rest.
+        let (mut logged, mut sum) = (self.stats_of(database).keys, 0);
+        for _ in 0..COUNTS_MAX {
+            sum = slots.iter().map(|slot| ahead(&self.slots[*slot].read())).sum::<i64>();
+            let before = std::mem::replace(&mut logged, self.stats_of(database).keys);
+            if before == logged {
+                break;
+            }
+        }
+        logged.saturating_add_signed(sum)
     }
 }
