@@ -485,3 +485,16 @@ fn the_session_sends_a_carried_message_only_if_the_log_certainly_has_not() {
         assert_eq!(matches!(session.next(), Work::Ask(Question::Publish(_))), is_sent);
     }
 }
+
+#[test]
+fn a_message_and_an_eventual_read_that_no_write_joins_need_no_majority() {
+    let mut session = session(Limits::default());
+    send(&mut session, "CONSISTENCY eventual;EVAL s 0");
+    assert!(matches!(session.next(), Work::Script { .. }));
+    send(&mut session, "PUBLISH c m;GET a");
+    assert_eq!(session.next_ahead(), None);
+    session.finish_write(Err(Rejected::NoQuorum.into()), None);
+    assert!(matches!(session.next(), Work::Ask(Question::Publish(_))));
+    session.finish_ask(Reply::Integer(0));
+    assert_eq!(session.next(), Work::ReadLocal);
+}

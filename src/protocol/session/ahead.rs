@@ -9,9 +9,7 @@ use std::{iter, mem};
 use super::run::{Phase, Run};
 use super::work::Work;
 use super::{InProgress, Session, Taken, WriteResults};
-use crate::commands::table::Reply;
 use crate::protocol::connection::tracking::RunKeys;
-use crate::types::Rejected;
 
 /// The most runs after the oldest one. Each transaction with a script is a run.
 const RUNS_MAX: usize = 255;
@@ -182,9 +180,8 @@ impl Session {
             self.others.shrink_to(KEPT_RUNS);
         }
         self.switch_to(next);
-        // No command has joined them. The session sends the messages of a refused run by itself.
-        if self.run.phase == Phase::Open && self.run.has_only_messages() {
-            self.run.refuse(Reply::Unserved(Rejected::Busy.into()), 0);
+        if self.run.phase == Phase::Open && self.run.messages > 0 && !self.run.needs_majority() {
+            self.run.bypass_log();
         }
         self.write_replies(WriteResults::default());
     }

@@ -11,7 +11,7 @@ use crate::codec::Reader;
 use crate::commands::Command;
 use crate::commands::table::{Reply, ReplyShape};
 use crate::protocol::session::work::Work;
-use crate::types::UnixTime;
+use crate::types::{Rejected, UnixTime};
 
 /// The next store commands of a run.
 #[derive(Debug)]
@@ -131,6 +131,14 @@ impl Run {
     pub fn refuse(&mut self, reply: Reply, spares_from: usize) {
         let spares_from = if self.has_piggybacked() { spares_from } else { usize::MAX };
         self.refusals.push(Refusal { reply, end: self.end(), spares_from });
+    }
+
+    /// Closes a run of messages and piggybacked commands that no write has joined. They all take
+    /// their own routes, as after a refusal, so none gets the error.
+    pub fn bypass_log(&mut self) {
+        let reply = Reply::Unserved(Rejected::Busy.into());
+        self.refusals.push(Refusal { reply, end: self.len(), spares_from: 0 });
+        self.phase = Phase::Rest;
     }
 
     /// True if an error may answer the next command.
