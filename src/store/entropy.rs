@@ -6,6 +6,7 @@
 
 use std::cell::Cell;
 use std::hash::{BuildHasher, RandomState};
+use std::sync::LazyLock;
 
 use foldhash::SharedSeed;
 use foldhash::fast::{FoldHasher, SeedableRandomState};
@@ -30,6 +31,13 @@ fn simulated_draw() -> Option<u64> {
 /// A random number.
 pub(super) fn random() -> u64 {
     simulated_draw().unwrap_or_else(|| RandomState::new().hash_one(()))
+}
+
+/// The hash by which all stages of this process find a key. Threads share it, so no simulation
+/// decides its seed: use it only for look-ups.
+pub(super) fn key_hash(key: &[u8]) -> u64 {
+    static HASHER: LazyLock<SeedableRandomState> = LazyLock::new(SeedableRandomState::random);
+    HASHER.hash_one(key)
 }
 
 /// A hash function with a random seed, so that clients cannot choose keys that collide.

@@ -16,8 +16,8 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 
 use super::apply::Batch;
-use super::optimistic::StagedRecord;
-use super::stage::key_hash;
+use super::entropy::key_hash;
+use super::stage::StagedRecord;
 use crate::commands::{Command, Edit, Event, Keyspace, Records, Scope};
 use crate::types::{Key, Level, Record};
 

@@ -207,9 +207,7 @@ pub use groups::{CopyStream, Locks, OpenTransaction, SlotCopy, Verdict, serves_a
 pub use indexes::{DerivedIndex, IndexVersion, Indexes, Lag, LogPosition};
 pub use install::StagedResults;
 pub use metadata::{MetadataSnapshot, SharedMetadata, completes_metadata, downgrade_metadata};
-pub use optimistic::{
-    Abort, OptimisticTransaction, ReadWriteSet, Savepoint, StagedRecord, StagedWrites,
-};
+pub use optimistic::{Abort, OptimisticTransaction, ReadWriteSet, Savepoint, StagedWrites};
 pub use pop_attempts::{Found, PopAttempt};
 pub use ranges::slots_of_range;
 pub use requests::{Admission, AppliedRequests};
@@ -217,6 +215,7 @@ pub use resolution::Resolution;
 pub use scratch::Scratch;
 pub use sizes::{AppliedSizes, ServedSizes};
 pub use snapshot::{BackupFile, Manifest, ManifestEntry, Snapshot, SnapshotError, Summary};
+pub use stage::StagedRecord;
 pub use throttle::{Throttle, WaitFor};
 pub use timer::{Execution, ExecutionObserver, ExecutionTimer};
 pub use view::View;

@@ -33,7 +33,7 @@ mod prediction;
 mod staged;
 
 pub use entry::ReadWriteSet;
-pub use staged::{StagedRecord, StagedWrites};
+pub use staged::StagedWrites;
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -41,11 +41,12 @@ use std::sync::Arc;
 use self::entry::EntryDraft;
 use super::Store;
 use super::apply::{Batch, EFFECT_BYTES, STAGE_KEYS};
+use super::entropy::key_hash;
 use super::groups::{Verdict, verdict_on_whole};
 use super::ledger::Ledger;
 use super::optimistic_fields::TimedHashes;
 use super::slot::slot_of;
-use super::stage::{Stage, key_hash};
+use super::stage::{Stage, StagedRecord};
 use crate::commands::{
     Command, DbSize, Put, PutStaged, Restore, Scope, Scripted, Sort, Sorted, error, unless_expired,
 };

@@ -2,25 +2,16 @@
 
 use std::cell::{Cell, OnceCell};
 use std::collections::BTreeSet;
-use std::hash::BuildHasher;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
-use foldhash::fast::RandomState;
 use hashbrown::HashTable;
 
+use super::entropy::key_hash;
 use super::slot::slot_of;
 use crate::commands::Event;
 use crate::search::Catalog;
 use crate::types::{Database, Record};
 use crate::values::steps;
-
-/// Seeded at random, so that clients cannot choose keys that collide.
-static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::default);
-
-/// The hash by which all stages of this process find a key.
-pub(super) fn key_hash(key: &[u8]) -> u64 {
-    HASHER.hash_one(key)
-}
 
 /// A key on a stage.
 #[derive(Debug)]
@@ -32,6 +23,29 @@ pub(super) struct StageRow {
     pub first_write: u32,
     /// … and of the last one. Writes count from 1.
     pub last_write: u32,
+}
+
+/// A record as the entry of its transaction will write it, but for its version. A relative expiry
+/// counts from this node's clock here, and from the leader's in the log.
+#[derive(Clone, Debug)]
+pub struct StagedRecord {
+    /// The record, or a tombstone.
+    pub record: Record,
+    /// The hash of its key on a stage.
+    pub(super) hash: u64,
+    /// False if a transaction has set its expiry since it came from the store.
+    pub(super) has_exact_expiry: bool,
+    /// For a large value: the length of the entries since it came from the store.
+    pub(super) divergence: usize,
+}
+
+impl StagedRecord {
+    /// The position of a key with this hash, among records that are sorted by hash.
+    pub(super) fn find(all: &[StagedRecord], hash: u64, key: &[u8]) -> Option<usize> {
+        let first = all.partition_point(|staged| staged.hash < hash);
+        let mut alike = all[first..].iter().take_while(|staged| staged.hash == hash);
+        Some(first + alike.position(|staged| staged.record.key() == key)?)
+    }
 }
 
 /// The writes of a transaction that only its own commands see.

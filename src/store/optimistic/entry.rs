@@ -12,13 +12,13 @@ use std::collections::BTreeSet;
 use std::mem;
 use std::sync::Arc;
 
-use super::staged::{DIVERGENCE_MAX, StagedRecord};
+use super::staged::DIVERGENCE_MAX;
 use super::{OptimisticTransaction, Savepoint};
 use crate::commands::{After, Command, Merge, Scope, Scripted};
 use crate::store::Store;
 use crate::store::apply::SHORT_EFFECTS_BYTES;
 use crate::store::install::StagedResults;
-use crate::store::stage::StageRow;
+use crate::store::stage::{StageRow, StagedRecord};
 use crate::types::groups::{GroupStep, Receipt};
 use crate::types::libraries::LibraryEffects;
 use crate::types::{
