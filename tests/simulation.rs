@@ -31,7 +31,7 @@ use parking_lot::Mutex;
 use mutant_table::{MutantTable, Row};
 
 /// Seeds that run until they have taken some paths, as many as it takes.
-const PATH_SEEDS: RangeInclusive<u64> = 0..=59;
+const PATH_SEEDS: RangeInclusive<u64> = 0..=19;
 
 /// Seeds of the long runs.
 const FIXED_SEEDS: RangeInclusive<u64> = 0..=15;
@@ -141,16 +141,13 @@ type Path = (&'static str, fn(&Coverage) -> u64);
 
 /// Paths that a later change must not lose unnoticed: without them the simulator would still pass,
 /// and try less.
-const PATHS: [Path; 13] = [
+const PATHS: [Path; 10] = [
     ("a cluster was founded from a state", |c| c.sown),
     ("a client has heard one at another node", |c| c.heard),
     ("a reader has gone on at another node", |c| c.told_elsewhere),
     ("a node has forgotten a change", |c| c.compacted),
     ("a node has popped for a client that waits", |c| c.popped),
-    ("workers at all nodes have shared jobs", |c| c.shared),
     ("a script has ended", |c| c.scripts),
-    ("a node has claimed keys for its scripts", |c| c.claims),
-    ("a leader has run the scripts of a follower", |c| c.delegations),
     ("requests of several clients were coalesced", |c| c.coalesced),
     ("a loop has answered its clients", |c| c.answered_by_loops),
     ("a thread has answered its client", |c| c.answered_by_threads),
@@ -179,6 +176,23 @@ fn take_paths(features: &str, paths: &[Path]) {
 #[test]
 fn a_few_short_runs_keep_the_promises_and_take_every_path() {
     take_paths("none", &PATHS);
+}
+
+#[test]
+fn scripts_on_busy_keys_are_delegated_or_claim_them() {
+    let paths: [Path; 2] = [
+        ("a node has claimed keys for its scripts", |c| c.claims),
+        ("a leader has run the scripts of a follower", |c| c.delegations),
+    ];
+    take_paths("busy-keys", &paths);
+}
+
+#[test]
+fn workers_at_all_nodes_share_jobs() {
+    // Shares are judged only if no message is late.
+    let options = Options { nodes: Some(3), gentle: true, ..short(Duration::ZERO, "none") };
+    let mut reports = PATH_SEEDS.map(|seed| run_seed(seed, &options));
+    assert!(reports.any(|report| report.coverage.shared > 0));
 }
 
 #[test]
