@@ -52,6 +52,8 @@ const UNRELEASED: &[&str] = &[
     "Crossed",             // src/service/groups/query_cut.rs
     "Pause",               // src/service/groups/query_cut.rs
     "WrittenBy",           // src/service/scripts/launch.rs
+    "Content",             // src/store/optimistic/prediction.rs
+    "Pending WatchId",     // src/protocol/session/transaction.rs
     "Checkpoint Bounded",  // src/replica/eventual/checkpoints.rs
     "disk_headroom Some",  // src/replica/disk_space.rs
     "request_ticket Some", // src/replica/raft/heartbeat.rs
