@@ -90,7 +90,12 @@ impl Keyless {
 impl ReplyShape {
     /// The reply for `outcome`, or an error if it would have more than `bytes_max`.
     pub fn reply(self, outcome: Outcome, bytes_max: usize) -> Reply {
-        let bytes = weight(&outcome);
+        // The most frequent outcomes are spared the call, which is recursive and so not inlined.
+        let bytes = match &outcome {
+            Outcome::Value(value) => value.len(),
+            Outcome::Done | Outcome::Nil | Outcome::Integer(_) => 0,
+            other => weight(other),
+        };
         if bytes > bytes_max {
             let text = format!("ERR the reply would take {bytes} bytes of at most {bytes_max}");
             return Reply::error(text);
