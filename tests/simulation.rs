@@ -43,7 +43,7 @@ const FURTHER_SEEDS: RangeInclusive<u64> = 16..=239;
 const PAIR_SEEDS: RangeInclusive<u64> = 0..=9_999;
 
 /// The most runs that all pairs may need.
-const PAIR_RUNS_MAX: usize = 150;
+const PAIR_RUNS_MAX: usize = 60;
 
 /// The most seeds that are replayed until each feature has taken effect.
 const REPLAYS_MAX: usize = 15;
