@@ -85,7 +85,8 @@ impl Batch<'_> {
 
     /// Edits a large collection that exists.
     fn edit_large(&mut self, key: &[u8], edit: &Edit<'_>, is_bulk: bool) -> Ran {
-        if is_bulk && edit.may_rewrite_all() {
+        let len = || self.raw(key).and_then(|held| Some(held.collection()?.count())).unwrap_or(0);
+        if is_bulk && edit.may_rewrite_all(len()) {
             self.wait_for_readers(key);
         }
         self.change_in_place(key, is_bulk, is_sweep(edit), |batch, object| {

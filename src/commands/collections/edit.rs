@@ -254,11 +254,17 @@ impl<'a> Edit<'a> {
         each_edit!(self, it => it.aim())
     }
 
-    /// True if it may copy as many bytes as its collection counts against `maxmemory`. Other edits
-    /// of lists touch few pages, and the other types count more than their bytes.
-    pub fn may_rewrite_all(&self) -> bool {
+    /// True if it may copy about as many bytes as its collection of `len` elements counts against
+    /// `maxmemory`. Other edits touch few pages, or their types count far more than their bytes.
+    pub fn may_rewrite_all(&self, len: usize) -> bool {
+        // Random members are spread evenly, so a part of them reaches most pages.
+        const POPPED_PART: usize = 8;
         let is_many = |count: i64| count == 0 || count.unsigned_abs() > BULK_MIN as u64;
-        matches!(self, Edit::LRem(it) if is_many(it.count))
+        match self {
+            Edit::LRem(it) => is_many(it.count),
+            Edit::SPop(it) => it.count > Some((len / POPPED_PART) as u64),
+            _ => false,
+        }
     }
 
     /// The work that it has done in a large collection on the elements that it has named, added or
