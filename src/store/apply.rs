@@ -659,15 +659,17 @@ impl Store {
         order.sort_unstable();
         order.dedup();
         let place = |slot| order.binary_search(&slot).expect("every slot was put in above");
+        let databases: Vec<Database> = maps.keys().copied().collect();
+        // Before the locks, because a new base counts its keys.
+        let mut bases: Vec<Base> = maps.into_values().flatten().map(Base::from).collect();
         let mut slots: Vec<_> = order.iter().map(|&slot| self.slots[slot].write()).collect();
         self.publish_floors(ledger);
-        let mut old = Vec::with_capacity(slots.len());
-        for (database, maps) in maps {
+        for (database, bases) in databases.into_iter().zip(bases.chunks_mut(SLOTS)) {
             self.key_orders.end(database);
             let (first, floor) = (place(slots_of(database).start), ledger.floor_of(database));
-            for (slot, map) in slots[first..].iter_mut().zip(maps) {
+            for (slot, base) in slots[first..].iter_mut().zip(bases) {
                 let slot = &mut **slot;
-                old.push(mem::replace(&mut slot.base, map.into()));
+                mem::swap(&mut slot.base, base);
                 slot.overlay.prune(&slot.base, floor, &mut forgotten);
             }
         }
@@ -676,7 +678,7 @@ impl Store {
         publish();
         drop(slots);
         self.count_forgotten(forgotten.len());
-        (old, replaced)
+        (bases, replaced)
     }
 
     /// Puts records into their slots in one moment; returns what they have replaced.

@@ -20,9 +20,21 @@ pub(super) struct Base {
     map: Map,
     /// Records that replace those of the same keys in `map`. Never an empty map.
     delta: Option<Box<Map>>,
+    /// The number of keys whose present record is no tombstone.
+    keys: u64,
+}
+
+/// 1 for a record that DBSIZE counts, even if it has just expired. Otherwise 0.
+pub(super) fn key_count(record: Option<&Record>) -> u64 {
+    record.is_some_and(Record::has_value).into()
 }
 
 impl Base {
+    /// The number of its keys, without tombstones.
+    pub fn keys(&self) -> u64 {
+        self.keys
+    }
+
     /// True if it has a delta, and nothing shares its map any more.
     pub fn may_fold(&self) -> bool {
         self.delta.is_some() && !self.is_shared()
@@ -72,7 +84,21 @@ impl Base {
 
     /// Puts a record in; returns the record of its key that it replaces. Other records that are
     /// replaced now go to `freed`.
+    #[inline]
     pub fn put(&mut self, record: Record, freed: &mut Vec<Record>) -> Option<Record> {
+        self.keys += key_count(Some(&record));
+        let replaced = if self.delta.is_none() && !self.is_shared() {
+            self.map.put(record)
+        } else {
+            self.put_beside_snapshot(record, freed)
+        };
+        self.keys -= key_count(replaced.as_ref());
+        replaced
+    }
+
+    /// Puts a record into a base that is shared, or still has a delta.
+    #[inline(never)]
+    fn put_beside_snapshot(&mut self, record: Record, freed: &mut Vec<Record>) -> Option<Record> {
         // Not shared, or no longer: a snapshot that held the map has been written. The slot's write
         // lock keeps new shares away, so the count cannot rise under us.
         if !self.is_shared() {
@@ -92,13 +118,20 @@ impl Base {
             return self.remove(key, freed);
         }
         let newer = self.delta.as_mut().and_then(|delta| delta.remove(key));
-        newer.or_else(|| self.map.get(key).cloned())
+        let shared = self.map.get(key);
+        if newer.is_some() {
+            // The map's older record is the present one again, until the next `put`.
+            self.keys = self.keys + key_count(shared) - key_count(newer.as_ref());
+        }
+        newer.or_else(|| shared.cloned())
     }
 
     /// Removes the record of a key. A shared map is copied for it.
     pub fn remove(&mut self, key: &[u8], freed: &mut Vec<Record>) -> Option<Record> {
         self.fold(freed);
-        self.map.remove(key)
+        let removed = self.map.remove(key);
+        self.keys -= key_count(removed.as_ref());
+        removed
     }
 
     /// Moves the delta into the map; the records that it replaces go to `freed`.
@@ -116,7 +149,8 @@ impl Base {
 
 impl From<Map> for Base {
     fn from(map: Map) -> Base {
-        Base { map, delta: None }
+        let keys = map.iter().filter(|record| record.has_value()).count() as u64;
+        Base { map, delta: None, keys }
     }
 }
 
@@ -162,6 +196,8 @@ mod tests {
     #[derive(Clone, Debug)]
     enum Step {
         Put(u8),
+        Delete(u8),
+        TakeAndPut(u8),
         Remove(u8),
         Share,
         /// Lets go of one of the shared maps.
@@ -171,6 +207,8 @@ mod tests {
     fn step() -> impl Strategy<Value = Step> {
         prop_oneof![
             6 => (0..8_u8).prop_map(Step::Put),
+            2 => (0..8_u8).prop_map(Step::Delete),
+            2 => (0..8_u8).prop_map(Step::TakeAndPut),
             1 => (0..8_u8).prop_map(Step::Remove),
             2 => Just(Step::Share),
             2 => any::<usize>().prop_map(Step::Drop),
@@ -186,6 +224,15 @@ mod tests {
                 let (was, is) = match step {
                     Step::Put(key) => {
                         (base.put(record(key, version), &mut freed), plain.insert(key, version))
+                    }
+                    Step::Delete(key) => {
+                        let tombstone = Record::new(Version(version), &[key], None);
+                        (base.put(tombstone, &mut freed), plain.insert(key, version))
+                    }
+                    Step::TakeAndPut(key) => {
+                        let taken = base.take(&[key], &mut freed);
+                        base.put(record(key, version), &mut freed);
+                        (taken, plain.insert(key, version))
                     }
                     Step::Remove(key) => (base.remove(&[key], &mut freed), plain.remove(&key)),
                     Step::Share => {
@@ -209,6 +256,8 @@ mod tests {
                 prop_assert_eq!(&seen, &plain);
                 prop_assert_eq!(&versions(base.iter()), &plain);
                 prop_assert_eq!(base.iter().count(), plain.len());
+                let keys = base.iter().filter(|record| record.has_value()).count();
+                prop_assert_eq!(base.keys(), keys as u64);
                 for (map, then) in &shared {
                     prop_assert_eq!(&versions(map.iter()), then);
                 }

@@ -41,8 +41,7 @@
 //! - Several keys in one command: one moment of the store. A reader takes the locks of all slots
 //!   concerned before it reads the first, a writer before it changes the first. An MSET is seen
 //!   whole or not at all.
-//! - KEYS and SCAN go slot by slot, so they show each slot at a moment of its own; so does an
-//!   eventual DBSIZE while the overlay holds records.
+//! - KEYS and SCAN go slot by slot, so they show each slot at a moment of its own.
 //! - A batch is not one moment: its commands become visible one by one, but no other batch's
 //!   commands come between them. A transaction is one moment.
 //! - [`Store::applied`]: a reader that has seen an index there sees all effects of the log up to
@@ -262,6 +261,9 @@ pub struct Store {
     /// Records in all overlays; for a moment more, because a record is counted before it can be
     /// seen and discounted after it is gone.
     overlaid: AtomicU64,
+    /// The sizes that are published with this index include each eventual write that has left the
+    /// overlay, or has come too late to enter it.
+    drained_by: AtomicU64,
     late: AtomicU64,
     metadata: SharedMetadata,
     /// Snapshots share them.
@@ -359,6 +361,7 @@ impl Store {
             due: Due::default(),
             databases: Database::all().map(|_| Published::default()).collect(),
             overlaid: AtomicU64::new(0),
+            drained_by: AtomicU64::new(0),
             late: AtomicU64::new(0),
             metadata: SharedMetadata::default(),
             scripts: RwLock::default(),

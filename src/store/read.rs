@@ -158,8 +158,8 @@ impl View<'_> {
     /// Names come by slot, then by key. A page of SCAN ends at the first boundary of slots where
     /// `count` records or more have been visited, matching or not, tombstones among them. A slot is
     /// never split, so the page may be longer by nearly one slot. A cursor beyond the last slot
-    /// finds nothing and ends the scan. For an eventual session DBSIZE walks the slots while the
-    /// overlay holds records.
+    /// finds nothing and ends the scan. For an eventual session DBSIZE locks and counts all slots
+    /// while eventual writes drain.
     ///
     /// A read that computes a large result gets OOM: [`View::read_large`] continues it.
     ///

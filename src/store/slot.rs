@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::base::Base;
+use super::base::{Base, key_count};
 use super::map::Map;
 use super::overlay::Overlay;
 use crate::types::groups::{self, key_slot};
@@ -78,11 +78,22 @@ impl Slot {
         self.undrained(key, floor).or_else(|| self.base.get(key))
     }
 
+    /// The number of keys that eventual readers find.
+    pub fn newest_keys(&self, floor: Version) -> u64 {
+        self.overlay.iter().map(Record::key).fold(self.base.keys(), |keys, key| {
+            keys + key_count(self.newest(key, floor)) - key_count(self.base.get(key))
+        })
+    }
+
     /// Puts a record into the base; the overlay forgets an older one of its key.
     pub fn put(&mut self, record: Record) -> Replaced {
         // One lock, one moment: a newest read finds the write in the overlay or in the base, never
         // in neither.
-        let overlay = self.overlay.forget(record.key(), record.version());
+        let overlay = if self.overlay.is_empty() {
+            None
+        } else {
+            self.overlay.forget(record.key(), record.version())
+        };
         let mut freed = Vec::new();
         let base = self.base.put(record, &mut freed);
         Replaced { base, overlay, freed }

@@ -5,15 +5,12 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::Ordering;
 
 use super::Store;
-use super::slot::{Slot, slot_of, slots_of};
+use super::slot::{slot_of, slots_of};
 use crate::commands::{Command, Exec, KeyPattern, Merge};
 use crate::types::{Database, Record, Rejected, Version, Write};
 
 /// The most patterns of SORT with which the keys of the overlay are compared.
 const PATTERNS_MAX: usize = 64;
-
-/// DBSIZE counts the overlay at most this often. On a busy node the log's count never rests.
-const COUNTS_MAX: usize = 2;
 
 /// Merges may take the working memory divided by this, …
 const MERGES_PARTS: usize = 8;
@@ -63,6 +60,7 @@ impl Store {
         // same write: it came before, or the log has applied it already.
         // While the cluster follows a source the log drops the write, and may have done so already.
         if record.version() <= newest.map_or(floor, Record::version) || self.is_following() {
+            self.drained_by.fetch_max(self.applied() + 1, Ordering::Relaxed);
             return existed;
         }
         let replaced = slot.overlay.put(record);
@@ -148,34 +146,28 @@ impl Store {
     /// Counts `count` records that have left the overlays.
     pub(super) fn count_forgotten(&self, count: usize) {
         if count > 0 {
-            self.overlaid.fetch_sub(count as u64, Ordering::Relaxed);
+            // Only the writer gets here, and no thread knows a higher index.
+            self.drained_by.store(self.applied() + 1, Ordering::Relaxed);
+            // Pairs with the acquire in `is_drained`.
+            self.overlaid.fetch_sub(count as u64, Ordering::Release);
         }
+    }
+
+    /// True if the published sizes include all eventual writes that this node has answered.
+    fn is_drained(&self) -> bool {
+        self.overlaid.load(Ordering::Acquire) == 0
+            && self.drained_by.load(Ordering::Relaxed) <= self.applied()
     }
 
     /// The number of keys in a database. With `is_newest`, those that eventual readers find.
     pub(super) fn count_keys(&self, database: Database, is_newest: bool) -> u64 {
-        if !is_newest || self.overlaid() == 0 {
+        if !is_newest || self.is_drained() {
             return self.stats_of(database).keys;
         }
-        let ahead = |slot: &Slot| -> i64 {
-            // Like the count of the log's records, with keys whose deadlines have just passed.
-            let live = |record: Option<&Record>| i64::from(record.is_some_and(Record::has_value));
-            let floor = self.floor_of(database);
-            let difference = |key| live(slot.newest(key, floor)) - live(slot.base.get(key));
-            slot.overlay.iter().map(|record| difference(record.key())).sum()
-        };
-        let has_overlay = |slot: &usize| !self.slots[*slot].read().overlay.is_empty();
-        let slots: Vec<usize> = slots_of(database).filter(has_overlay).collect();
-        // A write that drains between the two counts would be in both. So the long search for the
-        // slots comes first, and a change of the log's count repeats the rest.
-        let (mut logged, mut sum) = (self.stats_of(database).keys, 0);
-        for _ in 0..COUNTS_MAX {
-            sum = slots.iter().map(|slot| ahead(&self.slots[*slot].read())).sum::<i64>();
-            let before = std::mem::replace(&mut logged, self.stats_of(database).keys);
-            if before == logged {
-                break;
-            }
-        }
-        logged.saturating_add_signed(sum)
+        // The published size lags behind the slots until an entry ends, so only the slots count.
+        // All are locked, in ascending order: a RENAME must not move a key past the count.
+        let slots: Vec<_> = slots_of(database).map(|slot| self.slots[slot].read()).collect();
+        let floor = self.floor_of(database);
+        slots.into_iter().map(|slot| slot.newest_keys(floor)).sum()
     }
 }

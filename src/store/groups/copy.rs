@@ -259,6 +259,6 @@ impl Store {
     /// The number of keys that DBSIZE counts in a slot of a database.
     pub fn keys_in(&self, database: Database, slot: u16) -> u64 {
         let slot = self.slots[slots_of(database).start + usize::from(slot)].read();
-        slot.base.iter().filter(|record| record.has_value()).count() as u64
+        slot.base.keys()
     }
 }

@@ -1,5 +1,6 @@
 //! Newest reads against plain maps, and the removal of superseded records from the overlay.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::slice;
 
@@ -7,7 +8,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::commands::*;
-use crate::store::{OptimisticTransaction, Store};
+use crate::store::{OptimisticTransaction, Store, WaitFor};
 use crate::testing::requests;
 use crate::types::MemoryLimit;
 
@@ -41,6 +42,39 @@ fn an_put_write_is_seen_by_eventual_readers_alone_until_it_is_drained() {
     merge(&mut writer, &writes);
     assert_eq!(store.overlaid(), 0);
     assert_eq!(store.read(&Command::Get(Get { key: b"a" })), value(b"2"));
+}
+
+/// The eventual DBSIZE before each SET of an entry. `late` comes to the overlay just before each.
+fn sizes_within(writer: &mut Writer, commands: &[Command<'_>], late: &[Write]) -> Vec<Outcome> {
+    let (store, sizes, entry) = (writer.store(), RefCell::new(Vec::new()), entry(writer, commands));
+    let count = |_: WaitFor<'_>| {
+        store.put_overlay(late);
+        sizes.borrow_mut().push(store.read_newest(&Command::DbSize(DbSize)));
+    };
+    writer.apply_throttled(&entry, false, Some(&count)).unwrap();
+    sizes.into_inner()
+}
+
+#[test]
+fn an_eventual_dbsize_is_exact_in_the_middle_of_a_drain() {
+    let mut writer = Writer::new();
+    apply(&mut writer, set(b"kept", b""));
+    apply(&mut writer, set(b"gone", b""));
+    let at = writer.latest().version.0 + 1;
+    let writes = [write(b"gone", None, at), write(b"a", Some(b""), at), write(b"b", Some(b""), at)];
+    writer.store().put_overlay(&writes);
+    let drain = |write: &Write| [Command::Merge(Merge { write: write.clone() }), set(b"kept", b"")];
+    let commands: Vec<_> = writes.iter().flat_map(drain).collect();
+    assert_eq!(sizes_within(&mut writer, &commands, &[]), [3; 3].map(Outcome::Integer));
+
+    // The log has this write before its session gets the answer.
+    let late = [write(b"c", Some(b""), at)];
+    assert_eq!(sizes_within(&mut writer, &drain(&late[0]), &late), [Outcome::Integer(4)]);
+
+    // A strong write supersedes this one.
+    writer.store().put_overlay(&[write(b"d", Some(b""), at)]);
+    let commands = [set(b"d", b""), set(b"kept", b"")];
+    assert_eq!(sizes_within(&mut writer, &commands, &[]), [5; 2].map(Outcome::Integer));
 }
 
 #[test]
