@@ -3,14 +3,12 @@
 //! A small collection is copied for an edit, like a string. Any other object is changed in place,
 //! under the lock of its slot: a change of one element takes about a microsecond. A bulk edit
 //! copies the pages that it touches instead, so that no reader waits for it. So does every edit
-//! while a snapshot or a reader holds the object, which keeps its own version.
-
-use std::sync::atomic::Ordering;
+//! while a snapshot or a reader holds the object, which keeps its own version. An edit whose copies
+//! would not fit waits first (`page_copies.rs`).
 
 use super::apply::Batch;
 use super::changes::{Changes, Modification};
 use super::slot::slot_of;
-use super::throttle::WaitFor;
 use crate::commands::{
     Edit, EditContext, EditProperties, Edited, Event, FieldAction, Held, Keyspace, Propagation,
     Ran, Records, of_kind, typed,
@@ -42,9 +40,17 @@ impl Batch<'_> {
     pub(super) fn edit_found(&mut self, key: &[u8], held: Option<Record>, edit: &Edit<'_>) -> Ran {
         let EditProperties { kind, is_bulk, .. } = edit.properties();
         let found = of_kind(held.as_ref(), kind)?;
-        if held.as_ref().is_some_and(Record::is_large_object) {
+        if let Some(large) = held.as_ref().filter(|held| held.is_large_object()) {
+            let mut copy = None;
+            if self.may_copy_much(large) {
+                let elements = found.and_then(|found| edit.scattered_elements(found));
+                copy = self.oversized_copy(large, elements);
+            }
             // The writer must be the only one to hold it.
             drop(held);
+            if let Some(copy) = copy {
+                self.wait_before_copy(key, copy, is_bulk);
+            }
             return self.edit_large(key, edit, is_bulk);
         }
         held.iter().for_each(|held| self.before_copy(held));
@@ -85,10 +91,6 @@ impl Batch<'_> {
 
     /// Edits a large collection that exists.
     fn edit_large(&mut self, key: &[u8], edit: &Edit<'_>, is_bulk: bool) -> Ran {
-        let len = || self.raw(key).and_then(|held| Some(held.collection()?.count())).unwrap_or(0);
-        if is_bulk && edit.may_rewrite_all(len()) {
-            self.wait_for_readers(key);
-        }
         self.change_in_place(key, is_bulk, is_sweep(edit), |batch, object| {
             let collection = object.collection_mut().expect("the caller has checked the type");
             let before = collection.as_ref().count();
@@ -113,6 +115,9 @@ impl Batch<'_> {
         // The record is dropped before the change: the writer must be the only one to hold it.
         let exists = typed::<T>(self.find(key).as_ref())?.is_some();
         if exists {
+            if is_bulk {
+                self.before_scattered_change(key, None);
+            }
             return self.change_in_place(key, is_bulk, false, |batch, object| {
                 run(batch, Held::Present(T::of_mut(object).expect("the type was checked above")))
             });
@@ -181,25 +186,6 @@ impl Batch<'_> {
             self.notify(Modification::Write { event, record: &changed, former });
         }
         result.map(|(_, outcome)| outcome)
-    }
-
-    /// Call it before a change that may touch each page of a key's value.
-    fn wait_for_readers(&self, key: &[u8]) {
-        // The copies of a transaction count against the hard limit.
-        let Some(throttle) = self.throttle.filter(|_| self.stage.is_none()) else { return };
-        let found = self.raw(key).map(|held| (held.address(), held.value_weight()));
-        let Some((address, bytes)) = found else { return };
-        let (store, memory) = (self.store, self.store.working_memory());
-        // Pages take more than their elements, and the allocator rounds them up.
-        if bytes <= memory.small_bytes() || bytes + bytes / 4 <= memory.free_in_process() {
-            return;
-        }
-        // From now on its readers count as those of a replaced value.
-        store.replaced_soon.store(address, Ordering::Relaxed);
-        let slot = &store.slots[slot_of(key)];
-        let is_read = &|| slot.read().base.get(key).is_some_and(Record::is_shared);
-        throttle(WaitFor::Readers { bytes, is_read });
-        store.replaced_soon.store(0, Ordering::Relaxed);
     }
 
     /// True if the node has memory for a copy of each page of a key's value. Otherwise readers must

@@ -219,6 +219,12 @@ impl Keyspace for Batch<'_> {
         self.swap_databases(one, other)
     }
 
+    fn before_scattered_change(&self, key: &[u8], elements: Option<usize>) {
+        if self.raw(key).is_some_and(|held| self.oversized_copy(&held, elements).is_some()) {
+            self.wait_for_snapshots();
+        }
+    }
+
     fn write_headroom(&self) -> Headroom {
         self.headroom
     }

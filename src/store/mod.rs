@@ -150,6 +150,7 @@ mod optimistic_fields;
 mod overdue;
 mod overlay;
 mod packed_names;
+mod page_copies;
 mod pop_attempts;
 mod prefetch;
 mod purge;
@@ -178,8 +179,8 @@ mod work_budget;
 mod writer;
 
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::RwLock;
 
@@ -251,6 +252,8 @@ pub struct Store {
     working_memory: Arc<WorkingMemory>,
     /// The address of a record whose change waits for its readers, or 0.
     replaced_soon: AtomicUsize,
+    /// Blocks until the running snapshots have ended.
+    snapshot_wait: OnceLock<Box<dyn Fn() + Send + Sync>>,
     /// See [`Store::copy_reserve`].
     huge_copy_bytes: AtomicU64,
     /// This node's `maxmemory`; 0 for no bound.
@@ -356,6 +359,7 @@ impl Store {
             work: AtomicU64::new(0),
             working_memory: Arc::default(),
             replaced_soon: AtomicUsize::new(0),
+            snapshot_wait: OnceLock::new(),
             huge_copy_bytes: AtomicU64::new(0),
             memory_max: AtomicU64::new(0),
             due: Due::default(),

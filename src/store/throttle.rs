@@ -8,7 +8,9 @@ pub type Throttle<'a> = &'a dyn Fn(WaitFor<'_>);
 pub enum WaitFor<'a> {
     /// The data is about to grow.
     Memory,
-    /// A value is about to change in all its pages, and there is no memory for a second version.
+    /// A write may copy more pages of a value than the process has memory for.
+    Snapshots,
+    /// Such a write needs no copies once the readers of its value have gone.
     Readers {
         /// The size of the value.
         bytes: usize,

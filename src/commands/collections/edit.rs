@@ -35,6 +35,15 @@ pub trait CollectionEdit<'a>: Opcodes + Bindings {
     /// Its [`Footprint::elements`]: the elements that it names, or 1 if it works at one position.
     fn named_elements(&self) -> usize;
 
+    /// The most elements of `held` that it changes in different pages. It copies each of those
+    /// pages that another version shares. `None` if only its run can tell.
+    fn scattered_elements(&self, _held: CollectionRef<'_>) -> Option<usize> {
+        let (EditProperties { kind, is_bulk, .. }, named) =
+            (self.properties(), self.named_elements());
+        // The elements of a list come and go side by side.
+        (!is_bulk || named > 1 || kind == Kind::List).then_some(named)
+    }
+
     /// The work for each element that it has named, added or removed in a collection. It counts
     /// towards the next snapshot, and against the budget of a transaction.
     fn element_work(&self) -> u64 {
@@ -254,17 +263,9 @@ impl<'a> Edit<'a> {
         each_edit!(self, it => it.aim())
     }
 
-    /// True if it may copy about as many bytes as its collection of `len` elements counts against
-    /// `maxmemory`. Other edits touch few pages, or their types count far more than their bytes.
-    pub fn may_rewrite_all(&self, len: usize) -> bool {
-        // Random members are spread evenly, so a part of them reaches most pages.
-        const POPPED_PART: usize = 8;
-        let is_many = |count: i64| count == 0 || count.unsigned_abs() > BULK_MIN as u64;
-        match self {
-            Edit::LRem(it) => is_many(it.count),
-            Edit::SPop(it) => it.count > Some((len / POPPED_PART) as u64),
-            _ => false,
-        }
+    /// [`CollectionEdit::scattered_elements`].
+    pub fn scattered_elements(&self, held: CollectionRef<'_>) -> Option<usize> {
+        each_edit!(self, it => it.scattered_elements(held))
     }
 
     /// The work that it has done in a large collection on the elements that it has named, added or

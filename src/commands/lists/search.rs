@@ -225,6 +225,10 @@ impl<'a> CollectionEdit<'a> for LRem<'a> {
         1
     }
 
+    fn scattered_elements(&self, list: CollectionRef<'_>) -> Option<usize> {
+        Some(unless_zero(self.count.unsigned_abs()).min(list.count()))
+    }
+
     fn fields(&self) -> Vec<&'a [u8]> {
         Vec::new()
     }

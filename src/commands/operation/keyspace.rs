@@ -141,6 +141,10 @@ pub trait Keyspace: Records {
     /// string shares its unchanged bytes with the old one.
     fn before_change(&mut self, held: Record) -> Record;
 
+    /// Call it before a change of this many scattered elements, or of an unknown number, in a clone
+    /// of a key's value. It waits for running snapshots if the copied pages may not fit.
+    fn before_scattered_change(&self, key: &[u8], elements: Option<usize>);
+
     /// A record that shares the value of `held`. With `is_copy` the old record stays too.
     fn share(
         &mut self,

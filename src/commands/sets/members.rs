@@ -90,6 +90,11 @@ const SHUFFLED_MAX: usize = 100_000;
 /// … and more than the set divided by this.
 const SHUFFLED_PARTS: usize = 64;
 
+/// True if SPOP builds a new set from the members that stay.
+fn rebuilds_set(wanted: usize, len: usize) -> bool {
+    wanted > SHUFFLED_MAX.max(len / SHUFFLED_PARTS)
+}
+
 /// SPOP → `Value` or `Nil`, or with a count `Elements`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SPop {
@@ -120,7 +125,7 @@ impl<'a> CollectionEdit<'a> for SPop {
                 Some(_) => Outcome::Elements(Elements::none(ReplyFormat::Set)),
             }));
         }
-        if wanted > SHUFFLED_MAX.max(len / SHUFFLED_PARTS) {
+        if rebuilds_set(wanted, len) {
             let taken = set.take_chosen(&chosen_flags(len, wanted, &mut Rng::new(self.seed)));
             return Ok(Edited::new("spop", all_elements(taken, ReplyFormat::Set, false)));
         }
@@ -145,6 +150,11 @@ impl<'a> CollectionEdit<'a> for SPop {
 
     fn named_elements(&self) -> usize {
         1
+    }
+
+    fn scattered_elements(&self, set: CollectionRef<'_>) -> Option<usize> {
+        let wanted = count_to_pop(self.count, set.count());
+        Some(if rebuilds_set(wanted, set.count()) { set.count() } else { wanted })
     }
 
     fn fields(&self) -> Vec<&'a [u8]> {

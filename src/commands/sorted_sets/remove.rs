@@ -84,6 +84,11 @@ impl<'a> CollectionEdit<'a> for ZPop {
         1
     }
 
+    fn scattered_elements(&self, set: CollectionRef<'_>) -> Option<usize> {
+        // Neighbours by score lie apart in the tree of members.
+        Some(count_to_pop(self.count, set.count()))
+    }
+
     fn fields(&self) -> Vec<&'a [u8]> {
         Vec::new()
     }
@@ -165,6 +170,10 @@ impl<'a> CollectionEdit<'a> for ZRemRange<'a> {
 
     fn named_elements(&self) -> usize {
         1
+    }
+
+    fn scattered_elements(&self, set: CollectionRef<'_>) -> Option<usize> {
+        Some(self.range.ranks(set, false).len())
     }
 
     fn fields(&self) -> Vec<&'a [u8]> {

@@ -24,6 +24,11 @@ pub trait ChangesStream<'a>: Bindings {
     /// Changes the stream. All checks come before the first change.
     fn apply(&self, editor: &mut Editor<'_>) -> Answer;
 
+    /// [`CollectionEdit::scattered_elements`]. The few rows of a short change count as one.
+    fn scattered_rows(&self) -> Option<usize> {
+        (!self.properties().is_bulk).then_some(1)
+    }
+
     /// The work for each row that it adds or removes. Most rows come and go side by side.
     fn element_work(&self) -> u64 {
         4 * SCAN_WORK
@@ -119,6 +124,10 @@ impl<'a> CollectionEdit<'a> for StreamEdit<'a> {
     /// Also for a change with a list of IDs: the `Editor` counts the rows that it overwrites.
     fn named_elements(&self) -> usize {
         1
+    }
+
+    fn scattered_elements(&self, _: CollectionRef<'_>) -> Option<usize> {
+        each_change!(&*self.change, it => it.scattered_rows())
     }
 
     fn fields(&self) -> Vec<&'a [u8]> {

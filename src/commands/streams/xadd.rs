@@ -110,6 +110,10 @@ impl<'a> ChangesStream<'a> for XAdd<'a> {
         self.trim.map_or(short(GROWS), |trim| trim.properties(GROWS))
     }
 
+    fn scattered_rows(&self) -> Option<usize> {
+        self.trim.map_or(Some(1), StreamTrim::scattered_rows)
+    }
+
     fn cost(&self, key: &'a [u8], estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
         let work = self.trim.map_or(0, |trim| trim.work(key, estimate));
         let len: usize = self.words.iter().map(|word| word.len() + 8).sum();

@@ -5,7 +5,7 @@ use super::edit::*;
 use super::groups::DeleteStrategy;
 use super::outcomes::Answer;
 use super::xdel::delete_entry;
-use crate::commands::collections::EditProperties;
+use crate::commands::collections::{BULK_MIN, EditProperties};
 use crate::commands::prelude::*;
 use crate::values::StreamId;
 
@@ -62,6 +62,10 @@ bindings!(XDelEx<'_> {});
 impl<'a> ChangesStream<'a> for XDelEx<'a> {
     fn properties(&self) -> EditProperties {
         bulk(self.references.flags())
+    }
+
+    fn scattered_rows(&self) -> Option<usize> {
+        (self.ids.len() <= BULK_MIN).then_some(1)
     }
 
     fn cost(&self, key: &'a [u8], estimate: &mut Estimate<'a, impl Sizes>) -> Cost {

@@ -29,6 +29,11 @@ impl<'a> ChangesStream<'a> for XReadGroup<'a> {
         bulk_if(self.count > BULK_MIN as u64, AMPLIFIES | LONG)
     }
 
+    fn scattered_rows(&self) -> Option<usize> {
+        // New deliveries go to the end of the pending entries.
+        (self.after.is_none() || !self.properties().is_bulk).then_some(1)
+    }
+
     fn cost(&self, key: &'a [u8], estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
         self.to.delivery_cost(key, self.count, estimate)
     }

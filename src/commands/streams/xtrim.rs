@@ -120,6 +120,10 @@ impl<'a> ChangesStream<'a> for XTrim {
         self.trim.properties(CHEAP)
     }
 
+    fn scattered_rows(&self) -> Option<usize> {
+        self.trim.scattered_rows()
+    }
+
     fn cost(&self, key: &'a [u8], estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
         Cost::of_work(self.trim.work(key, estimate))
     }
@@ -143,6 +147,11 @@ impl StreamTrim {
     pub(super) fn properties(self, flags: CostFlags) -> EditProperties {
         let is_bulk = self.references.asks_groups() || self.count_max() > 10 * BULK_MIN as u64;
         bulk_if(is_bulk, flags | self.references.flags())
+    }
+
+    /// A trim removes one range, unless the groups have a say in it.
+    pub(super) fn scattered_rows(self) -> Option<usize> {
+        (!self.references.asks_groups()).then_some(1)
     }
 
     pub(super) fn work<'k>(self, key: &'k [u8], estimate: &mut Estimate<'k, impl Sizes>) -> u64 {

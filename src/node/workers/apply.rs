@@ -59,6 +59,7 @@ pub fn run(
         layout_news: LayoutNews::default(),
         evictable: Evictable::Off,
     };
+    shared.store.wait_for_snapshots_by(applier.snapshots.waiter());
     applier.note_evictable();
     let mut watchdog = shared.supervisor.watchdog();
     // Also check the core's lock: if a thread held it for ever, no work would come, and this thread

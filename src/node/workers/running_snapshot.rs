@@ -12,6 +12,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, TryRecvError, bounded};
+use parking_lot::Mutex;
 
 use crate::node::process::memory::process_used_bytes;
 use crate::node::state::queues::SnapshotHold;
@@ -37,19 +38,41 @@ pub struct RunningSnapshots {
     own: Option<RunningSnapshot>,
     backups: Vec<RunningSnapshot>,
     measured_at: Cell<Option<Instant>>,
+    /// All of them, for other threads. No other lock is taken while this one is held.
+    published: Arc<Mutex<Vec<RunningSnapshot>>>,
 }
 
 impl RunningSnapshots {
+    /// A function with which another thread waits for the snapshots that run when it is called.
+    pub fn waiter(&self) -> Box<dyn Fn() + Send + Sync> {
+        let published = Arc::clone(&self.published);
+        Box::new(move || {
+            let all = published.lock().clone();
+            for running in all {
+                running.awaited.store(true, Ordering::Relaxed);
+                let _ = running.ended.recv();
+            }
+        })
+    }
+
+    fn begin(&self) -> (RunningSnapshot, SnapshotHold) {
+        let (running, hold) = RunningSnapshot::begin();
+        let mut published = self.published.lock();
+        published.retain(|earlier| !earlier.has_ended());
+        published.push(running.clone());
+        (running, hold)
+    }
+
     /// Notes a snapshot that the node begins to write for itself.
     pub fn begin_own(&mut self) -> SnapshotHold {
-        let (running, hold) = RunningSnapshot::begin();
+        let (running, hold) = self.begin();
         self.own = Some(running);
         hold
     }
 
     /// Notes much garbage, which the snapshot thread frees after its earlier work.
     pub fn begin_freeing(&mut self) -> SnapshotHold {
-        let (mut running, hold) = RunningSnapshot::begin();
+        let (mut running, hold) = self.begin();
         running.is_garbage = true;
         if let Some(earlier) = self.own.take().filter(|earlier| !earlier.has_ended()) {
             running = RunningSnapshot { ended: running.ended, ..earlier };
@@ -60,7 +83,7 @@ impl RunningSnapshots {
 
     /// Notes the snapshot of a backup.
     pub fn begin_backup(&mut self) -> SnapshotHold {
-        let (running, hold) = RunningSnapshot::begin();
+        let (running, hold) = self.begin();
         self.forget_ended();
         self.backups.push(running);
         hold
@@ -77,8 +100,10 @@ impl RunningSnapshots {
         match reason {
             WaitFor::Memory if self.all().next().is_none() => {}
             WaitFor::Memory => self.wait_if_short(shared),
+            WaitFor::Snapshots => {
+                self.all().filter(|it| !it.has_ended()).for_each(|it| it.wait(shared))
+            }
             WaitFor::Readers { bytes, is_read } => {
-                self.all().filter(|it| !it.has_ended()).for_each(|it| it.wait(shared));
                 // An older version, also under another name, shares most of its pages.
                 let is_kept = || shared.clients.evict_retainers(bytes / 2) || is_read();
                 let deadline = Instant::now() + READERS_WAIT_MAX;
@@ -109,6 +134,7 @@ impl RunningSnapshots {
 }
 
 /// The other end of a [`SnapshotHold`].
+#[derive(Clone)]
 struct RunningSnapshot {
     /// Disconnected when the snapshot has freed its values.
     ended: Receiver<()>,
@@ -150,6 +176,19 @@ fn is_short(used: u64, used_at_start: u64, bytes_max: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn another_thread_hurries_a_backup_and_waits_for_its_end() {
+        let mut snapshots = RunningSnapshots::default();
+        let (wait, hold) = (snapshots.waiter(), snapshots.begin_backup());
+        let waiting = thread::spawn(wait);
+        while !hold.awaited.load(Ordering::Relaxed) && !waiting.is_finished() {
+            thread::sleep(WorkingMemory::PAUSE);
+        }
+        assert!(!waiting.is_finished());
+        drop(hold);
+        waiting.join().unwrap();
+    }
 
     #[test]
     fn only_growth_in_the_last_quarter_is_a_shortage() {

@@ -21,6 +21,7 @@ mod merge;
 mod model;
 mod optimistic;
 mod overlay;
+mod page_copies;
 mod repeats;
 mod snapshot;
 mod staged;
