@@ -292,6 +292,20 @@ fn on_small_disks(size: usize) -> Option<Cluster> {
     Some(cluster)
 }
 
+/// Waits until each member has all entries on its disk, and a spare segment beside them.
+fn wait_for_spare_segments(cluster: &Cluster) {
+    let index = |node: &Node, field| node.resp().info(field).parse::<u64>().unwrap();
+    let last = cluster.nodes.iter().map(|node| index(node, "raft_last_index")).max().unwrap();
+    let is_spare = |name: &str| name.starts_with("spare-") && name.ends_with(".log");
+    for node in &cluster.nodes {
+        eventually("the member has a spare segment", SOON, || {
+            let is_durable = index(node, "durable_index") >= last;
+            let mut names = fs::read_dir(inside(node)).unwrap().map(|it| it.unwrap().file_name());
+            (is_durable && names.any(|name| is_spare(&name.to_string_lossy()))).then_some(())
+        });
+    }
+}
+
 fn is_refused(reply: &Reply) -> bool {
     reply.error().is_some_and(|error| error.starts_with("MISCONF "))
 }
@@ -371,15 +385,21 @@ fn deletions_give_space_back_after_another_program_has_filled_the_disks() {
         let (node, value) = (&cluster.nodes[0], "x".repeat(4000));
         let client = &mut node.resp();
         keys.iter().for_each(|key| insist(client, key, &value));
+        wait_for_spare_segments(&cluster);
         cluster.nodes.iter().for_each(|node| fill(&inside(node).join("ballast")));
-        // These writes may take the log into its last spare segment.
-        eventually("data is refused", SOON, || {
-            is_refused(&client.call(&["SET", "k0", &value[..1000]]).unwrap()).then_some(())
-        });
-        eventually("the remedy is to delete most data", SOON, || {
-            cluster.nodes.iter().for_each(|node| fill(&inside(node).join("ballast")));
-            get(node.port, "/api/status", "").1.contains("delete most data").then_some(())
-        });
+        // These writes may take the log into its last spare segment, but not past its first half.
+        let mut write = || client.call(&["SET", "k0", &value[..1000]]).unwrap();
+        (0..20).for_each(|_| drop(write()));
+        // A member that has not noticed would accept new data before it frees its space.
+        for member in &cluster.nodes {
+            eventually("the remedy is to delete most data", SOON, || {
+                fill(&inside(member).join("ballast"));
+                let has_noticed = member.resp().info("disk_headroom_bytes") == "0";
+                let page = get(member.port, "/api/status", "").1;
+                (has_noticed && page.contains("delete most data")).then_some(())
+            });
+        }
+        assert!(is_refused(&write()));
         if is_log_used_up {
             eventually("DEL is refused", SOON, || {
                 is_refused(&client.call(&["DEL", &value]).unwrap()).then_some(())
@@ -388,14 +408,22 @@ fn deletions_give_space_back_after_another_program_has_filled_the_disks() {
         eventually("the keys are deleted", SOON, || {
             ask(client, deletion).error().is_none().then_some(())
         });
-        keys[..10].iter().for_each(|key| insist(client, key, &value));
         // Deletions go on while a majority has space, so they may use up all of one member's log.
         // As the manual says, only more space helps that member.
         let is_stuck = |node: &&Node| {
             let log = node.log();
             log.rfind("no space for another log segment") > log.rfind("The disk has space again")
         };
-        if is_log_used_up && let Some(stuck) = cluster.nodes.iter().find(is_stuck) {
+        let has_space = |node: &&Node| node.resp().info("disk_headroom_bytes") != "0";
+        let stuck = eventually("the members have freed their space", SOON, || {
+            match cluster.nodes.iter().filter(|node| !has_space(node)).collect::<Vec<_>>()[..] {
+                [] => Some(None),
+                [member] if is_log_used_up && is_stuck(&member) => Some(Some(member)),
+                _ => None,
+            }
+        });
+        keys[..10].iter().for_each(|key| insist(client, key, &value));
+        if let Some(stuck) = stuck {
             fs::remove_file(inside(stuck).join("ballast")).unwrap();
         }
         wait_until_healthy(node);
