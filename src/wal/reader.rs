@@ -8,8 +8,7 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
 use super::frame::{self, LoggedRecord, Place};
-use super::segment::{self, FileKind};
-use super::{Disk, WalOptions};
+use super::{Disk, WalOptions, segment};
 use crate::replica::{EVICTED_LEN_MAX, StoredEntries};
 use crate::types::{Entry, Index};
 
@@ -83,13 +82,7 @@ impl<D: Disk> LogReader<D> {
     /// The latest segment whose first entry is at or before `index`. That entry has replaced all
     /// from its index on, so the wanted one is not before it.
     fn find_segment(&self, index: Index) -> io::Result<u64> {
-        let mut numbers = Vec::new();
-        for (name, _) in self.disk.list()? {
-            if let FileKind::Segment(number) = FileKind::of(&name) {
-                numbers.push(number);
-            }
-        }
-        numbers.sort_unstable();
+        let numbers = segment::numbers(&*self.disk)?;
         for &number in numbers.iter().rev() {
             let first = self.scan(FramePosition::first_of(number))?.next_entry()?;
             if first.is_some_and(|entry| entry.index <= index) {

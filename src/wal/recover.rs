@@ -37,7 +37,7 @@ use super::disk::Disk;
 use super::frame::Place;
 use super::history::LogReplay;
 use super::retention::{self, Segment};
-use super::segment::{self, FORMAT, FileKind, HEADER_LEN, Header, InvalidRecord, Start};
+use super::segment::{self, FORMAT, HEADER_LEN, Header, InvalidRecord, Start};
 use super::{WalError, WalOptions};
 
 /// The log as recovery found it and left it.
@@ -137,13 +137,7 @@ fn judge<D: Disk>(disk: &D, options: &WalOptions, numbers: &[u64]) -> Result<Log
 
 /// The numbers of the segments on the disk, ascending and without a gap.
 fn segment_numbers<D: Disk>(disk: &D) -> Result<Vec<u64>, WalError> {
-    let mut numbers: Vec<u64> = Vec::new();
-    for (name, _) in disk.list()? {
-        if let FileKind::Segment(number) = FileKind::of(&name) {
-            numbers.push(number);
-        }
-    }
-    numbers.sort_unstable();
+    let numbers = segment::numbers(disk)?;
     for pair in numbers.windows(2) {
         // The log removes its oldest segment only, so it has not removed a file in a gap.
         if pair[1] != pair[0] + 1 {

@@ -20,9 +20,12 @@
 //! The first batch of a segment begins with the hard state, the snapshot record and the clock as
 //! they were before that batch, so that no older segment is needed to know them.
 
+use std::io;
+
 use crate::codec::{Malformed, Reader};
 use crate::types::GroupId;
 
+use super::disk::Disk;
 use super::frame::{self, ALIGN, FORMAT_WITHOUT_FOUNDING, LogFrame, LoggedRecord, Place};
 use super::retention::Contents;
 
@@ -117,6 +120,18 @@ pub(super) fn spare_name(number: u64) -> String {
 /// The file name of a segment or spare under construction.
 pub(super) fn unfinished_name(number: u64) -> String {
     format!("spare-{number:016x}.tmp")
+}
+
+/// The numbers of the segments on the disk, ascending.
+pub(super) fn numbers(disk: &impl Disk) -> io::Result<Vec<u64>> {
+    let mut numbers = Vec::new();
+    for (name, _) in disk.list()? {
+        if let FileKind::Segment(number) = FileKind::of(&name) {
+            numbers.push(number);
+        }
+    }
+    numbers.sort_unstable();
+    Ok(numbers)
 }
 
 /// The kind of a file in the log's directory, by its name.
