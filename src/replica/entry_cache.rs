@@ -5,7 +5,7 @@
 //! follower that comes back gets it from the write-ahead log (`stored.rs`). For such a follower
 //! the write-ahead log retains evicted entries even after a snapshot covers them.
 
-use super::raft::snapshot::RETENTION_LOGS_MAX;
+use super::raft::snapshot::{RETENTION_LOGS_MAX, SNAPSHOT_LOGS_MAX};
 use super::{Effects, Replica, WalRecord};
 use crate::types::Index;
 
@@ -32,7 +32,10 @@ impl Replica {
     pub(super) fn evict_entries(&mut self, applied: Index, effects: &mut Effects) {
         let needed_after = self.needed_by_followers_after().unwrap_or(Index::MAX);
         let last = applied.min(self.durable).min(needed_after);
-        self.log.evict(last, self.settings.log_cache_bytes);
+        // A start reads the whole log after the snapshot into memory. If writes outrun a snapshot,
+        // further entries stay here, where `maxmemory` counts them and holds the writes back.
+        let replay_max = self.log_bytes_within_bound().saturating_mul(SNAPSHOT_LOGS_MAX as usize);
+        self.log.evict(last, self.settings.log_cache_bytes, replay_max);
         self.update_retention(effects);
     }
 

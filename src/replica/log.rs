@@ -23,6 +23,8 @@ pub struct Log {
     /// The position of the entry before the first one.
     base: SnapshotMeta,
     evicted: VecDeque<EvictedEntry>,
+    /// The encoded length of the evicted entries after the snapshot. A start reads them again.
+    replay_bytes: usize,
     /// The entries after the evicted ones.
     entries: VecDeque<Entry>,
     snapshot: SnapshotMeta,
@@ -38,7 +40,8 @@ impl Log {
         let bytes: usize = entries.iter().map(Entry::encoded_len).sum();
         let bytes_taken = bytes as u64;
         let (evicted, entries) = (VecDeque::new(), entries.into());
-        let log = Log { base: snapshot, evicted, entries, snapshot, bytes, bytes_taken };
+        let log =
+            Log { base: snapshot, evicted, replay_bytes: 0, entries, snapshot, bytes, bytes_taken };
         debug_assert!(log.entries.iter().zip(snapshot.index + 1..).all(|(e, i)| e.index == i));
         log
     }
@@ -112,16 +115,21 @@ impl Log {
         Some((StoredEntries { first, last, term }, bytes))
     }
 
-    /// Evicts committed entries up to `last`, while those in memory exceed `bytes_max`.
-    pub fn evict(&mut self, last: Index, bytes_max: usize) {
+    /// Evicts committed entries up to `last`, while those in memory exceed `bytes_max`, and the
+    /// evicted ones after the snapshot are below `replay_bytes_max`.
+    pub fn evict(&mut self, last: Index, bytes_max: usize, replay_bytes_max: usize) {
         // The last entry stays: it tells whether a checkpoint is due.
         let last = last.min(self.last_index().saturating_sub(1));
         let may_go = |it: &mut Entry| it.index <= last && it.encoded_len() <= EVICTED_LEN_MAX;
         while self.bytes > bytes_max
+            && self.replay_bytes < replay_bytes_max
             && let Some(entry) = self.entries.pop_front_if(may_go)
         {
             let encoded_len = entry.encoded_len();
             self.bytes -= encoded_len;
+            if entry.index > self.snapshot.index {
+                self.replay_bytes += encoded_len;
+            }
             self.evicted.push_back(EvictedEntry { term: entry.term, encoded_len });
         }
     }
@@ -161,6 +169,9 @@ impl Log {
     /// before it.
     pub fn compact(&mut self, meta: SnapshotMeta, keep_after: Index) {
         debug_assert!(self.term_at(meta.index) == Some(meta.term) && keep_after <= meta.index);
+        let covered = (self.snapshot.index + 1..=meta.index).map_while(|it| self.evicted_at(it));
+        let covered_bytes: usize = covered.map(|entry| entry.encoded_len).sum();
+        self.replay_bytes -= covered_bytes;
         self.snapshot = meta;
         while self.base.index < keep_after
             && let Some(EvictedEntry { term, .. }) = self.evicted.pop_front()

@@ -19,7 +19,7 @@ const SNAPSHOT_PART: u64 = 4;
 
 /// … but no later than after this many times `snapshot_log_bytes`, because a start reads that log
 /// into memory.
-const SNAPSHOT_LOGS_MAX: u64 = 8;
+pub(in crate::replica) const SNAPSHOT_LOGS_MAX: u64 = 8;
 
 /// This much work (`commands::Cost`) counts as one byte of log: a restart repeats both. A node
 /// replays a log of values of 1 kB at some 80 MB/s, and does some 2.5 billion units of work a

@@ -18,6 +18,7 @@
 //! | `persist 1 [count]` | completes disk jobs of node 1, all or the oldest ones |
 //! | `stall 1`, `unstall 1` | node 1's disk jobs wait for `persist`, or do no longer |
 //! | `propose 1 x=1 …`, `read 1 x` | node 1's clients set x, and read it |
+//! | `propose 1 x=1 repeat=900` | sets x to 900 copies of this value |
 //! | `cancel 1 2` | node 1's client cancels its request n1#2 |
 //! | `crash 1`, `restart 1` | ends node 1's process; starts the next one from the disk |
 //! | `crash 1 keep=true` | messages on their way to node 1 reach its next process |
@@ -161,6 +162,7 @@ impl Cluster {
         settings.window.messages_max = args.key("window", settings.window.messages_max)?;
         settings.pending_bytes_max = args.key("pending", settings.pending_bytes_max)?;
         settings.memory_max = args.key("memory", settings.memory_max)?;
+        settings.log_cache_bytes = args.key("cache", settings.log_cache_bytes)?;
         settings.unwritten_bytes_max = args.key("unwritten", settings.unwritten_bytes_max)?;
         let lead_max = args.key("lead_max", settings.version_lead_max.as_secs())?;
         settings.version_lead_max = Duration::from_secs(lead_max);
@@ -234,7 +236,9 @@ impl Cluster {
         let id = args.node()?;
         match name {
             "propose" => {
+                let times = args.key("repeat", 1)?;
                 while let Some((key, value)) = args.0.next_key() {
+                    let value = value.repeat(times);
                     let (key, value) = (key.as_bytes(), value.as_bytes());
                     let mut commands = Vec::new();
                     nodesync::commands::Command::set(key, value).encode(&mut commands);
