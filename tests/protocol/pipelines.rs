@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use nodesync::commands::{Command, IncrBy, Size};
 use nodesync::protocol::{
-    Job, JobEnd, Limits, Push, Question, Reply, ServerInfo, Session, Step, Tracking, Work,
+    Job, JobEnd, Limits, Push, Question, ReadConsistency, Reply, ServerInfo, Session, Step,
+    Tracking, Work,
 };
 use nodesync::rng::Rng;
 use nodesync::types::{Level, NodeId, Outcome, Rejected, Unknown, Unserved};
@@ -236,16 +237,17 @@ impl Model {
                 }));
             }
             (Work::Read, Some(why)) => self.session.finish_read(Err(why)),
-            (Work::Write { .. } | Work::Script { .. }, Some(why)) => {
-                self.session.finish_write(Err(why), None)
-            }
+            (Work::Write { .. }, Some(why)) => self.session.finish_write(Err(why), None),
             (Work::Write { commands, .. }, None) => {
                 let outcomes = self.write(&commands);
                 self.finish_write(outcomes);
             }
-            (Work::Script { .. }, None) => {
+            (Work::Script { .. }, refusal) => {
                 let job = self.session.take_job();
-                let end = self.run_job(job);
+                let end = match refusal.filter(|_| job.consistency != ReadConsistency::Local) {
+                    Some(why) => JobEnd::Unserved(why),
+                    None => self.run_job(job),
+                };
                 self.session.finish_job(end);
             }
             (work, _) => panic!("{work:?}"),

@@ -64,7 +64,7 @@ byte_form!(enum LibraryStep {
 });
 
 /// The call of a script or a function.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct ScriptCall {
     request: Vec<u8>,
     words: Vec<Span>,

@@ -75,14 +75,17 @@ impl Session {
 
     /// True if an eventual read or blind write goes through the log with a write before it. It has
     /// to wait for that commit anyway, and by its own route the next write would wait too.
-    fn may_piggyback(&self, command: &Command<'_>) -> bool {
+    pub(super) fn may_piggyback(&self, len: usize) -> bool {
+        self.conn.mixes_commands() && self.may_follow_write(len)
+    }
+
+    /// True if a request of `len` bytes can share the commit of an unanswered write.
+    fn may_follow_write(&self, len: usize) -> bool {
         let route = self.log_route();
         let carries =
             |run: &Run| run.route() == route && run.needs_majority() && run.writes_end() > 0;
         (!self.run.has_commands() || self.run.route() == route)
-            && self.conn.mixes_commands()
-            // The log gets only the undrained writes to keys that a command names.
-            && matches!(command.scope(), Scope::NamedKeys)
+            && len < LONG_BATCH_BYTES
             && self.runs().any(carries)
     }
 
@@ -132,8 +135,9 @@ impl Session {
                 let piggybacks = matches!(own, Route::ReadLocal | Route::Stamp)
                     && (self.run.writes_end() > 0 || !self.others.is_empty())
                     && mode.is_none()
-                    && len < LONG_BATCH_BYTES
-                    && self.may_piggyback(&parsed.command);
+                    // The log gets only the undrained writes to keys that a command names.
+                    && matches!(parsed.command.scope(), Scope::NamedKeys)
+                    && self.may_piggyback(len);
                 let route = if piggybacks { self.log_route() } else { own };
                 // Another route or a full run: this command begins the next run.
                 if !self.run.push(&parsed, route, len, &self.conn) {

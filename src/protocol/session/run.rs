@@ -18,7 +18,7 @@ use self::rest::{Refusal, Section};
 use crate::codec::Reader;
 use crate::commands::table::{ParsedCommand, ReplyShape};
 use crate::commands::{Command, Exec, Get, Set, Type, Watch};
-use crate::protocol::command::Step;
+use crate::protocol::command::{ScriptCall, Step};
 use crate::protocol::connection::calls::RunCalls;
 use crate::protocol::connection::state::ConnState;
 use crate::protocol::connection::tracking::RunKeys;
@@ -125,6 +125,8 @@ pub(super) struct Run {
     /// The positions and own routes of the eventual reads and blind writes that go through the log
     /// with a write before them.
     piggybacked: Vec<(usize, Route)>,
+    /// Copies of the scripts among them, with their positions. A refused job returns no steps.
+    piggybacked_calls: Vec<(usize, ScriptCall)>,
     /// The keys that the client's tracking needs.
     pub(super) keys: RunKeys,
     /// True if the reply to its EXEC can change the connection, so that no later request is read.

@@ -26,11 +26,17 @@ impl Session {
         };
         let may_be_stale =
             self.conn.readonly || self.conn.profile.consistency == Consistency::Eventual;
-        let route =
-            if may_be_stale && step.is_read_only() { Route::ReadLocal } else { self.log_route() };
+        let (route, piggybacked) = match &step {
+            _ if !may_be_stale || !step.is_read_only() => (self.log_route(), None),
+            Step::Run(call) if self.may_piggyback(len) => (self.log_route(), Some(call.clone())),
+            _ => (Route::ReadLocal, None),
+        };
         let must_wait = self.run.has_commands() && self.expects_long_replies();
         if must_wait || !self.run.push_step(step, route, len, &self.conn) {
             return Taken::NotYet;
+        }
+        if let Some(call) = piggybacked {
+            self.run.note_piggybacked_call(call, len);
         }
         let taken = self.joined(len, spec);
         self.conn.calls.run.script_at = self.conn.calls.run.shown.len();

@@ -50,6 +50,8 @@ pub enum Kind {
     Publish,
     Ping,
     Select,
+    /// From here on, `Get` and `ScriptRead` are eventual reads.
+    ReadOnly,
     /// A command that lacks its arguments.
     Malformed,
 }
@@ -144,6 +146,7 @@ impl Kind {
             Kind::Publish => publish,
             Kind::Ping => vec!["PING", mark],
             Kind::Select => vec!["SELECT", database],
+            Kind::ReadOnly => vec!["READONLY"],
             Kind::Malformed => vec!["GET"],
         };
         vec![command]
@@ -160,7 +163,7 @@ impl Kind {
             Multi => &[Access::Append(0), Access::Append(1)],
             MultiRead => &[Access::Read(0), Access::Read(1)],
             ScriptMissing | Watch | Unwatch | Publish | Ping | Select | Malformed => &[],
-            TrackingOn | TrackingOff => &[],
+            TrackingOn | TrackingOff | ReadOnly => &[],
         }
     }
 

@@ -16,6 +16,7 @@ mod record;
 mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::mem;
 use std::ops::Range;
 
 use self::kinds::{Access, Arguments, Kind, SEEN};
@@ -61,6 +62,10 @@ pub struct Setting {
 pub struct Pipeline {
     client: usize,
     has_scripts: bool,
+    /// True until it sends READONLY, if that is its habit.
+    wants_readonly: bool,
+    /// True once that is answered.
+    is_readonly: bool,
     /// Of four requests, the number that begin with a shared key.
     shared_quarters: u64,
     /// The requests in flight, each with the number of its commands.
@@ -89,7 +94,8 @@ impl Pipeline {
     /// A new connection of a client, with habits of its own.
     pub fn new(client: usize, rng: &mut Rng) -> Pipeline {
         let (has_scripts, shared_quarters) = (rng.chance(3, 4), rng.below(5));
-        Pipeline { client, has_scripts, shared_quarters, ..Pipeline::default() }
+        let wants_readonly = rng.chance(1, 5);
+        Pipeline { client, has_scripts, wants_readonly, shared_quarters, ..Pipeline::default() }
     }
 
     /// The oldest request in flight, and the number of its replies.
@@ -167,6 +173,10 @@ impl Pipelines {
             let latest = pipeline.latest_sent.map(|id| self.record.requests[id].kind);
             let kind = match Kind::draw(rng, pipeline.has_scripts) {
                 _ if matches!(latest, None | Some(Kind::MultiSelect)) => Kind::Select,
+                // In another group, an eventual read may miss the connection's own writes.
+                _ if mem::take(&mut pipeline.wants_readonly) && !self.setting.has_groups => {
+                    Kind::ReadOnly
+                }
                 // The checks follow one watched key.
                 Kind::Watch if pipeline.has_sent_watch => Kind::Multi,
                 kind => kind,
@@ -286,11 +296,35 @@ impl Pipelines {
             }
             (Kind::Watch | Kind::Unwatch | Kind::Select, Ok(Seen::Done)) => {}
             (Kind::TrackingOn | Kind::TrackingOff, Ok(Seen::Done)) => {}
+            (Kind::ReadOnly, Ok(Seen::Done)) => pipeline.is_readonly = true,
+            (Kind::Get | Kind::ScriptRead, Ok(list)) if pipeline.is_readonly => {
+                self.take_eventual_read(pipeline, id, list)?;
+            }
             (Kind::Publish, Ok(Seen::Integer(_))) => {}
             (Kind::Ping, Ok(Seen::Value(mark))) if id_of(mark) == Some(id) => {}
             (_, Ok(seen)) => self.take_values(pipeline, id, seen)?,
         }
         Ok(End::Done(returned))
+    }
+
+    /// Judges a read that may miss the writes of others, but keeps its connection's order.
+    fn take_eventual_read(
+        &mut self,
+        pipeline: &Pipeline,
+        id: Id,
+        list: &Seen,
+    ) -> Result<(), Finding> {
+        let Sent { keys: [key, _], connection, .. } = self.record.requests[id];
+        let len = self.observe(key, list)?;
+        let is_own = |write: Id| {
+            self.record.requests.get(write).is_some_and(|it| it.connection == connection)
+        };
+        let sees_later =
+            self.record.history.list(key)[..len].iter().any(|&it| it > id && is_own(it));
+        if sees_later || pipeline.seen_lens.get(&key).is_some_and(|seen| len < *seen) {
+            return Err((record::IN_ORDER, format!("{list} for{}", self.record.describe(&[id]))));
+        }
+        Ok(())
     }
 
     /// Notes the positions in the lists that a reply shows.

@@ -39,6 +39,16 @@ fn a_read_sees_the_earlier_write_and_not_the_later_one() {
 }
 
 #[test]
+fn an_eventual_read_keeps_its_place_too() {
+    let reading = |ids: &[Id]| {
+        let (mode, read) = ((Kind::ReadOnly, Ok(Seen::Done)), (ScriptRead, Ok(list(ids))));
+        verdict(&[mode, (Append, Ok(len(1))), read, (Append, Ok(len(2)))], &[1, 3])
+    };
+    assert_eq!(reading(&[1]), Ok(()));
+    assert_eq!([reading(&[]), reading(&[1, 3])], [Err(IN_ORDER); 2]);
+}
+
+#[test]
 fn only_an_unknown_write_may_be_overtaken() {
     let unknown = || (Append, Err("UNKNOWN".to_owned()));
     assert_eq!(verdict(&[unknown(), (Append, Ok(len(1)))], &[1, 0]), Ok(()));

@@ -325,3 +325,42 @@ fn an_exec_waits_for_no_watch_that_is_proposed_or_reading() {
         assert_eq!((cost.commits, cost.hops), (1, write.hops), "{watch}");
     }
 }
+
+/// Checks the most commits of 20 repetitions after a first command. Each has a key of its own.
+fn check_repetitions(first: &str, requests: &str, most: usize) {
+    for (node, is_staggered) in
+        [(LEADER, false), (LEADER, true), (FOLLOWER, false), (FOLLOWER, true)]
+    {
+        let mut bench = Bench::new(node);
+        bench.cost(&[first.into()]);
+        let all: Vec<_> = (0..20).map(|nth| requests.replace('$', &format!("k{nth}"))).collect();
+        let all = all.join("; ");
+        let pieces =
+            if is_staggered { all.split("; ").map(String::from).collect() } else { vec![all] };
+        let cost = bench.cost(&pieces);
+        assert!(cost.commits <= most, "{first}: {requests} at {node}, {is_staggered}: {cost:?}");
+    }
+}
+
+#[test]
+fn eventual_scripts_share_the_commit_of_the_writes_around_them() {
+    let read = READING_SCRIPT.replace("EVAL", "EVAL_RO");
+    for mode in ["READONLY", "CONSISTENCY eventual"] {
+        check_repetitions(mode, &format!("{read}; DBSIZE"), 0);
+        check_repetitions(mode, &format!("INCR $; {read}").replace('$', "k"), 1);
+        check_repetitions(mode, &format!("{SCRIPT}; {read}"), 1);
+    }
+}
+
+#[test]
+fn the_commits_for_an_unpredicted_result_do_not_grow_with_the_pipeline() {
+    for requests in [
+        "JSON.SET $ . 1; EVAL return(redis.call('JSON.GET',KEYS[1])) 1 $",
+        "INCR $; EVAL return(redis.call('INCR',ARGV[1])) 0 $",
+        &format!("{SCRIPT}other; INCR $; {SCRIPT}"),
+        &format!("INCR $; {PUBLISH}; {SCRIPT_THAT_PUBLISHES}"),
+        "MULTI; SELECT 1; INCR $; EXEC; INCR $",
+    ] {
+        check_repetitions("PING", requests, 3);
+    }
+}

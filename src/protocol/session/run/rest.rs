@@ -10,10 +10,11 @@ use super::{Phase, Route, Run};
 use crate::codec::Reader;
 use crate::commands::Command;
 use crate::commands::table::{Reply, ReplyShape};
+use crate::protocol::command::Step;
 use crate::protocol::session::work::Work;
 use crate::types::{Rejected, UnixTime};
 
-/// The next store commands of a run.
+/// The next store commands of a run, or its next piggybacked script.
 #[derive(Debug)]
 pub(super) struct Section {
     /// The position after the last of them.
@@ -39,6 +40,12 @@ impl Run {
         if own_route.is_none() && (self.phase == Phase::Launched || self.is_step_next()) {
             let may_write = self.writes_end > self.answered;
             return if self.has_scripts() { Work::Script { may_write } } else { self.as_write() };
+        }
+        if let Some((at, call)) = self.piggybacked_calls.iter().find(|it| it.0 == self.answered) {
+            // Each later script is refused, or has a copy too.
+            self.steps = vec![Step::Run(call.clone())];
+            self.section = Some(Section { end: at + 1, encoded_end: self.at });
+            return Work::Script { may_write: false };
         }
         self.blind.clear();
         self.fill_in_states();

@@ -4,7 +4,7 @@ use super::{Route, Run};
 use crate::codec::Reader;
 use crate::commands::Command;
 use crate::commands::table::ReplyShape;
-use crate::protocol::command::Step;
+use crate::protocol::command::{ScriptCall, Step};
 use crate::protocol::connection::state::ConnState;
 use crate::protocol::scripting::job::ReadConsistency;
 use crate::types::{Key, KeyState};
@@ -60,6 +60,13 @@ impl Run {
         true
     }
 
+    /// Notes that the latest script, which is this call of `len` bytes, needs no majority.
+    pub fn note_piggybacked_call(&mut self, call: ScriptCall, len: usize) {
+        self.note_piggybacked(Route::ReadLocal);
+        self.piggybacked_calls.push((self.len() - 1, call));
+        self.add_bytes(size_of::<ScriptCall>() + len);
+    }
+
     /// Adds a transaction of `len` bytes with a script, as the only command.
     pub fn push_transaction(
         &mut self,
@@ -84,6 +91,8 @@ impl Run {
     pub fn consistency(&self) -> ReadConsistency {
         match self.route {
             Route::ReadLocal => ReadConsistency::Local,
+            // Only a piggybacked script on its own route is a section.
+            _ if self.section.is_some() && self.is_step_next() => ReadConsistency::Local,
             _ if self.is_eventual() => ReadConsistency::Update,
             _ => ReadConsistency::Strong,
         }
