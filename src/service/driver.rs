@@ -360,6 +360,8 @@ impl SessionDriver {
         if let Some(store) = view.store().filter(|store| store.layout_revision() > 0) {
             let commands_done = writing.map(WriteWait::commands_done);
             request = routing::route(&mut self.cx, store, request, commands_done);
+            // The run's later reads must be newer than its effects in another group.
+            self.cx.has_read_index &= !matches!(request, Request::Forwarded(_));
         }
         // Later runs can follow only a request that stands for its whole run.
         let way = match (&request, writing) {
