@@ -41,9 +41,7 @@ impl Job {
         }
         let (mut latest, mut switches, mut bytes, mut name) = (None, 0, 0, Vec::new());
         let mut scripts = 0;
-        // Another group does not know which messages have to wait.
-        let most = self.publish_barrier.unwrap_or(STEPS_MAX).min(STEPS_MAX);
-        for (at, step) in self.steps.iter().enumerate().take(most) {
+        for (at, step) in self.steps.iter().enumerate().take(STEPS_MAX) {
             let Some(len) = bundled_len(step, text_of) else { break };
             let (mut has_keys, mut has_owners) = (false, true);
             for_each_named_key(step, &mut name, &mut |key| {
@@ -60,6 +58,12 @@ impl Job {
                 self.bundle_len = at + 1;
             }
         }
+    }
+
+    /// The first step of its bundle that must not publish. A bundle leaves only after the messages
+    /// before its first step.
+    pub fn barrier_in_bundle(&self) -> Option<usize> {
+        self.publish_barrier.filter(|_| !self.is_transaction).map(|at| at.max(1))
     }
 
     /// True if its first step is a plain command in no bundle. That goes as an ordinary request,

@@ -71,6 +71,8 @@ enum ForwardedStep {
     Failed(Reply),
     Function { words: EncodedWords, keys: u32, database: u8, is_read_only: bool },
     Library(LibraryStep),
+    // The position of `Job::publish_barrier`. Only a bundle has one, so its reader is at level 9.
+    PublishBarrier,
 }
 
 /// The words of a call, in the byte form of a list. A job queue's call has some thirty, so they get
@@ -90,6 +92,7 @@ byte_form!(enum ForwardedStep {
     5 Failed(reply),
     50 Function { words, keys, database, is_read_only },
     51 Library(step),
+    52 PublishBarrier,
 });
 
 impl Job {
@@ -216,8 +219,12 @@ impl Job {
             Step::Failed(reply) => ForwardedStep::Failed(reply.clone()),
             Step::Logged(encoded) => ForwardedStep::Store(encoded.clone()),
         };
+        let mut steps: Vec<_> = steps.iter().map(step).collect();
+        if let Some(at) = self.barrier_in_bundle().filter(|at| *at < steps.len()) {
+            steps.insert(at, ForwardedStep::PublishBarrier);
+        }
         let job = ForwardedJob {
-            steps: steps.iter().map(step).collect(),
+            steps,
             is_transaction: self.is_transaction,
             watched: self.watched.clone(),
             consistency: if stays { self.consistency } else { ReadConsistency::Strong },
@@ -234,9 +241,15 @@ impl Job {
         server_info: Arc<ServerInfo>,
         state: (Level, UnixTime, bool),
     ) -> Option<Job> {
-        let ForwardedJob { steps, is_transaction, watched, consistency, caller } =
+        let ForwardedJob { mut steps, is_transaction, watched, consistency, caller } =
             ForwardedJob::from_bytes(bytes).ok()?;
+        let publish_barrier =
+            steps.iter().position(|it| matches!(it, ForwardedStep::PublishBarrier));
+        if let Some(at) = publish_barrier {
+            steps.remove(at);
+        }
         let step = |step| match step {
+            ForwardedStep::PublishBarrier => None,
             ForwardedStep::Run { words, keys, database, is_by_sha, is_read_only } => {
                 let (request, spans) = words.join().filter(|(_, spans)| spans.len() > 2)?;
                 let args = Args::new(&request, &spans);
@@ -276,7 +289,7 @@ impl Job {
             after: None,
             earlier_commands: Vec::new(),
             handle: JobHandle::default(),
-            publish_barrier: None,
+            publish_barrier,
         })
     }
 

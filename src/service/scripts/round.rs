@@ -239,7 +239,8 @@ impl Round {
         let is_speculative = self.with(|it| it.speculating.is_some());
         let unit = if is_speculative { 0..job.steps.len() } else { job.unit_at(at) };
         let steps = &job.steps[unit.clone()];
-        let may_publish = is_speculative || job.publish_barrier.is_none_or(|it| unit.end <= it);
+        let is_own = !is_speculative && job.forwarded.is_none();
+        let may_publish = !is_own || job.publish_barrier.is_none_or(|it| unit.end <= it);
         self.with(|it| it.may_publish = may_publish);
         self.with(|it| it.relays_messages = job.caller.relays_messages);
         let has_groups = job.forwarded.is_none() && self.node.store().layout_revision() > 0;
@@ -259,7 +260,6 @@ impl Round {
         self.with(|it| it.check_declared(steps))?;
         job.watched.iter().try_for_each(|(key, _)| self.with(|it| it.check_served(key)))?;
         let level = job.caller.level;
-        let is_own = !is_speculative && job.forwarded.is_none();
         if is_own && job.watched.iter().any(|(_, state)| state.is_pending()) {
             let watched = job.watched.iter().map(|(key, state)| (&key[..], *state)).collect();
             if !self.guess_unchanged(job, at, watched) {
@@ -292,8 +292,12 @@ impl Round {
             {
                 break;
             }
+            let follows_message = self.forbid_messages(job, at);
             match self.run_timed_step(engine, job, at) {
                 Ok(reply) => replies.push(reply),
+                Err(Interrupted::Returned) if follows_message => {
+                    return Err(bundle::end_before(job, at));
+                }
                 // It may have failed only on a guess, or on writes that never count. But a client
                 // has killed it in any case.
                 Err(Interrupted::Failed(reply))

@@ -376,7 +376,9 @@ impl Pipelines {
         let id = id_of(message)?;
         let Sent { kind, latest_write, .. } = *self.record.requests.get(id)?;
         // A script publishes in the group of its keys, from where its message takes longer.
-        if kind != Kind::ScriptPublish || !self.setting.has_groups {
+        if kind == Kind::ScriptPublish && self.setting.has_groups {
+            self.record.remote_messages.push((id, self.record.messages.len()));
+        } else {
             self.record.messages.push(id);
         }
         Some(self.name(self.record.requests[latest_write?].keys[0]))

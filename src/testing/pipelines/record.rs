@@ -49,6 +49,8 @@ pub struct Record {
     pub aborts: Vec<Abort>,
     /// The requests whose messages were heard at their own nodes, in that order.
     pub messages: Vec<Id>,
+    /// The messages that may be late but not early, each with the number of `messages` before it.
+    pub remote_messages: Vec<(Id, usize)>,
     /// Each write that was not committed when a later message came, and that message.
     pub overtaken: Vec<[Id; 2]>,
 }
@@ -69,6 +71,15 @@ impl Record {
         // A message is sent also after a write that has failed, or whose result is unknown.
         if let Some(pair) = self.overtaken.iter().find(|[write, _]| self.is_done(*write)) {
             return Err((MESSAGE_AFTER_WRITE, self.describe(pair)));
+        }
+        for &(id, before) in self.remote_messages.iter().filter(|(id, _)| self.is_done(*id)) {
+            let connection = self.requests[id].connection;
+            let precedes = |it: Id| it < id && self.requests[it].connection == connection;
+            if let Some(&late) =
+                self.messages[before..].iter().find(|it| precedes(**it) && self.is_done(**it))
+            {
+                return Err((MESSAGES_IN_ORDER, self.describe(&[id, late])));
+            }
         }
         let (mut heard, mut latest) = (BTreeSet::new(), BTreeMap::new());
         for &id in &self.messages {

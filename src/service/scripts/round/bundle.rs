@@ -32,6 +32,16 @@ impl Round {
             && self.node.now().since(self.begun) < SLICE / 2
     }
 
+    /// Forbids a step of a bundle to publish if it follows an unsent PUBLISH. True if it does.
+    pub(super) fn forbid_messages(&self, job: &Job, at: usize) -> bool {
+        let follows_message = job.barrier_in_bundle().is_some_and(|barrier| at >= barrier)
+            && (job.forwarded.is_some() || self.with(|it| it.speculating.is_some()));
+        if follows_message {
+            self.with(|it| it.may_publish = false);
+        }
+        follows_message
+    }
+
     /// Runs a plain command of a bundle. The reply is its encoded outcome.
     pub(super) fn run_bundled(&self, command: Command<'_>) -> Result<Reply, Interrupted> {
         let outcome = self.with(|workspace| {
@@ -70,6 +80,15 @@ impl Round {
         }
         true
     }
+}
+
+/// Lets a bundle run again without this step and the later ones, as after a step that has failed.
+pub(super) fn end_before(job: &mut Job, at: usize) -> Interrupted {
+    job.bundle_len = at;
+    if job.forwarded.is_some() {
+        job.steps.truncate(at);
+    }
+    Interrupted::Failed(Reply::Null)
 }
 
 fn run_forwarded(workspace: &mut Workspace, command: Command<'_>) -> Result<Outcome, Interrupted> {
