@@ -357,7 +357,10 @@ impl SessionDriver {
             RunWait::Write(writing) if self.retry.is_none() => Some(writing),
             _ => None,
         };
-        if let Some(store) = view.store().filter(|store| store.layout_revision() > 0) {
+        if let Some(store) = view.store().filter(|store| store.layout_revision() > 0)
+            // If a slot has left just now, the log sends such a write back.
+            && !self.has_pending_states()
+        {
             let commands_done = writing.map(WriteWait::commands_done);
             request = routing::route(&mut self.cx, store, request, commands_done);
             // The run's later reads must be newer than its effects in another group.

@@ -303,7 +303,7 @@ impl ConnState {
         self.overlaps_runs() && !(self.has_groups && self.caching.tracking.is_some())
     }
 
-    /// True if WATCH and eventual commands may share a run with logged commands. Among several
+    /// True if any WATCH and eventual commands may share a run with logged commands. Among several
     /// groups each of these kinds is forwarded in its own way.
     pub fn mixes_commands(&self) -> bool {
         self.overlaps_runs() && !self.has_groups

@@ -79,6 +79,13 @@ impl Session {
         self.conn.mixes_commands() && self.may_follow_write(len)
     }
 
+    /// True if a WATCH may go through the log. Among groups, only a strong one after a write does:
+    /// a run of reads may be forwarded as a whole.
+    fn may_log_watch(&self, len: usize, mode: Option<Consistency>) -> bool {
+        !self.conn.has_groups
+            || mode.is_none() && self.log_route() == Route::Strong && self.may_follow_write(len)
+    }
+
     /// True if a request of `len` bytes can share the commit of an unanswered write.
     fn may_follow_write(&self, len: usize) -> bool {
         let route = self.log_route();
@@ -113,7 +120,8 @@ impl Session {
         let parsed = match spec.handler {
             Handler::Store(_) => read((spec, args), database, &mut names, &self.conn),
             Handler::Transaction(TransactionStep::Watch) if !self.transaction.is_open() => {
-                self.transaction.read_watch((spec, args), &mut names, &self.conn)
+                let may_be_logged = self.may_log_watch(len, mode);
+                self.transaction.read_watch((spec, args), &mut names, may_be_logged, &self.conn)
             }
             Handler::Script(parse) => return self.join_script((len, spec), parse(args)),
             _ => return self.execute_own(len, spec),
@@ -147,7 +155,7 @@ impl Session {
                     self.run.note_piggybacked(own);
                 }
                 if matches!(parsed.command, Command::Watch(_)) {
-                    self.run.note_watch(&parsed.command, self.transaction.epoch());
+                    self.run.note_watch(&parsed.command, self.transaction.epoch(), &self.conn);
                 }
                 if self.conn.caching.tracking.is_some() {
                     self.conn.caching.note(&parsed.command);

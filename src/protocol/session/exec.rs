@@ -147,7 +147,9 @@ impl Session {
         let (epoch, mut pending) = (self.transaction.epoch(), Vec::new());
         // A WATCH right before its EXEC in the same run needs no check: it can take effect at the
         // moment of the transaction, even if that is sent again.
-        let mut next = (!self.transaction.commands().is_empty()).then(|| self.run.len());
+        // Among groups the two may be sent apart.
+        let stays_together = !self.transaction.commands().is_empty() && !self.conn.has_groups;
+        let mut next = stays_together.then(|| self.run.len());
         for run in self.runs() {
             for watch in run.watches.iter().rev().take_while(|watch| watch.epoch == epoch) {
                 if next == Some(watch.position + 1) {
@@ -161,7 +163,9 @@ impl Session {
             }
             next = None;
         }
-        Some(pending)
+        // A job may move to another group, which does not know the names.
+        let may_move = self.conn.has_groups && self.transaction.has_script();
+        (pending.is_empty() || !may_move).then_some(pending)
     }
 
     /// Takes the outcome of the WATCH that is being answered.
@@ -181,7 +185,7 @@ impl Session {
         }
     }
 
-    /// True if an EXEC of the current work names a WATCH instead of its states. Such work must be
+    /// True if the current work relies on this group's log for the states of a WATCH. It must be
     /// one request to this group, and only the session can send a part of it again.
     #[inline]
     pub fn has_pending_states(&self) -> bool {

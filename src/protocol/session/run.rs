@@ -116,9 +116,11 @@ pub(super) struct Run {
     pub(super) transactions: VecDeque<ExecReply>,
     /// Each WATCH among the commands.
     pub(super) watches: Vec<PendingWatch>,
+    /// True among groups. Unless the own log takes the whole run, each WATCH is a read by itself.
+    isolates_watches: bool,
     /// The number of commands that only carry messages.
     pub(super) messages: usize,
-    /// True if it has piggybacked commands, or an EXEC that names a WATCH in flight.
+    /// True if it has piggybacked commands, such a WATCH, or an EXEC that names a WATCH in flight.
     may_have_sections: bool,
     /// For each message that is not carried, the number of commands before it.
     publications: Vec<usize>,
@@ -286,8 +288,8 @@ impl Run {
         let is_full = self.shapes.len() >= limits.batch_commands_max
             || self.encoded.len() + self.blind.bytes + len > limits.batch_bytes_max;
         let is_unlogged = parsed.command.seeks_names()
-            || matches!(parsed.command, Command::Watch(_))
-                && (!conn.mixes_commands() || len >= LONG_BATCH_BYTES);
+            || matches!(&parsed.command, Command::Watch(watch)
+                if watch.id.is_none() && !conn.mixes_commands() || len >= LONG_BATCH_BYTES);
         // The first command always joins, so a single command may exceed the limits of a batch.
         if !self.shapes.is_empty() {
             let is_alone = is_unlogged || self.unlogged.is_some();
@@ -341,7 +343,9 @@ impl Run {
     }
 
     /// Notes that the latest command is this WATCH, for the watched keys of this `epoch`.
-    pub(super) fn note_watch(&mut self, command: &Command<'_>, epoch: u64) {
+    pub(super) fn note_watch(&mut self, command: &Command<'_>, epoch: u64, conn: &ConnState) {
+        self.isolates_watches |= conn.has_groups && !self.is_unlogged();
+        self.may_have_sections |= self.isolates_watches;
         let encoded = if self.is_unlogged() { Vec::new() } else { command.to_vec() };
         self.add_bytes(size_of::<PendingWatch>() + encoded.len());
         self.watches.push(PendingWatch { position: self.len() - 1, epoch, encoded });

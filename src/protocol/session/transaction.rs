@@ -167,6 +167,7 @@ impl Transaction {
         &self,
         (spec, args): (&CommandSpec, Args<'a>),
         names: &'a mut Vec<u8>,
+        may_be_logged: bool,
         conn: &ConnState,
     ) -> Result<ParsedCommand<'a>, Reply> {
         let limits = &conn.server_info.limits;
@@ -174,7 +175,7 @@ impl Transaction {
             return Err(Reply::error("ERR too many watched keys"));
         }
         let keys: Vec<&[u8]> = args.rest(1).collect();
-        let is_named = conn.overlaps_runs() && !conn.has_groups && keys.len() <= NAMED_KEYS_MAX;
+        let is_named = conn.overlaps_runs() && may_be_logged && keys.len() <= NAMED_KEYS_MAX;
         let id = is_named.then_some(WatchId { client: conn.id, number: conn.profile.commands });
         let mut command = Command::Watch(Watch { keys, id });
         let context = RequestContext { database: conn.profile.database, limits, log: conn.level };

@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 
-use super::context::{Polled, RunContext, layout_revision, waiting_time};
+use super::context::{Polled, RunContext, waiting_time};
 use super::retrying::{all_grow, is_sent_back, sent_back};
+use super::routing::unless_served;
 use crate::service::chunks::StampChunks;
 use crate::service::completion::ClientAnswer;
 use crate::service::node_view::{AwaitedEntry, Kind, NodeView, Signal};
@@ -48,7 +49,8 @@ impl WriteWait {
             cx.own_changes = Some(Vec::new());
         }
         let chunks = chunks_of(cx, view, &commands, may_take_long);
-        if cx.session.has_pending_states() && (chunks.is_some() || layout_revision(view) > 0) {
+        let is_elsewhere = || view.store().and_then(|it| unless_served(it, &commands)).is_some();
+        if cx.session.has_pending_states() && (chunks.is_some() || is_elsewhere()) {
             return (WriteWait::Whole(None), hand_back(cx, view, Vec::new(), 0));
         }
         if let Some(mut chunks) = chunks {

@@ -5,6 +5,7 @@
 //! - Eventual reads and blind writes need no majority. If the log refuses the write on which they
 //!   are piggybacked, they take their own routes.
 //! - An EXEC that names a WATCH in flight goes again with the states from the answer to that.
+//! - Among groups a WATCH goes again as a read, because no other group's log may get it.
 
 use super::{Phase, Route, Run};
 use crate::codec::Reader;
@@ -49,11 +50,14 @@ impl Run {
         }
         self.blind.clear();
         self.fill_in_states();
+        // An EXEC at this position has its states by now.
         let pending = self.next_pending();
+        let is_watch = pending == Some(self.answered);
+        let limit = if is_watch { Some(self.answered + 1) } else { pending };
         let mut reader = Reader::new(&self.encoded[self.at..]);
-        let (mut end, mut needs_log) = (self.answered, self.is_eventual());
+        let (mut end, mut needs_log) = (self.answered, self.is_eventual() && !is_watch);
         while self.shapes.get(end).is_some_and(|shape| *shape != ReplyShape::Script)
-            && pending != Some(end)
+            && limit != Some(end)
             && (own_route.is_none() || self.own_route(end) == own_route)
         {
             let command = Command::decode(&mut reader).expect("the run holds what was encoded");
@@ -72,13 +76,17 @@ impl Run {
         }
     }
 
-    /// The position of the next EXEC that names a WATCH instead of its states.
+    /// The position of the next command that only this group's log can take: an EXEC that names a
+    /// WATCH instead of its states, or a WATCH among groups.
     #[inline]
     pub fn next_pending(&self) -> Option<usize> {
         if !self.may_have_sections {
             return None;
         }
-        self.transactions.iter().find_map(|it| Some(it.pending.as_ref()?.position))
+        let exec = self.transactions.iter().find_map(|it| Some(it.pending.as_ref()?.position));
+        let watches = if self.isolates_watches { &self.watches[..] } else { &[] };
+        let watch = watches.iter().map(|it| it.position).find(|at| *at >= self.answered);
+        watch.filter(|watch| exec.is_none_or(|exec| *watch < exec)).or(exec)
     }
 
     /// Gives the next command its states, if it is such an EXEC. Each WATCH before it is answered.

@@ -14,7 +14,7 @@ const PLACES: [[&str; 2]; 3] = [["j{a}", "k{a}"], ["j{b}", "k{b}"], ["j{a}", "k{
 
 /// Pairs of requests, and the most commits of their pipeline for each of the [`PLACES`]. Two logs
 /// have no common order, so requests that alternate between them become a transaction.
-const PAIRS: [([&str; 2], [usize; 3]); 14] = [
+const PAIRS: [([&str; 2], [usize; 3]); 16] = [
     (["SET $ 1", "SET $ 1"], [1, 1, 2]),
     (["SET $ 1", "GET $"], [1, 1, 2]),
     (["SET $ 1", "PING"], [1, 1, 1]),
@@ -29,6 +29,9 @@ const PAIRS: [([&str; 2], [usize; 3]); 14] = [
     ([SCRIPT, "PUBLISH c m"], [1, 1, 1]),
     ([SCRIPT, "SET $ 1; PUBLISH c m"], [1, 1, 2]),
     ([SCRIPT, "MULTI; INCR $; PUBLISH c m; EXEC"], [1, 1, 2]),
+    // Only the own group's log takes a WATCH.
+    (["PING", "WATCH $; MULTI; INCR $; EXEC"], [1, REPEATS, REPEATS]),
+    (["PING", "WATCH $; GET $; MULTI; INCR $; EXEC"], [1, REPEATS, REPEATS]),
 ];
 
 /// The commits of a pipeline at a follower of the first group.
