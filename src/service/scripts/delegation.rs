@@ -15,7 +15,7 @@
 //! **Fatal scripts.** A follower delegates only scripts that it has run to their end itself, with
 //! arguments of about the same size. One may still kill the leader, and no follower can tell that
 //! from any other death. So a call is *suspect* from its delegation until the leader reports on it.
-//! A suspect reaches no second leader, and runs only in a child process (`round/isolation.rs`).
+//! A suspect reaches no second leader, and runs only in a child process (`round/invocation.rs`).
 
 mod follower;
 mod leader;

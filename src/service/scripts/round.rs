@@ -3,7 +3,7 @@
 
 mod bundle;
 mod functions;
-mod isolation;
+mod invocation;
 mod logged;
 mod speculation;
 
@@ -16,6 +16,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use self::invocation::Callee;
 use super::host::{
     Busy, Interrupted, KILLED, MEMORY_LIMIT_MIN, ScriptHost, ScriptNode, Task, Workspace,
 };
@@ -28,7 +29,7 @@ use crate::protocol::{
     Caller, ForwardedEnd, Job, JobEnd, MonitorLine, Permits, ReadConsistency, Reply, ScriptCall,
     Step,
 };
-use crate::script::{self, Aborted, Call, Engine, Host, Resp};
+use crate::script::{self, Aborted, Engine, Host, Resp};
 use crate::store::{OptimisticTransaction, ReadWriteSet, Savepoint, StagedWrites};
 use crate::types::groups::{METADATA_SLOT, Receipt};
 use crate::types::{Database, Key, KeyState, Level, Predecessor, Rejected, Reserved};
@@ -448,14 +449,8 @@ impl Round {
         }
         let may_write = !call.is_read_only && !flags.no_writes;
         let permits = Permits { may_write, may_grow: !is_full || flags.allow_oom };
-        if call.is_suspect() {
-            let result = self.run_isolated(call, &sha, text, None, caller, permits)?;
-            return self.finish_script(result, caller);
-        }
-        let (keys, args): (Vec<_>, Vec<_>) = (call.keys().collect(), call.args().collect());
-        let result = self.hosted(Task::Script, caller, call.database, permits, |seed, host| {
-            engine.run(&Call { sha: &sha, text, keys: &keys, args: &args, seed }, host)
-        })?;
+        let callee = Callee { sha: &sha, text, function: None };
+        let result = self.invoke(engine, callee, call, caller, permits)?;
         self.finish_script(result, caller)
     }
 

@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 
+use super::invocation::Callee;
 use super::{Round, WRITE_FLAG};
 use crate::protocol::{Caller, LibraryStep, Permits, Reply, ScriptCall};
 use crate::rdb::payload;
@@ -57,19 +58,10 @@ impl Round {
             // Without memory a job has its round to itself, so no other client profits.
             self.with(|it| it.transaction.allow_oom());
         }
-        let (keys, args): (Vec<_>, Vec<_>) = (call.keys().collect(), call.args().collect());
         let sha = library.sha[..].try_into().unwrap_or_else(|_| script::sha(&library.code));
         let permits = Permits { may_write, may_grow: true };
-        if call.is_suspect() {
-            let name = Some(&function.name[..]);
-            let result = self.run_isolated(call, &sha, &library.code, name, caller, permits)?;
-            return self.with(|it| it.keep_result(result));
-        }
-        let task = Task::Function(call);
-        let result = self.hosted(task, caller, call.database, permits, |seed, host| {
-            let call = Call { sha: &sha, text: &library.code, keys: &keys, args: &args, seed };
-            engine.run_function(&call, &function.name, host)
-        })?;
+        let callee = Callee { sha: &sha, text: &library.code, function: Some(&function.name[..]) };
+        let result = self.invoke(engine, callee, call, caller, permits)?;
         self.with(|it| it.keep_result(result))
     }
 
