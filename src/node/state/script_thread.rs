@@ -78,26 +78,28 @@ pub struct SuspendedScripts {
 #[derive(Default)]
 pub struct ScriptMail {
     pub jobs: Vec<(Now, JobOwner, Job)>,
+    /// The number of steps in those jobs.
+    pub steps: usize,
     pub answers: Vec<(Ticket, Answer)>,
     pub speculations: Vec<(Ticket, Box<Speculation>)>,
     /// The proposals that followers have delegated, with the times of their arrival.
     pub delegated_rounds: Vec<(Now, Proposal)>,
     /// The transactions whose suspended scripts will not be resumed.
     pub abandoned: Vec<Ticket>,
-    /// True while the thread could run no new job: then only an answer wakes it.
-    pub is_full: bool,
+    /// Jobs wake the thread once they have this many steps. `None` while it could run no job.
+    pub wake_at_steps: Option<usize>,
 }
 
 impl Mail for ScriptMail {
     const OWNER: &str = "the thread that runs scripts";
 
     fn has_work(&self) -> bool {
-        let ScriptMail { jobs, answers, speculations, delegated_rounds, abandoned, is_full } = self;
+        let ScriptMail { jobs, answers, speculations, delegated_rounds, abandoned, .. } = self;
         !answers.is_empty()
             || !speculations.is_empty()
             || !delegated_rounds.is_empty()
             || !abandoned.is_empty()
-            || (!jobs.is_empty() && !is_full)
+            || (!jobs.is_empty() && self.wake_at_steps.is_some_and(|steps| self.steps >= steps))
     }
 
     fn add_answer(&mut self, ticket: Ticket, answer: Answer) {
@@ -117,7 +119,10 @@ impl ScriptThread {
     pub fn submit(&self, now: Now, owner: JobOwner, job: Job) {
         // The client would take an end that overtakes another for that of the earlier job.
         let may_end_now = !matches!(job.after, Some(JobAfter::Job(_)));
-        let staged = self.mailbox.try_stage(owner, |mail, owner| mail.jobs.push((now, owner, job)));
+        let staged = self.mailbox.try_stage(owner, |mail, owner| {
+            mail.steps += job.steps.len();
+            mail.jobs.push((now, owner, job));
+        });
         if let Err(owner) = staged
             && may_end_now
         {

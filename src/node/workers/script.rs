@@ -47,7 +47,7 @@ pub fn run(shared: &Arc<Shared>) {
     let (mut taken, mut is_open) = (ScriptMail::default(), true);
     while is_open {
         if !scripts.has_round() {
-            thread.mailbox.with_mail(|mail| mail.is_full = !scripts.has_room());
+            thread.mailbox.with_mail(|mail| mail.wake_at_steps = scripts.missing_steps());
             child.borrow_mut().take_if(|(_, until)| *until <= shared.clock.now());
             let child_end = child.borrow().as_ref().map(|(_, until)| *until);
             let deadline = scripts.deadline().into_iter().chain(child_end).min();
@@ -55,6 +55,7 @@ pub fn run(shared: &Arc<Shared>) {
         }
         is_open = thread.mailbox.take(&mut taken);
         taken.jobs.drain(..).for_each(|(at, owner, job)| scripts.submit(at, owner, job));
+        taken.steps = 0;
         taken.abandoned.drain(..).for_each(|ticket| scripts.abandon(ticket));
         taken.speculations.drain(..).for_each(|(ticket, it)| scripts.speculate(ticket, it));
         for (arrived, proposal) in taken.delegated_rounds.drain(..) {

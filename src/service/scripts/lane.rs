@@ -17,6 +17,7 @@ use std::ops::{Index, IndexMut};
 use std::time::Duration;
 
 use super::contention::Losses;
+use super::linger::OpenJobs;
 use crate::clock::Now;
 use crate::protocol::{Job, JobAfter, JobEnd, ReadConsistency, Reply, Step};
 use crate::service::completion::Ticket;
@@ -42,6 +43,8 @@ pub(super) type LaneId = usize;
 struct Pending<L> {
     way: L,
     job: Job,
+    /// The number of steps that it came with.
+    steps: usize,
     /// The ticket of the first request that was made after it came.
     arrival: Ticket,
     /// The lane's [`Lane::settled_bytes`] at that time.
@@ -282,7 +285,8 @@ impl<L> Pending<L> {
     }
 
     /// Ends the job after its settled steps.
-    fn end(self, has_completed: bool) -> (L, JobEnd) {
+    fn end(self, has_completed: bool, open: &mut OpenJobs) -> (L, JobEnd) {
+        open.remove(self.steps);
         let Pending { way, mut job, settled, end, .. } = self;
         job.handle.end(has_completed);
         let Some(mut end) = end else { return (way, JobEnd::Returned(Box::new(job))) };
@@ -302,11 +306,19 @@ pub(super) struct Lanes<L> {
     queue: VecDeque<LaneId>,
     /// The jobs that have ended, each with the way to its client.
     pub ended: Vec<(L, JobEnd)>,
+    /// The count of all other jobs.
+    pub open_jobs: OpenJobs,
 }
 
 impl<L> Lanes<L> {
     pub fn new() -> Lanes<L> {
-        Lanes { all: Vec::new(), free: Vec::new(), queue: VecDeque::new(), ended: Vec::new() }
+        Lanes {
+            all: Vec::new(),
+            free: Vec::new(),
+            queue: VecDeque::new(),
+            ended: Vec::new(),
+            open_jobs: OpenJobs::default(),
+        }
     }
 
     /// The lanes that have jobs.
@@ -321,8 +333,11 @@ impl<L> Lanes<L> {
             _ => Some(self.open_lane(deadline)),
         };
         let (begun, bytes_before) = (Now(0), id.map_or(0, |id| self[id].settled_bytes));
-        let pending = Pending { way, job, arrival, bytes_before, begun, settled: 0, end: None };
-        let Some(id) = id else { return self.ended.push(pending.end(false)) };
+        let steps = job.steps.len();
+        self.open_jobs.add(steps);
+        let pending =
+            Pending { way, job, steps, arrival, bytes_before, begun, settled: 0, end: None };
+        let Some(id) = id else { return self.ended.push(pending.end(false, &mut self.open_jobs)) };
         pending.job.handle.set_lane(id);
         self[id].jobs.push_back(pending);
         if self[id].awaits == LaneWait::Job {
@@ -401,7 +416,7 @@ impl<L> Lanes<L> {
         lane.jobs[0].settle(unit);
         if let Some(pending) = lane.jobs.pop_front_if(|it| it.settled == it.job.steps.len()) {
             lane.cursor.job -= 1;
-            self.ended.push(pending.end(true));
+            self.ended.push(pending.end(true, &mut self.open_jobs));
         }
     }
 
@@ -446,7 +461,8 @@ impl<L> Lanes<L> {
         let is_concerned = |it: &mut Pending<L>| {
             it.settled == 0 && !matches!(it.job.steps.first(), Some(Step::Logged(_)))
         };
-        if let Some(Pending { way, job, .. }) = self[id].jobs.pop_front_if(is_concerned) {
+        if let Some(Pending { way, job, steps, .. }) = self[id].jobs.pop_front_if(is_concerned) {
+            self.open_jobs.remove(steps);
             job.handle.end(false);
             self.ended.push((way, end(job)));
         }
@@ -487,7 +503,7 @@ impl<L> Lanes<L> {
         self.set(id, LaneWait::Holder);
         let jobs = &mut self.all[id].jobs;
         while let Some(pending) = jobs.pop_front() {
-            self.ended.push(pending.end(false));
+            self.ended.push(pending.end(false, &mut self.open_jobs));
         }
         jobs.shrink_to(1);
         self.free.push(id);

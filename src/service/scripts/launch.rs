@@ -81,6 +81,10 @@ impl<L> Scripts<L> {
         let (begun, now, first) = (now, node.now(), self.requests.all.len());
         if self.lanes.front().is_none() {
             self.requests.begin_delay(now, now.since(begun));
+            // Rounds on contended keys wait for the leader or for a claim already.
+            if contended.is_empty() {
+                self.linger.begin(now, now.since(begun), self.lanes.open_jobs);
+            }
         }
         let (is_large, is_full) = (round.is_large(), round.is_out_of_time(now));
         let reserved = round.take_reserved();

@@ -42,6 +42,7 @@
 //! |---|---|
 //! | `lane` | the jobs of one client, and the queue of clients |
 //! | `launch` | fills a round, and makes its request |
+//! | `linger` | lets rounds grow while the clients are slower than the node |
 //! | `round` | runs steps in one optimistic transaction |
 //! | `host`, `memory` | the calls and the bounds of a running script |
 //! | `requests` | the rounds in flight, and their dependencies |
@@ -69,6 +70,7 @@ mod delegation;
 mod host;
 mod lane;
 mod launch;
+mod linger;
 mod memory;
 mod requests;
 mod round;
@@ -89,6 +91,7 @@ use self::contention::{ClaimKind, Contention, claim, long_claim};
 use self::delegation::{DelegatedRound, Delegator};
 use self::host::{MEMORY_IS_HELD, MEMORY_LIMIT_MIN};
 use self::lane::{Lane, LaneId, Lanes};
+use self::linger::Linger;
 use self::requests::{Purpose, Requests, UnderWay};
 use self::speculator::Speculator;
 use super::completion::Ticket;
@@ -115,6 +118,7 @@ pub struct Scripts<L> {
     /// … and the time of the next look at that memory, while there are any.
     memory_look: Option<Now>,
     requests: Requests,
+    linger: Linger,
     contention: Contention,
     delegator: Delegator,
     /// The rounds that followers have delegated to this node.
@@ -142,6 +146,7 @@ impl<L> Scripts<L> {
             short_of_memory: Vec::new(),
             memory_look: None,
             requests: Requests::new(timeout),
+            linger: Linger::default(),
             contention: Contention::default(),
             delegator: Delegator::default(),
             delegated_rounds: VecDeque::new(),
@@ -204,16 +209,27 @@ impl<L> Scripts<L> {
         self.engine.used_bytes() + self.speculator.lua_bytes()
     }
 
-    /// True if a new job could run at once.
-    pub fn has_room(&self) -> bool {
+    /// The number of further steps with which a round could begin. `None` if no number would do.
+    pub fn missing_steps(&self) -> Option<usize> {
         if self.lanes.front().is_some_and(Lane::needs_drain)
             || self.delegated_rounds.front().is_some_and(DelegatedRound::needs_drain)
         {
-            return self.requests.all.is_empty();
+            return self.requests.all.is_empty().then_some(0);
+        }
+        if !self.requests.has_room() || self.waits_for_leader() {
+            return None;
         }
         // Other writers wait for the end of a claim.
-        let is_delayed = self.claim.is_none() && self.requests.delayed_until().is_some();
-        self.requests.has_room() && !is_delayed && !self.waits_for_leader()
+        if self.claim.is_some() {
+            return Some(0);
+        }
+        let is_delayed = self.requests.delayed_until().is_some();
+        (!is_delayed).then(|| self.linger.missing_steps(self.lanes.open_jobs))
+    }
+
+    /// True if a waiting job could run at once.
+    fn has_room(&self) -> bool {
+        self.missing_steps() == Some(0)
     }
 
     /// True if [`Scripts::work`] has a round to run.
@@ -225,18 +241,20 @@ impl<L> Scripts<L> {
         if self.lanes.front().is_none() { self.claim.is_some() } else { self.has_room() }
     }
 
-    /// The time at which the oldest request is overdue, a job looks for memory again, or the commit
-    /// delay ends.
+    /// The time at which the oldest request is overdue, a job looks for memory again, or the next
+    /// round stops waiting for more jobs.
     pub fn deadline(&self) -> Option<Now> {
         let unanswered = self.requests.all.iter().filter(|request| request.answer.is_none());
         let deadlines = unanswered.map(|request| request.deadline);
-        deadlines.chain(self.memory_look).chain(self.requests.delayed_until()).min()
+        let delay_end = self.requests.delayed_until().or(self.linger.until(self.lanes.open_jobs));
+        deadlines.chain(self.memory_look).chain(delay_end).min()
     }
 
     /// Cancels overdue requests, and runs one round if there is one.
     pub fn work(&mut self, node: &Rc<dyn ScriptNode>, shell: &mut dyn ScriptShell) {
         let now = node.now();
         self.requests.advance(now);
+        self.linger.advance(now);
         let is_overdue = |it: &&mut UnderWay| it.answer.is_none() && it.deadline <= now;
         while let Some(request) = self.requests.all.iter_mut().find(is_overdue) {
             // Without an answer from `cancel`, another one is on its way.

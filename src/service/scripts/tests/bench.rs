@@ -239,18 +239,36 @@ impl Bench {
         );
     }
 
+    /// Works, and lets the time pass if only a lingering round is left.
+    fn work_or_linger(&mut self) {
+        self.work();
+        while self.log.asked.is_empty()
+            && self.scripts.lanes.front().is_some()
+            && let Some(end) = self.scripts.linger.until(self.scripts.lanes.open_jobs)
+        {
+            assert!(self.scripts.deadline().is_some_and(|deadline| deadline <= end));
+            self.node.now.set(end.max(self.node.now.get()));
+            // As in a node, the deadline leads to this call although no round is ready.
+            self.scripts.work(&(self.node.clone() as _), &mut self.log);
+            self.work();
+        }
+    }
+
     /// Serves all requests. Returns the number of round trips, and the ends of the jobs.
     pub fn finish(&mut self) -> (usize, String) {
         let mut round_trips = 0;
-        self.work();
+        self.work_or_linger();
         while !self.log.asked.is_empty() {
             (0..self.log.asked.len()).for_each(|_| self.serve(0));
-            self.work();
+            self.work_or_linger();
             round_trips += 1;
             assert!(round_trips < 1_000, "no progress: {:?}", self.scripts);
         }
         let ends: Vec<String> =
             self.scripts.take_ended().map(|(mut it, end)| show(&mut it, end)).collect();
+        if self.scripts.lanes.open().is_empty() {
+            assert_eq!(self.scripts.lanes.open_jobs, Default::default());
+        }
         (round_trips, ends.join(" | "))
     }
 }

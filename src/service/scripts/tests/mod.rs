@@ -76,6 +76,52 @@ fn a_round_waits_for_more_jobs_only_after_many_long_scripts() {
     }
 }
 
+/// A bench that has answered one round of 24 scripts, which came in this many jobs.
+fn after_round(jobs: usize, script_micros: u64) -> Bench {
+    let mut bench = bench();
+    bench.node.script_time.set(Duration::from_micros(script_micros));
+    for _ in 0..jobs {
+        bench.submit_with(&vec!["!INCR a"; 24 / jobs].join("; "), &|_| {});
+    }
+    assert_eq!((bench.finish().0, bench.log.proposals), (1, 1));
+    bench
+}
+
+#[test]
+fn a_round_lingers_until_half_of_a_crowd_is_back() {
+    let mut bench = after_round(8, 100);
+    for missing in (1..=12).rev() {
+        assert_eq!((bench.scripts.missing_steps(), bench.log.asked.len()), (Some(missing), 0));
+        bench.send("!INCR b");
+    }
+    assert_eq!((bench.finish().0, bench.log.proposals), (1, 2));
+}
+
+#[test]
+fn no_round_lingers_after_few_jobs_or_short_scripts() {
+    for (jobs, script_micros) in [(1, 100), (6, 100), (24, 2)] {
+        let mut bench = after_round(jobs, script_micros);
+        bench.send("!INCR b");
+        expect(&mut bench, 1, "1");
+    }
+}
+
+#[test]
+fn rounds_soon_stop_lingering_for_a_crowd_that_has_left() {
+    let mut bench = after_round(8, 100);
+    bench.node.script_time.set(Duration::from_micros(10));
+    for micros in [4_000, 2_000, 1_000, 500] {
+        bench.send("!INCR b");
+        let end = bench.node.now() + Duration::from_micros(micros);
+        assert_eq!((bench.scripts.deadline(), bench.log.asked.len()), (Some(end), 0));
+        bench.node.now.set(end);
+        bench.scripts.work(&(bench.node.clone() as _), &mut bench.log);
+        assert_eq!(bench.finish().0, 1);
+    }
+    bench.send("!INCR b");
+    expect(&mut bench, 1, "5");
+}
+
 #[test]
 fn plain_commands_add_no_conflicts() {
     let mut bench = bench();

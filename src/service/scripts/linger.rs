@@ -1,0 +1,93 @@
+//! Lets rounds grow while the clients are slower than the node.
+//!
+//! A job queue keeps many steps going, but its workers send them one by one. A fast log answers
+//! each before the next few arrive, so the commit delay never begins, and entries take more than a
+//! quarter of the leader's time. The next round therefore *lingers* until the node has half of the
+//! steps that it has lately had at once. The clients work on the other half meanwhile.
+//!
+//! That peak is only an estimate of the clients' steps, so the time is bounded too.
+
+use std::time::Duration;
+
+use crate::clock::Now;
+
+/// Rounds linger only if the node has had this many jobs at once, …
+const CROWD_JOBS_MIN: usize = 8;
+
+/// … within this time. So a few clients that await each pipeline never wait.
+const CROWD_LIFE: Duration = Duration::from_millis(100);
+
+/// A round gains little from more than half of this many steps.
+const PEAK_STEPS_MAX: usize = 128;
+
+/// A round lingers this many times as long as the latest one has run. So the time grows only while
+/// the interpreter is busy for more than an eighth of its time.
+const TIME_FACTOR: u32 = 7;
+
+/// A shorter time is not worth its timer, …
+const TIME_MIN: Duration = Duration::from_micros(500);
+
+/// … and no round lingers longer than this.
+const TIME_MAX: Duration = Duration::from_millis(4);
+
+/// The jobs that wait or are in flight, and their steps.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct OpenJobs {
+    pub jobs: usize,
+    pub steps: usize,
+}
+
+impl OpenJobs {
+    /// Counts a job of this many steps.
+    pub fn add(&mut self, steps: usize) {
+        self.jobs += 1;
+        self.steps += steps;
+    }
+
+    /// Stops counting a job of this many steps.
+    pub fn remove(&mut self, steps: usize) {
+        self.jobs -= 1;
+        self.steps -= steps;
+    }
+}
+
+/// Decides how long the next round waits for more steps.
+#[derive(Debug, Default)]
+pub(super) struct Linger {
+    crowded_until: Now,
+    /// The most open steps. It falls by one with each round, because clients may have left.
+    peak_steps: usize,
+    time: Duration,
+    end: Option<Now>,
+}
+
+impl Linger {
+    /// Begins the wait after a round that has taken this time, and all waiting jobs.
+    pub fn begin(&mut self, now: Now, took: Duration, open: OpenJobs) {
+        if now >= self.crowded_until {
+            *self = Linger::default();
+        }
+        if open.jobs >= CROWD_JOBS_MIN {
+            self.crowded_until = now + CROWD_LIFE;
+        }
+        self.peak_steps = self.peak_steps.saturating_sub(1).max(open.steps).min(PEAK_STEPS_MAX);
+        // The first step after a pause runs alone, and says little about the load.
+        self.time = (took * TIME_FACTOR).max(self.time / 2).min(TIME_MAX);
+        self.end = (now < self.crowded_until && self.time >= TIME_MIN).then(|| now + self.time);
+    }
+
+    /// Ends the wait if its time has come.
+    pub fn advance(&mut self, now: Now) {
+        self.end.take_if(|end| *end <= now);
+    }
+
+    /// The number of further steps that the next round waits for.
+    pub fn missing_steps(&self, open: OpenJobs) -> usize {
+        self.end.map_or(0, |_| (self.peak_steps / 2).saturating_sub(open.steps))
+    }
+
+    /// The time until which the next round waits, if it does.
+    pub fn until(&self, open: OpenJobs) -> Option<Now> {
+        self.end.filter(|_| self.missing_steps(open) > 0)
+    }
+}
