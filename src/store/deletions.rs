@@ -40,6 +40,8 @@ pub(super) struct Deletions {
     buckets: Vec<Vec<Deletion>>,
     /// The number of deletions in all buckets.
     count: u64,
+    /// The highest version in all buckets. Only a newer deletion replaces one, so it never falls.
+    newest: Version,
     /// The version of the latest flush of each database that was too large for the buckets.
     flushes: BTreeMap<Database, Version>,
     /// The latest version in the histories of the groups that have moved slots here.
@@ -82,6 +84,7 @@ impl Deletions {
         }
         bucket.insert(bucket.partition_point(|old| *old < new), new);
         self.count += u64::from(replaced.is_none());
+        self.newest = self.newest.max(version);
     }
 
     /// Notes that a flush at `version` has removed these slots of a database.
@@ -96,6 +99,11 @@ impl Deletions {
 
     /// True if the key had a record that was newer than `since`.
     fn contains(&self, key: &[u8], since: Version) -> bool {
+        // Scripts find many keys absent, as a rule after all of the history. That spares each key
+        // two cache misses.
+        if self.newest <= since {
+            return false;
+        }
         let (at, fingerprint) = locate(key);
         let mut bucket = self.buckets.get(at).into_iter().flatten();
         bucket.any(|it| it.fingerprint == fingerprint && it.version > since)
@@ -164,6 +172,8 @@ impl Deletions {
             if !bucket.is_sorted() {
                 return Err(Malformed("deletions out of order"));
             }
+            let newest = bucket[bucket.len() - 1].version;
+            deletions.newest = deletions.newest.max(newest);
         }
         Ok(deletions)
     }
@@ -186,9 +196,9 @@ impl Store {
     /// The latest version in the history, or in that of an earlier owner of this group's slots.
     pub fn latest_purged(&self) -> Option<Version> {
         let deletions = self.deletions.read();
-        let newest = deletions.buckets.iter().filter_map(|bucket| Some(bucket.last()?.version));
-        let all = newest.chain(deletions.flushes.values().copied());
-        (!deletions.is_empty()).then(|| all.fold(deletions.elsewhere, Version::max))
+        let newest = deletions.newest.max(deletions.elsewhere);
+        (!deletions.is_empty())
+            .then(|| deletions.flushes.values().copied().fold(newest, Version::max))
     }
 
     /// Takes in the [`Store::latest_purged`] of a group that moves slots here.
