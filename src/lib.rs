@@ -35,6 +35,7 @@
 //! | `replica` | Raft and the eventual mode as one pure state machine: inputs in, effects out |
 //! | `store` | the replicated state: base, overlay, metadata, snapshots, applied requests |
 //! | `wal` | the write-ahead log, snapshots on disk, the data directory, recovery |
+//! | `archive` | past snapshots and entries in an object store: a directory, or S3 |
 //! | `wire` | frames between peers, and their handshake |
 //! | `psync` | a replica's side of Redis's replication; the commands in an AOF file |
 //! | `protocol` | client bytes to commands and replies to bytes; the commands without data |
@@ -62,6 +63,7 @@
 //! tls                    ←  client
 //! types tls client       ←  config
 //! replica protocol store ←  service
+//! store wal tls          ←  archive  ←  admin
 //! all of these           ←  node
 //! all but node, config   ←  testing
 //! store wal config client protocol psync script ←  admin
@@ -120,6 +122,9 @@ pub mod config;
 pub mod node;
 
 // Public for the project's own tests and benches alone.
+#[cfg(feature = "server")]
+#[cfg_attr(not(house), doc(hidden))]
+pub mod archive;
 #[cfg(feature = "server")]
 #[cfg_attr(not(house), doc(hidden))]
 pub mod clock;

@@ -47,6 +47,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("store", "types codec clock rng replica values commands search"),
     ("wal", "types codec clock rng replica platform"),
     ("wire", "types codec clock rng replica"),
+    ("archive", "types codec clock rng replica store wal tls"),
     (
         "service",
         "types codec clock rng replica store protocol values script commands rdb psync search",
@@ -54,12 +55,12 @@ const LAYERS: &[(&str, &str)] = &[
     (
         "node",
         "types codec clock rng replica store wal wire protocol service script config client tls \
-         commands platform psync rdb search health",
+         commands platform psync rdb search health archive",
     ),
     (
         "testing",
         "types codec clock rng replica store wal wire protocol service values commands psync rdb \
-         script search",
+         script search archive",
     ),
     (
         "tools",
@@ -69,7 +70,7 @@ const LAYERS: &[(&str, &str)] = &[
     (
         "admin",
         "types codec clock replica store values wal config client node commands protocol psync \
-         rdb script search",
+         rdb script search archive",
     ),
     ("command_line", "admin config tools"),
     ("main", "admin config node tools command_line platform"),
@@ -108,6 +109,7 @@ const RESERVED: &[Reserved] = &[
             "src/wal/disk.rs",
             "src/wal/data_dir.rs",
             "src/wal/data_dir/",
+            "src/archive/objects/",
             "src/tls/certificates.rs",
             "src/admin/",
             "src/tools/",

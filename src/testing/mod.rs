@@ -11,9 +11,11 @@ pub(crate) mod requests;
 pub mod search;
 pub mod serializability;
 pub mod sim;
+mod sim_objects;
 
 pub use decisions::{Decision, Decisions, LogJob};
 pub use memory_disk::MemoryDisk;
+pub use sim_objects::SimObjects;
 
 /// The name of a fault, a mutant or another value on the command line.
 pub fn name_of(value: impl clap::ValueEnum) -> String {
