@@ -7,10 +7,10 @@
 
 use std::borrow::Cow;
 use std::iter;
-use std::sync::Arc;
 
 use bytes::BufMut;
 
+use super::paging::{BAD_PARTS, PageSink, PageSource, Part, Tracked};
 use super::steps;
 use crate::codec::{Malformed, StreamReader};
 
@@ -30,11 +30,11 @@ pub const CHUNKED_LEN_MIN: usize = 2 * CHUNK_LEN;
 pub struct Chunks<const CHUNK: usize = CHUNK_LEN, const GROUP: usize = GROUP_LEN> {
     len: usize,
     /// All full but the last one.
-    groups: Vec<Arc<Group>>,
+    groups: Vec<Tracked<Group>>,
 }
 
 /// Chunks, all full but the last one of all groups.
-type Group = Vec<Arc<Vec<u8>>>;
+type Group = Vec<Tracked<Vec<u8>>>;
 
 /// Fills `to` from the pieces, as far as they reach; returns the number of bytes copied.
 fn copy_pieces<'a>(pieces: impl Iterator<Item = &'a [u8]>, to: &mut [u8]) -> usize {
@@ -58,9 +58,41 @@ impl<const CHUNK: usize, const GROUP: usize> Chunks<CHUNK, GROUP> {
         len: usize,
         field: &'static str,
     ) -> Result<Self, Malformed> {
-        let chunk = |at: usize| Ok(Arc::new(input.take(CHUNK.min(len - at), field)?.to_vec()));
+        let chunk = |at: usize| Ok(Tracked::new(input.take(CHUNK.min(len - at), field)?.to_vec()));
         let chunks: Group = (0..len).step_by(CHUNK).map(chunk).collect::<Result<_, _>>()?;
-        let groups = chunks.chunks(GROUP).map(|group| Arc::new(group.to_vec())).collect();
+        let groups = chunks.chunks(GROUP).map(|group| Tracked::new(group.to_vec())).collect();
+        Ok(Chunks { len, groups })
+    }
+
+    /// Shows each group as a branch, and its chunks as leaves.
+    pub fn show_pages(&self, sink: &mut dyn PageSink) {
+        for group in &self.groups {
+            if sink.enter(group.cell()) {
+                for chunk in group.iter() {
+                    sink.leaf(chunk.cell(), chunk);
+                }
+                sink.leave(group.cell());
+            }
+        }
+    }
+
+    /// Reads the parts of [`Chunks::show_pages`], which have `len` bytes.
+    pub fn load_pages(source: &mut dyn PageSource, len: usize) -> Result<Self, Malformed> {
+        let (mut groups, mut left) = (Vec::new(), len);
+        while left > 0 {
+            let (block, mut group) = (source.enter()?, Group::new());
+            while left > 0 && group.len() < GROUP {
+                match source.next_part()? {
+                    Part::Leaf(block, chunk) if chunk.len() == CHUNK.min(left) => {
+                        left -= chunk.len();
+                        group.push(Tracked::loaded(block, chunk));
+                    }
+                    _ => return Err(BAD_PARTS),
+                }
+            }
+            source.leave()?;
+            groups.push(Tracked::loaded(block, group));
+        }
         Ok(Chunks { len, groups })
     }
 
@@ -84,8 +116,9 @@ impl<const CHUNK: usize, const GROUP: usize> Chunks<CHUNK, GROUP> {
         let (mut zeros, mut zero_group) = (None, None);
         while self.len < len {
             if self.len.is_multiple_of(CHUNK * GROUP) && len - self.len >= CHUNK * GROUP {
-                let group = || Arc::new(iter::repeat_n(Arc::new(vec![0; CHUNK]), GROUP).collect());
-                self.groups.push(Arc::clone(zero_group.get_or_insert_with(group)));
+                let group =
+                    || Tracked::new(iter::repeat_n(Tracked::new(vec![0; CHUNK]), GROUP).collect());
+                self.groups.push(Tracked::clone(zero_group.get_or_insert_with(group)));
                 self.len += CHUNK * GROUP;
                 continue;
             }
@@ -98,15 +131,17 @@ impl<const CHUNK: usize, const GROUP: usize> Chunks<CHUNK, GROUP> {
                 let mut longer = Vec::with_capacity(used + more);
                 longer.extend_from_slice(chunk);
                 longer.resize(used + more, 0);
-                *chunk = Arc::new(longer);
+                *chunk = Tracked::new(longer);
             } else {
                 let chunk = match more == CHUNK {
-                    true => Arc::clone(zeros.get_or_insert_with(|| Arc::new(vec![0; CHUNK]))),
-                    false => Arc::new(vec![0; more]),
+                    true => {
+                        Tracked::clone(zeros.get_or_insert_with(|| Tracked::new(vec![0; CHUNK])))
+                    }
+                    false => Tracked::new(vec![0; more]),
                 };
                 match self.groups.last_mut() {
-                    Some(group) if group.len() < GROUP => Arc::make_mut(group).push(chunk),
-                    _ => self.groups.push(Arc::new(vec![chunk])),
+                    Some(group) if group.len() < GROUP => Tracked::make_mut(group).push(chunk),
+                    _ => self.groups.push(Tracked::new(vec![chunk])),
                 }
             }
             self.len += more;
@@ -121,8 +156,8 @@ impl<const CHUNK: usize, const GROUP: usize> Chunks<CHUNK, GROUP> {
         let chunk_count = len.div_ceil(CHUNK);
         self.groups.truncate(chunk_count.div_ceil(GROUP));
         if let Some(last) = chunk_count.checked_sub(1) {
-            Arc::make_mut(&mut self.groups[last / GROUP]).truncate(last % GROUP + 1);
-            Arc::make_mut(self.chunk_mut(last)).truncate(len - last * CHUNK);
+            Tracked::make_mut(&mut self.groups[last / GROUP]).truncate(last % GROUP + 1);
+            Tracked::make_mut(self.chunk_mut(last)).truncate(len - last * CHUNK);
         }
         self.len = len;
     }
@@ -137,9 +172,9 @@ impl<const CHUNK: usize, const GROUP: usize> Chunks<CHUNK, GROUP> {
             let (part, rest) = bytes.split_at(bytes.len().min(CHUNK - start));
             let chunk = self.chunk_mut(at / CHUNK);
             if part.len() == chunk.len() {
-                *chunk = Arc::new(part.to_vec());
+                *chunk = Tracked::new(part.to_vec());
             } else {
-                Arc::make_mut(chunk)[start..start + part.len()].copy_from_slice(part);
+                Tracked::make_mut(chunk)[start..start + part.len()].copy_from_slice(part);
             }
             (at, bytes) = (at + part.len(), rest);
         }
@@ -163,8 +198,8 @@ impl<const CHUNK: usize, const GROUP: usize> Chunks<CHUNK, GROUP> {
         chunks.zip(starts).map(|(chunk, start)| &chunk[start..])
     }
 
-    fn chunk_mut(&mut self, number: usize) -> &mut Arc<Vec<u8>> {
-        &mut Arc::make_mut(&mut self.groups[number / GROUP])[number % GROUP]
+    fn chunk_mut(&mut self, number: usize) -> &mut Tracked<Vec<u8>> {
+        &mut Tracked::make_mut(&mut self.groups[number / GROUP])[number % GROUP]
     }
 
     /// The number of chunks that are not those of `other`.
@@ -174,8 +209,8 @@ impl<const CHUNK: usize, const GROUP: usize> Chunks<CHUNK, GROUP> {
             value.groups.iter().flat_map(|group| group.iter().cloned()).collect()
         };
         let others = chunks(other);
-        let is_own = |(at, chunk): &(usize, &Arc<Vec<u8>>)| {
-            others.get(*at).is_none_or(|other| !Arc::ptr_eq(other, chunk))
+        let is_own = |(at, chunk): &(usize, &Tracked<Vec<u8>>)| {
+            others.get(*at).is_none_or(|other| !Tracked::ptr_eq(other, chunk))
         };
         chunks(self).iter().enumerate().filter(is_own).count()
     }
@@ -369,7 +404,7 @@ mod tests {
             new.grow(len + 10);
             new.write(len, b"0123456789");
             assert_eq!(new.own_chunks(&old), 2);
-            let shared = new.groups.iter().zip(&old.groups).filter(|(a, b)| Arc::ptr_eq(a, b));
+            let shared = new.groups.iter().zip(&old.groups).filter(|(a, b)| Tracked::ptr_eq(a, b));
             assert_eq!(shared.count(), len / (CHUNK_LEN * GROUP_LEN) - 1);
         }
     }
@@ -379,7 +414,9 @@ mod tests {
         let mut chunks = Chunks::<CHUNK_LEN, GROUP_LEN>::default();
         chunks.grow(512 << 20);
         let first = &chunks.groups[0][0];
-        assert!(chunks.groups.iter().flat_map(|group| group.iter()).all(|c| Arc::ptr_eq(c, first)));
+        assert!(
+            chunks.groups.iter().flat_map(|group| group.iter()).all(|c| Tracked::ptr_eq(c, first))
+        );
     }
 
     #[test]

@@ -19,6 +19,7 @@ use bytes::BufMut;
 use super::deadlines::Deadlines;
 use super::page::{Entries, Entry, Page, PageRef};
 use super::pages::Pages;
+use super::paging::{BAD_PARTS, PageSink, PageSource};
 use super::tree::{Order, Tree, TreeBuilder};
 use super::{Collection, CollectionRef, Kind, Score, digest, list, names, stream};
 use crate::codec::pieces::{self, Pieces};
@@ -78,14 +79,33 @@ impl<'a> CollectionRef<'a> {
 
     /// The byte form in pieces.
     pub fn pieces(self) -> Pieces<'a> {
-        let size_class = u8::from(self.is_indexed());
+        let header = self.header();
         let Some(set) = self.deadlines.get() else {
-            return pieces::with_header(vec![size_class], self.packed_pages());
+            return pieces::with_header(header, self.packed_pages());
         };
-        let mut header = vec![size_class | DEADLINES];
-        header.put_u64_le(set.encoded_len() as u64);
         let entries = self.packed_pages().map(Cow::Borrowed);
         Box::new(iter::once(Cow::Owned(header)).chain(set.pieces()).chain(entries))
+    }
+
+    /// The bytes before the deadlines and the entries.
+    fn header(self) -> Vec<u8> {
+        let mut header = vec![u8::from(self.is_indexed())];
+        if let Some(set) = self.deadlines.get() {
+            header[0] |= DEADLINES;
+            header.put_u64_le(set.encoded_len() as u64);
+        }
+        header
+    }
+
+    /// Shows the byte form page by page. A sorted set's tree of members is made anew by a load:
+    /// writing it would double the bytes, and each new member changes a random page of it.
+    pub(super) fn show_pages(self, sink: &mut dyn PageSink) {
+        let Pages::Tree(tree) = self.entries else { panic!("a flat collection has no pages") };
+        sink.bytes(&self.header());
+        if let Some(set) = self.deadlines.get() {
+            set.show_pages(sink);
+        }
+        tree.show_pages(sink, &|cell, packed, sink| sink.leaf(cell, packed));
     }
 
     fn packed_pages(self) -> impl Iterator<Item = &'a [u8]> {
@@ -129,6 +149,29 @@ impl Collection {
     /// Reads the byte form, which must fill `input`.
     pub fn read(kind: Kind, input: &mut StreamReader<'_>) -> Result<Collection, Malformed> {
         Collection::read_by(kind, input, Collection::read_entries)
+    }
+
+    /// Reads the parts of [`CollectionRef::show_pages`].
+    pub(super) fn load_pages(
+        kind: Kind,
+        source: &mut dyn PageSource,
+    ) -> Result<Collection, Malformed> {
+        let header = source.bytes()?;
+        let is_large = header.first().ok_or(BAD_PARTS)? & 1 == 1;
+        let has_deadlines = Collection::has_deadlines_in(kind, &header);
+        let set = has_deadlines.then(|| Collection::load_pages(Kind::SortedSet, source));
+        let (set, order) = (set.transpose()?, order_of(kind, is_large));
+        let tree = Tree::load_pages(source, kind.width(), order, &mut |_, _| Err(BAD_PARTS))?;
+        let mut len = 0;
+        for entry in Pages::Tree(&tree).from(0) {
+            check_score(kind, entry)?;
+            len += entry.packed_len(kind.width());
+        }
+        let collection = Collection::of_tree(kind, tree, len, is_large)?;
+        match set {
+            Some(set) => collection.with_deadlines(set),
+            None => Ok(collection),
+        }
     }
 
     /// Reads the byte form for RESTORE: a large collection whose entries fit into a small one
@@ -177,18 +220,24 @@ impl Collection {
         size_class: u8,
     ) -> Result<Collection, Malformed> {
         let is_large = Reader::new(&[size_class]).bool("size class of a collection")?;
-        let malformed = || Malformed("order of a collection");
-        let has_scores = kind == Kind::SortedSet;
-        let order = match (kind, is_large) {
-            (Kind::Hash | Kind::Set, true) => Order::Hash,
-            _ => kind.first_order(),
-        };
+        let order = order_of(kind, is_large);
         let is_long = match kind {
             Kind::List => input.peek(list::PAGE_LEN_MAX + 1).len() > list::PAGE_LEN_MAX,
             _ => is_large || kind == Kind::Stream,
         };
         let (tree, len) =
             if is_long { read_tree(kind, order, input)? } else { read_page(kind, input)? };
+        Collection::of_tree(kind, tree, len, is_large)
+    }
+
+    /// Checks the entries that were read, which have `len` bytes, and makes their collection.
+    fn of_tree(
+        kind: Kind,
+        tree: Tree,
+        len: usize,
+        is_large: bool,
+    ) -> Result<Collection, Malformed> {
+        let (order, malformed) = (tree.order(), || Malformed("order of a collection"));
         let entries = || Pages::Tree(&tree).from(0);
         let is_sound = tree.count() > 0
             && match kind {
@@ -207,8 +256,8 @@ impl Collection {
         };
         let mut collection =
             Collection { kind, digest, len, entries: tree, members: None, deadlines: None };
-        if has_scores && is_large {
-            collection.index();
+        if kind == Kind::SortedSet && is_large {
+            collection.members = Some(collection.entries.by_hash());
             // A member has one score.
             let members = collection.members.iter().flat_map(|tree| Pages::Tree(tree).from(0));
             if !names::are_ascending(members, |entry| (Order::Hash.mark(entry), entry.first)) {
@@ -216,6 +265,13 @@ impl Collection {
             }
         }
         Ok(collection)
+    }
+}
+
+fn order_of(kind: Kind, is_large: bool) -> Order {
+    match (kind, is_large) {
+        (Kind::Hash | Kind::Set, true) => Order::Hash,
+        _ => kind.first_order(),
     }
 }
 

@@ -5,7 +5,7 @@
 //! | `limits` | the limits of documents, and the budget of work of one command |
 //! | `number`, `flat` | numbers; the encoding of a value |
 //! | `node` | values in memory: flat bytes, or trees and chunks above 4 KiB |
-//! | `read` | from a stream of the encoding to a value |
+//! | `read` | from a stream of the encoding, or from its pages, to a value |
 //! | `parse`, `print` | from text to the encoding; from a value to text |
 //! | `cbor` | from the binary form of Redis to the encoding |
 //! | `path` | both kinds of paths, and their matches |
@@ -41,7 +41,7 @@ pub use print::{Format, Printer, TextPieces, print_string};
 
 use std::borrow::Cow;
 
-use super::{CommandWords, ValueType};
+use super::{CommandWords, PageSink, PageSource, ValueType};
 use crate::codec::pieces::Pieces;
 use crate::codec::{Malformed, StreamReader};
 use node::Node;
@@ -127,6 +127,15 @@ impl ValueType for Json {
 
     fn read(input: &mut StreamReader<'_>) -> Result<Json, Malformed> {
         let root = read::read_root(input)?;
+        Ok(Json { digest: root.as_ref().digest(), root })
+    }
+
+    fn show_pages(&self, sink: &mut dyn PageSink) {
+        self.root.show_pages(sink);
+    }
+
+    fn load_pages(source: &mut dyn PageSource) -> Result<Json, Malformed> {
+        let root = read::load_node(source, DEPTH_MAX)?;
         Ok(Json { digest: root.as_ref().digest(), root })
     }
 

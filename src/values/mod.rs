@@ -12,6 +12,7 @@
 //! | `page` | entries packed into bytes |
 //! | `tree` | pages under a tree that counts entries; versions share it |
 //! | `pages` | both, for reading |
+//! | `paging` | large values page by page, for snapshots that write only the changes |
 //! | `list`, `names`, `sorted_set` | the operations of lists; of hashes and sets; of sorted sets |
 //! | `deadlines` | the deadlines of the fields of a hash |
 //! | `diff` | patches from one version of a collection to another |
@@ -57,6 +58,7 @@ mod names;
 mod object;
 mod page;
 mod pages;
+mod paging;
 mod prefetch;
 mod score;
 pub mod sketch;
@@ -80,6 +82,7 @@ pub use diff::Diff;
 pub use object::Listed;
 pub use page::Entry;
 pub use pages::{Backward, Forward};
+pub use paging::{BlockCell, BlockId, PageSink, PageSource, Part};
 pub use prefetch::{Aim, prefetch};
 pub use score::{PackedScore, Score};
 pub use stream::{

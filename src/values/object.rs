@@ -2,8 +2,8 @@
 //! these methods, so they name no type. Each method asks the collection or the `ValueType`.
 
 use super::{
-    Collection, CollectionRef, CommandWords, Kind, Object, ObjectRef, ObjectType, ValueType,
-    each_object, each_type,
+    Collection, CollectionRef, CommandWords, Kind, Object, ObjectRef, ObjectType, PageSink,
+    PageSource, ValueType, each_object, each_type,
 };
 use crate::codec::pieces::Pieces;
 use crate::codec::{ByteForm, Malformed, Reader, StreamReader};
@@ -75,6 +75,14 @@ impl ObjectType {
         each_type!(self,
             kind => Collection::read(kind, input).map(Object::Collection),
             T => T::read(input).map(T::into_object)
+        )
+    }
+
+    /// Reads the parts of [`ObjectRef::show_pages`].
+    pub fn load_pages(self, source: &mut dyn PageSource) -> Result<Object, Malformed> {
+        each_type!(self,
+            kind => Collection::load_pages(kind, source).map(Object::Collection),
+            T => T::load_pages(source).map(T::into_object)
         )
     }
 
@@ -167,6 +175,14 @@ impl<'a> ObjectRef<'a> {
     /// Its encoding in pieces.
     pub fn pieces(self) -> Pieces<'a> {
         each_object!(self, held => held.pieces(), it => it.pieces())
+    }
+
+    /// Shows its encoding page by page.
+    ///
+    /// # Panics
+    /// If it is a small collection in its record.
+    pub fn show_pages(self, sink: &mut dyn PageSink) {
+        each_object!(self, held => held.show_pages(sink), it => it.show_pages(sink));
     }
 
     /// Appends its encoding.

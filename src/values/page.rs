@@ -250,6 +250,11 @@ pub struct Page {
 }
 
 impl Page {
+    /// A page of this many packed entries.
+    pub fn of_packed(bytes: Vec<u8>, count: usize) -> Page {
+        Page { bytes, count }
+    }
+
     /// A copy of packed entries.
     pub fn copy_of(page: PageRef<'_>) -> Page {
         Page { bytes: page.bytes.to_vec(), count: page.count }

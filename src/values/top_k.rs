@@ -32,7 +32,7 @@ use super::sketch::{
     BadChunk, DUMP_CHUNK_LEN, HEADER_ITERATOR, ItemHash, Layout, Loadable, load_command,
     replay_chunk, table_memory,
 };
-use super::{CommandWords, ValueType};
+use super::{CommandWords, PageSink, PageSource, ValueType};
 use crate::codec::pieces::Pieces;
 use crate::codec::{Malformed, StreamReader};
 
@@ -146,6 +146,17 @@ impl ValueType for TopK {
         let k = keeper.layout.options().k as usize;
         let mut heap = Box::new(Heap::new(k));
         heap.load(0, k, input)?;
+        Ok(TopK { keeper, heap })
+    }
+
+    fn show_pages(&self, sink: &mut dyn PageSink) {
+        self.keeper.show_pages(sink);
+        self.heap.show_pages(sink);
+    }
+
+    fn load_pages(source: &mut dyn PageSource) -> Result<TopK, Malformed> {
+        let keeper = Keeper::load_pages(source)?;
+        let heap = Box::new(Heap::load_pages(source, keeper.layout.options().k as usize)?);
         Ok(TopK { keeper, heap })
     }
 

@@ -12,18 +12,19 @@
 //! the allocator's part) is a tenth of it.
 //!
 //! `build` makes a tree at once. `single` has the leaves of long entries. `slice` shares a range.
+//! `paged` shows a tree to a snapshot, and loads it.
 
 mod build;
+mod paged;
 mod single;
 mod slice;
 
 use std::cmp::Ordering;
 use std::ops::Range;
 
-use triomphe::Arc;
-
 use super::hash;
 use super::page::{Entries, Entry, Page, PageRef, Width};
+use super::paging::Tracked;
 use super::score::Score;
 use super::steps;
 use super::touch::{LINE, touch};
@@ -71,7 +72,7 @@ impl Order {
 /// Entries in order.
 #[derive(Clone, Debug)]
 pub struct Tree {
-    root: Arc<Node>,
+    root: Tracked<Node>,
     count: usize,
     /// See [`Tree::huge_len`].
     huge_len: u32,
@@ -90,7 +91,7 @@ enum Node {
 
 #[derive(Clone, Debug)]
 struct Child {
-    node: Arc<Node>,
+    node: Tracked<Node>,
     /// The number of its entries.
     count: usize,
     /// No entry of it has a lower mark, and no entry before it a higher one. Not kept for the first
@@ -163,7 +164,7 @@ impl Descent<'_> {
         };
         if has_children {
             self.node = &children[chosen].node;
-            *sum ^= self.node.fill() ^ Arc::strong_count(&children[chosen].node);
+            *sum ^= self.node.fill() ^ Tracked::strong_count(&children[chosen].node);
         } else {
             *sum ^= children[chosen].count;
         }
@@ -220,8 +221,8 @@ impl Node {
 
     /// Changes a page below this node. Returns the new right neighbour of this node if it had to
     /// be split.
-    fn splice(node: &mut Arc<Node>, steps: &[u8], splice: &Splice<'_>) -> Option<Child> {
-        match (Arc::make_mut(node), steps) {
+    fn splice(node: &mut Tracked<Node>, steps: &[u8], splice: &Splice<'_>) -> Option<Child> {
+        match (Tracked::make_mut(node), steps) {
             (Node::Branch(children), &[step])
                 if splice.meets_single(&children[step as usize].node) =>
             {
@@ -272,7 +273,7 @@ fn join_if_small(children: &mut Vec<Child>, at: usize) {
     if left + 1 < children.len() && (left < at || fits(&children[at + 1])) {
         let right = children.remove(left + 1);
         children[left].count += right.count;
-        Arc::make_mut(&mut children[left].node).append(&right);
+        Tracked::make_mut(&mut children[left].node).append(&right);
     }
 }
 
@@ -287,7 +288,7 @@ fn split_branch(children: &mut Vec<Child>, at: usize) -> Option<Child> {
     // The last child has doubled the vector, and a branch never needs more than this.
     children.shrink_to(CHILDREN_MAX + 2);
     let (count, mark) = (right.iter().map(|child| child.count).sum(), right[0].mark);
-    Some(Child { node: Arc::new(Node::Branch(right)), count, mark })
+    Some(Child { node: Tracked::new(Node::Branch(right)), count, mark })
 }
 
 fn split_page(page: &mut Page, splice: &Splice<'_>) -> Option<Child> {
@@ -318,13 +319,19 @@ fn child_of(mut page: Page, width: Width, order: Order) -> Child {
     page.trim();
     let first = page.as_ref().entries(width).next();
     let mark = first.map_or(0, |entry| order.mark(entry));
-    Child { count: page.count(), node: Arc::new(Node::Leaf(page)), mark }
+    Child { count: page.count(), node: Tracked::new(Node::Leaf(page)), mark }
 }
 
 impl Tree {
     /// A tree of one page, which may have any length.
     pub fn of_page(page: Page, width: Width, order: Order) -> Tree {
-        Tree { count: page.count(), root: Arc::new(Node::Leaf(page)), huge_len: 0, width, order }
+        Tree {
+            count: page.count(),
+            root: Tracked::new(Node::Leaf(page)),
+            huge_len: 0,
+            width,
+            order,
+        }
     }
 
     /// The number of entries.
@@ -467,24 +474,24 @@ impl Tree {
         let mut steps = &path.steps[..path.len];
         if steps.is_empty() && splice.meets_single(&self.root) {
             // Leaves come and go in a branch, so the only leaf needs one above it.
-            let only = Child { node: Arc::clone(&self.root), count: self.count, mark: 0 };
-            (self.root, steps) = (Arc::new(Node::Branch(vec![only])), &[0]);
+            let only = Child { node: Tracked::clone(&self.root), count: self.count, mark: 0 };
+            (self.root, steps) = (Tracked::new(Node::Branch(vec![only])), &[0]);
         }
         self.count = self.count + usize::from(splice.entry.is_some()) - splice.removed;
-        if let Node::Leaf(page) = Arc::make_mut(&mut self.root) {
+        if let Node::Leaf(page) = Tracked::make_mut(&mut self.root) {
             // Only the owner of the tree knows how long its only page may get.
             return page.splice(splice.place.clone(), splice.removed, splice.entry, splice.width);
         }
         if let Some(right) = Node::splice(&mut self.root, steps, splice) {
-            let left = Arc::clone(&self.root);
+            let left = Tracked::clone(&self.root);
             let left = Child { node: left, count: self.count - right.count, mark: 0 };
-            self.root = Arc::new(Node::Branch(vec![left, right]));
+            self.root = Tracked::new(Node::Branch(vec![left, right]));
         }
         while let Node::Branch(children) = &*self.root
             && children.len() < 2
         {
-            let only = children.first().map(|child| Arc::clone(&child.node));
-            self.root = only.unwrap_or_else(|| Arc::new(Node::Leaf(Page::default())));
+            let only = children.first().map(|child| Tracked::clone(&child.node));
+            self.root = only.unwrap_or_else(|| Tracked::new(Node::Leaf(Page::default())));
         }
         if splice.single.is_some() || self.huge_len > 0 {
             self.update_huge_len(splice);

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::fmt::Debug;
 
+use super::paging::{PageSink, PageSource};
 use crate::codec::pieces::Pieces;
 use crate::codec::{Malformed, StreamReader};
 
@@ -50,6 +51,19 @@ pub trait ValueType: Clone + Debug + Eq {
     /// Reads an encoding that fills `bytes`.
     fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         Self::read(&mut StreamReader::new(bytes))
+    }
+
+    /// Shows its encoding to a snapshot, which skips the leaves and branches that it has written
+    /// before. The default shows neither, and suits a type that stays below a megabyte.
+    fn show_pages(&self, sink: &mut dyn PageSink) {
+        let mut bytes = Vec::new();
+        self.encode(&mut |piece| bytes.extend_from_slice(piece));
+        sink.bytes(&bytes);
+    }
+
+    /// Reads the parts of [`ValueType::show_pages`]. The value must show the same blocks again.
+    fn load_pages(source: &mut dyn PageSource) -> Result<Self, Malformed> {
+        Self::decode(&source.bytes()?)
     }
 
     /// A hash of all that it holds.

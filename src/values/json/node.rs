@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::flat::{self, Flat, FlatChildren, JsonType, Scalar};
 use super::limits::{Limit, StepBudget};
 use crate::codec::pieces::{self, Pieces};
-use crate::values::{Content, steps};
+use crate::values::{Content, PageSink, steps};
 use container::ContainerChildren;
 
 pub use container::{Container, ContainerBuilder};
@@ -48,6 +48,20 @@ impl Node {
             _ if value.bytes().len() <= FLAT_LEN_MAX => Node::Flat(value.bytes().into()),
             JsonType::String => Node::String(Arc::new(LongString::of(value.body().into()))),
             _ => Node::Container(Container::of(value)),
+        }
+    }
+
+    /// Shows its encoding: a flat value as bytes, a large one as its header and its pages.
+    pub fn show_pages(&self, sink: &mut dyn PageSink) {
+        match self {
+            Node::Flat(bytes) => sink.bytes(bytes),
+            Node::String(string) => {
+                let mut header = Vec::new();
+                flat::put_string_header(&mut header, string.content().len());
+                sink.bytes(&header);
+                string.chunks().show_pages(sink);
+            }
+            Node::Container(container) => container.show_pages(sink),
         }
     }
 

@@ -2,10 +2,11 @@
 
 use super::flat::{Flat, Header, JsonType, LONG_HEADER_LEN, is_name};
 use super::limits::{DEPTH_MAX, DOCUMENT_LEN_MAX, NAME_LEN_MAX};
-use super::node::{ContainerBuilder, FLAT_LEN_MAX, LongString, Node};
+use super::node::{Container, ContainerBuilder, FLAT_LEN_MAX, LongString, Node};
 use crate::codec::{Malformed, StreamReader};
 use crate::values::page::take_field;
-use crate::values::{Chunks, Content};
+use crate::values::tree::Tree;
+use crate::values::{Chunks, Content, PageSource, Part};
 
 const FIELD: &str = "JSON value";
 
@@ -39,9 +40,7 @@ fn read_value<'i>(
     require(len <= DOCUMENT_LEN_MAX)?;
     input.take(header.len, FIELD)?;
     if header.json_type == JsonType::String {
-        let chunks = Chunks::take(input, header.body_len, FIELD)?;
-        require(Content::Chunked(&chunks).is_utf8())?;
-        return Ok(Decoded::Large(Node::String(LongString::of(chunks).into())));
+        return long_string(Chunks::take(input, header.body_len, FIELD)?).map(Decoded::Large);
     }
     require(depth_max > 0)?;
     let read = |input: &mut StreamReader<'_>| read_children(input, header, depth_max - 1);
@@ -64,8 +63,70 @@ fn read_children(
             Decoded::Large(node) => builder.push_node(&name, node),
         }
     }
-    let container = builder.finish();
+    let container = builder.finish(None);
     require(container.has_distinct_names()).map(|()| Node::Container(container))
+}
+
+fn long_string(chunks: Chunks) -> Result<Node, Malformed> {
+    require(Content::Chunked(&chunks).is_utf8())?;
+    Ok(Node::String(LongString::of(chunks).into()))
+}
+
+/// Reads the parts of [`Node::show_pages`].
+pub fn load_node(source: &mut dyn PageSource, depth_max: usize) -> Result<Node, Malformed> {
+    let first = source.bytes()?;
+    let header = Header::of(&first).ok_or(Malformed(FIELD))?;
+    if header.len + header.body_len <= FLAT_LEN_MAX {
+        return Flat::check_nested(&first, depth_max).map(Node::of);
+    }
+    if header.json_type == JsonType::String {
+        return long_string(Chunks::load_pages(source, header.body_len)?);
+    }
+    require(depth_max > 0)?;
+    let is_object = header.json_type == JsonType::Object;
+    let mut builder = ContainerBuilder::new(is_object, header.count);
+    let (width, order) = Container::layout(is_object);
+    let entries = Tree::load_pages(source, width, order, &mut |run, source| {
+        load_page(run, source, &mut builder, is_object, depth_max - 1)
+    })?;
+    let container = builder.finish(Some(entries));
+    require(container.has_distinct_names() && container.count() == header.count)?;
+    Ok(Node::Container(container))
+}
+
+/// Reads a page that begins with this run of flat children. Returns its packed entries.
+fn load_page(
+    mut run: Vec<u8>,
+    source: &mut dyn PageSource,
+    builder: &mut ContainerBuilder,
+    is_object: bool,
+    depth_max: usize,
+) -> Result<Vec<u8>, Malformed> {
+    let mut name = Vec::new();
+    builder.begin_page();
+    loop {
+        let mut input = StreamReader::new(&run);
+        while !input.has_ended() {
+            if is_object {
+                read_name(&mut input, &mut name)?;
+            }
+            let Decoded::Flat(value) = read_value(&mut input, depth_max)? else {
+                return Err(Malformed(FIELD));
+            };
+            builder.push(&name, value);
+        }
+        drop(input);
+        let packed_name = match source.next_part()? {
+            Part::End => return Ok(builder.end_page()),
+            Part::Bytes(bytes) => bytes,
+            Part::Leaf(..) | Part::Branch(_) => return Err(Malformed(FIELD)),
+        };
+        if is_object {
+            read_name(&mut StreamReader::new(&packed_name), &mut name)?;
+        }
+        builder.push_node(&name, load_node(source, depth_max)?);
+        run = source.bytes()?;
+    }
 }
 
 fn read_name(input: &mut StreamReader<'_>, name: &mut Vec<u8>) -> Result<(), Malformed> {

@@ -6,7 +6,7 @@ use std::ops::Range;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::codec::{Malformed, StreamReader};
-use crate::values::{Chunks, steps};
+use crate::values::{Chunks, PageSink, PageSource, steps};
 
 /// An item changes bytes far apart, so pages are small.
 pub const PAGE_LEN: usize = 2 << 10;
@@ -38,10 +38,23 @@ fn digest_of(at: usize, words: &[u8]) -> u64 {
 impl Table {
     /// Reads a table of `len` bytes.
     pub fn take(input: &mut StreamReader<'_>, len: usize) -> Result<Table, Malformed> {
-        let bytes = Chunks::take(input, len, "table of a sketch")?;
+        Chunks::take(input, len, "table of a sketch").map(Table::of)
+    }
+
+    /// Shows its bytes page by page.
+    pub fn show_pages(&self, sink: &mut dyn PageSink) {
+        self.bytes.show_pages(sink);
+    }
+
+    /// Reads the parts of [`Table::show_pages`], which have `len` bytes.
+    pub fn load_pages(source: &mut dyn PageSource, len: usize) -> Result<Table, Malformed> {
+        Chunks::load_pages(source, len).map(Table::of)
+    }
+
+    fn of(bytes: Chunks<PAGE_LEN, GROUP_LEN>) -> Table {
         let pages = bytes.pieces(0).enumerate();
         let digests = pages.map(|(number, page)| digest_of(number * PAGE_LEN, page));
-        Ok(Table { digest: digests.fold(0, u64::wrapping_add), bytes })
+        Table { digest: digests.fold(0, u64::wrapping_add), bytes }
     }
 
     /// The number of bytes.

@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::table::{COPIED_PER_WORD, Table, WORD_LEN};
 use crate::codec::pieces::{self, Pieces};
 use crate::codec::{ByteForm, Malformed, StreamReader};
-use crate::values::{CommandWords, ValueType};
+use crate::values::{CommandWords, PageSink, PageSource, ValueType};
 
 /// The most bytes of a table, like those of a string.
 pub const TABLE_LEN_MAX: usize = 512 << 20;
@@ -207,6 +207,17 @@ impl<L: Layout> ValueType for Sketch<L> {
     fn read(input: &mut StreamReader<'_>) -> Result<Sketch<L>, Malformed> {
         let sketch = Sketch::take(input)?;
         input.finish("end of a sketch").map(|()| sketch)
+    }
+
+    fn show_pages(&self, sink: &mut dyn PageSink) {
+        sink.bytes(&self.layout.header());
+        self.table.show_pages(sink);
+    }
+
+    fn load_pages(source: &mut dyn PageSource) -> Result<Sketch<L>, Malformed> {
+        let layout = L::of_header(&source.bytes()?)?;
+        let table = Table::load_pages(source, layout.table_len())?;
+        Ok(Sketch { layout: Box::new(layout), table })
     }
 
     fn digest(&self) -> u64 {

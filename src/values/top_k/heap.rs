@@ -9,6 +9,7 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::codec::{Malformed, StreamReader, put_bytes};
+use crate::values::paging::{PageSink, PageSource, Tracked};
 use crate::values::sketch::ItemHash;
 use crate::values::{Collection, Entry, Kind, steps};
 
@@ -49,7 +50,7 @@ impl Slot {
 #[derive(Clone, Debug)]
 pub struct Heap {
     len: usize,
-    pages: Vec<Arc<Vec<Slot>>>,
+    pages: Vec<Tracked<Vec<Slot>>>,
     /// The position of each item by its hash. No move of a slot reads a long item that way.
     index: Collection,
     /// The bytes of all items.
@@ -65,8 +66,11 @@ fn digest_of(position: usize, count: u32, item: &Item) -> u64 {
 impl Heap {
     /// A heap of `len` free slots; at least one.
     pub fn new(len: usize) -> Heap {
-        let free = Arc::new(vec![Slot::default(); len.min(PAGE_SLOTS)]);
-        let pages = iter::repeat_n(free, len.div_ceil(PAGE_SLOTS)).collect();
+        let free = |count: usize| Tracked::new(vec![Slot::default(); count]);
+        // The last page may be shorter, so it must not share the block of the others.
+        let others = (len - 1) / PAGE_SLOTS;
+        let last = free(len - others * PAGE_SLOTS);
+        let pages = iter::repeat_n(free(len.min(PAGE_SLOTS)), others).chain([last]).collect();
         Heap { len, pages, index: Collection::new(Kind::Hash), items_len: 0, digest: 0 }
     }
 
@@ -111,7 +115,7 @@ impl Heap {
             self.digest = self.digest.wrapping_add(digest_of(position, new.count, item));
             self.items_len += item.bytes.len();
         }
-        let page = Arc::make_mut(&mut self.pages[position / PAGE_SLOTS]);
+        let page = Tracked::make_mut(&mut self.pages[position / PAGE_SLOTS]);
         let old = std::mem::replace(&mut page[position % PAGE_SLOTS], new);
         if let Some(item) = &old.item {
             self.digest = self.digest.wrapping_sub(digest_of(position, old.count, item));
@@ -161,6 +165,29 @@ impl Heap {
         out
     }
 
+    /// Shows each page as a branch with the encoding of its slots.
+    pub fn show_pages(&self, sink: &mut dyn PageSink) {
+        for (number, page) in self.pages.iter().enumerate() {
+            if sink.enter(page.cell()) {
+                sink.bytes(&self.encode(number * PAGE_SLOTS, PAGE_SLOTS));
+                sink.leave(page.cell());
+            }
+        }
+    }
+
+    /// Reads the parts of [`Heap::show_pages`], which have `len` slots.
+    pub fn load_pages(source: &mut dyn PageSource, len: usize) -> Result<Heap, Malformed> {
+        let mut heap = Heap::new(len);
+        for first in (0..len).step_by(PAGE_SLOTS) {
+            let block = source.enter()?;
+            heap.load(first, PAGE_SLOTS, &mut StreamReader::new(&source.bytes()?))?;
+            source.leave()?;
+            let page = &mut heap.pages[first / PAGE_SLOTS];
+            *page = Tracked::loaded(block, page.to_vec());
+        }
+        Ok(heap)
+    }
+
     /// Reads up to `count` slots from `first` on, which fill `input`. They must be free here. After
     /// an error some of them may have been taken.
     pub fn load(
@@ -186,7 +213,7 @@ impl Heap {
 /// The index follows from the slots, but the order of its entries does not.
 impl PartialEq for Heap {
     fn eq(&self, other: &Heap) -> bool {
-        self.pages == other.pages
+        self.len == other.len && self.pages.iter().zip(&other.pages).all(|(a, b)| **a == **b)
     }
 }
 

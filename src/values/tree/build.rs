@@ -1,10 +1,9 @@
 //! Trees that are made at once, from entries in order.
 
-use triomphe::Arc;
-
 use super::{CHILDREN_MAX, Child, Node, Order, PAGE_LEN_MAX, Single, Tree, child_of};
 use crate::values::hash;
 use crate::values::page::{Entries, Entry, Page, Width};
+use crate::values::paging::Tracked;
 
 /// A new tree leaves room in its pages for some more entries.
 const PAGE_LEN_FILLED: usize = PAGE_LEN_MAX / 8 * 7;
@@ -34,15 +33,12 @@ impl TreeBuilder {
 
     /// Appends an entry.
     pub fn push(&mut self, entry: Entry<'_>) {
-        let single = match self.order {
-            Order::Score => Single::of_member(entry),
-            _ => Single::of_entry(entry, self.width),
-        };
+        let single = Single::is_for(entry, self.order).then(|| Single::new(entry, self.width));
         self.push_shared(entry, single.as_ref().map(Single::node));
     }
 
     /// Appends an entry. `single` is its leaf, if it has one of its own.
-    fn push_shared(&mut self, entry: Entry<'_>, single: Option<&Arc<Node>>) {
+    fn push_shared(&mut self, entry: Entry<'_>, single: Option<&Tracked<Node>>) {
         if single.is_some() || self.page.len() + entry.packed_len(self.width) > PAGE_LEN_FILLED {
             self.end_page();
         }
@@ -81,7 +77,7 @@ impl TreeBuilder {
             let branch = |children: &[Child]| Child {
                 count: children.iter().map(|child| child.count).sum(),
                 mark: children[0].mark,
-                node: Arc::new(Node::Branch(children.to_vec())),
+                node: Tracked::new(Node::Branch(children.to_vec())),
             };
             level = level.chunks(CHILDREN_MAX / 8 * 7).map(branch).collect();
         }
@@ -127,9 +123,9 @@ impl HashSorter {
 
 /// Shows each entry below a node, with its leaf if it has one of its own.
 fn visit<'t>(
-    node: &'t Arc<Node>,
+    node: &'t Tracked<Node>,
     width: Width,
-    see: &mut impl FnMut(Entry<'t>, Option<&'t Arc<Node>>),
+    see: &mut impl FnMut(Entry<'t>, Option<&'t Tracked<Node>>),
 ) {
     match &**node {
         Node::Leaf(page) => page.as_ref().entries(width).for_each(|entry| see(entry, None)),

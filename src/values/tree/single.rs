@@ -6,10 +6,9 @@
 //! - A large sorted set has each entry in two trees. Two copies of a short entry take less memory
 //!   than the pointers to one copy would, but both trees point to the one leaf of a long entry.
 
-use triomphe::Arc;
-
-use super::{Child, Found, Node, Splice, Tree, child_of, join_if_small};
+use super::{Child, Found, Node, Order, Splice, Tree, child_of, join_if_small};
 use crate::values::page::{Entry, Page, Width, put_field};
+use crate::values::paging::Tracked;
 
 /// From this length on any entry has a leaf of its own, as a list's element has in Redis.
 const ENTRY_LEN_MIN: usize = 8 << 10;
@@ -23,7 +22,7 @@ pub const HUGE_LEN_MIN: usize = 16 << 20;
 
 /// A leaf with one entry.
 #[derive(Debug)]
-pub struct Single(Arc<Node>);
+pub struct Single(Tracked<Node>);
 
 impl Single {
     /// A leaf for an entry, if that is long.
@@ -38,16 +37,24 @@ impl Single {
         (entry.first.len() >= MEMBER_LEN_MIN).then(|| Single::new(entry, Width::Two))
     }
 
-    fn new(entry: Entry<'_>, width: Width) -> Single {
+    /// True if an entry gets a leaf of its own in a tree of this order.
+    pub(super) fn is_for(entry: Entry<'_>, order: Order) -> bool {
+        match order {
+            Order::Score => entry.first.len() >= MEMBER_LEN_MIN,
+            _ => entry.first.len() + entry.second.len() >= ENTRY_LEN_MIN,
+        }
+    }
+
+    pub(super) fn new(entry: Entry<'_>, width: Width) -> Single {
         let mut bytes = Vec::with_capacity(entry.packed_len(width));
         put_field(&mut bytes, entry.first);
         if width == Width::Two {
             put_field(&mut bytes, entry.second);
         }
-        Single(Arc::new(Node::Single(bytes.into())))
+        Single(Tracked::new(Node::Single(bytes.into())))
     }
 
-    pub(super) fn node(&self) -> &Arc<Node> {
+    pub(super) fn node(&self) -> &Tracked<Node> {
         &self.0
     }
 }
@@ -59,7 +66,7 @@ impl Tree {
         while let Node::Branch(children) = &**node {
             node = &children.first()?.node;
         }
-        matches!(**node, Node::Single(_)).then(|| Single(Arc::clone(node)))
+        matches!(**node, Node::Single(_)).then(|| Single(Tracked::clone(node)))
     }
 
     /// [`Tree::insert`] of an entry that has this leaf in another list.
@@ -113,7 +120,9 @@ impl Splice<'_> {
 pub(super) fn splice(leaves: &mut Vec<Child>, at: usize, splice: &Splice<'_>) {
     let Splice { width, order, removed, .. } = *splice;
     let new = splice.entry.map(|entry| match splice.single {
-        Some(Single(node)) => Child { node: Arc::clone(node), count: 1, mark: order.mark(entry) },
+        Some(Single(node)) => {
+            Child { node: Tracked::clone(node), count: 1, mark: order.mark(entry) }
+        }
         None => {
             let mut page = Page::default();
             page.push(entry, width);
@@ -138,7 +147,7 @@ pub(super) fn splice(leaves: &mut Vec<Child>, at: usize, splice: &Splice<'_>) {
             2
         }
         _ => {
-            let Node::Leaf(page) = Arc::make_mut(&mut old.node) else {
+            let Node::Leaf(page) = Tracked::make_mut(&mut old.node) else {
                 unreachable!("it is a leaf")
             };
             // Cut the page at the new entry. A part without entries is removed below.

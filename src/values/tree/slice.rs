@@ -2,10 +2,9 @@
 
 use std::ops::Range;
 
-use triomphe::Arc;
-
 use super::{Child, Node, Order, Tree};
 use crate::values::page::Width;
+use crate::values::paging::Tracked;
 
 impl Tree {
     /// The entries with these numbers, of which there is at least one. It copies at most two pages.
@@ -18,7 +17,7 @@ impl Tree {
 }
 
 /// A part of a node that has `count` entries.
-fn slice(node: &Arc<Node>, count: usize, range: Range<usize>, width: Width) -> Arc<Node> {
+fn slice(node: &Tracked<Node>, count: usize, range: Range<usize>, width: Width) -> Tracked<Node> {
     match &**node {
         Node::Branch(children) if range.len() < count => {
             let (mut parts, mut before) = (Vec::new(), 0);
@@ -31,14 +30,14 @@ fn slice(node: &Arc<Node>, count: usize, range: Range<usize>, width: Width) -> A
                 }
                 before += child.count;
             }
-            Arc::new(Node::Branch(parts))
+            Tracked::new(Node::Branch(parts))
         }
         Node::Leaf(page) if range.len() < count => {
             let (mut part, place) = (page.clone(), |number| page.as_ref().place(number, width));
             part.split_off(range.end, place(range.end));
-            Arc::new(Node::Leaf(part.split_off(range.start, place(range.start))))
+            Tracked::new(Node::Leaf(part.split_off(range.start, place(range.start))))
         }
-        _ => Arc::clone(node),
+        _ => Tracked::clone(node),
     }
 }
 

@@ -21,10 +21,10 @@ use super::slots::Slots;
 use super::{FLAT_LEN_MAX, JsonRef, Node};
 use crate::codec::pieces::Pieces;
 use crate::values::json::flat::{self, Flat, JsonType, UNUSED_TAG};
-use crate::values::page::{Entry, Width, put_field, take_field};
+use crate::values::page::{Entries, Entry, Page, Width, put_field, take_field};
 use crate::values::pages::{Forward, Pages};
 use crate::values::tree::{Found, HashSorter, Order, Tree, TreeBuilder};
-use crate::values::{names, steps};
+use crate::values::{PageSink, names, steps};
 
 /// The memory of a container beside its children: its fields, its roots and its list of slots.
 const OVERHEAD_BYTES: usize = 384;
@@ -138,6 +138,8 @@ fn put_built_child(
 /// Builds a container from its children in order.
 pub struct ContainerBuilder {
     entries: TreeBuilder,
+    /// Takes the entries instead, while a page is loaded.
+    page: Option<Page>,
     index: Option<HashSorter>,
     next_sequence: u64,
     slots: Slots,
@@ -152,10 +154,10 @@ impl ContainerBuilder {
     /// A builder for about `count` children.
     #[inline(never)] // with the box, it keeps the frames of the recursion small
     pub fn new(is_object: bool, count: usize) -> Box<ContainerBuilder> {
-        let (width, order) =
-            if is_object { (Width::Two, Order::Bytes) } else { (Width::One, Order::Place) };
+        let (width, order) = Container::layout(is_object);
         Box::new(ContainerBuilder {
             entries: TreeBuilder::new(width, order),
+            page: None,
             index: is_object.then(|| HashSorter::new(Width::Two, count)),
             next_sequence: 0,
             slots: Slots::default(),
@@ -181,22 +183,37 @@ impl ContainerBuilder {
 
     fn push_field(&mut self, name: &[u8], child: Totals) {
         self.totals.add(child, [self.before, END_DIGEST]);
-        if let Some(index) = &mut self.index {
-            let sequence = self.next_sequence.to_be_bytes();
+        let sequence = self.next_sequence.to_be_bytes();
+        let (entry, width) = if let Some(index) = &mut self.index {
             index.push(Entry::two(name, &sequence));
-            self.entries.push(Entry::two(&sequence, &self.field));
+            (Entry::two(&sequence, &self.field), Width::Two)
         } else {
-            self.entries.push(Entry::one(&self.field));
+            (Entry::one(&self.field), Width::One)
+        };
+        match &mut self.page {
+            Some(page) => page.push(entry, width),
+            None => self.entries.push(entry),
         }
         (self.before, self.next_sequence) = (child.digest, self.next_sequence + 1);
         self.field.clear();
     }
 
-    /// The container.
+    /// Sets the next children aside for [`ContainerBuilder::end_page`].
+    pub fn begin_page(&mut self) {
+        self.page = Some(Page::default());
+    }
+
+    /// The packed entries of the children that were set aside.
+    pub fn end_page(&mut self) -> Vec<u8> {
+        self.page.take().unwrap_or_default().as_ref().bytes.to_vec()
+    }
+
+    /// The container. `loaded` is the tree of its pages, if they were set aside.
     #[inline(never)] // keeps the frames of the recursion small
-    pub fn finish(self: Box<Self>) -> Arc<Container> {
+    pub fn finish(self: Box<Self>, loaded: Option<Tree>) -> Arc<Container> {
         let ContainerBuilder { entries, index, next_sequence, slots, totals, .. } = *self;
-        let (entries, index) = (entries.finish(), index.map(HashSorter::finish));
+        let entries = loaded.unwrap_or_else(|| entries.finish());
+        let index = index.map(HashSorter::finish);
         Arc::new(Container { entries, index, next_sequence, slots, totals })
     }
 }
@@ -207,7 +224,12 @@ impl Container {
         let is_object = value.json_type() == JsonType::Object;
         let mut builder = ContainerBuilder::new(is_object, value.count());
         value.children().for_each(|(name, child)| builder.push(name, child));
-        builder.finish()
+        builder.finish(None)
+    }
+
+    /// The width and the order of the entries.
+    pub fn layout(is_object: bool) -> (Width, Order) {
+        if is_object { (Width::Two, Order::Bytes) } else { (Width::One, Order::Place) }
     }
 
     /// False if two members have one name, as only a damaged encoding brings about.
@@ -265,6 +287,32 @@ impl Container {
                 return Some(Cow::Borrowed(&field[..field.len() - value.len()]));
             }
         }))
+    }
+
+    /// Shows its header, and each page as a branch. The flat children of a page are one run of
+    /// bytes. A large child interrupts it with its name and its own parts.
+    pub fn show_pages(&self, sink: &mut dyn PageSink) {
+        let (header, len) = self.header();
+        sink.bytes(&header[..len]);
+        self.entries.show_pages(sink, &|cell, packed, sink| {
+            if !sink.enter(cell) {
+                return;
+            }
+            let mut run = Vec::with_capacity(packed.len());
+            for entry in Entries::new(packed, self.entries.width()) {
+                let (field, (_, value)) = (self.field(entry), self.split(entry));
+                let Some(slot) = slot_of(value) else {
+                    run.extend_from_slice(field);
+                    continue;
+                };
+                sink.bytes(&run);
+                run.clear();
+                sink.bytes(&field[..field.len() - value.len()]);
+                self.slots.get(slot).show_pages(sink);
+            }
+            sink.bytes(&run);
+            sink.leave(cell);
+        });
     }
 
     /// Puts its entries on the stack, and returns its header.
@@ -337,12 +385,9 @@ impl Container {
         self.totals.add(Totals::of(name.as_deref(), node.as_ref()), neighbours);
         let mut field = Vec::new();
         name.inspect(|name| put_field(&mut field, name));
-        let value_at = field.len();
         put_node(&mut field, node, &mut self.slots);
-        // A child that stays large gets its slot back, so its entry stays as it is.
-        if slot.is_some() && slot == slot_of(&field[value_at..]) {
-            return;
-        }
+        // The entry of a child that stays large is the same as before. It is replaced all the same,
+        // because the block of its page refers to the child's blocks.
         let (width, Found { page, before, path }) =
             (self.entries.width(), self.entries.at(position));
         let place = page.place(position - before, width)..page.place(position - before + 1, width);

@@ -25,6 +25,10 @@ impl LongString {
         string
     }
 
+    pub fn chunks(&self) -> &Chunks {
+        &self.chunks
+    }
+
     pub fn content(&self) -> Content<'_> {
         Content::Chunked(&self.chunks)
     }

@@ -1,0 +1,149 @@
+//! Large values page by page, for snapshots that write only what has changed.
+//!
+//! A value shows itself to a [`PageSink`] as a tree of *parts*: plain bytes, leaves, and branches
+//! that have parts in turn. All bytes and leaves in their order are the value's usual encoding, so
+//! that can be streamed from the disk without knowing the type.
+//!
+//! Each leaf and branch is [`Tracked`]: it remembers the block that holds it on disk, until it is
+//! changed. A change passes all branches above its leaf, so a snapshot skips a remembered branch.
+
+use std::ops::Deref;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use triomphe::Arc;
+
+use crate::codec::Malformed;
+
+/// The error for parts that no value of the type has.
+pub const BAD_PARTS: Malformed = Malformed("pages of a value");
+
+/// The storage's name of a block. The default names none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct BlockId(pub u64);
+
+/// Where a leaf or a branch remembers its block.
+///
+/// Accesses are relaxed. Only one snapshot at a time reads and sets it, while it shares the page.
+/// The writer clears it only when nobody shares the page, and the reference count orders the two.
+#[derive(Debug, Default)]
+pub struct BlockCell(AtomicU64);
+
+impl BlockCell {
+    /// The remembered block.
+    pub fn get(&self) -> BlockId {
+        BlockId(self.0.load(Ordering::Relaxed))
+    }
+
+    /// Remembers a block.
+    pub fn set(&self, block: BlockId) {
+        self.0.store(block.0, Ordering::Relaxed);
+    }
+}
+
+/// A page is copied only to be changed, so the copy has no block.
+impl Clone for BlockCell {
+    fn clone(&self) -> BlockCell {
+        BlockCell::default()
+    }
+}
+
+/// A leaf or a branch that versions share. The only way to change it makes it forget its block.
+#[derive(Clone, Debug)]
+pub struct Tracked<T>(Arc<(BlockCell, T)>);
+
+impl<T: Clone> Tracked<T> {
+    /// New content, which is not on disk.
+    #[inline]
+    pub fn new(content: T) -> Tracked<T> {
+        Tracked::loaded(BlockId::default(), content)
+    }
+
+    /// The content of this block.
+    #[inline]
+    pub fn loaded(block: BlockId, content: T) -> Tracked<T> {
+        Tracked(Arc::new((BlockCell(AtomicU64::new(block.0)), content)))
+    }
+
+    /// The content, to change it. It is copied first if another version shares it.
+    #[inline]
+    pub fn make_mut(this: &mut Tracked<T>) -> &mut T {
+        let (cell, content) = Arc::make_mut(&mut this.0);
+        *cell = BlockCell::default();
+        content
+    }
+
+    /// The number of its owners.
+    #[inline]
+    pub fn strong_count(this: &Tracked<T>) -> usize {
+        Arc::strong_count(&this.0)
+    }
+
+    /// Where it remembers its block.
+    pub fn cell(&self) -> &BlockCell {
+        &self.0.0
+    }
+
+    /// True if both are the same memory.
+    #[cfg(test)]
+    pub fn ptr_eq(this: &Tracked<T>, other: &Tracked<T>) -> bool {
+        Arc::ptr_eq(&this.0, &other.0)
+    }
+}
+
+impl<T> Deref for Tracked<T> {
+    type Target = T;
+
+    #[inline(always)]
+    fn deref(&self) -> &T {
+        &self.0.1
+    }
+}
+
+/// Sees the parts of a value in order.
+pub trait PageSink {
+    /// A few bytes, which are stored in the branch around them.
+    fn bytes(&mut self, bytes: &[u8]);
+
+    /// A leaf.
+    fn leaf(&mut self, cell: &BlockCell, bytes: &[u8]);
+
+    /// A branch begins. If this returns true, its parts follow, and then [`PageSink::leave`].
+    fn enter(&mut self, cell: &BlockCell) -> bool;
+
+    /// The branch ends.
+    fn leave(&mut self, cell: &BlockCell);
+}
+
+/// One call that a [`PageSink`] has seen.
+#[derive(Debug)]
+pub enum Part {
+    /// Plain bytes.
+    Bytes(Vec<u8>),
+    /// A leaf.
+    Leaf(BlockId, Vec<u8>),
+    /// A branch begins.
+    Branch(BlockId),
+    /// A branch ends, or the value.
+    End,
+}
+
+/// Gives the parts of a value back in order.
+pub trait PageSource {
+    /// The next part.
+    fn next_part(&mut self) -> Result<Part, Malformed>;
+
+    /// The next part, which must be plain bytes.
+    fn bytes(&mut self) -> Result<Vec<u8>, Malformed> {
+        if let Part::Bytes(bytes) = self.next_part()? { Ok(bytes) } else { Err(BAD_PARTS) }
+    }
+
+    /// The next part, which must begin a branch.
+    fn enter(&mut self) -> Result<BlockId, Malformed> {
+        if let Part::Branch(block) = self.next_part()? { Ok(block) } else { Err(BAD_PARTS) }
+    }
+
+    /// The next part, which must be an end.
+    fn leave(&mut self) -> Result<(), Malformed> {
+        if let Part::End = self.next_part()? { Ok(()) } else { Err(BAD_PARTS) }
+    }
+}
