@@ -46,6 +46,8 @@ pub struct Head {
     pub time: UnixTime,
     /// The object that ends at `last`, unless that is `after`.
     pub newest: Option<EntriesName>,
+    /// Tells the entry at `last` from that of a cluster that runs on copied directories.
+    pub fingerprint: Option<u64>,
     /// The writer's latest checkpoint, and the digest of its state there.
     pub checkpoint: Option<(Index, u64)>,
     /// When the latest gap was noticed.
@@ -84,7 +86,9 @@ pub struct ArchivedFile {
 }
 
 byte_form!(struct LogIdentity { founding, cluster, group });
-byte_form!(struct Head { identity, writer, after, last, time, newest, checkpoint, gap_time });
+byte_form!(struct Head {
+    identity, writer, after, last, time, newest, fingerprint, checkpoint, gap_time
+});
 byte_form!(struct Preamble { previous, checkpoint });
 byte_form!(struct FileList { name, term, files });
 byte_form!(struct ArchivedFile { name, pieces });
