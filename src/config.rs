@@ -5,6 +5,7 @@
 
 mod access;
 mod address;
+mod archive;
 mod connection;
 mod denial;
 mod environment;
@@ -27,6 +28,7 @@ use crate::types::{Consistency, Database, Endpoints, Level, NodeId, PolicyChange
 pub use access::{AccessArgs, PeerSecretArgs, read_password, read_peer_secrets, without_secrets};
 pub use address::{AdvertisedAddress, PeerAddress, PeerList, server_address};
 use address::{check_members, endpoints};
+pub use archive::{ArchiveFlags, ArchivePlan};
 #[doc(hidden)]
 pub use connection::{ConnectionArgs, ConnectionInfo, NodeList};
 #[doc(hidden)]
@@ -296,6 +298,10 @@ pub struct NodeArgs {
     #[arg(help_heading = heading::STORAGE)]
     pub backup_dir: Option<PathBuf>,
 
+    /// The archive.
+    #[command(flatten)]
+    pub archive: ArchiveFlags,
+
     /// `poll` (a few event loops) or `threads` (a thread for each client)
     #[arg(long, env = "NODESYNC_IO", value_enum, default_value = "poll")]
     #[arg(value_name = "MODE", help_heading = heading::CLIENTS)]
@@ -361,6 +367,8 @@ pub struct Config {
     pub dir: PathBuf,
     /// The backups that the node writes on a schedule.
     pub backups: Option<BackupPlan>,
+    /// The archive that it writes to.
+    pub archive: Option<ArchivePlan>,
     /// The password of clients.
     pub password: Option<String>,
     /// The secrets of the nodes, this node's own first. An empty one if there is no password.
@@ -468,6 +476,7 @@ impl Config {
             dir: args.dir.unwrap_or_else(default_dir),
             password,
             backups: BackupPlan::new(args.backup_every, args.backup_keep, args.backup_dir),
+            archive: args.archive.plan(),
             maxclients: args.maxclients,
             is_lab: args.lab == Switch::Yes,
             http: args.http,
@@ -511,9 +520,10 @@ impl Config {
     }
 
     /// The settings of CONFIG GET, under Redis's names where there are any.
+    #[expect(clippy::too_many_lines, reason = "a flat list of settings")]
     pub fn describe(&self) -> Vec<(&'static str, String)> {
         let millis = |duration: Duration| duration.as_millis().to_string();
-        let backups = self.backups.as_ref();
+        let (archive, backups) = (self.archive.as_ref(), self.backups.as_ref());
         let path = |path: &Option<PathBuf>| {
             path.as_ref().map_or(String::new(), |path| path.display().to_string())
         };
@@ -526,6 +536,12 @@ impl Config {
             ("advertise-internal", self.endpoints.listed(false)),
             ("appendfsync", "always".into()),
             ("appendonly", "yes".into()),
+            ("archive", archive.map_or(String::new(), |it| it.location.display().to_string())),
+            ("archive-keep", archive.map_or(0, |plan| plan.keep.as_secs()).to_string()),
+            (
+                "archive-snapshot-every",
+                archive.map_or(0, |it| it.snapshot_every.as_secs()).to_string(),
+            ),
             ("backup-dir", backups.map_or(String::new(), |plan| plan.dir.display().to_string())),
             ("backup-every", backups.map_or(0, |plan| plan.every.as_secs()).to_string()),
             ("backup-keep", backups.map_or(0, |plan| plan.keep).to_string()),
