@@ -19,6 +19,8 @@ RUN cargo build --release --locked --target "$(rustc --print host-tuple)" \
 
 FROM busybox:1.37
 COPY --from=build /nodesync /usr/bin/nodesync
+# For S3.
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build --chown=65532:65532 /data /data
 USER 65532:65532
 VOLUME /data

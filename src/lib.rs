@@ -76,6 +76,7 @@
 //! differs between operating systems, and it may name sockets and files. Only `clock` reads a real
 //! clock for the rooms below `node`. `replica` and `service` depend on nothing but their inputs, so
 //! that the simulator runs the very code of the server. `tests/tidy.rs` checks all of this.
+//! The object stores in `archive::objects` name files and sockets behind a trait that is simulated.
 //!
 //! # Where things live
 //!
@@ -97,7 +98,8 @@
 //! | `client` | `client` and `tls`: for a program that talks to a cluster |
 //! | `server` | also the node, its binary and `admin` |
 //! | `console` | also those of `tools` that look after a cluster |
-//! | `tools` (default) | also those that measure, test and teach, and `testing` |
+//! | `tools` (default) | also those that measure, test and teach, `testing`, and `s3` |
+//! | `s3` | `server` with `s3://` for archives and backups |
 //! | `portable` | for tests: the fallbacks of `platform` also on Linux |
 //!
 //! `--no-default-features --features server` builds the server alone.

@@ -98,6 +98,7 @@ const RESERVED: &[Reserved] = &[
             "src/tools/",
             "src/client/",
             "src/tls/",
+            "src/archive/objects/s3/transport.rs",
             "src/platform/",
             "src/main.rs",
         ],
@@ -239,6 +240,12 @@ const EXCEPTIONS: &[Exception] = &[
     except(
         "threads and channels",
         "src/client/pool.rs",
+        "std::thread::sleep",
+        "the caller's own thread pauses between two attempts",
+    ),
+    except(
+        "threads and channels",
+        "src/archive/objects/s3/client.rs",
         "std::thread::sleep",
         "the caller's own thread pauses between two attempts",
     ),

@@ -92,11 +92,11 @@ impl ObjectStore for SimObjects {
         Ok(Box::new(reader))
     }
 
-    fn list(&self, prefix: &str, after: &str) -> io::Result<Vec<Object>> {
+    fn list_between(&self, prefix: &str, after: &str, before: &str) -> io::Result<Vec<Object>> {
         self.call(prefix, |state| {
             let onward = state.objects.range(prefix.max(after).to_owned()..);
             onward
-                .take_while(|(name, _)| name.starts_with(prefix))
+                .take_while(|(name, _)| name.starts_with(prefix) && name.as_str() < before)
                 .filter(|(name, _)| name.as_str() > after)
                 .map(|(name, (bytes, modified))| Object {
                     name: name.clone(),

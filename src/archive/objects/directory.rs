@@ -38,27 +38,34 @@ impl Directory {
     }
 
     fn open(&self, name: &str, offset: u64) -> io::Result<File> {
-        let mut file = File::open(self.path(name)?)?;
+        let mut file = match File::open(self.path(name)?) {
+            // `NotFound` would let a missing store look like an empty one.
+            Err(_) if !self.0.is_dir() => return Err(io::Error::other("the directory is missing")),
+            opened => opened?,
+        };
         file.seek(SeekFrom::Start(offset))?;
         Ok(file)
     }
 
-    /// As [`ObjectStore::children`], but with the unfinished uploads.
-    fn entries(&self, folder: &str) -> io::Result<Vec<String>> {
+    /// The wanted names in a folder, in the form of [`ObjectStore::children`].
+    fn entries(&self, folder: &str, is_wanted: &dyn Fn(&str) -> bool) -> io::Result<Vec<String>> {
         let read = || {
             let mut names = Vec::new();
             for entry in fs::read_dir(self.0.join(folder))? {
                 let entry = entry?;
-                match entry.file_name().into_string() {
+                let name = match entry.file_name().into_string() {
                     // The root of a volume has this folder, which only the superuser may read.
-                    Ok(name) if name == "lost+found" => {}
-                    Ok(name) if entry.file_type()?.is_dir() => names.push(name + "/"),
-                    Ok(name) => names.push(name),
-                    Err(_) => {}
+                    Ok(name) if name == "lost+found" => continue,
+                    Ok(name) if entry.file_type()?.is_dir() => name + "/",
+                    Ok(name) => name,
+                    Err(_) => continue,
+                };
+                if is_wanted(&name) {
+                    names.push(name);
                 }
             }
             names.sort_unstable();
-            Ok(names)
+            io::Result::Ok(names)
         };
         match read() {
             Err(error) if self.is_absence(&error) => Ok(Vec::new()),
@@ -75,11 +82,15 @@ impl Directory {
     fn walk(&self, prefix: &str, is_wanted: &dyn Fn(&str) -> bool) -> io::Result<Vec<Object>> {
         let (folder, start) = prefix.split_at(prefix.rfind('/').map_or(0, |at| at + 1));
         let mut found = Vec::new();
-        for entry in self.entries(folder)?.iter().filter(|entry| entry.starts_with(start)) {
+        let matches = |entry: &str| {
+            entry.starts_with(start)
+                && (entry.ends_with('/') || is_wanted(&[folder, entry].concat()))
+        };
+        for entry in self.entries(folder, &matches)? {
             let name = format!("{folder}{entry}");
             if name.ends_with('/') {
                 found.append(&mut self.walk(&name, is_wanted)?);
-            } else if is_wanted(&name) {
+            } else {
                 match fs::metadata(self.0.join(&name)) {
                     Ok(file) => {
                         let ms = file.mtime().saturating_mul(1000) + file.mtime_nsec() / 1_000_000;
@@ -112,14 +123,12 @@ impl ObjectStore for Directory {
         Ok(Box::new(FileDownload { file, location }))
     }
 
-    fn list(&self, prefix: &str, after: &str) -> io::Result<Vec<Object>> {
-        self.walk(prefix, &|name| name > after && !name.ends_with(UNFINISHED))
+    fn list_between(&self, prefix: &str, after: &str, before: &str) -> io::Result<Vec<Object>> {
+        self.walk(prefix, &|name| after < name && name < before && !name.ends_with(UNFINISHED))
     }
 
     fn children(&self, folder: &str) -> io::Result<Vec<String>> {
-        let mut names = self.entries(folder)?;
-        names.retain(|name| !name.ends_with(UNFINISHED));
-        Ok(names)
+        self.entries(folder, &|name| !name.ends_with(UNFINISHED))
     }
 
     fn delete(&self, name: &str) -> io::Result<()> {

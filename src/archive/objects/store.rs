@@ -51,7 +51,13 @@ pub trait ObjectStore: Send + Sync {
 
     /// The objects at any depth whose names begin with `prefix` and sort after `after`, sorted by
     /// name. Both may be empty. S3 needs one request for each 1,000 objects.
-    fn list(&self, prefix: &str, after: &str) -> io::Result<Vec<Object>>;
+    fn list(&self, prefix: &str, after: &str) -> io::Result<Vec<Object>> {
+        self.list_between(prefix, after, &char::MAX.to_string())
+    }
+
+    /// Those objects of [`ObjectStore::list`] whose names sort before `before`. The others take no
+    /// memory.
+    fn list_between(&self, prefix: &str, after: &str, before: &str) -> io::Result<Vec<Object>>;
 
     /// The sorted names of the objects and folders directly in `folder`, which is empty or ends in
     /// `/`. They lack that prefix, and those of folders end in `/`. A folder may be empty.

@@ -80,6 +80,8 @@ impl Log {
             // CONFIG SET loglevel changes the level of the crate `log`, so this one lets all lines
             // through.
             .filter_level(log::LevelFilter::Trace)
+            // The HTTP client would log signed URLs and credentials.
+            .filter_module("ureq", log::LevelFilter::Off)
             .target(env_logger::Target::Pipe(Box::new(QueueWriter(Arc::clone(&queue)))))
             .format(move |out, record| {
                 if marks_routine && is_routine(record) {
