@@ -293,7 +293,7 @@ pub struct NodeArgs {
     #[arg(help_heading = heading::STORAGE)]
     pub backup_keep: usize,
 
-    /// Existing directory for them, ideally on another disk
+    /// Existing directory or `s3://BUCKET/PREFIX` for them
     #[arg(long, env = "NODESYNC_BACKUP_DIR", value_name = "DIR", requires = "backup_every")]
     #[arg(help_heading = heading::STORAGE)]
     pub backup_dir: Option<PathBuf>,

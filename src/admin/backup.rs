@@ -12,7 +12,6 @@
 //! milliseconds.
 
 use std::collections::VecDeque;
-use std::fs::File;
 use std::io::{self, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -21,7 +20,8 @@ use clap::{Args, Subcommand};
 
 use super::failure::{Failure, named_nodes};
 use super::info::Info;
-use super::output::{is_stream, write_whole};
+use super::input;
+use super::output::write_whole;
 use crate::client::{Connection, Options, Reply, encode};
 use crate::clock::wall_micros;
 use crate::config::ConnectionArgs;
@@ -56,7 +56,7 @@ pub struct BackupArgs {
     #[command(subcommand)]
     inspect: Option<Inspect>,
 
-    /// The file to write; `-` for standard output
+    /// The file to write, or `s3://BUCKET/NAME`; `-` for standard output
     #[arg(required = true)]
     file: Option<PathBuf>,
 
@@ -77,7 +77,7 @@ pub struct BackupArgs {
 enum Inspect {
     /// Verifies a backup and describes it
     Inspect {
-        /// The backup; `-` for standard input
+        /// The backup file, or `s3://BUCKET/NAME`; `-` for standard input
         file: PathBuf,
     },
 }
@@ -385,11 +385,7 @@ impl Read for Copying<'_> {
 
 /// `nodesync backup inspect`
 pub fn describe(path: &Path) -> Result<(), Failure> {
-    let contents = if is_stream(path) {
-        Contents::read(&mut io::stdin().lock(), path, &mut |_| true)?
-    } else {
-        Contents::read(&mut File::open(path).map_err(Failure::at(path))?, path, &mut |_| true)?
-    };
+    let contents = Contents::read(&mut input::open(path)?, path, &mut |_| true)?;
     println!("{}: sound", path.display());
     match &contents.snapshots[..] {
         [only] if !contents.is_cluster => describe_snapshot(only),

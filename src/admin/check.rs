@@ -8,6 +8,7 @@ use clap::Args;
 use super::log_listing::LogListing;
 use super::survivor::Survivor;
 use super::{Failure, backup};
+use crate::archive::objects;
 use crate::replica::{Standing, members_by};
 use crate::store::Snapshot;
 use crate::types::{Entry, Members, counted, counted_keys};
@@ -29,7 +30,7 @@ pub fn run(args: &CheckArgs) -> Result<(), Failure> {
     let (mut sound, mut failure) = (Vec::new(), None);
     for dir in &args.dirs {
         let described =
-            if dir.is_file() { backup::describe(dir).map(|()| None) } else { describe(dir) };
+            if is_backup(dir) { backup::describe(dir).map(|()| None) } else { describe(dir) };
         match described {
             Ok(survivor) => sound.extend(survivor),
             Err(error) => {
@@ -38,13 +39,20 @@ pub fn run(args: &CheckArgs) -> Result<(), Failure> {
             }
         }
     }
-    if args.dirs.iter().filter(|dir| !dir.is_file()).count() > 1 {
+    if args.dirs.iter().filter(|dir| !is_backup(dir)).count() > 1 {
         println!("{}", compare(&sound));
     }
-    let what =
-        if args.dirs.iter().any(|dir| dir.is_file()) { "backup or directory" } else { "directory" };
+    let what = if args.dirs.iter().any(|dir| is_backup(dir)) {
+        "backup or directory"
+    } else {
+        "directory"
+    };
     let text = |failed: Failure| Failure { text: format!("a {what} cannot be used"), ..failed };
     failure.map_or(Ok(()), |failed| Err(text(failed)))
+}
+
+fn is_backup(path: &Path) -> bool {
+    objects::is_s3(path) || path.is_file()
 }
 
 /// Reads a directory and describes it.

@@ -11,7 +11,6 @@
 
 mod writer;
 
-use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -21,6 +20,7 @@ use clap::Args;
 use super::backup::{BackupScope, Contents, SnapshotStream};
 use super::failure::{Failure, named_nodes};
 use super::info::{Info, ListedGroup};
+use super::input;
 use super::output::write_whole;
 use crate::client::{Connection, Options};
 use crate::config::{ConnectionArgs, Switch};
@@ -62,7 +62,7 @@ pub struct ExportArgs {
     #[arg(long, value_name = "yes|no", hide_possible_values = true)]
     rdb_json: Option<Switch>,
 
-    /// The file to write; `-` for standard output
+    /// The file to write, or `s3://BUCKET/NAME`; `-` for standard output
     file: PathBuf,
 
     #[command(flatten)]
@@ -88,7 +88,7 @@ pub fn run(args: &ExportArgs) -> Result<(), Failure> {
         );
         let mut export = Export { out, missing, losses: Losses::default() };
         let contents = match &args.backup {
-            Some(path) => export.write(&mut File::open(path).map_err(Failure::at(path))?, path)?,
+            Some(path) => export.write(&mut input::open(path)?, path)?,
             None => {
                 let info = named_nodes(&args.connection)?;
                 let info = info.without_database("an export holds all databases");

@@ -17,7 +17,7 @@
 //! | `indexes` | the definitions of its indexes |
 //! | `reply` | the parts of a server's reply |
 //! | `info` | what a node or a Redis server reports in INFO |
-//! | `output` | writes a file completely or not at all |
+//! | `input`, `output` | reads a file or an object in S3; writes one completely or not at all |
 //! | `settings` | what a node would start with, and where each setting comes from |
 //! | `seed` | the directory that `restore` and `recover` make |
 //! | `survivor` | the content of a stopped node's directory |
@@ -39,6 +39,7 @@ mod failure;
 mod import;
 mod indexes;
 mod info;
+mod input;
 mod log_listing;
 #[cfg(feature = "tools")]
 mod migrate;

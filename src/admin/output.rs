@@ -1,4 +1,4 @@
-//! Writes a file completely or not at all, or writes to standard output.
+//! Writes a file or an object in S3 completely or not at all, or writes to standard output.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Write};
@@ -6,6 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use super::Failure;
+use crate::archive::objects;
 
 /// True if the path stands for standard input or output.
 pub fn is_stream(path: &Path) -> bool {
@@ -22,6 +23,14 @@ pub fn write_whole<T>(
         let mut out = BufWriter::new(io::stdout().lock());
         let written = write(&mut out)?;
         out.flush()?;
+        return Ok(written);
+    }
+    if objects::is_s3(path) {
+        let (store, name) =
+            objects::open_parent(path).map_err(|it| Failure::config(it.to_string()))?;
+        let mut upload = store.create(&name)?;
+        let written = write(&mut upload)?;
+        upload.finish()?;
         return Ok(written);
     }
     let mut name = path.as_os_str().to_owned();

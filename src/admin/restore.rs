@@ -1,12 +1,12 @@
 //! `nodesync restore`: a directory that founds a new cluster, or one of its groups, from a backup.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use super::{Failure, seed};
+use super::{Failure, input, seed};
 use crate::config::{Config, NodeArgs};
 use crate::store::{BackupFile, Snapshot};
 use crate::types::groups::{GROUPS_MAX, Group, Layout};
@@ -23,7 +23,7 @@ const CHOICES: &str = "For a new cluster add --groups 1, or --groups N --group N
   nodesync restore monday.backup --groups 2 --group 1 5000
   nodesync restore monday.backup --groups 2 --group 2 5010 --extend 127.0.0.1:5000")]
 pub struct RestoreArgs {
-    /// The backup file
+    /// The backup file, or `s3://BUCKET/NAME`
     file: PathBuf,
 
     /// Spread the keys over a new cluster of this many groups, each restored by its own command
@@ -51,7 +51,7 @@ pub fn run(args: RestoreArgs) -> Result<(), Failure> {
     let RestoreArgs { file: path, groups, group, single_group, alone, node } = args;
     let config = Config::new(node).map_err(Failure::config)?;
     check_empty(&config.dir)?;
-    let mut input = File::open(&path).map_err(Failure::at(&path))?;
+    let mut input = input::open(&path)?;
     let file = BackupFile::open(&mut input).map_err(Failure::snapshot(&path))?;
     let (snapshot, as_of, role) = if let Some(groups) = groups {
         let (snapshot, role) = resharded(&config, file, &path, group, groups)?;

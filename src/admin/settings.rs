@@ -14,6 +14,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches, Subcommand};
 
 use super::Failure;
+use crate::archive::objects;
 use crate::config::{
     Completed, Config, NodeArgs, complete, explained, is_list, setting_name, setting_values,
     settings, unknown_variables, without_empty_variables, without_secrets,
@@ -80,7 +81,12 @@ fn check(args: NodeArgs) -> Result<String, Failure> {
     }
     if let Some(plan) = &config.backups {
         let at = |error| Failure::config(format!("--backup-dir {}: {error}", plan.dir.display()));
-        FileDisk::new(&plan.dir).check().map_err(at)?;
+        if objects::is_s3(&plan.dir) {
+            objects::open(&plan.dir, None)
+                .map_err(|error| Failure::config(format!("--backup-dir {error}")))?;
+        } else {
+            FileDisk::new(&plan.dir).check().map_err(at)?;
+        }
     }
     let Config { id, peers, join, dir, .. } = config;
     let node = if chooses_id { "A node".into() } else { format!("Node {id}") };

@@ -29,6 +29,8 @@ pub struct Node {
     pub password: Option<String>,
     /// Further flags of its command line, behind port, peers and directory.
     pub flags: Vec<String>,
+    /// Further variables of its environment.
+    pub env: Vec<(&'static str, String)>,
     /// Host by which its command line names the peers.
     pub peer_host: String,
     peers: Vec<u16>,
@@ -43,7 +45,7 @@ impl Node {
         let mut command = Command::new(binary());
         command.arg(self.port.to_string());
         command.args(self.peers.iter().map(|peer| format!("{}:{peer}", self.peer_host)));
-        command.arg("--dir").arg(&self.dir).args(&self.flags);
+        command.arg("--dir").arg(&self.dir).args(&self.flags).envs(self.env.clone());
         if let Some(password) = &self.password {
             command.args(["--requirepass", password]);
         }
@@ -224,6 +226,7 @@ impl Cluster {
             dir: scratch.path().join(port.number.to_string()),
             password: None,
             flags: flags_of(port.number),
+            env: Vec::new(),
             peer_host: "127.0.0.1".into(),
             peers: numbers.iter().copied().filter(|peer| *peer != port.number).collect(),
             log: scratch.path().join(format!("{}.log", port.number)),

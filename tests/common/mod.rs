@@ -1,7 +1,7 @@
 //! Shared parts of the tests that use real sockets, files and processes: clusters of real processes
 //! on free ports ([`cluster`], [`groups`]), two small blocking clients ([`client`]), a load that
 //! checks every reply ([`load`]), clients that count ([`counting`]), misbehaving clients
-//! ([`rude`]), and the program's tools ([`tool`]).
+//! ([`rude`]), an S3 server ([`minio`]), and the program's tools ([`tool`]).
 //!
 //! Rules: a test first says what may run beside it ([`shared`], [`busy`], [`alone`]). It waits by
 //! polling with a deadline ([`eventually`]); it never sleeps for a fixed time in the hope that
@@ -15,6 +15,7 @@ pub mod cluster;
 pub mod counting;
 pub mod groups;
 pub mod load;
+pub mod minio;
 pub mod rude;
 pub mod tool;
 

@@ -56,6 +56,7 @@ mod redis_twin;
 mod released;
 mod replicaof;
 mod rights;
+mod s3;
 mod script_memory;
 mod scripts;
 mod search;

@@ -1,14 +1,17 @@
-//! An open file or standard input, and what its content shows it to be.
+//! An open file, object in S3 or standard input, and what its content shows it to be.
 
 use std::fs::File;
 use std::io::{self, BufReader, Cursor, Read};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use parking_lot::Mutex;
+
 use super::progress::Metered;
-use crate::admin::Failure;
 use crate::admin::output::is_stream;
 use crate::admin::transfer::Items;
+use crate::admin::{Failure, input};
+use crate::archive::objects::is_s3;
 use crate::rdb::is_rdb;
 
 /// The first bytes that are examined. Redis's own fields at the head of an RDB file fit into them.
@@ -46,29 +49,33 @@ pub struct Input {
     pub name: String,
     pub kind: Kind,
     head: Vec<u8>,
-    /// `None` for standard input.
     file: Option<File>,
+    /// Without a file: the bytes after the head, until a reader takes them.
+    stream: Mutex<Box<dyn Read + Send>>,
     /// Its length when it was opened, unless it is a pipe. A running Redis may still append to it.
     len: Option<u64>,
 }
 
 impl Input {
-    /// Opens a file, or standard input for `-`.
+    /// Opens a file, an object in S3, or standard input for `-`.
     pub fn open(path: &Path) -> Result<Input, Failure> {
+        let is_file = !is_stream(path) && !is_s3(path);
+        let mut stream: Box<dyn Read + Send> =
+            if is_file { Box::new(io::empty()) } else { input::open(path)? };
         let open = || {
-            let file = (!is_stream(path)).then(|| File::open(path)).transpose()?;
+            let file = is_file.then(|| File::open(path)).transpose()?;
             let metadata = file.as_ref().map(File::metadata).transpose()?;
             let len = metadata.filter(|it| it.is_file()).map(|it| it.len());
             let (mut head, mut end) = (Vec::new(), [0; 2]);
             match &file {
                 Some(file) => file.take(HEAD_BYTES).read_to_end(&mut head)?,
-                None => io::stdin().take(HEAD_BYTES).read_to_end(&mut head)?,
+                None => stream.by_ref().take(HEAD_BYTES).read_to_end(&mut head)?,
             };
             if let (Some(file), Some(len @ 2..)) = (&file, len) {
                 file.read_exact_at(&mut end, len - 2)?;
             }
             let (name, kind) = (path.display().to_string(), kind_of(&head, end));
-            io::Result::Ok(Input { name, kind, head, file, len })
+            io::Result::Ok(Input { name, kind, head, file, stream: Mutex::new(stream), len })
         };
         open().map_err(Failure::at(path))
     }
@@ -78,7 +85,10 @@ impl Input {
         let bytes: Box<dyn Read> = match (&self.file, self.len) {
             (Some(file), Some(len)) => Box::new(FileReader { file, offset: 0 }.take(len)),
             (Some(pipe), None) => Box::new(Cursor::new(&self.head).chain(pipe)),
-            (None, _) => Box::new(Cursor::new(&self.head).chain(io::stdin())),
+            (None, _) => {
+                let rest = std::mem::replace(&mut *self.stream.lock(), Box::new(io::empty()));
+                Box::new(Cursor::new(&self.head).chain(rest))
+            }
         };
         self.buffered(bytes)
     }

@@ -1,13 +1,14 @@
-//! The backup thread (`--backup-every`): writes a backup of the cluster into another directory now
+//! The backup thread (`--backup-every`): writes a backup of the cluster into a directory or S3 now
 //! and then, and removes the oldest ones. The files are those of `nodesync backup`.
 
-use std::io;
+use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::archive::objects::{self, ObjectStore};
 use crate::clock::wall_micros;
 use crate::config::BackupPlan;
 use crate::node::clients::backup_stream::BackupStream;
@@ -20,7 +21,7 @@ use crate::service::groups::Delivery;
 use crate::service::{Answer, Request};
 use crate::types::UnixTime;
 use crate::types::groups::Layout;
-use crate::wal::{Disk, FileDisk};
+use crate::wal::FileDisk;
 
 /// The interval at which the thread looks whether the node stops, while it waits for other groups.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
@@ -35,9 +36,10 @@ const SUFFIX: &str = ".backup";
 pub fn run(shared: &Shared, plan: &BackupPlan) {
     let waiter = Arc::<Waiter>::default();
     // The first backup may be hours away, so report an unusable directory now.
-    if let Err(error) = FileDisk::new(&plan.dir).check() {
-        let dir = plan.dir.display();
-        log::error!(target: "FAILURE", "No backup can be written to {dir}: {error}");
+    if let Err(error) = check(shared, plan)
+        && !shared.stop.is_set()
+    {
+        log::error!(target: "FAILURE", "No backup can be written to {error}");
     }
     let mut pause = plan.every;
     while !shared.stop.wait_for(pause) {
@@ -58,6 +60,20 @@ pub fn run(shared: &Shared, plan: &BackupPlan) {
             }
         };
     }
+}
+
+fn open_store(shared: &Shared, plan: &BackupPlan) -> io::Result<Arc<dyn ObjectStore>> {
+    let stop = Arc::clone(&shared.stop);
+    objects::open(&plan.dir, Some(Arc::new(move || stop.is_set())))
+}
+
+/// Checks the destination. An error begins with its name.
+fn check(shared: &Shared, plan: &BackupPlan) -> io::Result<()> {
+    if objects::is_s3(&plan.dir) {
+        return open_store(shared, plan)?.children("").map(drop);
+    }
+    let checked = FileDisk::new(&plan.dir).check();
+    checked.map_err(|error| io::Error::other(format!("{}: {error}", plan.dir.display())))
 }
 
 /// Where the bytes of a backup come from.
@@ -116,6 +132,7 @@ fn next_delivery(shared: &Shared, cluster: &ClusterBackup) -> io::Result<Deliver
 
 /// Writes a backup. Returns its path and its scope, for the log.
 fn back_up(shared: &Shared, plan: &BackupPlan, waiter: &Arc<Waiter>) -> io::Result<String> {
+    let store = open_store(shared, plan)?;
     let source = Source::open(shared, waiter)?;
     let scope = match (&source, shared.store.layout()) {
         (Source::Cluster(_), _) => ", of all groups".into(),
@@ -124,10 +141,10 @@ fn back_up(shared: &Shared, plan: &BackupPlan, waiter: &Arc<Waiter>) -> io::Resu
     };
     // The time comes first, so that the names sort by it.
     let time = UnixTime(wall_micros() / 1000).to_string().replace([' ', ':'], "-");
-    let (disk, name) = (FileDisk::new(&plan.dir), time + &name_end(shared));
-    copy(shared, source, &disk, &name)?;
-    remove_oldest(shared, plan, &disk)?;
-    Ok(format!("{}{scope}", plan.dir.join(name).display()))
+    let name = time + &name_end(shared);
+    copy(shared, source, &*store, &name)?;
+    remove_oldest(shared, plan, &*store)?;
+    Ok(format!("{}{scope}", store.locate(&name)))
 }
 
 /// The end of the names of this node's backups.
@@ -144,32 +161,28 @@ fn name_end(shared: &Shared) -> String {
     }
 }
 
-/// Copies the backup under another name, syncs and renames it: a file with `name` is whole.
-fn copy(shared: &Shared, mut source: Source, disk: &FileDisk, name: &str) -> io::Result<()> {
-    let (part, mut offset) = (format!("{name}.part"), 0);
-    let copied = disk.begin(&part).and_then(|file| {
-        while let Some(piece) = source.next(shared)? {
-            disk.write_at(&file, offset, &piece)?;
-            offset += piece.len() as u64;
-            if shared.stop.is_set() {
-                return Err(stopping());
-            }
+/// Copies the backup into the store, where it appears only when it is whole.
+fn copy(
+    shared: &Shared,
+    mut source: Source,
+    store: &dyn ObjectStore,
+    name: &str,
+) -> io::Result<()> {
+    let mut upload = store.create(name)?;
+    while let Some(piece) = source.next(shared)? {
+        upload.write_all(&piece)?;
+        if shared.stop.is_set() {
+            return Err(stopping());
         }
-        disk.sync(&file)?;
-        disk.rename(&part, name)
-    });
-    if copied.is_err() {
-        let _ = disk.remove(&part);
     }
-    copied
+    upload.finish()
 }
 
 /// Removes this node's oldest backups beyond those to keep.
-fn remove_oldest(shared: &Shared, plan: &BackupPlan, disk: &FileDisk) -> io::Result<()> {
+fn remove_oldest(shared: &Shared, plan: &BackupPlan, store: &dyn ObjectStore) -> io::Result<()> {
     let own = name_end(shared);
-    let mut names: Vec<String> = disk.list()?.into_iter().map(|(name, _)| name).collect();
+    let mut names = store.children("")?;
     names.retain(|name| name.ends_with(&own));
-    names.sort_unstable();
     let old = names.len().saturating_sub(plan.keep);
-    names[..old].iter().try_for_each(|name| disk.remove(name))
+    names[..old].iter().try_for_each(|name| store.delete(name))
 }

@@ -1,0 +1,22 @@
+//! Reads a file, an object in S3, or standard input.
+
+use std::fs::File;
+use std::io::{self, BufReader, Read};
+use std::path::Path;
+
+use super::Failure;
+use super::output::is_stream;
+use crate::archive::objects;
+
+/// Opens a path or an `s3://` URL. `-` stands for standard input.
+pub fn open(path: &Path) -> Result<Box<dyn Read + Send>, Failure> {
+    if is_stream(path) {
+        return Ok(Box::new(io::stdin()));
+    }
+    if objects::is_s3(path) {
+        let (store, name) =
+            objects::open_parent(path).map_err(|it| Failure::config(it.to_string()))?;
+        return Ok(Box::new(BufReader::new(store.get(&name, 0)?)));
+    }
+    Ok(Box::new(File::open(path).map_err(Failure::at(path))?))
+}
