@@ -211,6 +211,12 @@ pub struct NodeArgs {
     #[arg(help_heading = heading::STORAGE)]
     pub snapshot_log: ByteSize,
 
+    /// Old log kept on disk for lagging members, the archive and undo; default: 4 times the data,
+    /// at least 1gb
+    #[arg(long, env = "NODESYNC_MAX_RETAINED_LOG", value_name = "BYTES")]
+    #[arg(help_heading = heading::STORAGE)]
+    pub max_retained_log: Option<ByteSize>,
+
     /// Size of a log segment
     #[arg(long, env = "NODESYNC_SEGMENT_SIZE", value_name = "BYTES", default_value = "16mb")]
     #[arg(help_heading = heading::STORAGE)]
@@ -397,6 +403,8 @@ pub struct Config {
     pub disk_timeout: Duration,
     /// Bytes of log before a snapshot.
     pub snapshot_log_bytes: usize,
+    /// Bytes of log that may stay although a snapshot covers them; `None` to go by the data.
+    pub retained_log_max: Option<usize>,
     /// Size of a log segment, in bytes.
     pub segment_bytes: usize,
     /// The number of databases that clients may select.
@@ -486,6 +494,7 @@ impl Config {
             request_timeout: Duration::from_millis(args.request_timeout),
             disk_timeout: Duration::from_millis(args.disk_timeout.max(args.election_timeout)),
             snapshot_log_bytes: args.snapshot_log.0,
+            retained_log_max: args.max_retained_log.map(|bytes| bytes.0),
             segment_bytes: args.segment_size.0,
             databases: args.databases,
             key_bytes_max: args.max_key_size.0,
@@ -568,6 +577,7 @@ impl Config {
             ("max-clock-offset", millis(self.clock_offset_max)),
             ("max-key-size", self.key_bytes_max.to_string()),
             ("max-pending", self.pending_bytes_max.to_string()),
+            ("max-retained-log", number(self.retained_log_max)),
             ("max-value-size", self.value_bytes_max.to_string()),
             ("max-version-lead", self.version_lead_max.as_secs().to_string()),
             ("maxclients", self.maxclients.to_string()),

@@ -61,7 +61,7 @@ fn main() -> ExitCode {
             return ExitCode::from(74);
         }
     };
-    let stop = Arc::new(Stop::default());
+    let stop = Arc::new(Stop::restartable());
     stop.settings.inherit(&std::env::var(KEPT_SETTINGS).unwrap_or_default());
     match run(args, Arc::clone(&stop)) {
         Ok(()) => {

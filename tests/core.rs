@@ -18,6 +18,8 @@ mod psync;
 mod released_bytes;
 #[path = "core/restart.rs"]
 mod restart;
+#[path = "core/retention.rs"]
+mod retention;
 mod scripts;
 #[path = "core/simulation_findings.rs"]
 mod simulation_findings;

@@ -22,7 +22,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::detector::Liveness;
-use super::{Envelope, Greeting, StoredAppend, WalRecord};
+use super::{Envelope, Greeting, StoredAppend, StoredEntries, WalRecord};
 use crate::clock::Now;
 use crate::types::{
     Entry, Founding, Index, Members, NodeId, Proposal, Rejected, RequestId, SnapshotMeta, Term,
@@ -47,6 +47,15 @@ pub enum Alarm {
     /// waited long enough for a script's claim. Broadcast the commit index if the log has paused.
     /// Ask more peers for a read round that is late.
     Drain,
+}
+
+/// A part of the node, beside its peers, that needs entries which a snapshot covers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogHolder {
+    /// The entries that the archive lacks.
+    Archive,
+    /// The entries that lead to the state before a flush.
+    Flush,
 }
 
 /// An event that the replica learns of.
@@ -137,6 +146,10 @@ pub enum Input {
     SnapshotFailed,
     /// The entries of a [`Pull::Stored`], which end at this index, could not be read.
     EntriesUnreadable(Index),
+    /// Keep the entries after this index on the disk, as far as they are still there. The hold ends
+    /// with `None`, or beyond the bound of retention. After a restart, repeat it before the store
+    /// is first measured.
+    HoldLog(LogHolder, Option<Index>),
     /// A peer's snapshot of this many bytes has found no space on the disk.
     NoSpaceForSnapshot(u64),
     /// A restart must know that the log is committed up to here, which it is.
@@ -233,6 +246,8 @@ pub struct DiskSpace {
 pub enum Apply {
     /// Apply these committed entries. The first one follows the last of the previous work.
     Entries(Vec<Entry>),
+    /// Read these committed entries from the disk, and apply them.
+    Stored(StoredEntries),
     /// Replace the whole state by this snapshot, which is on this node's disk.
     Restore(SnapshotMeta),
     /// Take a snapshot of the state after the last entry.

@@ -1,81 +1,68 @@
 //! The entry cache: only the latest entries stay in memory. A fresh page costs several times as
 //! much as copying into it, so a short log whose memory is reused is also a faster one.
 //!
-//! An entry is evicted once it is durable and applied, and no live follower waits for it. A
-//! follower that comes back gets it from the write-ahead log (`stored.rs`). For such a follower
-//! the write-ahead log retains evicted entries even after a snapshot covers them.
+//! An entry is evicted once it is durable and applied. A follower that lags gets it from the
+//! write-ahead log (`stored.rs`), and so does the store after a restart. `retention.rs` decides how
+//! long the disk keeps it.
 
-use super::raft::snapshot::{RETENTION_LOGS_MAX, SNAPSHOT_LOGS_MAX};
-use super::{Effects, Replica, WalRecord};
-use crate::types::Index;
+use super::{Apply, Effects, LogRead, Replica};
+use crate::types::{Entry, Index};
 
-/// The part of the log that can be read from the disk.
-#[derive(Debug, Default)]
-pub(super) struct LogRetention {
-    /// The disk may have dropped the entries up to here.
-    dropped: Index,
-    /// The latest [`WalRecord::Retain`].
-    requested: Option<Index>,
-    /// The highest index that could not be read.
-    unreadable: Index,
-}
+/// While a live follower needs them, the entries in memory may fill the cache this many times. So
+/// a follower that is one window of appends behind causes no reads.
+const LAGGING_CACHES: usize = 8;
 
-impl LogRetention {
-    /// The retention of a node that starts with a snapshot at this index.
-    pub(super) fn new(snapshot: Index) -> LogRetention {
-        LogRetention { dropped: snapshot, ..LogRetention::default() }
-    }
-}
+/// An entry of this length can always be read back. A longer one needs free memory.
+const READABLE_LEN_MIN: usize = 4 << 20;
+
+/// The bytes of one read while a start replays the log.
+const REPLAY_BYTES: usize = 256 << 10;
 
 impl Replica {
     /// Evicts entries that the store has `applied`, until the rest fits into the cache.
-    pub(super) fn evict_entries(&mut self, applied: Index, effects: &mut Effects) {
+    pub(super) fn evict_entries(&mut self, applied: Index) {
+        let cache = self.settings.log_cache_bytes;
+        let lagging_max = cache.saturating_mul(LAGGING_CACHES).min(self.log_bytes_within_bound());
         let needed_after = self.needed_by_followers_after().unwrap_or(Index::MAX);
-        let last = applied.min(self.durable).min(needed_after);
-        // A start reads the whole log after the snapshot into memory. If writes outrun a snapshot,
-        // further entries stay here, where `maxmemory` counts them and holds the writes back.
-        let replay_max = self.log_bytes_within_bound().saturating_mul(SNAPSHOT_LOGS_MAX as usize);
-        self.log.evict(last, self.settings.log_cache_bytes, replay_max);
-        self.update_retention(effects);
+        let readable_max = self.readable_len_max();
+        let may_go = |entry: &Entry, cached: usize| {
+            let len = entry.encoded_len();
+            let is_far_behind = cached - len > lagging_max && len <= readable_max;
+            cached > cache && (entry.index <= needed_after || is_far_behind)
+        };
+        let last = applied.min(self.durable);
+        // The last entry stays: it tells whether a checkpoint is due.
+        self.log.evict(last.min(self.log.last_index().saturating_sub(1)), cache, &may_go);
     }
 
-    /// Tells the disk which entries before the snapshot it must keep, and forgets the evicted ones
-    /// that it may drop. Call it before the record of a new snapshot.
-    pub(super) fn update_retention(&mut self, effects: &mut Effects) {
-        let snapshot = self.log.snapshot();
-        let wanted = self.retention_wanted().unwrap_or(Index::MAX);
-        let retention = &mut self.retention;
-        retention.dropped =
-            wanted.max(retention.dropped).max(retention.unreadable).min(snapshot.index);
-        let requested = Some(retention.dropped).filter(|after| *after < snapshot.index);
-        if std::mem::replace(&mut retention.requested, requested) != requested {
-            effects.persist.push(WalRecord::Retain(requested));
-        }
-        self.log.compact(snapshot, retention.dropped.min(self.log.cache_base()));
+    /// The longest entry that all links have memory to read back at once.
+    pub(super) fn readable_len_max(&self) -> usize {
+        let share = self.write_bytes_max() / self.peers.len().max(1) as u64;
+        usize::try_from(share).unwrap_or(usize::MAX).max(READABLE_LEN_MIN)
     }
 
-    /// The index after which a peer may need evicted entries, if the disk can afford them.
-    fn retention_wanted(&self) -> Option<Index> {
-        let base = self.log.base_index();
-        // The headroom counts retained segments as free, so they must be a small part of it.
-        let retained_max = (RETENTION_LOGS_MAX as u64) * self.snapshot_log_bytes() as u64;
-        let lacks_space = self.disk_headroom().is_some_and(|bytes| bytes / 2 < retained_max);
-        if lacks_space || self.log.cache_base() == base {
-            return None;
-        }
-        let commits = self.peers.values().filter_map(|peer| Some(peer.heartbeat.as_ref()?.commit));
-        // A peer that is further behind needs the snapshot anyway.
-        let within_reach = commits.filter(|commit| *commit >= base);
-        Some(within_reach.chain(self.needed_by_followers_after()).min()?.max(base))
+    /// The committed entries from `first` on: about `bytes_max` of them, but at least one.
+    pub fn read_committed(&self, first: Index, bytes_max: usize) -> LogRead {
+        self.log.read(first, self.commit, bytes_max)
     }
 
-    /// Replaces entries that the disk has not returned by a snapshot. Until that is taken, each new
-    /// attempt to send them ends here again.
-    pub(super) fn entries_unreadable(&mut self, last: Index, effects: &mut Effects) {
-        self.retention.unreadable = self.retention.unreadable.max(last);
-        if last > self.log.snapshot().index {
-            self.take_snapshot(effects);
+    /// After a restart: entries that were committed before it are still committed.
+    #[cold]
+    pub(super) fn replay_log(&mut self, effects: &mut Effects) {
+        while let Some((entries, bytes)) = self.log.stored_from(self.commit + 1, REPLAY_BYTES) {
+            effects.apply.push(Apply::Stored(entries));
+            self.bytes_since_snapshot += bytes;
+            self.commit = entries.last;
         }
-        self.update_retention(effects);
+        self.commit_to(self.commit_written, effects);
+    }
+
+    /// True while this follower gets committed entries faster than its store applies them. It then
+    /// acknowledges only applied ones, so the leader's window keeps the others out of its memory.
+    pub(super) fn is_flooded(&self) -> bool {
+        let backlog = self.unmeasured().min(self.log.bytes() as u64);
+        backlog > self.settings.apply_backlog_bytes as u64
+            && self.measured_index() < self.commit
+            && self.leader_heartbeat().is_some_and(|it| it.commit > self.log.last_index())
     }
 }

@@ -7,24 +7,25 @@
 
 use std::collections::VecDeque;
 
-use super::stored::{EVICTED_LEN_MAX, StoredEntries};
+use super::evicted::{EvictedEntries, StoredEntries};
 use crate::types::{Entry, Index, SnapshotMeta, Term};
 
-/// An entry that only the disk holds.
-#[derive(Clone, Copy, Debug)]
-struct EvictedEntry {
-    term: Term,
-    encoded_len: usize,
+/// The result of a read of the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LogRead {
+    /// Entries from memory; none if the read begins after the last one.
+    Cached(Vec<Entry>),
+    /// Entries that the caller must read from the disk.
+    Stored(StoredEntries),
+    /// The first entry is gone: the log begins after this index.
+    Dropped(Index),
 }
 
 /// The entries after a base, and the latest snapshot.
 #[derive(Clone, Debug, Default)]
 pub struct Log {
-    /// The position of the entry before the first one.
-    base: SnapshotMeta,
-    evicted: VecDeque<EvictedEntry>,
-    /// The encoded length of the evicted entries after the snapshot. A start reads them again.
-    replay_bytes: usize,
+    /// The base, and the entries that only the disk holds.
+    evicted: EvictedEntries,
     /// The entries after the evicted ones.
     entries: VecDeque<Entry>,
     snapshot: SnapshotMeta,
@@ -37,13 +38,18 @@ pub struct Log {
 impl Log {
     /// A recovered log: `entries` follow `snapshot` without a gap.
     pub fn new(snapshot: SnapshotMeta, entries: Vec<Entry>) -> Log {
+        Log::with_evicted(snapshot, EvictedEntries::after(snapshot), entries)
+    }
+
+    /// A recovered log: `evicted` reaches the snapshot, and `entries` follow it without a gap.
+    pub fn with_evicted(
+        snapshot: SnapshotMeta,
+        evicted: EvictedEntries,
+        entries: Vec<Entry>,
+    ) -> Log {
+        debug_assert!(entries.iter().zip(evicted.last_index() + 1..).all(|(e, i)| e.index == i));
         let bytes: usize = entries.iter().map(Entry::encoded_len).sum();
-        let bytes_taken = bytes as u64;
-        let (evicted, entries) = (VecDeque::new(), entries.into());
-        let log =
-            Log { base: snapshot, evicted, replay_bytes: 0, entries, snapshot, bytes, bytes_taken };
-        debug_assert!(log.entries.iter().zip(snapshot.index + 1..).all(|(e, i)| e.index == i));
-        log
+        Log { evicted, entries: entries.into(), snapshot, bytes, bytes_taken: bytes as u64 }
     }
 
     /// The latest snapshot that is durable on this node.
@@ -63,12 +69,12 @@ impl Log {
 
     /// The index before the first entry.
     pub fn base_index(&self) -> Index {
-        self.base.index
+        self.evicted.base.index
     }
 
     /// The index before the first entry in memory.
     pub fn cache_base(&self) -> Index {
-        self.base.index + self.evicted.len() as Index
+        self.evicted.last_index()
     }
 
     /// The last index; the base's if there are no entries.
@@ -78,59 +84,69 @@ impl Log {
 
     /// The term at the last index.
     pub fn last_term(&self) -> Term {
-        self.term_at(self.last_index()).unwrap_or(self.base.term)
+        self.term_at(self.last_index()).unwrap_or(self.evicted.base.term)
     }
 
     /// The term at `index`, if that is the base or an entry.
     pub fn term_at(&self, index: Index) -> Option<Term> {
-        if index == self.base.index {
-            return Some(self.base.term);
-        }
-        self.get(index).map(|entry| entry.term).or_else(|| Some(self.evicted_at(index)?.term))
+        self.get(index).map(|entry| entry.term).or_else(|| self.evicted.term_at(index))
     }
 
-    /// The encoded length of the entry at `index`.
-    pub fn len_at(&self, index: Index) -> Option<usize> {
-        self.get(index)
-            .map(Entry::encoded_len)
-            .or_else(|| Some(self.evicted_at(index)?.encoded_len))
+    /// About the encoded length of the entries after `after` and up to `last`.
+    pub fn bytes_between(&self, after: Index, last: Index) -> u64 {
+        let first = after.max(self.cache_base()) + 1;
+        let cached: usize =
+            if first <= last { self.range(first, last).map(Entry::encoded_len).sum() } else { 0 };
+        self.evicted.bytes_between(after, last) + cached as u64
     }
 
-    fn evicted_at(&self, index: Index) -> Option<&EvictedEntry> {
-        self.evicted.get(usize::try_from(index.checked_sub(self.base.index + 1)?).ok()?)
-    }
-
-    /// The evicted entries from `first` on for one append of about `bytes_max`, and their length.
+    /// The evicted entries from `first` on for one read of about `bytes_max`, and their length.
     /// `None` if the first one is not evicted.
     pub fn stored_from(&self, first: Index, bytes_max: usize) -> Option<(StoredEntries, usize)> {
-        let EvictedEntry { term, encoded_len: mut bytes } = *self.evicted_at(first)?;
-        let mut last = first;
-        while let Some(next) = self.evicted_at(last + 1)
-            && next.term == term
-            && bytes + next.encoded_len <= bytes_max
-        {
-            bytes += next.encoded_len;
-            last += 1;
-        }
-        Some((StoredEntries { first, last, term }, bytes))
+        self.evicted.stored_from(first, bytes_max)
     }
 
-    /// Evicts committed entries up to `last`, while those in memory exceed `bytes_max`, and the
-    /// evicted ones after the snapshot are below `replay_bytes_max`.
-    pub fn evict(&mut self, last: Index, bytes_max: usize, replay_bytes_max: usize) {
-        // The last entry stays: it tells whether a checkpoint is due.
-        let last = last.min(self.last_index().saturating_sub(1));
-        let may_go = |it: &mut Entry| it.index <= last && it.encoded_len() <= EVICTED_LEN_MAX;
-        while self.bytes > bytes_max
-            && self.replay_bytes < replay_bytes_max
-            && let Some(entry) = self.entries.pop_front_if(may_go)
-        {
-            let encoded_len = entry.encoded_len();
-            self.bytes -= encoded_len;
-            if entry.index > self.snapshot.index {
-                self.replay_bytes += encoded_len;
+    /// About `bytes_max` of the entries from `first` up to the index `commit`, but at least one.
+    pub fn read(&self, first: Index, commit: Index, bytes_max: usize) -> LogRead {
+        if first <= self.base_index() {
+            return LogRead::Dropped(self.base_index());
+        }
+        // Only committed entries are evicted.
+        match self.stored_from(first, bytes_max) {
+            Some((entries, _)) => LogRead::Stored(entries),
+            None => LogRead::Cached(self.cached_from(first, commit, bytes_max).0),
+        }
+    }
+
+    /// About `bytes_max` of the entries in memory from `first` up to `last`, and their length.
+    #[inline]
+    pub fn cached_from(&self, first: Index, last: Index, bytes_max: usize) -> (Vec<Entry>, usize) {
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        if first <= last {
+            for entry in self.range(first, last) {
+                if !entries.is_empty() && bytes + entry.encoded_len() > bytes_max {
+                    break;
+                }
+                bytes += entry.encoded_len();
+                entries.push(entry.clone());
             }
-            self.evicted.push_back(EvictedEntry { term: entry.term, encoded_len });
+        }
+        (entries, bytes)
+    }
+
+    /// Evicts committed entries up to `last` from a cache of `cache_bytes`, while `may_go` agrees.
+    /// It gets the oldest entry, and the length of all entries in memory.
+    pub fn evict(
+        &mut self,
+        last: Index,
+        cache_bytes: usize,
+        may_go: &dyn Fn(&Entry, usize) -> bool,
+    ) {
+        while let Some(entry) =
+            self.entries.pop_front_if(|entry| entry.index <= last && may_go(entry, self.bytes))
+        {
+            self.bytes -= entry.encoded_len();
+            self.evicted.push(&entry, cache_bytes);
         }
     }
 
@@ -169,19 +185,11 @@ impl Log {
     /// before it.
     pub fn compact(&mut self, meta: SnapshotMeta, keep_after: Index) {
         debug_assert!(self.term_at(meta.index) == Some(meta.term) && keep_after <= meta.index);
-        let covered = (self.snapshot.index + 1..=meta.index).map_while(|it| self.evicted_at(it));
-        let covered_bytes: usize = covered.map(|entry| entry.encoded_len).sum();
-        self.replay_bytes -= covered_bytes;
         self.snapshot = meta;
-        while self.base.index < keep_after
-            && let Some(EvictedEntry { term, .. }) = self.evicted.pop_front()
-        {
-            self.base = SnapshotMeta { index: self.base.index + 1, term };
-        }
-        while self.base.index < keep_after {
-            let Some(entry) = self.entries.pop_front() else { break };
+        self.evicted.drop_upto(keep_after);
+        while let Some(entry) = self.entries.pop_front_if(|entry| entry.index <= keep_after) {
             self.bytes -= entry.encoded_len();
-            self.base = SnapshotMeta { index: entry.index, term: entry.term };
+            self.evicted.base = SnapshotMeta { index: entry.index, term: entry.term };
         }
     }
 
@@ -206,10 +214,10 @@ impl Log {
     /// position can agree with a log that holds `prev_term` at `prev_index`.
     pub fn hint(&self, prev_index: Index, prev_term: Term) -> (Index, Term) {
         // Terms never fall along the log, so a binary search finds the position.
-        let older = self.evicted.partition_point(|entry| entry.term <= prev_term) as Index
+        let older = self.evicted.last_with_term_at_most(prev_term)
             + self.entries.partition_point(|entry| entry.term <= prev_term) as Index;
-        let index = (self.base.index + older).min(prev_index).max(self.base.index);
-        (index, self.term_at(index).unwrap_or(self.base.term))
+        let index = older.min(prev_index).max(self.evicted.base.index);
+        (index, self.term_at(index).unwrap_or(self.evicted.base.term))
     }
 
     /// The last index at or before `index` with a term of at most `term`: the leader's half of the

@@ -28,8 +28,8 @@ const MARGIN_PART: u64 = 64;
 /// A write takes this many times its length: once in the log, once in the store.
 pub(super) const COPIES: u64 = 2;
 
-/// A snapshot is taken at the latest after a log of the bound divided by this. The log in memory
-/// reaches eight times as much (`raft/snapshot.rs`).
+/// A snapshot is taken at the latest after a log of the bound divided by this, or up to eight
+/// times as much after a long snapshot (`raft/snapshot.rs`).
 const LOG_PART: u64 = 32;
 
 /// Eviction makes way for a log of at most the bound divided by this. Beyond that, writes wait for
@@ -98,6 +98,7 @@ impl Replica {
         if self.own_memory_is_full() && !self.is_full_at(self.memory_used() - self.log_bytes()) {
             self.shrink_log(effects);
         }
+        self.update_retention(effects);
         let is_full = self.memory_is_full();
         if is_full != self.memory.reported_full {
             self.memory.reported_full = is_full;

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use super::evicted::StoredLog;
 use crate::types::{
     Entry, Founding, Index, Level, Members, MemoryLimit, NodeId, Proposal, Rejected, RequestId,
     SnapshotMeta, Stamp, Term, Version, Write, Writes,
@@ -266,8 +267,8 @@ pub enum WalRecord {
     /// The log is committed up to here, at least; never beyond its last entry. A later record never
     /// falls below an earlier one.
     Commit(Index),
-    /// Keep the entries after this index for peers, although a snapshot covers them. It replaces
-    /// the previous request, and is not stored: a restart ends it.
+    /// Keep the entries after this index although a snapshot covers them. It replaces the previous
+    /// request, and is not stored.
     Retain(Option<Index>),
 }
 
@@ -327,7 +328,9 @@ pub struct Recovered {
     pub hard: HardState,
     /// The latest snapshot; the default (index 0) if there was none.
     pub snapshot: SnapshotMeta,
-    /// The log after the snapshot, without a gap.
+    /// The older entries, if the start has left them on the disk.
+    pub stored: Option<StoredLog>,
+    /// The log after the stored entries, or else after the snapshot, without a gap.
     pub entries: Vec<Entry>,
     /// The eventual writes that the node held, in the order of their arrival; some may be in the
     /// log by now.
@@ -338,4 +341,11 @@ pub struct Recovered {
     pub commit: Index,
     /// The highest version and the latest time in the snapshot.
     pub logged: Stamp,
+}
+
+impl Recovered {
+    /// The last index of the log. A start never leaves the last entry after the snapshot on disk.
+    pub fn last_index(&self) -> Index {
+        self.entries.last().map_or(self.snapshot.index, |entry| entry.index)
+    }
 }

@@ -20,7 +20,9 @@
 //! | [`log`], [`progress`], [`quorum`] | the parts that Raft is made of |
 //! | [`detector`] | the failure detector; owned by its own thread, not by the replica |
 //! | `durability` | disk jobs: which part of the log is durable here |
-//! | `entry_cache`, `stored` | the entries that stay in memory, and those that a link reads back |
+//! | `entry_cache` | the entries that stay in memory |
+//! | `evicted`, `stored` | the entries that only the disk holds, and their way to a follower |
+//! | `retention` | the entries that the disk keeps although a snapshot covers them |
 //! | `disk_space` | the reserve for deletions and a snapshot, and the writes that it refuses |
 //! | `snapshot_backoff` | the pauses between snapshots that find no space |
 //! | `disk_watch` | disks that are full or do not answer: what a node can still do |
@@ -47,6 +49,7 @@ mod disk_watch;
 mod durability;
 mod entry_cache;
 pub mod eventual;
+mod evicted;
 mod eviction;
 pub mod greeting;
 pub mod joining;
@@ -58,6 +61,7 @@ pub mod progress;
 pub mod quorum;
 pub mod raft;
 mod restart;
+mod retention;
 mod settings;
 mod snapshot_backoff;
 mod status;
@@ -71,7 +75,7 @@ use bytes::Bytes;
 use crate::clock::Now;
 use crate::rng::Rng;
 use crate::types::{
-    Index, NodeId, Rejected, RequestId, SnapshotMeta, Stamp, Term, Unknown, control,
+    Entry, Index, NodeId, Payload, Rejected, RequestId, SnapshotMeta, Stamp, Term, Unknown, control,
 };
 pub use classifier::{Classifier, IsClaimed};
 pub use contract::*;
@@ -79,12 +83,13 @@ use detector::Liveness;
 use disk_space::DiskMeter;
 use disk_watch::DiskWatch;
 use durability::DiskJob;
-use entry_cache::LogRetention;
 use eventual::Eventual;
+pub use evicted::{EvictedEntries, StoredEntries, StoredLog};
 use eviction::Eviction;
 pub use eviction::MemoryPressure;
 use joining::Joining;
 use log::Log;
+pub use log::LogRead;
 use memory::MemoryMeter;
 pub use message::*;
 use pending::{Cancelled, PendingProposals};
@@ -94,10 +99,11 @@ use raft::read::FollowerReads;
 use raft::tick::Tick;
 use raft::{Leader, Role};
 use restart::Restart;
+use retention::LogRetention;
 pub use settings::Settings;
 use snapshot_backoff::SnapshotBackoff;
 pub use status::{PeerStatus, RoleName, Status};
-pub use stored::{EVICTED_LEN_MAX, StoredAppend, StoredEntries};
+pub use stored::StoredAppend;
 
 /// If a log may hold a request, it waits this long for a lost majority, in election timeouts: 3 s
 /// by default, enough for a supervisor to start the processes again.
@@ -215,21 +221,17 @@ impl Replica {
         rng: Rng,
         classifier: &'static dyn Classifier,
     ) -> Replica {
-        let Recovered { hard, snapshot, entries, held, clock, logged, commit } = recovered;
+        let Recovered { hard, snapshot, stored, entries, held, clock, logged, commit } = recovered;
         let seed = rng.clone().fork().bits();
         let mut eventual = Eventual::new(now, &settings, &held, (clock, logged), seed);
         let mut membership =
             Membership::new(settings.members.clone(), settings.heard_members.clone());
-        for entry in &entries {
-            eventual.observe(&entry.payload);
-            membership.append(entry);
-        }
-        let log = Log::new(snapshot, entries);
+        let log = recover_log(snapshot, stored, entries, &mut eventual, &mut membership);
         let memory = MemoryMeter::new(log.last_index());
         let mut replica = Replica {
             durable_standing: greeting::DurableStanding::of(settings.id, &hard),
             durable: log.last_index(),
-            retention: LogRetention::new(snapshot.index),
+            retention: LogRetention::new(log.base_index(), snapshot.index, log.cache_base()),
             commit: snapshot.index,
             peers: settings.peers().map(|id| (id, PeerState::new(now))).collect(),
             pending: PendingProposals::new(settings.id, settings.boot),
@@ -316,9 +318,8 @@ impl Replica {
     /// Takes in an event that happened at `now` and adds the resulting work to `effects`.
     pub fn step(&mut self, now: Now, input: Input, effects: &mut Effects) {
         let before = (effects.persist.len(), effects.after_persist.len());
-        // After a restart: entries that were committed before it are still committed.
         if self.commit < self.commit_written {
-            self.commit_to(self.commit_written, effects);
+            self.replay_log(effects);
         }
         match input {
             Input::Propose { id, commands } => self.propose(now, id, commands, effects),
@@ -342,6 +343,7 @@ impl Replica {
             Input::Persisted(job) => self.persisted(now, job, effects),
             Input::SnapshotTaken { meta, bytes } => self.snapshot_taken(meta, bytes, effects),
             Input::EntriesUnreadable(last) => self.entries_unreadable(last, effects),
+            Input::HoldLog(holder, after) => self.retention.hold(holder, after),
             Input::SnapshotFailed => self.snapshot_failed(now),
             Input::PersistCommit(index) if index > self.commit_written => {
                 self.persist_commit(now, effects);
@@ -360,7 +362,7 @@ impl Replica {
             Input::StoreMeasured { bytes, data, indexes, tombstones, copy_reserve, applied } => {
                 self.memory.copy_reserve = copy_reserve;
                 self.eventual.floor.measured(tombstones);
-                self.evict_entries(applied, effects);
+                self.evict_entries(applied);
                 self.store_measured(bytes, data, indexes, applied, effects);
             }
             Input::StoreWorked(bytes) => self.store_worked(bytes, effects),
@@ -649,4 +651,30 @@ impl Replica {
              durable {durable}, last {last})"
         ))
     }
+}
+
+/// Builds the log of a node that starts, and takes its clocks and members from the entries.
+fn recover_log(
+    snapshot: SnapshotMeta,
+    stored: Option<StoredLog>,
+    entries: Vec<Entry>,
+    eventual: &mut Eventual,
+    membership: &mut Membership,
+) -> Log {
+    let mut evicted = EvictedEntries::after(snapshot);
+    if let Some(stored) = stored {
+        eventual.restored(stored.latest);
+        stored.member_changes.iter().for_each(|entry| membership.append(entry));
+        for entry in &stored.merges {
+            if let Payload::Merge(writes) = &entry.payload {
+                eventual.settle(writes);
+            }
+        }
+        evicted = stored.evicted;
+    }
+    for entry in &entries {
+        eventual.observe(&entry.payload);
+        membership.append(entry);
+    }
+    Log::with_evicted(snapshot, evicted, entries)
 }

@@ -73,8 +73,8 @@ pub struct Progress {
     pub next: Index,
     /// The way in which it gets its entries.
     pub state: ProgressState,
-    /// The bytes of the entries in the latest append.
-    latest_bytes: usize,
+    /// The bytes of the entries in the latest append, or of the data in the latest snapshot.
+    pub latest_bytes: usize,
     /// The arrival of its latest message in our term.
     pub heard_at: Now,
     /// The moment at which `matched` last grew, or at which the oldest message under way left: an
@@ -88,6 +88,8 @@ pub struct Progress {
     pub ready_since: Option<Now>,
     /// Until then it may be silent because it loads a snapshot by a restart.
     pub loads_until: Option<Now>,
+    /// The index of the latest snapshot that it was sent, until it has caught up.
+    pub catches_up_from: Option<Index>,
 }
 
 impl Progress {
@@ -105,6 +107,7 @@ impl Progress {
             commit_wanted: 0,
             ready_since: None,
             loads_until: None,
+            catches_up_from: None,
         }
     }
 
@@ -236,6 +239,7 @@ impl Progress {
         *self = Progress {
             heard_at: self.heard_at,
             loads_until: self.loads_until,
+            catches_up_from: self.catches_up_from,
             commit_wanted: self.commit_wanted,
             ..Progress::new(now, last)
         };
@@ -244,7 +248,14 @@ impl Progress {
     /// Begins to send a snapshot up to `index`; no append is sent meanwhile.
     pub fn snapshot(&mut self, now: Now, index: Index) {
         self.state = ProgressState::Snapshot { index, sent: false };
+        self.catches_up_from = Some(index);
         self.moved_at = now;
+    }
+
+    /// Ends the catch-up once the follower holds all entries of the leader's latest `snapshot`.
+    pub fn end_catch_up(&mut self, snapshot: Index) {
+        // A follower that restarts for its snapshot acknowledges it before it falls silent.
+        self.catches_up_from.take_if(|sent| snapshot > *sent && self.matched >= snapshot);
     }
 
     /// Notes that the snapshot was sent, or could not be.
@@ -267,7 +278,10 @@ impl Progress {
             ProgressState::Replicate { inflight, inflight_bytes } => {
                 (!inflight.is_empty(), patience + time_for(*inflight_bytes))
             }
-            ProgressState::Snapshot { sent, .. } => (*sent, patience * INSTALL_FACTOR),
+            // Another transfer would begin before a large snapshot is loaded, and so on for ever.
+            ProgressState::Snapshot { sent, .. } => {
+                (*sent, (patience * INSTALL_FACTOR).max(time_for(self.latest_bytes)))
+            }
         };
         under_way && now.since(self.moved_at) > patience
     }

@@ -80,8 +80,8 @@ pub struct Settings {
     pub tombstone_horizon: Duration,
     /// The purge at each checkpoint, once the feature level allows a choice.
     pub purge: Purge,
-    /// The bytes of entries after which a snapshot is taken. With a large state it is a quarter of
-    /// the last snapshot's length, up to eight times this setting. A small `memory_max` lowers it.
+    /// The bytes of entries after which a snapshot is taken. It grows to a quarter of what the
+    /// last snapshot wrote, up to eight times this setting. A small `memory_max` lowers it.
     pub snapshot_log_bytes: usize,
     /// The first pause after a snapshot has found no space. With `None` there is neither a pause
     /// nor a retry: the next snapshot comes when it is due.
@@ -90,9 +90,18 @@ pub struct Settings {
     pub log_retain_bytes: usize,
     /// The bytes of entries that stay in memory after they are applied and replicated.
     pub log_cache_bytes: usize,
+    /// The bound on entries that the disk keeps although a snapshot covers them, in bytes. With
+    /// `None` it grows with the data. A driver that cannot read entries back leaves it at 0.
+    pub retained_log_max: Option<u64>,
+    /// The bytes of unapplied entries beyond which a follower that catches up slows its leader's
+    /// sending.
+    pub apply_backlog_bytes: usize,
 }
 
 impl Settings {
+    /// The usual size of the entry cache.
+    pub const LOG_CACHE_BYTES: usize = 4 << 20;
+
     /// The default settings for node `id` of a cluster with these founders.
     pub fn new(id: NodeId, founders: Vec<NodeId>) -> Settings {
         let election_timeout = Duration::from_millis(300);
@@ -130,7 +139,9 @@ impl Settings {
             snapshot_log_bytes: 64 << 20,
             snapshot_retry_delay: Some(Duration::from_secs(1)),
             log_retain_bytes: 16 << 20,
-            log_cache_bytes: 4 << 20,
+            log_cache_bytes: Settings::LOG_CACHE_BYTES,
+            retained_log_max: Some(0),
+            apply_backlog_bytes: 8 << 20,
         }
     }
 

@@ -3,7 +3,7 @@
 
 use super::completion::ReplyTo;
 use crate::clock::Now;
-use crate::replica::{Alarm, Envelope, JobNo, WalRecord};
+use crate::replica::{Alarm, Envelope, JobNo, StoredEntries, WalRecord};
 use crate::store::Snapshot;
 use crate::types::{Entry, Index, NodeId, Proposal, Rejected, SnapshotMeta};
 
@@ -12,6 +12,8 @@ use crate::types::{Entry, Index, NodeId, Proposal, Rejected, SnapshotMeta};
 pub enum ApplyWork {
     /// Apply these committed entries. The first one follows the last entry of the previous work.
     Entries(Vec<Entry>),
+    /// Read these committed entries from the disk, and apply them.
+    Stored(StoredEntries),
     /// Grant a read once this index is applied.
     Read(Index, ReplyTo),
     /// Replace the whole state by this snapshot.

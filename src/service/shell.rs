@@ -451,6 +451,7 @@ impl Shell {
         for work in effects.apply.drain(..) {
             let work = match work {
                 Apply::Entries(entries) => ApplyWork::Entries(entries),
+                Apply::Stored(entries) => ApplyWork::Stored(entries),
                 Apply::Snapshot(meta) => ApplyWork::Snapshot(meta),
                 Apply::RefuseReads(reason) => ApplyWork::RefuseReads(reason),
                 Apply::Restore(_) => match self.arrived.take() {

@@ -111,6 +111,20 @@ impl Proposal {
     }
 }
 
+impl Payload {
+    /// The highest version in it, and its time; zero for each that it lacks.
+    #[inline]
+    pub fn latest(&self) -> Stamp {
+        let version = match self {
+            Payload::Batch { stamp, .. } => return *stamp,
+            Payload::Noop | Payload::Founding(_) => None,
+            Payload::Merge(writes) => writes.iter().map(|write| write.version()).max(),
+            Payload::Checkpoint { floor, .. } => Some(*floor),
+        };
+        Stamp::new(version.unwrap_or_default(), UnixTime::default())
+    }
+}
+
 impl Entry {
     // Kind 1 stays unused: programs older than the first release wrote it.
     const NOOP: u8 = 0;

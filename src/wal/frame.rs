@@ -104,7 +104,7 @@ pub(super) enum LoggedRecord {
 pub(super) struct LogFrame<'a> {
     kind: u8,
     group: GroupId,
-    payload: &'a [u8],
+    pub payload: &'a [u8],
     /// The number of its batch.
     pub batch: u64,
     /// True if the frame ends its batch.

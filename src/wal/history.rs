@@ -1,10 +1,13 @@
 //! The state that a log's records add up to. [`LogReplay`] keeps the entries while a log is read;
 //! [`LogOutline`] knows only where terms begin, which is all that a running log needs.
 
+use std::collections::VecDeque;
+
 use crate::codec::sharing::LONG_LEN;
 use crate::replica::{HardState, Recovered};
 use crate::types::{Entry, Index, Payload, SnapshotMeta, Stamp, Term, Version, Write};
 
+use super::evicting::StoredLogBuilder;
 use super::frame::LoggedRecord;
 
 /// The state after the records read so far.
@@ -16,13 +19,22 @@ use super::frame::LoggedRecord;
 pub(super) struct LogReplay {
     hard: HardState,
     snapshot: SnapshotMeta,
-    entries: Vec<Entry>,
+    /// `None` if all entries after the snapshot stay in memory, and the others are forgotten.
+    stored: Option<StoredLogBuilder>,
+    entries: VecDeque<Entry>,
+    /// The encoded length of `entries`.
+    bytes: usize,
     held: Vec<Write>,
     clock: Version,
     commit: Index,
 }
 
 impl LogReplay {
+    /// With `cache_bytes`, only that much of the committed entries stays in memory.
+    pub(super) fn new(cache_bytes: Option<usize>) -> LogReplay {
+        LogReplay { stored: cache_bytes.map(StoredLogBuilder::new), ..LogReplay::default() }
+    }
+
     /// Applies the next record; fails if no log of this program can hold it there.
     pub(super) fn apply(&mut self, record: LoggedRecord) -> Result<(), String> {
         match record {
@@ -33,11 +45,41 @@ impl LogReplay {
             }
             LoggedRecord::Close => (),
             LoggedRecord::Stamped(writes) => self.held.extend_from_slice(&writes),
-            LoggedRecord::Held(writes) => self.held = writes.to_vec(),
+            LoggedRecord::Held(writes) => {
+                self.held = writes.to_vec();
+                if let Some(stored) = &mut self.stored {
+                    stored.put_held();
+                }
+            }
             LoggedRecord::Clock(clock) => self.clock = self.clock.max(clock),
-            LoggedRecord::Commit(commit) => self.commit = self.commit.max(commit),
+            LoggedRecord::Commit(commit) => {
+                self.commit = self.commit.max(commit);
+                if let Some(stored) = &self.stored {
+                    let before_last = self.entries.back().map_or(0, |last| last.index - 1);
+                    self.evict(self.commit.min(before_last), stored.cache_bytes);
+                }
+            }
         }
         Ok(())
+    }
+
+    /// Takes entries up to `last` out of the memory, while it holds more than `bytes_max`.
+    fn evict(&mut self, last: Index, bytes_max: usize) {
+        while self.bytes > bytes_max
+            && let Some(entry) = self.entries.pop_front_if(|entry| entry.index <= last)
+        {
+            self.bytes -= entry.encoded_len();
+            if let Some(stored) = &mut self.stored {
+                stored.put_entry(entry, !self.held.is_empty());
+            }
+        }
+    }
+
+    /// Removes the entries from `first` on.
+    fn truncate(&mut self, first: Index) {
+        while let Some(entry) = self.entries.pop_back_if(|entry| entry.index >= first) {
+            self.bytes -= entry.encoded_len();
+        }
     }
 
     fn put_entry(&mut self, entry: Entry) -> Result<(), String> {
@@ -51,19 +93,19 @@ impl LogReplay {
             return Err(format!("entry {} replaces one that is committed ({commit})", entry.index));
         }
         // The first entry may follow a gap, which a later snapshot record must cover: see `finish`.
-        if let (Some(first), Some(last)) = (self.entries.first(), self.entries.last()) {
+        if let Some(last) = self.entries.back() {
             // Subtracts rather than adds: the last index may be the largest number.
             if entry.index - 1 > last.index {
                 return Err(format!("entry {} follows entry {}", entry.index, last.index));
             }
             // §5.3: an entry at an index that the log holds replaces it and all that follow it.
-            let kept = entry.index.saturating_sub(first.index);
-            self.entries.truncate(kept as usize);
+            self.truncate(entry.index);
         }
         if let Payload::Merge(writes) = &entry.payload {
             self.share_held(writes);
         }
-        self.entries.push(entry);
+        self.bytes += entry.encoded_len();
+        self.entries.push_back(entry);
         Ok(())
     }
 
@@ -85,21 +127,26 @@ impl LogReplay {
         // snapshot replaces the whole log. The writer decided, because dropped segments may have
         // held that entry.
         if keeps_log {
-            let covered = self.entries.partition_point(|entry| entry.index <= meta.index);
-            self.entries.drain(..covered);
+            self.evict(meta.index, 0);
         } else {
-            self.entries.clear();
+            self.truncate(0);
+        }
+        if let Some(stored) = &mut self.stored {
+            stored.put_snapshot(meta, keeps_log);
         }
         Ok(())
     }
 
     /// The whole log's state; fails if entries are missing.
     pub(super) fn finish(self) -> Result<Recovered, String> {
-        let LogReplay { hard, snapshot, entries, held, clock, commit } = self;
+        let LogReplay { hard, snapshot, stored, entries, held, clock, commit, .. } = self;
+        let stored = stored.map(|stored| stored.finish(snapshot)).transpose()?;
+        let cache_base = stored.as_ref().map_or(snapshot.index, |it| it.evicted.last_index());
+        let entries = Vec::from(entries);
         let last = entries.last().map_or(snapshot.index, |entry| entry.index);
         match entries.first() {
             // Only entries that a snapshot record covers are dropped, so a gap is lost data.
-            Some(first) if first.index != snapshot.index + 1 => Err(format!(
+            Some(first) if first.index - 1 != cache_base => Err(format!(
                 "the log begins with entry {}, but the last snapshot is {}",
                 first.index, snapshot.index
             )),
@@ -110,7 +157,7 @@ impl LogReplay {
             _ => {
                 let commit = commit.max(snapshot.index);
                 let logged = Stamp::default();
-                Ok(Recovered { hard, snapshot, entries, held, clock, logged, commit })
+                Ok(Recovered { hard, snapshot, stored, entries, held, clock, logged, commit })
             }
         }
     }
@@ -129,6 +176,12 @@ impl LogOutline {
     pub(super) fn of(recovered: &Recovered) -> LogOutline {
         let snapshot = recovered.snapshot;
         let mut outline = LogOutline { snapshot, last: snapshot.index, runs: Vec::new() };
+        while let Some(stored) = &recovered.stored
+            && let Some((run, _)) = stored.evicted.stored_from(outline.last + 1, usize::MAX)
+        {
+            outline.put_entry(run.first, run.term);
+            outline.last = run.last;
+        }
         for entry in &recovered.entries {
             outline.put_entry(entry.index, entry.term);
         }

@@ -35,7 +35,7 @@
 //!   log grows.
 //! - [`WalRecord::Retain`] keeps segments for longer, unless the disk is full.
 //! - A dropped segment becomes a spare. Its old frames are invalid in its new life, because the
-//!   checksum includes the segment's number.
+//!   checksum includes the segment's number. So a log of steady length writes no zeros.
 //! - After a failed write or sync the state of the file is unknown, so the log refuses all further
 //!   work; a failed sync is never retried. A full disk is the exception: it shows while a segment
 //!   is being made, before anything depends on that segment, and `commit` may be called again.
@@ -48,9 +48,11 @@
 //! from its peers.
 
 mod bulk;
+mod committed;
 mod data_dir;
 mod disk;
 mod error;
+mod evicting;
 mod frame;
 mod history;
 mod identity;
@@ -64,6 +66,7 @@ mod spare;
 #[cfg(test)]
 mod tests;
 
+pub use committed::CommittedLog;
 pub use data_dir::{Crashes, DataDir, DataDirError, FileWatch, LOCK, StartTrace, Survey};
 pub use disk::{Disk, FileDisk};
 pub use error::WalError;
@@ -80,7 +83,7 @@ use std::mem;
 use std::sync::Arc;
 
 use crate::replica::{HardState, Recovered, WalRecord};
-use crate::types::{GroupId, Index, SnapshotMeta, Version};
+use crate::types::{Entry, GroupId, Index, SnapshotMeta, Version};
 
 use bulk::{BatchLengths, BlockWriter};
 use frame::{LongRecord, Place};
@@ -182,7 +185,22 @@ impl<D: Disk> Wal<D> {
     /// [`WalError::Corrupt`], [`WalError::NewerFormat`], [`WalError::OlderFormat`],
     /// [`WalError::Io`].
     pub fn open(disk: Arc<D>, options: WalOptions) -> Result<(Wal<D>, Recovered), WalError> {
-        let found = recover::recover(&*disk, &options)?;
+        Wal::open_with_cache(disk, options, None, &mut |_| ())
+    }
+
+    /// Opens the log, and shows each of its entries to `see`. With `cache_bytes`, it returns only
+    /// that much of the committed entries, and describes the older ones in [`Recovered::stored`].
+    /// These are retained until the first [`WalRecord::Retain`].
+    ///
+    /// # Errors
+    /// Those of [`Wal::open`].
+    pub fn open_with_cache(
+        disk: Arc<D>,
+        options: WalOptions,
+        cache_bytes: Option<usize>,
+        see: &mut dyn FnMut(&Entry),
+    ) -> Result<(Wal<D>, Recovered), WalError> {
+        let found = recover::recover(&*disk, &options, cache_bytes, see)?;
         let spares = Spares::open(Arc::clone(&disk), options.segment_bytes)?;
         let current = match (found.segments.back(), found.end) {
             (Some(last), Some(end)) => {
@@ -205,6 +223,7 @@ impl<D: Disk> Wal<D> {
             commit: *commit,
             contents: Contents::default(),
         };
+        let base = recovered.stored.as_ref().map(|stored| stored.evicted.base.index);
         let wal = Wal {
             disk,
             options,
@@ -216,7 +235,7 @@ impl<D: Disk> Wal<D> {
             durable,
             batch,
             lengths: BatchLengths::default(),
-            retained_after: None,
+            retained_after: base.filter(|base| *base < snapshot.index),
             failed: false,
         };
         Ok((wal, recovered))
@@ -316,7 +335,9 @@ impl<D: Disk> Wal<D> {
         let committed = self.commit_batch(room);
         self.failed = matches!(committed, Err(WalError::Io(_)));
         // A follower can do with a snapshot, but no write can do without space.
-        self.retained_after.take_if(|_| matches!(committed, Err(WalError::Full)));
+        if let (Err(WalError::Full), Some(after)) = (&committed, &mut self.retained_after) {
+            *after = self.durable.snapshot.index + 1;
+        }
         committed
     }
 
@@ -333,6 +354,15 @@ impl<D: Disk> Wal<D> {
             self.commit_leaving(0)?;
         }
         Ok(())
+    }
+
+    /// Lets the log keep up to `bytes` of dropped segments as spares, if the disk has ample space.
+    /// Call it regularly, because it also removes these spares when the space is gone.
+    ///
+    /// # Errors
+    /// The disk's.
+    pub fn fit_spares(&mut self, bytes: u64) -> io::Result<()> {
+        self.spares.fit(bytes)
     }
 
     /// True if there is a spare segment, so that the next roll needs no room.
@@ -390,7 +420,8 @@ impl<D: Disk> Wal<D> {
         // refers to it, so a full disk leaves the log as it was.
         let bulk_file = self.make_bulk_file(need as u64);
         let is_bulk = bulk_file.is_some();
-        let made = bulk_file.map_or_else(|| self.spares.take_or_make(need as u64), Ok);
+        let made =
+            bulk_file.map_or_else(|| self.spares.take_or_make(need as u64, self.is_new()), Ok);
         let (file, len) =
             made.map_err(|e| if is_full(&e) { WalError::Full } else { WalError::Io(e) })?;
         let WalOptions { log_id, group, .. } = self.options;
@@ -488,7 +519,8 @@ impl<D: Disk> Wal<D> {
         if self.segments.len() > 1
             && let Some(oldest) = self.segments.front()
             && !oldest.is_retained(self.durable.snapshot.index)
-            && !self.retained_after.is_some_and(|after| oldest.is_retained(after))
+            // The entry at that index stays too: a start needs the term before the first entry.
+            && !self.retained_after.is_some_and(|after| oldest.is_retained(after.saturating_sub(1)))
         {
             let name = segment::name(oldest.number);
             if oldest.is_bulk {

@@ -7,10 +7,13 @@
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-use super::frame::{self, LoggedRecord, Place};
+use bytes::Bytes;
+
+use super::frame::{self, Place};
 use super::{Disk, WalOptions, segment};
-use crate::replica::{EVICTED_LEN_MAX, StoredEntries};
-use crate::types::{Entry, Index};
+use crate::codec::Reader;
+use crate::replica::StoredEntries;
+use crate::types::{Entry, Index, Term};
 
 /// The least bytes of one read from a file.
 const READ_LEN: usize = 64 << 10;
@@ -68,7 +71,7 @@ impl<D: Disk> LogReader<D> {
             };
             has_seen_earlier |= entry.index <= next;
             if entry.term == wanted.term && entry.index == next {
-                entries.push(entry);
+                entries.push(scan.read(entry)?);
                 next += 1;
             } else if entry.term == wanted.term && entry.index > next && has_seen_earlier {
                 // The log has no gaps, so the wanted entry lay between those two.
@@ -95,7 +98,7 @@ impl<D: Disk> LogReader<D> {
 
     fn scan(&self, position: FramePosition) -> io::Result<SegmentScan<'_, D>> {
         let file = self.disk.open(&segment::name(position.segment))?;
-        Ok(SegmentScan { reader: self, file, position, buffer: Vec::new(), buffer_offset: 0 })
+        Ok(SegmentScan { reader: self, file, position, buffer: Bytes::new(), buffer_offset: 0 })
     }
 }
 
@@ -103,52 +106,70 @@ fn missing(index: Index) -> io::Error {
     io::Error::new(ErrorKind::NotFound, format!("entry {index} is missing or damaged"))
 }
 
+/// The frame of an entry. Its index and term are not verified until it is read.
+#[derive(Clone, Copy, Debug)]
+struct EntryFrame {
+    index: Index,
+    term: Term,
+    offset: usize,
+    len: usize,
+}
+
 /// Reads the frames of one segment in order.
 struct SegmentScan<'a, D: Disk> {
     reader: &'a LogReader<D>,
     file: D::File,
     position: FramePosition,
-    buffer: Vec<u8>,
+    /// The entries that were read share it.
+    buffer: Bytes,
     buffer_offset: usize,
 }
 
 impl<D: Disk> SegmentScan<'_, D> {
-    /// The next entry that is short enough to be evicted. `None` after the last valid frame.
-    fn next_entry(&mut self) -> io::Result<Option<Entry>> {
-        let WalOptions { log_id, group, .. } = self.reader.options;
-        let place = Place { log_id, segment: self.position.segment };
+    fn place(&self) -> Place {
+        Place { log_id: self.reader.options.log_id, segment: self.position.segment }
+    }
+
+    /// Finds the next entry without reading all of it. `None` after the last valid frame.
+    fn next_entry(&mut self) -> io::Result<Option<EntryFrame>> {
+        let place = self.place();
         loop {
             let offset = self.position.offset;
-            let header = self.bytes(offset, frame::HEADER_LEN)?;
-            let Some(len) = frame::announced_len(header, place, offset) else { return Ok(None) };
-            let is_wanted = frame::is_entry(header) && len <= frame::HEADER_LEN + EVICTED_LEN_MAX;
+            let head = self.bytes(offset, frame::HEADER_LEN + Entry::ENCODED_LEN_MIN)?;
+            let Some(len) = frame::announced_len(&head, place, offset) else { return Ok(None) };
             self.position.offset += len;
-            if is_wanted {
-                let frame = frame::read_first(self.bytes(offset, len)?, place, offset);
-                // All formats encode an entry alike.
-                return Ok(match frame.map(|frame| frame.decode(group, segment::FORMAT)) {
-                    Some(Ok(LoggedRecord::Entry(entry))) => Some(entry),
-                    _ => None,
-                });
+            let mut payload = Reader::new(&head[frame::HEADER_LEN..]);
+            if frame::is_entry(&head)
+                && let (Ok(index), Ok(term)) = (payload.u64("index"), payload.u64("term"))
+            {
+                return Ok(Some(EntryFrame { index, term, offset, len }));
             }
         }
     }
 
+    /// Reads and verifies the entry that was just found.
+    fn read(&mut self, found: EntryFrame) -> io::Result<Entry> {
+        let bytes = self.bytes(found.offset, found.len)?;
+        let frame = frame::read_first(&bytes, self.place(), found.offset);
+        // All formats encode an entry alike.
+        let entry = frame.and_then(|it| Entry::decode(&mut Reader::new(it.payload), &bytes).ok());
+        entry.ok_or_else(|| missing(found.index))
+    }
+
     /// At least `len` bytes from `offset` on, unless the file ends before.
-    fn bytes(&mut self, offset: usize, len: usize) -> io::Result<&[u8]> {
+    fn bytes(&mut self, offset: usize, len: usize) -> io::Result<Bytes> {
         if offset + len > self.buffer_offset + self.buffer.len() {
-            self.buffer.resize(len.max(READ_LEN), 0);
-            let mut filled = 0;
+            let (mut buffer, mut filled) = (vec![0; len.max(READ_LEN)], 0);
             while filled < len {
-                let (at, space) = ((offset + filled) as u64, &mut self.buffer[filled..]);
-                match self.reader.disk.read_at(&self.file, at, space)? {
+                let at = (offset + filled) as u64;
+                match self.reader.disk.read_at(&self.file, at, &mut buffer[filled..])? {
                     0 => break,
                     read => filled += read,
                 }
             }
-            self.buffer.truncate(filled);
-            self.buffer_offset = offset;
+            buffer.truncate(filled);
+            (self.buffer, self.buffer_offset) = (buffer.into(), offset);
         }
-        Ok(&self.buffer[offset - self.buffer_offset..])
+        Ok(self.buffer.slice(offset - self.buffer_offset..))
     }
 }

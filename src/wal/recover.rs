@@ -32,9 +32,10 @@
 use std::collections::VecDeque;
 
 use crate::replica::Recovered;
+use crate::types::Entry;
 
 use super::disk::Disk;
-use super::frame::Place;
+use super::frame::{LoggedRecord, Place};
 use super::history::LogReplay;
 use super::retention::{self, Segment};
 use super::segment::{self, FORMAT, HEADER_LEN, Header, InvalidRecord, Start};
@@ -66,11 +67,16 @@ enum LogVerdict {
 }
 
 /// Reads the log on `disk`. On an error nothing has been changed, unless it is an I/O error.
-pub(super) fn recover<D: Disk>(disk: &D, options: &WalOptions) -> Result<RecoveredLog, WalError> {
+pub(super) fn recover<D: Disk>(
+    disk: &D,
+    options: &WalOptions,
+    cache_bytes: Option<usize>,
+    see: &mut dyn FnMut(&Entry),
+) -> Result<RecoveredLog, WalError> {
     let mut numbers = segment_numbers(disk)?;
     let mut never_began = None;
     loop {
-        match judge(disk, options, &numbers)? {
+        match judge(disk, options, &numbers, cache_bytes, see)? {
             // Judge again without it: the segment before it now follows the rules for a last one,
             // so later batches behind an unreadable one are looked for in it too. This happens once
             // at most, because as a sealed segment it has just shown a whole first batch.
@@ -92,10 +98,14 @@ pub(super) fn recover<D: Disk>(disk: &D, options: &WalOptions) -> Result<Recover
 }
 
 /// The state that the log on `disk` adds up to; changes nothing.
-pub(super) fn read<D: Disk>(disk: &D, options: &WalOptions) -> Result<Recovered, WalError> {
+pub(super) fn read<D: Disk>(
+    disk: &D,
+    options: &WalOptions,
+    cache_bytes: Option<usize>,
+) -> Result<Recovered, WalError> {
     let mut numbers = segment_numbers(disk)?;
     loop {
-        match judge(disk, options, &numbers)? {
+        match judge(disk, options, &numbers, cache_bytes, &mut |_| ())? {
             LogVerdict::LastNeverBegan => _ = numbers.pop(),
             LogVerdict::Sound(log, _) => return Ok(log.recovered),
         }
@@ -103,10 +113,17 @@ pub(super) fn read<D: Disk>(disk: &D, options: &WalOptions) -> Result<Recovered,
 }
 
 /// Reads all segments; changes nothing.
-fn judge<D: Disk>(disk: &D, options: &WalOptions, numbers: &[u64]) -> Result<LogVerdict, WalError> {
+fn judge<D: Disk>(
+    disk: &D,
+    options: &WalOptions,
+    numbers: &[u64],
+    cache_bytes: Option<usize>,
+    see: &mut dyn FnMut(&Entry),
+) -> Result<LogVerdict, WalError> {
     let mut reading = LogReading {
         options,
-        replay: LogReplay::default(),
+        see,
+        replay: LogReplay::new(cache_bytes),
         segments: VecDeque::with_capacity(numbers.len()),
         end: HEADER_LEN,
         next_batch: None,
@@ -152,6 +169,7 @@ fn segment_numbers<D: Disk>(disk: &D) -> Result<Vec<u64>, WalError> {
 /// The state of a reading between two segments.
 struct LogReading<'a> {
     options: &'a WalOptions,
+    see: &'a mut dyn FnMut(&Entry),
     replay: LogReplay,
     segments: VecDeque<Segment>,
     /// The offset behind the last whole batch of the segment just read.
@@ -286,8 +304,13 @@ impl LogReading<'_> {
         bytes: &[u8],
     ) -> Result<segment::Walk, WalError> {
         let place = Place { log_id: header.log_id, segment: number };
-        let replay = &mut self.replay;
-        let walk = segment::walk(bytes, place, header, |record| replay.apply(record))
+        let apply = |record: LoggedRecord| {
+            if let LoggedRecord::Entry(entry) = &record {
+                (self.see)(entry);
+            }
+            self.replay.apply(record)
+        };
+        let walk = segment::walk(bytes, place, header, apply)
             .map_err(|InvalidRecord { offset, what }| corrupt(number, offset, &what))?;
         self.format = header.format;
         self.next_batch = Some(walk.next_batch);

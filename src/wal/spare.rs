@@ -11,8 +11,12 @@ use parking_lot::Mutex;
 use super::disk::Disk;
 use super::segment::{self, FileKind};
 
-/// The number of spares that are kept at most.
+/// The number of spares that are kept at most, unless the disk has ample space.
 pub(super) const SPARES_MAX: usize = 2;
+/// Further spares need this much free space, …
+const AMPLE_BYTES: u64 = 1 << 30;
+/// … and take at most the free space divided by this.
+const AMPLE_PART: u64 = 8;
 /// The length of an oversized segment is a multiple of this.
 const BLOCK_BYTES: u64 = 4096;
 
@@ -21,6 +25,8 @@ pub(super) struct Spares<D> {
     disk: Arc<D>,
     /// The length of a spare, in bytes.
     len: u64,
+    /// The number of spares up to which dropped segments are recycled.
+    count_max: usize,
     inventory: Arc<Mutex<Inventory>>,
 }
 
@@ -54,13 +60,28 @@ impl<D: Disk> Spares<D> {
             }
         }
         let inventory = Arc::new(Mutex::new(Inventory { ready, next, has_job: false }));
-        Ok(Spares { disk, len, inventory })
+        Ok(Spares { disk, len, count_max: SPARES_MAX, inventory })
+    }
+
+    /// Recycles up to `bytes` from now on, as far as the free space allows.
+    pub(super) fn fit(&mut self, bytes: u64) -> io::Result<()> {
+        let ample = self.disk.free_bytes().filter(|free| *free >= AMPLE_BYTES).unwrap_or(0);
+        let former = self.count_max;
+        self.count_max = ((bytes.min(ample / AMPLE_PART) / self.len) as usize).max(SPARES_MAX);
+        for _ in self.count_max..former {
+            let mut inventory = self.inventory.lock();
+            let is_surplus = inventory.ready.len() > self.count_max;
+            let Some(name) = inventory.ready.pop_if(|_| is_surplus) else { break };
+            drop(inventory);
+            self.disk.remove(&name)?;
+        }
+        Ok(())
     }
 
     /// A file of zeros or old frames with room for `len` bytes, to be renamed to a segment: a
     /// spare, or a new file if no spare is large enough. Returns its name and length. On an error
     /// nothing has changed.
-    pub(super) fn take_or_make(&self, len: u64) -> io::Result<(String, u64)> {
+    pub(super) fn take_or_make(&self, len: u64, is_first: bool) -> io::Result<(String, u64)> {
         if len > self.len {
             // The file is for one long batch. Writing zeros first would double the time for which
             // the log waits.
@@ -73,7 +94,12 @@ impl<D: Disk> Spares<D> {
         let name = segment::unfinished_name(inventory.number());
         // The lock is not held across I/O: another thread may finish a spare meanwhile.
         drop(inventory);
-        self.disk.create(&name, self.len)?;
+        if is_first {
+            self.disk.create(&name, self.len)?;
+        } else {
+            // Clients wait for this commit, and a segment of zeros takes as long as many syncs.
+            self.disk.reserve(&name, self.len)?;
+        }
         Ok((name, self.len))
     }
 
@@ -88,7 +114,7 @@ impl<D: Disk> Spares<D> {
     pub(super) fn recycle(&self, name: &str, len: u64) -> io::Result<()> {
         let mut inventory = self.inventory.lock();
         // An oversized segment would keep its room for good: only standard lengths are recycled.
-        if len != self.len || inventory.ready.len() >= SPARES_MAX {
+        if len != self.len || inventory.ready.len() >= self.count_max {
             drop(inventory);
             return self.disk.remove(name);
         }

@@ -49,6 +49,10 @@ impl TestReplica {
             Settings { incarnation, directory, boot, boots, ..Settings::new(id, members) };
         // A broadcast shares its alarm with the drain, which these tests mean when they raise it.
         settings.commit_broadcast_delay = None;
+        TestReplica::with_settings(settings, recovered)
+    }
+
+    pub fn with_settings(settings: Settings, recovered: Recovered) -> TestReplica {
         let (now, clock) = (Now(10_000_000), recovered.clock);
         let replica = Replica::new(now, settings, recovered, Rng::new(1), &CommandClassifier);
         TestReplica {
@@ -69,8 +73,12 @@ impl TestReplica {
 
     /// Leader in the term after the one that it has recovered.
     pub fn leader(recovered: Recovered) -> TestReplica {
-        let term = recovered.hard.term;
-        let mut node = TestReplica::new(LEADER, recovered);
+        TestReplica::elected(TestReplica::new(LEADER, recovered))
+    }
+
+    /// The node as the leader of its next term.
+    pub fn elected(mut node: TestReplica) -> TestReplica {
+        let term = node.replica.status().term;
         node.raise(Alarm::Election);
         node.hear(VOTER, term, Message::VoteReply(VoteReply { pre: true, granted: true }));
         node.hear(VOTER, term + 1, Message::VoteReply(VoteReply { pre: false, granted: true }));

@@ -152,7 +152,8 @@ fn long_replies_of_another_group_come_one_after_the_other() {
 #[test]
 fn a_full_follower_takes_a_snapshot_that_does_not_fit_beside_its_data() {
     let _shared = shared();
-    let mut cluster = Cluster::new(3, &["--snapshot-log", "64kb", "--maxmemory", "140mb"]);
+    let flags = ["--snapshot-log=64kb", "--max-retained-log=0", "--maxmemory=140mb"];
+    let mut cluster = Cluster::new(3, &flags);
     let start = |node: &mut Node| node.start_by(limited(&node.command(), "-d", 300));
     start(&mut cluster.nodes[0]);
     cluster.start_all();

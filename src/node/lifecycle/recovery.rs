@@ -11,7 +11,7 @@ use crate::commands::Command;
 use crate::config::{Config, PeerAddress};
 use crate::node::process::files::{FileSnapshots, FileWal};
 use crate::node::threading::stop::Fatal;
-use crate::replica::{HardState, Recovered, WalRecord};
+use crate::replica::{HardState, Recovered, Settings, WalRecord};
 use crate::store::{Snapshot, SnapshotError, Writer};
 use crate::types::{Entry, Index, Level, Members, Metadata, NodeId, Payload, SnapshotMeta};
 use crate::wal::{
@@ -62,8 +62,9 @@ impl Recovery {
         let options =
             WalOptions::fitting(&disk, data_dir.incarnation(), config.segment_bytes as u64);
         let (snapshots, mut writer) = (FileSnapshots::new(Arc::clone(&disk)), Writer::new());
+        let mut users_changed_at = 0;
         let (mut log, mut recovered) = crash_loop::trace_load(&config.dir, || {
-            let (log, found) = FileWal::open(disk, options).map_err(|e| wal_error(config, &e))?;
+            let (log, found) = open_log(config, disk, options, &mut users_changed_at)?;
             if found.snapshot.index > 0 {
                 writer.restore(load(&snapshots, config, found.snapshot)?);
             }
@@ -76,7 +77,7 @@ impl Recovery {
         writer.store().put_overlay(&recovered.held);
         // The users may have changed while this node was down, so do not use their old rights.
         let users = writer.store().users().clone();
-        if !users.get().is_default() || recovered.entries.iter().any(changes_users) {
+        if !users.get().is_default() || users_changed_at > recovered.snapshot.index {
             users.wait_for(Index::MAX);
         }
         // New versions of this node must be higher than all that it has given or seen (hybrid
@@ -100,8 +101,7 @@ impl Recovery {
             point_to_import(config);
             data_dir.begin().map_err(|e| data_dir_error(&e))?;
         }
-        // A log without entries after its snapshot ends with the snapshot.
-        let last = recovered.entries.last().map_or(recovered.snapshot.index, |entry| entry.index);
+        let last = recovered.last_index();
         let removed = snapshots.remove_redundant(recovered.snapshot, last);
         removed.map_err(|e| Fatal::Io(e.to_string()))?;
         // An empty log has nothing to crash at.
@@ -121,6 +121,22 @@ impl Recovery {
             trace,
         })
     }
+}
+
+/// Opens the log, and finds the highest index at which it changes the users.
+fn open_log(
+    config: &Config,
+    disk: Arc<FileDisk>,
+    options: WalOptions,
+    users_changed_at: &mut Index,
+) -> Result<(FileWal, Recovered), Fatal> {
+    let mut see = |entry: &Entry| {
+        if changes_users(entry) {
+            *users_changed_at = entry.index.max(*users_changed_at);
+        }
+    };
+    FileWal::open_with_cache(disk, options, Some(Settings::LOG_CACHE_BYTES), &mut see)
+        .map_err(|error| wal_error(config, &error))
 }
 
 fn log_upgrade(config: &Config, data_dir: &DataDir) {

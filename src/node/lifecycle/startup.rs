@@ -378,6 +378,7 @@ fn settings(config: &Config, memory: &MemoryLimits, recovery: &Recovery) -> Sett
         snapshot_log_bytes: config.snapshot_log_bytes,
         // Entries before the snapshot that stay, for peers that lag only a little.
         log_retain_bytes: config.snapshot_log_bytes / 4,
+        retained_log_max: config.retained_log_max.map(|bytes| bytes as u64),
         ..Settings::new(config.id, recovery.founders.clone())
     };
     match recovery.writer.members() {

@@ -370,6 +370,7 @@ fn persistence(shared: &Shared, status: &Status, out: &mut String) {
         line(out, "backup_age_seconds", if last == 0 { -1 } else { age.cast_signed() });
     }
     line(out, "snapshot_index", status.snapshot);
+    line(out, "retained_log_bytes", shared.core.retained_bytes());
     line(out, "durable_index", status.durable);
     line(out, "dir_bytes", shared.samples.dir_bytes.load(Ordering::Relaxed));
     line(out, "disk_free_bytes", status.disk_free.map_or(-1, i128::from));

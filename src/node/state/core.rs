@@ -33,7 +33,7 @@ use crate::node::threading::stop::Stop;
 use crate::node::threading::waiter::Waiter;
 use crate::replica::greeting::Objection;
 use crate::replica::{
-    Alarm, Envelope, Greeting, Input, JobNo, MemoryPressure, Pull, Status, WalRecord,
+    Alarm, Envelope, Greeting, Input, JobNo, LogRead, MemoryPressure, Pull, Status, WalRecord,
 };
 use crate::service::groups::Facts;
 use crate::service::{
@@ -398,6 +398,26 @@ impl Core {
     /// See [`Shell::pull`].
     pub fn pull(&self, peer: NodeId, bytes_max: usize) -> Option<Pull> {
         self.shell.lock().pull(self.clock.now(), peer, bytes_max)
+    }
+
+    /// The committed entries from `first` on: about `bytes_max` of them, but at least one.
+    pub fn read_committed(&self, first: Index, bytes_max: usize) -> LogRead {
+        self.shell.lock().replica().read_committed(first, bytes_max)
+    }
+
+    /// The index after which this node's disk keeps all entries.
+    pub fn log_reach(&self) -> Index {
+        self.shell.lock().replica().log_reach()
+    }
+
+    /// The length of the entries that the disk keeps although a snapshot covers them.
+    pub fn retained_bytes(&self) -> u64 {
+        self.shell.lock().replica().retained_bytes()
+    }
+
+    /// The disk space that pinned files of older snapshots may take.
+    pub fn retention_space(&self) -> u64 {
+        self.shell.lock().replica().retention_space()
     }
 
     /// The deadline of `alarm`, for the one thread that watches it.

@@ -59,6 +59,8 @@ impl Fatal {
 pub struct Stop {
     stopped: AtomicBool,
     wants_restart: AtomicBool,
+    /// True if the owner of the node starts it again whenever it wants that.
+    can_restart: bool,
     /// The values of CONFIG SET, which a restart passes on to the next `Stop`.
     pub settings: KeptSettings,
     /// The first failure.
@@ -82,6 +84,16 @@ impl Drop for Registered<'_> {
 }
 
 impl Stop {
+    /// For an owner that acts on [`Stop::wants_restart`]. Its node also restarts to avoid a second
+    /// copy of much data, and not only if that copy does not fit.
+    pub fn restartable() -> Stop {
+        Stop { can_restart: true, ..Stop::default() }
+    }
+
+    pub(in crate::node) fn can_restart(&self) -> bool {
+        self.can_restart
+    }
+
     /// True once every thread must end.
     pub fn is_set(&self) -> bool {
         self.stopped.load(Ordering::Acquire)

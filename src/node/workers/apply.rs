@@ -11,6 +11,7 @@ use crossbeam_channel::{Receiver, Sender};
 
 use super::running_snapshot::RunningSnapshots;
 use crate::node::groups::news::LayoutNews;
+use crate::node::process::files::FileLogReader;
 use crate::node::search::indexer;
 use crate::node::server_commands::backup_writer;
 use crate::node::server_commands::users::UserChange;
@@ -32,7 +33,7 @@ const LATE_WRITES: &str = "Eventual writes to missing keys were refused, because
     than a flush or than purged tombstones. INFO counts them as eventual_late_writes";
 
 const SNAPSHOT_NEEDS_RESTART: &str =
-    "the leader's snapshot does not fit into memory beside the old data: the next start loads it";
+    "the leader's snapshot takes too much memory beside the old data: the next start loads it";
 
 /// Applies until the node ends.
 pub fn run(
@@ -51,6 +52,7 @@ pub fn run(
         shared,
         writer,
         snapshot_work,
+        log: shared.log_reader.clone(),
         done: Vec::new(),
         failed: false,
         noted: None,
@@ -105,6 +107,7 @@ struct Applier<'a> {
     shared: &'a Shared,
     writer: Writer,
     snapshot_work: &'a Sender<SnapshotWork>,
+    log: FileLogReader,
     /// The applied requests of this node's clients in the current piece of work.
     done: Vec<(RequestId, Answer)>,
     /// True after an entry could not be applied. The node is about to stop.
@@ -150,6 +153,13 @@ impl Applier<'_> {
                 Err(fatal) => {
                     self.failed = true;
                     self.shared.stop.fail(fatal);
+                }
+            },
+            ApplyWork::Stored(wanted) => match self.log.read(wanted) {
+                Ok(entries) => self.apply(ApplyWork::Entries(entries)),
+                Err(error) => {
+                    self.failed = true;
+                    self.shared.stop.fail(Fatal::Io(format!("replaying the log: {error}")));
                 }
             },
             // The log relies on the snapshot by now, and is written before the node ends.
@@ -347,7 +357,7 @@ impl Applier<'_> {
             if is_news && matches!(applied, Applied::Merged { late: 1.., .. }) {
                 self.shared.log_limiter.warn(LATE_WRITES);
             }
-            // After each entry: a node that starts gets all of its log at once.
+            // After each entry: a node that starts gets much of its log at once.
             if let Some(garbage) = self.writer.take_garbage() {
                 let hold = garbage.is_large().then(|| self.snapshots.begin_freeing());
                 let _ = self.snapshot_work.send(SnapshotWork::Free(garbage));

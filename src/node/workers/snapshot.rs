@@ -29,6 +29,10 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest rest between two pieces of a snapshot. It bounds the wait of a node that stops.
 const REST_MAX: Duration = Duration::from_millis(20);
 
+/// A follower holds its old data beside the leader's snapshot only if one of them is at most this
+/// large. For less, its clients' connections are worth more than the memory.
+const SECOND_COPY_BYTES_MAX: u64 = 128 << 20;
+
 /// A log that is this long right after a snapshot will soon reuse the freed pages. Giving them back
 /// at once would cost a page fault for each.
 const BUSY_LOG_BYTES: usize = 32 << 20;
@@ -91,18 +95,18 @@ fn verify(
     Ok(snapshot)
 }
 
-/// Reads a snapshot, or only its outline if it does not fit beside the data that it replaces. The
+/// Reads a snapshot, or only its outline if it is too large beside the data that it replaces. The
 /// node then loads it by a restart. That frees the old values wherever they are held, in indexes
 /// and replies too, and no reader can see a store that is half loaded.
 fn read_if_it_fits(shared: &Shared, part: &SnapshotFile) -> Result<Snapshot, SnapshotError> {
     let (held, process) =
         (shared.memory_parts(&shared.core.status()).total(), shared.memory.process);
+    let stats = Snapshot::read_stats(&mut part.read_last(Snapshot::END_LEN)?);
+    let arriving = stats.filter(|stats| stats.keys > 0).map_or(0, |stats| stats.memory());
     // With less, a restart would free too little to help.
-    if held > process / 8
-        && let Some(stats) = Snapshot::read_stats(&mut part.read_last(Snapshot::END_LEN)?)
-        && stats.keys > 0
-        && held + stats.memory() > process / 4 * 3
-    {
+    let lacks_memory = arriving > 0 && held > process / 8 && held + arriving > process / 4 * 3;
+    let is_large = arriving.min(shared.store.memory()) > SECOND_COPY_BYTES_MAX;
+    if lacks_memory || is_large && shared.stop.can_restart() {
         return Snapshot::read_outline(&mut part.read()?);
     }
     Snapshot::read(&mut part.read()?)

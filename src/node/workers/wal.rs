@@ -26,6 +26,10 @@ use crate::wal::WalError;
 /// From this many bytes on, gathered records are synced before more are taken.
 const BATCH_BYTES_MAX: usize = 8 << 20;
 
+/// Spare segments take up to this many times `--snapshot-log`. The log also grows while a snapshot
+/// is written.
+const RECYCLED_LOGS: u64 = 2;
+
 /// The interval at which a full disk is tried again.
 const FULL_RETRY: Duration = Duration::from_millis(200);
 
@@ -97,7 +101,7 @@ pub fn run(
         let spare = log.spare_wanted().filter(|job| job.is_urgent() || !was_low || checks_space);
         // This segment may be the last one that fits. Then new data must leave it to deletions.
         if checks_space || spare.is_some() && !was_low {
-            was_low = check_space(shared, &log, was_low);
+            was_low = check_space(shared, &mut log, was_low);
         }
         let news = match spare {
             Some(job) => Some(SnapshotWork::Spare(job)),
@@ -128,8 +132,17 @@ fn trim(log: &mut FileWal, has_time: impl Fn() -> bool) -> Result<bool, Fatal> {
     Ok(has_dropped)
 }
 
+/// Lets the log recycle all segments that a snapshot releases, while the disk has space for them.
+fn fit_spares(shared: &Shared, log: &mut FileWal) {
+    let bytes = (shared.config.snapshot_log_bytes as u64).saturating_mul(RECYCLED_LOGS);
+    if let Err(error) = log.fit_spares(bytes) {
+        shared.log_limiter.warn(&format!("Cannot remove a spare log segment: {error}"));
+    }
+}
+
 /// Measures the disk for the replica.
-fn measure(shared: &Shared, log: &FileWal) {
+fn measure(shared: &Shared, log: &mut FileWal) {
+    fit_spares(shared, log);
     // The process may be out of file descriptors. Then the former measurement stays in force.
     if let Ok(space) = log.space() {
         shared.core.step([shared.measure_store(), Input::DiskMeasured(space)]);
@@ -137,7 +150,7 @@ fn measure(shared: &Shared, log: &FileWal) {
 }
 
 /// Measures the disk, and logs a change. Returns true if the disk has no headroom.
-fn check_space(shared: &Shared, log: &FileWal, was_low: bool) -> bool {
+fn check_space(shared: &Shared, log: &mut FileWal, was_low: bool) -> bool {
     measure(shared, log);
     let is_low = shared.core.status().disk_headroom == Some(0);
     if is_low && !was_low {

@@ -225,16 +225,7 @@ impl Eventual {
 
     /// Raises the clock above the versions of an entry of the log.
     pub fn observe(&mut self, payload: &Payload) {
-        let newest = match payload {
-            Payload::Noop | Payload::Founding(_) => return,
-            Payload::Batch { stamp, .. } => {
-                self.log_clock.observe(stamp.time.0);
-                stamp.version
-            }
-            Payload::Merge(writes) => newest(writes),
-            Payload::Checkpoint { floor, .. } => *floor,
-        };
-        self.clock.observe_logged(newest.tick());
+        self.restored(payload.latest());
     }
 
     /// Removes committed writes, and older ones to their keys, from the outbox.

@@ -198,9 +198,6 @@ impl Replica {
         bytes_max: usize,
     ) -> Option<Pull> {
         let (last, commit, window) = (self.log.last_index(), self.commit, self.settings.window);
-        let (base, snapshot) = (self.log.base_index(), self.log.snapshot());
-        let heartbeat = self.peers.get(&peer).and_then(|known| known.heartbeat.as_ref());
-        let drops_snapshots = heartbeat.is_some_and(Heartbeat::drops_snapshots);
         let progress = self.leader_state()?.progress.get_mut(&peer)?;
         if !progress.may_send(window) {
             return None;
@@ -212,34 +209,35 @@ impl Replica {
         if !is_probing && progress.next > last && !has_commit_news {
             return None;
         }
-        // Raft §7: the entries that the peer needs are compacted, so it gets the snapshot.
-        if progress.next <= base {
-            if drops_snapshots {
-                return None;
-            }
-            progress.snapshot(now, snapshot.index);
-            return Some(Pull::Snapshot(snapshot));
-        }
         let prev_index = progress.next - 1;
+        let has_returned = is_probing && progress.catches_up_from.is_none();
         if prev_index < self.log.cache_base() {
+            // Raft §7: the entries that the peer needs are compacted, so it gets the snapshot.
+            if prev_index < self.log.base_index()
+                || has_returned && self.is_snapshot_shorter(prev_index)
+            {
+                return self.pull_snapshot(now, peer);
+            }
             return self.pull_stored(now, peer, prev_index, bytes_max);
         }
         // All entries after `next`, up to the bound: the batch is as large as the load.
-        let (mut entries, mut bytes) = (Vec::new(), 0);
-        if prev_index < last {
-            for entry in self.log.range(prev_index + 1, last) {
-                if !entries.is_empty() && bytes + entry.encoded_len() > bytes_max {
-                    break;
-                }
-                bytes += entry.encoded_len();
-                entries.push(entry.clone());
-            }
-        }
+        let (entries, bytes) = self.log.cached_from(prev_index + 1, last, bytes_max);
         let sent_last = prev_index + entries.len() as Index;
         let prev_term = self.log.term_at(prev_index)?;
         self.leader_state()?.progress.get_mut(&peer)?.sent(now, sent_last, bytes, commit);
         let append = Append { prev_index, prev_term, commit, entries };
         Some(Pull::Message(self.envelope(peer, Message::Append(append))))
+    }
+
+    /// The latest snapshot, unless the peer would drop it.
+    fn pull_snapshot(&mut self, now: Now, peer: NodeId) -> Option<Pull> {
+        let heartbeat = self.peers.get(&peer).and_then(|known| known.heartbeat.as_ref());
+        if heartbeat.is_some_and(Heartbeat::drops_snapshots) {
+            return None;
+        }
+        let snapshot = self.log.snapshot();
+        self.leader_state()?.progress.get_mut(&peer)?.snapshot(now, snapshot.index);
+        Some(Pull::Snapshot(snapshot))
     }
 
     /// An append of the evicted entries after `prev_index`.
@@ -251,6 +249,14 @@ impl Replica {
         bytes_max: usize,
     ) -> Option<Pull> {
         let (entries, bytes) = self.log.stored_from(prev_index + 1, bytes_max)?;
+        // An entry is read whole, but a snapshot is streamed.
+        if entries.first == entries.last && bytes > self.readable_len_max() {
+            if entries.last <= self.log.snapshot().index {
+                return self.pull_snapshot(now, peer);
+            }
+            self.want_snapshot_of(entries.last);
+            return None;
+        }
         let (prev_term, commit) = (self.log.term_at(prev_index)?, self.commit);
         self.leader_state()?.progress.get_mut(&peer)?.sent(now, entries.last, bytes, commit);
         let append = Append { prev_index, prev_term, commit, entries: Vec::new() };
@@ -318,6 +324,10 @@ impl Replica {
             if !has_news {
                 return;
             }
+        }
+        // Heartbeats acknowledge these entries as the store applies them.
+        if self.is_flooded() {
+            return;
         }
         // The leader counts this answer as durable entries (Raft figure 2).
         let ack = Message::AppendAck(AppendAck::Matched(matched));

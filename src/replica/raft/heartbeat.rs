@@ -34,11 +34,12 @@ impl Replica {
             Role::Leader(leader) => leader.reads.round(),
             _ => 0,
         };
+        let taken = if self.is_flooded() { self.measured_index() } else { Index::MAX };
         let heartbeat = Heartbeat {
             leader: self.leader(),
             commit: self.commit,
             last: self.log.last_index(),
-            matched: self.verified.min(self.durable),
+            matched: self.verified.min(self.durable).min(taken),
             read_round,
             read_round_seen: self.read_round,
             incarnation: self.settings.incarnation,

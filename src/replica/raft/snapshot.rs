@@ -10,16 +10,15 @@ use crate::replica::snapshot_backoff::SnapshotBackoff;
 use crate::replica::{Append, AppendAck, Apply, Effects, Message, Replica, WalRecord};
 use crate::types::{Founding, Index, Members, NodeId, SnapshotMeta, conflict};
 
-/// A snapshot is due when the log since the last one is at least the last snapshot's length divided
-/// by this, …
+/// A snapshot is due when the log since the last one is at least the bytes that the last one wrote,
+/// divided by this, …
 ///
 /// With a smaller part a large state is written out all the time; with a larger one a restart
 /// replays more.
 const SNAPSHOT_PART: u64 = 4;
 
-/// … but no later than after this many times `snapshot_log_bytes`, because a start reads that log
-/// into memory.
-pub(in crate::replica) const SNAPSHOT_LOGS_MAX: u64 = 8;
+/// … but no later than after this many times `snapshot_log_bytes`, because a start replays it.
+const SNAPSHOT_LOGS_MAX: u64 = 8;
 
 /// This much work (`commands::Cost`) counts as one byte of log: a restart repeats both. A node
 /// replays a log of values of 1 kB at some 80 MB/s, and does some 2.5 billion units of work a
@@ -28,8 +27,8 @@ pub(in crate::replica) const SNAPSHOT_LOGS_MAX: u64 = 8;
 /// call BITOP or ZUNIONSTORE.
 const WORK_PART: u64 = 32;
 
-/// The bound on entries before the snapshot that are kept for live followers, as a multiple of
-/// `snapshot_log_bytes`.
+/// The bound on entries before the snapshot that stay in memory for live followers, as a multiple
+/// of `snapshot_log_bytes`.
 pub(in crate::replica) const RETENTION_LOGS_MAX: usize = 4;
 
 impl Replica {
@@ -51,7 +50,7 @@ impl Replica {
         {
             return;
         }
-        self.log.compact(meta, self.retain_after(meta.index));
+        self.compact_log(meta, self.retain_after(meta.index));
         self.update_retention(effects);
         self.schedule_rewrite();
         effects.persist.push(WalRecord::Snapshot(meta));
@@ -72,8 +71,8 @@ impl Replica {
         }
     }
 
-    /// True if the log has grown enough to be worth a snapshot. A snapshot holds the whole state,
-    /// so with a large state more log must come first.
+    /// True if the log has grown enough to be worth a snapshot. After a long snapshot more log
+    /// must come first.
     pub(super) fn is_snapshot_due(&self) -> bool {
         let least = self.snapshot_log_bytes() as u64;
         let due = (self.snapshot_bytes / SNAPSHOT_PART)
@@ -100,7 +99,7 @@ impl Replica {
     pub(in crate::replica) fn shrink_log(&mut self, effects: &mut Effects) {
         let snapshot = self.log.snapshot();
         let needed_after = self.needed_by_followers_after().unwrap_or(Index::MAX);
-        self.log.compact(snapshot, needed_after.min(snapshot.index));
+        self.compact_log(snapshot, needed_after.min(snapshot.index));
         if self.log.bytes() >= self.snapshot_log_bytes() && !self.disk_full {
             self.take_snapshot(effects);
         }
@@ -133,16 +132,16 @@ impl Replica {
         self.snapshot_under_way
     }
 
-    /// The index after which the log is kept despite a `snapshot`. At least one entry before the
-    /// snapshot stays, unless it is long and no follower needs it. Within a bound, all stay that a
-    /// live follower needs.
+    /// The index after which the log stays in memory despite a `snapshot`. At least one entry
+    /// before the snapshot stays, unless it is long and no follower needs it. Within a bound, all
+    /// stay that a live follower needs.
     fn retain_after(&self, snapshot: Index) -> Index {
         let (needed_after, log_bytes) =
             (self.needed_by_followers_after(), self.snapshot_log_bytes());
         let retain = self.settings.log_retain_bytes.min(self.log_bytes_within_bound() / 4);
         let (mut after, mut bytes) = (snapshot, 0);
-        while after > self.log.base_index() {
-            bytes += self.log.len_at(after).unwrap_or(0);
+        while let Some(entry) = self.log.get(after) {
+            bytes += entry.encoded_len();
             let is_needed = needed_after.is_some_and(|needed| after > needed);
             let bound = if is_needed { log_bytes * RETENTION_LOGS_MAX } else { retain };
             if bytes > bound && (after < snapshot || bytes >= LONG_LEN && !is_needed) {
@@ -238,6 +237,9 @@ impl Replica {
         if let Some(progress) = leader.progress.get_mut(&to) {
             progress.loads_until = may_restart.then(|| now + time_for(data as usize));
             progress.snapshot_ended(now, sent);
+            if progress.installing().is_some() {
+                progress.latest_bytes = data as usize;
+            }
             effects.pull.insert(to);
         }
     }

@@ -89,7 +89,7 @@ pub enum Feature {
     BusyKeys,
     /// Frequent read rounds ask only a majority.
     ThriftyReads,
-    /// Few entries stay in memory, so followers catch up from the leader's disk.
+    /// Few entries stay in memory, so followers and starts read the retained log from the disk.
     EntryCache,
     /// In the end a delegated script kills each interpreter that runs it.
     FatalScripts,

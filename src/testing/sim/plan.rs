@@ -197,6 +197,17 @@ impl Plan {
         self.has(Feature::Search) || self.has(Feature::SearchBatches)
     }
 
+    /// True if logs keep old entries, and starts leave them on the disk.
+    pub fn retains_log(&self) -> bool {
+        self.settings.retained_log_max != Some(0)
+    }
+
+    fn evict_entries(&mut self, seed: u64) {
+        let is_tight = Feature::EntryCache.parameters(seed).chance(1, 2);
+        self.settings.retained_log_max = is_tight.then_some(5_000);
+        (self.settings.log_cache_bytes, self.settings.apply_backlog_bytes) = (100, 4_000);
+    }
+
     /// Turns features on. `place` is that of the group in a cluster of several.
     pub fn enable(&mut self, features: Features, seed: u64, place: Option<usize>) {
         self.features = features;
@@ -204,7 +215,7 @@ impl Plan {
         self.settings.read_hedge_delay =
             self.has(Feature::ThriftyReads).then_some(Duration::from_millis(30));
         if self.has(Feature::EntryCache) {
-            self.settings.log_cache_bytes = 100;
+            self.evict_entries(seed);
         }
         if !self.has(Feature::CommitBroadcasts) {
             self.settings.commit_broadcast_delay = None;

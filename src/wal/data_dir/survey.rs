@@ -2,11 +2,12 @@
 
 use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use super::{DataDirError, failed, read_identity};
 use crate::replica::Recovered;
 use crate::types::{Founding, NodeId};
-use crate::wal::{FileDisk, WalError, WalOptions, recover};
+use crate::wal::{CommittedLog, FileDisk, WalError, WalOptions, recover};
 
 /// A node's directory, which no other process uses as long as this value lives.
 #[derive(Debug)]
@@ -56,6 +57,14 @@ impl Survey {
     /// # Errors
     /// Those of [`Wal::open`](crate::wal::Wal::open).
     pub fn log(&self) -> Result<Recovered, WalError> {
-        recover::read(&FileDisk::new(&self.dir), &WalOptions::new(self.log_id))
+        recover::read(&FileDisk::new(&self.dir), &WalOptions::new(self.log_id), None)
+    }
+
+    /// The committed entries of its log, also the retained ones before the snapshot.
+    ///
+    /// # Errors
+    /// Those of [`Wal::open`](crate::wal::Wal::open).
+    pub fn committed_log(&self) -> Result<CommittedLog<FileDisk>, WalError> {
+        CommittedLog::open(Arc::new(FileDisk::new(&self.dir)), WalOptions::new(self.log_id))
     }
 }

@@ -1,7 +1,7 @@
 //! Entries that are read back from a running log.
 
 use super::*;
-use crate::replica::{EVICTED_LEN_MAX, StoredEntries};
+use crate::replica::StoredEntries;
 
 fn commit(wal: &mut Wal<MemoryDisk>, records: &[WalRecord]) {
     wal.append(records);
@@ -54,13 +54,63 @@ fn retained_entries_outlive_their_snapshot_until_they_are_released() {
 }
 
 #[test]
-fn a_damaged_entry_is_an_error_and_a_long_one_is_passed_over() {
+fn a_damaged_entry_is_an_error_and_a_long_one_is_read() {
     let disk = Arc::new(MemoryDisk::new());
     let (mut wal, _) = open(&disk, 2_000);
     commit(&mut wal, &[entry(1, 1, 1_500)]);
-    commit(&mut wal, &[entry(2, 1, EVICTED_LEN_MAX), entry(3, 1, 100_000)]);
+    commit(&mut wal, &[entry(2, 1, 5 << 20), entry(3, 1, 100_000)]);
     assert!(read(&wal, 1, 1).is_some());
     disk.write_at(&disk.open(&segment::name(1)).unwrap(), 1_000, b"rot").unwrap();
     assert_eq!(read(&wal, 1, 1), None);
+    assert!(read(&wal, 2, 2).unwrap() == [entry(2, 1, 5 << 20)]);
     assert_eq!(read(&wal, 3, 3).unwrap(), [entry(3, 1, 100_000)]);
+}
+
+#[test]
+fn a_start_with_a_small_cache_finds_the_same_log_and_the_retained_entries() {
+    let mut retained = 0;
+    for seed in 0..40 {
+        let (disk, mut rng) = (Arc::new(MemoryDisk::new()), Rng::new(seed));
+        let (mut wal, mut state) = open(&disk, 1_000);
+        let (mut written, mut held) = (Vec::new(), 0);
+        for _ in 0..80 {
+            let records = random_records(&mut rng, &state);
+            for record in &records {
+                match record {
+                    WalRecord::Entry(entry) => {
+                        written.retain(|earlier: &Entry| earlier.index < entry.index);
+                        written.push(entry.clone());
+                    }
+                    WalRecord::Snapshot(meta) => {
+                        let is_own =
+                            written.iter().any(|it| (it.index, it.term) == (meta.index, meta.term));
+                        if !is_own || rng.chance(1, 3) {
+                            held = meta.index;
+                        }
+                        written.retain(|_| is_own);
+                    }
+                    _ => {}
+                }
+                apply(&mut state, record);
+            }
+            wal.append(&[WalRecord::Retain(Some(held))]);
+            commit(&mut wal, &records);
+            let found;
+            (wal, found) =
+                Wal::open_with_cache(Arc::clone(&disk), options(1_000), Some(100), &mut |_| ())
+                    .unwrap();
+            assert_eq!(found.last_index(), state.last_index(), "seed {seed}");
+            let evicted = found.stored.unwrap().evicted;
+            assert!(evicted.base.index <= held, "seed {seed}: {:?} after {held}", evicted.base);
+            assert!(evicted.last_index() <= found.commit, "seed {seed}");
+            let (mut all, first) = (Vec::new(), evicted.base.index + 1);
+            while let Some((run, _)) = evicted.stored_from(first + all.len() as Index, 500) {
+                all.extend(wal.reader().read(run).unwrap());
+            }
+            all.extend(found.entries);
+            assert!(all.iter().eq(written.iter().filter(|it| it.index >= first)), "seed {seed}");
+            retained += state.snapshot.index - held;
+        }
+    }
+    assert!(retained > 0);
 }

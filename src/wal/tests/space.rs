@@ -109,6 +109,29 @@ fn a_recycled_segment_never_shows_its_former_life() {
 }
 
 #[test]
+fn a_steady_log_makes_no_new_segments_and_its_spares_give_way() {
+    let disk = Arc::new(MemoryDisk::new());
+    disk.set_capacity(Some(2 << 30));
+    let (mut wal, _) = open(&disk, 1024);
+    wal.fit_spares(8 * 1024).unwrap();
+    for index in 1..=60 {
+        wal.append(&[entry(index, 1, 600)]);
+        if index % 6 == 0 {
+            wal.append(&[WalRecord::Snapshot(SnapshotMeta { index, term: 1 })]);
+        }
+        wal.commit().unwrap();
+        while wal.drop_oldest().unwrap() {}
+        if let Some(job) = wal.spare_wanted() {
+            assert!(index <= 12, "zeros are written at entry {index}");
+            job.run().unwrap();
+        }
+    }
+    disk.set_capacity(Some(1 << 20));
+    wal.fit_spares(8 * 1024).unwrap();
+    assert_eq!(names(&disk).len(), 3, "one segment and two spares");
+}
+
+#[test]
 fn another_thread_makes_the_spare_that_the_next_segment_comes_from() {
     let disk = Arc::new(MemoryDisk::new());
     let (mut wal, _) = open(&disk, 1024);

@@ -8,7 +8,7 @@ use crate::common::cluster::{Cluster, Node};
 use crate::common::{SOON, eventually, shared};
 
 /// Small logs, so that snapshots are taken soon.
-const SMALL: [&str; 4] = ["--snapshot-log", "256kb", "--segment-size", "64kb"];
+const SMALL: [&str; 3] = ["--snapshot-log=256kb", "--segment-size=64kb", "--max-retained-log=1mb"];
 
 /// Overwrites `keys` keys with values of 1 KiB, `rounds` times.
 fn overwrite(client: &mut Resp, keys: usize, rounds: usize, name: &str) {
@@ -73,6 +73,75 @@ fn a_node_that_was_away_gets_the_log_from_the_leaders_disk() {
     cluster.wait_until_ready();
     check(&cluster.nodes[0], 200, "missed", 59);
     assert!(!cluster.nodes[0].log().contains(" received from "));
+}
+
+#[test]
+fn a_node_that_has_missed_little_of_much_data_gets_the_log_also_after_restarts() {
+    let _shared = shared();
+    let mut cluster = Cluster::start(3, &SMALL[..2]);
+    let mut client = cluster.nodes[2].resp();
+    assert_eq!(client.call(&["SETRANGE", "large", "16000000", "x"]).unwrap().error(), None);
+    overwrite(&mut client, 100, 1, "before");
+    for node in &cluster.nodes {
+        check(node, 100, "before", 0);
+    }
+    cluster.nodes[0].kill();
+    overwrite(&mut client, 100, 30, "missed");
+    for node in &cluster.nodes[1..] {
+        eventually("a snapshot covers the missed entries", SOON, || {
+            // A write with much work makes a snapshot due, and adds little to the log.
+            assert_eq!(client.call(&["BITOP", "NOT", "large", "large"]).unwrap().error(), None);
+            (node.resp().info("retained_log_bytes").parse::<u64>().unwrap() > 1 << 20).then_some(())
+        });
+    }
+    cluster.nodes[1..].iter_mut().for_each(Node::kill);
+    cluster.start_all();
+    cluster.wait_until_ready();
+    cluster.nodes.iter().for_each(|node| check(node, 100, "missed", 29));
+    assert!(!cluster.nodes[0].log().contains(" received from "));
+}
+
+#[test]
+fn a_start_replays_a_long_log_in_little_memory() {
+    let _shared = shared();
+    let mut cluster = Cluster::start(1, &["--segment-size=1mb"]);
+    overwrite(&mut cluster.nodes[0].resp(), 200, 120, "logged");
+    cluster.nodes[0].kill();
+    cluster.start_all();
+    cluster.wait_until_ready();
+    check(&cluster.nodes[0], 200, "logged", 119);
+    let peak: u64 = cluster.nodes[0].resp().info("used_memory_peak").parse().unwrap();
+    assert!(peak < 12 << 20, "{peak} bytes for a log of 24 MB");
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn a_follower_holds_no_second_copy_of_much_data() {
+    let _shared = shared();
+    let mut cluster = Cluster::start(3, &["--snapshot-log=8mb", "--max-retained-log=0"]);
+    let mut client = cluster.nodes[2].resp();
+    for key in 0..14 {
+        let reply = client.call(&["SETRANGE", &key.to_string(), "10000000", "x"]).unwrap();
+        assert_eq!(reply.error(), None);
+    }
+    let written: u64 = client.info("raft_commit_index").parse().unwrap();
+    let mut wait_for_snapshot = |node: &Node, index: u64| {
+        eventually("a snapshot", SOON, || {
+            client.set("filler", &"x".repeat(3_000_000));
+            (node.resp().info("snapshot_index").parse::<u64>().unwrap() > index).then_some(())
+        });
+    };
+    wait_for_snapshot(&cluster.nodes[0], written);
+    cluster.nodes[0].kill();
+    let left_at: u64 = cluster.nodes[2].resp().info("raft_commit_index").parse().unwrap();
+    cluster.nodes[1..].iter().for_each(|node| wait_for_snapshot(node, left_at + 20));
+    client.set("k", "new");
+    cluster.nodes[0].start();
+    eventually("the follower has caught up", SOON, || {
+        let reply = Resp::connect(cluster.nodes[0].port).ok()?.call(&["GET", "k"]).ok()?;
+        (reply == *"new").then_some(())
+    });
+    assert!(cluster.nodes[0].log().contains("Restarting, because"));
 }
 
 #[test]

@@ -162,7 +162,6 @@ impl Cluster {
         settings.window.messages_max = args.key("window", settings.window.messages_max)?;
         settings.pending_bytes_max = args.key("pending", settings.pending_bytes_max)?;
         settings.memory_max = args.key("memory", settings.memory_max)?;
-        settings.log_cache_bytes = args.key("cache", settings.log_cache_bytes)?;
         settings.unwritten_bytes_max = args.key("unwritten", settings.unwritten_bytes_max)?;
         let lead_max = args.key("lead_max", settings.version_lead_max.as_secs())?;
         settings.version_lead_max = Duration::from_secs(lead_max);

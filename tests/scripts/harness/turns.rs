@@ -152,6 +152,7 @@ impl Cluster {
             ApplyWork::Entries(entries) => {
                 entries.iter().for_each(|entry| self.apply_entry(id, entry, inputs));
             }
+            ApplyWork::Stored(_) => unreachable!("the entries of a script fit into the cache"),
             ApplyWork::Read(index, reply_to) => {
                 self.process(id).parked_reads.park(now, index, reply_to, &mut answers);
             }

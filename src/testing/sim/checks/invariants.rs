@@ -103,6 +103,10 @@ impl World {
             ApplyWork::Entries(entries) => {
                 entries.iter().for_each(|entry| self.check_committed(node, entry));
             }
+            ApplyWork::Stored(wanted) => {
+                let entries = self.read_stored(node, *wanted).unwrap_or_default();
+                entries.iter().for_each(|entry| self.check_committed(node, entry));
+            }
             ApplyWork::Restore(snapshot) => {
                 let meta = snapshot.meta();
                 let known = self.oracle.committed(meta.index).map(|known| known.term);
@@ -279,6 +283,9 @@ impl World {
         let written = self.storage(node).and_then(|it| Some(it.snapshots.front()?.meta().index));
         let behind = written.map_or(0, |index| status.last.saturating_sub(index));
         self.oracle.behind_snapshot_max = self.oracle.behind_snapshot_max.max(behind);
+        let process = self.nodes[node].process.as_ref();
+        let retained = process.map_or(0, |process| process.shell.replica().retained_bytes());
+        self.oracle.retained_bytes_max = self.oracle.retained_bytes_max.max(retained);
         let settings = &self.plan.settings;
         // Each peer may hand over all eventual writes that it holds.
         let backlog_max = (settings.backlog_bytes_max + ONE) * self.nodes.len();
@@ -299,11 +306,11 @@ impl World {
         let waiting = settings.unwritten_bytes_max as u64;
         // No snapshot covers entries that are not committed, and each node may have proposed some.
         let uncommitted = (settings.pending_bytes_max.min(1 << 15) * self.nodes.len()) as u64;
-        let meanwhile = ENTRY * self.oracle.behind_snapshot_max;
+        let meanwhile =
+            ENTRY * self.oracle.behind_snapshot_max + 16 * self.oracle.retained_bytes_max;
         let disk_max = snapshots + segments + log + hard_states + waiting + uncommitted + meanwhile;
         // Below the bound one more request is taken, however long it is. A claim always is.
         let (requests, bytes) = status.pending;
-        let process = self.nodes[node].process.as_ref();
         // So is an eviction, beside any others.
         let pending_max =
             settings.pending_bytes_max + if self.plan.has(Feature::Eviction) { ONE } else { 0 };

@@ -14,6 +14,7 @@ mod full_disks;
 mod invariants;
 mod long_requests;
 mod overlap;
+mod retention;
 pub mod search;
 mod stuck_logs;
 mod tombstones;

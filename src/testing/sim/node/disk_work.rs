@@ -324,14 +324,10 @@ impl World {
 
     /// The thread of a link reads evicted entries and sends them. Now and then the read fails.
     pub fn send_stored(&mut self, from: usize, append: StoredAppend) {
-        self.coverage.exercise(Feature::EntryCache);
-        let (disk, wanted) = (&self.nodes[from].disk, append.entries);
+        let wanted = append.entries;
         let fails = !self.calm && self.rng.chance(self.plan.snapshots_failed, 20_000);
-        match disk.read_entries(wanted) {
-            Ok(entries) if !fails => self.post(from, append.complete(entries)),
-            Err(error) if !disk.was_full => {
-                self.fail("the disk holds each evicted entry", format!("{wanted:?}: {error}"));
-            }
+        match self.read_stored(from, wanted) {
+            Some(entries) if !fails => self.post(from, append.complete(entries)),
             _ => self.step(from, vec![Input::EntriesUnreadable(wanted.last)]),
         }
     }
@@ -350,6 +346,7 @@ impl World {
         let sent = match (is_connected, snapshot.next(*term)) {
             (true, Ok(Some(chunk))) => {
                 let is_slow = !self.calm || chunk.offset < SLOW_BYTES_MAX;
+                self.check_transfer(from, to, &chunk);
                 self.dispatch_chunk(from, to, generation, chunk);
                 let at = if is_slow { self.in_snapshot_time() } else { self.now };
                 return self.schedule(at, SimEvent::SendChunk { from, to, life, generation });

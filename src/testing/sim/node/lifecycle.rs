@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::replica::{Input, Settings};
+use crate::replica::{Input, Recovered, Settings};
 use crate::store::{Snapshot, Writer};
 use crate::testing::sim::features::Feature;
 use crate::testing::sim::mutant::Mutant;
@@ -10,7 +10,7 @@ use crate::testing::sim::state::{Death, Process, SimConnection, SimEvent, Unfini
 use crate::testing::sim::words;
 use crate::testing::sim::world::{SKEW_MICROS, SimNode, World};
 use crate::types::{Index, Members, NodeId, Term};
-use crate::wal::WalError;
+use crate::wal::{WalError, WalOptions};
 
 /// The budget of a node with [`Feature::WorkingMemory`].
 const WORKING_BYTES: usize = 256 << 10;
@@ -24,10 +24,9 @@ impl World {
         if self.nodes[node].process.is_some() || self.nodes[node].is_out {
             return;
         }
-        let (id, log_id) = (self.nodes[node].id, self.nodes[node].incarnation);
-        let segment_bytes = self.plan.segment_bytes;
+        let id = self.nodes[node].id;
         let interrupted = self.interrupt_start(node);
-        let (mut recovered, snapshot) = match self.nodes[node].disk.open(log_id, segment_bytes) {
+        let (mut recovered, snapshot) = match self.open_directory(node) {
             Ok(found) => found,
             // The power has failed once more, while the node recovered.
             Err(_) if interrupted => {
@@ -73,7 +72,7 @@ impl World {
             ..self.plan.settings.clone()
         };
         let handed = recovered.snapshot.index;
-        let last = recovered.entries.last().map_or(handed, |entry| entry.index);
+        let last = recovered.last_index();
         let what = || {
             let hard = words::hard(&recovered.hard);
             format!("STARTS boot {boot}, {hard}, snapshot {handed}, last {last}")
@@ -93,6 +92,18 @@ impl World {
         self.schedule_timers(node);
     }
 
+    /// Reads the log and its snapshot. The whole log is compared with its model first.
+    fn open_directory(&mut self, node: usize) -> Result<(Recovered, Option<Snapshot>), Unreadable> {
+        let (log_id, segment_bytes) = (self.nodes[node].incarnation, self.plan.segment_bytes);
+        let disk = &mut self.nodes[node].disk;
+        let (mut recovered, snapshot) = disk.open(log_id, segment_bytes)?;
+        if self.plan.retains_log() {
+            let options = WalOptions { segment_bytes, ..WalOptions::new(log_id) };
+            recovered = disk.reopen_with_cache(options, self.plan.settings.log_cache_bytes)?;
+        }
+        Ok((recovered, snapshot))
+    }
+
     /// The store with which a process begins.
     fn load_store(&mut self, node: usize, snapshot: Option<Snapshot>) -> Writer {
         let mut writer = Writer::new();
@@ -109,7 +120,8 @@ impl World {
     }
 
     /// Gives a node its process, which knows what it has to wait for: see [`World::check_start`].
-    fn install(&mut self, node: usize, process: Process) {
+    fn install(&mut self, node: usize, mut process: Process) {
+        process.log_model.copy_entries(&self.nodes[node].disk.synced);
         if self.plan.has(Feature::WorkingMemory) {
             let suspends = self.plan.has(Feature::SuspendedScripts);
             let bytes = if suspends { SUSPENDING_WORKING_BYTES } else { WORKING_BYTES };

@@ -16,6 +16,7 @@ use crate::testing::sim::state::{Process, SimEvent, Timer};
 use crate::testing::sim::words;
 use crate::testing::sim::world::World;
 use crate::testing::{Decision, Decisions};
+use crate::types::Entry;
 
 impl World {
     /// Steps a replica with these inputs, in one turn of its shell.
@@ -163,13 +164,11 @@ impl World {
         process.apply_is_busy = !process.apply_queue.is_empty();
         let mut answers = Answers::default();
         match work {
-            Some(ApplyWork::Entries(entries)) => {
-                if let Some(start) = &self.nodes[node].traced_start {
-                    entries.iter().for_each(|entry| start.meet_entry(entry.index));
-                }
-                entries.iter().for_each(|entry| self.apply_entry(node, entry, &mut answers));
-                self.wake_for_progress(node);
-            }
+            Some(ApplyWork::Entries(entries)) => self.apply_entries(node, &entries, &mut answers),
+            Some(ApplyWork::Stored(wanted)) => match self.read_stored(node, wanted) {
+                Some(entries) => self.apply_entries(node, &entries, &mut answers),
+                None => self.exit(node, "the log cannot be replayed"),
+            },
             Some(ApplyWork::Read(index, reply_to)) => {
                 process.parked_reads.park(now, index, reply_to, &mut answers);
             }
@@ -195,6 +194,14 @@ impl World {
         if busy {
             self.schedule_apply(node);
         }
+    }
+
+    fn apply_entries(&mut self, node: usize, entries: &[Entry], answers: &mut Answers) {
+        if let Some(start) = &self.nodes[node].traced_start {
+            entries.iter().for_each(|entry| start.meet_entry(entry.index));
+        }
+        entries.iter().for_each(|entry| self.apply_entry(node, entry, answers));
+        self.wake_for_progress(node);
     }
 
     /// The apply thread replaces the store by a peer's snapshot.
@@ -248,7 +255,7 @@ impl World {
                 let wall = (alarm == Alarm::Heartbeat).then_some(Input::Clock(wall));
                 let ticket = (alarm == Alarm::Heartbeat && self.plan.has(Feature::LongRequests))
                     .then(|| process.uploads.heartbeat(now, &process.shell.replica().status()));
-                let measured = (alarm == Alarm::Heartbeat && self.plan.has(Feature::EntryCache))
+                let measured = (alarm == Alarm::Heartbeat && self.plan.retains_log())
                     .then(|| process.measure_store());
                 // As in a server, a new ticket travels with the next heartbeat.
                 wall.into_iter()

@@ -164,6 +164,20 @@ impl SimDisk {
         Ok((recovered, snapshot))
     }
 
+    /// Opens the log again as a server does: with only `cache_bytes` of its entries in memory.
+    pub fn reopen_with_cache(
+        &mut self,
+        options: WalOptions,
+        cache_bytes: usize,
+    ) -> Result<Recovered, WalError> {
+        self.log = None;
+        let files = Arc::clone(&self.files);
+        let (log, recovered) =
+            Wal::open_with_cache(files, options, Some(cache_bytes), &mut |_| ())?;
+        self.log = Some(log);
+        Ok(recovered)
+    }
+
     /// True if the open log never had a record.
     pub fn is_new(&self) -> bool {
         self.log.as_ref().is_some_and(Wal::is_new)

@@ -33,6 +33,11 @@ impl LogModel {
         }
     }
 
+    /// Takes the entries of the disk's model, because a start may have left some on the disk.
+    pub fn copy_entries(&mut self, disk: &LogModel) {
+        self.entries.clone_from(&disk.entries);
+    }
+
     /// The index of the last entry, or of the snapshot if no entry follows it.
     pub fn last_index(&self) -> Index {
         self.snapshot.index + self.entries.len() as Index

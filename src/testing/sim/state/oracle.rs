@@ -58,6 +58,8 @@ pub struct Oracle {
     pub waiting_snapshots_max: u64,
     /// The most entries that a log has held behind a snapshot that was being written.
     pub behind_snapshot_max: u64,
+    /// The most bytes of entries that a log has retained before its snapshot.
+    pub retained_bytes_max: u64,
     /// For each key of a cache: the version of each write, by its index.
     pub cached: BTreeMap<Key, BTreeMap<Index, Version>>,
 }
@@ -82,6 +84,7 @@ impl Oracle {
             snapshot_bytes: 0,
             waiting_snapshots_max: 0,
             behind_snapshot_max: 0,
+            retained_bytes_max: 0,
             cached: BTreeMap::new(),
         }
     }

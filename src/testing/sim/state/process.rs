@@ -173,7 +173,7 @@ impl Process {
         let peers: Vec<_> = settings.peers().collect();
         let detector = FailureDetector::new(now, settings.election_timeout, peers);
         let (log_model, handed) = (LogModel::new(&recovered), recovered.snapshot.index);
-        let (life, last, term) = (settings.boot, log_model.last_index(), recovered.hard.term);
+        let (life, last, term) = (settings.boot, recovered.last_index(), recovered.hard.term);
         prepare_writer(&mut writer, plan);
         let replica = Replica::new(now, settings, recovered, rng, &CommandClassifier);
         let (mut shell, delegated_rounds) =
