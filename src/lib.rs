@@ -34,7 +34,8 @@
 //! | `script` | the interpreter of Lua scripts, their sandbox and libraries; it uses no room |
 //! | `replica` | Raft and the eventual mode as one pure state machine: inputs in, effects out |
 //! | `store` | the replicated state: base, overlay, metadata, snapshots, applied requests |
-//! | `wal` | the write-ahead log, snapshots on disk, the data directory, recovery |
+//! | `wal` | the write-ahead log, the data directory, recovery |
+//! | `storage` | snapshots on disk: images, or manifests with key files and value files |
 //! | `archive` | past snapshots and entries in an object store: a directory, or S3 |
 //! | `wire` | frames between peers, and their handshake |
 //! | `psync` | a replica's side of Redis's replication; the commands in an AOF file |
@@ -63,6 +64,7 @@
 //! tls                    ←  client
 //! types tls client       ←  config
 //! replica protocol store ←  service
+//! store wal values       ←  storage  ←  archive  admin
 //! store wal tls          ←  archive  ←  admin
 //! all of these           ←  node
 //! all but node, config   ←  testing
@@ -166,6 +168,9 @@ pub mod search;
 #[cfg(feature = "server")]
 #[cfg_attr(not(house), doc(hidden))]
 pub mod service;
+#[cfg(feature = "server")]
+#[cfg_attr(not(house), doc(hidden))]
+pub mod storage;
 #[cfg(feature = "server")]
 #[cfg_attr(not(house), doc(hidden))]
 pub mod store;

@@ -47,7 +47,8 @@ const LAYERS: &[(&str, &str)] = &[
     ("store", "types codec clock rng replica values commands search"),
     ("wal", "types codec clock rng replica platform"),
     ("wire", "types codec clock rng replica"),
-    ("archive", "types codec clock rng replica store wal tls"),
+    ("storage", "types codec replica store values wal"),
+    ("archive", "types codec clock rng replica store storage wal tls"),
     (
         "service",
         "types codec clock rng replica store protocol values script commands rdb psync search",
@@ -55,12 +56,12 @@ const LAYERS: &[(&str, &str)] = &[
     (
         "node",
         "types codec clock rng replica store wal wire protocol service script config client tls \
-         commands platform psync rdb search health archive",
+         commands platform psync rdb search health storage archive",
     ),
     (
         "testing",
         "types codec clock rng replica store wal wire protocol service values commands psync rdb \
-         script search archive",
+         script search storage archive",
     ),
     (
         "tools",
@@ -70,7 +71,7 @@ const LAYERS: &[(&str, &str)] = &[
     (
         "admin",
         "types codec clock replica store values wal config client node commands protocol psync \
-         rdb script search archive",
+         rdb script search storage archive",
     ),
     ("command_line", "admin config tools"),
     ("main", "admin config node tools command_line platform"),

@@ -10,7 +10,6 @@ use super::survivor::Survivor;
 use super::{Failure, backup};
 use crate::archive::objects;
 use crate::replica::{Standing, members_by};
-use crate::store::Snapshot;
 use crate::types::{Entry, Members, counted, counted_keys};
 use crate::wal::Crashes;
 
@@ -62,12 +61,8 @@ fn describe(dir: &Path) -> Result<Option<Survivor>, Failure> {
         return Ok(None);
     };
     let founders = || Members::founders(&survivor.survey.founders);
-    let (keys, listed, layout) = match survivor.snapshot()? {
-        Some((mut file, path)) => {
-            let summary = Snapshot::verify(&mut file).map_err(Failure::snapshot(&path))?;
-            if summary.meta != survivor.recovered.snapshot {
-                return Err(Failure::data(format!("{}: holds another snapshot", path.display())));
-            }
+    let (keys, listed, layout) = match survivor.verify()? {
+        Some(summary) => {
             (summary.stats.keys, summary.members.unwrap_or_else(founders), summary.layout)
         }
         None => (0, founders(), None),

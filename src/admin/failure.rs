@@ -6,6 +6,7 @@ use std::path::Path;
 
 use crate::client;
 use crate::config::{CallError, ConnectionArgs, ConnectionInfo, Denial};
+use crate::storage::LoadError;
 use crate::store::SnapshotError;
 use crate::wal::{DataDirError, WalError};
 
@@ -94,6 +95,18 @@ impl Failure {
         move |error| match error {
             SnapshotError::Io(error) => Failure::at(path)(error),
             error => Failure::data(format!("{}: {error}", path.display())),
+        }
+    }
+
+    /// For `map_err`: a file of the snapshot in the data directory `dir` cannot be used.
+    pub fn stored(dir: &Path) -> impl FnOnce(LoadError) -> Failure {
+        move |failed| {
+            let path = dir.join(&failed.file);
+            if failed.is_missing() {
+                let path = path.display();
+                return Failure::data(format!("{path}: missing, but the log relies on it"));
+            }
+            Failure::snapshot(&path)(failed.error)
         }
     }
 

@@ -143,8 +143,7 @@ fn is_confirmed() -> Result<bool, Failure> {
 /// writes that it holds.
 fn state(survivor: &Survivor) -> Result<Snapshot, Failure> {
     let mut writer = Writer::new();
-    if let Some((mut file, path)) = survivor.snapshot()? {
-        let snapshot = Snapshot::read(&mut file).map_err(Failure::snapshot(&path))?;
+    if let Some(snapshot) = survivor.load()? {
         drop(writer.restore(snapshot));
     }
     let (term, last) = survivor.end();

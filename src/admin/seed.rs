@@ -15,10 +15,11 @@ use super::backup::earlier_loss;
 use crate::clock::wall_micros;
 use crate::config::Config;
 use crate::replica::{HardState, WalRecord};
+use crate::storage::Snapshots;
 use crate::store::{Resolution, Snapshot};
 use crate::types::groups::Layout;
 use crate::types::{Founding, GroupId, Index, Level, counted};
-use crate::wal::{DataDir, FileDisk, Identity, Snapshots, Wal, WalOptions};
+use crate::wal::{DataDir, FileDisk, Identity, Wal, WalOptions};
 
 /// The most entries per second. No cluster is faster.
 const ENTRIES_MAX: u64 = 1_000_000;
@@ -81,10 +82,7 @@ fn fill(
     let hard = HardState { term: meta.term, founding: Some(founding), ..HardState::default() };
     log.append(&[WalRecord::Hard(hard), WalRecord::Snapshot(meta)]);
     log.close().map_err(Failure::log(dir))?;
-    let snapshots = Snapshots::new(disk);
-    let mut file = snapshots.begin().map_err(Failure::at(dir))?;
-    snapshot.write(&mut file).map_err(Failure::at(dir))?;
-    snapshots.finish(file, meta).map_err(Failure::at(dir))?;
+    Snapshots::new(disk).write(snapshot, &|| Ok(())).map_err(Failure::at(dir))?;
     data_dir.note_cluster(founding, level);
     Ok(data_dir.begin()?)
 }

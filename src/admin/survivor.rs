@@ -1,13 +1,14 @@
 //! The content of a stopped node's directory, read without changing it.
 
-use std::fs::File;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use super::Failure;
 use crate::replica::{Recovered, Standing};
+use crate::storage;
+use crate::store::{Snapshot, Summary};
 use crate::types::{Founding, Index, Term, conflict};
-use crate::wal::{FileDisk, Snapshots, Survey};
+use crate::wal::{FileDisk, Survey};
 
 /// A directory whose log and snapshot are undamaged.
 #[derive(Debug)]
@@ -38,21 +39,18 @@ impl Survivor {
         Ok(Some(Survivor { dir: dir.into(), survey, recovered, founding }))
     }
 
-    /// The file of the snapshot that the log relies on; `None` if it relies on none.
-    pub fn snapshot(&self) -> Result<Option<(File, PathBuf)>, Failure> {
-        let meta = self.recovered.snapshot;
-        if meta.index == 0 {
-            return Ok(None);
-        }
-        let path = self.dir.join(Snapshots::<FileDisk>::name(meta));
-        match File::open(&path) {
-            Ok(file) => Ok(Some((file, path))),
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                let path = path.display();
-                Err(Failure::data(format!("{path}: missing, but the log relies on it")))
-            }
-            Err(error) => Err(Failure::at(&path)(error)),
-        }
+    /// Loads the snapshot that the log relies on; `None` if it relies on none.
+    pub fn load(&self) -> Result<Option<Snapshot>, Failure> {
+        let (disk, meta) = (Arc::new(FileDisk::new(&self.dir)), self.recovered.snapshot);
+        let loaded = (meta.index > 0).then(|| storage::load(disk, meta));
+        loaded.transpose().map_err(Failure::stored(&self.dir))
+    }
+
+    /// Verifies that snapshot without keeping its records.
+    pub fn verify(&self) -> Result<Option<Summary>, Failure> {
+        let (disk, meta) = (Arc::new(FileDisk::new(&self.dir)), self.recovered.snapshot);
+        let verified = (meta.index > 0).then(|| storage::visit(disk, meta, &mut |_| true));
+        verified.transpose().map_err(Failure::stored(&self.dir))
     }
 
     /// The term and the index of the end of its log. Of two logs of one cluster, the one with the

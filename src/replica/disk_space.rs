@@ -9,7 +9,7 @@
 //! reserved for the snapshot takes the deletions, and the snapshot fits after them.
 //!
 //! Another program may take the whole reserve. Deletions then go into the log segments that exist
-//! (`wal/spare.rs`), and a small snapshot replaces a placeholder (`wal/snapshots.rs`).
+//! (`wal/spare.rs`), and a small snapshot replaces a placeholder (`storage/snapshots.rs`).
 
 use super::{DiskSpace, Effects, Heartbeat, Replica};
 use crate::types::{Entry, Level, Rejected};

@@ -208,7 +208,8 @@ pub struct Chunk {
     pub meta: SnapshotMeta,
     /// The offset of these bytes in the snapshot file.
     pub offset: u64,
-    /// The snapshot file's length.
+    /// The length of the image. From feature level 9 on, only the last chunk need have it exactly.
+    /// The others may have an estimate that lies beyond their end.
     pub total: u64,
     /// The bytes.
     pub data: bytes::Bytes,

@@ -574,8 +574,10 @@ impl<'a> Batch<'a> {
             if old.is_large_object() {
                 self.ledger.discard(old);
             }
+            self.ledger.add_successor(record);
+        } else {
+            self.ledger.add(record);
         }
-        self.ledger.add(record);
         let (now, of_fields) = (self.now(), self.time_of_fields());
         let mut old = base.filter(Record::has_value);
         if let Some(expired) = old.take_if(|old| !old.is_live_at(now, of_fields)) {

@@ -180,7 +180,7 @@ impl Batch<'_> {
             replaced.overlay
         };
         self.ledger.garbage.add(freed);
-        self.ledger.add(&changed);
+        self.ledger.add_successor(&changed);
         if let Some(event) = event {
             self.supersede(overlay, !changed.has_value());
             self.notify(Modification::Write { event, record: &changed, former });

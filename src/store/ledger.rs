@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use super::changed_keys::ChangedKeys;
 use super::digest::floor_digest;
 use super::garbage::Garbage;
 use super::huge_values::HugeValues;
@@ -60,6 +61,8 @@ pub(super) struct Ledger {
     pub rewritten: u64,
     /// The bytes that the latest SWAPDB has copied. Only a dry run reads it.
     pub swapped_bytes: u64,
+    /// `None` if the next snapshot must write all records.
+    pub changed_keys: Option<ChangedKeys>,
     /// Records in chunks, by key, that were written since a digest of the state was last complete.
     unread: BTreeMap<Key, Record>,
 }
@@ -160,8 +163,22 @@ impl Ledger {
         }
     }
 
-    /// Adds a record that was written.
+    /// Adds the record of a key that had none.
     pub fn add(&mut self, record: &Record) {
+        self.note_changed(record);
+        self.add_successor(record);
+    }
+
+    fn note_changed(&mut self, record: &Record) {
+        self.changed_keys.take_if(|changed| !changed.try_push(record.key()));
+    }
+
+    /// Adds a record in place of the one that [`Ledger::remove`] has just removed.
+    pub fn add_successor(&mut self, record: &Record) {
+        debug_assert!(
+            self.changed_keys.is_none() || record.version() <= self.totals.latest,
+            "the next list of changed keys would take this key for listed"
+        );
         // The stage of a script needs neither digests nor the order of its tombstones.
         if self.log_time.is_some() {
             self.parts.change(record.key(), |part| part.count(record));
@@ -187,6 +204,9 @@ impl Ledger {
 
     /// Removes a record that was replaced or forgotten.
     pub fn remove(&mut self, record: &Record) {
+        if self.changed_keys.as_ref().is_some_and(|changed| !changed.has_listed(record)) {
+            self.note_changed(record);
+        }
         self.huge.remove(record);
         let is_staged = self.log_time.is_some();
         if is_staged || record.is_chunked() && self.unread.remove(record.key()).is_some() {
@@ -212,6 +232,7 @@ impl Ledger {
 
     /// Removes all records: the current batch has cleared the store.
     pub fn clear(&mut self) {
+        self.changed_keys = None;
         self.tombstones = Tombstones::default();
         self.huge = HugeValues::default();
         self.unread.clear();
@@ -223,6 +244,11 @@ impl Ledger {
 
     /// Removes the records of one database, which the current batch has cleared.
     pub fn clear_database(&mut self, database: Database) {
+        if let Some(changed) = &mut self.changed_keys
+            && !changed.flushed.contains(&database)
+        {
+            changed.flushed.push(database);
+        }
         self.tombstones.clear(database);
         self.huge.clear(database);
         self.unread.retain(|key, _| Database::of(key) != database);

@@ -121,6 +121,7 @@ mod admission;
 mod apply;
 mod base;
 mod catalog;
+mod changed_keys;
 mod changes;
 mod collections;
 mod completions;
@@ -198,6 +199,7 @@ use ledger::Ledger;
 use scripts::Scripts;
 use slot::{SLOTS, Slot};
 
+pub use changed_keys::{ChangedKey, ChangedKeys};
 pub use changes::{Change, Handover};
 pub use digest::StateDigest;
 pub use entropy::seed_entropy;
@@ -214,7 +216,10 @@ pub use requests::{Admission, AppliedRequests};
 pub use resolution::Resolution;
 pub use scratch::Scratch;
 pub use sizes::{AppliedSizes, ServedSizes};
-pub use snapshot::{BackupFile, Manifest, ManifestEntry, Snapshot, SnapshotError, Summary};
+pub use snapshot::{
+    BackupFile, Manifest, ManifestEntry, SlotRecords, Snapshot, SnapshotBuilder, SnapshotError,
+    Summary,
+};
 pub use stage::StagedRecord;
 pub use throttle::{Throttle, WaitFor};
 pub use timer::{Execution, ExecutionObserver, ExecutionTimer};

@@ -11,6 +11,7 @@ use thiserror::Error;
 
 use super::Store;
 use super::apply::{Batch, Merged, empty_maps};
+use super::changed_keys::ChangedKeys;
 use super::changes::{Change, Changes, Modification};
 use super::digest::StateDigest;
 use super::garbage::Garbage;
@@ -429,7 +430,23 @@ impl Writer {
             parts,
             unread,
             freed,
+            changed_keys: None,
         }
+    }
+
+    /// A snapshot for the node's own disk, which knows the keys changed since the previous one.
+    pub fn snapshot_with_changes(&mut self) -> Snapshot {
+        let changed_keys = self.ledger.changed_keys.take();
+        self.note_changed_keys();
+        Snapshot { changed_keys, ..self.snapshot() }
+    }
+
+    /// Begins a new list of changed keys, because the disk has the present state.
+    pub fn note_changed_keys(&mut self) {
+        let (totals, since) = (self.ledger.totals, self.applied);
+        let is_used = self.members.as_ref().is_some_and(|it| it.level() >= Level::KEY_FILES);
+        self.ledger.changed_keys =
+            is_used.then(|| ChangedKeys::new(since, totals.latest, totals.stats.memory()));
     }
 
     /// Replaces the whole state by `snapshot`, which should be ahead of the applied index. Returns
@@ -457,6 +474,7 @@ impl Writer {
             parts,
             unread,
             freed,
+            changed_keys: _,
         } = snapshot;
         let ledger = mem::replace(&mut self.ledger, Ledger::of(totals, parts, unread));
         // A database that the snapshot lacks is empty now.

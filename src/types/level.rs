@@ -27,6 +27,7 @@
 //! | | heartbeats carry the headroom of the disk, and whether the indexes answer |
 //! | | users that are kept to databases; a change of an index carries its user's prefixes |
 //! | | proposals name their predecessors; WATCH in the log; scripts on uncommitted rounds |
+//! | | incremental snapshots |
 //!
 //! **Levels up to [`Level::RELEASED`] are frozen:** their bytes and the results of their entries
 //! never change. All work for the coming release shares the next level. A new operation, field or
@@ -134,6 +135,9 @@ impl Level {
 
     /// A proposal may depend on one that is not committed yet, and the log may hold WATCH.
     pub const PIPELINES: Level = Level(9);
+
+    /// Snapshots lie in key files and value files, and are sent before their length is known.
+    pub const KEY_FILES: Level = Level(9);
 
     /// The newest level of the last release.
     pub const RELEASED: Level = Level(8);

@@ -57,6 +57,11 @@ pub trait Disk: Send + Sync {
     /// Opens a file for reading and writing.
     fn open(&self, name: &str) -> io::Result<Self::File>;
 
+    /// Opens a file for reading, also on a volume that takes no writes.
+    fn open_to_read(&self, name: &str) -> io::Result<Self::File> {
+        self.open(name)
+    }
+
     /// The length of a file, in bytes.
     fn len(&self, file: &Self::File) -> io::Result<u64>;
 
@@ -105,7 +110,7 @@ impl FileDisk {
     }
 
     /// The size of the file system; `None` if it does not tell.
-    pub(super) fn volume_bytes(&self) -> Option<u64> {
+    pub fn volume_bytes(&self) -> Option<u64> {
         self.volume().map(|volume| volume.f_blocks.saturating_mul(volume.f_frsize))
     }
 
@@ -223,6 +228,11 @@ impl Disk for FileDisk {
     fn open(&self, name: &str) -> io::Result<File> {
         let path = self.path(name);
         OpenOptions::new().read(true).write(true).open(&path).map_err(|e| naming(&path, e))
+    }
+
+    fn open_to_read(&self, name: &str) -> io::Result<File> {
+        let path = self.path(name);
+        File::open(&path).map_err(|e| naming(&path, e))
     }
 
     fn len(&self, file: &File) -> io::Result<u64> {

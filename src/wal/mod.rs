@@ -1,5 +1,5 @@
 //! The write-ahead log: the records of a replica, durable before any message tells of them. In the
-//! same directory, on the same [`Disk`], lie the snapshots that let the log be cut ([`Snapshots`])
+//! same directory, on the same [`Disk`], lie the snapshots that let the log be cut (`storage`)
 //! and the file that says which node owns the directory ([`DataDir`]).
 //!
 //! # Use
@@ -73,7 +73,8 @@ pub use error::WalError;
 pub use identity::Identity;
 pub use reader::LogReader;
 pub use snapshots::{
-    IncomingSnapshot, OutgoingSnapshot, SnapshotReader, SnapshotWriter, Snapshots, is_full,
+    KEY_FILE, PLACEHOLDER, UNFINISHED, VALUE_FILE, data_file_hash, data_file_name, is_data_file,
+    is_full, snapshot_name, snapshot_of,
 };
 pub use spare::SpareJob;
 

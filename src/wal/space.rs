@@ -3,7 +3,7 @@
 use std::io;
 
 use super::segment::FileKind;
-use super::snapshots::{PLACEHOLDER, Snapshots, UNFINISHED};
+use super::snapshots::{PLACEHOLDER, UNFINISHED, data_file_index, snapshot_name};
 use super::spare::SPARES_MAX;
 use super::{Disk, FileDisk, Wal, WalOptions};
 use crate::replica::DiskSpace;
@@ -31,19 +31,21 @@ impl<D: Disk> Wal<D> {
     pub fn space(&self) -> io::Result<Option<DiskSpace>> {
         let files = self.disk.list()?;
         let Some(free) = self.disk.free_bytes() else { return Ok(None) };
-        let relied_on = Snapshots::<D>::name(self.durable.snapshot);
+        let relied_on = snapshot_name(self.durable.snapshot);
         let (mut spares, mut reusable, mut snapshot, mut sealed) = (0, 0, 0, 0);
         let placeholder = files.iter().find(|(name, _)| name == PLACEHOLDER).map_or(0, |it| it.1);
         for (name, len) in files {
             let is_spare =
                 matches!(FileKind::of(&name), FileKind::Spare(_) | FileKind::Unfinished(_));
+            let written_at = data_file_index(&name);
+            let is_ahead = written_at.is_some_and(|index| index > self.durable.snapshot.index);
             if is_spare {
                 spares += len;
-            } else if name.ends_with(UNFINISHED) {
+            } else if name.ends_with(UNFINISHED) || is_ahead {
                 // An unfinished snapshot lies in the space that is reserved for it.
                 reusable += len;
-            } else if name == relied_on {
-                snapshot = len;
+            } else if name == relied_on || written_at.is_some() {
+                snapshot += len;
             }
         }
         for segment in self.segments.iter().take(self.segments.len().saturating_sub(1)) {

@@ -6,8 +6,9 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 
 use crate::service::groups::SnapshotBytes;
+use crate::storage::SnapshotReader;
 use crate::types::SnapshotMeta;
-use crate::wal::{FileDisk, SnapshotReader};
+use crate::wal::FileDisk;
 
 /// The bytes of one piece. The thread that sends it serves other clients too.
 pub const PIECE_BYTES: usize = 64 << 10;

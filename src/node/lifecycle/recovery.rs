@@ -1,7 +1,6 @@
 //! Recovery: opens the data directory, the log and the snapshot, and decides the incarnation in
 //! which the node takes part. No write lasts unless everything has been found sound.
 
-use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -67,6 +66,7 @@ impl Recovery {
             let (log, found) = open_log(config, disk, options, &mut users_changed_at)?;
             if found.snapshot.index > 0 {
                 writer.restore(load(&snapshots, config, found.snapshot)?);
+                writer.note_changed_keys();
             }
             Ok::<_, Fatal>((log, found))
         })?;
@@ -243,25 +243,22 @@ pub fn load(
     config: &Config,
     meta: SnapshotMeta,
 ) -> Result<Snapshot, Fatal> {
-    let path = config.dir.join(FileSnapshots::name(meta));
-    let path = path.display();
     let remedy = "Move this node's data directory away and start it with an empty one, so that it \
                   learns from its peers";
-    let mut file = snapshots.open(meta).map_err(|error| match error.kind() {
-        ErrorKind::NotFound => {
-            Fatal::Data(format!("{path}: missing, but the log relies on it. {remedy}"))
+    snapshots.resume(meta).map_err(|failed| {
+        let path = config.dir.join(&failed.file);
+        let path = path.display();
+        match &failed.error {
+            _ if failed.is_missing() => {
+                Fatal::Data(format!("{path}: missing, but the log relies on it. {remedy}"))
+            }
+            SnapshotError::Io(error) => Fatal::Io(format!("{path}: {error}")),
+            error @ SnapshotError::NewerFormat(_) => {
+                Fatal::Data(format!("{path}: {error}: upgrade this program"))
+            }
+            error => Fatal::Data(format!("{path}: {error}. {remedy}")),
         }
-        _ => Fatal::Io(error.to_string()),
-    })?;
-    match Snapshot::read(&mut file) {
-        Ok(snapshot) if snapshot.meta() == meta => Ok(snapshot),
-        Ok(_) => Err(Fatal::Data(format!("{path}: holds another snapshot. {remedy}"))),
-        Err(SnapshotError::Io(error)) => Err(Fatal::Io(format!("{path}: {error}"))),
-        Err(error @ SnapshotError::NewerFormat(_)) => {
-            Err(Fatal::Data(format!("{path}: {error}: upgrade this program")))
-        }
-        Err(error) => Err(Fatal::Data(format!("{path}: {error}. {remedy}"))),
-    }
+    })
 }
 
 #[cfg(test)]

@@ -228,6 +228,11 @@ impl ServingLink<'_> {
             match snapshot.next(*term)? {
                 Some(chunk) => encode_chunk(&chunk, &mut output.out),
                 None => {
+                    if let Some(error) = snapshot.failure() {
+                        let warning =
+                            format!("Cannot send the snapshot, and will write it anew: {error}");
+                        self.shared.log_limiter.warn(&warning);
+                    }
                     output.snapshot = None;
                     self.snapshot_ended(true);
                 }

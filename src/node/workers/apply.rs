@@ -182,7 +182,7 @@ impl Applier<'_> {
             }
             ApplyWork::Snapshot(meta) => {
                 debug_assert_eq!(meta, self.writer.applied());
-                let snapshot = Box::new(self.writer.snapshot());
+                let snapshot = Box::new(self.writer.snapshot_with_changes());
                 let hold = self.snapshots.begin_own();
                 let _ = self.snapshot_work.send(SnapshotWork::Write(snapshot, hold));
             }

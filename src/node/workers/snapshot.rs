@@ -1,12 +1,13 @@
 //! The snapshot thread: writes snapshots, verifies those of peers, makes spare log segments, and
 //! reads long values for digests. So neither the wal nor the apply thread waits for bulk work. The
-//! files themselves are the part of [`crate::wal::Snapshots`]. Between its jobs it looks whether
+//! files themselves are the part of [`crate::storage`]. Between its jobs it looks whether
 //! the node's files are still there.
 //!
 //! Left out: spares while a snapshot is being written. A log that fills more than one segment in
 //! that time makes its next segment itself.
 
-use std::io::{self, Write};
+use std::cell::Cell;
+use std::io;
 use std::mem;
 use std::sync::atomic::Ordering;
 use std::thread;
@@ -37,47 +38,27 @@ const SECOND_COPY_BYTES_MAX: u64 = 128 << 20;
 /// at once would cost a page fault for each.
 const BUSY_LOG_BYTES: usize = 32 << 20;
 
-/// Makes a snapshot durable. Returns its length in bytes.
+/// Makes a snapshot durable, and returns the bytes written. It writes half of the time and rests
+/// the other half, so that clients' threads find a processor and the disk free. It fails when the
+/// node stops.
 fn write(
     snapshots: &FileSnapshots,
     snapshot: Snapshot,
     hold: &SnapshotHold,
     stop: &Stop,
 ) -> io::Result<u64> {
-    let (mut part, meta) = (snapshots.begin()?, snapshot.meta());
-    let bytes =
-        snapshot.write(&mut Unhurried { part: &mut part, hold, stop, rested: Instant::now() })?;
-    snapshots.finish(part, meta)?;
-    Ok(bytes)
-}
-
-/// Writes half of the time and rests the other half, so that clients' threads find a processor and
-/// the disk free. Fails when the node stops.
-struct Unhurried<'a> {
-    part: &'a mut SnapshotFile,
-    hold: &'a SnapshotHold,
-    stop: &'a Stop,
-    /// The end of the latest rest.
-    rested: Instant,
-}
-
-impl Write for Unhurried<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.stop.is_set() {
+    let rested = Cell::new(Instant::now());
+    snapshots.write(snapshot, &|| {
+        if stop.is_set() {
             return Err(io::Error::other("the node is stopping"));
         }
-        let written = self.part.write(bytes)?;
         // A rest would only delay the writes that wait for this snapshot.
-        if !self.hold.is_awaited() {
-            thread::sleep(self.rested.elapsed().min(REST_MAX));
+        if !hold.is_awaited() {
+            thread::sleep(rested.get().elapsed().min(REST_MAX));
         }
-        self.rested = Instant::now();
-        Ok(written)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.part.flush()
-    }
+        rested.set(Instant::now());
+        Ok(())
+    })
 }
 
 /// Verifies a snapshot from a peer, and makes it durable.
@@ -152,6 +133,7 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
         }
         if looked.elapsed() >= LOOK_INTERVAL {
             looked = Instant::now();
+            warn_if_not_removed(shared, shared.snapshots.remove_unpinned());
             shared.snapshots.hold_space();
             shared.core.check_space();
             mem::take(&mut held).free(&mut held);
@@ -188,7 +170,7 @@ fn write_own(shared: &Shared, snapshot: Snapshot, hold: &SnapshotHold) {
             log::error!(target: "FAILURE", "Disk full: no space for a snapshot");
             shared.core.step([Input::SnapshotFailed]);
         }
-        // Cut short by `Unhurried`. The unfinished file is removed with its `SnapshotFile`.
+        // Cut short by `write`, and its files are removed.
         Err(_) if shared.stop.is_set() => {}
         Err(error) => shared.stop.fail(Fatal::Io(format!("writing a snapshot: {error}"))),
     }
@@ -222,12 +204,16 @@ fn arrived(shared: &Shared, from: NodeId, meta: SnapshotMeta, part: SnapshotFile
 /// Removes snapshots older than the one that the log relies on. That need not be the latest
 /// snapshot: the replica has no use for a snapshot that arrives when its log is already beyond it.
 fn remove_older(shared: &Shared) {
-    if let Some(relied_on) = shared.core.durable_snapshot()
-        && let Err(error) = shared.snapshots.remove_older(relied_on)
-    {
-        shared.log_limiter.warn(&format!("Cannot remove an old snapshot: {error}"));
+    if let Some(relied_on) = shared.core.durable_snapshot() {
+        warn_if_not_removed(shared, shared.snapshots.remove_older(relied_on));
     }
     shared.core.check_space();
+}
+
+fn warn_if_not_removed(shared: &Shared, removed: io::Result<()>) {
+    if let Err(error) = removed {
+        shared.log_limiter.warn(&format!("Cannot remove an old snapshot: {error}"));
+    }
 }
 
 /// Makes a spare segment. False if writes are refused, because the disk has no space for it.
@@ -318,7 +304,7 @@ mod tests {
             late.apply(&Entry { index, term: 1, payload: Payload::Noop }, false).unwrap();
         }
         let snapshot = late.snapshot();
-        let mut part = shared.snapshots.begin().unwrap();
+        let mut part = shared.snapshots.begin_from(NodeId(2)).unwrap();
         let meta = snapshot.meta();
         snapshot.write(&mut part).unwrap();
         assert!(relied_on < meta && meta.index < shared.core.status().commit);

@@ -68,6 +68,7 @@ mod outline;
 mod records;
 mod reshard;
 mod section;
+mod split;
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -77,6 +78,7 @@ use std::sync::Arc;
 use thiserror::Error;
 
 use super::Stats;
+use super::changed_keys::ChangedKeys;
 use super::completions::Completions;
 use super::deletions::Deletions;
 use super::groups::{GroupsSnapshot, Locks, OpenTransaction};
@@ -93,6 +95,7 @@ use crate::types::{Founding, Index, Level, Members, Record, SnapshotMeta, Source
 pub use backup_file::{BackupFile, Manifest, ManifestEntry};
 use records::SlotsBuilder;
 use section::{SectionReader, SectionWriter, decode_whole};
+pub use split::{SlotRecords, SnapshotBuilder};
 
 const MAGIC: [u8; 8] = *b"NSIMAGE\n";
 const FORMAT: u8 = 3;
@@ -138,6 +141,8 @@ pub struct Snapshot {
     pub(super) unread: Vec<Record>,
     /// Records that the store has replaced since an earlier snapshot, and no longer needs.
     pub(super) freed: Vec<Record>,
+    /// The keys that have changed since an earlier snapshot, if they are known.
+    pub(super) changed_keys: Option<ChangedKeys>,
 }
 
 /// The facts about a snapshot, without its records.
@@ -186,6 +191,12 @@ pub enum SnapshotError {
 }
 
 impl Snapshot {
+    /// The first bytes of the byte form.
+    pub const MAGIC: [u8; 8] = MAGIC;
+
+    /// The first bytes of a file in a data directory that only names the files with the records.
+    pub const MANIFEST_MAGIC: [u8; 8] = *b"NSFILES\n";
+
     /// The last applied index and its term.
     pub fn meta(&self) -> SnapshotMeta {
         self.meta
@@ -297,21 +308,10 @@ impl Snapshot {
 
     /// Writes the byte form in large pieces, and returns its length in bytes. Does not flush.
     pub fn write(self, out: &mut dyn Write) -> io::Result<u64> {
-        let Snapshot { meta, founding, members, requests, slots, totals, unread, .. } = self;
         let mut sink = SectionWriter { out, offset: 0 };
-        sink.head(meta, founding)?;
+        self.write_before_records(&mut sink)?;
+        let Snapshot { slots, totals, unread, .. } = self;
         let mut content = Vec::with_capacity(SECTION_LEN);
-        requests.encode(&mut content);
-        sink.section(REQUESTS, &mut content)?;
-        if let Some(members) = members {
-            members.encode(&mut content);
-            sink.section(MEMBERS, &mut content)?;
-        }
-        sink.metadata(&self.metadata, ..Level::SCRIPTS)?;
-        for mut script in self.scripts.encoded() {
-            sink.section(SCRIPT, &mut script)?;
-        }
-        sink.metadata(&self.metadata, Level::SCRIPTS..)?;
         // Each slot's map is released as soon as it is written: from then on the store changes it
         // in place again.
         for slot in slots.into_values().flatten().filter(|slot| !slot.is_empty()) {
@@ -354,6 +354,22 @@ impl Snapshot {
         Ok(sink.offset)
     }
 
+    fn write_before_records(&self, sink: &mut SectionWriter<'_>) -> io::Result<()> {
+        sink.head(self.meta, self.founding)?;
+        let mut content = Vec::new();
+        self.requests.encode(&mut content);
+        sink.section(REQUESTS, &mut content)?;
+        if let Some(members) = &self.members {
+            members.encode(&mut content);
+            sink.section(MEMBERS, &mut content)?;
+        }
+        sink.metadata(&self.metadata, ..Level::SCRIPTS)?;
+        for mut script in self.scripts.encoded() {
+            sink.section(SCRIPT, &mut script)?;
+        }
+        sink.metadata(&self.metadata, Level::SCRIPTS..)
+    }
+
     /// Reads the byte form, which must fill `input` to its end. Reads in large pieces: no buffering
     /// is needed around a file.
     pub fn read(input: &mut dyn Read) -> Result<Snapshot, SnapshotError> {
@@ -375,7 +391,8 @@ impl Snapshot {
         Snapshot::read_into(SlotsBuilder::that_shows(see), input).map(Snapshot::summary)
     }
 
-    fn summary(self) -> Summary {
+    /// The facts about it.
+    pub fn summary(self) -> Summary {
         let (written, layout, in_doubt) = (self.written(), self.layout().cloned(), self.in_doubt());
         let (stats, restored_empty) = (self.stats(), self.restored_empty());
         let Snapshot { meta, founding, members, metadata, .. } = self;
@@ -449,6 +466,7 @@ impl Snapshot {
             parts,
             unread,
             freed,
+            changed_keys: None,
         })
     }
 }

@@ -60,6 +60,7 @@ impl Snapshot {
             parts,
             unread,
             freed,
+            changed_keys: None,
         })
     }
 

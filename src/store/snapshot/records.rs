@@ -43,7 +43,7 @@ pub(super) fn by_key(slot: &Map) -> impl Iterator<Item = &Record> {
 const PART_LEN: usize = SECTION_LEN / 2;
 
 /// Stands in the kind of a record that goes on in the next one.
-const MORE: u8 = 1 << 7;
+pub(super) const MORE: u8 = 1 << 7;
 
 /// Appends a record to the content of a section, and writes the section when it is full.
 pub(super) fn put(
@@ -208,30 +208,33 @@ impl<'a> SlotsBuilder<'a> {
     pub fn push_all(&mut self, input: &mut StreamReader<'_>) -> Result<(), Malformed> {
         let mut key = Vec::new();
         while !input.has_ended() {
-            let record = read(input, &mut key)?;
-            let slot = slot_of(record.key());
-            // Strictly ascending: a repeated section or key is found here, and each map is built
-            // once.
-            let is_ascending = match self.records.last() {
-                Some(last) => (self.slot, last.key()) < (slot, record.key()),
-                None => true,
-            };
-            if !is_ascending {
-                return Err(Malformed("records out of order"));
-            }
-            if slot > self.slot {
-                self.finish_slots(slot);
-            }
-            self.totals.add(&record);
-            self.databases.change(record.key(), |part| part.add(&record));
-            if let Some(see) = &mut self.see {
-                self.records.clear();
-                if !see(&record) {
-                    return Err(Malformed("not read to its end"));
-                }
-            }
-            self.records.push(record);
+            self.push(read(input, &mut key)?)?;
         }
+        Ok(())
+    }
+
+    pub fn push(&mut self, record: Record) -> Result<(), Malformed> {
+        let slot = slot_of(record.key());
+        // Strictly ascending: a repeated section or key is found here, and each map is built once.
+        let is_ascending = match self.records.last() {
+            Some(last) => (self.slot, last.key()) < (slot, record.key()),
+            None => true,
+        };
+        if !is_ascending {
+            return Err(Malformed("records out of order"));
+        }
+        if slot > self.slot {
+            self.finish_slots(slot);
+        }
+        self.totals.add(&record);
+        self.databases.change(record.key(), |part| part.add(&record));
+        if let Some(see) = &mut self.see {
+            self.records.clear();
+            if !see(&record) {
+                return Err(Malformed("not read to its end"));
+            }
+        }
+        self.records.push(record);
         Ok(())
     }
 

@@ -4,7 +4,9 @@ use std::io::{self, Read, Write};
 
 use bytes::BufMut;
 
-use super::{FORMAT, FORMAT_WITHOUT_FOUNDING, MAGIC, RECORDS, SECTION_LEN, SnapshotError};
+use super::{
+    FORMAT, FORMAT_WITHOUT_FOUNDING, MAGIC, RECORDS, SECTION_LEN, Snapshot, SnapshotError,
+};
 use crate::codec::{Malformed, Reader, pieces};
 use crate::types::{Founding, GroupId, SnapshotMeta};
 
@@ -115,6 +117,9 @@ impl<'a> SectionReader<'a> {
 
     pub fn head(&mut self) -> Result<(SnapshotMeta, Option<Founding>), SnapshotError> {
         let start: [u8; HEAD_START_LEN] = self.array()?;
+        if start.starts_with(&Snapshot::MANIFEST_MAGIC) {
+            return Err(self.corrupt("this is a manifest, which needs its whole data directory"));
+        }
         if !start.starts_with(&MAGIC) {
             return Err(self.corrupt("this is no snapshot"));
         }

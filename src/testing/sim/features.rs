@@ -93,6 +93,8 @@ pub enum Feature {
     EntryCache,
     /// In the end a delegated script kills each interpreter that runs it.
     FatalScripts,
+    /// Snapshots are incremental, in files of a few records.
+    KeyFiles,
 }
 
 /// The pairs that no run has, each with its reason. A seed that draws both keeps the first.
@@ -123,6 +125,7 @@ impl Feature {
             StuckLogs | CrashLoops | HeavyTransactions | LongRequests | LongCalls => 3,
             EntryCache => 2,
             SearchBatches => 6,
+            KeyFiles => 2,
             // Many requests are refused in these runs, which leaves less for the other checks.
             Maxmemory | Bursts | UpgradeFrom6 | Replicaof => 8,
         }

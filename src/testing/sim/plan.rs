@@ -7,6 +7,7 @@ use crate::protocol::Limits;
 use crate::replica::Settings;
 use crate::replica::progress::Window;
 use crate::rng::Rng;
+use crate::storage;
 use crate::testing::sim::faults::{self, Fault};
 use crate::testing::sim::features::{Feature, Features};
 use crate::testing::sim::options::Options;
@@ -64,6 +65,8 @@ pub struct Plan {
     pub snapshot_micros: u64,
     /// Of 1000 snapshots, the number that find no room on the disk.
     pub snapshots_failed: u64,
+    /// `None` for those of a server, within which every simulated snapshot is an image.
+    pub snapshot_limits: Option<storage::Limits>,
     pub segment_bytes: u64,
     /// The greatest error of a monotonic clock's speed, in millionths.
     pub rate_ppm_max: u64,
@@ -166,6 +169,7 @@ impl Plan {
             apply_micros: any(&[20, 200, 5_000]),
             snapshot_micros: any(&[500, 20_000, 200_000]),
             snapshots_failed: any(&[0, 50, 300]),
+            snapshot_limits: None,
             segment_bytes: any(&[2_000, 8_000, 64_000]),
             rate_ppm_max: any(&[0, 100, 10_000, 100_000]),
             eventual_share: any(&[0, 1, 1, 2, 3]),
@@ -216,6 +220,11 @@ impl Plan {
             self.has(Feature::ThriftyReads).then_some(Duration::from_millis(30));
         if self.has(Feature::EntryCache) {
             self.evict_entries(seed);
+        }
+        if self.has(Feature::KeyFiles) {
+            let mut rng = Feature::KeyFiles.parameters(seed);
+            let (file_bytes, lap_bytes_min) = (256 << rng.below(8), 16 << rng.below(5));
+            self.snapshot_limits = Some(storage::Limits { file_bytes, lap_bytes_min });
         }
         if !self.has(Feature::CommitBroadcasts) {
             self.settings.commit_broadcast_delay = None;

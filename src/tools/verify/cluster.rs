@@ -64,7 +64,7 @@ pub fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// All snapshots, and all segments of the log except the last.
+/// All files of snapshots, and all segments of the log except the last.
 fn sealed(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut paths = Vec::new();
     for entry in fs::read_dir(dir)? {
@@ -78,7 +78,7 @@ fn sealed(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files: Vec<_> =
         paths.iter().filter(|path| named(path, "wal-", ".log")).cloned().collect();
     files.pop();
-    files.extend(paths.into_iter().filter(|path| named(path, "snapshot-", ".image")));
+    files.extend(paths.into_iter().filter(|path| named(path, "snapshot-", "")));
     Ok(files)
 }
 

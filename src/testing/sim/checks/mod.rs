@@ -12,6 +12,7 @@ mod following;
 mod fresh;
 mod full_disks;
 mod invariants;
+mod key_files;
 mod long_requests;
 mod overlap;
 mod retention;

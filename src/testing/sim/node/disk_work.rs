@@ -190,12 +190,12 @@ impl World {
 
     /// The apply thread takes a snapshot of its state.
     pub fn take_snapshot(&mut self, node: usize, meta: SnapshotMeta) {
-        let Some(process) = &self.nodes[node].process else { return };
+        let Some(process) = &mut self.nodes[node].process else { return };
         let (life, applied) = (process.life, process.writer.applied());
         if process.writer.store().open_transactions().iter().any(|open| open.is_prepared) {
             self.coverage.groups.count("snapshots with a transaction in doubt");
         }
-        let snapshot = process.writer.snapshot();
+        let snapshot = process.writer.snapshot_with_changes();
         let mut bytes = Vec::new();
         let written = snapshot.clone().write(&mut bytes);
         // The snapshot belongs between two entries, exactly behind the one that the replica has
@@ -230,6 +230,7 @@ impl World {
                 self.note(node, [7, meta.index, 0], || {
                     format!("has snapshot {}", words::meta(&meta))
                 });
+                self.check_key_files(node, meta);
                 self.tidy_snapshots(node);
                 self.step(node, vec![Input::SnapshotTaken { meta, bytes }]);
             }

@@ -25,6 +25,7 @@ impl World {
             return;
         }
         let id = self.nodes[node].id;
+        self.nodes[node].disk.reset_snapshots(self.plan.snapshot_limits);
         let interrupted = self.interrupt_start(node);
         let (mut recovered, snapshot) = match self.open_directory(node) {
             Ok(found) => found,
@@ -112,6 +113,7 @@ impl World {
         }
         if let Some(snapshot) = snapshot {
             writer.restore(self.spoil_snapshot(snapshot));
+            writer.note_changed_keys();
         }
         if let Some(start) = self.nodes[node].traced_start.clone() {
             start.prepare(&writer.store());
@@ -194,7 +196,7 @@ impl World {
     }
 
     /// True if the disk still has a file in which a bit has flipped.
-    fn is_rotten(&self, node: usize) -> bool {
+    pub fn is_rotten(&self, node: usize) -> bool {
         let SimNode { disk, rotten, .. } = &self.nodes[node];
         rotten.iter().any(|name| disk.has(name))
     }

@@ -15,16 +15,17 @@ use std::sync::Arc;
 use super::log_model::LogModel;
 use crate::replica::{DiskSpace, Greeting, HardState, Recovered, StoredEntries, WalRecord};
 use crate::rng::Rng;
+use crate::storage::{self, Limits, LoadError, OutgoingSnapshot, SnapshotWriter, Snapshots};
 use crate::store::{Snapshot, SnapshotError};
 use crate::testing::{LogJob, MemoryDisk};
 use crate::types::{Entry, Members, NodeId, SnapshotMeta};
-use crate::wal::{
-    self, Disk as _, OutgoingSnapshot, SnapshotWriter, Snapshots, SpareJob, Wal, WalError,
-    WalOptions,
-};
+use crate::wal::{Disk as _, SpareJob, Wal, WalError, WalOptions};
 
 /// A crash interrupts the unfinished work within this many changes of the disk.
 const CRASH_WITHIN: u64 = 14;
+
+/// That number while a snapshot is written into key files.
+const CRASH_WITHIN_KEY_FILES: u64 = 60;
 
 /// The reason why a node cannot start from its directory.
 #[derive(Debug, thiserror::Error)]
@@ -34,7 +35,7 @@ pub enum Unreadable {
     Log(#[from] WalError),
     /// The snapshot that the log relies on.
     #[error("{0}")]
-    Snapshot(#[from] SnapshotError),
+    Snapshot(#[from] LoadError),
     /// The log holds neither the synced records nor these and the ones that were being written.
     #[error("{0}")]
     Forgotten(String),
@@ -80,6 +81,8 @@ pub enum Death {
 pub struct SimDisk {
     pub files: Arc<MemoryDisk>,
     snapshots: Snapshots<MemoryDisk>,
+    /// True if a snapshot may write many files.
+    has_key_files: bool,
     /// Open while a process runs.
     log: Option<Wal<MemoryDisk>>,
     /// The sum of all synced jobs.
@@ -117,6 +120,7 @@ impl SimDisk {
         SimDisk {
             snapshots: Snapshots::new(Arc::clone(&files)),
             files,
+            has_key_files: false,
             log: None,
             synced: LogModel::default(),
             doubtful: None,
@@ -139,6 +143,14 @@ impl SimDisk {
         Some(disk)
     }
 
+    /// Forgets what an earlier process knew of the snapshots. New ones are cut by these limits, or
+    /// else by those of a server.
+    pub fn reset_snapshots(&mut self, limits: Option<Limits>) {
+        self.snapshots =
+            Snapshots::with_limits(Arc::clone(&self.files), limits.unwrap_or_default());
+        self.has_key_files = limits.is_some();
+    }
+
     /// A process starts: reads the log, and the snapshot that it relies on.
     pub fn open(
         &mut self,
@@ -148,7 +160,7 @@ impl SimDisk {
         let options = WalOptions { segment_bytes, ..WalOptions::new(log_id) };
         let (log, recovered) = Wal::open(Arc::clone(&self.files), options)?;
         let meta = recovered.snapshot;
-        let snapshot = if meta.index > 0 { Some(self.load(meta)?) } else { None };
+        let snapshot = if meta.index > 0 { Some(self.snapshots.resume(meta)?) } else { None };
         let found = LogModel::new(&recovered);
         // A crash may lose the jobs that were being written, and may keep them. Nothing else is
         // right.
@@ -285,7 +297,9 @@ impl SimDisk {
     pub fn die<T>(&mut self, death: Death, rng: &mut Rng, unfinished: Unfinished, rest: T) {
         self.queue.clear();
         self.note_doubt();
-        self.files.stop_after(self.files.changes() + rng.below(CRASH_WITHIN));
+        let is_long = self.has_key_files && unfinished.snapshot.is_some();
+        let within = if is_long { CRASH_WITHIN_KEY_FILES } else { CRASH_WITHIN };
+        self.files.stop_after(self.files.changes() + rng.below(within));
         let Unfinished { snapshot, part, spare } = unfinished;
         // The threads of the log and of snapshots work side by side: either may be the first to
         // come to the change at which the disk stops.
@@ -301,6 +315,9 @@ impl SimDisk {
         if let Some((part, meta)) = part {
             let _ = self.snapshots.finish(part, meta);
         }
+        if self.has_key_files {
+            self.remove_older_snapshots();
+        }
         let _ = spare.map(SpareJob::run);
         // A process that dies runs no destructors: those that run here find a dead disk.
         self.files.stop_after(self.files.changes());
@@ -313,17 +330,9 @@ impl SimDisk {
         }
     }
 
-    /// Makes a snapshot durable. Returns its length in bytes.
+    /// Makes a snapshot durable. Returns the bytes written.
     pub fn write(&self, snapshot: Snapshot) -> io::Result<u64> {
-        let (mut part, meta) = (self.snapshots.begin()?, snapshot.meta());
-        let bytes = snapshot.write(&mut part)?;
-        self.snapshots.finish(part, meta)?;
-        Ok(bytes)
-    }
-
-    /// Reads the snapshot of this index and term.
-    pub fn load(&self, meta: SnapshotMeta) -> Result<Snapshot, SnapshotError> {
-        Snapshot::read(&mut self.snapshots.open(meta)?)
+        self.snapshots.write(snapshot, &|| Ok(()))
     }
 
     /// Opens a snapshot to be sent.
@@ -374,7 +383,7 @@ impl SimDisk {
         let last = last.cloned();
         names.retain(|(name, len)| {
             let sealed = is_segment(name) && Some(name) != last.as_ref();
-            *len > 0 && (sealed || name.ends_with(".image"))
+            *len > 0 && (sealed || name.starts_with("snapshot-"))
         });
         let (name, len) = names.get(rng.below(names.len() as u64) as usize)?;
         self.files.flip_bit(name, rng.below(len * 8) as usize);
@@ -398,4 +407,4 @@ pub struct Unfinished {
 }
 
 /// A snapshot on its way to a node.
-pub type IncomingSnapshot = wal::IncomingSnapshot<MemoryDisk>;
+pub type IncomingSnapshot = storage::IncomingSnapshot<MemoryDisk>;

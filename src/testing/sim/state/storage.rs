@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::disk::{IncomingSnapshot, Unfinished};
 use crate::clock::Now;
+use crate::storage::{OutgoingSnapshot, SnapshotWriter};
 use crate::store::Snapshot;
 use crate::testing::MemoryDisk;
 use crate::types::SnapshotMeta;
-use crate::wal::{OutgoingSnapshot, SnapshotWriter, SpareJob};
+use crate::wal::SpareJob;
 
 /// The files that a process has under way, and the reports of full disks that it has made.
 #[derive(Debug, Default)]

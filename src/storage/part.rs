@@ -1,0 +1,180 @@
+//! A file that is being written, and the steps that make it durable.
+//!
+//! It is written under another name, synced, renamed, and the directory synced. It is synced piece
+//! by piece, so that the log's small syncs never queue behind hundreds of megabytes. Synced pieces
+//! leave the page cache at once: recycled pages cost the system less than fresh ones, and as a rule
+//! the file is not read before a restart.
+
+use std::cell::Cell;
+use std::io::{self, Read, Write};
+use std::sync::Arc;
+
+use xxhash_rust::xxh3::Xxh3;
+
+use super::files::{FileSink, NewFile, StoredFile};
+use crate::types::Index;
+use crate::wal::{Disk, UNFINISHED, data_file_name};
+
+/// Bytes of a snapshot between two syncs while it is written: the most that a sync of the log may
+/// have to wait for at the disk, a millisecond or so.
+const SYNC_BYTES: u64 = 512 << 10;
+
+/// Called after each write of a snapshot. It may rest, or end the snapshot with an error.
+pub type Pace<'a> = &'a dyn Fn() -> io::Result<()>;
+
+/// A snapshot as a stream of bytes.
+#[derive(Debug)]
+pub struct SnapshotReader<D: Disk> {
+    disk: Arc<D>,
+    file: D::File,
+    offset: u64,
+}
+
+impl<D: Disk> Read for SnapshotReader<D> {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        let len = self.disk.read_at(&self.file, self.offset, bytes)?;
+        self.offset += len as u64;
+        Ok(len)
+    }
+}
+
+/// A snapshot that is being written. Dropping it removes its file unless that is finished.
+#[derive(Debug)]
+pub struct SnapshotWriter<D: Disk> {
+    disk: Arc<D>,
+    file: D::File,
+    /// `None` once the snapshot is finished.
+    name: Option<String>,
+    pub(super) offset: u64,
+    synced: u64,
+    /// True if the snapshot is read as soon as it is whole.
+    is_read_back: bool,
+}
+
+impl<D: Disk> SnapshotWriter<D> {
+    pub(super) fn create(disk: &Arc<D>, name: String, is_read_back: bool) -> io::Result<Self> {
+        let (disk, name) = (Arc::clone(disk), name + UNFINISHED);
+        let file = disk.begin(&name)?;
+        Ok(SnapshotWriter { disk, file, name: Some(name), offset: 0, synced: 0, is_read_back })
+    }
+
+    /// Gives the file its final name, durably.
+    pub(super) fn finish(mut self, final_name: &str) -> io::Result<()> {
+        // The content becomes durable before the name: a file with a final name is whole.
+        self.disk.sync(&self.file)?;
+        if let Some(name) = &self.name {
+            self.disk.rename(name, final_name)?;
+        }
+        self.name = None;
+        Ok(())
+    }
+
+    /// Reads the bytes written so far, from the beginning.
+    ///
+    /// # Errors
+    /// The disk's.
+    pub fn read(&self) -> io::Result<SnapshotReader<D>> {
+        let name = self.name.as_deref().unwrap_or_default();
+        let file = self.disk.open(name)?;
+        Ok(SnapshotReader { disk: Arc::clone(&self.disk), file, offset: 0 })
+    }
+
+    /// Reads the last `len` bytes written so far.
+    ///
+    /// # Errors
+    /// The disk's.
+    pub fn read_last(&self, len: u64) -> io::Result<SnapshotReader<D>> {
+        let mut reader = self.read()?;
+        reader.offset = self.offset.saturating_sub(len);
+        Ok(reader)
+    }
+}
+
+impl<D: Disk> Write for SnapshotWriter<D> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.disk.write_at(&self.file, self.offset, bytes)?;
+        self.offset += bytes.len() as u64;
+        if self.offset - self.synced >= SYNC_BYTES {
+            self.disk.sync(&self.file)?;
+            // A snapshot from a peer is verified next: it should still be in the page cache then.
+            if !self.is_read_back {
+                // The piece just synced is left out: its pages are not on the system's lists yet,
+                // and to fetch them there the system would interrupt every processor.
+                self.disk.forget(&self.file, 0, self.synced);
+            }
+            self.synced = self.offset;
+        }
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl<D: Disk> Drop for SnapshotWriter<D> {
+    fn drop(&mut self) {
+        if let Some(name) = &self.name {
+            // A file that cannot be removed now is removed at the next start.
+            let _ = self.disk.remove(name);
+        }
+    }
+}
+
+/// Makes the files of one snapshot.
+pub(super) struct Output<'a, D> {
+    pub disk: &'a Arc<D>,
+    pub index: Index,
+    pub pace: Pace<'a>,
+    /// The files that it has begun.
+    pub files: Cell<u64>,
+    /// The bytes that it has written.
+    pub bytes: Cell<u64>,
+}
+
+impl<D: Disk> Output<'_, D> {
+    pub fn begin(&self) -> io::Result<OutputFile<'_, D>> {
+        let name = format!("writing-{}", self.files.replace(self.files.get() + 1));
+        let part = SnapshotWriter::create(self.disk, name, false)?;
+        Ok(OutputFile { output: self, part, hash: None })
+    }
+}
+
+impl<D: Disk> FileSink for Output<'_, D> {
+    fn create(&self) -> io::Result<Box<dyn NewFile + '_>> {
+        Ok(Box::new(OutputFile { hash: Some(Xxh3::new()), ..self.begin()? }))
+    }
+}
+
+/// A file of an [`Output`].
+pub(super) struct OutputFile<'a, D: Disk> {
+    output: &'a Output<'a, D>,
+    pub part: SnapshotWriter<D>,
+    /// `None` for the root file, whose name has no hash.
+    hash: Option<Xxh3>,
+}
+
+impl<D: Disk> Write for OutputFile<'_, D> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.part.write_all(bytes)?;
+        if let Some(hash) = &mut self.hash {
+            hash.update(bytes);
+        }
+        self.output.bytes.set(self.output.bytes.get() + bytes.len() as u64);
+        (self.output.pace)()?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl<D: Disk> NewFile for OutputFile<'_, D> {
+    fn finish(self: Box<Self>, suffix: &str) -> io::Result<StoredFile> {
+        let hash = self.hash.as_ref().map_or(0, Xxh3::digest);
+        let (name, len) = (data_file_name(self.output.index, hash, suffix), self.part.offset);
+        self.part.finish(&name)?;
+        Ok(StoredFile { name, len })
+    }
+}

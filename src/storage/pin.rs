@@ -1,0 +1,114 @@
+//! A snapshot that stays on the disk while it is sent, uploaded, or kept for an undo.
+
+use std::fmt;
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+use xxhash_rust::xxh3::Xxh3;
+
+use super::files::{FileSource, FileStream, LoadError, StoredFile, read_exact};
+use super::manifest::Manifest;
+use crate::store::Snapshot;
+use crate::types::SnapshotMeta;
+use crate::wal::{Disk, data_file_hash, snapshot_name};
+
+/// The bytes of one read, while a file is verified.
+const READ_LEN: usize = 256 << 10;
+
+/// The files of a snapshot. None of them is removed before this value is dropped.
+pub struct Pinned {
+    meta: SnapshotMeta,
+    files: Vec<StoredFile>,
+    source: Arc<dyn FileSource>,
+    /// The flag of the directory.
+    is_damaged: Arc<AtomicBool>,
+}
+
+impl Pinned {
+    pub(super) fn open<D: Disk + 'static>(
+        disk: &Arc<D>,
+        meta: SnapshotMeta,
+        is_damaged: &Arc<AtomicBool>,
+    ) -> io::Result<Pinned> {
+        let name = snapshot_name(meta);
+        let file = disk.open_to_read(&name)?;
+        let root = StoredFile { name: name.clone(), len: disk.len(&file)? };
+        let source: Arc<dyn FileSource> =
+            Arc::new(OpenRoot { disk: Arc::clone(disk), name, file: Mutex::new(file) });
+        let manifest = Manifest::read(&mut FileStream::root(Arc::clone(&source), meta))?;
+        let files = manifest.unwrap_or_default().files().cloned().chain([root]).collect();
+        Ok(Pinned { meta, files, source, is_damaged: Arc::clone(is_damaged) })
+    }
+
+    /// The snapshot's index and term.
+    pub fn meta(&self) -> SnapshotMeta {
+        self.meta
+    }
+
+    /// All its files. The root file is the last.
+    pub fn files(&self) -> &[StoredFile] {
+        &self.files
+    }
+
+    /// Reads all of one of its files, and checks it without building a value.
+    ///
+    /// # Errors
+    /// The disk's, or `InvalidData` with the name of the file. If the file is damaged or missing,
+    /// the next snapshot builds on no older one.
+    pub fn verify(&self, file: &StoredFile) -> io::Result<()> {
+        self.check(file).map_err(io::Error::from).inspect_err(|error| {
+            let is_lost = matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::NotFound);
+            // Relaxed: no other memory depends on it.
+            self.is_damaged.fetch_or(is_lost, Ordering::Relaxed);
+        })
+    }
+
+    fn check(&self, file: &StoredFile) -> Result<(), LoadError> {
+        let Some(expected) = data_file_hash(&file.name) else {
+            let mut root = FileStream::root(Arc::clone(&self.source), self.meta);
+            Manifest::read(&mut root)?;
+            let outline = Snapshot::read_outline(&mut root);
+            return outline.map(drop).map_err(|error| LoadError::of(&file.name, error));
+        };
+        let (mut hash, mut piece) = (Xxh3::new(), Vec::new());
+        for offset in (0..file.len).step_by(READ_LEN) {
+            piece.resize((file.len - offset).min(READ_LEN as u64) as usize, 0);
+            read_exact(self, &file.name, offset, &mut piece)?;
+            hash.update(&piece);
+        }
+        if hash.digest() != expected {
+            return Err(LoadError::corrupt(&file.name, 0, "hash of the file"));
+        }
+        Ok(())
+    }
+}
+
+impl FileSource for Pinned {
+    fn read_file(&self, name: &str, offset: u64, bytes: &mut [u8]) -> io::Result<usize> {
+        self.source.read_file(name, offset, bytes)
+    }
+}
+
+impl fmt::Debug for Pinned {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Pinned").field(&self.meta).finish()
+    }
+}
+
+/// A directory with one root file held open: a second snapshot of the same index takes its name.
+struct OpenRoot<D: Disk> {
+    disk: Arc<D>,
+    name: String,
+    file: Mutex<D::File>,
+}
+
+impl<D: Disk> FileSource for OpenRoot<D> {
+    fn read_file(&self, name: &str, offset: u64, bytes: &mut [u8]) -> io::Result<usize> {
+        if name == self.name {
+            return self.disk.read_at(&self.file.lock(), offset, bytes);
+        }
+        self.disk.read_file(name, offset, bytes)
+    }
+}

@@ -1,0 +1,308 @@
+//! The snapshots in a node's directory: which form a new one takes, and when a file may go.
+
+use std::io::{self, ErrorKind, Write};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+
+use super::files::{Limits, LoadError};
+use super::part::{Output, Pace, SnapshotWriter};
+use super::pin::Pinned;
+use super::read::read;
+use super::write::{Previous, data_bytes, write_records};
+use crate::store::{Snapshot, SnapshotBuilder};
+use crate::types::{Index, Level, NodeId, SnapshotMeta};
+use crate::wal::{
+    Disk, FileDisk, PLACEHOLDER, UNFINISHED, is_data_file, snapshot_name, snapshot_of,
+};
+
+/// The placeholder takes the volume divided by this, …
+const PLACEHOLDER_PART: u64 = 64;
+
+/// … but no more than this.
+const PLACEHOLDER_BYTES_MAX: u64 = 2 << 20;
+
+/// The snapshots in a node's directory.
+pub struct Snapshots<D> {
+    pub(super) disk: Arc<D>,
+    limits: Limits,
+    /// Numbers the files that come from peers, and those for backups.
+    next_part: AtomicU64,
+    /// Locked while files are written or removed: no root file names a new file yet. This lock
+    /// comes before that of `pins`.
+    previous: Mutex<Option<Previous>>,
+    /// True if a reader has failed at a file, on which no new snapshot may build then.
+    pub(super) is_damaged: Arc<AtomicBool>,
+    pins: Mutex<Pins>,
+}
+
+#[derive(Default)]
+struct Pins {
+    held: Vec<Weak<Pinned>>,
+    /// The snapshots that only a pin has kept from their removal.
+    obsolete: Vec<SnapshotMeta>,
+    /// The snapshots that are being removed, and take no new pin.
+    leaving: Vec<SnapshotMeta>,
+}
+
+impl Snapshots<FileDisk> {
+    /// Makes the placeholder, or gives it its full length. The next call repeats a failed attempt.
+    pub fn hold_space(&self) {
+        let (wanted, free) = (self.placeholder_bytes(), self.disk.free_bytes().unwrap_or(0));
+        let len = match self.disk.open(PLACEHOLDER).and_then(|file| self.disk.len(&file)) {
+            Ok(held) if held < wanted && wanted < free / 2 => wanted,
+            // A start on a full volume has used some of its space, and a spare segment would take
+            // the rest. The file system needs a few blocks of its own.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => wanted.min(free - free / 16),
+            _ => 0,
+        };
+        if len > 0 {
+            let _ = self.disk.reserve(PLACEHOLDER, len);
+        }
+    }
+
+    /// Removes the placeholder, if a snapshot of about `least` to `most` bytes may need its space.
+    pub fn release_space(&self, least: u64, most: u64) {
+        let len = self.placeholder_bytes();
+        // A hopeless attempt would only offer the space to the program that has filled the volume.
+        if self.disk.free_bytes().is_some_and(|free| free < most + len && least < free + len) {
+            let _ = self.disk.remove(PLACEHOLDER);
+        }
+    }
+
+    fn placeholder_bytes(&self) -> u64 {
+        (self.disk.volume_bytes().unwrap_or(0) / PLACEHOLDER_PART).min(PLACEHOLDER_BYTES_MAX)
+    }
+}
+
+impl<D: Disk + 'static> Snapshots<D> {
+    /// The snapshots on `disk`.
+    pub fn new(disk: Arc<D>) -> Snapshots<D> {
+        Snapshots::with_limits(disk, Limits::default())
+    }
+
+    /// The snapshots on `disk`, of which new ones are cut by other limits than a server's.
+    pub fn with_limits(disk: Arc<D>, limits: Limits) -> Snapshots<D> {
+        let (next_part, previous, is_damaged, pins) = Default::default();
+        Snapshots { disk, limits, next_part, previous, is_damaged, pins }
+    }
+
+    /// Loads the snapshot with which a node starts. The next one builds on its files, if the store
+    /// [notes its changes](crate::store::Writer::note_changed_keys).
+    pub fn resume(&self, meta: SnapshotMeta) -> Result<Snapshot, LoadError> {
+        let (snapshot, previous) = read(self.disk.clone(), meta, SnapshotBuilder::default())?;
+        *self.previous.lock() = previous;
+        Ok(snapshot)
+    }
+
+    /// Makes a snapshot of this node's own state durable. Returns the bytes that it has written.
+    ///
+    /// # Errors
+    /// Those of the disk and of `pace`. Older snapshots stay whole, and the next one is complete.
+    pub fn write(&self, snapshot: Snapshot, pace: Pace<'_>) -> io::Result<u64> {
+        let written = self.write_files(snapshot, pace);
+        if written.is_err() {
+            // A full disk needs the space of the finished files. Otherwise a start removes them.
+            let _ = self.remove(&|_| false);
+        }
+        written
+    }
+
+    fn write_files(&self, mut snapshot: Snapshot, pace: Pace<'_>) -> io::Result<u64> {
+        let (mut latest, meta) = (self.previous.lock(), snapshot.meta());
+        // Relaxed: no other memory depends on it.
+        let is_damaged = self.is_damaged.swap(false, Ordering::Relaxed);
+        let previous = latest.take().filter(|it| !is_damaged && self.has_files_of(it));
+        let (files, bytes) = Default::default();
+        let output = Output { disk: &self.disk, index: meta.index, pace, files, bytes };
+        let mut root = output.begin()?;
+        let mut written = None;
+        if self.wants_key_files(&snapshot) {
+            let records = write_records(&mut snapshot, previous, &output, self.limits)?;
+            root.write_all(&written.insert(records).manifest.encode())?;
+        }
+        snapshot.write(&mut root)?;
+        self.finish(root.part, meta)?;
+        *latest = written;
+        Ok(output.bytes.get())
+    }
+
+    fn wants_key_files(&self, snapshot: &Snapshot) -> bool {
+        // Key files hold dead bytes too, which must never take the reserve for a whole snapshot
+        // (`replica/disk_space.rs`). An image frees them all.
+        let needed = 2 * snapshot.stats().memory_with_tombstones() + self.limits.file_bytes;
+        snapshot.level() >= Level::KEY_FILES
+            && data_bytes(snapshot) >= self.limits.lap_bytes_min
+            && self.disk.free_bytes().is_none_or(|free| free >= needed)
+    }
+
+    /// False if a snapshot from a peer has replaced the files, or somebody has removed or cut one.
+    fn has_files_of(&self, previous: &Previous) -> bool {
+        previous.manifest.files().all(|file| {
+            let len = self.disk.open_to_read(&file.name).and_then(|open| self.disk.len(&open));
+            len.is_ok_and(|len| len == file.len)
+        })
+    }
+
+    /// Begins the file for the rest of a backup that must leave the memory. It is never finished.
+    ///
+    /// # Errors
+    /// The disk's.
+    pub fn begin_for_backup(&self) -> io::Result<SnapshotWriter<D>> {
+        self.begin("backup")
+    }
+
+    /// Begins the file for an image from a peer.
+    ///
+    /// # Errors
+    /// The disk's.
+    pub fn begin_from(&self, peer: NodeId) -> io::Result<SnapshotWriter<D>> {
+        self.begin(&format!("from-{peer}"))
+    }
+
+    fn begin(&self, purpose: &str) -> io::Result<SnapshotWriter<D>> {
+        // A name of its own, because an earlier snapshot of a peer may still be under verification.
+        // Relaxed: only the numbers' difference matters, and no other memory depends on them.
+        let number = self.next_part.fetch_add(1, Ordering::Relaxed);
+        SnapshotWriter::create(&self.disk, format!("{purpose}-{number}"), true)
+    }
+
+    /// Makes a whole file the root file of this snapshot, durably.
+    ///
+    /// # Errors
+    /// The disk's; then the file is removed.
+    pub fn finish(&self, root: SnapshotWriter<D>, meta: SnapshotMeta) -> io::Result<()> {
+        // A start may have found an earlier root file of this name redundant.
+        self.pins.lock().obsolete.retain(|it| *it != meta);
+        root.finish(&snapshot_name(meta))
+    }
+
+    /// The snapshots in the directory, from the oldest to the newest.
+    ///
+    /// # Errors
+    /// The disk's.
+    pub fn list(&self) -> io::Result<Vec<SnapshotMeta>> {
+        Ok(self.sorted_names()?.iter().filter_map(|name| snapshot_of(name)).collect())
+    }
+
+    fn sorted_names(&self) -> io::Result<Vec<String>> {
+        let mut names: Vec<String> = self.disk.list()?.into_iter().map(|(name, _)| name).collect();
+        // Fixed-width hexadecimal numbers sort by name as by index and term.
+        names.sort();
+        names.dedup();
+        Ok(names)
+    }
+
+    /// Keeps the files of a snapshot until the result is dropped. Any thread may call it.
+    ///
+    /// # Errors
+    /// The disk's; `NotFound` if the snapshot is gone, `InvalidData` if its root file is damaged.
+    pub fn pin(&self, meta: SnapshotMeta) -> io::Result<Arc<Pinned>> {
+        let mut pins = self.pins.lock();
+        if pins.leaving.contains(&meta) {
+            return Err(ErrorKind::NotFound.into());
+        }
+        let pinned = Arc::new(Pinned::open(&self.disk, meta, &self.is_damaged)?);
+        pins.held.push(Arc::downgrade(&pinned));
+        Ok(pinned)
+    }
+
+    /// Removes the files of the snapshots that an earlier process left unfinished.
+    ///
+    /// # Errors
+    /// The disk's.
+    pub fn remove_unfinished(&self) -> io::Result<()> {
+        for (name, _) in self.disk.list()? {
+            if name.ends_with(UNFINISHED) {
+                self.disk.remove(&name)?;
+            }
+        }
+        self.remove(&|_| false)
+    }
+
+    /// Removes all snapshots older than `meta`. Call it only after the log's snapshot record of
+    /// `meta` is durable: until then recovery needs the older snapshot.
+    ///
+    /// # Errors
+    /// The disk's.
+    pub fn remove_older(&self, meta: SnapshotMeta) -> io::Result<()> {
+        self.remove(&|other| other < meta)
+    }
+
+    /// At a start: removes the snapshots that a crash has left beside `kept`, as far as the log up
+    /// to `last` makes them redundant. They would take the space of the next snapshot.
+    ///
+    /// # Errors
+    /// The disk's.
+    pub fn remove_redundant(&self, kept: SnapshotMeta, last: Index) -> io::Result<()> {
+        self.remove(&|other| other.index <= last && other != kept)
+    }
+
+    /// Removes the files that only pins have kept, once these are dropped. Call it now and then.
+    ///
+    /// # Errors
+    /// The disk's.
+    pub fn remove_unpinned(&self) -> io::Result<()> {
+        let has_dropped = self.pins.lock().held.iter().any(|pin| pin.strong_count() == 0);
+        if has_dropped { self.remove(&|_| false) } else { Ok(()) }
+    }
+
+    /// Removes the obsolete root files that no pin holds, and then the files that nothing names.
+    fn remove(&self, is_obsolete: &dyn Fn(SnapshotMeta) -> bool) -> io::Result<()> {
+        let _no_writes = self.previous.lock();
+        let names = self.sorted_names()?;
+        let mut kept: Vec<_> = names.iter().filter_map(|name| snapshot_of(name)).collect();
+        let (pinned, leaving) = self.pins.lock().choose_leaving(&mut kept, is_obsolete);
+        // Not under the lock of the pins: each removal waits for the disk.
+        let removed = leaving.iter().try_for_each(|meta| self.disk.remove(&snapshot_name(*meta)));
+        self.pins.lock().leaving.clear();
+        removed?;
+        self.remove_unnamed(&names, &kept, pinned)
+    }
+
+    fn remove_unnamed(
+        &self,
+        names: &[String],
+        kept: &[SnapshotMeta],
+        mut users: Vec<Arc<Pinned>>,
+    ) -> io::Result<()> {
+        let mut is_unnamed: Vec<bool> = names.iter().map(|name| is_data_file(name)).collect();
+        if !is_unnamed.contains(&true) {
+            return Ok(());
+        }
+        for meta in kept {
+            match Pinned::open(&self.disk, *meta, &self.is_damaged) {
+                Ok(user) => users.push(Arc::new(user)),
+                // A damaged manifest may name any file. A later snapshot makes it obsolete.
+                Err(error) if error.kind() == ErrorKind::InvalidData => return Ok(()),
+                Err(error) => return Err(error),
+            }
+        }
+        for file in users.iter().flat_map(|user| user.files()) {
+            if let Ok(at) = names.binary_search(&file.name) {
+                is_unnamed[at] = false;
+            }
+        }
+        let mut unnamed = names.iter().zip(is_unnamed).filter(|(_, is_unnamed)| *is_unnamed);
+        unnamed.try_for_each(|(name, _)| self.disk.remove(name))
+    }
+}
+
+impl Pins {
+    /// Takes the snapshots that may go now out of `all`. Returns the pins, and those snapshots.
+    fn choose_leaving(
+        &mut self,
+        all: &mut Vec<SnapshotMeta>,
+        is_obsolete: &dyn Fn(SnapshotMeta) -> bool,
+    ) -> (Vec<Arc<Pinned>>, Vec<SnapshotMeta>) {
+        self.held.retain(|pin| pin.strong_count() > 0);
+        let pinned: Vec<_> = self.held.iter().filter_map(Weak::upgrade).collect();
+        let obsolete =
+            all.iter().filter(|meta| is_obsolete(**meta) || self.obsolete.contains(meta));
+        let is_pinned = |meta: &SnapshotMeta| pinned.iter().any(|pin| pin.meta() == *meta);
+        (self.obsolete, self.leaving) = obsolete.copied().partition(is_pinned);
+        all.retain(|meta| !self.leaving.contains(meta));
+        (pinned, self.leaving.clone())
+    }
+}

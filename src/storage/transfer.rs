@@ -1,0 +1,164 @@
+//! A snapshot on its way between two nodes, as an image in chunks.
+
+use std::fmt;
+use std::io::{self, ErrorKind, Write};
+use std::mem;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::files::{FileStream, LoadError};
+use super::image::ImageStream;
+use super::manifest::Manifest;
+use super::part::SnapshotWriter;
+use super::snapshots::Snapshots;
+use crate::replica::Chunk;
+use crate::types::{NodeId, SnapshotMeta, Term};
+use crate::wal::{Disk, snapshot_name};
+
+/// A snapshot on its way to a peer. It stays readable after newer ones have replaced it.
+pub struct OutgoingSnapshot<D: Disk> {
+    source: Source<D>,
+    meta: SnapshotMeta,
+    offset: u64,
+    /// The length of the image. That of merged files is an estimate until their end.
+    total: u64,
+    chunk_bytes: u64,
+}
+
+enum Source<D: Disk> {
+    File(Arc<D>, D::File),
+    Merged { image: Box<ImageStream>, ahead: Vec<u8>, is_damaged: Arc<AtomicBool> },
+    Failed(LoadError),
+}
+
+impl<D: Disk + 'static> Snapshots<D> {
+    /// Opens a snapshot to be sent, in chunks of `chunk_bytes`.
+    ///
+    /// # Errors
+    /// The disk's; `NotFound` if there is no such snapshot.
+    pub fn open_to_send(
+        &self,
+        meta: SnapshotMeta,
+        chunk_bytes: u64,
+    ) -> io::Result<OutgoingSnapshot<D>> {
+        let file = self.disk.open_to_read(&snapshot_name(meta))?;
+        let (mut total, mut source) =
+            (self.disk.len(&file)?, Source::File(Arc::clone(&self.disk), file));
+        match self.pin(meta) {
+            Ok(pinned) => {
+                let mut root = FileStream::root(pinned, meta);
+                if let Some(manifest) = Manifest::read(&mut root)? {
+                    let image = Box::new(ImageStream::new(root, &manifest));
+                    let is_damaged = Arc::clone(&self.is_damaged);
+                    source = Source::Merged { image, ahead: Vec::new(), is_damaged };
+                    total += manifest.data_bytes;
+                }
+            }
+            // The peer refuses a damaged root file, and the replica then takes a new snapshot.
+            Err(error) if error.kind() == ErrorKind::InvalidData => {}
+            Err(error) => return Err(error),
+        }
+        Ok(OutgoingSnapshot { source, meta, offset: 0, total, chunk_bytes })
+    }
+}
+
+impl<D: Disk> OutgoingSnapshot<D> {
+    /// The usual length of a chunk, in bytes: small enough that heartbeats between two chunks are
+    /// never late.
+    pub const CHUNK_BYTES: u64 = 256 << 10;
+
+    /// The next chunk; `None` after the last, and after a [failure](OutgoingSnapshot::failure).
+    ///
+    /// # Errors
+    /// The disk's.
+    pub fn next(&mut self, term: Term) -> io::Result<Option<Chunk>> {
+        let OutgoingSnapshot { meta, offset, chunk_bytes, .. } = *self;
+        if offset == self.total {
+            return Ok(None);
+        }
+        let data = match &mut self.source {
+            Source::Failed(_) => return Ok(None),
+            Source::File(disk, file) => {
+                let mut data = vec![0; (self.total - offset).min(chunk_bytes) as usize];
+                let len = disk.read_at(file, offset, &mut data)?;
+                data.truncate(len);
+                data
+            }
+            Source::Merged { image, ahead, is_damaged } => {
+                let mut has_more = Ok(true);
+                while matches!(has_more, Ok(true)) && ahead.len() as u64 <= chunk_bytes {
+                    has_more = image.next(ahead);
+                }
+                let known = offset + ahead.len() as u64;
+                self.total = match has_more {
+                    Ok(true) => self.total.max(known),
+                    Ok(false) => known,
+                    Err(error) => {
+                        // Relaxed: no other memory depends on it.
+                        is_damaged.store(true, Ordering::Relaxed);
+                        self.source = Source::Failed(error);
+                        return Ok(None);
+                    }
+                };
+                let rest = ahead.split_off(ahead.len().min(chunk_bytes as usize));
+                mem::replace(ahead, rest)
+            }
+        };
+        if data.is_empty() {
+            return Err(ErrorKind::UnexpectedEof.into());
+        }
+        self.offset += data.len() as u64;
+        Ok(Some(Chunk { term, meta, offset, total: self.total, data: data.into() }))
+    }
+
+    /// The unreadable file at which the chunks have ended. The peer never installs them, so the
+    /// replica takes a new snapshot, and that one builds on no older file.
+    pub fn failure(&self) -> Option<&LoadError> {
+        if let Source::Failed(error) = &self.source { Some(error) } else { None }
+    }
+}
+
+impl<D: Disk> fmt::Debug for OutgoingSnapshot<D> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("OutgoingSnapshot").field(&self.meta).finish()
+    }
+}
+
+/// A snapshot on its way from a peer, written as its chunks come. Owned by the link's reader.
+#[derive(Debug)]
+pub struct IncomingSnapshot<D: Disk> {
+    snapshot: SnapshotWriter<D>,
+    meta: SnapshotMeta,
+}
+
+impl<D: Disk + 'static> IncomingSnapshot<D> {
+    /// Takes a chunk in; returns the file when it is complete. A chunk that does not continue the
+    /// snapshot begins a new one if it is a first chunk, and is dropped if not.
+    ///
+    /// # Errors
+    /// The disk's.
+    pub fn take(
+        incoming: &mut Option<IncomingSnapshot<D>>,
+        snapshots: &Snapshots<D>,
+        from: NodeId,
+        chunk: &Chunk,
+    ) -> io::Result<Option<SnapshotWriter<D>>> {
+        // The peer restarts from offset 0 after a lost link, or with a newer snapshot (§7, figure
+        // 13: a chunk at offset 0 creates a new file). Assignment removes the old file.
+        if chunk.offset == 0 {
+            let snapshot = snapshots.begin_from(from)?;
+            *incoming = Some(IncomingSnapshot { snapshot, meta: chunk.meta });
+        }
+        let Some(open) = incoming else { return Ok(None) };
+        // Chunks are written in order and never beyond the announced length. A chunk of another
+        // snapshot is left over from an earlier sending.
+        let offset = open.snapshot.offset;
+        let fits = offset + chunk.data.len() as u64 <= chunk.total;
+        if (open.meta, offset) != (chunk.meta, chunk.offset) || !fits {
+            return Ok(None);
+        }
+        open.snapshot.write_all(&chunk.data)?;
+        let is_complete = open.snapshot.offset == chunk.total;
+        Ok(if is_complete { incoming.take().map(|complete| complete.snapshot) } else { None })
+    }
+}

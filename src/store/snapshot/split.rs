@@ -1,0 +1,93 @@
+//! A snapshot whose records are stored apart from its other sections, as `storage` keeps them.
+
+use std::io::{self, Read};
+use std::mem;
+
+use super::records::{self, SlotsBuilder};
+use super::section::SectionWriter;
+use super::{RECORDS, Snapshot, SnapshotError};
+use crate::codec::Malformed;
+use crate::store::changed_keys::ChangedKeys;
+use crate::store::map::Map;
+use crate::store::slot::slots_of;
+use crate::types::Record;
+
+/// The records of one slot of a snapshot. Until they are dropped, the store writes beside them.
+pub struct SlotRecords {
+    /// The slot, counted through all databases.
+    pub slot: u32,
+    map: Map,
+}
+
+impl SlotRecords {
+    /// The record of a key.
+    pub fn get(&self, key: &[u8]) -> Option<&Record> {
+        self.map.get(key)
+    }
+
+    /// The records in a random order.
+    pub fn iter(&self) -> impl Iterator<Item = &Record> {
+        self.map.iter()
+    }
+
+    /// The records in the order of their keys.
+    pub fn sorted(&self) -> impl Iterator<Item = &Record> {
+        records::by_key(&self.map)
+    }
+}
+
+impl Snapshot {
+    /// Stands in the code of a record whose object goes on in the next record.
+    pub const MORE: u8 = records::MORE;
+
+    /// Takes out the slots that have records, in ascending order. [`Snapshot::write`] then writes
+    /// all other sections, with the counts and the digest of the whole state.
+    pub fn take_slots(&mut self) -> Vec<SlotRecords> {
+        let mut slots = Vec::new();
+        for (database, maps) in mem::take(&mut self.slots) {
+            for (slot, map) in slots_of(database).zip(maps).filter(|(_, map)| !map.is_empty()) {
+                slots.push(SlotRecords { slot: slot as u32, map });
+            }
+        }
+        slots
+    }
+
+    /// Takes out the keys that have changed since an earlier snapshot, if they are known.
+    pub fn take_changed_keys(&mut self) -> Option<ChangedKeys> {
+        self.changed_keys.take()
+    }
+
+    /// The offset of the records in the byte form.
+    pub fn records_offset(&self) -> io::Result<u64> {
+        let mut sink = SectionWriter { out: &mut io::sink(), offset: 0 };
+        self.write_before_records(&mut sink)?;
+        Ok(sink.offset)
+    }
+
+    /// Moves encoded records into a section at the end of `out`. From feature level 9 on, a record
+    /// may go on in the next section.
+    pub fn put_records_section(content: &mut Vec<u8>, out: &mut Vec<u8>) -> io::Result<()> {
+        SectionWriter { out, offset: 0 }.section(RECORDS, content)
+    }
+}
+
+/// Puts a snapshot together from its records and its other sections.
+#[derive(Default)]
+pub struct SnapshotBuilder<'a>(SlotsBuilder<'a>);
+
+impl<'a> SnapshotBuilder<'a> {
+    /// A builder that keeps no record, and shows each to `see` until that returns false.
+    pub fn that_shows(see: &'a mut dyn FnMut(&Record) -> bool) -> SnapshotBuilder<'a> {
+        SnapshotBuilder(SlotsBuilder::that_shows(see))
+    }
+
+    /// Takes the next record, in the order of slots and keys.
+    pub fn push(&mut self, record: Record) -> Result<(), Malformed> {
+        self.0.push(record)
+    }
+
+    /// Reads the rest of the byte form, and verifies the counts and the digest of all records.
+    pub fn finish(self, rest: &mut dyn Read) -> Result<Snapshot, SnapshotError> {
+        Snapshot::read_into(self.0, rest)
+    }
+}

@@ -1,0 +1,25 @@
+//! Incremental snapshots: the files hold the state, whenever the node may have to start from them.
+
+use crate::storage;
+use crate::testing::sim::features::Feature;
+use crate::testing::sim::world::World;
+use crate::types::SnapshotMeta;
+
+impl World {
+    /// A node has written a snapshot. Until the log has its record, a start needs the earlier one.
+    pub fn check_key_files(&mut self, node: usize, meta: SnapshotMeta) {
+        if !self.plan.has(Feature::KeyFiles) || self.is_rotten(node) {
+            return;
+        }
+        let (id, disk) = (self.nodes[node].id, &self.nodes[node].disk);
+        let verify = |meta| storage::visit(disk.files.clone(), meta, &mut |_| true).err();
+        let relied_on = Some(disk.synced.snapshot).filter(|it| it.index > 0);
+        if let Some(error) = verify(meta) {
+            self.fail("the files of a snapshot hold its state", format!("{id}: {error}"));
+        } else if let Some(error) = relied_on.and_then(verify) {
+            self.fail("the snapshot of the log stays whole", format!("{id}: {error}"));
+        } else if disk.snapshots().pin(meta).is_ok_and(|pinned| pinned.files().len() > 1) {
+            self.coverage.exercise(Feature::KeyFiles);
+        }
+    }
+}
