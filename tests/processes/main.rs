@@ -33,6 +33,7 @@ mod groups_tools;
 mod health;
 mod in_flight;
 mod json;
+mod key_files;
 mod lab;
 mod last_words;
 mod libraries;
