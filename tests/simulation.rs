@@ -249,6 +249,15 @@ fn a_fatal_script_ends_only_the_leader() {
 }
 
 #[test]
+fn an_archive_that_fails_restores_each_state_that_it_offers() {
+    let paths: [Path; 2] = [
+        ("an outage has left a gap", |c| c.archive_gaps),
+        ("old entries have expired", |c| c.archive_expiries),
+    ];
+    take_paths("archive", &paths);
+}
+
+#[test]
 fn members_take_turns_for_long_requests() {
     take_paths("long-requests", &[]);
 }

@@ -3,6 +3,7 @@
 
 use std::fmt::Display;
 use std::io::{self, ErrorKind};
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -40,13 +41,13 @@ impl LogFolder {
 
     /// The snapshots, by ascending index.
     pub fn list_snapshots(&self) -> io::Result<Vec<SnapshotName>> {
-        let objects = self.list(SNAPSHOTS, 0)?;
+        let objects = self.list(SNAPSHOTS, 0..Index::MAX)?;
         Ok(objects.iter().filter_map(|it| SnapshotName::parse(self.log, &it.name)).collect())
     }
 
     /// The objects with entries after this index, by ascending last index. They may overlap.
     pub fn list_entries(&self, after: Index) -> io::Result<Vec<EntriesName>> {
-        let objects = self.list(ENTRIES, after + 1)?;
+        let objects = self.list(ENTRIES, after + 1..Index::MAX)?;
         Ok(objects.iter().filter_map(|it| EntriesName::parse(self.log, &it.name)).collect())
     }
 
@@ -130,9 +131,14 @@ impl LogFolder {
         upload.finish()
     }
 
-    /// The objects of one kind whose names have this index or a later one.
-    pub(super) fn list(&self, kind: &str, from: Index) -> io::Result<Vec<Object>> {
-        self.store.list(&names::in_log(self.log, kind), &names::at_index(self.log, kind, from))
+    /// The objects of one kind whose names have these indexes.
+    pub(super) fn list(&self, kind: &str, indexes: Range<Index>) -> io::Result<Vec<Object>> {
+        let at = |index| names::at_index(self.log, kind, index);
+        self.store.list_between(
+            &names::in_log(self.log, kind),
+            &at(indexes.start),
+            &at(indexes.end),
+        )
     }
 
     fn read(&self, path: &str) -> io::Result<Bytes> {

@@ -15,6 +15,7 @@ mod folder;
 mod format;
 mod names;
 pub mod objects;
+pub mod upload;
 
 pub use catalog::{Catalog, Span};
 pub use folder::LogFolder;

@@ -10,6 +10,7 @@ pub mod pipelines;
 pub mod replay;
 #[cfg(test)]
 pub(crate) mod requests;
+pub mod restore;
 pub mod search;
 pub mod serializability;
 pub mod sim;

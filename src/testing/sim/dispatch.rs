@@ -79,6 +79,7 @@ impl World {
             SimEvent::ClientBytes { connection, bytes, .. } => self.client_bytes(connection, bytes),
             SimEvent::Sweep { node, .. } => self.sweep(node),
             SimEvent::Follow { node, .. } => self.follow(node),
+            SimEvent::Archive { node, .. } => self.work_for_archive(node),
             SimEvent::Source => self.run_source(),
             SimEvent::Script { node, .. } => self.run_scripts(node),
             SimEvent::Pop { node, .. } => self.pop_for_clients(node),

@@ -95,6 +95,8 @@ pub enum Feature {
     FatalScripts,
     /// Snapshots are incremental, in files of a few records.
     KeyFiles,
+    /// Nodes write to an archive that fails now and then, and random indexes are restored from it.
+    Archive,
 }
 
 /// The pairs that no run has, each with its reason. A seed that draws both keeps the first.
@@ -126,6 +128,7 @@ impl Feature {
             EntryCache => 2,
             SearchBatches => 6,
             KeyFiles => 2,
+            Archive => 3,
             // Many requests are refused in these runs, which leaves less for the other checks.
             Maxmemory | Bursts | UpgradeFrom6 | Replicaof => 8,
         }

@@ -212,12 +212,8 @@ impl Plan {
         (self.settings.log_cache_bytes, self.settings.apply_backlog_bytes) = (100, 4_000);
     }
 
-    /// Turns features on. `place` is that of the group in a cluster of several.
-    pub fn enable(&mut self, features: Features, seed: u64, place: Option<usize>) {
-        self.features = features;
-        // Longer than in a server, because simulated clients read far less often.
-        self.settings.read_hedge_delay =
-            self.has(Feature::ThriftyReads).then_some(Duration::from_millis(30));
+    /// Sets the bounds of the log and of the files of snapshots.
+    fn enable_storage(&mut self, seed: u64) {
         if self.has(Feature::EntryCache) {
             self.evict_entries(seed);
         }
@@ -226,6 +222,20 @@ impl Plan {
             let (file_bytes, lap_bytes_min) = (256 << rng.below(8), 16 << rng.below(5));
             self.snapshot_limits = Some(storage::Limits { file_bytes, lap_bytes_min });
         }
+        if self.has(Feature::Archive) {
+            // With the low bound, an outage of the archive leaves a gap.
+            self.settings.retained_log_max =
+                Feature::Archive.parameters(seed).chance(1, 2).then_some(5_000);
+        }
+    }
+
+    /// Turns features on. `place` is that of the group in a cluster of several.
+    pub fn enable(&mut self, features: Features, seed: u64, place: Option<usize>) {
+        self.features = features;
+        // Longer than in a server, because simulated clients read far less often.
+        self.settings.read_hedge_delay =
+            self.has(Feature::ThriftyReads).then_some(Duration::from_millis(30));
+        self.enable_storage(seed);
         if !self.has(Feature::CommitBroadcasts) {
             self.settings.commit_broadcast_delay = None;
         }

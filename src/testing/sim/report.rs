@@ -105,6 +105,10 @@ pub struct Coverage {
     pub indexes_compared: u64,
     /// Times that a query had to wait for a build or for a transaction.
     pub queries_parked: u64,
+    /// Restores from an archive with a gap between two snapshots.
+    pub archive_gaps: u64,
+    /// Restores from an archive whose first entries have expired.
+    pub archive_expiries: u64,
     /// Claims of keys for scripts, once for each node that applies one.
     pub claims: u64,
     /// Rounds that a leader has taken from a follower.

@@ -15,6 +15,7 @@ use crate::testing::sim::options::{Options, TraceDetail};
 use crate::testing::sim::plan::Plan;
 use crate::testing::sim::recording::Recording;
 use crate::testing::sim::report::Coverage;
+use crate::testing::sim::state::archive::SimArchive;
 use crate::testing::sim::state::audience::Audience;
 use crate::testing::sim::state::bursts::Bursts;
 use crate::testing::sim::state::feed_readers::FeedReaders;
@@ -141,6 +142,8 @@ pub struct World {
     pub membership: Option<Membership>,
     /// The Redis that the cluster follows, in a run with [`Feature::Replicaof`].
     pub source: Option<SourceModel>,
+    /// The archive, in a run with [`Feature::Archive`].
+    pub archive: Option<SimArchive>,
 }
 
 impl World {
@@ -193,6 +196,7 @@ impl World {
             delegated: BTreeSet::new(),
             membership,
             source: None,
+            archive: None,
         };
         if options.trace == TraceDetail::Recording {
             let nodes = world.nodes.iter().map(|node| node.id).collect();
@@ -222,6 +226,9 @@ impl World {
         }
         if self.plan.has(Feature::Replicaof) {
             self.begin_source();
+        }
+        if self.plan.has(Feature::Archive) {
+            self.archive = Some(SimArchive::new(Feature::Archive.parameters(self.fault_seed)));
         }
         if self.plan.has_searchers() {
             self.begin_search();

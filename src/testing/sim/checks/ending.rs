@@ -54,6 +54,7 @@ impl World {
         self.leave_crash_loops();
         self.take_turns_for_long_requests();
         self.survive_a_fatal_script();
+        self.await_archive();
         self.wait("expired keys are deleted", SERVICE_MAX, |world| {
             let stores = world.nodes.iter().filter_map(|node| node.process.as_ref());
             stores.map(|process| process.writer.store().stats()).all(|stats| stats.expires == 0)
@@ -75,6 +76,13 @@ impl World {
         self.recover_from_disk();
         let undecided = self.judge(histories);
         Report { steps, undecided, ..self.report() }
+    }
+
+    /// The archive catches up, and is judged.
+    pub fn await_archive(&mut self) {
+        let (index, wall_ms) = (self.oracle.commits(), self.wall(0) / 1000);
+        self.wait("the archive catches up", RECOVERY_MAX, |it| it.has_archived(index, wall_ms));
+        self.check_archive();
     }
 
     /// The numbers of the run so far.
@@ -139,7 +147,9 @@ impl World {
         let nodes = self.nodes.iter().map(|node| {
             let status = node.process.as_ref().map(|process| process.shell.replica().status());
             let standing = node.process.as_ref().map(|process| &process.log_model.hard.standing);
-            format!("\n    {} {standing:?} {status:?}", node.id)
+            let archive = node.process.as_ref().and_then(|process| process.archive.as_ref());
+            let archive = archive.map(|threads| format!(" {threads:?}")).unwrap_or_default();
+            format!("\n    {} {standing:?} {status:?}{archive}", node.id)
         });
         let open =
             self.load.requests.iter().enumerate().filter(|(_, r)| r.state == RequestState::Open);

@@ -174,6 +174,7 @@ impl World {
         });
         self.wait("queries are answered", SERVICE_MAX, |world| world.searchers.are_content());
         self.end_following();
+        self.await_archive();
         self.wait("all nodes agree", SERVICE_MAX, |world| {
             world.all_changes_are_told() && world.all_agree()
         });

@@ -452,6 +452,7 @@ impl World {
 
     /// State Machine Safety (§5.4.3): equal logs give equal states.
     fn check_digest(&mut self, node: usize, index: Index, digest: u64) {
+        self.note_state_for_archive(node, index);
         let at = (index as usize).wrapping_sub(1);
         let Some(known) = self.oracle.committed.get_mut(at) else {
             return self.fail("only what is committed is applied", format!("{index}"));

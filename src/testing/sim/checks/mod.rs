@@ -1,6 +1,7 @@
 //! `invariants` and `eventual` check each step. `ending` leads a run through calm and judgement,
 //! and uses `fresh` and `fairness` in calm.
 
+mod archive;
 mod crash_loops;
 pub mod ending;
 mod eventual;

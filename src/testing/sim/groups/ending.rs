@@ -48,6 +48,7 @@ impl Federation {
             Self::look_at_queues,
             Self::back_up_in_calm,
             Self::close_bank,
+            Self::await_archives,
             Self::agree,
         ];
         for scene in scenes {
@@ -76,6 +77,18 @@ impl Federation {
             (0..cluster.worlds.len()).all(is_upgraded)
         });
         self.settle();
+    }
+
+    /// The archive of each group catches up, and is judged.
+    fn await_archives(&mut self) {
+        for place in 0..self.worlds.len() {
+            let world = &self.worlds[place];
+            let (index, wall_ms) = (world.oracle.commits(), world.wall(0) / 1000);
+            self.wait("the archive catches up", RECOVERY_MAX, |cluster| {
+                cluster.worlds[place].has_archived(index, wall_ms)
+            });
+            self.worlds[place].check_archive();
+        }
     }
 
     /// All groups see all constants and have equal metadata, and the nodes of each group agree.

@@ -91,6 +91,7 @@ impl World {
         self.want_spare(node);
         self.schedule_sweep(node, Duration::from_millis(1));
         self.schedule_timers(node);
+        self.start_archiving(node);
     }
 
     /// Reads the log and its snapshot. The whole log is compared with its model first.

@@ -70,6 +70,8 @@ pub enum SimEvent {
     Sweep { node: usize, life: u64 },
     /// The thread that follows a source begins, or wakes up.
     Follow { node: usize, life: u64 },
+    /// The threads of the archive wake up.
+    Archive { node: usize, life: u64 },
     /// The source executes a command.
     Source,
     /// The thread that runs scripts wakes up.
@@ -128,6 +130,7 @@ impl SimEvent {
             | SimEvent::ClientBytes { node, life, .. }
             | SimEvent::Sweep { node, life }
             | SimEvent::Follow { node, life }
+            | SimEvent::Archive { node, life }
             | SimEvent::Groups { node, life }
             | SimEvent::Pop { node, life }
             | SimEvent::Script { node, life }

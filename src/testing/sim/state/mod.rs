@@ -1,6 +1,7 @@
 //! The parts of a world: processes, disks, links, clients, events, and the facts that checks
 //! remember. No file here knows the world.
 
+pub mod archive;
 pub mod audience;
 pub mod bursts;
 pub mod call_reader;

@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use super::archive::ArchiveThreads;
 use super::call_reader::CallReader;
 use super::client_loop::{ClientLoop, LoopInbox};
 use super::log_model::LogModel;
@@ -102,6 +103,8 @@ pub struct Process {
     pub groups: Option<Box<GroupThread>>,
     /// Its thread for the source, while it leads a cluster that follows one.
     pub follow: Option<FollowThread>,
+    /// Its threads for the archive, once it knows the cluster's id.
+    pub archive: Option<Box<ArchiveThreads>>,
     pub call_reader: CallReader,
     pub uploads: UploadQueue,
     pub sweeper: Sweeper,
@@ -179,6 +182,7 @@ impl Process {
         let (mut shell, delegated_rounds) =
             (Shell::new(replica, writer.store()), Arc::<DelegatedInbox>::default());
         shell.set_delegate(Arc::clone(&delegated_rounds) as _);
+        let delays_commits = plan.has(Feature::CommitDelays);
         Process {
             life,
             shell,
@@ -207,13 +211,10 @@ impl Process {
             search: RefCell::default(),
             groups: None,
             follow: None,
+            archive: None,
             call_reader: CallReader::default(),
             uploads: UploadQueue::new(now),
-            sweeper: if plan.has(Feature::CommitDelays) {
-                Sweeper::default()
-            } else {
-                Sweeper::eager()
-            },
+            sweeper: if delays_commits { Sweeper::default() } else { Sweeper::eager() },
             evictor: Evictor::new(None, Rng::new(life)),
             tombstone_weight: plan.tombstone_weight,
             sweep: None,
