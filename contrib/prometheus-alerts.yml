@@ -168,3 +168,26 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has missed two backups: its log says why"
+      - alert: NodeSyncArchiveBehind
+        expr: nodesync_condition{kind="archive_behind"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} sees the archive fall behind: recent writes cannot be restored"
+      - alert: NodeSyncArchiveFailing
+        expr: nodesync_archive_up == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the archive: its log says why"
+      - alert: NodeSyncArchiveIncomplete
+        expr: nodesync_archive_restorable == 0
+        for: 1h
+        labels: {severity: critical}
+        annotations:
+          summary: "The archive of {{ $labels.instance }} has no snapshot for its latest entries"
+      - alert: NodeSyncArchiveGap
+        expr: nodesync_condition{kind="archive_gap"} == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "The archive of {{ $labels.instance }} has a gap: some past states cannot be restored"

@@ -9,6 +9,7 @@
 use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::io::Write as _;
+use std::path::Path;
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches, Subcommand};
@@ -80,13 +81,10 @@ fn check(args: NodeArgs) -> Result<String, Failure> {
         DataDir::check_id(&config.dir, config.id)?;
     }
     if let Some(plan) = &config.backups {
-        let at = |error| Failure::config(format!("--backup-dir {}: {error}", plan.dir.display()));
-        if objects::is_s3(&plan.dir) {
-            objects::open(&plan.dir, None)
-                .map_err(|error| Failure::config(format!("--backup-dir {error}")))?;
-        } else {
-            FileDisk::new(&plan.dir).check().map_err(at)?;
-        }
+        check_location("--backup-dir", &plan.dir)?;
+    }
+    if let Some(plan) = &config.archive {
+        check_location("--archive", &plan.location)?;
     }
     let Config { id, peers, join, dir, .. } = config;
     let node = if chooses_id { "A node".into() } else { format!("Node {id}") };
@@ -95,6 +93,16 @@ fn check(args: NodeArgs) -> Result<String, Failure> {
         None => format!("{node} of {} can start", peers.len() + 1),
     };
     Ok(format!("{role}; its data is in {}.", dir.display()))
+}
+
+/// Checks that a directory takes files, or that the settings for S3 are complete.
+fn check_location(flag: &str, location: &Path) -> Result<(), Failure> {
+    if objects::is_s3(location) {
+        let opened = objects::open(location, None);
+        return opened.map(drop).map_err(|error| Failure::config(format!("{flag} {error}")));
+    }
+    let at = |error| Failure::config(format!("{flag} {}: {error}", location.display()));
+    FileDisk::new(location).check().map_err(at)
 }
 
 /// All settings as TOML, each with its origin.

@@ -11,7 +11,7 @@ use super::values::Span;
 /// The flags of the archive.
 #[derive(Clone, Debug, Args)]
 pub struct ArchiveFlags {
-    /// Existing directory or s3://BUCKET/PREFIX that keeps the history, for a restore to any time
+    /// Directory or `s3://BUCKET/PREFIX` that keeps the history
     #[arg(long, env = "NODESYNC_ARCHIVE", value_name = "LOCATION")]
     #[arg(help_heading = heading::STORAGE)]
     pub archive: Option<PathBuf>,
@@ -21,7 +21,7 @@ pub struct ArchiveFlags {
     #[arg(help_heading = heading::STORAGE)]
     pub archive_keep: Span,
 
-    /// Interval of the archive's snapshots: a restore replays the writes of up to this time
+    /// Interval of the archive's snapshots
     #[arg(long, env = "NODESYNC_ARCHIVE_SNAPSHOT_EVERY", value_name = "TIME")]
     #[arg(default_value = "1h", help_heading = heading::STORAGE)]
     pub archive_snapshot_every: Span,

@@ -106,6 +106,14 @@ kinds! {
     SourceCopying: "source_copying", Degraded;
     /// A restored backup lacked some slots.
     SlotsRestoredEmpty: "slots_restored_empty", Degraded;
+    /// The archive is over 10 s behind.
+    ArchiveBehind: "archive_behind", Degraded;
+    /// A member's calls to the archive fail.
+    ArchiveFailing: "archive_failing", Warning;
+    /// The archive cannot restore its latest state until it gets a snapshot.
+    ArchiveIncomplete: "archive_incomplete", Warning;
+    /// A gap in the archive was noticed within a day.
+    ArchiveGap: "archive_gap", Warning;
     /// A member has answered `OOM` within five minutes, but no memory is full now.
     MemoryWasFull: "memory_was_full", Warning;
     /// A member's disk has no headroom for new data.

@@ -2,13 +2,16 @@
 
 use super::condition::{Condition, ConditionKind as Kind, ReadyCheck};
 use super::report::Report;
-use crate::types::{counted, date, size};
+use crate::types::{UnixTime, counted, date, size};
 
 /// A member further behind the leader than this needs care.
 const LAG_MS_MAX: u64 = 1000;
 
 /// The time for which a reply with `OOM` raises a warning.
 const OOM_WARNING_SECONDS: u64 = 300;
+
+/// The archive needs care beyond this lag. Other members have stepped in by then.
+const ARCHIVE_LAG_SECONDS_MAX: u64 = 10;
 
 const DAY_SECONDS: u64 = 86_400;
 
@@ -43,6 +46,8 @@ pub fn of_itself(report: &Report, may_catch_up: bool) -> Vec<Condition> {
         index_builds,
         clock,
         certificate,
+        archive,
+        archive_gap,
     ];
     let found = rules.into_iter().filter_map(|rule| rule(id, report));
     replication(id, report, may_catch_up).into_iter().chain(found).collect()
@@ -243,4 +248,34 @@ fn certificate(id: u32, report: &Report) -> Option<Condition> {
     };
     let text = format!("has a certificate chain that {verb} on {}", date(expiry / DAY_SECONDS));
     Some(Condition::at(id, kind, &text, "replace the files, which needs no restart"))
+}
+
+fn archive(id: u32, report: &Report) -> Option<Condition> {
+    const REPAIR: &str = "check the archive, its space and the access to it";
+    let (lag, error) = (report.number("archive_lag_ms")? / 1000, report.text("archive_error"));
+    // The archive's time stands still while a whole cluster is down, or has no majority.
+    let has_settled = report.number("uptime_in_seconds")? > ARCHIVE_LAG_SECONDS_MAX
+        && report.is("raft_quorum_alive", "yes");
+    if has_settled && lag > ARCHIVE_LAG_SECONDS_MAX {
+        let reason = if error.is_empty() { "no member's uploads keep up" } else { error };
+        let text = format!("sees the archive {lag} s behind: {reason}");
+        return Some(Condition::at(id, Kind::ArchiveBehind, &text, REPAIR));
+    }
+    if report.is("archive_status", "err") {
+        let text = format!("cannot use the archive: {error}");
+        return Some(Condition::at(id, Kind::ArchiveFailing, &text, REPAIR));
+    }
+    (has_settled && report.is("archive_restorable", "no")).then(|| {
+        let text = "finds no snapshot in the archive for its latest entries";
+        Condition::at(id, Kind::ArchiveIncomplete, text, "wait for the upload, or make a backup")
+    })
+}
+
+fn archive_gap(id: u32, report: &Report) -> Option<Condition> {
+    let noticed = report.number("archive_gap_time").filter(|time| *time > 0)?;
+    let now = report.number("server_time_usec")? / 1_000_000;
+    (now.saturating_sub(noticed) < DAY_SECONDS).then(|| {
+        let text = format!("knows of a gap in the archive before {}", UnixTime(noticed * 1000));
+        Condition::at(id, Kind::ArchiveGap, &text, "`nodesync archive log` shows what is left")
+    })
 }

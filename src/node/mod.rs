@@ -45,6 +45,8 @@
 //! | `apply` | committed entries | writes the store's base, answers clients | `workers/apply.rs` |
 //! | `snapshot` | jobs | snapshots, spare log segments, digests | `workers/snapshot.rs` |
 //! | `backup` | `--backup-every` | writes backups to a directory | `workers/backups.rs` |
+//! | `archive-log` | each second | uploads committed entries | `workers/archive.rs` |
+//! | `archive-files` | its schedule | uploads snapshots, deletes old ones | `workers/archive.rs` |
 //! | `sweep` | the next deadline of a key | removes expired keys, evicts | `workers/sweep.rs` |
 //! | `follow` | the source of REPLICAOF | proposes its writes | `workers/follow.rs` |
 //! | `pop` | elements of keys | pops for the clients that wait for them | `workers/pop.rs` |
@@ -152,6 +154,9 @@ pub use threading::stop::{Fatal, Stop};
 /// requests.
 const FINISH_MAX: Duration = Duration::from_millis(600);
 
+/// The longest time that it then waits for the archive to get the last entries.
+const ARCHIVE_WAIT_MAX: Duration = Duration::from_secs(2);
+
 /// A running node. It keeps running if this handle is dropped.
 pub struct Node {
     shared: Arc<Shared>,
@@ -215,6 +220,7 @@ impl Node {
             self.shared.supervisor.tell("STOPPING=1");
         }
         self.finish();
+        self.finish_archive();
         self.end()
     }
 
@@ -249,6 +255,18 @@ impl Node {
         // A node that has failed may never become idle: its disk may be the cause.
         while !idle() && Instant::now() < deadline && !shared.stop.has_failed() {
             std::thread::sleep(Duration::from_millis(1));
+        }
+    }
+
+    /// Lets the archive get the last entries. The whole cluster may be stopping, and for good.
+    fn finish_archive(&self) {
+        let Shared { archive: Some(archive), core, stop, .. } = &*self.shared else { return };
+        let (commit, deadline) = (core.status().commit, Instant::now() + ARCHIVE_WAIT_MAX);
+        while archive.awaits(commit) && Instant::now() < deadline && !stop.has_failed() {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        if archive.progress.lock().lacks(commit) {
+            log::warn!(target: "NodeSync", "Stopping before the archive has entry {commit}");
         }
     }
 

@@ -65,8 +65,8 @@ fn keys(value: &Value, names: &mut BTreeSet<String>) {
 #[test]
 fn the_manual_has_every_figure_and_no_other() {
     let (_shared, scratch) = (shared(), tempfile::tempdir().unwrap());
-    let backups = ["--backup-every", "1h", "--backup-dir", scratch.path().to_str().unwrap()];
-    let cluster = Cluster::start(2, &backups);
+    let dir = scratch.path().to_str().unwrap();
+    let cluster = Cluster::start(2, &["--backup-every=1h", "--backup-dir", dir, "--archive", dir]);
     let (mut metrics, mut info, mut status) = <(BTreeSet<_>, BTreeSet<_>, BTreeSet<_>)>::default();
     let nobody = Port::take();
     for (node, follows) in [(0, false), (1, false), (0, true)] {

@@ -4,6 +4,7 @@
 //! [`common::shared`], or [`common::busy`] if it keeps all processors busy.
 
 mod address_space;
+mod archive;
 mod backpressure;
 mod backup;
 mod bad_input;

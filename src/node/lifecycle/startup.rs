@@ -38,6 +38,7 @@ use crate::node::process::memory::MemoryLimits;
 use crate::node::process::supervisor::Supervisor;
 use crate::node::server_commands::config_set::{level_name, restore_settings};
 use crate::node::server_commands::members::differing_peers;
+use crate::node::state::archive::Archive;
 use crate::node::state::core::Core;
 use crate::node::state::groups_thread::GroupsThread;
 use crate::node::state::member_changes::PendingMemberChanges;
@@ -50,12 +51,12 @@ use crate::node::state::sweep_alarm::SweepAlarm;
 use crate::node::threading::pool::Pool;
 use crate::node::threading::stop::{Fatal, Stop};
 use crate::node::web::WAITING_MAX;
-use crate::node::workers::{apply, backups, pop, script, snapshot, sweep, timers, wal};
+use crate::node::workers::{apply, archive, backups, pop, script, snapshot, sweep, timers, wal};
 use crate::protocol::{
     Access, Awaited, Limits, Parameters, Password, REDIS_VERSION, SentinelSettings, ServerInfo,
 };
 use crate::replica::detector::FailureDetector;
-use crate::replica::{Alarm, Input, Replica, RoleName, Settings, Standing};
+use crate::replica::{Alarm, Input, LogHolder, Replica, RoleName, Settings, Standing};
 use crate::rng::Rng;
 use crate::service::{CommandClassifier, Feed, Shell};
 use crate::store::Writer;
@@ -71,6 +72,7 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
     let started = Instant::now();
     let Means { certificates, port, room, maxclients_asked, memory } =
         means(&mut config, &listener)?;
+    let archive = Archive::open(&config, &stop)?;
     let sentinel_address = config.sentinel_port.map(|port| SocketAddr::new(config.bind, port));
     let sentinel_listener = sentinel_address.map(listen_on).transpose()?;
     // Clients that connect from now on wait in the listener's backlog until the recovery is done.
@@ -105,6 +107,7 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
         log_reader: log.reader(),
         snapshots,
         snapshot_work,
+        archive,
         sweep: SweepAlarm::new(sweep),
         contacts: Contacts::new(signs.clone()),
         cuts: Cuts::default(),
@@ -273,6 +276,13 @@ fn spawn_all(
     let Owned { groups_poll, sweep_sooner, queue_ends, log, writer, .. } = owned;
     let web = web_listener(&shared.config)?;
     let mut threads = Spawner { shared, handles: Vec::new() };
+    if let Some(one) = shared.archive.clone() {
+        // Until the archive has answered, it may lack any entry.
+        shared.core.step([Input::HoldLog(LogHolder::Archive, Some(0))]);
+        let other = Arc::clone(&one);
+        threads.spawn("archive-log", move |shared| archive::run_entries(shared, &one))?;
+        threads.spawn("archive-files", move |shared| archive::run_snapshots(shared, &other))?;
+    }
     // A single new node founds its cluster at its first heartbeat. Before that it would refuse its
     // first client's commands.
     if shared.core.latest_members().ids().eq([shared.id]) {

@@ -1,5 +1,6 @@
 //! The state of the node and its cluster as text: INFO, ROLE, NODES, LEADER.
 
+pub mod archive;
 pub mod groups;
 pub(super) mod shard;
 pub(super) mod usage;
@@ -368,6 +369,9 @@ fn persistence(shared: &Shared, status: &Status, out: &mut String) {
         line(out, "backup_interval_seconds", plan.every.as_secs());
         line(out, "backup_last_time", last);
         line(out, "backup_age_seconds", if last == 0 { -1 } else { age.cast_signed() });
+    }
+    if let Some(archive) = &shared.archive {
+        archive::fields(out, shared, archive);
     }
     line(out, "snapshot_index", status.snapshot);
     line(out, "retained_log_bytes", shared.core.retained_bytes());

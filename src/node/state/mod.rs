@@ -13,8 +13,10 @@
 //! | `subscriptions` | the table of subscribers |
 //! | `pubsub` | sends a message to the subscribers on all nodes |
 //! | `admission` | whether there is a place for a new client |
+//! | `archive` | the object store of `--archive`, and its progress |
 
 pub mod admission;
+pub mod archive;
 pub mod core;
 pub mod groups_thread;
 pub mod member_changes;

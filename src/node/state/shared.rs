@@ -12,6 +12,7 @@ use bytes::Bytes;
 use crossbeam_channel::Sender;
 use parking_lot::{Mutex, RwLock};
 
+use super::archive::Archive;
 use super::core::Core;
 use super::groups_thread::GroupsThread;
 use super::member_changes::PendingMemberChanges;
@@ -80,6 +81,7 @@ pub(crate) struct Shared {
     pub log_reader: FileLogReader,
     pub snapshots: FileSnapshots,
     pub snapshot_work: Sender<SnapshotWork>,
+    pub archive: Option<Arc<Archive>>,
     pub sweep: SweepAlarm,
     pub contacts: Contacts,
     pub cuts: Cuts,

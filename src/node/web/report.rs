@@ -12,7 +12,7 @@ use super::{Response, health, lab};
 use crate::clock::wall_micros;
 use crate::health::Condition;
 use crate::node::server_commands::info::groups::{GroupView, doubts, groups};
-use crate::node::server_commands::info::host_and_port;
+use crate::node::server_commands::info::{archive, host_and_port};
 use crate::node::state::shared::Shared;
 use crate::types::groups::SlotSet;
 use crate::types::{NodeId, VERSION};
@@ -95,6 +95,7 @@ pub fn view(shared: &Shared, request: &Request) -> Value {
     let stages = shared.core.stages.all();
     let stages = stages.map(|(name, times)| (name.to_owned(), sum(times.totals())));
     let founding = shared.core.greeting().founding;
+    let archive_lag = shared.archive.as_ref().map(|it| archive::lag(shared, &it.progress.lock()));
     json!({
         "at_ms": wall_micros() / 1000,
         "id": shared.id.0,
@@ -114,6 +115,7 @@ pub fn view(shared: &Shared, request: &Request) -> Value {
         "applied": shared.store.applied(),
         "snapshot": status.snapshot,
         "lag_ms": shared.lag(&status).as_millis() as u64,
+        "archive_lag_ms": archive_lag.map(|lag| lag.as_millis() as u64),
         "disk_full": status.disk_full,
         "memory_full": status.memory_full,
         "memory_bytes": shared.memory_parts(&status).total(),

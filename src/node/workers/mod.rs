@@ -8,6 +8,7 @@
 //! | `running_snapshot` | makes `apply` wait for a snapshot if memory is short |
 //! | `snapshot` | writes and verifies snapshots, makes spare log segments |
 //! | `backups` | writes backups into another directory now and then |
+//! | `archive` | uploads entries and snapshots to the archive |
 //! | `sweep` | on the leader: time for the log, and removal of expired keys |
 //! | `follow` | on the leader, during REPLICAOF: the link to the source |
 //! | `pop` | pops for the clients that wait for elements |
@@ -15,6 +16,7 @@
 //! | `timers` | the heartbeat, election and drain alarms |
 
 pub mod apply;
+pub mod archive;
 pub mod backups;
 mod follow;
 pub mod pop;

@@ -93,13 +93,14 @@ impl World {
 
     /// The view of a node that belongs to the cluster, and knows its id.
     fn member_view(&self, node: usize) -> Option<MemberView> {
-        let process = self.nodes[node].process.as_ref().filter(|_| !self.is_foreign(node))?;
+        let process = self.nodes[node].process.as_ref()?;
         let (replica, skew) = (process.shell.replica(), self.nodes[node].skew_micros);
         // A retention of seconds means nothing to a clock that jumps by more.
         let wall =
             self.wall(node).saturating_add_signed(skew.clamp(-SKEW_MICROS, SKEW_MICROS) - skew);
-        let (wall, founding) = (UnixTime(wall / 1000), replica.greeting().founding?);
-        let store = process.writer.store();
+        // The founding of a foreign directory has no time, and its entries are made up.
+        let founding = replica.greeting().founding.filter(|founding| founding.at_ms > 0)?;
+        let (wall, store) = (UnixTime(wall / 1000), process.writer.store());
         let view = MemberView::new(self.local(node), wall, founding, &replica.status(), &store);
         Some(MemberView { is_stopping: process.stopping, written: wall, ..view })
     }

@@ -1,0 +1,32 @@
+//! The fields of INFO about the archive.
+
+use std::time::Duration;
+
+use super::line;
+use crate::node::state::archive::{Archive, ArchiveProgress};
+use crate::node::state::shared::Shared;
+
+/// Appends the fields.
+pub(super) fn fields(out: &mut String, shared: &Shared, archive: &Archive) {
+    let progress = archive.progress.lock().clone();
+    let (head, snapshot) = (progress.head, progress.snapshots.newest);
+    line(out, "archive_status", if progress.any_error().is_some() { "err" } else { "ok" });
+    line(out, "archive_error", progress.any_error().unwrap_or("").replace(['\r', '\n'], " "));
+    line(out, "archive_restorable", if progress.is_restorable() { "yes" } else { "no" });
+    line(out, "archive_lag_ms", lag(shared, &progress).as_millis());
+    line(out, "archive_last_index", head.map_or(0, |head| head.last));
+    line(out, "archive_complete_until_ms", head.map_or(0, |head| head.time.0));
+    line(out, "archive_snapshot_index", snapshot.map_or(0, |name| name.index));
+    line(out, "archive_snapshot_time", snapshot.map_or(0, |name| name.time.0 / 1000));
+    line(out, "archive_gap_time", progress.gap_time().map_or(0, |time| time.0 / 1000));
+}
+
+/// The time since the archive was last known to be complete; before that, since the start.
+pub fn lag(shared: &Shared, progress: &ArchiveProgress) -> Duration {
+    // After a wrong clock, the times of the log and of the head stay ahead of the right one.
+    let now = shared.core.time().max(shared.store.time());
+    match progress.head.filter(|head| head.time.0 > 0) {
+        Some(head) => Duration::from_millis(now.0.saturating_sub(head.time.0)),
+        None => shared.started.elapsed(),
+    }
+}

@@ -1,0 +1,175 @@
+//! The two threads of `--archive`, which drive the uploaders of [`crate::archive::upload`]. Entries
+//! have a thread of their own, so that they never wait for a snapshot. No other thread waits for
+//! either, so an outage stops no write.
+
+use std::io;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use crate::archive::LogFolder;
+use crate::archive::upload::{
+    EntryUploader, LocalData, MemberView, Next, Schedule, SnapshotUploader,
+};
+use crate::node::process::files::FileLogReader;
+use crate::node::state::archive::{Archive, ArchiveProgress};
+use crate::node::state::shared::Shared;
+use crate::node::threading::waiter::Waiter;
+use crate::replica::{Input, LogHolder, LogRead};
+use crate::service::{Answer, Request};
+use crate::storage::Pinned;
+use crate::types::{Entry, Founding, Index};
+
+/// The time between two uploads of entries. The other second of the promised two is for the
+/// archive's latency, and for noticing that the leader is gone.
+const ROUND: Duration = Duration::from_secs(1);
+
+/// The interval at which the threads look for a new leader or a new snapshot.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// The longest time that entries wait for the read that dates the head.
+const READ_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// The bounds of an object's length. Longer ones need fewer requests, and more memory.
+const OBJECT_BYTES: (u64, u64) = (1 << 20, 8 << 20);
+
+/// Uploads entries until the node ends.
+pub fn run_entries(shared: &Shared, archive: &Archive) {
+    let Some(mut member) = Member::await_founding(shared) else { return };
+    let mut uploader = EntryUploader::new(member.folder(archive), schedule(shared, archive));
+    let (waiter, mut is_stopping) = (Arc::<Waiter>::default(), false);
+    // The log of a node that has failed may be wrong.
+    while !shared.stop.is_set() && !shared.stop.has_failed() {
+        let next = uploader.step(&MemberView { is_stopping, ..member.view() }, &mut member);
+        publish(shared, archive, &|progress| {
+            (progress.head, progress.error) = (uploader.head(), uploader.error().map(String::from));
+        });
+        match next {
+            Next::Step => {}
+            Next::Pause if is_stopping => thread::sleep(PAUSE / 5),
+            Next::Pause => is_stopping = shared.stop.wait_for(PAUSE),
+            Next::Read => {
+                let deadline = shared.clock.now() + READ_TIMEOUT;
+                if let Answer::MayRead = shared.core.ask_and_wait(Request::Read, &waiter, deadline)
+                {
+                    uploader.read_granted(shared.core.status().commit);
+                }
+            }
+        }
+    }
+}
+
+/// Uploads snapshots and deletes old history until the node ends.
+pub fn run_snapshots(shared: &Shared, archive: &Archive) {
+    let Some(mut member) = Member::await_founding(shared) else { return };
+    let (mut uploader, mut next) = (None, Next::Pause);
+    while !shared.stop.wait_for(if next == Next::Step { Duration::ZERO } else { 2 * PAUSE }) {
+        let Some(head) = archive.progress.lock().head else {
+            // The archive may hold another history. Dropping the uploader releases its files.
+            (uploader, next) = (None, Next::Pause);
+            continue;
+        };
+        let uploader = uploader.get_or_insert_with(|| {
+            SnapshotUploader::new(member.folder(archive), schedule(shared, archive))
+        });
+        next = uploader.step(&member.view(), &head, &mut member);
+        publish(shared, archive, &|progress| progress.snapshots = uploader.progress());
+    }
+}
+
+fn schedule(shared: &Shared, archive: &Archive) -> Schedule {
+    Schedule {
+        round: ROUND,
+        snapshot_every: archive.plan.snapshot_every,
+        keep: archive.plan.keep,
+        object_bytes: (shared.memory.process / 256).clamp(OBJECT_BYTES.0, OBJECT_BYTES.1) as usize,
+    }
+}
+
+/// Changes the progress, and logs the news.
+fn publish(shared: &Shared, archive: &Archive, change: &dyn Fn(&mut ArchiveProgress)) {
+    let mut progress = archive.progress.lock();
+    let old = progress.clone();
+    change(&mut progress);
+    let new = progress.clone();
+    drop(progress);
+    match (old.any_error(), new.any_error()) {
+        // A stop interrupts the calls.
+        (None, Some(error)) if !shared.stop.is_set() => {
+            log::error!(target: "FAILURE", "The archive fails, and writes go on: {error}");
+        }
+        (Some(_), None) => log::info!(target: "RECOVERED", "The archive works again"),
+        _ => {}
+    }
+    if let (Some(old), Some(new)) = (old.head, new.head)
+        && new.gap_time > old.gap_time
+    {
+        let last = new.after;
+        log::error!(target: "FAILURE", "Gap in the archive: no member had entries up to {last}");
+    }
+    let (old, new) = (old.snapshots, new.snapshots);
+    if let Some((_, loss)) = new.loss.as_ref().filter(|_| new.loss != old.loss) {
+        log::error!(target: "FAILURE", "The archive needs a new snapshot: {loss}");
+    }
+    if let Some(name) = new.newest.filter(|it| it.node == shared.id && old.newest != new.newest) {
+        log::info!(target: "NodeSync", "The archive has the snapshot at index {}", name.index);
+    }
+}
+
+/// This node, as an uploader needs it.
+struct Member<'a> {
+    shared: &'a Shared,
+    founding: Founding,
+    reader: FileLogReader,
+}
+
+impl Member<'_> {
+    /// Waits until the log has its id. `None` if the node stops first.
+    fn await_founding(shared: &Shared) -> Option<Member<'_>> {
+        loop {
+            let is_stopping = shared.stop.wait_for(PAUSE);
+            if let Some(founding) = shared.core.greeting().founding {
+                return Some(Member { shared, founding, reader: shared.log_reader.clone() });
+            }
+            if is_stopping {
+                return None;
+            }
+        }
+    }
+
+    fn folder(&self, archive: &Archive) -> LogFolder {
+        LogFolder { store: Arc::clone(&archive.store), log: self.founding.id }
+    }
+
+    fn view(&self) -> MemberView {
+        let Shared { clock, core, store, .. } = self.shared;
+        MemberView::new(clock.now(), core.time(), self.founding, &core.status(), store)
+    }
+}
+
+impl LocalData for Member<'_> {
+    fn read_committed(&mut self, first: Index, bytes_max: usize) -> Option<Vec<Entry>> {
+        match self.shared.core.read_committed(first, bytes_max) {
+            LogRead::Cached(entries) => Some(entries),
+            LogRead::Stored(stored) => self.reader.read(stored).ok(),
+            LogRead::Dropped(_) => None,
+        }
+    }
+
+    fn hold_log(&mut self, after: Index) {
+        self.shared.core.step([Input::HoldLog(LogHolder::Archive, Some(after))]);
+    }
+
+    fn take_snapshot(&mut self) {
+        self.shared.core.step([Input::TakeSnapshot]);
+    }
+
+    fn pin(&mut self, index: Index) -> io::Result<Arc<Pinned>> {
+        let meta = self.shared.snapshots.list()?.into_iter().find(|meta| meta.index == index);
+        self.shared.snapshots.pin(meta.ok_or(io::ErrorKind::NotFound)?)
+    }
+
+    fn retention_space(&mut self) -> u64 {
+        self.shared.core.retention_space()
+    }
+}
