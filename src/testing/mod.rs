@@ -2,8 +2,7 @@
 
 pub mod bank;
 mod decisions;
-#[cfg(test)]
-pub(crate) mod large_values;
+pub mod large_values;
 pub mod linearizability;
 mod memory_disk;
 pub mod pipelines;

@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 
 use super::{Node, TINY, image_of};
 use crate::rng::Rng;
-use crate::storage::load;
+use crate::storage::{Limits, load};
 use crate::store::Snapshot;
 use crate::testing::requests::{raise_level, run};
 use crate::types::Level;
@@ -45,6 +45,27 @@ fn a_crash_in_an_incremental_snapshot_loses_nothing() {
         node.set(10..40, 45);
         run(&mut node.writer, "LPOP list");
     });
+}
+
+#[test]
+fn a_crash_in_a_collection_of_garbage_loses_nothing() {
+    let mut node = Node::new(Limits { file_bytes: 8 << 10, ..TINY });
+    for number in 0..24 {
+        run(&mut node.writer, &format!("RPUSH list {number:x<1000}"));
+    }
+    node.save();
+    // Each file keeps a few live pages, which two keys share.
+    let change = |node: &mut Node| {
+        for number in (0..24).filter(|number| number % 8 > 0) {
+            run(&mut node.writer, &format!("LSET list {number} {number:y<1000}"));
+        }
+        run(&mut node.writer, "COPY list copy");
+    };
+    crash_everywhere(&node, &change);
+    let old = node.names();
+    change(&mut node);
+    node.save();
+    assert!(!node.names().iter().any(|name| name.ends_with(VALUE_FILE) && old.contains(name)));
 }
 
 #[test]

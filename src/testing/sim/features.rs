@@ -95,12 +95,15 @@ pub enum Feature {
     FatalScripts,
     /// Snapshots are incremental, in files of a few records.
     KeyFiles,
+    /// Snapshots are incremental, and a client edits collections of several pages.
+    ValueFiles,
     /// Nodes write to an archive that fails now and then, and random indexes are restored from it.
     Archive,
 }
 
 /// The pairs that no run has, each with its reason. A seed that draws both keeps the first.
-const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 12] = [
+const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 13] = [
+    (Feature::Replicaof, Feature::ValueFiles, "a follower takes no client's write"),
     (Feature::Replicaof, Feature::TimelyReads, "no simulated client reads keys of a follower"),
     (Feature::Replicaof, Feature::StuckLogs, "no client can fill the log of a follower"),
     (Feature::Replicaof, Feature::CrashLoops, "no client can write a fatal entry to a follower"),
@@ -128,6 +131,7 @@ impl Feature {
             EntryCache => 2,
             SearchBatches => 6,
             KeyFiles => 2,
+            ValueFiles => 3,
             Archive => 3,
             // Many requests are refused in these runs, which leaves less for the other checks.
             Maxmemory | Bursts | UpgradeFrom6 | Replicaof => 8,

@@ -217,7 +217,7 @@ impl Plan {
         if self.has(Feature::EntryCache) {
             self.evict_entries(seed);
         }
-        if self.has(Feature::KeyFiles) {
+        if self.has(Feature::KeyFiles) || self.has(Feature::ValueFiles) {
             let mut rng = Feature::KeyFiles.parameters(seed);
             let (file_bytes, lap_bytes_min) = (256 << rng.below(8), 16 << rng.below(5));
             self.snapshot_limits = Some(storage::Limits { file_bytes, lap_bytes_min });

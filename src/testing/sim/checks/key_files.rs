@@ -4,11 +4,12 @@ use crate::storage;
 use crate::testing::sim::features::Feature;
 use crate::testing::sim::world::World;
 use crate::types::SnapshotMeta;
+use crate::wal::{KEY_FILE, VALUE_FILE};
 
 impl World {
     /// A node has written a snapshot. Until the log has its record, a start needs the earlier one.
     pub fn check_key_files(&mut self, node: usize, meta: SnapshotMeta) {
-        if !self.plan.has(Feature::KeyFiles) || self.is_rotten(node) {
+        if self.plan.snapshot_limits.is_none() || self.is_rotten(node) {
             return;
         }
         let (id, disk) = (self.nodes[node].id, &self.nodes[node].disk);
@@ -18,8 +19,15 @@ impl World {
             self.fail("the files of a snapshot hold its state", format!("{id}: {error}"));
         } else if let Some(error) = relied_on.and_then(verify) {
             self.fail("the snapshot of the log stays whole", format!("{id}: {error}"));
-        } else if disk.snapshots().pin(meta).is_ok_and(|pinned| pinned.files().len() > 1) {
-            self.coverage.exercise(Feature::KeyFiles);
+        } else if let Ok(pinned) = disk.snapshots().pin(meta) {
+            for (feature, suffix) in
+                [(Feature::KeyFiles, KEY_FILE), (Feature::ValueFiles, VALUE_FILE)]
+            {
+                let has_file = pinned.files().iter().any(|file| file.name.ends_with(suffix));
+                if has_file && self.plan.has(feature) {
+                    self.coverage.exercise(feature);
+                }
+            }
         }
     }
 }

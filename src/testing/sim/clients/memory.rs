@@ -86,7 +86,7 @@ impl World {
 
     /// The greedy client's next request: to a cache, or to the database that never evicts.
     fn greedy_request(&mut self, node: usize, store: &Store) -> Option<Request> {
-        if let Some(commands) = self.heavy_transaction() {
+        if let Some(commands) = self.heavy_transaction().or_else(|| self.edit_large_values()) {
             Some(Request::Write(commands.into()))
         } else if self.plan.has(Feature::Maxmemory) && self.rng.chance(1, 3) {
             Some(Request::Write(self.greedy_commands(store).into()))

@@ -6,6 +6,7 @@ mod changes;
 mod documents;
 mod hash_fields;
 mod heavy_transactions;
+mod large_values;
 pub mod memory;
 mod pipeliners;
 mod pubsub;

@@ -278,7 +278,9 @@ impl World {
         self.note(node, [9, timer.place() as u64, 0], || words::inputs(&inputs));
         self.step(node, inputs);
         let has_bound = self.plan.settings.memory_max > 0 || self.plan.has(Feature::FullDisks);
-        let is_pressed = has_bound || self.plan.has(Feature::HeavyTransactions);
+        let is_pressed = has_bound
+            || self.plan.has(Feature::HeavyTransactions)
+            || self.plan.has(Feature::ValueFiles);
         if matches!(timer, Timer::Alarm(Alarm::Heartbeat)) && is_pressed {
             self.press_memory(node);
         }
