@@ -61,8 +61,8 @@ pub fn stale_after(changes: &[Change], hidden: &[Key]) -> Stale {
 /// A client that tracks keys.
 #[derive(Debug)]
 struct Client<L> {
-    way: L,
-    tracking: Tracking,
+    /// Its options, each with its way. All but the last hold for unanswered requests only.
+    options: Vec<(L, Tracking)>,
     /// The keys that the client is writing, and what has changed each of them meanwhile.
     writes: BTreeMap<Key, OwnWrite>,
 }
@@ -111,7 +111,22 @@ pub struct TrackingLimits {
     pub bytes_max: usize,
 }
 
-impl<L> Client<L> {
+impl<L: Clone> Client<L> {
+    fn prefixes(&self) -> impl Iterator<Item = &Value> {
+        self.options.iter().filter_map(|(_, tracking)| tracking.prefixes.as_ref()).flatten()
+    }
+
+    /// Adds one way for each receiver among the options that a message concerns.
+    fn add_ways(&self, ways: &mut Vec<L>, concerns: &dyn Fn(&Tracking) -> bool) {
+        for (at, (way, own)) in self.options.iter().enumerate() {
+            let mut earlier = self.options[..at].iter();
+            if concerns(own) && !earlier.any(|(_, it)| it.redirect == own.redirect && concerns(it))
+            {
+                ways.push(way.clone());
+            }
+        }
+    }
+
     /// Notes a change that may be the client's own. False if the client must hear of it now.
     fn may_write(&mut self, key: &Key, source: ChangeSource) -> bool {
         let Some(OwnWrite { changes, .. }) = self.writes.get_mut(key) else { return false };
@@ -137,8 +152,36 @@ impl<L: Clone> TrackedKeys<L> {
     /// all keys go too, because then no thread reports changes to the table. `way` leads to the
     /// client, or to the client that it redirects its messages to.
     pub fn change(&mut self, id: u64, way: L, tracking: Option<Tracking>) {
-        let old = self.clients.remove(&id);
-        for prefix in old.iter().filter_map(|old| old.tracking.prefixes.as_ref()).flatten() {
+        let mut client = self.take_client(id);
+        client.options.pop();
+        match tracking {
+            Some(tracking) => client.options.push((way, tracking)),
+            None => client.options.clear(),
+        }
+        self.put_client(id, client);
+    }
+
+    /// Gives a client new options. Its present ones hold too, until [`TrackedKeys::end_former`].
+    pub fn overlap(&mut self, id: u64, way: L, tracking: Tracking) {
+        let mut client = self.take_client(id);
+        client.options.push((way, tracking));
+        self.put_client(id, client);
+    }
+
+    /// Ends the oldest of the options that a client has replaced.
+    pub fn end_former(&mut self, id: u64) {
+        let mut client = self.take_client(id);
+        if client.options.len() > 1 {
+            client.options.remove(0);
+        }
+        self.put_client(id, client);
+    }
+
+    /// Removes a client and its prefixes. An unknown one has no options.
+    fn take_client(&mut self, id: u64) -> Client<L> {
+        let unknown = Client { options: Vec::new(), writes: BTreeMap::new() };
+        let client = self.clients.remove(&id).unwrap_or(unknown);
+        for prefix in client.prefixes() {
             if let Some(ids) = self.prefixes.get_mut(prefix) {
                 ids.remove(&id);
                 if ids.is_empty() {
@@ -146,12 +189,14 @@ impl<L: Clone> TrackedKeys<L> {
                 }
             }
         }
-        if let Some(tracking) = tracking {
-            for prefix in tracking.prefixes.iter().flatten() {
-                self.prefixes.entry(prefix.clone()).or_default().insert(id);
-            }
-            let client =
-                Client { way, tracking, writes: old.map(|old| old.writes).unwrap_or_default() };
+        client
+    }
+
+    fn put_client(&mut self, id: u64, client: Client<L>) {
+        for prefix in client.prefixes() {
+            self.prefixes.entry(prefix.clone()).or_default().insert(id);
+        }
+        if !client.options.is_empty() {
             self.clients.insert(id, client);
         }
         if self.clients.is_empty() {
@@ -166,7 +211,7 @@ impl<L: Clone> TrackedKeys<L> {
 
     /// The tracking options of a client.
     pub fn tracking(&self, id: u64) -> Option<&Tracking> {
-        self.clients.get(&id).map(|client| &client.tracking)
+        self.clients.get(&id)?.options.last().map(|(_, tracking)| tracking)
     }
 
     /// True if no client tracks keys.
@@ -250,14 +295,16 @@ impl<L: Clone> TrackedKeys<L> {
         self.items -= ids.len();
         self.key_bytes -= key.len();
         let (mut ways, mut kept) = (Vec::new(), Vec::new());
+        let tracks_reads = |tracking: &Tracking| tracking.prefixes.is_none();
         for id in ids {
             // The client may have left, or may have changed to broadcast mode.
             let client = self.clients.get_mut(&id);
-            let Some(client) = client.filter(|client| client.tracking.prefixes.is_none()) else {
+            let Some(client) = client.filter(|it| it.options.iter().any(|it| tracks_reads(&it.1)))
+            else {
                 continue;
             };
             if change.is_none_or(|source| !client.may_write(key, source)) {
-                ways.push(client.way.clone());
+                client.add_ways(&mut ways, &tracks_reads);
             } else if client.writes[key].is_read {
                 kept.push(id);
             }
@@ -287,16 +334,20 @@ impl<L: Clone> TrackedKeys<L> {
         }
         for (prefix, keys) in changed {
             let mut ways = Vec::new();
+            let has_prefix =
+                |it: &Tracking| it.prefixes.as_ref().is_some_and(|it| it.contains(&prefix));
             for id in self.prefixes.get(&prefix).into_iter().flatten() {
                 let Some(client) = self.clients.get_mut(id) else { continue };
                 if client.writes.is_empty() {
-                    ways.push(client.way.clone());
+                    client.add_ways(&mut ways, &has_prefix);
                     continue;
                 }
                 let others = keys.iter().filter(|key| !client.may_write(key, source)).cloned();
                 let others = distinct(others.collect());
                 if !others.is_empty() {
-                    tell(Some(others), vec![client.way.clone()]);
+                    let mut own = Vec::new();
+                    client.add_ways(&mut own, &has_prefix);
+                    tell(Some(others), own);
                 }
             }
             if !ways.is_empty() {
@@ -308,7 +359,8 @@ impl<L: Clone> TrackedKeys<L> {
     /// Reports that all keys may have changed.
     pub fn all_changed(&mut self, mut tell: impl FnMut(Stale, Vec<L>)) {
         self.forget_all();
-        let ways: Vec<L> = self.clients.values().map(|client| client.way.clone()).collect();
+        let mut ways = Vec::new();
+        self.clients.values().for_each(|client| client.add_ways(&mut ways, &|_| true));
         if !ways.is_empty() {
             tell(None, ways);
         }
@@ -344,7 +396,9 @@ impl<L: Clone> TrackedKeys<L> {
             has_later_run
         });
         if !told.is_empty() {
-            tell(Some(told), vec![client.way.clone()]);
+            let mut ways = Vec::new();
+            client.add_ways(&mut ways, &|_| true);
+            tell(Some(told), ways);
         }
     }
 
@@ -464,6 +518,22 @@ mod tests {
         table.expect(&["2: all"]);
         assert_eq!((table.counts(), table.tracked.bytes()), ((0, 0), 0));
         table.change("a", &[]);
+    }
+
+    #[test]
+    fn former_options_hold_beside_the_new_ones_until_they_end() {
+        let mut table = Table::default();
+        table.broadcast(1, "p", false);
+        table.tracked.overlap(1, 1, Tracking::default());
+        table.tracked.overlap(1, 2, Tracking { redirect: Some(2), ..Tracking::default() });
+        table.tracked.all_changed(hear(&mut table.said));
+        table.expect(&["1: all", "2: all"]);
+        for told in [&["1: a", "2: a", "1: p"][..], &["1: a", "2: a"], &["2: a"], &["2: a"]] {
+            table.read(1, "a");
+            table.change("a p", told);
+            table.tracked.end_former(1);
+        }
+        assert_eq!(table.tracked.counts().prefixes, 0);
     }
 
     #[test]

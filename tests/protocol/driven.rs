@@ -678,6 +678,7 @@ impl FakeNode {
                 self.tracking.replace(tracking.clone());
                 Reply::OK
             }
+            Question::TrackAhead(_) | Question::EndFormerTracking => Reply::OK,
             Question::TrackingInfo { is_called } => {
                 Tracking::describe(self.tracking.borrow().as_ref(), *is_called, false)
             }

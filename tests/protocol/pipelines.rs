@@ -28,7 +28,8 @@ const REQUESTS: &str = "SET $ #|SET $ #|INCR $|INCR $|GET $|GET $|MGET a b|DEL $
     MULTI;SET $ #;PUBLISH c #;EXEC|MULTI;EVAL count 1 $;GET $;EXEC|MULTI;SELECT 1;INCR $;EXEC|\
     MULTI;SELECT 1;INCR $;SELECT 0;EXEC|WATCH $;MULTI;PING;EXEC|\
     WATCH $;GET $;MULTI;INCR $;EXEC|WATCH $;INCR $;MULTI;SELECT 1;EXEC|\
-    CLIENT TRACKING ON NOLOOP|CLIENT TRACKING OFF|CLIENT GETREDIR|\
+    CLIENT TRACKING ON NOLOOP|CLIENT TRACKING OFF|CLIENT GETREDIR|CLIENT TRACKING ON REDIRECT 1#|\
+    CLIENT TRACKING OFF;CLIENT TRACKING ON BCAST PREFIX $|\
     CONSISTENCY eventual|CONSISTENCY strong|READONLY|READWRITE|WITH eventual SET $ #";
 
 /// Everything that must not depend on cuts and lags, besides the replies.
@@ -87,7 +88,7 @@ fn receive(session: &mut Session, bytes: &[u8]) {
 fn next_run(session: &mut Session) -> Option<Work> {
     loop {
         match session.next_ahead()? {
-            Work::Ask(Question::Track(tracking)) => session.finish_tracking(tracking, Reply::OK),
+            Work::Ask(question) => session.finish_tracking(question, Reply::OK),
             work => return Some(work),
         }
     }
@@ -143,6 +144,7 @@ impl Model {
                     self.session.set_tracking(tracking);
                     self.session.finish_ask(Reply::OK);
                 }
+                Work::Ask(Question::EndFormerTracking) => self.session.finish_ask(Reply::OK),
                 Work::Ask(question) => {
                     if let Question::Publish(publication) = question {
                         self.publish(&publication.message);

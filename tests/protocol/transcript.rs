@@ -236,7 +236,10 @@ fn question(question: &Question) -> String {
         Question::Unblock(id, Unblocked::AsTimedOut) => format!("CLIENT UNBLOCK {id} TIMEOUT"),
         Question::Unblock(id, Unblocked::WithError) => format!("CLIENT UNBLOCK {id} ERROR"),
         Question::Track(None) => "CLIENT TRACKING OFF".into(),
-        Question::Track(Some(options)) => format!("CLIENT TRACKING ON{}", tracking(options)),
+        Question::EndFormerTracking => "end of the former tracking".into(),
+        Question::Track(Some(options)) | Question::TrackAhead(options) => {
+            format!("CLIENT TRACKING ON{}", tracking(options))
+        }
         Question::TrackingInfo { is_called } => {
             format!("CLIENT TRACKINGINFO{}", flag("(after CLIENT CACHING)", *is_called))
         }

@@ -95,6 +95,23 @@ impl Caches {
         self.are_used.store(!table.is_unused(), Ordering::Relaxed);
     }
 
+    /// Like [`Caches::track`] for a client that has options. These hold too, for now.
+    pub fn overlap(
+        &self,
+        client: &Arc<ConnectedClient>,
+        redirect: Option<Arc<ConnectedClient>>,
+        tracking: Tracking,
+    ) {
+        let way = Way { client: Arc::clone(client), redirect };
+        self.table.lock().overlap(client.id, way, tracking);
+    }
+
+    /// Ends the oldest of the options that a client has replaced in that way.
+    pub fn end_former(&self, client: &ConnectedClient) {
+        self.table.lock().end_former(client.id);
+        client.has_lost_redirect.store(false, Ordering::Relaxed);
+    }
+
     /// Answers CLIENT TRACKINGINFO.
     pub fn describe(&self, client: &ConnectedClient, is_called: bool) -> Reply {
         let is_broken = client.has_lost_redirect.load(Ordering::Relaxed);

@@ -117,7 +117,12 @@ pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &Questio
         Question::MemoryStats => memory_stats(shared),
         Question::MemoryDoctor => memory_doctor(shared),
         Question::Publish(_) => pubsub::answer(shared, question),
-        Question::Track(tracking) => track(shared, client, tracking),
+        Question::Track(tracking) => track(shared, client, tracking.as_ref(), false),
+        Question::TrackAhead(tracking) => track(shared, client, Some(tracking), true),
+        Question::EndFormerTracking => {
+            shared.core.caches.end_former(client);
+            Reply::OK
+        }
         Question::TrackingInfo { is_called } => shared.core.caches.describe(client, *is_called),
         Question::NewPassword { digits } => new_password(*digits),
         Question::Links { peer, are_cut } => cut_links(shared, *peer, *are_cut),
@@ -152,13 +157,21 @@ pub fn describe(shared: &Shared, question: &Question) -> Option<Reply> {
 }
 
 /// CLIENT TRACKING: sets the client's options, unless the client to redirect to does not exist.
-fn track(shared: &Shared, client: &Arc<ConnectedClient>, tracking: &Option<Tracking>) -> Reply {
-    let redirect = tracking.as_ref().and_then(|tracking| tracking.redirect);
+fn track(
+    shared: &Shared,
+    client: &Arc<ConnectedClient>,
+    tracking: Option<&Tracking>,
+    is_ahead: bool,
+) -> Reply {
+    let redirect = tracking.and_then(|tracking| tracking.redirect);
     let other = redirect.and_then(|id| shared.clients.get(id));
     if redirect.is_some() && other.is_none() {
         return Reply::error("ERR The client ID you want redirect to does not exist");
     }
-    shared.core.caches.track(client, other, tracking.clone());
+    match tracking.cloned() {
+        Some(tracking) if is_ahead => shared.core.caches.overlap(client, other, tracking),
+        tracking => shared.core.caches.track(client, other, tracking),
+    }
     Reply::OK
 }
 

@@ -214,6 +214,10 @@ pub enum Question {
     /// CLIENT TRACKING: the new tracking options, if any. The answer is `OK`, or an error if the
     /// client to redirect to does not exist.
     Track(Option<Tracking>),
+    /// Like `Track`, but the present options hold too, for the requests in flight.
+    TrackAhead(Tracking),
+    /// Ends the options that the oldest `TrackAhead` has replaced. The answer is `OK`.
+    EndFormerTracking,
     /// CLIENT TRACKINGINFO. The answer is that of [`Tracking::describe`].
     TrackingInfo {
         /// True if CLIENT CACHING applies to the next command.

@@ -155,7 +155,9 @@ impl Session {
 
     /// The position of the last launched run whose replies the client may cache.
     pub(super) fn last_cached_run(&self) -> Option<usize> {
-        let caches_all = self.conn.profile.broadcasts || self.conn.ending_tracking.is_some();
+        let caches_all = self.conn.profile.broadcasts
+            || self.conn.ending_tracking.is_some()
+            || self.former_trackings > 0;
         (0..=self.later_runs()).rev().find(|at| {
             let run = self.run_at(*at);
             let is_cached = caches_all || run.tracks_keys || !run.keys.read.is_empty();

@@ -6,7 +6,7 @@
 
 use super::{Session, Taken};
 use crate::commands::table::{Args, Reply, ReplyShape, Span};
-use crate::protocol::command::{CommandSpec, Handler, Response, TABLE};
+use crate::protocol::command::{CommandSpec, Handler, Question, Response, TABLE};
 use crate::protocol::framing::push::Push;
 use crate::protocol::session::exec_reply::ExecReply;
 use crate::types::Outcome;
@@ -32,6 +32,8 @@ pub(super) enum Action {
     Push(Box<Push>),
     /// Answer the CLIENT TRACKING OFF that has come after this number of commands.
     EndTracking(u64),
+    /// Answer a CLIENT TRACKING ON, and end the options that it has replaced.
+    EndFormerTracking,
 }
 
 impl Deferred {
@@ -40,7 +42,10 @@ impl Deferred {
         match &self.action {
             Action::Call { spec, .. } => spec.publishes(),
             Action::Exec(reply) => reply.publishes(),
-            Action::Reply(_) | Action::Push(_) | Action::EndTracking(_) => false,
+            Action::Reply(_)
+            | Action::Push(_)
+            | Action::EndTracking(_)
+            | Action::EndFormerTracking => false,
         }
     }
 
@@ -49,7 +54,7 @@ impl Deferred {
         let held = match &self.action {
             Action::Reply(Reply::Error(text)) => text.len(),
             Action::Reply(Reply::Array(items)) => size_of_val(&items[..]),
-            Action::Reply(_) | Action::EndTracking(_) => 0,
+            Action::Reply(_) | Action::EndTracking(_) | Action::EndFormerTracking => 0,
             Action::Call { request, words, .. } => request.len() + size_of_val(&words[..]),
             Action::Exec(reply) => reply.own_bytes(),
             Action::Push(push) => size_of::<Push>() + push.len(),
@@ -114,6 +119,10 @@ impl Session {
                 Action::Exec(reply) => self.reply_to_exec(*reply, Outcome::All(Vec::new())),
                 Action::Push(push) => self.put_push(&push),
                 Action::EndTracking(number) => self.end_tracking(number),
+                Action::EndFormerTracking => {
+                    self.former_trackings -= 1;
+                    self.respond(Response::Ask(Question::EndFormerTracking, ReplyShape::Plain));
+                }
             }
         }
         self.may_reply()

@@ -134,6 +134,8 @@ pub struct Session {
     held_revision: u64,
     /// The number of its jobs so far.
     jobs: u64,
+    /// The number of replaced tracking options that the node keeps for its requests in flight.
+    former_trackings: usize,
     /// True while the front end holds the memory of replies that wait for room in the output.
     owes_flush: bool,
     /// True once the client sends no more.
@@ -225,6 +227,7 @@ impl Session {
             unread: 0,
             held_revision: 0,
             jobs: 0,
+            former_trackings: 0,
             owes_flush: false,
             input_has_ended: false,
             is_level_overdue: false,

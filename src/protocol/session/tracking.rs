@@ -1,11 +1,17 @@
 //! CLIENT TRACKING among requests in flight. An invalidation too many does no harm, but a missing
 //! one does. So the node begins to track when ON is read, and stops only when OFF has its turn.
+//! Options that ON replaces hold beside the new ones until ON has its turn.
 
 use super::deferred::Action;
 use super::{Session, Taken};
 use crate::commands::table::{Args, Reply, ReplyShape};
 use crate::protocol::command::{CommandSpec, Question, Response, TABLE};
-use crate::protocol::connection::tracking::Tracking;
+
+/// The node keeps at most this many replaced options of a connection, …
+const FORMER_MAX: usize = 64;
+
+/// … each with at most this many bytes of prefixes.
+const FORMER_PREFIX_BYTES_MAX: usize = 1 << 10;
 
 impl Session {
     /// Takes a CLIENT TRACKING that follows unanswered requests.
@@ -25,17 +31,28 @@ impl Session {
             return self.defer(len, Some(spec), Action::EndTracking(number));
         };
         // Only `next_ahead` can ask out of turn.
-        if self.others.is_empty() || held.is_some_and(|held| !wanted.covers(held)) {
+        if self.others.is_empty() {
             return Taken::NotYet;
         }
-        self.defer(len, Some(spec), Action::Reply(Reply::OK));
-        Taken::Ask(Question::Track(Some(wanted)))
+        let Some(former) = held.filter(|held| !wanted.covers(held)) else {
+            self.defer(len, Some(spec), Action::Reply(Reply::OK));
+            return Taken::Ask(Question::Track(Some(wanted)));
+        };
+        let bytes: usize = former.prefixes.iter().flatten().map(|prefix| prefix.len()).sum();
+        if self.former_trackings >= FORMER_MAX || bytes > FORMER_PREFIX_BYTES_MAX {
+            return Taken::NotYet;
+        }
+        self.defer(len, Some(spec), Action::EndFormerTracking);
+        Taken::Ask(Question::TrackAhead(wanted))
     }
 
-    /// Takes the node's answer to the [`Question::Track`] that [`Session::next_ahead`] has asked.
-    pub fn finish_tracking(&mut self, tracking: Option<Tracking>, answer: Reply) {
+    /// Takes the node's answer to the question that [`Session::next_ahead`] has asked.
+    pub fn finish_tracking(&mut self, question: Question, answer: Reply) {
         if answer == Reply::OK {
-            self.conn.set_tracking(tracking);
+            self.former_trackings += usize::from(matches!(question, Question::TrackAhead(_)));
+            if let Question::Track(Some(wanted)) | Question::TrackAhead(wanted) = question {
+                self.conn.set_tracking(Some(wanted));
+            }
         } else if let Some(deferred) = self.others.back_mut().and_then(|run| run.last_deferred()) {
             deferred.action = Action::Reply(answer);
         }

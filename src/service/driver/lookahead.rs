@@ -16,7 +16,7 @@ use super::context::RunContext;
 use super::pipeline::{Pipeline, SendPoint, SentAs};
 use super::waiting::RunWait;
 use super::{Next, reading, routing, scripting, writing};
-use crate::protocol::{JobAfter, Question, ReadConsistency, Session, Work};
+use crate::protocol::{JobAfter, ReadConsistency, Session, Work};
 use crate::service::coalescer::{Coalescer, WHOLE_ENTRY};
 use crate::service::node_view::{Kind, NodeView};
 use crate::service::shell::Request;
@@ -77,9 +77,9 @@ impl Lookahead<'_> {
     fn work_at(&mut self, view: &impl NodeView, at: usize) -> Option<Work> {
         while self.pipeline.work_at(at).is_none() {
             match self.cx.parse(view, Session::next_ahead)? {
-                Work::Ask(ref question @ Question::Track(ref tracking)) => {
-                    let answer = view.answer(self.cx.session.profile(), question);
-                    self.cx.session.finish_tracking(tracking.clone(), answer);
+                Work::Ask(question) => {
+                    let answer = view.answer(self.cx.session.profile(), &question);
+                    self.cx.session.finish_tracking(question, answer);
                 }
                 work => self.pipeline.push(work, view.turn()),
             }

@@ -45,6 +45,8 @@ pub enum Kind {
     /// With NOLOOP, each run with a write has an entry of its own.
     TrackingOn,
     TrackingOff,
+    /// Tracking changes to a prefix that no key has, and ends.
+    TrackingChange,
     Watch,
     Unwatch,
     Publish,
@@ -90,7 +92,8 @@ impl Kind {
             19..22 => Kind::Publish,
             22 => match rng.below(6) {
                 0 => Kind::TrackingOn,
-                1..4 => Kind::TrackingOff,
+                1 => Kind::TrackingOff,
+                2..4 => Kind::TrackingChange,
                 _ => Kind::Ping,
             },
             23 => [Kind::Unwatch, Kind::Select, Kind::Malformed][rng.below(3) as usize],
@@ -131,6 +134,14 @@ impl Kind {
             Kind::MultiSelect => return multi(append, vec!["SELECT", "0"]),
             Kind::TrackingOn => vec!["CLIENT", "TRACKING", "ON", "NOLOOP"],
             Kind::TrackingOff => vec!["CLIENT", "TRACKING", "OFF"],
+            Kind::TrackingChange => {
+                let off = || vec!["CLIENT", "TRACKING", "OFF"];
+                return vec![
+                    off(),
+                    vec!["CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", mark],
+                    off(),
+                ];
+            }
             Kind::Append => append,
             Kind::EventualAppend => [vec!["WITH", "eventual"], append].concat(),
             Kind::Get => vec!["GET", key],
@@ -163,7 +174,7 @@ impl Kind {
             Multi => &[Access::Append(0), Access::Append(1)],
             MultiRead => &[Access::Read(0), Access::Read(1)],
             ScriptMissing | Watch | Unwatch | Publish | Ping | Select | Malformed => &[],
-            TrackingOn | TrackingOff | ReadOnly => &[],
+            TrackingOn | TrackingOff | TrackingChange | ReadOnly => &[],
         }
     }
 

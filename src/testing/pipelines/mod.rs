@@ -295,7 +295,7 @@ impl Pipelines {
                 return Ok(End::Refused);
             }
             (Kind::Watch | Kind::Unwatch | Kind::Select, Ok(Seen::Done)) => {}
-            (Kind::TrackingOn | Kind::TrackingOff, Ok(Seen::Done)) => {}
+            (Kind::TrackingOn | Kind::TrackingOff | Kind::TrackingChange, Ok(Seen::Done)) => {}
             (Kind::ReadOnly, Ok(Seen::Done)) => pipeline.is_readonly = true,
             (Kind::Get | Kind::ScriptRead, Ok(list)) if pipeline.is_readonly => {
                 self.take_eventual_read(pipeline, id, list)?;

@@ -211,7 +211,7 @@ impl Bench {
         let connection = self.world.connect_client(self.client).unwrap();
         for piece in pieces {
             self.world.send_bytes(connection, &bytes_of(piece), false);
-            self.pass(HOP_MICROS / 50);
+            self.pass(HOP_MICROS / pieces.len().max(50) as u64);
         }
         let commands: Vec<&str> = pieces.iter().flat_map(|piece| piece.split("; ")).collect();
         let replies = loop {
@@ -362,5 +362,13 @@ fn the_commits_for_an_unpredicted_result_do_not_grow_with_the_pipeline() {
         "MULTI; SELECT 1; INCR $; EXEC; INCR $",
     ] {
         check_repetitions("PING", requests, 3);
+    }
+}
+
+#[test]
+fn a_change_of_tracking_waits_for_no_commit() {
+    let tracked = |options| format!("CLIENT TRACKING ON {options}; INCR $; CLIENT TRACKING OFF");
+    for options in [["BCAST PREFIX $", "BCAST"], ["BCAST", "OPTIN"], ["REDIRECT 1", "REDIRECT 2"]] {
+        check_repetitions("PING", &options.map(tracked).join("; "), 1);
     }
 }

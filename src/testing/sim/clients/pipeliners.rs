@@ -79,7 +79,9 @@ impl World {
         {
             self.pipeliners.is_served = replies.iter().all(Result::is_ok);
             match self.pipeliners.workload.end(pipeline, &replies, self.load.moment()) {
-                Ok(End::Done(_)) if count > 1 => self.coverage.exercise(Feature::Pipelines),
+                Ok(End::Done(_)) if matches!(replies[..], [_, .., Ok(Seen::List(_))]) => {
+                    self.coverage.exercise(Feature::Pipelines)
+                }
                 Ok(_) => {}
                 Err((invariant, how)) => self.fail(invariant, how),
             }

@@ -145,7 +145,9 @@ impl NodeCommands for RecordingView<'_> {
             // The session itself writes a change of the eviction policies to the log.
             Question::Configure(_) => return Reply::OK,
             // Tracking changes the way of writes to the log. No client listens for invalidations.
-            Question::Track(_) => return Reply::OK,
+            Question::Track(_) | Question::TrackAhead(_) | Question::EndFormerTracking => {
+                return Reply::OK;
+            }
             _ => return Reply::Error(format!("{question:?}").into()),
         };
         self.talk.borrow_mut().push(Talk::Publish(publication.clone()));
