@@ -303,9 +303,8 @@ impl ConnState {
         self.overlaps_runs() && !(self.has_groups && self.caching.tracking.is_some())
     }
 
-    /// True if any WATCH and eventual commands may share a run with logged commands. Among several
-    /// groups each of these kinds is forwarded in its own way.
-    pub fn mixes_commands(&self) -> bool {
+    /// True if even a WATCH without a name may share a run with logged commands.
+    pub fn logs_any_watch(&self) -> bool {
         self.overlaps_runs() && !self.has_groups
     }
 

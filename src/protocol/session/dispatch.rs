@@ -75,8 +75,10 @@ impl Session {
 
     /// True if an eventual read or blind write goes through the log with a write before it. It has
     /// to wait for that commit anyway, and by its own route the next write would wait too.
-    pub(super) fn may_piggyback(&self, len: usize) -> bool {
-        self.conn.mixes_commands() && self.may_follow_write(len)
+    pub(super) fn may_piggyback(&self, len: usize, is_script: bool) -> bool {
+        // Scripts may take the commands between them along to another group.
+        let may_move = self.conn.has_groups && (is_script || self.run.has_scripts());
+        self.conn.overlaps_runs() && !may_move && self.may_follow_write(len)
     }
 
     /// True if a WATCH may go through the log. Among groups, only a strong one after a write does:
@@ -145,14 +147,14 @@ impl Session {
                     && mode.is_none()
                     // The log gets only the undrained writes to keys that a command names.
                     && matches!(parsed.command.scope(), Scope::NamedKeys)
-                    && self.may_piggyback(len);
+                    && self.may_piggyback(len, false);
                 let route = if piggybacks { self.log_route() } else { own };
                 // Another route or a full run: this command begins the next run.
                 if !self.run.push(&parsed, route, len, &self.conn) {
                     return Taken::NotYet;
                 }
                 if piggybacks {
-                    self.run.note_piggybacked(own);
+                    self.run.note_piggybacked(own, &self.conn);
                 }
                 if matches!(parsed.command, Command::Watch(_)) {
                     self.run.note_watch(&parsed.command, self.transaction.epoch(), &self.conn);

@@ -185,7 +185,7 @@ impl Session {
         }
     }
 
-    /// True if the current work relies on this group's log for the states of a WATCH. It must be
+    /// True if the current work relies on this group's log, as for a WATCH's states. It must be
     /// one request to this group, and only the session can send a part of it again.
     #[inline]
     pub fn has_pending_states(&self) -> bool {

@@ -116,8 +116,9 @@ pub(super) struct Run {
     pub(super) transactions: VecDeque<ExecReply>,
     /// Each WATCH among the commands.
     pub(super) watches: Vec<PendingWatch>,
-    /// True among groups. Unless the own log takes the whole run, each WATCH is a read by itself.
-    isolates_watches: bool,
+    /// True among groups if it has a WATCH or piggybacked commands. These are never forwarded with
+    /// a write.
+    needs_own_log: bool,
     /// The number of commands that only carry messages.
     pub(super) messages: usize,
     /// True if it has piggybacked commands, such a WATCH, or an EXEC that names a WATCH in flight.
@@ -244,7 +245,7 @@ impl Run {
 
     /// True if the commands must see the node's undrained eventual writes in the log.
     fn is_eventual(&self) -> bool {
-        self.route == Route::Update || !self.piggybacked.is_empty()
+        self.route == Route::Update || !self.piggybacked.is_empty() && !self.has_left_own_log()
     }
 
     /// True if it is more than a plain batch of store commands. Only such a run can be closed.
@@ -289,7 +290,7 @@ impl Run {
             || self.encoded.len() + self.blind.bytes + len > limits.batch_bytes_max;
         let is_unlogged = parsed.command.seeks_names()
             || matches!(&parsed.command, Command::Watch(watch)
-                if watch.id.is_none() && !conn.mixes_commands() || len >= LONG_BATCH_BYTES);
+                if watch.id.is_none() && !conn.logs_any_watch() || len >= LONG_BATCH_BYTES);
         // The first command always joins, so a single command may exceed the limits of a batch.
         if !self.shapes.is_empty() {
             let is_alone = is_unlogged || self.unlogged.is_some();
@@ -336,7 +337,8 @@ impl Run {
     }
 
     /// Notes that the latest command would take this route by itself.
-    pub(super) fn note_piggybacked(&mut self, own: Route) {
+    pub(super) fn note_piggybacked(&mut self, own: Route, conn: &ConnState) {
+        self.needs_own_log |= conn.has_groups;
         self.piggybacked.push((self.len() - 1, own));
         self.may_have_sections = true;
         self.add_bytes(size_of::<(usize, Route)>());
@@ -344,8 +346,8 @@ impl Run {
 
     /// Notes that the latest command is this WATCH, for the watched keys of this `epoch`.
     pub(super) fn note_watch(&mut self, command: &Command<'_>, epoch: u64, conn: &ConnState) {
-        self.isolates_watches |= conn.has_groups && !self.is_unlogged();
-        self.may_have_sections |= self.isolates_watches;
+        self.needs_own_log |= conn.has_groups && !self.is_unlogged();
+        self.may_have_sections |= self.needs_own_log;
         let encoded = if self.is_unlogged() { Vec::new() } else { command.to_vec() };
         self.add_bytes(size_of::<PendingWatch>() + encoded.len());
         self.watches.push(PendingWatch { position: self.len() - 1, epoch, encoded });

@@ -28,7 +28,9 @@ impl Session {
             self.conn.readonly || self.conn.profile.consistency == Consistency::Eventual;
         let (route, piggybacked) = match &step {
             _ if !may_be_stale || !step.is_read_only() => (self.log_route(), None),
-            Step::Run(call) if self.may_piggyback(len) => (self.log_route(), Some(call.clone())),
+            Step::Run(call) if self.may_piggyback(len, true) => {
+                (self.log_route(), Some(call.clone()))
+            }
             _ => (Route::ReadLocal, None),
         };
         let must_wait = self.run.has_commands() && self.expects_long_replies();
@@ -36,7 +38,7 @@ impl Session {
             return Taken::NotYet;
         }
         if let Some(call) = piggybacked {
-            self.run.note_piggybacked_call(call, len);
+            self.run.note_piggybacked_call(call, len, &self.conn);
         }
         let taken = self.joined(len, spec);
         self.conn.calls.run.script_at = self.conn.calls.run.shown.len();

@@ -173,10 +173,7 @@ impl Pipelines {
             let latest = pipeline.latest_sent.map(|id| self.record.requests[id].kind);
             let kind = match Kind::draw(rng, pipeline.has_scripts) {
                 _ if matches!(latest, None | Some(Kind::MultiSelect)) => Kind::Select,
-                // In another group, an eventual read may miss the connection's own writes.
-                _ if mem::take(&mut pipeline.wants_readonly) && !self.setting.has_groups => {
-                    Kind::ReadOnly
-                }
+                _ if mem::take(&mut pipeline.wants_readonly) => Kind::ReadOnly,
                 // The checks follow one watched key.
                 Kind::Watch if pipeline.has_sent_watch => Kind::Multi,
                 kind => kind,
@@ -321,7 +318,9 @@ impl Pipelines {
         };
         let sees_later =
             self.record.history.list(key)[..len].iter().any(|&it| it > id && is_own(it));
-        if sees_later || pipeline.seen_lens.get(&key).is_some_and(|seen| len < *seen) {
+        let misses_earlier = pipeline.seen_lens.get(&key).is_some_and(|seen| len < *seen);
+        // Among groups it reads past the locks of a transaction that has had its reply.
+        if sees_later || misses_earlier && !self.setting.has_groups {
             return Err((record::IN_ORDER, format!("{list} for{}", self.record.describe(&[id]))));
         }
         Ok(())

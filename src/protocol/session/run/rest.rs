@@ -6,6 +6,7 @@
 //!   are piggybacked, they take their own routes.
 //! - An EXEC that names a WATCH in flight goes again with the states from the answer to that.
 //! - Among groups a WATCH goes again as a read, because no other group's log may get it.
+//!   Piggybacked commands take their own routes then.
 
 use super::{Phase, Route, Run};
 use crate::codec::Reader;
@@ -51,7 +52,7 @@ impl Run {
         self.blind.clear();
         self.fill_in_states();
         // An EXEC at this position has its states by now.
-        let pending = self.next_pending();
+        let pending = self.next_pending().filter(|_| own_route.is_none());
         let is_watch = pending == Some(self.answered);
         let limit = if is_watch { Some(self.answered + 1) } else { pending };
         let mut reader = Reader::new(&self.encoded[self.at..]);
@@ -77,16 +78,28 @@ impl Run {
     }
 
     /// The position of the next command that only this group's log can take: an EXEC that names a
-    /// WATCH instead of its states, or a WATCH among groups.
+    /// WATCH instead of its states, and among groups a WATCH or a piggybacked command.
     #[inline]
     pub fn next_pending(&self) -> Option<usize> {
         if !self.may_have_sections {
             return None;
         }
         let exec = self.transactions.iter().find_map(|it| Some(it.pending.as_ref()?.position));
-        let watches = if self.isolates_watches { &self.watches[..] } else { &[] };
+        let watches = if self.needs_own_log { &self.watches[..] } else { &[] };
         let watch = watches.iter().map(|it| it.position).find(|at| *at >= self.answered);
-        watch.filter(|watch| exec.is_none_or(|exec| *watch < exec)).or(exec)
+        let piggybacked = if self.isolates_piggybacked() { &self.piggybacked[..] } else { &[] };
+        let next = piggybacked.partition_point(|(at, _)| *at < self.answered);
+        [exec, watch, piggybacked.get(next).map(|(at, _)| *at)].into_iter().flatten().min()
+    }
+
+    /// True if it has piggybacked commands that only this group's log can take.
+    pub(super) fn isolates_piggybacked(&self) -> bool {
+        self.needs_own_log && !self.piggybacked.is_empty() && !self.has_scripts()
+    }
+
+    /// True once those commands take their own routes, because that log has not taken the run.
+    pub(super) fn has_left_own_log(&self) -> bool {
+        self.phase == Phase::Rest && self.isolates_piggybacked()
     }
 
     /// Gives the next command its states, if it is such an EXEC. Each WATCH before it is answered.
@@ -109,7 +122,7 @@ impl Run {
 
     /// True if the piggybacked commands have no write to travel with.
     fn avoids_log(&self) -> bool {
-        !self.refusals.is_empty() || !self.needs_majority()
+        !self.refusals.is_empty() || !self.needs_majority() || self.has_left_own_log()
     }
 
     /// The own route of the command at this position, if it is piggybacked.

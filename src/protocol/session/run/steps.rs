@@ -37,6 +37,7 @@ impl Run {
         conn.mixes_scripts()
             && self.route != Route::ReadLocal
             && !is_alone
+            && !self.isolates_piggybacked()
             && self.len() < STEPS_MAX
     }
 
@@ -61,8 +62,8 @@ impl Run {
     }
 
     /// Notes that the latest script, which is this call of `len` bytes, needs no majority.
-    pub fn note_piggybacked_call(&mut self, call: ScriptCall, len: usize) {
-        self.note_piggybacked(Route::ReadLocal);
+    pub fn note_piggybacked_call(&mut self, call: ScriptCall, len: usize, conn: &ConnState) {
+        self.note_piggybacked(Route::ReadLocal, conn);
         self.piggybacked_calls.push((self.len() - 1, call));
         self.add_bytes(size_of::<ScriptCall>() + len);
     }

@@ -71,6 +71,11 @@ fn a_pipeline_costs_one_commit_in_any_group_and_two_across_groups() {
     }
     assert!(excesses.is_empty(), "{excesses:?}");
 
+    for mode in ["READONLY", "CONSISTENCY eventual"] {
+        let requests = ["INCR k{a}; GET k{a}; SET j{a} 1"; 20].join("; ");
+        assert_eq!(commits_of(&mut cluster, &format!("{mode}; {requests}")), 1, "{mode}");
+    }
+
     // The hundred concurrent requests of a web server.
     let script = SCRIPT.replace('$', "limit{b}");
     let requests = format!("INCR s{{b}}; GET s{{a}}; {script}; INCR s{{a}}");
