@@ -151,3 +151,24 @@ fn a_write_that_changes_nothing_hides_no_change_of_another_client_with_noloop() 
     let first = cache.listener.receive().unwrap();
     assert_eq!(first.items()[2], Reply::Array(vec![Reply::Bulk("foreign".into())]));
 }
+
+#[test]
+fn a_prefix_that_a_pipeline_has_replaced_is_gone_with_the_replies() {
+    let _shared = shared();
+    let cluster = Cluster::start(1, &[]);
+    let mut cache = Cache::new(&cluster.nodes[0], &["BCAST", "PREFIX", "old"]);
+    let id = cache.reader.call(&["CLIENT", "GETREDIR"]).unwrap().number().unwrap();
+    let on = format!("CLIENT TRACKING ON BCAST PREFIX new REDIRECT {id}");
+    let requests = ["SET k 1", "CLIENT TRACKING OFF", &on, "SET new:1 1"];
+    for request in requests {
+        cache.reader.send(&request.split(' ').collect::<Vec<_>>()).unwrap();
+    }
+    for request in requests {
+        assert!(cache.reader.receive().unwrap().is_ok(), "{request}");
+    }
+    cache.hear(Some("new:1"));
+    cache.reader.set("old:1", "1");
+    cache.reader.set("new:2", "1");
+    let next = cache.listener.receive().unwrap();
+    assert_eq!(next.items()[2], Reply::Array(vec![Reply::Bulk("new:2".into())]));
+}
