@@ -71,7 +71,7 @@ impl BackupFormat for NativeFormat {
 /// Lives as long as a backup keeps its snapshot in memory.
 struct BackupHold {
     snapshot: SnapshotHold,
-    _maps: Reserved,
+    maps: Reserved,
 }
 
 /// Starts a backup with all that this node has applied by now. Its thread calls `ready`.
@@ -100,7 +100,7 @@ pub fn start_for_groups(shared: &Shared, part: Box<BackupSnapshot>, hold: Snapsh
     let started = spawn(shared, move |shared| {
         // It cannot wait for memory: until the snapshot is detached, writes may have to wait too.
         let bytes = working_bytes(shared, part.snapshot.stats());
-        let hold = BackupHold { snapshot: hold, _maps: shared.store.working_memory().count(bytes) };
+        let hold = BackupHold { snapshot: hold, maps: shared.store.working_memory().count(bytes) };
         let snapshot = detach(shared, part.snapshot.resolved(&part.resolution));
         encode(shared, snapshot, hold, NativeFormat, |stream| ready(shared, stream));
     });
@@ -138,7 +138,7 @@ fn take_snapshot(shared: &Shared) -> io::Result<(Snapshot, BackupHold)> {
     // depend on that snapshot, which may find no room.
     shared.core.step([Input::TakeSnapshot]);
     wait_while(shared, || shared.core.is_taking_snapshot() && !hold.is_awaited())?;
-    Ok((snapshot, BackupHold { snapshot: hold, _maps: maps }))
+    Ok((snapshot, BackupHold { snapshot: hold, maps }))
 }
 
 /// Waits for the working memory of a backup.
@@ -198,8 +198,10 @@ fn encode(
     let mut out = BufWriter::with_capacity(PIECE_BYTES, outlet);
     let written = format.write(snapshot, &mut out).and_then(|()| out.flush());
     let (Outlet { hold, spilled, .. }, _) = out.into_parts();
-    // Before the wait for the reader: the apply thread may be waiting for this.
-    drop(hold);
+    // Before the wait for the reader: the apply thread may be waiting for this. The snapshot
+    // thread still has the replaced values that the backup has shared, so it ends the hold.
+    drop(hold.maps);
+    let _ = shared.snapshot_work.send(SnapshotWork::Release(hold.snapshot));
     let last = match written.and_then(|()| spilled.map(|file| file.read()).transpose()) {
         Ok(None) => return,
         Ok(Some(rest)) => BackupPart::Spilled(rest),

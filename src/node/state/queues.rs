@@ -107,6 +107,8 @@ pub enum SnapshotWork {
     Discard(Box<dyn Send>),
     /// Free what the writer has replaced.
     Free(Garbage),
+    /// Free the garbage that a backup or a client has shared until now, and then end this hold.
+    Release(SnapshotHold),
     /// Make a spare log segment.
     Spare(SpareJob<FileDisk>),
     /// The log has a spare segment, made here or by the log itself.

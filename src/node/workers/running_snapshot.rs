@@ -15,7 +15,7 @@ use crossbeam_channel::{Receiver, TryRecvError, bounded};
 use parking_lot::Mutex;
 
 use crate::node::process::memory::process_used_bytes;
-use crate::node::state::queues::SnapshotHold;
+use crate::node::state::queues::{SnapshotHold, SnapshotWork};
 use crate::node::state::shared::Shared;
 use crate::store::WaitFor;
 use crate::types::WorkingMemory;
@@ -106,10 +106,17 @@ impl RunningSnapshots {
             WaitFor::Readers { bytes, is_read } => {
                 // An older version, also under another name, shares most of its pages.
                 let is_kept = || shared.clients.evict_retainers(bytes / 2) || is_read();
+                if !is_kept() {
+                    return;
+                }
                 let deadline = Instant::now() + READERS_WAIT_MAX;
                 while is_kept() && Instant::now() < deadline && !shared.stop.is_set() {
                     thread::sleep(WorkingMemory::PAUSE);
                 }
+                // The snapshot thread is the last to keep their older versions.
+                let (freeing, hold) = RunningSnapshot::begin();
+                let _ = shared.snapshot_work.send(SnapshotWork::Release(hold));
+                RunningSnapshot { is_garbage: true, ..freeing }.wait(shared);
             }
         }
     }

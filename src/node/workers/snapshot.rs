@@ -122,6 +122,10 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
             }
             Ok(SnapshotWork::Discard(old)) => drop(old),
             Ok(SnapshotWork::Free(garbage)) => garbage.free(&mut held),
+            Ok(SnapshotWork::Release(hold)) => {
+                mem::take(&mut held).free(&mut held);
+                drop(hold);
+            }
             Ok(SnapshotWork::Spare(job)) => spare_failed = !make_spare(shared, job, spare_failed),
             Ok(SnapshotWork::SpareReady) => {
                 if mem::take(&mut spare_failed) {
