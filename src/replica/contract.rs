@@ -174,6 +174,8 @@ pub enum Input {
         /// True if all of it was sent.
         sent: bool,
     },
+    /// The transfer of a snapshot to this peer has ended at a damaged file.
+    SnapshotUnreadable(NodeId),
     /// The memory of the store and of its latest changes, as measured at this index. Reported at
     /// each heartbeat.
     StoreMeasured {

@@ -354,6 +354,7 @@ impl Replica {
                 self.snapshot_arrived(now, from, meta, (founding, members), effects);
             }
             Input::SnapshotSent { to, sent } => self.snapshot_sent(now, to, sent, effects),
+            Input::SnapshotUnreadable(to) => self.snapshot_unreadable(now, to),
             Input::NoSpaceForSnapshot(bytes) => self.pause_transfers(now, bytes),
             Input::DiskMeasured(space) => self.disk_measured(space, effects),
             Input::ServesQueries(serves) => self.serves_queries = serves,

@@ -172,6 +172,18 @@ fn a_follower_has_more_time_to_load_a_larger_snapshot() {
 }
 
 #[test]
+fn a_leader_soon_replaces_a_large_snapshot_that_it_cannot_read() {
+    let mut leader = Leader::new(1 << 30);
+    let sent = leader.snapshot_after(2 * BOUND);
+    assert!(matches!(leader.peer_returns(0), Some(Pull::Snapshot(_))));
+    leader.node.step(Input::SnapshotUnreadable(PEER));
+    leader.node.now += Duration::from_secs(20);
+    leader.hear(VOTER, sent);
+    leader.node.raise(Alarm::Heartbeat);
+    assert!(leader.node.replica.is_taking_snapshot());
+}
+
+#[test]
 fn a_hold_ends_at_its_bound_and_makes_no_follower_replay_a_long_log() {
     let mut leader = Leader::new(0);
     leader.suspect_peer();

@@ -233,8 +233,13 @@ impl ServingLink<'_> {
                             format!("Cannot send the snapshot, and will write it anew: {error}");
                         self.shared.log_limiter.warn(&warning);
                     }
+                    let is_damaged = snapshot.failure().is_some();
                     output.snapshot = None;
-                    self.snapshot_ended(true);
+                    if is_damaged {
+                        self.shared.core.step([Input::SnapshotUnreadable(self.peer)]);
+                    } else {
+                        self.snapshot_ended(true);
+                    }
                 }
             }
         }

@@ -244,6 +244,15 @@ impl Replica {
         }
     }
 
+    /// Treats the snapshot as sent, but gives the follower no time to load its data. So it is soon
+    /// overdue, and is written anew. Another attempt at once would end at the same file.
+    pub(in crate::replica) fn snapshot_unreadable(&mut self, now: Now, to: NodeId) {
+        if let Some(progress) = self.leader_state().and_then(|it| it.progress.get_mut(&to)) {
+            progress.snapshot_ended(now, true);
+            progress.latest_bytes = 0;
+        }
+    }
+
     /// Sends an empty append after a snapshot, to learn whether the follower has installed it. A
     /// follower that did not know its leader when the snapshot arrived has acknowledged it to no
     /// one.
