@@ -65,7 +65,7 @@
 //! types tls client       ←  config
 //! replica protocol store ←  service
 //! store wal values       ←  storage  ←  archive  admin
-//! store wal tls          ←  archive  ←  admin
+//! store wal tls commands ←  archive  ←  admin
 //! all of these           ←  node
 //! all but node, config   ←  testing
 //! store wal config client protocol psync script ←  admin

@@ -48,7 +48,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("wal", "types codec clock rng replica platform"),
     ("wire", "types codec clock rng replica"),
     ("storage", "types codec replica store values wal"),
-    ("archive", "types codec clock rng replica store storage wal tls"),
+    ("archive", "types codec clock rng replica store storage wal tls commands"),
     (
         "service",
         "types codec clock rng replica store protocol values script commands rdb psync search",

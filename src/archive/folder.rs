@@ -13,8 +13,7 @@ use super::format::{self, FileList, Head, Preamble};
 use super::names::{self, ENTRIES, EntriesName, HEAD, PieceName, SNAPSHOTS, SnapshotName};
 use super::objects::{Object, ObjectStore};
 use crate::codec::ByteForm;
-use crate::types::{Entry, Founding, Index, SnapshotMeta, UnixTime};
-use crate::wal::Disk;
+use crate::types::{Entry, Founding, Index, UnixTime};
 
 /// The folder of one log in an archive.
 #[derive(Clone)]
@@ -76,28 +75,6 @@ impl LogFolder {
             return Err(self.invalid(&path, &"cut or damaged: its checksum differs"));
         }
         Ok(content)
-    }
-
-    /// Copies the files of a snapshot to `disk`, unsynced. `progress` gets each piece's length.
-    pub fn download(
-        &self,
-        name: &SnapshotName,
-        disk: &impl Disk,
-        progress: &mut dyn FnMut(u64),
-    ) -> io::Result<SnapshotMeta> {
-        let list = self.file_list(name)?;
-        for archived in &list.files {
-            if archived.name.contains('/') {
-                return Err(self.invalid(&name.path(self.log), &"a file's name is a path"));
-            }
-            let (file, mut offset) = (disk.begin(&archived.name)?, 0);
-            for piece in &archived.pieces {
-                disk.write_at(&file, offset, &self.piece(piece)?)?;
-                offset += piece.len;
-                progress(piece.len);
-            }
-        }
-        Ok(SnapshotMeta { index: name.index, term: list.term })
     }
 
     /// Replaces the head.

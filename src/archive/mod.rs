@@ -13,6 +13,8 @@
 mod catalog;
 mod folder;
 mod format;
+#[cfg(any(feature = "tools", test))]
+pub mod history;
 mod names;
 pub mod objects;
 pub mod upload;

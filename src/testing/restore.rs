@@ -1,28 +1,48 @@
-//! A plain restore of one log from an archive, in memory.
+//! A restore of one log from an archive, in memory and without threads.
 
 use std::io;
 use std::sync::Arc;
 
 use super::memory_disk::MemoryDisk;
 use crate::archive::Catalog;
+use crate::archive::history::{EntryBatch, History, Limit, Outline, Replay};
 use crate::storage;
-use crate::store::Writer;
-use crate::types::Index;
+use crate::store::Snapshot;
+use crate::types::{Index, SnapshotMeta};
+use crate::wal::Disk;
 
 /// The digest of the archived state at this index.
 pub fn restored_digest(catalog: &Catalog, index: Index) -> io::Result<u64> {
-    let mut writer = Writer::new();
-    if let Some(base) = catalog.base_for(index) {
-        let disk = MemoryDisk::new();
-        let meta = catalog.folder.download(&base, &disk, &mut |_| ())?;
-        writer.restore(storage::load(Arc::new(disk), meta)?);
+    let mut log = ListedLog { catalog, outline: Outline::of(catalog) };
+    Ok(Replay::at(&mut log, Limit::Index(index))?.writer.digest())
+}
+
+struct ListedLog<'a> {
+    catalog: &'a Catalog,
+    outline: Outline,
+}
+
+impl History for ListedLog<'_> {
+    fn outline(&self) -> &Outline {
+        &self.outline
     }
-    while writer.applied().index < index {
-        let next = writer.applied().index + 1;
-        let (_, entries) = catalog.folder.entries(&catalog.object_with(next)?)?;
-        for entry in entries.iter().filter(|entry| (next..=index).contains(&entry.index)) {
-            writer.apply(entry, false).map_err(|error| io::Error::other(error.to_string()))?;
+
+    fn load(&mut self, index: Index) -> io::Result<Snapshot> {
+        let (folder, disk) = (&self.catalog.folder, MemoryDisk::new());
+        let name = self.catalog.base_for(index).expect("each origin is a listed snapshot");
+        let list = folder.file_list(&name)?;
+        for archived in &list.files {
+            let (file, mut offset) = (disk.begin(&archived.name)?, 0);
+            for piece in &archived.pieces {
+                disk.write_at(&file, offset, &folder.piece(piece)?)?;
+                offset += piece.len;
+            }
         }
+        Ok(storage::load(Arc::new(disk), SnapshotMeta { index, term: list.term })?)
     }
-    Ok(writer.digest())
+
+    fn read(&mut self, first: Index) -> io::Result<EntryBatch> {
+        let (preamble, entries) = self.catalog.folder.entries(&self.catalog.object_with(first)?)?;
+        Ok(EntryBatch { entries, checkpoint: preamble.checkpoint })
+    }
 }

@@ -19,7 +19,7 @@ use crate::codec::{ByteForm, Malformed, Reader, byte_form};
 use crate::commands::{Command, Exec};
 use crate::store::Store;
 use crate::store::slot::slot_number;
-use crate::types::groups::{Participant, SlotRange, TransactionId};
+use crate::types::groups::{ForeignId, Participant, SlotRange, TransactionId};
 use crate::types::{GroupId, Key, Record, UnixTime, Version};
 
 /// About the memory of a locked key beside its name.
@@ -219,6 +219,11 @@ impl Locks {
     /// True if a transaction holds locks here, or waits for them.
     pub fn is_open(&self, id: TransactionId) -> bool {
         self.holders.contains_key(&id)
+    }
+
+    /// True if a transaction may neither lock nor commit here any more.
+    pub fn has_ended(&self, id: TransactionId) -> bool {
+        self.ended.contains(ForeignId { group: id.log, request: id.request, floor: 0 })
     }
 
     /// About the memory of the parts of long values that this group keeps.
