@@ -12,7 +12,7 @@ use std::{
 
 use clap::builder::Resettable;
 use clap::{Arg, CommandFactory, FromArgMatches, Subcommand};
-use nodesync::admin::AdminCommand;
+use nodesync::admin::{AdminCommand, fill_omitted_file};
 use nodesync::config::{NodeArgs, complete, explained, without_empty_variables, without_secrets};
 #[cfg(feature = "console")]
 use nodesync::tools::Tool;
@@ -22,7 +22,7 @@ const FIRST_FLAGS: [&str; 8] =
     ["PORT", "PEER", "config", "join", "dir", "bind", "advertise", "requirepass_file"];
 
 /// The commands in the order of the help: everyday use, then data, then tests.
-const COMMAND_ORDER: [&str; 23] = [
+const COMMAND_ORDER: [&str; 24] = [
     "up",
     "cli",
     "status",
@@ -34,6 +34,7 @@ const COMMAND_ORDER: [&str; 23] = [
     "slots",
     "backup",
     "restore",
+    "archive",
     "check",
     "recover",
     "export",
@@ -54,7 +55,8 @@ Each flag is also a variable, NODESYNC_<FLAG>, and a key in the file of --config
 
 /// The commands that only the feature `tools` has.
 #[cfg(not(feature = "tools"))]
-const LEFT_OUT: [&str; 7] = ["bench", "completions", "lab", "man", "migrate", "sim", "verify"];
+const LEFT_OUT: [&str; 8] =
+    ["archive", "bench", "completions", "lab", "man", "migrate", "sim", "verify"];
 
 /// The wish of a command line.
 pub enum Wish {
@@ -103,6 +105,7 @@ pub fn read(mut words: Vec<OsString>) -> Result<Wish, String> {
     // Clap's own short help would make `--help` spread each flag over several lines.
     let is_brief = words.len() <= 1 || words[1] == "-h";
     let line = if is_brief { with_first_flags_only(whole()) } else { whole() };
+    fill_omitted_file(&line, &mut words);
     let (named, at) = named_by(&line, &words);
     let name = words.get(1).filter(|_| at == 1).map(|word| word.to_string_lossy());
     #[cfg(not(feature = "tools"))]
@@ -144,6 +147,8 @@ pub fn parse(line: &clap::Command, words: &[OsString]) -> Result<Wish, clap::Err
             false => arg.env(Resettable::Reset),
         }),
     };
+    let mut words = words.to_vec();
+    fill_omitted_file(line, &mut words);
     let matches = whole.try_get_matches_from(words)?;
     Ok(match matches.subcommand_name() {
         Some(_) => Wish::Command(Box::new(Command::from_arg_matches(&matches)?)),

@@ -1,4 +1,4 @@
-//! `nodesync export`: all keys and values as text or RDB, from a running cluster or from a backup.
+//! `nodesync export`: all keys and values as text or RDB, from a cluster, a backup or an archive.
 //!
 //! A running node sends its state as for a backup (`backup.rs`). So an export is a point-in-time
 //! copy of the cluster, includes every strong write that was acknowledged before the command began,
@@ -22,6 +22,7 @@ use super::failure::{Failure, named_nodes};
 use super::info::{Info, ListedGroup};
 use super::input;
 use super::output::write_whole;
+use super::past::PastArgs;
 use crate::client::{Connection, Options};
 use crate::config::{ConnectionArgs, Switch};
 use crate::store::slot::slot_number;
@@ -42,11 +43,19 @@ const FRUITLESS_MAX: usize = 10;
   nodesync export --node 5000 all.jsonl
   nodesync export --node 5000 --form resp - | redis-cli --pipe
   nodesync export --node 5000 --form rdb dump.rdb
-  nodesync export --backup monday.backup -")]
+  nodesync export --backup monday.backup -
+  nodesync export --archive /mnt/backups/archive --before 1234 before.jsonl")]
 pub struct ExportArgs {
     /// Read this backup instead of a running cluster
     #[arg(long, value_name = "FILE", conflicts_with = "node")]
     backup: Option<PathBuf>,
+
+    /// Read a past state from this archive or data directory instead
+    #[arg(long, value_name = "LOCATION", conflicts_with_all = ["node", "backup"])]
+    archive: Option<PathBuf>,
+
+    #[command(flatten)]
+    past: PastArgs,
 
     /// Output format: `json` (one key on each line), `resp` for redis-cli --pipe, or `rdb`
     #[arg(long, value_name = "FORMAT", default_value = "json", hide_possible_values = true)]
@@ -81,14 +90,15 @@ pub fn run(args: &ExportArgs) -> Result<(), Failure> {
     if args.form != OutputForm::Rdb && args.file.extension().is_some_and(|it| it == "rdb") {
         eprintln!("warning: {} is not RDB without --form rdb", args.file.display());
     }
+    let source = open_source(args)?;
     let (keys, losses, contents, has_catalog) = write_whole(&args.file, |out| {
         let (out, missing) = (
             Writer::new(args.form, args.rdb_for, args.rdb_json, out)?,
             SlotSet::of(SlotRange::ALL),
         );
         let mut export = Export { out, missing, losses: Losses::default() };
-        let contents = match &args.backup {
-            Some(path) => export.write(&mut input::open(path)?, path)?,
+        let contents = match source {
+            Some((mut backup, path)) => export.write(&mut backup, path)?,
             None => {
                 let info = named_nodes(&args.connection)?;
                 let info = info.without_database("an export holds all databases");
@@ -114,7 +124,9 @@ pub fn run(args: &ExportArgs) -> Result<(), Failure> {
         let libraries = counted(count, "library", "libraries");
         eprintln!("exported {libraries} of functions");
     }
-    if let Some((path, caveats)) = args.backup.as_ref().zip(contents.caveats()) {
+    if let Some((path, caveats)) =
+        args.backup.as_ref().or(args.archive.as_ref()).zip(contents.caveats())
+    {
         eprintln!("{}: {caveats}", path.display());
     }
     let lacked = match losses.count {
@@ -123,6 +135,20 @@ pub fn run(args: &ExportArgs) -> Result<(), Failure> {
         count => format!("all or a part of {}{}", counted_keys(count), losses.remedy()),
     };
     Err(Failure::refused(format!("the file lacks {lacked}")))
+}
+
+/// A backup, and its location for messages.
+type Source<'a> = (Box<dyn Read + Send>, &'a Path);
+
+/// Opens the backup or the past state; `None` for a running cluster.
+fn open_source(args: &ExportArgs) -> Result<Option<Source<'_>>, Failure> {
+    match (args.archive.as_deref(), args.backup.as_deref()) {
+        (Some(archive), _) => Ok(Some((args.past.open(archive, None, &|_| Ok(()))?, archive))),
+        // Clap does not demand a flag that conflicts with a given one.
+        _ if args.past.is_given() => Err(Failure::usage("a past state needs --archive")),
+        (None, Some(backup)) => Ok(Some((input::open(backup)?, backup))),
+        (None, None) => Ok(None),
+    }
 }
 
 /// An export under way.

@@ -110,6 +110,17 @@ impl Failure {
         }
     }
 
+    /// For `map_err`: a past state cannot be read.
+    pub fn history(error: io::Error) -> Failure {
+        match error.kind() {
+            io::ErrorKind::NotFound | io::ErrorKind::InvalidData => {
+                Failure::data(error.to_string())
+            }
+            io::ErrorKind::InvalidInput => Failure::refused(error.to_string()),
+            _ => error.into(),
+        }
+    }
+
     /// For `map_err`: the log in `dir` cannot be used.
     pub fn log(dir: &Path) -> impl FnOnce(WalError) -> Failure {
         move |error| match error {

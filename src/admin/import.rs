@@ -9,7 +9,7 @@
 //! | `follow` | copies running servers as their replica, and repeats their writes |
 //! | `expiries` | holds expiries back while commands are repeated |
 //! | `indexes` | creates the indexes of the source |
-//! | `found`, `progress` | what the source has held; how far the import is |
+//! | `found` | what the source has held |
 //! | `target`, `lane` | the cluster, which gets the items in batches; one connection to it |
 //! | `long` | a value that goes in parts |
 //! | `destination` | connects to the cluster, and outlasts its elections |
@@ -27,7 +27,6 @@ mod indexes;
 mod input;
 mod lane;
 mod long;
-mod progress;
 mod rdb_keys;
 mod source;
 mod target;
@@ -37,6 +36,7 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::failure::{Failure, named_nodes};
+use super::progress::Progress;
 use super::servers::{Servers, SourceLoginArgs};
 use crate::client::Options;
 use crate::config::{ConnectionArgs, server_address};
@@ -44,7 +44,6 @@ use crate::types::{counted, counted_keys};
 use destination::Destination;
 use expiries::Held;
 use found::Found;
-use progress::Progress;
 use source::Copying;
 use target::Target;
 

@@ -1,11 +1,12 @@
 //! The commands with which an operator looks after the data of a cluster: `nodesync backup`,
 //! `restore`, `check`, `recover`, `export`, `import`, `compare` and `config`. Every build of the
-//! server has them. The feature `tools` adds `migrate`.
+//! server has them. The feature `tools` adds `migrate`, and all that reads an archive.
 //!
 //! | file | content |
 //! |---|---|
 //! | `backup` | reads a backup from a running node, and inspects one |
 //! | `restore` | a directory that founds a new cluster from a backup |
+//! | `archive`, `past` | the history of a cluster; the flags that choose a state of it |
 //! | `check` | reads a stopped node's directory |
 //! | `recover` | a directory that founds a new cluster from a survivor's |
 //! | `export`, `import` | all keys out of a cluster and into one, as text or in Redis's files |
@@ -22,12 +23,15 @@
 //! | `seed` | the directory that `restore` and `recover` make |
 //! | `survivor` | the content of a stopped node's directory |
 //! | `log_listing` | the writes in log entries, as text |
+//! | `progress` | a line of progress on a terminal |
 //! | `failure` | the errors, with their exit codes |
 //!
 //! A backup file has a snapshot of each group (`store/snapshot/backup_file.rs`). Only `backup`,
 //! `export`, `import`, `migrate` and `compare` talk to a node. The other commands work on
 //! directories that no node uses.
 
+#[cfg(feature = "tools")]
+mod archive;
 mod backup;
 #[cfg(feature = "tools")]
 mod carry;
@@ -44,6 +48,8 @@ mod log_listing;
 #[cfg(feature = "tools")]
 mod migrate;
 mod output;
+mod past;
+mod progress;
 mod recover;
 mod reply;
 mod restore;
@@ -56,14 +62,22 @@ mod transfer;
 use clap::Subcommand;
 
 pub use failure::Failure;
+pub use restore::fill_omitted_file;
 
 /// The commands.
 #[derive(Debug, Subcommand)]
 pub enum AdminCommand {
     /// Backs up a running cluster to a file, or inspects a backup
     Backup(backup::BackupArgs),
-    /// Restores a backup as the first node of a new cluster, or of a replaced group
+    /// Restores a backup or a past state as the first node of a new cluster or group
     Restore(Box<restore::RestoreArgs>),
+    /// Shows or verifies the history in an archive
+    #[cfg(feature = "tools")]
+    Archive {
+        /// What to do.
+        #[command(subcommand)]
+        action: archive::Action,
+    },
     /// Verifies the checksums in the data directories of stopped nodes, or in backups
     Check(check::CheckArgs),
     /// Founds a new cluster from a surviving node, after a lost quorum or a fatal entry
@@ -91,6 +105,8 @@ impl AdminCommand {
         let done = match self {
             AdminCommand::Backup(args) => backup::run(args).map_err(Failure::with_remedy),
             AdminCommand::Restore(args) => restore::run(*args),
+            #[cfg(feature = "tools")]
+            AdminCommand::Archive { action } => archive::run(&action),
             AdminCommand::Check(args) => check::run(&args),
             AdminCommand::Recover(args) => recover::run(*args),
             AdminCommand::Export(args) => export::run(&args).map_err(Failure::with_remedy),

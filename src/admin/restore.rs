@@ -1,11 +1,15 @@
-//! `nodesync restore`: a directory that founds a new cluster, or one of its groups, from a backup.
+//! `nodesync restore`: a directory that founds a new cluster, or one of its groups, from a backup
+//! or from a past state.
 
+use std::ffi::OsString;
 use std::fs;
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use clap::parser::ValueSource;
 
+use super::past::PastArgs;
 use super::{Failure, input, seed};
 use crate::config::{Config, NodeArgs};
 use crate::store::{BackupFile, Snapshot};
@@ -16,14 +20,20 @@ use crate::types::{GroupId, Level, counted_keys, join_host_port};
 const CHOICES: &str = "For a new cluster add --groups 1, or --groups N --group NUMBER. To replace \
                        a group of your choice add --single-group NUMBER.";
 
+/// Stands for the file if the state comes from `--archive`. No real argument has a zero byte.
+const OMITTED: &str = "\0";
+
 /// The command line of `nodesync restore`.
 #[derive(Debug, Args)]
+#[command(override_usage = "nodesync restore [OPTIONS] <FILE> [PORT] [PEER]...
+       nodesync restore [OPTIONS] --archive <LOCATION> [PORT] [PEER]...")]
 #[command(after_help = "Examples:
   nodesync restore monday.backup 5000 127.0.0.1:5001 127.0.0.1:5002
   nodesync restore monday.backup --groups 2 --group 1 5000
-  nodesync restore monday.backup --groups 2 --group 2 5010 --extend 127.0.0.1:5000")]
+  nodesync restore monday.backup --groups 2 --group 2 5010 --extend 127.0.0.1:5000
+  nodesync restore --archive /mnt/backups/archive --at 2026-12-31T14:05:00Z 5000")]
 pub struct RestoreArgs {
-    /// The backup file, or `s3://BUCKET/NAME`
+    /// The backup file, or `s3://BUCKET/NAME`. Omit it to restore from --archive
     file: PathBuf,
 
     /// Spread the keys over a new cluster of this many groups, each restored by its own command
@@ -43,18 +53,51 @@ pub struct RestoreArgs {
     #[arg(long)]
     alone: bool,
     #[command(flatten)]
+    past: PastArgs,
+    #[command(flatten)]
     node: NodeArgs,
+}
+
+/// Adds a word for the file to a `restore` from an archive, because clap would take the port for
+/// it. `words` begin with the name of the program, whose command line is `line`.
+pub fn fill_omitted_file(line: &clap::Command, words: &mut Vec<OsString>) {
+    let command = words.get(1).filter(|name| *name == "restore");
+    let Some(command) = command.and_then(|name| line.find_subcommand(name)) else { return };
+    let lenient = command.clone().ignore_errors(true);
+    let Ok(typed) = lenient.try_get_matches_from(&words[1..]) else { return };
+    // A node's settings may name its archive beside a backup, so the first word decides.
+    let is_file = |path: &PathBuf| {
+        let word = path.to_string_lossy();
+        let is_address = word.parse::<u16>().is_ok() || word.contains(':') && !word.contains('/');
+        !is_address || path.is_file()
+    };
+    let is_typed = |id: &str| typed.value_source(id) == Some(ValueSource::CommandLine);
+    if ["archive", "at", "before"].into_iter().any(is_typed)
+        && !typed.get_one::<PathBuf>("file").is_some_and(is_file)
+    {
+        words.insert(2, OMITTED.into());
+    }
 }
 
 /// Runs the command.
 pub fn run(args: RestoreArgs) -> Result<(), Failure> {
-    let RestoreArgs { file: path, groups, group, single_group, alone, node } = args;
+    let RestoreArgs { file: mut path, groups, group, single_group, alone, past, node } = args;
     let config = Config::new(node).map_err(Failure::config)?;
     check_empty(&config.dir)?;
-    let mut input = input::open(&path)?;
+    let own = groups.map(|groups| new_group(&config, group, groups)).transpose()?;
+    let mut input = match config.archive.as_ref().filter(|_| path == Path::new(OMITTED)) {
+        Some(archive) => {
+            path.clone_from(&archive.location);
+            past_state(&past, &path, groups, single_group)?
+        }
+        None if past.is_given() => {
+            return Err(Failure::usage("a backup has one state: omit the file to read --archive"));
+        }
+        None => input::open(&path)?,
+    };
     let file = BackupFile::open(&mut input).map_err(Failure::snapshot(&path))?;
-    let (snapshot, as_of, role) = if let Some(groups) = groups {
-        let (snapshot, role) = resharded(&config, file, &path, group, groups)?;
+    let (snapshot, as_of, role) = if let Some((own, groups)) = own.zip(groups) {
+        let (snapshot, role) = resharded(&config, file, &path, own, groups)?;
         (snapshot, String::new(), role)
     } else {
         let (snapshot, choice) = match single_group {
@@ -65,12 +108,34 @@ pub fn run(args: RestoreArgs) -> Result<(), Failure> {
         let (snapshot, role) = seed::among_groups(&config, snapshot, alone);
         (snapshot, as_of, role + &choice)
     };
+    drop(input);
     let keys = snapshot.stats().keys;
     let group = snapshot.layout().map(|layout| layout.own);
     let founding = seed::sow(&config, snapshot)?;
     println!("Restored {}{as_of}.", counted_keys(keys));
     println!("{}{role}", seed::next_steps(&config, founding, group));
     Ok(())
+}
+
+/// A state of the archive at `location`, in the form of a backup.
+fn past_state(
+    past: &PastArgs,
+    location: &Path,
+    groups: Option<u32>,
+    single_group: Option<u32>,
+) -> Result<Box<dyn Read + Send>, Failure> {
+    if groups > Some(1) && past.at.as_ref().is_some_and(|time| time.trim().ends_with("ago")) {
+        return Err(Failure::usage("all groups need the same state: give --at an absolute time"));
+    }
+    past.open(location, single_group.map(GroupId), &|count| {
+        if count > 1 && groups.is_none() {
+            return Err(Failure::usage(format!(
+                "{} holds {count} groups. {CHOICES}",
+                location.display()
+            )));
+        }
+        Ok(())
+    })
 }
 
 /// The state of a group, or the only one in the file.
@@ -119,14 +184,8 @@ fn other_group_at(config: &Config, layout: &Layout) -> Option<GroupId> {
     others.find(|(_, group)| is_there(group)).map(|(id, _)| *id)
 }
 
-/// The state of one of the `groups` of a new cluster, and the lines that say what follows.
-fn resharded(
-    config: &Config,
-    file: BackupFile<'_>,
-    path: &Path,
-    group: Option<u32>,
-    groups: u32,
-) -> Result<(Snapshot, String), Failure> {
+/// The one of the `groups` of a new cluster that this node founds.
+fn new_group(config: &Config, group: Option<u32>, groups: u32) -> Result<GroupId, Failure> {
     let own = group.or((groups == 1).then_some(1)).filter(|own| (1..=groups).contains(own));
     let Some(own) = own else {
         return Err(Failure::usage(format!("--groups {groups} needs --group, from 1 to {groups}")));
@@ -138,7 +197,18 @@ fn resharded(
     if groups == 1 && config.extend.is_some() {
         return Err(Failure::usage("a cluster of one group extends no other: omit --extend"));
     }
-    let read = file.read_resharded(GroupId(own), groups).map_err(Failure::snapshot(path))?;
+    Ok(GroupId(own))
+}
+
+/// The state of one of the `groups` of a new cluster, and the lines that say what follows.
+fn resharded(
+    config: &Config,
+    file: BackupFile<'_>,
+    path: &Path,
+    own: GroupId,
+    groups: u32,
+) -> Result<(Snapshot, String), Failure> {
+    let read = file.read_resharded(own, groups).map_err(Failure::snapshot(path))?;
     let Some(snapshot) = read else {
         let text = "it holds only one group of its cluster, so omit --groups";
         return Err(Failure::usage(format!("{}: {text}", path.display())));
@@ -148,9 +218,9 @@ fn resharded(
         return Ok((snapshot.alone(), loss));
     };
     let role = format!(
-        "\nThis is {}. It serves once all groups are restored from this file with --groups \
-         {groups}, and have met. Start the nodes of all groups but the first with --extend and the \
-         address of a node of the first.{loss}",
+        "\nThis is {}. It serves once all groups are restored from this state with \
+         --groups {groups}, and have met. Start the nodes of all groups but the first with \
+         --extend and the address of a node of the first.{loss}",
         layout.share()
     );
     Ok((snapshot, role))

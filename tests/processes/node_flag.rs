@@ -94,6 +94,8 @@ fn every_tool_takes_every_form_of_a_node() {
 
         let (_, help, _) = run(&format!("help {name}"));
         assert!(help.contains("--node <NODE>"), "{help}");
+        // That flag of `export` names no node.
+        let help = help.replace("--at <TIME>", "");
         for old in ["--at", "--from ", "--peers", "--port", "--url", "-p,", "[NODE]"] {
             assert!(!help.contains(old), "{old}: {help}");
         }

@@ -20,10 +20,10 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::found::{Found, excerpt};
 use super::input::{Input, Kind};
-use super::progress::Progress;
 use super::rdb_keys;
 use super::target::Target;
 use crate::admin::Failure;
+use crate::admin::progress::Progress;
 use crate::admin::transfer::{Content, Item};
 use crate::psync::{Command, CommandStream};
 use crate::rdb;

@@ -7,8 +7,8 @@ use std::path::Path;
 
 use parking_lot::Mutex;
 
-use super::progress::Metered;
 use crate::admin::output::is_stream;
+use crate::admin::progress::Metered;
 use crate::admin::transfer::Items;
 use crate::admin::{Failure, input};
 use crate::archive::objects::is_s3;

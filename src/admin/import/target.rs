@@ -3,8 +3,8 @@
 use super::destination::Destination;
 use super::lane::{Lane, TOO_LONG, Taken};
 use super::long::{Ending, LongValue};
-use super::progress::Progress;
 use crate::admin::Failure;
+use crate::admin::progress::Progress;
 use crate::admin::transfer::{Content, Item, loading};
 use crate::client::{Client, ClientError, Connection, Reply};
 use crate::config::Denial;

@@ -20,6 +20,18 @@ impl Progress {
         io::stderr().is_terminal().then(|| Progress { next_at: Instant::now() })
     }
 
+    /// A line with a fixed text.
+    #[cfg(feature = "tools")]
+    pub fn with(text: &str) -> Option<Progress> {
+        Progress::new().inspect(|_| eprint!("{text}{ERASE}\r"))
+    }
+
+    /// Erases any line of progress, so that other text can follow.
+    #[cfg(feature = "tools")]
+    pub fn erase() {
+        drop(Progress::new());
+    }
+
     /// Shows a text, unless the previous one is recent.
     pub fn show(&mut self, text: impl FnOnce() -> String) {
         if Instant::now() >= self.next_at {

@@ -1,0 +1,36 @@
+//! `nodesync archive`, and the past states that `restore` and `export` read.
+//!
+//! | file | content |
+//! |---|---|
+//! | `source` | opens the histories at a location, and chooses among their clusters |
+//! | `archived` | the history of a log in an object store, read ahead on threads |
+//! | `choice` | replays a past state into the form of a backup |
+//! | `verify` | `nodesync archive verify` |
+//! | `time` | the times on the command line |
+//! | `scratch` | temporary files |
+
+mod archived;
+mod choice;
+mod scratch;
+mod source;
+mod time;
+mod verify;
+
+use clap::Subcommand;
+
+use super::Failure;
+pub use source::Source;
+
+/// The subcommands of `nodesync archive`.
+#[derive(Debug, Subcommand)]
+pub enum Action {
+    /// Replays the whole history, compares digests, and rehearses a restore
+    Verify(verify::VerifyArgs),
+}
+
+/// Runs the command.
+pub fn run(action: &Action) -> Result<(), Failure> {
+    match action {
+        Action::Verify(args) => verify::run(args),
+    }
+}

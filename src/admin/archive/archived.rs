@@ -1,0 +1,132 @@
+//! The history of a log in an object store. An hour has 3,600 objects, so threads read ahead.
+
+use std::collections::{HashMap, VecDeque};
+use std::fs::File;
+use std::io::{self, ErrorKind, Write};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+
+use super::scratch;
+use crate::admin::progress::Progress;
+use crate::archive::history::{EntryBatch, History, Outline};
+use crate::archive::{Catalog, EntriesName, FileList, LogFolder};
+use crate::storage::{self, FileSource};
+use crate::store::Snapshot;
+use crate::types::{Index, SnapshotMeta, size};
+
+/// The most requests at a time.
+const REQUESTS_MAX: usize = 8;
+
+/// An archived log.
+pub struct ArchivedLog {
+    catalog: Catalog,
+    outline: Outline,
+    /// The objects that are being read, in the order of the log.
+    ahead: VecDeque<(EntriesName, JoinHandle<io::Result<EntryBatch>>)>,
+    /// The latest snapshot that was loaded. A cut across groups loads it twice.
+    download: Option<Arc<Download>>,
+}
+
+/// The files of a snapshot, one after the other in a temporary file.
+struct Download {
+    meta: SnapshotMeta,
+    file: File,
+    places: HashMap<String, Range<u64>>,
+}
+
+impl ArchivedLog {
+    /// Lists a folder.
+    pub fn open(folder: LogFolder) -> io::Result<ArchivedLog> {
+        let catalog = Catalog::read(folder, 0)?;
+        let outline = Outline::of(&catalog);
+        Ok(ArchivedLog { catalog, outline, ahead: VecDeque::new(), download: None })
+    }
+
+    fn request(&mut self, name: EntriesName) -> io::Result<()> {
+        let folder = self.catalog.folder.clone();
+        let reader = thread::Builder::new().spawn(move || -> io::Result<EntryBatch> {
+            let (preamble, entries) = folder.entries(&name)?;
+            Ok(EntryBatch { entries, checkpoint: preamble.checkpoint })
+        })?;
+        self.ahead.push_back((name, reader));
+        Ok(())
+    }
+}
+
+impl History for ArchivedLog {
+    fn outline(&self) -> &Outline {
+        &self.outline
+    }
+
+    fn load(&mut self, index: Index) -> io::Result<Snapshot> {
+        let folder = &self.catalog.folder;
+        let name = self.catalog.base_for(index).expect("each origin is a listed snapshot");
+        let download = match self.download.take().filter(|it| it.meta.index == index) {
+            Some(download) => download,
+            None => Arc::new(Download::of(folder, &folder.file_list(&name)?)?),
+        };
+        self.download = Some(Arc::clone(&download));
+        let (meta, object) = (download.meta, folder.store.locate(&name.path(folder.log)));
+        let _line = Progress::with(&format!("loading the snapshot at index {index}"));
+        let loaded = storage::load(download, meta).map_err(io::Error::from);
+        loaded.map_err(|error| io::Error::new(error.kind(), format!("{object}: {error}")))
+    }
+
+    fn read(&mut self, first: Index) -> io::Result<EntryBatch> {
+        if !self.ahead.front().is_some_and(|(name, _)| (name.first..=name.last).contains(&first)) {
+            self.ahead.clear();
+            self.request(self.catalog.object_with(first)?)?;
+        }
+        // A missing object is an error only once the replay needs it.
+        while self.ahead.len() < REQUESTS_MAX
+            && let Some(next) = self.ahead.back().map(|(name, _)| name.last + 1)
+            && let Ok(name) = self.catalog.object_with(next)
+        {
+            self.request(name)?;
+        }
+        let (_, reader) = self.ahead.pop_front().expect("it was requested above");
+        reader.join().expect("a reader does not panic")
+    }
+}
+
+impl Download {
+    fn of(folder: &LogFolder, list: &FileList) -> io::Result<Download> {
+        let (mut places, mut total) = (HashMap::new(), 0);
+        for archived in &list.files {
+            let start = total;
+            total += archived.pieces.iter().map(|piece| piece.len).sum::<u64>();
+            places.insert(archived.name.clone(), start..total);
+        }
+        let (mut file, mut progress, mut done) = (scratch::create()?, Progress::new(), 0);
+        let (mut pieces, mut readers) = (list.pieces().copied(), VecDeque::new());
+        loop {
+            for piece in pieces.by_ref().take(REQUESTS_MAX - readers.len()) {
+                let folder = folder.clone();
+                readers.push_back(thread::Builder::new().spawn(move || folder.piece(&piece))?);
+            }
+            let Some(reader) = readers.pop_front() else { break };
+            let content = reader.join().expect("a reader does not panic")?;
+            file.write_all(&content).map_err(scratch::failed)?;
+            done += content.len() as u64;
+            if let Some(progress) = &mut progress {
+                progress.show(|| format!("fetching a snapshot: {} of {}", size(done), size(total)));
+            }
+        }
+        Ok(Download {
+            meta: SnapshotMeta { index: list.name.index, term: list.term },
+            file,
+            places,
+        })
+    }
+}
+
+impl FileSource for Download {
+    fn read_file(&self, name: &str, offset: u64, bytes: &mut [u8]) -> io::Result<usize> {
+        let place = self.places.get(name).ok_or(ErrorKind::NotFound)?;
+        let start = place.start.saturating_add(offset).min(place.end);
+        let len = (place.end - start).min(bytes.len() as u64) as usize;
+        self.file.read_at(&mut bytes[..len], start)
+    }
+}

@@ -1,0 +1,172 @@
+//! Opens the histories at a location, and chooses among their clusters.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use super::archived::ArchivedLog;
+use super::choice::Choice;
+use super::time;
+use crate::admin::Failure;
+use crate::admin::progress::Progress;
+use crate::archive::history::{EntryBatch, History, Outline, RestorePoint};
+use crate::archive::{LogFolder, entry_time, objects};
+use crate::store::Snapshot;
+use crate::types::{Founding, GroupId, Index, UnixTime};
+
+/// The histories at a location.
+pub struct Source {
+    /// At least one, by group and then by age.
+    pub logs: Vec<Box<dyn History>>,
+    /// False if the location can hold only one group of a cluster.
+    pub has_all_groups: bool,
+    location: PathBuf,
+}
+
+impl Source {
+    /// Opens the logs of all clusters, or of the one with this id.
+    pub fn open(location: &Path, cluster: Option<&str>) -> Result<Source, Failure> {
+        let wrong_id = || Failure::usage("--from-cluster needs 16 hexadecimal digits");
+        let cluster = cluster.map(|id| Founding::parse_id(id).ok_or_else(wrong_id)).transpose()?;
+        let _line = Progress::with(&format!("listing {}", location.display()));
+        let (mut logs, has_all_groups) = (archived_logs(location, cluster)?, true);
+        if logs.is_empty() {
+            let of = cluster.map(|id| format!(" of cluster {id:016x}")).unwrap_or_default();
+            return Err(Failure::refused(format!("{} holds no history{of}", location.display())));
+        }
+        logs.sort_by_key(|it| (it.outline().identity.group, it.outline().identity.founding.at_ms));
+        let shown =
+            |log| Box::new(ShownHistory { log, progress: Progress::new() }) as Box<dyn History>;
+        Ok(Source {
+            logs: logs.into_iter().map(shown).collect(),
+            has_all_groups,
+            location: location.into(),
+        })
+    }
+
+    /// The ids of the clusters, oldest first.
+    pub fn clusters(&self) -> Vec<u64> {
+        let mut identities: Vec<_> = self.logs.iter().map(|log| log.outline().identity).collect();
+        identities.sort_by_key(|identity| identity.founding.at_ms);
+        let mut clusters = Vec::new();
+        for identity in identities {
+            if !clusters.contains(&identity.cluster) {
+                clusters.push(identity.cluster);
+            }
+        }
+        clusters
+    }
+
+    /// Takes out the logs of a cluster, for its state at `point`.
+    pub fn take(&mut self, cluster: u64, point: RestorePoint) -> Choice {
+        let logs = self.logs.extract_if(.., |log| log.outline().identity.cluster == cluster);
+        Choice { logs: logs.collect(), point, needs_all_groups: self.has_all_groups }
+    }
+
+    /// The state that the values of `--at` and `--before` name: that of one `group`, or of all.
+    pub fn choose(
+        mut self,
+        at: Option<&str>,
+        before: Option<&str>,
+        group: Option<GroupId>,
+    ) -> Result<Choice, Failure> {
+        if let Some(group) = group {
+            self.logs.retain(|log| log.outline().identity.group == group);
+            self.has_all_groups = false;
+            if self.logs.is_empty() {
+                return Err(Failure::usage(format!(
+                    "{} has no group {group}",
+                    self.location.display()
+                )));
+            }
+        }
+        let (at, before) = (at.map(time::parse).transpose()?, before.map(parse_entry).transpose()?);
+        let cluster = self.only_cluster(&|log| {
+            let life = UnixTime(log.identity.founding.at_ms)..=log.complete_until;
+            at.is_none_or(|time| life.contains(&time))
+                && before.is_none_or(|(group, index)| {
+                    group.is_none_or(|group| group == log.identity.group) && log.has_entry(index)
+                })
+        })?;
+        let mut choice = self.take(cluster, at.map_or(RestorePoint::Latest, RestorePoint::At));
+        if let Some((group, index)) = before {
+            if group.is_none() && choice.groups() > 1 {
+                let text = format!("each group has its own indexes: write --before GROUP:{index}");
+                return Err(Failure::usage(text));
+            }
+            let group = group.unwrap_or(choice.logs[0].outline().identity.group);
+            choice.point = RestorePoint::Before(group, index);
+        }
+        Ok(choice)
+    }
+
+    fn outlines_of(&self, cluster: u64) -> impl Iterator<Item = &Outline> {
+        self.logs.iter().map(|log| log.outline()).filter(move |it| it.identity.cluster == cluster)
+    }
+
+    /// The only cluster, or the only one with a log that `fits`. A guess could restore a rehearsal.
+    fn only_cluster(&self, fits: &dyn Fn(&Outline) -> bool) -> Result<u64, Failure> {
+        let (all, mut fitting) = (self.clusters(), self.clusters());
+        fitting.retain(|cluster| all.len() == 1 || self.outlines_of(*cluster).any(fits));
+        if let [only] = fitting[..] {
+            return Ok(only);
+        }
+        let mut text =
+            format!("{} holds {} clusters. Add one of:", self.location.display(), all.len());
+        for cluster in all {
+            let founded = self.outlines_of(cluster).map(|it| it.identity.founding.at_ms).min();
+            let until = self.outlines_of(cluster).map(|it| it.complete_until).max();
+            let (founded, until) = (UnixTime(founded.unwrap_or(0)), until.unwrap_or_default());
+            text += &format!("\n  --from-cluster {cluster:016x}  ({founded} to {until})");
+        }
+        Err(Failure::usage(text))
+    }
+}
+
+fn archived_logs(location: &Path, cluster: Option<u64>) -> Result<Vec<Box<dyn History>>, Failure> {
+    let store = objects::open(location, None).map_err(|it| Failure::config(it.to_string()))?;
+    let mut logs: Vec<Box<dyn History>> = Vec::new();
+    for folder in LogFolder::all(&store)? {
+        let head = folder.head().map_err(Failure::history)?;
+        if cluster.is_none_or(|cluster| cluster == head.identity.cluster) {
+            logs.push(Box::new(ArchivedLog::open(folder).map_err(Failure::history)?));
+        }
+    }
+    Ok(logs)
+}
+
+/// Reads `INDEX` or `GROUP:INDEX`.
+fn parse_entry(text: &str) -> Result<(Option<GroupId>, Index), Failure> {
+    let (group, index) = text.split_once(':').map_or((None, text), |(group, it)| (Some(group), it));
+    match (group.map(str::parse::<u32>).transpose(), index.parse::<Index>()) {
+        // The first entry founds the cluster.
+        (Ok(group), Ok(index @ 2..)) => Ok((group.map(GroupId), index)),
+        _ => Err(Failure::usage("--before needs INDEX or GROUP:INDEX, with an index from 2 on")),
+    }
+}
+
+/// A history that shows on the terminal how far it is read.
+struct ShownHistory {
+    log: Box<dyn History>,
+    progress: Option<Progress>,
+}
+
+impl History for ShownHistory {
+    fn outline(&self) -> &Outline {
+        self.log.outline()
+    }
+
+    fn load(&mut self, index: Index) -> io::Result<Snapshot> {
+        self.log.load(index)
+    }
+
+    fn read(&mut self, first: Index) -> io::Result<EntryBatch> {
+        let batch = self.log.read(first)?;
+        if let Some(progress) = &mut self.progress
+            && let Some(time) = batch.entries.iter().find_map(entry_time)
+        {
+            let Outline { identity, last, .. } = self.log.outline();
+            progress.show(|| format!("group {}: entry {first} of {last}, {time}", identity.group));
+        }
+        Ok(batch)
+    }
+}

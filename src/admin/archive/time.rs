@@ -1,0 +1,53 @@
+//! The times on the command line.
+
+use jiff::Timestamp;
+
+use crate::admin::Failure;
+use crate::clock::wall_micros;
+use crate::config::Span;
+use crate::types::UnixTime;
+
+/// Reads RFC 3339, a time as the tools print it, or a form such as `10m ago`.
+pub fn parse(text: &str) -> Result<UnixTime, Failure> {
+    parse_at(text.trim(), wall_micros() / 1000).map(UnixTime).ok_or_else(|| {
+        let forms = "2026-12-31T14:05:00Z, 2026-12-31T15:05:00.250+01:00 or \"10m ago\"";
+        Failure::usage(format!("{text:?} is no time with a zone, such as {forms}"))
+    })
+}
+
+fn parse_at(text: &str, now_ms: u64) -> Option<u64> {
+    if let Some(span) = text.strip_suffix("ago") {
+        return now_ms.checked_sub(span.parse::<Span>().ok()?.0.as_millis().try_into().ok()?);
+    }
+    text.replace(" UTC", "Z").parse::<Timestamp>().ok()?.as_millisecond().try_into().ok()
+}
+
+/// RFC 3339 with milliseconds, which `--at` takes without quotes.
+pub fn exact(time: UnixTime) -> String {
+    let seconds = time.to_string().replace(" UTC", "").replace(' ', "T");
+    format!("{seconds}.{:03}Z", time.0 % 1000)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_is_absolute_with_a_zone_or_relative_with_a_unit() {
+        let now = 1_798_725_900_250;
+        assert_eq!(exact(UnixTime(now)), "2026-12-31T14:05:00.250Z");
+        for (text, ago) in [
+            ("2026-12-31T14:05:00.250Z", 0),
+            ("2026-12-31T15:05:00+01:00", 250),
+            ("2026-12-31 14:05:00 UTC", 250),
+            ("10m ago", 600_000),
+            ("1.5 h ago", 5_400_000),
+        ] {
+            assert_eq!(parse_at(text, now), Some(now - ago), "{text}");
+        }
+        let dates = ["2026-12-31T14:05:00", "2026-02-30T00:00:00Z", "1969-01-01T00:00:00Z"];
+        for text in dates.into_iter().chain(["", "10 ago", "10m", "99999d ago"]) {
+            assert_eq!(parse_at(text, now), None, "{text}");
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! `nodesync archive verify`: proves that each state of an archive can be restored.
+//!
+//! The entries after each snapshot must lead to the digest of the next one, and to the digests that
+//! the cluster has recorded at its checkpoints. A fault ends only the stretch up to that snapshot.
+
+use std::io;
+use std::path::PathBuf;
+
+use clap::Args;
+
+use super::source::Source;
+use super::time;
+use crate::admin::Failure;
+use crate::admin::progress::Progress;
+use crate::archive::history::{History, Limit, Outline, Replay, RestorePoint};
+use crate::types::{Index, UnixTime, counted};
+
+/// The command line of `nodesync archive verify`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  nodesync archive verify /mnt/backups/archive
+  nodesync archive verify s3://backups/nodesync --since \"1d ago\"")]
+pub struct VerifyArgs {
+    /// The directory of the archive, or `s3://BUCKET/PREFIX`
+    archive: PathBuf,
+
+    /// Verify only the states from this time on: RFC 3339, or such as "1d ago"
+    #[arg(long, value_name = "TIME")]
+    since: Option<String>,
+
+    /// Verify only the cluster with this id
+    #[arg(long, value_name = "ID")]
+    from_cluster: Option<String>,
+}
+
+/// The findings about one log.
+#[derive(Default)]
+struct Findings {
+    /// The index at which the replay began.
+    first: Index,
+    snapshots: u64,
+    entries: u64,
+    equal_digests: u64,
+    /// Each with the index of the origin from which its replay began.
+    faults: Vec<(Index, io::Error)>,
+}
+
+/// Runs the command.
+pub fn run(args: &VerifyArgs) -> Result<(), Failure> {
+    let since = args.since.as_deref().map(time::parse).transpose()?.unwrap_or_default();
+    let open = || Source::open(&args.archive, args.from_cluster.as_deref());
+    let mut faults = Vec::new();
+    for mut log in open()?.logs {
+        let mut findings = verify_log(&mut *log, since)?;
+        let Outline { identity, location, last, .. } = log.outline();
+        // The cluster may have deleted its oldest history meanwhile.
+        if !findings.faults.is_empty() {
+            let logs = open()?.logs;
+            let now = logs.iter().map(|log| log.outline()).find(|it| it.location == *location);
+            let first = now.and_then(|it| it.origins.first()).map_or(0, |origin| origin.index);
+            findings.faults.retain(|(origin, _)| *origin >= first);
+        }
+        Progress::erase();
+        println!(
+            "{location} (group {}), index {} to {last}: {}, {}, {}",
+            identity.group,
+            findings.first,
+            counted(findings.snapshots, "snapshot", "snapshots"),
+            counted(findings.entries, "entry", "entries"),
+            counted(findings.equal_digests, "equal digest", "equal digests"),
+        );
+        faults.extend(findings.faults.into_iter().map(|(_, fault)| fault.to_string()));
+    }
+    // Hours may have passed, so the first listing is outdated.
+    let mut source = open()?;
+    for cluster in source.clusters() {
+        match source.take(cluster, RestorePoint::Latest).write(&mut io::sink()) {
+            Ok(written) => println!("{}", written.report),
+            Err(error) if is_outage(&error) => return Err(error.into()),
+            Err(error) => faults.push(error.to_string()),
+        }
+    }
+    if faults.is_empty() {
+        println!("{}: sound", args.archive.display());
+        return Ok(());
+    }
+    // Several snapshots may share a damaged piece.
+    faults.sort();
+    faults.dedup();
+    Err(Failure::data(format!("some states cannot be restored:\n  {}", faults.join("\n  "))))
+}
+
+/// True for an error that says nothing about the archive's content.
+fn is_outage(error: &io::Error) -> bool {
+    use io::ErrorKind::{InvalidData, InvalidInput, NotFound};
+    !matches!(error.kind(), NotFound | InvalidData | InvalidInput)
+}
+
+fn verify_log(log: &mut dyn History, since: UnixTime) -> io::Result<Findings> {
+    let Outline { origins, last, .. } = log.outline().clone();
+    let (mut findings, mut replayed) = (Findings::default(), None);
+    if let Err(error) = log.outline().origins_for(Limit::Index(last)) {
+        findings.faults.push((0, error));
+    }
+    let first = origins.iter().rposition(|origin| origin.time < since).unwrap_or(0);
+    findings.first = origins.get(first).map_or(last, |origin| origin.index);
+    for (at, origin) in origins.iter().enumerate().skip(first) {
+        let end = origins.get(at + 1).map_or(last, |next| next.index);
+        match findings.verify_stretch(log, origin.index, end, replayed.take()) {
+            Ok(digest) => replayed = Some(digest),
+            Err(error) if is_outage(&error) => return Err(error),
+            Err(error) => findings.faults.push((origin.index, error)),
+        }
+    }
+    Ok(findings)
+}
+
+impl Findings {
+    /// Replays from `origin` to `end`, and returns the digest there. `replayed` is the digest that
+    /// the previous stretch has ended with.
+    fn verify_stretch(
+        &mut self,
+        log: &mut dyn History,
+        origin: Index,
+        end: Index,
+        replayed: Option<u64>,
+    ) -> io::Result<u64> {
+        let text = format!("the snapshot at index {origin} differs from the entries before it");
+        let mismatch = log.outline().error(io::ErrorKind::InvalidData, &text);
+        let mut replay = Replay::begin(log, origin)?;
+        self.snapshots += u64::from(origin > 0);
+        match replayed {
+            Some(digest) if digest == replay.writer.digest() => self.equal_digests += 1,
+            Some(_) => self.faults.push((origin, mismatch)),
+            None => {}
+        }
+        let result = replay.advance_to(Limit::Index(end));
+        self.entries += replay.index() - origin;
+        self.equal_digests += replay.equal_digests;
+        result.map(|()| replay.writer.digest())
+    }
+}

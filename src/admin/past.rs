@@ -1,0 +1,57 @@
+//! The flags by which `restore` and `export` choose a past state.
+
+use std::io::Read;
+use std::path::Path;
+
+use clap::Args;
+
+use super::Failure;
+use crate::types::GroupId;
+
+/// A point in the history of `--archive`.
+#[derive(Debug, Args)]
+pub struct PastArgs {
+    /// Take the state at this time: RFC 3339, or such as "10m ago" [default: the latest state]
+    #[arg(long, value_name = "TIME", requires = "archive")]
+    pub at: Option<String>,
+
+    /// Take the state before this entry of `nodesync archive log`; GROUP:INDEX with several groups
+    #[arg(long, value_name = "INDEX", requires = "archive", conflicts_with = "at")]
+    pub before: Option<String>,
+
+    /// The id of the cluster to read, if the archive holds several
+    #[arg(long, value_name = "ID", requires = "archive")]
+    pub from_cluster: Option<String>,
+}
+
+impl PastArgs {
+    /// True if any flag is given.
+    pub fn is_given(&self) -> bool {
+        self.at.is_some() || self.before.is_some() || self.from_cluster.is_some()
+    }
+
+    /// The chosen state in the form of a backup: that of one `group`, or of the whole cluster.
+    /// Before the long work, `admit` gets the number of groups that the cluster has had.
+    #[cfg(feature = "tools")]
+    pub fn open(
+        &self,
+        location: &Path,
+        group: Option<GroupId>,
+        admit: &dyn Fn(usize) -> Result<(), Failure>,
+    ) -> Result<Box<dyn Read + Send>, Failure> {
+        let source = super::archive::Source::open(location, self.from_cluster.as_deref())?;
+        let choice = source.choose(self.at.as_deref(), self.before.as_deref(), group)?;
+        admit(choice.groups())?;
+        choice.into_backup()
+    }
+
+    #[cfg(not(feature = "tools"))]
+    pub fn open(
+        &self,
+        _location: &Path,
+        _group: Option<GroupId>,
+        _admit: &dyn Fn(usize) -> Result<(), Failure>,
+    ) -> Result<Box<dyn Read + Send>, Failure> {
+        Err(Failure::usage("this quick build reads no archive: `cargo install --path .` adds that"))
+    }
+}
