@@ -50,6 +50,7 @@ impl Federation {
             Self::close_bank,
             Self::await_archives,
             Self::agree,
+            Self::restore_past,
         ];
         for scene in scenes {
             if !self.has_failed() {

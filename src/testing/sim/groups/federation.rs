@@ -10,6 +10,7 @@ use super::state::inspectors::Inspectors;
 use super::state::links::Links;
 use super::state::listeners::Listeners;
 use super::state::ownership::OwnershipHistory;
+use super::state::past::Past;
 use super::state::removals::Removals;
 use super::state::restores::Restores;
 use super::state::tellers::Tellers;
@@ -44,6 +45,8 @@ pub struct Federation {
     pub restores: Restores,
     pub removals: Removals,
     pub backups: Backups,
+    /// Recorded with [`Feature::Archive`].
+    pub past: Option<Past>,
     pub inspectors: Inspectors,
     pub tellers: Tellers,
     /// The mixed pipelines of all groups. A world borrows them for each of its steps.
@@ -85,6 +88,9 @@ impl Federation {
                 ..Removals::default()
             },
             backups: Backups::default(),
+            past: features
+                .has(Feature::Archive)
+                .then(|| Past::new(Feature::Archive.parameters(seed), groups)),
             inspectors: Inspectors::new(groups),
             listeners: Listeners::new(seed, features.has(Feature::ClusterFeed)),
             counters: (0, 1_000),

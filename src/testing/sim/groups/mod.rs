@@ -18,6 +18,7 @@
 //! | `operators` | orders, and restores of single groups |
 //! | `removals` | drains and removals of groups, and their invariants |
 //! | `backups` | backups of all groups, and what they must hold |
+//! | `past` | restores of all groups to points of their past |
 //! | `strikes` | faults that know of groups |
 //! | `inspectors` | clients that know the right reply to commands on several slots |
 //! | `tellers` | the clients of the [bank](crate::testing::bank) |
@@ -64,7 +65,8 @@
 //!
 //! **At the end.** The history of each key over all groups is linearizable. The exception is a key
 //! that clients had used before a restore took its slot back in time. The history of the
-//! bank since the latest restore is strictly serializable.
+//! bank since the latest restore is strictly serializable. With an archive, past states of all
+//! groups have a constant sum in the bank, every slot, and no part of an undone flush.
 //!
 //! ## Not modelled
 //!
@@ -85,6 +87,7 @@ mod listeners;
 mod long_calls;
 mod operators;
 mod ownership;
+mod past;
 mod pipeliners;
 mod plan;
 mod removals;

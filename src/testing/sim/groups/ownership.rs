@@ -63,6 +63,7 @@ impl Federation {
         if let Err(error) = self.ownership.states[place].apply(entry, false) {
             self.fail("committed entries can be applied", error.to_string());
         }
+        self.note_past(place, entry, &steps);
         self.check_level_of_entry(place, entry);
         // Below this level a group may enter twice, each time with a partial copy.
         let enters_again = steps.iter().any(|step| matches!(step, GroupStep::Enter { .. }))

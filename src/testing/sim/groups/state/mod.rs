@@ -5,6 +5,7 @@ pub mod inspectors;
 pub mod links;
 pub mod listeners;
 pub mod ownership;
+pub mod past;
 pub mod removals;
 pub mod restores;
 pub mod tellers;
