@@ -82,6 +82,7 @@ mod tombstones;
 mod tool_memory;
 mod tools;
 mod transfer;
+mod undo;
 mod verify;
 mod waiting;
 mod web;
