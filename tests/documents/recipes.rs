@@ -335,6 +335,11 @@ fn export_and_import() {
 }
 
 #[test]
+fn undoing_a_flush() {
+    run_on_loopback("undo.sh");
+}
+
+#[test]
 fn coming_from_redis() {
     run_on_loopback("coming_from_redis.sh");
 }

@@ -1,0 +1,64 @@
+# shellcheck shell=bash
+# docs/undo.md: after load, a killed leader, FLUSHALL and more writes, every key comes back exactly.
+# shellcheck source=tests/documents/recipes/common.sh
+source "$RECIPES/common.sh"
+
+export ARCHIVE=$PWD/archive
+mkdir "$ARCHIVE"
+NODESYNC_ARCHIVE=$ARCHIVE up 1
+first=$!
+
+# load FROM TO: writes keys of each type, in two databases. A failover may fail some of the writes.
+load() {
+    local n
+    for n in $(seq "$1" "$2"); do
+        printf '%s\n' "SELECT $((n % 2))" "SET shop:$n v$n EX 86400" 'INCR orders' "RPUSH jobs $n" \
+            "HSET shop:cart f$n $n" "SADD tags $n" "ZADD scores $n m$n" "XADD events * n $n" "JSON.SET doc:$n . [$n]"
+    done | nodesync cli >/dev/null || true
+}
+
+state() {
+    nodesync export - | sort
+}
+
+is_archived() {
+    (($(nodesync cli INFO persistence | sed -En 's/^archive_complete_until_ms:([0-9]+).*/\1/p') > $1))
+}
+
+load 1 20
+load 21 60 &
+loader=$!
+eventually nodesync cluster kill leader
+wait $loader
+eventually nodesync cluster start all
+healthy 3
+put shop:last 1
+state >expected
+prints '"shop:2"' cat expected
+
+prints '^OK$' nodesync cli FLUSHALL
+put orders 1
+put later 1
+eventually is_archived "$(($(date +%s) + 1))000"
+
+recipe undo 'nodesync archive log "' >history
+INDEX=$(awk '/FLUSHALL/ { print $2 }' history)
+export INDEX
+
+recipe undo 'nodesync export --match'
+has shop:last 1
+prints '^0$' nodesync cli EXISTS jobs
+
+recipe undo 'nodesync export --archive "'
+has orders 1
+recipe undo 'nodesync import --node 5000 before.jsonl'
+has later 1
+state | grep -v '"later"' | diff expected -
+
+recipe undo 'nodesync archive verify'
+
+recipe undo 'nodesync cluster stop all'
+wait $first || true
+up 1
+healthy 3
+state | diff expected -
