@@ -163,7 +163,7 @@ fn write_own(shared: &Shared, snapshot: Snapshot, hold: &SnapshotHold) {
             let took = shared.clock.now().since(started);
             log::info!(
                 target: "NodeSync",
-                "Snapshot at index {} with {} written in {} ms",
+                "Snapshot at index {} with {} written in {} ms ({bytes} bytes)",
                 meta.index, counted_keys(keys),
                 took.as_millis()
             );
