@@ -7,9 +7,10 @@ use super::slot::slot_of;
 use crate::codec::{Reader, put_bytes};
 use crate::types::{Database, Record, SnapshotMeta, Version};
 
-/// The names may take the memory of the data divided by this, within the following bounds. Beyond
-/// that, most keys have changed as a rule, and a complete snapshot costs no more.
-const MEMORY_PART: u64 = 16;
+/// The names may take the memory of the data divided by this, within the following bounds. As a
+/// rule they stay far below, because they are shorter than the log since the snapshot. So if they
+/// do overflow, the complete snapshot is at most a few times as long as that log.
+const MEMORY_PART: u64 = 4;
 const NAMES_LEN_MIN: u64 = 1 << 20;
 const NAMES_LEN_MAX: u64 = 1 << 30;
 

@@ -61,6 +61,9 @@ pub(super) struct Ledger {
     pub rewritten: u64,
     /// The bytes that the latest SWAPDB has copied. Only a dry run reads it.
     pub swapped_bytes: u64,
+    /// No record has a later version. The list of changed keys is complete only if that holds, so
+    /// it comes from the records themselves and not from the log.
+    pub record_version_max: Version,
     /// `None` if the next snapshot must write all records.
     pub changed_keys: Option<ChangedKeys>,
     /// Records in chunks, by key, that were written since a digest of the state was last complete.
@@ -76,6 +79,7 @@ impl Ledger {
 
     /// Notes a record that those totals count already.
     pub fn note_restored(&mut self, record: &Record) {
+        self.record_version_max = self.record_version_max.max(record.version());
         if !record.has_value() {
             self.tombstones.insert(record);
         } else if self.totals.stats.bytes >= HUGE_LEN_MIN as u64 {
@@ -175,10 +179,7 @@ impl Ledger {
 
     /// Adds a record in place of the one that [`Ledger::remove`] has just removed.
     pub fn add_successor(&mut self, record: &Record) {
-        debug_assert!(
-            self.changed_keys.is_none() || record.version() <= self.totals.latest,
-            "the next list of changed keys would take this key for listed"
-        );
+        self.record_version_max = self.record_version_max.max(record.version());
         // The stage of a script needs neither digests nor the order of its tombstones.
         if self.log_time.is_some() {
             self.parts.change(record.key(), |part| part.count(record));

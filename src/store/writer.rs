@@ -443,10 +443,9 @@ impl Writer {
 
     /// Begins a new list of changed keys, because the disk has the present state.
     pub fn note_changed_keys(&mut self) {
-        let (totals, since) = (self.ledger.totals, self.applied);
+        let (latest, memory) = (self.ledger.record_version_max, self.ledger.totals.stats.memory());
         let is_used = self.members.as_ref().is_some_and(|it| it.level() >= Level::KEY_FILES);
-        self.ledger.changed_keys =
-            is_used.then(|| ChangedKeys::new(since, totals.latest, totals.stats.memory()));
+        self.ledger.changed_keys = is_used.then(|| ChangedKeys::new(self.applied, latest, memory));
     }
 
     /// Replaces the whole state by `snapshot`, which should be ahead of the applied index. Returns
