@@ -49,6 +49,10 @@ impl NodeSettings for NoSettings {
     fn trim_step(&self) -> u64 {
         1
     }
+
+    fn author(&self) -> Option<String> {
+        None
+    }
 }
 
 impl Command<'_> {

@@ -219,12 +219,13 @@ impl WriteChunks {
             return None;
         }
         let mut reader = Reader::new(commands);
-        let Ok(Command::Del(Del { keys })) = Command::decode(&mut reader) else { return None };
+        let Ok(Command::Del(Del { keys, by })) = Command::decode(&mut reader) else { return None };
         if keys.len() <= DEL_KEYS_MAX || !reader.is_empty() {
             return None;
         }
         let chunk = |keys: &[&[u8]]| {
-            let commands = Command::from(Del { keys: keys.to_vec() }).to_vec().into();
+            let commands =
+                Command::from(Del { keys: keys.to_vec(), by: by.clone() }).to_vec().into();
             Chunk::Propose { commands, count: 1, is_long: false }
         };
         let chunks = keys.chunks(DEL_KEYS_MAX).map(chunk).collect();
@@ -378,10 +379,10 @@ mod tests {
         let swap = Command::SwapDb(SwapDb { databases: [Database(0), Database(1)] });
         let queued = encoded(std::slice::from_ref(&swap));
         let transaction = Command::Exec(Exec { watched: Vec::new(), commands: &queued });
-        let commands = encoded(&[swap, Command::FlushAll(FlushAll), transaction]);
+        let commands = encoded(&[swap, Command::FlushAll(FlushAll { by: None }), transaction]);
         let mut chunks = cut(&commands, true);
         assert_eq!(chunks.done(Vec::new()), None);
-        assert_eq!(chunks.send(), Some(encoded(&[Command::FlushAll(FlushAll)])));
+        assert_eq!(chunks.send(), Some(encoded(&[Command::FlushAll(FlushAll { by: None })])));
         let refused = Outcome::Failed(Failure::SwapBesideEventual);
         assert_eq!(chunks.done(outcomes(1)), Some(vec![refused.clone(), Outcome::Done, refused]));
     }
@@ -448,8 +449,9 @@ mod tests {
 
     #[test]
     fn flushall_visits_the_store_unless_nothing_was_written_since_the_last_one() {
-        assert_eq!(counts(&vec![Command::FlushAll(FlushAll); 10_000]), [10_000]);
-        let pairs = (0..12).flat_map(|_| [Command::FlushAll(FlushAll), Command::set(b"k", b"v")]);
+        assert_eq!(counts(&vec![Command::FlushAll(FlushAll { by: None }); 10_000]), [10_000]);
+        let pairs = (0..12)
+            .flat_map(|_| [Command::FlushAll(FlushAll { by: None }), Command::set(b"k", b"v")]);
         assert_eq!(counts(&pairs.collect::<Vec<_>>()), [16, 8]);
     }
 
@@ -502,7 +504,7 @@ mod tests {
     fn only_a_long_del_alone_in_its_batch_is_cut() {
         let names: Vec<Vec<u8>> = (0..5_000_u32).map(|name| name.to_le_bytes().to_vec()).collect();
         let keys: Vec<&[u8]> = names.iter().map(Vec::as_slice).collect();
-        let del = |keys: &[&[u8]]| Command::from(Del { keys: keys.to_vec() }).to_vec();
+        let del = |keys: &[&[u8]]| Command::from(Del { keys: keys.to_vec(), by: None }).to_vec();
         assert!(WriteChunks::of_del(&del(&keys[..DEL_KEYS_MAX])).is_none());
         assert!(WriteChunks::of_del(&[del(&keys), del(&keys[..1])].concat()).is_none());
         assert!(WriteChunks::of_del(&b"nonsense".repeat(DEL_KEYS_MAX)).is_none());

@@ -22,6 +22,7 @@ use std::sync::Arc;
 
 use super::PopAttempt;
 use super::indexes::Feeder;
+use super::mass_deletion::{DeletionScope, MassDeletion};
 use crate::codec::{ByteForm, byte_form};
 use crate::commands::Event;
 use crate::types::groups::{Owner, SlotRange, SlotSet};
@@ -202,6 +203,7 @@ pub(super) struct Changes {
     pub pop_attempts: Vec<PopAttempt>,
     /// See [`Writer::has_cleared`](super::Writer::has_cleared).
     pub has_cleared: bool,
+    pub mass_deletions: Vec<MassDeletion>,
     pub indexes: Feeder,
     /// The entry that is being applied.
     index: Index,
@@ -363,6 +365,17 @@ impl Changes {
         }
     }
 
+    /// Notes a mass deletion, unless it has found no key.
+    #[cold]
+    pub fn note_mass_deletion(&mut self, scope: DeletionScope, keys: u64, by: Option<&str>) {
+        match self.mass_deletions.last_mut() {
+            // A transaction across groups has one DEL for each key.
+            Some(last) if last.scope == scope && last.by.as_deref() == by => last.keys += keys,
+            _ if keys == 0 => {}
+            _ => self.mass_deletions.push(MassDeletion { scope, keys, by: by.map(str::to_owned) }),
+        }
+    }
+
     /// Says which slots the latest change concerns: see [`Change::edits`].
     pub fn annotate(&mut self, slots: &impl ByteForm) {
         if let Some(change) = self.list.last_mut().filter(|_| self.are_wanted) {
@@ -374,6 +387,7 @@ impl Changes {
     pub fn begin(&mut self, index: Index) {
         self.list.clear();
         self.hidden.clear();
+        self.mass_deletions.clear();
         self.filled.clear();
         self.pop_attempts.clear();
         self.published.clear();

@@ -223,7 +223,7 @@ impl Batch<'_> {
         let store = self.store;
         store.following.replace(None, || {
             if is_partial {
-                self.flush(None);
+                self.flush(None, None);
                 store.metadata.libraries.set(Arc::default());
                 store.publish_sizes(self.ledger);
             }

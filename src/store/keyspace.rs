@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::apply::Batch;
 use super::changes::Modification;
 use super::entropy::random;
+use super::mass_deletion::DeletionScope;
 use super::pop_attempts::PopAttempt;
 use super::slot::{Replaced, slot_of};
 use super::view::View;
@@ -192,7 +193,13 @@ impl Keyspace for Batch<'_> {
         Record::with_value_of(&held, self.ledger.version, key, expiry)
     }
 
-    fn flush(&mut self, database: Option<Database>) {
+    fn note_deleted_by(&mut self, user: &str, keys: u64) {
+        if let Some(changes) = &mut self.changes {
+            changes.note_mass_deletion(DeletionScope::NamedKeys, keys, Some(user));
+        }
+    }
+
+    fn flush(&mut self, database: Option<Database>, by: Option<&str>) {
         let totals = database.map_or(self.ledger.totals, |it| self.ledger.totals_of(it));
         let is_empty = totals.are_empty() && self.store.overlaid() == 0;
         match database {
@@ -205,6 +212,9 @@ impl Keyspace for Batch<'_> {
             (None, _) if is_empty => self.store.publish_floors(self.ledger),
             (None, None) => _ = self.empty_slots(&self.store.used_databases(), &[]),
             (None, Some(database)) => _ = self.empty_slots(&[database], &[]),
+        }
+        if let Some(changes) = &mut self.changes {
+            changes.note_mass_deletion(DeletionScope::Flush(database), totals.stats.keys, by);
         }
         self.flush_catalog(database);
         self.notify(Modification::Flush(database));

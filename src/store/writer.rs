@@ -16,6 +16,7 @@ use super::changes::{Change, Changes, Modification};
 use super::digest::StateDigest;
 use super::garbage::Garbage;
 use super::ledger::Ledger;
+use super::mass_deletion::MassDeletion;
 use super::pop_attempts::PopAttempt;
 use super::prefetch;
 use super::requests::{Admission, AppliedRequests};
@@ -247,6 +248,12 @@ impl Writer {
     /// [`Writer::filled`] is incomplete.
     pub fn has_cleared(&self) -> bool {
         self.changes.has_cleared
+    }
+
+    /// The mass deletions of the latest entry, in order.
+    #[inline]
+    pub fn mass_deletions(&self) -> &[MassDeletion] {
+        &self.changes.mass_deletions
     }
 
     /// What the latest entries have replaced and would take long to free: another thread should

@@ -40,9 +40,9 @@ pub fn repeat(change: &Change, apply: &mut dyn FnMut(Command<'_>)) -> Result<(),
             }
         },
         (None, None) => match change.event {
-            Event::Clear => apply(Command::FlushAll(FlushAll)),
+            Event::Clear => apply(Command::FlushAll(FlushAll { by: None })),
             Event::ClearDatabase => {
-                apply(Command::FlushDb(FlushDb { database: Database::of(key) }))
+                apply(Command::FlushDb(FlushDb { database: Database::of(key), by: None }))
             }
             Event::Expire | Event::Persist => {
                 apply(Command::Expire(Expire {
@@ -54,7 +54,7 @@ pub fn repeat(change: &Change, apply: &mut dyn FnMut(Command<'_>)) -> Result<(),
             }
             // It was the last element: the deletion of the key follows.
             Event::Collection(..) | Event::Module(_) => {}
-            _ => apply(Command::Del(Del { keys: vec![key] })),
+            _ => apply(Command::Del(Del { keys: vec![key], by: None })),
         },
     }
     Ok(())

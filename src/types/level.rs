@@ -27,7 +27,7 @@
 //! | | heartbeats carry the headroom of the disk, and whether the indexes answer |
 //! | | users that are kept to databases; a change of an index carries its user's prefixes |
 //! | | proposals name their predecessors; WATCH in the log; scripts on uncommitted rounds |
-//! | | incremental snapshots |
+//! | | incremental snapshots; mass deletions name their users |
 //!
 //! **Levels up to [`Level::RELEASED`] are frozen:** their bytes and the results of their entries
 //! never change. All work for the coming release shares the next level. A new operation, field or
@@ -138,6 +138,9 @@ impl Level {
 
     /// Snapshots lie in key files and value files, and are sent before their length is known.
     pub const KEY_FILES: Level = Level(9);
+
+    /// Mass deletions name their users, and nodes keep the states before flushes.
+    pub const UNDO: Level = Level(9);
 
     /// The newest level of the last release.
     pub const RELEASED: Level = Level(8);

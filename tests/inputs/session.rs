@@ -21,9 +21,9 @@ use super::limits::tight;
 use nodesync::clock::Now;
 use nodesync::codec::Reader;
 use nodesync::commands::{
-    Append, ChangeUser, Command, DbSize, Del, Exec, Exists, Expire, FlushAll, Get, GetDel,
-    GetRange, InDatabase, Keys, Lcs, LcsForm, MGet, MSet, MSetEx, RandomKey, Scan, Set, StrLen,
-    Ttl, Watch, When,
+    Append, ChangeUser, Command, DbSize, Del, Exec, Exists, Expire, Get, GetDel, GetRange,
+    InDatabase, Keys, Lcs, LcsForm, MGet, MSet, MSetEx, RandomKey, Scan, Set, StrLen, Ttl, Watch,
+    When,
 };
 use nodesync::protocol::{
     Access, Answered, Awaited, BlockingPop, Job, JobEnd, Limits, Listening, Migration, Parameters,
@@ -75,6 +75,7 @@ fn settings() -> [Setting; 6] {
         access: Access::default(),
         endpoints: Endpoints::default(),
         sentinel: Default::default(),
+        logs_authors: true,
     };
     let plain = server_info(Limits::default(), None, Consistency::Strong);
     let guarded = server_info(tight(), Some("secret"), Consistency::Eventual);
@@ -580,7 +581,7 @@ fn outcome(command: &Command<'_>) -> Outcome {
         }
         Command::StrLen(StrLen { key }) => count(key.len()),
         Command::Exists(Exists { keys }) => count(keys.len()),
-        Command::Del(Del { keys }) => {
+        Command::Del(Del { keys, .. }) => {
             count(keys.iter().filter(|key| digest(key).is_multiple_of(2)).count())
         }
         Command::DbSize(DbSize) => Outcome::Integer(i64::MAX),
@@ -602,7 +603,7 @@ fn outcome(command: &Command<'_>) -> Outcome {
         Command::FlushDb(_) | Command::SwapDb(_) | Command::Restore(_) => Outcome::Done,
         Command::SetEvictionPolicy(_) | Command::Follow(_) => Outcome::Done,
         Command::RandomKey(RandomKey) => found(Some(Value::from(&b"any\r\n"[..]))),
-        Command::MSet(MSet { only_new: false, .. }) | Command::FlushAll(FlushAll) => Outcome::Done,
+        Command::MSet(MSet { only_new: false, .. }) | Command::FlushAll(_) => Outcome::Done,
         Command::Expire(Expire { key, get: true, .. }) => found(value_of(key)),
         Command::IncrEx(_) => Outcome::All(vec![Outcome::Integer(1); 2]),
         Command::MSet(_)

@@ -79,7 +79,7 @@ impl LoggedStore {
             Some(value) => {
                 self.run(&Command::Set(Set { key, value, when: When::Always, get: false, expiry }));
             }
-            None => drop(self.run(&Command::Del(Del { keys: vec![key] }))),
+            None => drop(self.run(&Command::Del(Del { keys: vec![key], by: None }))),
         }
         existed
     }
@@ -533,6 +533,7 @@ impl Driven {
             ),
             endpoints: endpoints(),
             sentinel: Default::default(),
+            logs_authors: true,
         };
         let session = Session::new(7, Arc::new(server_info));
         Driven {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::replay::Replay;
 use super::source::Limit;
 use crate::archive::format::entry_time;
-use crate::commands::Command;
+use crate::commands::{Command, FlushAll, FlushDb};
 use crate::store::{Locks, Store};
 use crate::types::groups::{Action, GroupStep, Layout, Leaving, Participant, Stage, TransactionId};
 use crate::types::{Entry, GroupId, Index, Payload, UnixTime};
@@ -191,7 +191,17 @@ fn given(layout: &Layout) -> Option<Leaving> {
 
 /// The encoded commands of the flushes across groups in an entry.
 pub(super) fn flushes_in(entry: &Entry) -> Vec<Bytes> {
-    let command = |step| if let GroupStep::Clear(command) = step { Some(command) } else { None };
+    let command = |step| {
+        let GroupStep::Clear(encoded) = step else { return None };
+        let mut command = Command::decode_all(&encoded).next()?.ok()?;
+        // During an upgrade only some groups get the name of the user.
+        if let Command::FlushAll(FlushAll { by }) | Command::FlushDb(FlushDb { by, .. }) =
+            &mut command
+        {
+            *by = None;
+        }
+        Some(Bytes::from(command.to_vec()))
+    };
     steps_in(entry).into_iter().filter_map(command).collect()
 }
 

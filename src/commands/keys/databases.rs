@@ -1,5 +1,6 @@
 //! FLUSHALL, FLUSHDB and SWAPDB.
 
+use super::author::{WITH_AUTHOR, encoding_with_author, level_with};
 use crate::commands::prelude::*;
 use crate::types::Database;
 
@@ -18,25 +19,32 @@ pub(super) const ROWS: &[Row] = &[
 /// ASYNC and SYNC have no effect, because all replicas flush at the same index of the log.
 fn flushall(args: Args<'_>) -> Parsed<'_> {
     match args.count() {
-        1 => plain(FlushAll),
-        2 if args.is(1, "async") || args.is(1, "sync") => plain(FlushAll),
+        1 => plain(FlushAll { by: None }),
+        2 if args.is(1, "async") || args.is(1, "sync") => plain(FlushAll { by: None }),
         _ => Err(syntax_error()),
     }
 }
 
 /// FLUSHALL → `Done`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FlushAll;
+pub struct FlushAll {
+    /// The user who has sent it, if the log names one.
+    pub by: Option<String>,
+}
 
 scope!(FlushAll = Scope::AllKeys(AllKeysKind::Flush));
-encoding!(FlushAll = 22 {});
-bindings!(FlushAll {});
+encoding_with_author!(FlushAll = 22 or 0 {});
+bindings!(FlushAll { by: Author });
 
 impl<'a> Operation<'a> for FlushAll {
     access!(Write);
 
     fn properties(&self) -> Properties {
-        Properties::new(Level::FIRST, LONG)
+        Properties::new(level_with(self.by.as_deref(), Level::FIRST), LONG)
+    }
+
+    fn downgrade(&self, log: Level) -> Option<Command<'a>> {
+        (self.by.is_some() && log < Level::UNDO).then(|| FlushAll { by: None }.into())
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -44,7 +52,7 @@ impl<'a> Operation<'a> for FlushAll {
     }
 
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
-        keys.flush(None);
+        keys.flush(None, self.by.as_deref());
         Ok(Outcome::Done)
     }
 
@@ -60,24 +68,30 @@ fn cost_to_flush(estimate: &mut Estimate<'_, impl Sizes>, database: Option<Datab
 
 /// The session puts in the selected database.
 fn flushdb(args: Args<'_>) -> Parsed<'_> {
-    flushall(args).and_then(|_| plain(FlushDb { database: Database::ZERO }))
+    flushall(args).and_then(|_| plain(FlushDb { database: Database::ZERO, by: None }))
 }
 
 /// FLUSHDB → `Done`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FlushDb {
     pub database: Database,
+    /// The user who has sent it, if the log names one.
+    pub by: Option<String>,
 }
 
 scope!(FlushDb = Scope::AllKeys(AllKeysKind::Flush));
-encoding!(FlushDb = 41 { database });
-bindings!(FlushDb {});
+encoding_with_author!(FlushDb = 41 or 1 { database });
+bindings!(FlushDb { by: Author });
 
 impl<'a> Operation<'a> for FlushDb {
     access!(Write);
 
     fn properties(&self) -> Properties {
-        Properties::new(Level::DATABASES, LONG)
+        Properties::new(level_with(self.by.as_deref(), Level::DATABASES), LONG)
+    }
+
+    fn downgrade(&self, log: Level) -> Option<Command<'a>> {
+        (self.by.is_some() && log < Level::UNDO).then(|| FlushDb { by: None, ..*self }.into())
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -85,7 +99,7 @@ impl<'a> Operation<'a> for FlushDb {
     }
 
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
-        keys.flush(Some(self.database));
+        keys.flush(Some(self.database), self.by.as_deref());
         Ok(Outcome::Done)
     }
 

@@ -1,5 +1,6 @@
 //! DEL, UNLINK, EXISTS and TOUCH.
 
+use super::author::{WITH_AUTHOR, encoding_with_author, level_with};
 use crate::commands::prelude::*;
 use crate::types::{Version, Write};
 
@@ -20,24 +21,40 @@ pub(super) const ROWS: &[Row] = &[
 ];
 
 fn del(args: Args<'_>) -> Parsed<'_> {
-    parsed(Del { keys: args.rest(1).collect() }, ReplyShape::Deleted)
+    parsed(Del { keys: args.rest(1).collect(), by: None }, ReplyShape::Deleted)
 }
 
 /// DEL and UNLINK → `Integer`, the number of keys that existed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Del<'a> {
     pub keys: Vec<&'a [u8]>,
+    /// The user who has sent it, if the log names one.
+    pub by: Option<String>,
+}
+
+impl Del<'_> {
+    /// From this many keys on, a deletion counts as a mass deletion, and names its user.
+    pub const MASS_KEYS_MIN: usize = 100;
 }
 
 scope!(Del<'a> = keys { keys });
-encoding!(Del<'a> = 21 { keys });
-bindings!(Del<'_> {});
+encoding_with_author!(Del<'a> = 21 or 2 { keys });
+bindings!(Del<'_>, |it, visit| {
+    if it.keys.len() >= Del::MASS_KEYS_MIN {
+        visit(Binding::Author(&mut it.by));
+    }
+});
 
 impl<'a> Operation<'a> for Del<'a> {
     access!(BlindWrite);
 
     fn properties(&self) -> Properties {
-        Properties::new(Level::FIRST, CHEAP)
+        Properties::new(level_with(self.by.as_deref(), Level::FIRST), CHEAP)
+    }
+
+    fn downgrade(&self, log: Level) -> Option<Command<'a>> {
+        (self.by.is_some() && log < Level::UNDO)
+            .then(|| Del { keys: self.keys.clone(), by: None }.into())
     }
 
     /// It frees memory, so it is never refused. Its tombstones go with the next checkpoint.
@@ -46,7 +63,11 @@ impl<'a> Operation<'a> for Del<'a> {
     }
 
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
-        Ok(Outcome::Integer(keys.delete(&self.keys)))
+        let deleted = keys.delete(&self.keys);
+        if let Some(user) = &self.by {
+            keys.note_deleted_by(user, deleted.cast_unsigned());
+        }
+        Ok(Outcome::Integer(deleted))
     }
 
     fn footprint(&self) -> Footprint<'a> {
@@ -62,7 +83,8 @@ impl<'a> Operation<'a> for Del<'a> {
     }
 
     fn split(&self, part: Part<'_>) -> Option<Outcome> {
-        let deleted = self.keys.iter().map(|key| part(Del { keys: vec![key] }.into()));
+        let deleted =
+            self.keys.iter().map(|key| part(Del { keys: vec![key], by: self.by.clone() }.into()));
         Some(Outcome::count(deleted.filter(|it| *it == Outcome::Integer(1)).count()))
     }
 }

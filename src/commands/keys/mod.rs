@@ -1,5 +1,6 @@
 //! Commands on keys of any type, and on whole databases.
 
+mod author;
 mod databases;
 mod del;
 mod dump;

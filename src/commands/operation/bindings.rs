@@ -22,6 +22,8 @@ pub enum Binding<'o> {
     SparseLenMax(&'o mut u32),
     /// `stream-node-max-entries` for a trim with `~`; `None` for an exact trim.
     TrimStep(&'o mut Option<u64>),
+    /// The user of a mass deletion.
+    Author(&'o mut Option<String>),
     /// An expiry that it sets.
     Expiry(&'o mut Expiry),
     /// The time that it writes into a value; `None` for the time of its entry.
@@ -81,6 +83,9 @@ pub trait NodeSettings {
 
     /// `stream-node-max-entries`.
     fn trim_step(&self) -> u64;
+
+    /// The user of the client, if the log may name it.
+    fn author(&self) -> Option<String>;
 }
 
 // Every request passes `limit` and `configure`. Their closures are inlined into each operation,
@@ -107,6 +112,7 @@ impl Command<'_> {
                     *max = limits.value.try_into().unwrap_or(u32::MAX).min(*max);
                 }
                 Binding::Seed(_) | Binding::SparseLenMax(_) | Binding::TrimStep(_) => {}
+                Binding::Author(_) => {}
                 Binding::Expiry(_) | Binding::Time(_) | Binding::Condition(_) => {}
             },
         );
@@ -122,6 +128,7 @@ impl Command<'_> {
                 Binding::Seed(seed) => *seed = Rng::new(node.random()).bits(),
                 Binding::SparseLenMax(max) => *max = node.sparse_len_max(),
                 Binding::TrimStep(step) => *step = step.map(|_| node.trim_step()),
+                Binding::Author(user) => *user = node.author(),
                 Binding::Pattern(_) | Binding::StringLen(_) | Binding::StringLenMax(_) => {}
                 Binding::Expiry(_) | Binding::Time(_) | Binding::Condition(_) => {}
             },

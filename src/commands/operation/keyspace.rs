@@ -154,8 +154,11 @@ pub trait Keyspace: Records {
         is_copy: bool,
     ) -> Record;
 
-    /// Deletes all keys of a database, or of all databases.
-    fn flush(&mut self, database: Option<Database>);
+    /// Deletes all keys of a database, or of all databases. `by` is the user, if it is known.
+    fn flush(&mut self, database: Option<Database>, by: Option<&str>);
+
+    /// Notes that this user's mass deletion has just deleted `keys` named keys.
+    fn note_deleted_by(&mut self, user: &str, keys: u64);
 
     /// Exchanges the keys of two databases.
     fn swap(&mut self, one: Database, other: Database) -> Outcome;

@@ -476,6 +476,7 @@ fn server_info(config: &Config, port: u16, memory: &MemoryLimits, writer: &Write
         awaited: Awaited::default(),
         access: Access::new(writer.store().users().clone(), writer.store().shared_catalog()),
         endpoints: config.endpoints.clone(),
+        logs_authors: true,
         sentinel: SentinelSettings {
             master_name: config.master_name.clone(),
             has_open_discovery: config.has_open_discovery,

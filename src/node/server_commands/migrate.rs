@@ -341,7 +341,7 @@ impl<'a> Transfer<'a> {
     fn delete(&mut self, keys: &[&Found<'a>]) -> Result<(), Reply> {
         let mut batch = Vec::new();
         for key in keys {
-            let commands = &Command::Del(Del { keys: vec![key.name] }).to_vec();
+            let commands = &Command::Del(Del { keys: vec![key.name], by: None }).to_vec();
             Command::Exec(Exec { watched: vec![(key.name, key.state)], commands })
                 .encode(&mut batch);
         }

@@ -48,9 +48,9 @@ fn direct_any<'a>(
     match command {
         // Below this level there is no other database, and older programs know only FLUSHALL.
         Command::FlushDb(_) if database == Database::ZERO && log < Level::DATABASES => {
-            *command = Command::FlushAll(FlushAll);
+            *command = Command::FlushAll(FlushAll { by: None });
         }
-        Command::FlushDb(FlushDb { database: cleared }) => *cleared = database,
+        Command::FlushDb(FlushDb { database: cleared, .. }) => *cleared = database,
         Command::SwapDb(SwapDb { databases }) => {
             for database in databases {
                 command::existing(database.0.into(), limits)?;

@@ -269,6 +269,12 @@ impl NodeSettings for ConnState {
     fn trim_step(&self) -> u64 {
         self.server_info.config.trim_step()
     }
+
+    #[cold]
+    fn author(&self) -> Option<String> {
+        let is_logged = self.server_info.logs_authors && self.level >= Level::UNDO;
+        is_logged.then(|| self.profile.user.name().to_owned())
+    }
 }
 
 /// The same for any client: the command with the stored names of its keys. `names` is an empty

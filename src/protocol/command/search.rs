@@ -6,7 +6,8 @@ use bytes::Bytes;
 
 use crate::commands::table::{Args, Reply};
 use crate::commands::{
-    DROP_DOCUMENTS_ROWS, SearchRow, drop_documents_row, drop_documents_words, search_row,
+    DROP_DOCUMENTS_ROWS, NodeSettings, SearchRow, drop_documents_row, drop_documents_words,
+    search_row,
 };
 use crate::protocol::command::connection::ask;
 use crate::protocol::command::question::Question;
@@ -66,6 +67,8 @@ fn call(args: Args<'_>, conn: &mut ConnState, table: &'static [CommandSpec]) -> 
     };
     let query = SearchQuery { words, readable, is_strong: deletes || !is_eventual };
     let is_resp3 = conn.profile.protocol == Protocol::Resp3;
-    let call = SearchCall { query, row, user, deletable, later_keys: Bytes::new(), is_resp3 };
+    let author = if deletes { conn.author() } else { None };
+    let call =
+        SearchCall { query, row, user, author, deletable, later_keys: Bytes::new(), is_resp3 };
     ask(Question::Search(Arc::new(call)))
 }

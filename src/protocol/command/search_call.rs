@@ -29,6 +29,8 @@ pub struct SearchCall {
     pub row: &'static SearchRow,
     /// The client's user, who owns its cursors.
     pub user: Account,
+    /// The name that the log gets with its deletions.
+    pub author: Option<String>,
     /// The prefixes of the keys that it may delete. `None` for all keys, or if it only reads.
     pub deletable: Option<Vec<Bytes>>,
     /// The encoded keys that its transaction writes after it. Its index must cover none of them.

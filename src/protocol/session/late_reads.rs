@@ -93,7 +93,7 @@ impl LateReads {
         }
         match command {
             Command::ChangeCatalog(_) => self.note_change(command),
-            Command::FlushAll(_) | Command::FlushDb(FlushDb { database: Database::ZERO }) => {
+            Command::FlushAll(_) | Command::FlushDb(FlushDb { database: Database::ZERO, .. }) => {
                 self.refuse_any_query();
                 self.note_change(command);
             }
@@ -170,6 +170,7 @@ impl LateReads {
                 query: SearchQuery { words, readable: None, is_strong: true },
                 row: POSITION_ROW,
                 user: conn.profile.user.clone(),
+                author: None,
                 deletable: None,
                 later_keys: Bytes::new(),
                 is_resp3: false,

@@ -89,7 +89,7 @@ impl SearchWait {
                 }
             }
             SearchStage::Deleting { keys, .. } => {
-                Polled::Ask(Request::Write(take_deletion(keys)), 1)
+                Polled::Ask(Request::Write(take_deletion(keys, self.call.author.clone())), 1)
             }
             SearchStage::Dropping(index) => {
                 let (change, allowed) = (FtDropIndex { index }.into(), self.call.deletable.clone());
@@ -185,12 +185,12 @@ fn meets_overdue(view: &impl NodeView, call: &SearchCall) -> bool {
 }
 
 /// The encoded DEL of the last of these keys, which it removes from them.
-fn take_deletion(keys: &mut Vec<Bytes>) -> Bytes {
+fn take_deletion(keys: &mut Vec<Bytes>, by: Option<String>) -> Bytes {
     let (mut count, mut bytes) = (0, 0);
     while count < keys.len().min(DEL_KEYS_MAX) && bytes < DELETED_BYTES {
         count += 1;
         bytes += keys[keys.len() - count].len();
     }
     let taken = keys.split_off(keys.len() - count);
-    Command::Del(Del { keys: taken.iter().map(|key| &key[..]).collect() }).to_vec().into()
+    Command::Del(Del { keys: taken.iter().map(|key| &key[..]).collect(), by }).to_vec().into()
 }

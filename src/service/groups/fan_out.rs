@@ -245,7 +245,7 @@ fn keys_mut<'c, 'a>(command: &'c mut Command<'a>) -> Option<&'c mut Vec<&'a [u8]
         Command::MGet(MGet { keys })
         | Command::Exists(Exists { keys })
         | Command::Watch(Watch { keys, .. })
-        | Command::Del(Del { keys }) => Some(keys),
+        | Command::Del(Del { keys, .. }) => Some(keys),
         _ => None,
     }
 }

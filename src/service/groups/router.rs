@@ -453,7 +453,7 @@ fn as_strong_writes(cx: &Context<'_>, writes: &[Write]) -> Result<FanOut, Reject
         let (key, expiry) = (write.key(), write.deadline().map_or(Expiry::Never, Expiry::At));
         match write.value() {
             Some(value) => Command::Set(Set { key, value, when: When::Always, get: false, expiry }),
-            None => Command::Del(Del { keys: vec![key] }),
+            None => Command::Del(Del { keys: vec![key], by: None }),
         }
         .encode(&mut commands);
     }

@@ -262,6 +262,11 @@ impl Branches {
             return None;
         }
         let mut command = command.clone();
+        // The name of its user is not worth waiting for the group's level.
+        if let Command::Del(del) = &mut command {
+            del.by = None;
+            return Some(command);
+        }
         command.downgrade(level.unwrap_or(Level::NEWEST));
         if Some(command.level()) > level {
             self.too_old = Some(group);

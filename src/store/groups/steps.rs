@@ -323,8 +323,8 @@ impl Batch<'_> {
         let may_clear = layout.frozen().is_none() && layout.ownership == Ownership::Valid;
         match Command::decode(&mut Reader::new(command))? {
             _ if !may_clear || !self.may_flush() => return Ok(Outcome::Nil),
-            Command::FlushAll(_) => self.flush(None),
-            Command::FlushDb(flush) => self.flush(Some(flush.database)),
+            Command::FlushAll(flush) => self.flush(None, flush.by.as_deref()),
+            Command::FlushDb(flush) => self.flush(Some(flush.database), flush.by.as_deref()),
             _ => return Err(Malformed("command that clears")),
         }
         Ok(covered(&layout.held()))

@@ -58,7 +58,7 @@ fn only_a_change_replaces_the_catalog_and_only_a_changed_definition_is_replaced(
     let mut writer = writer_with(&["a"]);
     let (store, before) = (writer.store(), writer.store().catalog());
     assert_eq!(apply(&mut writer, create("a")), error("Index already exists"));
-    apply(&mut writer, FlushDb { database: Database(1) }.into());
+    apply(&mut writer, FlushDb { database: Database(1), by: None }.into());
     apply(&mut writer, SwapDb { databases: [Database(0), Database(1)] }.into());
     assert!(Arc::ptr_eq(&before, &store.catalog()));
 
@@ -94,7 +94,10 @@ fn snapshot_digest_and_memory_have_the_catalog_and_no_trace_of_a_dropped_one() {
 
 #[test]
 fn a_transaction_sees_its_own_changes_and_flushes() {
-    for flush in [Command::from(FlushAll), FlushDb { database: Database::ZERO }.into()] {
+    for flush in [
+        Command::from(FlushAll { by: None }),
+        FlushDb { database: Database::ZERO, by: None }.into(),
+    ] {
         let mut writer = writer_with(&["a"]);
         let commands = [create("b"), create("b"), flush.clone(), create("a"), create("c")];
         let Outcome::All(outcomes) = exec(&mut writer, &commands) else { panic!() };
@@ -114,7 +117,7 @@ fn a_script_changes_no_index_and_its_flush_waits_for_the_log() {
     let mut script = OptimisticTransaction::new(writer.store(), UnixTime(0), false);
     assert!(matches!(script.run(create("b")), Ok(Outcome::Error(_))));
     assert!(script.written().is_empty());
-    assert_eq!(script.run(FlushAll.into()), Ok(Outcome::Done));
+    assert_eq!(script.run(FlushAll { by: None }.into()), Ok(Outcome::Done));
     assert_eq!(names(&writer), "a");
 }
 
@@ -122,7 +125,7 @@ fn a_script_changes_no_index_and_its_flush_waits_for_the_log() {
 fn only_the_metadata_group_changes_the_catalog_and_the_others_copy_it() {
     let [mut first, mut second] = two_groups(&["a"], Level::NEWEST);
     assert!(matches!(apply(&mut second, create("b")), Outcome::Elsewhere(_)));
-    let clear = || GroupStep::Clear(Command::from(FlushAll).to_vec().into());
+    let clear = || GroupStep::Clear(Command::from(FlushAll { by: None }).to_vec().into());
     step(&mut second, clear());
     for writer in [&mut first, &mut second] {
         let Outcome::All(outcomes) = exec(writer, &[create("b")]) else { panic!() };

@@ -77,10 +77,10 @@ fn each_command_tells_what_it_has_changed_and_nothing_else() {
     check(writer, expire(b"a", Expiry::Never), &[]);
     check(writer, rename(b"a", b"b", false), &[(RenameFrom, "a -"), (RenameTo, "b 2")]);
     check(writer, rename(b"b", b"c", true), &[(CopyTo, "c 2")]);
-    check(writer, Command::Del(Del { keys: vec![b"a", b"b", b"b"] }), &[(Delete, "b -")]);
+    check(writer, Command::Del(Del { keys: vec![b"a", b"b", b"b"], by: None }), &[(Delete, "b -")]);
     check(writer, Command::Get(Get { key: b"c" }), &[]);
     check(writer, expire(b"c", Expiry::At(UnixTime(0))), &[(Delete, "c -")]);
-    check(writer, Command::FlushAll(FlushAll), &[(Clear, " -")]);
+    check(writer, Command::FlushAll(FlushAll { by: None }), &[(Clear, " -")]);
     writer.want_changes(false);
     check(writer, set(b"a", b"1"), &[]);
 }
@@ -144,9 +144,12 @@ fn a_transaction_tells_its_changes_in_order_unless_it_is_refused() {
     let mut writer = listening();
     apply(&mut writer, set(b"old", b"1"));
     let mut commands = Vec::new();
-    for command in
-        [set(b"a", b"1"), Command::FlushAll(FlushAll), set(b"a", b"2"), rename(b"a", b"b", false)]
-    {
+    for command in [
+        set(b"a", b"1"),
+        Command::FlushAll(FlushAll { by: None }),
+        set(b"a", b"2"),
+        rename(b"a", b"b", false),
+    ] {
         command.encode(&mut commands);
     }
     let transaction = |watched| Command::Exec(Exec { watched, commands: commands.as_slice() });
@@ -174,13 +177,13 @@ fn an_eventual_write_that_a_deletion_hides_before_the_log_has_it_is_told_apart()
     let store = writer.store();
     let eventual = |key: &[u8]| write(key, Some(b"1"), 1);
     store.put_overlay(&[b"a", b"b", b"c", b"d"].map(|key| eventual(key)));
-    let delete = Command::Del(Del { keys: vec![b"a", b"none"] });
+    let delete = Command::Del(Del { keys: vec![b"a", b"none"], by: None });
     check(&mut writer, delete, &[]);
     assert_eq!(writer.hidden(), [Key::from(*b"a")]);
     check(&mut writer, set(b"b", b"2"), &[(Set, "b 2")]);
     assert_eq!(writer.hidden(), []);
     let mut commands = Vec::new();
-    Command::Del(Del { keys: vec![b"c"] }).encode(&mut commands);
+    Command::Del(Del { keys: vec![b"c"], by: None }).encode(&mut commands);
     check(&mut writer, Command::Exec(Exec { watched: Vec::new(), commands: &commands }), &[]);
     assert_eq!(writer.hidden(), [Key::from(*b"c")]);
     // The floor has hidden it already; this is the moment at which the node notices.
@@ -190,6 +193,6 @@ fn an_eventual_write_that_a_deletion_hides_before_the_log_has_it_is_told_apart()
     writer.want_changes(false);
     store.put_overlay(&[write(b"e", Some(b"1"), 901 << 8)]);
     checkpoint(&mut writer, 902 << 8);
-    apply(&mut writer, Command::Del(Del { keys: vec![b"e"] }));
+    apply(&mut writer, Command::Del(Del { keys: vec![b"e"], by: None }));
     assert_eq!(writer.hidden(), []);
 }

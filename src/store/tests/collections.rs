@@ -88,7 +88,7 @@ pub(super) fn with_random<T>(rng: &mut Rng, run: impl FnOnce(Command<'_>) -> T) 
             let copy = rng.below(2) == 0;
             return run(Command::Move(Move { from: key, to: other, replace: true, copy }));
         }
-        _ if rng.below(3) == 0 => return run(Command::Del(Del { keys: vec![key] })),
+        _ if rng.below(3) == 0 => return run(Command::Del(Del { keys: vec![key], by: None })),
         _ => return run(Command::set(key, b"text")),
     };
     run(Command::EditCollection(EditCollection { key, edit }))
@@ -204,7 +204,7 @@ fn only_what_is_replaced_as_a_whole_waits_to_be_freed() {
     // Such changes make a new version each. A thousand former ones would fill the memory.
     add_scored(&mut writer, b"{a}long", 5_000..10_000);
     assert!(writer.take_garbage().is_none());
-    apply(&mut writer, Command::Del(Del { keys: vec![b"{a}long"] }));
+    apply(&mut writer, Command::Del(Del { keys: vec![b"{a}long"], by: None }));
     assert!(writer.take_garbage().is_some());
 }
 
@@ -215,7 +215,7 @@ fn what_a_snapshot_has_kept_is_not_freed_by_the_writer() {
     add_scored(&mut writer, b"{a}other", 0..5_000);
     let delete_during_a_snapshot = |writer: &mut Writer| {
         let snapshot = writer.snapshot();
-        apply(writer, Command::Del(Del { keys: vec![b"{a}long"] }));
+        apply(writer, Command::Del(Del { keys: vec![b"{a}long"], by: None }));
         drop((snapshot, writer.take_garbage()));
     };
     delete_during_a_snapshot(&mut writer);
@@ -239,10 +239,14 @@ fn a_deleted_collection_stays_until_its_readers_have_gone() {
             query,
         }))
     };
-    for deletion in [Command::Del(Del { keys: vec![b"long"] }), Command::FlushAll(FlushAll)] {
+    for deletion in [
+        Command::Del(Del { keys: vec![b"long"], by: None }),
+        Command::FlushAll(FlushAll { by: None }),
+    ] {
         add_scored(&mut writer, b"long", 0..5_000);
         let reply = read(&writer);
-        let snapshot = (deletion != Command::FlushAll(FlushAll)).then(|| writer.snapshot());
+        let snapshot =
+            (deletion != Command::FlushAll(FlushAll { by: None })).then(|| writer.snapshot());
         apply(&mut writer, deletion);
         let mut held = Garbage::default();
         writer.take_garbage().unwrap().free(&mut held);
@@ -254,7 +258,7 @@ fn a_deleted_collection_stays_until_its_readers_have_gone() {
         drop(reply);
         std::mem::take(&mut held).free(&mut held);
         assert!(held.is_empty(), "nobody would free it");
-        apply(&mut writer, Command::FlushAll(FlushAll));
+        apply(&mut writer, Command::FlushAll(FlushAll { by: None }));
         drop(writer.take_garbage());
     }
 }

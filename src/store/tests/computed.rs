@@ -107,7 +107,7 @@ fn pages_of_a_range_have_each_key_once_and_in_order() {
     let mut writer = Writer::new();
     let mut keys: Vec<_> = (0..90).map(|n| format!("{}{n}", ["a", "b", "{t}"][n % 3])).collect();
     keys.iter().for_each(|key| _ = apply(&mut writer, set(key.as_bytes(), b"v")));
-    apply(&mut writer, Command::Del(Del { keys: vec![keys.remove(0).as_bytes()] }));
+    apply(&mut writer, Command::Del(Del { keys: vec![keys.remove(0).as_bytes()], by: None }));
     keys.sort();
     for (prefix, is_reversed) in [("", false), ("a", true), ("{t}", false), ("{t}2", true)] {
         let wanted = keys.iter().filter(|key| key.starts_with(prefix));

@@ -24,7 +24,7 @@ fn count(database: Database) -> Command<'static> {
 }
 
 fn clear(database: Database) -> Command<'static> {
-    Command::FlushDb(FlushDb { database })
+    Command::FlushDb(FlushDb { database, by: None })
 }
 
 fn encoded(commands: &[Command<'_>]) -> Vec<u8> {
@@ -87,7 +87,7 @@ fn a_floor_is_a_part_of_the_digest_until_a_checkpoint_passes_it() {
     });
     assert_ne!(writers[0].digest(), writers[1].digest());
     let mut plain = Writer::new();
-    (0..2).for_each(|_| _ = apply(&mut plain, Command::FlushAll(FlushAll)));
+    (0..2).for_each(|_| _ = apply(&mut plain, Command::FlushAll(FlushAll { by: None })));
     let floor = plain.latest().version.0;
     let digest = checkpoint(&mut plain, floor);
     for writer in &mut writers {
@@ -184,7 +184,7 @@ fn step(model: &mut Model, (kind, one, other, key): (u8, usize, usize, usize), o
         }
         4 => {
             model[one][key] = None;
-            Command::Del(Del { keys: vec![&name] })
+            Command::Del(Del { keys: vec![&name], by: None })
         }
         5 | 6 => {
             if model[other][key].is_none() {
@@ -202,7 +202,7 @@ fn step(model: &mut Model, (kind, one, other, key): (u8, usize, usize, usize), o
         }
         _ => {
             *model = Model::default();
-            Command::FlushAll(FlushAll)
+            Command::FlushAll(FlushAll { by: None })
         }
     };
     command.encode(out);

@@ -243,7 +243,7 @@ fn a_long_value_is_read_for_the_digest_once_and_not_by_its_edits() {
     assert!(second.is_known() && second == first);
     apply(&mut writer, bit(800));
     assert!(!checkpoint(&mut writer).is_known());
-    apply(&mut writer, Command::Del(Del { keys: vec![b"k"] }));
+    apply(&mut writer, Command::Del(Del { keys: vec![b"k"], by: None }));
     let last = checkpoint(&mut writer);
     assert!(last.is_known());
     assert_eq!(last.get(), restored(&writer).digest());
@@ -273,15 +273,15 @@ fn flushall_visits_no_slot_of_an_empty_store() {
     let store = writer.store();
     let visits_slots = || store.take_work() > 0;
     let mut commands = Vec::new();
-    Command::FlushAll(FlushAll).encode(&mut commands);
-    apply(&mut writer, Command::FlushAll(FlushAll));
+    Command::FlushAll(FlushAll { by: None }).encode(&mut commands);
+    apply(&mut writer, Command::FlushAll(FlushAll { by: None }));
     apply(&mut writer, Command::Exec(Exec { watched: Vec::new(), commands: &commands }));
     assert!(!visits_slots());
     // It supersedes older writes all the same.
     assert_eq!(store.floor(), writer.latest().version);
     assert_eq!(merge(&mut writer, &[write(b"k", Some(b"v"), 1)]), (0, 1));
     apply(&mut writer, set(b"k", b"v"));
-    apply(&mut writer, Command::FlushAll(FlushAll));
+    apply(&mut writer, Command::FlushAll(FlushAll { by: None }));
     assert!(visits_slots());
     assert_eq!(store.read(&Command::DbSize(DbSize)), Outcome::Integer(0));
     assert_eq!(restored(&writer).digest(), writer.digest());

@@ -151,7 +151,11 @@ fn amplifiers() -> Vec<Command<'static>> {
 fn commands_of_one_entry_fill_the_memory_up_to_the_soft_limit() {
     let keys: Vec<String> = (0..20).map(|number| format!("to{number}")).collect();
     let mut commands: Vec<_> = keys.iter().map(|key| zunionstore(key.as_bytes())).collect();
-    commands.extend([set(b"k", b"v"), Command::Del(Del { keys: vec![b"to0"] }), set(b"k", b"v")]);
+    commands.extend([
+        set(b"k", b"v"),
+        Command::Del(Del { keys: vec![b"to0"], by: None }),
+        set(b"k", b"v"),
+    ]);
     let mut writer = filled();
     // Each union weighs 165 kB. As in Redis, the one that passes the limit is still done.
     let limit = above(&writer, 400_000, 1_000_000);
@@ -216,7 +220,7 @@ fn a_small_result_of_large_sources_is_not_refused() {
 #[test]
 fn a_transaction_and_the_effects_of_a_script_are_judged_whole() {
     let mut writer = filled();
-    let delete = Command::Del(Del { keys: vec![b"string"] });
+    let delete = Command::Del(Del { keys: vec![b"string"], by: None });
     let commands = encoded(&[delete, zunionstore(b"a"), zunionstore(b"b"), zunionstore(b"c")]);
     let (before, limit) = (writer.store().stats(), above(&writer, 1, 400_000));
     for whole in [transaction(&commands), effects(&writer, &commands, true)] {
@@ -321,10 +325,11 @@ fn the_values_that_a_transaction_replaces_count_until_its_end() {
 #[test]
 fn results_that_replace_each_other_do_not_wait_for_another_thread() {
     let mut writer = filled();
-    let round = [zunionstore(b"to"), zunionstore(b"to"), Command::Del(Del { keys: vec![b"to"] })];
+    let round =
+        [zunionstore(b"to"), zunionstore(b"to"), Command::Del(Del { keys: vec![b"to"], by: None })];
     apply_within(&mut writer, MemoryLimit::NONE, &[round.clone(), round].concat());
     assert!(writer.take_garbage().is_none());
-    apply(&mut writer, Command::Del(Del { keys: vec![b"zset"] }));
+    apply(&mut writer, Command::Del(Del { keys: vec![b"zset"], by: None }));
     assert!(writer.take_garbage().is_some());
 }
 
@@ -406,7 +411,7 @@ fn versions_that_share_their_pages_do_not_wait_for_another_thread() {
     let pop = |key| edit(key, Edit::SPop(SPop { count: Some(130), seed: 1 }));
     let copy = Command::Move(Move { from: b"set", to: b"copy", replace: true, copy: true });
     for commands in [
-        vec![copy, pop(b"copy"), Command::Del(Del { keys: vec![b"copy"] })],
+        vec![copy, pop(b"copy"), Command::Del(Del { keys: vec![b"copy"], by: None })],
         vec![expire(b"set"), pop(b"set")],
         vec![rename(b"set", b"other"), pop(b"other")],
     ] {
@@ -476,7 +481,7 @@ fn the_writer_frees_flushed_data_itself_only_if_new_data_needs_the_memory() {
         let mut writer = filled();
         writer.store().working_memory().set_gauge(Box::new(move || FreeMemory::exactly(free)));
         let limit = above(&writer, 1 << 20, 2 << 20);
-        apply_within(&mut writer, limit, &[FlushAll.into(), zunionstore(b"to")]);
+        apply_within(&mut writer, limit, &[FlushAll { by: None }.into(), zunionstore(b"to")]);
         assert_eq!(writer.take_garbage().is_some_and(|it| it.is_large()), is_left);
     }
 }

@@ -24,11 +24,11 @@ fn fixed() -> impl Strategy<Value = Option<u64>> {
 
 fn strong(number: u8) -> Vec<Command<'static>> {
     match number % 5 {
-        0 => vec![set(&[0], b"strong"), Command::Del(Del { keys: vec![&[1], &[2]] })],
+        0 => vec![set(&[0], b"strong"), Command::Del(Del { keys: vec![&[1], &[2]], by: None })],
         1 => {
             vec![Command::Append(Append { key: &[1], value: b"+", len_max: u32::MAX })]
         }
-        2 => vec![Command::FlushAll(FlushAll), set(&[3], b"after")],
+        2 => vec![Command::FlushAll(FlushAll { by: None }), set(&[3], b"after")],
         3 => vec![Command::GetDel(GetDel { key: &[2] })],
         _ => vec![Command::IncrBy(IncrBy { key: &[3], by: 1 })],
     }
@@ -130,7 +130,7 @@ fn a_deletion_is_remembered_also_of_a_key_that_was_not_there() {
     let mut writer = Writer::new();
     let (early, late) = (write(b"a", Some(b"old"), 5 << 8), write(b"b", Some(b"old"), 5 << 8));
     merge(&mut writer, &[write(b"c", Some(b""), 5 << 8)]);
-    apply(&mut writer, Command::Del(Del { keys: vec![b"a", b"a"] }));
+    apply(&mut writer, Command::Del(Del { keys: vec![b"a", b"a"], by: None }));
     assert_eq!(merge(&mut writer, &[early]), (0, 0));
 
     // These change nothing, so they leave nothing.
@@ -183,7 +183,7 @@ fn a_restored_writer_forgets_the_tombstones_that_came_with_the_snapshot() {
 fn deleting_everything_refuses_all_that_is_older() {
     let mut writer = Writer::new();
     merge(&mut writer, &[write(b"a", Some(b"1"), 5 << 8), write(b"b", None, 6 << 8)]);
-    apply(&mut writer, Command::FlushAll(FlushAll));
+    apply(&mut writer, Command::FlushAll(FlushAll { by: None }));
     assert_eq!(writer.store().stats(), crate::store::Stats::default());
     assert_eq!(writer.store().floor(), writer.latest().version);
     assert_eq!(merge(&mut writer, &[write(b"a", Some(b"1"), 5 << 8)]), (0, 1));

@@ -102,12 +102,12 @@ impl Op {
                 Command::Expire(Expire { key, expiry: *expiry, when: *when, get: *get })
             }
             Op::Take(key) => Command::GetDel(GetDel { key }),
-            Op::Delete(keys) => Command::Del(Del { keys: list(keys) }),
+            Op::Delete(keys) => Command::Del(Del { keys: list(keys), by: None }),
             Op::DeleteIf(key, when) => Command::DelEx(DelEx { key, when: when.when() }),
             Op::Move(from, to, replace, copy) => {
                 Command::Move(Move { from, to, replace: *replace, copy: *copy })
             }
-            Op::Clear => Command::FlushAll(FlushAll),
+            Op::Clear => Command::FlushAll(FlushAll { by: None }),
             Op::Merge(key, value, version) => {
                 Command::Merge(Merge { write: write(key, value.as_deref(), *version) })
             }

@@ -105,7 +105,7 @@ fn a_strong_write_removes_what_is_older_and_leaves_what_is_newer() {
     }
     for command in [
         Command::MSet(MSet { pairs: vec![(b"a", b"1"), (b"a+", b"1")], only_new: false }),
-        Command::Del(Del { keys: vec![b"b", b"b+"] }),
+        Command::Del(Del { keys: vec![b"b", b"b+"], by: None }),
         set(b"c", b"1"),
         set(b"c+", b"1"),
     ] {
@@ -136,10 +136,10 @@ fn a_refused_late_write_leaves_the_overlay_and_so_does_what_a_snapshot_or_a_clea
     assert_eq!(store.overlaid(), 1);
     assert_eq!(newest(&store, b"new"), value(b"n"));
 
-    apply(&mut writer, Command::FlushAll(FlushAll));
+    apply(&mut writer, Command::FlushAll(FlushAll { by: None }));
     assert_eq!((store.overlaid(), newest(&store, b"new")), (1, value(b"n")));
     merge(&mut writer, &[write(b"x", None, 950 << 8)]);
-    apply(&mut writer, Command::FlushAll(FlushAll));
+    apply(&mut writer, Command::FlushAll(FlushAll { by: None }));
     assert_eq!((store.overlaid(), newest(&store, b"new")), (0, Outcome::Nil));
 }
 
@@ -302,14 +302,14 @@ impl Model {
                         writer,
                         match value {
                             Some(_) => set(&key_name, slice::from_ref(&byte)),
-                            None => Command::Del(Del { keys: vec![&key_name] }),
+                            None => Command::Del(Del { keys: vec![&key_name], by: None }),
                         },
                     );
                     self.base.insert(*key, (*value, writer.latest().version));
                 }
             }
             Action::Clear => {
-                apply(writer, Command::FlushAll(FlushAll));
+                apply(writer, Command::FlushAll(FlushAll { by: None }));
                 self.base.clear();
                 self.floor = writer.latest().version;
             }

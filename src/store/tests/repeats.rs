@@ -83,7 +83,7 @@ fn command<'w>(rng: &mut Rng, words: &'w [Vec<u8>]) -> Command<'w> {
             Command::Move(Move { from: key, to: of_any_type, replace: true, copy: false })
         }
         (3, _) => Command::Move(Move { from: key, to: of_any_type, replace: true, copy: true }),
-        (4, _) => Command::Del(Del { keys }),
+        (4, _) => Command::Del(Del { keys, by: None }),
         (5..8, _) => {
             let expiry =
                 if words.len() > 4 { Expiry::At(UnixTime(1 << 40)) } else { Expiry::Never };

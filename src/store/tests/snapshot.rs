@@ -97,8 +97,8 @@ fn a_snapshot_is_not_touched_by_later_writes() {
         set(b"new", b"new"),
         Command::Append(Append { key: b"b", value: b"2", len_max: u32::MAX }),
         Command::IncrBy(IncrBy { key: b"b", by: 1 }),
-        Command::Del(Del { keys: vec![b"b"] }),
-        Command::FlushAll(FlushAll),
+        Command::Del(Del { keys: vec![b"b"], by: None }),
+        Command::FlushAll(FlushAll { by: None }),
     ] {
         apply(&mut writer, command);
         assert_eq!(bytes_of(&snapshot), before);

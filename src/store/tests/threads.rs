@@ -59,9 +59,9 @@ fn a_write_of_several_keys_is_never_seen_half_done() {
                 Command::MSet(MSet { pairs: vec![(A, value), (B, value)], only_new: false }),
             );
             if i % 2 == 0 {
-                apply(&mut writer, Command::Del(Del { keys: vec![A, B] }));
+                apply(&mut writer, Command::Del(Del { keys: vec![A, B], by: None }));
             } else if i % 301 == 0 {
-                apply(&mut writer, Command::FlushAll(FlushAll));
+                apply(&mut writer, Command::FlushAll(FlushAll { by: None }));
             }
         }
     });
@@ -91,7 +91,7 @@ fn a_transaction_is_one_moment_for_every_reader() {
         let money: i64 = texts.map(|text| text.parse::<i64>().unwrap()).sum();
         assert_eq!((money, taken), (1_000, &Outcome::Integer(1)), "{values:?}");
     };
-    let begin = [Command::FlushAll(FlushAll), set(A, b"1000"), set(seats[0], b"")];
+    let begin = [Command::FlushAll(FlushAll { by: None }), set(A, b"1000"), set(seats[0], b"")];
     let mut writer = Writer::new();
     transact(&mut writer, &begin);
     let store = writer.store();
@@ -104,7 +104,7 @@ fn a_transaction_is_one_moment_for_every_reader() {
                 }
                 let (from, to) = (accounts[i % 5], accounts[(i + 1 + i % 4) % 5]);
                 let add = |key, by| Command::IncrBy(IncrBy { key, by });
-                let leave = Command::Del(Del { keys: seats.into() });
+                let leave = Command::Del(Del { keys: seats.into(), by: None });
                 let sit = set(seats[i % 3], b"");
                 transact(&mut writer, &[add(from, -1), leave, add(to, 1), sit]);
                 // A transaction that only reads goes through the log too.
@@ -277,9 +277,9 @@ fn prefetching_many_keys_changes_nothing_and_blocks_no_other_thread() {
             let value = i.to_string();
             let pairs = keys.iter().map(|&key| (key, value.as_bytes())).collect();
             let command = match i % 100 {
-                0 => Command::FlushAll(FlushAll),
+                0 => Command::FlushAll(FlushAll { by: None }),
                 1..90 => Command::MSet(MSet { pairs, only_new: false }),
-                _ => Command::Del(Del { keys: keys.clone() }),
+                _ => Command::Del(Del { keys: keys.clone(), by: None }),
             };
             assert_eq!(apply(&mut writer, command.clone()), apply(&mut twin, command));
         }

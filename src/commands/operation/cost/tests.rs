@@ -54,7 +54,7 @@ fn the_figures_of_memory_are_part_of_level_8_and_never_change() {
         Command::Move(Move { from: b"from", to: b"to", replace: true, copy: true }),
         sunionstore(vec![b"a", b"b"]),
         zunionstore(vec![b"a", b"b"]),
-        Command::Del(Del { keys: vec![b"key"] }),
+        Command::Del(Del { keys: vec![b"key"], by: None }),
     ];
     let figures = commands.map(|command| cost(&[command])).map(|it| (it.growth, it.scratch));
     let frozen = [

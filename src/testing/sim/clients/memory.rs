@@ -128,7 +128,7 @@ impl World {
                 Command::Scripted(Scripted::Effects { watched, commands, libraries }).to_vec()
             }
             1 | 2 => Command::Exec(Exec { watched: Vec::new(), commands }).to_vec(),
-            _ => Command::Del(Del { keys }).to_vec(),
+            _ => Command::Del(Del { keys, by: None }).to_vec(),
         }
     }
 

@@ -216,7 +216,11 @@ pub fn encoded(line: &str) -> Vec<u8> {
 
 /// The facts and limits that all sessions of a node share.
 pub fn server_info(node: NodeId, limits: &Limits) -> Arc<ServerInfo> {
-    Arc::new(ServerInfo { limits: limits.clone(), ..ServerInfo::new(node, "simulated") })
+    Arc::new(ServerInfo {
+        limits: limits.clone(),
+        logs_authors: false,
+        ..ServerInfo::new(node, "simulated")
+    })
 }
 
 impl World {
