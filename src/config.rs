@@ -211,11 +211,16 @@ pub struct NodeArgs {
     #[arg(help_heading = heading::STORAGE)]
     pub snapshot_log: ByteSize,
 
-    /// Old log kept on disk for lagging members, the archive and undo; default: 4 times the data,
+    /// Old log kept on disk for lagging members and the archive; default: 4 times the data,
     /// at least 1gb
     #[arg(long, env = "NODESYNC_MAX_RETAINED_LOG", value_name = "BYTES")]
     #[arg(help_heading = heading::STORAGE)]
     pub max_retained_log: Option<ByteSize>,
+
+    /// Time to undo a flush; 0: none
+    #[arg(long, env = "NODESYNC_KEEP_FLUSHED", value_name = "S", default_value_t = 3600)]
+    #[arg(value_parser = seconds, help_heading = heading::STORAGE)]
+    pub keep_flushed: u64,
 
     /// Size of a log segment
     #[arg(long, env = "NODESYNC_SEGMENT_SIZE", value_name = "BYTES", default_value = "16mb")]
@@ -405,6 +410,8 @@ pub struct Config {
     pub snapshot_log_bytes: usize,
     /// Bytes of log that may stay although a snapshot covers them; `None` to go by the data.
     pub retained_log_max: Option<usize>,
+    /// The time for which the state before a flush is kept.
+    pub keep_flushed: Duration,
     /// Size of a log segment, in bytes.
     pub segment_bytes: usize,
     /// The number of databases that clients may select.
@@ -495,6 +502,7 @@ impl Config {
             disk_timeout: Duration::from_millis(args.disk_timeout.max(args.election_timeout)),
             snapshot_log_bytes: args.snapshot_log.0,
             retained_log_max: args.max_retained_log.map(|bytes| bytes.0),
+            keep_flushed: Duration::from_secs(args.keep_flushed),
             segment_bytes: args.segment_size.0,
             databases: args.databases,
             key_bytes_max: args.max_key_size.0,
@@ -570,6 +578,7 @@ impl Config {
             ("ignore-readonly", switch(self.ignores_readonly)),
             ("io", self.io.as_str().into()),
             ("io-loops", self.io_loops.to_string()),
+            ("keep-flushed", self.keep_flushed.as_secs().to_string()),
             ("lab", switch(self.is_lab)),
             ("masteruser", self.source_login.user.clone().unwrap_or_default()),
             ("max-backlog", self.backlog_bytes_max.to_string()),

@@ -11,6 +11,7 @@
 //! Each group has its own log, and a restore founds a new one. So no cluster overwrites its past.
 
 mod catalog;
+pub mod flushed;
 mod folder;
 mod format;
 #[cfg(any(feature = "tools", test))]

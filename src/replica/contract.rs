@@ -54,8 +54,6 @@ pub enum Alarm {
 pub enum LogHolder {
     /// The entries that the archive lacks.
     Archive,
-    /// The entries that lead to the state before a flush.
-    Flush,
 }
 
 /// An event that the replica learns of.

@@ -41,6 +41,11 @@ impl Replica {
         usize::try_from(share).unwrap_or(usize::MAX).max(READABLE_LEN_MIN)
     }
 
+    /// False if the node lacks the memory to read this entry from its disk.
+    pub fn can_read_back(&self, index: Index) -> bool {
+        self.log.stored_from(index, 0).is_none_or(|(_, bytes)| bytes <= self.readable_len_max())
+    }
+
     /// The committed entries from `first` on: about `bytes_max` of them, but at least one.
     pub fn read_committed(&self, first: Index, bytes_max: usize) -> LogRead {
         self.log.read(first, self.commit, bytes_max)

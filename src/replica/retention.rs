@@ -39,7 +39,7 @@ pub(super) struct LogRetention {
     /// A follower waits for a snapshot that covers this index.
     unsendable: Index,
     /// The hold of each [`LogHolder`].
-    holds: [Option<Index>; 2],
+    holds: [Option<Index>; 1],
     /// The base of the log at the start.
     first_base: Index,
     /// The store reads the entries up to here from the disk.

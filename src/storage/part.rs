@@ -52,14 +52,15 @@ pub struct SnapshotWriter<D: Disk> {
 }
 
 impl<D: Disk> SnapshotWriter<D> {
-    pub(super) fn create(disk: &Arc<D>, name: String, is_read_back: bool) -> io::Result<Self> {
+    /// Begins a file under an unfinished name.
+    pub fn create(disk: &Arc<D>, name: String, is_read_back: bool) -> io::Result<Self> {
         let (disk, name) = (Arc::clone(disk), name + UNFINISHED);
         let file = disk.begin(&name)?;
         Ok(SnapshotWriter { disk, file, name: Some(name), offset: 0, synced: 0, is_read_back })
     }
 
     /// Gives the file its final name, durably.
-    pub(super) fn finish(mut self, final_name: &str) -> io::Result<()> {
+    pub fn finish(mut self, final_name: &str) -> io::Result<()> {
         // The content becomes durable before the name: a file with a final name is whole.
         self.disk.sync(&self.file)?;
         if let Some(name) = &self.name {

@@ -349,6 +349,7 @@ fn close_to_others(dir: &Path) -> io::Result<()> {
 fn is_ours(name: &str) -> bool {
     [IDENTITY, LOCK, STARTING].contains(&name)
         || name.starts_with("snapshot-")
+        || name.starts_with(super::snapshots::FLUSH_FILE)
         || name.ends_with(UNFINISHED)
         || FileKind::of(name) != FileKind::Other
 }

@@ -73,8 +73,8 @@ pub use error::WalError;
 pub use identity::Identity;
 pub use reader::LogReader;
 pub use snapshots::{
-    KEY_FILE, PLACEHOLDER, UNFINISHED, VALUE_FILE, data_file_hash, data_file_name, is_data_file,
-    is_full, snapshot_name, snapshot_of,
+    FLUSH_FILE, KEY_FILE, PLACEHOLDER, UNFINISHED, VALUE_FILE, data_file_hash, data_file_name,
+    is_data_file, is_full, snapshot_name, snapshot_of,
 };
 pub use spare::SpareJob;
 

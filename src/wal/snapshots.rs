@@ -13,6 +13,9 @@ pub const VALUE_FILE: &str = ".values";
 /// The end of the name of a file that is being written.
 pub const UNFINISHED: &str = ".part";
 
+/// The beginning of the name of a file with the entries before a flush.
+pub const FLUSH_FILE: &str = "flush-";
+
 const ROOT_FILE: &str = ".image";
 
 /// Holds space for a small snapshot, in case another program fills the volume. As an unfinished

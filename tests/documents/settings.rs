@@ -66,7 +66,9 @@ fn every_setting_at_run_time_has_its_row_and_its_default() {
         let texts: Vec<&str> = row.split('"').collect();
         let (name, value) = (texts[1], texts[texts.len() - 2]);
         let value = match name {
-            "maxclients" | "maxmemory" | "maxmemory-clients" => "as started".into(),
+            "keep-flushed" | "maxclients" | "maxmemory" | "maxmemory-clients" => {
+                "as started".into()
+            }
             "masterauth" | "masteruser" | "tls-replication" => "as started".into(),
             _ if value.is_empty() => "empty".into(),
             _ => format!("`{value}`"),

@@ -3,6 +3,7 @@
 //! | file | idea |
 //! |---|---|
 //! | `source` | the snapshots and committed entries of one log, in an archive or a data directory |
+//! | `entry_file` | reads the entries that a node keeps for the state before a flush |
 //! | `replay` | applies them, and compares digests on the way |
 //! | `window` | the steps of one log near a cut, and their causes in other logs |
 //! | `flushes` | finds the parts of one flush in the logs of several groups |
@@ -12,11 +13,13 @@
 //! reach `InvalidInput`. No error is ever replaced by an earlier state.
 
 mod cut;
+mod entry_file;
 mod flushes;
 mod replay;
 mod source;
 mod window;
 
 pub use cut::{CLOCK_SKEW_MS, Cut, CutLog, RestorePoint, missing_group};
+pub use entry_file::EntryFile;
 pub use replay::Replay;
 pub use source::{EntryBatch, History, Limit, Origin, Outline};

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::{crash_loop, join};
+use crate::archive::flushed::KeptFlushes;
 use crate::clock::wall_micros;
 use crate::commands::Command;
 use crate::config::{Config, PeerAddress};
@@ -27,6 +28,8 @@ pub struct Recovery {
     pub log: FileWal,
     /// The snapshots' files.
     pub snapshots: FileSnapshots,
+    /// The states before flushes.
+    pub kept_flushes: KeptFlushes<FileDisk>,
     /// The store as of the snapshot, with the undrained eventual writes in its overlay.
     pub writer: Writer,
     /// The replica's durable state.
@@ -102,8 +105,7 @@ impl Recovery {
             data_dir.begin().map_err(|e| data_dir_error(&e))?;
         }
         let last = recovered.last_index();
-        let removed = snapshots.remove_redundant(recovered.snapshot, last);
-        removed.map_err(|e| Fatal::Io(e.to_string()))?;
+        let kept_flushes = tidy_snapshots(config, &snapshots, &recovered)?;
         // An empty log has nothing to crash at.
         let trace =
             if last > 0 { StartTrace::begin(&config.dir, crashes) } else { StartTrace::default() };
@@ -113,6 +115,7 @@ impl Recovery {
             data_dir,
             log,
             snapshots,
+            kept_flushes,
             writer,
             recovered,
             incarnation,
@@ -121,6 +124,19 @@ impl Recovery {
             trace,
         })
     }
+}
+
+/// Removes the redundant snapshots, except those that are kept for the states before flushes.
+fn tidy_snapshots(
+    config: &Config,
+    snapshots: &FileSnapshots,
+    log: &Recovered,
+) -> Result<KeptFlushes<FileDisk>, Fatal> {
+    let failed = |error: std::io::Error| Fatal::Io(error.to_string());
+    let (disk, seconds) = (Arc::new(FileDisk::new(&config.dir)), config.keep_flushed.as_secs());
+    let kept = KeptFlushes::open(disk, snapshots, log.snapshot.index, seconds).map_err(failed)?;
+    snapshots.remove_redundant(log.snapshot, log.last_index()).map_err(failed)?;
+    Ok(kept)
 }
 
 /// Opens the log, and finds the highest index at which it changes the users.

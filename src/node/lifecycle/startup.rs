@@ -106,6 +106,7 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
         store: writer.store(),
         log_reader: log.reader(),
         snapshots,
+        kept_flushes: recovery.kept_flushes,
         snapshot_work,
         archive,
         sweep: SweepAlarm::new(sweep),

@@ -196,9 +196,9 @@ fn read_frames(shared: &Shared, wire: &mut Wire<'_, TcpStream>, peer: NodeId) ->
                         shared
                             .log_limiter
                             .warn(&format!("Cannot store a snapshot's chunk: {error}"));
-                        inputs.extend(
-                            is_full(&error).then_some(Input::NoSpaceForSnapshot(chunk.total)),
-                        );
+                        if is_full(&error) && !shared.free_kept_flushes() {
+                            inputs.push(Input::NoSpaceForSnapshot(chunk.total));
+                        }
                         incoming = None;
                         None
                     });

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use crate::node::state::queues::SnapshotWork;
 use crate::node::state::shared::Shared;
 use crate::protocol::{Changes, Reply};
 use crate::replica::Input;
@@ -64,6 +65,10 @@ pub fn configure(shared: &Shared, changes: &Changes) -> Reply {
             "maxmemory-clients" => {
                 let bytes = client_bytes(value, &parameters.get("maxmemory"));
                 shared.clients.memory.set_max(bytes);
+            }
+            "keep-flushed" => {
+                shared.kept_flushes.set_keep_seconds(number(value) as u64);
+                let _ = shared.snapshot_work.send(SnapshotWork::TrimFlushes);
             }
             "tracking-table-max-keys" => shared.core.caches.set_keys_max(number(value)),
             "notify-keyspace-events" => shared.pubsub.set_events(value),

@@ -375,6 +375,7 @@ fn persistence(shared: &Shared, status: &Status, out: &mut String) {
     }
     line(out, "snapshot_index", status.snapshot);
     line(out, "retained_log_bytes", shared.core.retained_bytes());
+    line(out, "kept_flushes_bytes", shared.kept_flushes.bytes());
     line(out, "durable_index", status.durable);
     line(out, "dir_bytes", shared.samples.dir_bytes.load(Ordering::Relaxed));
     line(out, "disk_free_bytes", status.disk_free.map_or(-1, i128::from));

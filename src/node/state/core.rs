@@ -400,14 +400,14 @@ impl Core {
         self.shell.lock().pull(self.clock.now(), peer, bytes_max)
     }
 
+    /// False if the node lacks the memory to read this entry from its disk.
+    pub fn can_read_back(&self, index: Index) -> bool {
+        self.shell.lock().replica().can_read_back(index)
+    }
+
     /// The committed entries from `first` on: about `bytes_max` of them, but at least one.
     pub fn read_committed(&self, first: Index, bytes_max: usize) -> LogRead {
         self.shell.lock().replica().read_committed(first, bytes_max)
-    }
-
-    /// The index after which this node's disk keeps all entries.
-    pub fn log_reach(&self) -> Index {
-        self.shell.lock().replica().log_reach()
     }
 
     /// The length of the entries that the disk keeps although a snapshot covers them.
@@ -551,13 +551,20 @@ impl Core {
     /// Waits until the snapshot that the log relies on is durable, and returns it. `None` if the
     /// wal thread ends first, or if the replica has failed: then an older snapshot may still be
     /// needed.
-    pub fn durable_snapshot(&self) -> Option<SnapshotMeta> {
+    ///
+    /// It calls `meanwhile` now and then, because the log may wait for space that the caller frees.
+    pub fn durable_snapshot(&self, meanwhile: &dyn Fn()) -> Option<SnapshotMeta> {
         // The snapshot's record was queued under the lock, so it comes before the barrier.
         let snapshot = self.shell.lock().snapshot()?;
         let (sender, durable) = bounded(1);
         let _ = self.queues.wal.send(WalWork::Barrier(sender));
         // If the wal thread has ended, the barrier is dropped with its sender, and this returns.
-        durable.recv().ok().map(|()| snapshot)
+        loop {
+            match durable.recv_timeout(Duration::from_millis(100)) {
+                Err(error) if error.is_timeout() => meanwhile(),
+                result => return result.ok().map(|()| snapshot),
+            }
+        }
     }
 
     /// Queues a publication for all peers. Returns the number of peers that will not get it.

@@ -113,6 +113,8 @@ pub enum SnapshotWork {
     Spare(SpareJob<FileDisk>),
     /// The log has a spare segment, made here or by the log itself.
     SpareReady,
+    /// Drop the states before flushes that must go.
+    TrimFlushes,
     /// End.
     Stop,
 }

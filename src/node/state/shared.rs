@@ -21,6 +21,7 @@ use super::script_thread::ScriptThread;
 use super::search_threads::SearchThreads;
 use super::subscriptions::PubSub;
 use super::sweep_alarm::SweepAlarm;
+use crate::archive::flushed::KeptFlushes;
 use crate::clock::Clock;
 use crate::config::{AdvertisedAddress, Config, PeerAddress, read_peer_secrets};
 use crate::node::clients::descriptors::Room;
@@ -45,7 +46,7 @@ use crate::service::Feed;
 use crate::store::{Store, StoreMemory};
 use crate::tls::{Certificates, Demand, NotAfter, Tls};
 use crate::types::{Date, MemberChange, NodeId, Unchangeable, join_host_port};
-use crate::wal::{DataDir, StartTrace};
+use crate::wal::{DataDir, FileDisk, StartTrace};
 use crate::wire::handshake;
 
 /// The room in a frame besides the longest request and the longest batch: heads, ids, lengths.
@@ -80,6 +81,7 @@ pub(crate) struct Shared {
     pub store: Arc<Store>,
     pub log_reader: FileLogReader,
     pub snapshots: FileSnapshots,
+    pub kept_flushes: KeptFlushes<FileDisk>,
     pub snapshot_work: Sender<SnapshotWork>,
     pub archive: Option<Arc<Archive>>,
     pub sweep: SweepAlarm,
@@ -132,6 +134,11 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    /// A file has found no space. True if the states before flushes will free some soon.
+    pub fn free_kept_flushes(&self) -> bool {
+        self.kept_flushes.give_way() && self.snapshot_work.send(SnapshotWork::TrimFlushes).is_ok()
+    }
+
     /// The number of clients that may be connected at a time.
     pub fn maxclients(&self) -> usize {
         self.maxclients.load(Ordering::Relaxed)

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender};
 
+use super::flushes;
 use super::running_snapshot::RunningSnapshots;
 use crate::node::groups::news::LayoutNews;
 use crate::node::process::files::FileLogReader;
@@ -356,6 +357,9 @@ impl Applier<'_> {
             let applied = applied.map_err(|broken| Fatal::Bug(broken.to_string()))?;
             if is_news && matches!(applied, Applied::Merged { late: 1.., .. }) {
                 self.shared.log_limiter.warn(LATE_WRITES);
+            }
+            if !self.writer.mass_deletions().is_empty() {
+                flushes::note(self.shared, &self.writer, is_news);
             }
             // After each entry: a node that starts gets much of its log at once.
             if let Some(garbage) = self.writer.take_garbage() {

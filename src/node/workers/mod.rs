@@ -7,6 +7,7 @@
 //! | `apply` | applies committed entries to the store, answers clients |
 //! | `running_snapshot` | makes `apply` wait for a snapshot if memory is short |
 //! | `snapshot` | writes and verifies snapshots, makes spare log segments |
+//! | `flushes` | for `apply` and `snapshot`: logs flushes, and keeps the states before them |
 //! | `backups` | writes backups into another directory now and then |
 //! | `archive` | uploads entries and snapshots to the archive |
 //! | `sweep` | on the leader: time for the log, and removal of expired keys |
@@ -18,6 +19,7 @@
 pub mod apply;
 pub mod archive;
 pub mod backups;
+mod flushes;
 mod follow;
 pub mod pop;
 mod running_snapshot;

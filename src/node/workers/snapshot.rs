@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 
+use super::flushes;
 use crate::node::process::files::{FileSnapshots, SnapshotFile};
 use crate::node::state::queues::{SnapshotHold, SnapshotWork};
 use crate::node::state::shared::Shared;
@@ -95,6 +96,7 @@ fn read_if_it_fits(shared: &Shared, part: &SnapshotFile) -> Result<Snapshot, Sna
 
 /// Works until the node ends.
 pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
+    flushes::trim(shared);
     shared.snapshots.hold_space();
     let mut spare_failed = false;
     let mut watch = FileWatch::new(&shared.config.dir, shared.boot);
@@ -132,11 +134,13 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
                     report_room(shared);
                 }
             }
+            Ok(SnapshotWork::TrimFlushes) => flushes::trim(shared),
             Ok(SnapshotWork::Stop) | Err(RecvTimeoutError::Disconnected) => return,
             Err(RecvTimeoutError::Timeout) => {}
         }
         if looked.elapsed() >= LOOK_INTERVAL {
             looked = Instant::now();
+            flushes::trim(shared);
             warn_if_not_removed(shared, shared.snapshots.remove_unpinned());
             shared.snapshots.hold_space();
             shared.core.check_space();
@@ -155,9 +159,13 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
 fn write_own(shared: &Shared, snapshot: Snapshot, hold: &SnapshotHold) {
     let (meta, keys, started) = (snapshot.meta(), snapshot.stats().keys, shared.clock.now());
     let bytes_max = shared.store.memory() + shared.store.tombstone_memory().snapshot_bytes;
+    flushes::trim(shared);
     shared.snapshots.release_space(snapshot.stats().bytes, bytes_max);
     match write(&shared.snapshots, snapshot, hold, &shared.stop) {
         Ok(bytes) => {
+            if !flushes::save(shared, meta.index) {
+                return;
+            }
             shared.core.step([Input::SnapshotTaken { meta, bytes }]);
             shared.samples.note_snapshot();
             let took = shared.clock.now().since(started);
@@ -172,6 +180,7 @@ fn write_own(shared: &Shared, snapshot: Snapshot, hold: &SnapshotHold) {
         // Only the compaction of the log is delayed: the replica tries again later.
         Err(error) if is_full(&error) => {
             log::error!(target: "FAILURE", "Disk full: no space for a snapshot");
+            shared.free_kept_flushes();
             shared.core.step([Input::SnapshotFailed]);
         }
         // Cut short by `write`, and its files are removed.
@@ -189,6 +198,9 @@ fn arrived(shared: &Shared, from: NodeId, meta: SnapshotMeta, part: SnapshotFile
                 meta.index,
                 counted_keys(snapshot.stats().keys)
             );
+            if !flushes::save(shared, meta.index) {
+                return;
+            }
             shared.samples.note_snapshot();
             shared.core.snapshot_arrived(from, Box::new(snapshot));
             remove_older(shared);
@@ -208,9 +220,10 @@ fn arrived(shared: &Shared, from: NodeId, meta: SnapshotMeta, part: SnapshotFile
 /// Removes snapshots older than the one that the log relies on. That need not be the latest
 /// snapshot: the replica has no use for a snapshot that arrives when its log is already beyond it.
 fn remove_older(shared: &Shared) {
-    if let Some(relied_on) = shared.core.durable_snapshot() {
+    if let Some(relied_on) = shared.core.durable_snapshot(&|| flushes::trim(shared)) {
         warn_if_not_removed(shared, shared.snapshots.remove_older(relied_on));
     }
+    flushes::trim(shared);
     shared.core.check_space();
 }
 
@@ -230,6 +243,8 @@ fn make_spare(shared: &Shared, job: SpareJob<FileDisk>, failed_before: bool) -> 
             }
             true
         }
+        // The log orders the spare again.
+        Err(error) if is_full(&error) && shared.free_kept_flushes() => !failed_before,
         Err(error) if is_full(&error) && !is_urgent => !failed_before,
         Err(error) if is_full(&error) => {
             // Refuse writes now: the rest of the current segment is for those that are already
@@ -301,7 +316,7 @@ mod tests {
         while shared.core.status().snapshot == 0 {
             std::thread::yield_now();
         }
-        let relied_on = shared.core.durable_snapshot().unwrap();
+        let relied_on = shared.core.durable_snapshot(&|| ()).unwrap();
         (0..3).for_each(|_| write(shared));
         let mut late = Writer::new();
         for index in 1..=relied_on.index + 1 {

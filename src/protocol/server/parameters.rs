@@ -46,6 +46,7 @@ const COUNT: Kind = Number(0, i64::MAX);
 static CHANGEABLE: &[(&str, Kind, &str)] = &[
     // Settings that the node or its sessions apply.
     ("hll-sparse-max-bytes", Bytes, "3000"),
+    ("keep-flushed", COUNT, "3600"),
     ("latency-monitor-threshold", COUNT, "0"),
     ("latency-tracking", YesNo, "yes"),
     ("latency-tracking-info-percentiles", Percentiles, "50 99 99.9"),

@@ -1,0 +1,73 @@
+//! Logs flushes, and keeps the states before them by [`crate::archive::flushed`]. The apply thread
+//! notes a flush, and the snapshot thread does the rest.
+
+use std::io;
+
+use crate::archive::flushed::NodeState;
+use crate::node::state::shared::Shared;
+use crate::replica::{Input, LogRead};
+use crate::store::Writer;
+use crate::types::Index;
+use crate::wal::FileDisk;
+
+/// The bytes of one read from the log.
+const READ_BYTES: usize = 256 << 10;
+
+/// Takes in the flushes of the latest entry, and logs them if it `is_news`.
+#[cold]
+pub fn note(shared: &Shared, writer: &Writer, is_news: bool) {
+    shared.kept_flushes.note(writer);
+    for flush in writer.mass_deletions().iter().filter(|it| is_news && it.is_flush()) {
+        let by = flush.by.as_ref().map(|user| format!(" by user {}", user.escape_debug()));
+        let (scope, by, dir) = (flush.scope, by.unwrap_or_default(), shared.config.dir.display());
+        // Without index and count, so that the repeated flushes of a test suite are folded.
+        let text = format!("Keys were deleted: {scope}{by}; see `nodesync archive log {dir}`");
+        shared.log_limiter.warn(&text);
+    }
+}
+
+/// Keeps the states that the new snapshot at `covered` would end. False if the node stops instead:
+/// the log must then stay as it is, for the next start.
+pub fn save(shared: &Shared, covered: Index) -> bool {
+    let mut reader = shared.log_reader.clone();
+    let mut read = |first| match shared.core.read_committed(first, READ_BYTES) {
+        _ if shared.stop.is_set() => Err(io::ErrorKind::Interrupted.into()),
+        LogRead::Cached(entries) => Ok(entries),
+        LogRead::Stored(stored) if shared.core.can_read_back(first) => reader.read(stored),
+        LogRead::Stored(_) => Err(io::Error::other("a long entry does not fit into memory")),
+        LogRead::Dropped(_) => Err(io::ErrorKind::NotFound.into()),
+    };
+    match shared.kept_flushes.save(&state_of(shared), covered, &mut read) {
+        Ok(()) => {}
+        Err(_) if shared.stop.is_set() => return false,
+        Err(error) => warn_of_loss(shared, &error.to_string()),
+    }
+    true
+}
+
+/// Drops the states that have expired, were purged, or must give way.
+pub fn trim(shared: &Shared) {
+    let node = state_of(shared);
+    match shared.kept_flushes.trim(&node) {
+        Ok(None) => {}
+        Ok(Some(reason)) => warn_of_loss(shared, reason),
+        Err(error) => shared.log_limiter.warn(&format!("Cannot remove an old snapshot: {error}")),
+    }
+    if node.relied_on < shared.kept_flushes.purged_upto() {
+        shared.core.step([Input::TakeSnapshot]);
+    }
+}
+
+fn warn_of_loss(shared: &Shared, reason: &str) {
+    shared.log_limiter.warn(&format!("The state before a flush is not kept any longer: {reason}"));
+}
+
+fn state_of(shared: &Shared) -> NodeState<'_, FileDisk> {
+    NodeState {
+        snapshots: &shared.snapshots,
+        relied_on: shared.core.status().snapshot,
+        now: shared.core.time(),
+        data_bytes: shared.store.stats().memory_with_tombstones(),
+        segment_bytes: shared.config.segment_bytes as u64,
+    }
+}
