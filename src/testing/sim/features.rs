@@ -99,10 +99,13 @@ pub enum Feature {
     ValueFiles,
     /// Nodes write to an archive that fails now and then, and random indexes are restored from it.
     Archive,
+    /// Nodes keep the states before flushes. In the end the power fails after a flush.
+    KeptFlushes,
 }
 
 /// The pairs that no run has, each with its reason. A seed that draws both keeps the first.
-const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 13] = [
+const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 14] = [
+    (Feature::Replicaof, Feature::KeptFlushes, "no client can flush a follower"),
     (Feature::Replicaof, Feature::ValueFiles, "a follower takes no client's write"),
     (Feature::Replicaof, Feature::TimelyReads, "no simulated client reads keys of a follower"),
     (Feature::Replicaof, Feature::StuckLogs, "no client can fill the log of a follower"),
@@ -132,7 +135,7 @@ impl Feature {
             SearchBatches => 6,
             KeyFiles => 2,
             ValueFiles => 3,
-            Archive => 3,
+            Archive | KeptFlushes => 3,
             // Many requests are refused in these runs, which leaves less for the other checks.
             Maxmemory | Bursts | UpgradeFrom6 | Replicaof => 8,
         }
@@ -154,6 +157,7 @@ impl Feature {
             Feature::Replicaof if groups > 1 => Some("only a single group can follow a source"),
             Feature::LongRequests if groups > 1 => Some("the turn concerns a single group"),
             Feature::FatalScripts if groups > 1 => Some("delegation concerns a single group"),
+            Feature::KeptFlushes if groups > 1 => Some("a kept state concerns a single node"),
             Feature::CrashLoops if groups > 1 => Some("a crash loop concerns a single node"),
             Feature::FullDisks | Feature::StuckLogs if groups > 1 => {
                 Some("only the run of a single group fills its disks")

@@ -49,6 +49,7 @@ impl World {
             world.all_serve_under_the_highest()
         });
         self.read_expired_keys();
+        self.undo_a_flush();
         self.recover_from_full_disks();
         self.read_while_logs_are_stuck();
         self.leave_crash_loops();

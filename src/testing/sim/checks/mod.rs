@@ -13,6 +13,7 @@ mod following;
 mod fresh;
 mod full_disks;
 mod invariants;
+mod kept_flushes;
 mod key_files;
 mod long_requests;
 mod overlap;

@@ -231,6 +231,7 @@ impl World {
                     format!("has snapshot {}", words::meta(&meta))
                 });
                 self.check_key_files(node, meta);
+                self.save_flushes(node, meta.index);
                 self.tidy_snapshots(node);
                 self.step(node, vec![Input::SnapshotTaken { meta, bytes }]);
             }
@@ -293,6 +294,7 @@ impl World {
         self.note(node, [8, meta.index, u64::from(verified.is_ok())], text);
         match verified {
             Ok(snapshot) => {
+                self.save_flushes(node, meta.index);
                 self.tidy_snapshots(node);
                 self.turn(node, |process, now| {
                     process.shell.snapshot_arrived(now, from, Box::new(snapshot));

@@ -133,6 +133,7 @@ impl World {
         let is_hasty = self.mutant == Some(Mutant::ReadyAtOnce);
         let committed_before = self.oracle.commits();
         self.nodes[node].process = Some(Process { committed_before, is_hasty, ..process });
+        self.open_kept_flushes(node);
         self.start_groups(node);
         if let Some(life) = self.life(node).filter(|_| self.plan.has(Feature::Replicaof)) {
             self.schedule(self.now, SimEvent::Follow { node, life });

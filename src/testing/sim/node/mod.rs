@@ -2,6 +2,7 @@
 
 mod archive;
 mod disk_work;
+mod flushes;
 mod follow;
 mod group_mutants;
 mod groups;

@@ -240,6 +240,7 @@ impl World {
         );
         Arc::make_mut(&mut info).access =
             Access::new(store.users().clone(), store.shared_catalog());
+        Arc::make_mut(&mut info).logs_authors = self.plan.has(Feature::KeptFlushes);
         let session = Session::new(number as u64, info);
         let driver = SessionDriver::new(session, timeout);
         let client_loop = self.loop_for(node, number);

@@ -221,9 +221,13 @@ impl World {
     /// Passes the changes of the latest entry or snapshot to blocked clients and to the feed, as
     /// `node/workers/apply.rs` does.
     pub fn publish_changes(&mut self, node: usize) {
-        let Some(Process { writer, pops, feed, .. }) = &mut self.nodes[node].process else {
+        let Some(Process { writer, pops, feed, storage, .. }) = &mut self.nodes[node].process
+        else {
             return;
         };
+        if let Some(kept) = &storage.kept_flushes {
+            kept.note(writer);
+        }
         let (index, changes) = (writer.applied().index, writer.changes());
         // A server also checks all blocked clients after a flush. Simulated clients flush only a
         // database in which no client blocks.
@@ -283,6 +287,9 @@ impl World {
             || self.plan.has(Feature::ValueFiles);
         if matches!(timer, Timer::Alarm(Alarm::Heartbeat)) && is_pressed {
             self.press_memory(node);
+        }
+        if matches!(timer, Timer::Alarm(Alarm::Heartbeat)) {
+            self.trim_flushes(node);
         }
         if matches!(timer, Timer::Alarm(Alarm::Heartbeat)) && self.plan.has(Feature::FullDisks) {
             self.measure_space(node);

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::disk::{IncomingSnapshot, Unfinished};
+use crate::archive::flushed::KeptFlushes;
 use crate::clock::Now;
 use crate::storage::{OutgoingSnapshot, SnapshotWriter};
 use crate::store::Snapshot;
@@ -21,6 +22,8 @@ pub struct Storage {
     pub incoming: BTreeMap<usize, (u64, Option<IncomingSnapshot>)>,
     /// Snapshots being sent, by peer, with the term in which the transfer began.
     pub outgoing: BTreeMap<usize, (u64, OutgoingSnapshot<MemoryDisk>)>,
+    /// The states before flushes, if the run keeps them.
+    pub kept_flushes: Option<KeptFlushes<MemoryDisk>>,
     /// A spare segment being made.
     pub spare: Option<SpareJob<MemoryDisk>>,
     /// The last spare segment found no room.
