@@ -4,6 +4,8 @@
 //! |---|---|
 //! | `source` | opens the histories at a location, and chooses among their clusters |
 //! | `archived` | the history of a log in an object store, read ahead on threads |
+//! | `directory` | the history in a node's data directory |
+//! | `log`, `events` | `nodesync archive log`; the deletions and changes that it lists |
 //! | `choice` | replays a past state into the form of a backup |
 //! | `verify` | `nodesync archive verify` |
 //! | `time` | the times on the command line |
@@ -11,6 +13,9 @@
 
 mod archived;
 mod choice;
+mod directory;
+mod events;
+mod log;
 mod scratch;
 mod source;
 mod time;
@@ -24,6 +29,8 @@ pub use source::Source;
 /// The subcommands of `nodesync archive`.
 #[derive(Debug, Subcommand)]
 pub enum Action {
+    /// Shows the restorable range, and the flushes and other mass deletions or the changes of a key
+    Log(log::LogArgs),
     /// Replays the whole history, compares digests, and rehearses a restore
     Verify(verify::VerifyArgs),
 }
@@ -31,6 +38,7 @@ pub enum Action {
 /// Runs the command.
 pub fn run(action: &Action) -> Result<(), Failure> {
     match action {
+        Action::Log(args) => log::run(args),
         Action::Verify(args) => verify::run(args),
     }
 }

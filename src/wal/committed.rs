@@ -42,6 +42,11 @@ impl<D: Disk> CommittedLog<D> {
         self.commit
     }
 
+    /// The number of further entries, which may be committed or not.
+    pub fn uncertain(&self) -> u64 {
+        self.log.last_index() - self.commit
+    }
+
     /// The snapshot that the log relies on.
     pub fn snapshot(&self) -> SnapshotMeta {
         self.log.snapshot()

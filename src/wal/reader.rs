@@ -97,7 +97,7 @@ impl<D: Disk> LogReader<D> {
     }
 
     fn scan(&self, position: FramePosition) -> io::Result<SegmentScan<'_, D>> {
-        let file = self.disk.open(&segment::name(position.segment))?;
+        let file = self.disk.open_to_read(&segment::name(position.segment))?;
         Ok(SegmentScan { reader: self, file, position, buffer: Bytes::new(), buffer_offset: 0 })
     }
 }

@@ -236,6 +236,7 @@ fn a_flush_or_a_transaction_is_undone_in_all_groups_whichever_part_is_named() {
     let folder = format!("{:016x}", catalogs[1].folder.log);
     fs::remove_dir_all(scratch.path().join(&folder)).unwrap();
     assert_fails(&format!("export {archive} -"), 65, &folder);
+    assert_fails(&format!("archive log {}", scratch.path().display()), 65, &folder);
     let (code, page, errors) = run(&format!("{restore} --single-group 1"));
     assert!(code == Some(0) && page.contains("takes the place of group 1"), "{page}{errors}");
 }

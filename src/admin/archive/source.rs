@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::archived::ArchivedLog;
 use super::choice::Choice;
+use super::directory::DirectoryLog;
 use super::time;
 use crate::admin::Failure;
 use crate::admin::progress::Progress;
@@ -12,6 +13,7 @@ use crate::archive::history::{EntryBatch, History, Outline, RestorePoint};
 use crate::archive::{LogFolder, entry_time, objects};
 use crate::store::Snapshot;
 use crate::types::{Founding, GroupId, Index, UnixTime};
+use crate::wal::DataDir;
 
 /// The histories at a location.
 pub struct Source {
@@ -28,7 +30,13 @@ impl Source {
         let wrong_id = || Failure::usage("--from-cluster needs 16 hexadecimal digits");
         let cluster = cluster.map(|id| Founding::parse_id(id).ok_or_else(wrong_id)).transpose()?;
         let _line = Progress::with(&format!("listing {}", location.display()));
-        let (mut logs, has_all_groups) = (archived_logs(location, cluster)?, true);
+        let has_all_groups = !DataDir::exists(location);
+        let mut logs = if has_all_groups {
+            archived_logs(location, cluster)?
+        } else {
+            vec![Box::new(DirectoryLog::open(location)?) as Box<dyn History>]
+        };
+        logs.retain(|log| cluster.is_none_or(|id| id == log.outline().identity.cluster));
         if logs.is_empty() {
             let of = cluster.map(|id| format!(" of cluster {id:016x}")).unwrap_or_default();
             return Err(Failure::refused(format!("{} holds no history{of}", location.display())));

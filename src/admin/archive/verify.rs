@@ -21,7 +21,7 @@ use crate::types::{Index, UnixTime, counted};
   nodesync archive verify /mnt/backups/archive
   nodesync archive verify s3://backups/nodesync --since \"1d ago\"")]
 pub struct VerifyArgs {
-    /// The directory of the archive, or `s3://BUCKET/PREFIX`
+    /// The directory of the archive, `s3://BUCKET/PREFIX`, or a node's data directory
     archive: PathBuf,
 
     /// Verify only the states from this time on: RFC 3339, or such as "1d ago"
@@ -91,7 +91,7 @@ pub fn run(args: &VerifyArgs) -> Result<(), Failure> {
 }
 
 /// True for an error that says nothing about the archive's content.
-fn is_outage(error: &io::Error) -> bool {
+pub(super) fn is_outage(error: &io::Error) -> bool {
     use io::ErrorKind::{InvalidData, InvalidInput, NotFound};
     !matches!(error.kind(), NotFound | InvalidData | InvalidInput)
 }
@@ -109,6 +109,7 @@ fn verify_log(log: &mut dyn History, since: UnixTime) -> io::Result<Findings> {
         match findings.verify_stretch(log, origin.index, end, replayed.take()) {
             Ok(digest) => replayed = Some(digest),
             Err(error) if is_outage(&error) => return Err(error),
+            Err(error) if log.outline().is_expected_gap(at, &error) => {}
             Err(error) => findings.faults.push((origin.index, error)),
         }
     }

@@ -1,8 +1,9 @@
 //! The history of one log: the states from which a replay can begin, and the entries after them.
 
 use std::io::{self, ErrorKind};
+use std::ops::RangeInclusive;
 
-use crate::archive::catalog::Catalog;
+use crate::archive::catalog::{Catalog, Span};
 use crate::archive::format::{LogIdentity, entry_time};
 use crate::archive::names;
 use crate::store::Snapshot;
@@ -38,6 +39,8 @@ pub struct Outline {
     pub location: String,
     /// The states from which a replay can begin, by ascending index.
     pub origins: Vec<Origin>,
+    /// The states that can be restored, oldest first. Entries are missing between two ranges.
+    pub ranges: Vec<RangeInclusive<(Index, UnixTime)>>,
     /// The last index.
     pub last: Index,
     /// Every strong write that was acknowledged before this time is at or before `last`.
@@ -92,10 +95,19 @@ impl Outline {
             let follows_gap = !origins.is_empty() && spans.iter().any(|it| it.base == Some(*name));
             origins.push(Origin { index: name.index, time: name.time, follows_gap });
         }
+        let range = |span: &Span| {
+            let founded = UnixTime(head.identity.founding.at_ms);
+            let first = span.base.map_or((0, founded), |base| (base.index, base.time));
+            let object = catalog.entries.iter().rfind(|name| name.last == span.last);
+            let until =
+                if span.last >= head.last { Some(head.time) } else { object.map(|it| it.time) };
+            first..=(span.last, first.1.max(until.unwrap_or_default()))
+        };
         Outline {
             identity: head.identity,
             location: folder.store.locate(&names::in_log(folder.log, "")),
             origins,
+            ranges: spans.iter().map(range).collect(),
             last: catalog.last(),
             complete_until: head.time,
             checkpoint: head.checkpoint,
@@ -122,6 +134,13 @@ impl Outline {
         };
         let origins = &self.origins[..=last];
         Ok(&origins[origins.iter().rposition(|origin| origin.follows_gap).unwrap_or(0)..])
+    }
+
+    /// True if the replay from the origin at this place has only met the usual gap of a data
+    /// directory, which keeps no entries between a flush and its latest snapshot.
+    pub fn is_expected_gap(&self, origin: usize, error: &io::Error) -> bool {
+        error.kind() == ErrorKind::InvalidInput
+            && self.origins.get(origin + 1).is_some_and(|next| next.follows_gap)
     }
 
     /// The error for a limit after the end.

@@ -2,12 +2,11 @@
 
 use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use super::{DataDirError, failed, read_identity};
 use crate::replica::Recovered;
 use crate::types::{Founding, NodeId};
-use crate::wal::{CommittedLog, FileDisk, WalError, WalOptions, recover};
+use crate::wal::{FileDisk, WalError, WalOptions, recover};
 
 /// A node's directory, which no other process uses as long as this value lives.
 #[derive(Debug)]
@@ -60,11 +59,12 @@ impl Survey {
         recover::read(&FileDisk::new(&self.dir), &WalOptions::new(self.log_id), None)
     }
 
-    /// The committed entries of its log, also the retained ones before the snapshot.
+    /// The options of the log in `dir`, and the founding of its cluster, once it has one. This
+    /// takes no lock, so a node may run there.
     ///
     /// # Errors
-    /// Those of [`Wal::open`](crate::wal::Wal::open).
-    pub fn committed_log(&self) -> Result<CommittedLog<FileDisk>, WalError> {
-        CommittedLog::open(Arc::new(FileDisk::new(&self.dir)), WalOptions::new(self.log_id))
+    /// Those of reading.
+    pub fn identify(dir: &Path) -> Result<Option<(WalOptions, Founding)>, DataDirError> {
+        Ok(read_identity(dir)?.and_then(|it| Some((WalOptions::new(it.incarnation), it.founding?))))
     }
 }

@@ -69,6 +69,7 @@ impl Past {
             identity: self.identities[place]?,
             location: format!("log {place}"),
             origins: [Origin::default()].into_iter().chain(snapshot).collect(),
+            ranges: vec![(0, UnixTime(0))..=(last, complete_until)],
             last,
             complete_until,
             checkpoint: None,
