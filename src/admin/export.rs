@@ -11,6 +11,7 @@
 
 mod writer;
 
+use std::ffi::OsString;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -25,9 +26,11 @@ use super::output::write_whole;
 use super::past::PastArgs;
 use crate::client::{Connection, Options};
 use crate::config::{ConnectionArgs, Switch};
+use crate::store::MetadataSnapshot;
 use crate::store::slot::slot_number;
+use crate::types::glob::Glob;
 use crate::types::groups::{Ownership, SlotRange, SlotSet};
-use crate::types::{Record, counted, counted_keys};
+use crate::types::{Database, Record, counted, counted_keys};
 use writer::{Losses, OutputForm, RdbReader, Writer};
 
 /// The time that slots get to reach their next owner, before it is asked again.
@@ -56,6 +59,14 @@ pub struct ExportArgs {
 
     #[command(flatten)]
     past: PastArgs,
+
+    /// Export only the keys that match this pattern, as for KEYS; no functions and indexes
+    #[arg(long = "match", value_name = "PATTERN")]
+    pattern: Option<OsString>,
+
+    /// Export only the keys of this database; no functions, and indexes only with database 0
+    #[arg(long, value_name = "N")]
+    database: Option<u8>,
 
     /// Output format: `json` (one key on each line), `resp` for redis-cli --pipe, or `rdb`
     #[arg(long, value_name = "FORMAT", default_value = "json", hide_possible_values = true)]
@@ -96,16 +107,20 @@ pub fn run(args: &ExportArgs) -> Result<(), Failure> {
             Writer::new(args.form, args.rdb_for, args.rdb_json, out)?,
             SlotSet::of(SlotRange::ALL),
         );
-        let mut export = Export { out, missing, losses: Losses::default() };
-        let contents = match source {
+        let pattern = args.pattern.as_ref().map(|pattern| Glob::new(pattern.as_encoded_bytes()));
+        let database = args.database.map(Database);
+        let mut export = Export { out, missing, pattern, database, losses: Losses::default() };
+        let mut contents = match source {
             Some((mut backup, path)) => export.write(&mut backup, path)?,
             None => {
                 let info = named_nodes(&args.connection)?;
-                let info = info.without_database("an export holds all databases");
+                let info =
+                    info.without_database("an export holds all databases, or that of --database");
                 let info = info.map_err(Failure::usage)?;
                 export.write_cluster(info.first_reachable(), &info.options)?
             }
         };
+        leave_out_metadata(args, &mut contents.snapshots[0].metadata);
         // Every group has all indexes and libraries.
         let has_catalog = export.out.catalog(&contents.snapshots[0].metadata.catalog)?;
         let libraries = &contents.snapshots[0].metadata.libraries;
@@ -137,6 +152,22 @@ pub fn run(args: &ExportArgs) -> Result<(), Failure> {
     Err(Failure::refused(format!("the file lacks {lacked}")))
 }
 
+/// The import of one application's keys must not bring back the functions and indexes of others.
+fn leave_out_metadata(args: &ExportArgs, metadata: &mut MetadataSnapshot) {
+    let note = |count: usize, singular, plural| {
+        if count > 0 {
+            eprintln!("not selected: {}", counted(count, singular, plural));
+        }
+    };
+    if args.pattern.is_some() || args.database.is_some_and(|database| database != 0) {
+        note(std::mem::take(&mut metadata.catalog).definitions().len(), "index", "indexes");
+    }
+    if args.pattern.is_some() || args.database.is_some() {
+        let libraries = std::mem::take(&mut metadata.libraries);
+        note(libraries.iter().len(), "library of functions", "libraries of functions");
+    }
+}
+
 /// A backup, and its location for messages.
 type Source<'a> = (Box<dyn Read + Send>, &'a Path);
 
@@ -156,6 +187,8 @@ struct Export<'a> {
     out: Writer<'a>,
     /// The slots that no snapshot has held so far.
     missing: SlotSet,
+    pattern: Option<Glob>,
+    database: Option<Database>,
     losses: Losses,
 }
 
@@ -232,7 +265,11 @@ impl Export<'_> {
     fn write(&mut self, backup: &mut dyn Read, source: &Path) -> Result<Contents, Failure> {
         let mut failed = None;
         let mut see = |record: &Record| {
-            if self.missing.get(slot_number(record.key())) {
+            let (database, key) = Database::split(record.key());
+            if self.missing.get(slot_number(record.key()))
+                && self.database.is_none_or(|wanted| wanted == database)
+                && self.pattern.as_ref().is_none_or(|pattern| pattern.matches(key))
+            {
                 failed = self.out.record(record, &mut self.losses).err();
             }
             failed.is_none()

@@ -80,7 +80,7 @@ pub struct ImportArgs {
     #[arg(long, conflicts_with_all = ["from_redis", "keep", "file"])]
     release_ttls: bool,
 
-    /// Do not overwrite existing keys
+    /// Do not overwrite existing keys, and name them
     #[arg(long)]
     keep: bool,
 

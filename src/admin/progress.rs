@@ -27,7 +27,6 @@ impl Progress {
     }
 
     /// Erases any line of progress, so that other text can follow.
-    #[cfg(feature = "tools")]
     pub fn erase() {
         drop(Progress::new());
     }

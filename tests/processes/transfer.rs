@@ -212,7 +212,9 @@ fn all_types_go_from_a_redis_through_a_cluster_into_another_one_unchanged() {
         for kept in [0, 26] {
             let (code, _, lines) = run(&format!("{to} --keep {path}"));
             assert_eq!(code, Some(0), "{lines}");
-            assert!(lines.starts_with(&format!("imported {} of 26 keys", 26 - kept)), "{lines}");
+            assert_eq!(lines.matches("skipped in database").count(), kept, "{lines}");
+            let summary = format!("imported {} of 26 keys", 26 - kept);
+            assert_eq!(lines.lines().nth(kept), Some(&*summary), "{lines}");
         }
     }
     pipe(&file, &copy);

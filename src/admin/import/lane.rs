@@ -49,6 +49,8 @@ impl Batch {
 pub struct Taken {
     /// The number of written keys.
     pub written: u64,
+    /// The keys that existed already, and were left alone.
+    pub kept: Vec<Vec<u8>>,
     /// The error for each item that the cluster refuses for good.
     pub refused: Vec<String>,
 }
@@ -64,6 +66,8 @@ pub struct Lane {
     /// The number of its first requests that need no repetition, and the errors among them.
     settled: usize,
     refused: Vec<String>,
+    /// The keys among them that were left alone.
+    kept: Vec<Vec<u8>>,
     /// While there is such a batch, `None` means that it must be sent again.
     connection: Option<Connection>,
 }
@@ -78,7 +82,11 @@ impl Lane {
             })?;
         }
         let written = self.has_written.iter().filter(|it| **it).count() as u64;
-        let taken = Taken { written, refused: mem::take(&mut self.refused) };
+        let taken = Taken {
+            written,
+            kept: mem::take(&mut self.kept),
+            refused: mem::take(&mut self.refused),
+        };
         self.sent = mem::take(&mut self.next);
         (self.has_written, self.settled) = (vec![false; self.sent.starts.len()], 0);
         if !self.sent.starts.is_empty() {
@@ -106,9 +114,13 @@ impl Lane {
         let mut shortage = None;
         for (number, start) in self.sent.starts.iter().enumerate().skip(self.settled) {
             match connection.receive()? {
-                // The key or the library exists already, and is kept.
-                Reply::Nil => {}
-                Reply::Error(text) if text.starts_with("BUSYKEY ") => {}
+                reply if is_kept(&reply) => {
+                    // A repetition also finds the keys that the attempt before it has written.
+                    if shortage.is_none() && !self.has_written[number] {
+                        self.kept.extend(self.sent.key_at(*start).map(<[u8]>::to_vec));
+                    }
+                }
+                // The library exists already, and is kept.
                 Reply::Error(text) if text.starts_with("ERR Library '") => {}
                 // Only this item is wrong; the others are written.
                 Reply::Error(ref text) if let Some(text) = text.strip_prefix("ERR ") => {
@@ -132,4 +144,9 @@ impl Lane {
         self.connection = Some(connection);
         Ok(())
     }
+}
+
+/// True for the reply to a SET or RESTORE that has left an existing key alone.
+fn is_kept(reply: &Reply) -> bool {
+    matches!(reply, Reply::Nil) || reply.error().is_some_and(|text| text.starts_with("BUSYKEY "))
 }

@@ -134,7 +134,7 @@ impl Target {
         });
         match ending {
             Ok(Ending::Written) => self.written += 1,
-            Ok(Ending::Kept) => {}
+            Ok(Ending::Kept) => self.name_kept(&item.key),
             Ok(Ending::Refused(_)) => return Ok(false),
             Err(ClientError::Refused(text)) if text.starts_with("NOPERM ") => return Ok(false),
             Err(error) => return Err(failure(&item.key, &error)),
@@ -169,6 +169,10 @@ impl Target {
         for code in libraries {
             let taken = self.send_alone(loading(code, self.keeps))?;
             let first_line = code.split(|byte| *byte == b'\n').next().unwrap_or_default();
+            if self.keeps && taken.written == 0 && taken.refused.is_empty() {
+                let library = first_line.escape_ascii();
+                eprintln!("the library {library} existed already, and was left alone");
+            }
             for error in &taken.refused {
                 eprintln!("not imported: the library {}: {error}", first_line.escape_ascii());
             }
@@ -200,15 +204,23 @@ impl Target {
         match long.finish(deadline).map_err(|error| failure(&key, &error))? {
             Ending::Written => self.written += 1,
             Ending::Refused(text) => self.count_refused(&text),
-            Ending::Kept => {}
+            Ending::Kept => self.name_kept(&key),
         }
         Ok(())
     }
 
     fn count(&mut self, taken: &Taken) {
         self.written += taken.written;
+        taken.kept.iter().for_each(|key| self.name_kept(key));
         taken.refused.iter().for_each(|text| self.count_refused(text));
         self.report();
+    }
+
+    fn name_kept(&self, key: &[u8]) {
+        // Standard error has no buffer, and an escaped key would take a system call for each byte.
+        let line = format!("skipped in database {}: \"{}\"\n", self.database, key.escape_ascii());
+        Progress::erase();
+        eprint!("{line}");
     }
 
     fn count_refused(&mut self, error: &str) {
