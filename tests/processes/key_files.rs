@@ -15,7 +15,7 @@ fn value(number: usize) -> String {
     format!("{number:x<VALUE_LEN$}")
 }
 
-fn await_level(node: &Node, level: u8) {
+pub fn await_level(node: &Node, level: u8) {
     let is_reached = || node.resp().info("feature_level").parse::<u8>().unwrap() >= level;
     eventually("the feature level rises", SOON, || is_reached().then_some(()));
 }

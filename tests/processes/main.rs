@@ -28,6 +28,7 @@ mod examples;
 mod expiry;
 mod fields;
 mod figures;
+mod flushes;
 mod functions;
 mod groups;
 mod groups_tools;

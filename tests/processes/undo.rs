@@ -39,7 +39,7 @@ fn wait_for_field(node: &Node, field: &str, least: u64) {
     });
 }
 
-fn wait_until_archived(node: &Node) {
+pub fn wait_until_archived(node: &Node) {
     wait_for_field(node, "archive_complete_until_ms", now_ms() + 1);
 }
 
@@ -72,14 +72,14 @@ fn indexes_of(catalog: &Catalog, is_wanted: fn(&GroupStep) -> bool) -> Vec<Index
 
 /// The lines of an export.
 #[track_caller]
-fn exported(flags: &str) -> BTreeSet<String> {
+pub fn exported(flags: &str) -> BTreeSet<String> {
     let (code, lines, errors) = run(&format!("export {flags} -"));
     assert_eq!(code, Some(0), "{flags}: {errors}");
     lines.lines().map(str::to_owned).collect()
 }
 
 #[track_caller]
-fn assert_fails(line: &str, code: i32, text: &str) {
+pub fn assert_fails(line: &str, code: i32, text: &str) {
     let (found, _, errors) = run(line);
     assert!(
         found == Some(code) && errors.contains(text),

@@ -15,7 +15,9 @@ use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::{Cluster, Node, run_to_end};
 use crate::common::groups::{Groups, UPPER, key_in};
 use crate::common::{SOON, eventually, shared, skip, tool};
+use crate::flushes::outrun_log;
 use crate::health::{condition, wait_until_healthy};
+use crate::key_files::await_level;
 use crate::web::get;
 
 /// Shell command that mounts a file system of so many megabytes on the directory `$0`, and becomes
@@ -692,4 +694,32 @@ fn the_metrics_follow_the_free_space_and_warn_before_data_is_refused() {
     shows("nodesync_disk_headroom_bytes", 20..40);
     condition(node, "disk_low", 0);
     node.resp().set("still", "accepted");
+}
+
+#[test]
+fn the_state_before_a_flush_gives_way_before_a_write_is_refused() {
+    let _shared = shared();
+    let mut cluster = Cluster::new(1, &FLAGS[..4]);
+    if !may_mount(cluster.scratch.path()) {
+        return skip(SMALL_DISK);
+    }
+    start_on_disk_of(64, &mut cluster.nodes[0]);
+    cluster.wait_until_ready();
+    let node = &cluster.nodes[0];
+    await_level(node, 9);
+    let kept = || node.resp().info("kept_flushes_bytes").parse::<u64>().unwrap();
+    let client = &mut node.resp();
+    client.set("flushed", &"x".repeat(3 << 20));
+    outrun_log(node);
+    assert!(ask(client, "FLUSHALL").is_ok());
+    outrun_log(node);
+    eventually("the state is kept", SOON, || (kept() >= 3 << 20).then_some(()));
+    // One call takes the space. A growing file would also take the space that the node frees.
+    let ballast = File::create(inside(node).join("ballast")).unwrap();
+    eventually("the volume is full", SOON, || {
+        let volume = rustix::fs::fstatvfs(&ballast).unwrap();
+        nodesync::platform::files::allocate(&ballast, volume.f_bavail * volume.f_frsize).ok()
+    });
+    (0..3).for_each(|_| client.set("k", &"x".repeat(100_000)));
+    eventually("the state has gone", SOON, || (kept() == 0).then_some(()));
 }
