@@ -206,7 +206,7 @@ pub struct NodeArgs {
     #[arg(value_parser = millis, help_heading = heading::TIMEOUTS)]
     pub disk_timeout: u64,
 
-    /// Log size that triggers a snapshot; grows to a quarter of the last snapshot, up to eightfold
+    /// Least log between two snapshots
     #[arg(long, env = "NODESYNC_SNAPSHOT_LOG", value_name = "BYTES", default_value = "64mb")]
     #[arg(help_heading = heading::STORAGE)]
     pub snapshot_log: ByteSize,

@@ -235,7 +235,7 @@ fn a_large_snapshot_reaches_a_node_that_takes_a_while_to_verify_it() {
 #[test]
 fn followers_that_are_up_need_no_snapshot_however_large_an_entry_is() {
     let _shared = shared();
-    let cluster = Cluster::start(3, &SMALL);
+    let cluster = Cluster::start(3, &SMALL[..2]);
     let mut clients = [cluster.nodes[0].resp(), cluster.nodes[1].resp()];
     let value = "x".repeat(300_000);
     for round in 0..100 {

@@ -1,10 +1,13 @@
 //! The promises of the log on disk: it holds each evicted entry, and the entries after a snapshot
 //! that is being sent.
 
-use crate::replica::{Chunk, StoredEntries};
+use crate::replica::{Chunk, JobNo, LogRead, StoredEntries, members_by};
 use crate::testing::sim::features::Feature;
 use crate::testing::sim::world::World;
 use crate::types::Entry;
+
+/// The retained log is checked after this many first jobs of a process, and then at this interval.
+const CHECKED_JOBS: JobNo = 16;
 
 impl World {
     /// Reads evicted entries. Only a disk that was full may have given them up.
@@ -20,6 +23,30 @@ impl World {
             self.fail("the disk holds each evicted entry", format!("{wanted:?}: {error}"));
         }
         read.ok()
+    }
+
+    /// After the sync of a job: the disk has the oldest entry that the replica counts on.
+    pub fn check_reach(&mut self, node: usize, job: JobNo) {
+        let is_due = job < CHECKED_JOBS || job.is_multiple_of(CHECKED_JOBS);
+        let Some(process) = self.nodes[node].process.as_ref().filter(|_| is_due) else { return };
+        let replica = process.shell.replica();
+        if replica.log_reach() < replica.snapshot().index
+            && let LogRead::Stored(oldest) = replica.read_committed(replica.log_reach() + 1, 1)
+        {
+            self.read_stored(node, oldest);
+        }
+    }
+
+    /// A start knows the members of its whole log, although it leaves entries on the disk.
+    pub fn check_recovered_members(&mut self, node: usize) {
+        let Some(process) = &self.nodes[node].process else { return };
+        let listed = process.writer.members().cloned().unwrap_or_else(|| self.founders());
+        let logged = members_by(listed, &Vec::from(process.log_model.entries.clone()));
+        let known = process.shell.replica().members();
+        if known.epoch() != logged.epoch() {
+            let how = format!("#{node}: {known:?} instead of {logged:?}");
+            self.fail("a start knows the members of its log", how);
+        }
     }
 
     /// However long a transfer takes, the follower can go on with the log after it.

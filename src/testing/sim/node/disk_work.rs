@@ -79,6 +79,7 @@ impl World {
         };
         self.note_durable(node);
         let last = jobs.last().map_or(0, |job| job.number);
+        self.check_reach(node, last);
         // A durable voter has caught up: its lost directories count no longer.
         let machine = &mut self.nodes[node];
         match machine.disk.synced.hard.standing {

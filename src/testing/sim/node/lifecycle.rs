@@ -124,7 +124,8 @@ impl World {
 
     /// Gives a node its process, which knows what it has to wait for: see [`World::check_start`].
     fn install(&mut self, node: usize, mut process: Process) {
-        process.log_model.copy_entries(&self.nodes[node].disk.synced);
+        // The start may have left entries on the disk.
+        process.log_model.entries.clone_from(&self.nodes[node].disk.synced.entries);
         if self.plan.has(Feature::WorkingMemory) {
             let suspends = self.plan.has(Feature::SuspendedScripts);
             let bytes = if suspends { SUSPENDING_WORKING_BYTES } else { WORKING_BYTES };
@@ -133,6 +134,7 @@ impl World {
         let is_hasty = self.mutant == Some(Mutant::ReadyAtOnce);
         let committed_before = self.oracle.commits();
         self.nodes[node].process = Some(Process { committed_before, is_hasty, ..process });
+        self.check_recovered_members(node);
         self.open_kept_flushes(node);
         self.start_groups(node);
         if let Some(life) = self.life(node).filter(|_| self.plan.has(Feature::Replicaof)) {
@@ -140,7 +142,7 @@ impl World {
         }
     }
 
-    fn founders(&self) -> Members {
+    pub fn founders(&self) -> Members {
         let founders = self.nodes.iter().take(self.plan.founders).map(|node| node.id);
         Members::founders(&founders.collect::<Vec<_>>())
     }

@@ -13,7 +13,7 @@ pub struct LogModel {
     pub hard: HardState,
     pub snapshot: SnapshotMeta,
     /// The entries that follow the snapshot, without a gap.
-    entries: VecDeque<Entry>,
+    pub entries: VecDeque<Entry>,
     /// Eventual writes that have not drained.
     pub held: Vec<Write>,
     clock: Version,
@@ -31,11 +31,6 @@ impl LogModel {
             clock: recovered.clock,
             commit: recovered.commit,
         }
-    }
-
-    /// Takes the entries of the disk's model, because a start may have left some on the disk.
-    pub fn copy_entries(&mut self, disk: &LogModel) {
-        self.entries.clone_from(&disk.entries);
     }
 
     /// The index of the last entry, or of the snapshot if no entry follows it.
