@@ -49,13 +49,6 @@ pub enum Alarm {
     Drain,
 }
 
-/// A part of the node, beside its peers, that needs entries which a snapshot covers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LogHolder {
-    /// The entries that the archive lacks.
-    Archive,
-}
-
 /// An event that the replica learns of.
 #[derive(Clone, Debug)]
 pub enum Input {
@@ -144,10 +137,10 @@ pub enum Input {
     SnapshotFailed,
     /// The entries of a [`Pull::Stored`], which end at this index, could not be read.
     EntriesUnreadable(Index),
-    /// Keep the entries after this index on the disk, as far as they are still there. The hold ends
-    /// with `None`, or beyond the bound of retention. After a restart, repeat it before the store
-    /// is first measured.
-    HoldLog(LogHolder, Option<Index>),
+    /// The archive lacks the entries after this index: keep those that are still on the disk. The
+    /// hold ends beyond the bound of retention. After a restart, repeat it before the store is
+    /// first measured.
+    HoldLog(Index),
     /// A peer's snapshot of this many bytes has found no space on the disk.
     NoSpaceForSnapshot(u64),
     /// A restart must know that the log is committed up to here, which it is.

@@ -343,7 +343,7 @@ impl Replica {
             Input::Persisted(job) => self.persisted(now, job, effects),
             Input::SnapshotTaken { meta, bytes } => self.snapshot_taken(meta, bytes, effects),
             Input::EntriesUnreadable(last) => self.entries_unreadable(last, effects),
-            Input::HoldLog(holder, after) => self.retention.hold(holder, after),
+            Input::HoldLog(after) => self.retention.archived = Some(after),
             Input::SnapshotFailed => self.snapshot_failed(now),
             Input::PersistCommit(index) if index > self.commit_written => {
                 self.persist_commit(now, effects);

@@ -1,11 +1,11 @@
 //! Retention: the entries that stay on the disk although a snapshot covers them.
 //!
 //! A *hold* keeps the entries after an index. Each peer has one at its position in the log, also at
-//! a follower, which may lead next. A [`LogHolder`] sets its own.
+//! a follower, which may lead next. The archive sets its own.
 //!
 //! | hold | ends when the entries up to the snapshot exceed |
 //! |---|---|
-//! | a live peer, one that was sent a snapshot, a `LogHolder` | the bound |
+//! | a live peer, one that was sent a snapshot, the archive | the bound |
 //! | an absent peer | half of the data, because a snapshot is then about as cheap |
 //!
 //! The disk's headroom counts retained segments as free space, and the bound is a part of that
@@ -14,7 +14,7 @@
 use super::detector::Liveness;
 use super::raft::Role;
 use super::raft::snapshot::RETENTION_LOGS_MAX;
-use super::{Effects, LogHolder, PeerState, Replica, WalRecord};
+use super::{Effects, PeerState, Replica, WalRecord};
 use crate::types::{Index, NodeId, SnapshotMeta};
 
 /// The default bound is this many times the data, because a transfer takes longer with more data, …
@@ -38,8 +38,8 @@ pub(super) struct LogRetention {
     unreadable: Index,
     /// A follower waits for a snapshot that covers this index.
     unsendable: Index,
-    /// The hold of each [`LogHolder`].
-    holds: [Option<Index>; 1],
+    /// The hold of the archive.
+    pub(super) archived: Option<Index>,
     /// The base of the log at the start.
     first_base: Index,
     /// The store reads the entries up to here from the disk.
@@ -60,10 +60,6 @@ impl LogRetention {
             replayed_upto: if cache_base > snapshot { cache_base } else { 0 },
             ..LogRetention::default()
         }
-    }
-
-    pub(super) fn hold(&mut self, holder: LogHolder, after: Option<Index>) {
-        self.holds[holder as usize] = after;
     }
 }
 
@@ -133,11 +129,8 @@ impl Replica {
         let fits = |after: Index, bound: u64| {
             after >= snapshot || bound > 0 && log.bytes_between(after.max(reach), snapshot) <= bound
         };
-        let mut lowest = snapshot;
-        for hold in &mut self.retention.holds {
-            hold.take_if(|after| !fits(*after, bound));
-            lowest = lowest.min(hold.unwrap_or(Index::MAX));
-        }
+        self.retention.archived.take_if(|after| !fits(*after, bound));
+        let mut lowest = self.retention.archived.unwrap_or(snapshot);
         for (id, peer) in &self.peers {
             if let Some((after, is_present)) = self.hold_of(*id, peer)
                 && after < lowest

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use nodesync::replica::detector::Liveness;
 use nodesync::replica::{
-    Alarm, Append, AppendAck, DiskSpace, HardState, Heartbeat, Input, LogHolder, LogRead, Message,
-    Pull, Recovered, Settings, Standing, TombstoneMemory,
+    Alarm, Append, AppendAck, DiskSpace, HardState, Heartbeat, Input, LogRead, Message, Pull,
+    Recovered, Settings, Standing, TombstoneMemory,
 };
 use nodesync::types::{Entry, Index, NodeId, Payload, SnapshotMeta};
 
@@ -187,7 +187,7 @@ fn a_leader_soon_replaces_a_large_snapshot_that_it_cannot_read() {
 fn a_hold_ends_at_its_bound_and_makes_no_follower_replay_a_long_log() {
     let mut leader = Leader::new(0);
     leader.suspect_peer();
-    leader.node.step(Input::HoldLog(LogHolder::Archive, Some(5)));
+    leader.node.step(Input::HoldLog(5));
     leader.snapshot_after(BOUND / 2);
     assert_eq!(leader.node.replica.read_committed(5, 1), LogRead::Dropped(5));
     assert!(matches!(leader.node.replica.read_committed(6, 1), LogRead::Stored(_)));
@@ -199,7 +199,7 @@ fn a_hold_ends_at_its_bound_and_makes_no_follower_replay_a_long_log() {
 #[test]
 fn a_hold_ends_before_the_disk_refuses_a_write() {
     let mut leader = Leader::new(0);
-    leader.node.step(Input::HoldLog(LogHolder::Archive, Some(0)));
+    leader.node.step(Input::HoldLog(0));
     let last = leader.snapshot_after(BOUND / 2);
     for (free, reach) in [(1_000_000, 0), (100_000, last)] {
         let (for_snapshot, usable, without_data) = (free, free, free);

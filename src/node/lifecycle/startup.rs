@@ -56,7 +56,7 @@ use crate::protocol::{
     Access, Awaited, Limits, Parameters, Password, REDIS_VERSION, SentinelSettings, ServerInfo,
 };
 use crate::replica::detector::FailureDetector;
-use crate::replica::{Alarm, Input, LogHolder, Replica, RoleName, Settings, Standing};
+use crate::replica::{Alarm, Input, Replica, RoleName, Settings, Standing};
 use crate::rng::Rng;
 use crate::service::{CommandClassifier, Feed, Shell};
 use crate::store::Writer;
@@ -279,7 +279,7 @@ fn spawn_all(
     let mut threads = Spawner { shared, handles: Vec::new() };
     if let Some(one) = shared.archive.clone() {
         // Until the archive has answered, it may lack any entry.
-        shared.core.step([Input::HoldLog(LogHolder::Archive, Some(0))]);
+        shared.core.step([Input::HoldLog(0)]);
         let other = Arc::clone(&one);
         threads.spawn("archive-log", move |shared| archive::run_entries(shared, &one))?;
         threads.spawn("archive-files", move |shared| archive::run_snapshots(shared, &other))?;

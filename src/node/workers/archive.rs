@@ -15,7 +15,7 @@ use crate::node::process::files::FileLogReader;
 use crate::node::state::archive::{Archive, ArchiveProgress};
 use crate::node::state::shared::Shared;
 use crate::node::threading::waiter::Waiter;
-use crate::replica::{Input, LogHolder, LogRead};
+use crate::replica::{Input, LogRead};
 use crate::service::{Answer, Request};
 use crate::storage::Pinned;
 use crate::types::{Entry, Founding, Index};
@@ -157,7 +157,7 @@ impl LocalData for Member<'_> {
     }
 
     fn hold_log(&mut self, after: Index) {
-        self.shared.core.step([Input::HoldLog(LogHolder::Archive, Some(after))]);
+        self.shared.core.step([Input::HoldLog(after)]);
     }
 
     fn take_snapshot(&mut self) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::archive::LogFolder;
 use crate::archive::upload::{EntryUploader, LocalData, MemberView, Next, SnapshotUploader};
-use crate::replica::{Input, LogHolder, LogRead, Replica};
+use crate::replica::{Input, LogRead, Replica};
 use crate::service::{Answer, ReplyTo, Request};
 use crate::storage::Pinned;
 use crate::testing::sim::state::archive::ArchiveThreads;
@@ -33,7 +33,7 @@ impl LocalData for Member<'_> {
     }
 
     fn hold_log(&mut self, after: Index) {
-        self.inputs.push(Input::HoldLog(LogHolder::Archive, Some(after)));
+        self.inputs.push(Input::HoldLog(after));
     }
 
     fn take_snapshot(&mut self) {
@@ -54,7 +54,7 @@ impl World {
     /// A new process keeps its log until the archive has answered.
     pub fn start_archiving(&mut self, node: usize) {
         if let Some(life) = self.life(node).filter(|_| self.archive.is_some()) {
-            self.step(node, vec![Input::HoldLog(LogHolder::Archive, Some(0))]);
+            self.step(node, vec![Input::HoldLog(0)]);
             self.schedule(self.now, SimEvent::Archive { node, life });
         }
     }
