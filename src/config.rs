@@ -165,12 +165,12 @@ pub struct NodeArgs {
     #[arg(value_name = "yes|no", help_heading = heading::SECURITY)]
     pub protected_mode: Switch,
 
-    /// Maximum number of clients; lowered to fit the limit on open files
+    /// Maximum clients, within the limit on open files
     #[arg(long, env = "NODESYNC_MAXCLIENTS", default_value_t = 10_000)]
     #[arg(value_name = "N", help_heading = heading::LIMITS)]
     pub maxclients: usize,
 
-    /// Let any client cut links between nodes; for tests and lessons only
+    /// For tests only: any client may cut the nodes' links
     #[arg(long, env = "NODESYNC_LAB", default_value = "no")]
     #[arg(value_name = "yes|no", help_heading = heading::SECURITY)]
     pub lab: Switch,
@@ -242,7 +242,7 @@ pub struct NodeArgs {
     #[arg(help_heading = heading::LIMITS)]
     pub max_value_size: ByteSize,
 
-    /// Maximum size of the writes that wait for a quorum at this node
+    /// Maximum size of writes that wait for a quorum
     #[arg(long, env = "NODESYNC_MAX_PENDING", value_name = "BYTES", default_value = "256mb")]
     #[arg(help_heading = heading::LIMITS)]
     pub max_pending: ByteSize,
@@ -264,12 +264,12 @@ pub struct NodeArgs {
     #[arg(help_heading = heading::LIMITS)]
     pub max_client_memory: Option<ByteSize>,
 
-    /// Consistency of new connections: `strong` or `eventual`
+    /// Mode of new connections: `strong` or `eventual`
     #[arg(long, env = "NODESYNC_CONSISTENCY", value_name = "MODE", default_value = "strong")]
     #[arg(help_heading = heading::CLIENTS)]
     pub consistency: ConsistencyArg,
 
-    /// Clock skew between nodes above which eventual writes are refused
+    /// Clock skew above which eventual writes are refused
     #[arg(long, env = "NODESYNC_MAX_CLOCK_OFFSET", value_name = "MS", default_value_t = 500)]
     #[arg(value_parser = millis, help_heading = heading::EVENTUAL)]
     pub max_clock_offset: u64,
@@ -313,12 +313,12 @@ pub struct NodeArgs {
     #[command(flatten)]
     pub archive: ArchiveFlags,
 
-    /// `poll` (a few event loops) or `threads` (a thread for each client)
+    /// `poll` (event loops) or `threads` (one per client)
     #[arg(long, env = "NODESYNC_IO", value_enum, default_value = "poll")]
     #[arg(value_name = "MODE", help_heading = heading::CLIENTS)]
     pub io: Io,
 
-    /// Number of event loops; 0 for half of the cores, at most 4
+    /// Event loops; 0 for half of the cores, at most 4
     #[arg(long, env = "NODESYNC_IO_LOOPS", value_name = "N", default_value_t = 0)]
     #[arg(help_heading = heading::CLIENTS)]
     pub io_loops: usize,

@@ -75,7 +75,7 @@ pub struct TlsArgs {
     #[command(flatten)]
     files: TlsFileArgs,
 
-    /// Require a certificate of clients: yes, no or optional
+    /// Require client certificates: yes, no or optional
     #[arg(long, env = "NODESYNC_TLS_AUTH_CLIENTS", default_value = "yes")]
     #[arg(value_name = "MODE", help_heading = heading::TLS)]
     tls_auth_clients: Demand,
