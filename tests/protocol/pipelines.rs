@@ -502,3 +502,13 @@ fn a_message_and_an_eventual_read_that_no_write_joins_need_no_majority() {
     session.finish_ask(Reply::Integer(0));
     assert_eq!(session.next(), Work::ReadLocal);
 }
+
+#[test]
+fn an_eventual_watch_among_groups_travels_with_no_write() {
+    let mut session = writing("CONSISTENCY eventual;INCR a");
+    session.set_has_groups(true);
+    send(&mut session, "WATCH a");
+    assert_eq!(session.next_ahead(), None);
+    session.finish_write(Ok(vec![Outcome::Integer(1)]), LEADER);
+    assert_eq!(session.next(), Work::ReadLocal);
+}

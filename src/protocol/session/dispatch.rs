@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::deferred::Action;
-use super::run::{LONG_BATCH_BYTES, Route, Run};
+use super::run::{LONG_BATCH_BYTES, Route, Run, stays_out_of_log};
 use super::transaction::Transaction;
 use super::{InProgress, Session, Taken};
 use crate::commands::table::{Args, Reply, ReplyShape};
@@ -147,6 +147,7 @@ impl Session {
                     && mode.is_none()
                     // The log gets only the undrained writes to keys that a command names.
                     && matches!(parsed.command.scope(), Scope::NamedKeys)
+                    && !stays_out_of_log(&parsed.command, len, &self.conn)
                     && self.may_piggyback(len, false);
                 let route = if piggybacks { self.log_route() } else { own };
                 // Another route or a full run: this command begins the next run.

@@ -75,6 +75,14 @@ impl Route {
     }
 }
 
+/// True if no log may get this command, whose request was `len` bytes long.
+#[inline(always)]
+pub(super) fn stays_out_of_log(command: &Command<'_>, len: usize, conn: &ConnState) -> bool {
+    command.seeks_names()
+        || matches!(command, Command::Watch(watch)
+            if watch.id.is_none() && !conn.logs_any_watch() || len >= LONG_BATCH_BYTES)
+}
+
 /// The commands of one run, in order, with the shapes of their replies.
 #[derive(Debug, Default)]
 pub(super) struct Run {
@@ -288,9 +296,7 @@ impl Run {
         // bytes more than that of a line. The same holds for the writes.
         let is_full = self.shapes.len() >= limits.batch_commands_max
             || self.encoded.len() + self.blind.bytes + len > limits.batch_bytes_max;
-        let is_unlogged = parsed.command.seeks_names()
-            || matches!(&parsed.command, Command::Watch(watch)
-                if watch.id.is_none() && !conn.logs_any_watch() || len >= LONG_BATCH_BYTES);
+        let is_unlogged = stays_out_of_log(&parsed.command, len, conn);
         // The first command always joins, so a single command may exceed the limits of a batch.
         if !self.shapes.is_empty() {
             let is_alone = is_unlogged || self.unlogged.is_some();
