@@ -23,6 +23,10 @@ use crate::types::{Index, Level, NodeId};
 /// The time that a message takes from node to node, in microseconds.
 const HOP_MICROS: u64 = 500;
 
+/// After 16 writes in flight, any further one meets the commit delay. With this time for a message
+/// that delay ends before the first commit, so it does not count as a wait for one.
+const SLOW_HOP_MICROS: u64 = 2_000;
+
 /// A pipeline repeats its pair of requests this often.
 pub const REPEATS: usize = 4;
 
@@ -326,31 +330,33 @@ fn an_exec_waits_for_no_watch_that_is_proposed_or_reading() {
     }
 }
 
-/// Checks the most commits of 20 repetitions after a first command. Each has a key of its own.
-fn check_repetitions(first: &str, requests: &str, most: usize) {
-    for (node, is_staggered) in
-        [(LEADER, false), (LEADER, true), (FOLLOWER, false), (FOLLOWER, true)]
-    {
-        let mut bench = Bench::new(node);
-        bench.cost(&[first.into()]);
-        let all: Vec<_> = (0..20).map(|nth| requests.replace('$', &format!("k{nth}"))).collect();
-        let all = all.join("; ");
-        let pieces =
-            if is_staggered { all.split("; ").map(String::from).collect() } else { vec![all] };
-        let cost = bench.cost(&pieces);
-        // Each script that arrives alone is a round, and only eight rounds are in flight.
-        let most = most + usize::from(most == 1 && is_staggered && requests.contains("EVAL"));
-        assert!(cost.commits <= most, "{first}: {requests} at {node}, {is_staggered}: {cost:?}");
-    }
+/// The most commits of repeated requests after a first command: if they arrive together, and if
+/// they arrive one by one. Each repetition has a key of its own.
+fn commits_of(first: &str, requests: &str, repeats: usize, hop_micros: u64) -> [usize; 2] {
+    let all: Vec<_> = (0..repeats).map(|nth| requests.replace('$', &format!("k{nth}"))).collect();
+    let all = all.join("; ");
+    let staggered: Vec<String> = all.split("; ").map(String::from).collect();
+    [vec![all], staggered].map(|pieces| {
+        let commits_at = |node| {
+            let mut bench = Bench::new(node);
+            bench.cost(&[first.into()]);
+            bench.world.plan.travel.delay_min_micros = hop_micros;
+            bench.cost(&pieces).commits
+        };
+        commits_at(LEADER).max(commits_at(FOLLOWER))
+    })
 }
 
 #[test]
 fn eventual_scripts_share_the_commit_of_the_writes_around_them() {
     let read = READING_SCRIPT.replace("EVAL", "EVAL_RO");
     for mode in ["READONLY", "CONSISTENCY eventual"] {
-        check_repetitions(mode, &format!("{read}; DBSIZE"), 0);
-        check_repetitions(mode, &format!("INCR $; {read}").replace('$', "k"), 1);
-        check_repetitions(mode, &format!("{SCRIPT}; {read}"), 1);
+        assert_eq!(commits_of(mode, &format!("{read}; DBSIZE"), 20, HOP_MICROS), [0, 0], "{mode}");
+        for requests in [format!("INCR $; {read}").replace('$', "k"), format!("{SCRIPT}; {read}")] {
+            assert_eq!(commits_of(mode, &requests, 8, HOP_MICROS), [1, 1], "{mode}: {requests}");
+            // Each write that arrives alone makes a round, and a node has eight in flight.
+            assert_eq!(commits_of(mode, &requests, 20, HOP_MICROS), [1, 2], "{mode}: {requests}");
+        }
     }
 }
 
@@ -363,7 +369,8 @@ fn the_commits_for_an_unpredicted_result_do_not_grow_with_the_pipeline() {
         &format!("INCR $; {PUBLISH}; {SCRIPT_THAT_PUBLISHES}"),
         "MULTI; SELECT 1; INCR $; EXEC; INCR $",
     ] {
-        check_repetitions("PING", requests, 3);
+        let commits = commits_of("PING", requests, 20, HOP_MICROS);
+        assert!(commits.iter().all(|commits| *commits <= 3), "{requests}: {commits:?}");
     }
 }
 
@@ -371,6 +378,8 @@ fn the_commits_for_an_unpredicted_result_do_not_grow_with_the_pipeline() {
 fn a_change_of_tracking_waits_for_no_commit() {
     let tracked = |options| format!("CLIENT TRACKING ON {options}; INCR $; CLIENT TRACKING OFF");
     for options in [["BCAST PREFIX $", "BCAST"], ["BCAST", "OPTIN"], ["REDIRECT 1", "REDIRECT 2"]] {
-        check_repetitions("PING", &options.map(tracked).join("; "), 1);
+        let requests = options.map(tracked).join("; ");
+        assert_eq!(commits_of("PING", &requests, 8, HOP_MICROS), [1, 1], "{requests}");
+        assert_eq!(commits_of("PING", &requests, 20, SLOW_HOP_MICROS), [1, 1], "{requests}");
     }
 }

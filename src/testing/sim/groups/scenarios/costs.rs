@@ -6,7 +6,7 @@ use super::stage::A;
 use crate::testing::sim::checks::ending::SERVICE_MAX;
 use crate::testing::sim::clients::requests::take_all;
 use crate::testing::sim::costs::{Meter, REPEATS, SCRIPT, bytes_of, idealize, repeated};
-use crate::testing::sim::groups::federation::{Federation, TURN};
+use crate::testing::sim::groups::federation::Federation;
 use crate::testing::sim::options::Options;
 use crate::testing::sim::scenario::Scenario;
 use crate::testing::sim::trace::Trace;
@@ -16,7 +16,7 @@ const PLACES: [[&str; 2]; 3] = [["j{a}", "k{a}"], ["j{b}", "k{b}"], ["j{a}", "k{
 
 /// Pairs of requests, and the most commits of their pipeline for each of the [`PLACES`]. Two logs
 /// have no common order, so requests that alternate between them become a transaction.
-const PAIRS: [([&str; 2], [usize; 3]); 14] = [
+const PAIRS: [([&str; 2], [usize; 3]); 16] = [
     (["SET $ 1", "SET $ 1"], [1, 1, 2]),
     (["SET $ 1", "GET $"], [1, 1, 2]),
     (["SET $ 1", "PING"], [1, 1, 1]),
@@ -31,11 +31,18 @@ const PAIRS: [([&str; 2], [usize; 3]); 14] = [
     ([SCRIPT, "PUBLISH c m"], [1, 1, 1]),
     ([SCRIPT, "SET $ 1; PUBLISH c m"], [1, 1, 2]),
     ([SCRIPT, "MULTI; INCR $; PUBLISH c m; EXEC"], [1, 1, 2]),
+    // Only the own group's log takes a WATCH.
+    (["PING", "WATCH $; MULTI; INCR $; EXEC"], [1, REPEATS, REPEATS]),
+    (["PING", "WATCH $; GET $; MULTI; INCR $; EXEC"], [1, REPEATS, REPEATS]),
 ];
+
+/// The pause before a pipeline. It outlasts the 50 ms after which the previous pipeline's
+/// transaction logs its `forget`, which would count as a commit.
+const PAUSE: Duration = Duration::from_millis(80);
 
 /// The commits of a pipeline at a follower of the first group.
 fn commits_of(cluster: &mut Federation, commands: &str) -> usize {
-    cluster.pass(TURN);
+    cluster.pass(PAUSE);
     let (client, limit) = (cluster.worlds[A].add_reader(0), cluster.now + SERVICE_MAX);
     cluster.act(A, |world| {
         let connection = world.connect_client(client).unwrap();
@@ -70,17 +77,9 @@ fn a_pipeline_costs_one_commit_in_any_group_and_two_across_groups() {
     }
     assert!(excesses.is_empty(), "{excesses:?}");
 
-    // The last transaction still has entries to come.
-    cluster.pass(Duration::from_secs(1));
-    // Only the own group's log takes these.
-    for (first, requests) in [
-        ("PING", "WATCH k{a}; MULTI; INCR k{a}; EXEC"),
-        ("PING", "WATCH k{a}; GET k{a}; MULTI; INCR k{a}; EXEC"),
-        ("READONLY", "INCR k{a}; GET k{a}"),
-        ("CONSISTENCY eventual", "INCR k{a}; GET k{a}; SET j{a} 1"),
-    ] {
-        let pipeline = format!("{first}; {}", [requests; REPEATS].join("; "));
-        assert_eq!(commits_of(&mut cluster, &pipeline), 1, "{pipeline}");
+    for mode in ["READONLY", "CONSISTENCY eventual"] {
+        let requests = ["INCR k{a}; GET k{a}; SET j{a} 1"; 20].join("; ");
+        assert_eq!(commits_of(&mut cluster, &format!("{mode}; {requests}")), 1, "{mode}");
     }
 
     // The hundred concurrent requests of a web server.
