@@ -117,6 +117,11 @@ impl Meter {
     pub fn read_rounds(&self) -> usize {
         self.rounds.len()
     }
+
+    /// The read rounds that one node has begun or asked for.
+    pub fn read_rounds_of(&self, group: usize, node: usize) -> usize {
+        self.rounds.range((group, node, 0)..(group, node + 1, 0)).count()
+    }
 }
 
 /// Lets only the links of a group take time, and stops the entries that no client asks for.

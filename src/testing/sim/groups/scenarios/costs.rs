@@ -40,8 +40,20 @@ const PAIRS: [([&str; 2], [usize; 3]); 16] = [
 /// transaction logs its `forget`, which would count as a commit.
 const PAUSE: Duration = Duration::from_millis(80);
 
-/// The commits of a pipeline at a follower of the first group.
+fn idle_cluster() -> Federation {
+    let options = Options { scenario: Some(Scenario::Move), ..Options::default() };
+    let mut cluster = Federation::new(0, &options, &Trace::new(0, false));
+    cluster.worlds.iter_mut().for_each(|world| idealize(&mut world.plan));
+    cluster.set_stage();
+    cluster
+}
+
 fn commits_of(cluster: &mut Federation, commands: &str) -> usize {
+    measure(cluster, commands).commits
+}
+
+/// Measures a pipeline at a follower of the first group.
+fn measure(cluster: &mut Federation, commands: &str) -> Meter {
     cluster.pass(PAUSE);
     let (client, limit) = (cluster.worlds[A].add_reader(0), cluster.now + SERVICE_MAX);
     cluster.act(A, |world| {
@@ -54,7 +66,7 @@ fn commits_of(cluster: &mut Federation, commands: &str) -> usize {
         if let Some(replies) = take_all(&mut cluster.worlds[A].load.clients[client].replies, count)
         {
             assert!(replies.iter().all(Result::is_ok), "{commands}: {replies:?}");
-            return meter.commits;
+            return meter;
         }
         assert!(cluster.take_step(limit), "no replies to {commands}");
         assert_eq!(cluster.worlds.iter().find_map(|world| world.failure.as_ref()), None);
@@ -63,10 +75,7 @@ fn commits_of(cluster: &mut Federation, commands: &str) -> usize {
 
 #[test]
 fn a_pipeline_costs_one_commit_in_any_group_and_two_across_groups() {
-    let options = Options { scenario: Some(Scenario::Move), ..Options::default() };
-    let mut cluster = Federation::new(0, &options, &Trace::new(0, false));
-    cluster.worlds.iter_mut().for_each(|world| idealize(&mut world.plan));
-    cluster.set_stage();
+    let mut cluster = idle_cluster();
     let mut excesses = Vec::new();
     for (pair, most) in PAIRS {
         let commits = PLACES.map(|keys| commits_of(&mut cluster, &repeated(pair, keys).join("; ")));
@@ -86,4 +95,17 @@ fn a_pipeline_costs_one_commit_in_any_group_and_two_across_groups() {
     let script = SCRIPT.replace('$', "limit{b}");
     let requests = format!("INCR s{{b}}; GET s{{a}}; {script}; INCR s{{a}}");
     assert_eq!(commits_of(&mut cluster, &[&requests[..]; 25].join("; ")), 2);
+}
+
+/// Another client may write `j{a}` and then `k{b}` between the two reads of the own group. If the
+/// pipeline has seen the second write, it must see the first.
+#[test]
+fn a_read_index_serves_a_run_only_until_its_next_request_to_another_group() {
+    let mut cluster = idle_cluster();
+    let script = SCRIPT.replace('$', "k{b}");
+    for (between, read_rounds) in [("INCR k{a}", 1), ("INCR k{b}", 2), (&script[..], 2)] {
+        // The first key is elsewhere, so the run goes on in sections, and each WATCH is a read.
+        let pipeline = ["INCR j{b}; WATCH k{a}", between, "WATCH j{a}"].join("; ");
+        assert_eq!(measure(&mut cluster, &pipeline).read_rounds_of(A, 0), read_rounds, "{between}");
+    }
 }
