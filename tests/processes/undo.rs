@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 
-use nodesync::archive::{Catalog, LogFolder, Preamble, objects};
+use nodesync::archive::{Catalog, Head, LogFolder, Preamble, objects};
 use nodesync::clock::wall_micros;
 use nodesync::commands::Command;
 use nodesync::rng::Rng;
@@ -241,14 +241,15 @@ fn a_flush_or_a_transaction_is_undone_in_all_groups_whichever_part_is_named() {
     assert!(code == Some(0) && page.contains("takes the place of group 1"), "{page}{errors}");
 }
 
-/// Runs a node until its archive has a snapshot, and two objects with later entries.
+/// Runs a node until its archive has a snapshot, and two objects with later entries. The key
+/// `brief` has expired by then.
 fn archive_a_node(dir: &Path) -> Catalog {
     let cluster = Cluster::start(1, &[&format!("--archive={}", dir.display())]);
     let node = &cluster.nodes[0];
     wait_for_field(node, "archive_snapshot_index", 1);
-    for line in ["SET lasting 1", "SET brief 1 PX 1"] {
+    for line in ["SET lasting 1", "SET brief 1 PX 800"] {
         assert!(ask(&mut node.resp(), line).is_ok());
-        wait_until_archived(node);
+        wait_for_field(node, "archive_complete_until_ms", now_ms() + 900);
     }
     drop(cluster);
     catalogs(dir).remove(0)
@@ -298,6 +299,27 @@ fn a_missing_cut_or_damaged_object_gives_an_error_that_names_it() {
     let preamble = Preamble { previous: Some(newest), checkpoint: Some((index, 7)) };
     folder.put_entries(&preamble, &[Entry { index, term, payload }]).unwrap();
     lines.iter().for_each(|line| assert_fails(line, 65, "another digest"));
+}
+
+#[test]
+fn a_lost_head_blocks_no_named_point_and_an_outdated_one_hides_no_loss() {
+    let (_shared, scratch) = (shared(), tempfile::tempdir().unwrap());
+    let catalog = archive_a_node(scratch.path());
+    let (archive, log) = (format!("--archive {}", scratch.path().display()), catalog.folder.log);
+    let (latest, end) = (exported(&archive), format!("{archive} --before {}", catalog.last() + 1));
+    fs::remove_file(scratch.path().join(format!("{log:016x}/head"))).unwrap();
+    assert_eq!(exported(&end), latest);
+
+    let remains = scratch.path().join("00000000000000ab");
+    fs::create_dir(&remains).unwrap();
+    assert_fails(&format!("export {end} -"), 65, "00000000000000ab/head");
+    assert_eq!(exported(&format!("{end} --from-cluster {log:016x}")), latest);
+    fs::remove_dir(remains).unwrap();
+
+    let lost = catalog.object_with(catalog.snapshots[0].index + 1).unwrap();
+    catalog.folder.put_head(&Head { last: lost.first - 1, newest: None, ..catalog.head }).unwrap();
+    fs::remove_file(scratch.path().join(lost.path(log))).unwrap();
+    assert_fails(&format!("export {archive} -"), 65, &lost.path(log));
 }
 
 #[test]

@@ -10,11 +10,11 @@ use std::thread::{self, JoinHandle};
 
 use super::scratch;
 use crate::admin::progress::Progress;
-use crate::archive::history::{EntryBatch, History, Outline};
-use crate::archive::{Catalog, EntriesName, FileList, LogFolder};
+use crate::archive::history::{EntryBatch, History, Limit, Outline, Replay};
+use crate::archive::{Catalog, EntriesName, FileList, Head, LogFolder, LogIdentity};
 use crate::storage::{self, FileSource};
 use crate::store::Snapshot;
-use crate::types::{Index, SnapshotMeta, size};
+use crate::types::{Founding, GroupId, Index, NodeId, SnapshotMeta, size};
 
 /// The most requests at a time.
 const REQUESTS_MAX: usize = 8;
@@ -39,9 +39,64 @@ struct Download {
 impl ArchivedLog {
     /// Lists a folder.
     pub fn open(folder: LogFolder) -> io::Result<ArchivedLog> {
-        let catalog = Catalog::read(folder, 0)?;
+        let mut catalog = Catalog::read(folder, 0)?;
+        // The head may be outdated, and a listing beside an upload may skip the object before the
+        // newest one. If a second listing lacks it too, it is lost.
+        let listed = catalog.entries.last().map_or(0, |name| name.last);
+        if listed > catalog.last() {
+            catalog = Catalog::read(catalog.folder, 0)?;
+            catalog.head.last = catalog.head.last.max(listed);
+        }
+        Ok(ArchivedLog::of(catalog))
+    }
+
+    /// Lists a folder whose head is lost. Its newest objects may be lost too, unnoticed.
+    pub fn without_head(folder: LogFolder) -> io::Result<ArchivedLog> {
+        let (snapshots, entries) = (folder.list_snapshots()?, folder.list_entries(0)?);
+        let (founding, newest) = (Founding { id: folder.log, at_ms: 0 }, entries.last().copied());
+        let head = Head {
+            identity: LogIdentity { founding, cluster: folder.log, group: GroupId::FIRST },
+            writer: NodeId(0),
+            after: 0,
+            last: newest.map_or(0, |name| name.last),
+            time: newest.map(|name| name.time).unwrap_or_default(),
+            newest,
+            fingerprint: None,
+            checkpoint: None,
+            gap_time: None,
+        };
+        let mut log = ArchivedLog::of(Catalog { folder, head, snapshots, entries });
+        // A group may have joined its cluster after its newest snapshot.
+        let end = Limit::Index(log.outline.last);
+        let state = Replay::at(&mut log, end)?.writer;
+        let identity = &mut log.catalog.head.identity;
+        identity.founding = state
+            .founding()
+            .ok_or_else(|| log.outline.error(ErrorKind::NotFound, "it is empty"))?;
+        if let Some(layout) = state.store().layout() {
+            (identity.cluster, identity.group) = (layout.cluster, layout.own);
+        }
+        log.outline = Outline::of(&log.catalog);
+        Ok(log)
+    }
+
+    fn of(catalog: Catalog) -> ArchivedLog {
         let outline = Outline::of(&catalog);
-        Ok(ArchivedLog { catalog, outline, ahead: VecDeque::new(), download: None })
+        ArchivedLog { catalog, outline, ahead: VecDeque::new(), download: None }
+    }
+
+    /// A sentence on the entries that no replay reaches, because they precede the first origin.
+    pub fn stranded_entries(&self) -> Option<String> {
+        let (folder, origin) = (&self.catalog.folder, self.outline.origins.first()?.index);
+        let oldest = self.catalog.entries.first().filter(|name| name.last <= origin)?;
+        // Without a previous object the archive has begun here, a moment before its first snapshot.
+        let previous = folder.entries(oldest).ok()?.0.previous?;
+        Some(format!(
+            "entries {} to {origin} cannot be restored: their snapshot or {} is lost, unless the \
+             cluster is deleting them",
+            oldest.first,
+            folder.store.locate(&previous.path(folder.log))
+        ))
     }
 
     fn request(&mut self, name: EntriesName) -> io::Result<()> {

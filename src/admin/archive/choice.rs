@@ -15,6 +15,8 @@ pub struct Choice {
     /// At least one, by group.
     pub logs: Vec<Box<dyn History>>,
     pub point: RestorePoint,
+    /// The error of a head that cannot be read. Only a head tells where a history ends.
+    pub lost_head: Option<String>,
     /// False if the state of one group of several will do.
     pub needs_all_groups: bool,
 }
@@ -50,6 +52,10 @@ impl Choice {
 
     /// Writes the snapshots of the groups, one after the other.
     pub fn write(mut self, out: &mut dyn Write) -> io::Result<Written> {
+        if let Some(loss) = self.lost_head.as_ref().filter(|_| self.point == RestorePoint::Latest) {
+            let text = format!("{loss}; so the latest state is unknown: use --at or --before");
+            return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+        }
         let Cut(shares) = Cut::find(&mut self.logs, self.point, CLOCK_SKEW_MS)?;
         let (mut entries, mut expired, mut report) = (Vec::new(), 0, self.title());
         for share in &shares {

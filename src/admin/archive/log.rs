@@ -11,9 +11,8 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::events::{Finder, KeyHistory, Line, LogPoint, MassDeletions};
-use super::source::Source;
+use super::source::{Source, is_outage};
 use super::time;
-use super::verify::is_outage;
 use crate::admin::Failure;
 use crate::admin::progress::Progress;
 use crate::archive::entry_time;

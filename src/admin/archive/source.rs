@@ -1,6 +1,6 @@
 //! Opens the histories at a location, and chooses among their clusters.
 
-use std::io;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use super::archived::ArchivedLog;
@@ -21,6 +21,10 @@ pub struct Source {
     pub logs: Vec<Box<dyn History>>,
     /// False if the location can hold only one group of a cluster.
     pub has_all_groups: bool,
+    /// Signs of a loss that no replay would meet.
+    pub warnings: Vec<String>,
+    /// The error of each unreadable head, with its cluster.
+    lost_heads: Vec<(u64, String)>,
     location: PathBuf,
 }
 
@@ -31,11 +35,15 @@ impl Source {
         let cluster = cluster.map(|id| Founding::parse_id(id).ok_or_else(wrong_id)).transpose()?;
         let _line = Progress::with(&format!("listing {}", location.display()));
         let has_all_groups = !DataDir::exists(location);
-        let mut logs = if has_all_groups {
-            archived_logs(location, cluster)?
+        let (logs, warnings, lost_heads) = Default::default();
+        let mut source =
+            Source { logs, has_all_groups, warnings, lost_heads, location: location.into() };
+        if has_all_groups {
+            source.add_folders(cluster)?;
         } else {
-            vec![Box::new(DirectoryLog::open(location)?) as Box<dyn History>]
-        };
+            source.logs.push(Box::new(DirectoryLog::open(location)?));
+        }
+        let mut logs = source.logs;
         logs.retain(|log| cluster.is_none_or(|id| id == log.outline().identity.cluster));
         if logs.is_empty() {
             let of = cluster.map(|id| format!(" of cluster {id:016x}")).unwrap_or_default();
@@ -44,11 +52,52 @@ impl Source {
         logs.sort_by_key(|it| (it.outline().identity.group, it.outline().identity.founding.at_ms));
         let shown =
             |log| Box::new(ShownHistory { log, progress: Progress::new() }) as Box<dyn History>;
-        Ok(Source {
-            logs: logs.into_iter().map(shown).collect(),
-            has_all_groups,
-            location: location.into(),
-        })
+        Ok(Source { logs: logs.into_iter().map(shown).collect(), ..source })
+    }
+
+    fn add_folders(&mut self, cluster: Option<u64>) -> Result<(), Failure> {
+        let store =
+            objects::open(&self.location, None).map_err(|it| Failure::config(it.to_string()))?;
+        for folder in LogFolder::all(&store)? {
+            match folder.head() {
+                Ok(head) if cluster.is_some_and(|id| id != head.identity.cluster) => {}
+                Ok(_) => {
+                    let log = ArchivedLog::open(folder).map_err(Failure::history)?;
+                    self.warnings.extend(log.stranded_entries());
+                    self.logs.push(Box::new(log));
+                }
+                Err(error) if is_outage(&error) => return Err(error.into()),
+                Err(error) => self.add_without_head(folder, &error, cluster.is_some())?,
+            }
+        }
+        Ok(())
+    }
+
+    /// One lost object must not block all intact history.
+    fn add_without_head(
+        &mut self,
+        folder: LogFolder,
+        loss: &io::Error,
+        may_skip: bool,
+    ) -> Result<(), Failure> {
+        let opened = ArchivedLog::without_head(folder);
+        Progress::erase();
+        match opened {
+            Ok(log) => {
+                eprintln!("warning: {loss}");
+                self.lost_heads.push((log.outline().identity.cluster, loss.to_string()));
+                self.logs.push(Box::new(log));
+            }
+            Err(error) if is_outage(&error) => return Err(error.into()),
+            // If the chosen cluster needs this folder, the layouts of its other groups will tell.
+            Err(_) if may_skip => eprintln!("warning: {loss}; its folder is skipped"),
+            Err(error) => {
+                let remedy =
+                    "If that folder is of another cluster, move it away or add --from-cluster";
+                return Err(Failure::data(format!("{loss}\n{error}\n{remedy}")));
+            }
+        }
+        Ok(())
     }
 
     /// The ids of the clusters, oldest first.
@@ -67,7 +116,8 @@ impl Source {
     /// Takes out the logs of a cluster, for its state at `point`.
     pub fn take(&mut self, cluster: u64, point: RestorePoint) -> Choice {
         let logs = self.logs.extract_if(.., |log| log.outline().identity.cluster == cluster);
-        Choice { logs: logs.collect(), point, needs_all_groups: self.has_all_groups }
+        let lost_head = self.lost_heads.iter().find(|it| it.0 == cluster).map(|it| it.1.clone());
+        Choice { logs: logs.collect(), point, lost_head, needs_all_groups: self.has_all_groups }
     }
 
     /// The state that the values of `--at` and `--before` name: that of one `group`, or of all.
@@ -130,16 +180,9 @@ impl Source {
     }
 }
 
-fn archived_logs(location: &Path, cluster: Option<u64>) -> Result<Vec<Box<dyn History>>, Failure> {
-    let store = objects::open(location, None).map_err(|it| Failure::config(it.to_string()))?;
-    let mut logs: Vec<Box<dyn History>> = Vec::new();
-    for folder in LogFolder::all(&store)? {
-        let head = folder.head().map_err(Failure::history)?;
-        if cluster.is_none_or(|cluster| cluster == head.identity.cluster) {
-            logs.push(Box::new(ArchivedLog::open(folder).map_err(Failure::history)?));
-        }
-    }
-    Ok(logs)
+/// True for an error that says nothing about the archive's content.
+pub fn is_outage(error: &io::Error) -> bool {
+    !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::InvalidData | ErrorKind::InvalidInput)
 }
 
 /// Reads `INDEX` or `GROUP:INDEX`.

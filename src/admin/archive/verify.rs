@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::source::Source;
+use super::source::{Source, is_outage};
 use super::time;
 use crate::admin::Failure;
 use crate::admin::progress::Progress;
@@ -73,6 +73,9 @@ pub fn run(args: &VerifyArgs) -> Result<(), Failure> {
     }
     // Hours may have passed, so the first listing is outdated.
     let mut source = open()?;
+    for warning in &source.warnings {
+        eprintln!("warning: {warning}");
+    }
     for cluster in source.clusters() {
         match source.take(cluster, RestorePoint::Latest).write(&mut io::sink()) {
             Ok(written) => println!("{}", written.report),
@@ -88,12 +91,6 @@ pub fn run(args: &VerifyArgs) -> Result<(), Failure> {
     faults.sort();
     faults.dedup();
     Err(Failure::data(format!("some states cannot be restored:\n  {}", faults.join("\n  "))))
-}
-
-/// True for an error that says nothing about the archive's content.
-pub(super) fn is_outage(error: &io::Error) -> bool {
-    use io::ErrorKind::{InvalidData, InvalidInput, NotFound};
-    !matches!(error.kind(), NotFound | InvalidData | InvalidInput)
 }
 
 fn verify_log(log: &mut dyn History, since: UnixTime) -> io::Result<Findings> {

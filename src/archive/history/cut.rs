@@ -11,7 +11,7 @@ use super::flushes::matching_part;
 use super::replay::Replay;
 use super::source::{History, Limit, Outline};
 use super::window::{Cause, Dependency, Position, Window, flushes_in};
-use crate::archive::format::entry_time;
+use crate::archive::format::{LogIdentity, entry_time};
 use crate::store::{Resolution, Snapshot};
 use crate::types::groups::{GossipReport, Layout, Owner, Ownership, SlotSet};
 use crate::types::{GroupId, Index, UnixTime};
@@ -345,7 +345,11 @@ impl Candidate {
             return refuse("it served no slots then, because the group was being restored");
         }
         let is_known = |group: GroupId, it: &Candidate| {
-            it.outline.identity.group == group || it.layout().is_some_and(|it| it.is_removed(group))
+            let LogIdentity { founding, group: own, .. } = it.outline.identity;
+            // The history of a replaced log does not stand in for that of its successor.
+            let current = layout.groups.get(&group).map_or(founding, |known| known.founding);
+            let is_current = current.id == founding.id || current.at_ms < founding.at_ms;
+            own == group && is_current || it.layout().is_some_and(|it| it.is_removed(group))
         };
         // An admitted group may never have entered, and then has taken part in nothing.
         let owners = layout.owners.runs().map(|(_, owner)| owner.group);
