@@ -113,6 +113,11 @@ impl Session {
         self.run.phase == Phase::Rest
     }
 
+    /// True if the current work has all commands of its run.
+    pub fn is_whole_run(&self) -> bool {
+        self.commands_under_way() == self.run.len()
+    }
+
     /// The run at this position as a [`Work::Write`], even if it only reads. `None` for scripts,
     /// for a scan, and for a batch that was too long to keep.
     pub fn write_of(&self, at: usize) -> Option<Work> {

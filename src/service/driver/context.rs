@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::Next;
 use crate::clock::Now;
-use crate::protocol::{JobHandle, Reply, Session, Unblocked, Work};
+use crate::protocol::{JobHandle, Reply, RunKeys, Session, Unblocked, Work};
 use crate::service::node_view::{AwaitedEntry, NodeView, Signal};
 use crate::service::shell::Request;
 use crate::service::tracking::ChangeSource;
@@ -199,7 +199,8 @@ impl RunContext {
         self.end_tracked_writes(view);
     }
 
-    /// Registers the keys that the client is about to read or write, if it tracks keys.
+    /// Registers the keys that the client is about to read or write, if it tracks keys. Changes to
+    /// the written ones are withheld from it until [`RunContext::end_tracked_writes`].
     pub fn track(&self, view: &impl NodeView) {
         let keys = self.session.run_keys();
         if !keys.are_none() {
@@ -231,6 +232,18 @@ impl RunContext {
             view.invalidate(&mem::take(&mut self.uncached));
         }
     }
+}
+
+/// Registers only the keys that a run reads, so that no change is withheld from its client.
+#[inline]
+pub(super) fn track_reads(view: &impl NodeView, keys: &RunKeys) {
+    if keys.read.is_empty() {
+        return;
+    }
+    if keys.written.is_empty() {
+        return view.track(keys);
+    }
+    view.track(&RunKeys { read: keys.read.clone(), ..RunKeys::default() });
 }
 
 /// The [`Store::layout_revision`]: 0 in a cluster of one group.

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::Next;
-use super::context::{Polled, RunContext, layout_revision, waiting_time};
+use super::context::{Polled, RunContext, layout_revision, track_reads, waiting_time};
 use crate::clock::Now;
 use crate::protocol::{Session, Work};
 use crate::service::completion::ClientAnswer;
@@ -121,7 +121,7 @@ impl ReadWait {
             *self = ReadWait::Walk { walk, layout_revision: layout_revision(view), copy_revision };
             return Some(Polled::Continue);
         }
-        cx.track(view);
+        track_reads(view, cx.session.run_keys());
         // A single short read has too few keys.
         if cx.session.commands_under_way() > 1 || !are_short(&cx.session) {
             view.prefetch(cx.session.reads_under_way());
@@ -264,7 +264,7 @@ fn restart(cx: &mut RunContext, is_local: bool) -> Polled {
 
 /// Sends the reads to their groups.
 fn forward(cx: &mut RunContext, view: &impl NodeView, is_eventual: bool) -> Polled {
-    cx.track(view);
+    track_reads(view, cx.session.run_keys());
     // Later reads must not see an older state than these.
     cx.has_read_index = false;
     let mut commands = RoutedCommand::decode_all(&cx.session.reads_for_other_group().into());

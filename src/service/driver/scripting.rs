@@ -1,6 +1,6 @@
 //! The wait for a client's job: see [`scripts`](crate::service::scripts).
 
-use super::context::{Polled, RunContext};
+use super::context::{Polled, RunContext, track_reads};
 use super::writing::count_out_of_memory;
 use crate::protocol::{Job, JobEnd, JobHandle, RunKeys};
 use crate::service::completion::ClientAnswer;
@@ -75,9 +75,7 @@ impl JobWait {
 /// Gives a job to the node's scripts. `keys` are those of its plain commands.
 pub(super) fn submit(view: &impl NodeView, job: Job, keys: &RunKeys) -> JobHandle {
     // A job shares its entry with other clients, so NOLOOP cannot tell its changes from theirs.
-    if !keys.read.is_empty() {
-        view.track(&RunKeys { read: keys.read.clone(), ..RunKeys::default() });
-    }
+    track_reads(view, keys);
     let handle = job.handle.clone();
     view.submit(job);
     handle

@@ -250,8 +250,8 @@ impl StampWait {
         };
         let Some(existed) = self.0.done(existed.iter().copied()) else { return Polled::Continue };
         // Each eventual write counts as a change. Without a stamper they have gone to another
-        // group's log instead.
-        if by.is_some() && cx.has_tracked_writes() {
+        // group's log instead. A section may not have changed each key that its run writes.
+        if by.is_some() && cx.has_tracked_writes() && cx.session.is_whole_run() {
             cx.own_changes = Some(vec![ChangeSource::Other]);
         }
         cx.end_tracked_writes(view);

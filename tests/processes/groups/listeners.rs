@@ -13,6 +13,7 @@ fn listeners_hear_publications_of_both_groups_and_moves_of_their_keys() {
     for side in Side::both(&groups) {
         publications_reach_the_other_group_once_and_in_order(&side);
         a_foreign_key_is_not_left_in_a_cache(&side);
+        noloop_withholds_no_change_after_a_pipeline_that_ends_with_a_read(&side);
     }
     a_tracked_key_that_moves_is_invalidated(&groups);
     feeds_mark_a_move_and_show_no_change_of_a_key(&groups);
@@ -36,6 +37,16 @@ fn a_foreign_key_is_not_left_in_a_cache(side: &Side<'_>) {
     assert_eq!(cache.reader.get(&key), None);
     side.other.resp().set(&key, "new");
     cache.hear(Some(&key));
+}
+
+fn noloop_withholds_no_change_after_a_pipeline_that_ends_with_a_read(side: &Side<'_>) {
+    let (near, far) = (side.own("noloop"), side.foreign("noloop"));
+    let mut cache = Cache::new(side.node, &["NOLOOP"]);
+    let requests = [("INCR", &near), ("INCR", &far), ("WATCH", &far)];
+    cache.reader.pipeline(&requests.map(|(name, key)| vec![name, key.as_str()])).unwrap();
+    cache.reader.get(&near);
+    side.node.resp().set(&near, "7");
+    cache.hear(Some(&near));
 }
 
 fn a_tracked_key_that_moves_is_invalidated(groups: &Groups) {
