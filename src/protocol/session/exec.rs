@@ -115,6 +115,8 @@ impl Session {
     fn exec_without_store(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
         let mut reply = Box::new(self.transaction.close(&mut self.conn));
         if self.owes_replies() {
+            // Nothing can discard this transaction, so later requests know their database.
+            reply.settle_database(true, &mut self.conn);
             return self.defer(len, Some(spec), Action::Exec(reply));
         }
         let response = reply.finish(Outcome::All(Vec::new()), &mut self.conn);

@@ -388,3 +388,9 @@ fn a_change_of_tracking_waits_for_no_commit() {
         assert_eq!(commits_of("PING", &requests, 20, SLOW_HOP_MICROS), [1, 1], "{requests}");
     }
 }
+
+#[test]
+fn no_key_waits_for_the_database_of_a_transaction_without_keys() {
+    let requests = "MULTI; SELECT 1; EXEC; INCR $; MULTI; SELECT 0; EXEC; INCR $";
+    assert_eq!(commits_of("PING", requests, 8, HOP_MICROS), [1, 1]);
+}
