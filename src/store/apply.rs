@@ -371,9 +371,10 @@ impl<'a> Batch<'a> {
                     return Ok(changes.publish(publication, is_relayed, self.want_outcomes));
                 }
             }
-            // Among groups, nothing would check that this one still has the keys.
             Scripted::Unchanged { watched } => {
-                if self.layout.is_some() || self.are_as_watched(watched) != Some(true) {
+                // As for an EXEC, the keys must be served here and not be locked.
+                let exec = Command::Exec(Exec { watched: watched.clone(), commands: &[] });
+                if self.refusal(&exec).is_some() || self.are_as_watched(watched) != Some(true) {
                     return Ok(Outcome::Nil);
                 }
             }

@@ -165,9 +165,7 @@ impl Session {
             }
             next = None;
         }
-        // A job may move to another group, which does not know the names.
-        let may_move = self.conn.has_groups && self.transaction.has_script();
-        (pending.is_empty() || !may_move).then_some(pending)
+        Some(pending)
     }
 
     /// Takes the outcome of the WATCH that is being answered.

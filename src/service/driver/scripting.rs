@@ -46,7 +46,13 @@ impl JobWait {
             cx.session.finish_write(Err(answer.unserved()), view.leader());
             return cx.done(view);
         };
-        let end = *end;
+        let end = match *end {
+            // Another group does not know the name of a WATCH. The session has its states by now.
+            JobEnd::Elsewhere(job) if job.watched.iter().any(|(_, state)| state.is_pending()) => {
+                JobEnd::Returned(job)
+            }
+            end => end,
+        };
         match end {
             // A forwarded job comes back if it has only fetched its scripts from other groups.
             JobEnd::Elsewhere(job) => {

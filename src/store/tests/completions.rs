@@ -1,10 +1,14 @@
 //! Proposals that name their predecessors, and WATCH in the log.
 
+use super::catalog::{group, step};
 use super::{apply, entry, set, snapshot_bytes};
 use crate::commands::{After, Boundary, Command, Exec, Scripted, Watch};
 use crate::store::{Applied, Snapshot, Writer};
 use crate::testing::requests::raise_level;
-use crate::types::{KeyState, Level, NodeId, Outcome, Predecessor, RequestId, Unknown, Version};
+use crate::types::groups::{Action, GroupStep, Participant, TransactionId, TransactionStep};
+use crate::types::{
+    GroupId, Key, KeyState, Level, NodeId, Outcome, Predecessor, RequestId, Unknown, Version,
+};
 
 fn writer() -> Writer {
     let mut writer = Writer::new();
@@ -81,4 +85,23 @@ fn a_logged_watch_notices_only_the_later_writes_of_its_entry() {
         apply(&mut writer, exec.into()) == Outcome::Nil
     });
     assert_eq!(is_discarded, [false, false, true, true]);
+}
+
+#[test]
+fn a_guess_at_a_watched_key_fails_once_that_is_locked() {
+    let (mut writer, key) = (writer(), &b"a"[..]);
+    step(&mut writer, GroupStep::Admit { own: group(1), newcomer: group(2) });
+    let watch = Command::Watch(Watch { keys: vec![key], id: None });
+    let (_, outcomes) = propose(&mut writer, &[set(b"a", b""), watch]);
+    let Outcome::States(states) = &outcomes[1] else { panic!("{outcomes:?}") };
+    let guess = Command::Scripted(Scripted::Unchanged { watched: vec![(key, states[0])] });
+    let commands = [guess, set(b"b", b"")];
+    assert_eq!(propose(&mut writer, &commands).1, [Outcome::Done, Outcome::Done]);
+
+    let id = TransactionId { log: 2, request: RequestId { node: NodeId(2), boot: 1, seq: 1 } };
+    let decider = Participant { group: GroupId(2), log: 2 };
+    let action = Action::Lock { decider, keys: vec![Key::from(key)] };
+    step(&mut writer, GroupStep::Transaction(Box::new(TransactionStep { id, floor: 0, action })));
+    let (_, outcomes) = propose(&mut writer, &commands);
+    assert!(matches!(outcomes[..], [Outcome::Nil, Outcome::Elsewhere(_)]), "{outcomes:?}");
 }

@@ -91,7 +91,7 @@ impl Round {
         at: usize,
         watched: Vec<(&[u8], KeyState)>,
     ) -> bool {
-        let may_guess = self.node.store().layout_revision() == 0 && job.handle.take_guess(at);
+        let may_guess = job.handle.take_guess(at);
         if may_guess {
             let check = Command::Scripted(Scripted::Unchanged { watched });
             self.with(|it| it.transaction.pass_through(&check, &check.to_vec()));

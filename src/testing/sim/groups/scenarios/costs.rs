@@ -5,7 +5,9 @@ use std::time::Duration;
 use super::stage::A;
 use crate::testing::sim::checks::ending::SERVICE_MAX;
 use crate::testing::sim::clients::requests::take_all;
-use crate::testing::sim::costs::{Meter, REPEATS, SCRIPT, bytes_of, idealize, repeated};
+use crate::testing::sim::costs::{
+    Meter, REPEATS, SCRIPT, WATCHED_SCRIPT, bytes_of, idealize, repeated,
+};
 use crate::testing::sim::groups::federation::Federation;
 use crate::testing::sim::options::Options;
 use crate::testing::sim::scenario::Scenario;
@@ -16,7 +18,7 @@ const PLACES: [[&str; 2]; 3] = [["j{a}", "k{a}"], ["j{b}", "k{b}"], ["j{a}", "k{
 
 /// Pairs of requests, and the most commits of their pipeline for each of the [`PLACES`]. Two logs
 /// have no common order, so requests that alternate between them become a transaction.
-const PAIRS: [([&str; 2], [usize; 3]); 16] = [
+const PAIRS: [([&str; 2], [usize; 3]); 18] = [
     (["SET $ 1", "SET $ 1"], [1, 1, 2]),
     (["SET $ 1", "GET $"], [1, 1, 2]),
     (["SET $ 1", "PING"], [1, 1, 1]),
@@ -34,6 +36,8 @@ const PAIRS: [([&str; 2], [usize; 3]); 16] = [
     // Only the own group's log takes a WATCH.
     (["PING", "WATCH $; MULTI; INCR $; EXEC"], [1, REPEATS, REPEATS]),
     (["PING", "WATCH $; GET $; MULTI; INCR $; EXEC"], [1, REPEATS, REPEATS]),
+    (["PING", WATCHED_SCRIPT], [1, REPEATS, REPEATS]),
+    (["WATCH k{a}; MULTI; INCR k{a}; EXEC", SCRIPT], [1, 2 * REPEATS, 2 * REPEATS]),
 ];
 
 /// The pause before a pipeline. It outlasts the 50 ms after which the previous pipeline's
@@ -108,4 +112,15 @@ fn a_read_index_serves_a_run_only_until_its_next_request_to_another_group() {
         let pipeline = ["INCR j{b}; WATCH k{a}", between, "WATCH j{a}"].join("; ");
         assert_eq!(measure(&mut cluster, &pipeline).read_rounds_of(A, 0), read_rounds, "{between}");
     }
+}
+
+#[test]
+fn a_transaction_that_finds_another_groups_key_takes_its_watched_states_along() {
+    let mut cluster = idle_cluster();
+    let transaction = "MULTI; EVAL return(redis.call('INCR',ARGV[1])) 0 n{b}; EXEC";
+    // Only the first of the two finds its watched key unchanged.
+    for between in ["GET k{a}", "INCR k{a}"] {
+        measure(&mut cluster, &["INCR k{a}; WATCH k{a}", between, transaction].join("; "));
+    }
+    measure(&mut cluster, "EVAL assert(redis.call('GET',KEYS[1])=='1') 1 n{b}");
 }
