@@ -104,7 +104,8 @@
 //! Then it shuts down the sockets and answers every request that is left. The answer frees the
 //! waiting thread; the client sees the answer only if its connection is still open. Then all
 //! threads end, in this order: clients and readers, the listener and the loops, the timers and the
-//! detector, the links, and finally `apply`, `wal` and `snapshot`. Each is joined.
+//! detector, the links, and finally `apply`, `wal` and `snapshot`. Each is joined, except a thread
+//! whose call to the archive hangs.
 
 mod clients;
 mod frontend;
@@ -154,7 +155,8 @@ pub use threading::stop::{Fatal, Stop};
 /// requests.
 const FINISH_MAX: Duration = Duration::from_millis(600);
 
-/// The longest time that it then waits for the archive to get the last entries.
+/// The longest time that it then waits for the archive to get the last entries, and for each of the
+/// archive's threads to end.
 const ARCHIVE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// A running node. It keeps running if this handle is dropped.
@@ -296,7 +298,9 @@ impl Node {
         shared.log_limiter.finish();
         let links = std::mem::take(&mut *shared.link_threads.lock());
         for thread in links.into_iter().chain(searchers).chain(threads) {
-            if thread.join().is_err() {
+            if is_stuck_in_archive(&thread) {
+                log::warn!(target: "NodeSync", "Stopping while a call to the archive hangs");
+            } else if thread.join().is_err() {
                 shared.stop.fail(Fatal::Bug("a thread has panicked".into()));
             }
         }
@@ -308,6 +312,20 @@ impl Node {
             }
         }
     }
+}
+
+/// True for a thread of the archive that does not end in time. Nothing can interrupt a call to a
+/// dead network mount, and such a thread writes nothing to the data directory.
+fn is_stuck_in_archive(thread: &JoinHandle<()>) -> bool {
+    let is_of_archive = thread.thread().name().is_some_and(|name| name.starts_with("archive-"));
+    let deadline = Instant::now() + ARCHIVE_WAIT_MAX;
+    while is_of_archive && !thread.is_finished() {
+        if Instant::now() >= deadline {
+            return true;
+        }
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    false
 }
 
 /// Wakes the threads that accept connections, by connecting to them. If a socket listens on all

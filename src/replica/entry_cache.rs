@@ -25,10 +25,14 @@ impl Replica {
         let lagging_max = cache.saturating_mul(LAGGING_CACHES).min(self.log_bytes_within_bound());
         let needed_after = self.needed_by_followers_after().unwrap_or(Index::MAX);
         let readable_max = self.readable_len_max();
+        // The hold includes the last archived entry. A snapshot ends the wait, also in an outage.
+        let archived = self.retention.archived.map_or(Index::MAX, |after| after.saturating_add(1));
+        let awaited_after = archived.max(self.log.snapshot().index);
         let may_go = |entry: &Entry, cached: usize| {
             let len = entry.encoded_len();
             let is_far_behind = cached - len > lagging_max && len <= readable_max;
-            cached > cache && (entry.index <= needed_after || is_far_behind)
+            let awaits_archive = len > readable_max && entry.index > awaited_after;
+            cached > cache && !awaits_archive && (entry.index <= needed_after || is_far_behind)
         };
         let last = applied.min(self.durable);
         // The last entry stays: it tells whether a checkpoint is due.

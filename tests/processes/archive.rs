@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use nodesync::archive::{Catalog, LogFolder, objects};
 use nodesync::clock::wall_micros;
@@ -126,12 +127,32 @@ fn each_group_has_its_folder_marks_its_progress_and_deletes_old_history() {
         Groups::start([1, 1], &[&archive, "--archive-keep=1s", "--archive-snapshot-every=1s"]);
     let written = write(groups.node(1), 3);
     groups.nodes().for_each(wait_until_archived);
-    eventually("the first group's entries are deleted", SOON, || {
+    eventually("the heads name their groups, and old entries are deleted", SOON, || {
         let mut found = catalogs(scratch.path());
         found.sort_by_key(|catalog| catalog.head.identity.group);
         let [first, second] = [0, 1].map(|at| found[at].head.identity);
-        assert_eq!((first.group.0, second.group.0, first.cluster), (1, 2, second.cluster));
+        if (first.group.0, second.group.0, first.cluster) != (1, 2, second.cluster) {
+            return None;
+        }
         let has_base = found[0].snapshots.first().is_some_and(|name| name.index >= written);
         (has_base && found[0].entries.iter().all(|name| name.last > written)).then_some(())
     });
+}
+
+#[test]
+fn an_archive_that_hangs_stops_no_write_and_no_shutdown() {
+    let (_shared, scratch) = (shared(), tempfile::tempdir().unwrap());
+    let mut cluster = Cluster::start(1, &["--archive", scratch.path().to_str().unwrap()]);
+    let node = &mut cluster.nodes[0];
+    wait_until_archived(node);
+    let head = scratch.path().join(node.resp().info("cluster_id")).join("head");
+    node.kill();
+    // Opening a pipe without a writer blocks like a dead network mount.
+    fs::remove_file(&head).unwrap();
+    assert!(Command::new("mkfifo").arg(&head).status().unwrap().success());
+    node.start();
+    node.wait_until_ready();
+    write(node, 1);
+    node.stop();
+    assert!(node.log().contains("Stopping before the archive has"), "{}", node.log());
 }

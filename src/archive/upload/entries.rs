@@ -46,6 +46,8 @@ pub struct EntryUploader {
     leader: Option<NodeId>,
     /// … and the time.
     round_time: Option<UnixTime>,
+    /// The snapshot whose successor was being written at that round.
+    replaced_snapshot: Option<Index>,
     /// All writes that were acknowledged before this time are at or before this index.
     mark: (Index, UnixTime),
     /// The latest entry that this process has uploaded, or compared with the archive's.
@@ -69,6 +71,7 @@ impl EntryUploader {
             next_round: Now(0),
             leader: None,
             round_time: None,
+            replaced_snapshot: None,
             mark: (0, UnixTime(0)),
             verified: 0,
             stalled_rounds: 0,
@@ -113,6 +116,13 @@ impl EntryUploader {
 
     fn is_round_due(&self, view: &MemberView) -> bool {
         let is_last_call = view.is_stopping && self.head.is_none_or(|it| it.last < view.commit);
+        // A member that is short of memory or disk space loses entries with that snapshot.
+        let is_compacting =
+            view.is_taking_snapshot && self.replaced_snapshot != Some(view.snapshot);
+        // Early rounds must not shorten the waits for other members.
+        if is_compacting && view.is_leader() && self.lacking_rounds == 0 {
+            return true;
+        }
         // The former leader may have died just before its round.
         view.now >= self.next_round
             || view.leader != self.leader
@@ -123,6 +133,7 @@ impl EntryUploader {
     fn begin_round(&mut self, view: &MemberView, local: &mut dyn LocalData) -> io::Result<Next> {
         self.next_round = view.now + self.schedule.round;
         (self.leader, self.round_time) = (view.leader, view.wall);
+        self.replaced_snapshot = view.is_taking_snapshot.then_some(view.snapshot);
         self.stored = self.read_head()?;
         self.stalled_rounds = self.stalled_rounds.saturating_add(1);
         match self.stored {

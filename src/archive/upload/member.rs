@@ -38,7 +38,7 @@ pub struct MemberView {
     pub now: Now,
     /// Its wall clock; `None` while the other members contradict that.
     pub wall: Option<UnixTime>,
-    /// The time of its latest write.
+    /// The time of its log. Versions do not count: they may be ahead of all clocks.
     pub written: UnixTime,
     /// The member.
     pub id: NodeId,
@@ -50,6 +50,8 @@ pub struct MemberView {
     pub commit: Index,
     /// The index of its latest snapshot.
     pub snapshot: Index,
+    /// True while it writes the next one.
+    pub is_taking_snapshot: bool,
     /// Its latest checkpoint, and the digest there.
     pub checkpoint: Option<(Index, u64)>,
     /// True if it is about to stop, and should upload its last entries at once.
@@ -70,13 +72,14 @@ impl MemberView {
         MemberView {
             now,
             wall: status.clock_trusted.then_some(wall),
-            written: store.time().max(store.latest().time()),
+            written: store.time(),
             id: status.id,
             identity: LogIdentity { founding, cluster, group },
             leader: status.live_leader,
             commit: status.commit,
             // A snapshot from the leader is ahead of the store for a moment, and so of `written`.
             snapshot: status.snapshot.min(store.applied()),
+            is_taking_snapshot: status.is_taking_snapshot,
             checkpoint: status.checkpoint,
             is_stopping: false,
         }

@@ -5,6 +5,7 @@
 //! snapshot is overdue and no pieces arrive: first the leader, then the rest.
 
 use std::io::{self, ErrorKind};
+use std::time::Duration;
 
 use super::audit::{Audit, audit};
 use super::files::FileUpload;
@@ -52,6 +53,8 @@ pub struct SnapshotUploader {
     folder: LogFolder,
     schedule: Schedule,
     progress: SnapshotProgress,
+    /// The moment at which this member first saw the newest snapshot.
+    newest_seen: Now,
     audit: Audit,
     /// [`Head::after`] at the latest audit.
     audited_after: Index,
@@ -79,6 +82,7 @@ impl SnapshotUploader {
             folder,
             schedule,
             progress: SnapshotProgress::default(),
+            newest_seen: Now(0),
             audit: Audit::default(),
             audited_after: 0,
             uploaded: Vec::new(),
@@ -191,6 +195,7 @@ impl SnapshotUploader {
         if has_changed || view.now >= self.next_audit || head.after != self.audited_after {
             let found = audit(&self.folder, newest, head)?;
             if has_changed {
+                self.newest_seen = view.now;
                 (self.upload, self.due, self.uploaded) = (None, None, Vec::new());
             }
             if let Some(loss) = found.loss.clone().filter(|_| found.loss != self.audit.loss) {
@@ -215,9 +220,10 @@ impl SnapshotUploader {
         let (index_min, patience) = match newest.filter(|_| self.audit.loss.is_none()) {
             None => (self.audit.entries_after.max(1), URGENT_ROUNDS * schedule.round),
             Some(newest) => {
-                // A wrong clock may have dated it far ahead.
-                let age_ms = u128::from(view.time().0.abs_diff(newest.time.0));
-                if age_ms < schedule.snapshot_every.as_millis() || head.last <= newest.index {
+                // A wrong clock may have dated it far ahead, so the monotonic clock counts too.
+                let age = Duration::from_millis(view.time().0.saturating_sub(newest.time.0));
+                let age = age.max(view.now.since(self.newest_seen));
+                if age < schedule.snapshot_every || head.last <= newest.index {
                     return Ok(None);
                 }
                 let index_min = self.due.map_or(head.last, |due| due.index_min);

@@ -27,9 +27,6 @@ const ROUND: Duration = Duration::from_secs(1);
 /// The interval at which the threads look for a new leader or a new snapshot.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// The longest time that entries wait for the read that dates the head.
-const READ_TIMEOUT: Duration = Duration::from_millis(200);
-
 /// The bounds of an object's length. Longer ones need fewer requests, and more memory.
 const OBJECT_BYTES: (u64, u64) = (1 << 20, 8 << 20);
 
@@ -49,7 +46,8 @@ pub fn run_entries(shared: &Shared, archive: &Archive) {
             Next::Pause if is_stopping => thread::sleep(PAUSE / 5),
             Next::Pause => is_stopping = shared.stop.wait_for(PAUSE),
             Next::Read => {
-                let deadline = shared.clock.now() + READ_TIMEOUT;
+                // The entries wait meanwhile. A working cluster needs less for a round trip.
+                let deadline = shared.clock.now() + shared.config.election_timeout;
                 if let Answer::MayRead = shared.core.ask_and_wait(Request::Read, &waiter, deadline)
                 {
                     uploader.read_granted(shared.core.status().commit);
@@ -151,6 +149,8 @@ impl LocalData for Member<'_> {
     fn read_committed(&mut self, first: Index, bytes_max: usize) -> Option<Vec<Entry>> {
         match self.shared.core.read_committed(first, bytes_max) {
             LogRead::Cached(entries) => Some(entries),
+            // A reported gap is better than a node that runs out of memory.
+            LogRead::Stored(_) if !self.shared.core.can_read_back(first) => None,
             LogRead::Stored(stored) => self.reader.read(stored).ok(),
             LogRead::Dropped(_) => None,
         }

@@ -81,6 +81,8 @@ pub struct Group {
     pub members: Vec<Member>,
     pub leader: Option<u32>,
     pub time: UnixTime,
+    pub log_time: UnixTime,
+    pub is_taking_snapshot: bool,
     /// The steps that an uploader may make in 50 ms.
     pub speed: usize,
     /// The digest at each index, from 1 on.
@@ -115,8 +117,16 @@ impl Group {
             }
         };
         let (members, time) = ((0..3).map(member).collect(), UnixTime(1_800_000_000_000));
-        let mut group =
-            Group { objects, members, leader: Some(0), time, speed: 100, digests: Vec::new() };
+        let mut group = Group {
+            objects,
+            members,
+            leader: Some(0),
+            time,
+            log_time: UnixTime(0),
+            is_taking_snapshot: false,
+            speed: 100,
+            digests: Vec::new(),
+        };
         let members = Members::founders(&[NodeId(0)]).after(&MemberChange::Raise(Level::NEWEST));
         group.commit(Command::from(ChangeMembers { members: members.unwrap() }).to_vec());
         group
@@ -182,12 +192,13 @@ impl Group {
         let view = MemberView {
             now: Now(self.time.0 * 1000),
             wall: Some(self.time),
-            written: UnixTime(0),
+            written: self.log_time,
             id: NodeId(id),
             identity: LogIdentity { founding, cluster: LOG, group: GroupId::FIRST },
             leader: self.leader.map(NodeId),
             commit: data.log.len() as Index,
             snapshot: data.snapshot,
+            is_taking_snapshot: self.is_taking_snapshot,
             checkpoint: None,
             is_stopping: false,
         };

@@ -112,6 +112,30 @@ fn a_snapshot_uploads_what_has_changed_also_after_an_election_and_a_restart() {
 }
 
 #[test]
+fn snapshots_stay_due_while_the_time_of_the_log_is_ahead_and_stands_still() {
+    let mut group = Group::new();
+    group.log_time.0 = group.time.0 + 86_400_000;
+    for _ in 0..2 {
+        let last = group.write(1);
+        group.run_ms(35_000);
+        assert_eq!(group.catalog().snapshots.pop().unwrap().index, last);
+    }
+}
+
+#[test]
+fn the_leader_uploads_once_more_before_a_snapshot_may_drop_entries() {
+    let mut group = archived(1);
+    group.run_ms(300);
+    group.is_taking_snapshot = true;
+    let last = group.write(1);
+    for _ in 0..2 {
+        group.run_ms(50);
+        assert_eq!(group.catalog().head.last, last);
+        group.write(1);
+    }
+}
+
+#[test]
 fn retention_keeps_each_recent_state_and_in_the_end_one_snapshot() {
     let mut group = archived(40);
     let mut indexes = Vec::new();
