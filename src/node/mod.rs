@@ -54,6 +54,7 @@
 //! | `groups` | requests, calls | talks with other groups, moves slots | `groups/mod.rs` |
 //! | `search-i` | jobs | runs queries | `search/queries.rs` |
 //! | `index` | backlogs of indexes | builds indexes, and updates them | `search/indexer.rs` |
+//! | `load` | the disk | merges the key files at a start, ends | `lifecycle/recovery.rs` |
 //! | `start` | the node to catch up | forgets earlier crashes, ends | `lifecycle/crash_loop.rs` |
 //! | `log` | lines of the log | writes them to standard error | `process/logging.rs` |
 //!

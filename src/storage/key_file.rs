@@ -304,13 +304,8 @@ impl KeyFileReader {
         Ok(PagedBody { code: head.get_u8(), version: Version(head.get_u64_le()), root })
     }
 
-    /// The rest of the body, if the current block has all of it.
-    pub fn whole_body(&self) -> Option<&[u8]> {
-        self.block[self.at..].get(..self.body_len)
-    }
-
     /// The error for damage in the current block.
-    pub fn corrupt(&self, what: &'static str) -> LoadError {
+    fn corrupt(&self, what: &'static str) -> LoadError {
         LoadError::corrupt(&self.name, self.block_offset, what)
     }
 
@@ -320,8 +315,13 @@ impl KeyFileReader {
         if self.at == self.block.len() && self.extent.len == 0 {
             return Ok(false);
         }
-        self.read_into_key(source, ENTRY_HEAD_LEN)?;
-        let mut head = &self.key[..];
+        let mut head = if self.block.len() - self.at >= ENTRY_HEAD_LEN {
+            self.at += ENTRY_HEAD_LEN;
+            &self.block[self.at - ENTRY_HEAD_LEN..]
+        } else {
+            self.read_into_key(source, ENTRY_HEAD_LEN)?;
+            &self.key[..]
+        };
         let (place, key_len, body_len) = (head.get_u32_le(), head.get_u32_le(), head.get_u32_le());
         let kind = EntryKind::ALL.get(usize::from(place as u8)).copied();
         self.kind = kind.ok_or_else(|| self.corrupt("kind of an entry"))?;

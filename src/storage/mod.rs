@@ -43,6 +43,6 @@ mod write;
 pub use files::{FileSource, Limits, LoadError, StoredFile};
 pub use part::{Pace, SnapshotReader, SnapshotWriter};
 pub use pin::Pinned;
-pub use read::{load, visit};
+pub use read::{Pieces, ReadAhead, load, visit};
 pub use snapshots::Snapshots;
 pub use transfer::{IncomingSnapshot, OutgoingSnapshot};

@@ -1,20 +1,32 @@
 //! Loads a snapshot from its files, and verifies its counts and its digest.
 
+use std::io;
 use std::sync::Arc;
 
+use bytes::Buf;
+
 use super::files::{FileSource, FileStream, LoadError};
-use super::key_file::{EntryKind, KeyFileReader};
+use super::key_file::{EntryKind, RECORD_HEAD_LEN};
 use super::manifest::Manifest;
 use super::merge::Merge;
 use super::value_files::ValueReader;
 use super::write::Previous;
-use crate::codec::{Malformed, StreamReader};
+use crate::codec::{Malformed, StreamReader, put_bytes};
 use crate::store::{Snapshot, SnapshotBuilder, SnapshotError, Summary};
 use crate::types::{Record, SnapshotMeta, Version};
 
+/// A piece of merged entries ends once it is this long.
+const PIECE_LEN: usize = 128 << 10;
+
+/// Reads, checks and merges the next piece of the key files. The last piece is empty.
+pub type Pieces = Box<dyn FnMut() -> Result<Vec<u8>, LoadError> + Send>;
+
+/// Moves that work to another thread. `Ok` leaves it on the thread that builds the records.
+pub type ReadAhead = fn(Pieces) -> io::Result<Pieces>;
+
 /// Loads the snapshot of this index and term.
 pub fn load(source: Arc<dyn FileSource>, meta: SnapshotMeta) -> Result<Snapshot, LoadError> {
-    Ok(read(source, meta, SnapshotBuilder::default())?.0)
+    Ok(read(source, meta, SnapshotBuilder::default(), Ok)?.0)
 }
 
 /// Verifies a snapshot like [`load`], but shows each record to `see` instead of keeping it. If
@@ -24,7 +36,7 @@ pub fn visit(
     meta: SnapshotMeta,
     see: &mut dyn FnMut(&Record) -> bool,
 ) -> Result<Summary, LoadError> {
-    Ok(read(source, meta, SnapshotBuilder::that_shows(see))?.0.summary())
+    Ok(read(source, meta, SnapshotBuilder::that_shows(see), Ok)?.0.summary())
 }
 
 /// Reads a snapshot. Unless it is an image, the next one can build on its files.
@@ -32,21 +44,23 @@ pub(super) fn read(
     source: Arc<dyn FileSource>,
     meta: SnapshotMeta,
     mut builder: SnapshotBuilder<'_>,
+    read_ahead: ReadAhead,
 ) -> Result<(Snapshot, Option<Previous>), LoadError> {
     let mut root = FileStream::root(Arc::clone(&source), meta);
     let mut previous = None;
     if let Some(manifest) = Manifest::read(&mut root)? {
-        let mut merge = Merge::new(&manifest);
         let mut values = ValueReader::new(Arc::clone(&source), manifest.value_files.clone());
-        while let Some(entry) = merge.next(&*source)? {
-            let record = if entry.kind == EntryKind::Paged {
-                let body = entry.paged_body(&*source)?;
-                values.load(body.version, &entry.key, body.code, &body.root)?
-            } else {
-                read_inline(entry, &*source)?
-            };
-            builder.push(record).map_err(|Malformed(what)| entry.corrupt(what))?;
-        }
+        let mut merge = Merge::new(&manifest);
+        let pieces = read_ahead(Box::new(move || next_piece(&mut merge, &*source)));
+        let mut pieces = pieces.map_err(|error| LoadError::of(&root.name, error))?;
+        let refill = |buffer: &mut Vec<u8>| {
+            let piece = pieces()?;
+            buffer.extend_from_slice(&piece);
+            Ok::<_, LoadError>(!piece.is_empty())
+        };
+        StreamReader::over(refill, |input| {
+            push_all(input, &mut values, &mut builder, &root.name)
+        })??;
         previous = Some(Previous { meta, manifest, values: values.into_files() });
     }
     let start = root.offset;
@@ -60,23 +74,44 @@ pub(super) fn read(
     }
 }
 
-fn read_inline(entry: &mut KeyFileReader, source: &dyn FileSource) -> Result<Record, LoadError> {
-    let record = if let Some(body) = entry.whole_body() {
-        decode(&entry.key, &mut StreamReader::new(body))
-    } else {
-        let key = entry.key.clone();
-        let next_piece = |buffer: &mut Vec<u8>| {
-            let piece = entry.body_piece(source)?;
-            buffer.extend_from_slice(piece);
-            Ok::<_, LoadError>(!piece.is_empty())
-        };
-        StreamReader::over(next_piece, |body| decode(&key, body))?
-    };
-    record.map_err(|Malformed(what)| entry.corrupt(what))
+/// Copies the next merged entries: kind u8, key and body behind their lengths u32.
+fn next_piece(merge: &mut Merge, source: &dyn FileSource) -> Result<Vec<u8>, LoadError> {
+    let mut piece = Vec::with_capacity(2 * PIECE_LEN);
+    while piece.len() < PIECE_LEN {
+        if let Some(entry) = merge.current().filter(|entry| entry.body_len > 0) {
+            piece.extend_from_slice(entry.body_piece(source)?);
+        } else if let Some(entry) = merge.next(source)? {
+            piece.push(entry.kind as u8);
+            put_bytes(&mut piece, &entry.key);
+            piece.extend_from_slice(&(entry.body_len as u32).to_le_bytes());
+        } else {
+            break;
+        }
+    }
+    Ok(piece)
 }
 
-fn decode(key: &[u8], body: &mut StreamReader<'_>) -> Result<Record, Malformed> {
-    let (code, version) = (body.u8("kind of a record")?, Version(body.u64("version")?));
-    let record = Record::read_value(version, key, code, body)?;
-    if body.has_ended() { Ok(record) } else { Err(Malformed("length of a record")) }
+/// Builds the records of those pieces. Their checksums have held, so an error names the root file.
+fn push_all(
+    input: &mut StreamReader<'_>,
+    values: &mut ValueReader,
+    builder: &mut SnapshotBuilder<'_>,
+    root_name: &str,
+) -> Result<(), LoadError> {
+    let corrupt = |Malformed(what)| LoadError::corrupt(root_name, 0, what);
+    let mut key = Vec::new();
+    while !input.has_ended() {
+        let is_paged = input.u8("kind of an entry").map_err(corrupt)? == EntryKind::Paged as u8;
+        input.bytes("key").map_err(corrupt)?.clone_into(&mut key);
+        let mut head = input.take(size_of::<u32>() + RECORD_HEAD_LEN, "record").map_err(corrupt)?;
+        let len = (head.get_u32_le() as usize).saturating_sub(RECORD_HEAD_LEN);
+        let (code, version) = (head.get_u8(), Version(head.get_u64_le()));
+        let record = if is_paged {
+            values.load(version, &key, code, input.take(len, "root").map_err(corrupt)?)?
+        } else {
+            Record::read_value(version, &key, code, input).map_err(corrupt)?
+        };
+        builder.push(record).map_err(corrupt)?;
+    }
+    Ok(())
 }

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use super::files::{Limits, LoadError};
 use super::part::{Output, Pace, SnapshotWriter};
 use super::pin::Pinned;
-use super::read::read;
+use super::read::{ReadAhead, read};
 use super::write::{Previous, data_bytes, write_records};
 use crate::store::{Snapshot, SnapshotBuilder};
 use crate::types::{Index, Level, NodeId, SnapshotMeta};
@@ -90,8 +90,9 @@ impl<D: Disk + 'static> Snapshots<D> {
 
     /// Loads the snapshot with which a node starts. The next one builds on its files, if the store
     /// [notes its changes](crate::store::Writer::note_changed_keys).
-    pub fn resume(&self, meta: SnapshotMeta) -> Result<Snapshot, LoadError> {
-        let (snapshot, previous) = read(self.disk.clone(), meta, SnapshotBuilder::default())?;
+    pub fn resume(&self, meta: SnapshotMeta, ahead: ReadAhead) -> Result<Snapshot, LoadError> {
+        let (snapshot, previous) =
+            read(self.disk.clone(), meta, SnapshotBuilder::default(), ahead)?;
         *self.previous.lock() = previous;
         Ok(snapshot)
     }

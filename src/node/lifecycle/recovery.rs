@@ -2,6 +2,7 @@
 //! which the node takes part. No write lasts unless everything has been found sound.
 
 use std::sync::Arc;
+use std::thread;
 use std::time::{Duration, Instant};
 
 use super::{crash_loop, join};
@@ -12,11 +13,15 @@ use crate::config::{Config, PeerAddress};
 use crate::node::process::files::{FileSnapshots, FileWal};
 use crate::node::threading::stop::Fatal;
 use crate::replica::{HardState, Recovered, Settings, WalRecord};
+use crate::storage::Pieces;
 use crate::store::{Snapshot, SnapshotError, Writer};
 use crate::types::{Entry, Index, Level, Members, Metadata, NodeId, Payload, SnapshotMeta};
 use crate::wal::{
     Crashes, DataDir, DataDirError, FileDisk, Identity, StartTrace, WalError, WalOptions,
 };
+
+/// The pieces of key files that wait between the two threads of a start.
+const PIECES_AHEAD: usize = 16;
 
 /// A node's durable state, opened.
 pub struct Recovery {
@@ -261,7 +266,7 @@ pub fn load(
 ) -> Result<Snapshot, Fatal> {
     let remedy = "Move this node's data directory away and start it with an empty one, so that it \
                   learns from its peers";
-    snapshots.resume(meta).map_err(|failed| {
+    snapshots.resume(meta, read_ahead).map_err(|failed| {
         let path = config.dir.join(&failed.file);
         let path = path.display();
         match &failed.error {
@@ -275,6 +280,22 @@ pub fn load(
             error => Fatal::Data(format!("{path}: {error}. {remedy}")),
         }
     })
+}
+
+/// Merges the key files on a thread of its own, because they take more work than an image. The
+/// thread ends after the last piece, or when the result is dropped.
+fn read_ahead(mut pieces: Pieces) -> std::io::Result<Pieces> {
+    let (sender, receiver) = crossbeam_channel::bounded(PIECES_AHEAD);
+    thread::Builder::new().name("load".into()).spawn(move || {
+        loop {
+            let piece = pieces();
+            let has_more = piece.as_ref().is_ok_and(|piece| !piece.is_empty());
+            if sender.send(piece).is_err() || !has_more {
+                return;
+            }
+        }
+    })?;
+    Ok(Box::new(move || receiver.recv().expect("the thread sends its last piece or an error")))
 }
 
 #[cfg(test)]

@@ -55,7 +55,7 @@ impl Node {
         let (mut writer, disk, limits) = (Writer::new(), Arc::new(self.disk.fork()), self.limits);
         disk.kill();
         let snapshots = Snapshots::with_limits(Arc::clone(&disk), limits);
-        drop(writer.restore(snapshots.resume(meta).unwrap()));
+        drop(writer.restore(snapshots.resume(meta, Ok).unwrap()));
         writer.note_changed_keys();
         snapshots.remove_unfinished().unwrap();
         snapshots.remove_redundant(meta, u64::MAX).unwrap();

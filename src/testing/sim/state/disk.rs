@@ -160,7 +160,7 @@ impl SimDisk {
         let options = WalOptions { segment_bytes, ..WalOptions::new(log_id) };
         let (log, recovered) = Wal::open(Arc::clone(&self.files), options)?;
         let meta = recovered.snapshot;
-        let snapshot = if meta.index > 0 { Some(self.snapshots.resume(meta)?) } else { None };
+        let snapshot = if meta.index > 0 { Some(self.snapshots.resume(meta, Ok)?) } else { None };
         let found = LogModel::new(&recovered);
         // A crash may lose the jobs that were being written, and may keep them. Nothing else is
         // right.
