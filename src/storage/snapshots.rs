@@ -14,7 +14,7 @@ use super::write::{Previous, data_bytes, write_records};
 use crate::store::{Snapshot, SnapshotBuilder};
 use crate::types::{Index, Level, NodeId, SnapshotMeta};
 use crate::wal::{
-    Disk, FileDisk, PLACEHOLDER, UNFINISHED, is_data_file, snapshot_name, snapshot_of,
+    Disk, FileDisk, PLACEHOLDER, is_data_file, is_temporary, snapshot_name, snapshot_of,
 };
 
 /// The placeholder takes the volume divided by this, …
@@ -215,7 +215,7 @@ impl<D: Disk + 'static> Snapshots<D> {
     /// The disk's.
     pub fn remove_unfinished(&self) -> io::Result<()> {
         for (name, _) in self.disk.list()? {
-            if name.ends_with(UNFINISHED) {
+            if is_temporary(&name) {
                 self.disk.remove(&name)?;
             }
         }

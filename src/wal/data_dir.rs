@@ -33,7 +33,7 @@ use crate::types::{Founding, Level, NodeId, conflict};
 use super::disk::{FILE_MODE, sync_dir};
 use super::identity::{FORMAT, Identity, IdentityFile, Unusable, format_at};
 use super::segment::FileKind;
-use super::snapshots::{UNFINISHED, is_full};
+use super::snapshots::{is_full, is_temporary};
 
 const IDENTITY: &str = "identity";
 /// The file of a data directory that a running node has locked.
@@ -350,7 +350,7 @@ fn is_ours(name: &str) -> bool {
     [IDENTITY, LOCK, STARTING].contains(&name)
         || name.starts_with("snapshot-")
         || name.starts_with(super::snapshots::FLUSH_FILE)
-        || name.ends_with(UNFINISHED)
+        || is_temporary(name)
         || FileKind::of(name) != FileKind::Other
 }
 

@@ -18,9 +18,14 @@ pub const FLUSH_FILE: &str = "flush-";
 
 const ROOT_FILE: &str = ".image";
 
-/// Holds space for a small snapshot, in case another program fills the volume. As an unfinished
-/// file it is removed at each start, which needs a free block too.
-pub const PLACEHOLDER: &str = "placeholder.part";
+/// Holds space for a small snapshot, in case another program fills the volume. It is
+/// removed at each start, which needs a free block too.
+pub const PLACEHOLDER: &str = "placeholder.zeros";
+
+/// True for a file that each start removes.
+pub fn is_temporary(name: &str) -> bool {
+    name.ends_with(UNFINISHED) || name == PLACEHOLDER
+}
 
 /// The name of a snapshot's root file.
 pub fn snapshot_name(meta: SnapshotMeta) -> String {

@@ -3,7 +3,7 @@
 use std::io;
 
 use super::segment::FileKind;
-use super::snapshots::{PLACEHOLDER, UNFINISHED, data_file_index, snapshot_name};
+use super::snapshots::{PLACEHOLDER, data_file_index, is_temporary, snapshot_name};
 use super::spare::SPARES_MAX;
 use super::{Disk, FileDisk, Wal, WalOptions};
 use crate::replica::DiskSpace;
@@ -41,7 +41,7 @@ impl<D: Disk> Wal<D> {
             let is_ahead = written_at.is_some_and(|index| index > self.durable.snapshot.index);
             if is_spare {
                 spares += len;
-            } else if name.ends_with(UNFINISHED) || is_ahead {
+            } else if is_temporary(&name) || is_ahead {
                 // An unfinished snapshot lies in the space that is reserved for it.
                 reusable += len;
             } else if name == relied_on || written_at.is_some() {

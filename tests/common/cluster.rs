@@ -163,7 +163,7 @@ impl Node {
     /// Total size of the files in the data directory, without the fixed placeholder, in bytes.
     pub fn disk_bytes(&self) -> u64 {
         let paths = fs::read_dir(&self.dir).unwrap().map(|file| file.unwrap().path());
-        paths.filter(|path| !path.ends_with("placeholder.part")).map(|path| bytes_of(&path)).sum()
+        paths.filter(|path| !path.ends_with("placeholder.zeros")).map(|path| bytes_of(&path)).sum()
     }
 
     /// Prints the last lines of the log.
