@@ -14,6 +14,7 @@ mod history;
 #[path = "common/other_build.rs"]
 mod other_build;
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -329,6 +330,75 @@ fn a_cluster_of_the_second_release_is_upgraded_node_by_node_and_back() {
 #[ignore = "long: .ci/nightly"]
 fn a_cluster_of_the_last_release_is_upgraded_node_by_node_and_back() {
     upgrade_and_go_back(&LAST_RELEASE, check_width_of_floats);
+}
+
+/// The value of a key of [`write_long_values`].
+fn long_value(number: usize) -> String {
+    format!("{number:x<20000}")
+}
+
+fn write_long_values(node: &Node, numbers: Range<usize>) {
+    let mut client = node.resp();
+    numbers.for_each(|number| client.set(&format!("k{number}"), &long_value(number)));
+}
+
+/// Kills all nodes, starts them with this program, and reads `count` long values from each.
+#[track_caller]
+fn restart_all(cluster: &mut Cluster, program: &Path, flags: &[&str], count: usize) {
+    for node in &mut cluster.nodes {
+        if node.runs() {
+            node.kill();
+        }
+    }
+    cluster.nodes.iter_mut().for_each(|node| start(node, program, flags));
+    cluster.wait_until_ready();
+    for mut client in cluster.nodes.iter().map(Node::resp) {
+        for number in 0..count {
+            assert!(client.get(&format!("k{number}")) == Some(long_value(number)), "k{number}");
+        }
+    }
+}
+
+fn has_key_files(node: &Node) -> bool {
+    let mut files = std::fs::read_dir(&node.dir).unwrap();
+    files.any(|file| file.unwrap().file_name().to_string_lossy().ends_with(".keys"))
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn the_last_release_opens_a_retained_log_and_its_large_snapshot_is_converted() {
+    let Some(old) = LAST_RELEASE.program() else { return };
+    let _shared = shared();
+    let small = ["--snapshot-log=256kb", "--segment-size=256kb"];
+    let mut cluster = Cluster::new(3, &[FLAGS, small].concat());
+    restart_all(&mut cluster, &old, &[], 0);
+    wait_for_level(&cluster, LAST_RELEASE.level);
+    write_long_values(&cluster.nodes[2], 0..400);
+
+    restart_all(&mut cluster, binary(), &[&LAST_RELEASE.hold()], 400);
+    cluster.nodes[0].kill();
+    write_long_values(&cluster.nodes[2], 400..500);
+    for node in &cluster.nodes[1..] {
+        eventually("the log is retained for the absent member", SOON, || {
+            take_snapshot(node);
+            (node.resp().info("retained_log_bytes").parse::<u64>().unwrap() > 1 << 20).then_some(())
+        });
+        assert!(!has_key_files(node));
+    }
+    restart_all(&mut cluster, &old, &[], 500);
+    cluster.nodes.iter().for_each(take_snapshot);
+
+    restart_all(&mut cluster, binary(), &[], 500);
+    wait_for_level(&cluster, Level::NEWEST);
+    for node in &cluster.nodes {
+        eventually("the snapshot is converted", SOON, || {
+            take_snapshot(node);
+            // This write follows the snapshot's record in the log.
+            node.resp().set("synced", "yes");
+            has_key_files(node).then_some(())
+        });
+    }
+    restart_all(&mut cluster, binary(), &[], 500);
 }
 
 #[test]
