@@ -3,6 +3,9 @@
 
 use std::collections::VecDeque;
 
+use bytes::BufMut;
+
+use crate::codec::{Malformed, Reader};
 use crate::types::{Entry, Index, SnapshotMeta, Stamp, Term};
 
 /// A run with several entries has at most this many bytes, and fits into the entry cache.
@@ -79,8 +82,54 @@ impl EvictedEntries {
             (run.last, run.bytes) = (last, run.bytes + bytes);
             return;
         }
+        self.push_run(last, term, bytes);
+    }
+
+    fn push_run(&mut self, last: Index, term: Term, bytes: usize) {
         let offset = self.runs.back().map_or(0, EvictedRun::end);
         self.runs.push_back(EvictedRun { last, term, offset, bytes });
+    }
+
+    /// Forgets the entries from `first` on.
+    #[inline]
+    pub fn truncate(&mut self, first: Index) {
+        while let Some(run) = self.runs.pop_back_if(|run| run.last >= first) {
+            if self.last_index() + 1 < first {
+                return self.push_run(first - 1, run.term, run.bytes);
+            }
+        }
+    }
+
+    /// Appends the byte form of the entries up to `last`: index u64 and term u64 of the base, then
+    /// for each run its last index u64, its term u64 and its length u32.
+    pub fn encode_upto(&self, last: Index, out: &mut Vec<u8>) {
+        out.put_u64_le(self.base.index);
+        out.put_u64_le(self.base.term);
+        let count = self.run_of(last).map_or(0, |at| at + 1);
+        for run in self.runs.range(..count) {
+            out.put_u64_le(run.last.min(last));
+            out.put_u64_le(run.term);
+            out.put_u32_le(run.bytes as u32);
+        }
+    }
+
+    /// Adds the entries of a byte form. They replace the present ones unless they continue them.
+    ///
+    /// # Errors
+    /// The bytes are cut, or their indexes do not grow.
+    pub fn decode_more(&mut self, reader: &mut Reader<'_>) -> Result<(), Malformed> {
+        let base = SnapshotMeta { index: reader.u64("base")?, term: reader.u64("term")? };
+        if base.index != self.last_index() {
+            *self = EvictedEntries::after(base);
+        }
+        while !reader.is_empty() {
+            let (last, term) = (reader.u64("index")?, reader.u64("term")?);
+            if last <= self.last_index() {
+                return Err(Malformed("runs out of order"));
+            }
+            self.push_run(last, term, reader.u32("length")? as usize);
+        }
+        Ok(())
     }
 
     /// Forgets the entries up to `index`.

@@ -2,7 +2,7 @@
 //! cache, and the retained ones before the snapshot.
 
 use crate::replica::{EvictedEntries, StoredLog};
-use crate::types::{Entry, Payload, SnapshotMeta, Stamp, Term, control};
+use crate::types::{Entry, Index, Payload, SnapshotMeta, Stamp, Term, control};
 
 /// Stands for the term of an entry whose segment is dropped. No entry has it.
 const UNKNOWN_TERM: Term = 0;
@@ -13,11 +13,19 @@ pub(super) struct StoredLogBuilder {
     /// The bytes of committed entries that may stay in memory.
     pub cache_bytes: usize,
     stored: StoredLog,
+    /// The last entry that the indexes of segments know.
+    indexed: Index,
 }
 
 impl StoredLogBuilder {
-    pub(super) fn new(cache_bytes: usize) -> StoredLogBuilder {
-        StoredLogBuilder { cache_bytes, stored: StoredLog::default() }
+    /// Begins with the entries of the indexed segments.
+    pub(super) fn new(cache_bytes: usize, evicted: EvictedEntries) -> StoredLogBuilder {
+        let indexed = evicted.last_index();
+        StoredLogBuilder {
+            cache_bytes,
+            stored: StoredLog { evicted, ..StoredLog::default() },
+            indexed,
+        }
     }
 
     /// Takes the next committed entry. `holds_writes` is true while the log lists eventual writes
@@ -25,6 +33,10 @@ impl StoredLogBuilder {
     pub(super) fn put_entry(&mut self, entry: Entry, holds_writes: bool) {
         let StoredLog { evicted, latest, member_changes, merges } = &mut self.stored;
         let index = entry.index - 1;
+        // It has replaced an entry in an indexed segment, so the index has it.
+        if index < evicted.last_index() {
+            return;
+        }
         // The oldest segments are dropped.
         if index != evicted.last_index() {
             *evicted = EvictedEntries::after(SnapshotMeta { index, term: UNKNOWN_TERM });
@@ -63,7 +75,7 @@ impl StoredLogBuilder {
     pub(super) fn finish(mut self, snapshot: SnapshotMeta) -> Result<StoredLog, String> {
         let evicted = &mut self.stored.evicted;
         let (base, first) = (evicted.base, evicted.base.index.saturating_add(1));
-        if evicted.term_at(snapshot.index) != Some(snapshot.term) {
+        if evicted.term_at(snapshot.index) != Some(snapshot.term) || self.indexed > snapshot.index {
             let last = snapshot.index;
             return Err(format!(
                 "the log begins with entry {first}, but the last snapshot is {last}"

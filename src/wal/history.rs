@@ -30,9 +30,9 @@ pub(super) struct LogReplay {
 }
 
 impl LogReplay {
-    /// With `cache_bytes`, only that much of the committed entries stays in memory.
-    pub(super) fn new(cache_bytes: Option<usize>) -> LogReplay {
-        LogReplay { stored: cache_bytes.map(StoredLogBuilder::new), ..LogReplay::default() }
+    /// With `stored`, the older committed entries leave the memory.
+    pub(super) fn new(stored: Option<StoredLogBuilder>) -> LogReplay {
+        LogReplay { stored, ..LogReplay::default() }
     }
 
     /// Applies the next record; fails if no log of this program can hold it there.

@@ -33,7 +33,8 @@
 //!   record, the clock and the commit index, so these never hold back an older segment. Eventual
 //!   writes are not repeated: a node that holds some for long appends a `Held` now and then, or its
 //!   log grows.
-//! - [`WalRecord::Retain`] keeps segments for longer, unless the disk is full.
+//! - [`WalRecord::Retain`] keeps segments for longer, unless the disk is full. A start reads only
+//!   their indexes (`segment_index.rs`).
 //! - A dropped segment becomes a spare. Its old frames are invalid in its new life, because the
 //!   checksum includes the segment's number. So a log of steady length writes no zeros.
 //! - After a failed write or sync the state of the file is unknown, so the log refuses all further
@@ -60,6 +61,7 @@ mod reader;
 mod recover;
 mod retention;
 mod segment;
+mod segment_index;
 mod snapshots;
 mod space;
 mod spare;
@@ -91,6 +93,7 @@ use frame::{LongRecord, Place};
 use history::LogOutline;
 use retention::{Contents, Segment};
 use segment::{FORMAT, Header};
+use segment_index::SegmentIndexer;
 use spare::Spares;
 
 /// The settings of a log.
@@ -131,6 +134,8 @@ pub struct Wal<D: Disk> {
     lengths: BatchLengths,
     /// The latest [`WalRecord::Retain`].
     retained_after: Option<Index>,
+    /// `None` if the log was opened without a cache.
+    indexer: Option<SegmentIndexer>,
     /// True after a failed write or sync.
     failed: bool,
 }
@@ -189,8 +194,8 @@ impl<D: Disk> Wal<D> {
         Wal::open_with_cache(disk, options, None, &mut |_| ())
     }
 
-    /// Opens the log, and shows each of its entries to `see`. With `cache_bytes`, it returns only
-    /// that much of the committed entries, and describes the older ones in [`Recovered::stored`].
+    /// Opens the log, and shows each entry that it reads to `see`. With `cache_bytes`, it returns
+    /// only that much of the committed entries, and describes the others in [`Recovered::stored`].
     /// These are retained until the first [`WalRecord::Retain`].
     ///
     /// # Errors
@@ -225,6 +230,11 @@ impl<D: Disk> Wal<D> {
             contents: Contents::default(),
         };
         let base = recovered.stored.as_ref().map(|stored| stored.evicted.base.index);
+        let indexer = cache_bytes
+            .map(|bytes| {
+                SegmentIndexer::open(&*disk, options.log_id, bytes, &recovered, &found.segments)
+            })
+            .transpose()?;
         let wal = Wal {
             disk,
             options,
@@ -237,6 +247,7 @@ impl<D: Disk> Wal<D> {
             batch,
             lengths: BatchLengths::default(),
             retained_after: base.filter(|base| *base < snapshot.index),
+            indexer,
             failed: false,
         };
         Ok((wal, recovered))
@@ -259,12 +270,18 @@ impl<D: Disk> Wal<D> {
                 WalRecord::Entry(entry) => {
                     batch.outline.put_entry(entry.index, entry.term);
                     batch.contents.entry(entry.index);
+                    if let Some(indexer) = &mut self.indexer {
+                        indexer.put_entry(entry);
+                    }
                     if let Some(long) = frame::put_entry(&mut batch.frames, group, entry) {
                         batch.push_long(long);
                     }
                 }
                 WalRecord::Snapshot(meta) if meta.index >= batch.outline.snapshot().index => {
                     let keeps_log = batch.outline.put_snapshot(*meta);
+                    if !keeps_log && let Some(indexer) = &mut self.indexer {
+                        indexer.restart_at(*meta);
+                    }
                     frame::put_snapshot(&mut batch.frames, group, *meta, keeps_log);
                 }
                 // An older snapshot covers nothing that the known one does not; replay would refuse
@@ -382,7 +399,11 @@ impl<D: Disk> Wal<D> {
             self.roll(room)?;
         }
         self.write_batch()?;
-        self.drop_oldest()?;
+        if !self.drop_oldest()?
+            && let Some(indexer) = &mut self.indexer
+        {
+            indexer.write(&*self.disk, &mut self.segments, self.durable.snapshot.index);
+        }
         Ok(())
     }
 
@@ -528,6 +549,9 @@ impl<D: Disk> Wal<D> {
                 self.disk.remove(&name)?;
             } else {
                 self.spares.recycle(&name, oldest.len)?;
+            }
+            if let Some(indexer) = &mut self.indexer {
+                indexer.forget(&*self.disk, oldest);
             }
             self.segments.pop_front();
             return Ok(true);

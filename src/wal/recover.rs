@@ -35,10 +35,12 @@ use crate::replica::Recovered;
 use crate::types::Entry;
 
 use super::disk::Disk;
+use super::evicting::StoredLogBuilder;
 use super::frame::{LoggedRecord, Place};
 use super::history::LogReplay;
 use super::retention::{self, Segment};
 use super::segment::{self, FORMAT, HEADER_LEN, Header, InvalidRecord, Start};
+use super::segment_index::IndexedSegments;
 use super::{WalError, WalOptions};
 
 /// The log as recovery found it and left it.
@@ -112,7 +114,7 @@ pub(super) fn read<D: Disk>(
     }
 }
 
-/// Reads all segments; changes nothing.
+/// Reads all segments, or with `cache_bytes` those without an index; changes nothing.
 fn judge<D: Disk>(
     disk: &D,
     options: &WalOptions,
@@ -120,17 +122,21 @@ fn judge<D: Disk>(
     cache_bytes: Option<usize>,
     see: &mut dyn FnMut(&Entry),
 ) -> Result<LogVerdict, WalError> {
+    let IndexedSegments { segments, entries } = cache_bytes
+        .map(|_| IndexedSegments::read(disk, options.log_id, numbers))
+        .unwrap_or_default();
+    let indexed = segments.len();
     let mut reading = LogReading {
         options,
         see,
-        replay: LogReplay::new(cache_bytes),
-        segments: VecDeque::with_capacity(numbers.len()),
+        replay: LogReplay::new(cache_bytes.map(|bytes| StoredLogBuilder::new(bytes, entries))),
+        segments,
         end: HEADER_LEN,
         next_batch: None,
         format: FORMAT,
     };
     let mut repair = None;
-    for (at, number) in numbers.iter().enumerate() {
+    for (at, number) in numbers.iter().enumerate().skip(indexed) {
         let bytes = disk.read(&segment::name(*number))?;
         if at + 1 < numbers.len() {
             reading.read_sealed(*number, &bytes)?;

@@ -44,8 +44,10 @@ pub(super) struct Segment {
     pub len: u64,
     /// True if this process has made it as a bulk segment (`bulk.rs`).
     pub is_bulk: bool,
+    /// True if it has an index (`segment_index.rs`).
+    pub is_indexed: bool,
     /// The highest index of an entry in it, superseded ones included; 0 if there is none.
-    highest: Index,
+    pub highest: Index,
     /// True if recovery takes eventual writes from here.
     has_eventual: bool,
 }
@@ -53,7 +55,7 @@ pub(super) struct Segment {
 impl Segment {
     /// A segment without records.
     pub(super) fn new(number: u64, len: u64) -> Segment {
-        Segment { number, len, is_bulk: false, highest: 0, has_eventual: false }
+        Segment { number, len, is_bulk: false, is_indexed: false, highest: 0, has_eventual: false }
     }
 
     /// True if recovery needs something of the segment, given the index of the durable snapshot

@@ -22,7 +22,7 @@ use crate::node::state::shared::Shared;
 use crate::node::threading::stop::{Fatal, Stop};
 use crate::replica::Input;
 use crate::store::{Garbage, Snapshot, SnapshotError};
-use crate::types::{NodeId, SnapshotMeta, counted_keys};
+use crate::types::{Level, NodeId, SnapshotMeta, counted_keys};
 use crate::wal::{FileDisk, FileWatch, SpareJob, is_full};
 
 /// The interval for measuring the disk, and for checking that the node's files still exist.
@@ -88,10 +88,16 @@ fn read_if_it_fits(shared: &Shared, part: &SnapshotFile) -> Result<Snapshot, Sna
     // With less, a restart would free too little to help.
     let lacks_memory = arriving > 0 && held > process / 8 && held + arriving > process / 4 * 3;
     let is_large = arriving.min(shared.store.memory()) > SECOND_COPY_BYTES_MAX;
-    if lacks_memory || is_large && shared.stop.can_restart() {
-        return Snapshot::read_outline(&mut part.read()?);
+    // An older leader keeps no entries for a follower that is silent while it restarts.
+    let may_restart = shared.stop.can_restart() && shared.core.level() >= Level::KEY_FILES;
+    if !lacks_memory {
+        if !(is_large && may_restart) {
+            return Snapshot::read(&mut part.read()?);
+        }
+        // The start would find a wrong digest only after the old snapshot is gone.
+        Snapshot::verify(&mut part.read()?)?;
     }
-    Snapshot::read(&mut part.read()?)
+    Snapshot::read_outline(&mut part.read()?)
 }
 
 /// Works until the node ends.

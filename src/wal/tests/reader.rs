@@ -68,7 +68,7 @@ fn a_damaged_entry_is_an_error_and_a_long_one_is_read() {
 
 #[test]
 fn a_start_with_a_small_cache_finds_the_same_log_and_the_retained_entries() {
-    let mut retained = 0;
+    let mut indexed = 0;
     for seed in 0..40 {
         let (disk, mut rng) = (Arc::new(MemoryDisk::new()), Rng::new(seed));
         let (mut wal, mut state) = open(&disk, 1_000);
@@ -84,7 +84,7 @@ fn a_start_with_a_small_cache_finds_the_same_log_and_the_retained_entries() {
                     WalRecord::Snapshot(meta) => {
                         let is_own =
                             written.iter().any(|it| (it.index, it.term) == (meta.index, meta.term));
-                        if !is_own || rng.chance(1, 3) {
+                        if !is_own || rng.chance(1, 6) {
                             held = meta.index;
                         }
                         written.retain(|_| is_own);
@@ -109,8 +109,29 @@ fn a_start_with_a_small_cache_finds_the_same_log_and_the_retained_entries() {
             }
             all.extend(found.entries);
             assert!(all.iter().eq(written.iter().filter(|it| it.index >= first)), "seed {seed}");
-            retained += state.snapshot.index - held;
+            indexed += wal.segments.iter().filter(|segment| segment.is_indexed).count();
         }
     }
-    assert!(retained > 0);
+    assert!(indexed > 0);
+}
+
+#[test]
+fn a_start_reads_no_retained_segment_that_has_a_sound_index() {
+    let disk = Arc::new(MemoryDisk::new());
+    let start = || Wal::open_with_cache(Arc::clone(&disk), options(2_000), Some(100), &mut |_| ());
+    let (mut wal, _) = start().unwrap();
+    let entries: Vec<_> = (1..=20).map(|index| entry(index, 1, 1_500)).collect();
+    entries.chunks(1).for_each(|batch| commit(&mut wal, batch));
+    let snapshot = WalRecord::Snapshot(SnapshotMeta { index: 18, term: 1 });
+    commit(&mut wal, &[WalRecord::Retain(Some(0)), snapshot]);
+    disk.flip_bit(&segment::name(2), 8_000);
+    disk.flip_bit("retained-0000000000000009.index", 200);
+    let (mut wal, found) = start().unwrap();
+    assert_eq!(wal.segments.iter().filter(|segment| segment.is_indexed).count(), 8);
+    let evicted = found.stored.unwrap().evicted;
+    assert_eq!((evicted.base.index, evicted.last_index()), (0, 18));
+    assert_eq!(read(&wal, 2, 2), None);
+    assert_eq!(read(&wal, 3, 20).unwrap(), entries[2..]);
+    commit(&mut wal, &[WalRecord::Retain(None)]);
+    assert!(disk.list().unwrap().iter().all(|(name, _)| !name.ends_with(".index")));
 }
