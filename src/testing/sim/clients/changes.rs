@@ -22,6 +22,18 @@ use crate::types::{Entry, Index, NodeId, Payload, Proposal, RequestId, Stamp, Un
 /// The longest pause between two turns, in microseconds.
 const PAUSE_MICROS: u64 = 20_000;
 
+/// Compares objects by their elements. A list that has shrunk is still a tree on one node, and flat
+/// on another one that has loaded it from an image.
+fn are_same(one: &Change, other: &Change) -> bool {
+    let without_value = |change: &Change| Change { value: None, ..change.clone() };
+    match (&one.value, &other.value) {
+        (Some(a), Some(b)) if a.object().is_some() || b.object().is_some() => {
+            a.object() == b.object() && without_value(one) == without_value(other)
+        }
+        _ => one == other,
+    }
+}
+
 impl World {
     /// A reader has its turn: it connects, hangs up, calls, or looks for its reply.
     pub fn read_feed(&mut self) {
@@ -135,9 +147,15 @@ impl World {
         let Some(process) = &self.nodes[node].process else { return };
         let changes = process.writer.changes();
         let first = self.feed_readers.changes.entry(index).or_insert_with(|| changes.to_vec());
-        if first != changes {
+        if first.len() != changes.len() || !first.iter().zip(changes).all(|(a, b)| are_same(a, b)) {
             let how = format!("#{node}, entry {index}: {changes:?}, not {first:?}");
-            self.fail("all nodes note the same changes", how);
+            return self.fail("all nodes note the same changes", how);
+        }
+        // The form that takes the most memory decides when a node may forget a change.
+        for (kept, change) in first.iter_mut().zip(changes) {
+            if change.bytes() > kept.bytes() {
+                kept.clone_from(change);
+            }
         }
     }
 
