@@ -9,13 +9,14 @@
 #   benches/publish.sh [--quick] TABLE ...
 #                                   prints these tables alone, and leaves the documents as they are:
 #                                   collections memory json documents search applications streams ranges modes groups
-#                                   transactions tls fronts zones
+#                                   transactions tls fronts zones amplification latency
 #
 # The first failure ends the run, and both documents stay as they were. The results are in target/publish.
 # Needs the BullMQ of `.ci/install --libraries`, redis-server, redis-cli, redis-benchmark, etcd, openssl and python3:
 # apt-get install redis-server redis-tools etcd-server openssl python3. RIVAL_SERVERS: see benches/rivals.sh.
 # JSON_SERVER is a program that starts a Redis with the JSON module, such as a script around redis-server --loadmodule.
-# SEARCH_SERVER and PYTHON: see benches/search.sh.
+# SEARCH_SERVER and PYTHON: see benches/search.sh. The tables amplification and latency need valkey-server and
+# valkey-benchmark of Valkey 9, and 10 GB of memory.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
@@ -23,7 +24,7 @@ cd "$root"
 out=$root/target/publish
 quick='' write='' resume='' some=''
 tables=(zones applications profile streams rivals costs failures modes groups transactions tls collections memory json
-    documents search ranges data fronts)
+    documents search ranges data amplification latency fronts)
 usage() { sed -n '2,/^set/{/^#/s/^# \{0,1\}//p}' benches/publish.sh && exit 2; }
 case ${1:-} in
     --quick) quick=1 out+=-quick && shift ;;
@@ -31,7 +32,7 @@ case ${1:-} in
     --write) write=1 && shift ;;
 esac
 for name in "$@"; do
-    [[ -z $write$resume && $name =~ ^(collections|memory|json|documents|search|applications|streams|ranges|modes|groups|transactions|tls|fronts|zones)$ ]] || usage
+    [[ -z $write$resume && $name =~ ^(collections|memory|json|documents|search|applications|streams|ranges|modes|groups|transactions|tls|fronts|zones|amplification|latency)$ ]] || usage
 done
 if [ $# -gt 0 ]; then some=1 out+=-some tables=("$@"); fi
 die() {
@@ -121,6 +122,9 @@ measure() {
         ranges) part "$1" benches/ranges.sh ;;
         memory) part "$1" benches/limits.sh collections ;;
         data) part "$1" benches/limits.sh growth stream snapshot connections idle ;;
+        amplification | latency)
+            part "$1" "${PYTHON:-python3}" -B benches/snapshots.py "$1" ${quick:+--data-mb 5 --seconds 2}
+            ;;
         fronts) part "$1" cargo bench -p nodesync-benches --bench threads_vs_async -- --quick --rounds "$ROUNDS" ;;
     esac
 }
@@ -133,6 +137,7 @@ if [ -z "$write" ]; then
     if measures rivals; then programs+=(etcd); fi
     if measures json || measures documents; then programs+=("${JSON_SERVER:-JSON_SERVER}"); fi
     if measures search; then programs+=("${SEARCH_SERVER:-SEARCH_SERVER}"); fi
+    if measures amplification || measures latency; then programs+=(valkey-server valkey-benchmark); fi
     if measures tls; then programs+=(openssl); fi
     if measures fronts; then benches+=(--bench threads_vs_async); fi
     for program in "${programs[@]}"; do
