@@ -8,7 +8,7 @@ use clap::Args;
 use super::log_listing::LogListing;
 use super::survivor::Survivor;
 use super::{Failure, backup};
-use crate::archive::objects;
+use crate::archive::{LogFolder, objects};
 use crate::replica::{Standing, members_by};
 use crate::types::{Entry, Members, counted, counted_keys};
 use crate::wal::Crashes;
@@ -54,9 +54,17 @@ fn is_backup(path: &Path) -> bool {
     objects::is_s3(path) || path.is_file()
 }
 
+fn is_archive(dir: &Path) -> bool {
+    let logs = objects::open(dir, None).and_then(|store| LogFolder::all(&store));
+    logs.is_ok_and(|logs| !logs.is_empty())
+}
+
 /// Reads a directory and describes it.
 fn describe(dir: &Path) -> Result<Option<Survivor>, Failure> {
     let Some(survivor) = Survivor::read(dir)? else {
+        if is_archive(dir) {
+            return Err(Failure::usage("this is an archive: `nodesync archive verify` checks it"));
+        }
         println!("{}: can start; no node has used it yet", dir.display());
         return Ok(None);
     };

@@ -159,3 +159,13 @@ fn an_empty_member_catches_up_although_the_key_files_of_the_others_have_rotted()
     });
     assert!(cluster.nodes.iter().any(|node| node.log().contains(".keys: snapshot damaged")));
 }
+
+#[test]
+fn check_does_not_take_an_archive_for_an_unused_directory() {
+    let archive = tempfile::tempdir().unwrap();
+    let log = archive.path().join("0123456789abcdef");
+    fs::create_dir(&log).unwrap();
+    fs::write(log.join("head"), "any").unwrap();
+    let (code, page, _) = run(&format!("check {}", archive.path().display()));
+    assert!(code == Some(2) && page.contains("archive verify"), "{code:?}: {page}");
+}
