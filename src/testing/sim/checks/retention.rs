@@ -17,8 +17,10 @@ impl World {
         }
         let disk = &self.nodes[node].disk;
         let read = disk.read_entries(wanted);
+        // A bit may have flipped in a sealed segment while the process runs.
         if let Err(error) = &read
             && !disk.was_full
+            && !self.nodes[node].rotten.iter().any(|name| name.starts_with("wal-"))
         {
             self.fail("the disk holds each evicted entry", format!("{wanted:?}: {error}"));
         }
