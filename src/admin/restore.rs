@@ -93,6 +93,9 @@ pub fn run(args: RestoreArgs) -> Result<(), Failure> {
         None if past.is_given() => {
             return Err(Failure::usage("a backup has one state: omit the file to read --archive"));
         }
+        None if path.is_dir() => {
+            return Err(Failure::at(&path)("a directory is no backup: write --archive before it"));
+        }
         None => input::open(&path)?,
     };
     let file = BackupFile::open(&mut input).map_err(Failure::snapshot(&path))?;

@@ -46,7 +46,8 @@ impl Source {
         let mut logs = source.logs;
         logs.retain(|log| cluster.is_none_or(|id| id == log.outline().identity.cluster));
         if logs.is_empty() {
-            let of = cluster.map(|id| format!(" of cluster {id:016x}")).unwrap_or_default();
+            let hint = ": name the nodes' --archive, or one node's directory (nodesync-data/5000)";
+            let of = cluster.map_or(hint.into(), |id| format!(" of cluster {id:016x}"));
             return Err(Failure::refused(format!("{} holds no history{of}", location.display())));
         }
         logs.sort_by_key(|it| (it.outline().identity.group, it.outline().identity.founding.at_ms));

@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 
 use crate::admin::Failure;
+pub use crate::archive::history::exact_time as exact;
 use crate::clock::wall_micros;
 use crate::config::Span;
 use crate::types::UnixTime;
@@ -20,12 +21,6 @@ fn parse_at(text: &str, now_ms: u64) -> Option<u64> {
         return now_ms.checked_sub(span.parse::<Span>().ok()?.0.as_millis().try_into().ok()?);
     }
     text.replace(" UTC", "Z").parse::<Timestamp>().ok()?.as_millisecond().try_into().ok()
-}
-
-/// RFC 3339 with milliseconds, which `--at` takes without quotes.
-pub fn exact(time: UnixTime) -> String {
-    let seconds = time.to_string().replace(" UTC", "").replace(' ', "T");
-    format!("{seconds}.{:03}Z", time.0 % 1000)
 }
 
 #[cfg(test)]

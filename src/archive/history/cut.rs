@@ -9,7 +9,7 @@ use std::io::{self, ErrorKind};
 
 use super::flushes::matching_part;
 use super::replay::Replay;
-use super::source::{History, Limit, Outline};
+use super::source::{History, Limit, Outline, exact_time};
 use super::window::{Cause, Dependency, Position, Window, flushes_in};
 use crate::archive::format::{LogIdentity, entry_time};
 use crate::store::{Resolution, Snapshot};
@@ -206,7 +206,7 @@ impl Target {
         let existed = |(place, it): &(usize, &Outline)| is_named(*place) || founded(it) <= time;
         let mut all: Vec<_> = logs.iter().map(|log| log.outline()).enumerate().collect();
         if !all.iter().any(existed) {
-            let text = format!("it was founded later, at {}", founded(all[0].1));
+            let text = format!("it was founded later, at {}", exact_time(founded(all[0].1)));
             return Err(all[0].1.error(ErrorKind::InvalidInput, &text));
         }
         // A new group whose clock is ahead may already have had slots.
@@ -337,7 +337,7 @@ impl Candidate {
         let mut others = all.iter().filter(|it| it.place != self.place && !it.is_removed());
         let is_late = others.any(|other| other.time.0 < self.origin_time.0 + skew_ms);
         if self.last < self.window.start || is_late && self.window.start > 0 {
-            let time = self.origin_time;
+            let time = exact_time(self.origin_time);
             return refuse(&format!("its snapshot of {time} is too new to fit the other groups"));
         }
         let Some(layout) = self.layout().filter(|_| !self.is_removed()) else { return Ok(()) };

@@ -22,4 +22,4 @@ mod window;
 pub use cut::{CLOCK_SKEW_MS, Cut, CutLog, RestorePoint, missing_group};
 pub use entry_file::EntryFile;
 pub use replay::Replay;
-pub use source::{EntryBatch, History, Limit, Origin, Outline};
+pub use source::{EntryBatch, History, Limit, Origin, Outline, exact_time};

@@ -129,7 +129,11 @@ impl Outline {
             Limit::Time(end) => origin.time < end,
         };
         let Some(last) = self.origins.iter().rposition(is_early) else {
-            let text = format!("its history begins at index {}, after {}", first.index, first.time);
+            let text = format!(
+                "its history begins at index {}, after {}",
+                first.index,
+                exact_time(first.time)
+            );
             return Err(self.error(ErrorKind::InvalidInput, &text));
         };
         let origins = &self.origins[..=last];
@@ -145,7 +149,8 @@ impl Outline {
 
     /// The error for a limit after the end.
     pub(super) fn ends_early(&self) -> io::Error {
-        let text = format!("its history ends at index {}, {}", self.last, self.complete_until);
+        let text =
+            format!("its history ends at index {}, {}", self.last, exact_time(self.complete_until));
         self.error(ErrorKind::InvalidInput, &text)
     }
 
@@ -153,4 +158,10 @@ impl Outline {
     pub fn error(&self, kind: ErrorKind, reason: &str) -> io::Error {
         io::Error::new(kind, format!("{} (group {}): {reason}", self.location, self.identity.group))
     }
+}
+
+/// RFC 3339 with milliseconds, which `--at` takes without quotes.
+pub fn exact_time(time: UnixTime) -> String {
+    let seconds = time.to_string().replace(" UTC", "").replace(' ', "T");
+    format!("{seconds}.{:03}Z", time.0 % 1000)
 }
