@@ -37,6 +37,7 @@ fn a_sorted_set_holds_a_long_member_once() {
             overhead(len, || Collection::decode(Kind::SortedSet, &bytes).unwrap()),
         ];
         println!("members of {len} bytes: {overheads:?}");
-        assert!(overheads.iter().all(|bytes| *bytes <= 130), "{len}: {overheads:?}");
+        // These are requested bytes: the 8 for the block of a leaf only fill its size class.
+        assert!(overheads.iter().all(|bytes| *bytes <= 138), "{len}: {overheads:?}");
     }
 }

@@ -14,7 +14,7 @@ use crate::values::paging::Tracked;
 const ENTRY_LEN_MIN: usize = 8 << 10;
 
 /// From this length on a member of a sorted set has a leaf of its own. The leaf and its places in
-/// two branches take some 120 bytes, and it cuts the page of its neighbours in two.
+/// two branches take some 130 bytes, and it cuts the page of its neighbours in two.
 const MEMBER_LEN_MIN: usize = 192;
 
 /// From this length on an entry or a string is huge: a node may lack the memory for one copy of it.
