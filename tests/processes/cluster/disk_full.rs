@@ -396,7 +396,8 @@ fn deletions_give_space_back_after_another_program_has_filled_the_disks() {
         for member in &cluster.nodes {
             eventually("the remedy is to delete most data", SOON, || {
                 fill(&inside(member).join("ballast"));
-                let has_noticed = member.resp().info("disk_headroom_bytes") == "0";
+                let has_noticed = member.resp().info("disk_headroom_bytes") == "0"
+                    && member.resp().info("disks_refuse_data") == "yes";
                 let page = get(member.port, "/api/status", "").1;
                 (has_noticed && page.contains("delete most data")).then_some(())
             });
