@@ -236,7 +236,10 @@ fn imported(from: &str, texts: &BTreeMap<String, String>) {
     let line = format!("import --to 127.0.0.1:{} {from}", node.port);
     let (code, _, lines) = run(&format!("{line} --keep"));
     assert_eq!(code, Some(0), "{lines}");
-    assert!(lines.starts_with("imported 400 of 402 keys\n2 keys existed already"), "{lines}");
+    assert!(lines.contains("\nimported 400 of 402 keys\n2 keys existed already"), "{lines}");
+    for key in ["text-7", "ready"] {
+        assert!(lines.contains(&format!("skipped in database 0: \"{key}\"\n")), "{lines}");
+    }
     assert_eq!(node.resp().get("text-7").as_deref(), Some("own"));
     let (code, _, lines) = run(&line);
     assert_eq!((code, lines.trim_end()), (Some(0), "imported 402 of 402 keys"));
