@@ -126,6 +126,11 @@ impl Node {
         Resp::connect_as(self.port, self.password.as_deref()).unwrap()
     }
 
+    /// A numeric field of its INFO.
+    pub fn info_number(&self, field: &str) -> u64 {
+        self.resp().info(field).parse().unwrap()
+    }
+
     /// The node's answer to `/readyz`; empty if it gives none.
     pub fn readiness(&self) -> String {
         let mut answer = String::new();

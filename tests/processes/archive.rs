@@ -1,26 +1,16 @@
 //! `--archive` on real nodes. The unit tests of `src/archive/upload` prove its times.
 
 use std::fs;
-use std::path::Path;
 use std::process::Command;
 
-use nodesync::archive::{Catalog, LogFolder, objects};
 use nodesync::clock::wall_micros;
 
 use crate::common::cluster::{Cluster, Node};
 use crate::common::groups::Groups;
 use crate::common::tool::run;
 use crate::common::{SOON, eventually, shared};
+use crate::undo::catalogs;
 use crate::web::get;
-
-fn catalogs(dir: &Path) -> Vec<Catalog> {
-    let folders = LogFolder::all(&objects::open(dir, None).unwrap()).unwrap();
-    folders.into_iter().map(|folder| Catalog::read(folder, 0).unwrap()).collect()
-}
-
-fn number(node: &Node, field: &str) -> u64 {
-    node.resp().info(field).parse().unwrap()
-}
 
 /// Writes this many values of 10 KB. Returns the commit index after them.
 fn write(node: &Node, count: usize) -> u64 {
@@ -31,14 +21,14 @@ fn write(node: &Node, count: usize) -> u64 {
             client.call(&request).unwrap().is_ok().then_some(())
         });
     }
-    number(node, "raft_commit_index")
+    node.info_number("raft_commit_index")
 }
 
 fn wait_until_archived(node: &Node) {
     let now_ms = wall_micros() / 1000;
     eventually("the archive has all writes, and a snapshot", 2 * SOON, || {
-        let has_all = number(node, "archive_complete_until_ms") > now_ms;
-        let has_snapshot = number(node, "archive_snapshot_index") > 0;
+        let has_all = node.info_number("archive_complete_until_ms") > now_ms;
+        let has_snapshot = node.info_number("archive_snapshot_index") > 0;
         (has_all && has_snapshot && node.resp().info("archive_restorable") == "yes").then_some(())
     });
 }
@@ -65,7 +55,8 @@ fn the_archive_gets_each_entry_through_an_outage_a_failover_and_a_stop() {
     for node in &cluster.nodes {
         eventually("the outage shows, and a snapshot covers entries", SOON, || {
             let is_named = node.resp().info("archive_error").contains(dir.to_str().unwrap());
-            let is_covered = number(node, "snapshot_index") > number(node, "archive_last_index");
+            let is_covered =
+                node.info_number("snapshot_index") > node.info_number("archive_last_index");
             (is_named && is_covered).then_some(())
         });
     }
@@ -76,7 +67,7 @@ fn the_archive_gets_each_entry_through_an_outage_a_failover_and_a_stop() {
     fs::rename(&away, &dir).unwrap();
     cluster.nodes[..2].iter().for_each(wait_until_archived);
     assert!(catalogs(&dir)[0].reach(0) >= written, "{:?}", catalogs(&dir)[0].spans());
-    assert_eq!(number(&cluster.nodes[1], "archive_gap_time"), 0);
+    assert_eq!(cluster.nodes[1].info_number("archive_gap_time"), 0);
 
     let last = write(&cluster.nodes[1], 1);
     cluster.nodes[0].kill();
@@ -104,7 +95,7 @@ fn an_outage_beyond_the_bound_fills_no_disk_and_leaves_a_reported_gap() {
     write(node, 800);
     eventually("the log is dropped", SOON, || {
         write(node, 1);
-        (number(node, "dir_bytes") < 4 << 20).then_some(())
+        (node.info_number("dir_bytes") < 4 << 20).then_some(())
     });
     wait_for_condition(node, "archive_behind");
     let (code, page, _) = run(&format!("status --node {}", node.port));
@@ -128,8 +119,7 @@ fn each_group_has_its_folder_marks_its_progress_and_deletes_old_history() {
     let written = write(groups.node(1), 3);
     groups.nodes().for_each(wait_until_archived);
     eventually("the heads name their groups, and old entries are deleted", SOON, || {
-        let mut found = catalogs(scratch.path());
-        found.sort_by_key(|catalog| catalog.head.identity.group);
+        let found = catalogs(scratch.path());
         let [first, second] = [0, 1].map(|at| found[at].head.identity);
         if (first.group.0, second.group.0, first.cluster) != (1, 2, second.cluster) {
             return None;

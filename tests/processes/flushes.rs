@@ -31,20 +31,16 @@ fn client_of_ops(node: &Node) -> Resp {
     client
 }
 
-fn number(node: &Node, field: &str) -> u64 {
-    node.resp().info(field).parse().unwrap()
-}
-
 /// Writes until the node has dropped all present entries, and the segment after them.
 pub fn outrun_log(node: &Node) {
     let is_segment = |path: &PathBuf| path.to_string_lossy().contains("/wal-");
     let (mut client, value) = (node.resp(), "x".repeat(30_000));
     (0..5).for_each(|_| client.set("filler", &value));
     let segments: Vec<_> = files_of(node).into_iter().filter(is_segment).collect();
-    let index = number(node, "raft_applied_index");
+    let index = node.info_number("raft_applied_index");
     eventually("the log is dropped", SOON, || {
         client.set("filler", &value);
-        let is_covered = number(node, "snapshot_index") > index;
+        let is_covered = node.info_number("snapshot_index") > index;
         (is_covered && !segments.iter().any(|path| path.exists())).then_some(())
     });
 }
@@ -123,9 +119,11 @@ fn the_state_before_a_flush_outlasts_snapshots_and_a_restart_until_it_is_purged(
     let after_flush = format!("export --archive {dir} --before {} -", later - 1);
     assert_fails(&after_flush, 65, file.to_str().unwrap());
     assert_fails(&format!("archive log {dir}"), 65, file.to_str().unwrap());
-    assert!(number(node, "kept_flushes_bytes") > 0);
+    assert!(node.info_number("kept_flushes_bytes") > 0);
     send(&mut node.resp(), "CONFIG SET keep-flushed 0; CONFIG SET keep-flushed 3600");
-    eventually("it is purged", SOON, || (number(node, "kept_flushes_bytes") == 0).then_some(()));
+    eventually("it is purged", SOON, || {
+        (node.info_number("kept_flushes_bytes") == 0).then_some(())
+    });
     assert_fails(&format!("export {past} -"), 1, "history begins");
 }
 

@@ -35,7 +35,7 @@ fn rfc_3339(ms: u64) -> String {
 
 fn wait_for_field(node: &Node, field: &str, least: u64) {
     eventually(&format!("{field} reaches {least}"), 2 * SOON, || {
-        (node.resp().info(field).parse::<u64>().unwrap() >= least).then_some(())
+        (node.info_number(field) >= least).then_some(())
     });
 }
 
@@ -44,7 +44,7 @@ pub fn wait_until_archived(node: &Node) {
 }
 
 /// The catalogs of an archive, by group.
-fn catalogs(dir: &Path) -> Vec<Catalog> {
+pub fn catalogs(dir: &Path) -> Vec<Catalog> {
     let folders = LogFolder::all(&objects::open(dir, None).unwrap()).unwrap();
     let mut all: Vec<_> = folders.into_iter().map(|it| Catalog::read(it, 0).unwrap()).collect();
     all.sort_by_key(|catalog| catalog.head.identity.group);

@@ -296,12 +296,11 @@ fn on_small_disks(size: usize) -> Option<Cluster> {
 
 /// Waits until each member has all entries on its disk, and a spare segment beside them.
 fn wait_for_spare_segments(cluster: &Cluster) {
-    let index = |node: &Node, field| node.resp().info(field).parse::<u64>().unwrap();
-    let last = cluster.nodes.iter().map(|node| index(node, "raft_last_index")).max().unwrap();
+    let last = cluster.nodes.iter().map(|node| node.info_number("raft_last_index")).max().unwrap();
     let is_spare = |name: &str| name.starts_with("spare-") && name.ends_with(".log");
     for node in &cluster.nodes {
         eventually("the member has a spare segment", SOON, || {
-            let is_durable = index(node, "durable_index") >= last;
+            let is_durable = node.info_number("durable_index") >= last;
             let mut names = fs::read_dir(inside(node)).unwrap().map(|it| it.unwrap().file_name());
             (is_durable && names.any(|name| is_spare(&name.to_string_lossy()))).then_some(())
         });
