@@ -3,8 +3,11 @@
 use std::fs;
 use std::path::PathBuf;
 
+use nodesync::archive::flushed::FlushFile;
+use nodesync::wal::snapshot_name;
+
 use crate::common::client::{Resp, ask};
-use crate::common::cluster::{Cluster, Node};
+use crate::common::cluster::{Cluster, Node, run_to_end};
 use crate::common::groups::Groups;
 use crate::common::tool::run;
 use crate::common::{SOON, eventually, shared};
@@ -125,6 +128,32 @@ fn the_state_before_a_flush_outlasts_snapshots_and_a_restart_until_it_is_purged(
         (node.info_number("kept_flushes_bytes") == 0).then_some(())
     });
     assert_fails(&format!("export {past} -"), 1, "history begins");
+}
+
+#[test]
+fn a_start_that_cannot_open_a_kept_snapshot_names_it_and_keeps_the_state() {
+    let _shared = shared();
+    let mut cluster = Cluster::start(1, &SMALL_LOG);
+    let (away, node) = (cluster.scratch.path().join("away"), &mut cluster.nodes[0]);
+    await_level(node, 9);
+    outrun_log(node);
+    send(&mut node.resp(), "FLUSHALL");
+    outrun_log(node);
+    node.stop();
+
+    let file = flush_file(node).unwrap();
+    let kept = FlushFile::parse(&file.file_name().unwrap().to_string_lossy()).unwrap();
+    let base = node.dir.join(snapshot_name(kept.base));
+    fs::rename(&base, &away).unwrap();
+    // Not even root can open a link to itself.
+    std::os::unix::fs::symlink(&base, &base).unwrap();
+    let (code, said) = run_to_end(node.command(), SOON);
+    assert!(code == Some(74) && said.contains(&snapshot_name(kept.base)), "{code:?}: {said}");
+
+    fs::rename(&away, &base).unwrap();
+    node.start();
+    node.wait_until_ready();
+    assert_eq!(await_events(node, 1).1, ["default FLUSHALL: 2 keys"]);
 }
 
 #[test]

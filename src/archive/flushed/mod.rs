@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use parking_lot::Mutex;
 
+use super::upload::unless_lost;
 use crate::replica::DiskSpace;
 use crate::storage::{Pinned, SnapshotWriter, Snapshots};
 use crate::store::Writer;
@@ -105,8 +106,9 @@ impl<D: Disk + 'static> KeptFlushes<D> {
         let mut kept = Vec::new();
         for (name, len) in disk.list()? {
             let Some(file) = FlushFile::parse(&name) else { continue };
-            match pin(snapshots, file.base) {
-                Ok(base) if file.last <= relied_on => kept.push(Kept { file, len, base }),
+            // After any other error, the next start may be able to read the snapshot.
+            match unless_lost(pin(snapshots, file.base))? {
+                Some(base) if file.last <= relied_on => kept.push(Kept { file, len, base }),
                 // The log still has its entries, or they are useless without their snapshot.
                 _ => disk.remove(&name)?,
             }
