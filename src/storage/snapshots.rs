@@ -187,6 +187,14 @@ impl<D: Disk + 'static> Snapshots<D> {
         Ok(self.sorted_names()?.iter().filter_map(|name| snapshot_of(name)).collect())
     }
 
+    /// The snapshot at `index`.
+    ///
+    /// # Errors
+    /// The disk's; `NotFound` if there is none.
+    pub fn find(&self, index: Index) -> io::Result<SnapshotMeta> {
+        Ok(self.list()?.into_iter().find(|meta| meta.index == index).ok_or(ErrorKind::NotFound)?)
+    }
+
     fn sorted_names(&self) -> io::Result<Vec<String>> {
         let mut names: Vec<String> = self.disk.list()?.into_iter().map(|(name, _)| name).collect();
         // Fixed-width hexadecimal numbers sort by name as by index and term.

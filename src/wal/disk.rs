@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{Access, StatVfs, access, statvfs};
 use rustix::io::{pwritev, retry_on_intr};
 
+use super::error::naming;
 use crate::platform::files;
 
 /// The mode of each file in a data directory: only its owner may read and write it.
@@ -292,11 +293,6 @@ impl Disk for FileDisk {
 /// Returns when the names in `dir` would survive a power cut.
 pub(super) fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir).and_then(|dir| dir.sync_all()).map_err(|e| naming(dir, e))
-}
-
-/// The same error, its text beginning with the file's name.
-fn naming(path: &Path, error: io::Error) -> io::Error {
-    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! The errors of the log.
 
 use std::io;
+use std::path::Path;
 
 use thiserror::Error;
 
@@ -53,4 +54,9 @@ pub enum WalError {
     /// The disk failed. Only a restart can tell which bytes are on it.
     #[error("write-ahead log: {0}")]
     Io(#[from] io::Error),
+}
+
+/// The same error, its text beginning with the file's name.
+pub fn naming(path: &Path, error: io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }

@@ -71,7 +71,7 @@ mod tests;
 pub use committed::CommittedLog;
 pub use data_dir::{Crashes, DataDir, DataDirError, FileWatch, LOCK, StartTrace, Survey};
 pub use disk::{Disk, FileDisk};
-pub use error::WalError;
+pub use error::{WalError, naming};
 pub use identity::Identity;
 pub use reader::LogReader;
 pub use snapshots::{

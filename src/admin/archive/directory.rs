@@ -19,13 +19,14 @@ use crate::admin::log_listing::commands_of;
 use crate::admin::progress::Progress;
 use crate::archive::flushed::{FlushFile, copy_entries};
 use crate::archive::history::{EntryBatch, EntryFile, History, Origin, Outline};
+use crate::archive::upload::unless_lost;
 use crate::archive::{LogIdentity, entry_time};
 use crate::commands::Command;
 use crate::storage::{self, FileSource, Snapshots};
 use crate::store::Snapshot;
 use crate::types::groups::{GroupStep, Layout};
 use crate::types::{Entry, Founding, GroupId, Index, SnapshotMeta, UnixTime, counted};
-use crate::wal::{CommittedLog, Disk, FileDisk, Survey, WalOptions, snapshot_name};
+use crate::wal::{CommittedLog, Disk, FileDisk, Survey, WalOptions, naming, snapshot_name};
 
 /// A running node may replace files during each attempt to read them.
 const ATTEMPTS_MAX: usize = 20;
@@ -109,7 +110,7 @@ impl History for DirectoryLog {
             let text = format!("entry {first} is gone: `nodesync archive log` shows what is left");
             return Err(self.outline.error(ErrorKind::InvalidInput, &text));
         };
-        let entries = stretch.entries.read(first).map_err(naming(&stretch.path))?;
+        let entries = stretch.entries.read(first).map_err(|error| naming(&stretch.path, error))?;
         Ok(EntryBatch { entries, checkpoint: None })
     }
 }
@@ -140,12 +141,9 @@ impl Capture {
             let kept = FlushFile::parse(&name).filter(|kept| kept.last <= relied_on.index);
             let Some(FlushFile { base, last, time, .. }) = kept else { continue };
             let path = dir.join(name);
-            let entries = EntryFile::new(File::open(&path).map_err(naming(&path))?);
-            match files.add(dir, base) {
-                // That is an error only for a state that needs this snapshot.
-                Err(it) if matches!(it.kind(), ErrorKind::NotFound | ErrorKind::InvalidData) => {}
-                result => result?,
-            }
+            let entries = EntryFile::new(File::open(&path).map_err(|error| naming(&path, error))?);
+            // A loss is an error only for a state that needs this snapshot.
+            unless_lost(files.add(dir, base))?;
             bases.push(base);
             stretches.push(Stretch { after: base.index, last, time, path, entries });
             if last >= log.base() {
@@ -167,7 +165,7 @@ impl Capture {
             Ok(entries)
         };
         copy_entries(after, last, &mut read, &mut copy).map_err(|error| {
-            if crate::wal::is_full(&error) { scratch::failed(error) } else { naming(dir)(error) }
+            if crate::wal::is_full(&error) { scratch::failed(error) } else { naming(dir, error) }
         })?;
         stretches.push(Stretch {
             after,
@@ -266,8 +264,4 @@ impl FileSource for OpenFiles {
             .ok_or_else(|| io::Error::new(ErrorKind::NotFound, "missing"))?
             .read_at(bytes, offset)
     }
-}
-
-fn naming(path: &Path) -> impl FnOnce(io::Error) -> io::Error {
-    move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }

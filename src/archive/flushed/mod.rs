@@ -90,8 +90,10 @@ pub struct NodeState<'a, D> {
 
 impl<D: Disk + 'static> NodeState<'_, D> {
     fn relied_on_meta(&self) -> io::Result<SnapshotMeta> {
-        let mut all = self.snapshots.list()?.into_iter().chain([SnapshotMeta::default()]);
-        Ok(all.find(|meta| meta.index == self.relied_on).ok_or(io::ErrorKind::NotFound)?)
+        match self.relied_on {
+            0 => Ok(SnapshotMeta::default()),
+            index => self.snapshots.find(index),
+        }
     }
 }
 

@@ -65,7 +65,7 @@ pub(super) fn audit_snapshot(folder: &LogFolder, name: &SnapshotName) -> io::Res
 }
 
 /// The result of a read; `None` if the object is missing or damaged.
-pub(in crate::archive) fn unless_lost<T>(read: io::Result<T>) -> io::Result<Option<T>> {
+pub(crate) fn unless_lost<T>(read: io::Result<T>) -> io::Result<Option<T>> {
     match read {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::InvalidData) => {
             Ok(None)

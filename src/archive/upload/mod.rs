@@ -22,7 +22,7 @@ mod snapshots;
 #[cfg(test)]
 mod tests;
 
-pub(super) use audit::unless_lost;
+pub(crate) use audit::unless_lost;
 pub use entries::EntryUploader;
 pub use member::{LocalData, MemberView, Next, Schedule};
 pub use snapshots::{SnapshotProgress, SnapshotUploader};

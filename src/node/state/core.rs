@@ -12,6 +12,7 @@
 //! for moments.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -29,6 +30,7 @@ use crate::node::links::link::{LinkNote, PeerLink};
 use crate::node::monitoring::events::{self, Journal};
 use crate::node::monitoring::stages::Stages;
 use crate::node::monitoring::timeline::Timeline;
+use crate::node::process::files::FileLogReader;
 use crate::node::threading::stop::Stop;
 use crate::node::threading::waiter::Waiter;
 use crate::replica::greeting::Objection;
@@ -43,8 +45,8 @@ use crate::service::{
 use crate::store::{Snapshot, Store};
 use crate::types::groups::SlotRange;
 use crate::types::{
-    Index, Key, Level, MemberChange, Members, NodeId, Rejected, Relayed, RequestId, SnapshotMeta,
-    Stamp, Term, Unchangeable, UnixTime, Unknown, Version, Write,
+    Entry, Index, Key, Level, MemberChange, Members, NodeId, Rejected, Relayed, RequestId,
+    SnapshotMeta, Stamp, Term, Unchangeable, UnixTime, Unknown, Version, Write,
 };
 
 /// From this many waiting requests on, a client's thread leaves sending to the link's thread, which
@@ -400,14 +402,22 @@ impl Core {
         self.shell.lock().pull(self.clock.now(), peer, bytes_max)
     }
 
-    /// False if the node lacks the memory to read this entry from its disk.
-    pub fn can_read_back(&self, index: Index) -> bool {
-        self.shell.lock().replica().can_read_back(index)
-    }
-
     /// The committed entries from `first` on: about `bytes_max` of them, but at least one.
-    pub fn read_committed(&self, first: Index, bytes_max: usize) -> LogRead {
-        self.shell.lock().replica().read_committed(first, bytes_max)
+    pub fn read_committed(
+        &self,
+        reader: &mut FileLogReader,
+        first: Index,
+        bytes_max: usize,
+    ) -> io::Result<Vec<Entry>> {
+        let read = self.shell.lock().replica().read_committed(first, bytes_max);
+        let fits = || self.shell.lock().replica().can_read_back(first);
+        match read {
+            LogRead::Cached(entries) => Ok(entries),
+            LogRead::Stored(stored) if fits() => reader.read(stored),
+            // A reported gap is better than a node that runs out of memory.
+            LogRead::Stored(_) => Err(io::Error::other("a long entry does not fit into memory")),
+            LogRead::Dropped(_) => Err(io::ErrorKind::NotFound.into()),
+        }
     }
 
     /// The length of the entries that the disk keeps although a snapshot covers them.

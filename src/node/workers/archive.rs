@@ -15,7 +15,7 @@ use crate::node::process::files::FileLogReader;
 use crate::node::state::archive::{Archive, ArchiveProgress};
 use crate::node::state::shared::Shared;
 use crate::node::threading::waiter::Waiter;
-use crate::replica::{Input, LogRead};
+use crate::replica::Input;
 use crate::service::{Answer, Request};
 use crate::storage::Pinned;
 use crate::types::{Entry, Founding, Index};
@@ -147,13 +147,7 @@ impl Member<'_> {
 
 impl LocalData for Member<'_> {
     fn read_committed(&mut self, first: Index, bytes_max: usize) -> Option<Vec<Entry>> {
-        match self.shared.core.read_committed(first, bytes_max) {
-            LogRead::Cached(entries) => Some(entries),
-            // A reported gap is better than a node that runs out of memory.
-            LogRead::Stored(_) if !self.shared.core.can_read_back(first) => None,
-            LogRead::Stored(stored) => self.reader.read(stored).ok(),
-            LogRead::Dropped(_) => None,
-        }
+        self.shared.core.read_committed(&mut self.reader, first, bytes_max).ok()
     }
 
     fn hold_log(&mut self, after: Index) {
@@ -165,8 +159,7 @@ impl LocalData for Member<'_> {
     }
 
     fn pin(&mut self, index: Index) -> io::Result<Arc<Pinned>> {
-        let meta = self.shared.snapshots.list()?.into_iter().find(|meta| meta.index == index);
-        self.shared.snapshots.pin(meta.ok_or(io::ErrorKind::NotFound)?)
+        self.shared.snapshots.pin(self.shared.snapshots.find(index)?)
     }
 
     fn retention_space(&mut self) -> u64 {

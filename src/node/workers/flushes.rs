@@ -5,7 +5,7 @@ use std::io;
 
 use crate::archive::flushed::NodeState;
 use crate::node::state::shared::Shared;
-use crate::replica::{Input, LogRead};
+use crate::replica::Input;
 use crate::store::Writer;
 use crate::types::Index;
 use crate::wal::FileDisk;
@@ -30,12 +30,11 @@ pub fn note(shared: &Shared, writer: &Writer, is_news: bool) {
 /// the log must then stay as it is, for the next start.
 pub fn save(shared: &Shared, covered: Index) -> bool {
     let mut reader = shared.log_reader.clone();
-    let mut read = |first| match shared.core.read_committed(first, READ_BYTES) {
-        _ if shared.stop.is_set() => Err(io::ErrorKind::Interrupted.into()),
-        LogRead::Cached(entries) => Ok(entries),
-        LogRead::Stored(stored) if shared.core.can_read_back(first) => reader.read(stored),
-        LogRead::Stored(_) => Err(io::Error::other("a long entry does not fit into memory")),
-        LogRead::Dropped(_) => Err(io::ErrorKind::NotFound.into()),
+    let mut read = |first| {
+        if shared.stop.is_set() {
+            return Err(io::ErrorKind::Interrupted.into());
+        }
+        shared.core.read_committed(&mut reader, first, READ_BYTES)
     };
     match shared.kept_flushes.save(&state_of(shared), covered, &mut read) {
         Ok(()) => {}

@@ -41,8 +41,7 @@ impl LocalData for Member<'_> {
     }
 
     fn pin(&mut self, index: Index) -> io::Result<Arc<Pinned>> {
-        let meta = self.disk.snapshots().list()?.into_iter().find(|meta| meta.index == index);
-        self.disk.snapshots().pin(meta.ok_or(io::ErrorKind::NotFound)?)
+        self.disk.snapshots().pin(self.disk.snapshots().find(index)?)
     }
 
     fn retention_space(&mut self) -> u64 {
