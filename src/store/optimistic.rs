@@ -521,6 +521,18 @@ impl OptimisticTransaction {
             state => state,
         };
         let state = self.store.watched_state(key, state, level);
+        let floor = self.store.floor_of(Database::of(key));
+        let undrained = self.store.slots[slot_of(key)].read().undrained(key, floor).cloned();
+        // An eventual WATCH sees the overlay, so the entry brings that write before its check.
+        if let Some(write) = undrained.filter(|_| self.is_newest) {
+            let holds = !is_written && state.holds(Some(&write), self.store.time());
+            if holds {
+                self.read_set_bytes += write.encoded_len();
+                self.merged.push(write);
+                self.note_state(key, state);
+            }
+            return holds;
+        }
         let holds = !is_written
             && self.store.is_unchanged(key, state)
             && !self.store.may_be_deleted_since(key, state);

@@ -15,6 +15,11 @@ use crate::types::{
     Database, EvictionPolicy, KeyState, Outcome, Record, UnixTime, Version, WorkingMemory,
 };
 
+/// True for the record of an eventual write. No other write has its version.
+fn is_stamped(record: &Record) -> bool {
+    record.version().origin() != Version::LOG
+}
+
 impl Records for View<'_> {
     fn node_memory(&self) -> &Arc<WorkingMemory> {
         self.store.working_memory()
@@ -76,20 +81,26 @@ impl Records for View<'_> {
     fn states(&self, keys: &[&[u8]]) -> Outcome {
         // Read the latest version before the records: later writes have a higher one.
         let latest = self.store.latest();
-        let mut states = Vec::with_capacity(keys.len());
+        // An eventual deletion may be ahead of the log, and is no change when it gets there.
+        let deletion = |key: &&[u8]| {
+            let newest = if self.is_newest { self.store.newest(key) } else { None };
+            newest.filter(|it| !it.has_value() && is_stamped(it)).map(|it| it.version())
+        };
+        let seen = |key| deletion(key).map_or(latest, |it| it.max(latest));
+        let mut states: Vec<_> = keys.iter().map(|key| KeyState::Absent(seen(key))).collect();
+        let mut unseen = states.iter_mut();
         // Also before the records: a field that expires meanwhile counts as a change.
         let time = self.store.time();
         self.see_all(keys, |held| {
-            states.push(match held {
-                None => KeyState::Absent(latest),
-                // The record is of a batch under way, which may write the key again with the same
-                // version. Version 0 matches no record, so the transaction will not run, and its
-                // client tries again.
-                Some(record) if record.version() > self.store.latest() => {
-                    KeyState::Present(Version::default())
-                }
-                Some(record) => KeyState::of(record, time),
-            });
+            let (Some(state), Some(record)) = (unseen.next(), held) else { return };
+            // A batch under way may write the key again with the same version. Version 0 matches no
+            // record, so the transaction will not run, and its client tries again.
+            let may_change = record.version() > self.store.latest() && !is_stamped(record);
+            *state = if may_change {
+                KeyState::Present(Version::default())
+            } else {
+                KeyState::of(record, time)
+            };
         });
         Outcome::States(states)
     }

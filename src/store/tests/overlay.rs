@@ -10,7 +10,7 @@ use super::*;
 use crate::commands::*;
 use crate::store::{OptimisticTransaction, Store, WaitFor};
 use crate::testing::requests;
-use crate::types::MemoryLimit;
+use crate::types::{Database, Key, Level, MemoryLimit};
 
 fn newest(store: &Store, key: &[u8]) -> Outcome {
     store.read_newest(&Command::Get(Get { key }))
@@ -209,6 +209,29 @@ fn listings_in_scripts_and_transactions_see_undrained_writes() {
     let commands = [store.undrained(&multi).0, multi].concat();
     let outcome = requests::apply(&mut writer, commands, MemoryLimit::NONE);
     assert_eq!(outcome, Outcome::All(vec![Outcome::Integer(1), Outcome::Integer(3)]));
+}
+
+#[test]
+fn only_an_eventual_write_after_an_eventual_watch_is_a_change() {
+    let values = [Some(&b"1"[..]), None];
+    for (value, is_changed) in values.into_iter().flat_map(|it| [(it, false), (it, true)]) {
+        let mut writer = Writer::new();
+        let store = writer.store();
+        apply(&mut writer, set(b"k", b"base"));
+        let at = writer.latest().version.0 + 1;
+        store.put_overlay(&[write(b"k", value, at)]);
+        let watch = Command::Watch(Watch { keys: vec![&b"k"[..]], id: None });
+        let Outcome::States(states) = store.read_newest(&watch) else { panic!("no states") };
+        if is_changed {
+            store.put_overlay(&[write(b"k", value, at + 1)]);
+        }
+        let mut script = OptimisticTransaction::new(writer.store(), UnixTime(0), true);
+        assert_eq!(script.watch(&Key::from(&b"k"[..]), states[0], Level::NEWEST), !is_changed);
+        let exec = Command::Exec(Exec { watched: vec![(b"k", states[0])], commands: &[] }).to_vec();
+        let commands = [store.undrained(&exec).0, exec].concat();
+        let outcome = requests::apply(&mut writer, commands, MemoryLimit::NONE);
+        assert_eq!(outcome == Outcome::Nil, is_changed, "{value:?}");
+    }
 }
 
 #[derive(Clone, Debug)]
