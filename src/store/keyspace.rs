@@ -61,6 +61,10 @@ impl Records for Batch<'_> {
                 outcome.unwrap_or(Outcome::Failed(Failure::TooManyNames))
             }
             ((database, Command::RandomKey(_)), _) => self.view().random_key(database),
+            // Only the client's own node wants this outcome, so replicas may differ in it.
+            ((database, _), _) if command.is_eventual_size() && self.store.overlaid() > 0 => {
+                Outcome::Integer(self.store.count_keys(database, true).cast_signed())
+            }
             ((database, _), _) => {
                 Outcome::Integer(self.ledger.totals_of(database).stats.keys.cast_signed())
             }

@@ -26,7 +26,7 @@ fn add_patterns<'a>(command: &Command<'a>, all: &mut BTreeMap<Database, Vec<KeyP
             && sort.has_patterns()
         {
             all.entry(Database::of(sort.key)).or_default().extend(sort.patterns());
-        } else if command.is_listing() {
+        } else if command.is_listing() && !command.is_eventual_size() {
             all.entry(command.without_database().0).or_default().extend(KeyPattern::of(b"*"));
         }
     };

@@ -197,9 +197,21 @@ impl<'a> Operation<'a> for Scan<'a> {
 pub struct InDatabase<'a> {
     pub database: Database,
     pub read: Box<Command<'a>>,
+    /// True for a DBSIZE of any database that counts its node's undrained writes, even in the log.
+    pub is_eventual: bool,
 }
 
 const IN_DATABASE: u8 = 15;
+
+/// Stands in the place of the read for an eventual DBSIZE.
+const EVENTUAL_SIZE: u8 = u8::MAX;
+
+impl InDatabase<'_> {
+    /// The DBSIZE of an eventual session, in the form that the log takes.
+    pub fn eventual_size(database: Database) -> Self {
+        InDatabase { database, read: Box::new(DbSize.into()), is_eventual: true }
+    }
+}
 
 scope!(InDatabase<'a> = Scope::AllKeys(AllKeysKind::Listing));
 opcodes!(InDatabase<'a> = IN_DATABASE);
@@ -208,16 +220,19 @@ bindings!(InDatabase<'_> {});
 impl<'a> BorrowedForm<'a> for InDatabase<'a> {
     fn encode(&self, out: &mut Vec<u8>) {
         (IN_DATABASE, self.database).encode(out);
-        Command::encode(&self.read, out);
+        if self.is_eventual { out.push(EVENTUAL_SIZE) } else { Command::encode(&self.read, out) }
     }
 
     fn decode(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
         let (_tag, database) = <(u8, Database)>::decode(reader)?;
+        if reader.rest().first() == Some(&EVENTUAL_SIZE) {
+            return reader.u8("tag").map(|_| InDatabase::eventual_size(database));
+        }
         // Look before the recursion, which would otherwise be as deep as the bytes are long.
         if database != Database::ZERO && reader.rest().first() != Some(&IN_DATABASE) {
             let read = Command::decode(reader)?;
             if read.reads_database() {
-                return Ok(InDatabase { database, read: Box::new(read) });
+                return Ok(InDatabase { database, read: Box::new(read), is_eventual: false });
             }
         }
         Err(Malformed("read of a database"))
@@ -228,6 +243,9 @@ impl<'a> Operation<'a> for InDatabase<'a> {
     access!(Read);
 
     fn properties(&self) -> Properties {
+        if self.is_eventual {
+            return Properties::new(Level::PIPELINES, CHEAP);
+        }
         Properties::new(self.read.level().max(Level::DATABASES), LONG)
     }
 
@@ -246,19 +264,24 @@ impl<'a> Command<'a> {
         self.is_listing() && !matches!(self, Command::InDatabase(_))
     }
 
+    /// True for an [`InDatabase::eventual_size`].
+    pub fn is_eventual_size(&self) -> bool {
+        matches!(self, Command::InDatabase(it) if it.is_eventual)
+    }
+
     /// The same read for another database.
     pub fn in_database(self, database: Database) -> Command<'a> {
         debug_assert!(self.reads_database());
         match database {
             Database::ZERO => self,
-            _ => InDatabase { database, read: Box::new(self) }.into(),
+            _ => InDatabase { database, read: Box::new(self), is_eventual: false }.into(),
         }
     }
 
     /// The database whose names a read counts or goes through, and that read.
     pub fn without_database(&self) -> (Database, &Command<'a>) {
         match self {
-            Command::InDatabase(InDatabase { database, read }) => (*database, read),
+            Command::InDatabase(InDatabase { database, read, .. }) => (*database, read),
             read => (Database::ZERO, read),
         }
     }

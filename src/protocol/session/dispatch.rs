@@ -7,13 +7,16 @@ use super::run::{LONG_BATCH_BYTES, Route, Run, stays_out_of_log};
 use super::transaction::Transaction;
 use super::{InProgress, Session, Taken};
 use crate::commands::table::{Args, Reply, ReplyShape};
-use crate::commands::{Command, Scope};
+use crate::commands::{Command, InDatabase, Scope};
 use crate::protocol::admission::{Call, Refused, admit, check_level, depends_on_level, read};
 use crate::protocol::command::{
     BlockingPop, CommandSpec, Handler, Question, Response, TABLE, TransactionStep,
 };
 use crate::protocol::connection::state::ConnState;
 use crate::types::{Consistency, Rejected};
+
+/// The most eventual DBSIZEs of a connection in the log. Each may visit all slots during apply.
+const EVENTUAL_SIZES_MAX: usize = 64;
 
 /// Queues a command between MULTI and EXEC. An error is the reply.
 fn queue(
@@ -81,6 +84,21 @@ impl Session {
         self.conn.overlaps_runs() && !may_move && self.may_follow_write(len)
     }
 
+    /// Lets an eventual command see the node's undrained writes in the log. False if it cannot.
+    fn adapt_to_log(&self, command: &mut Command<'_>) -> bool {
+        let (database, Command::DbSize(_)) = command.without_database() else {
+            // The log gets only the undrained writes to keys that a command names.
+            return matches!(command.scope(), Scope::NamedKeys);
+        };
+        let in_flight: usize = self.runs().map(|run| run.eventual_sizes).sum();
+        // Among groups, no single log has the count.
+        let fits = in_flight < EVENTUAL_SIZES_MAX && !self.conn.has_groups;
+        if fits {
+            *command = InDatabase::eventual_size(database).into();
+        }
+        fits
+    }
+
     /// True if a WATCH may go through the log. Among groups, only a strong one after a write does:
     /// a run of reads may be forwarded as a whole.
     fn may_log_watch(&self, len: usize, mode: Option<Consistency>) -> bool {
@@ -129,7 +147,7 @@ impl Session {
             _ => return self.execute_own(len, spec),
         };
         match parsed {
-            Ok(parsed) => {
+            Ok(mut parsed) => {
                 if let Err(reply) = check_level(&parsed.command, &self.conn) {
                     return self.reply_now(len, Some(spec), Err(reply));
                 }
@@ -145,10 +163,9 @@ impl Session {
                 let piggybacks = matches!(own, Route::ReadLocal | Route::Stamp)
                     && (self.run.writes_end() > 0 || !self.others.is_empty())
                     && mode.is_none()
-                    // The log gets only the undrained writes to keys that a command names.
-                    && matches!(parsed.command.scope(), Scope::NamedKeys)
                     && !stays_out_of_log(&parsed.command, len, &self.conn)
-                    && self.may_piggyback(len, false);
+                    && self.may_piggyback(len, false)
+                    && self.adapt_to_log(&mut parsed.command);
                 let route = if piggybacks { self.log_route() } else { own };
                 // Another route or a full run: this command begins the next run.
                 if !self.run.push(&parsed, route, len, &self.conn) {
@@ -156,6 +173,7 @@ impl Session {
                 }
                 if piggybacks {
                     self.run.note_piggybacked(own, &self.conn);
+                    self.run.eventual_sizes += usize::from(parsed.command.is_eventual_size());
                 }
                 if matches!(parsed.command, Command::Watch(_)) {
                     self.run.note_watch(&parsed.command, self.transaction.epoch(), &self.conn);

@@ -136,6 +136,8 @@ pub(super) struct Run {
     /// The positions and own routes of the eventual reads and blind writes that go through the log
     /// with a write before them.
     piggybacked: Vec<(usize, Route)>,
+    /// The number of DBSIZEs among them.
+    pub(super) eventual_sizes: usize,
     /// Copies of the scripts among them, with their positions. A refused job returns no steps.
     piggybacked_calls: Vec<(usize, ScriptCall)>,
     /// The keys that the client's tracking needs.

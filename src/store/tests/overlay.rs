@@ -234,6 +234,21 @@ fn only_an_eventual_write_after_an_eventual_watch_is_a_change() {
     }
 }
 
+#[test]
+fn a_logged_eventual_dbsize_counts_the_overlay_and_the_writes_before_it() {
+    let mut writer = Writer::new();
+    let store = writer.store();
+    store.put_overlay(&[write(b"a", Some(b"1"), 1), write(b"b", Some(b"1"), 1)]);
+    let size = || Command::from(InDatabase::eventual_size(Database::ZERO));
+    assert!(store.undrained(&size().to_vec()).0.is_empty());
+    let flush = Command::FlushAll(FlushAll { by: None });
+    let commands = [size(), set(b"a", b""), size(), set(b"c", b""), size(), flush, size()];
+    let entry = entry(&writer, &commands);
+    let Ok(Applied::Done(outcomes)) = writer.apply(&entry, true) else { panic!("not applied") };
+    let sizes: Vec<_> = outcomes.into_iter().step_by(2).collect();
+    assert_eq!(sizes, [2, 2, 3, 0].map(Outcome::Integer));
+}
+
 #[derive(Clone, Debug)]
 enum Action {
     PutOverlay(Vec<(u8, Option<u8>, u64)>),

@@ -395,3 +395,13 @@ fn no_key_waits_for_the_database_of_a_transaction_without_keys() {
     let requests = "MULTI; SELECT 1; EXEC; INCR $; MULTI; SELECT 0; EXEC; INCR $";
     assert_eq!(commits_of("PING", requests, 8, HOP_MICROS), [1, 1]);
 }
+
+#[test]
+fn an_eventual_dbsize_shares_the_commit_of_the_writes_around_it() {
+    for mode in ["READONLY", "CONSISTENCY eventual; SELECT 1"] {
+        for write in ["INCR $", SCRIPT] {
+            let commits = commits_of(mode, &format!("{write}; DBSIZE"), 8, HOP_MICROS);
+            assert_eq!(commits, [1, 1], "{mode}: {write}");
+        }
+    }
+}
