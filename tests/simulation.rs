@@ -222,6 +222,11 @@ fn transactions_keep_their_work_budget_while_caches_evict() {
 }
 
 #[test]
+fn pipelined_requests_get_the_database_that_their_transaction_has_left() {
+    take_paths("guessed-databases", &[]);
+}
+
+#[test]
 fn pipelines_keep_their_order_while_their_requests_overlap() {
     let paths: [Path; 5] = [
         ("a request has followed one in flight", |c| c.successors),

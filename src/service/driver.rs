@@ -225,6 +225,7 @@ impl SessionDriver {
                 match work {
                     Work::Wait => return Some(Next::Read),
                     Work::Resume => self.resume(view),
+                    Work::Rewind => self.rewind(view),
                     // The loop prefetches the keys of all clients that yield here together.
                     Work::ReadLocal
                         if local_reads == 1
@@ -241,6 +242,15 @@ impl SessionDriver {
                 return Some(next);
             }
         }
+    }
+
+    /// Forgets the later runs, which have done nothing.
+    #[cold]
+    fn rewind(&mut self, view: &impl NodeView) -> Polled {
+        self.pipeline.clear();
+        // NOLOOP has withheld the changes to the keys of their writes.
+        view.end_tracked_writes(u64::MAX, &[]);
+        Polled::Continue
     }
 
     /// Makes the first of the later runs the oldest.

@@ -176,14 +176,14 @@ impl<'a> Batch<'a> {
         if (self.layout.is_some() || self.has_refused)
             && let Some(refusal) = self.refusal(command)
         {
-            return Ok(self.want_outcomes.then_some(refusal));
+            return Ok(self.want_outcomes.then_some(self.unexecuted(command, refusal)));
         }
         if self.store.is_following()
             && let Some(refusal) = self.refusal_while_following(command)
         {
             // Refused effects end their part, like those that have met a changed key.
             self.has_refused |= refusal == Outcome::Nil && self.level >= Level::PIPELINES;
-            return Ok(self.want_outcomes.then_some(refusal));
+            return Ok(self.want_outcomes.then_some(self.unexecuted(command, refusal)));
         }
         if self.stage.is_none() {
             self.reply_budget.begin(|| count_with_foreign(self.commands));
@@ -219,7 +219,10 @@ impl<'a> Batch<'a> {
                 self.has_refused |= !self.proposal.is_some_and(may_follow);
                 return Ok(None);
             }
-            Command::Exec(exec) => self.exec(command, exec)?,
+            Command::Exec(exec) => match self.exec(command, exec)? {
+                executed @ Outcome::All(_) => executed,
+                outcome => self.unexecuted(command, outcome),
+            },
             &Command::Scripted(Scripted::Replies(replies)) => {
                 return Ok(self.want_outcomes.then(|| Outcome::Value(replies.into())));
             }

@@ -1,7 +1,7 @@
 //! WATCH in the log: the states that it finds, and their check at EXEC.
 
 use super::apply::Batch;
-use crate::commands::Watch;
+use crate::commands::{Command, Watch};
 use crate::types::{KeyState, Outcome};
 
 impl Batch<'_> {
@@ -22,10 +22,19 @@ impl Batch<'_> {
         Outcome::States(states)
     }
 
+    /// The outcome of a command that is not executed. If later requests have guessed that it is,
+    /// the command is sent back, so that they are skipped.
+    #[cold]
+    pub fn unexecuted(&mut self, command: &Command<'_>, outcome: Outcome) -> Outcome {
+        let Command::Exec(exec) = command else { return outcome };
+        let is_guessed = exec.watched.iter().any(|(_, state)| *state == KeyState::GUESSED);
+        if is_guessed { self.send_back(command) } else { outcome }
+    }
+
     /// True if no watched key has changed. `None` if that depends on a WATCH that the log has not
     /// had, or has forgotten.
     pub fn are_as_watched(&self, watched: &[(&[u8], KeyState)]) -> Option<bool> {
-        for &(key, mut state) in watched {
+        for &(key, mut state) in watched.iter().filter(|it| it.1 != KeyState::GUESSED) {
             if let KeyState::Pending(watch, nth) = state {
                 state = self.store.completions.read().watched(self.proposal?, watch, nth)?;
             }

@@ -36,6 +36,11 @@ pub struct WatchId {
 }
 
 impl KeyState {
+    /// Stands among the watched keys of a transaction on whose execution later requests rely. It
+    /// always holds, and the log sends that transaction back instead of failing it. As with any
+    /// pending state, only the session sends it again.
+    pub const GUESSED: KeyState = KeyState::Pending(WatchId { client: u64::MAX, number: 0 }, 0);
+
     /// True if only the log knows it.
     pub fn is_pending(self) -> bool {
         matches!(self, KeyState::Pending(..))

@@ -11,7 +11,7 @@ use nodesync::protocol::{
     Tracking, Work,
 };
 use nodesync::rng::Rng;
-use nodesync::types::{Level, NodeId, Outcome, Rejected, Unknown, Unserved};
+use nodesync::types::{KeyState, Level, NodeId, Outcome, Rejected, Unknown, Unserved};
 
 use super::driven::{LoggedStore, NOW, request};
 
@@ -28,6 +28,8 @@ const REQUESTS: &str = "SET $ #|SET $ #|INCR $|INCR $|GET $|GET $|MGET a b|DEL $
     MULTI;SET $ #;PUBLISH c #;EXEC|MULTI;EVAL count 1 $;GET $;EXEC|MULTI;SELECT 1;INCR $;EXEC|\
     MULTI;SELECT 1;INCR $;SELECT 0;EXEC|WATCH $;MULTI;PING;EXEC|MULTI;SELECT 2;EXEC|\
     WATCH $;GET $;MULTI;INCR $;EXEC|WATCH $;INCR $;MULTI;SELECT 1;EXEC|\
+    WATCH $;INCR $;MULTI;SELECT 2;INCR $;EXEC|WATCH $;INCR $;MULTI;EVAL count 1 $;SELECT 0;EXEC|\
+    MULTI;INCR $;SELECT 0;EXEC|MULTI;PUBLISH c #;SELECT 1;EXEC|SELECT x|SELECT 99;GET $;SELECT 1|\
     CLIENT TRACKING ON NOLOOP|CLIENT TRACKING OFF|CLIENT GETREDIR|CLIENT TRACKING ON REDIRECT 1#|\
     CLIENT TRACKING OFF;CLIENT TRACKING ON BCAST PREFIX $|\
     CONSISTENCY eventual|CONSISTENCY strong|READONLY|READWRITE|WITH eventual SET $ #";
@@ -96,7 +98,8 @@ fn next_run(session: &mut Session) -> Option<Work> {
 
 /// True for an EXEC that names a WATCH. The model's log keeps none, so the session fills them in.
 fn is_pending(command: &Command<'_>) -> bool {
-    matches!(command, Command::Exec(it) if it.watched.iter().any(|(_, state)| state.is_pending()))
+    let names_watch = |state: KeyState| state.is_pending() && state != KeyState::GUESSED;
+    matches!(command, Command::Exec(it) if it.watched.iter().any(|(_, state)| names_watch(*state)))
 }
 
 impl Model {
@@ -151,6 +154,7 @@ impl Model {
                     }
                     self.session.finish_ask(Reply::Integer(7));
                 }
+                Work::Rewind => self.flights.clear(),
                 Work::Resume => {
                     let flight = self.flights.pop_front().expect("it was launched ahead");
                     self.finish(flight);
@@ -266,13 +270,14 @@ impl Model {
 
     fn run(&mut self, command: &Command<'_>) -> Outcome {
         let changes_data = |it: &Command<'_>| it.is_write() && !it.is_message();
-        self.writes += usize::from(match command {
+        let is_write = match command {
             Command::Exec(it) => {
                 Command::decode_all(it.commands).flatten().any(|it| changes_data(&it))
             }
             command => changes_data(command),
-        });
+        };
         let outcome = self.store.run(command);
+        self.writes += usize::from(is_write && !matches!(outcome, Outcome::Elsewhere(_)));
         if command.is_write() {
             let published = self.store.writer.published().to_vec();
             published.iter().for_each(|it| self.publish(&it.message));
@@ -282,7 +287,8 @@ impl Model {
 
     fn write(&mut self, commands: &[u8]) -> Vec<Outcome> {
         let commands = Command::decode_all(commands).map(Result::unwrap);
-        commands.take_while(|it| !is_pending(it)).map(|command| self.run(&command)).collect()
+        let outcomes = commands.take_while(|it| !is_pending(it)).map(|it| self.run(&it));
+        outcomes.take_while(|it| !matches!(it, Outcome::Elsewhere(_))).collect()
     }
 
     fn publish(&mut self, message: &[u8]) {
@@ -295,9 +301,12 @@ impl Model {
         let len = job.steps.len();
         let says = |at: &usize| matches!(&job.steps[*at], Step::Run(it) if it.script() == b"say");
         let barrier = (job.publish_barrier.unwrap_or(len)..len).find(says).unwrap_or(len);
-        let comes_back = |step: &Step| match step {
-            Step::Logged(it) => Command::decode_all(it).flatten().any(|it| is_pending(&it)),
+        let comes_back = |step: &Step| {
+            match step {
+            Step::Logged(it) => Command::decode_all(it).flatten().any(|it| {
+ matches!(it, Command::Exec(it) if it.watched.iter().any(|it| it.1.is_pending())) }),
             _ => job.watched.iter().any(|(_, state)| state.is_pending()),
+        }
         };
         let barrier = barrier.min(job.steps.iter().position(comes_back).unwrap_or(len));
         let done = barrier.min(self.rng.below(3 * len as u64) as usize);
@@ -400,12 +409,12 @@ fn only_barriers_hold_back_a_later_write() {
     };
     let passed = "PING|HELLO 3|SELECT 1|CLIENT REPLY OFF|PUBLISH c m|GET|WATCH a|EVAL s 0|\
         WATCH a;MULTI;INCR a;EXEC|MULTI;EVAL s 0;PUBLISH c m;EXEC|COMMAND COUNT|\
-        MULTI;SELECT 1;EXEC|\
+        MULTI;SELECT 1;EXEC|MULTI;SELECT 1;INCR a;EXEC|WATCH a;MULTI;SELECT 1;EXEC|\
         MULTI;SELECT 1;INCR a;SELECT 0;EXEC|MULTI;SELECT 1;INCR a;EXEC;SELECT 0|\
         WATCH a;GET a;MULTI;INCR a;EXEC|CLIENT TRACKING ON NOLOOP;INCR a;CLIENT TRACKING OFF";
     passed.split('|').for_each(|it| assert!(launches(it), "{it}"));
     let barriers = "AUTH p|HELLO 3 AUTH u p|READONLY|INFO|BLPOP l 1|SCAN 0|WITH eventual GET a|\
-        MULTI;SELECT 1;INCR a;EXEC|WATCH a;MULTI;SELECT 1;EXEC|SUBSCRIBE c|\
+        MULTI;SELECT 1;INCR a;EXEC;CLIENT TRACKING ON|SUBSCRIBE c|\
         CLIENT SETNAME slot-aware";
     barriers.split('|').for_each(|it| assert!(!launches(it), "{it}"));
 }
@@ -449,6 +458,36 @@ fn after_an_unknown_outcome_only_the_last_eventual_reads_are_served() {
     session.finish_write(Err(Unknown::ResultLost.into()), None);
     assert_eq!(output(&mut session).matches("-UNKNOWN").count(), 3);
     assert_eq!((session.next(), session.commands_under_way()), (Work::ReadLocal, 1));
+}
+
+#[test]
+fn requests_are_read_again_only_if_their_database_is_certainly_wrong() {
+    let (refused, unknown) = (Unserved::from(Rejected::NoQuorum), Unknown::TimedOut.into());
+    for (why, is_followed, next, database) in [
+        (refused, true, Work::Rewind, 0),
+        (unknown, true, Work::Resume, 1),
+        (unknown, false, Work::Wait, 0),
+    ] {
+        let mut session = writing("MULTI;SELECT 1;INCR a;EXEC");
+        if is_followed {
+            send(&mut session, "INCR b");
+            assert!(session.next_ahead().is_some());
+        }
+        session.finish_write(Err(why), None);
+        assert_eq!((session.next(), session.profile().database.0), (next, database));
+    }
+}
+
+#[test]
+fn a_rewind_loses_no_invalidation() {
+    let mut session = writing("HELLO 3;MULTI;SELECT 1;INCR a;EXEC");
+    session.set_tracking(Some(Tracking::default()));
+    send(&mut session, "GET k");
+    assert_eq!(session.next_ahead(), Some(Work::Read));
+    assert!(session.push(&Push::invalidation(None)));
+    session.finish_write(Ok(vec![Outcome::Nil]), LEADER);
+    assert_eq!([session.next(), session.next()], [Work::Rewind, Work::Read]);
+    assert_eq!(output(&mut session), "_ >2 $10 invalidate _ ");
 }
 
 #[test]

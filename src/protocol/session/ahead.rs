@@ -47,7 +47,8 @@ impl Session {
         self.other_reply_bytes = self.others.iter().map(|run| run.reply_bytes).sum();
         let mut taken = Taken::Done;
         while !self.input.unread().is_empty() && matches!(taken, Taken::Done) {
-            taken = self.take_request();
+            taken =
+                if self.guesses.is_empty() { self.take_request() } else { self.take_on_guess() };
         }
         // The next run needs the estimate for the last command too.
         self.expects_long_replies();
@@ -85,17 +86,20 @@ impl Session {
         self.input.unread().len() < UNREAD_BYTES_MAX && self.may_run_ahead()
     }
 
+    /// True if the current request or transaction is too long to overlap with others.
+    pub(super) fn is_long(&self) -> bool {
+        self.long.permit.is_some() || self.transaction.queued_len() >= UNREAD_BYTES_MAX
+    }
+
     fn may_run_ahead(&self) -> bool {
         let is_waiting = self.in_progress == InProgress::Run && self.run.phase == Phase::Launched;
         let is_first_of_chain = is_waiting && self.run.needs_majority() && !self.run.is_barrier;
-        let is_long =
-            self.long.permit.is_some() || self.transaction.queued_len() >= UNREAD_BYTES_MAX;
         // A client that does not read its replies must come to rest, where the session can end it.
         let is_reading = self.unread.min(self.output.len()) == 0 && !self.is_output_full();
         is_first_of_chain
             && self.conn.overlaps_runs()
             && !self.conn.closing
-            && !is_long
+            && !self.is_long()
             && is_reading
             && self.others.len() < RUNS_MAX
             && self.run.own_bytes() + self.conn.calls.request_bytes() + self.later_bytes()
@@ -176,7 +180,8 @@ impl Session {
         if self.others.is_empty() {
             return 0;
         }
-        self.others.iter().map(|it| size_of::<Run>() + it.own_bytes() + it.calls.own_bytes()).sum()
+        let bytes = |it: &Run| size_of::<Run>() + it.own_bytes() + it.calls.own_bytes();
+        self.others.iter().map(bytes).sum::<usize>() + self.guesses.own_bytes()
     }
 
     /// Makes the next run the oldest, and answers the requests before its first command.

@@ -15,7 +15,7 @@ use crate::types::{Key, KeyState, Outcome};
 impl Session {
     /// EXEC: the queued commands become one operation of the store, or one job.
     pub(super) fn exec(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
-        let Some(pending) = self.pending_states() else { return Taken::NotYet };
+        let Some(mut pending) = self.pending_states() else { return Taken::NotYet };
         let is_local = self.transaction.commands().is_empty()
             && !self.transaction.has_script()
             && !self.transaction.watches();
@@ -43,7 +43,11 @@ impl Session {
         if !needs_store && messages.is_empty() {
             return self.exec_without_store(len, spec);
         }
-        let carried = messages.len();
+        let (carried, guesses) = (messages.len(), self.may_guess());
+        // Messages alone cannot fail, and a job gets this state whenever it is made.
+        if guesses && needs_store && !self.transaction.has_script() {
+            pending.push((Key::from(&b""[..]), KeyState::GUESSED));
+        }
         if !self.push_transaction(&pending, messages, needs_store) {
             return Taken::NotYet;
         }
@@ -54,6 +58,9 @@ impl Session {
         if !pending.is_empty() {
             let position = self.run.len() - 1;
             reply.pending = Some(Box::new(LateStates { position, answers: Vec::new() }));
+        }
+        if guesses {
+            self.guess(&reply);
         }
         self.run.note_exec(reply);
         self.joined(len, spec)
@@ -208,6 +215,7 @@ impl Session {
 
     /// Writes the reply to EXEC, or keeps a question that must be answered first.
     pub(super) fn reply_to_exec(&mut self, mut reply: ExecReply, outcome: Outcome) {
+        self.settle_guess(&reply, reply.is_executed(&outcome));
         let response = reply.finish(outcome, &mut self.conn);
         self.continue_exec(reply, response);
     }

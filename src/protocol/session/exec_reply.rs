@@ -126,14 +126,23 @@ impl ExecReply {
         }
     }
 
+    /// Whether the transaction counts as executed after this outcome. `None` if that is unknown.
+    pub fn is_executed(&self, outcome: &Outcome) -> Option<bool> {
+        match outcome {
+            Outcome::Failed(Failure::Unserved(Unserved::Unknown(_))) => None,
+            Outcome::Failed(_) => Some(self.is_local),
+            outcome => Some(matches!(outcome, Outcome::All(_))),
+        }
+    }
+
     /// Continues after the store has executed the transaction, with `outcome`. Returns the reply to
     /// EXEC, or a question that must be answered first.
     pub fn finish(&mut self, mut outcome: Outcome, conn: &mut ConnState) -> Response {
-        let may_be_done = |it: &Failure| matches!(it, Failure::Unserved(Unserved::Unknown(_)));
-        if self.is_local && matches!(&outcome, Outcome::Failed(it) if !may_be_done(it)) {
+        let is_executed = self.is_executed(&outcome) == Some(true);
+        if is_executed && matches!(outcome, Outcome::Failed(_)) {
             outcome = Outcome::All(Vec::new());
         }
-        self.settle_database(matches!(outcome, Outcome::All(_)), conn);
+        self.settle_database(is_executed, conn);
         let mut outcomes = match outcome {
             Outcome::All(outcomes) => outcomes,
             refusal @ Outcome::Error(_) => return Response::plain(Reply::of(refusal)),

@@ -301,6 +301,7 @@ impl Session {
                 return true;
             }
             let refused = self.run.transactions.pop_front().expect("each EXEC has one");
+            self.settle_guess(&refused, (!may_be_done).then_some(false));
             refused.settle_database(false, &mut self.conn);
             if reply == Reply::Unserved(Rejected::OutOfMemory.into()) {
                 reply = Reply::error(DISCARDED_FOR_MEMORY);

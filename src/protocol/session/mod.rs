@@ -17,6 +17,7 @@
 //!         ReadLocal         => finish_read(access to the state of this node)
 //!         Script { .. }     => run take_job(), then finish_job(its end)
 //!         Resume            => finish the oldest run that next_ahead() has launched
+//!         Rewind            => forget all runs that next_ahead() has launched
 //!         Ask(question)     => finish_ask(answer)
 //!         Delay(failures)   => wait a while, write nothing meanwhile
 //!         Pause(time)       => the same for this time
@@ -42,6 +43,7 @@ mod exec;
 mod exec_reply;
 mod finish;
 mod first_lines;
+mod guesses;
 mod late_reads;
 mod long_request;
 mod messages;
@@ -82,6 +84,7 @@ use crate::protocol::framing::resp::{BadRequest, Parser, Rest, TooLong};
 use crate::protocol::server::info::{Limits, ServerInfo};
 use crate::protocol::session::exec_reply::ExecReply;
 use crate::protocol::session::first_lines::{FirstLines, Speaker};
+use crate::protocol::session::guesses::Guesses;
 use crate::protocol::session::long_request::LongRequest;
 use crate::protocol::session::run::{Phase, Run};
 use crate::protocol::session::transaction::Transaction;
@@ -114,6 +117,7 @@ pub struct Session {
     other_reply_bytes: u64,
     value_size: Option<ValueSize>,
     transaction: Transaction,
+    guesses: Guesses,
     in_progress: InProgress,
     /// The results of writes whose replies wait for room in the output, or for `question`.
     unreplied: Option<WriteResults>,
@@ -217,6 +221,7 @@ impl Session {
             other_reply_bytes: 0,
             value_size: None,
             transaction: Transaction::default(),
+            guesses: Guesses::default(),
             in_progress: InProgress::Nothing,
             unreplied: None,
             question: None,
@@ -319,6 +324,9 @@ impl Session {
         }
         self.settle();
         if !self.others.is_empty() && self.run.is_empty() {
+            if self.guesses.must_rewind {
+                return self.rewind();
+            }
             self.advance();
             return self.next();
         }

@@ -144,6 +144,8 @@ pub(super) struct Run {
     pub(super) keys: RunKeys,
     /// True if the reply to its EXEC can change the connection, so that no later request is read.
     pub(super) is_barrier: bool,
+    /// True if later runs rely on the execution of its last command, which is an EXEC.
+    pub(super) is_guessed: bool,
     /// The memory of the fields from `job_watches` on. They are all empty while it is 0.
     extra_bytes: usize,
     /// The commands that the driver has, unless it has all the unanswered ones.
@@ -381,6 +383,11 @@ impl Run {
         self.is_closed |= self.is_barrier;
         self.add_bytes(reply.own_bytes());
         self.transactions.push_back(reply);
+    }
+
+    /// Closes it after an EXEC on which the session guesses, so that a rewind drops whole runs.
+    pub(super) fn end_with_guess(&mut self) {
+        (self.is_guessed, self.is_closed) = (true, true);
     }
 
     /// Adds a request or a message that waits for the replies to all commands so far.

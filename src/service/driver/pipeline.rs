@@ -193,6 +193,12 @@ impl Pipeline {
         run
     }
 
+    /// Drops the later runs after their chain has come back. A late ReadIndex is ignored.
+    pub fn clear(&mut self) {
+        debug_assert!(self.jobs == 0 && self.writes_in_flight().next().is_none());
+        (self.later, self.sent_end, self.linked_end) = (VecDeque::new(), 0, 0);
+    }
+
     /// Lets the oldest run wait for this request.
     pub fn set_oldest(&mut self, sent: SentRun) {
         (self.oldest, self.is_stalled) = (Some(sent), false);
@@ -226,7 +232,7 @@ impl Pipeline {
             match &run.state {
                 RunState::Unsent => break,
                 _ if run.has_asked_to_read() => {}
-                RunState::Answered(_, answer) if !is_complete(answer) => return None,
+                RunState::Answered(way, answer) if !is_complete(way, answer) => return None,
                 _ => self.linked_end = self.sent_end + 1,
             }
             self.sent_end += 1;
@@ -264,7 +270,7 @@ impl Pipeline {
         let Some(sent) = self.oldest.take_if(|sent| sent.tag == tag) else { return false };
         self.jobs -= usize::from(matches!(sent.way, SentAs::Job(_)));
         if self.has_later_runs() {
-            self.note_answer(sent.way.is_in_chain() && !is_complete(answer));
+            self.note_answer(sent.way.is_in_chain() && !is_complete(&sent.way, answer));
         }
         true
     }
@@ -276,7 +282,7 @@ impl Pipeline {
         let Some((index, sent)) = all.find(|(_, sent)| sent.tag == tag) else { return };
         let way = sent.way.clone();
         self.jobs -= usize::from(matches!(way, SentAs::Job(_)));
-        let breaks_chain = way.is_in_chain() && !is_complete(&answer);
+        let breaks_chain = way.is_in_chain() && !is_complete(&way, &answer);
         self.later[index].state = match answer {
             ClientAnswer::Outcomes(all, _) if all.iter().all(is_sent_back) => RunState::Unsent,
             // The client's own requests may have filled the node's queue.
@@ -330,8 +336,10 @@ impl Pipeline {
 }
 
 /// True if each command of a write or a job has its final result, so that later ones take effect.
-fn is_complete(answer: &ClientAnswer<'_>) -> bool {
+fn is_complete(way: &SentAs, answer: &ClientAnswer<'_>) -> bool {
     match answer {
+        // A job whose last round was refused has an error for each step, and no rest.
+        _ if matches!(way, SentAs::Job(job) if job.has_completed() == Some(false)) => false,
         ClientAnswer::Outcomes(outcomes, _) => !outcomes.iter().any(is_sent_back),
         ClientAnswer::Job(end) => match &**end {
             JobEnd::Done { rest, .. } => rest.is_empty(),

@@ -130,7 +130,7 @@ impl RunWait {
                 view.note_wrong_password();
                 return Polled::Need(Next::Delay(wrong_password_delay(wrong_passwords)));
             }
-            Work::Resume => unreachable!("the pipeline has the work of that run"),
+            Work::Resume | Work::Rewind => unreachable!("the pipeline has those runs"),
         };
         self.poll(cx, view)
     }

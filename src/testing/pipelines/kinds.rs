@@ -42,6 +42,10 @@ pub enum Kind {
     MultiPublish,
     /// A transaction ends in database 0. The next request selects that of the keys again.
     MultiSelect,
+    MultiScriptSelect,
+    /// Sets a new key in the database that such a transaction has left. Then it deletes that key in
+    /// database 0, and in that of the other keys.
+    Probe,
     /// With NOLOOP, each run with a write has an entry of its own.
     TrackingOn,
     TrackingOff,
@@ -117,7 +121,13 @@ impl Kind {
                 | Kind::MultiScript
                 | Kind::MultiPublish
                 | Kind::MultiSelect
+                | Kind::MultiScriptSelect
         )
+    }
+
+    /// True for a transaction that changes the database.
+    pub fn selects(self) -> bool {
+        matches!(self, Kind::MultiSelect | Kind::MultiScriptSelect)
     }
 
     /// The words of its commands.
@@ -132,6 +142,17 @@ impl Kind {
             Kind::MultiScript => return multi(vec!["GET", other], rewrite),
             Kind::MultiPublish => return multi(append, publish),
             Kind::MultiSelect => return multi(append, vec!["SELECT", "0"]),
+            Kind::MultiScriptSelect => return multi(rewrite, vec!["SELECT", "0"]),
+            Kind::Probe => {
+                let (set, delete) = (vec!["SET", mark, "1"], || vec!["DEL", mark]);
+                return vec![
+                    set,
+                    vec!["SELECT", "0"],
+                    delete(),
+                    vec!["SELECT", database],
+                    delete(),
+                ];
+            }
             Kind::TrackingOn => vec!["CLIENT", "TRACKING", "ON", "NOLOOP"],
             Kind::TrackingOff => vec!["CLIENT", "TRACKING", "OFF"],
             Kind::TrackingChange => {
@@ -168,13 +189,13 @@ impl Kind {
         use Kind::*;
         match self {
             Append | EventualAppend | ScriptRewrite | ScriptUndeclared | ScriptPublish
-            | MultiPublish | MultiSelect => &[Access::Append(0)],
+            | MultiPublish | MultiSelect | MultiScriptSelect => &[Access::Append(0)],
             Get | ScriptRead | ScriptError => &[Access::Read(0)],
             ScriptOfTwoKeys | MultiScript => &[Access::Read(1), Access::Append(0)],
             Multi => &[Access::Append(0), Access::Append(1)],
             MultiRead => &[Access::Read(0), Access::Read(1)],
             ScriptMissing | Watch | Unwatch | Publish | Ping | Select | Malformed => &[],
-            TrackingOn | TrackingOff | TrackingChange | ReadOnly => &[],
+            TrackingOn | TrackingOff | TrackingChange | ReadOnly | Probe => &[],
         }
     }
 

@@ -27,6 +27,7 @@ use crate::testing::linearizability::Seen;
 use crate::testing::serializability::{End, Id, Transaction};
 
 const REPLIES_FIT: &str = "replies come in their connection's order";
+const SELECT_FITS: &str = "only an executed transaction changes the database";
 
 /// A client with this many requests in flight sends no more.
 const IN_FLIGHT_MAX: usize = 32;
@@ -53,6 +54,8 @@ pub struct Setting {
     pub may_lack_transactions: bool,
     /// True if the user may lack a right, such as that to publish.
     pub may_lack_rights: bool,
+    /// True if requests rely on the SELECT of a transaction. `database` must not be 0 then.
+    pub probes_databases: bool,
     /// True if the caller hears every message. A subscriber misses some when it reconnects.
     pub hears_all: bool,
 }
@@ -72,6 +75,7 @@ pub struct Pipeline {
     open: VecDeque<(Id, usize)>,
     latest_sent: Option<Id>,
     latest_done: Option<Id>,
+    latest_end: Option<End>,
     /// True if a WATCH was sent, and no request that ends it.
     has_sent_watch: bool,
     /// The WATCH that holds after the latest reply.
@@ -171,11 +175,15 @@ impl Pipelines {
                 break;
             }
             let latest = pipeline.latest_sent.map(|id| self.record.requests[id].kind);
+            let probes = self.setting.probes_databases;
             let kind = match Kind::draw(rng, pipeline.has_scripts) {
+                _ if probes && latest.is_some_and(Kind::selects) => Kind::Probe,
                 _ if matches!(latest, None | Some(Kind::MultiSelect)) => Kind::Select,
                 _ if mem::take(&mut pipeline.wants_readonly) => Kind::ReadOnly,
                 // The checks follow one watched key.
                 Kind::Watch if pipeline.has_sent_watch => Kind::Multi,
+                Kind::Multi | Kind::MultiRead if probes => Kind::MultiSelect,
+                Kind::MultiScript if probes => Kind::MultiScriptSelect,
                 kind => kind,
             };
             let first = self.keys_of(self.requests() / GENERATION_REQUESTS).start;
@@ -234,10 +242,16 @@ impl Pipelines {
         else {
             return Err((REPLIES_FIT, format!("no request has asked for {replies:?}")));
         };
+        if self.record.requests[id].kind == Kind::Probe {
+            return self.judge_probe(pipeline, id, replies);
+        }
         if !queued.iter().all(|reply| matches!(reply, Ok(Seen::Done) | Err(_))) {
             return Err(self.misfit(id, &replies));
         }
         let end = self.take_reply(pipeline, id, last, returned)?;
+        // Any other error may be that of one command in an executed transaction.
+        let is_of_exec = |it: &String| it.starts_with("EXECABORT") || it.starts_with("CLUSTERDOWN");
+        pipeline.latest_end = last.as_ref().err().is_none_or(is_of_exec).then_some(end);
         let is_done = matches!(end, End::Done(_));
         let Sent { kind, keys: [key, _], .. } = self.record.requests[id];
         let transaction = &mut self.record.history.transactions[id];
@@ -256,6 +270,20 @@ impl Pipelines {
             pipeline.latest_done = Some(id);
         }
         Ok(end)
+    }
+
+    /// Judges the databases in which a probe has found its key. It has no place in the history.
+    fn judge_probe(&self, pipeline: &Pipeline, id: Id, replies: &[Reply]) -> Result<End, Finding> {
+        let [in_new, in_old] = [2, 4].map(|at| matches!(replies[at], Ok(Seen::Integer(1))));
+        let is_wrong = match pipeline.latest_end {
+            Some(End::Done(_)) => in_old,
+            Some(End::Refused) => in_new,
+            _ => in_new && in_old,
+        };
+        if is_wrong {
+            return Err((SELECT_FITS, format!("{replies:?} for{}", self.record.describe(&[id]))));
+        }
+        Ok(End::Unknown)
     }
 
     fn take_reply(
@@ -333,7 +361,7 @@ impl Pipelines {
             Seen::List(values) => values.as_slice(),
             value => std::slice::from_ref(value),
         };
-        let others = usize::from(matches!(kind, Kind::MultiPublish | Kind::MultiSelect));
+        let others = usize::from(kind == Kind::MultiPublish || kind.selects());
         if values.len() != kind.accesses().len() + others {
             return Err(self.misfit(id, seen));
         }

@@ -54,6 +54,7 @@ const MULTI_WITH_SCRIPT: &str = "MULTI; EVAL return(redis.call('INCR',KEYS[1])) 
 pub const WATCHED_SCRIPT: &str =
     "WATCH $; MULTI; EVAL return(redis.call('INCR',KEYS[1])) 1 $; EXEC";
 const TRACKED_WRITE: &str = "CLIENT TRACKING ON NOLOOP; INCR $; CLIENT TRACKING OFF";
+const SELECTING: &str = "MULTI; SELECT 1; INCR $; EXEC; SELECT 0";
 const MALFORMED: &str = "GET";
 
 /// One request of each kind. `$` stands for its key.
@@ -76,7 +77,7 @@ const KINDS: [(&str, Need); 20] = [
     ("WATCH $; MULTI; INCR $; EXEC", Need::Commit),
     ("WATCH $; GET $; MULTI; INCR $; EXEC", Need::Commit),
     (WATCHED_SCRIPT, Need::Commit),
-    ("MULTI; SELECT 1; INCR $; EXEC; SELECT 0", Need::Commit),
+    (SELECTING, Need::Commit),
     (TRACKED_WRITE, Need::Commit),
 ];
 
@@ -255,8 +256,9 @@ impl Case {
     fn most(&self, write: Cost, read: Cost) -> Cost {
         let Case { kinds, needs, is_staggered } = *self;
         let [first, second] = kinds;
-        let ends_run =
-            |kind: &&str| [MULTI_WITH_SCRIPT, WATCHED_SCRIPT, TRACKED_WRITE].contains(kind);
+        let ends_run = |kind: &&str| {
+            [MULTI_WITH_SCRIPT, WATCHED_SCRIPT, TRACKED_WRITE, SELECTING].contains(kind)
+        };
         let has_several_runs = is_staggered || kinds.iter().any(ends_run);
         let has_reads = needs.contains(&Need::ReadRound) || kinds.contains(&WATCHED_SCRIPT);
         // Thesis §6.4: a read cannot join a round that has begun before it came.
@@ -373,7 +375,6 @@ fn the_commits_for_an_unpredicted_result_do_not_grow_with_the_pipeline() {
         "INCR $; EVAL return(redis.call('INCR',ARGV[1])) 0 $",
         &format!("{SCRIPT}other; INCR $; {SCRIPT}"),
         &format!("INCR $; {PUBLISH}; {SCRIPT_THAT_PUBLISHES}"),
-        "MULTI; SELECT 1; INCR $; EXEC; INCR $",
     ] {
         let commits = commits_of("PING", requests, 20, HOP_MICROS);
         assert!(commits.iter().all(|commits| *commits <= 3), "{requests}: {commits:?}");
@@ -404,4 +405,28 @@ fn an_eventual_dbsize_shares_the_commit_of_the_writes_around_it() {
             assert_eq!(commits, [1, 1], "{mode}: {write}");
         }
     }
+}
+
+#[test]
+fn no_key_waits_for_the_database_of_a_logged_transaction() {
+    for (queued, next) in [
+        ("INCR $", "INCR $"),
+        ("INCR $", "GET $; PING; WATCH $; GET $"),
+        ("INCR $", SCRIPT),
+        (SCRIPT, "INCR $"),
+    ] {
+        let requests = [1, 0].map(|it| format!("MULTI; SELECT {it}; {queued}; EXEC; {next}"));
+        // A node has eight rounds of scripts in flight. And a script that arrives alone may need
+        // the unpredicted result of a write, as in any database.
+        let (repeats, most) = if [queued, next].contains(&SCRIPT) { (2, 2) } else { (10, 1) };
+        let commits = commits_of("PING", &requests.join("; "), repeats, SLOW_HOP_MICROS);
+        assert!(commits[0] == 1 && commits[1] <= most, "{requests:?}: {commits:?}");
+    }
+}
+
+#[test]
+fn only_the_first_of_many_failing_transactions_is_guessed() {
+    let requests = "WATCH $; INCR $; MULTI; SELECT 1; INCR $; EXEC";
+    let commits = commits_of("PING", requests, 8, HOP_MICROS);
+    assert!(commits.iter().all(|commits| *commits <= 8 + 2), "{commits:?}");
 }

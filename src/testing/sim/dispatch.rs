@@ -6,7 +6,6 @@
 use std::cmp::Reverse;
 
 use crate::clock::Now;
-use crate::testing::sim::features::Feature;
 use crate::testing::sim::state::SimEvent;
 use crate::testing::sim::world::World;
 
@@ -29,7 +28,7 @@ impl World {
             self.now = next.at;
             self.steps += 1;
             self.happen(next.event);
-            if self.plan.has(Feature::Pipelines) {
+            if self.plan.features.has_pipeliners() {
                 self.hear_pipeliners();
             }
         }

@@ -101,10 +101,13 @@ pub enum Feature {
     Archive,
     /// Nodes keep the states before flushes. In the end the power fails after a flush.
     KeptFlushes,
+    /// Clients pipeline requests that rely on the SELECT of a transaction in flight.
+    GuessedDatabases,
 }
 
 /// The pairs that no run has, each with its reason. A seed that draws both keeps the first.
-const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 14] = [
+const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 15] = [
+    (Feature::Replicaof, Feature::GuessedDatabases, "a follower takes no client's write"),
     (Feature::Replicaof, Feature::KeptFlushes, "no client can flush a follower"),
     (Feature::Replicaof, Feature::ValueFiles, "a follower takes no client's write"),
     (Feature::Replicaof, Feature::TimelyReads, "no simulated client reads keys of a follower"),
@@ -132,7 +135,7 @@ impl Feature {
             BusyKeys | FatalScripts | LongResponses | StagedValues | WorkingMemory => 4,
             StuckLogs | CrashLoops | HeavyTransactions | LongRequests | LongCalls => 3,
             EntryCache => 2,
-            SearchBatches => 6,
+            SearchBatches | GuessedDatabases => 6,
             KeyFiles => 2,
             ValueFiles => 3,
             Archive | KeptFlushes => 3,
@@ -158,6 +161,7 @@ impl Feature {
             Feature::LongRequests if groups > 1 => Some("the turn concerns a single group"),
             Feature::FatalScripts if groups > 1 => Some("delegation concerns a single group"),
             Feature::KeptFlushes if groups > 1 => Some("a kept state concerns a single node"),
+            Feature::GuessedDatabases if groups > 1 => Some("only a single group has guesses"),
             Feature::CrashLoops if groups > 1 => Some("a crash loop concerns a single node"),
             Feature::FullDisks | Feature::StuckLogs if groups > 1 => {
                 Some("only the run of a single group fills its disks")
@@ -219,6 +223,11 @@ impl Features {
     /// True if the set contains the feature.
     pub fn has(self, feature: Feature) -> bool {
         self.with(feature) == self
+    }
+
+    /// True if clients send mixed pipelines.
+    pub(super) fn has_pipeliners(self) -> bool {
+        self.has(Feature::Pipelines) || self.has(Feature::GuessedDatabases)
     }
 
     /// The set with this feature added.

@@ -242,6 +242,9 @@ impl Plan {
         if !self.has(Feature::FullDisks) {
             self.settings.snapshot_retry_delay = None;
         }
+        if !self.has(Feature::GuessedDatabases) {
+            self.limits.guesses_max = 0;
+        }
         if self.has(Feature::SlowScripts) {
             self.slow_script_every = 10;
         }
@@ -263,7 +266,7 @@ impl Plan {
             self.limits.request_bytes_max = self.limits.request_bytes_max.max(1 << 10);
         }
         // Their requests are long.
-        if self.has(Feature::Json) || self.has(Feature::Pipelines) || self.has_searchers() {
+        if self.has(Feature::Json) || self.features.has_pipeliners() || self.has_searchers() {
             self.limits.request_bytes_max = self.limits.request_bytes_max.max(1 << 20);
         }
         // With several groups, database 0 holds the bank and the keys of all clients.
@@ -274,7 +277,7 @@ impl Plan {
             self.limits.request_bytes_max = self.limits.request_bytes_max.max(1 << 10);
             self.clients = self.clients.max(4);
         }
-        if self.has(Feature::Pipelines) {
+        if self.features.has_pipeliners() {
             // Early faults or old programs would keep many clusters at the first feature level.
             (self.quiet, self.old_programs) = (self.quiet.max(Duration::from_secs(1)), false);
         }

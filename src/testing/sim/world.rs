@@ -233,7 +233,7 @@ impl World {
         if self.plan.has_searchers() {
             self.begin_search();
         }
-        if self.plan.has(Feature::Pipelines) {
+        if self.plan.features.has_pipeliners() {
             self.begin_pipeliners();
         }
         self.schedule(self.now + self.plan.quiet, SimEvent::Fault);

@@ -50,6 +50,7 @@ impl<'a> Pipeliners<'a> {
             has_groups: board.groups > 1,
             may_lack_transactions: !board.has_transactions,
             may_lack_rights: true,
+            probes_databases: false,
             hears_all: false,
         };
         Pipeliners { board, workload: Mutex::new(Pipelines::new(setting)) }

@@ -80,7 +80,11 @@ impl World {
             self.pipeliners.is_served = replies.iter().all(Result::is_ok);
             match self.pipeliners.workload.end(pipeline, &replies, self.load.moment()) {
                 Ok(End::Done(_)) if matches!(replies[..], [_, .., Ok(Seen::List(_))]) => {
-                    self.coverage.exercise(Feature::Pipelines)
+                    for feature in [Feature::Pipelines, Feature::GuessedDatabases] {
+                        if self.plan.has(feature) {
+                            self.coverage.exercise(feature);
+                        }
+                    }
                 }
                 Ok(_) => {}
                 Err((invariant, how)) => self.fail(invariant, how),

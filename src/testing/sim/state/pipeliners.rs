@@ -37,6 +37,7 @@ pub fn workload(groups: usize, features: Features, restores: usize) -> Box<Pipel
         has_groups,
         may_lack_transactions: has_groups && features.has(Feature::UpgradeFrom6),
         may_lack_rights: false,
+        probes_databases: features.has(Feature::GuessedDatabases),
         hears_all: !has_groups,
     }))
 }
