@@ -115,14 +115,30 @@ const fn insert(row: CommandSpec, is_sub: bool, rows: &mut [CommandSpec], count:
         return count;
     }
     if !rows.is_empty() {
+        let position = position_of(row.name, rows.split_at(count).0);
         let mut at = count;
-        while at > 0 && is_less(row.name, rows[at - 1].name) {
+        while at > position {
             rows[at] = rows[at - 1];
             at -= 1;
         }
         rows[at] = row;
     }
     count + 1
+}
+
+/// The position that `name` takes among sorted rows. The compiler's interpreter is slow: a linear
+/// search would add seconds to every build.
+const fn position_of(name: &str, rows: &[CommandSpec]) -> usize {
+    let (mut start, mut end) = (0, rows.len());
+    while start < end {
+        let middle = (start + end) / 2;
+        if is_less(name, rows[middle].name) {
+            end = middle;
+        } else {
+            start = middle + 1;
+        }
+    }
+    start
 }
 
 /// The part of a name before `|`.
