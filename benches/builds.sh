@@ -11,7 +11,8 @@
 set -euo pipefail
 
 readonly RELEASE=57783fee PERCENT_MAX=150 ROUNDS=5
-readonly QUICK_BUILD=(cargo build --quiet --profile quick --no-default-features --features console --bin nodesync)
+readonly QUICK_BUILD=(cargo build --quiet --profile quick --package nodesync-quick --features mlua-sys/external)
+readonly OLD_QUICK_BUILD=(cargo build --quiet --profile quick --no-default-features --features console --bin nodesync)
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
@@ -48,7 +49,7 @@ compare_speed() {
 
 case ${1:-} in
     start)
-        release=$(seconds "$RELEASE" "${QUICK_BUILD[@]}")
+        release=$(seconds "$RELEASE" "${OLD_QUICK_BUILD[@]}")
         own=$(seconds HEAD "${QUICK_BUILD[@]}")
         allowed=$((release * PERCENT_MAX / 100))
         echo "$own s; $RELEASE takes $release s, so $allowed s are allowed"

@@ -126,7 +126,7 @@ fn copy(from: &Path, to: &Path) {
 fn build(mutants: &[Mutant]) -> PathBuf {
     let work = Path::new(env!("CARGO_TARGET_TMPDIR")).join("mutants");
     let _ = fs::remove_dir_all(work.join("source"));
-    for folder in ["src", "benches"] {
+    for folder in ["src", "benches", "packaging/quick"] {
         copy(&root().join(folder), &work.join("source").join(folder));
     }
     for file in ["Cargo.toml", "Cargo.lock", "build.rs"] {

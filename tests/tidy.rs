@@ -352,7 +352,7 @@ fn sources() -> Vec<Source> {
     }
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut sources = Vec::new();
-    for dir in ["src", "tests", "benches"] {
+    for dir in ["src", "tests", "benches", "packaging"] {
         collect(root, &root.join(dir), &mut sources);
     }
     assert!(sources.len() > 50, "only {} files found", sources.len());
@@ -570,6 +570,29 @@ fn rooms_use_only_what_they_may() {
 fn files_are_of_bearable_length_and_finished() {
     let wrong: Vec<_> = sources().iter().flat_map(shapeless).collect();
     assert_none("a file is out of shape", &wrong);
+}
+
+/// Only the nightly compiles `packaging/quick`, and a wrong version of Luau might even link.
+#[test]
+fn the_quick_build_has_the_libraries_of_the_program() {
+    let lock: toml::Table = include_str!("../Cargo.lock").parse().unwrap();
+    // The lock file adds the version to a name if it holds several versions.
+    let libraries_of = |name: &str| -> BTreeSet<&str> {
+        let mut packages = lock["package"].as_array().unwrap().iter();
+        let package = packages.find(|it| it["name"].as_str() == Some(name)).unwrap();
+        package["dependencies"].as_array().unwrap().iter().filter_map(|it| it.as_str()).collect()
+    };
+    let mut sources = sources();
+    sources.retain(|it| it.is_program() && ["main", "command_line"].contains(&it.room()));
+    let is_used = |library: &&str| {
+        let name = library.split(' ').next().unwrap().replace('-', "_");
+        sources.iter().flat_map(Source::paths).any(|(_, path)| is_within(path, &name))
+    };
+    let mut needed = BTreeSet::from(["nodesync", "mlua-sys", "luau0-src"]);
+    needed.extend(libraries_of("nodesync").into_iter().filter(is_used));
+    // Only the feature `tools` uses these.
+    needed.retain(|library| !["clap_complete", "clap_mangen"].contains(library));
+    assert_eq!(libraries_of("nodesync-quick"), needed, "packaging/quick/Cargo.toml");
 }
 
 #[test]
