@@ -79,6 +79,7 @@ pub use builder::CollectionBuilder;
 pub use chunks::{CHUNK_LEN, CHUNKED_LEN_MIN, Chunks, Content};
 pub use deadlines::DEADLINE_MAX;
 pub use diff::Diff;
+pub use names::page_order;
 pub use object::Listed;
 pub use page::Entry;
 pub use pages::{Backward, Forward};
@@ -147,6 +148,11 @@ impl Kind {
             Kind::Hash | Kind::Set => len.saturating_add(len.div_ceil(2)),
             Kind::SortedSet => len.saturating_mul(3),
         }
+    }
+
+    /// The part of [`CollectionRef::len`] that an entry takes.
+    pub fn packed_len(self, entry: Entry<'_>) -> usize {
+        entry.packed_len(self.width())
     }
 
     fn width(self) -> Width {

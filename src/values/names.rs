@@ -3,7 +3,7 @@
 use super::page::{Entry, PageRef};
 use super::pages::{Pages, Spot};
 use super::tree::{Order, Tree};
-use super::{Collection, CollectionRef, Kind, digest, hash};
+use super::{COPIED_SLICE_LEN_MAX, Collection, CollectionRef, Kind, digest, hash};
 
 /// A small set or sorted set has at most this many entries (Redis: `set-max-listpack-entries`).
 pub(super) const SMALL_COUNT_MAX: usize = 128;
@@ -17,8 +17,8 @@ pub(super) const SMALL_LEN_MAX: usize = 64;
 /// A small set of integers has more (`set-max-intset-entries`).
 pub(super) const SMALL_INTEGERS_MAX: usize = 512;
 
-/// If one in this many members of a large set goes at once, the rest is built anew: one pass in
-/// order costs less than a search for each.
+/// If one in this many members of a shared set goes at once, the rest is built anew: their removal
+/// would copy all pages at their full length.
 const REBUILT_PARTS: usize = 4;
 
 impl Collection {
@@ -90,40 +90,78 @@ impl Collection {
         true
     }
 
-    /// Removes members of a set by their numbers in the order of hashes, which all nodes share.
-    /// `see` gets them in the order of `numbers`, which all differ.
-    pub fn take_by_hash<T>(&mut self, numbers: &[usize], see: impl FnOnce(&[&[u8]]) -> T) -> T {
-        let held = self.as_ref();
-        if held.huge_len() > 0 {
-            // The former version lends the names, so that no huge one is copied here.
+    /// Removes a member of a set by its number in the order of hashes, which all nodes share.
+    pub fn take_one<T>(&mut self, number: usize, see: impl FnOnce(&[u8]) -> T) -> T {
+        if self.as_ref().huge_len() > 0 {
+            // The former version lends the name, so that no huge one is copied here.
             let former = self.clone();
-            let entries = numbers.iter().filter_map(|number| former.as_ref().get(*number));
-            let names: Vec<_> = entries.map(|entry| entry.first).collect();
-            names.iter().for_each(|name| _ = self.remove(name));
-            return see(&names);
+            let name = former.as_ref().get(number).expect("the set has this number").first;
+            self.remove(name);
+            return see(name);
         }
-        if !held.is_indexed() || numbers.len() <= held.count() / REBUILT_PARTS {
-            let names = held.names_by_hash(numbers);
-            names.iter().for_each(|name| _ = self.remove(name));
-            return see(&names.iter().map(Vec::as_slice).collect::<Vec<_>>());
-        }
-        let mut kept: Vec<_> = held.from(0).map(|entry| Some(entry.first)).collect();
-        let names: Vec<_> = numbers.iter().filter_map(|number| kept[*number].take()).collect();
-        let seen = see(&names);
-        *self = Collection::of_hashed(kept.into_iter().flatten());
-        seen
+        let names = self.as_ref().names_by_hash(&[number]);
+        self.remove(&names[0]);
+        see(&names[0])
     }
 
-    /// Removes the chosen members of a large set, and returns them [listed](Collection::listed).
-    /// `is_chosen` has a flag for each member, in the order of hashes.
-    pub fn take_chosen(&mut self, is_chosen: &[bool]) -> Collection {
-        let held = self.as_ref();
-        let side = |wanted: bool| {
-            held.from(0).zip(is_chosen).filter(move |it| *it.1 == wanted).map(|(entry, _)| entry)
-        };
-        let taken = Collection::listed(Kind::Set, &mut side(true));
-        *self = Collection::of_hashed(side(false).map(|entry| entry.first));
-        taken
+    /// Removes members of a set by such numbers, which all differ. Returns them
+    /// [listed](Collection::listed) in the order of `numbers`.
+    pub fn take_by_hash(&mut self, numbers: &[usize]) -> Collection {
+        let (held, order) = (self.as_ref(), &mut numbers.iter().copied());
+        if !held.is_indexed() {
+            let names = held.names_by_hash(numbers);
+            names.iter().for_each(|name| _ = self.remove(name));
+            return Collection::listed(Kind::Set, &mut names.iter().map(|name| Entry::one(name)));
+        }
+        if numbers.len() <= held.count() / REBUILT_PARTS {
+            return self.take_each(order);
+        }
+        let mut is_chosen = vec![false; held.count()];
+        numbers.iter().for_each(|number| is_chosen[*number] = true);
+        self.take_chosen(&is_chosen, order)
+    }
+
+    /// Removes many members of a large set, and returns them in the order of `numbers`. `is_chosen`
+    /// is true for those numbers. A set may fill the memory, so this copies only its smaller part,
+    /// beside the pages that another version keeps.
+    pub fn take_chosen(
+        &mut self,
+        is_chosen: &[bool],
+        numbers: &mut dyn Iterator<Item = usize>,
+    ) -> Collection {
+        let (mut count, mut len, mut sum) = (0, 0, 0_u64);
+        for (entry, _) in self.as_ref().from(0).zip(is_chosen).filter(|(_, is_chosen)| **is_chosen)
+        {
+            (count, len) = (count + 1, len + entry.packed_len(Kind::Set.width()));
+            sum = sum.wrapping_add(digest(entry));
+        }
+        let keeps_pages = len > COPIED_SLICE_LEN_MAX.max(self.len - len + count * size_of::<u32>())
+            && u32::try_from(is_chosen.len()).is_ok();
+        let is_rebuilt =
+            keeps_pages || count > is_chosen.len() / REBUILT_PARTS && self.entries.seems_shared();
+        if !is_rebuilt {
+            return self.take_each(numbers);
+        }
+        let rest = self.entries.without(is_chosen);
+        let former = std::mem::replace(&mut self.entries, rest);
+        (self.len, self.digest) = (self.len - len, self.digest.wrapping_sub(sum));
+        if !keeps_pages {
+            return Collection::of_taken(former.gather(numbers), len);
+        }
+        let mut picked = Vec::with_capacity(count);
+        picked.extend(numbers.map(|number| number as u32));
+        Collection::of_taken(former.into_picks(picked), len)
+    }
+
+    /// Copies members of a large set, and removes them one by one.
+    fn take_each(&mut self, numbers: &mut dyn Iterator<Item = usize>) -> Collection {
+        let (taken, len_before) = (self.entries.gather(numbers), self.len);
+        Pages::Tree(&taken).from(0).for_each(|entry| _ = self.remove(entry.first));
+        Collection::of_taken(taken, len_before - self.len)
+    }
+
+    fn of_taken(entries: Tree, len: usize) -> Collection {
+        Collection { kind: Kind::Set, digest: 0, len, entries, members: None, deadlines: None }
     }
 
     /// True if a small collection is still one, after this entry has been put in.
@@ -143,6 +181,16 @@ impl Collection {
     pub(super) fn order_by_hash(&mut self) {
         self.entries = self.entries.by_hash();
     }
+}
+
+/// The positions of names in the order of a large collection's pages. Equal names keep their order.
+///
+/// A removal in this order joins each page as soon as it is nearly empty. In any other order it
+/// first copies all pages that another version shares, however few entries stay.
+pub fn page_order(names: &[&[u8]]) -> Vec<usize> {
+    let mut hashed: Vec<(u64, usize)> = names.iter().map(|name| hash(name)).zip(0..).collect();
+    hashed.sort_unstable();
+    hashed.into_iter().map(|(_, position)| position).collect()
 }
 
 fn small_count_max(kind: Kind) -> usize {
@@ -171,7 +219,13 @@ impl<'a> CollectionRef<'a> {
 
     /// True if it has an entry of this name.
     pub fn has(self, name: &[u8]) -> bool {
-        self.members.map_or(self.entries, Pages::Tree).find(name).is_some()
+        self.entry(name).is_some()
+    }
+
+    /// The entry of this name.
+    #[inline]
+    pub fn entry(self, name: &[u8]) -> Option<Entry<'a>> {
+        self.members.map_or(self.entries, Pages::Tree).find(name).map(|spot| spot.entry)
     }
 
     /// The number of the entry with this name, which a [large](CollectionRef::is_indexed) hash, set

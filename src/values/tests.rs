@@ -213,19 +213,38 @@ fn change_a_sorted_set(len_of: impl Fn(usize) -> usize) {
 
 #[test]
 fn members_are_taken_by_their_numbers_whether_few_or_many_go() {
-    let names: Vec<String> = (0..1_000).map(|number| format!("member {number}")).collect();
-    let mut names: Vec<&[u8]> = names.iter().map(|name| name.as_bytes()).collect();
-    names.sort_unstable_by_key(|name| hash(name));
-    for count in [1, 250, 251, 999, 1_000] {
-        let numbers: Vec<usize> = (0..count).map(|step| step * 7 % 1_000).collect();
-        let (mut set, mut expected) =
-            (Collection::of_members(&names), Collection::of_members(&names));
-        numbers.iter().for_each(|number| assert!(expected.remove(names[*number])));
-        set.take_by_hash(&numbers, |taken| {
-            assert!(taken.iter().eq(numbers.iter().map(|number| &names[*number])));
-        });
-        assert!(set == expected, "{count}");
+    // Short members, and all kinds of leaves with so many bytes that a reply keeps the pages.
+    for lens in [&[8][..], &[8, 8, 8, 8, 40, 40, 200, 600, 3_000, 9_000]] {
+        let name = |number: usize| format!("m{number:0len$}", len = lens[number % lens.len()]);
+        let names: Vec<String> = (0..1_000).map(name).collect();
+        let mut names: Vec<&[u8]> = names.iter().map(|name| name.as_bytes()).collect();
+        names.sort_unstable_by_key(|name| hash(name));
+        for count in [1, 250, 251, 450, 700, 999, 1_000] {
+            let mut numbers: Vec<usize> = (0..count).map(|step| step * 7 % 1_000).collect();
+            assert_taken(&names, &numbers);
+            numbers.sort_unstable();
+            assert_taken(&names, &numbers);
+        }
+    }
+}
+
+/// Takes members from a set of these names, with and without another version of it.
+fn assert_taken(names: &[&[u8]], numbers: &[usize]) {
+    let entries = || numbers.iter().map(|number| Entry::one(names[*number]));
+    let mut expected = Collection::of_members(names);
+    entries().for_each(|entry| assert!(expected.remove(entry.first)));
+    for is_shared in [false, true] {
+        let mut set = Collection::of_members(names);
+        let former = is_shared.then(|| set.clone());
+        let taken = set.take_by_hash(numbers);
+        assert!(set == expected, "{}", numbers.len());
         check(&set);
+        // Later changes find their pages, and leave the shared ones alone.
+        let added = names.iter().filter(|name| set.put(Entry::one(name))).count();
+        assert!(added == numbers.len() && former.is_none_or(|former| former == set));
+        assert!(taken == Collection::listed(Kind::Set, &mut entries()));
+        let backward = taken.as_ref().back_from(numbers.len()).map(|entry| entry.first);
+        assert!(backward.eq(numbers.iter().rev().map(|number| names[*number])));
     }
 }
 

@@ -12,10 +12,11 @@
 //! the allocator's part) is a tenth of it.
 //!
 //! `build` makes a tree at once. `single` has the leaves of long entries. `slice` shares a range.
-//! `paged` shows a tree to a snapshot, and loads it.
+//! `picks` shares scattered entries. `paged` shows a tree to a snapshot, and loads it.
 
 mod build;
 mod paged;
+mod picks;
 mod single;
 mod slice;
 
@@ -87,6 +88,8 @@ enum Node {
     Single(Box<[u8]>),
     /// Never empty.
     Branch(Vec<Child>),
+    /// Only the root of a reply: see [`Tree::into_picks`].
+    Picks(Box<picks::Picks>),
 }
 
 #[derive(Clone, Debug)]
@@ -141,6 +144,7 @@ impl Descent<'_> {
     pub fn step(&mut self, sum: &mut usize) -> bool {
         let children = match self.node {
             Node::Branch(children) => children,
+            Node::Picks(_) => return false,
             Node::Leaf(page) => {
                 *sum ^= touch(page.as_ref().bytes);
                 return false;
@@ -191,6 +195,7 @@ impl Node {
                 Node::Leaf(page) => return page.as_ref().entries(width).next(),
                 Node::Single(bytes) => return Entries::new(bytes, width).next(),
                 Node::Branch(children) => node = &children.first()?.node,
+                Node::Picks(_) => unreachable!("a reply is only read by numbers"),
             }
         }
     }
@@ -200,7 +205,7 @@ impl Node {
         match self {
             Node::Leaf(page) => page.len() * 100 / PAGE_LEN_MAX,
             // It counts as full, so no neighbour is joined to it.
-            Node::Single(_) => 100,
+            Node::Single(_) | Node::Picks(_) => 100,
             Node::Branch(children) => children.len() * 100 / CHILDREN_MAX,
         }
     }
@@ -253,6 +258,7 @@ impl Node {
             }
             (Node::Single(_), _) => unreachable!("its branch makes the change"),
             (Node::Branch(_), []) => unreachable!("a path leads to a page"),
+            (Node::Picks(_), _) => unreachable!("a reply never changes"),
         }
     }
 }
@@ -353,7 +359,7 @@ impl Tree {
     pub fn as_page(&self) -> Option<PageRef<'_>> {
         match &*self.root {
             Node::Leaf(page) => Some(page.as_ref()),
-            Node::Single(_) | Node::Branch(_) => None,
+            Node::Single(_) | Node::Branch(_) | Node::Picks(_) => None,
         }
     }
 
@@ -378,6 +384,9 @@ impl Tree {
 
     /// The page with the entry of this number; the last page if there are fewer entries.
     pub fn at(&self, number: usize) -> Found<'_> {
+        if let Node::Picks(picks) = &*self.root {
+            return picks.at(number);
+        }
         self.descend(|children, numbers| {
             // From the nearer end: a queue is used at both, and reads no other children then.
             if number < numbers.start.midpoint(numbers.end) {
@@ -442,6 +451,7 @@ impl Tree {
                 Node::Single(bytes) => {
                     return Found { page: PageRef { bytes, count: 1 }, before, path };
                 }
+                Node::Picks(_) => unreachable!("a reply is only read by numbers"),
                 Node::Branch(children) => {
                     steps::count(1);
                     let chosen;

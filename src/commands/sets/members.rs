@@ -83,17 +83,12 @@ fn spop(args: Args<'_>) -> Parsed<'_> {
     edit(args, SPop { count: optional_count(args, syntax_error)?, seed: 0 })
 }
 
-/// A shuffle takes 64 bytes for each member. So SPOP returns its members in the order of hashes if
+/// A shuffle takes memory for each member. So SPOP returns its members in the order of hashes if
 /// they are more than this, …
 const SHUFFLED_MAX: usize = 100_000;
 
 /// … and more than the set divided by this.
 const SHUFFLED_PARTS: usize = 64;
-
-/// True if SPOP builds a new set from the members that stay.
-fn rebuilds_set(wanted: usize, len: usize) -> bool {
-    wanted > SHUFFLED_MAX.max(len / SHUFFLED_PARTS)
-}
 
 /// SPOP → `Value` or `Nil`, or with a count `Elements`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -125,19 +120,20 @@ impl<'a> CollectionEdit<'a> for SPop {
                 Some(_) => Outcome::Elements(Elements::none(ReplyFormat::Set)),
             }));
         }
-        if rebuilds_set(wanted, len) {
-            let taken = set.take_chosen(&chosen_flags(len, wanted, &mut Rng::new(self.seed)));
-            return Ok(Edited::new("spop", all_elements(taken, ReplyFormat::Set, false)));
+        let rng = &mut Rng::new(self.seed);
+        if self.count.is_none() {
+            return Ok(Edited::new(
+                "spop",
+                set.take_one(distinct(len, 1, rng)[0], Outcome::string),
+            ));
         }
-        let numbers = distinct(len, wanted, &mut Rng::new(self.seed));
-        let popped = set.take_by_hash(&numbers, |names| match self.count {
-            None => Outcome::string(names[0]),
-            Some(_) => {
-                let mut entries = names.iter().map(|name| Entry::one(name));
-                listed(Kind::Set, &mut entries, ReplyFormat::Set)
-            }
-        });
-        Ok(Edited::new("spop", popped))
+        let taken = if wanted > SHUFFLED_MAX.max(len / SHUFFLED_PARTS) {
+            let is_chosen = chosen_flags(len, wanted, rng);
+            set.take_chosen(&is_chosen, &mut (0..len).filter(|number| is_chosen[*number]))
+        } else {
+            set.take_by_hash(&distinct(len, wanted, rng))
+        };
+        Ok(Edited::new("spop", all_elements(taken, ReplyFormat::Set, false)))
     }
 
     fn propagate(&self, changed: CollectionRef<'_>, outcome: &Outcome, out: &mut Vec<u8>) {
@@ -153,8 +149,7 @@ impl<'a> CollectionEdit<'a> for SPop {
     }
 
     fn scattered_elements(&self, set: CollectionRef<'_>) -> Option<usize> {
-        let wanted = count_to_pop(self.count, set.count());
-        Some(if rebuilds_set(wanted, set.count()) { set.count() } else { wanted })
+        Some(count_to_pop(self.count, set.count()))
     }
 
     fn fields(&self) -> Vec<&'a [u8]> {

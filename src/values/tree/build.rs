@@ -1,6 +1,6 @@
 //! Trees that are made at once, from entries in order.
 
-use super::{CHILDREN_MAX, Child, Node, Order, PAGE_LEN_MAX, Single, Tree, child_of};
+use super::{CHILDREN_MAX, Child, Found, Node, Order, PAGE_LEN_MAX, Single, Tree, child_of};
 use crate::values::hash;
 use crate::values::page::{Entries, Entry, Page, Width};
 use crate::values::paging::Tracked;
@@ -121,6 +121,14 @@ impl HashSorter {
     }
 }
 
+/// A leaf, if it has one entry that would fill most of a new page too. Trees can share it.
+fn own_leaf(leaf: &Tracked<Node>) -> Option<&Tracked<Node>> {
+    match &**leaf {
+        Node::Leaf(page) if page.count() > 1 || page.len() <= PAGE_LEN_FILLED / 2 => None,
+        _ => Some(leaf),
+    }
+}
+
 /// Shows each entry below a node, with its leaf if it has one of its own.
 fn visit<'t>(
     node: &'t Tracked<Node>,
@@ -128,9 +136,13 @@ fn visit<'t>(
     see: &mut impl FnMut(Entry<'t>, Option<&'t Tracked<Node>>),
 ) {
     match &**node {
-        Node::Leaf(page) => page.as_ref().entries(width).for_each(|entry| see(entry, None)),
+        Node::Leaf(page) => {
+            let single = own_leaf(node);
+            page.as_ref().entries(width).for_each(|entry| see(entry, single));
+        }
         Node::Single(bytes) => Entries::new(bytes, width).for_each(|entry| see(entry, Some(node))),
         Node::Branch(children) => children.iter().for_each(|child| visit(&child.node, width, see)),
+        Node::Picks(_) => unreachable!("a reply is only read by numbers"),
     }
 }
 
@@ -139,6 +151,33 @@ impl Tree {
     pub fn build(entries: &mut dyn Iterator<Item = Entry<'_>>, width: Width, order: Order) -> Tree {
         let mut builder = TreeBuilder::new(width, order);
         entries.for_each(|entry| builder.push(entry));
+        builder.finish()
+    }
+
+    /// The entries whose flag is false. Both trees share the leaves of long entries.
+    pub fn without(&self, is_removed: &[bool]) -> Tree {
+        let (mut builder, mut flags) =
+            (TreeBuilder::new(self.width, self.order), is_removed.iter());
+        visit(&self.root, self.width, &mut |entry, single| {
+            if flags.next() == Some(&false) {
+                builder.push_shared(entry, single);
+            }
+        });
+        builder.finish()
+    }
+
+    /// A list of the entries with these numbers. Both trees share the leaves of long entries.
+    pub fn gather(&self, numbers: &mut dyn Iterator<Item = usize>) -> Tree {
+        let mut builder = TreeBuilder::new(self.width, Order::Place);
+        for number in numbers {
+            let (Found { page, before, path }, mut leaf) = (self.at(number), &self.root);
+            for step in &path.steps[..path.len] {
+                let Node::Branch(children) = &**leaf else { unreachable!("a path ends at a leaf") };
+                leaf = &children[usize::from(*step)].node;
+            }
+            let entry = page.entries_from(number - before, self.width).next();
+            builder.push_shared(entry.expect("the tree has this number"), own_leaf(leaf));
+        }
         builder.finish()
     }
 

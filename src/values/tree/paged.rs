@@ -41,6 +41,7 @@ fn show_node(node: &Tracked<Node>, sink: &mut dyn PageSink, show: ShowPage<'_>) 
     match &**node {
         Node::Leaf(page) => show(node.cell(), page.as_ref().bytes, sink),
         Node::Single(bytes) => show(node.cell(), bytes, sink),
+        Node::Picks(_) => unreachable!("no key holds a reply"),
         Node::Branch(children) => {
             if sink.enter(node.cell()) {
                 for child in children {

@@ -100,7 +100,7 @@ impl Node {
             Node::Single(bytes) if bytes.len() >= HUGE_LEN_MIN => {
                 u32::try_from(bytes.len()).unwrap_or(u32::MAX)
             }
-            Node::Single(_) | Node::Leaf(_) => 0,
+            Node::Single(_) | Node::Leaf(_) | Node::Picks(_) => 0,
             Node::Branch(children) => {
                 children.iter().fold(0, |len, it| len.max(it.node.huge_len()))
             }
