@@ -180,11 +180,11 @@ impl<'a> Operation<'a> for PopFirst<'a> {
 impl PopFirst<'_> {
     fn pop(&self, keys: &mut impl Keyspace, key: &[u8]) -> Ran {
         keys.see(key, |held| of_kind(held, self.kind).map(drop))?;
-        let popped = match keys.edit(key, &self.edit()) {
-            Ok(Outcome::Elements(popped)) if self.kind == Kind::SortedSet => {
+        let popped = match keys.edit(key, &self.edit())? {
+            Outcome::Elements(popped) if self.kind == Kind::SortedSet => {
                 Outcome::Elements(Elements { shown: ReplyFormat::Nested, ..popped })
             }
-            popped => popped.unwrap_or_else(Outcome::Failed),
+            popped => popped,
         };
         Ok(Outcome::All(vec![Outcome::string(Database::split(key).1), popped]))
     }

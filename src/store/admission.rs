@@ -26,6 +26,7 @@ use std::sync::atomic::Ordering;
 
 use super::Store;
 use super::apply::{Batch, keep_ahead};
+use super::copy_account::CopyLimit;
 use super::work_budget::WorkBudget;
 use crate::commands::{
     Command, CostFlags, Estimate, Headroom, Move, SMALL_LEN_MAX, Scope, Scripted, Size, Sizes,
@@ -38,7 +39,7 @@ const GROWTH_PER_BYTE: u64 = 2 << 10;
 
 /// The copies that a transaction may hold however full the store is: workers must drain their
 /// queues.
-const COPIES_MIN: u64 = 16 << 20;
+pub(super) const COPIES_MIN: u64 = 16 << 20;
 
 /// The working memory that a command may take however full the store is.
 const WORKING_BYTES_MIN: u64 = 16 << 20;
@@ -56,7 +57,7 @@ const FULL_MARGIN_PARTS: u64 = 16;
 const FULL_MARGIN_MIN: u64 = 1 << 20;
 
 /// The copied bytes for each change of a string: all of a short one, or a chunk of a long one.
-const COPY_PER_EDIT: u64 = 32 << 10;
+pub(super) const COPY_PER_EDIT: u64 = 32 << 10;
 const _: () = assert!(CHUNKED_LEN_MIN as u64 <= COPY_PER_EDIT);
 
 impl Store {
@@ -343,13 +344,18 @@ impl Batch<'_> {
                     }
                     let may_grow = Estimate::new(&batch).next(&command).growth > 0;
                     (batch.ledger.rewritten, batch.ledger.swapped_bytes) = (0, 0);
+                    let copies_max = limit.saturating_sub(self.used()).max(COPIES_MIN);
+                    if self.level >= Level::BUDGETS {
+                        let left = copies_max.saturating_sub(staged.bytes_beside(&command));
+                        batch.ledger.copies.limit = CopyLimit::Bytes(left);
+                    }
                     let is_refused = batch.write(&command) == Outcome::OUT_OF_MEMORY;
                     if is_refused || may_grow && batch.used() > limit.max(before) {
                         return Err(Failure::OUT_OF_MEMORY);
                     }
                     budget.spend(&command, batch.work.take());
                     staged.follow(&command, self, &batch);
-                    if staged.bytes > limit.saturating_sub(self.used()).max(COPIES_MIN) {
+                    if staged.bytes > copies_max {
                         return Err(Failure::OUT_OF_MEMORY);
                     }
                 }
@@ -379,6 +385,15 @@ struct StagedValue {
 }
 
 impl<'c> Staged<'c> {
+    /// The bytes of the values that a command does not name.
+    fn bytes_beside(&self, command: &Command<'c>) -> u64 {
+        let mut bytes = self.bytes;
+        command.for_each_key(&mut |key| {
+            bytes = bytes.saturating_sub(self.by_key.get(key).map_or(0, |value| value.bytes));
+        });
+        bytes
+    }
+
     /// Counts the values that a command has just written in `dry_run`. `real` has not changed.
     fn follow(&mut self, command: &Command<'c>, real: &Batch<'_>, dry_run: &Batch<'_>) {
         let footprint = command.footprint();

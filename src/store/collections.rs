@@ -41,6 +41,10 @@ impl Batch<'_> {
         let EditProperties { kind, is_bulk, .. } = edit.properties();
         let found = of_kind(held.as_ref(), kind)?;
         if let Some(large) = held.as_ref().filter(|held| held.is_large_object()) {
+            // A sweep is a part of another command, and cannot fail.
+            if self.limits_copies() && !is_sweep(edit) {
+                self.admit_edit(large, edit)?;
+            }
             let mut copy = None;
             if self.may_copy_much(large) {
                 let elements = found.and_then(|found| edit.scattered_elements(found));

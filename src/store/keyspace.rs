@@ -239,6 +239,15 @@ impl Keyspace for Batch<'_> {
         }
     }
 
+    fn admit_copy(&mut self, key: &[u8], elements: usize) -> Result<(), Failure> {
+        let (bytes, mut room) = self.copy_and_room(key, Some(elements));
+        room.take(bytes)
+    }
+
+    fn copy_room(&mut self, key: &[u8]) -> Headroom {
+        self.copy_and_room(key, None).1
+    }
+
     fn write_headroom(&self) -> Headroom {
         self.headroom
     }

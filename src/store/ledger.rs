@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::changed_keys::ChangedKeys;
+use super::copy_account::CopyAccount;
 use super::digest::floor_digest;
 use super::garbage::Garbage;
 use super::huge_values::HugeValues;
@@ -61,6 +62,7 @@ pub(super) struct Ledger {
     pub rewritten: u64,
     /// The bytes that the latest SWAPDB has copied. Only a dry run reads it.
     pub swapped_bytes: u64,
+    pub copies: CopyAccount,
     /// No record has a later version. The list of changed keys is complete only if that holds, so
     /// it comes from the records themselves and not from the log.
     pub record_version_max: Version,

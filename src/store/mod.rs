@@ -125,6 +125,8 @@ mod changed_keys;
 mod changes;
 mod collections;
 mod completions;
+mod copy_account;
+mod copy_limit;
 mod databases;
 mod deletions;
 mod dependent_reads;

@@ -40,6 +40,7 @@ use std::sync::Arc;
 
 use self::entry::EntryDraft;
 use super::Store;
+use super::admission::COPIES_MIN;
 use super::apply::{Batch, EFFECT_BYTES, STAGE_KEYS};
 use super::entropy::key_hash;
 use super::groups::{Verdict, verdict_on_whole};
@@ -68,6 +69,8 @@ pub enum Abort {
     Elsewhere,
     /// The command needs the result of a write in flight, which no stage shows.
     Unsettled,
+    /// The process has no memory for the pages that the transaction's writes copy.
+    OutOfMemory,
 }
 
 /// Commands on a stage of their own, and what the log needs to repeat them.
@@ -276,20 +279,9 @@ impl OptimisticTransaction {
             }
         });
         command.fix_time(self.ledger.time());
-        let mut batch = Batch::new(&self.store, &mut self.ledger, None, true);
-        (batch.stage, batch.layout) = (self.stage.take(), None);
-        batch.headroom = self.store.headroom();
-        batch.lists_newest = self.is_newest;
-        let outcome = match (&command, sorted) {
-            (_, Some(Err(failure))) => Some(Outcome::Failed(failure)),
-            (Command::Sort(sort), Some(Ok(sorted))) => Some(sort.finish(sorted, &mut batch)),
-            _ => batch.run(&command).ok().flatten(),
-        };
+        let (outcome, has_written) = self.run_on_stage(&command, sorted)?;
         // A write that has left its keys alone needs no entry: scripts often look for work in vain.
-        let has_effect = batch.writes > 0 || command.is_write() && !names_keys;
-        self.stage = batch.stage.take();
-        self.work = batch.work.get();
-        let outcome = outcome.expect("only the log has commands without outcomes");
+        let has_effect = has_written || command.is_write() && !names_keys;
         if let ((database, Command::DbSize(DbSize)), Outcome::Integer(staged)) =
             (command.without_database(), &outcome)
         {
@@ -312,6 +304,36 @@ impl OptimisticTransaction {
             self.note_write(&command);
         }
         Ok(outcome)
+    }
+
+    /// Returns the outcome of a command, and whether it has changed a key.
+    #[inline(always)] // its only caller runs for each call of a script
+    fn run_on_stage(
+        &mut self,
+        command: &Command<'_>,
+        sorted: Option<Result<Sorted, Failure>>,
+    ) -> Result<(Outcome, bool), Abort> {
+        let mut batch = Batch::new(&self.store, &mut self.ledger, None, true);
+        let may_copy_much = self.copied_bytes > COPIES_MIN && command.is_write();
+        if may_copy_much && !batch.begin_measured_write(self.copied_bytes) {
+            return Err(Abort::OutOfMemory);
+        }
+        (batch.stage, batch.layout) = (self.stage.take(), None);
+        batch.headroom = self.store.headroom();
+        batch.lists_newest = self.is_newest;
+        let outcome = match (command, sorted) {
+            (_, Some(Err(failure))) => Some(Outcome::Failed(failure)),
+            (Command::Sort(sort), Some(Ok(sorted))) => Some(sort.finish(sorted, &mut batch)),
+            _ => batch.run(command).ok().flatten(),
+        };
+        self.stage = batch.stage.take();
+        self.work = batch.work.get();
+        let outcome = outcome.expect("only the log has commands without outcomes");
+        // The log refuses a transaction whole for its copies, so no part may take effect here.
+        if may_copy_much && batch.ledger.copies.is_short && outcome == Outcome::OUT_OF_MEMORY {
+            return Err(Abort::OutOfMemory);
+        }
+        Ok((outcome, batch.writes > 0))
     }
 
     /// Brings the keys of a command into the stage. Returns whether it names any.

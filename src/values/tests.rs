@@ -228,6 +228,15 @@ fn members_are_taken_by_their_numbers_whether_few_or_many_go() {
     }
 }
 
+#[test]
+fn most_members_of_a_set_are_taken_without_a_copy() {
+    let names: Vec<String> = (0..5_000).map(|number| format!("{number:0100}")).collect();
+    let former = Collection::of_members(&Vec::from_iter(names.iter().map(String::as_bytes)));
+    let taken = former.clone().take_by_hash(&Vec::from_iter(0..3_000));
+    let mut pairs = taken.as_ref().from(0).zip(former.as_ref().from(0));
+    assert!(pairs.all(|(taken, held)| std::ptr::eq(taken.first, held.first)));
+}
+
 /// Takes members from a set of these names, with and without another version of it.
 fn assert_taken(names: &[&[u8]], numbers: &[usize]) {
     let entries = || numbers.iter().map(|number| Entry::one(names[*number]));

@@ -37,6 +37,7 @@ mod in_flight;
 mod json;
 mod key_files;
 mod lab;
+mod large_edits;
 mod last_words;
 mod libraries;
 mod line_protocol;

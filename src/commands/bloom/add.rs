@@ -144,6 +144,7 @@ impl<'a> Operation<'a> for BfAdd<'a> {
     }
 
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
+        keys.admit_copy(self.key, self.items.len())?;
         let (count, mut headroom, mut work) = (self.items.len() as u64, keys.write_headroom(), 0);
         let is_bulk = self.items.len() > BULK_MIN;
         // Memory is taken for all items before the first one is added. A script must not log a

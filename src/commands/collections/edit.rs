@@ -44,6 +44,12 @@ pub trait CollectionEdit<'a>: Opcodes + Bindings {
         (!is_bulk || named > 1 || kind == Kind::List).then_some(named)
     }
 
+    /// The scattered elements that it would remove from a large collection, or may replace there.
+    /// A transaction is refused by them, so a change needs a new feature level.
+    fn removal(&self, held: CollectionRef<'_>) -> Removal {
+        Removal::of_names(held, &self.fields())
+    }
+
     /// The work for each element that it has named, added or removed in a collection. It counts
     /// towards the next snapshot, and against the budget of a transaction.
     fn element_work(&self) -> u64 {
@@ -79,6 +85,31 @@ pub struct EditProperties {
     pub flags: CostFlags,
     /// True if it touches so many elements that no reader may wait for it.
     pub is_bulk: bool,
+}
+
+/// The result of [`CollectionEdit::removal`].
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Removal {
+    /// The number of the elements.
+    pub count: usize,
+    /// Their packed length.
+    pub len: usize,
+}
+
+impl Removal {
+    /// The removal of these entries of a collection.
+    pub fn of(held: CollectionRef<'_>, entries: &mut dyn Iterator<Item = Entry<'_>>) -> Removal {
+        let mut removal = Removal::default();
+        for entry in entries {
+            removal.count += 1;
+            removal.len += held.kind().packed_len(entry);
+        }
+        removal
+    }
+
+    fn of_names(held: CollectionRef<'_>, names: &[&[u8]]) -> Removal {
+        Removal::of(held, &mut names.iter().filter_map(|name| held.entry(name)))
+    }
 }
 
 /// What an edit may know beside its collection.
@@ -214,7 +245,7 @@ impl<'a> Operation<'a> for EditCollection<'a> {
     }
 
     fn footprint(&self) -> Footprint<'a> {
-        Footprint::elements(each_edit!(&self.edit, it => it.named_elements()))
+        Footprint::elements(self.edit.named_elements())
     }
 
     fn fields(&self) -> Option<Vec<&'a [u8]>> {
@@ -266,6 +297,16 @@ impl<'a> Edit<'a> {
     /// [`CollectionEdit::scattered_elements`].
     pub fn scattered_elements(&self, held: CollectionRef<'_>) -> Option<usize> {
         each_edit!(self, it => it.scattered_elements(held))
+    }
+
+    /// [`CollectionEdit::named_elements`].
+    pub fn named_elements(&self) -> usize {
+        each_edit!(self, it => it.named_elements())
+    }
+
+    /// [`CollectionEdit::removal`].
+    pub fn removal(&self, held: CollectionRef<'_>) -> Removal {
+        each_edit!(self, it => it.removal(held))
     }
 
     /// The work that it has done in a large collection on the elements that it has named, added or

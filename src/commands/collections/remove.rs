@@ -3,6 +3,7 @@
 use super::edit::*;
 use super::elements::{no_stream, popped};
 use crate::commands::prelude::*;
+use crate::values::page_order;
 
 /// Removes fields or members → `Integer`, how many there were.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,11 +59,16 @@ impl<'a> CollectionEdit<'a> for Remove<'a> {
     }
 
     fn apply(&self, collection: &mut Collection, _: EditContext<'_>) -> Result<Edited, Failure> {
-        let remove = |name: &&&[u8]| match self.kind {
+        let mut remove = |name: &[u8]| match self.kind {
             Kind::SortedSet => collection.remove_member(name).is_some(),
             _ => collection.remove(name),
         };
-        Ok(Edited::count(self.names().1, self.names.iter().filter(remove).count()))
+        let count = if self.names.len() > BULK_MIN {
+            page_order(&self.names).into_iter().filter(|at| remove(self.names[*at])).count()
+        } else {
+            self.names.iter().filter(|name| remove(name)).count()
+        };
+        Ok(Edited::count(self.names().1, count))
     }
 
     fn propagate(&self, _: CollectionRef<'_>, _: &Outcome, out: &mut Vec<u8>) {

@@ -52,6 +52,7 @@ impl<'a> Operation<'a> for CmsIncrBy<'a> {
     }
 
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
+        keys.admit_copy(self.key, self.increments.len())?;
         let (count, mut depth) = (self.increments.len(), 0);
         let outcome = keys.modify::<CountMin>(self.key, count > BULK_MIN, |held, propagation| {
             let Held::Present(sketch) = held else { return Ok(error(CountMin::NOT_FOUND)) };

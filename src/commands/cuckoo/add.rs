@@ -170,6 +170,7 @@ impl<'a> Operation<'a> for CfAdd<'a> {
     }
 
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
+        keys.admit_copy(self.key, self.items.len())?;
         let (mut headroom, mut work) = (keys.write_headroom(), 0);
         let outcome =
             keys.modify::<Cuckoo>(self.key, self.items.len() > BULK_MIN, |held, propagation| {

@@ -8,7 +8,7 @@ use super::hset::HSet;
 use crate::commands::collections::*;
 use crate::commands::prelude::*;
 use crate::types::ExpireWhen;
-use crate::values::DEADLINE_MAX;
+use crate::values::{DEADLINE_MAX, page_order};
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
@@ -189,7 +189,7 @@ impl<'a> CollectionEdit<'a> for FieldEdit<'a> {
         };
         let mut is_changed = false;
         let outcome = match &*self.action {
-            FieldAction::Expire(when) => self.for_each_field(|name| {
+            FieldAction::Expire(when) => self.for_each_field(fate, &mut |name| {
                 if !hash.as_ref().has(name) {
                     return Outcome::Integer(-2);
                 }
@@ -201,7 +201,7 @@ impl<'a> CollectionEdit<'a> for FieldEdit<'a> {
             }),
             FieldAction::Get => {
                 let mut copies = Copies::new(at.memory);
-                self.for_each_field(|name| {
+                self.for_each_field(fate, &mut |name| {
                     let value = hash.as_ref().value(name).map(|value| {
                         if at.wants_outcome { copies.of(name, value) } else { Outcome::Done }
                     });
@@ -286,8 +286,15 @@ impl<'a> FieldEdit<'a> {
         FieldEdit { names, expiry, action: Box::new(action) }
     }
 
-    fn for_each_field(&self, outcome: impl FnMut(&'a [u8]) -> Outcome) -> Outcome {
-        Outcome::All(self.names.iter().copied().map(outcome).collect())
+    fn for_each_field(&self, fate: Fate, outcome: &mut dyn FnMut(&'a [u8]) -> Outcome) -> Outcome {
+        if fate != Fate::Deleted || self.names.len() <= BULK_MIN {
+            return Outcome::All(self.names.iter().copied().map(outcome).collect());
+        }
+        let mut outcomes = vec![Outcome::Nil; self.names.len()];
+        for at in page_order(&self.names) {
+            outcomes[at] = outcome(self.names[at]);
+        }
+        Outcome::All(outcomes)
     }
 
     fn event(&self, fate: Fate) -> &'static str {

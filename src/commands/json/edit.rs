@@ -25,18 +25,26 @@ pub struct EditBudget {
     headroom: Headroom,
     /// The memory for the matches and the changes of each path.
     working_memory: Headroom,
+    /// The pages that each path may copy.
+    copy_room: Headroom,
     /// The values that they have changed so far.
     matches: u64,
 }
 
 impl EditBudget {
     pub fn new(headroom: Headroom, working_memory: Headroom) -> EditBudget {
-        EditBudget { steps: StepBudget::default(), headroom, working_memory, matches: 0 }
+        let (steps, copy_room) = (StepBudget::default(), Headroom::UNLIMITED);
+        EditBudget { steps, headroom, working_memory, copy_room, matches: 0 }
     }
 
     /// The budget of a write.
     pub fn of(keys: &impl Keyspace) -> EditBudget {
         EditBudget::new(keys.write_headroom(), keys.working_memory())
+    }
+
+    /// Call it before a path that may have many matches in the document at `key`.
+    pub fn limit_copies(&mut self, keys: &mut impl Keyspace, key: &[u8]) {
+        self.copy_room.0 = self.copy_room.0.min(keys.copy_room(key).0);
     }
 
     /// Tells the store the work and the matches of the command's edits.
@@ -60,6 +68,10 @@ impl EditBudget {
         self.steps = std::mem::take(&mut plan.search.budget);
         let (outcome, changes) = planned?;
         self.take_memory(changes.growth())?;
+        let copied = (changes.len() * document.copied_per_element()).min(changes.len_after());
+        if copied as u64 > self.copy_room.0 {
+            return Err(Failure::OUT_OF_MEMORY.into());
+        }
         // These changes are made. If they exhaust the budget, the next path of a JSON.MSET fails.
         _ = self.steps.spend(document.apply(&changes));
         self.matches += changes.len() as u64;
@@ -100,6 +112,9 @@ impl<'v> DocumentEdit<'_, 'v> {
         let path = Path::parse(self.target.path)?;
         let is_bulk = !path.is_singular() || self.len >= CHUNKED_LEN_MIN;
         let (mut budget, mut result) = (EditBudget::of(keys), None);
+        if !path.is_singular() {
+            budget.limit_copies(keys, self.target.key);
+        }
         keys.modify::<Json>(self.target.key, is_bulk, |held, propagation| {
             if let Held::Present(document) = held {
                 result = Some(budget.edit(document, &path, planner));

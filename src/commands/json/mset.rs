@@ -166,14 +166,19 @@ impl<'a> Operation<'a> for JsonMSet<'a> {
     }
 
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
+        let mut budget = EditBudget::of(keys);
         for assignments in self.by_key() {
             let are_singular = assignments
                 .iter()
                 .all(|it| Path::parse(it.target.path).is_ok_and(|path| path.is_singular()));
             let elements = are_singular.then_some(assignments.len());
-            keys.before_scattered_change(assignments[0].target.key, elements);
+            let key = assignments[0].target.key;
+            keys.before_scattered_change(key, elements);
+            keys.admit_copy(key, assignments.len())?;
+            if !are_singular {
+                budget.limit_copies(keys, key);
+            }
         }
-        let mut budget = EditBudget::of(keys);
         let drafts = self.drafts(keys, &mut budget);
         budget.report(keys);
         match drafts {

@@ -229,6 +229,12 @@ impl<'a> CollectionEdit<'a> for LRem<'a> {
         Some(unless_zero(self.count.unsigned_abs()).min(list.count()))
     }
 
+    fn removal(&self, list: CollectionRef<'_>) -> Removal {
+        let found = matches(list, self.element, self.count < 0, list.count());
+        let count = found.take(unless_zero(self.count.unsigned_abs())).count();
+        Removal { count, len: count * Kind::List.packed_len(Entry::one(self.element)) }
+    }
+
     fn fields(&self) -> Vec<&'a [u8]> {
         Vec::new()
     }

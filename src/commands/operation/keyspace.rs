@@ -145,6 +145,13 @@ pub trait Keyspace: Records {
     /// of a key's value. It waits for running snapshots if the copied pages may not fit.
     fn before_scattered_change(&self, key: &[u8], elements: Option<usize>);
 
+    /// Checks that a change of this many scattered elements may copy their pages of a key's value.
+    /// It fails only in a run whose writes are not admitted yet.
+    fn admit_copy(&mut self, key: &[u8], elements: usize) -> Result<(), Failure>;
+
+    /// The bytes of a key's value that a change may copy, if it has yet to find its elements.
+    fn copy_room(&mut self, key: &[u8]) -> Headroom;
+
     /// A record that shares the value of `held`. With `is_copy` the old record stays too.
     fn share(
         &mut self,

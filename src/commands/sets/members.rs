@@ -152,6 +152,13 @@ impl<'a> CollectionEdit<'a> for SPop {
         Some(count_to_pop(self.count, set.count()))
     }
 
+    fn removal(&self, set: CollectionRef<'_>) -> Removal {
+        let wanted = count_to_pop(self.count, set.count());
+        let is_chosen = chosen_flags(set.count(), wanted, &mut Rng::new(self.seed));
+        let flagged = set.from(0).zip(is_chosen);
+        Removal::of(set, &mut flagged.filter(|(_, is_chosen)| *is_chosen).map(|(entry, _)| entry))
+    }
+
     fn fields(&self) -> Vec<&'a [u8]> {
         Vec::new()
     }

@@ -89,6 +89,12 @@ impl<'a> CollectionEdit<'a> for ZPop {
         Some(count_to_pop(self.count, set.count()))
     }
 
+    fn removal(&self, set: CollectionRef<'_>) -> Removal {
+        let wanted = count_to_pop(self.count, set.count());
+        let start = if self.end == End::Left { 0 } else { set.count() - wanted };
+        Removal::of(set, &mut set.from(start).take(wanted))
+    }
+
     fn fields(&self) -> Vec<&'a [u8]> {
         Vec::new()
     }
@@ -174,6 +180,11 @@ impl<'a> CollectionEdit<'a> for ZRemRange<'a> {
 
     fn scattered_elements(&self, set: CollectionRef<'_>) -> Option<usize> {
         Some(self.range.ranks(set, false).len())
+    }
+
+    fn removal(&self, set: CollectionRef<'_>) -> Removal {
+        let ranks = self.range.ranks(set, false);
+        Removal::of(set, &mut set.from(ranks.start).take(ranks.len()))
     }
 
     fn fields(&self) -> Vec<&'a [u8]> {

@@ -2,9 +2,11 @@
 
 use super::outcomes::{Answer, ran};
 use super::{StreamChange, each_change};
-use crate::commands::collections::{CollectionEdit, EditContext, EditProperties, Edited, Words};
+use crate::commands::collections::{
+    CollectionEdit, EditContext, EditProperties, Edited, Removal, Words,
+};
 use crate::commands::prelude::*;
-use crate::values::{Head, Step, StreamMut, StreamRef};
+use crate::values::{Head, Step, StreamId, StreamMut, StreamRef};
 
 /// A command returns no further entry once its entries have this weight. They are copied while the
 /// log waits, and XCLAIM can name one long entry a million times.
@@ -27,6 +29,11 @@ pub trait ChangesStream<'a>: Bindings {
     /// [`CollectionEdit::scattered_elements`]. The few rows of a short change count as one.
     fn scattered_rows(&self) -> Option<usize> {
         (!self.properties().is_bulk).then_some(1)
+    }
+
+    /// The entries that it deletes by their ids.
+    fn deleted_ids(&self) -> &[StreamId] {
+        &[]
     }
 
     /// The work for each row that it adds or removes. Most rows come and go side by side.
@@ -128,6 +135,13 @@ impl<'a> CollectionEdit<'a> for StreamEdit<'a> {
 
     fn scattered_elements(&self, _: CollectionRef<'_>) -> Option<usize> {
         each_change!(&*self.change, it => it.scattered_rows())
+    }
+
+    fn removal(&self, held: CollectionRef<'_>) -> Removal {
+        let ids = each_change!(&*self.change, it => it.deleted_ids());
+        let count = held.stream().map_or(0, |it| ids.iter().filter(|id| it.has(**id)).count());
+        // Each counts with the mean length of a row.
+        Removal { count, len: count * held.len().div_ceil(held.count().max(1)) }
     }
 
     fn fields(&self) -> Vec<&'a [u8]> {

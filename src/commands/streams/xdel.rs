@@ -31,6 +31,10 @@ impl<'a> ChangesStream<'a> for XDel {
         bulk_if(self.ids.len() > BULK_MIN, CHEAP)
     }
 
+    fn deleted_ids(&self) -> &[StreamId] {
+        &self.ids
+    }
+
     fn cost(&self, _: &'a [u8], _: &mut Estimate<'a, impl Sizes>) -> Cost {
         Cost::BY_LENGTH
     }

@@ -68,6 +68,10 @@ impl<'a> ChangesStream<'a> for XDelEx<'a> {
         (self.ids.len() <= BULK_MIN).then_some(1)
     }
 
+    fn deleted_ids(&self) -> &[StreamId] {
+        &self.ids
+    }
+
     fn cost(&self, key: &'a [u8], estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
         Cost::of_work(self.references.work(key, estimate).saturating_mul(self.ids.len() as u64))
     }

@@ -89,6 +89,7 @@ impl<'a> Operation<'a> for TopKAdd<'a> {
     }
 
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
+        keys.admit_copy(self.key, self.increments.len())?;
         let (count, mut depth) = (self.increments.len(), 0);
         let outcome =
             keys.modify::<TopK>(self.key, self.draws() > BULK_MIN as u64, |held, propagation| {

@@ -432,6 +432,10 @@ impl Workspace {
         let outcome = self.transaction.run(command).map_err(|abort| match abort {
             Abort::Conflict => Interrupted::Conflict,
             Abort::Unsettled => Interrupted::Unsettled,
+            Abort::OutOfMemory => Interrupted::Failed(Reply::error(
+                "OOM the script changes more of a large value than the process has memory to \
+                 copy: nothing of it was done",
+            )),
             // The command needs all slots, so any that this group lacks shows the way.
             Abort::Elsewhere => {
                 let held = self.node.store().layout().map(|layout| layout.held());

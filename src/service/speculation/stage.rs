@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::codec::byte_form;
 use crate::commands::{Command, Exec, Exists, Scope};
-use crate::store::{OptimisticTransaction, Store, WorkBudget};
+use crate::store::{Abort, OptimisticTransaction, Store, WorkBudget};
 use crate::types::{Failure, Key, KeyState, Level, Outcome, Reserved, UnixTime, WorkingMemory};
 
 /// What the log needs to repeat a command.
@@ -106,7 +106,10 @@ impl BranchStage {
         }
         match command.scope() {
             Scope::NamedKeys | Scope::AllKeys(_) => {
-                self.transaction.run(command).map_err(|_| StageError::Changed)
+                self.transaction.run(command).map_err(|abort| match abort {
+                    Abort::OutOfMemory => StageError::Failed(Failure::OUT_OF_MEMORY),
+                    Abort::Conflict | Abort::Elsewhere | Abort::Unsettled => StageError::Changed,
+                })
             }
             // These would change more than the stage.
             Scope::Metadata

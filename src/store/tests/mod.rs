@@ -7,6 +7,7 @@ mod changes;
 mod collections;
 mod completions;
 mod computed;
+mod copy_limit;
 mod databases;
 mod entries;
 mod fields;

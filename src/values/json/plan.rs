@@ -112,6 +112,7 @@ pub struct Plan<'d, 'v> {
 pub struct Changes<'v> {
     list: Vec<Located<'v>>,
     growth: usize,
+    len_after: usize,
 }
 
 impl<'v> Changes<'v> {
@@ -128,6 +129,11 @@ impl<'v> Changes<'v> {
     /// The most bytes by which they lengthen the encoding.
     pub fn growth(&self) -> usize {
         self.growth
+    }
+
+    /// About the length of the encoding after them. An array that they trim counts whole.
+    pub fn len_after(&self) -> usize {
+        self.len_after
     }
 
     pub(super) fn as_slice(&self) -> &[Located<'v>] {
@@ -186,7 +192,7 @@ impl<'d, 'v> Plan<'d, 'v> {
         if list.iter().any(is_too_deep) {
             return Err(Limit::Depth);
         }
-        Ok(Changes { list, growth: len.saturating_sub(document_len) })
+        Ok(Changes { list, growth: len.saturating_sub(document_len), len_after: len })
     }
 }
 
