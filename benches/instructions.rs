@@ -23,7 +23,7 @@ use nodesync::types::{
 };
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: nodesync::node::Allocator = nodesync::node::Allocator;
 
 /// A count may exceed its figure by this factor. Hash tables have random seeds.
 const TOLERANCE: f64 = 1.02;
