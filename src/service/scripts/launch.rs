@@ -81,8 +81,9 @@ impl<L> Scripts<L> {
         let (begun, now, first) = (now, node.now(), self.requests.all.len());
         if self.lanes.front().is_none() {
             self.requests.begin_delay(now, now.since(begun));
-            // Rounds on contended keys wait for the leader or for a claim already.
-            if contended.is_empty() {
+            // A follower's rounds on contended keys wait for the leader or for a claim already. The
+            // leader gets its claims at once, and a job queue's blocking pops keep a key contended.
+            if contended.is_empty() || node.is_leader() {
                 self.linger.begin(now, now.since(begun), self.lanes.open_jobs);
             }
         }

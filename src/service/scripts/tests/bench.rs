@@ -31,6 +31,7 @@ pub struct Node {
     pub now: Cell<Now>,
     /// The time that each script takes.
     pub script_time: Cell<Duration>,
+    pub is_leader: Cell<bool>,
     pub is_follower: Cell<bool>,
     pub isolated: Rc<CountingInterpreter>,
 }
@@ -66,6 +67,10 @@ impl ScriptNode for Node {
 
     fn time_limit(&self) -> Duration {
         Duration::from_secs(5)
+    }
+
+    fn is_leader(&self) -> bool {
+        self.is_leader.get()
     }
 
     fn is_follower(&self) -> bool {
@@ -136,8 +141,9 @@ impl Bench {
     pub fn new(level: Level) -> Bench {
         let mut writer = Writer::new();
         raise_level(&mut writer, level);
-        let (now, script_time, is_follower, isolated) = Default::default();
-        let node = Rc::new(Node { store: writer.store(), now, script_time, is_follower, isolated });
+        let (now, script_time, is_leader, is_follower, isolated) = Default::default();
+        let store = writer.store();
+        let node = Rc::new(Node { store, now, script_time, is_leader, is_follower, isolated });
         let scripts = Scripts::new(Duration::from_secs(60));
         Bench { scripts, node, log: Log::default(), writer, level }
     }

@@ -9,7 +9,7 @@ use self::bench::Bench;
 use crate::protocol::{JobAfter, ReadConsistency};
 use crate::rng::Rng;
 use crate::service::scripts::ScriptNode;
-use crate::types::{Level, Predecessor, Rejected, UnixTime, Unknown, Version, Write};
+use crate::types::{KeyState, Level, Predecessor, Rejected, UnixTime, Unknown, Version, Write};
 
 /// A script of this time fills its round.
 const WHOLE_ROUND: Duration = Duration::from_millis(9);
@@ -95,6 +95,26 @@ fn a_round_lingers_until_half_of_a_crowd_is_back() {
         bench.send("!INCR b");
     }
     assert_eq!((bench.finish().0, bench.log.proposals), (1, 2));
+}
+
+#[test]
+fn only_the_leader_lingers_on_contended_keys_and_holds_no_claim_meanwhile() {
+    for (is_leader, missing, requests) in [(true, 3, 0), (false, 0, 1)] {
+        let mut bench = bench();
+        bench.node.is_leader.set(is_leader);
+        bench.node.script_time.set(Duration::from_micros(100));
+        let changed = [(b"a"[..].into(), KeyState::Present(Version::default()))];
+        bench.scripts.contention.note(bench.node.now(), &bench.node.store(), &changed, 3);
+        for _ in 0..8 {
+            bench.submit_with("!INCR a", &|_| {});
+        }
+        bench.finish();
+        bench.send("!INCR a");
+        assert_eq!(bench.scripts.missing_steps(), Some(missing));
+        assert_eq!(bench.log.asked.len(), requests);
+        assert!(bench.scripts.claim.is_none());
+        assert_eq!(bench.finish().1, "9");
+    }
 }
 
 #[test]
