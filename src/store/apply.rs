@@ -36,10 +36,10 @@ use crate::types::{
 pub(super) const SHORT_EFFECTS_BYTES: usize = 128 << 10;
 
 /// About the length of a script's encoded command.
-pub(super) const EFFECT_BYTES: usize = 32;
+const EFFECT_BYTES: usize = 32;
 
 /// The stage of a round of scripts begins with room for up to this many keys.
-pub(super) const STAGE_KEYS: usize = 100;
+pub(super) const STAGE_KEYS: usize = 200;
 
 /// The result of a merged write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -41,11 +41,12 @@ use std::sync::Arc;
 use self::entry::EntryDraft;
 use super::Store;
 use super::admission::COPIES_MIN;
-use super::apply::{Batch, EFFECT_BYTES, STAGE_KEYS};
+use super::apply::{Batch, STAGE_KEYS};
 use super::entropy::key_hash;
 use super::groups::{Verdict, verdict_on_whole};
 use super::ledger::Ledger;
 use super::optimistic_fields::TimedHashes;
+use super::prefetch::GROUP;
 use super::slot::slot_of;
 use super::stage::{Stage, StagedRecord};
 use crate::commands::{
@@ -59,6 +60,9 @@ use crate::types::{
 
 /// About the memory of a touched key beside its name: its state and its place in the stage.
 const KEY_BYTES: usize = 200;
+
+/// The buffer of its writes begins with room for up to this many bytes.
+const RESERVED_BYTES_MAX: usize = 32 << 10;
 
 /// Why a command of an [`OptimisticTransaction`] is not done.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -192,14 +196,18 @@ impl OptimisticTransaction {
         let records = in_flight.iter().filter_map(|writes| writes.records.first());
         let found = records.map(|staged| staged.record.version()).fold(self.horizon, Version::max);
         self.ledger.version = self.ledger.version.max(found.next_of_log());
-        // Rounds that follow each other have about the same size, so its buffers need not grow.
-        if let (Some(stage), Some(latest)) = (&mut self.stage, in_flight.last()) {
-            let keys = (2 * latest.records.len()).min(STAGE_KEYS);
-            stage.reserve(keys);
-            self.read_set.reserve(keys);
-            self.commands.reserve(keys * 2 * EFFECT_BYTES);
-        }
         (self.first_version, self.in_flight) = (self.ledger.version, in_flight);
+    }
+
+    /// Makes room for twice the keys and writes that another transaction had at `end`. Rounds that
+    /// follow each other have about the same size, so its buffers need not grow.
+    pub fn reserve_like(&mut self, end: Savepoint) {
+        let keys = (2 * end.read_set).min(STAGE_KEYS);
+        if let Some(stage) = &mut self.stage {
+            stage.reserve(keys);
+        }
+        self.read_set.reserve(keys);
+        self.commands.reserve((2 * end.commands).min(RESERVED_BYTES_MAX));
     }
 
     /// True if it has seen writes that may never be applied.
@@ -341,6 +349,10 @@ impl OptimisticTransaction {
     /// # Errors
     /// The command cannot run on the stage.
     pub fn touch_keys(&mut self, command: &Command<'_>) -> Result<bool, Abort> {
+        // Job queues delete several keys of each job, and none of them is in the cache.
+        if let Command::Del(del) = command {
+            self.store.prefetch_keys(&del.keys[..del.keys.len().min(GROUP)]);
+        }
         let (mut touched, mut names_keys) = (Ok(()), false);
         command.for_each_key(&mut |key| {
             names_keys = true;

@@ -74,9 +74,12 @@ impl<L> Scripts<L> {
         if consistency != ReadConsistency::Local {
             round.build_on(self.requests.staged());
         }
+        round.reserve_like(self.latest_size);
         let mut triage = Triage::default();
+        triage.ran.reserve(self.lanes.queued().len().min(PREFETCHED_LANES_MAX));
         self.prefetch(&**node);
         self.fill(node, &mut round, &mut triage);
+        self.latest_size = round.size();
 
         let (begun, now, first) = (now, node.now(), self.requests.all.len());
         if self.lanes.front().is_none() {

@@ -100,6 +100,7 @@ use super::speculation::Speculation;
 use crate::clock::Now;
 use crate::protocol::{Job, JobEnd, MonitorLine, ReadConsistency, Reply, Step};
 use crate::script::Engine;
+use crate::store::Savepoint;
 use crate::types::{Outcome, Rejected, Unknown, WorkingMemory};
 
 /// A turn begins no further run of a transaction across groups after this time.
@@ -119,6 +120,8 @@ pub struct Scripts<L> {
     memory_look: Option<Now>,
     requests: Requests,
     linger: Linger,
+    /// The size of the latest round.
+    latest_size: Savepoint,
     contention: Contention,
     delegator: Delegator,
     /// The rounds that followers have delegated to this node.
@@ -147,6 +150,7 @@ impl<L> Scripts<L> {
             memory_look: None,
             requests: Requests::new(timeout),
             linger: Linger::default(),
+            latest_size: Savepoint::default(),
             contention: Contention::default(),
             delegator: Delegator::default(),
             delegated_rounds: VecDeque::new(),

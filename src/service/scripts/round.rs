@@ -92,6 +92,16 @@ impl Round {
         self.with(|it| it.transaction.build_on(in_flight));
     }
 
+    /// Sizes its buffers by the [`Round::size`] of an earlier round.
+    pub fn reserve_like(&mut self, size: Savepoint) {
+        self.with(|it| it.transaction.reserve_like(size));
+    }
+
+    /// The keys and writes of the units that have ended.
+    pub fn size(&self) -> Savepoint {
+        self.savepoint
+    }
+
     /// Gives it an entry even if it only reads.
     pub fn require_entry(&mut self) {
         self.with(|it| it.transaction.require_entry());

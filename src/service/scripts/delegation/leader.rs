@@ -258,6 +258,7 @@ impl<L> Scripts<L> {
         let mut round =
             Round::new(&(Rc::clone(&view) as Rc<dyn ScriptNode>), ReadConsistency::Strong, busy);
         round.build_on(self.requests.staged());
+        round.reserve_like(self.latest_size);
         // The follower cannot check the states of a round that only reads.
         round.require_entry();
         let mut results = Vec::with_capacity(delegated.units.len());
@@ -270,6 +271,7 @@ impl<L> Scripts<L> {
         let (now, may_retry) = (node.now(), delegated.runs < 2 * RUNS_BEFORE_DRAIN);
         match result {
             Ok(()) => {
+                self.latest_size = round.size();
                 self.propose_for(now, shell, &delegated, round.end(), results);
                 return None;
             }
