@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::patch::{NewValue, edit_string};
+use super::patch::{NewValue, Patch, edit_string};
 use crate::commands::prelude::*;
 use crate::types::{Content, FLOAT_LEN_END, INTEGER_LEN_MAX, float};
 
@@ -68,6 +68,7 @@ impl<'a> Operation<'a> for IncrBy<'a> {
     }
 
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
+        let mut buffer = itoa::Buffer::new();
         edit_string(keys, Event::Increment, self.key, |old| {
             let number = match old {
                 None => Some(0),
@@ -77,7 +78,9 @@ impl<'a> Operation<'a> for IncrBy<'a> {
             };
             let sum = number.ok_or(Failure::NotAnInteger)?.checked_add(self.by);
             let sum = sum.ok_or(Failure::Overflow)?;
-            Ok((Some(NewValue::whole(sum.to_string().into())), Outcome::Integer(sum)))
+            let digits = buffer.format(sum).as_bytes();
+            let patch = Patch { len: digits.len(), at: 0, bytes: Cow::Borrowed(digits) };
+            Ok((Some(NewValue::Patched(patch)), Outcome::Integer(sum)))
         })
     }
 
