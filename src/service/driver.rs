@@ -373,6 +373,9 @@ impl SessionDriver {
         {
             let commands_done = writing.map(WriteWait::commands_done);
             request = routing::route(&mut self.cx, store, request, commands_done);
+            if matches!(writing, Some(WriteWait::Whole(_))) {
+                request = routing::with_piggybacked(&mut self.cx, request);
+            }
             // The run's later reads must be newer than its effects in another group.
             self.cx.has_read_index &= !matches!(request, Request::Forwarded(_));
         }

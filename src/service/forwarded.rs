@@ -34,6 +34,9 @@ pub enum ForwardedRequest {
     Stamp(Vec<Write>),
     /// The outcomes of this entry, of which some are `Elsewhere` → `Outcomes`.
     Rest(Vec<Outcome>, Index),
+    /// A `Write` or a `Rest` with eventual commands at these positions → `Outcomes` of its first
+    /// commands. The others are not done.
+    Piggybacked(Box<ForwardedRequest>, Vec<usize>),
     /// Scripts → `Job`.
     Job(Box<Job>),
     /// A listener's request → `Reply`.
@@ -137,6 +140,7 @@ pub trait Forwarder: fmt::Debug + Send + Sync {
 pub struct RoutedCommand {
     pub(super) bytes: Bytes,
     pub(super) is_write: bool,
+    pub(super) has_messages: bool,
     pub(super) target: Target,
     pub(super) rendering: Rendering,
 }
@@ -165,7 +169,8 @@ pub(super) enum Target {
 impl RoutedCommand {
     pub(super) fn new(command: &Command<'_>, bytes: Bytes) -> RoutedCommand {
         let (is_write, target) = (command.is_write(), Target::of(command));
-        RoutedCommand { bytes, is_write, target, rendering: Rendering::AtCaller }
+        let has_messages = command.has_messages();
+        RoutedCommand { bytes, is_write, has_messages, target, rendering: Rendering::AtCaller }
     }
 
     /// Gives each command that has an outcome its rendering. Its outcome may then be `Remote`.

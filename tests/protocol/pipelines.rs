@@ -545,7 +545,7 @@ fn a_message_and_an_eventual_read_that_no_write_joins_need_no_majority() {
 }
 
 #[test]
-fn an_eventual_watch_among_groups_travels_with_no_write() {
+fn an_eventual_watch_among_groups_takes_no_commit_of_its_own() {
     let mut session = writing("CONSISTENCY eventual;INCR a");
     session.set_has_groups(true);
     send(&mut session, "WATCH a");

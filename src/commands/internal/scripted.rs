@@ -202,6 +202,19 @@ impl Command<'_> {
         matches!(self, Command::Scripted(Scripted::Relay { .. }))
     }
 
+    /// True for such a message, and for an EXEC that carries one.
+    pub fn has_messages(&self) -> bool {
+        match self {
+            Command::Exec(exec) => Command::any_has_messages(exec.commands),
+            command => command.is_message(),
+        }
+    }
+
+    /// True if one of these encoded commands [has messages](Command::has_messages).
+    pub fn any_has_messages(commands: &[u8]) -> bool {
+        Command::decode_all(commands).flatten().any(|it| it.has_messages())
+    }
+
     /// True if it holds effects of scripts that load or delete libraries of functions.
     pub fn changes_libraries(&self) -> bool {
         matches!(self, Command::Scripted(Scripted::Effects { libraries: Some(it), .. })

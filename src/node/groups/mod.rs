@@ -214,6 +214,14 @@ impl GroupNode for Node<'_> {
         self.shared.core.pops.report_elements(reports);
     }
 
+    fn publish_for_client(&mut self, publication: &Publication) -> usize {
+        pubsub::publish(self.shared, publication)
+    }
+
+    fn listener_count(&self) -> Box<dyn Fn(&Publication) -> usize + Send + Sync> {
+        self.shared.pubsub.listener_count()
+    }
+
     fn publish(&mut self, publication: &Publication) {
         pubsub::publish_in_group(self.shared, publication);
     }

@@ -69,7 +69,7 @@ pub fn answer(shared: &Shared, question: &Question) -> Reply {
 /// Sends a client's message to the listeners on all nodes. Returns the number of listeners on
 /// this node, as in a Redis Cluster: to count the others, the publisher would have to wait for
 /// them.
-fn publish(shared: &Shared, publication: &Publication) -> usize {
+pub fn publish(shared: &Shared, publication: &Publication) -> usize {
     tell_other_groups(shared, publication);
     publish_in_group(shared, publication)
 }

@@ -212,7 +212,7 @@ pub struct ConnState {
     pub is_following: bool,
     /// True if the cluster has several groups.
     pub has_groups: bool,
-    /// The slots for which the client gets MOVED, if it is slot-aware.
+    /// The slots of other groups, if the client is slot-aware or eventual.
     pub foreign_slots: Option<SlotSet>,
     /// The cluster's feature level.
     pub level: Level,

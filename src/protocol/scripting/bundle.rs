@@ -51,7 +51,8 @@ impl Job {
             });
             bytes += len;
             scripts += usize::from(matches!(step, Step::Run(_)));
-            if !has_keys || !has_owners || bytes > BYTES_MAX || scripts > BUNDLE_SCRIPTS_MAX {
+            let has_place = has_owners && (has_keys || has_messages(step));
+            if !has_place || bytes > BYTES_MAX || scripts > BUNDLE_SCRIPTS_MAX {
                 break;
             }
             if scripts > 0 && (switches == 0 || switches >= BUNDLE_SWITCHES_MIN) {
@@ -64,6 +65,32 @@ impl Job {
     /// before its first step.
     pub fn barrier_in_bundle(&self) -> Option<usize> {
         self.publish_barrier.filter(|_| !self.is_transaction).map(|at| at.max(1))
+    }
+
+    /// The first travelling step that carries a message.
+    pub fn first_message(&self) -> Option<usize> {
+        self.forwarded_steps().iter().position(has_messages)
+    }
+
+    /// True if a step with keys or a script travels after that one.
+    pub fn continues_after_message(&self) -> bool {
+        let Some(first) = self.first_message() else { return false };
+        let (mut continues, mut name) = (false, Vec::new());
+        for step in &self.forwarded_steps()[first + 1..] {
+            continues |= matches!(step, Step::Run(_));
+            for_each_named_key(step, &mut name, &mut |_| continues = true);
+        }
+        continues
+    }
+
+    /// Lets no carried message travel with a script.
+    pub fn end_before_messages(&mut self) {
+        match self.first_message() {
+            // They are its last steps. The session sends those that get no reply.
+            Some(first) if self.is_transaction => self.steps.truncate(first),
+            Some(first) => self.bundle_len = first.max(1),
+            None => {}
+        }
     }
 
     /// True if its first step is a plain command in no bundle. That goes as an ordinary request,
@@ -122,6 +149,14 @@ pub(super) fn for_each_named_key(step: &Step, name: &mut Vec<u8>, visit: &mut dy
     }
 }
 
+fn has_messages(step: &Step) -> bool {
+    match step {
+        Step::Logged(encoded) => Command::any_has_messages(encoded),
+        Step::Store(queued) => Command::any_has_messages(&queued.encoded),
+        _ => false,
+    }
+}
+
 /// About the bytes of a step in a bundle. `None` if it cannot be in one.
 fn bundled_len(step: &Step, text_of: &dyn Fn(&[u8]) -> Option<Value>) -> Option<usize> {
     match step {
@@ -142,6 +177,7 @@ fn can_be_staged(commands: &[u8]) -> bool {
         Command::Exec(exec) => exec.watched.is_empty() && can_be_staged(exec.commands),
         // Only the log knows the versions and the exact expiries at this position.
         Command::Watch(_) | Command::Ttl(_) => false,
+        command if command.is_message() => true,
         command => command.scope() == Scope::NamedKeys && !command.may_take_long(),
     })
 }

@@ -87,7 +87,7 @@ impl Caller {
             clock,
             draws,
             growth_refusal,
-            relays_messages: conn.relays_messages && !conn.has_groups,
+            relays_messages: conn.relays_messages,
         }
     }
 

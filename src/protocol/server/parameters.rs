@@ -210,7 +210,7 @@ impl Parameters {
     }
 
     /// True if writes may cause keyspace notifications on this node.
-    pub(in crate::protocol) fn notifies_keyspace(&self) -> bool {
+    pub(crate) fn notifies_keyspace(&self) -> bool {
         self.0.notifies_keyspace.load(Ordering::Relaxed)
     }
 

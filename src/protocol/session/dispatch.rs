@@ -13,7 +13,11 @@ use crate::protocol::command::{
     BlockingPop, CommandSpec, Handler, Question, Response, TABLE, TransactionStep,
 };
 use crate::protocol::connection::state::ConnState;
-use crate::types::{Consistency, Rejected};
+use crate::types::groups::key_slot;
+use crate::types::{Consistency, Database, Rejected};
+
+/// Eventual writes with at most this many other commands between them alternate with those.
+const ALTERNATION_GAP_MAX: u64 = 256;
 
 /// The most eventual DBSIZEs of a connection in the log. Each may visit all slots during apply.
 const EVENTUAL_SIZES_MAX: usize = 64;
@@ -78,10 +82,8 @@ impl Session {
 
     /// True if an eventual read or blind write goes through the log with a write before it. It has
     /// to wait for that commit anyway, and by its own route the next write would wait too.
-    pub(super) fn may_piggyback(&self, len: usize, is_script: bool) -> bool {
-        // Scripts may take the commands between them along to another group.
-        let may_move = self.conn.has_groups && (is_script || self.run.has_scripts());
-        self.conn.overlaps_runs() && !may_move && self.may_follow_write(len)
+    pub(super) fn may_piggyback(&self, len: usize) -> bool {
+        self.conn.overlaps_runs() && self.may_follow_write(len)
     }
 
     /// Lets an eventual command see the node's undrained writes in the log. False if it cannot.
@@ -99,11 +101,28 @@ impl Session {
         fits
     }
 
-    /// True if a WATCH may go through the log. Among groups, only a strong one after a write does:
+    /// True if a blind write counts as an update, on which later commands can piggyback. In another
+    /// group it takes a commit in any case. A run of nothing but blind writes stays as it is,
+    /// because that goes to all groups at once.
+    #[inline]
+    fn is_update(&self, command: &Command<'_>, len: usize) -> bool {
+        let Some(foreign_slots) = &self.conn.foreign_slots else { return false };
+        let blind = if self.run.route() == Route::Stamp { self.run.len() as u64 } else { 0 };
+        let gap = |end: u64| self.conn.profile.commands.saturating_sub(end + blind);
+        let alternates = matches!(self.forwarded_stamp_end.map(gap), Some(1..=ALTERNATION_GAP_MAX));
+        let mut is_foreign = false;
+        if alternates && self.conn.overlaps_runs() || self.may_piggyback(len) {
+            command.for_each_key(&mut |key| {
+                is_foreign |= foreign_slots.get(key_slot(Database::split(key).1));
+            });
+        }
+        is_foreign
+    }
+
+    /// True if a WATCH may go through the log. Among groups, only one after a write does:
     /// a run of reads may be forwarded as a whole.
     fn may_log_watch(&self, len: usize, mode: Option<Consistency>) -> bool {
-        !self.conn.has_groups
-            || mode.is_none() && self.log_route() == Route::Strong && self.may_follow_write(len)
+        !self.conn.has_groups || mode.is_none() && self.may_follow_write(len)
     }
 
     /// True if a request of `len` bytes can share the commit of an unanswered write.
@@ -159,12 +178,15 @@ impl Session {
                     let response = timeout.map(|it| Response::Ask(ask(it), parsed.shape));
                     return self.reply_now(len, Some(spec), response);
                 }
-                let own = self.route(&parsed.command, consistency);
+                let mut own = self.route(&parsed.command, consistency);
+                if own == Route::Stamp && mode.is_none() && self.is_update(&parsed.command, len) {
+                    own = Route::Update;
+                }
                 let piggybacks = matches!(own, Route::ReadLocal | Route::Stamp)
                     && (self.run.writes_end() > 0 || !self.others.is_empty())
                     && mode.is_none()
                     && !stays_out_of_log(&parsed.command, len, &self.conn)
-                    && self.may_piggyback(len, false)
+                    && self.may_piggyback(len)
                     && self.adapt_to_log(&mut parsed.command);
                 let route = if piggybacks { self.log_route() } else { own };
                 // Another route or a full run: this command begins the next run.

@@ -110,7 +110,10 @@ impl ExecReply {
     fn take_counts(&mut self, counts: &mut dyn Iterator<Item = Reply>) {
         let messages = self.items.as_mut_slice().iter_mut().filter(|item| item.publishes());
         for (item, count) in messages.zip(counts) {
-            if let Item::Session { spec, .. } = *item {
+            // Another group skips them.
+            if let Item::Session { spec, .. } = *item
+                && count != Reply::Null
+            {
                 *item = Item::Reply(spec.name, count);
             }
         }

@@ -28,6 +28,10 @@ impl Session {
     /// the reply to each command. `stamper` is the node that stamped them, if known.
     pub fn finish_stamp(&mut self, result: Result<Vec<bool>, Unserved>, stamper: Option<NodeId>) {
         debug_assert_eq!(self.in_progress, InProgress::Run);
+        // Writes without a stamper have taken a commit in another group.
+        if stamper.is_none() {
+            self.forwarded_stamp_end = (self.input_len() > 0).then_some(self.conn.profile.commands);
+        }
         let outcomes = result.map(|existed| self.run.stamped_outcomes(&existed));
         self.finish_writes(outcomes, stamper);
     }
@@ -71,7 +75,8 @@ impl Session {
             }
         }
         if self.question.is_some()
-            || !self.run.finish() && (self.run.is_deferred_due() || self.run.has_refusal())
+            || !self.run.finish()
+                && (self.run.is_deferred_due() || self.run.has_refusal() || self.is_message_due())
         {
             self.write_replies(WriteResults::default());
         }
@@ -177,11 +182,13 @@ impl Session {
             }
         };
         let mut end = self.run.end();
-        // A retry reports a lost majority in the outcomes. Piggybacked commands are still served.
-        if self.run.has_piggybacked()
+        if self.run.is_forwarded {
+            end = self.run.spare(&mut outcomes, &mut Vec::new());
+        } else if self.run.has_piggybacked()
             && let Some(&Outcome::Failed(Failure::Unserved(why))) = outcomes.last()
             && (self.later_runs() == 0 || why == Rejected::NoQuorum.into())
         {
+            // A retry reports a lost majority in the outcomes. Piggybacked commands are served.
             let refused = Outcome::Failed(Failure::Unserved(why));
             while outcomes.pop_if(|outcome| *outcome == refused).is_some() {
                 end -= 1;
@@ -213,7 +220,11 @@ impl Session {
             } else if self.run.answered() < results.end {
                 self.reply_to_write(&mut results);
             } else if !self.run.has_refusal() || !self.reply_with_refusal() {
-                break;
+                if !self.is_message_due() {
+                    break;
+                }
+                self.run.next_shape();
+                self.send_carried();
             }
         }
         if self.question.is_none() && self.run.finish() {

@@ -6,11 +6,12 @@
 //!
 //! A PUBLISH is carried as a transaction of its own, and counts as a read: only a write or a script
 //! takes it into the log. If it certainly does not get there, the session sends it after all.
+//! That includes a run which another group has served.
 
 use super::exec_reply::{ExecReply, Item};
-use super::run::Run;
+use super::run::{Phase, Run};
 use super::{Session, Taken};
-use crate::commands::table::Args;
+use crate::commands::table::{Args, ReplyShape};
 use crate::commands::{Command, Exec, Scripted};
 use crate::protocol::command::{CommandSpec, Question, Response, TABLE};
 use crate::protocol::connection::state::ConnState;
@@ -39,14 +40,13 @@ pub(super) fn encode_messages(items: &[Item], conn: &mut ConnState) -> Vec<Vec<u
 impl Session {
     /// True if a run should carry the messages of a request of `len` bytes.
     pub(super) fn carries_messages(&self, len: usize, needs_store: bool) -> bool {
-        let may_be_overtaken = self.jobs > 0
-            || self.conn.server_info.config.notifies_keyspace()
-            || self.runs().any(Run::has_scripts);
-        // A message by itself needs no majority. Among groups, no single log has the order.
+        let has_scripts = self.jobs > 0 || self.runs().any(Run::has_scripts);
+        let may_be_overtaken = has_scripts && self.conn.mixes_scripts()
+            || self.conn.server_info.config.notifies_keyspace();
+        // A message by itself needs no majority.
         may_be_overtaken
             && (needs_store || self.runs().any(Run::needs_majority))
             && self.conn.overlaps_runs()
-            && !self.conn.has_groups
             && len <= CARRIED_BYTES_MAX
     }
 
@@ -75,8 +75,13 @@ impl Session {
         Taken::Done
     }
 
-    /// True if the oldest run carries a message that needs no store.
-    pub fn has_messages(&self) -> bool {
+    /// True if the rest of a run among groups begins with a carried message. All before it has
+    /// ended and nothing after it is under way, so it needs no log.
+    pub(super) fn is_message_due(&self) -> bool {
         self.run.messages > 0
+            && self.conn.has_groups
+            && matches!(self.run.phase, Phase::Launched | Phase::Rest)
+            && self.run.peek_shape() == Some(ReplyShape::Exec)
+            && self.run.transactions.front().is_some_and(|it| it.is_local && it.pending.is_none())
     }
 }

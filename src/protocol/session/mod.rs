@@ -138,6 +138,8 @@ pub struct Session {
     held_revision: u64,
     /// The number of its jobs so far.
     jobs: u64,
+    /// The number of commands up to the latest forwarded eventual write, if more had arrived.
+    forwarded_stamp_end: Option<u64>,
     /// The number of replaced tracking options that the node keeps for its requests in flight.
     former_trackings: usize,
     /// True while the front end holds the memory of replies that wait for room in the output.
@@ -232,6 +234,7 @@ impl Session {
             unread: 0,
             held_revision: 0,
             jobs: 0,
+            forwarded_stamp_end: None,
             former_trackings: 0,
             owes_flush: false,
             input_has_ended: false,
@@ -477,7 +480,7 @@ impl Session {
         self.leader = leader;
     }
 
-    /// Sets the slots for which a slot-aware client gets MOVED.
+    /// Sets the slots of other groups, for a slot-aware or eventual client.
     pub fn set_foreign_slots(&mut self, slots: SlotSet) {
         self.conn.foreign_slots = Some(slots);
     }

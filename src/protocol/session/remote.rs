@@ -70,6 +70,12 @@ impl Session {
         })
     }
 
+    /// Notes that the current work is forwarded, so that no later run is under way. Returns the
+    /// positions of its piggybacked commands. If there are any, a write may end before one of them.
+    pub fn note_forwarded(&mut self) -> Vec<usize> {
+        self.run.note_forwarded()
+    }
+
     /// The remote reply whose next window the session needs after a
     /// [`Work::Flush`](crate::protocol::Work::Flush). It then waits for [`Session::finish_window`].
     pub fn await_window(&mut self) -> Option<ReplyId> {

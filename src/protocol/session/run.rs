@@ -124,9 +124,12 @@ pub(super) struct Run {
     pub(super) transactions: VecDeque<ExecReply>,
     /// Each WATCH among the commands.
     pub(super) watches: Vec<PendingWatch>,
-    /// True among groups if it has a WATCH or piggybacked commands. These are never forwarded with
-    /// a write.
+    /// True among groups if it has a WATCH, which is never forwarded with a write.
     needs_own_log: bool,
+    /// True among groups if it has piggybacked commands, …
+    piggybacks_among_groups: bool,
+    /// … and true while some of them are forwarded.
+    pub(super) is_forwarded: bool,
     /// The number of commands that only carry messages.
     pub(super) messages: usize,
     /// True if it has piggybacked commands, such a WATCH, or an EXEC that names a WATCH in flight.
@@ -140,6 +143,8 @@ pub(super) struct Run {
     pub(super) eventual_sizes: usize,
     /// Copies of the scripts among them, with their positions. A refused job returns no steps.
     piggybacked_calls: Vec<(usize, ScriptCall)>,
+    /// The later scripts, while one of those takes its own route.
+    later_steps: Option<Vec<Step>>,
     /// The keys that the client's tracking needs.
     pub(super) keys: RunKeys,
     /// True if the reply to its EXEC can change the connection, so that no later request is read.
@@ -257,7 +262,7 @@ impl Run {
 
     /// True if the commands must see the node's undrained eventual writes in the log.
     fn is_eventual(&self) -> bool {
-        self.route == Route::Update || !self.piggybacked.is_empty() && !self.has_left_own_log()
+        self.route == Route::Update || !self.piggybacked.is_empty()
     }
 
     /// True if it is more than a plain batch of store commands. Only such a run can be closed.
@@ -348,7 +353,7 @@ impl Run {
 
     /// Notes that the latest command would take this route by itself.
     pub(super) fn note_piggybacked(&mut self, own: Route, conn: &ConnState) {
-        self.needs_own_log |= conn.has_groups;
+        self.piggybacks_among_groups |= conn.has_groups;
         self.piggybacked.push((self.len() - 1, own));
         self.may_have_sections = true;
         self.add_bytes(size_of::<(usize, Route)>());
@@ -483,8 +488,8 @@ impl Run {
             match (command, shape) {
                 (Command::Get(Get { key }), ReplyShape::Kind) => Command::Type(Type { key }),
                 (Command::Watch(watch), _) => Command::Watch(Watch { id: None, ..watch }),
-                // The session sends these messages by itself.
-                (_, ReplyShape::Exec) => continue,
+                // The session sends these messages by itself, and then asks again.
+                (_, ReplyShape::Exec) => break,
                 (command, _) => command,
             }
             .encode(&mut encoded);
@@ -588,6 +593,11 @@ impl Run {
             Command::Set(Set { key, .. }) => Some((shape, Some(key))),
             _ => Some((shape, None)),
         }
+    }
+
+    /// The shape of the next reply, which stays unanswered.
+    pub(super) fn peek_shape(&self) -> Option<ReplyShape> {
+        self.shapes.get(self.answered).copied()
     }
 
     /// The shape of the next reply.

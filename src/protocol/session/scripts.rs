@@ -28,9 +28,7 @@ impl Session {
             self.conn.readonly || self.conn.profile.consistency == Consistency::Eventual;
         let (route, piggybacked) = match &step {
             _ if !may_be_stale || !step.is_read_only() => (self.log_route(), None),
-            Step::Run(call) if self.may_piggyback(len, true) => {
-                (self.log_route(), Some(call.clone()))
-            }
+            Step::Run(call) if self.may_piggyback(len) => (self.log_route(), Some(call.clone())),
             _ => (Route::ReadLocal, None),
         };
         let must_wait = self.run.has_commands() && self.expects_long_replies();
@@ -108,7 +106,7 @@ impl Session {
     /// Finishes a [`Work::Script`](crate::protocol::Work::Script).
     pub fn finish_job(&mut self, end: JobEnd) {
         debug_assert_eq!(self.in_progress, InProgress::Run);
-        let (outcomes, replies) = match end {
+        let (mut outcomes, mut replies) = match end {
             JobEnd::Done { replies, outcomes, rest, shown, .. } => {
                 if self.conn.is_monitored {
                     let calls = &mut self.conn.calls.run;
@@ -134,7 +132,7 @@ impl Session {
             JobEnd::Overdue => return self.refuse_with(Reply::error(OVERDUE)),
             JobEnd::Unserved(unserved) => return self.finish_write(Err(unserved), None),
         };
-        let end = self.run.answered() + outcomes.len() + replies.len();
+        let end = self.run.spare(&mut outcomes, &mut replies);
         let (outcomes, replies) = (outcomes.into_iter(), replies.into_iter());
         self.take_results(WriteResults { end, outcomes, replies, by: self.leader });
     }

@@ -12,7 +12,7 @@ use crate::service::shell::Request;
 use crate::service::tracking::ChangeSource;
 use crate::store::Store;
 use crate::types::groups::SlotSet;
-use crate::types::{Key, Level, Rejected, Unserved};
+use crate::types::{Consistency, Key, Level, Rejected, Unserved};
 
 /// The reply to a command whose wait CLIENT UNBLOCK has ended with an error.
 pub(super) const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
@@ -114,12 +114,14 @@ impl RunContext {
         // In this order: a wait that has just ended must not be paired with the level before it.
         let is_awaited = is_level_awaited(view);
         self.session.set_level(view.level(), is_awaited);
-        self.session.set_has_groups(layout_revision(view) > 0);
+        let has_groups = layout_revision(view) > 0;
+        self.session.set_has_groups(has_groups);
         self.session.set_is_following(view.store().is_some_and(Store::is_following));
         self.session.set_clock(view.clock());
         self.session.set_is_monitored(view.is_monitored());
         self.session.set_counts_keys(view.counts_keys());
-        if self.session.profile().is_slot_aware() {
+        let profile = self.session.profile();
+        if has_groups && (profile.is_slot_aware() || profile.consistency == Consistency::Eventual) {
             self.note_foreign_slots(view);
         }
         let before = self.session.refused_for_memory();
@@ -131,7 +133,7 @@ impl RunContext {
         taken
     }
 
-    /// Tells the session of a slot-aware client for which slots it answers MOVED.
+    /// Tells the session which slots other groups own.
     #[cold]
     fn note_foreign_slots(&mut self, view: &impl NodeView) {
         let Some(store) = view.store() else { return };

@@ -273,10 +273,7 @@ fn forward(cx: &mut RunContext, view: &impl NodeView, is_eventual: bool) -> Poll
     if let Some(own) = store.and_then(Store::layout).map(|layout| layout.held()) {
         commands.iter_mut().for_each(|command| command.limit_to(&own));
     }
-    // The commands lack the messages of a run that has begun before the second group.
-    if !cx.session.has_messages() {
-        RoutedCommand::set_renderings(&mut commands, cx.session.renderings());
-    }
+    RoutedCommand::set_renderings(&mut commands, cx.session.renderings());
     Polled::Ask(Request::Forwarded(ForwardedRequest::Read { commands, is_eventual }), 0)
 }
 

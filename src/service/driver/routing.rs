@@ -36,6 +36,16 @@ pub(super) fn route(
     Request::Forwarded(forwarded)
 }
 
+/// Tells the fan-out of a forwarded write which of its commands are eventual.
+pub(super) fn with_piggybacked(cx: &mut RunContext, request: Request) -> Request {
+    let Request::Forwarded(mut request) = request else { return request };
+    let positions = cx.session.note_forwarded();
+    if !positions.is_empty() {
+        request = ForwardedRequest::Piggybacked(Box::new(request), positions);
+    }
+    Request::Forwarded(request)
+}
+
 /// Decodes a batch that must be forwarded. `None` if this group serves all of its commands.
 pub(super) fn unless_served(store: &Store, batch: &Bytes) -> Option<Vec<RoutedCommand>> {
     store.hold_layout().and_then(|layout| RoutedCommand::unless_served(&layout, batch))

@@ -69,6 +69,9 @@ impl JobWait {
             }
             JobEnd::Done { ref read, ref outcomes, .. } => {
                 count_out_of_memory(view, outcomes);
+                if self.is_forwarded {
+                    cx.session.note_forwarded();
+                }
                 if !read.is_empty() {
                     track(view, read);
                 }

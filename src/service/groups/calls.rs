@@ -155,6 +155,25 @@ impl Context<'_> {
         self.call(group, Call::Write { id, commands }, purpose, deadline);
     }
 
+    /// True if this node knows a leader of its own group.
+    pub fn has_leader(&self) -> bool {
+        self.node.is_leader() || self.node.facts().leader.is_some()
+    }
+
+    /// True if writes may cause keyspace notifications on this node.
+    pub fn notifies_keyspace(&self) -> bool {
+        self.node.server_info().config.notifies_keyspace()
+    }
+
+    /// True if a transaction can take messages into the log of this node's group.
+    pub fn can_log_messages(&self) -> bool {
+        let own = self.hints.own();
+        self.hints.has_several_owners()
+            && self.hints.home(None) == own
+            && self.hints.has_transactions(own) == Some(true)
+            && self.has_leader()
+    }
+
     /// Names a request, for the very next call.
     pub fn next_id(&mut self) -> ForeignId {
         self.calls.last_seq += 1;

@@ -10,11 +10,16 @@
 //! Below the level of transactions a command is divided by its keys if it can be. A command on all
 //! keys has a round of its own.
 
+mod eventual;
+mod messages;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
 
+use self::messages::CarriedMessages;
+use super::calls::Context;
 use super::hints::Hints;
 use super::levels::{downgraded, is_allowed};
 use crate::codec::{ByteForm, Reader};
@@ -81,10 +86,16 @@ pub(super) struct FanOut {
     /// For the key names that wait for those of further groups.
     reserved: Vec<Reserved>,
     order: Order,
-    /// True once a transaction of several commands has failed. Then each goes by itself.
+    /// True once a transaction of several commands has failed, or would. Each goes by itself.
     is_cautious: bool,
     /// The groups that have not served a round. Their further commands fail at once.
     silent: BTreeSet<GroupId>,
+    /// The unsent messages, by position.
+    messages: VecDeque<CarriedMessages>,
+    /// True if no command may take effect before an earlier message is sent.
+    stops_at_messages: bool,
+    /// The positions of the eventual commands that travel with a write.
+    piggybacked: Vec<usize>,
 }
 
 impl SubRequest {
@@ -275,7 +286,10 @@ impl FanOut {
         fan_out
     }
 
-    fn push(&mut self, command: RoutedCommand) {
+    fn push(&mut self, mut command: RoutedCommand) {
+        if command.has_messages {
+            self.take_messages(&mut command);
+        }
         let position = self.outcomes.len();
         match &command.target {
             Target::Merge => return self.merges.extend_from_slice(&command.bytes),
@@ -303,6 +317,30 @@ impl FanOut {
         !self.pending.is_empty()
     }
 
+    /// Between rounds: sends the messages that are due. True if no further round follows.
+    pub fn settle(&mut self, cx: &mut Context<'_>) -> bool {
+        if self.messages.is_empty() && self.piggybacked.is_empty() {
+            return !self.has_pending();
+        }
+        self.pending.make_contiguous().sort_by_key(|part| part.position);
+        self.send_messages(cx, self.handover().unwrap_or(usize::MAX));
+        !self.has_pending() || self.handover().is_some()
+    }
+
+    /// The position of the first pending command, or the end.
+    fn first_pending(&self) -> usize {
+        self.pending.front().map_or(self.outcomes.len(), |part| part.position)
+    }
+
+    /// True if no part of that command or of a later one is done.
+    fn is_rest_untouched(&self) -> bool {
+        let is_whole = |part: &SubRequest| {
+            part.key_positions.is_empty() && (part.slots().is_none() || part.asked.is_none())
+        };
+        self.first_pending() + self.pending.len() == self.outcomes.len()
+            && self.pending.iter().all(is_whole)
+    }
+
     /// True if the first command has its outcome. Not while a round is under way.
     pub fn has_first(&self) -> bool {
         self.pending.iter().all(|part| part.position > 0)
@@ -320,7 +358,10 @@ impl FanOut {
         let group = |part: &SubRequest| part.destination(hints, 0);
         let switches = |count| {
             let parts = || self.pending.iter().take(count).map(group);
-            parts().zip(parts().skip(1)).filter(|(one, next)| one != next).count()
+            // A message counts as the way to this group and back.
+            let last = self.pending.iter().take(count).rfind(|it| !self.is_lone_message(it));
+            let stops = last.map_or(0, |part| self.stops_before(part.position));
+            parts().zip(parts().skip(1)).filter(|(one, next)| one != next).count() + 2 * stops
         };
         if !is_needed && switches(BUNDLE_COMMANDS_MAX) < BUNDLE_SWITCHES_MIN {
             return None;
@@ -425,7 +466,8 @@ impl FanOut {
             let is_in_order = self.order == Order::ByKey
                 || last.is_none_or(|last| last == part.position)
                 || !is_crossed && round.len() == 1 && round.contains_key(&group);
-            if !is_in_order || last.is_some() && part.needs_transaction(hints, self.order) {
+            let must_wait = !is_in_order || self.stops_before(part.position) > 0;
+            if must_wait || last.is_some() && part.needs_transaction(hints, self.order) {
                 self.pending.push_front(part);
                 break;
             }

@@ -12,10 +12,10 @@ use super::calls::{Context, Ended, Purpose};
 use super::hints::Hints;
 use super::message::{Body, Call};
 use crate::clock::Now;
-use crate::protocol::{ForwardedEnd, Job, JobEnd, Reply};
+use crate::protocol::{ForwardedEnd, Job, JobEnd, ReadConsistency, Reply};
 use crate::store::downgrade_metadata;
 use crate::store::slot::slot_number;
-use crate::types::groups::{GossipReport, GroupStep, METADATA_SLOT};
+use crate::types::groups::{GossipReport, GroupStep, MESSAGES_SLOT, METADATA_SLOT};
 use crate::types::{Failure, GroupId, Key, Level, Rejected, Unknown};
 
 /// A job on its way to another group, and the steps that follow its run there.
@@ -62,6 +62,23 @@ impl JobForwarding {
             asked: GroupId::FIRST,
             needs_transaction: false,
             spreading: None,
+        }
+    }
+
+    /// Chooses the way of the messages that the job carries. A call leaves them to the session, and
+    /// a transaction takes them into this group's log.
+    pub fn plan_messages(&mut self, cx: &Context<'_>) {
+        if !self.job.caller.relays_messages {
+            return;
+        }
+        let may_be_overtaken = cx.notifies_keyspace() && self.job.continues_after_message();
+        if cx.can_log_messages() {
+            self.needs_transaction = may_be_overtaken;
+            return;
+        }
+        self.job.caller.relays_messages = false;
+        if may_be_overtaken || self.job.is_transaction || self.is_transaction(cx.hints) {
+            self.job.end_before_messages();
         }
     }
 
@@ -146,6 +163,10 @@ impl JobForwarding {
             self.job.downgrade(level);
             self.job.bundle_len = 1;
         }
+        // An older group knows no carried message. And a wanted transaction may be impossible.
+        if self.needs_transaction || cx.hints.level(self.asked) < Some(Level::PIPELINES) {
+            self.job.end_before_messages();
+        }
         if self.job.begins_with_lone_command() {
             return Err(Unsent::Refused(Box::new(self.job.done_elsewhere(Vec::new()))));
         }
@@ -190,6 +211,13 @@ impl JobForwarding {
             Some(ForwardedEnd::Discarded) => Some(JobEnd::Discarded),
             // The role is on its way to the next group.
             Some(ForwardedEnd::Elsewhere(METADATA_SLOT)) => None,
+            Some(ForwardedEnd::Elsewhere(MESSAGES_SLOT)) => {
+                self.needs_transaction = self.job.caller.relays_messages;
+                if !self.needs_transaction {
+                    self.job.end_before_messages();
+                }
+                None
+            }
             Some(ForwardedEnd::Elsewhere(_)) if self.job.bundle_len > 1 => self.split(),
             Some(ForwardedEnd::Elsewhere(slot)) => {
                 let anchor = *self.anchor.get_or_insert(slot);
@@ -218,10 +246,13 @@ impl JobForwarding {
 /// Chooses the steps of a job that travel together.
 pub(super) fn choose_bundle(cx: &Context<'_>, job: &mut Job) {
     let (now, level) = (cx.node.now(), job.caller.level);
+    // Eventual steps on this group's keys must not tie the others to a lost majority.
+    let is_own_down = job.consistency == ReadConsistency::Update && !cx.has_leader();
     let owner_of = |key: &[u8]| {
         let group = cx.hints.owner(slot_number(key));
         // A group that is down must not hold up the steps for the others.
-        let is_ready = cx.hints.level(group) >= Some(level) && !cx.hints.seems_down(now, group);
+        let is_down = cx.hints.seems_down(now, group) || is_own_down && group == cx.hints.own();
+        let is_ready = cx.hints.level(group) >= Some(level) && !is_down;
         is_ready.then_some(u64::from(group.0))
     };
     job.choose_bundle(&owner_of, &|sha| cx.node.store().script(sha));

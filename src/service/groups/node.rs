@@ -231,6 +231,12 @@ pub trait GroupNode {
     /// See [`WaitingPops::report_elements`](crate::service::WaitingPops::report_elements).
     fn report_elements(&mut self, reports: Vec<(Key, Counts)>);
 
+    /// Sends a client's message to all groups, as PUBLISH does. Returns this node's listeners.
+    fn publish_for_client(&mut self, publication: &Publication) -> usize;
+
+    /// A function that counts this node's listeners of a message.
+    fn listener_count(&self) -> Box<dyn Fn(&Publication) -> usize + Send + Sync>;
+
     /// Tells the listeners of all members of this group.
     fn publish(&mut self, publication: &Publication);
 

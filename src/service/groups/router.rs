@@ -96,7 +96,12 @@ impl Router {
     /// Takes a request. The next [`Router::tick`] sends its first round.
     pub fn take(&mut self, cx: &mut Context<'_>, request: ForwardedRequest, reply_to: ReplyTo) {
         let mut cache_changes = CacheChanges::default();
-        let task = match request {
+        let (request, piggybacked) = match request {
+            ForwardedRequest::Piggybacked(request, positions) => (*request, Some(positions)),
+            request => (request, None),
+        };
+        let mut task = match request {
+            ForwardedRequest::Piggybacked(..) => unreachable!("the driver wraps a request once"),
             ForwardedRequest::Write(commands) => {
                 Task::Commands(FanOut::of_commands(commands, Order::Kept), Form::Write(0))
             }
@@ -121,12 +126,16 @@ impl Router {
                 choose_bundle(cx, &mut job);
                 cache_changes = CacheChanges::of(cx, &job);
                 let mut job = JobForwarding::new(job);
+                job.plan_messages(cx);
                 match job.refusal(cx) {
                     Some(end) => return cx.answers.push(reply_to, Answer::Job(Box::new(end))),
                     None => Task::Job(job),
                 }
             }
         };
+        if let (Task::Commands(fan_out, _), Some(positions)) = (&mut task, piggybacked) {
+            fan_out.set_piggybacked(cx, positions);
+        }
         let (number, deadline) = (self.next_number(), cx.deadline());
         let request = Underway {
             reply_to,
@@ -185,8 +194,11 @@ impl Router {
                 };
             }
         };
+        if fan_out.settle(cx) {
+            return self.finish(cx, number);
+        }
         if let Some(parts) = fan_out.next_transaction(cx.hints) {
-            let commands = parts.iter().map(SubRequest::for_log).collect();
+            let commands = parts.iter().map(|part| fan_out.for_transaction(part)).collect();
             self.transactions.insert(number, parts);
             return coordinator.take(cx, number, Work::Commands(commands), deadline);
         }
@@ -392,10 +404,10 @@ impl Router {
             Task::Commands(fan_out, form) => {
                 let has_enough = matches!(form, Form::Read { .. })
                     && (fan_out.weight >= READ_BYTES || fan_out.has_remote_reply);
-                if is_overdue {
+                if is_overdue && !fan_out.settle(cx) {
                     fan_out.fail_pending(Rejected::NoOwner);
                 }
-                if !fan_out.has_pending() || has_enough && fan_out.has_first() {
+                if fan_out.settle(cx) || has_enough && fan_out.has_first() {
                     return self.finish(cx, number);
                 }
             }
@@ -418,7 +430,14 @@ impl Router {
         if let Some(Underway { reply_to, task: Task::Commands(fan_out, form), .. }) =
             self.requests.remove(&number)
         {
-            cx.answers.push(reply_to, answer_of(fan_out.into_outcomes(), form));
+            let answer = match form {
+                // A failure of the first commands must not stand for the others.
+                Form::Write(entry) if fan_out.has_pending() => {
+                    Answer::Outcomes(fan_out.into_outcomes(), entry)
+                }
+                _ => answer_of(fan_out.into_outcomes(), form),
+            };
+            cx.answers.push(reply_to, answer);
         }
     }
 

@@ -217,6 +217,8 @@ pub(super) struct Workspace {
     pub may_publish: bool,
     /// True if only this node sends the messages of the job.
     pub relays_messages: bool,
+    /// True for the job of another group's node, which sends the carried messages itself.
+    pub skips_messages: bool,
     slice_end: Option<Now>,
     /// The keys that the job has read, if its client tracks them.
     read: Option<BTreeSet<Key>>,
@@ -273,6 +275,7 @@ impl Workspace {
             passes_locks: false,
             may_publish: true,
             relays_messages: false,
+            skips_messages: false,
             slice_end,
             read,
             shown: Vec::new(),
@@ -452,6 +455,13 @@ impl Workspace {
         self.check_size().map(|()| outcome)
     }
 
+    /// Adds a message that the client's node sends, at its place among the writes.
+    fn add_relay(&mut self, relay: Scripted<'_>) {
+        let Some(branches) = self.branches() else { return self.transaction.add(relay) };
+        let bytes = branches.add_message(&relay.into());
+        self.result_bytes += bytes;
+    }
+
     /// Adds the PUBLISH of a transaction that runs on the stage.
     #[cold]
     fn relay(
@@ -460,7 +470,11 @@ impl Workspace {
         channel: &[u8],
         message: &[u8],
     ) -> Result<Outcome, Interrupted> {
-        self.transaction.add(Scripted::Relay { is_sharded, channel, message });
+        if self.skips_messages {
+            self.may_publish = false;
+            return Ok(Outcome::Nil);
+        }
+        self.add_relay(Scripted::Relay { is_sharded, channel, message });
         let (channel, message) = (channel.into(), message.into());
         let question = Question::Publish(Publication { is_sharded, channel, message });
         match self.node.answer(&question) {
@@ -622,11 +636,11 @@ impl Target for Workspace {
             // Nobody may hear of a run that is not done.
             Question::Publish(Publication { is_sharded, channel, message }) => {
                 let is_sharded = *is_sharded;
-                self.transaction.add(if self.relays_messages {
-                    Scripted::Relay { is_sharded, channel, message }
+                if self.relays_messages {
+                    self.add_relay(Scripted::Relay { is_sharded, channel, message });
                 } else {
-                    Scripted::Publish { is_sharded, channel, message }
-                });
+                    self.transaction.add(Scripted::Publish { is_sharded, channel, message });
+                }
                 self.check_size().map_err(|interrupted| self.stop(interrupted))?;
             }
             _ => {}

@@ -31,7 +31,7 @@ use crate::protocol::{
 };
 use crate::script::{self, Aborted, Engine, Host, Resp};
 use crate::store::{OptimisticTransaction, ReadWriteSet, Savepoint, StagedWrites};
-use crate::types::groups::{METADATA_SLOT, Receipt};
+use crate::types::groups::{MESSAGES_SLOT, METADATA_SLOT, Receipt};
 use crate::types::{Database, Key, KeyState, Level, Predecessor, Rejected, Reserved};
 
 /// A round takes no further script after this time, …
@@ -254,6 +254,7 @@ impl Round {
         let may_publish = !is_own || job.publish_barrier.is_none_or(|it| unit.end <= it);
         self.with(|it| it.may_publish = may_publish);
         self.with(|it| it.relays_messages = job.caller.relays_messages);
+        self.with(|it| it.skips_messages = job.forwarded.is_some());
         let has_groups = job.forwarded.is_none() && self.node.store().layout_revision() > 0;
         if has_groups && !is_speculative {
             let needs_groups = |step| self.needs_groups(step, job.has_searched && at == 0);
@@ -308,6 +309,10 @@ impl Round {
                 Ok(reply) => replies.push(reply),
                 Err(Interrupted::Returned) if follows_message => {
                     return Err(bundle::end_before(job, at));
+                }
+                // The script's message would overtake one that this node has skipped.
+                Err(Interrupted::Returned) if job.forwarded.is_some() => {
+                    return Err(Interrupted::Elsewhere(MESSAGES_SLOT));
                 }
                 // It may have failed only on a guess, or on writes that never count. But a client
                 // has killed it in any case.

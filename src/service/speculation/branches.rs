@@ -28,7 +28,9 @@ use crate::protocol::Reply;
 use crate::store::slot::slot_number;
 use crate::store::{AppliedSizes, OptimisticTransaction, Scratch, Store};
 use crate::types::groups::{Branch, Owner, SlotMap, TransactionId};
-use crate::types::{Expiry, GroupId, Key, KeyState, Level, Outcome, REQUEST_COPIES, UnixTime};
+use crate::types::{
+    Expiry, GroupId, Key, KeyState, Level, Outcome, Publication, REQUEST_COPIES, UnixTime,
+};
 
 /// The most bytes of the commands and outcomes of all runs.
 const BYTES_MAX: usize = 4 * OptimisticTransaction::BYTES_MAX;
@@ -97,6 +99,8 @@ pub struct Branches {
     pub time: Option<Reply>,
     /// The results of `os.clock`, for the same reason.
     pub clock_readings: ClockReadings,
+    /// Counts the coordinator's listeners of a message.
+    pub listener_count: Box<dyn Fn(&Publication) -> usize + Send + Sync>,
     runs: u64,
     waiting: Waiting,
     /// The groups that have executed a long write apart from the rest of their branch. Such writes
@@ -118,6 +122,8 @@ pub(super) struct Run {
     local: Option<LocalRun>,
     /// Its encoded commands that concern no key.
     pub keyless: Vec<u8>,
+    /// The encoded messages that the coordinator sends, each with the number of calls before it.
+    messages: Vec<(usize, Vec<u8>)>,
     allows_oom: bool,
 }
 
@@ -133,9 +139,9 @@ struct LocalRun {
 
 impl Run {
     fn new(clock: UnixTime) -> Run {
-        let (called, keys, has_guessed, keyless, allows_oom) = Default::default();
+        let (called, keys, has_guessed, keyless, messages, allows_oom) = Default::default();
         let (scratch, local) = (Scratch::new(clock), Some(LocalRun::default()));
-        Run { called, keys, scratch, has_guessed, local, keyless, allows_oom }
+        Run { called, keys, scratch, has_guessed, local, keyless, messages, allows_oom }
     }
 }
 
@@ -160,6 +166,7 @@ impl Branches {
             bytes,
             time,
             clock_readings: ClockReadings::default(),
+            listener_count: Box::new(|_| 0),
             runs: 0,
             unbudgeted: BTreeSet::new(),
             waiting: Waiting::default(),
@@ -340,6 +347,14 @@ impl Branches {
         self.run.allows_oom |= allows_oom;
     }
 
+    /// Adds a message after the calls so far. Returns about its memory.
+    pub fn add_message(&mut self, message: &Command<'_>) -> usize {
+        let encoded = message.to_vec();
+        let bytes = encoded.capacity() + size_of::<(usize, Vec<u8>)>();
+        self.run.messages.push((self.run.called.len(), encoded));
+        bytes
+    }
+
     /// True once the current run has got a guess.
     pub fn has_guessed(&self) -> bool {
         self.run.has_guessed
@@ -453,8 +468,17 @@ impl Branches {
     /// The branch of each group, after a run without a guess. Effects without keys go to `home`.
     pub fn finish(&mut self, home: GroupId) -> BTreeMap<GroupId, Branch> {
         let mut effects = BTreeMap::<GroupId, Vec<u8>>::new();
-        for Call { group, command, result, .. } in self.run.called.iter().map(|it| &self.calls[*it])
-        {
+        let mut messages = &self.run.messages[..];
+        for nth in 0..=self.run.called.len() {
+            // A message keeps its place among the notifications of that group's writes.
+            while let [(calls_before, message), later @ ..] = messages
+                && *calls_before <= nth
+            {
+                effects.entry(home).or_default().extend_from_slice(message);
+                messages = later;
+            }
+            let Some(&position) = self.run.called.get(nth) else { break };
+            let Call { group, command, result, .. } = &self.calls[position];
             let effect = match result {
                 Some((_, Effect::Same)) => command,
                 Some((_, Effect::Rewritten(command))) => command,

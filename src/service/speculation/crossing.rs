@@ -13,7 +13,9 @@ use crate::commands::{
     Command, Dump, DumpUpTo, Event, Exec, Exists, Headroom, Move, Put, Scripted, Ttl,
 };
 use crate::store::Scratch;
-use crate::types::{Failure, Key, KeyState, Outcome, REQUEST_COPIES, Record, UnixTime, Value};
+use crate::types::{
+    Failure, Key, KeyState, Outcome, Publication, REQUEST_COPIES, Record, UnixTime, Value,
+};
 
 /// The values of a command's keys.
 struct Fetched {
@@ -38,10 +40,10 @@ impl Branches {
                 command.encode(&mut self.run.keyless);
                 Outcome::Done
             }
-            // Its transaction has begun before the second group.
-            _ if command.is_message() => {
-                command.encode(&mut self.run.keyless);
-                Outcome::Integer(0)
+            (&Command::Scripted(Scripted::Relay { is_sharded, channel, message }), _) => {
+                self.add_message(&command);
+                let (channel, message) = (channel.into(), message.into());
+                Outcome::count((self.listener_count)(&Publication { is_sharded, channel, message }))
             }
             (_, None) if command.is_write() => Outcome::Failed(Failure::SeveralGroups),
             (_, None) => self.run.scratch.run(&self.store, &command),

@@ -101,6 +101,14 @@ impl Speculation {
         self.works.iter().map(scripts).sum::<usize>() > 1
     }
 
+    /// True if one of its works carries the message of a PUBLISH.
+    pub fn has_messages(&self) -> bool {
+        self.works.iter().any(|work| match work {
+            Work::Job(job) => job.first_message().is_some(),
+            Work::Commands(commands) => commands.iter().any(|it| Command::any_has_messages(it)),
+        })
+    }
+
     /// Runs it, unless it needs the interpreter. True if it has run.
     pub fn run_without_scripts(&mut self) -> bool {
         if self.works.iter().any(|work| matches!(work, Work::Job(_))) {

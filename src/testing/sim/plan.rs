@@ -84,6 +84,8 @@ pub struct Plan {
     /// The kinds that are on, one entry for each unit of weight.
     pub faults: Vec<Fault>,
     pub features: Features,
+    /// The node that keeps its clients' messages in order with keyspace notifications.
+    pub notifying_node: Option<usize>,
     /// In one of this many rounds the scripts take time; 0 for none.
     pub slow_script_every: u64,
     /// The lowest bound on the memory of a node in calm; 0 for none.
@@ -183,6 +185,7 @@ impl Plan {
             old_programs: any(&[0, 0, 0, 1]) == 1,
             faults: faults::draw(rng),
             features: Features::NONE,
+            notifying_node: None,
             slow_script_every: 0,
             calm_memory_max: 0,
             tombstone_weight: 0,
@@ -280,6 +283,7 @@ impl Plan {
         if self.features.has_pipeliners() {
             // Early faults or old programs would keep many clusters at the first feature level.
             (self.quiet, self.old_programs) = (self.quiet.max(Duration::from_secs(1)), false);
+            self.notifying_node = self.has(Feature::ClusterFeed).then_some(0);
         }
         if self.has(Feature::Replicaof) {
             self.clients = 0;

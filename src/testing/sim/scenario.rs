@@ -70,4 +70,8 @@ pub enum Scenario {
     WaitStuck,
     /// A publication reaches the other members of a group whose leader has just died.
     Publication,
+    /// With keyspace notifications, a message leaves before another group does a later write.
+    PipelinedMessages,
+    /// Eventual commands between writes are served past locks, and while either group is down.
+    PipelinedEventual,
 }

@@ -35,6 +35,9 @@ pub const GROUPS_MAX: usize = 64;
 /// Stands for the metadata where a job reports the slot that its group does not serve.
 pub const METADATA_SLOT: u16 = SLOTS;
 
+/// Stands there for the messages that only the client's group can keep in order.
+pub const MESSAGES_SLOT: u16 = SLOTS + 1;
+
 byte_form!(GroupId(u32));
 byte_form!(NodeId(u32));
 byte_form!(Level(u8));

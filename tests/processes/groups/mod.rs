@@ -16,6 +16,7 @@ mod long_replies;
 mod moves;
 mod operators;
 mod outage;
+mod pipelines;
 mod pops;
 mod query_cuts;
 mod removal;

@@ -6,7 +6,7 @@
 //!   are piggybacked, they take their own routes.
 //! - An EXEC that names a WATCH in flight goes again with the states from the answer to that.
 //! - Among groups a WATCH goes again as a read, because no other group's log may get it.
-//!   Piggybacked commands take their own routes then.
+//! - Among groups no section begins with piggybacked commands: those take their own routes.
 
 use super::{Phase, Route, Run};
 use crate::codec::Reader;
@@ -14,7 +14,7 @@ use crate::commands::Command;
 use crate::commands::table::{Reply, ReplyShape};
 use crate::protocol::command::Step;
 use crate::protocol::session::work::Work;
-use crate::types::{Rejected, UnixTime};
+use crate::types::{Failure, Outcome, Rejected, UnixTime, Unserved};
 
 /// The next store commands of a run, or its next piggybacked script.
 #[derive(Debug)]
@@ -37,14 +37,20 @@ pub(super) struct Refusal {
 impl Run {
     /// The work for a run that may have sections.
     pub(super) fn launch_mixed(&mut self, clock: UnixTime) -> Work {
-        self.section = None;
+        (self.section, self.is_forwarded) = (None, false);
+        if let Some(steps) = self.later_steps.take() {
+            self.steps = steps;
+        }
         let own_route = self.own_route(self.answered).filter(|_| self.avoids_log());
         if own_route.is_none() && (self.phase == Phase::Launched || self.is_step_next()) {
             let may_write = self.writes_end > self.answered;
             return if self.has_scripts() { Work::Script { may_write } } else { self.as_write() };
         }
         if let Some((at, call)) = self.piggybacked_calls.iter().find(|it| it.0 == self.answered) {
-            // Each later script is refused, or has a copy too.
+            // A job has kept the scripts that it has refused, so the run has only the last ones.
+            let later = self.shapes[at + 1..].iter().filter(|it| **it == ReplyShape::Script);
+            let first = self.steps.len().saturating_sub(later.count());
+            self.later_steps = Some(self.steps.split_off(first));
             self.steps = vec![Step::Run(call.clone())];
             self.section = Some(Section { end: at + 1, encoded_end: self.at });
             return Work::Script { may_write: false };
@@ -78,7 +84,7 @@ impl Run {
     }
 
     /// The position of the next command that only this group's log can take: an EXEC that names a
-    /// WATCH instead of its states, and among groups a WATCH or a piggybacked command.
+    /// WATCH instead of its states, and among groups a WATCH.
     #[inline]
     pub fn next_pending(&self) -> Option<usize> {
         if !self.may_have_sections {
@@ -87,19 +93,7 @@ impl Run {
         let exec = self.transactions.iter().find_map(|it| Some(it.pending.as_ref()?.position));
         let watches = if self.needs_own_log { &self.watches[..] } else { &[] };
         let watch = watches.iter().map(|it| it.position).find(|at| *at >= self.answered);
-        let piggybacked = if self.isolates_piggybacked() { &self.piggybacked[..] } else { &[] };
-        let next = piggybacked.partition_point(|(at, _)| *at < self.answered);
-        [exec, watch, piggybacked.get(next).map(|(at, _)| *at)].into_iter().flatten().min()
-    }
-
-    /// True if it has piggybacked commands that only this group's log can take.
-    pub(super) fn isolates_piggybacked(&self) -> bool {
-        self.needs_own_log && !self.piggybacked.is_empty() && !self.has_scripts()
-    }
-
-    /// True once those commands take their own routes, because that log has not taken the run.
-    pub(super) fn has_left_own_log(&self) -> bool {
-        self.phase == Phase::Rest && self.isolates_piggybacked()
+        exec.into_iter().chain(watch).min()
     }
 
     /// Gives the next command its states, if it is such an EXEC. Each WATCH before it is answered.
@@ -122,7 +116,10 @@ impl Run {
 
     /// True if the piggybacked commands have no write to travel with.
     fn avoids_log(&self) -> bool {
-        !self.refusals.is_empty() || !self.needs_majority() || self.has_left_own_log()
+        let begins_rest = self.piggybacks_among_groups
+            && self.phase == Phase::Rest
+            && self.own_route(self.answered).is_some();
+        !self.refusals.is_empty() || !self.needs_majority() || begins_rest
     }
 
     /// The own route of the command at this position, if it is piggybacked.
@@ -134,6 +131,45 @@ impl Run {
     /// True if a refusal of the current work may spare some commands.
     pub fn has_piggybacked(&self) -> bool {
         !self.piggybacked.is_empty() && !self.avoids_log()
+    }
+
+    /// Notes that the current work is forwarded. Returns the piggybacked positions within it.
+    pub fn note_forwarded(&mut self) -> Vec<usize> {
+        let mut positions = Vec::new();
+        if self.has_piggybacked() {
+            // The second group may be newer than the run.
+            (self.is_forwarded, self.piggybacks_among_groups) = (true, true);
+            let all = (self.answered..self.end()).filter(|at| self.own_route(*at).is_some());
+            positions.extend(all.map(|at| at - self.answered));
+        }
+        positions
+    }
+
+    /// Turns the errors at the end of forwarded results into refusals, which spare the piggybacked
+    /// commands. Returns the position after the remaining results.
+    pub fn spare(&mut self, outcomes: &mut Vec<Outcome>, replies: &mut Vec<Reply>) -> usize {
+        let mut end = self.answered + outcomes.len() + replies.len();
+        while self.is_forwarded && end > self.answered {
+            let is_script = self.shapes[end - 1] == ReplyShape::Script;
+            let why = match (replies.last(), outcomes.last()) {
+                (Some(&Reply::Unserved(why)), _) if is_script => why,
+                (_, Some(&Outcome::Failed(Failure::Unserved(why)))) if !is_script => why,
+                _ => break,
+            };
+            // A write that may be done must not be done again, nor be seen by a read before it.
+            let is_read = self.own_route(end - 1) == Some(Route::ReadLocal);
+            if matches!(why, Unserved::Unknown(_)) && !is_read {
+                break;
+            }
+            replies.pop_if(|_| is_script);
+            outcomes.pop_if(|_| !is_script);
+            let reply = Reply::Unserved(why);
+            if self.refusals.last().is_none_or(|later| later.reply != reply) {
+                self.refusals.push(Refusal { reply, end, spares_from: 0 });
+            }
+            end -= 1;
+        }
+        end
     }
 
     /// Skips the encodings of the commands that were answered from position `start` on, which is

@@ -37,7 +37,6 @@ impl Run {
         conn.mixes_scripts()
             && self.route != Route::ReadLocal
             && !is_alone
-            && !self.isolates_piggybacked()
             && self.len() < STEPS_MAX
     }
 

@@ -143,6 +143,7 @@ impl Attempt {
         let mut branches = Branches::new(store, cx.hints.owners(), cx.node.clock());
         branches.allow_staging(id, cx.settings.short_value_bytes, staging_groups(cx));
         branches.older_groups = cx.hints.older_groups();
+        branches.listener_count = cx.node.listener_count();
         branches.memory.set_request_bytes(batch.bytes);
         let mut unlocked = BTreeMap::<_, Vec<_>>::new();
         for key in batch.keys.iter().filter(|_| batch.must_lock()) {
@@ -422,7 +423,10 @@ impl Attempt {
     /// The decider. If there is none yet, one of these groups becomes it.
     fn decider(&mut self, cx: &Context<'_>, groups: Vec<GroupId>) -> Result<Participant, Setback> {
         // Its own group saves a hop, and has applied the writes when the client reads them here.
-        let own = Some(cx.hints.own()).filter(|own| groups.contains(own));
+        // Messages leave with the writes of that group, which no other group's may precede.
+        let has_messages = || self.speculation.as_ref().is_some_and(|it| it.has_messages());
+        let own = Some(cx.hints.own())
+            .filter(|own| groups.contains(own) || cx.hints.home(None) == *own && has_messages());
         match self.decider {
             Some(decider) => Ok(decider),
             None => Ok(*self.decider.insert(participant(cx, own.unwrap_or(groups[0]))?)),

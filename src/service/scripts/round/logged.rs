@@ -106,7 +106,7 @@ fn is_served(workspace: &Workspace, command: &Command<'_>) -> bool {
     if workspace.transaction.store().layout_revision() == 0 {
         return true;
     }
-    let mut is_served = all_inner(command, |it| it.scope() == Scope::NamedKeys);
+    let mut is_served = all_inner(command, |it| it.scope() == Scope::NamedKeys || it.is_message());
     command.for_each_key(&mut |key| is_served &= workspace.check_served(key).is_ok());
     is_served
 }
@@ -153,6 +153,7 @@ fn prepare_stage(workspace: &mut Workspace, command: &Command<'_>) -> Result<boo
 /// Runs a command on the stage.
 fn run_staged(workspace: &mut Workspace, command: Command<'_>) -> Result<Outcome, Interrupted> {
     workspace.begin_job(false, false, None);
+    workspace.skips_messages = false;
     let mut run = |command: Command<'_>| {
         workspace.begin_queued();
         let outcome = workspace.run(command)?;

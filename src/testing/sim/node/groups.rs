@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::group_mutants::{
     decide_alone, hide_arrivals, hide_lapse, hide_versions, spoil_call, spoil_request, take_back,
 };
-use super::sessions::server_info;
+use super::sessions::{server_info, with_notifications};
 use crate::clock::Now;
 use crate::protocol::{EventClasses, Job, ServerInfo};
 use crate::service::SearchJob;
@@ -59,6 +59,7 @@ struct Output {
     sent: Vec<Sent>,
     lines: Vec<String>,
     notifications: Vec<Publication>,
+    own_messages: Vec<Publication>,
     failure: Option<String>,
 }
 
@@ -159,6 +160,15 @@ impl GroupNode for Turn<'_> {
 
     fn report_elements(&mut self, reports: Vec<(Key, Counts)>) {
         self.pops.report_elements(reports);
+    }
+
+    fn publish_for_client(&mut self, publication: &Publication) -> usize {
+        self.output.own_messages.push(publication.clone());
+        0
+    }
+
+    fn listener_count(&self) -> Box<dyn Fn(&Publication) -> usize + Send + Sync> {
+        Box::new(|_| 0)
     }
 
     fn publish(&mut self, publication: &Publication) {
@@ -301,7 +311,8 @@ impl World {
         let (group, first) = (self.membership.as_ref()?.place, self.nodes[0].id);
         let address_of = &|id: NodeId| Address { group, node: (id.0 - first.0) as usize }.text();
         let (id, limits) = (self.nodes[node].id, self.plan.limits.clone());
-        let server_info = &|| server_info(id, &limits);
+        let notifies = self.plan.notifying_node == Some(node);
+        let server_info = &|| with_notifications(server_info(id, &limits), notifies);
         let (clock, mutant) = (UnixTime(self.wall(node) / 1_000), self.mutant);
         self.turn(node, |process, now| {
             let (seen, store) = (revisions(process), &process.writer.store());
@@ -351,6 +362,7 @@ impl World {
             let inputs: Vec<GroupInput> = inputs.filter_map(spoil).collect();
             *due = groups.work(turn, inputs);
             notifications.append(&mut all.notifications);
+            process.own_messages.get_mut().append(&mut all.own_messages);
             Some(all)
         })?
     }

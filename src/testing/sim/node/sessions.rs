@@ -223,6 +223,14 @@ pub fn server_info(node: NodeId, limits: &Limits) -> Arc<ServerInfo> {
     })
 }
 
+/// Turns keyspace notifications on, if the node `notifies`.
+pub fn with_notifications(info: Arc<ServerInfo>, notifies: bool) -> Arc<ServerInfo> {
+    if notifies {
+        info.config.change([("notify-keyspace-events", "AE".to_owned())]);
+    }
+    info
+}
+
 impl World {
     /// A client connects to a node. `None` if no process runs there.
     pub fn open_connection(&mut self, client: usize, node: usize) -> Option<usize> {
@@ -241,6 +249,7 @@ impl World {
         Arc::make_mut(&mut info).access =
             Access::new(store.users().clone(), store.shared_catalog());
         Arc::make_mut(&mut info).logs_authors = self.plan.has(Feature::KeptFlushes);
+        let info = with_notifications(info, self.plan.notifying_node == Some(node));
         let session = Session::new(number as u64, info);
         let driver = SessionDriver::new(session, timeout);
         let client_loop = self.loop_for(node, number);

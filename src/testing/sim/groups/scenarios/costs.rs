@@ -101,6 +101,73 @@ fn a_pipeline_costs_one_commit_in_any_group_and_two_across_groups() {
     assert_eq!(commits_of(&mut cluster, &[&requests[..]; 25].join("; ")), 2);
 }
 
+/// Checks the most commits of 20 × each pair after a first request, for each of the [`PLACES`].
+/// They must fit into the 4 KiB of a connection's first read, or they travel as two pipelines.
+fn assert_costs(cluster: &mut Federation, first: &str, pairs: &[([&str; 2], [usize; 3])]) {
+    let mut excesses = Vec::new();
+    for &(pair, most) in pairs {
+        let commits = PLACES.map(|keys| {
+            let piece = repeated(pair, keys)[..2].join("; ");
+            commits_of(cluster, &format!("{first}; {}", [&piece[..]; 20].join("; ")))
+        });
+        println!("{first}, 20 × {pair:?}: {commits:?}");
+        if commits.iter().zip(most).any(|(commits, most)| *commits > most) {
+            excesses.push((pair, commits));
+        }
+    }
+    assert!(excesses.is_empty(), "{first}: {excesses:?}");
+}
+
+const PUBLISHING_SCRIPT: &str = "EVAL redis.call('PUBLISH','c',redis.call('INCR',KEYS[1])) 1 $";
+const READING_SCRIPT: &str = "EVAL_RO return(redis.call('GET',KEYS[1])) 1 $";
+
+#[test]
+fn messages_before_scripts_that_publish_share_their_commits() {
+    // The other group first refuses the call, which takes a commit.
+    let pairs = [
+        ([PUBLISHING_SCRIPT, "INCR $; PUBLISH c m"], [1, 3, 2]),
+        ([PUBLISHING_SCRIPT, "MULTI; INCR $; PUBLISH c m; EXEC"], [1, 3, 2]),
+    ];
+    assert_costs(&mut idle_cluster(), "PING", &pairs);
+}
+
+#[test]
+fn messages_among_notifications_take_one_transaction() {
+    let mut cluster = idle_cluster();
+    cluster.worlds[A].plan.notifying_node = Some(0);
+    assert_eq!(commits_of(&mut cluster, "INCR k{b}; PUBLISH c m; PUBLISH c m"), 1);
+    let with_script = format!("MULTI; {SCRIPT}; PUBLISH c m; EXEC");
+    let pairs = [
+        (["SET $ 1", "INCR $; PUBLISH c m"], [1, 2, 2]),
+        (["SET $ 1", "MULTI; INCR $; PUBLISH c m; EXEC"], [1, 2, 2]),
+        ([SCRIPT, "GET $; PUBLISH c m"], [1, 2, 2]),
+        ([PUBLISHING_SCRIPT, "SET $ 1; PUBLISH c m"], [1, 2, 2]),
+        (["SET $ 1", "WATCH $; MULTI; INCR $; EXEC; PUBLISH c m"], [1, 2, 2]),
+        (["PING", &with_script[..]], [1, 2, 2]),
+    ];
+    assert_costs(&mut cluster, "PING", &pairs);
+}
+
+#[test]
+fn eventual_commands_share_the_commits_of_any_group() {
+    let pairs = [
+        (["INCR $", "GET $"], [1, 1, 2]),
+        (["GET $", "INCR $"], [1, 1, 2]),
+        (["INCR $", "SET $ 1"], [1, 1, 2]),
+        (["INCR $", READING_SCRIPT], [1, 1, 2]),
+        ([READING_SCRIPT, SCRIPT], [1, 1, 2]),
+        ([SCRIPT, "GET $; SET $ 1"], [1, 1, 2]),
+        (["INCR $", "WATCH $; GET $; MULTI; INCR $; EXEC"], [1, 1, 2]),
+        (["PING", "WATCH $; MULTI; INCR $; EXEC"], [1, 1, 1]),
+        // The first eventual write goes by itself.
+        (["GET $", "SET $ 1"], [1, 2, 3]),
+    ];
+    let mut cluster = idle_cluster();
+    for mode in ["READONLY", "CONSISTENCY eventual"] {
+        assert_costs(&mut cluster, mode, &pairs);
+    }
+}
+
 /// Another client may write `j{a}` and then `k{b}` between the two reads of the own group. If the
 /// pipeline has seen the second write, it must see the first.
 #[test]

@@ -6,6 +6,7 @@
 //! | `stage` | the groups A, B and C, and the means of the scripts |
 //! | `keys` | what happens to keys while their transaction is in doubt |
 //! | `failures` | deaths, outages, lost replies and restores |
+//! | `pipelines` | messages and eventual commands between writes |
 //! | `removals` | groups that leave |
 //! | `search` | queries during an upgrade, and amid transactions |
 //! | `tenants` | the rights of users at groups that lag |
@@ -16,6 +17,7 @@
 mod costs;
 mod failures;
 mod keys;
+mod pipelines;
 mod removals;
 mod search;
 mod stage;
@@ -62,6 +64,8 @@ impl Federation {
             Scenario::WaitFailures => self.wait_through_failures(),
             Scenario::WaitStuck => self.wait_beside_stuck_lock(),
             Scenario::Publication => self.publish_past_dead_leader(),
+            Scenario::PipelinedMessages => self.publish_between_writes(),
+            Scenario::PipelinedEventual => self.spare_eventual_commands(),
         }
         self.calm_down();
         self.close_bank();

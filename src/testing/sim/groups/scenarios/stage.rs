@@ -8,6 +8,7 @@ use crate::testing::sim::checks::ending::SERVICE_MAX;
 use crate::testing::sim::clients::requests::take_all;
 use crate::testing::sim::groups::federation::{Federation, TURN};
 use crate::testing::sim::groups::state::links::Cut;
+use crate::testing::sim::node::sessions::encoded;
 use crate::testing::sim::state::{Address, TAGS};
 use crate::types::groups::{GroupStep, Order, SlotRange};
 
@@ -111,6 +112,18 @@ impl Federation {
         self.note(group, || format!("CLIENT at #{node}: {lines}"));
         let client = self.worlds[group].add_reader(node);
         self.send_more(&Pending { group, client, commands: 0 }, lines)
+    }
+
+    /// A new client sends such commands to a follower, where they arrive together.
+    pub(super) fn send_together(&mut self, group: usize, lines: &str) -> Pending {
+        let client = self.worlds[group].add_reader(follower(group).node);
+        let bytes: Vec<u8> = lines.split("; ").flat_map(encoded).collect();
+        self.act(group, |world| {
+            if let Some(connection) = world.connect_client(client) {
+                world.send_bytes(connection, &bytes, false);
+            }
+        });
+        Pending { group, client, commands: lines.split("; ").count() }
     }
 
     /// A client sends further commands on its connection.
