@@ -104,7 +104,7 @@ pub use crate::commands::table::{PortableShape, Reply};
 pub use admission::http::Visit;
 pub use command::Migration;
 pub use command::{
-    BlockingPop, ClientKind, ClusterPosition, HotKeysOptions, HotKeysQuestion, LibraryStep,
+    BlockingPop, ClientKind, ClusterPosition, Guard, HotKeysOptions, HotKeysQuestion, LibraryStep,
     MODULES, Position, Question, Queued, Reach, ScriptCall, SearchCall, SearchQuery, Step,
     Suspicion, Unblocked, Victims,
 };
@@ -133,4 +133,4 @@ pub use server::sentinel::{SentinelQuestion, SentinelSettings, SentinelView};
 pub use server::shard::{Condition, Shard, ShardNode, ShardQuestion, Topology};
 pub use session::remote::Rendering;
 pub use session::work::Work;
-pub use session::{LONG_BATCH_BYTES, Session, ValueSize};
+pub use session::{Compound, LONG_BATCH_BYTES, Session, ValueSize};

@@ -29,12 +29,14 @@
 //! | `lookahead` | whether a later run is sent now, and how it names its predecessor |
 //! | `waiting` | the wait of the oldest run, which is one of the kinds below |
 //! | `reading`, `writing`, `scripting` | the waits of runs |
+//! | `compound` | several runs that go to other groups as one job |
 //! | `popping`, `searching`, `rdb`, `events`, `exchange` | the waits of single commands |
 //! | `admission` | work that may not begin yet |
 //! | `routing`, `retrying` | between a wait and the log: other groups, and refused commands |
 //! | `context` | what all waits share |
 
 mod admission;
+mod compound;
 mod context;
 mod events;
 mod exchange;
@@ -235,7 +237,7 @@ impl SessionDriver {
                         self.waiting = RunWait::Held(Box::new(work));
                         return Some(Next::Yield);
                     }
-                    work => self.waiting.begin(&mut self.cx, view, work),
+                    work => self.begin(view, work),
                 }
             };
             if let Some(next) = self.follow(view, polled) {
@@ -253,6 +255,19 @@ impl SessionDriver {
         Polled::Continue
     }
 
+    /// Begins work of the oldest run.
+    #[inline]
+    fn begin(&mut self, view: &impl NodeView, work: Work) -> Polled {
+        let SessionDriver { cx, pipeline, waiting, .. } = self;
+        if cx.session.may_need_compound()
+            && let Some((wait, polled)) = compound::begin(cx, pipeline, view, &work)
+        {
+            *waiting = wait;
+            return polled;
+        }
+        waiting.begin(cx, view, work)
+    }
+
     /// Makes the first of the later runs the oldest.
     fn resume(&mut self, view: &impl NodeView) -> Polled {
         let run = self.pipeline.pop();
@@ -260,7 +275,7 @@ impl SessionDriver {
             self.cx.own_changes = Some(Vec::new());
         }
         match run.state {
-            RunState::Unsent => self.waiting.begin(&mut self.cx, view, run.work),
+            RunState::Unsent => self.begin(view, run.work),
             RunState::Sent(sent) => {
                 (self.cx.launched, self.waiting) = (run.launched, sent.way.waiting());
                 self.pipeline.set_oldest(sent);
@@ -284,6 +299,9 @@ impl SessionDriver {
     /// Gives an answer to the wait, unless some of its commands must be sent again first.
     #[inline]
     fn take(&mut self, view: &impl NodeView, mut answer: ClientAnswer<'_>) -> Polled {
+        if let RunWait::Compound(sent) = &self.waiting {
+            return compound::take(&mut self.cx, &mut self.pipeline, view, sent, answer);
+        }
         match answer {
             ClientAnswer::Outcomes(outcomes, entry)
                 if self.has_pending_states() && outcomes.iter().any(is_sent_back) =>

@@ -269,6 +269,9 @@ impl OptimisticTransaction {
         if let Some(rejected) = self.store.refusal_while_following(&command) {
             return Ok(rejected.into());
         }
+        if let Command::Watch(watch) = &command {
+            return Ok(self.stored_states(&watch.keys));
+        }
         if !self.timed.is_empty() {
             let fields = command.fields();
             command.for_each_key(&mut |key| self.meet_fields(key, fields.as_deref()));
@@ -342,6 +345,18 @@ impl OptimisticTransaction {
             return Err(Abort::OutOfMemory);
         }
         Ok((outcome, batch.writes > 0))
+    }
+
+    /// The outcome of a WATCH. The versions on the stage are not the log's, so these states are the
+    /// store's: a staged write counts as a change after the WATCH.
+    #[cold]
+    fn stored_states(&self, keys: &[&[u8]]) -> Outcome {
+        let now = self.store.time();
+        let state = |key: &&[u8]| match self.store.slots[slot_of(key)].read().base.get(key) {
+            Some(record) if record.is_live(now) => KeyState::of(record, now),
+            _ => KeyState::Absent(self.horizon),
+        };
+        Outcome::States(keys.iter().map(state).collect())
     }
 
     /// Brings the keys of a command into the stage. Returns whether it names any.

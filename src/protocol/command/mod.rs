@@ -61,7 +61,7 @@ pub(super) use search::variant;
 pub use search_call::{SearchCall, SearchQuery};
 pub(super) use sentinel::{check_port, is_open_for_discovery};
 pub(super) use spec::{CommandSpec, Handler, Response, TransactionStep, WITH_WORDS, without_mode};
-pub use step::{LibraryStep, Queued, ScriptCall, Step, Suspicion};
+pub use step::{Guard, LibraryStep, Queued, ScriptCall, Step, Suspicion};
 pub(super) use table::{TABLE, find};
 
 #[cfg(test)]

@@ -9,13 +9,13 @@ use crate::codec::byte_form;
 use crate::commands::Command;
 use crate::commands::table::{Args, Reply, ReplyShape, Span, level_is_unknown, not_allowed_yet};
 use crate::protocol::connection::state::ConnState;
-use crate::types::{Database, Level};
+use crate::types::{Database, Key, Level};
 
 /// The words before the keys of `EVAL script numkeys key …`.
 const HEAD_WORDS: usize = 3;
 
 /// One command of a job.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub enum Step {
     /// EVAL, FCALL and their relatives.
     Run(ScriptCall),
@@ -30,10 +30,42 @@ pub enum Step {
     /// Another command of a transaction.
     Store(Queued),
     /// One encoded command of a pipeline, which may be an EXEC or a WATCH. The log gives its
-    /// outcome. It is in no transaction and no local job, and never travels to another group.
+    /// outcome. In a bundle or a compound it runs on the stage instead.
     Logged(Vec<u8>),
     /// A script that has passed a bound, with its error. It does not run again.
     Failed(Reply),
+    /// A check in a [`Compound`](crate::protocol::Compound), which begins with an empty one.
+    Guard(Guard),
+}
+
+/// Checks that earlier steps of the same job have not changed some watched keys.
+#[derive(Clone, Debug, Default)]
+pub struct Guard {
+    /// The stored names, sorted.
+    keys: Vec<Key>,
+    /// The position of the first of those steps.
+    pub since: u32,
+    /// The step at which the job goes on after a change. `None` if the job gives up then.
+    pub skips_to: Option<u32>,
+}
+
+byte_form!(struct Guard { keys, since, skips_to });
+
+impl Guard {
+    /// Its reply if no key has changed.
+    pub const PASSED: Reply = Reply::Integer(0);
+    /// Its reply if steps are skipped.
+    pub const TRIPPED: Reply = Reply::Integer(1);
+
+    pub(in crate::protocol) fn new(mut keys: Vec<Key>, since: usize) -> Guard {
+        keys.sort_unstable();
+        Guard { keys, since: since as u32, skips_to: None }
+    }
+
+    /// True if it checks this key.
+    pub fn has_key(&self, key: &[u8]) -> bool {
+        self.keys.binary_search_by(|own| own[..].cmp(key)).is_ok()
+    }
 }
 
 /// A command on the libraries of functions.
@@ -102,7 +134,7 @@ impl PartialEq for Suspicion {
 }
 
 /// A command on keys in a transaction.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Queued {
     pub(in crate::protocol) encoded: Vec<u8>,
     pub(in crate::protocol) shape: ReplyShape,
@@ -115,6 +147,7 @@ impl Step {
             self,
             Step::Run(ScriptCall { is_read_only: true, .. })
                 | Step::Exists(_)
+                | Step::Guard(_)
                 | Step::Library(LibraryStep::List { .. } | LibraryStep::Dump)
         )
     }
@@ -157,6 +190,7 @@ impl Step {
         match self {
             Step::Store(queued) => queued.command().level(),
             Step::Run(ScriptCall { is_function: true, .. }) | Step::Library(_) => Level::STREAMS,
+            Step::Guard(_) => Level::PIPELINES,
             _ => Level::SCRIPTS,
         }
     }

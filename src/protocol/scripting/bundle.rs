@@ -12,13 +12,13 @@ use crate::protocol::scripting::job::{Job, JobEnd, ReadConsistency};
 use crate::types::{Failure, Level, Outcome, Rejected, Unknown, Unserved, Value};
 
 /// The most steps of a bundle. A conflict on any of their keys lets all of them run again.
-const STEPS_MAX: usize = 256;
+pub(in crate::protocol) const STEPS_MAX: usize = 256;
 
 /// The most scripts among them. In a transaction each may need round trips of its own.
 pub const BUNDLE_SCRIPTS_MAX: usize = 64;
 
 /// A bundle takes no further step beyond this many bytes, with the texts of its scripts.
-const BYTES_MAX: usize = 1 << 20;
+pub(in crate::protocol) const BYTES_MAX: usize = 1 << 20;
 
 /// From this many changes of the group on, a transaction takes fewer rounds than a pipeline.
 pub const BUNDLE_SWITCHES_MIN: usize = 3;
@@ -64,7 +64,9 @@ impl Job {
     /// The first step of its bundle that must not publish. A bundle leaves only after the messages
     /// before its first step.
     pub fn barrier_in_bundle(&self) -> Option<usize> {
-        self.publish_barrier.filter(|_| !self.is_transaction).map(|at| at.max(1))
+        self.publish_barrier
+            .filter(|_| !self.is_transaction || self.is_compound())
+            .map(|at| at.max(1))
     }
 
     /// The first travelling step that carries a message.
@@ -142,7 +144,11 @@ impl Job {
 }
 
 /// Visits the stored names of the keys that any kind of step names. `name` is a buffer.
-pub(super) fn for_each_named_key(step: &Step, name: &mut Vec<u8>, visit: &mut dyn FnMut(&[u8])) {
+pub(in crate::protocol) fn for_each_named_key(
+    step: &Step,
+    name: &mut Vec<u8>,
+    visit: &mut dyn FnMut(&[u8]),
+) {
     let Step::Logged(encoded) = step else { return step.for_each_declared_key(name, visit) };
     for command in Command::decode_all(encoded).flatten() {
         command.for_each_key(&mut |key| visit(key));
@@ -158,7 +164,10 @@ fn has_messages(step: &Step) -> bool {
 }
 
 /// About the bytes of a step in a bundle. `None` if it cannot be in one.
-fn bundled_len(step: &Step, text_of: &dyn Fn(&[u8]) -> Option<Value>) -> Option<usize> {
+pub(in crate::protocol) fn bundled_len(
+    step: &Step,
+    text_of: &dyn Fn(&[u8]) -> Option<Value>,
+) -> Option<usize> {
     match step {
         Step::Run(call) => {
             let text_len = match step.script_names().next() {

@@ -11,7 +11,7 @@ use crate::codec::fallible::make_room;
 use crate::codec::{ByteForm, Malformed, Reader, byte_form, put_bytes, put_count};
 use crate::commands::Command;
 use crate::commands::table::{Args, Reply, ReplyShape, Span};
-use crate::protocol::command::{LibraryStep, Queued, ScriptCall, Step};
+use crate::protocol::command::{Guard, LibraryStep, Queued, ScriptCall, Step};
 use crate::protocol::scripting::bundle::for_each_named_key;
 use crate::protocol::scripting::caller::Caller;
 use crate::protocol::scripting::job::{Job, JobEnd, JobHandle, ReadConsistency};
@@ -73,6 +73,7 @@ enum ForwardedStep {
     Library(LibraryStep),
     // The position of `Job::publish_barrier`. Only a bundle has one, so its reader is at level 9.
     PublishBarrier,
+    Guard(Guard),
 }
 
 /// The words of a call, in the byte form of a list. A job queue's call has some thirty, so they get
@@ -93,6 +94,7 @@ byte_form!(enum ForwardedStep {
     50 Function { words, keys, database, is_read_only },
     51 Library(step),
     52 PublishBarrier,
+    60 Guard(guard),
 });
 
 impl Job {
@@ -214,6 +216,7 @@ impl Job {
             }
             Step::Load(text) => ForwardedStep::Load(text.clone()),
             Step::Exists(names) => ForwardedStep::Exists(names.clone()),
+            Step::Guard(guard) => ForwardedStep::Guard(guard.clone()),
             Step::Flush => ForwardedStep::Flush,
             Step::Store(queued) => ForwardedStep::Store(queued.encoded.clone()),
             Step::Failed(reply) => ForwardedStep::Failed(reply.clone()),
@@ -267,6 +270,7 @@ impl Job {
             ForwardedStep::Library(step) => Some(Step::Library(step)),
             ForwardedStep::Load(text) => Some(Step::Load(text)),
             ForwardedStep::Exists(names) => Some(Step::Exists(names)),
+            ForwardedStep::Guard(guard) => Some(Step::Guard(guard)),
             ForwardedStep::Flush => Some(Step::Flush),
             ForwardedStep::Store(encoded) => {
                 Command::decode(&mut Reader::new(&encoded)).ok()?;

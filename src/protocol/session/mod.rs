@@ -36,6 +36,7 @@
 //!   the output is written.
 
 mod ahead;
+mod compound;
 mod counting;
 mod deferred;
 mod dispatch;
@@ -60,6 +61,7 @@ mod transaction;
 mod watched;
 pub(super) mod work;
 
+pub use compound::Compound;
 pub use reply_sizes::ValueSize;
 pub use run::LONG_BATCH_BYTES;
 

@@ -145,6 +145,8 @@ pub(super) struct Run {
     piggybacked_calls: Vec<(usize, ScriptCall)>,
     /// The later scripts, while one of those takes its own route.
     later_steps: Option<Vec<Step>>,
+    /// The position after the commands whose compound was not done.
+    excluded_end: usize,
     /// The keys that the client's tracking needs.
     pub(super) keys: RunKeys,
     /// True if the reply to its EXEC can change the connection, so that no later request is read.

@@ -122,6 +122,11 @@ impl Transaction {
         !self.watched.is_empty()
     }
 
+    /// True if this key is watched.
+    pub fn watches_key(&self, key: &[u8]) -> bool {
+        self.watched.contains(key)
+    }
+
     /// Handles a step that needs only the queue. An error is the reply. WATCH outside of a
     /// transaction and EXEC also need the store.
     pub fn take(&mut self, step: TransactionStep, conn: &mut ConnState) -> Result<Reply, Reply> {

@@ -16,7 +16,7 @@ use super::context::RunContext;
 use super::pipeline::{Pipeline, SendPoint, SentAs};
 use super::waiting::RunWait;
 use super::{Next, reading, routing, scripting, writing};
-use crate::protocol::{JobAfter, ReadConsistency, Session, Work};
+use crate::protocol::{JobAfter, ReadConsistency, Work};
 use crate::service::coalescer::{Coalescer, WHOLE_ENTRY};
 use crate::service::node_view::{Kind, NodeView};
 use crate::service::shell::Request;
@@ -75,15 +75,7 @@ impl Lookahead<'_> {
 
     /// The work of a later run, which the session may have to parse first.
     fn work_at(&mut self, view: &impl NodeView, at: usize) -> Option<Work> {
-        while self.pipeline.work_at(at).is_none() {
-            match self.cx.parse(view, Session::next_ahead)? {
-                Work::Ask(question) => {
-                    let answer = view.answer(self.cx.session.profile(), &question);
-                    self.cx.session.finish_tracking(question, answer);
-                }
-                work => self.pipeline.push(work, view.turn()),
-            }
-        }
+        while self.pipeline.work_at(at).is_none() && self.pipeline.parse_ahead(self.cx, view) {}
         self.pipeline.work_at(at).cloned()
     }
 

@@ -13,6 +13,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 use super::InFlight;
+use super::context::RunContext;
 use super::reading::ReadWait;
 use super::retrying::is_sent_back;
 use super::scripting::JobWait;
@@ -22,6 +23,7 @@ use crate::clock::Now;
 use crate::protocol::{JobEnd, JobHandle, Reply, Session, Work};
 use crate::service::coalescer::{RequestTag, Requester};
 use crate::service::completion::ClientAnswer;
+use crate::service::node_view::NodeView;
 use crate::types::{Outcome, Rejected, Unserved, Value};
 
 /// The way by which a run was sent.
@@ -176,9 +178,36 @@ impl Pipeline {
         self.later.get(at - 1).map(|run| &run.work)
     }
 
-    /// Adds a run that the session has parsed ahead.
-    pub fn push(&mut self, work: Work, launched: Now) {
-        self.later.push_back(LaterRun { work, launched, state: RunState::Unsent });
+    /// Lets the session parse ahead, and adds its next run. False if it gets no further.
+    pub fn parse_ahead(&mut self, cx: &mut RunContext, view: &impl NodeView) -> bool {
+        match cx.parse(view, Session::next_ahead) {
+            Some(Work::Ask(question)) => {
+                let answer = view.answer(cx.session.profile(), &question);
+                cx.session.finish_tracking(question, answer);
+            }
+            Some(work) => {
+                let launched = view.turn();
+                self.later.push_back(LaterRun { work, launched, state: RunState::Unsent });
+            }
+            None => return false,
+        }
+        true
+    }
+
+    /// The number of the first later runs that have neither had an effect nor can have one.
+    pub fn idle_runs(&self) -> usize {
+        let is_idle =
+            |it: &&LaterRun| matches!(it.state, RunState::Unsent) || it.has_asked_to_read();
+        self.later.iter().take_while(is_idle).count()
+    }
+
+    /// Keeps the ends that a compound has brought for the first later runs.
+    pub fn keep_ends(&mut self, ends: std::vec::IntoIter<JobEnd>) {
+        for (run, end) in self.later.iter_mut().zip(ends) {
+            let answer = ClientAnswer::Job(Box::new(end));
+            run.state = RunState::Answered(SentAs::Job(JobHandle::default()), answer);
+            self.answers_kept += 1;
+        }
     }
 
     /// Takes the run that becomes the oldest.

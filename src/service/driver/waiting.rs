@@ -14,7 +14,7 @@ use super::scripting::JobWait;
 use super::searching::SearchWait;
 use super::writing::{StampWait, WriteWait};
 use super::{Next, wrong_password_delay};
-use crate::protocol::{Question, Reply, Work};
+use crate::protocol::{Compound, Question, Reply, Work};
 use crate::service::completion::ClientAnswer;
 use crate::service::feed::Following;
 use crate::service::forwarded::{
@@ -43,6 +43,8 @@ pub(super) enum RunWait {
     Write(WriteWait),
     Stamp(StampWait),
     Job(JobWait),
+    /// A compound, with the work that it replaces.
+    Compound(Box<(Compound, Work)>),
     Pop(Box<PopWait>),
     Search(Box<SearchWait>),
     Rdb(RdbTransfer),
@@ -71,7 +73,9 @@ impl RunWait {
             RunWait::Rdb(transfer) => transfer.poll(cx, view),
             RunWait::Event(event) => event.poll(cx, view),
             RunWait::Disconnect => Polled::Need(Next::Close),
-            RunWait::Idle | RunWait::Exchange(_) => unreachable!("it has nothing to continue"),
+            RunWait::Idle | RunWait::Exchange(_) | RunWait::Compound(_) => {
+                unreachable!("it has nothing to continue")
+            }
         }
     }
 
@@ -93,6 +97,7 @@ impl RunWait {
             RunWait::Search(searching) => searching.take(cx, view, answer),
             RunWait::Rdb(_) => RdbTransfer::take(cx, view, &answer),
             RunWait::Exchange(exchange) => exchange.take(cx, view, answer),
+            RunWait::Compound(_) => unreachable!("its answer concerns the whole pipeline"),
             RunWait::Idle | RunWait::Held(_) | RunWait::Event(_) | RunWait::Disconnect => {
                 unreachable!("it has made no request")
             }

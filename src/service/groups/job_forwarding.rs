@@ -82,8 +82,13 @@ impl JobForwarding {
         }
     }
 
-    /// The end of a job that must not be sent: a group may be too old to read libraries.
+    /// The end of a job that must not be sent: a group cannot take a compound, or may be too old to
+    /// read libraries.
     pub fn refusal(&mut self, cx: &Context<'_>) -> Option<JobEnd> {
+        let is_unready = |key: &Key| ready_owner(cx, key, self.job.caller.level).is_none();
+        if self.job.is_compound() && self.job.forwarded_keys().iter().any(is_unready) {
+            return Some(JobEnd::Unserved(Rejected::NoOwner.into()));
+        }
         let layout = cx.hints.layout().filter(|_| self.job.forwarded_changes_libraries())?;
         let others = layout.groups.keys().filter(|group| **group != layout.own);
         match others.map(|group| cx.hints.level(*group)).min()? {
@@ -245,17 +250,16 @@ impl JobForwarding {
 
 /// Chooses the steps of a job that travel together.
 pub(super) fn choose_bundle(cx: &Context<'_>, job: &mut Job) {
-    let (now, level) = (cx.node.now(), job.caller.level);
-    // Eventual steps on this group's keys must not tie the others to a lost majority.
-    let is_own_down = job.consistency == ReadConsistency::Update && !cx.has_leader();
-    let owner_of = |key: &[u8]| {
-        let group = cx.hints.owner(slot_number(key));
-        // A group that is down must not hold up the steps for the others.
-        let is_down = cx.hints.seems_down(now, group) || is_own_down && group == cx.hints.own();
-        let is_ready = cx.hints.level(group) >= Some(level) && !is_down;
-        is_ready.then_some(u64::from(group.0))
-    };
-    job.choose_bundle(&owner_of, &|sha| cx.node.store().script(sha));
+    let level = job.caller.level;
+    job.choose_bundle(&|key| ready_owner(cx, key, level), &|sha| cx.node.store().script(sha));
+}
+
+/// The number of a key's group, if that can take several steps of a client at this level.
+fn ready_owner(cx: &Context<'_>, key: &[u8], level: Level) -> Option<u64> {
+    let (now, group) = (cx.node.now(), cx.hints.owner(slot_number(key)));
+    // A group that is down must not hold up the steps for the others.
+    let is_ready = cx.hints.level(group) >= Some(level) && !cx.hints.seems_down(now, group);
+    is_ready.then_some(u64::from(group.0))
 }
 
 /// The feature level that a group is known to have reached.

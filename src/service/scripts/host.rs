@@ -234,6 +234,10 @@ pub(super) struct Workspace {
     /// In a run of a transaction across groups.
     pub speculating: Option<Box<Speculating>>,
     job_begun: Now,
+    /// In a compound: the position among the writes at which each step so far has begun, …
+    pub step_starts: Vec<usize>,
+    /// … and the step after its latest discarded transaction.
+    pub skips_to: usize,
 }
 
 /// A transaction across groups while its scripts run.
@@ -285,6 +289,8 @@ impl Workspace {
             interrupted,
             speculating: None,
             job_begun: Now(0),
+            step_starts: Vec::new(),
+            skips_to: 0,
         }
     }
 
@@ -292,6 +298,8 @@ impl Workspace {
     pub fn begin_job(&mut self, is_fresh: bool, tracks_keys: bool, slice_end: Option<Now>) {
         (self.is_fresh, self.slice_end) = (is_fresh, slice_end);
         (self.budget, self.budget_before_step, self.is_over_budget) = Default::default();
+        self.step_starts.clear();
+        self.skips_to = 0;
         if self.speculating.is_some() {
             self.job_begun = self.node.now();
             self.limit_guessing();
@@ -384,7 +392,8 @@ impl Workspace {
             return self.run_admitted(command);
         }
         if let Err(failure) = self.budget_before_step.admit(&command) {
-            if !command.is_write() {
+            // In a compound other commands may have spent the budget.
+            if !command.is_write() && self.step_starts.is_empty() {
                 return Ok(Outcome::Failed(failure));
             }
             self.is_over_budget = true;

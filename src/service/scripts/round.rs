@@ -2,6 +2,7 @@
 //! an entry of the log. A later job sees the writes of the earlier ones.
 
 mod bundle;
+mod compound;
 mod functions;
 mod invocation;
 mod logged;
@@ -26,8 +27,8 @@ use crate::clock::Now;
 use crate::codec::ByteForm;
 use crate::commands::{Command, Scripted};
 use crate::protocol::{
-    Caller, ForwardedEnd, Job, JobEnd, MonitorLine, Permits, ReadConsistency, Reply, ScriptCall,
-    Step,
+    Caller, ForwardedEnd, Guard, Job, JobEnd, MonitorLine, Permits, ReadConsistency, Reply,
+    ScriptCall, Step,
 };
 use crate::script::{self, Aborted, Engine, Host, Resp};
 use crate::store::{OptimisticTransaction, ReadWriteSet, Savepoint, StagedWrites};
@@ -384,10 +385,15 @@ impl Round {
         job: &mut Job,
         at: usize,
     ) -> Result<Reply, Interrupted> {
+        let mut is_bundled = true;
         if job.is_transaction {
             self.with(Workspace::begin_queued);
+            is_bundled = job.is_compound();
+            if is_bundled && let Some(reply) = self.guard_step(job, at)? {
+                return Ok(reply);
+            }
         }
-        let Job { steps, caller, is_transaction, .. } = job;
+        let Job { steps, caller, .. } = job;
         Ok(match &steps[at] {
             Step::Run(call) if engine.is_suspended() => return self.resume(engine, call, caller),
             Step::Run(call) if call.is_function => return self.call_function(engine, call, caller),
@@ -416,9 +422,10 @@ impl Round {
                 self.with(|it| it.transaction.add(Scripted::Flush));
                 Reply::OK
             }
-            Step::Store(queued) if !*is_transaction => self.run_bundled(queued.command())?,
+            Step::Store(queued) if is_bundled => self.run_bundled(queued.command())?,
             Step::Store(queued) => queued.reply(self.with(|it| it.run(queued.command()))?, caller),
             Step::Failed(reply) => reply.clone(),
+            Step::Guard(_) => Guard::PASSED,
             Step::Logged(encoded) => {
                 let command = Command::decode_all(encoded).next().and_then(Result::ok);
                 self.run_bundled(command.expect("the session has encoded it"))?

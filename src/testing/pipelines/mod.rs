@@ -176,7 +176,14 @@ impl Pipelines {
             }
             let latest = pipeline.latest_sent.map(|id| self.record.requests[id].kind);
             let probes = self.setting.probes_databases;
-            let kind = match Kind::draw(rng, pipeline.has_scripts) {
+            // Among groups, only several transactions in a row become a compound.
+            let prefers_transactions = self.setting.has_groups && pipeline.client % 3 == 2;
+            let drawn = if prefers_transactions && rng.chance(1, 2) {
+                [Kind::Watch, Kind::Watch, Kind::MultiScript][rng.below(3) as usize]
+            } else {
+                Kind::draw(rng, pipeline.has_scripts)
+            };
+            let kind = match drawn {
                 _ if probes && latest.is_some_and(Kind::selects) => Kind::Probe,
                 _ if matches!(latest, None | Some(Kind::MultiSelect)) => Kind::Select,
                 _ if mem::take(&mut pipeline.wants_readonly) => Kind::ReadOnly,

@@ -50,7 +50,7 @@ const PUBLISH: &str = "PUBLISH c m";
 const READ: &str = "GET $";
 const READING_MULTI: &str = "MULTI; GET $; EXEC";
 const READING_SCRIPT: &str = "EVAL return(redis.call('GET',KEYS[1])) 1 $";
-const MULTI_WITH_SCRIPT: &str = "MULTI; EVAL return(redis.call('INCR',KEYS[1])) 1 $; EXEC";
+pub const MULTI_WITH_SCRIPT: &str = "MULTI; EVAL return(redis.call('INCR',KEYS[1])) 1 $; EXEC";
 pub const WATCHED_SCRIPT: &str =
     "WATCH $; MULTI; EVAL return(redis.call('INCR',KEYS[1])) 1 $; EXEC";
 const TRACKED_WRITE: &str = "CLIENT TRACKING ON NOLOOP; INCR $; CLIENT TRACKING OFF";

@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use super::stage::A;
+use crate::rng::Rng;
+use crate::testing::linearizability::Seen;
 use crate::testing::sim::checks::ending::SERVICE_MAX;
 use crate::testing::sim::clients::requests::take_all;
 use crate::testing::sim::costs::{
-    Meter, REPEATS, SCRIPT, WATCHED_SCRIPT, bytes_of, idealize, repeated,
+    MULTI_WITH_SCRIPT, Meter, REPEATS, SCRIPT, WATCHED_SCRIPT, bytes_of, idealize, repeated,
 };
 use crate::testing::sim::groups::federation::Federation;
 use crate::testing::sim::options::Options;
@@ -18,7 +20,7 @@ const PLACES: [[&str; 2]; 3] = [["j{a}", "k{a}"], ["j{b}", "k{b}"], ["j{a}", "k{
 
 /// Pairs of requests, and the most commits of their pipeline for each of the [`PLACES`]. Two logs
 /// have no common order, so requests that alternate between them become a transaction.
-const PAIRS: [([&str; 2], [usize; 3]); 18] = [
+const PAIRS: [([&str; 2], [usize; 3]); 26] = [
     (["SET $ 1", "SET $ 1"], [1, 1, 2]),
     (["SET $ 1", "GET $"], [1, 1, 2]),
     (["SET $ 1", "PING"], [1, 1, 1]),
@@ -33,11 +35,19 @@ const PAIRS: [([&str; 2], [usize; 3]); 18] = [
     ([SCRIPT, "PUBLISH c m"], [1, 1, 1]),
     ([SCRIPT, "SET $ 1; PUBLISH c m"], [1, 1, 2]),
     ([SCRIPT, "MULTI; INCR $; PUBLISH c m; EXEC"], [1, 1, 2]),
-    // Only the own group's log takes a WATCH.
-    (["PING", "WATCH $; MULTI; INCR $; EXEC"], [1, REPEATS, REPEATS]),
-    (["PING", "WATCH $; GET $; MULTI; INCR $; EXEC"], [1, REPEATS, REPEATS]),
-    (["PING", WATCHED_SCRIPT], [1, REPEATS, REPEATS]),
-    (["WATCH k{a}; MULTI; INCR k{a}; EXEC", SCRIPT], [1, 2 * REPEATS, 2 * REPEATS]),
+    (["PING", "WATCH $; MULTI; INCR $; EXEC"], [1, 1, 1]),
+    (["PING", "WATCH $; GET $; MULTI; INCR $; EXEC"], [1, 1, 1]),
+    (["PING", "WATCH $; INCR $; MULTI; INCR $; EXEC"], [1, 1, 1]),
+    (["PING", WATCHED_SCRIPT], [1, 1, 1]),
+    (["SET $ 1", "WATCH $"], [1, 1, 2]),
+    (["SET $ 1", "WATCH $; UNWATCH"], [1, 1, 1]),
+    (["SET $ 1", "WATCH $; MULTI; INCR $; EXEC"], [1, 1, 2]),
+    (["SET $ 1", WATCHED_SCRIPT], [1, 1, 2]),
+    (["WATCH k{a}; MULTI; INCR k{a}; EXEC", SCRIPT], [1, 2, 2]),
+    ([MULTI_WITH_SCRIPT, "PUBLISH c m"], [1, 1, 1]),
+    // The first run is for the own group alone, and is in flight before the others are parsed.
+    (["SET $ 1", MULTI_WITH_SCRIPT], [1, 1, 3]),
+    ([MULTI_WITH_SCRIPT, MULTI_WITH_SCRIPT], [1, 1, 3]),
 ];
 
 /// The pause before a pipeline. It outlasts the 50 ms after which the previous pipeline's
@@ -56,8 +66,12 @@ fn commits_of(cluster: &mut Federation, commands: &str) -> usize {
     measure(cluster, commands).commits
 }
 
-/// Measures a pipeline at a follower of the first group.
 fn measure(cluster: &mut Federation, commands: &str) -> Meter {
+    exchange(cluster, commands).0
+}
+
+/// Sends a pipeline to a follower of the first group. Returns its costs and its replies.
+fn exchange(cluster: &mut Federation, commands: &str) -> (Meter, Vec<Seen>) {
     cluster.pass(PAUSE);
     let (client, limit) = (cluster.worlds[A].add_reader(0), cluster.now + SERVICE_MAX);
     cluster.act(A, |world| {
@@ -70,7 +84,7 @@ fn measure(cluster: &mut Federation, commands: &str) -> Meter {
         if let Some(replies) = take_all(&mut cluster.worlds[A].load.clients[client].replies, count)
         {
             assert!(replies.iter().all(Result::is_ok), "{commands}: {replies:?}");
-            return meter;
+            return (meter, replies.into_iter().flatten().collect());
         }
         assert!(cluster.take_step(limit), "no replies to {commands}");
         assert_eq!(cluster.worlds.iter().find_map(|world| world.failure.as_ref()), None);
@@ -190,4 +204,30 @@ fn a_transaction_that_finds_another_groups_key_takes_its_watched_states_along() 
         measure(&mut cluster, &["INCR k{a}; WATCH k{a}", between, transaction].join("; "));
     }
     measure(&mut cluster, "EVAL assert(redis.call('GET',KEYS[1])=='1') 1 n{b}");
+}
+
+/// The own group's log compares versions, and a compound looks at its own writes instead.
+#[test]
+fn a_compound_discards_the_same_transactions_as_the_log() {
+    let undeclared = "EVAL return(redis.call('INCR',ARGV[1])) 1 # $";
+    // A compound ends before TTL, so the WATCHes before that need their states.
+    let others = ["INCR $", "SETNX $ 1", "GET $", "TTL $", "COPY $ # REPLACE", SCRIPT, undeclared];
+    let watches = ["WATCH $", "WATCH $", "WATCH $ #", "WATCH $; UNWATCH"];
+    let transactions = ["MULTI; INCR $; GET #; EXEC", MULTI_WITH_SCRIPT];
+    let kinds: [&[&str]; 4] = [&others, &watches, &others, &transactions];
+    let (mut cluster, mut rng) = (idle_cluster(), Rng::new(0));
+    for round in 0..20 {
+        let mut requests = Vec::new();
+        for kind in kinds.iter().cycle().take(32) {
+            let [key, other] = if rng.chance(1, 2) { ["<", ">"] } else { [">", "<"] };
+            let request = kind[rng.below(kind.len() as u64) as usize];
+            requests.push(request.replace('$', key).replace('#', other));
+        }
+        let pipeline = requests.join("; ");
+        let replies = [0, 1, 2].map(|place| {
+            let [one, other] = PLACES[place].map(|key| format!("{key}{round}.{place}"));
+            exchange(&mut cluster, &pipeline.replace('<', &one).replace('>', &other)).1
+        });
+        assert_eq!([&replies[1], &replies[2]], [&replies[0]; 2], "{pipeline}");
+    }
 }
