@@ -88,6 +88,7 @@ impl Job {
     /// Lets no carried message travel with a script.
     pub fn end_before_messages(&mut self) {
         match self.first_message() {
+            Some(_) if self.is_compound() => self.give_up(),
             // They are its last steps. The session sends those that get no reply.
             Some(first) if self.is_transaction => self.steps.truncate(first),
             Some(first) => self.bundle_len = first.max(1),

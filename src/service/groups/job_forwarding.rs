@@ -66,28 +66,34 @@ impl JobForwarding {
     }
 
     /// Chooses the way of the messages that the job carries. A call leaves them to the session, and
-    /// a transaction takes them into this group's log.
-    pub fn plan_messages(&mut self, cx: &Context<'_>) {
+    /// a transaction takes them into this group's log. Returns the end of a job that has no way.
+    pub fn plan_messages(&mut self, cx: &Context<'_>) -> Option<JobEnd> {
         if !self.job.caller.relays_messages {
-            return;
+            return None;
         }
         let may_be_overtaken = cx.notifies_keyspace() && self.job.continues_after_message();
         if cx.can_log_messages() {
             self.needs_transaction = may_be_overtaken;
-            return;
+            return None;
         }
         self.job.caller.relays_messages = false;
+        if self.job.is_compound() {
+            return self.job.first_message().map(|_| JobEnd::Unserved(Rejected::NoOwner.into()));
+        }
         if may_be_overtaken || self.job.is_transaction || self.is_transaction(cx.hints) {
             self.job.end_before_messages();
         }
+        None
     }
 
     /// The end of a job that must not be sent: a group cannot take a compound, or may be too old to
     /// read libraries.
     pub fn refusal(&mut self, cx: &Context<'_>) -> Option<JobEnd> {
-        let is_unready = |key: &Key| ready_owner(cx, key, self.job.caller.level).is_none();
-        if self.job.is_compound() && self.job.forwarded_keys().iter().any(is_unready) {
-            return Some(JobEnd::Unserved(Rejected::NoOwner.into()));
+        if self.job.is_compound() {
+            let owner_of = ready_owners(cx, &self.job);
+            if self.job.forwarded_keys().iter().any(|key| owner_of(key).is_none()) {
+                return Some(JobEnd::Unserved(Rejected::NoOwner.into()));
+            }
         }
         let layout = cx.hints.layout().filter(|_| self.job.forwarded_changes_libraries())?;
         let others = layout.groups.keys().filter(|group| **group != layout.own);
@@ -250,16 +256,21 @@ impl JobForwarding {
 
 /// Chooses the steps of a job that travel together.
 pub(super) fn choose_bundle(cx: &Context<'_>, job: &mut Job) {
-    let level = job.caller.level;
-    job.choose_bundle(&|key| ready_owner(cx, key, level), &|sha| cx.node.store().script(sha));
+    let owner_of = ready_owners(cx, job);
+    job.choose_bundle(&owner_of, &|sha| cx.node.store().script(sha));
 }
 
-/// The number of a key's group, if that can take several steps of a client at this level.
-fn ready_owner(cx: &Context<'_>, key: &[u8], level: Level) -> Option<u64> {
-    let (now, group) = (cx.node.now(), cx.hints.owner(slot_number(key)));
-    // A group that is down must not hold up the steps for the others.
-    let is_ready = cx.hints.level(group) >= Some(level) && !cx.hints.seems_down(now, group);
-    is_ready.then_some(u64::from(group.0))
+/// Finds the number of a key's group, if that can take several steps of this job.
+fn ready_owners<'c>(cx: &'c Context<'_>, job: &Job) -> impl Fn(&[u8]) -> Option<u64> + use<'c> {
+    let (now, level, hints) = (cx.node.now(), job.caller.level, &*cx.hints);
+    // Eventual steps on this group's keys must not tie the others to a lost majority.
+    let is_own_down = job.consistency == ReadConsistency::Update && !cx.has_leader();
+    move |key| {
+        let group = hints.owner(slot_number(key));
+        // A group that is down must not hold up the steps for the others.
+        let is_down = hints.seems_down(now, group) || is_own_down && group == hints.own();
+        (hints.level(group) >= Some(level) && !is_down).then_some(u64::from(group.0))
+    }
 }
 
 /// The feature level that a group is known to have reached.

@@ -126,8 +126,7 @@ impl Router {
                 choose_bundle(cx, &mut job);
                 cache_changes = CacheChanges::of(cx, &job);
                 let mut job = JobForwarding::new(job);
-                job.plan_messages(cx);
-                match job.refusal(cx) {
+                match job.refusal(cx).or_else(|| job.plan_messages(cx)) {
                     Some(end) => return cx.answers.push(reply_to, Answer::Job(Box::new(end))),
                     None => Task::Job(job),
                 }
