@@ -30,7 +30,7 @@ use nodesync::wal::{Disk, FileDisk, Wal, WalOptions};
 use nodesync::wire::{self, FrameReader};
 
 #[global_allocator]
-static ALLOCATOR: nodesync::node::Allocator = nodesync::node::Allocator;
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const LEADER: NodeId = NodeId(3);
 const PEERS: [NodeId; 2] = [NodeId(1), NodeId(2)];

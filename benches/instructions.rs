@@ -23,7 +23,7 @@ use nodesync::types::{
 };
 
 #[global_allocator]
-static ALLOCATOR: nodesync::node::Allocator = nodesync::node::Allocator;
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// A count may exceed its figure by this factor. Hash tables have random seeds.
 const TOLERANCE: f64 = 1.02;

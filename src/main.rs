@@ -24,7 +24,7 @@ use nodesync::platform::own_process::is_ignored;
 // a third less time, and small keys take a quarter less memory. Huge pages are off: they saved some
 // 5 % of the time, and took 30 to 60 % more memory. Its price is some 90 KB for each thread.
 #[global_allocator]
-static ALLOCATOR: nodesync::node::Allocator = nodesync::node::Allocator;
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The number of signals that have asked the node to stop.
 static SIGNALS: AtomicU32 = AtomicU32::new(0);

@@ -33,7 +33,7 @@ use sweep::{CLIENTS, Cell, Operation};
 use tables::Measured;
 
 #[global_allocator]
-static ALLOCATOR: nodesync::node::Allocator = nodesync::node::Allocator;
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Word that selects the twin's process; a port and the arguments of a node follow it.
 const SERVE: &str = "serve";

@@ -141,8 +141,6 @@ use lifecycle::{maintenance, recovery, startup};
 use links::contacts::Sign;
 #[doc(hidden)] // For the program of this crate.
 pub use process::address_space::limit as address_limit;
-#[doc(hidden)] // For the program of this crate.
-pub use process::allocator::Allocator;
 pub use process::heap;
 #[doc(hidden)] // For the program of this crate.
 pub use process::interpreter::serve_if_interpreter;

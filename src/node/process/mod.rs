@@ -3,7 +3,6 @@
 //! | file | idea |
 //! |---|---|
 //! | `address_space` | what fits under `ulimit -v` and `ulimit -d` |
-//! | `allocator` | mimalloc, with a prefetch of the next free block |
 //! | `heap` | a heap whose freed pages stop counting against `ulimit -d` |
 //! | `memory` | the memory that the process may use, and the limits of data and clients |
 //! | `gauge` | measures the memory that the process can still get |
@@ -14,7 +13,6 @@
 //! | `supervisor` | reports to systemd |
 
 pub mod address_space;
-pub mod allocator;
 pub mod files;
 pub mod gauge;
 pub mod heap;
