@@ -39,6 +39,8 @@ struct CopiedCommand {
     epoch: Option<u64>,
     /// The keys of an EXEC whose WATCHes are answered.
     watched: Vec<(Key, KeyState)>,
+    /// True for an EXEC whose change of the database the later commands rely on.
+    is_guessed: bool,
     /// True if a message before it is not sent yet.
     follows_message: bool,
     /// Its steps, until the job takes them. A WATCH has one for each key.
@@ -79,12 +81,14 @@ impl CopiedCommand {
 }
 
 impl Session {
-    /// True among groups if a WATCH or a MULTI with a script is in the oldest run, or follows it.
+    /// True among groups if the first two runs have a WATCH, or a MULTI with a script or a guess.
     #[inline]
     pub fn may_need_compound(&self) -> bool {
-        let has_either = |run: &Run| run.job_watches.is_some() || !run.watches.is_empty();
+        let has_any = |run: &Run| {
+            run.guess_key.is_some() || run.job_watches.is_some() || !run.watches.is_empty()
+        };
         self.conn.has_groups
-            && (self.runs().take(2).any(has_either) || self.transaction.has_script())
+            && (self.runs().take(2).any(has_any) || self.transaction.has_script())
             && self.may_copy(&self.run)
     }
 
@@ -235,7 +239,9 @@ impl Session {
                     job.watched.extend_from_slice(&command.watched);
                 }
                 let end = (first + guards.len() + command.steps.len()) as u32;
-                guards.iter_mut().for_each(|guard| guard.skips_to = Some(end));
+                // After a wrong guess the later steps have the wrong keys, so the job gives up.
+                let skips_to = (!command.is_guessed).then_some(end);
+                guards.iter_mut().for_each(|guard| guard.skips_to = skips_to);
             } else if command.kind == CommandKind::Watch && epoch == open_epoch {
                 // A script may write a key that it has not declared.
                 guards.push(Guard::new(self.new_keys(command, &mut known), 0));
@@ -352,9 +358,10 @@ fn copy_run(
                 (CommandKind::Plain, vec![Step::Logged(command.to_vec())])
             }
         };
+        let is_guessed = run.guess_key.is_some() && nth + 1 == shapes.len();
         if *shape == ReplyShape::Exec {
             // The database of later commands may depend on its result.
-            let exec = execs.next().filter(|it| it.selects.is_none())?;
+            let exec = execs.next().filter(|it| it.selects.is_none() || is_guessed)?;
             epoch = (!exec.is_implicit).then_some(exec.epoch);
             // This drops the keys of the unanswered WATCHes, which get guards instead.
             watched
@@ -366,6 +373,7 @@ fn copy_run(
             kind,
             epoch,
             watched,
+            is_guessed,
             follows_message,
             steps,
             guards: 0,
@@ -382,7 +390,7 @@ fn separate_commits(commands: &[CopiedCommand]) -> usize {
         let is_alone = matches!(command.kind, CommandKind::Watch | CommandKind::MultiWithScript);
         let needs_commit = command.is_exec() || command.may_write();
         commits += usize::from(needs_commit && (is_alone || !can_share));
-        can_share = !is_alone && (can_share || needs_commit);
+        can_share = !is_alone && !command.is_guessed && (can_share || needs_commit);
     }
     commits
 }

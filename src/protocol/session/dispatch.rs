@@ -194,8 +194,7 @@ impl Session {
                     return Taken::NotYet;
                 }
                 if piggybacks {
-                    self.run.note_piggybacked(own, &self.conn);
-                    self.run.eventual_sizes += usize::from(parsed.command.is_eventual_size());
+                    self.run.note_piggybacked_command(&parsed.command, own, &self.conn);
                 }
                 if matches!(parsed.command, Command::Watch(_)) {
                     self.run.note_watch(&parsed.command, self.transaction.epoch(), &self.conn);

@@ -43,10 +43,14 @@ impl Session {
         if !needs_store && messages.is_empty() {
             return self.exec_without_store(len, spec);
         }
-        let (carried, guesses) = (messages.len(), self.may_guess());
+        let carried = messages.len();
+        let guess_key = self.may_guess().then(|| self.transaction.any_key());
         // Messages alone cannot fail, and a job gets this state whenever it is made.
-        if guesses && needs_store && !self.transaction.has_script() {
-            pending.push((Key::from(&b""[..]), KeyState::GUESSED));
+        if let Some(key) = &guess_key
+            && needs_store
+            && !self.transaction.has_script()
+        {
+            pending.push((key.clone(), KeyState::GUESSED));
         }
         if !self.push_transaction(&pending, messages, needs_store) {
             return Taken::NotYet;
@@ -59,8 +63,8 @@ impl Session {
             let position = self.run.len() - 1;
             reply.pending = Some(Box::new(LateStates { position, answers: Vec::new() }));
         }
-        if guesses {
-            self.guess(&reply);
+        if let Some(key) = guess_key {
+            self.guess(&reply, key);
         }
         self.run.note_exec(reply);
         self.joined(len, spec)

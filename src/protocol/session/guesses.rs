@@ -13,7 +13,7 @@ use super::exec_reply::ExecReply;
 use super::work::Work;
 use super::{Session, Taken, WriteResults};
 use crate::protocol::connection::calls::CallCount;
-use crate::types::Database;
+use crate::types::{Database, Key};
 
 /// The guesses of a connection.
 #[derive(Default)]
@@ -56,9 +56,8 @@ impl Session {
         conn.queued_database.is_some_and(|it| it != conn.profile.database)
             // A rewind needs the database before the transaction.
             && conn.selecting.is_empty()
-            && conn.overlaps_runs()
-            // Only a single log can skip the later requests.
-            && !conn.has_groups
+            // Among groups the runs may need a compound, which has the same condition.
+            && conn.mixes_scripts()
             && !self.transaction.is_barrier(conn)
             && !self.is_long()
             && !self.guesses.has_failed
@@ -66,12 +65,12 @@ impl Session {
     }
 
     /// Selects the database of the transaction that has just joined the run.
-    pub(super) fn guess(&mut self, reply: &ExecReply) {
+    pub(super) fn guess(&mut self, reply: &ExecReply, key: Key) {
         let (epoch, database) = (reply.epoch, self.conn.profile.database);
         let guess = Guess { epoch, database, requests: Vec::new(), rejected: Vec::new() };
         self.guesses.open.push_back(guess);
         reply.settle_database(true, &mut self.conn);
-        self.run.end_with_guess();
+        self.run.end_with_guess(key);
     }
 
     /// Takes a request after a guess, and keeps all that a rewind needs.
@@ -108,8 +107,7 @@ impl Session {
         }
         self.guesses.has_failed = is_executed != Some(true);
         // Later runs may have taken effect with an unknown transaction, and must not be repeated.
-        // No run follows the request for a rest.
-        let holds = is_executed.unwrap_or(self.later_runs() > 0 && !self.is_rest());
+        let holds = is_executed.unwrap_or(self.later_runs() > 0);
         let Some(guess) = self.guesses.open.front_mut().filter(|it| it.epoch == reply.epoch) else {
             return;
         };

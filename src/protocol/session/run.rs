@@ -151,8 +151,8 @@ pub(super) struct Run {
     pub(super) keys: RunKeys,
     /// True if the reply to its EXEC can change the connection, so that no later request is read.
     pub(super) is_barrier: bool,
-    /// True if later runs rely on the execution of its last command, which is an EXEC.
-    pub(super) is_guessed: bool,
+    /// The key for [`KeyState::GUESSED`], if later runs rely on the EXEC that ends this one.
+    pub(super) guess_key: Option<Key>,
     /// The memory of the fields from `job_watches` on. They are all empty while it is 0.
     extra_bytes: usize,
     /// The commands that the driver has, unless it has all the unanswered ones.
@@ -361,6 +361,17 @@ impl Run {
         self.add_bytes(size_of::<(usize, Route)>());
     }
 
+    /// Notes that the latest command is this store command, and is piggybacked.
+    pub(super) fn note_piggybacked_command(
+        &mut self,
+        command: &Command<'_>,
+        own: Route,
+        conn: &ConnState,
+    ) {
+        self.note_piggybacked(own, conn);
+        self.eventual_sizes += usize::from(command.is_eventual_size());
+    }
+
     /// Notes that the latest command is this WATCH, for the watched keys of this `epoch`.
     pub(super) fn note_watch(&mut self, command: &Command<'_>, epoch: u64, conn: &ConnState) {
         self.needs_own_log |= conn.has_groups && !self.is_unlogged();
@@ -393,8 +404,8 @@ impl Run {
     }
 
     /// Closes it after an EXEC on which the session guesses, so that a rewind drops whole runs.
-    pub(super) fn end_with_guess(&mut self) {
-        (self.is_guessed, self.is_closed) = (true, true);
+    pub(super) fn end_with_guess(&mut self, key: Key) {
+        (self.guess_key, self.is_closed) = (Some(key), true);
     }
 
     /// Adds a request or a message that waits for the replies to all commands so far.

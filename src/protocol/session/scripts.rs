@@ -7,7 +7,7 @@ use crate::protocol::command::{CommandSpec, ScriptCall, Step};
 use crate::protocol::scripting::caller::Caller;
 use crate::protocol::scripting::job::{Job, JobEnd, JobHandle};
 use crate::protocol::session::run::{Phase, Route};
-use crate::types::{Consistency, Key, KeyState, Outcome};
+use crate::types::{Consistency, KeyState, Outcome};
 
 const OVERDUE: &str = "TRYAGAIN other scripts, or writes to its keys, have kept the script from \
                        running: the command was not done";
@@ -76,8 +76,11 @@ impl Session {
         let own_message = run.next_publication().filter(|at| *at < run.unanswered_shapes().len());
         let mut watched = run.job_watches.clone().unwrap_or_default();
         // Only a rest, which no run follows, may be discarded.
-        if run.is_guessed && run.job_watches.is_some() && run.phase != Phase::Rest {
-            watched.push((Key::from(&b""[..]), KeyState::GUESSED));
+        if let Some(key) = &run.guess_key
+            && run.job_watches.is_some()
+            && run.phase != Phase::Rest
+        {
+            watched.push((key.clone(), KeyState::GUESSED));
         }
         Some(Job {
             steps: run.take_steps(),

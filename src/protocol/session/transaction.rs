@@ -353,6 +353,19 @@ impl Transaction {
         self.queue.as_ref().map_or(&[], |queue| &queue.commands)
     }
 
+    /// A key that it names, or the empty one. Watching that takes it to no further group.
+    pub fn any_key(&self) -> Key {
+        let mut found: Option<Key> = None;
+        let mut visit = |key: &[u8]| _ = found.get_or_insert_with(|| key.into());
+        Command::Exec(self.command()).for_each_key(&mut |key| visit(key));
+        for item in self.items() {
+            if let Item::Script(_, Some(step)) = item {
+                step.for_each_declared_key(&mut Vec::new(), &mut visit);
+            }
+        }
+        found.unwrap_or_else(|| Key::from(&b""[..]))
+    }
+
     /// The operation that EXEC proposes.
     pub fn command(&self) -> Exec<'_> {
         Exec { watched: self.watched.iter().collect(), commands: self.commands() }

@@ -40,11 +40,11 @@ pub enum Kind {
     MultiRead,
     MultiScript,
     MultiPublish,
-    /// A transaction ends in database 0. The next request selects that of the keys again.
+    /// A transaction ends with a SELECT. The next request selects the database of the keys again.
     MultiSelect,
     MultiScriptSelect,
     /// Sets a new key in the database that such a transaction has left. Then it deletes that key in
-    /// database 0, and in that of the other keys.
+    /// the database of that SELECT, and in that of the other keys.
     Probe,
     /// With NOLOOP, each run with a write has an entry of its own.
     TrackingOn,
@@ -79,6 +79,8 @@ pub struct Arguments<'a> {
     pub mark: &'a str,
     pub channel: &'a str,
     pub database: &'a str,
+    /// The database that a transaction selects.
+    pub selected: &'a str,
 }
 
 impl Kind {
@@ -132,7 +134,7 @@ impl Kind {
 
     /// The words of its commands.
     pub fn commands(self, arguments: Arguments<'_>) -> Vec<Vec<&str>> {
-        let Arguments { keys: [key, other], mark, channel, database } = arguments;
+        let Arguments { keys: [key, other], mark, channel, database, selected } = arguments;
         let (append, publish) = (vec!["APPEND", key, mark], vec!["PUBLISH", channel, mark]);
         let rewrite = vec!["EVAL", REWRITE, "1", key, mark];
         let multi = |first, second| vec![vec!["MULTI"], first, second, vec!["EXEC"]];
@@ -141,13 +143,13 @@ impl Kind {
             Kind::MultiRead => return multi(vec!["GET", key], vec!["STRLEN", other]),
             Kind::MultiScript => return multi(vec!["GET", other], rewrite),
             Kind::MultiPublish => return multi(append, publish),
-            Kind::MultiSelect => return multi(append, vec!["SELECT", "0"]),
-            Kind::MultiScriptSelect => return multi(rewrite, vec!["SELECT", "0"]),
+            Kind::MultiSelect => return multi(append, vec!["SELECT", selected]),
+            Kind::MultiScriptSelect => return multi(rewrite, vec!["SELECT", selected]),
             Kind::Probe => {
                 let (set, delete) = (vec!["SET", mark, "1"], || vec!["DEL", mark]);
                 return vec![
                     set,
-                    vec!["SELECT", "0"],
+                    vec!["SELECT", selected],
                     delete(),
                     vec!["SELECT", database],
                     delete(),

@@ -54,7 +54,7 @@ pub struct Setting {
     pub may_lack_transactions: bool,
     /// True if the user may lack a right, such as that to publish.
     pub may_lack_rights: bool,
-    /// True if requests rely on the SELECT of a transaction. `database` must not be 0 then.
+    /// True if requests rely on the SELECT of a transaction.
     pub probes_databases: bool,
     /// True if the caller hears every message. A subscriber misses some when it reconnects.
     pub hears_all: bool,
@@ -229,6 +229,7 @@ impl Pipelines {
             mark: &mark,
             channel: &channel,
             database: &database,
+            selected: if self.setting.probes_databases && database == "0" { "1" } else { "0" },
         });
         pipeline.open.push_back((id, commands.len()));
         commands.into_iter().map(|words| words.into_iter().map(str::to_owned).collect()).collect()

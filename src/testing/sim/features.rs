@@ -161,7 +161,6 @@ impl Feature {
             Feature::LongRequests if groups > 1 => Some("the turn concerns a single group"),
             Feature::FatalScripts if groups > 1 => Some("delegation concerns a single group"),
             Feature::KeptFlushes if groups > 1 => Some("a kept state concerns a single node"),
-            Feature::GuessedDatabases if groups > 1 => Some("only a single group has guesses"),
             Feature::CrashLoops if groups > 1 => Some("a crash loop concerns a single node"),
             Feature::FullDisks | Feature::StuckLogs if groups > 1 => {
                 Some("only the run of a single group fills its disks")

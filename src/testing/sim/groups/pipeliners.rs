@@ -4,7 +4,6 @@ use std::mem;
 
 use super::federation::Federation;
 use crate::testing::linearizability::Seen;
-use crate::testing::sim::features::Feature;
 use crate::testing::sim::state::pipeliners::workload;
 use crate::testing::sim::world::World;
 
@@ -30,7 +29,7 @@ impl Federation {
     /// A restore takes keys back in time, so the clients begin anew with other keys.
     pub fn restart_pipeliners(&mut self) {
         let (groups, features) = (self.worlds.len(), self.worlds[0].plan.features);
-        if features.has(Feature::Pipelines) {
+        if features.has_pipeliners() {
             (0..groups).for_each(|place| self.act(place, World::disconnect_pipeliners));
             if self.pipelines.keys().concat().iter().all(|key| self.settled_list(key).is_some()) {
                 self.judge_pipelines();

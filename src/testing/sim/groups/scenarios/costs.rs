@@ -132,6 +132,24 @@ fn assert_costs(cluster: &mut Federation, first: &str, pairs: &[([&str; 2], [usi
     assert!(excesses.is_empty(), "{first}: {excesses:?}");
 }
 
+#[test]
+fn keys_after_a_transaction_that_selects_share_its_commit_and_get_its_database() {
+    let mut cluster = idle_cluster();
+    cluster.worlds[A].plan.limits.guesses_max = usize::MAX;
+    let [there, back] = [1, 0].map(|it| format!("MULTI; SELECT {it}; INCR $; EXEC; INCR $"));
+    // Across groups, the first run is in flight before the others are parsed.
+    assert_costs(&mut cluster, "PING", &[([&there[..], &back[..]], [1, 1, 3])]);
+
+    for key in ["n{a}", "n{b}"] {
+        // The third transaction fails, so database 1 gets only the first two increments.
+        let requests =
+            [&there[..], &back, "WATCH $; INCR $", &there, "SELECT 1; INCR $"].join("; ");
+        let (_, replies) = exchange(&mut cluster, &requests.replace('$', key));
+        let expected = [Seen::Nil, Seen::Integer(4), Seen::Done, Seen::Integer(3)];
+        assert!(replies.ends_with(&expected), "{key}: {replies:?}");
+    }
+}
+
 const PUBLISHING_SCRIPT: &str = "EVAL redis.call('PUBLISH','c',redis.call('INCR',KEYS[1])) 1 $";
 const READING_SCRIPT: &str = "EVAL_RO return(redis.call('GET',KEYS[1])) 1 $";
 
