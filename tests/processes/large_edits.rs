@@ -67,10 +67,11 @@ fn changes_in_all_pages_are_refused_before_they_are_made() {
     assert_eq!(in_transaction(client, "LREM key 0 y").items()[0].number(), Some(0));
     assert_eq!(ask(client, "LREM key 0 x").number(), Some(150_000));
 
-    ask(client, "DEL key");
-    write(client, "JSON.SET key $ []");
-    fill(client, "JSON.ARRAPPEND key $", "[#,\"~\"]", 3_000, 40_000);
-    assert_is_refused(client, "JSON.NUMINCRBY key $[*][0] 1");
+    // A document has at most 64 MB, so the list fills the rest.
+    assert!(ask(client, "LTRIM key 0 75000").is_ok());
+    write(client, "JSON.SET json $ []");
+    fill(client, "JSON.ARRAPPEND json $", "[#,\"~\"]", 1_500, 40_000);
+    assert_is_refused(client, "JSON.NUMINCRBY json $[*][0] 1");
 }
 
 #[test]
