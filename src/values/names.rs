@@ -19,7 +19,7 @@ pub(super) const SMALL_INTEGERS_MAX: usize = 512;
 
 /// If one in this many members of a shared set goes at once, the rest is built anew: their removal
 /// would copy all pages at their full length.
-const REBUILT_PARTS: usize = 4;
+const REBUILT_PARTS: usize = 8;
 
 impl Collection {
     /// A set of these members, which may repeat.
@@ -135,10 +135,13 @@ impl Collection {
             (count, len) = (count + 1, len + entry.packed_len(Kind::Set.width()));
             sum = sum.wrapping_add(digest(entry));
         }
-        let keeps_pages = len > COPIED_SLICE_LEN_MAX.max(self.len - len + count * size_of::<u32>())
-            && u32::try_from(is_chosen.len()).is_ok();
-        let is_rebuilt =
-            keeps_pages || count > is_chosen.len() / REBUILT_PARTS && self.entries.seems_shared();
+        // A reply that keeps the pages costs its numbers, and a copy of the rest. A shared set
+        // needs that copy anyway. Still the members must be many: a client pays only for them.
+        let is_shared = self.seems_shared();
+        let cost = (self.len - len + count * size_of::<u32>()) / if is_shared { 2 } else { 1 };
+        let keeps_pages =
+            len > cost.max(COPIED_SLICE_LEN_MAX) && u32::try_from(is_chosen.len()).is_ok();
+        let is_rebuilt = keeps_pages || is_shared && count > is_chosen.len() / REBUILT_PARTS;
         if !is_rebuilt {
             return self.take_each(numbers);
         }
@@ -151,6 +154,11 @@ impl Collection {
         let mut picked = Vec::with_capacity(count);
         picked.extend(numbers.map(|number| number as u32));
         Collection::of_taken(former.into_picks(picked), len)
+    }
+
+    /// True if another version probably shares most pages. Replicas differ in this.
+    pub fn seems_shared(&self) -> bool {
+        self.entries.seems_shared()
     }
 
     /// Copies members of a large set, and removes them one by one.

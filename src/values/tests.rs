@@ -219,7 +219,7 @@ fn members_are_taken_by_their_numbers_whether_few_or_many_go() {
         let names: Vec<String> = (0..1_000).map(name).collect();
         let mut names: Vec<&[u8]> = names.iter().map(|name| name.as_bytes()).collect();
         names.sort_unstable_by_key(|name| hash(name));
-        for count in [1, 250, 251, 450, 700, 999, 1_000] {
+        for count in [1, 125, 126, 450, 700, 999, 1_000] {
             let mut numbers: Vec<usize> = (0..count).map(|step| step * 7 % 1_000).collect();
             assert_taken(&names, &numbers);
             numbers.sort_unstable();
