@@ -88,3 +88,17 @@ fn many_short_changes_of_a_script_are_refused_before_they_fill_the_process() {
     let line = format!("BITFIELD key{}", repeated("SET u8 #00000 1", 1..10_000));
     assert!(in_transaction(client, &line).error().is_some_and(|error| error.contains("OOM ")));
 }
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn a_transaction_deletes_most_fields_although_their_values_do_not_fit_into_its_reply() {
+    let _shared = shared();
+    let cluster = single_node(&["--max-client-memory", "0"]);
+    let client = &mut cluster.nodes[0].resp();
+    fill(client, "HSET key", "# ~", 200, 450_000);
+    let line = format!("HGETDEL key FIELDS 380000{}", repeated("#", 0..380_000));
+    let reply = in_transaction(client, &line);
+    let values = reply.items()[0].items();
+    assert_eq!((values.len(), values[0].text().len()), (380_000, 200));
+    assert_eq!(ask(client, "HLEN key").number(), Some(70_000));
+}

@@ -169,14 +169,19 @@ impl<'n> Copies<'n> {
 
     /// The value of a field as an outcome. It is dropped if there is no memory for it.
     pub fn of(&mut self, field: &'n [u8], value: &[u8]) -> Outcome {
-        let copy = || match self.meter.take(value.len()) {
-            Ok(()) => Outcome::string(value),
-            Err(_) => ReplyBudget::DROPPED,
-        };
-        match value.len() {
-            ..=COPIED_LEN_MAX => Outcome::string(value),
-            _ => self.values.entry(field).or_insert_with(copy).clone(),
+        let is_long = value.len() > COPIED_LEN_MAX;
+        if is_long && let Some(copy) = self.values.get(field) {
+            return copy.clone();
         }
+        // A dropped value gets no place in the map, which would go on to fill the process.
+        if self.meter.take(value.len()).is_err() {
+            return ReplyBudget::DROPPED;
+        }
+        let copy = Outcome::string(value);
+        if is_long {
+            self.values.insert(field, copy.clone());
+        }
+        copy
     }
 }
 

@@ -199,16 +199,7 @@ impl<'a> CollectionEdit<'a> for FieldEdit<'a> {
                 is_changed |= fate.apply(hash, name);
                 Outcome::Integer(if fate == Fate::Deleted { 2 } else { 1 })
             }),
-            FieldAction::Get => {
-                let mut copies = Copies::new(at.memory);
-                self.for_each_field(fate, &mut |name| {
-                    let value = hash.as_ref().value(name).map(|value| {
-                        if at.wants_outcome { copies.of(name, value) } else { Outcome::Done }
-                    });
-                    is_changed |= value.is_some() && fate.apply(hash, name);
-                    value.unwrap_or(Outcome::Nil)
-                })
-            }
+            FieldAction::Get => self.get(hash, fate, &at, &mut is_changed),
             FieldAction::Set { values, fields_exist, key_exists } => {
                 let all_are = |exist| self.names.iter().all(|it| hash.as_ref().has(it) == exist);
                 let fields_match = fields_exist.is_none_or(all_are);
@@ -295,6 +286,40 @@ impl<'a> FieldEdit<'a> {
             outcomes[at] = outcome(self.names[at]);
         }
         Outcome::All(outcomes)
+    }
+
+    /// Returns the values of its fields, which then meet their fate.
+    fn get(
+        &self,
+        hash: &mut Collection,
+        fate: Fate,
+        at: &EditContext<'_>,
+        is_changed: &mut bool,
+    ) -> Outcome {
+        // The change must copy shared pages, and the reply may take only the memory that is left.
+        // So the former version lends the values afterwards.
+        let is_deferred = at.wants_outcome && self.names.len() > BULK_MIN && hash.seems_shared();
+        let former = is_deferred.then(|| hash.clone());
+        let mut copies = Copies::new(at.memory);
+        let mut outcome = self.for_each_field(fate, &mut |name| {
+            let value = hash.as_ref().value(name).map(|value| {
+                if at.wants_outcome && !is_deferred {
+                    copies.of(name, value)
+                } else {
+                    Outcome::Done
+                }
+            });
+            *is_changed |= value.is_some() && fate.apply(hash, name);
+            value.unwrap_or(Outcome::Nil)
+        });
+        if let (Some(former), Outcome::All(values)) = (&former, &mut outcome) {
+            for (&name, value) in self.names.iter().zip(values) {
+                if matches!(value, Outcome::Done) {
+                    *value = copies.of(name, former.as_ref().value(name).unwrap_or_default());
+                }
+            }
+        }
+        outcome
     }
 
     fn event(&self, fate: Fate) -> &'static str {
