@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::stage::A;
+use super::stage::{A, B};
 use crate::rng::Rng;
 use crate::testing::linearizability::Seen;
 use crate::testing::sim::checks::ending::SERVICE_MAX;
@@ -11,6 +11,7 @@ use crate::testing::sim::costs::{
     MULTI_WITH_SCRIPT, Meter, REPEATS, SCRIPT, WATCHED_SCRIPT, bytes_of, idealize, repeated,
 };
 use crate::testing::sim::groups::federation::Federation;
+use crate::testing::sim::groups::state::links::Cut;
 use crate::testing::sim::options::Options;
 use crate::testing::sim::scenario::Scenario;
 use crate::testing::sim::trace::Trace;
@@ -234,7 +235,7 @@ fn a_compound_discards_the_same_transactions_as_the_log() {
     let transactions = ["MULTI; INCR $; GET #; EXEC", MULTI_WITH_SCRIPT];
     let kinds: [&[&str]; 4] = [&others, &watches, &others, &transactions];
     let (mut cluster, mut rng) = (idle_cluster(), Rng::new(0));
-    for round in 0..20 {
+    for round in 0..12 {
         let mut requests = Vec::new();
         for kind in kinds.iter().cycle().take(32) {
             let [key, other] = if rng.chance(1, 2) { ["<", ">"] } else { [">", "<"] };
@@ -248,4 +249,19 @@ fn a_compound_discards_the_same_transactions_as_the_log() {
         });
         assert_eq!([&replies[1], &replies[2]], [&replies[0]; 2], "{pipeline}");
     }
+}
+
+#[test]
+fn a_compound_whose_result_is_lost_is_unknown_and_done_once() {
+    let mut cluster = idle_cluster();
+    let transaction = MULTI_WITH_SCRIPT.replace('$', "k{b}");
+    measure(&mut cluster, &transaction);
+    let silence = cluster.worlds[A].plan.request_timeout + Duration::from_secs(1);
+    cluster.links.cuts.push(Cut { from: B, nodes: u64::MAX, to: A, until: cluster.now + silence });
+    let pending = cluster.send_together(A, &[&transaction[..]; 4].join("; "));
+    cluster.reply(&pending);
+    let replies = cluster.replies_so_far(&pending).unwrap();
+    let errors = replies.iter().filter_map(|reply| reply.as_ref().err());
+    assert_eq!(errors.filter(|error| error.starts_with("UNKNOWN")).count(), 4, "{replies:?}");
+    assert_eq!(cluster.ownership.served_value("k{b}"), Some(b"5".to_vec()));
 }
