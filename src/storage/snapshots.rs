@@ -14,7 +14,8 @@ use super::write::{Previous, data_bytes, write_records};
 use crate::store::{Snapshot, SnapshotBuilder};
 use crate::types::{Index, Level, NodeId, SnapshotMeta};
 use crate::wal::{
-    Disk, FileDisk, PLACEHOLDER, is_data_file, is_temporary, snapshot_name, snapshot_of,
+    Disk, FileDisk, PLACEHOLDER, UnlinkedFile, is_data_file, is_temporary, snapshot_name,
+    snapshot_of,
 };
 
 /// The placeholder takes the volume divided by this, …
@@ -294,7 +295,7 @@ impl<D: Disk + 'static> Snapshots<D> {
             }
         }
         let mut unnamed = names.iter().zip(is_unnamed).filter(|(_, is_unnamed)| *is_unnamed);
-        unnamed.try_for_each(|(name, _)| self.disk.remove(name))
+        unnamed.try_for_each(|(name, _)| self.disk.unlink(name).map(UnlinkedFile::free))
     }
 }
 

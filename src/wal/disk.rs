@@ -14,6 +14,7 @@ use rustix::fs::{Access, StatVfs, access, statvfs};
 use rustix::io::{pwritev, retry_on_intr};
 
 use super::error::naming;
+use super::unlinked::UnlinkedFile;
 use crate::platform::files;
 
 /// The mode of each file in a data directory: only its owner may read and write it.
@@ -50,6 +51,11 @@ pub trait Disk: Send + Sync {
 
     /// Removes a file.
     fn remove(&self, name: &str) -> io::Result<()>;
+
+    /// Removes a large file, but leaves it to the caller when its blocks are freed.
+    fn unlink(&self, name: &str) -> io::Result<UnlinkedFile> {
+        self.remove(name).map(|()| UnlinkedFile::default())
+    }
 
     /// Begins an empty file that grows as it is written, and replaces one that had the name. The
     /// name need not survive a power cut before the file is renamed.
@@ -217,6 +223,12 @@ impl Disk for FileDisk {
         let path = self.path(name);
         fs::remove_file(&path).map_err(|e| naming(&path, e))?;
         self.sync_dir()
+    }
+
+    fn unlink(&self, name: &str) -> io::Result<UnlinkedFile> {
+        let file = self.open(name);
+        self.remove(name)?;
+        Ok(file.map(UnlinkedFile::new).unwrap_or_default())
     }
 
     fn begin(&self, name: &str) -> io::Result<File> {

@@ -67,6 +67,7 @@ mod space;
 mod spare;
 #[cfg(test)]
 mod tests;
+mod unlinked;
 
 pub use committed::CommittedLog;
 pub use data_dir::{Crashes, DataDir, DataDirError, FileWatch, LOCK, StartTrace, Survey};
@@ -79,6 +80,7 @@ pub use snapshots::{
     is_data_file, is_full, is_temporary, snapshot_name, snapshot_of,
 };
 pub use spare::SpareJob;
+pub use unlinked::{UnlinkedFile, keep_whole};
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -124,6 +126,8 @@ pub struct Wal<D: Disk> {
     spares: Spares<D>,
     /// All segments in order; the last one is being written.
     segments: VecDeque<Segment>,
+    /// The segment that was removed last.
+    unlinked: UnlinkedFile,
     /// `None` before the first commit to a new log.
     current: Option<Current<D::File>>,
     next_batch: u64,
@@ -240,6 +244,7 @@ impl<D: Disk> Wal<D> {
             options,
             spares,
             segments: found.segments,
+            unlinked: UnlinkedFile::default(),
             current,
             next_batch: found.next_batch,
             is_outdated: found.format != FORMAT,
@@ -396,6 +401,8 @@ impl<D: Disk> Wal<D> {
 
     fn commit_batch(&mut self, room: usize) -> Result<(), WalError> {
         if !self.fits(room) || self.leaves_bulk_segment() {
+            // A commit that adds a segment must be free to drop one, or a busy log would only grow.
+            self.unlinked = UnlinkedFile::default();
             self.roll(room)?;
         }
         self.write_batch()?;
@@ -530,14 +537,20 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// Drops the oldest segment if recovery needs nothing of it. One at a time, so that no commit
-    /// waits long; a commit adds at most one. Returns true if it has dropped one.
+    /// Drops the oldest segment if recovery needs nothing of it, or frees a part of the previous
+    /// one. So no commit waits long. Returns false if there was nothing to do.
     ///
     /// Each commit calls it. Call it too while the log is idle or full, because no commit may come.
     ///
     /// # Errors
     /// The disk's.
     pub fn drop_oldest(&mut self) -> io::Result<bool> {
+        let has_work = self.unlinked.bytes() > 0 || self.drop_segment()?;
+        self.unlinked.shrink();
+        Ok(has_work)
+    }
+
+    fn drop_segment(&mut self) -> io::Result<bool> {
         if self.segments.len() > 1
             && let Some(oldest) = self.segments.front()
             && !oldest.is_retained(self.durable.snapshot.index)
@@ -545,11 +558,11 @@ impl<D: Disk> Wal<D> {
             && !self.retained_after.is_some_and(|after| oldest.is_retained(after.saturating_sub(1)))
         {
             let name = segment::name(oldest.number);
-            if oldest.is_bulk {
-                self.disk.remove(&name)?;
+            self.unlinked = if oldest.is_bulk {
+                self.disk.unlink(&name)?
             } else {
-                self.spares.recycle(&name, oldest.len)?;
-            }
+                self.spares.recycle(&name, oldest.len)?
+            };
             if let Some(indexer) = &mut self.indexer {
                 indexer.forget(&*self.disk, oldest);
             }

@@ -32,7 +32,8 @@ impl<D: Disk> Wal<D> {
         let files = self.disk.list()?;
         let Some(free) = self.disk.free_bytes() else { return Ok(None) };
         let relied_on = snapshot_name(self.durable.snapshot);
-        let (mut spares, mut reusable, mut snapshot, mut sealed) = (0, 0, 0, 0);
+        let (mut spares, mut snapshot, mut sealed) = (0, 0, 0);
+        let mut reusable = self.unlinked.bytes();
         let placeholder = files.iter().find(|(name, _)| name == PLACEHOLDER).map_or(0, |it| it.1);
         for (name, len) in files {
             let is_spare =

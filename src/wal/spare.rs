@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 
 use super::disk::Disk;
 use super::segment::{self, FileKind};
+use super::unlinked::UnlinkedFile;
 
 /// The number of spares that are kept at most, unless the disk has ample space.
 pub(super) const SPARES_MAX: usize = 2;
@@ -111,18 +112,18 @@ impl<D: Disk> Spares<D> {
     }
 
     /// Keeps the file `name` of `len` bytes as a spare, or removes it.
-    pub(super) fn recycle(&self, name: &str, len: u64) -> io::Result<()> {
+    pub(super) fn recycle(&self, name: &str, len: u64) -> io::Result<UnlinkedFile> {
         let mut inventory = self.inventory.lock();
         // An oversized segment would keep its room for good: only standard lengths are recycled.
         if len != self.len || inventory.ready.len() >= self.count_max {
             drop(inventory);
-            return self.disk.remove(name);
+            return self.disk.unlink(name);
         }
         let spare = segment::spare_name(inventory.number());
         drop(inventory);
         self.disk.rename(name, &spare)?;
         self.inventory.lock().ready.push(spare);
-        Ok(())
+        Ok(UnlinkedFile::default())
     }
 
     /// True if there is a spare.

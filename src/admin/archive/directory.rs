@@ -1,7 +1,8 @@
 //! The history in a data directory: its log, and the states that it keeps before flushes.
 //!
-//! The node may run, so this takes no lock and changes nothing. It holds the immutable files open,
-//! which outlasts their removal. Log segments are overwritten, so it copies their entries.
+//! The node may run, so this neither locks the directory nor changes it. It holds the immutable
+//! files open, which outlasts their removal. Log segments are overwritten, so it copies their
+//! entries.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -26,7 +27,9 @@ use crate::storage::{self, FileSource, Snapshots};
 use crate::store::Snapshot;
 use crate::types::groups::{GroupStep, Layout};
 use crate::types::{Entry, Founding, GroupId, Index, SnapshotMeta, UnixTime, counted};
-use crate::wal::{CommittedLog, Disk, FileDisk, Survey, WalOptions, naming, snapshot_name};
+use crate::wal::{
+    CommittedLog, Disk, FileDisk, Survey, WalOptions, keep_whole, naming, snapshot_name,
+};
 
 /// A running node may replace files during each attempt to read them.
 const ATTEMPTS_MAX: usize = 20;
@@ -250,7 +253,10 @@ impl OpenFiles {
         let (pinned, mut result) = (Snapshots::new(Arc::clone(&disk)).pin(meta)?, Ok(()));
         // Go on after a missing file, so that a load names no other one.
         for file in pinned.files() {
-            let opened = disk.open_to_read(&file.name);
+            let opened = disk.open_to_read(&file.name).and_then(|open| {
+                keep_whole(&open).map_err(|error| naming(&dir.join(&file.name), error))?;
+                Ok(open)
+            });
             result = result.and(opened.map(|open| _ = self.0.insert(file.name.clone(), open)));
         }
         result

@@ -187,3 +187,19 @@ fn a_real_directory_keeps_a_log() {
         }
     }
 }
+
+#[test]
+fn a_short_commit_frees_only_a_part_of_a_removed_segment() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = WalOptions { segment_bytes: 1024, ..WalOptions::new(1) };
+    let (mut wal, _) = Wal::open(Arc::new(FileDisk::new(dir.path())), options).unwrap();
+    for (index, len) in [(1, 4 << 20), (2, 8 << 10)] {
+        wal.append(&[entry(index, 1, len)]);
+        wal.commit().unwrap();
+    }
+    wal.append(&[WalRecord::Snapshot(SnapshotMeta { index: 1, term: 1 })]);
+    wal.commit().unwrap();
+    assert_eq!(wal.unlinked.bytes() >> 20, 3);
+    while wal.drop_oldest().unwrap() {}
+    assert_eq!(wal.unlinked.bytes(), 0);
+}
