@@ -10,7 +10,7 @@ use crate::types::{Entry, Index};
 
 /// While a live follower needs them, the entries in memory may fill the cache this many times. So
 /// a follower that is one window of appends behind causes no reads.
-const LAGGING_CACHES: usize = 8;
+const LAGGING_CACHES: usize = 5;
 
 /// An entry of this length can always be read back. A longer one needs free memory.
 const READABLE_LEN_MIN: usize = 4 << 20;

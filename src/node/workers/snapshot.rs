@@ -35,10 +35,6 @@ const REST_MAX: Duration = Duration::from_millis(20);
 /// large. For less, its clients' connections are worth more than the memory.
 const SECOND_COPY_BYTES_MAX: u64 = 128 << 20;
 
-/// A log that is this long right after a snapshot will soon reuse the freed pages. Giving them back
-/// at once would cost a page fault for each.
-const BUSY_LOG_BYTES: usize = 32 << 20;
-
 /// Makes a snapshot durable, and returns the bytes written. It writes half of the time and rests
 /// the other half, so that clients' threads find a processor and the disk free. It fails when the
 /// node stops.
@@ -107,7 +103,6 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
     let mut spare_failed = false;
     let mut watch = FileWatch::new(&shared.config.dir, shared.boot);
     let mut looked = Instant::now();
-    let mut purge_at: Option<Instant> = None;
     // Collections that clients still read.
     let mut held = Garbage::default();
     shared.samples.dir_bytes.store(watch.bytes(), Ordering::Relaxed);
@@ -118,10 +113,8 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
                 shared.snapshots.hold_space();
                 shared.store.fold_deltas().free(&mut held);
                 drop(under_way);
-                // The log up to the snapshot is freed, and an idle node would keep its pages.
-                let is_busy = shared.core.status().log_bytes >= BUSY_LOG_BYTES;
-                purge_at = is_busy.then(|| Instant::now() + LOOK_INTERVAL);
-                mimalloc::collect(!is_busy);
+                // The replaced values are freed, and an idle node would keep their pages.
+                mimalloc::collect(true);
             }
             Ok(SnapshotWork::Arrived { from, meta, part }) => arrived(shared, from, meta, part),
             Ok(SnapshotWork::Digest(index, digest)) => {
@@ -152,7 +145,7 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
             shared.core.check_space();
             mem::take(&mut held).free(&mut held);
             // The allocator looks for pages to give back only when it is called.
-            mimalloc::collect(purge_at.take_if(|at| *at <= looked).is_some());
+            mimalloc::collect(false);
             // Writes into deleted files succeed, but the data is lost when the process ends.
             if let Some(lost) = watch.lost() {
                 shared.stop.fail(Fatal::Io(lost));
