@@ -30,6 +30,10 @@ const ALIGNMENT_BYTES: u64 = 256 << 20;
 /// The size of mimalloc's own arenas under other limits, in KB. Its default is 1 GB.
 const OWN_ARENA_KB: c_long = 64 << 10;
 
+/// The full pages of each size that a thread keeps for reuse; mimalloc's default is two. It reuses
+/// the others only once an eighth is free, so short-lived outcomes leave holes between records.
+const FULL_PAGES_RETAINED: c_long = 16;
+
 static IS_EXACT: AtomicBool = AtomicBool::new(false);
 
 /// The value of `MIMALLOC_ARENA_RESERVE` for a process under `ulimit`. mimalloc reserves its first
@@ -38,11 +42,13 @@ pub fn arena_reserve() -> String {
     format!("{}KiB", if arena_bytes().is_some() { 0 } else { OWN_ARENA_KB })
 }
 
-/// Gives mimalloc its arena, if the process has started without one. Call it before any thread.
+/// Configures mimalloc, and gives it an arena if the process has none. Call it before any thread.
 pub fn prepare() {
     if [Resource::Data, Resource::As].iter().any(|it| getrlimit(*it).current.is_some()) {
         // A block that may be remapped keeps all its addresses when it shrinks.
         mimalloc::option_set(sys::mi_option_remap_threshold, 0);
+    } else {
+        mimalloc::option_set(sys::mi_option_page_full_retain, FULL_PAGES_RETAINED);
     }
     if mimalloc::option_get(sys::mi_option_arena_reserve) != 0 {
         return;
