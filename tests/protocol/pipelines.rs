@@ -301,12 +301,13 @@ impl Model {
         let len = job.steps.len();
         let says = |at: &usize| matches!(&job.steps[*at], Step::Run(it) if it.script() == b"say");
         let barrier = (job.publish_barrier.unwrap_or(len)..len).find(says).unwrap_or(len);
-        let comes_back = |step: &Step| {
-            match step {
-            Step::Logged(it) => Command::decode_all(it).flatten().any(|it| {
- matches!(it, Command::Exec(it) if it.watched.iter().any(|it| it.1.is_pending())) }),
+        let may_come_back = |command: Command<'_>| match command {
+            Command::Exec(exec) => exec.watched.iter().any(|(_, state)| state.is_pending()),
+            _ => false,
+        };
+        let comes_back = |step: &Step| match step {
+            Step::Logged(it) => Command::decode_all(it).flatten().any(may_come_back),
             _ => job.watched.iter().any(|(_, state)| state.is_pending()),
-        }
         };
         let barrier = barrier.min(job.steps.iter().position(comes_back).unwrap_or(len));
         let done = barrier.min(self.rng.below(3 * len as u64) as usize);
