@@ -179,7 +179,7 @@ fn serve(args: &UpArgs, nodes: &mut Nodes<'_>) -> Result<(), ToolError> {
     print(welcome(args, nodes));
     loop {
         let pause = match nodes.count_running() {
-            0 if nodes.by_hand().is_empty() => return Err((VIOLATION, "no node is left".into())),
+            0 if nodes.release_if_unused() => return Err((VIOLATION, "no node is left".into())),
             0 => SEARCH,
             _ => POLL,
         };

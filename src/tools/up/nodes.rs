@@ -30,6 +30,8 @@ const LAST_LINES_MAX: Duration = Duration::from_secs(1);
 pub struct Nodes<'a> {
     args: &'a UpArgs,
     started: Vec<Started>,
+    /// True once no node was left. A later user of the directory, such as a restore, is not ours.
+    is_released: bool,
     /// Shows their logs.
     pub output: Arc<Output>,
 }
@@ -55,7 +57,7 @@ impl Started {
 impl<'a> Nodes<'a> {
     /// Without any node.
     pub fn new(args: &'a UpArgs) -> Nodes<'a> {
-        Nodes { args, started: Vec::new(), output: Arc::default() }
+        Nodes { args, started: Vec::new(), is_released: false, output: Arc::default() }
     }
 
     /// Starts the nodes of a group.
@@ -101,8 +103,14 @@ impl<'a> Nodes<'a> {
         self.started.iter_mut().map(Started::runs).filter(|runs| *runs).count()
     }
 
+    /// Gives the directory up unless a node was started in it by hand. Returns true if it has.
+    pub fn release_if_unused(&mut self) -> bool {
+        self.is_released = self.by_hand().is_empty();
+        self.is_released
+    }
+
     /// The other processes that run nodes of the directory, also nodes that have joined.
-    pub fn by_hand(&mut self) -> Vec<u32> {
+    fn by_hand(&mut self) -> Vec<u32> {
         let entries = fs::read_dir(&self.args.dir).into_iter().flatten().flatten();
         let ports = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
         let nodes = nodes_in(&self.args.dir, &ports.collect::<Vec<_>>());
@@ -123,7 +131,7 @@ impl<'a> Nodes<'a> {
             return 0;
         }
         self.output.hold();
-        let others = self.by_hand();
+        let others = if self.is_released { Vec::new() } else { self.by_hand() };
         for id in self.running().iter().chain(&others) {
             let Some(pid) = i32::try_from(*id).ok().and_then(Pid::from_raw) else { continue };
             // A paused process takes no notice before it goes on.
@@ -164,4 +172,38 @@ fn wait_for(time: Duration, holds: impl Fn() -> bool) -> bool {
         thread::sleep(POLL);
     }
     true
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::File;
+
+    use clap::{Args, FromArgMatches};
+
+    use super::*;
+
+    #[test]
+    fn a_process_that_takes_the_directory_after_the_last_node_is_left_alone() {
+        let dir = tempfile::tempdir().unwrap();
+        let words = ["up", "--dir", dir.path().to_str().unwrap()];
+        let matches = UpArgs::augment_args(clap::Command::new("up")).get_matches_from(words);
+        let args = UpArgs::from_arg_matches(&matches).unwrap();
+        let mut nodes = Nodes::new(&args);
+        let mut child = Command::new("true").spawn().unwrap();
+        child.wait().unwrap();
+        nodes.started.push(Started { child, output: None });
+        assert!(nodes.release_if_unused());
+
+        let data = args.dir_of(args.port);
+        fs::create_dir(&data).unwrap();
+        let (open_dir, lock) =
+            (File::open(&data).unwrap(), File::create(data.join(crate::wal::LOCK)).unwrap());
+        let mut restore =
+            Command::new("sleep").arg("600").stdin(open_dir).stdout(lock).spawn().unwrap();
+        let looks_like_node = wait_for(STOP_MAX, || !nodes_in(&args.dir, &[args.port]).is_empty());
+        nodes.stop();
+        restore.kill().unwrap();
+        assert_eq!(restore.wait().unwrap().signal(), Some(Signal::KILL.as_raw()));
+        assert!(looks_like_node);
+    }
 }
