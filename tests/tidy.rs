@@ -109,6 +109,7 @@ const RESERVED: &[Reserved] = &[
         paths: &["std::fs", "rustix::fs"],
         places: &[
             "src/wal/disk.rs",
+            "src/wal/disk/",
             "src/wal/data_dir.rs",
             "src/wal/data_dir/",
             "src/archive/objects/",

@@ -4,6 +4,10 @@
 //! would survive a power cut; `write_at` promises nothing until `sync` has returned; a sector of
 //! 512 bytes is either written or not.
 
+mod unlinked;
+
+pub use unlinked::{UnlinkedFile, keep_whole};
+
 use std::fmt::Debug;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, IoSlice, Write};
@@ -14,7 +18,6 @@ use rustix::fs::{Access, StatVfs, access, statvfs};
 use rustix::io::{pwritev, retry_on_intr};
 
 use super::error::naming;
-use super::unlinked::UnlinkedFile;
 use crate::platform::files;
 
 /// The mode of each file in a data directory: only its owner may read and write it.

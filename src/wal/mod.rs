@@ -67,11 +67,10 @@ mod space;
 mod spare;
 #[cfg(test)]
 mod tests;
-mod unlinked;
 
 pub use committed::CommittedLog;
 pub use data_dir::{Crashes, DataDir, DataDirError, FileWatch, LOCK, StartTrace, Survey};
-pub use disk::{Disk, FileDisk};
+pub use disk::{Disk, FileDisk, UnlinkedFile, keep_whole};
 pub use error::{WalError, naming};
 pub use identity::Identity;
 pub use reader::LogReader;
@@ -80,7 +79,6 @@ pub use snapshots::{
     is_data_file, is_full, is_temporary, snapshot_name, snapshot_of,
 };
 pub use spare::SpareJob;
-pub use unlinked::{UnlinkedFile, keep_whole};
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};

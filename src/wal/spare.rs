@@ -8,9 +8,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::disk::Disk;
+use super::disk::{Disk, UnlinkedFile};
 use super::segment::{self, FileKind};
-use super::unlinked::UnlinkedFile;
 
 /// The number of spares that are kept at most, unless the disk has ample space.
 pub(super) const SPARES_MAX: usize = 2;
