@@ -168,7 +168,12 @@ pub fn info(shared: &Shared, wanted: &[String], database: Database) -> String {
         ("Groups", groups::section),
         ("Keyspace", keyspace),
     ];
-    let status = shared.core.status();
+    let mut status = shared.core.status();
+    // All sections must agree that the store is behind. It may catch up between two of them, and a
+    // node would then look ready before an index of those entries counts as loading.
+    if shared.store.applied() < status.awaited {
+        status.awaited = u64::MAX;
+    }
     let mut out = String::new();
     for (name, section) in sections {
         if begin_section(name, wanted, &mut out) {
