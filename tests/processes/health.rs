@@ -124,7 +124,7 @@ fn a_restarted_node_is_ready_only_with_its_indexes_while_a_peer_answers_queries(
     node.start();
     node.wait_until_ready();
     // Before FT.INFO, which would build a small index itself.
-    assert_eq!(node.resp().info("search_indexes_loading"), "0");
+    assert_eq!(node.resp().info("search_indexes_loading"), "0", "{}", node.resp().info(&peer));
     let info = ask(&mut node.resp(), "FT.INFO docs");
     let count = info.items().iter().skip_while(|item| **item != *"num_docs").nth(1);
     assert_eq!(count.and_then(|count| count.number()), Some(1000), "{info:?}");
