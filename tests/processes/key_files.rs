@@ -62,7 +62,7 @@ fn back_up(node: &Node) -> String {
 }
 
 /// The files with this extension, from the oldest to the newest.
-fn files(node: &Node, extension: &str) -> Vec<PathBuf> {
+pub fn files(node: &Node, extension: &str) -> Vec<PathBuf> {
     let paths = fs::read_dir(&node.dir).unwrap().map(|item| item.unwrap().path());
     let mut paths: Vec<_> = paths.filter(|it| it.extension() == Some(extension.as_ref())).collect();
     paths.sort();

@@ -79,6 +79,7 @@ mod streamed_replies;
 mod streams;
 mod stress;
 mod terminal;
+mod tiering;
 mod tls;
 mod tombstones;
 mod tool_memory;

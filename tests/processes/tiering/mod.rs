@@ -1,0 +1,3 @@
+//! Nodes with more data than memory. [`helpers`] starts them, and makes their values cold.
+
+pub mod helpers;
