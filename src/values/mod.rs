@@ -13,6 +13,7 @@
 //! | `tree` | pages under a tree that counts entries; versions share it |
 //! | `pages` | both, for reading |
 //! | `paging` | large values page by page, for snapshots that write only the changes |
+//! | `cold` | references to blocks on disk, which load themselves |
 //! | `list`, `names`, `sorted_set` | the operations of lists; of hashes and sets; of sorted sets |
 //! | `deadlines` | the deadlines of the fields of a hash |
 //! | `diff` | patches from one version of a collection to another |
@@ -47,6 +48,7 @@
 mod arguments;
 mod builder;
 mod chunks;
+pub mod cold;
 mod deadlines;
 mod diff;
 mod form;

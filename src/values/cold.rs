@@ -1,0 +1,160 @@
+//! References to blocks on disk, which load themselves.
+//!
+//! A [`BlockRef`] keeps its file from being removed. So any thread that holds a value can load its
+//! cold parts, whatever has happened to the key since. `storage` implements the [`BlockReader`].
+//!
+//! Most methods of a value cannot return an error. If one of them fails to load a page, it unwinds
+//! by [`raise`] to the nearest [`catch`]. That is no panic: it runs no hook, and prints nothing.
+
+use std::cell::Cell;
+use std::fmt;
+use std::panic::{self, AssertUnwindSafe};
+
+use triomphe::Arc;
+
+/// The place of a block in its file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Address {
+    /// The offset of its first byte.
+    pub offset: u32,
+    /// Its length in the file.
+    pub len: u32,
+    /// The length of its content. The block is compressed if this differs from `len`.
+    pub plain_len: u32,
+    /// The CRC32 of its bytes in the file.
+    pub checksum: u32,
+}
+
+/// A block that could not be read.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("cannot read the block at offset {offset} of value file {file}: {cause}")]
+pub struct Unreadable {
+    /// The number of its file.
+    pub file: u32,
+    /// Its offset there.
+    pub offset: u32,
+    /// The error of the disk, or the failed check.
+    pub cause: Box<str>,
+}
+
+/// Reads the blocks of one value file. It is dropped with the last [`ValueFile`], on any thread.
+pub trait BlockReader: Send + Sync {
+    /// The content of a block, checked and decompressed, or the cause of the failure.
+    fn read(&self, address: Address) -> Result<Vec<u8>, String>;
+
+    /// Gets each failure: that of a read, and that of content which cannot be decoded.
+    fn report(&self, failure: &Unreadable);
+
+    /// Counts a read on a thread that [must not wait](forbid_reads).
+    fn count_blocking_read(&self);
+}
+
+/// A counted handle of a value file. It takes 8 bytes.
+#[derive(Clone)]
+pub struct ValueFile(Arc<(u32, Box<dyn BlockReader>)>);
+
+impl ValueFile {
+    /// The first handle of the file with this number.
+    pub fn new(number: u32, reader: Box<dyn BlockReader>) -> ValueFile {
+        ValueFile(Arc::new((number, reader)))
+    }
+
+    /// The number of the file.
+    pub fn number(&self) -> u32 {
+        self.0.0
+    }
+
+    /// The number of handles, this one included.
+    pub fn handles(&self) -> usize {
+        Arc::count(&self.0)
+    }
+}
+
+/// Handles are equal if one is a clone of the other. Files of two states may share a number.
+impl PartialEq for ValueFile {
+    fn eq(&self, other: &ValueFile) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for ValueFile {}
+
+impl fmt::Debug for ValueFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "value file {}", self.number())
+    }
+}
+
+/// A reference to a block. It takes 24 bytes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BlockRef {
+    /// Its file.
+    pub file: ValueFile,
+    /// Its place there.
+    pub address: Address,
+}
+
+impl BlockRef {
+    /// Reads the content from the disk. A failure has been reported when this returns.
+    pub fn read(&self) -> Result<Vec<u8>, Unreadable> {
+        let reader = &self.file.0.1;
+        if ARE_READS_FORBIDDEN.get() {
+            reader.count_blocking_read();
+        }
+        reader.read(self.address).map_err(|cause| self.damaged(&cause))
+    }
+
+    /// Reports that the block is of no use, as when its content cannot be decoded.
+    #[cold]
+    pub fn damaged(&self, cause: &str) -> Unreadable {
+        let (file, offset) = (self.file.number(), self.address.offset);
+        let failure = Unreadable { file, offset, cause: cause.into() };
+        self.file.0.1.report(&failure);
+        failure
+    }
+}
+
+/// Unwinds to the nearest [`catch`].
+#[cold]
+pub fn raise(failure: Unreadable) -> ! {
+    panic::resume_unwind(Box::new(failure))
+}
+
+/// Runs `work`, which may load cold values. After a failure, drop each value that `work` has
+/// changed: the change may be half done. A panic passes.
+pub fn catch<T>(work: impl FnOnce() -> T) -> Result<T, Unreadable> {
+    panic::catch_unwind(AssertUnwindSafe(work)).map_err(failure_of)
+}
+
+#[cold]
+fn failure_of(payload: Box<dyn std::any::Any + Send>) -> Unreadable {
+    *payload.downcast().unwrap_or_else(|other| panic::resume_unwind(other))
+}
+
+thread_local! {
+    static ARE_READS_FORBIDDEN: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Restores the thread's previous rule for reads when it is dropped.
+#[derive(Debug)]
+#[must_use = "the rule ends when this is dropped"]
+pub struct ReadRule {
+    were_forbidden: bool,
+}
+
+/// Declares that others wait for this thread: it is a client loop, or holds a slot's lock. A read
+/// still succeeds, but is counted as a bug.
+pub fn forbid_reads() -> ReadRule {
+    ReadRule { were_forbidden: ARE_READS_FORBIDDEN.replace(true) }
+}
+
+/// Suspends [`forbid_reads`], for the simulator: it runs a reader's job on its only thread.
+pub fn allow_reads() -> ReadRule {
+    ReadRule { were_forbidden: ARE_READS_FORBIDDEN.replace(false) }
+}
+
+impl Drop for ReadRule {
+    fn drop(&mut self) {
+        ARE_READS_FORBIDDEN.set(self.were_forbidden);
+    }
+}
