@@ -103,6 +103,10 @@ pub enum Feature {
     KeptFlushes,
     /// Clients pipeline requests that rely on the SELECT of a transaction in flight.
     GuessedDatabases,
+    /// Each start of a node draws how many of its values it keeps in memory.
+    Tiering,
+    /// Followers catch up by digests. Blocks are damaged and reads fail, and peers heal the keys.
+    Repair,
 }
 
 /// The pairs that no run has, each with its reason. A seed that draws both keeps the first.
@@ -139,6 +143,7 @@ impl Feature {
             KeyFiles => 2,
             ValueFiles => 3,
             Archive | KeptFlushes => 3,
+            Tiering | Repair => 3,
             // Many requests are refused in these runs, which leaves less for the other checks.
             Maxmemory | Bursts | UpgradeFrom6 | Replicaof => 8,
         }
