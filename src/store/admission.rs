@@ -345,10 +345,14 @@ impl Batch<'_> {
                     let may_grow = Estimate::new(&batch).next(&command).growth > 0;
                     (batch.ledger.rewritten, batch.ledger.swapped_bytes) = (0, 0);
                     let copies_max = limit.saturating_sub(self.used()).max(COPIES_MIN);
-                    if self.level >= Level::BUDGETS {
-                        let left = copies_max.saturating_sub(staged.bytes_beside(&command));
-                        batch.ledger.copies.limit = CopyLimit::Bytes(left);
-                    }
+                    let left = copies_max.saturating_sub(staged.bytes_beside(&command));
+                    batch.ledger.copies.limit = if self.level >= Level::BUDGETS {
+                        CopyLimit::Bytes(left)
+                    } else if staged.knows_counts(&command, self, &batch) {
+                        CopyLimit::Compatible(left)
+                    } else {
+                        CopyLimit::None
+                    };
                     let is_refused = batch.write(&command) == Outcome::OUT_OF_MEMORY;
                     if is_refused || may_grow && batch.used() > limit.max(before) {
                         return Err(Failure::OUT_OF_MEMORY);
@@ -392,6 +396,17 @@ impl<'c> Staged<'c> {
             bytes = bytes.saturating_sub(self.by_key.get(key).map_or(0, |value| value.bytes));
         });
         bytes
+    }
+
+    /// True if [`Staged::follow`] will see each element that a command removes. After SWAPDB it
+    /// compares with the count of another value.
+    fn knows_counts(&self, command: &Command<'c>, real: &Batch<'_>, dry_run: &Batch<'_>) -> bool {
+        let mut knows_all = true;
+        command.for_each_key(&mut |key| {
+            let known = self.by_key.get(key).map_or_else(|| real.size(key).count, |it| it.count);
+            knows_all &= known == dry_run.size(key).count;
+        });
+        knows_all
     }
 
     /// Counts the values that a command has just written in `dry_run`. `real` has not changed.

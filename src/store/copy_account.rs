@@ -8,6 +8,9 @@ pub(super) enum CopyLimit {
     None,
     /// In a dry run: the bytes that the current write may copy.
     Bytes(u64),
+    /// The same bytes below feature level 9. Older programs judge a write after it has run, so only
+    /// one that they certainly refuse is refused earlier.
+    Compatible(u64),
     /// In an optimistic transaction that has touched values of this weight.
     Measured(u64),
 }

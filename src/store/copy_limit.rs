@@ -18,6 +18,9 @@ use crate::types::{Failure, Record};
 /// A write may always copy this much. The process is measured once for as many bytes.
 const SMALL_COPY_BYTES: u64 = 2 << 20;
 
+/// The foreseen weight of a set exceeds the real one by at most this much.
+const ROUNDING_BYTES: u64 = 2;
+
 impl Batch<'_> {
     /// Call it before each write of an optimistic transaction that has touched values of this
     /// weight. False if its earlier writes have used up the memory, however short each was.
@@ -75,7 +78,12 @@ impl Batch<'_> {
     pub(super) fn admit_edit(&mut self, held: &Record, edit: &Edit<'_>) -> Result<(), Failure> {
         let Some(collection) = held.collection() else { return Ok(()) };
         let bytes_max = copied_bytes(held, edit.scattered_elements(collection));
-        let mut room = self.room_for(bytes_max);
+        let mut room = match self.ledger.copies.limit {
+            CopyLimit::Compatible(bytes) if is_certain_removal(edit) => {
+                Headroom(bytes.max(SMALL_COPY_BYTES).saturating_add(ROUNDING_BYTES))
+            }
+            _ => self.room_for(bytes_max),
+        };
         if bytes_max <= room.0 {
             return Ok(());
         }
@@ -93,6 +101,11 @@ impl Batch<'_> {
         let bytes = self.see(key, |held| held.map_or(0, |held| copied_bytes(held, elements)));
         (bytes, self.room_for(bytes))
     }
+}
+
+/// True if an edit cannot fail, and removes exactly the elements of [`Edit::removal`].
+fn is_certain_removal(edit: &Edit<'_>) -> bool {
+    matches!(edit, Edit::SPop(_) | Edit::ZPop(_) | Edit::ZRemRange(_) | Edit::LRem(_))
 }
 
 /// The most bytes that a change of this many elements copies, or of an unknown number.

@@ -29,7 +29,7 @@ fn is_refused(transaction: &mut OptimisticTransaction, request: &str) -> bool {
 }
 
 /// Checks writes to the key `k` in a transaction and in a script, of a full node. `fill` makes the
-/// key `original`. A refusal at level 8 comes after the write, so it shows the right result.
+/// key `original`. The expected results are those of programs that judge after the write.
 fn assert_refusals(fill: &str, cases: &[(&str, bool)]) {
     let mut writer = Writer::new();
     let store = writer.store();
@@ -48,7 +48,8 @@ fn assert_refusals(fill: &str, cases: &[(&str, bool)]) {
             assert_eq!(outcome == Outcome::OUT_OF_MEMORY, expected, "{request:.30}");
             if expected {
                 let has_run = store.take_work() > 0;
-                assert_eq!(has_run, level < Level::BUDGETS, "{request:.30}");
+                let is_judged_late = level < Level::BUDGETS && request.starts_with("HGETDEL");
+                assert_eq!(has_run, is_judged_late, "{request:.30}");
             }
         }
     }
