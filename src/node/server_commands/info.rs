@@ -302,7 +302,7 @@ fn memory(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "search_number_of_indexes", shared.store.catalog().definitions().len());
     line(out, "search_used_memory_indexes", shared.store.indexes().memory());
     line(out, "search_indexes_loading", shared.loading_indexes(status));
-    line(out, "search_indexes_building", shared.store.indexes().building());
+    line(out, "search_indexes_building", shared.store.indexes_building());
     line(out, "search_indexes_failed", shared.store.indexes().failures().len());
     line(out, "search_indexes_fit", yes_or_no(shared.store.indexes_may_grow()));
     line(out, "mem_clients_normal", parts.clients);

@@ -370,9 +370,7 @@ impl Shared {
         self.loading_indexes(status) == 0
             && !self.store.catalog().is_empty()
             && self.has_caught_up(status)
-            // A new index is in the catalog before it counts as building.
-            && self.store.indexes_behind(0) == 0
-            && self.store.indexes().building() == 0
+            && self.store.indexes_building() == 0
             && self.store.indexes().failures().is_empty()
             && self.store.indexes_may_grow()
     }

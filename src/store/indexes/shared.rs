@@ -305,15 +305,6 @@ impl Indexes {
         self.observer.get_or_init(|| observer);
     }
 
-    /// The number of indexes that read existing keys.
-    pub fn building(&self) -> usize {
-        let is_building = |(index, backlog): &&(Arc<DerivedIndex>, Backlog)| {
-            (!backlog.reloads.is_empty() || index.is_building.load(Ordering::Relaxed))
-                && index.failure().is_none()
-        };
-        self.backlogs.lock().indexes.values().filter(is_building).count()
-    }
-
     /// About the memory of all indexes, without the records that they share with the store.
     pub fn memory(&self) -> u64 {
         self.memory.load(Ordering::Relaxed)
@@ -352,6 +343,19 @@ impl Store {
     /// The indexes of search.
     pub fn indexes(&self) -> &Indexes {
         &self.indexes
+    }
+
+    /// The number of indexes that read existing keys.
+    pub fn indexes_building(&self) -> usize {
+        let catalog = self.catalog();
+        let backlogs = self.indexes.backlogs.lock();
+        let is_building = |(index, backlog): &(Arc<DerivedIndex>, Backlog)| {
+            (!backlog.reloads.is_empty() || index.is_building.load(Ordering::Relaxed))
+                && index.failure().is_none()
+        };
+        // A new index is in the catalog before it has a builder.
+        let indexes = catalog.definitions().map(|it| backlogs.indexes.get(&it.name));
+        indexes.filter(|index| index.is_none_or(is_building)).count()
     }
 
     /// The number of indexes that lack writes up to this entry and have not failed. It waits for no

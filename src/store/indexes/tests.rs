@@ -292,7 +292,7 @@ fn a_panic_fails_one_index_until_it_is_created_anew() {
         while store.work_on_indexes() {}
         assert!(matches!(catch_up(&store, store.applied(), 9), Err(Lag::Failed(_))));
         assert_eq!(store.indexes().failures().len(), 1);
-        assert_eq!((store.indexes().building(), store.indexes_behind(store.applied())), (0, 0));
+        assert_eq!((store.indexes_building(), store.indexes_behind(store.applied())), (0, 0));
         assert!(store.indexes().backlogs.lock().indexes.values().all(|it| it.1.is_empty()));
         assert_eq!(by_key(store.indexes().all()[1].unfinished().index.records()), scan(&store));
     }
