@@ -184,7 +184,7 @@ impl BitField<'_> {
             old.read(0, &mut value);
             let outcomes = self.operations.iter().map(|it| it.run(&mut value)).collect();
             let changes = Content::Whole(&value) != old;
-            return (changes.then_some(NewValue::whole(value)), Outcome::All(outcomes));
+            return (changes.then_some(NewValue::whole(value.into())), Outcome::All(outcomes));
         }
         // A long value shares its chunks with the old one, so only the changed bytes are written.
         let mut value = old.to_chunks();

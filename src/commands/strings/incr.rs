@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::patch::{NewValue, Patch, edit_string};
+use super::patch::{NewValue, edit_string};
 use crate::commands::prelude::*;
 use crate::types::{Content, FLOAT_LEN_END, INTEGER_LEN_MAX, float};
 
@@ -79,8 +79,7 @@ impl<'a> Operation<'a> for IncrBy<'a> {
             let sum = number.ok_or(Failure::NotAnInteger)?.checked_add(self.by);
             let sum = sum.ok_or(Failure::Overflow)?;
             let digits = buffer.format(sum).as_bytes();
-            let patch = Patch { len: digits.len(), at: 0, bytes: Cow::Borrowed(digits) };
-            Ok((Some(NewValue::Patched(patch)), Outcome::Integer(sum)))
+            Ok((Some(NewValue::whole(digits.into())), Outcome::Integer(sum)))
         })
     }
 
@@ -142,7 +141,7 @@ impl<'a> Operation<'a> for IncrByFloat<'a> {
         edit_string(keys, Event::IncrementFloat, self.key, |old| {
             let sum = float::add(&number(old, self.is_long), self.by, self.is_long)?;
             let outcome = Outcome::string(sum.as_bytes());
-            Ok((Some(NewValue::whole(sum.into())), outcome))
+            Ok((Some(NewValue::whole(sum.into_bytes().into())), outcome))
         })
     }
 

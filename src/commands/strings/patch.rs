@@ -25,10 +25,10 @@ pub enum NewValue<'v> {
     Chunked(Chunks),
 }
 
-impl NewValue<'_> {
+impl<'a> NewValue<'a> {
     /// A value that keeps nothing of the old one.
-    pub fn whole(value: Vec<u8>) -> NewValue<'static> {
-        NewValue::Patched(Patch { len: value.len(), at: 0, bytes: Cow::Owned(value) })
+    pub fn whole(value: Cow<'a, [u8]>) -> NewValue<'a> {
+        NewValue::Patched(Patch { len: value.len(), at: 0, bytes: value })
     }
 }
 

@@ -53,6 +53,27 @@ pub struct Job {
 }
 
 impl Job {
+    /// A job of a client of this node that is no transaction, and follows no other request.
+    pub fn new(steps: Vec<Step>, consistency: ReadConsistency, caller: Caller) -> Job {
+        Job {
+            steps,
+            is_transaction: false,
+            watched: Vec::new(),
+            consistency,
+            tracks_keys: false,
+            has_searched: false,
+            suspended: None,
+            request_bytes: 0,
+            caller,
+            forwarded: None,
+            after: None,
+            earlier_commands: Vec::new(),
+            handle: JobHandle::default(),
+            publish_barrier: None,
+            bundle_len: 1,
+        }
+    }
+
     /// True if its steps count together or not at all.
     pub fn is_one_unit(&self) -> bool {
         self.is_transaction || self.forwarded.is_some()

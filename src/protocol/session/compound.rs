@@ -16,7 +16,7 @@ use crate::protocol::scripting::bundle::{
     BUNDLE_SCRIPTS_MAX, BYTES_MAX, STEPS_MAX, bundled_len, for_each_named_key,
 };
 use crate::protocol::scripting::caller::Caller;
-use crate::protocol::scripting::job::{Job, JobEnd, JobHandle, ReadConsistency};
+use crate::protocol::scripting::job::{Job, JobEnd, ReadConsistency};
 use crate::types::{Failure, Key, KeyState, Outcome, Unknown, Unserved, Value};
 
 /// A compound can conflict, and may take two commits. So it must replace at least this many.
@@ -131,22 +131,13 @@ impl Session {
         }
         let is_strong = self.runs().all(|run| run.consistency() == ReadConsistency::Strong);
         self.jobs += 1;
+        let consistency = if is_strong { ReadConsistency::Strong } else { ReadConsistency::Update };
+        let caller = Caller::new(&self.conn, self.jobs);
         let mut job = Job {
-            steps: vec![Step::Guard(Guard::default())],
             is_transaction: true,
-            watched: Vec::new(),
-            consistency: if is_strong { ReadConsistency::Strong } else { ReadConsistency::Update },
-            tracks_keys: false,
             has_searched: true,
-            suspended: None,
             request_bytes: self.reserved_for_request(),
-            caller: Caller::new(&self.conn, self.jobs),
-            forwarded: None,
-            bundle_len: 1,
-            after: None,
-            earlier_commands: Vec::new(),
-            handle: JobHandle::default(),
-            publish_barrier: None,
+            ..Job::new(vec![Step::Guard(Guard::default())], consistency, caller)
         };
         self.add_steps(&mut job, &mut commands, open_epoch);
         Some((Compound(commands), job))

@@ -5,7 +5,7 @@ use crate::commands::Command;
 use crate::commands::table::Reply;
 use crate::protocol::command::{CommandSpec, ScriptCall, Step};
 use crate::protocol::scripting::caller::Caller;
-use crate::protocol::scripting::job::{Job, JobEnd, JobHandle};
+use crate::protocol::scripting::job::{Job, JobEnd};
 use crate::protocol::session::run::{Phase, Route};
 use crate::types::{Consistency, KeyState, Outcome};
 
@@ -82,22 +82,14 @@ impl Session {
         {
             watched.push((key.clone(), KeyState::GUESSED));
         }
+        let job = Job::new(run.take_steps(), run.consistency(), caller);
         Some(Job {
-            steps: run.take_steps(),
             is_transaction: run.job_watches.is_some(),
             watched,
-            consistency: run.consistency(),
             tracks_keys: run.tracks_keys,
-            has_searched: false,
-            suspended: None,
             request_bytes,
-            caller,
-            forwarded: None,
-            bundle_len: 1,
-            after: None,
-            earlier_commands: Vec::new(),
-            handle: JobHandle::default(),
             publish_barrier: if follows_message { Some(0) } else { own_message },
+            ..job
         })
     }
 
