@@ -94,13 +94,15 @@ fn prefetch_in(maps: [Option<&Map>; GROUP], targets: &[Target<'_>]) {
     }
     read(&maps, |map| map.len() ^ usize::from(map.is_shared()));
     // Most tables are so small that this reads nearly all of them.
-    read(&maps, |map| map.iter().next().map_or(0, Record::address));
+    read(&maps, |map| map.iter().next().map_or(0, Record::touch_pointer));
     let records: [_; GROUP] = array::from_fn(|at| maps[at]?.candidate(targets[at].0));
-    read(&records, Record::address);
+    read(&records, Record::touch_pointer);
     read(&records, Record::touch);
     read(&records, Record::touch_rest);
     let aims = records.iter().zip(targets).filter(|(_, (_, aim))| !matches!(aim, Aim::Nothing));
-    values::prefetch(aims.filter_map(|(record, (_, aim))| Some(((*record)?.collection()?, *aim))));
+    values::prefetch(aims.filter_map(|(record, (_, aim))| {
+        Some((record.filter(|it| !it.is_stub())?.collection()?, *aim))
+    }));
 }
 
 /// Takes one step for each key. Nothing depends on what is read, so the processor does not wait.

@@ -1,7 +1,7 @@
 //! The totals of all records.
 
 use super::Stats;
-use super::digest::{StateDigest, digest};
+use super::digest::StateDigest;
 use crate::types::{Record, UnixTime, Version};
 
 /// The totals of all records of a state, its floor, its latest version and its time. Kept with
@@ -27,13 +27,13 @@ fn len(record: &Record) -> u64 {
 impl Totals {
     /// Adds a record with its digest.
     pub fn add(&mut self, record: &Record) {
-        self.sum = self.sum.wrapping_add(digest(record));
+        self.sum = self.sum.wrapping_add(record.digest());
         self.count(record);
     }
 
     /// Removes a record with its digest.
     pub fn remove(&mut self, record: &Record) {
-        self.sum = self.sum.wrapping_sub(digest(record));
+        self.sum = self.sum.wrapping_sub(record.digest());
         self.discount(record);
     }
 

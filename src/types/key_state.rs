@@ -46,19 +46,20 @@ impl KeyState {
         matches!(self, KeyState::Pending(..))
     }
 
-    /// The state of a key whose record is live at `now`.
+    /// The state of a key whose record is live at `now`. It loads a stub with expired fields.
     pub fn of(record: &Record, now: UnixTime) -> KeyState {
-        match record.timed_hash().and_then(|hash| hash.next_deadline(now.0)) {
-            Some(end) => KeyState::PresentUntil(record.version(), UnixTime(end)),
+        match record.next_field_expiry(now) {
+            Some(end) => KeyState::PresentUntil(record.version(), end),
             None => KeyState::Present(record.version()),
         }
     }
 
     /// The [`KeyState::Content`] of a key with this live record, or without one. `None` unless it
-    /// is a string in one piece, or a collection whose fields do not expire.
+    /// is a string in one piece, or a collection whose fields do not expire. It loads a stub.
     #[cold]
     pub fn of_content(record: Option<&Record>, has_exact_expiry: bool) -> Option<KeyState> {
         let Some(record) = record else { return Some(KeyState::Content(0, has_exact_expiry)) };
+        let record = record.clone().loaded();
         let value = match (record.content(), record.object()) {
             (Some(Content::Whole(value)), _) => xxh3_64(value),
             (_, Some(it)) if record.collection().is_some() && record.timed_hash().is_none() => {

@@ -9,13 +9,18 @@
 //! them: a long text that has been changed, in chunks that its versions share, and any
 //! [`Object`] but a small collection. All else in the crate sees the bytes of a text, and the same
 //! bytes are equal in either form.
+//!
+//! With tiering, a value may be on disk instead (`stub.rs`).
 
 mod access;
 mod codec;
+mod digest;
 mod shared;
+mod stub;
 
 pub use codec::{decode_writes, encode_writes, share_writes};
 pub use shared::SharedBytes;
+pub use stub::{COLD_LEN_MIN, PagedValue, ValueSource};
 
 use std::fmt;
 use std::iter;
@@ -28,6 +33,7 @@ use super::{KeyType, UnixTime, Version};
 use crate::values::{
     CHUNKED_LEN_MIN, Chunks, Collection, CollectionRef, Content, Kind, Object, ObjectRef, touch,
 };
+use stub::{Clean, Stub};
 
 /// A key as it is stored: cheap to share between the store, the log and a reply.
 pub type Key = SharedBytes;
@@ -61,6 +67,10 @@ enum Head {
     },
     /// The key alone stands behind the head.
     Apart(Box<Apart>),
+    /// The key alone stands behind the head, and another record has the value.
+    Clean(Box<Clean>),
+    /// The key and some metadata stand behind the head, and the value is on disk.
+    Stub(Box<Stub>),
 }
 
 impl Head {
@@ -327,6 +337,10 @@ impl Record {
         key: &[u8],
         deadline: Option<UnixTime>,
     ) -> Record {
+        if old.is_stub() {
+            return Record::with_value_of(&old.load_or_raise(), version, key, deadline);
+        }
+        let old = old.plain();
         match (old.head(), old.content()) {
             (_, Some(text)) if text.len() >= CHUNKED_LEN_MIN => {
                 Record::chunked(version, key, text.to_chunks(), deadline)
@@ -336,12 +350,12 @@ impl Record {
                 let fill = |to: &mut [u8]| to.copy_from_slice(value);
                 Record::build(version, key, form, value.len(), deadline, fill)
             }
-            (Head::Apart(apart), _) => match &apart.value {
-                ApartValue::Object(object) => {
+            _ => match old.apart_value() {
+                Some(ApartValue::Object(object)) => {
                     Record::apart(version, key, ApartValue::Object(object.clone()), deadline)
                 }
                 // Only tests hold short texts in chunks.
-                ApartValue::Text(_) => Record::expiring(version, key, old.value(), deadline),
+                _ => Record::expiring(version, key, old.value(), deadline),
             },
         }
     }
@@ -360,6 +374,7 @@ impl Record {
                             text.digest.take();
                         }
                     }
+                    Head::Clean(_) | Head::Stub(_) => return false,
                 }
                 true
             }
@@ -367,6 +382,8 @@ impl Record {
         });
         if is_unshared {
             self
+        } else if self.is_stub() {
+            self.load_or_raise().stamped(version)
         } else if let Some(Content::Whole(value)) = self.content() {
             // Not in chunks: the write-ahead log and the links would copy those again.
             Record::expiring(version, self.key(), Some(value), self.deadline())
@@ -380,18 +397,28 @@ impl Record {
 
     /// The version at which it was written.
     pub fn version(&self) -> Version {
+        if let Head::Flat { version, .. } = self.head() { *version } else { self.boxed_version() }
+    }
+
+    // The `boxed_` methods keep the other heads out of the code that is inlined for flat records.
+    #[inline(never)]
+    fn boxed_version(&self) -> Version {
         match self.head() {
-            Head::Flat { version, .. } => *version,
             Head::Apart(apart) => apart.version,
+            Head::Stub(stub) => stub.version,
+            _ => self.plain().version(),
         }
     }
 
     /// The key.
+    #[inline]
     pub fn key(&self) -> &[u8] {
-        match self.head() {
-            Head::Flat { key_len, .. } => &self.0.slice[..*key_len as usize],
-            Head::Apart(_) => &self.0.slice,
+        let bytes = &self.0.slice;
+        if let Head::Flat { key_len, .. } = self.head() {
+            return &bytes[..*key_len as usize];
         }
+        let tail_len = if let Head::Stub(stub) = self.head() { stub.tail_len } else { 0 };
+        &bytes[..bytes.len().saturating_sub(tail_len.into())]
     }
 
     /// The text in one piece; a tombstone, which remembers a deletion against older writes, has
@@ -402,32 +429,51 @@ impl Record {
     }
 
     /// The text, in one piece or in chunks.
+    ///
+    /// # Panics
+    /// On the stub of a string.
+    #[inline]
     pub fn content(&self) -> Option<Content<'_>> {
         match self.head() {
             Head::Flat { form: Form::Text | Form::ExpiringText, .. } => {
                 Some(Content::Whole(self.flat_value()))
             }
             Head::Flat { .. } => None,
-            Head::Apart(apart) => match &apart.value {
-                ApartValue::Text(text) => Some(Content::Chunked(&text.chunks)),
-                ApartValue::Object(_) => None,
-            },
+            _ => self.boxed_content(),
         }
     }
 
+    #[inline(never)]
+    fn boxed_content(&self) -> Option<Content<'_>> {
+        match self.head() {
+            Head::Clean(clean) => return clean.plain.content(),
+            Head::Stub(_) => self.deny_borrow(true),
+            _ => {}
+        }
+        self.long_text().map(|text| Content::Chunked(&text.chunks))
+    }
+
     /// The value, unless it is a string.
+    ///
+    /// # Panics
+    /// On the stub of an object.
     // A change of a collection asks ten times, and the call would cost more than the answer.
     #[inline(always)]
     pub fn object(&self) -> Option<ObjectRef<'_>> {
-        match self.head() {
+        let plain = self.plain();
+        match plain.head() {
             Head::Flat { form, .. } => {
-                let small = CollectionRef::from_flat(form.kind()?, self.flat_value());
+                let small = CollectionRef::from_flat(form.kind()?, plain.flat_value());
                 Some(ObjectRef::Collection(small))
             }
             Head::Apart(apart) => match &apart.value {
                 ApartValue::Text(_) => None,
                 ApartValue::Object(object) => Some(object.as_ref()),
             },
+            _ => {
+                plain.deny_borrow(false);
+                None
+            }
         }
     }
 
@@ -440,10 +486,19 @@ impl Record {
     /// The type of its value; `None` for a tombstone.
     #[inline]
     pub fn key_type(&self) -> Option<KeyType> {
-        match self.object() {
-            Some(object) => Some(KeyType::Object(object.object_type())),
+        let Head::Flat { form, .. } = self.head() else { return Some(self.boxed_type()) };
+        match form.kind() {
+            Some(kind) => Some(KeyType::Object(kind.into())),
             None => self.has_value().then_some(KeyType::String),
         }
+    }
+
+    #[inline(never)]
+    fn boxed_type(&self) -> KeyType {
+        if self.is_stub() {
+            return self.type_of_stub();
+        }
+        self.object().map_or(KeyType::String, |object| KeyType::Object(object.object_type()))
     }
 
     /// Changes a large object: in place, or if others hold the record, in a new one that shares its
@@ -452,8 +507,8 @@ impl Record {
     /// # Panics
     /// If the value is no large object.
     pub fn change_object<T>(&mut self, change: impl FnOnce(&mut Object) -> T) -> T {
-        if self.is_shared() {
-            *self = Record::with_value_of(self, self.version(), self.key(), self.deadline());
+        if self.is_shared() || self.source().is_some() {
+            self.unshare();
         }
         self.0.with_arc_mut(|arc| {
             if let Some(Head::Apart(apart)) = Arc::get_mut(arc).map(|record| record.header_mut())
@@ -465,6 +520,11 @@ impl Record {
         })
     }
 
+    /// Becomes a plain record that nobody else holds.
+    fn unshare(&mut self) {
+        *self = Record::with_value_of(self, self.version(), self.key(), self.deadline());
+    }
+
     /// The record of a changed object at its new version: a tombstone if a collection has become
     /// empty, and flat if it has become small.
     pub fn changed(mut self, version: Version) -> Record {
@@ -472,6 +532,11 @@ impl Record {
             Some(small) => Record::of_collection(version, self.key(), small, self.deadline()),
             None => self.stamped(version),
         }
+    }
+
+    /// Reads the pointer, to bring it into the cache. Returns a number of no meaning.
+    pub fn touch_pointer(&self) -> usize {
+        self.0.as_ptr().addr()
     }
 
     /// Reads the head, to bring it into the cache. Returns a number of no meaning.
@@ -484,7 +549,7 @@ impl Record {
     pub fn touch_rest(&self) -> usize {
         let apart = match self.head() {
             Head::Flat { .. } => 0,
-            Head::Apart(apart) => apart.version.0 as usize,
+            _ => self.boxed_version().0 as usize,
         };
         ThinArc::strong_count(&self.0) ^ touch(&self.0.slice) ^ apart
     }
@@ -493,16 +558,22 @@ impl Record {
     pub fn is_text(&self) -> bool {
         match self.head() {
             Head::Flat { form, .. } => matches!(form, Form::Text | Form::ExpiringText),
-            Head::Apart(apart) => matches!(apart.value, ApartValue::Text(_)),
+            _ => self.boxed_type() == KeyType::String,
         }
     }
 
-    /// True for any object but a small collection. It stands apart, and is changed in place.
+    /// True for any object in memory but a small collection. It stands apart, and is changed in
+    /// place.
     pub fn is_large_object(&self) -> bool {
-        match self.head() {
-            Head::Flat { .. } => false,
-            Head::Apart(apart) => matches!(apart.value, ApartValue::Object(_)),
+        matches!(self.apart_value(), Some(ApartValue::Object(_)))
+    }
+
+    #[inline]
+    fn apart_value(&self) -> Option<&ApartValue> {
+        if matches!(self.head(), Head::Flat { .. }) {
+            return None;
         }
+        if let Head::Apart(apart) = self.plain().head() { Some(&apart.value) } else { None }
     }
 
     /// True if there are other clones or shares of it.
@@ -510,22 +581,25 @@ impl Record {
         ThinArc::strong_count(&self.0) > 1
     }
 
-    /// Its address, which all of its clones have.
+    /// Its address, which all of its clones have. A clean record has that of its plain one. Any
+    /// other change of residency changes the address: see [`Record::is_same`].
     pub fn address(&self) -> usize {
-        self.0.as_ptr().addr()
+        self.plain().0.as_ptr().addr()
     }
 
     /// The text in one piece, empty if the value is none.
     fn whole_text(&self) -> &[u8] {
-        match self.head() {
-            Head::Flat { .. } => self.flat_value(),
-            Head::Apart(apart) => match &apart.value {
-                ApartValue::Text(text) => {
-                    let join = || Content::Chunked(&text.chunks).join().into();
-                    text.whole.get_or_init(join)
-                }
-                ApartValue::Object(_) => &[],
-            },
+        if let Head::Flat { .. } = self.head() { self.flat_value() } else { self.boxed_text() }
+    }
+
+    #[inline(never)]
+    fn boxed_text(&self) -> &[u8] {
+        if self.is_stub() {
+            self.deny_borrow(true);
+        }
+        match self.long_text() {
+            Some(text) => text.whole.get_or_init(|| Content::Chunked(&text.chunks).join().into()),
+            None => self.plain().flat_value(),
         }
     }
 
@@ -536,7 +610,7 @@ impl Record {
                 let behind = if form.has_deadline() { DEADLINE_LEN } else { 0 };
                 &self.0.slice[*key_len as usize..self.0.slice.len() - behind]
             }
-            Head::Apart(_) => &[],
+            _ => &[],
         }
     }
 
@@ -551,46 +625,42 @@ impl Record {
     }
 
     fn long_text(&self) -> Option<&LongText> {
+        if let ApartValue::Text(text) = self.apart_value()? { Some(text) } else { None }
+    }
+
+    /// About the memory of the value when it is resident, in bytes: exactly its length if it is a
+    /// text.
+    pub fn value_weight(&self) -> usize {
         match self.head() {
-            Head::Flat { .. } => None,
-            Head::Apart(apart) => match &apart.value {
-                ApartValue::Text(text) => Some(text),
-                ApartValue::Object(_) => None,
+            Head::Flat { form: Form::Text | Form::ExpiringText, .. } => self.flat_value().len(),
+            Head::Stub(stub) => self.weight_of_stub(stub),
+            _ => match self.object() {
+                Some(object) => object.memory(),
+                None => self.content().map_or(0, |text| text.len()),
             },
         }
-    }
-
-    /// About the memory of the value, in bytes: exactly its length if it is a text.
-    pub fn value_weight(&self) -> usize {
-        match self.content() {
-            Some(text) => text.len(),
-            None => self.object().map_or(0, ObjectRef::memory),
-        }
-    }
-
-    /// A digest of the record, by `compute`, which must always have the same result for it. A
-    /// record in chunks computes it once.
-    pub fn digest(&self, compute: impl FnOnce() -> u64) -> u64 {
-        match self.long_text() {
-            None => compute(),
-            Some(text) => *text.digest.get_or_init(compute),
-        }
-    }
-
-    /// The digest, if the record has kept it.
-    pub fn known_digest(&self) -> Option<u64> {
-        self.long_text().and_then(|text| text.digest.get().copied())
     }
 
     /// The last moment at which the value is there, if it has one.
     pub fn deadline(&self) -> Option<UnixTime> {
         match self.head() {
             Head::Flat { form, .. } if !form.has_deadline() => None,
-            Head::Flat { .. } => {
-                self.0.slice.last_chunk().map(|bytes| UnixTime(u64::from_le_bytes(*bytes)))
-            }
-            Head::Apart(apart) => apart.deadline,
+            Head::Flat { .. } => self.trailing_deadline(),
+            _ => self.boxed_deadline(),
         }
+    }
+
+    #[inline(never)]
+    fn boxed_deadline(&self) -> Option<UnixTime> {
+        match self.head() {
+            Head::Apart(apart) => apart.deadline,
+            Head::Stub(stub) => self.trailing_deadline().filter(|_| stub.has_deadline()),
+            _ => self.plain().deadline(),
+        }
+    }
+
+    fn trailing_deadline(&self) -> Option<UnixTime> {
+        self.0.slice.last_chunk().map(|bytes| UnixTime(u64::from_le_bytes(*bytes)))
     }
 
     /// True if there is a value whose deadline, if it has one, has not passed at `now`. A hash
@@ -600,28 +670,39 @@ impl Record {
     }
 
     /// The same, with another time for the deadlines of fields.
+    #[inline]
     pub fn is_live_at(&self, now: UnixTime, of_fields: UnixTime) -> bool {
+        matches!(self.head(), Head::Flat { form: Form::Text, .. })
+            || self.has_value() && !self.has_ended(now, of_fields)
+    }
+
+    /// True if the key has expired, or each of its fields.
+    fn has_ended(&self, now: UnixTime, of_fields: UnixTime) -> bool {
         // Most records have no deadline, and then the bytes behind the value are not touched.
-        self.has_value()
-            && self.deadline().is_none_or(|deadline| now <= deadline)
-            && !self.timed_hash().is_some_and(|hash| hash.has_ended(of_fields.0))
+        self.deadline().is_some_and(|deadline| deadline < now)
+            || self.has_expired_fields(of_fields)
+                && self.last_field_expiry().is_some_and(|last| last < of_fields.0)
     }
 
     /// The value, if it is a hash in which a field has a deadline.
+    ///
+    /// # Panics
+    /// On the stub of such a hash.
     #[inline]
     pub fn timed_hash(&self) -> Option<CollectionRef<'_>> {
-        match self.head() {
-            Head::Flat { form: Form::Hash | Form::ExpiringHash, .. } | Head::Apart(_) => {
-                self.collection().filter(|hash| hash.has_deadlines())
-            }
-            Head::Flat { .. } => None,
-        }
+        if self.has_field_expiries() { self.collection() } else { None }
+    }
+
+    #[inline]
+    fn may_be_hash(&self) -> bool {
+        let Head::Flat { form, .. } = self.head() else { return true };
+        matches!(form, Form::Hash | Form::ExpiringHash)
     }
 
     /// The earliest deadline of the key or of one of its fields.
     #[inline]
     pub fn first_deadline(&self) -> Option<UnixTime> {
-        match self.timed_hash().and_then(CollectionRef::first_deadline).map(UnixTime) {
+        match self.first_field_expiry() {
             None => self.deadline(),
             Some(of_field) => Some(self.deadline().map_or(of_field, |own| own.min(of_field))),
         }
@@ -658,22 +739,26 @@ impl PartialEq for Record {
         (self.version(), self.deadline()) == (other.version(), other.deadline())
             && self.key() == other.key()
             && self.has_value() == other.has_value()
-            && self.content() == other.content()
-            && self.object() == other.object()
+            && have_equal_values(&self.clone().loaded(), &other.clone().loaded())
     }
+}
+
+fn have_equal_values(one: &Record, other: &Record) -> bool {
+    one.content() == other.content() && one.object() == other.object()
 }
 
 impl Eq for Record {}
 
 impl fmt::Debug for Record {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Record")
-            .field("version", &self.version())
-            .field("key", &self.key())
-            .field("value", &self.value())
-            .field("collection", &self.object())
-            .field("deadline", &self.deadline())
-            .finish()
+        let mut fields = f.debug_struct("Record");
+        fields.field("version", &self.version()).field("key", &self.key());
+        if self.is_stub() {
+            fields.field("stub", &self.key_type()).field("digest", &self.digest());
+        } else {
+            fields.field("value", &self.value()).field("collection", &self.object());
+        }
+        fields.field("deadline", &self.deadline()).finish()
     }
 }
 

@@ -156,13 +156,10 @@ impl Size {
     pub fn of(record: Option<&Record>) -> Size {
         let Some(record) = record else { return Size::default() };
         let weight = record.value_weight() as u64;
-        match record.object() {
-            Some(held) => {
-                let len = held.collection().map_or(0, |held| held.len() as u64);
-                Size { len, count: held.count() as u64, weight }
-            }
-            None => Size::of_string(weight),
+        if record.is_text() {
+            return Size::of_string(weight);
         }
+        Size { len: record.elements_len() as u64, count: record.element_count() as u64, weight }
     }
 
     /// The size of a string.

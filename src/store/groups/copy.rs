@@ -17,7 +17,6 @@ use std::collections::BTreeMap;
 use super::copy_reader::{CopyItem, CopyReader, LENGTH_LEN};
 use crate::codec::{ByteForm, Malformed, Reader, pieces};
 use crate::store::Store;
-use crate::store::digest::digest_at;
 use crate::store::map::Map;
 use crate::store::slot::{SLOTS, slot_of, slots_of};
 use crate::types::groups::SlotRange;
@@ -78,7 +77,7 @@ impl SlotCopy {
     /// The digest of the keys that exist at `time`, whatever their versions.
     pub fn digest(&self, time: UnixTime) -> u64 {
         let live = self.records().filter(|record| record.is_live(time));
-        live.map(|record| digest_at(record, Version::default())).fold(0, u64::wrapping_add)
+        live.map(|record| record.digest_at(Version::default())).fold(0, u64::wrapping_add)
     }
 
     /// The first of these slots that take no more memory than this together, or the first one.

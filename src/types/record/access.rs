@@ -44,7 +44,16 @@ impl Record {
         match self.head() {
             Head::Flat { accessed_after, frequency, .. } => (accessed_after, frequency),
             Head::Apart(apart) => (&apart.accessed_after, &apart.frequency),
+            Head::Stub(stub) => (&stub.accessed_after, &stub.frequency),
+            Head::Clean(clean) => clean.plain.access(),
         }
+    }
+
+    /// Takes over the time and the frequency of a record with the same version.
+    pub fn copy_access_of(&self, other: &Record) {
+        let (to, from) = (self.access(), other.access());
+        to.0.store(from.0.load(Relaxed), Relaxed);
+        to.1.store(from.1.load(Relaxed), Relaxed);
     }
 
     /// The time of its latest noted access, rounded up. Without one, the time of its write.

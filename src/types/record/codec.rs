@@ -6,7 +6,7 @@ use super::{DEADLINE_LEN, Head, Record, Write, Writes};
 use crate::codec::resumable::Encoder;
 use crate::codec::sharing::{self, SHARED_LEN_MIN, Share};
 use crate::codec::{Malformed, Reader, StreamReader, put_bytes};
-use crate::types::{UnixTime, Version};
+use crate::types::{KeyType, UnixTime, Version};
 use crate::values::{Chunks, ObjectType};
 
 /// The code of a tombstone, of a string, and of an object with the tag 0.
@@ -28,12 +28,21 @@ impl Record {
 
     /// The length of the byte form, in bytes.
     pub fn encoded_len(&self) -> usize {
-        let value_len = match self.object() {
-            Some(object) => 4 + object.encoded_len(),
-            None => self.content().map_or(0, |value| 4 + value.len()),
-        };
+        let value_len = self.encoded_value_len().map_or(0, |len| 4 + len);
         let deadline_len = self.deadline().map_or(0, |_| DEADLINE_LEN);
         Record::ENCODED_LEN_MIN + self.key().len() + value_len + deadline_len
+    }
+
+    /// The length of its string, or of the encoding of its object. `None` for a tombstone.
+    #[inline]
+    pub fn encoded_value_len(&self) -> Option<usize> {
+        if let Head::Stub(stub) = self.head() {
+            return Some(stub.len as usize);
+        }
+        match self.content() {
+            Some(value) => Some(value.len()),
+            None => self.object().map(|object| object.encoded_len()),
+        }
     }
 
     /// Appends the byte form: version u64; code of the form u8; key; value, if there is one;
@@ -54,19 +63,19 @@ impl Record {
     /// The code of the form: 0 for a tombstone, 1 for a text, 2 for a text with a deadline, then
     /// the same for each type of object, in the order of their tags.
     pub fn code(&self) -> u8 {
-        match self.head() {
-            Head::Flat { form, .. } => *form as u8,
-            Head::Apart(apart) => {
-                let tag = self.object().map(|object| object.object_type().tag());
-                tag.map_or(STRING, |tag| FIRST_OBJECT + 2 * tag)
-                    + u8::from(apart.deadline.is_some())
-            }
+        if let Head::Flat { form, .. } = self.head() {
+            return *form as u8;
         }
+        let code = match self.boxed_type() {
+            KeyType::String => STRING,
+            KeyType::Object(of) => FIRST_OBJECT + 2 * of.tag(),
+        };
+        code + u8::from(self.deadline().is_some())
     }
 
     /// Appends the value behind its length u32, and the deadline.
     pub fn encode_value(&self, out: &mut Vec<u8>) {
-        if matches!(self.head(), Head::Apart(_)) {
+        if !matches!(self.head(), Head::Flat { .. }) {
             out.reserve(self.encoded_len());
         }
         self.stream_value(|piece| out.extend_from_slice(piece));
@@ -75,10 +84,11 @@ impl Record {
     /// Calls `put` with the bytes of [`Record::encode_value`] in pieces.
     #[inline]
     pub fn stream_value(&self, mut put: impl FnMut(&[u8])) {
-        if let Some(value) = self.content() {
+        let record = if self.is_stub() { &self.load_or_raise() } else { self };
+        if let Some(value) = record.content() {
             put(&length(value.len()));
             value.pieces(0).for_each(&mut put);
-        } else if let Some(object) = self.object() {
+        } else if let Some(object) = record.object() {
             put(&length(object.encoded_len()));
             object.encode(&mut put);
         }
@@ -91,7 +101,7 @@ impl Record {
     pub fn encoder(&self) -> Encoder {
         let record = self.clone();
         Encoder::new(|out| async move {
-            let mut head = Vec::new();
+            let (record, mut head) = (record.loaded(), Vec::new());
             record.encode_head(&mut head);
             out.put(&head).await;
             if let Some(value) = record.content() {
@@ -221,7 +231,8 @@ pub fn share_writes(writes: &[Write], out: &mut Vec<u8>, share: Share<'_>) {
     out.put_u32_le(u32::try_from(writes.len()).expect("limits keep batches far below 2^32"));
     for write in writes {
         // The bytes of a flat record are its key and its value.
-        let is_long = write.0.slice.len() >= SHARED_LEN_MIN && !write.is_chunked();
+        let is_long =
+            write.0.slice.len() >= SHARED_LEN_MIN && matches!(write.head(), Head::Flat { .. });
         if is_long && let Some(value) = write.value() {
             write.encode_head(out);
             out.put_u32_le(value.len() as u32);

@@ -35,15 +35,25 @@ impl Record {
         SharedBytes { record: self.clone(), field: Field::Key }
     }
 
-    /// A share of it that is its value, if that is a text.
+    /// A share of it that is its value, if that is a text. It loads a stub.
     pub fn share_value(&self) -> Option<SharedBytes> {
-        self.is_text().then(|| self.clone().into_value())
+        self.is_text().then(|| self.share_plain())
     }
 
     /// A share of it for its object, if it has one: see [`SharedBytes::object`].
     pub fn share_object(&self) -> Option<SharedBytes> {
         let is_one = self.has_value() && !self.is_text();
-        is_one.then(|| self.clone().into_value())
+        is_one.then(|| self.share_plain())
+    }
+
+    /// A reply holds the plain record, so that it keeps no value file from being removed.
+    #[inline]
+    fn share_plain(&self) -> SharedBytes {
+        match self.head() {
+            Head::Clean(clean) => clean.plain.clone().into_value(),
+            Head::Stub(_) => self.load_or_raise().into_value(),
+            _ => self.clone().into_value(),
+        }
     }
 
     /// The share of it that is its value, empty for a tombstone.
@@ -109,7 +119,9 @@ impl SharedBytes {
 
     /// The object that it shares; as bytes it is empty then.
     pub fn object(&self) -> Option<ObjectRef<'_>> {
-        self.record.object().filter(|_| matches!(self.field, Field::Key | Field::Value))
+        // Only the share of a key can have a stub.
+        let has_object = matches!(self.field, Field::Key | Field::Value) && !self.record.is_stub();
+        if has_object { self.record.object() } else { None }
     }
 
     /// The object that it shares, if that is a collection.
@@ -137,7 +149,7 @@ impl SharedBytes {
     pub fn record_bytes(&self) -> usize {
         let apart = match self.record.head() {
             Head::Flat { .. } => 0,
-            Head::Apart(_) => size_of::<Apart>() + self.record.value_weight(),
+            _ => size_of::<Apart>() + self.record.resident_weight(),
         };
         RECORD_HEAD_BYTES + self.record.0.slice.len() + apart
     }
