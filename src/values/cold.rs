@@ -97,6 +97,10 @@ pub struct BlockRef {
 impl BlockRef {
     /// Reads the content from the disk. A failure has been reported when this returns.
     pub fn read(&self) -> Result<Vec<u8>, Unreadable> {
+        if declines_read() {
+            let (file, offset) = (self.file.number(), self.address.offset);
+            return Err(Unreadable { file, offset, cause: Box::default() });
+        }
         let reader = &self.file.0.1;
         if ARE_READS_FORBIDDEN.get() {
             reader.count_blocking_read();
@@ -133,6 +137,28 @@ fn failure_of(payload: Box<dyn std::any::Any + Send>) -> Unreadable {
 
 thread_local! {
     static ARE_READS_FORBIDDEN: Cell<bool> = const { Cell::new(false) };
+    /// Within [`without_reads`]: true once a read was declined.
+    static HAS_DECLINED: Cell<Option<bool>> = const { Cell::new(None) };
+}
+
+/// Runs `work` on resident values alone: each read fails at once, and is not reported. `None` if
+/// `work` has tried one.
+#[inline]
+pub fn without_reads<T>(work: impl FnOnce() -> T) -> Option<T> {
+    let outer = HAS_DECLINED.replace(Some(false));
+    let result = catch(work);
+    if HAS_DECLINED.replace(outer) == Some(true) { None } else { result.ok() }
+}
+
+/// True within [`without_reads`], which then drops its result. So the caller may go on without the
+/// value, which is cheaper than unwinding.
+pub fn declines_read() -> bool {
+    HAS_DECLINED.replace(HAS_DECLINED.get().map(|_| true)).is_some()
+}
+
+/// True if [`without_reads`] will drop its result.
+pub fn has_declined() -> bool {
+    HAS_DECLINED.get() == Some(true)
 }
 
 /// Restores the thread's previous rule for reads when it is dropped.
