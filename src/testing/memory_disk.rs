@@ -8,6 +8,7 @@
 //! clean; only writing them again does. A file whose name is gone stays readable where it is open,
 //! until the process ends.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 
@@ -30,6 +31,8 @@ struct DiskState {
     files: BTreeMap<u64, FileContent>,
     next_file: u64,
     capacity_bytes: Option<u64>,
+    /// The sum of all file lengths, until it may have changed. The simulator asks at each step.
+    used_bytes: OnceCell<u64>,
     sync_fails: bool,
     sync_lies: bool,
     write_fails: bool,
@@ -207,7 +210,7 @@ impl DiskState {
 
     fn used_bytes(&self) -> u64 {
         let named = self.names.values().filter_map(|id| self.files.get(id));
-        named.map(|content| content.seen.len() as u64).sum()
+        *self.used_bytes.get_or_init(|| named.map(|content| content.seen.len() as u64).sum())
     }
 
     fn has_room(&self, len: u64) -> io::Result<()> {
@@ -219,6 +222,7 @@ impl DiskState {
 
     /// Closes all files: those without a name are gone.
     fn close_all(&mut self) {
+        self.used_bytes.take();
         let names: BTreeSet<u64> = self.names.values().copied().collect();
         self.files.retain(|id, _| names.contains(id));
     }
@@ -242,6 +246,7 @@ impl DiskState {
     }
 
     fn note_change(&mut self, change: NameChange) {
+        self.used_bytes.take();
         if let Some((_, changes)) = &mut self.unsynced_names {
             changes.push(change);
         }
@@ -391,6 +396,9 @@ impl Disk for MemoryDisk {
             return Err(io::Error::other("a write beyond the end of a preallocated file"));
         }
         state.has_room(end.saturating_sub(len))?;
+        if end > len {
+            state.used_bytes.take();
+        }
         // A write that the stop interrupts may reach the disk: `power_cut` decides.
         if (done.is_ok() || interrupted)
             && let Some(content) = state.files.get_mut(file)

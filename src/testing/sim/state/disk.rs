@@ -239,14 +239,14 @@ impl SimDisk {
             self.appended = true;
         }
         log.commit()?;
-        self.synced = self.with_written();
+        let synced = std::mem::take(&mut self.synced);
+        self.synced = self.with_written(synced);
         Ok(std::mem::take(&mut self.writing))
     }
 
-    /// The synced jobs and those being written. No record fails here: `World::check_records` has
+    /// Adds the jobs that are being written. No record fails here: `World::check_records` has
     /// applied each one when the replica decided it.
-    fn with_written(&self) -> LogModel {
-        let mut view = self.synced.clone();
+    fn with_written(&self, mut view: LogModel) -> LogModel {
         for record in self.writing.iter().flat_map(|job| &job.records) {
             let _ = view.apply(record);
         }
@@ -288,7 +288,7 @@ impl SimDisk {
     /// The next start may find the jobs that are being written, or not.
     fn note_doubt(&mut self) {
         if !self.writing.is_empty() {
-            self.doubtful = Some(self.with_written());
+            self.doubtful = Some(self.with_written(self.synced.clone()));
         }
     }
 
