@@ -303,6 +303,15 @@ fn low_and_high_seeds_draw_exactly_the_allowed_pairs() {
     }
 }
 
+#[test]
+fn a_wanted_feature_joins_those_that_a_seed_draws() {
+    let options = Options { with: "tiering".parse().unwrap(), ..Options::default() };
+    for seed in 0..100 {
+        let drawn = Options::default().features_of(seed);
+        assert_eq!(options.features_of(seed), drawn.with(Feature::Tiering));
+    }
+}
+
 /// Runs seeds until both features of each allowed pair have taken effect in one run, and each
 /// feature in a run that `has_transferred` its state. The next seed is always the one that draws
 /// most of the missing pairs. Returns the reports.

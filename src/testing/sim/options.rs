@@ -23,6 +23,8 @@ pub struct Options {
     pub trace: TraceDetail,
     /// The features of the run; `None`: the seed draws them, unless a scenario is played.
     pub features: Option<Features>,
+    /// Features that a run has beside those that its seed draws.
+    pub with: Features,
     /// The number of nodes; `None`: the seed decides.
     pub nodes: Option<usize>,
     /// The trouble ends after this many events.
@@ -46,6 +48,7 @@ impl Default for Options {
             scenario: None,
             trace: TraceDetail::Last(200),
             features: None,
+            with: Features::NONE,
             nodes: None,
             steps: None,
             without: BTreeSet::new(),
@@ -68,7 +71,7 @@ impl Options {
 
     /// The features that every run has: the named ones, and the one that the mutant needs.
     fn fixed_features(&self) -> Features {
-        let named = self.features.unwrap_or_default();
+        let named = self.features.unwrap_or(self.with);
         let needed = self.mutant.and_then(Mutant::needed_feature).map(|it| named.with(it));
         // A mutant has no effect in a run that cannot have its feature.
         needed.filter(|all| all.check(self.group_count()).is_ok()).unwrap_or(named)

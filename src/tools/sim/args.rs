@@ -36,6 +36,8 @@ Examples:
   nodesync sim --seeds 1..100 --groups 3 three groups, between which slots move
   nodesync sim --seeds 1..100 --features json,eviction
                                          these features in every run, and no others
+  nodesync sim --seeds 1..100 --with tiering
+                                         this feature in every run, beside drawn ones
   nodesync sim --seconds 600             fresh seeds for ten minutes
   nodesync sim --seed 17 --shrink        a smaller run that breaks the same invariant
   nodesync sim --seed 1 --mutant forgotten-vote
@@ -73,6 +75,10 @@ pub struct SimArgs {
 
     #[arg(long, value_name = "NAME,...", help = FEATURES_HELP, long_help = features_help())]
     features: Option<Features>,
+
+    /// Features to turn on in every run, beside those that the seed draws
+    #[arg(long, value_name = "NAME,...", conflicts_with = "features")]
+    with: Option<Features>,
 
     /// End the faults after this many events; then the cluster must recover [default: after some
     /// seconds of simulated time]
@@ -260,6 +266,7 @@ impl SimPlan {
                 groups: args.groups.map_or(1, usize::from),
                 mutant: args.mutant,
                 features: args.features,
+                with: args.with.unwrap_or_default(),
                 trace: TraceDetail::Last(0),
                 nodes: args.nodes.map(usize::from),
                 steps: args.steps,
@@ -279,7 +286,7 @@ impl SimPlan {
             shrink: args.shrink,
             jobs: args.jobs.map_or_else(processors, usize::from),
         };
-        args.features.unwrap_or_default().check(plan.options.group_count())?;
+        args.features.or(args.with).unwrap_or_default().check(plan.options.group_count())?;
         Ok(plan)
     }
 }
@@ -306,6 +313,8 @@ pub fn write_options(f: &mut impl fmt::Write, options: &Options) -> fmt::Result 
     }
     if let Some(features) = options.features {
         write!(f, " --features {features}")?;
+    } else if options.with != Features::NONE {
+        write!(f, " --with {}", options.with)?;
     }
     if let Some(nodes) = options.nodes {
         write!(f, " --nodes {nodes}")?;
