@@ -29,6 +29,8 @@ pub struct NodeProcess {
     pub port: u16,
     /// Its data directory.
     pub dir: PathBuf,
+    /// True if it moves each value to the disk at once.
+    pub is_forced_cold: bool,
     log: PathBuf,
     peers: Vec<String>,
     flags: Vec<String>,
@@ -64,6 +66,7 @@ impl NodeProcess {
         NodeProcess {
             port: port.number,
             dir: dir.join(port.number.to_string()),
+            is_forced_cold: false,
             log: dir.join(format!("{}.log", port.number)),
             peers,
             flags: flags.to_vec(),
@@ -87,6 +90,9 @@ impl NodeProcess {
         }
         if let Some(password) = &self.password {
             command.env("NODESYNC_REQUIREPASS", password);
+        }
+        if self.is_forced_cold {
+            command.env("NODESYNC_TIERING", "always");
         }
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).process_group(0);
         self.child = Some(command.spawn()?);

@@ -61,6 +61,15 @@ fn two_groups_are_proven_linearizable_while_slots_move() {
 }
 
 #[test]
+#[ignore = "long: .ci/nightly"]
+fn cold_values_are_proven_linearizable_under_faults() {
+    let _busy = busy();
+    let (code, verdict, lines) = run("--spawn 3 --tiering --seconds 8 --seed 5");
+    assert_eq!(code, Some(0), "{verdict}\n{lines}");
+    assert!(verdict.contains("\ncold reads "), "{verdict}");
+}
+
+#[test]
 fn a_live_cluster_is_judged_and_left_as_it_was() {
     let _busy = busy();
     let cluster = Cluster::start(3, &[]);
@@ -135,6 +144,7 @@ fn mistakes_on_the_command_line_are_named() {
         ("--spawn 3 --node 127.0.0.1:5000", "cannot be used with"),
         ("--node nowhere", "HOST:PORT"),
         ("--node 127.0.0.1:5000 --faults kill", "cannot be used with"),
+        ("--node nowhere --tiering", "cannot be used with"),
         ("--spawn 3 --faults fire", "fire"),
         ("--spawn 2 --faults wipe", "wipe needs more nodes"),
         ("--spawn 3 --faults none,kill", "stands alone"),

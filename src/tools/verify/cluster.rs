@@ -124,6 +124,14 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// Has the members keep their values on disk. The first of three or more keeps them in memory,
+    /// so that its digests check those of the others.
+    pub fn force_cold(&mut self) {
+        for (at, node) in self.nodes.iter_mut().enumerate() {
+            node.is_forced_cold = self.group_size < 3 || !at.is_multiple_of(self.group_size);
+        }
+    }
+
     /// The places of all members of this member's group.
     pub fn group_of(&self, member: usize) -> Range<usize> {
         let first = member - member % self.group_size;

@@ -39,7 +39,7 @@ pub fn all_well(board: &Board) -> Result<(), String> {
     for node in 0..board.addresses.len() {
         let leader = well(board, node)?;
         // Each group has a log of its own, and this is the id of that log.
-        leaders.entry(server_info(board, node, "cluster_id")?).or_default().insert(leader);
+        leaders.entry(info(board, node, "server", "cluster_id")?).or_default().insert(leader);
     }
     let disputed = leaders.into_values().find(|leaders| leaders.len() > 1);
     disputed.map_or(Ok(()), |leaders| Err(format!("the nodes name leaders {leaders:?}")))
@@ -91,13 +91,30 @@ pub fn within<T>(
 
 /// The boot number of each node, which changes with every start of its process.
 pub fn boots(board: &Board) -> Result<Vec<String>, String> {
-    (0..board.addresses.len()).map(|node| server_info(board, node, "boot")).collect()
+    (0..board.addresses.len()).map(|node| info(board, node, "server", "boot")).collect()
 }
 
-/// The value of a field in the section `server` of a node's INFO.
-fn server_info(board: &Board, node: usize, field: &str) -> Result<String, String> {
+/// The reads of values from the disk at all nodes, since their latest starts.
+///
+/// # Errors
+/// A node gives no answer, or one of its reads has held up other clients.
+pub fn cold_reads(board: &Board) -> Result<u64, String> {
+    let mut sum = 0;
+    for (node, address) in board.addresses.iter().enumerate() {
+        let blocking = info(board, node, "tiering", "blocking_cold_reads")?;
+        if blocking != "0" {
+            return Err(format!("{address}: {blocking} cold reads have held up other clients"));
+        }
+        let reads = info(board, node, "tiering", "cold_reads")?;
+        sum += reads.parse::<u64>().map_err(|error| format!("{address}: cold_reads: {error}"))?;
+    }
+    Ok(sum)
+}
+
+/// The value of a field in a section of a node's INFO.
+fn info(board: &Board, node: usize, section: &str, field: &str) -> Result<String, String> {
     let trouble = |cause: String| format!("{}: {cause}", board.addresses[node]);
-    let reply = connect(board, node).and_then(|mut client| client.call(&["INFO", "server"]));
+    let reply = connect(board, node).and_then(|mut client| client.call(&["INFO", section]));
     let info = match reply.map_err(|error| trouble(error.to_string()))? {
         Reply::Bulk(info) => String::from_utf8_lossy(&info).into_owned(),
         _ => String::new(),

@@ -86,6 +86,10 @@ pub struct VerifyArgs {
     #[arg(value_name = "N", value_parser = clap::value_parser!(u8).range(1..=4))]
     groups: u8,
 
+    /// Move each value to the disk at once; one of three or more nodes keeps its values in memory
+    #[arg(long, conflicts_with = "node")]
+    tiering: bool,
+
     /// Seconds of load
     #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     seconds: u64,
@@ -156,6 +160,9 @@ impl VerifyPlan {
             Some(nodes) => again += &format!(" --spawn {nodes}"),
             None => again += &format!(" --node {}", addresses.join(",")),
         }
+        if args.tiering {
+            again += " --tiering";
+        }
         let random = getrandom::u64().map_err(|error| error.to_string())?;
         let seed = args.seed.unwrap_or(random >> 40);
         again += &format!(" --seconds {} --clients {clients} --seed {seed}", args.seconds);
@@ -195,6 +202,9 @@ fn nodes_and_login(args: &VerifyArgs) -> Result<(Vec<String>, Options), String> 
     // Clap sees no conflict with a node from the variable.
     if args.groups > 1 || !args.faults.is_empty() || args.dir.is_some() || args.keep {
         return Err("--groups, --faults, --dir and --keep need --spawn".into());
+    }
+    if args.tiering {
+        return Err("--tiering needs --spawn".into());
     }
     let info = info.without_database("verify uses database 0")?;
     Ok((info.addresses, info.options))
@@ -248,6 +258,9 @@ fn spawned(
     let kept = dir.display().to_string();
     let (groups, password) = (usize::from(args.groups), plan.options.password.as_deref());
     let mut cluster = Cluster::new(nodes, groups, dir, password).map_err(io(&kept))?;
+    if args.tiering {
+        cluster.force_cold();
+    }
     cluster.start_all().map_err(io("cannot start a node"))?;
     let addresses = cluster.nodes.iter().map(|node| format!("127.0.0.1:{}", node.port)).collect();
     let mut board = plan.board(addresses, SPAWNED_TIMEOUT);
@@ -257,6 +270,12 @@ fn spawned(
         .map_err(|error| (VIOLATION, format!("no working cluster: {error}; logs: {kept}")))?;
     let run = VerifyRun { plan, board: &board, pipeliners: &Pipeliners::new(&board) };
     let (mut verdict, _) = run.run(&mut watch, Some(&mut cluster))?;
+    if args.tiering {
+        match ending::cold_reads(&board) {
+            Ok(reads) => verdict.cold_reads = Some(reads),
+            Err(finding) => verdict.judgement.violations.push(finding),
+        }
+    }
     let complaints = cluster.stop(STOP_LIMIT).map_err(io("stopping the nodes"))?;
     if verdict.judgement.violations.is_empty() {
         verdict.judgement.violations = complaints;
@@ -336,6 +355,7 @@ impl VerifyRun<'_> {
             gap_since: gap.since,
             struck,
             judgement,
+            cold_reads: None,
             cut_short,
             again: plan.again.clone(),
             kept: None,

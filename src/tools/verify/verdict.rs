@@ -35,6 +35,8 @@ pub struct VerdictPage {
     pub struck: Option<BTreeMap<FaultKind, u64>>,
     /// The findings of the judge and of all other steps.
     pub judgement: Judgement,
+    /// With `--tiering`, the reads of values from the disk.
+    pub cold_reads: Option<u64>,
     /// The cause of an early end, if any.
     pub cut_short: Option<&'static str>,
     /// The command that repeats the run.
@@ -69,7 +71,7 @@ impl VerdictPage {
         if self.fates.strong_writes == 0 {
             return Some("no strong write was acknowledged".into());
         }
-        None
+        (self.cold_reads == Some(0)).then(|| "no value was read from the disk".into())
     }
 }
 
@@ -105,6 +107,9 @@ impl Display for VerdictPage {
         )?;
         let pipelined = self.judgement.pipelined;
         writeln!(f, "pipelines      {pipelined:>10}   further requests checked for their order")?;
+        if let Some(reads) = self.cold_reads {
+            writeln!(f, "cold reads     {reads:>10}   since the latest start of each node")?;
+        }
         if let Some(why) = self.cut_short {
             writeln!(f, "ended early                {why}")?;
         }
@@ -153,6 +158,7 @@ mod tests {
             gap_since: Duration::from_millis(3200),
             struck: Some(BTreeMap::from([(FaultKind::Kill, 2), (FaultKind::Cut, 1)])),
             judgement: Judgement { keys: 5, ..Judgement::default() },
+            cold_reads: None,
             cut_short: None,
             again: "nodesync verify --spawn 3 --seed 7".into(),
             kept: None,
@@ -191,6 +197,7 @@ mod tests {
         nothing.fates.strong_writes = 0;
         assert_eq!(nothing.exit_code(), 3);
         assert!(nothing.to_string().contains("INCONCLUSIVE: no strong write"));
+        assert_eq!(VerdictPage { cold_reads: Some(0), ..verdict() }.exit_code(), 3);
         let mut hard = verdict();
         hard.judgement.undecided.push("1.3".into());
         assert_eq!(hard.exit_code(), 3);
