@@ -1,3 +1,4 @@
 //! Nodes with more data than memory. [`helpers`] starts them, and makes their values cold.
 
 pub mod helpers;
+mod known_failures;
