@@ -64,6 +64,7 @@ mod follow;
 mod forwarded;
 mod gathering;
 pub mod groups;
+mod held_work;
 mod node_view;
 mod notifications;
 mod outside;
@@ -99,6 +100,7 @@ pub use forwarded::{
     ChangesQuery, ForwardedRequest, Forwarder, ListenRequest, RoutedCommand, SubscribersQuery,
 };
 pub use gathering::Gathering;
+pub use held_work::HeldWork;
 pub use node_view::{
     Administration, AwaitedEntry, BlockingPops, KeyTracking, Kind, Monitoring, NodeCommands,
     NodeState, NodeView, Prefetching, Signal, StoreReads, Throttling, WORK_PERMITS_MAX, WakeUps,

@@ -16,6 +16,7 @@ use super::base::Base;
 use super::changes::{Changes, Modification};
 use super::completions::EntryParts;
 use super::ledger::Ledger;
+use super::loaded_values::LoadedValue;
 use super::map::Map;
 use super::slot::{LockOrder, Maps, Replaced, SLOTS, database_of, slot_of, slots_of};
 use super::stage::Stage;
@@ -30,6 +31,7 @@ use crate::types::{
     Database, Expiry, Failure, KeyState, Level, MemoryLimit, Metadata, Outcome, Publication,
     Record, ReplyBudget, RequestId, RuleError, UnixTime, Value, is_user_name,
 };
+use crate::values::cold;
 
 /// Effects up to this length are decoded only once, and may be installed (`install.rs`). Their
 /// admission depends on it, so a change needs a new feature level.
@@ -91,6 +93,8 @@ pub(super) struct Batch<'a> {
     /// The record that the latest SET has replaced, for the next one of the same length. It is in
     /// the processor's cache, and a block from the allocator seldom is.
     pub spare: Option<Record>,
+    /// The value of the latest stub, because a command looks its key up several times.
+    pub last_loaded: Cell<Option<Arc<LoadedValue>>>,
     /// See [`EditContext::moved`](crate::commands::EditContext::moved).
     pub moved: Option<Value>,
     /// `None` in a cluster of one group, and in a script's run, which judges each key itself.
@@ -136,6 +140,7 @@ impl<'a> Batch<'a> {
             stage,
             writes,
             spare: None,
+            last_loaded: Cell::new(None),
             moved: None,
             layout,
             has_refused,
@@ -252,7 +257,13 @@ impl<'a> Batch<'a> {
         if self.reply_budget.is_spent() && self.stage.is_some() {
             return ReplyBudget::DROPPED;
         }
-        let outcome = command.read(self);
+        // Only this node reads for its client, so a damaged value need not block the entry.
+        let outcome = match cold::catch(|| command.read(self)) {
+            Ok(outcome) => outcome,
+            Err(_) if self.changes.is_some() => Outcome::Failed(Failure::Unreadable),
+            // A script could catch an error, and log writes that depend on this node's disk.
+            Err(failure) => cold::raise(failure),
+        };
         self.keep_outcome(outcome)
     }
 
@@ -329,7 +340,11 @@ impl<'a> Batch<'a> {
     /// True if a key is as an optimistic transaction has found it.
     pub fn is_unchanged(&self, key: &[u8], state: KeyState) -> bool {
         let state = self.store.resolved(state);
-        state.holds(self.raw(key).as_ref(), self.now()) && !self.store.was_deleted_since(key, state)
+        let mut held = self.raw(key);
+        if matches!(state, KeyState::Content(..)) {
+            held = held.filter(|it| it.is_live(self.now())).map(|it| self.resident(it));
+        }
+        state.holds(held.as_ref(), self.now()) && !self.store.was_deleted_since(key, state)
     }
 
     /// Does what scripts have left in the log.
@@ -491,7 +506,7 @@ impl<'a> Batch<'a> {
         Merged::Taken
     }
 
-    /// The record of a key, a tombstone or one whose deadline has passed too.
+    /// The record of a key, also a stub, a tombstone or one whose deadline has passed.
     pub fn raw(&self, key: &[u8]) -> Option<Record> {
         let staged = self.stage.as_ref().and_then(|stage| stage.get(key));
         staged.cloned().or_else(|| self.unstaged(key))
@@ -610,7 +625,7 @@ impl<'a> Batch<'a> {
             Modification::Write { .. } => self.store.count_change(),
             Modification::Expiry(_) => _ = self.store.expired.fetch_add(1, Ordering::Relaxed),
             Modification::ExpiryOfAllFields(hash) => {
-                let fields = hash.collection().map_or(0, |hash| hash.count());
+                let fields = hash.element_count();
                 self.store.expired_fields.fetch_add(fields as u64, Ordering::Relaxed);
             }
             Modification::Flush(_) | Modification::Load | Modification::Slots { .. } => {}

@@ -258,7 +258,8 @@ impl Changes {
         // The consumers of a stream that has gone get an error.
         let changed = match modification {
             Modification::Write { record, former, .. } => {
-                (record.object().is_some() || former == STREAM).then_some(record)
+                let is_object = record.has_value() && !record.is_text();
+                (is_object || former == STREAM).then_some(record)
             }
             Modification::Expiry(record) => (record.key_type() == STREAM).then_some(record),
             Modification::Flush(_) | Modification::Load => return self.has_cleared = true,

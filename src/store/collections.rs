@@ -158,6 +158,7 @@ impl Batch<'_> {
         let former = held.key_type();
         let frequency = store.tracks_access().then(|| held.frequency(self.now()));
         self.ledger.remove(&held);
+        held = self.resident(held);
         let result = held.change_object(|object| change(self, object));
         let event = result.as_ref().ok().and_then(|(event, _)| *event);
         let version = if keeps_version { held.version() } else { self.version() };

@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 use super::apply::Batch;
 use super::slot::{slot_number, slots_of};
 use super::{Stats, Store};
-use crate::commands::{Event, Evict, Keyspace, Records, SetEvictionPolicy};
+use crate::commands::{Event, Evict, Keyspace, SetEvictionPolicy};
 use crate::types::{
     Database, Evictable, EvictionPolicy, Level, Metadata, Outcome, Record, SharedPolicies, Version,
 };
@@ -113,7 +113,7 @@ impl Batch<'_> {
             let policy = self.store.metadata.policies.of(Database::of(key));
             let is_victim =
                 |it: Record| it.version() == version && policy.allows(it.deadline().is_some());
-            if is_served && !self.store.is_locked(key) && self.find(key).is_some_and(is_victim) {
+            if is_served && !self.store.is_locked(key) && self.live(key).is_some_and(is_victim) {
                 self.put(Event::Evicted, Record::new(version, key, None));
                 evicted += 1;
             }

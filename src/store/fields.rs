@@ -16,7 +16,7 @@ use crate::types::{Expiry, Record};
 
 /// The most fields that one sweep removes, of all its keys together. The store needs some ten
 /// milliseconds for them.
-const FIELDS_MAX: usize = 4_000;
+pub(super) const FIELDS_MAX: usize = 4_000;
 
 /// The most bytes of the names that are removed at once, beside one name of any length.
 const BYTES_MAX: usize = 1 << 20;
@@ -43,7 +43,9 @@ impl Batch<'_> {
 
     /// Removes those of the `named` fields that have expired, and up to `others` of the earliest.
     fn remove_expired(&mut self, key: &[u8], mut named: Vec<&[u8]>, others: usize) {
-        let (held, time) = (self.find(key), self.ledger.time_of_fields().0);
+        let time = self.time_of_fields();
+        let held = self.live(key).filter(|held| held.has_expired_fields(time));
+        let (held, time) = (held.map(|held| self.resident(held)), time.0);
         let Some(hash) = held.as_ref().and_then(Record::timed_hash) else { return };
         named.retain(|name| hash.is_expired(name, time));
         let (mut names, mut bytes): (Vec<_>, _) = (named.into_iter().map(Cow::from).collect(), 0);

@@ -38,7 +38,7 @@ impl Garbage {
     /// Takes in the large ones of these records, which the store needs no more.
     pub(super) fn add(&mut self, records: impl IntoIterator<Item = Record>) {
         for object in records.into_iter().filter(Record::is_large_object) {
-            self.object_bytes += object.value_weight();
+            self.object_bytes += object.resident_weight();
             self.objects.push(object);
         }
     }

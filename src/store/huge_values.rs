@@ -23,6 +23,10 @@ impl HugeValues {
     /// Notes a record that was written.
     #[cold]
     pub fn add(&mut self, record: &Record) {
+        // The limit on the loads of an entry covers a cold value.
+        if record.is_stub() {
+            return;
+        }
         let bytes = match (record.content(), record.collection()) {
             (Some(Content::Whole(text)), _) if text.len() >= HUGE_LEN_MIN => text.len() as u64,
             (_, Some(held)) => {

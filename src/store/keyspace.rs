@@ -22,7 +22,7 @@ use crate::types::{
     Awaited, CHUNKED_LEN_MIN, Database, EvictionPolicy, Failure, Outcome, Record, UnixTime, Value,
     Version, WorkingMemory,
 };
-use crate::values::Listed;
+use crate::values::{Listed, cold};
 
 /// The longest walk of KEYS or SCAN in a transaction: about a second, over some millions of names.
 const WALK_WORK_MAX: u64 = 4_000_000_000;
@@ -37,7 +37,15 @@ impl Records for Batch<'_> {
     }
 
     fn find(&self, key: &[u8]) -> Option<Record> {
-        self.raw(key).filter(|record| record.is_live_at(self.now(), self.time_of_fields()))
+        self.live(key).map(|record| self.resident(record))
+    }
+
+    fn see_stored<T>(&self, key: &[u8], see: impl FnOnce(Option<&Record>) -> T) -> T {
+        see(self.live(key).as_ref())
+    }
+
+    fn see_all_stored(&self, keys: &[&[u8]], mut see: impl FnMut(Option<&Record>)) {
+        keys.iter().for_each(|key| see(self.live(key).as_ref()));
     }
 
     fn see<T>(&self, key: &[u8], see: impl FnOnce(Option<&Record>) -> T) -> T {
@@ -176,6 +184,7 @@ impl Keyspace for Batch<'_> {
     }
 
     fn before_change(&mut self, held: Record) -> Record {
+        let held = self.resident(held);
         self.before_copy(&held);
         // In a transaction the old version of a string stays until the end.
         if self.stage.is_some() { self.in_chunks(held) } else { held }
@@ -188,6 +197,7 @@ impl Keyspace for Batch<'_> {
         expiry: Option<UnixTime>,
         is_copy: bool,
     ) -> Record {
+        let held = self.resident(held);
         // Both records share all pages, so one of them is cheap to free. If it waited for another
         // thread, it would keep each page alive that later commands replace.
         if held.is_large_object() {
@@ -285,6 +295,28 @@ impl Keyspace for Batch<'_> {
 }
 
 impl Batch<'_> {
+    /// The record of a key that exists. It may be a stub.
+    #[inline]
+    pub(super) fn live(&self, key: &[u8]) -> Option<Record> {
+        self.raw(key).filter(|record| record.is_live_at(self.now(), self.time_of_fields()))
+    }
+
+    /// The record itself, or the loaded record of a stub. As a rule it was preloaded. The stub of
+    /// the previous call needs no disk in any case, so that one may be passed under a lock.
+    #[inline]
+    pub(super) fn resident(&self, record: Record) -> Record {
+        if record.is_stub() { self.load(record) } else { record }
+    }
+
+    #[cold]
+    fn load(&self, stub: Record) -> Record {
+        let value = self.store.loaded.entry(&stub);
+        let loaded = value.get(self.store).unwrap_or_else(|failure| cold::raise(failure));
+        loaded.copy_access_of(&stub);
+        self.last_loaded.set(Some(value));
+        loaded
+    }
+
     /// Adds to the work of the current command.
     pub(super) fn add_work(&self, work: u64) {
         self.work.set(self.work.get().saturating_add(work));
@@ -304,6 +336,10 @@ impl Batch<'_> {
             return held;
         }
         let chunked = Record::with_value_of(&held, held.version(), held.key(), held.deadline());
+        // The stored record must keep its block: the next snapshot would not write this key.
+        if self.raw(held.key()).is_some_and(|stored| stored.block().is_some()) {
+            return chunked;
+        }
         self.ledger.huge.remove(&held);
         match &mut self.stage {
             Some(stage) if stage.get(held.key()).is_some() => _ = stage.put(chunked.clone()),

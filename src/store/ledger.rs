@@ -9,6 +9,7 @@ use super::copy_account::CopyAccount;
 use super::digest::floor_digest;
 use super::garbage::Garbage;
 use super::huge_values::HugeValues;
+use super::residency::ResidencyAccount;
 use super::tombstones::Tombstones;
 use super::totals::Totals;
 use crate::types::{Database, Key, Record, Stamp, UnixTime, Version};
@@ -53,6 +54,7 @@ pub(super) struct Ledger {
     pub log_time: Option<UnixTime>,
     pub tombstones: Tombstones,
     pub huge: HugeValues,
+    pub residency: ResidencyAccount,
     /// See [`Writer::take_garbage`](super::Writer::take_garbage).
     pub garbage: Garbage,
     /// The weight of the collections that commands have built or copied from stored ones, less that
@@ -82,6 +84,7 @@ impl Ledger {
     /// Notes a record that those totals count already.
     pub fn note_restored(&mut self, record: &Record) {
         self.record_version_max = self.record_version_max.max(record.version());
+        self.residency.add(record);
         if !record.has_value() {
             self.tombstones.insert(record);
         } else if self.totals.stats.bytes >= HUGE_LEN_MIN as u64 {
@@ -175,7 +178,8 @@ impl Ledger {
         self.add_successor(record);
     }
 
-    fn note_changed(&mut self, record: &Record) {
+    /// Makes the next snapshot write the key of this record.
+    pub fn note_changed(&mut self, record: &Record) {
         self.changed_keys.take_if(|changed| !changed.try_push(record.key()));
     }
 
@@ -187,6 +191,7 @@ impl Ledger {
             self.parts.change(record.key(), |part| part.count(record));
             return self.totals.count(record);
         }
+        self.residency.add(record);
         // A small edit must not read all of a long value.
         if record.is_chunked() {
             self.totals.count(record);
@@ -212,6 +217,9 @@ impl Ledger {
         }
         self.huge.remove(record);
         let is_staged = self.log_time.is_some();
+        if !is_staged {
+            self.residency.remove(record);
+        }
         if is_staged || record.is_chunked() && self.unread.remove(record.key()).is_some() {
             self.parts.change(record.key(), |part| part.discount(record));
             return self.totals.discount(record);
@@ -220,6 +228,20 @@ impl Ledger {
         self.parts.change(record.key(), |part| part.remove(record));
         if !record.has_value() {
             self.tombstones.remove(record);
+        }
+    }
+
+    /// Notes that a record has given way to the same one with another residency.
+    pub fn exchange(&mut self, old: &Record, new: &Record) {
+        self.residency.remove(old);
+        self.residency.add(new);
+        self.huge.remove(old);
+        self.huge.add(new);
+        // The list would keep the value in memory, and `remove` looks there only for chunks.
+        if old.is_chunked() && self.unread.remove(old.key()).is_some() {
+            let digest = new.digest();
+            self.totals.add_digest(digest);
+            self.parts.change(old.key(), |part| part.add_digest(digest));
         }
     }
 
@@ -238,6 +260,7 @@ impl Ledger {
         self.changed_keys = None;
         self.tombstones = Tombstones::default();
         self.huge = HugeValues::default();
+        self.residency.clear();
         self.unread.clear();
         self.totals.clear(self.version);
         self.parts.floors.clear();
@@ -254,6 +277,7 @@ impl Ledger {
         }
         self.tombstones.clear(database);
         self.huge.clear(database);
+        self.residency.clear_database(database);
         self.unread.retain(|key, _| Database::of(key) != database);
         self.totals.subtract(&self.totals_of(database));
         self.parts.totals.entry(database).and_modify(|part| *part = Totals::default());

@@ -74,6 +74,12 @@
 //! The leader names victims in the log (`eviction.rs`). The time and the frequency of reads are no
 //! part of the state (`access.rs`).
 //!
+//! # Cold values
+//! With tiering, a record may be the stub of a value on disk. Each node decides that for itself,
+//! between entries (`demotion.rs`), and no outcome and no digest depends on it. The writer loads
+//! the values of an entry before it changes anything (`preload.rs`). If it cannot, it is
+//! [`Blocked`]: the failure of one node's disk must not become an outcome.
+//!
 //! # Indexes
 //! The indexes of search follow the records beside the writer (`indexes/`).
 //!
@@ -129,6 +135,7 @@ mod copy_account;
 mod copy_limit;
 mod databases;
 mod deletions;
+mod demotion;
 mod dependent_reads;
 mod digest;
 mod due;
@@ -145,6 +152,7 @@ mod key_order;
 mod keyspace;
 mod large_reads;
 mod ledger;
+mod loaded_values;
 mod map;
 mod mass_deletion;
 mod metadata;
@@ -157,10 +165,12 @@ mod packed_names;
 mod page_copies;
 mod pop_attempts;
 mod prefetch;
+mod preload;
 mod purge;
 mod ranges;
 mod read;
 mod requests;
+mod residency;
 mod resolution;
 mod scratch;
 mod scripts;
@@ -199,6 +209,8 @@ use follow::Following;
 use groups::Groups;
 use key_order::KeyOrders;
 use ledger::Ledger;
+use loaded_values::LoadedValues;
+use residency::PublishedResidency;
 use scripts::Scripts;
 use slot::{SLOTS, Slot};
 
@@ -215,8 +227,10 @@ pub use mass_deletion::{DeletionScope, MassDeletion};
 pub use metadata::{MetadataSnapshot, SharedMetadata, completes_metadata, downgrade_metadata};
 pub use optimistic::{Abort, OptimisticTransaction, ReadWriteSet, Savepoint, StagedWrites};
 pub use pop_attempts::{Found, PopAttempt};
+pub use preload::{Loads, Prefetcher};
 pub use ranges::slots_of_range;
 pub use requests::{Admission, AppliedRequests};
+pub use residency::Residency;
 pub use resolution::Resolution;
 pub use scratch::Scratch;
 pub use sizes::{AppliedSizes, ServedSizes};
@@ -230,7 +244,7 @@ pub use timer::{Execution, ExecutionObserver, ExecutionTimer};
 pub use view::View;
 pub use walk::Walk;
 pub use work_budget::WorkBudget;
-pub use writer::{Applied, ApplyError, Writer};
+pub use writer::{Applied, ApplyError, Blocked, Writer};
 
 /// The stored data, for reading. [`Writer::store`] returns it.
 pub struct Store {
@@ -268,6 +282,10 @@ pub struct Store {
     /// This node's `maxmemory`; 0 for no bound.
     memory_max: AtomicU64,
     due: Due,
+    residency: PublishedResidency,
+    loaded: Arc<LoadedValues>,
+    /// A copy of [`Writer::blocked`].
+    blocked: RwLock<Option<Blocked>>,
     /// The floor and the size of each database.
     databases: Box<[Published]>,
     /// Records in all overlays; for a moment more, because a record is counted before it can be
@@ -372,6 +390,9 @@ impl Store {
             huge_copy_bytes: AtomicU64::new(0),
             memory_max: AtomicU64::new(0),
             due: Due::default(),
+            residency: PublishedResidency::default(),
+            loaded: Arc::default(),
+            blocked: RwLock::default(),
             databases: Database::all().map(|_| Published::default()).collect(),
             overlaid: AtomicU64::new(0),
             drained_by: AtomicU64::new(0),
@@ -527,10 +548,20 @@ impl Store {
         slot.base.get(key).map_or(self.floor_of(Database::of(key)), Record::version)
     }
 
+    /// The entry that the writer cannot apply, if there is one.
+    pub fn blocked(&self) -> Option<Blocked> {
+        self.blocked.read().clone()
+    }
+
+    fn publish_residency(&self, ledger: &Ledger) {
+        self.residency.set(&ledger.residency, ledger.totals.stats.memory());
+    }
+
     /// Publishes the totals and the index of an entry or a snapshot, after its slots have changed.
     fn publish(&self, ledger: &Ledger, applied: Index) {
         self.publish_sizes(ledger);
         let totals = &ledger.totals;
+        self.residency.update(&ledger.residency, totals.stats.memory());
         self.keys.store(totals.stats.keys, Ordering::Relaxed);
         self.bytes.store(totals.stats.bytes, Ordering::Relaxed);
         self.tombstones.store(totals.stats.tombstones, Ordering::Relaxed);

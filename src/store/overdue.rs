@@ -124,9 +124,15 @@ impl Store {
     /// True if a reader sees a record, or a field of it, whose expiry lies before `clock`.
     fn ends_before(&self, record: &Record, clock: UnixTime) -> bool {
         let time = self.time();
-        let of_field = record.timed_hash().and_then(|hash| hash.next_deadline(time.0));
+        // A stub knows only the first expiry of its fields. If that has passed, the next one may be
+        // overdue, and a needless wait for an entry does no harm.
+        let of_field = if record.is_stub() {
+            record.first_field_expiry().map(|first| first.max(time))
+        } else {
+            record.next_field_expiry(time)
+        };
         record.is_live(time)
             && (record.deadline().is_some_and(|it| it < clock)
-                || of_field.is_some_and(|it| it < clock.0))
+                || of_field.is_some_and(|it| it < clock))
     }
 }

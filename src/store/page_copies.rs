@@ -11,7 +11,7 @@ use super::Store;
 use super::apply::Batch;
 use super::slot::slot_of;
 use super::throttle::WaitFor;
-use crate::types::{CHUNKED_LEN_MIN, Record};
+use crate::types::{CHUNKED_LEN_MIN, KeyType, Record};
 use crate::values::Kind;
 
 /// A copy of pages that exceeds the free memory of the process.
@@ -48,6 +48,8 @@ impl Batch<'_> {
         let (bytes, copy) = match elements {
             // Memory stays free for a copy of the longest element (`huge_values.rs`).
             Some(0 | 1) => return None,
+            // No other version shares the pages that it is loaded into.
+            _ if held.is_stub() => return None,
             Some(count) => {
                 let each = held.object().map_or(CHUNKED_LEN_MIN, |object| {
                     object.copied_per_element() + weight / object.count().max(1)
@@ -84,7 +86,7 @@ impl Batch<'_> {
         let (Some(throttle), Some(held)) = (self.throttle, self.raw(key)) else { return };
         let (store, bytes) = (self.store, held.value_weight());
         // An index keeps its documents however long the writer waits.
-        let may_be_indexed = held.collection().is_some_and(|it| it.kind() == Kind::Hash)
+        let may_be_indexed = held.key_type() == Some(KeyType::Object(Kind::Hash.into()))
             && self.changes.as_ref().is_some_and(|changes| changes.indexes.is_active());
         // From now on its readers count as those of a replaced value.
         store.replaced_soon.store(held.address(), Ordering::Relaxed);

@@ -4,6 +4,7 @@ use super::Store;
 use super::apply::Batch;
 use crate::commands::{Records, Size, Sizes};
 use crate::types::Record;
+use crate::values::cold;
 
 /// The size that a value of another group is taken to have. So a pipeline of BITOPs goes there in
 /// short portions, and one BITOP takes up to 1,024 keys. The owner judges by the real sizes.
@@ -16,7 +17,7 @@ pub struct ServedSizes<'s>(pub Option<&'s Store>);
 impl ServedSizes<'_> {
     fn see<T>(&self, key: &[u8], see: impl FnOnce(Option<&Record>) -> T) -> T {
         let Some(store) = self.0 else { return see(None) };
-        store.applied_view(store.time()).see(key, see)
+        store.applied_view(store.time()).see_stored(key, see)
     }
 }
 
@@ -26,7 +27,12 @@ impl Sizes for ServedSizes<'_> {
     }
 
     fn measure(&self, key: &[u8], measure: &dyn Fn(&Record) -> u64) -> Option<u64> {
-        Some(self.see(key, |record| record.map_or(0, measure)))
+        // A client loop asks, and must not wait for the disk.
+        self.see(key, |record| match record {
+            Some(stub) if stub.is_stub() => None,
+            Some(record) => cold::without_reads(|| measure(record)),
+            None => Some(0),
+        })
     }
 
     fn keys(&self) -> u64 {
@@ -60,10 +66,11 @@ impl Sizes for AppliedSizes<'_> {
 
 impl Sizes for Batch<'_> {
     fn size(&self, key: &[u8]) -> Size {
-        self.see(key, Size::of)
+        self.see_stored(key, Size::of)
     }
 
     fn measure(&self, key: &[u8], measure: &dyn Fn(&Record) -> u64) -> Option<u64> {
+        // It loads the value, because all replicas must admit the same writes.
         Some(self.see(key, |record| record.map_or(0, measure)))
     }
 

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use super::Stats;
 use super::apply::Batch;
 use crate::commands::{Event, Keyspace, SMALL_LEN_MAX};
 use crate::types::{Database, Failure, Outcome, Record};
@@ -26,7 +27,7 @@ impl Batch<'_> {
         let sizes = [one, other].map(|database| self.ledger.totals_of(database).stats);
         let keys: u64 = sizes.iter().map(|size| size.keys).sum();
         let bytes: u64 = sizes.iter().map(|size| size.bytes).sum();
-        if keys > KEYS_MAX || bytes > BYTES_MAX {
+        if !may_swap(sizes) {
             return Outcome::Failed(Failure::TooLargeToSwap);
         }
         self.store.count_work(keys * KEY_WORK + bytes);
@@ -41,6 +42,7 @@ impl Batch<'_> {
         let mut written = BTreeMap::new();
         for (records, to) in live.into_iter().zip([other, one]) {
             for held in records {
+                let held = self.resident(held);
                 let name = to.qualify(Database::split(held.key()).1);
                 let moved = Record::with_value_of(&held, version, &name, held.deadline());
                 written.insert(moved.share_key(), moved);
@@ -51,6 +53,11 @@ impl Batch<'_> {
         self.put_all(Event::SwapTo, written.into_values().collect());
         Outcome::Done
     }
+}
+
+/// True unless databases of these sizes are too large.
+pub(super) fn may_swap([one, other]: [Stats; 2]) -> bool {
+    one.keys + other.keys <= KEYS_MAX && one.bytes + other.bytes <= BYTES_MAX
 }
 
 /// The most memory for the new record and the tombstone of a key. It follows from the sizes alone,

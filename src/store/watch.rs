@@ -10,6 +10,7 @@ impl Batch<'_> {
     pub fn watch(&mut self, watch: &Watch<'_>) -> Outcome {
         let (latest, now) = (self.ledger.version, self.ledger.time());
         let state = |key: &&[u8]| match self.raw(key).filter(|record| record.is_live(now)) {
+            Some(hash) if hash.has_expired_fields(now) => KeyState::of(&self.resident(hash), now),
             Some(record) => KeyState::of(&record, now),
             None => KeyState::Absent(latest),
         };

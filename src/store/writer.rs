@@ -19,6 +19,7 @@ use super::ledger::Ledger;
 use super::mass_deletion::MassDeletion;
 use super::pop_attempts::PopAttempt;
 use super::prefetch;
+use super::preload::Loads;
 use super::requests::{Admission, AppliedRequests};
 use super::slot::slots_of;
 use super::snapshot::Snapshot;
@@ -29,16 +30,31 @@ use crate::types::{
     Entry, Founding, Index, Key, Level, Members, Metadata, Outcome, Payload, Publication, Purge,
     ReplyBudget, RequestId, SnapshotMeta, Stamp, Unknown, Version, Write, control,
 };
+use crate::values::cold;
 
 /// The right to change a store's base: one for each store.
 pub struct Writer {
-    store: Arc<Store>,
+    pub(super) store: Arc<Store>,
     requests: AppliedRequests,
     applied: SnapshotMeta,
     founding: Option<Founding>,
     members: Option<Members>,
-    ledger: Ledger,
+    pub(super) ledger: Ledger,
     changes: Changes,
+    blocked: Option<Blocked>,
+}
+
+/// An entry that needs a value which this node cannot read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Blocked {
+    /// The entry.
+    pub index: Index,
+    /// The stored names of those values, as far as they are known.
+    pub keys: Vec<Key>,
+    /// True if a part of the entry may be applied. Each record is intact, but together they are the
+    /// state at no index, and only [`Writer::restore`] helps. Otherwise nothing has changed, and
+    /// the entry can be applied once its keys are healed.
+    pub is_torn: bool,
 }
 
 /// The result of an entry.
@@ -66,8 +82,8 @@ pub enum Applied {
     },
 }
 
-/// Why an entry cannot be applied. Neither happens in sound operation. The store may have applied a
-/// part of the entry, so the node has to stop.
+/// Why an entry cannot be applied. The store may have applied a part of it. Repair can mend an
+/// unreadable value, and after the other errors the node has to stop.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum ApplyError {
     /// The entry is not the next one.
@@ -86,6 +102,12 @@ pub enum ApplyError {
         /// The error of its decoding.
         malformed: Malformed,
     },
+    /// The writer is [blocked](Writer::blocked).
+    #[error("entry {index} needs a value that cannot be read from the disk")]
+    Unreadable {
+        /// The entry.
+        index: Index,
+    },
 }
 
 impl Writer {
@@ -99,6 +121,7 @@ impl Writer {
             members: None,
             ledger: Ledger::default(),
             changes: Changes::new(store.working_memory()),
+            blocked: None,
             store,
         }
     }
@@ -279,11 +302,67 @@ impl Writer {
         want_outcomes: bool,
         throttle: Option<Throttle<'_>>,
     ) -> Result<Applied, ApplyError> {
+        if self.is_torn() {
+            return Err(ApplyError::Unreadable { index: entry.index });
+        }
         // State Machine Safety (§5.4.3): every replica applies the same entry at each index.
         let expected = self.applied.index.saturating_add(1);
         if entry.index != expected {
             return Err(ApplyError::OutOfOrder { expected, found: entry.index });
         }
+        let _loads = if self.store.has_cold() { Some(self.preload(entry)?) } else { None };
+        cold::catch(|| self.apply_loaded(entry, want_outcomes, throttle))
+            .unwrap_or_else(|_| Err(self.block(entry.index, Vec::new(), true)))
+    }
+
+    /// Loads the cold values that the writes of the next entry need.
+    #[inline(never)]
+    fn preload(&mut self, entry: &Entry) -> Result<Loads, ApplyError> {
+        let mut loads = Loads::of_entry(&self.store, entry);
+        let keys = loads.unreadable_keys(&self.store);
+        if !keys.is_empty() {
+            return Err(self.block(entry.index, keys, false));
+        }
+        self.unblock();
+        Ok(loads)
+    }
+
+    /// The entry that it cannot apply, if there is one.
+    pub fn blocked(&self) -> Option<&Blocked> {
+        self.blocked.as_ref()
+    }
+
+    /// True if its records are the state at no index, so that no snapshot may show them.
+    #[inline]
+    pub fn is_torn(&self) -> bool {
+        self.blocked.as_ref().is_some_and(|blocked| blocked.is_torn)
+    }
+
+    /// Applies nothing until [`Writer::restore`], because the state before this entry is lost.
+    pub fn block_until_restore(&mut self, index: Index) {
+        self.block(index, Vec::new(), true);
+    }
+
+    #[cold]
+    fn block(&mut self, index: Index, keys: Vec<Key>, is_torn: bool) -> ApplyError {
+        self.blocked = Some(Blocked { index, keys, is_torn });
+        self.store.blocked.write().clone_from(&self.blocked);
+        ApplyError::Unreadable { index }
+    }
+
+    fn unblock(&mut self) {
+        if self.blocked.take().is_some() {
+            *self.store.blocked.write() = None;
+        }
+    }
+
+    #[inline]
+    fn apply_loaded(
+        &mut self,
+        entry: &Entry,
+        want_outcomes: bool,
+        throttle: Option<Throttle<'_>>,
+    ) -> Result<Applied, ApplyError> {
         self.changes.begin(entry.index);
         let applied = match &entry.payload {
             Payload::Noop => Applied::Nothing,
@@ -443,6 +522,7 @@ impl Writer {
 
     /// A snapshot for the node's own disk, which knows the keys changed since the previous one.
     pub fn snapshot_with_changes(&mut self) -> Snapshot {
+        assert!(!self.is_torn(), "no snapshot may hold half of an entry");
         let changed_keys = self.ledger.changed_keys.take();
         self.note_changed_keys();
         Snapshot { changed_keys, ..self.snapshot() }
@@ -491,6 +571,7 @@ impl Writer {
             self.ledger.parts.totals.entry(database).or_default();
         }
         self.store.due.note_all(&slots, |record| self.ledger.note_restored(record));
+        self.store.publish_residency(&self.ledger);
         // Before the locks are released: no reader takes a restored key for a live one.
         let publish = || {
             *self.store.scripts.write() = scripts;
@@ -506,6 +587,7 @@ impl Writer {
         let (slots, _) = self.store.following.replace(source, replace);
         (self.applied, self.founding, self.members) = (meta, founding, members);
         *self.store.completions.write() = completions;
+        self.unblock();
         self.changes.begin(meta.index);
         self.changes.notify(Modification::Load);
         self.feed_indexes();

@@ -61,8 +61,8 @@ pub use outcome::{
 };
 pub use program::{COMMIT, VERSION, full_version};
 pub use record::{
-    COLD_LEN_MIN, Key, PagedValue, Record, SharedBytes, Value, ValueSource, Write, Writes,
-    decode_writes, encode_writes, share_writes,
+    COLD_LEN_MIN, Key, Record, SharedBytes, Value, Write, Writes, decode_writes, encode_writes,
+    share_writes,
 };
 pub use source::{LinkStatus, Progress, Source};
 pub use topic::{Publication, Relayed, SentinelChannel, TopicKind};

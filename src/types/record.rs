@@ -20,7 +20,7 @@ mod stub;
 
 pub use codec::{decode_writes, encode_writes, share_writes};
 pub use shared::SharedBytes;
-pub use stub::{COLD_LEN_MIN, PagedValue, ValueSource};
+pub use stub::COLD_LEN_MIN;
 
 use std::fmt;
 use std::iter;
@@ -507,7 +507,7 @@ impl Record {
     /// # Panics
     /// If the value is no large object.
     pub fn change_object<T>(&mut self, change: impl FnOnce(&mut Object) -> T) -> T {
-        if self.is_shared() || self.source().is_some() {
+        if self.is_shared() || self.block().is_some() {
             self.unshare();
         }
         self.0.with_arc_mut(|arc| {

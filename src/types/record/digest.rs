@@ -23,7 +23,7 @@ impl Record {
 
     /// The digest, if the record has kept it.
     pub fn known_digest(&self) -> Option<u64> {
-        match self.source() {
+        match self.block() {
             Some(_) => Some(self.digest()),
             None => self.long_text()?.digest.get().copied(),
         }

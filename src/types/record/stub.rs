@@ -12,8 +12,6 @@
 //! A stub answers all questions about metadata. Methods that return a value of their own load it,
 //! and [raise](cold::raise) a failure. Methods that would borrow the value panic.
 
-use std::any::Any;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU16};
 
 use bytes::BufMut;
@@ -29,25 +27,10 @@ use crate::values::{CollectionRef, ObjectRef, ObjectType};
 /// A shorter value is not worth a stub.
 pub const COLD_LEN_MIN: usize = 256;
 
-/// The place of a value on disk.
-#[derive(Clone)]
-pub enum ValueSource {
-    /// One block holds the string, or the encoding of the object.
-    Block(BlockRef),
-    /// The value lies in several blocks, but is loaded whole.
-    Paged(Arc<dyn PagedValue>),
-}
-
-/// A value in several blocks. `storage` implements it.
-pub trait PagedValue: Any + Send + Sync {
-    /// The plain record with this value, and with the key, version and expiry of `stub`.
-    fn load(&self, stub: &Record) -> Result<Record, Unreadable>;
-}
-
 /// The fields that each stub has. The others stand behind its key, in a *tail* of 64-bit words: two
 /// for an object, two more if its fields expire, and last the expiry of the key.
 pub(super) struct Stub {
-    source: ValueSource,
+    block: BlockRef,
     pub version: Version,
     pub digest: u64,
     /// The length of the value's encoding.
@@ -73,7 +56,7 @@ const TAIL_LEN_MAX: usize = 5 * WORD_LEN;
 /// The fields of a clean record. The notes on its use are those of `plain`.
 pub(super) struct Clean {
     pub plain: Record,
-    source: ValueSource,
+    block: BlockRef,
     pub digest: u64,
 }
 
@@ -139,12 +122,12 @@ impl Record {
         }
     }
 
-    /// The place on disk of the value of a stub or a clean record.
+    /// The block of a stub or a clean record. It holds the string, or the encoding of the object.
     #[inline]
-    pub fn source(&self) -> Option<&ValueSource> {
+    pub fn block(&self) -> Option<&BlockRef> {
         match self.head() {
-            Head::Stub(stub) => Some(&stub.source),
-            Head::Clean(clean) => Some(&clean.source),
+            Head::Stub(stub) => Some(&stub.block),
+            Head::Clean(clean) => Some(&clean.block),
             Head::Flat { .. } | Head::Apart(_) => None,
         }
     }
@@ -158,13 +141,8 @@ impl Record {
     /// Reads the plain record of a stub from the disk. Any other record is cloned.
     pub fn load(&self) -> Result<Record, Unreadable> {
         let Head::Stub(stub) = self.head() else { return Ok(self.clone()) };
-        let loaded = match &stub.source {
-            ValueSource::Paged(paged) => paged.load(self)?,
-            ValueSource::Block(block) => {
-                let decoded = self.decode_block(stub, &block.read()?);
-                decoded.map_err(|malformed| block.damaged(&malformed.to_string()))?
-            }
-        };
+        let decoded = self.decode_block(stub, &stub.block.read()?);
+        let loaded = decoded.map_err(|malformed| stub.block.damaged(&malformed.to_string()))?;
         loaded.copy_access_of(self);
         Ok(loaded)
     }
@@ -189,31 +167,31 @@ impl Record {
         self.load().unwrap_or_else(|failure| cold::raise(failure))
     }
 
-    /// The stub of a record whose value lies at `source`. It reads no disk.
+    /// The stub of a record whose value lies in `block`. It reads no disk.
     ///
     /// # Panics
     /// On a tombstone, and on a value whose encoding has 4 GiB or more.
-    pub fn to_stub(&self, source: ValueSource) -> Record {
+    pub fn to_stub(&self, block: BlockRef) -> Record {
         let mut bytes = Vec::with_capacity(self.key().len() + TAIL_LEN_MAX);
         bytes.extend_from_slice(self.key());
         let tail_len = self.put_tail(&mut bytes);
         let (version, digest, len) = (self.version(), self.digest(), self.stub_len());
         let (accessed_after, frequency) = Default::default();
-        let stub = Stub { source, version, digest, len, accessed_after, frequency, tail_len };
+        let stub = Stub { block, version, digest, len, accessed_after, frequency, tail_len };
         let stub = Record(ThinArc::from_header_and_slice(Head::Stub(Box::new(stub)), &bytes));
         stub.copy_access_of(self);
         stub
     }
 
-    /// The clean record with the source of this one and the value of `resident`. Both must be the
+    /// The clean record with the block of this one and the value of `resident`. Both must be the
     /// [same](Record::is_same) record.
     ///
     /// # Panics
     /// If this record is plain, or if `resident` is a stub.
     pub fn with_resident(&self, resident: Record) -> Record {
         assert!(!resident.is_stub(), "a clean record has its value in memory");
-        let source = self.source().expect("a plain record has no source").clone();
-        let clean = Clean { plain: resident.plain().clone(), source, digest: self.digest() };
+        let block = self.block().expect("a plain record has no block").clone();
+        let clean = Clean { plain: resident.plain().clone(), block, digest: self.digest() };
         Record(ThinArc::from_header_and_slice(Head::Clean(Box::new(clean)), self.key()))
     }
 
@@ -225,7 +203,7 @@ impl Record {
             || self.version() == other.version() && self.digest() == other.digest()
     }
 
-    /// Appends the metadata of its stub, without version, code, key and source: digest u64, length
+    /// Appends the metadata of its stub, without version, code, key and block: digest u64, length
     /// of the value u32, and the tail behind its length u8.
     pub fn encode_stub(&self, out: &mut Vec<u8>) {
         out.put_u64_le(self.digest());
@@ -240,7 +218,7 @@ impl Record {
         version: Version,
         key: &[u8],
         code: u8,
-        source: ValueSource,
+        block: BlockRef,
         reader: &mut Reader<'_>,
     ) -> Result<Record, Malformed> {
         let (digest, len, tail_len) =
@@ -251,7 +229,7 @@ impl Record {
             return Err(Malformed("stub"));
         }
         let (accessed_after, frequency) = (0.into(), FREQUENCY_OF_NEW.into());
-        let stub = Stub { source, version, digest, len, accessed_after, frequency, tail_len };
+        let stub = Stub { block, version, digest, len, accessed_after, frequency, tail_len };
         let bytes = if tail.is_empty() { key } else { &[key, tail].concat() };
         let record = Record(ThinArc::from_header_and_slice(Head::Stub(Box::new(stub)), bytes));
         if record.code() == code { Ok(record) } else { Err(Malformed("type of a stub")) }

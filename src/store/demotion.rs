@@ -1,0 +1,94 @@
+//! Changes where a value lives: adoption, demotion, promotion and healing.
+//!
+//! The writer exchanges a key's record for the [same](Record::is_same) record in another form,
+//! between two entries. So no total and no digest changes, and no event fires. Other threads have
+//! prepared most of these records, and the key may have been written or flushed since. Then nothing
+//! happens.
+
+use super::Store;
+use super::slot::slot_of;
+use super::writer::Writer;
+use crate::types::Record;
+use crate::values::Collection;
+
+impl Store {
+    /// The record that the log has applied to a key: also a stub, a tombstone or an expired one.
+    pub fn stored(&self, key: &[u8]) -> Option<Record> {
+        self.slots[slot_of(key)].read().base.get(key).cloned()
+    }
+
+    /// Calls `visit` with each such record of a slot, in any order. The writer waits meanwhile.
+    pub fn visit_slot(&self, slot: usize, visit: &mut dyn FnMut(&Record)) {
+        self.slots[slot].read().base.iter().for_each(visit);
+    }
+}
+
+impl Writer {
+    /// Takes the stubs of the values that a snapshot has written or moved. Resident values stay in
+    /// memory, and are clean from now on.
+    pub fn adopt(&mut self, stubs: &[Record]) {
+        for stub in stubs {
+            let Some(held) = self.unchanged(stub) else { continue };
+            let new = if held.is_cold() { stub.clone() } else { stub.with_resident(held.clone()) };
+            self.exchange(held, new);
+        }
+    }
+
+    /// Drops the value of a clean record from memory. Returns the bytes that this frees, once no
+    /// snapshot and no reader holds the value.
+    pub fn demote(&mut self, key: &[u8]) -> u64 {
+        let Some(held) = self.store.stored(key).filter(Record::is_clean) else { return 0 };
+        let block = held.block().filter(|_| !self.store.must_stay_resident(&held));
+        let Some(stub) = block.map(|block| held.to_stub(block.clone())) else { return 0 };
+        let freed = (held.value_weight() + held.stub_bytes()).saturating_sub(stub.stub_bytes());
+        self.exchange(held, stub);
+        freed as u64
+    }
+
+    /// Keeps a value in memory that a reader has loaded. False unless its key still has its stub.
+    pub fn promote(&mut self, loaded: Record) -> bool {
+        let Some(stub) = self.unchanged(&loaded).filter(Record::is_stub) else { return false };
+        let clean = stub.with_resident(loaded);
+        self.exchange(stub, clean);
+        true
+    }
+
+    /// Lets `change` demote or promote pages in a clone of a large collection, while no slot is
+    /// locked. False if the key has no such value, or one that must stay resident.
+    pub fn rearrange(&mut self, key: &[u8], change: &mut dyn FnMut(&mut Collection)) -> bool {
+        let is_paged = |it: &Record| it.is_large_object() && !it.is_clean();
+        let Some(held) = self.store.stored(key).filter(is_paged) else { return false };
+        let mut new = held.clone();
+        let is_collection = new.change_object(|it| it.collection_mut().map(change)).is_some();
+        let is_demotion = new.cold_bytes() > held.cold_bytes();
+        if !is_collection || is_demotion && self.store.must_stay_resident(&held) {
+            return false;
+        }
+        self.exchange(held, new);
+        true
+    }
+
+    /// Replaces a damaged value by a peer's copy, which the next snapshot writes. False if the key
+    /// has another version or another digest here.
+    pub fn heal(&mut self, good: Record) -> bool {
+        let Some(held) = self.unchanged(&good) else { return false };
+        self.ledger.note_changed(&good);
+        self.exchange(held, good);
+        true
+    }
+
+    /// The stored record of a key, if it is the same as this one.
+    fn unchanged(&self, record: &Record) -> Option<Record> {
+        self.store.stored(record.key()).filter(|held| held.has_value() && held.is_same(record))
+    }
+
+    fn exchange(&mut self, old: Record, new: Record) {
+        new.copy_access_of(&old);
+        self.ledger.exchange(&old, &new);
+        // Before a reader can find the record: see `Store::has_cold`.
+        self.store.publish_residency(&self.ledger);
+        let mut freed = Vec::new();
+        // Not `Slot::put`: no write has happened, so the overlay stays as it is.
+        drop(self.store.slots[slot_of(old.key())].write().base.put(new, &mut freed));
+    }
+}

@@ -1,0 +1,1 @@
+//! Loads the cold values of writes before the writer needs them.
