@@ -35,6 +35,9 @@ const KEYS_MAX: usize = 1_000;
 /// The most bytes of these keys, beside the last one. A full node must hold them in its log too.
 const BYTES_MAX: usize = 256 << 10;
 
+/// The most bytes of cold hashes that a proposal makes each replica load, beside the last one.
+const LOADED_BYTES_MAX: u64 = 1 << 20;
+
 /// The most records that one search visits, which takes some 0.2 ms.
 const RECORDS_MAX: usize = 20_000;
 
@@ -71,6 +74,15 @@ impl Sweep {
             proposal => proposal,
         }
     }
+}
+
+/// Keeps the keys that need no load, and some cold hashes with expired fields. A damaged hash would
+/// block the log, so its fields wait for repair. Readers miss them all the same.
+fn keep_loadable(keys: &mut Vec<Key>, time: UnixTime, store: &Store) {
+    let mut loaded = 0;
+    keys.retain(|key| {
+        loaded < LOADED_BYTES_MAX && store.load_for_sweep(key, time).map(|it| loaded += it).is_ok()
+    });
 }
 
 impl Sweeper {
@@ -118,6 +130,11 @@ impl Sweeper {
         // Only the source removes keys then. But time must pass, so that readers miss them.
         if store.is_following() {
             (keys, self.was_small) = (Vec::new(), true);
+        } else if store.has_cold() {
+            keep_loadable(&mut keys, time, store);
+            if keys.is_empty() {
+                return Sweep::Sleep(IDLE);
+            }
         }
         let mut commands = Vec::new();
         let mut bytes = 0;

@@ -30,7 +30,7 @@ use crate::types::{
     Database, GroupId, Index, Key, KeyType, NodeId, Outcome, Publication, Record, UnixTime, Value,
     Version, WorkingMemory,
 };
-use crate::values::{Kind, ObjectType};
+use crate::values::{Collection, Kind, ObjectType, cold};
 
 const STREAM: Option<KeyType> = Some(KeyType::Object(ObjectType::Collection(Kind::Stream)));
 
@@ -345,9 +345,11 @@ impl Changes {
     }
 
     /// The key of a record, with its value or with the edits that have made it.
-    fn news(&self, event: Event, record: &Record) -> (Key, Option<Value>, Option<Value>) {
+    fn news(&mut self, event: Event, record: &Record) -> (Key, Option<Value>, Option<Value>) {
         let is_new = self.edits.is_empty() && !matches!(event, Event::Expire | Event::Persist);
         if is_new || record.is_text() || !record.has_value() {
+            let resident = record.is_cold().then(|| self.load_for_feed(record));
+            let record = resident.as_ref().unwrap_or(record);
             let value = record.share_value().or_else(|| record.share_object());
             return (record.share_key(), value, None);
         }
@@ -356,6 +358,25 @@ impl Changes {
         let edits = (!self.edits.is_empty()).then_some(&self.edits[..]);
         let edited = Record::new(Version::default(), record.key(), edits);
         (edited.share_key(), None, edited.share_value())
+    }
+
+    /// A resident copy of a cold record, because client loops read the feed. If there can be none,
+    /// the changes lose their values, and this returns only the key.
+    #[cold]
+    fn load_for_feed(&mut self, record: &Record) -> Record {
+        let load = || {
+            let mut copy = record.clone().loaded();
+            if copy.is_partly_cold() {
+                copy.change_object(|object| object.collection_mut().map(Collection::promote));
+            }
+            copy
+        };
+        let fits = !self.are_bare && record.value_weight() <= self.bytes_max.max(LONG_EDITS_LEN);
+        if fits && let Ok(copy) = cold::catch(load) {
+            return copy;
+        }
+        self.make_bare();
+        Record::new(record.version(), record.key(), None)
     }
 
     /// Notes that an eventual write, which only this node may have shown, has given way to a

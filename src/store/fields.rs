@@ -16,10 +16,15 @@ use crate::types::{Expiry, Record};
 
 /// The most fields that one sweep removes, of all its keys together. The store needs some ten
 /// milliseconds for them.
-pub(super) const FIELDS_MAX: usize = 4_000;
+const FIELDS_MAX: usize = 4_000;
 
 /// The most bytes of the names that are removed at once, beside one name of any length.
 const BYTES_MAX: usize = 1 << 20;
+
+/// The most fields that a sweep of this many keys removes from each.
+pub(super) fn fields_per_key(keys: usize) -> usize {
+    (FIELDS_MAX / keys).max(1)
+}
 
 impl Batch<'_> {
     /// Removes expired fields of one of the `count` keys of a sweep. The leader finds the key again
@@ -27,7 +32,7 @@ impl Batch<'_> {
     pub fn sweep_fields(&mut self, key: &[u8], count: usize) {
         // The copy of a slot that is being handed over must stay equal to the slot.
         if self.layout.as_ref().is_none_or(|layout| layout.serves(slot_number(key))) {
-            self.remove_expired(key, Vec::new(), (FIELDS_MAX / count).max(1));
+            self.remove_expired(key, Vec::new(), fields_per_key(count));
         }
     }
 

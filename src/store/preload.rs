@@ -1,1 +1,352 @@
 //! Loads the cold values of writes before the writer needs them.
+//!
+//! | who loads | when | a value cannot be read |
+//! |---|---|---|
+//! | the client's node | before it proposes | the client gets an error, and nothing is logged |
+//! | each replica's readers | when the entry is appended, or replayed | nothing happens yet |
+//! | the writer | before it changes anything | it is [blocked](super::Blocked) until repair |
+//!
+//! A plan looks at the records as they are before the first of its commands. So it may miss a page
+//! that a later command reaches. The writer then loads that page in the middle of the entry.
+
+use std::sync::Arc;
+
+use super::Store;
+use super::fields::fields_per_key;
+use super::loaded_values::LoadedValue;
+use super::slot::slot_of;
+use super::swap::may_swap;
+use crate::commands::{Command, EnvelopeKind, Need, Scope, Scripted};
+use crate::types::groups::{Action, GroupStep};
+use crate::types::{Database, Entry, Key, KeyState, Payload, Record, UnixTime};
+use crate::values::cold::{self, Unreadable};
+
+/// A plan loads at most `maxmemory` divided by this. The log refuses a write that needs more.
+const PLAN_PARTS: u64 = 4;
+
+/// The values that wait for their entries take at most `maxmemory` divided by this.
+const WAITING_PARTS: u64 = 16;
+
+/// Stands for a `maxmemory` that is smaller, or not set.
+const MEMORY_MIN: u64 = 64 << 20;
+
+/// No valid command lies in more envelopes.
+const DEPTH_MAX: usize = 4;
+
+/// The cold values of some commands. Those that were loaded stay in memory while this exists.
+#[derive(Default)]
+pub struct Loads {
+    pub(super) loads: Vec<Load>,
+    bytes: u64,
+}
+
+/// The reads of the disk for one key.
+#[derive(Clone)]
+pub(super) struct Load {
+    /// A stub's key, or a copy: a share of a collection would end its edits in place.
+    key: Key,
+    target: Target,
+}
+
+#[derive(Clone)]
+enum Target {
+    /// The value of a stub, for a write.
+    Value(Arc<LoadedValue>),
+    /// The value of a stub, for a read among writes. That read reports a failure by itself.
+    ValueToRead(Arc<LoadedValue>),
+    /// The pages that this encoded command edits at this time. They stay in their tree.
+    Pages(Arc<[u8]>, UnixTime),
+    /// The pages of this many fields that have expired at this time.
+    ExpiredFields(usize, UnixTime),
+    /// All elements of a collection. Like the following targets, they are only checked.
+    Elements,
+    /// All stubs of a database.
+    Database(Database),
+    /// The values that the patterns of this encoded SORT name.
+    Patterns(Arc<[u8]>),
+}
+
+impl Store {
+    /// The loads for encoded commands that are about to be proposed, unless they need none. It
+    /// reads no disk.
+    #[inline]
+    pub fn plan_loads(&self, commands: &[u8]) -> Option<Loads> {
+        if !self.has_cold() {
+            return None;
+        }
+        let mut planner = Planner::new(self, self.time(), false);
+        planner.commands(commands);
+        Some(planner.plan).filter(|plan| !plan.loads.is_empty())
+    }
+
+    /// Loads what the removal of a key's expired fields needs at `time`. Returns about the bytes.
+    pub fn load_for_sweep(&self, key: &[u8], time: UnixTime) -> Result<u64, Unreadable> {
+        let mut planner = Planner::new(self, time, false);
+        planner.expired_fields(key, fields_per_key(1));
+        let bytes = planner.plan.bytes;
+        planner.plan.run(self).map(|_| bytes)
+    }
+
+    /// The most memory of values that are loaded for entries which are not applied yet.
+    pub(super) fn waiting_bytes_max(&self) -> u64 {
+        self.memory_max().max(MEMORY_MIN) / WAITING_PARTS
+    }
+}
+
+impl Loads {
+    /// The loads for the writes of an entry.
+    pub(super) fn of_entry(store: &Store, entry: &Entry) -> Loads {
+        let Payload::Batch { stamp, proposal } = &entry.payload else { return Loads::default() };
+        let mut planner = Planner::new(store, store.time().max(stamp.time), true);
+        planner.commands(&proposal.commands);
+        planner.plan
+    }
+
+    /// The memory of the whole values that it loads.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Reads the disk. The writer finds the values for as long as the result exists, unless too
+    /// many wait for it already.
+    pub fn run(self, store: &Store) -> Result<Loads, Unreadable> {
+        self.loads.iter().try_for_each(|load| load.run(store))?;
+        Ok(if store.loaded.bytes() > store.waiting_bytes_max() { Loads::default() } else { self })
+    }
+
+    /// Reads the disk, and returns the keys for which that has failed.
+    pub(super) fn unreadable_keys(&self, store: &Store) -> Vec<Key> {
+        let mut keys: Vec<Key> = Vec::new();
+        for load in &self.loads {
+            if !keys.contains(&load.key) && load.run(store).is_err() {
+                keys.push(load.key[..].into());
+            }
+        }
+        keys
+    }
+}
+
+impl std::fmt::Debug for Loads {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Loads").field("bytes", &self.bytes).finish_non_exhaustive()
+    }
+}
+
+impl Load {
+    /// False if another thread has done it, or is doing it.
+    pub fn is_missing(&self) -> bool {
+        if let Target::Value(value) = &self.target { value.is_missing() } else { true }
+    }
+
+    pub fn run(&self, store: &Store) -> Result<(), Unreadable> {
+        match &self.target {
+            Target::Value(value) => value.get(store).map(drop),
+            Target::ValueToRead(value) => value.get(store).map(drop).or(Ok(())),
+            Target::Database(database) => {
+                let records =
+                    store.applied_view(store.time()).live_records(*database, store.time());
+                records.iter().try_for_each(|record| record.load().map(drop))
+            }
+            Target::Patterns(command) => cold::catch(|| check_patterns(store, command)),
+            Target::Pages(..) | Target::ExpiredFields(..) | Target::Elements => {
+                cold::catch(|| self.load_pages(store))
+            }
+        }
+    }
+
+    fn load_pages(&self, store: &Store) {
+        let record = store.stored(&self.key).filter(Record::is_partly_cold);
+        let Some(held) = record.as_ref().and_then(Record::collection) else { return };
+        match &self.target {
+            Target::Pages(command, now) => {
+                let Some(Ok(command)) = Command::decode_all(command).next() else { return };
+                command.needs(&mut |key, need| {
+                    if let Need::Edit(edit) = need
+                        && *key == *self.key
+                        && edit.properties().kind == held.kind()
+                    {
+                        edit.load(held, *now, store.working_memory());
+                    }
+                });
+            }
+            Target::ExpiredFields(count, now) => {
+                for (name, _) in held.deadlines_from(0).take(held.expired(now.0).min(*count)) {
+                    held.has(name);
+                }
+            }
+            _ => held.windows(0..held.count(), false).for_each(drop),
+        }
+    }
+}
+
+/// Runs a SORT for its reads of the disk alone.
+fn check_patterns(store: &Store, command: &[u8]) {
+    let Some(Ok(Command::Sort(sort))) = Command::decode_all(command).next() else { return };
+    let live = |key: &[u8]| store.stored(key).filter(|record| record.is_live(store.time()));
+    // Any other failure is an outcome, which the log decides.
+    let _ = sort.sorted(store.measured_headroom(), &mut |key, _| Ok(live(key).map(Record::loaded)));
+}
+
+/// Finds the loads of commands, without reading the disk.
+struct Planner<'s> {
+    store: &'s Store,
+    /// A key that has expired by this time needs no load.
+    now: UnixTime,
+    /// True for an entry. Otherwise the commands can still be refused, and their client waits here.
+    is_logged: bool,
+    depth: usize,
+    bytes_max: u64,
+    plan: Loads,
+}
+
+impl<'s> Planner<'s> {
+    fn new(store: &'s Store, now: UnixTime, is_logged: bool) -> Planner<'s> {
+        let bytes_max = store.memory_max().max(MEMORY_MIN) / PLAN_PARTS;
+        Planner { store, now, is_logged, depth: 0, bytes_max, plan: Loads::default() }
+    }
+
+    fn commands(&mut self, commands: &[u8]) {
+        if self.depth <= DEPTH_MAX {
+            self.depth += 1;
+            Command::decode_all(commands).map_while(Result::ok).for_each(|it| self.command(&it));
+            self.depth -= 1;
+        }
+    }
+
+    /// Plans commands that run at another time than their entry.
+    fn commands_at(&mut self, commands: &[u8], time: UnixTime) {
+        let now = std::mem::replace(&mut self.now, time);
+        self.commands(commands);
+        self.now = now;
+    }
+
+    fn command(&mut self, command: &Command<'_>) {
+        self.undeclared(command);
+        match (command, command.scope()) {
+            (_, Scope::Envelope(EnvelopeKind::Transaction(inner))) => self.commands(inner),
+            // Only the source expires keys.
+            (_, Scope::Envelope(EnvelopeKind::Source(inner))) => {
+                self.commands_at(inner, UnixTime(0))
+            }
+            (Command::Foreign(foreign), _) => self.commands(foreign.commands),
+            (Command::Group(group), _) => self.group_step(&group.step),
+            // Other replicas skip a read.
+            _ if self.is_logged && !command.is_write() => {}
+            _ => command.needs(&mut |key, need| self.need(command, key, need)),
+        }
+    }
+
+    fn group_step(&mut self, step: &GroupStep) {
+        let step = match step {
+            GroupStep::Scripts { effects, .. } => return self.commands(effects),
+            GroupStep::Transaction(step) => step,
+            _ => return,
+        };
+        match &step.action {
+            Action::Prepare { branch, .. } | Action::Commit { branch, .. } => {
+                branch.read_set.iter().for_each(|(key, state)| self.state(key, *state));
+                self.commands(&branch.effects);
+            }
+            // Nothing may refuse these, so only their entry needs a plan.
+            Action::Finish { is_committed: true } | Action::Salvage if self.is_logged => {
+                let prepared = self.store.hold_locks().prepared_effects(step.id);
+                if let Some((effects, time)) = prepared {
+                    self.commands_at(&effects, time);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Plans the loads that follow from the records, so that no command can declare them.
+    fn undeclared(&mut self, command: &Command<'_>) {
+        match command {
+            Command::DeleteExpired(sweep) => {
+                for key in &sweep.keys {
+                    self.expired_fields(key, fields_per_key(sweep.keys.len()));
+                }
+            }
+            Command::Watch(watch) => watch.keys.iter().for_each(|key| self.expired_fields(key, 0)),
+            Command::Scripted(Scripted::Effects { watched, .. }) => {
+                watched.iter().for_each(|(key, state)| self.state(key, *state));
+            }
+            // The following checks keep no value, so they would only slow the writer down.
+            _ if self.is_logged => {}
+            Command::SwapDb(swap) if may_swap(swap.databases.map(|it| self.store.stats_of(it))) => {
+                swap.databases.iter().for_each(|it| self.push(b"", Target::Database(*it)));
+            }
+            Command::Sort(sort) if sort.has_patterns() && command.is_write() => {
+                self.push(sort.key, Target::Patterns(encoded(command)));
+            }
+            _ => {}
+        }
+    }
+
+    fn need(&mut self, command: &Command<'_>, key: &[u8], need: Need<'_>) {
+        let Some(record) = self.cold(key) else { return };
+        if record.is_stub() {
+            let target = if command.is_write() { Target::Value } else { Target::ValueToRead };
+            return self.stub(&record, target);
+        }
+        let Some(held) = record.collection().filter(|_| command.is_write()) else { return };
+        match need {
+            Need::Edit(edit)
+                if edit.properties().kind == held.kind()
+                    && !edit.is_loaded(held, self.now, self.store.working_memory())
+                    && edit.loaded_bytes_max(held) <= self.bytes_max =>
+            {
+                self.push(key, Target::Pages(encoded(command), self.now));
+            }
+            Need::Value if !self.is_logged && held.cold_bytes() as u64 <= self.bytes_max => {
+                self.push(key, Target::Elements);
+            }
+            _ => {}
+        }
+    }
+
+    /// Plans the comparison of a key with a state.
+    fn state(&mut self, key: &[u8], state: KeyState) {
+        if matches!(state, KeyState::Content(..))
+            && let Some(stub) = self.cold(key).filter(Record::is_stub)
+        {
+            self.stub(&stub, Target::Value);
+        }
+    }
+
+    /// Plans a look at the expired fields of a hash, and the removal of up to `count` of them.
+    fn expired_fields(&mut self, key: &[u8], count: usize) {
+        match self.cold(key).filter(|hash| hash.has_expired_fields(self.now)) {
+            Some(stub) if stub.is_stub() => self.stub(&stub, Target::Value),
+            Some(_) if count > 0 => self.push(key, Target::ExpiredFields(count, self.now)),
+            _ => {}
+        }
+    }
+
+    /// The record of a key that exists, if its value is cold.
+    fn cold(&self, key: &[u8]) -> Option<Record> {
+        let slot = self.store.slots[slot_of(key)].read();
+        slot.base.get(key).filter(|it| it.is_cold() && it.is_live(self.now)).cloned()
+    }
+
+    fn stub(&mut self, stub: &Record, target: fn(Arc<LoadedValue>) -> Target) {
+        // Commands in a row often name one key, whose value must count only once.
+        let is_same = |last: &Load| last.key.record_address() == stub.address();
+        let is_repeated = self.plan.loads.last().is_some_and(is_same);
+        let bytes = self.plan.bytes + if is_repeated { 0 } else { stub.value_weight() as u64 };
+        if bytes <= self.bytes_max {
+            self.plan.bytes = bytes;
+            let target = target(self.store.loaded.entry(stub));
+            self.plan.loads.push(Load { key: stub.share_key(), target });
+        }
+    }
+
+    fn push(&mut self, key: &[u8], target: Target) {
+        self.plan.loads.push(Load { key: key.into(), target });
+    }
+}
+
+fn encoded(command: &Command<'_>) -> Arc<[u8]> {
+    let mut bytes = Vec::new();
+    command.encode(&mut bytes);
+    bytes.into()
+}

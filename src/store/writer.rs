@@ -318,7 +318,7 @@ impl Writer {
     /// Loads the cold values that the writes of the next entry need.
     #[inline(never)]
     fn preload(&mut self, entry: &Entry) -> Result<Loads, ApplyError> {
-        let mut loads = Loads::of_entry(&self.store, entry);
+        let loads = Loads::of_entry(&self.store, entry);
         let keys = loads.unreadable_keys(&self.store);
         if !keys.is_empty() {
             return Err(self.block(entry.index, keys, false));

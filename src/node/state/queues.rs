@@ -23,7 +23,7 @@ use crate::replica::{Alarm, Envelope, JobNo, WalRecord};
 use crate::service::ApplyWork;
 use crate::service::groups::BackupId;
 use crate::store::{Garbage, Resolution, Snapshot, StateDigest};
-use crate::types::{Index, NodeId, Rejected, SnapshotMeta};
+use crate::types::{Entry, Index, NodeId, Record, Rejected, SnapshotMeta};
 use crate::wal::{FileDisk, SpareJob};
 
 /// Work for the thread that owns the log.
@@ -51,6 +51,10 @@ pub enum WalWork {
 pub enum ApplyJob {
     /// A decision of the replica.
     Work(ApplyWork),
+    /// Start loading the cold values of these entries, which the log has just appended.
+    Appended(Vec<Entry>),
+    /// Put these copies in the place of damaged values. Then try a blocked entry again.
+    Heal(Vec<Record>),
     /// Take a snapshot for a backup of this group, and watch the memory while it is held.
     BackUp(Sender<Result<(Snapshot, SnapshotHold), Rejected>>),
     /// Take a snapshot for a backup of all groups.

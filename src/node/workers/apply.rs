@@ -2,6 +2,9 @@
 //! entries in order, and sends each outcome to the client of this node that waits for it. A client
 //! is woken once for its whole pipeline. (Eventual writes reach the store's overlay on the thread
 //! whose turn stamped or received them.)
+//!
+//! If an entry needs a value that the disk cannot give, the thread holds all later entries back. It
+//! goes on when repair has healed the value, or has brought a peer's state.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -23,11 +26,13 @@ use crate::node::threading::stop::Fatal;
 use crate::replica::Input;
 use crate::service::groups::GroupInput;
 use crate::service::{
-    Answer, Answers, ApplyWork, ChangeSource, Consequence, ParkedReads, consequence,
+    Answer, Answers, ApplyWork, ChangeSource, Consequence, HeldWork, ParkedReads, consequence,
     other_proposer, own_request, stale_after,
 };
-use crate::store::{Applied, Change, Snapshot, StateDigest, WaitFor, Writer};
-use crate::types::{Entry, Evictable, Index, Level, Members, NodeId, Rejected, RequestId};
+use crate::store::{
+    Applied, ApplyError, Change, LookAhead, Snapshot, StateDigest, WaitFor, Writer,
+};
+use crate::types::{Entry, Evictable, Index, Level, Members, NodeId, Record, Rejected, RequestId};
 
 /// The warning about the writes that [`Store::late`](crate::store::Store::late) counts.
 const LATE_WRITES: &str = "Eventual writes to missing keys were refused, because they are older \
@@ -56,6 +61,8 @@ pub fn run(
         log: shared.log_reader.clone(),
         done: Vec::new(),
         failed: false,
+        held: HeldWork::default(),
+        look_ahead: LookAhead::default(),
         noted: None,
         digest: Weak::new(),
         snapshots: RunningSnapshots::default(),
@@ -73,6 +80,10 @@ pub fn run(
             ApplyJob::Stop => break,
             ApplyJob::RefuseReads => reads.refuse_all(&mut answers),
             ApplyJob::BackUp(reply_to) => _ = reply_to.send(applier.snapshot_for_backup()),
+            ApplyJob::Appended(entries) => applier.load_ahead(&entries),
+            ApplyJob::Heal(records) => applier.heal(records),
+            // Without this group's part the backup times out.
+            ApplyJob::TakeSnapshot(_) if applier.writer.is_torn() => {}
             ApplyJob::TakeSnapshot(id) => {
                 let snapshot = Box::new(applier.writer.snapshot());
                 shared.groups.give(GroupInput::SnapshotTaken(id, snapshot));
@@ -84,14 +95,11 @@ pub fn run(
                 reads.park(shared.clock.now(), index, reply_to, &mut answers);
             }
             ApplyJob::Work(ApplyWork::RefuseReads(reason)) => reads.refuse(reason, &mut answers),
-            ApplyJob::Work(work) => {
-                applier.apply(work);
-                indexer::note_backlogs(shared);
-                // The state will never reach the log's end, so no parked read can ever be granted.
-                if applier.failed {
-                    reads.refuse_all(&mut answers);
-                }
-            }
+            ApplyJob::Work(work) => applier.apply_or_hold(work),
+        }
+        // The state will never reach the log's end, so no parked read can ever be granted.
+        if applier.failed {
+            reads.refuse_all(&mut answers);
         }
         // Do this after each job, because a read may wait for an index that is already applied.
         reads.wake(applier.writer.applied().index, &mut answers);
@@ -113,6 +121,8 @@ struct Applier<'a> {
     done: Vec<(RequestId, Answer)>,
     /// True after an entry could not be applied. The node is about to stop.
     failed: bool,
+    held: HeldWork,
+    look_ahead: LookAhead,
     /// The feature level in the directory's identity.
     noted: Option<Level>,
     /// The latest digest that the snapshot thread still computes.
@@ -133,6 +143,32 @@ struct Subscribers {
 }
 
 impl Applier<'_> {
+    fn apply_or_hold(&mut self, work: ApplyWork) {
+        if let Some(work) = self.held.admit(work, &self.writer) {
+            self.apply(work);
+            indexer::note_backlogs(self.shared);
+        }
+    }
+
+    /// Replaces damaged values, and goes on with the work that they have held up.
+    fn heal(&mut self, records: Vec<Record>) {
+        records.into_iter().for_each(|good| _ = self.writer.heal(good));
+        while let Some(work) = self.held.retry(&self.writer) {
+            self.apply(work);
+            if self.writer.blocked().is_some() {
+                break;
+            }
+        }
+        indexer::note_backlogs(self.shared);
+    }
+
+    /// Lets the reader threads load the cold values of these entries.
+    fn load_ahead(&mut self, entries: &[Entry]) {
+        for job in self.look_ahead.plan(&self.shared.store, entries) {
+            self.shared.readers.submit(job, Box::new(|| ()));
+        }
+    }
+
     fn apply(&mut self, work: ApplyWork) {
         // Later entries must not be applied to a state that lacks an earlier one.
         if self.failed {
@@ -172,6 +208,8 @@ impl Applier<'_> {
             ApplyWork::Restore(snapshot) => {
                 let subscribers = self.subscribe();
                 let replaced = Box::new(self.writer.restore(*snapshot));
+                self.held.clear().iter().for_each(|_| core.step([Input::SnapshotFailed]));
+                self.look_ahead = LookAhead::default();
                 // Freeing a large state takes long, so leave it to the snapshot thread.
                 let _ = self.snapshot_work.send(SnapshotWork::Discard(replaced));
                 self.publish_changes(subscribers, None);
@@ -195,7 +233,7 @@ impl Applier<'_> {
 
     /// Takes a snapshot, unless the state is incomplete.
     fn snapshot_for_backup(&mut self) -> Result<(Snapshot, SnapshotHold), Rejected> {
-        if self.failed {
+        if self.failed || self.writer.is_torn() {
             return Err(Rejected::Stopping);
         }
         if self.shared.store.is_copying() {
@@ -346,6 +384,9 @@ impl Applier<'_> {
             if notes_each_entry {
                 start_trace.note_entry(Some(entry.index));
             }
+            if self.shared.store.has_cold() {
+                self.load_ahead(entries);
+            }
             let (own, subscribers) = (own_request(entry, *id, *boot), self.subscribe());
             let users = UserChange::begin(self.shared, entry);
             // Listeners may have heard the messages of older entries before this node started.
@@ -354,6 +395,10 @@ impl Applier<'_> {
             let throttle = |reason: WaitFor<'_>| self.snapshots.throttle(self.shared, &reason);
             // Outcomes cost memory, so collect them only for requests of this process.
             let applied = self.writer.apply_throttled(entry, own.is_some(), Some(&throttle));
+            if let Err(ApplyError::Unreadable { .. }) = applied {
+                self.held.put_back(entries, &self.writer);
+                break;
+            }
             let applied = applied.map_err(|broken| Fatal::Bug(broken.to_string()))?;
             if is_news && matches!(applied, Applied::Merged { late: 1.., .. }) {
                 self.shared.log_limiter.warn(LATE_WRITES);
@@ -389,6 +434,7 @@ impl Applier<'_> {
                 }
             }
         }
+        self.look_ahead.release(&self.shared.store);
         // A panic or a malformed entry leaves its note for the next start.
         start_trace.note_entry(None);
         Ok(begun.elapsed())

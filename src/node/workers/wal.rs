@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, Select, Sender};
 
 use crate::node::process::files::FileWal;
-use crate::node::state::queues::{SnapshotWork, WalWork};
+use crate::node::state::queues::{ApplyJob, SnapshotWork, WalWork};
 use crate::node::state::shared::Shared;
 use crate::node::threading::stop::Fatal;
 use crate::replica::{Envelope, Input, JobNo, WalRecord};
@@ -59,6 +59,7 @@ pub fn run(
             match work_now {
                 WalWork::Job { records, after: messages, job, at } => {
                     shared.core.stages.queue.note(shared.clock.now().since(at));
+                    announce_entries(shared, &records);
                     log.append(&records);
                     for record in &records {
                         if let WalRecord::Entry(Entry { index, .. }) = record {
@@ -122,6 +123,17 @@ pub fn run(
     }
     if let Err(error) = log.close() {
         log::warn!(target: "NodeSync", "The log was not closed cleanly: {error}");
+    }
+}
+
+/// Lets the cold values of new entries load while the log syncs.
+fn announce_entries(shared: &Shared, records: &[WalRecord]) {
+    if shared.store.has_cold() {
+        let entries = records.iter().filter_map(|record| match record {
+            WalRecord::Entry(entry) => Some(entry.clone()),
+            _ => None,
+        });
+        shared.core.send_to_apply(ApplyJob::Appended(entries.collect()));
     }
 }
 

@@ -221,6 +221,12 @@ impl Locks {
         self.holders.contains_key(&id)
     }
 
+    /// The encoded writes of a prepared transaction, and the time at which they run.
+    pub fn prepared_effects(&self, id: TransactionId) -> Option<(Bytes, UnixTime)> {
+        let prepared = self.holders.get(&id)?.prepared.as_ref()?;
+        Some((prepared.effects.clone(), prepared.time))
+    }
+
     /// True if a transaction may neither lock nor commit here any more.
     pub fn has_ended(&self, id: TransactionId) -> bool {
         self.ended.contains(ForeignId { group: id.log, request: id.request, floor: 0 })
