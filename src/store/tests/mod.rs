@@ -27,6 +27,7 @@ mod repeats;
 mod snapshot;
 mod staged;
 mod stress;
+mod stubs;
 mod threads;
 
 use bytes::Bytes;

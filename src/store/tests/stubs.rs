@@ -1,0 +1,282 @@
+//! The writer on cold values: the same results as on resident ones, exact counts, and no outcome
+//! from a failed read.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+use super::*;
+use crate::codec::Reader;
+use crate::commands::{DeleteExpired, Exec, Size};
+use crate::rng::Rng;
+use crate::store::{ApplyError, Blocked, LookAhead, Residency};
+use crate::testing::requests::{encoded, raise_level};
+use crate::types::{Failure, Level, Record};
+use crate::values::cold::{Address, BlockReader, BlockRef, Unreadable, ValueFile};
+
+/// The state of all blocks of a test.
+#[derive(Default)]
+struct Device {
+    reads: AtomicU64,
+    is_broken: AtomicBool,
+}
+
+struct OneBlock(Vec<u8>, Arc<Device>);
+
+impl BlockReader for OneBlock {
+    fn read(&self, _: Address) -> Result<Vec<u8>, String> {
+        self.1.reads.fetch_add(1, Relaxed);
+        if self.1.is_broken.load(Relaxed) { Err("broken".into()) } else { Ok(self.0.clone()) }
+    }
+
+    fn report(&self, _: &Unreadable) {}
+
+    fn count_blocking_read(&self) {}
+
+    fn count_loaded(&self, _: i64) {}
+}
+
+struct Node {
+    writer: Writer,
+    device: Arc<Device>,
+    time: u64,
+}
+
+impl Node {
+    fn new() -> Node {
+        let mut writer = Writer::new();
+        raise_level(&mut writer, Level::NEWEST);
+        writer.want_changes(true);
+        Node { writer, device: Arc::default(), time: 1 }
+    }
+
+    /// A node on which these requests have left only stubs.
+    fn cold(requests: &str) -> Node {
+        let mut node = Node::new();
+        node.run(requests);
+        node.writer.store().base_records().iter().for_each(|record| node.demote(record));
+        node
+    }
+
+    fn stub_of(&self, record: &Record) -> Record {
+        let mut bytes = Vec::new();
+        record.encode_value(&mut bytes);
+        let value = Reader::new(&bytes).bytes("value").unwrap().to_vec();
+        let file = ValueFile::new(0, Box::new(OneBlock(value, Arc::clone(&self.device))));
+        let address = Address { offset: 0, len: 0, plain_len: 0, checksum: 0 };
+        record.to_stub(BlockRef { file, address })
+    }
+
+    fn demote(&mut self, record: &Record) {
+        self.writer.adopt(&[self.stub_of(record)]);
+        self.writer.demote(record.key());
+        assert!(self.stored(record.key()).is_stub());
+    }
+
+    fn stored(&self, key: &[u8]) -> Record {
+        self.writer.store().stored(key).unwrap()
+    }
+
+    fn entry(&self, commands: &[u8]) -> Entry {
+        let commands = Vec::from_iter(Command::decode_all(commands).flatten());
+        let mut entry = entry(&self.writer, &commands);
+        if let Payload::Batch { stamp, .. } = &mut entry.payload {
+            stamp.time = UnixTime(self.time);
+        }
+        entry
+    }
+
+    fn apply(&mut self, commands: &[u8]) -> Result<Applied, ApplyError> {
+        self.writer.apply(&self.entry(commands), true)
+    }
+
+    fn run(&mut self, requests: &str) -> Applied {
+        self.apply(&encoded(requests)).unwrap()
+    }
+
+    fn take_reads(&self) -> u64 {
+        self.device.reads.swap(0, Relaxed)
+    }
+}
+
+fn sweep(keys: &[&[u8]]) -> Vec<u8> {
+    Command::DeleteExpired(DeleteExpired { keys: keys.to_vec() }).to_vec()
+}
+
+/// `K` and `L` stand for keys, and `V` for a value.
+const REQUESTS: &str = "SET K V|SET K V PX 9|SET K V GET|SET K V KEEPTTL|APPEND K V|GET K|DEL K|\
+    SETRANGE K 40000 x|GETDEL K|PEXPIRE K 20|PERSIST K|RENAME K L|COPY K L REPLACE|RPUSH K V|\
+    LPOP K|LMOVE K L LEFT RIGHT|HSET K f V g 1|HSET K h 1; HPEXPIRE K 3 FIELDS 2 f h|HGETALL K|\
+    HPEXPIRE K 7 FIELDS 1 g|SADD K V|SUNIONSTORE K K L|ZADD K 1 V|XADD K * f V|BF.ADD K V|\
+    JSON.SET K $ [1]|JSON.ARRAPPEND K $ 2|MOVE K 1|DEL K L";
+
+#[test]
+fn residency_changes_no_outcome_no_change_and_no_digest() {
+    let (mut rng, mut plain, mut tiered) = (Rng::new(1), Node::new(), Node::new());
+    let requests = Vec::from_iter(REQUESTS.split('|'));
+    for step in 1..=1_500 {
+        let (one, other) = [("a", "b"), ("b", "c"), ("c", "a")][rng.below(3) as usize];
+        let value = "v".repeat(1 + rng.below(400) as usize);
+        let fill = |word| match word {
+            "K" => one,
+            "L" => other,
+            "V" => &value,
+            _ => word,
+        };
+        let words = requests[rng.below(requests.len() as u64) as usize].split(' ');
+        let request = Vec::from_iter(words.map(fill)).join(" ");
+        let commands = encoded(&request);
+        let commands = match rng.below(8) {
+            _ if step % 499 == 0 => encoded("SWAPDB 0 1"),
+            _ if step % 700 == 0 => encoded("FLUSHDB"),
+            0 => sweep(&[b"a", b"b", b"c"]),
+            1 => Command::Exec(Exec { watched: Vec::new(), commands: &commands }).to_vec(),
+            _ => commands.clone(),
+        };
+        (plain.time, tiered.time) = (step, step);
+        assert_eq!(tiered.apply(&commands), plain.apply(&commands), "{step}: {request}");
+        assert_eq!(tiered.writer.changes(), plain.writer.changes(), "{step}: {request}");
+        let held = tiered.writer.store().stored(one.as_bytes()).filter(Record::has_value);
+        match (held, rng.below(6)) {
+            (None, _) => {}
+            (Some(held), 0) => tiered.writer.adopt(&[tiered.stub_of(&held)]),
+            (Some(held), 1) => _ = tiered.writer.promote(held.load().unwrap()),
+            (Some(held), 2) => assert!(tiered.writer.heal(held.load().unwrap().plain().clone())),
+            (Some(held), _) => tiered.demote(&held),
+        }
+        assert_eq!(tiered.writer.digest(), plain.writer.digest(), "{step}: {request}");
+    }
+    assert_eq!(snapshot_bytes(&tiered.writer), snapshot_bytes(&plain.writer));
+    let (store, mut recounted) = (tiered.writer.store(), Writer::new());
+    drop(recounted.restore(tiered.writer.snapshot()));
+    assert_eq!(store.residency(), recounted.store().residency());
+    tiered.run("FLUSHALL");
+    assert_eq!((store.residency(), store.resident_bytes()), (Residency::default(), 0));
+    assert_eq!(store.loaded.bytes(), 0);
+}
+
+#[test]
+fn a_stub_and_a_clean_record_have_the_metadata_of_the_plain_one() {
+    let mut node = Node::new();
+    node.run("SET s v; SET t v PX 5; RPUSH l a bb; BF.ADD b x; PEXPIRE b 5; HSET h f 1 g 2");
+    node.run("HPEXPIRE h 2 FIELDS 1 f; COPY h i; HPEXPIRE i 4 FIELDS 1 g; PEXPIRE i 9");
+    let metadata = |it: &Record| {
+        let lives = Vec::from_iter((0..12).map(|now| it.is_live(UnixTime(now))));
+        let sizes = (Size::of(Some(it)), it.encoded_len());
+        let times = (it.version(), it.deadline(), it.first_deadline(), lives);
+        format!("{:?}", (it.key(), it.key_type(), it.code(), it.digest(), sizes, times))
+    };
+    for plain in node.writer.store().base_records() {
+        let stub = node.stub_of(&plain);
+        let (clean, mut bytes) = (stub.with_resident(plain.clone()), Vec::new());
+        clean.encode_stub(&mut bytes);
+        let decode = |code, bytes: &[u8]| {
+            let block = stub.block().unwrap().clone();
+            Record::decode_stub(plain.version(), plain.key(), code, block, &mut Reader::new(bytes))
+        };
+        assert!(decode(plain.code() + 1, &bytes).is_err());
+        assert!((0..bytes.len()).all(|len| decode(plain.code(), &bytes[..len]).is_err()));
+        let decoded = decode(plain.code(), &bytes).unwrap();
+        for record in [&stub, &clean, &decoded] {
+            assert_eq!(metadata(record), metadata(&plain));
+        }
+        assert_eq!(node.take_reads(), 0);
+        assert_eq!((decoded.load(), node.take_reads()), (Ok(plain), 1));
+    }
+}
+
+#[test]
+fn a_record_that_comes_after_a_change_of_its_key_is_refused() {
+    for change in [encoded("HSET h f 3"), encoded("DEL h"), encoded("FLUSHALL"), sweep(&[b"h"])] {
+        let mut node = Node::cold("HSET h f 1 g 2; HPEXPIRE h 2 FIELDS 1 f");
+        let stub = node.stored(b"h");
+        node.time = 9;
+        node.apply(&change).unwrap();
+        let changed = node.writer.store().stored(b"h");
+        changed.iter().filter(|it| it.has_value()).for_each(|it| node.demote(it));
+        assert!(!node.writer.promote(stub.load().unwrap()));
+        assert!(!node.writer.heal(stub.load().unwrap()));
+        node.writer.adopt(&[stub]);
+        assert_eq!(node.writer.store().stored(b"h"), changed);
+    }
+}
+
+#[test]
+fn a_damaged_key_can_be_replaced_and_deleted_and_it_expires() {
+    let mut node = Node::cold("MSET a 1 b 2 c 3; SET d 4 PX 2; HSETEX h PX 2 FIELDS 1 f v");
+    node.device.is_broken.store(true, Relaxed);
+    node.time = 9;
+    assert_eq!(
+        node.apply(&sweep(&[b"c", b"d", b"h"])),
+        Ok(Applied::Done(vec![Outcome::Integer(2)]))
+    );
+    node.run("SET a new; DEL b; FLUSHDB");
+    assert_eq!((node.take_reads(), node.writer.store().residency()), (0, Residency::default()));
+}
+
+#[test]
+fn a_write_to_a_damaged_key_changes_nothing_until_the_key_is_healed() {
+    let mut node = Node::cold("SET k value");
+    let (store, good) = (node.writer.store(), node.stored(b"k").load().unwrap());
+    node.device.is_broken.store(true, Relaxed);
+    let failed_read = vec![Outcome::Failed(Failure::Unreadable), Outcome::Integer(1)];
+    assert_eq!(node.run("GET k; INCR n"), Applied::Done(failed_read));
+
+    let (commands, digest) = (encoded("INCR n; APPEND k !"), node.writer.digest());
+    assert!(store.plan_loads(&commands).unwrap().run(&store).is_err());
+    let index = store.applied() + 1;
+    assert_eq!(node.apply(&commands), Err(ApplyError::Unreadable { index }));
+    assert_eq!(
+        store.blocked(),
+        Some(Blocked { index, keys: vec![good.share_key()], is_torn: false })
+    );
+    assert_eq!(node.writer.digest(), digest);
+
+    node.writer.note_changed_keys();
+    assert!(node.writer.heal(good));
+    let changed = node.writer.snapshot_with_changes().take_changed_keys().unwrap();
+    assert_eq!(changed.sorted().len(), 1, "the next snapshot writes the good copy");
+    let done = Applied::Done(vec![Outcome::Integer(2), Outcome::Integer(6)]);
+    assert_eq!((node.apply(&commands), store.blocked()), (Ok(done), None));
+}
+
+#[test]
+fn after_a_failure_within_an_entry_only_a_restore_helps() {
+    let mut node = Node::cold("SET w:1 5");
+    node.run("RPUSH list 1");
+    let (store, before) = (node.writer.store(), node.writer.snapshot());
+    node.device.is_broken.store(true, Relaxed);
+    let commands = encoded("INCR n; SORT list BY w:* STORE sorted");
+    for refused in [&commands, &encoded("SWAPDB 0 1")] {
+        assert!(store.plan_loads(refused).unwrap().run(&store).is_err());
+    }
+    assert!(node.apply(&commands).is_err() && node.writer.is_torn());
+    node.device.is_broken.store(false, Relaxed);
+    assert!(node.apply(&commands).is_err(), "INCR must not run twice");
+    drop(node.writer.restore(before));
+    assert_eq!(node.apply(&commands), Ok(Applied::Done(vec![Outcome::Integer(1); 2])));
+}
+
+#[test]
+fn the_client_the_readers_and_the_writer_share_one_read() {
+    let mut node = Node::cold("MSET a 1 b 2; BF.ADD c x");
+    let (store, mut look_ahead) = (node.writer.store(), LookAhead::default());
+    assert!(store.plan_loads(&encoded("SET a 2; DEL b")).is_none());
+    let of_client = store.plan_loads(&encoded("INCR a")).unwrap().run(&store).unwrap();
+    let entries = [node.entry(&encoded("INCR a; INCR b; BF.ADD c y"))];
+    look_ahead.plan(&store, &entries).into_iter().for_each(|job| _ = job.run(&store));
+    assert!(look_ahead.plan(&store, &entries).is_empty());
+    drop(of_client);
+    assert_eq!(node.take_reads(), 3);
+    node.writer.apply(&entries[0], true).unwrap();
+    look_ahead.release(&store);
+    assert_eq!((node.take_reads(), store.loaded.bytes()), (0, 0));
+}
+
+#[test]
+fn the_sweeper_learns_of_a_damaged_hash_before_it_proposes() {
+    let node = Node::cold("HSET h f 1 g 2; HPEXPIRE h 2 FIELDS 1 f; PEXPIRE h 20");
+    node.device.is_broken.store(true, Relaxed);
+    let may_sweep = |time| node.writer.store().load_for_sweep(b"h", UnixTime(time)).is_ok();
+    assert_eq!([2, 9, 30].map(may_sweep), [true, false, true]);
+}
