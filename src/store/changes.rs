@@ -20,9 +20,12 @@
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+
 use super::PopAttempt;
 use super::indexes::Feeder;
 use super::mass_deletion::{DeletionScope, MassDeletion};
+use super::reader_job::ReaderJob;
 use crate::codec::{ByteForm, byte_form};
 use crate::commands::Event;
 use crate::types::groups::{Owner, SlotRange, SlotSet};
@@ -205,6 +208,8 @@ pub(super) struct Changes {
     pub has_cleared: bool,
     pub mass_deletions: Vec<MassDeletion>,
     pub indexes: Feeder,
+    /// Loads of pages that later entries will probably need. Some callers never take them.
+    pub read_ahead: Mutex<Vec<ReaderJob>>,
     /// The entry that is being applied.
     index: Index,
 }

@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 
 use super::Store;
+use super::apply::Batch;
 use super::preload::{Load, Loads};
 use super::reader_job::ReaderJob;
 use crate::types::{Entry, Index};
@@ -63,6 +64,15 @@ impl LookAhead {
         self.planned = self.planned.max(applied);
         while let Some((_, loads)) = self.waiting.pop_front_if(|(index, _)| *index <= applied) {
             self.bytes -= bytes_of(&loads);
+        }
+    }
+}
+
+impl Batch<'_> {
+    /// Lets a reader thread run `load` after this entry. A dry run drops it.
+    pub fn read_ahead(&self, load: impl FnOnce() + Send + 'static) {
+        if let Some(changes) = &self.changes {
+            changes.read_ahead.lock().push(ReaderJob::new(|_| load()).0);
         }
     }
 }

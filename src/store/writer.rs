@@ -20,6 +20,7 @@ use super::mass_deletion::MassDeletion;
 use super::pop_attempts::PopAttempt;
 use super::prefetch;
 use super::preload::Loads;
+use super::reader_job::ReaderJob;
 use super::requests::{Admission, AppliedRequests};
 use super::slot::slots_of;
 use super::snapshot::Snapshot;
@@ -318,6 +319,7 @@ impl Writer {
     /// Loads the cold values that the writes of the next entry need.
     #[inline(never)]
     fn preload(&mut self, entry: &Entry) -> Result<Loads, ApplyError> {
+        self.changes.read_ahead.get_mut().clear();
         let loads = Loads::of_entry(&self.store, entry);
         let keys = loads.unreadable_keys(&self.store);
         if !keys.is_empty() {
@@ -325,6 +327,11 @@ impl Writer {
         }
         self.unblock();
         Ok(loads)
+    }
+
+    /// The jobs that load the next pages of the queues that the latest entry has consumed.
+    pub fn take_read_ahead(&mut self) -> Vec<ReaderJob> {
+        mem::take(self.changes.read_ahead.get_mut())
     }
 
     /// The entry that it cannot apply, if there is one.

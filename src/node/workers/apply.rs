@@ -162,9 +162,14 @@ impl Applier<'_> {
         indexer::note_backlogs(self.shared);
     }
 
-    /// Lets the reader threads load the cold values of these entries.
+    /// Lets the reader threads load the cold values of these entries, and the next pages of queues.
     fn load_ahead(&mut self, entries: &[Entry]) {
-        for job in self.look_ahead.plan(&self.shared.store, entries) {
+        if !self.shared.store.has_cold() {
+            return;
+        }
+        let mut jobs = self.writer.take_read_ahead();
+        jobs.append(&mut self.look_ahead.plan(&self.shared.store, entries));
+        for job in jobs {
             self.shared.readers.submit(job, Box::new(|| ()));
         }
     }
@@ -384,9 +389,7 @@ impl Applier<'_> {
             if notes_each_entry {
                 start_trace.note_entry(Some(entry.index));
             }
-            if self.shared.store.has_cold() {
-                self.load_ahead(entries);
-            }
+            self.load_ahead(entries);
             let (own, subscribers) = (own_request(entry, *id, *boot), self.subscribe());
             let users = UserChange::begin(self.shared, entry);
             // Listeners may have heard the messages of older entries before this node started.
@@ -397,6 +400,7 @@ impl Applier<'_> {
             let applied = self.writer.apply_throttled(entry, own.is_some(), Some(&throttle));
             if let Err(ApplyError::Unreadable { .. }) = applied {
                 self.held.put_back(entries, &self.writer);
+                self.shared.repair.wake();
                 break;
             }
             let applied = applied.map_err(|broken| Fatal::Bug(broken.to_string()))?;
@@ -434,7 +438,7 @@ impl Applier<'_> {
                 }
             }
         }
-        self.look_ahead.release(&self.shared.store);
+        self.load_ahead(&[]);
         // A panic or a malformed entry leaves its note for the next start.
         start_trace.note_entry(None);
         Ok(begun.elapsed())

@@ -10,7 +10,7 @@ use crate::codec::Reader;
 use crate::commands::{DeleteExpired, Exec, Size};
 use crate::rng::Rng;
 use crate::store::{ApplyError, Blocked, LookAhead, Residency};
-use crate::testing::requests::{encoded, raise_level};
+use crate::testing::requests::{self, raise_level};
 use crate::types::{Failure, Level, Record};
 use crate::values::cold::{Address, BlockReader, BlockRef, Unreadable, ValueFile};
 
@@ -97,6 +97,11 @@ impl Node {
     fn take_reads(&self) -> u64 {
         self.device.reads.swap(0, Relaxed)
     }
+}
+
+/// A pipeline of the requests that `;` separates.
+fn encoded(pipeline: &str) -> Vec<u8> {
+    pipeline.split(';').flat_map(requests::encoded).collect()
 }
 
 fn sweep(keys: &[&[u8]]) -> Vec<u8> {
