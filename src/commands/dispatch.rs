@@ -145,6 +145,11 @@ impl<'a> Command<'a> {
             || self.is_flush()
     }
 
+    /// [`Operation::needs`].
+    pub fn needs(&self, visit: Needs<'_>) {
+        each_command!(self, it => it.needs(visit));
+    }
+
     /// Runs a command that reads.
     #[inline]
     pub fn read(&self, keys: &impl Records) -> Outcome {

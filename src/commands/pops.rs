@@ -145,6 +145,10 @@ bindings!(PopFirst<'_> {});
 impl<'a> Operation<'a> for PopFirst<'a> {
     access!(Write);
 
+    fn needs(&self, visit: Needs<'_>) {
+        self.keys.iter().for_each(|key| visit(key, Need::Edit(&self.edit())));
+    }
+
     fn properties(&self) -> Properties {
         Properties::new(Level::COLLECTIONS, CHEAP)
     }
@@ -154,7 +158,7 @@ impl<'a> Operation<'a> for PopFirst<'a> {
     }
 
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
-        let first = self.keys.iter().copied().find(|key| keys.find(key).is_some());
+        let first = self.keys.iter().copied().find(|key| keys.exists(key));
         let outcome = first.map_or(Ok(Outcome::Nil), |key| self.pop(keys, key))?;
         let attempt = |&key| (key, Awaited::Elements(self.kind), first == Some(key));
         keys.note_pop(&outcome, self.keys.iter().map(attempt));

@@ -51,6 +51,7 @@ bindings!(GetBit<'_> {});
 
 impl<'a> Operation<'a> for GetBit<'a> {
     access!(Read);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::FIRST, CHEAP)
@@ -91,6 +92,7 @@ bindings!(SetBit<'_>, |it, visit| visit(Binding::StringLen(it.len_min())));
 
 impl<'a> Operation<'a> for SetBit<'a> {
     access!(Write);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         // Zeros fill the value up to the offset.

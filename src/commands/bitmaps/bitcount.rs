@@ -111,6 +111,7 @@ bindings!(BitCount<'_> {});
 
 impl<'a> Operation<'a> for BitCount<'a> {
     access!(Read);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::FIRST, LONG)
@@ -180,6 +181,7 @@ bindings!(BitPos<'_> {});
 
 impl<'a> Operation<'a> for BitPos<'a> {
     access!(Read);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::FIRST, LONG)

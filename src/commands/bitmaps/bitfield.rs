@@ -111,6 +111,7 @@ bindings!(BitFieldRo<'_> {});
 
 impl<'a> Operation<'a> for BitFieldRo<'a> {
     access!(Read);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::FIRST, CHEAP)
@@ -143,6 +144,7 @@ bindings!(BitField<'_>, |it, visit| visit(Binding::StringLen(it.len_min())));
 
 impl<'a> Operation<'a> for BitField<'a> {
     access!(Write);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         // Zeros fill the value up to the offset.

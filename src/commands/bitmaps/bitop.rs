@@ -70,6 +70,7 @@ borrowed_form!(enum Combine { 0 And, 1 Or, 2 Xor, 3 Not, 4 Diff, 5 Diff1, 6 AndO
 
 impl<'a> Operation<'a> for BitOp<'a> {
     access!(Write);
+    needs!(Value of from);
 
     fn properties(&self) -> Properties {
         let level = match self.how {

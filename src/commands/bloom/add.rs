@@ -119,6 +119,7 @@ impl<'a> BfAdd<'a> {
 
 impl<'a> Operation<'a> for BfAdd<'a> {
     access!(Write);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         // One item may begin a sub-filter of any size.

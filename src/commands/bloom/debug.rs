@@ -42,6 +42,7 @@ fn line(SubFilterInfo { len, hashes, capacity, items, error_rate }: SubFilterInf
 
 impl<'a> Operation<'a> for BfDebug<'a> {
     access!(Read);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(LEVEL, CHEAP)

@@ -36,6 +36,7 @@ bindings!(BfExists<'_> {});
 
 impl<'a> Operation<'a> for BfExists<'a> {
     access!(Read);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(LEVEL, flags_of(self.items.len()))

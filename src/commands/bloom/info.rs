@@ -77,6 +77,7 @@ bindings!(BfInfo<'_> {});
 
 impl<'a> Operation<'a> for BfInfo<'a> {
     access!(Read);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(LEVEL, CHEAP)

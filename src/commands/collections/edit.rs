@@ -231,6 +231,10 @@ pub(in crate::commands) fn edit<'a>(args: Args<'a>, edit: impl Into<Edit<'a>>) -
 impl<'a> Operation<'a> for EditCollection<'a> {
     access!(Write);
 
+    fn needs(&self, visit: Needs<'_>) {
+        visit(self.key, Need::Edit(&self.edit));
+    }
+
     fn properties(&self) -> Properties {
         let EditProperties { level, flags, .. } = self.edit.properties();
         Properties::new(level, flags)

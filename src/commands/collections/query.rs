@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use crate::commands::prelude::*;
 use crate::commands::{Headroom, each_query};
-use crate::types::{Version, WorkingMemory};
+use crate::types::{KeyType, Version, WorkingMemory};
 
 /// A shorter copy does not ask for the headroom, which may take a measurement.
 const CHECKED_BYTES_MIN: usize = 1 << 20;
@@ -177,6 +177,13 @@ pub(in crate::commands) fn query<'a>(
 impl<'a> Operation<'a> for QueryCollection<'a> {
     access!(Read);
 
+    fn needs(&self, visit: Needs<'_>) {
+        // A stub knows its length, unless fields may have expired.
+        if self.kind == Kind::Hash || !matches!(self.query, Query::Len(_)) {
+            visit(self.key, Need::Query(self.kind, &self.query));
+        }
+    }
+
     fn properties(&self) -> Properties {
         let QueryProperties { level, flags, .. } = self.query.properties();
         Properties::new(level, flags)
@@ -194,17 +201,27 @@ impl<'a> Operation<'a> for QueryCollection<'a> {
             let (now, memory) = (keys.now(), keys.node_memory());
             query.answer(Queried { key, kind, record, time, now, random, headroom, memory })
         };
-        let answered = keys.see(key, |held| {
-            let time = held.and_then(Record::timed_hash).and_then(|hash| {
-                Some(keys.time_of_fields()).filter(|time| hash.has_expired(time.0))
-            });
-            // Long work is done with a share of the record, so that no lock is held.
-            if time.is_some() || query.properties().is_bulk {
+        let answered = keys.see_stored(key, |held| {
+            let time = held.filter(|it| it.has_field_expiries()).map(|_| keys.time_of_fields());
+            // Long work and loads use a share of the record, so that no lock is held.
+            let is_long = held.is_some_and(|it| it.is_cold() || has_expired_field(it, time));
+            if is_long || query.properties().is_bulk {
                 return Err((held.cloned(), time));
             }
             Ok(answer(held, None))
         });
-        answered.unwrap_or_else(|(held, time)| answer(held.as_ref(), time))
+        answered.unwrap_or_else(|(held, time)| match held {
+            Some(stub) if stub.is_stub() && time.is_none() && matches!(query, Query::Len(_)) => {
+                let is_of_kind = stub.key_type() == Some(KeyType::Object(kind.into()));
+                let count = Outcome::Integer(Size::of(Some(&stub)).count.cast_signed());
+                is_of_kind.then_some(count).ok_or(Failure::WrongType)
+            }
+            held => {
+                let held = held.and_then(|stored| keys.load(stored));
+                let has_expired = held.as_ref().is_some_and(|it| has_expired_field(it, time));
+                answer(held.as_ref(), time.filter(|_| has_expired))
+            }
+        })
     }
 
     fn fields(&self) -> Option<Vec<&'a [u8]>> {
@@ -214,6 +231,12 @@ impl<'a> Operation<'a> for QueryCollection<'a> {
     fn downgrade(&self, log: Level) -> Option<Command<'a>> {
         each_query!(&self.query, it => it.downgrade(self.key, log))
     }
+}
+
+/// True if there is a time, and a field of this hash has expired by then.
+#[inline]
+fn has_expired_field(held: &Record, time: Option<UnixTime>) -> bool {
+    time.is_some_and(|time| held.timed_hash().is_some_and(|hash| hash.has_expired(time.0)))
 }
 
 impl<'a> Query<'a> {

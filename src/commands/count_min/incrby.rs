@@ -38,6 +38,7 @@ bindings!(CmsIncrBy<'_> {});
 
 impl<'a> Operation<'a> for CmsIncrBy<'a> {
     access!(Write);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         // One item may change a thousand rows.

@@ -66,6 +66,7 @@ impl CmsMerge<'_> {
 
 impl<'a> Operation<'a> for CmsMerge<'a> {
     access!(Write);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(LEVEL, STORES)

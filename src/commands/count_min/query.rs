@@ -33,6 +33,7 @@ bindings!(CmsQuery<'_> {});
 
 impl<'a> Operation<'a> for CmsQuery<'a> {
     access!(Read);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(LEVEL, flags_of(self.items.len()))
@@ -67,6 +68,7 @@ bindings!(CmsInfo<'_> {});
 
 impl<'a> Operation<'a> for CmsInfo<'a> {
     access!(Read);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(LEVEL, CHEAP)

@@ -144,6 +144,7 @@ impl<'a> CfAdd<'a> {
 
 impl<'a> Operation<'a> for CfAdd<'a> {
     access!(Write);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         // One item may search hundreds of buckets, and begin a sub-filter of any size.

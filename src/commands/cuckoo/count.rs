@@ -41,6 +41,7 @@ impl<'a> CfCount<'a> {
 
 impl<'a> Operation<'a> for CfCount<'a> {
     access!(Read);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(LEVEL, flags_of(self.items.len()))

@@ -40,6 +40,7 @@ bindings!(CfDel<'_> {});
 
 impl<'a> Operation<'a> for CfDel<'a> {
     access!(Write);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(LEVEL, CHEAP)
@@ -82,6 +83,7 @@ bindings!(CfCompact<'_> {});
 
 impl<'a> Operation<'a> for CfCompact<'a> {
     access!(Write);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(LEVEL, LONG)

@@ -54,6 +54,7 @@ bindings!(CfInfo<'_> {});
 
 impl<'a> Operation<'a> for CfInfo<'a> {
     access!(Read);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(LEVEL, CHEAP)

@@ -120,6 +120,7 @@ const TOO_MANY_VERTICES: &str =
 
 impl<'a> Operation<'a> for GeoSearch<'a> {
     access!(Write if |it| it.to.is_some());
+    needs!(Value of from);
 
     fn properties(&self) -> Properties {
         let level = match self.query.area {

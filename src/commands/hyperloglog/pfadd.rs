@@ -37,6 +37,7 @@ bindings!(PfAdd<'_> { sparse_len_max: SparseLenMax });
 
 impl<'a> Operation<'a> for PfAdd<'a> {
     access!(Write);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::STREAMS, GROWS | AMPLIFIES)
@@ -80,6 +81,7 @@ bindings!(PfMerge<'_> { sparse_len_max: SparseLenMax });
 
 impl<'a> Operation<'a> for PfMerge<'a> {
     access!(Write);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::STREAMS, CostFlags { takes_long: !self.from.is_empty(), ..STORES })
@@ -129,6 +131,7 @@ bindings!(PfCount<'_> {});
 
 impl<'a> Operation<'a> for PfCount<'a> {
     access!(Read);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::STREAMS, LONG)

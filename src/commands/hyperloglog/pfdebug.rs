@@ -76,6 +76,7 @@ impl<'a> BorrowedForm<'a> for PfDebug<'a> {
 
 impl<'a> Operation<'a> for PfDebug<'a> {
     access!(Write if |it| it.probe == Probe::MakeDense);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         match self.probe {

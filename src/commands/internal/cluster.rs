@@ -31,6 +31,7 @@ impl BorrowedForm<'_> for ChangeMembers {
 
 impl<'a> Operation<'a> for ChangeMembers {
     access!(Write by store);
+    needs!(nothing);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::MEMBERS, CHEAP)
@@ -74,6 +75,7 @@ impl<'a> BorrowedForm<'a> for ChangeUser<'a> {
 
 impl<'a> Operation<'a> for ChangeUser<'a> {
     access!(Write by store);
+    needs!(nothing);
 
     fn properties(&self) -> Properties {
         let level = self.rules.iter().flatten().map(|rule| rule_level(rule)).max();
@@ -120,6 +122,11 @@ impl<'a> Scoped<'a> for Foreign<'a> {
 impl<'a> Operation<'a> for Foreign<'a> {
     access!(Write by store);
 
+    fn needs(&self, visit: Needs<'_>) {
+        let plain = decoded(self.commands).filter(|it| !matches!(it, Command::Foreign(_)));
+        plain.for_each(|command| command.needs(visit));
+    }
+
     fn properties(&self) -> Properties {
         Properties::new(Level::GROUPS, self.cost_flags())
     }
@@ -145,6 +152,19 @@ bindings!(Group {});
 
 impl<'a> Operation<'a> for Group {
     access!(Write by store);
+
+    fn needs(&self, visit: Needs<'_>) {
+        let effects = match &*self.step {
+            GroupStep::Scripts { effects, .. } => effects,
+            GroupStep::Transaction(step) => match &step.action {
+                Action::Prepare { branch, .. } | Action::Commit { branch, .. } => &branch.effects,
+                _ => return,
+            },
+            _ => return,
+        };
+        let plain = |it: &Command<'_>| !matches!(it, Command::Group(_) | Command::Foreign(_));
+        decoded(effects).filter(plain).for_each(|command| command.needs(visit));
+    }
 
     fn properties(&self) -> Properties {
         let level = match *self.step {

@@ -26,6 +26,7 @@ bindings!(SetEvictionPolicy {});
 
 impl<'a> Operation<'a> for SetEvictionPolicy {
     access!(Write by store);
+    needs!(nothing);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::BOUNDS, CHEAP)
@@ -53,6 +54,7 @@ bindings!(Evict<'_> {});
 
 impl<'a> Operation<'a> for Evict<'a> {
     access!(Write by store);
+    needs!(nothing);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::BOUNDS, CHEAP)

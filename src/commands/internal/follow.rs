@@ -1,7 +1,7 @@
 //! The operations by which a cluster follows a Redis or Valkey. `store/follow.rs` applies them, and
 //! `service/follow` makes all but those of REPLICAOF.
 
-use super::transaction::decoded;
+use super::transaction::{decoded, needs_of_plain};
 use crate::commands::prelude::*;
 use crate::types::libraries::LibraryChange;
 use crate::types::{Index, LinkStatus, Progress};
@@ -88,6 +88,10 @@ impl<'a> Scoped<'a> for Follow<'a> {
 
 impl<'a> Operation<'a> for Follow<'a> {
     access!(Write by store);
+
+    fn needs(&self, visit: Needs<'_>) {
+        needs_of_plain(self.commands(), visit);
+    }
 
     /// The leader has checked the level of each command of a batch.
     fn properties(&self) -> Properties {

@@ -104,6 +104,7 @@ impl<'a> BorrowedForm<'a> for Put<'a> {
 
 impl<'a> Operation<'a> for Put<'a> {
     access!(Write);
+    needs!(nothing);
 
     fn properties(&self) -> Properties {
         let of_type = self.kind.map_or(Level::FIRST, |kind| KeyType::Object(kind).level());
@@ -201,6 +202,7 @@ impl<'a> BorrowedForm<'a> for PutStaged<'a> {
 
 impl<'a> Operation<'a> for PutStaged<'a> {
     access!(Write by store);
+    needs!(nothing);
 
     fn properties(&self) -> Properties {
         // `maxmemory` has judged the first part. By now the value itself may have filled the node.

@@ -20,6 +20,7 @@ bindings!(Boundary {});
 
 impl<'a> Operation<'a> for Boundary {
     access!(Write by store);
+    needs!(nothing);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::TRANSACTIONS, CHEAP)
@@ -44,6 +45,7 @@ bindings!(After {});
 
 impl<'a> Operation<'a> for After {
     access!(Write by store);
+    needs!(nothing);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::PIPELINES, CHEAP)

@@ -43,6 +43,7 @@ impl BorrowedForm<'_> for Merge {
 
 impl<'a> Operation<'a> for Merge {
     access!(Write by store);
+    needs!(nothing);
 
     fn properties(&self) -> Properties {
         // The write is in memory already.
@@ -69,6 +70,7 @@ bindings!(DeleteExpired<'_> {});
 
 impl<'a> Operation<'a> for DeleteExpired<'a> {
     access!(Write by store);
+    needs!(nothing);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::FIRST, CHEAP)

@@ -1,6 +1,7 @@
 //! What scripts leave in the log. The log holds no call of a script, only its effects:
 //! `service/scripts/mod.rs` says why.
 
+use super::transaction::needs_of_plain;
 use crate::commands::prelude::*;
 use crate::types::libraries::LibraryEffects;
 use crate::types::{KeyState, control};
@@ -157,6 +158,12 @@ impl<'a> Scoped<'a> for Scripted<'a> {
 
 impl<'a> Operation<'a> for Scripted<'a> {
     access!(Write by store);
+
+    fn needs(&self, visit: Needs<'_>) {
+        if let Scripted::Effects { commands, .. } = self {
+            needs_of_plain(commands, visit);
+        }
+    }
 
     fn properties(&self) -> Properties {
         let (level, grows) = match self {

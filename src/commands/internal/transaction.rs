@@ -38,6 +38,7 @@ impl<'a> BorrowedForm<'a> for Watch<'a> {
 
 impl<'a> Operation<'a> for Watch<'a> {
     access!(Read);
+    needs!(nothing);
 
     fn properties(&self) -> Properties {
         Properties::new(if self.id.is_some() { Level::PIPELINES } else { Level::FIRST }, CHEAP)
@@ -85,6 +86,10 @@ impl<'a> Scoped<'a> for Exec<'a> {
 impl<'a> Operation<'a> for Exec<'a> {
     access!(Write by store);
 
+    fn needs(&self, visit: Needs<'_>) {
+        needs_of_plain(self.commands, visit);
+    }
+
     fn properties(&self) -> Properties {
         let level = decoded(self.commands).map(|command| command.level()).max();
         let is_pending = self.watched.iter().any(|(_, state)| state.is_pending());
@@ -104,6 +109,12 @@ impl<'a> Operation<'a> for Exec<'a> {
 /// The commands before the first malformed one, which is reported where it is applied.
 pub(super) fn decoded(commands: &[u8]) -> impl Iterator<Item = Command<'_>> {
     Command::decode_all(commands).map_while(Result::ok)
+}
+
+/// Visits the needs of encoded commands. The store refuses an envelope among them.
+pub(super) fn needs_of_plain(commands: &[u8], visit: Needs<'_>) {
+    let plain = decoded(commands).filter(|it| !matches!(it.scope(), Scope::Envelope(_)));
+    plain.for_each(|command| command.needs(visit));
 }
 
 impl Command<'_> {

@@ -88,6 +88,7 @@ impl<'a> JsonArrInsert<'a> {
 
 impl<'a> Operation<'a> for JsonArrInsert<'a> {
     access!(Write);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(LEVEL, self.target.flags_to_add())
@@ -126,6 +127,7 @@ bindings!(JsonArrPop<'_> {});
 
 impl<'a> Operation<'a> for JsonArrPop<'a> {
     access!(Write);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(LEVEL, self.target.flags())
@@ -202,6 +204,7 @@ impl JsonArrTrim<'_> {
 
 impl<'a> Operation<'a> for JsonArrTrim<'a> {
     access!(Write);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         // It visits what it removes, and COPY gives it the same elements again and again.

@@ -78,6 +78,7 @@ impl JsonArrIndex<'_> {
 
 impl<'a> Operation<'a> for JsonArrIndex<'a> {
     access!(Read);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(LEVEL, LONG)

@@ -85,6 +85,7 @@ impl JsonDel<'_> {
 
 impl<'a> Operation<'a> for JsonDel<'a> {
     access!(Write);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(LEVEL, self.target.flags())
@@ -125,6 +126,7 @@ fn clearing(value: JsonRef<'_>) -> Option<Change<'static>> {
 
 impl<'a> Operation<'a> for JsonClear<'a> {
     access!(Write);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(LEVEL, self.target.flags())

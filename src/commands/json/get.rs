@@ -163,6 +163,7 @@ impl<'a> JsonGet<'a> {
 
 impl<'a> Operation<'a> for JsonGet<'a> {
     access!(Read);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(LEVEL, self.targets().fold(CHEAP, |flags, it| flags | it.flags()))
@@ -220,6 +221,7 @@ impl JsonMGet<'_> {
 
 impl<'a> Operation<'a> for JsonMGet<'a> {
     access!(Read);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(LEVEL, Target { key: &[], path: self.path }.flags())

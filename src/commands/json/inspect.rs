@@ -181,6 +181,7 @@ impl JsonInspect<'_> {
 
 impl<'a> Operation<'a> for JsonInspect<'a> {
     access!(Read);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(LEVEL, self.target.flags())

@@ -143,6 +143,7 @@ impl<'a> JsonMSet<'a> {
 
 impl<'a> Operation<'a> for JsonMSet<'a> {
     access!(Write if |it| !it.only_checks);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         let targets = self.assignments.iter().map(|it| it.target);

@@ -139,6 +139,7 @@ fn text_of(numbers: &[Option<Number>], is_array: bool) -> Vec<u8> {
 
 impl<'a> Operation<'a> for JsonNumOp<'a> {
     access!(Write);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         let level = if self.operator == NumOperator::Power { Level::NEWER_OPTIONS } else { LEVEL };
@@ -199,6 +200,7 @@ impl JsonStrAppend<'_> {
 
 impl<'a> Operation<'a> for JsonStrAppend<'a> {
     access!(Write);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(LEVEL, self.target.flags_to_add())
@@ -233,6 +235,7 @@ bindings!(JsonToggle<'_> {});
 
 impl<'a> Operation<'a> for JsonToggle<'a> {
     access!(Write);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(LEVEL, self.target.flags())

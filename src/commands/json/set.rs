@@ -236,6 +236,7 @@ pub fn cost_to_set<'a>(
 
 impl<'a> Operation<'a> for JsonSet<'a> {
     access!(Write);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(LEVEL, self.target.flags_to_add())

@@ -38,6 +38,7 @@ bindings!(FlushAll { by: Author });
 
 impl<'a> Operation<'a> for FlushAll {
     access!(Write);
+    needs!(nothing);
 
     fn properties(&self) -> Properties {
         Properties::new(level_with(self.by.as_deref(), Level::FIRST), LONG)
@@ -85,6 +86,7 @@ bindings!(FlushDb { by: Author });
 
 impl<'a> Operation<'a> for FlushDb {
     access!(Write);
+    needs!(nothing);
 
     fn properties(&self) -> Properties {
         Properties::new(level_with(self.by.as_deref(), Level::DATABASES), LONG)
@@ -131,6 +133,7 @@ bindings!(SwapDb {});
 
 impl<'a> Operation<'a> for SwapDb {
     access!(Write);
+    needs!(nothing);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::DATABASES, LONG)

@@ -47,6 +47,7 @@ bindings!(Del<'_>, |it, visit| {
 
 impl<'a> Operation<'a> for Del<'a> {
     access!(BlindWrite);
+    needs!(nothing);
 
     fn properties(&self) -> Properties {
         Properties::new(level_with(self.by.as_deref(), Level::FIRST), CHEAP)
@@ -106,6 +107,7 @@ bindings!(Exists<'_> {});
 
 impl<'a> Operation<'a> for Exists<'a> {
     access!(Read);
+    needs!(nothing);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::FIRST, CHEAP)
@@ -117,7 +119,7 @@ impl<'a> Operation<'a> for Exists<'a> {
 
     fn read(&self, keys: &impl Records) -> Ran {
         let mut found = 0;
-        keys.see_all(&self.keys, |held| found += i64::from(held.is_some()));
+        keys.see_all_stored(&self.keys, |held| found += i64::from(held.is_some()));
         Ok(Outcome::Integer(found))
     }
 

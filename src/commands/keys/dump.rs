@@ -38,7 +38,7 @@ fn redis_payload(outcome: Outcome) -> Reply {
     let (Outcome::Value(value) | Outcome::Object(value)) = outcome else {
         return Reply::of(outcome);
     };
-    if packed_len(&value) <= COPIED_LEN_MAX {
+    if !value.record().is_cold() && packed_len(&value) <= COPIED_LEN_MAX {
         return Reply::Bulk(payload::dump(&value, Family::Redis));
     }
     Reply::Streamed(Streamed::new(
@@ -264,6 +264,7 @@ impl<'a> BorrowedForm<'a> for Restore<'a> {
 
 impl<'a> Operation<'a> for Restore<'a> {
     access!(Write);
+    needs!(nothing);
 
     fn properties(&self) -> Properties {
         let has_expiring_fields =
@@ -280,13 +281,13 @@ impl<'a> Operation<'a> for Restore<'a> {
     }
 
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
-        let held = keys.find(self.key);
+        let held = keys.info(self.key, |it| it.expiry());
         if !self.replace && held.is_some() {
             return Ok(Outcome::Nil);
         }
         let restored = self.kind.restore(self.value, keys.time_of_fields().0);
         let object = restored.map_err(|_| Failure::Malformed)?;
-        let expiry = self.expiry.deadline(keys.now(), held.as_ref().and_then(Record::deadline));
+        let expiry = self.expiry.deadline(keys.now(), held.flatten());
         let record = if keys.has_passed(expiry) {
             Record::new(keys.version(), self.key, None)
         } else {

@@ -150,6 +150,7 @@ impl<'a> BorrowedForm<'a> for Expire<'a> {
 
 impl<'a> Operation<'a> for Expire<'a> {
     access!(Write);
+    needs!(Root);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::FIRST, CHEAP)
@@ -237,6 +238,7 @@ bindings!(Ttl<'_> {});
 
 impl<'a> Operation<'a> for Ttl<'a> {
     access!(Read);
+    needs!(nothing);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::FIRST, CHEAP)
@@ -247,7 +249,7 @@ impl<'a> Operation<'a> for Ttl<'a> {
     }
 
     fn read(&self, keys: &impl Records) -> Ran {
-        let times = keys.see(self.key, |held| held.map(|it| (it.last_access(), it.deadline())));
+        let times = keys.info(self.key, |it| (it.last_access(), it.expiry()));
         Ok(times.map_or(Outcome::Nil, |(written, deadline)| {
             Outcome::Lifetime(Lifetime { written, deadline, now: keys.now() })
         }))

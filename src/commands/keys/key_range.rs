@@ -44,6 +44,7 @@ bindings!(KeyRange<'_> { prefix: Pattern });
 
 impl<'a> Operation<'a> for KeyRange<'a> {
     access!(Read);
+    needs!(nothing);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::STREAMS, LONG)

@@ -39,7 +39,7 @@ fn kind(args: Args<'_>) -> Parsed<'_> {
     parsed(Get { key: args.at(1) }, ReplyShape::Kind)
 }
 
-/// TYPE of another group's key → `Names`, so that the value need not travel. Never in the log.
+/// TYPE → `Names`, for a value that is cold or belongs to another group. Never in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Type<'a> {
     pub key: &'a [u8],
@@ -51,6 +51,7 @@ bindings!(Type<'_> {});
 
 impl<'a> Operation<'a> for Type<'a> {
     access!(Read);
+    needs!(nothing);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::FIRST, CHEAP)
@@ -61,7 +62,7 @@ impl<'a> Operation<'a> for Type<'a> {
     }
 
     fn read(&self, keys: &impl Records) -> Ran {
-        let name = keys.see(self.key, |held| held?.key_type()).map_or("none", KeyType::name);
+        let name = keys.info(self.key, |it| it.key_type()).flatten().map_or("none", KeyType::name);
         Ok(Outcome::Names(vec![name.as_bytes().into()]))
     }
 }
@@ -134,6 +135,7 @@ bindings!(ObjectFreq<'_> {});
 
 impl<'a> Operation<'a> for ObjectFreq<'a> {
     access!(Read);
+    needs!(nothing);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::BOUNDS, CHEAP)
@@ -147,7 +149,7 @@ impl<'a> Operation<'a> for ObjectFreq<'a> {
         if keys.eviction_policy(Database::of(self.key)).order() != Some(EvictionOrder::Lfu) {
             return Ttl { key: self.key }.read(keys);
         }
-        let frequency = keys.see(self.key, |held| held.map(|it| it.frequency(keys.now())));
+        let frequency = keys.info(self.key, |it| it.frequency(keys.now()));
         Ok(frequency.map_or(Outcome::Nil, |frequency| Outcome::Integer(frequency.into())))
     }
 

@@ -73,6 +73,7 @@ impl<'a> BorrowedForm<'a> for Move<'a> {
 
 impl<'a> Operation<'a> for Move<'a> {
     access!(Write);
+    needs!(Root of from);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::FIRST, if self.copy { STORES } else { CHEAP })
@@ -98,7 +99,7 @@ impl<'a> Operation<'a> for Move<'a> {
         };
         let held = match keys.find(from) {
             None if event == Event::RenameTo => return Err(Failure::NoSuchKey),
-            Some(held) if replace || keys.find(to).is_none() => held,
+            Some(held) if replace || !keys.exists(to) => held,
             _ => return Ok(Outcome::Integer(0)),
         };
         if from != to {

@@ -33,6 +33,7 @@ bindings!(DbSize {});
 
 impl<'a> Operation<'a> for DbSize {
     access!(Read);
+    needs!(nothing);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::FIRST, CHEAP)
@@ -61,6 +62,7 @@ bindings!(RandomKey {});
 
 impl<'a> Operation<'a> for RandomKey {
     access!(Read);
+    needs!(nothing);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::MEMBERS, CHEAP)
@@ -91,6 +93,7 @@ bindings!(Keys<'_> { pattern: Pattern });
 
 impl<'a> Operation<'a> for Keys<'a> {
     access!(Read);
+    needs!(nothing);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::MEMBERS, LONG)
@@ -169,6 +172,7 @@ impl<'a> BorrowedForm<'a> for Scan<'a> {
 
 impl<'a> Operation<'a> for Scan<'a> {
     access!(Read);
+    needs!(nothing);
 
     fn properties(&self) -> Properties {
         // SCAN got its TYPE with the collections, also for strings.
@@ -241,6 +245,7 @@ impl<'a> BorrowedForm<'a> for InDatabase<'a> {
 
 impl<'a> Operation<'a> for InDatabase<'a> {
     access!(Read);
+    needs!(nothing);
 
     fn properties(&self) -> Properties {
         if self.is_eventual {

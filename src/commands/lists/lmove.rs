@@ -61,6 +61,12 @@ bindings!(LMove<'_> {});
 impl<'a> Operation<'a> for LMove<'a> {
     access!(Write);
 
+    fn needs(&self, visit: Needs<'_>) {
+        let LMove { from: (from, from_end), to: (to, end) } = *self;
+        visit(from, Need::Edit(&Pop { end: from_end, count: None }.into()));
+        visit(to, Need::Edit(&Push { elements: vec![&[]], end, only_existing: false }.into()));
+    }
+
     fn properties(&self) -> Properties {
         Properties::new(Level::COLLECTIONS, GROWS)
     }

@@ -3,9 +3,10 @@
 
 use std::sync::Arc;
 
-use super::cost::{ELEMENT_WORK, Headroom};
+use super::cost::{ELEMENT_WORK, Headroom, Size};
 use super::event::Event;
 use super::modify::{Held, Propagation, typed};
+use super::needs::KeyInfo;
 use crate::commands::{Command, Edit};
 use crate::types::{
     Awaited, Database, EvictionPolicy, Failure, Outcome, Record, UnixTime, Value, Version,
@@ -17,7 +18,7 @@ use crate::values::{Collection, Listed};
 /// the command.
 pub type Find<'f> = &'f mut dyn FnMut(&[u8], Option<&[u8]>) -> Result<Option<Record>, Failure>;
 
-/// The records that an operation reads.
+/// The records that an operation reads. A look-up loads a cold value, unless it says otherwise.
 pub trait Records {
     /// Keys that expire before this time are gone.
     fn now(&self) -> UnixTime;
@@ -32,6 +33,33 @@ pub trait Records {
 
     /// Calls `see` with the record of each key in turn, all of one point in time.
     fn see_all(&self, keys: &[&[u8]], see: impl FnMut(Option<&Record>));
+
+    /// Like [`Records::see`], but the record may be a stub. Operations use [`Records::info`].
+    fn see_stored<T>(&self, key: &[u8], see: impl FnOnce(Option<&Record>) -> T) -> T;
+
+    /// Like [`Records::see_all`], but the records may be stubs.
+    fn see_all_stored(&self, keys: &[&[u8]], see: impl FnMut(Option<&Record>));
+
+    /// Loads a record from [`Records::see_stored`]. A reader beside the writer must override this,
+    /// because the key may have changed since.
+    fn load(&self, stored: Record) -> Option<Record> {
+        if stored.is_stub() { self.find(stored.key()) } else { Some(stored) }
+    }
+
+    /// Calls `see` with the facts about a key, if it exists. Loads no value.
+    fn info<T>(&self, key: &[u8], see: impl FnOnce(KeyInfo<'_>) -> T) -> Option<T> {
+        self.see_stored(key, |held| held.map(KeyInfo).map(see))
+    }
+
+    /// True if a key exists. Loads no value.
+    fn exists(&self, key: &[u8]) -> bool {
+        self.info(key, |_| ()).is_some()
+    }
+
+    /// The size of a key's value, which is not loaded.
+    fn value_size(&self, key: &[u8]) -> Size {
+        self.info(key, |it| it.size()).unwrap_or_default()
+    }
 
     /// Calls `read`, which learns its keys from values, with records of one point in time. It may
     /// be called twice. All keys are in the database of `first`, or with `in_one_slot` in its slot.
@@ -101,7 +129,7 @@ pub trait Keyspace: Records {
     /// The version of new records.
     fn version(&self) -> Version;
 
-    /// Puts a record. Returns the old one if the key existed.
+    /// Puts a record. Returns the old one, which may be a stub, if the key existed.
     fn put(&mut self, event: Event, record: Record) -> Option<Record>;
 
     /// Puts a new [`Keyspace::string`], and drops the old value.
@@ -220,7 +248,7 @@ pub trait Keyspace: Records {
         self.count_built(collection.as_ref().weight() as u64);
         // An empty result deletes the key, and Redis announces only that.
         let event = if count == 0 { Event::Delete } else { Event::Collection(kind, event) };
-        if count > 0 || self.find(key).is_some() {
+        if count > 0 || self.exists(key) {
             self.put(event, Record::of_collection(self.version(), key, collection, None));
         }
         Outcome::Integer(count as i64)

@@ -9,6 +9,7 @@
 //! | `event` | what a write does to a key |
 //! | `keyspace` | the records that they read and write |
 //! | `modify` | a change of a value that is a `ValueType` |
+//! | `needs` | the values that must be loaded for them |
 //! | `scope` | their scope and their keys |
 
 mod access;
@@ -19,6 +20,7 @@ mod encoding;
 mod event;
 mod keyspace;
 mod modify;
+mod needs;
 mod scope;
 
 pub use access::*;
@@ -29,6 +31,7 @@ pub use encoding::*;
 pub use event::Event;
 pub use keyspace::*;
 pub use modify::*;
+pub use needs::*;
 pub use scope::*;
 
 use crate::commands::Command;
@@ -52,6 +55,9 @@ pub fn error(text: &str) -> Outcome {
 pub trait Operation<'a>: Scoped<'a> + Opcodes + Bindings {
     /// Whether it writes. `access!` implements this, and the methods that the access rules out.
     fn access(&self) -> Access;
+
+    /// Visits the keys whose values it needs. `needs!` implements the simple cases.
+    fn needs(&self, visit: Needs<'_>);
 
     /// Its feature level and its cost flags.
     fn properties(&self) -> Properties;

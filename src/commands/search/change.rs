@@ -124,6 +124,7 @@ impl<'a> ChangeCatalog<'a> {
 
 impl<'a> Operation<'a> for ChangeCatalog<'a> {
     access!(Write by store);
+    needs!(nothing);
 
     fn properties(&self) -> Properties {
         let (level, grows) = each_catalog_change!(&self.change, it => (it.level(), it.grows()));

@@ -72,6 +72,7 @@ bindings!(SetAlgebra<'_> {});
 
 impl<'a> Operation<'a> for SetAlgebra<'a> {
     access!(Write if |it| it.to.is_some());
+    needs!(Value of keys);
 
     fn properties(&self) -> Properties {
         match self.to {
@@ -93,7 +94,7 @@ impl<'a> Operation<'a> for SetAlgebra<'a> {
 
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
         let to = self.to.expect("only a command with a destination writes");
-        let sizes = SourceSizes::of(self.how, &self.keys, |key| keys.see(key, Size::of));
+        let sizes = SourceSizes::of(self.how, &self.keys, |key| keys.value_size(key));
         keys.count_work(sizes.work());
         let held = keys.find_all(&self.keys);
         let set = combine(&held, self.how, keys.write_headroom())?;
@@ -154,6 +155,7 @@ bindings!(InterCard<'_> {});
 
 impl<'a> Operation<'a> for InterCard<'a> {
     access!(Read);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::COLLECTIONS, LONG)

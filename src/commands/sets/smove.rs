@@ -30,6 +30,12 @@ bindings!(SMove<'_> {});
 impl<'a> Operation<'a> for SMove<'a> {
     access!(Write);
 
+    fn needs(&self, visit: Needs<'_>) {
+        let SMove { from, to, member } = *self;
+        visit(from, Need::Edit(&Remove { kind: Kind::Set, names: vec![member] }.into()));
+        visit(to, Need::Edit(&SAdd { members: vec![member] }.into()));
+    }
+
     fn properties(&self) -> Properties {
         Properties::new(Level::COLLECTIONS, CHEAP)
     }

@@ -23,6 +23,7 @@ where
     Self: Scoped<'a> + Opcodes + Bindings,
 {
     access!(Read);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(LEVEL, CHEAP)
@@ -64,6 +65,7 @@ where
     Self: Scoped<'a> + Opcodes + Bindings,
 {
     access!(Write);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         let is_header = self.iterator == HEADER_ITERATOR;

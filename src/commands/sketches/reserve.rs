@@ -16,6 +16,7 @@ where
     Self: Scoped<'a> + Opcodes + Bindings,
 {
     access!(Write);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(LEVEL, GROWS | AMPLIFIES)

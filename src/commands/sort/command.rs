@@ -86,6 +86,7 @@ bindings!(Sort<'_> {});
 
 impl<'a> Operation<'a> for Sort<'a> {
     access!(Write if |it| it.to.is_some());
+    needs!(Value of key);
 
     fn properties(&self) -> Properties {
         let level =

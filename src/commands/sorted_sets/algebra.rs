@@ -176,6 +176,7 @@ impl<'a> BorrowedForm<'a> for SortedSetAlgebra<'a> {
 
 impl<'a> Operation<'a> for SortedSetAlgebra<'a> {
     access!(Write if |it| it.to.is_some());
+    needs!(Value of keys);
 
     fn properties(&self) -> Properties {
         let level = match self.aggregate {
@@ -203,7 +204,7 @@ impl<'a> Operation<'a> for SortedSetAlgebra<'a> {
 
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
         let to = self.to.expect("only a command with a destination writes");
-        let (_, work) = self.sizes_and_work(|key| keys.see(key, Size::of));
+        let (_, work) = self.sizes_and_work(|key| keys.value_size(key));
         keys.count_work(work);
         let held = keys.find_all(&self.keys);
         let set = self.combine(&held, keys.write_headroom())?;

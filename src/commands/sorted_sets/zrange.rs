@@ -202,6 +202,7 @@ bindings!(ZRangeStore<'_> {});
 
 impl<'a> Operation<'a> for ZRangeStore<'a> {
     access!(Write);
+    needs!(Value of from);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::COLLECTIONS, STORES)

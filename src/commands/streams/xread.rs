@@ -167,6 +167,17 @@ impl<'a> KeyField<'a> for StreamSource<'a> {
 impl<'a> Operation<'a> for XRead<'a> {
     access!(Write if |it| it.reader.is_some());
 
+    fn needs(&self, visit: Needs<'_>) {
+        for source in &self.sources {
+            if let Some(to) = &self.reader {
+                visit(source.key, Need::Edit(&self.delivery(source, **to)));
+            } else {
+                let id = if let ReadFrom::After(id) = source.from { id } else { StreamId::MAX };
+                Awaited::Behind(id).count(source.key).needs(visit);
+            }
+        }
+    }
+
     fn properties(&self) -> Properties {
         match self.reader {
             // As in Redis, consumers may go on while memory is full.
@@ -292,16 +303,20 @@ impl XRead<'_> {
         keys.atomically(|keys| self.deliver_each(keys, to))
     }
 
-    fn deliver_each(&self, keys: &mut impl Keyspace, to: GroupConsumer<'_>) -> Answer {
+    /// The edit by which one stream delivers.
+    fn delivery<'e>(&self, source: &StreamSource<'_>, to: GroupConsumer<'e>) -> Edit<'e> {
         let XRead { at, count, needs_ack, .. } = *self;
+        let after = if let ReadFrom::After(id) = source.from { Some(id) } else { None };
+        let change = Box::new(XReadGroup { to, after, count, needs_ack }.into());
+        StreamEdit { at, change }.into()
+    }
+
+    fn deliver_each(&self, keys: &mut impl Keyspace, to: GroupConsumer<'_>) -> Answer {
         // Each edit meters its own entries, but many short deliveries add up.
         let memory = (self.sources.len() > 1).then(|| Arc::clone(keys.node_memory()));
         let (mut meter, mut found) = (memory.as_deref().map(CopyMeter::new), Vec::new());
         for source in &self.sources {
-            let after = if let ReadFrom::After(id) = source.from { Some(id) } else { None };
-            let change = Box::new(XReadGroup { to, after, count, needs_ack }.into());
-            let edit = Edit::from(StreamEdit { at, change });
-            match keys.edit(source.key, &edit).map_err(Outcome::Failed)? {
+            match keys.edit(source.key, &self.delivery(source, to)).map_err(Outcome::Failed)? {
                 Outcome::Nil => {}
                 Outcome::All(mut entries) => {
                     if let Some(meter) = &mut meter {

@@ -59,6 +59,7 @@ impl<'a> BorrowedForm<'a> for Append<'a> {
 
 impl<'a> Operation<'a> for Append<'a> {
     access!(Write);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::FIRST, GROWS)
@@ -108,6 +109,7 @@ bindings!(SetRange<'_> { len_max: StringLenMax });
 
 impl<'a> Operation<'a> for SetRange<'a> {
     access!(Write);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         // Zeros fill the value up to the offset.

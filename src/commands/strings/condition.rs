@@ -127,6 +127,16 @@ impl<'a> When<'a> {
         }
     }
 
+    /// True if it needs the key's value.
+    pub(super) fn compares(self) -> bool {
+        !matches!(self, When::Always | When::Absent | When::Present)
+    }
+
+    /// The record to [check](When::check). It may be a stub unless the condition compares.
+    pub(super) fn find(self, keys: &impl Records, key: &[u8]) -> Option<Record> {
+        if self.compares() { keys.find(key) } else { keys.see_stored(key, |held| held.cloned()) }
+    }
+
     /// True if it holds for a key with this record, of any type.
     #[inline]
     pub(super) fn check(self, held: Option<&Record>) -> Result<bool, Failure> {
@@ -174,6 +184,7 @@ bindings!(DelEx<'_> {});
 
 impl<'a> Operation<'a> for DelEx<'a> {
     access!(Write);
+    needs!(Root if |it| it.when.compares());
 
     fn properties(&self) -> Properties {
         self.when.properties(CHEAP)
@@ -184,7 +195,7 @@ impl<'a> Operation<'a> for DelEx<'a> {
     }
 
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
-        let held = keys.find(self.key);
+        let held = self.when.find(keys, self.key);
         let deletes = held.is_some() && self.when.check(held.as_ref())?;
         Ok(Outcome::Integer(if deletes { keys.delete(&[self.key]) } else { 0 }))
     }

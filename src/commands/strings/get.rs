@@ -2,7 +2,7 @@
 
 use crate::codec::resumable::Encoder;
 use crate::commands::prelude::*;
-use crate::types::{Content, Streamed};
+use crate::types::Streamed;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
@@ -51,6 +51,7 @@ impl Get<'_> {
 
 impl<'a> Operation<'a> for Get<'a> {
     access!(Read);
+    needs!(Root);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::FIRST, CHEAP)
@@ -98,6 +99,7 @@ bindings!(MGet<'_> {});
 
 impl<'a> Operation<'a> for MGet<'a> {
     access!(Read);
+    needs!(Root);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::FIRST, CHEAP)
@@ -135,6 +137,7 @@ bindings!(StrLen<'_> {});
 
 impl<'a> Operation<'a> for StrLen<'a> {
     access!(Read);
+    needs!(nothing);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::FIRST, CHEAP)
@@ -145,8 +148,7 @@ impl<'a> Operation<'a> for StrLen<'a> {
     }
 
     fn read(&self, keys: &impl Records) -> Ran {
-        let len =
-            keys.see(self.key, |held| held.map_or(Some(0), |it| it.content().map(Content::len)));
+        let len = keys.info(self.key, |it| it.string_len()).unwrap_or(Some(0));
         len.map(Outcome::count).ok_or(Failure::WrongType)
     }
 }
@@ -169,6 +171,7 @@ bindings!(GetRange<'_> {});
 
 impl<'a> Operation<'a> for GetRange<'a> {
     access!(Read);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::FIRST, LONG)
@@ -249,6 +252,7 @@ bindings!(Digest<'_> {});
 
 impl<'a> Operation<'a> for Digest<'a> {
     access!(Read);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::STREAMS, LONG)
@@ -281,6 +285,7 @@ bindings!(GetDel<'_> {});
 
 impl<'a> Operation<'a> for GetDel<'a> {
     access!(Write);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::FIRST, CHEAP)

@@ -58,6 +58,7 @@ bindings!(IncrBy<'_> {});
 
 impl<'a> Operation<'a> for IncrBy<'a> {
     access!(Write);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::FIRST, GROWS)
@@ -123,6 +124,7 @@ impl<'a> BorrowedForm<'a> for IncrByFloat<'a> {
 
 impl<'a> Operation<'a> for IncrByFloat<'a> {
     access!(Write);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(if self.is_long { Level::SECOND_RELEASE } else { Level::FIRST }, GROWS)

@@ -165,6 +165,7 @@ impl<'a> BorrowedForm<'a> for IncrEx<'a> {
 
 impl<'a> Operation<'a> for IncrEx<'a> {
     access!(Write);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::STREAMS, GROWS)

@@ -114,6 +114,7 @@ impl BorrowedForm<'_> for LcsForm {
 
 impl<'a> Operation<'a> for Lcs<'a> {
     access!(Read);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::FIRST, LONG)

@@ -70,6 +70,7 @@ impl<'a> BorrowedForm<'a> for MSet<'a> {
 
 impl<'a> Operation<'a> for MSet<'a> {
     access!(BlindWrite if |it| !it.only_new);
+    needs!(nothing);
 
     fn properties(&self) -> Properties {
         Properties::new(Level::FIRST, GROWS)
@@ -80,7 +81,7 @@ impl<'a> Operation<'a> for MSet<'a> {
     }
 
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
-        if self.only_new && self.pairs.iter().any(|(key, _)| keys.find(key).is_some()) {
+        if self.only_new && self.pairs.iter().any(|(key, _)| keys.exists(key)) {
             return Ok(Outcome::Integer(0));
         }
         let records = self.pairs.iter().map(|(key, value)| keys.string(key, value, None)).collect();
@@ -159,6 +160,7 @@ impl<'a> BorrowedForm<'a> for MSetEx<'a> {
 
 impl<'a> Operation<'a> for MSetEx<'a> {
     access!(Write);
+    needs!(Root if |it| it.when.compares());
 
     fn properties(&self) -> Properties {
         Properties::new(Level::STREAMS, GROWS)
@@ -171,7 +173,7 @@ impl<'a> Operation<'a> for MSetEx<'a> {
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
         let mut records = Vec::with_capacity(self.pairs.len());
         for (key, value) in &self.pairs {
-            let held = keys.find(key);
+            let held = self.when.find(keys, key);
             if self.when.check(held.as_ref()) != Ok(true) {
                 return Ok(Outcome::Integer(0));
             }

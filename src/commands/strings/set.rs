@@ -140,6 +140,7 @@ impl<'a> BorrowedForm<'a> for Set<'a> {
 
 impl<'a> Operation<'a> for Set<'a> {
     access!(BlindWrite if |it| it.is_blind());
+    needs!(Root if |it| it.get || it.when.compares());
 
     #[inline]
     fn properties(&self) -> Properties {
@@ -155,7 +156,7 @@ impl<'a> Operation<'a> for Set<'a> {
         let held = match () {
             _ if self.is_blind() => None,
             _ if self.get => keys.find_string(self.key)?,
-            _ => keys.find(self.key),
+            _ => self.when.find(keys, self.key),
         };
         if !self.when.check(held.as_ref())? {
             return string_value(held.as_ref().filter(|_| self.get));
@@ -163,8 +164,8 @@ impl<'a> Operation<'a> for Set<'a> {
         let expiry = self.expiry.deadline(keys.now(), held.as_ref().and_then(Record::deadline));
         let event = event_of(self.expiry);
         if self.get {
-            let old = keys.put(event, keys.string(self.key, self.value, expiry));
-            return string_value(old.as_ref());
+            keys.put(event, keys.string(self.key, self.value, expiry));
+            return string_value(held.as_ref());
         }
         keys.overwrite(event, self.key, self.value, expiry);
         Ok(Outcome::Done)

@@ -105,6 +105,7 @@ impl Reply {
             Failure::Unserved(unserved) => return Reply::Unserved(unserved),
             Failure::WrongType | Failure::NotAHyperLogLog => "WRONGTYPE",
             Failure::CorruptHyperLogLog => "INVALIDOBJ",
+            Failure::Unreadable => "IOERR",
             Failure::SeveralGroups | Failure::AllGroups | Failure::PatternAcrossGroups => {
                 "CROSSSLOT"
             }
@@ -126,6 +127,16 @@ impl Reply {
     /// A map whose names are constants.
     pub fn fields(fields: impl IntoIterator<Item = (&'static str, Reply)>) -> Reply {
         Reply::Map(fields.into_iter().map(|(name, value)| (Reply::text(name), value)).collect())
+    }
+
+    /// True if writing it may need the disk.
+    pub fn is_cold(&self) -> bool {
+        if let Reply::Elements(elements) = self {
+            return elements.is_cold();
+        }
+        let mut is_cold = false;
+        self.for_each_share(&mut |share| is_cold |= !share.is_key() && share.record().is_cold());
+        is_cold
     }
 
     /// The reply to LEADER: the leader's id, or null.

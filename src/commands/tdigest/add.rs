@@ -44,6 +44,7 @@ bindings!(TDigestAdd<'_> {});
 
 impl<'a> Operation<'a> for TDigestAdd<'a> {
     access!(Write);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         // One value may find the buffer full.

@@ -44,6 +44,7 @@ bindings!(TDigestCreate<'_> {});
 
 impl<'a> Operation<'a> for TDigestCreate<'a> {
     access!(Write);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         // Memory is taken as values arrive, whatever the compression is.
@@ -89,6 +90,7 @@ bindings!(TDigestReset<'_> {});
 
 impl<'a> Operation<'a> for TDigestReset<'a> {
     access!(Write);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         // It frees memory, so unlike in Redis it works at `maxmemory`.

@@ -63,6 +63,7 @@ bindings!(TDigestInfo<'_> {});
 
 impl<'a> Operation<'a> for TDigestInfo<'a> {
     access!(Read);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(LEVEL, CHEAP)

@@ -56,6 +56,7 @@ bindings!(TDigestMerge<'_> {});
 
 impl<'a> Operation<'a> for TDigestMerge<'a> {
     access!(Write);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(LEVEL, STORES)

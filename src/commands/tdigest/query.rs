@@ -181,6 +181,7 @@ bindings!(TDigestQuery<'_> {});
 
 impl<'a> Operation<'a> for TDigestQuery<'a> {
     access!(Read);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(LEVEL, LONG)

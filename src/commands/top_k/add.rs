@@ -72,6 +72,7 @@ impl TopKAdd<'_> {
 
 impl<'a> Operation<'a> for TopKAdd<'a> {
     access!(Write);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         // One item may change a thousand rows.

@@ -34,6 +34,7 @@ bindings!(TopKList<'_> {});
 
 impl<'a> Operation<'a> for TopKList<'a> {
     access!(Read);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         // It goes through the free slots too, of which its reply shows nothing.
@@ -75,6 +76,7 @@ bindings!(TopKInfo<'_> {});
 
 impl<'a> Operation<'a> for TopKInfo<'a> {
     access!(Read);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(LEVEL, CHEAP)

@@ -36,6 +36,7 @@ impl<'a> TopKQuery<'a> {
 
 impl<'a> Operation<'a> for TopKQuery<'a> {
     access!(Read);
+    needs!(Value);
 
     fn properties(&self) -> Properties {
         Properties::new(LEVEL, flags_of(self.items.len()))

@@ -1,5 +1,7 @@
 //! Elements of a collection as an outcome.
 
+use std::ops::Range;
+
 use crate::types::{Record, SharedBytes, Version};
 use crate::values::{Collection, Entry, Kind};
 
@@ -57,6 +59,19 @@ impl Elements {
     /// A packed copy of these names.
     pub fn of_names(names: &mut dyn Iterator<Item = &[u8]>) -> Elements {
         Elements::of_list(Collection::listed(Kind::List, &mut names.map(Entry::one)))
+    }
+
+    /// The numbers of its entries in their collection.
+    pub fn numbers(&self) -> Range<usize> {
+        let first = if self.is_reversed { self.start - self.count } else { self.start };
+        first..first + self.count
+    }
+
+    /// True if some of its entries are only on disk.
+    #[inline]
+    pub fn is_cold(&self) -> bool {
+        let share = self.of.as_ref().filter(|share| share.record().is_partly_cold());
+        share.and_then(SharedBytes::collection).is_some_and(|of| !of.is_loaded(self.numbers()))
     }
 
     /// The entries in order.

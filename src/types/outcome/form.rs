@@ -40,6 +40,7 @@ byte_form!(enum Failure {
     50 Infinite, 51 ChangeOverflows, 52 NotADigest,
     60 DeadlineTooLate, 61 TooManyRepeats,
     70 TransactionTooLarge,
+    80 Unreadable,
 });
 
 impl ByteForm for Value {

@@ -255,6 +255,9 @@ pub enum Failure {
          groups"
     )]
     OwnerNotUpgraded,
+    /// This node cannot load a cold value. No write has this outcome in the log.
+    #[error("not done: the value is damaged on this node's disk, and is not repaired yet")]
+    Unreadable,
     /// The command went to another group apart from its run, and was not served there.
     #[error(transparent)]
     Unserved(Unserved),
