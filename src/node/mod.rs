@@ -53,6 +53,7 @@
 //! | `script` | jobs, answers | runs the scripts of this node's clients | `workers/script.rs` |
 //! | `groups` | requests, calls | talks with other groups, moves slots | `groups/mod.rs` |
 //! | `search-i` | jobs | runs queries | `search/queries.rs` |
+//! | `disk-i` | jobs, the disk | reads cold values | `state/readers.rs` |
 //! | `index` | backlogs of indexes | builds indexes, and updates them | `search/indexer.rs` |
 //! | `load` | the disk | merges the key files at a start, ends | `lifecycle/recovery.rs` |
 //! | `start` | the node to catch up | forgets earlier crashes, ends | `lifecycle/crash_loop.rs` |
@@ -60,9 +61,9 @@
 //!
 //! `client-i` and `reader-p` are threads of one pool (`threading/pool.rs`). `log` belongs to the
 //! process and is never joined. `sweep` starts and joins `follow`, which only the leader of a
-//! following cluster has. `search-i` and `index` start with their first work. All others are
-//! spawned by `lifecycle/startup.rs`. The thread that calls [`Node::run_until_stopped`] waits for
-//! the end.
+//! following cluster has. `search-i`, `index` and `disk-i` start with their first work. All others
+//! are spawned by `lifecycle/startup.rs`. The thread that calls [`Node::run_until_stopped`] waits
+//! for the end.
 //!
 //! ```text
 //!   poll-i, client-i ──┐                    ┌──▶ wal ──────┐ released messages
@@ -298,7 +299,9 @@ impl Node {
         let _ = shared.snapshot_work.send(SnapshotWork::Stop);
         shared.log_limiter.finish();
         let links = std::mem::take(&mut *shared.link_threads.lock());
-        for thread in links.into_iter().chain(searchers).chain(threads) {
+        for thread in
+            links.into_iter().chain(searchers).chain(shared.readers.close()).chain(threads)
+        {
             if is_stuck_in_archive(&thread) {
                 log::warn!(target: "NodeSync", "Stopping while a call to the archive hangs");
             } else if thread.join().is_err() {

@@ -117,6 +117,7 @@ pub use framing::Protocol;
 pub use framing::inline::split_words;
 pub use framing::input::READ_BYTES;
 pub use framing::output::Output;
+pub use framing::parts::ColdReply;
 pub use framing::push::Push;
 pub use framing::windows::WindowWriter;
 pub use replicated::{Translated, Translator};

@@ -29,6 +29,7 @@
 //! | `lookahead` | whether a later run is sent now, and how it names its predecessor |
 //! | `waiting` | the wait of the oldest run, which is one of the kinds below |
 //! | `reading`, `writing`, `scripting` | the waits of runs |
+//! | `cold_reads` | the reads of a run that wait for reader threads |
 //! | `compound` | several runs that go to other groups as one job |
 //! | `popping`, `searching`, `rdb`, `events`, `exchange` | the waits of single commands |
 //! | `admission` | work that may not begin yet |
@@ -36,6 +37,7 @@
 //! | `context` | what all waits share |
 
 mod admission;
+mod cold_reads;
 mod compound;
 mod context;
 mod events;
@@ -54,6 +56,8 @@ mod writing;
 
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use self::context::{Polled, RunContext, layout_revision};
 use self::lookahead::Lookahead;
 use self::pipeline::{Pipeline, RunState, SentAs};
@@ -66,8 +70,10 @@ use super::completion::ClientAnswer;
 use super::forwarded::ForwardedRequest;
 use super::node_view::NodeView;
 use super::shell::Request;
+use super::write_loads::{Loading, WriteLoads};
 use crate::clock::Now;
 use crate::protocol::{Listening, MoveNotice, Output, Profile, Push, Session, Work};
+use crate::store::Store;
 use crate::types::{Reserved, Value};
 
 /// The most runs of local reads in one call. Each of them may walk the whole store.
@@ -92,6 +98,9 @@ pub struct SessionDriver {
     retry: Option<Box<Retry>>,
     /// … or among several groups, to their owners.
     refused: Option<Box<ForwardedRequest>>,
+    /// A write of that wait whose values are being loaded, with the number of its outcomes. It
+    /// keeps them in memory until its answer.
+    loads: Option<(Box<WriteLoads>, usize)>,
 }
 
 /// What the client needs next.
@@ -134,7 +143,14 @@ impl SessionDriver {
     /// Drives a new session. `request_timeout` bounds WAIT.
     pub fn new(session: Session, request_timeout: Duration) -> SessionDriver {
         let (cx, pipeline) = (RunContext::new(session, request_timeout), Pipeline::default());
-        SessionDriver { cx, pipeline, waiting: RunWait::Idle, retry: None, refused: None }
+        SessionDriver {
+            cx,
+            pipeline,
+            waiting: RunWait::Idle,
+            retry: None,
+            refused: None,
+            loads: None,
+        }
     }
 
     /// Does all work that needs no waiting, then returns what the client needs next. The client has
@@ -289,6 +305,9 @@ impl SessionDriver {
     }
 
     fn poll(&mut self, view: &impl NodeView) -> Polled {
+        if self.loads.is_some() {
+            return Polled::Load;
+        }
         match (self.refused.take(), &self.retry) {
             (Some(request), _) => Polled::Ask(Request::Forwarded(*request), 0),
             (None, Some(retry)) => retry.poll(&mut self.cx, view),
@@ -301,6 +320,9 @@ impl SessionDriver {
     fn take(&mut self, view: &impl NodeView, mut answer: ClientAnswer<'_>) -> Polled {
         if let RunWait::Compound(sent) = &self.waiting {
             return compound::take(&mut self.cx, &mut self.pipeline, view, sent, answer);
+        }
+        if self.loads.is_some() && self.end_loads(view, &mut answer) {
+            return Polled::Continue;
         }
         match answer {
             ClientAnswer::Outcomes(outcomes, entry)
@@ -364,6 +386,12 @@ impl SessionDriver {
                 self.waiting = RunWait::Held(work);
                 until.map(|until| self.after_flush(Next::Wait(until)))
             }
+            Polled::Ask(Request::Write(commands), count)
+                if view.store().is_some_and(Store::has_cold) =>
+            {
+                self.load_and_ask(view, commands, count)
+            }
+            Polled::Load => self.poll_loads(view),
             Polled::Ask(request, count) => Some(Next::Ask(self.ask(view, request, count))),
             Polled::Submitted(handle) => {
                 self.pipeline.send(0, SentAs::Job(handle), 0, false);
@@ -376,6 +404,56 @@ impl SessionDriver {
                 None
             }
         }
+    }
+
+    /// Proposes a write, or first hands its cold values to the readers.
+    #[inline(never)]
+    fn load_and_ask(
+        &mut self,
+        view: &impl NodeView,
+        commands: Bytes,
+        count: usize,
+    ) -> Option<Next> {
+        let store = view.store().expect("only a store has cold values");
+        let Some(loads) = WriteLoads::begin(store, &commands, &mut |job| view.submit_read(job))
+        else {
+            return Some(Next::Ask(self.ask(view, Request::Write(commands), count)));
+        };
+        self.loads = Some((loads, count));
+        None
+    }
+
+    /// Proposes that write once the readers are done.
+    #[cold]
+    fn poll_loads(&mut self, view: &impl NodeView) -> Option<Next> {
+        let (store, (loads, count)) = view.store().zip(self.loads.as_mut())?;
+        let count = *count;
+        let until = match loads.poll(view.now(), store, &mut |job| view.submit_read(job)) {
+            Loading::Running => view.now() + self.cx.request_timeout,
+            Loading::Paused(until) => until,
+            Loading::Ready(commands) => {
+                return Some(Next::Ask(self.ask(view, Request::Write(commands), count)));
+            }
+        };
+        Some(self.after_flush(Next::Wait(until)))
+    }
+
+    /// Frees the loaded values, and gives withheld commands their errors. True if a retry begins.
+    #[cold]
+    fn end_loads(&mut self, view: &impl NodeView, answer: &mut ClientAnswer<'_>) -> bool {
+        let (Some((loads, _)), ClientAnswer::Outcomes(outcomes, entry)) =
+            (self.loads.take(), answer)
+        else {
+            return false;
+        };
+        loads.explain(outcomes);
+        // The last outcome no longer tells whether the log has sent commands back.
+        let may_retry = loads.has_withheld() && self.retry.is_none() && layout_revision(view) == 0;
+        let retries = may_retry && !self.has_pending_states() && outcomes.iter().any(is_sent_back);
+        if retries {
+            self.retry = Some(Retry::new(std::mem::take(outcomes), *entry, view.now(), true));
+        }
+        retries
     }
 
     /// Routes a request of the oldest run, and notes that it is in flight.
@@ -397,10 +475,11 @@ impl SessionDriver {
             // The run's later reads must be newer than its effects in another group.
             self.cx.has_read_index &= !matches!(request, Request::Forwarded(_));
         }
+        let has_withheld = self.loads.as_ref().is_some_and(|(loads, _)| loads.has_withheld());
         // Later runs can follow only a request that stands for its whole run.
         let way = match (&request, writing) {
             (Request::Read, _) if matches!(self.waiting, RunWait::Read(_)) => SentAs::ReadIndex,
-            (Request::Write(_), Some(WriteWait::Whole(_))) => SentAs::Log(None),
+            (Request::Write(_), Some(WriteWait::Whole(_))) if !has_withheld => SentAs::Log(None),
             _ => SentAs::Exclusive,
         };
         let count = if self.cx.own_changes.is_some() { WHOLE_ENTRY } else { count };
@@ -472,6 +551,11 @@ impl SessionDriver {
         (reads_now && reading::are_short(session)).then(|| session.reads_under_way())
     }
 
+    /// True while a reader thread works on the next reply.
+    pub fn awaits_reader(&self) -> bool {
+        matches!(self.waiting, RunWait::ColdWindow(_) | RunWait::Read(ReadWait::Disk { .. }))
+    }
+
     /// True while the client is in the queues of keys, or has not taken the element that it got.
     pub fn is_blocked_on_keys(&self) -> bool {
         matches!(&self.waiting, RunWait::Pop(popping) if popping.blocked_id().is_some())
@@ -484,7 +568,8 @@ impl SessionDriver {
             RunWait::Pop(popping) => popping.own_bytes(),
             _ => 0,
         };
-        self.cx.session.own_bytes() + waiting + self.pipeline.own_bytes()
+        let cold_reads = self.cx.cold_reads.as_ref().map_or(0, |it| it.own_bytes());
+        self.cx.session.own_bytes() + waiting + cold_reads + self.pipeline.own_bytes()
     }
 
     /// Increases whenever the client begins to share values with the store.

@@ -23,6 +23,7 @@
 //! | `driver` | one client: its session's work becomes requests, answers become replies |
 //! | `node_view` | the node as the driver sees it, one trait for each job |
 //! | `chunks`, `write_chunks` | long runs, a long DEL and many eventual writes, chunk by chunk |
+//! | `write_loads` | loads the cold values of a write before it is proposed |
 //! | `coalescer` | joins the requests of a loop's clients into one, splits its answer among them |
 //! | `commit_delay` | whether a small request waits for the answer to the requests under way |
 //! | `gathering` | whether a loop looks for more requests before it sends them |
@@ -85,6 +86,7 @@ mod turns;
 mod wait;
 mod wait_queues;
 mod write_chunks;
+mod write_loads;
 
 pub use classifier::CommandClassifier;
 pub use coalescer::{Coalescer, RequestTag, Requester, SharedAnswer, SharedInbox};

@@ -18,7 +18,7 @@ use crate::protocol::{
     RunKeys, Unblocked, Work,
 };
 use crate::replica::Status;
-use crate::store::Store;
+use crate::store::{ReaderJob, Store};
 use crate::types::{Index, Key, Level, MemberChange, NodeId, Outcome, Rejected, UnixTime, Version};
 
 /// The entry of the log that a client has waited for.
@@ -132,7 +132,7 @@ pub trait NodeState {
     fn is_stopping(&self) -> bool;
 }
 
-/// Reads that need no waiting.
+/// Reads of the node's store.
 pub trait StoreReads {
     /// Executes a read on the store as of the last applied entry. `clock` is this node's.
     fn read(&self, command: &Command<'_>, clock: UnixTime) -> Outcome;
@@ -143,6 +143,9 @@ pub trait StoreReads {
     /// The store, for reads of all keys in parts, so that other clients get their turn in between.
     /// `None` if [`StoreReads::read`] and [`StoreReads::read_local`] do such reads at once.
     fn store(&self) -> Option<&Store>;
+
+    /// Hands a job to a reader thread. The node wakes the client once the job has ended.
+    fn submit_read(&self, job: ReaderJob);
 
     /// The undrained eventual writes to the keys of these encoded commands, themselves encoded as
     /// commands, and their highest version.

@@ -21,6 +21,7 @@
 //! way to a client is. A pop that moves its element to another key loses nothing: the element
 //! stays there. Neither does XREADGROUP: the entries are pending for its consumer.
 
+mod cold_counts;
 mod remote_keys;
 mod reservations;
 
@@ -31,6 +32,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use self::cold_counts::ColdCount;
 use self::remote_keys::RemoteKeys;
 pub use self::remote_keys::{Counts, Wants};
 use self::reservations::Reservations;
@@ -43,9 +45,9 @@ use crate::clock::Now;
 use crate::commands::{Command, Edit, EditCollection, PopFirst, Push, ScoredWhen, ZAdd};
 use crate::protocol::BlockingPop;
 use crate::store::slot::slot_number;
-use crate::store::{PopAttempt, Store};
+use crate::store::{PopAttempt, ReaderJob, Store};
 use crate::types::{Awaited, Database, Key, NodeId, Outcome, Rejected, UnixTime, Unserved};
-use crate::values::{Entry, Kind, Score};
+use crate::values::{Entry, Kind, Score, cold};
 
 /// The most clients that one request serves.
 const CLIENTS_MAX: usize = 1_000;
@@ -89,7 +91,8 @@ pub enum PopState {
     Forwarded,
     /// The client is served, and waits no more.
     Popped(Popped),
-    /// There was an element for it, but its user has lost a right. The client has left its queues.
+    /// There was an element for it, but its user has lost a right, or its XREAD needs the disk. The
+    /// client has left its queues.
     Denied,
 }
 
@@ -103,6 +106,7 @@ pub struct WaitingPops<L> {
     under_way: BTreeMap<Ticket, UnderWay>,
     last_ticket: Ticket,
     remote_keys: RemoteKeys,
+    cold_counts: Vec<ColdCount>,
     reservations: Reservations,
     /// The clients that have joined without a pop, each with the time of its first one.
     first_pops: VecDeque<(Now, BlockedId)>,
@@ -164,6 +168,8 @@ pub struct PopWork {
     pub requests: Vec<(Ticket, Request)>,
     /// For the groups that own these keys.
     pub wants: Vec<(Key, Wants)>,
+    /// For the readers. After each job, report its key to [`WaitingPops::changed`].
+    pub reads: Vec<(Key, ReaderJob)>,
 }
 
 /// The store and the time of one look at the keys.
@@ -239,6 +245,7 @@ impl<L> Default for WaitingPops<L> {
             under_way: BTreeMap::new(),
             last_ticket: BATCH,
             remote_keys: RemoteKeys::default(),
+            cold_counts: Vec::new(),
             reservations: Reservations::default(),
             first_pops: VecDeque::new(),
             has_groups: false,
@@ -371,7 +378,10 @@ impl<L> WaitingPops<L> {
             self.reservations.due_at(),
             self.first_pops.front().map(|(at, _)| *at),
         ];
-        let yields = self.queues.yields().filter(|(key, _)| !self.reservations.is_deferred(key));
+        let yields = self.queues.yields().filter(|(key, _)| {
+            let is_counting = |it: &ColdCount| it.key == **key && !it.result.is_ready();
+            !self.reservations.is_deferred(key) && !self.cold_counts.iter().any(is_counting)
+        });
         times.into_iter().flatten().chain(yields.map(|(_, until)| until)).min()
     }
 
@@ -448,8 +458,58 @@ impl<L> WaitingPops<L> {
             None => {
                 // Its slot may just have come.
                 work.wants.extend(self.remote_keys.set_wants(&key, Vec::new()));
+                if look.store.has_cold() {
+                    return self.look_at_tiered(key, look, chosen, work);
+                }
                 let read = |command: &Command<'_>| look.read(command);
                 self.choose(&key, look, |awaited| available(&key, awaited, &read), chosen);
+            }
+        }
+    }
+
+    /// Hands out the elements of a key that may be cold, or has a reader count them.
+    fn look_at_tiered(
+        &mut self,
+        key: Key,
+        look: Look<'_>,
+        chosen: &mut Chosen,
+        work: &mut PopWork,
+    ) {
+        let Look { store, clock, .. } = look;
+        let Some(queue) = self.queues.by_key().get(&key) else { return };
+        // A stub knows the length of a list or a sorted set, and readers of a stream come first.
+        let of_streams = queue.iter().take_while(|((is_pop, _), _)| !is_pop);
+        let mut wanted: Vec<Awaited> = of_streams.clone().map(|(_, it)| it.clone()).collect();
+        wanted.dedup();
+        let counted = match self.cold_counts.iter().position(|it| it.key == key) {
+            Some(at) if !self.cold_counts[at].result.is_ready() => return,
+            Some(at) => {
+                let count = self.cold_counts.swap_remove(at);
+                if !count.is_complete(store, clock, &wanted) {
+                    chosen.unfinished.push(key.clone());
+                }
+                count.result.take()
+            }
+            None => cold::without_reads(|| cold_counts::count(store, clock, &key, &wanted)),
+        };
+        match counted {
+            Some(Ok(counts)) => {
+                let counts: BTreeMap<_, _> = counts.into_iter().collect();
+                let count = |awaited: &Awaited| match awaited {
+                    Awaited::Elements(_) => available(&key, awaited, &|it| look.read(it)),
+                    _ => counts.get(awaited).copied(),
+                };
+                self.choose(&key, look, count, chosen);
+            }
+            // Each client tries by itself, and gets the error unless the key is repaired.
+            Some(Err(_)) => {
+                let ids = of_streams.map(|((_, id), _)| *id);
+                chosen.denied.extend(ids.filter(|id| self.clients[id].request.is_none()));
+            }
+            None => {
+                let (count, job) = ColdCount::begin(store, clock, &key, wanted);
+                self.cold_counts.push(count);
+                work.reads.push((key, job));
             }
         }
     }
@@ -538,9 +598,10 @@ impl<L> WaitingPops<L> {
         denied.for_each(|id| self.settle(id, PopState::Denied));
         for id in readers.into_iter().filter(|id| !pops.contains_key(id)) {
             // Its entries may have gone meanwhile.
-            let outcome = look.read(&self.clients[&id].pop.decoded());
-            if outcome != Outcome::Nil {
-                self.settle(id, PopState::Popped(Ok(outcome)));
+            match cold::without_reads(|| look.read(&self.clients[&id].pop.decoded())) {
+                Some(Outcome::Nil) => {}
+                Some(outcome) => self.settle(id, PopState::Popped(Ok(outcome))),
+                None => self.settle(id, PopState::Denied),
             }
         }
         for (id, pop) in pops.extract_if(.., |id, _| forwarded.contains(id)) {
@@ -729,6 +790,7 @@ impl<L> WaitingPops<L> {
     fn leave_queues(&mut self, id: BlockedId, pop: &BlockingPop) {
         for (key, awaited) in pop.wants() {
             let was_last = self.queues.remove(key, position(id, awaited));
+            self.cold_counts.retain(|count| !was_last || count.key != *key);
             if self.remote_keys.is_watched(key) {
                 self.ready_keys.insert(key.clone());
             } else if was_last {

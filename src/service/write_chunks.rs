@@ -98,14 +98,12 @@ impl Withheld {
         }
         let (mut proposed, mut position, mut positions) = (Vec::new(), 0, Vec::new());
         for (command, work) in commands.iter().zip(work_of_each(commands, sizes)) {
-            let mut key = None;
+            let mut names_key = false;
             if work == Err(Failure::TooMuchWork) {
-                command.for_each_key(&mut |named| key = Some(named));
+                command.for_each_key(&mut |_| names_key = true);
             }
-            if let Some(key) = key {
-                // No record has version 0.
-                let watched = vec![(key, KeyState::Present(Version::default()))];
-                Command::Exec(Exec { watched, commands: &[] }).encode(&mut proposed);
+            if names_key {
+                put_placeholder(command, &mut proposed);
                 positions.push(position);
             } else {
                 command.encode(&mut proposed);
@@ -123,6 +121,15 @@ impl Withheld {
             }
         }
     }
+}
+
+/// Encodes a transaction that takes the place of a command, and does nothing.
+pub(super) fn put_placeholder(command: &Command<'_>, out: &mut Vec<u8>) {
+    let mut key = None;
+    command.for_each_key(&mut |named| key = Some(named));
+    // No record has version 0.
+    let watched = Vec::from_iter(key.map(|key| (key, KeyState::Present(Version::default()))));
+    Command::Exec(Exec { watched, commands: &[] }).encode(out);
 }
 
 /// A part of a run.

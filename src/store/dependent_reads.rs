@@ -10,7 +10,7 @@ use std::ops::Range;
 use super::slot::slot_of;
 use super::view::View;
 use crate::commands::{Find, Ran, Records, unless_expired};
-use crate::types::{Failure, Record};
+use crate::types::{Failure, Record, UnixTime};
 
 /// The most bytes of names in a short read, each with [`NAME_BYTES`] more: some thousand keys. The
 /// shares of all slots cost about as much as their check.
@@ -27,19 +27,21 @@ impl View<'_> {
                 return Err(Failure::TooMuchToSort);
             }
             // While this clone exists, no writer changes the record in place or reuses its address.
-            let held = self.see(name, |held| unless_expired(held, field, self.time_of_fields()));
-            found.push((name.to_vec(), field.map(<[u8]>::to_vec), held.clone()));
-            Ok(held)
+            let (stored, time) = self.see_stored(name, |it| (it.cloned(), self.time_of_fields()));
+            found.push((name.to_vec(), time, stored.clone()));
+            self.load_live(stored, field, time)
         });
         if bytes > SHORT_BYTES_MAX {
             return None;
         }
         let names: Vec<_> = found.iter().map(|(name, ..)| &name[..]).collect();
         let (mut found, mut are_same) = (found.iter(), true);
-        self.see_all(&names, |now| {
-            are_same &= found.next().is_some_and(|(_, field, then)| {
-                let now = unless_expired(now, field.as_deref(), self.time_of_fields());
-                now.as_ref().map(Record::address) == then.as_ref().map(Record::address)
+        self.see_all_stored(&names, |now| {
+            are_same &= found.next().is_some_and(|(_, seen_at, then)| {
+                let time = self.time_of_fields();
+                let has_expired = |it: &Record| it.first_deadline().is_some_and(|at| at < time);
+                now.map(Record::address) == then.as_ref().map(Record::address)
+                    && (time == *seen_at || !now.is_some_and(has_expired))
             });
         });
         are_same.then_some(outcome)
@@ -54,7 +56,18 @@ impl View<'_> {
         read(&mut |name, field| {
             let (base, over) = &maps[slot_of(name) - places.start];
             let held = over.get(name).or_else(|| base.get(name)).filter(|it| it.is_live(now));
-            Ok(unless_expired(held, field, now))
+            self.load_live(held.cloned(), field, now)
         })
+    }
+
+    /// Loads a record, unless its `field` has expired at `time`.
+    fn load_live(
+        &self,
+        stored: Option<Record>,
+        field: Option<&[u8]>,
+        time: UnixTime,
+    ) -> Result<Option<Record>, Failure> {
+        let held = stored.map(|it| self.load(it).ok_or(Failure::Unreadable)).transpose()?;
+        Ok(unless_expired(held.as_ref(), field, time))
     }
 }

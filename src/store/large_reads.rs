@@ -7,8 +7,12 @@ use std::sync::Arc;
 
 use super::Store;
 use super::view::View;
-use crate::commands::{Command, Headroom};
+use crate::commands::{Command, Headroom, Records};
 use crate::types::{Failure, Outcome, Reserved, Shortage, WorkingMemory};
+use crate::values::cold;
+
+/// Any read may keep this many bytes of cold pages in memory.
+const PINNED_BYTES_MIN: usize = 1 << 20;
 
 impl Store {
     /// The budget of the node that has this store. No replicated state depends on it.
@@ -42,6 +46,12 @@ impl Store {
 }
 
 impl View<'_> {
+    /// Like [`View::read`], but the cold pages that it keeps must fit its headroom too.
+    pub(super) fn read_bounded(&self, command: &Command<'_>) -> Outcome {
+        let bytes = PINNED_BYTES_MIN.max(self.headroom().0 as usize);
+        cold::within(bytes, || self.read(command)).unwrap_or(Outcome::OUT_OF_MEMORY)
+    }
+
     /// The final outcome of a read whose `first` one came from [`View::read`].
     pub fn read_large(&self, command: &Command<'_>, first: Outcome) -> Result<Outcome, Shortage> {
         let mut outcome = first;
@@ -50,7 +60,7 @@ impl View<'_> {
             memory.compute(&mut |bytes| {
                 let reserved_by_others = memory.used().saturating_sub(bytes);
                 let reserved_bytes = bytes.min(memory.result_bytes_max(reserved_by_others));
-                outcome = View { reserved_bytes, ..*self }.read(command);
+                outcome = View { reserved_bytes, ..*self }.read_bounded(command);
                 !lacks_memory(&outcome)
             })?;
         }

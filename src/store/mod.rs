@@ -129,6 +129,7 @@ mod base;
 mod catalog;
 mod changed_keys;
 mod changes;
+mod cold_reads;
 mod collections;
 mod completions;
 mod copy_account;
@@ -170,6 +171,7 @@ mod preload;
 mod purge;
 mod ranges;
 mod read;
+mod reader_job;
 mod requests;
 mod residency;
 mod resolution;
@@ -217,6 +219,7 @@ use slot::{SLOTS, Slot};
 
 pub use changed_keys::{ChangedKey, ChangedKeys};
 pub use changes::{Change, Handover};
+pub use cold_reads::{ColdRead, ReadCounts, ReadSet};
 pub use digest::StateDigest;
 pub use entropy::seed_entropy;
 pub use eviction::EvictingDatabase;
@@ -231,6 +234,7 @@ pub use optimistic::{Abort, OptimisticTransaction, ReadWriteSet, Savepoint, Stag
 pub use pop_attempts::{Found, PopAttempt};
 pub use preload::Loads;
 pub use ranges::slots_of_range;
+pub use reader_job::{Pending, ReaderJob};
 pub use requests::{Admission, AppliedRequests};
 pub use residency::Residency;
 pub use resolution::Resolution;
@@ -312,6 +316,8 @@ pub struct Store {
     following: Following,
     indexes: Indexes,
     key_orders: KeyOrders,
+    /// The hits and misses of tiering.
+    pub read_counts: ReadCounts,
     /// Times the commands that may take long.
     pub timer: ExecutionTimer,
 }
@@ -371,6 +377,7 @@ impl Store {
         Store {
             slots: BySlot::new(slots),
             timer: ExecutionTimer::default(),
+            read_counts: ReadCounts::default(),
             applied: AtomicU64::new(0),
             keys: AtomicU64::new(0),
             bytes: AtomicU64::new(0),

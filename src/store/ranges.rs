@@ -16,7 +16,8 @@ use super::view::View;
 use crate::codec::{BorrowedForm, Reader};
 use crate::commands::{KeyRange, NameBound};
 use crate::types::groups::{SlotRange, SlotSet, key_slot};
-use crate::types::{Database, Index, Outcome, Record};
+use crate::types::{Database, Failure, Index, Outcome, Record};
+use crate::values::cold;
 
 /// A page builds this many slots of an incomplete order. So a single page takes little longer than
 /// its scan, and paging soon needs none.
@@ -280,16 +281,23 @@ impl Page {
         }
     }
 
-    /// The outcome at the end of the walk.
-    pub fn outcome(self) -> Outcome {
+    /// The outcome at the end of the walk. Several cold values may take up to `loaded_bytes_max`.
+    pub fn outcome(self, loaded_bytes_max: usize) -> Outcome {
         let with_values = decoded(&self.range).with_values;
+        let strings =
+            self.best.iter().map(|it| &it.record).filter(|it| with_values && it.is_text());
+        if self.best.len() > 1 && strings.map(Record::cold_bytes).sum::<usize>() > loaded_bytes_max
+        {
+            return Outcome::OUT_OF_MEMORY;
+        }
         let item = |Ranked { record, .. }| {
             // A copy: a share of the key would keep a collection until the client has read it.
             let key = Outcome::Value(Database::split(record.key()).1.into());
             let value = || record.share_value().map_or(Outcome::Nil, Outcome::Value);
             if with_values { Outcome::All(vec![key, value()]) } else { key }
         };
-        Outcome::All(self.best.into_sorted_vec().into_iter().map(item).collect())
+        let items = cold::catch(|| self.best.into_sorted_vec().into_iter().map(item).collect());
+        items.map_or(Outcome::Failed(Failure::Unreadable), Outcome::All)
     }
 }
 

@@ -7,13 +7,15 @@ use parking_lot::RwLock;
 
 use super::Store;
 use super::entropy::random;
+use super::map::Map;
 use super::slot::{LockOrder, SLOTS, Slot, slot_of, slots_of};
 use super::view::View;
 use super::walk::Walk;
 use crate::commands::{Command, Find, Headroom, Ran, Records};
 use crate::types::{
-    Database, EvictionPolicy, KeyState, Outcome, Record, UnixTime, Version, WorkingMemory,
+    Database, EvictionPolicy, Failure, KeyState, Outcome, Record, UnixTime, Version, WorkingMemory,
 };
+use crate::values::cold;
 
 /// True for the record of an eventual write. No other write has its version.
 fn is_stamped(record: &Record) -> bool {
@@ -41,12 +43,51 @@ impl Records for View<'_> {
 
     fn see<T>(&self, key: &[u8], see: impl FnOnce(Option<&Record>) -> T) -> T {
         let slot = self.store.slots[slot_of(key)].read();
-        see(self.live(&slot, key))
+        match self.live(&slot, key) {
+            Some(stored) if stored.is_cold() => {
+                let stored = stored.clone();
+                drop(slot);
+                see(self.load(stored).as_ref())
+            }
+            held => see(held),
+        }
     }
 
     fn see_all(&self, keys: &[&[u8]], mut see: impl FnMut(Option<&Record>)) {
+        // The records from the first cold one on wait until the locks are released.
+        let mut rest = Vec::new();
+        self.see_all_stored(keys, |held| {
+            if rest.is_empty() && !held.is_some_and(Record::is_cold) {
+                return see(held);
+            }
+            rest.push(held.cloned());
+        });
+        if !rest.is_empty() {
+            self.load_each(rest, &mut see);
+        }
+    }
+
+    /// `None` within [`cold::without_reads`], which drops the outcome.
+    fn load(&self, stored: Record) -> Option<Record> {
+        if !stored.is_stub() {
+            return Some(stored);
+        }
+        if cold::declines_read() {
+            return None;
+        }
+        let loaded = stored.clone().loaded();
+        self.store.note_cold_read(&stored, &loaded);
+        Some(loaded)
+    }
+
+    fn see_stored<T>(&self, key: &[u8], see: impl FnOnce(Option<&Record>) -> T) -> T {
+        let slot = self.store.slots[slot_of(key)].read();
+        see(self.live(&slot, key))
+    }
+
+    fn see_all_stored(&self, keys: &[&[u8]], mut see: impl FnMut(Option<&Record>)) {
         if let [key] = keys {
-            return self.see(key, see);
+            return self.see_stored(key, see);
         }
         let order = LockOrder::of(keys.iter().copied());
         // All locks are held before the first record is read: no write of several keys is seen
@@ -88,20 +129,24 @@ impl Records for View<'_> {
         };
         let seen = |key| deletion(key).map_or(latest, |it| it.max(latest));
         let mut states: Vec<_> = keys.iter().map(|key| KeyState::Absent(seen(key))).collect();
-        let mut unseen = states.iter_mut();
+        let (mut unseen, mut stubs) = (states.iter_mut(), Vec::new());
         // Also before the records: a field that expires meanwhile counts as a change.
         let time = self.store.time();
-        self.see_all(keys, |held| {
+        self.see_all_stored(keys, |held| {
             let (Some(state), Some(record)) = (unseen.next(), held) else { return };
             // A batch under way may write the key again with the same version. Version 0 matches no
             // record, so the transaction will not run, and its client tries again.
             let may_change = record.version() > self.store.latest() && !is_stamped(record);
             *state = if may_change {
                 KeyState::Present(Version::default())
+            } else if record.is_stub() && record.has_expired_fields(time) {
+                // Its next expiry is on the disk, which no lock may wait for.
+                return stubs.push((state, record.clone()));
             } else {
                 KeyState::of(record, time)
             };
         });
+        stubs.into_iter().for_each(|(state, stub)| *state = KeyState::of(&stub, time));
         Outcome::States(states)
     }
 
@@ -173,6 +218,7 @@ impl View<'_> {
     /// while eventual writes drain.
     ///
     /// A read that computes a large result gets OOM: [`View::read_large`] continues it.
+    /// A read of a cold value waits for the disk, without a lock.
     ///
     /// # Panics
     /// On a command that writes: those go through the log.
@@ -186,7 +232,21 @@ impl View<'_> {
     }
 
     fn read_untimed(&self, command: &Command<'_>) -> Outcome {
-        command.read(self)
+        cold::catch(|| command.read(self)).unwrap_or(Outcome::Failed(Failure::Unreadable))
+    }
+
+    /// Calls `see` with each record, loaded. A key that comes several times is loaded once.
+    #[cold]
+    fn load_each(&self, records: Vec<Option<Record>>, see: &mut dyn FnMut(Option<&Record>)) {
+        let mut loaded = Map::default();
+        for stored in records {
+            let held =
+                stored.and_then(|it| loaded.get(it.key()).cloned().or_else(|| self.load(it)));
+            see(held.as_ref());
+            if let Some(held) = held {
+                loaded.put(held);
+            }
+        }
     }
 
     /// The number of keys in a database.

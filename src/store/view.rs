@@ -55,4 +55,9 @@ impl Store {
     pub fn newest_view(&self, clock: UnixTime) -> View<'_> {
         View { is_newest: true, ..self.applied_view(clock) }
     }
+
+    /// The [newest](Store::newest_view) or the [applied](Store::applied_view) records.
+    pub fn view(&self, is_newest: bool, clock: UnixTime) -> View<'_> {
+        View { is_newest, ..self.applied_view(clock) }
+    }
 }

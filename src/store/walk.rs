@@ -118,6 +118,11 @@ impl Walk {
         self
     }
 
+    /// True if it sees what [`Store::newest_view`] sees.
+    pub fn is_newest(&self) -> bool {
+        self.is_newest
+    }
+
     /// True if the page is full. Empty slots cost little, so a page goes on until it has seen a
     /// record: a client that scans a small store does not make thousands of calls.
     fn is_page_full(&self) -> bool {
@@ -135,9 +140,9 @@ impl Walk {
         self.names.drain(..sorted).try_for_each(|name| packed.push(&name, memory))
     }
 
-    fn outcome(&mut self) -> Outcome {
+    fn outcome(&mut self, memory: &WorkingMemory) -> Outcome {
         if let Some(page) = self.page.take() {
-            return page.outcome();
+            return page.outcome(memory.max() / 2);
         }
         let names = mem::take(&mut self.names);
         match self.count {
@@ -211,7 +216,7 @@ impl Store {
         walk.names = names;
         Some(match walk.pack(&self.working_memory).map(|()| walk.packed.take()) {
             Ok(Some(packed)) => packed.finish(cursor),
-            Ok(None) => (walk.outcome(), Reserved::default()),
+            Ok(None) => (walk.outcome(&self.working_memory), Reserved::default()),
             Err(rejected) => refusal(rejected),
         })
     }
@@ -235,7 +240,7 @@ impl View<'_> {
             }
             let has_page = walk.page.as_ref().is_some_and(|page| page.is_done());
             if walk.slot == SLOTS || walk.is_page_full() || has_page {
-                return Some(walk.outcome());
+                return Some(walk.outcome(&self.store.working_memory));
             }
             if steps == 0 {
                 return None;

@@ -328,6 +328,10 @@ impl StoreReads for FakeNode {
         None
     }
 
+    fn submit_read(&self, _: nodesync::store::ReaderJob) {
+        unreachable!("a node without a store has no readers");
+    }
+
     fn undrained(&self, _: &[u8]) -> (Vec<u8>, Version) {
         self.is_update.set(true);
         (Vec::new(), Version::default())

@@ -176,7 +176,9 @@ fn memory_usage(args: Args<'_>) -> Parsed<'_> {
 pub const MEMORY_USAGE_REPLY: ReplyShape =
     ReplyShape::Portable(PortableShape::MemoryUsage, |outcome| match outcome {
         Outcome::Value(value) | Outcome::Object(value) => {
-            Reply::Integer(i64::try_from(value.record_bytes()).unwrap_or(i64::MAX))
+            // The reply must not depend on where the value lives.
+            let bytes = value.record_bytes() + value.record().cold_bytes();
+            Reply::Integer(i64::try_from(bytes).unwrap_or(i64::MAX))
         }
         outcome => Reply::of(outcome),
     });

@@ -139,6 +139,11 @@ impl Pops {
         self.table.lock().rivals_ahead(queue, is_in_queue)
     }
 
+    /// Reports that a reader thread has counted the elements of a key.
+    pub fn counted(&self, key: &Key) {
+        self.with(|table| table.changed([key]));
+    }
+
     /// Reports that any key may have changed.
     pub fn all_changed(&self) {
         self.with(WaitingPops::all_changed);

@@ -279,6 +279,12 @@ impl ConnClient {
         self.client.pushes.take(|push| driver.output().len() < PUSHED_BYTES && driver.push(push));
     }
 
+    /// True if messages must be written before the client waits. While a reader thread works for
+    /// it, they may have to follow the reply.
+    pub fn must_push(&self) -> bool {
+        self.client.pushes.are_waiting() && !self.driver.awaits_reader()
+    }
+
     /// Marks the client as idle: it has all replies, and may send its next request.
     pub fn rest(&mut self) {
         self.awaits = Awaits::Bytes;

@@ -41,6 +41,7 @@ use crate::service::{
     Answer, ClientAnswer, Coalescer, Gathering, InFlight, Inbox, Next, RequestTag, SharedAnswer,
 };
 use crate::tls::Wire;
+use crate::values::cold;
 
 /// The token of the waker. No connection has it.
 const WAKER: Token = Token(usize::MAX);
@@ -80,6 +81,7 @@ impl PollLoop {
 
     /// Serves clients until the node stops.
     pub fn run(self, shared: &Arc<Shared>) {
+        let _rule = cold::forbid_reads();
         let PollLoop { mut poll, mailbox } = self;
         let inbox = Arc::clone(&mailbox) as Arc<dyn Inbox>;
         let (timeout, limits) = (shared.config.request_timeout, &shared.server_info.limits);
@@ -448,7 +450,7 @@ impl ServingLoop<'_> {
                 Next::Read if client.driver.in_flight() == InFlight::Exclusive => {
                     self.await_answers(key);
                 }
-                Next::Wait(until) if !client.client.pushes.are_waiting() => {
+                Next::Wait(until) if !client.must_push() => {
                     client.publish(self.turn.instant);
                     let until = self.shared.clock.instant(until);
                     client.awaits = Awaits::Event(until);

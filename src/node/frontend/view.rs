@@ -22,7 +22,7 @@ use crate::service::{
     Kind, Monitoring, NodeCommands, NodeState, Page, PopState, Prefetching, SearchEnd, SearchJob,
     Signal, StoreReads, Throttling, WakeUps, WorkPermit,
 };
-use crate::store::Store;
+use crate::store::{ReaderJob, Store};
 use crate::types::{Index, Key, Level, MemberChange, NodeId, Outcome, Rejected, UnixTime, Version};
 
 /// The time on both clocks at the beginning of a loop's turn. All clients of the turn share it,
@@ -110,6 +110,11 @@ impl StoreReads for ClientView<'_> {
 
     fn store(&self) -> Option<&Store> {
         Some(&self.shared.store)
+    }
+
+    fn submit_read(&self, job: ReaderJob) {
+        let client = Arc::clone(self.client);
+        self.shared.readers.submit(job, Box::new(move || client.wake()));
     }
 
     fn undrained(&self, commands: &[u8]) -> (Vec<u8>, Version) {

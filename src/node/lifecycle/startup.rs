@@ -45,7 +45,7 @@ use crate::node::state::member_changes::PendingMemberChanges;
 use crate::node::state::queues::{ApplyJob, Queues, SnapshotWork, WalWork};
 use crate::node::state::script_thread::ScriptThread;
 use crate::node::state::search_threads::SearchThreads;
-use crate::node::state::shared::{Shared, spawn};
+use crate::node::state::shared::{Shared, readers, spawn};
 use crate::node::state::subscriptions::PubSub;
 use crate::node::state::sweep_alarm::SweepAlarm;
 use crate::node::threading::pool::Pool;
@@ -117,6 +117,7 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
         member_changes: PendingMemberChanges::default(),
         clients,
         scripts,
+        readers: readers(itself.clone(), writer.store()),
         search: SearchThreads::new(cursor_seed, memory.query_bytes()),
         groups,
         pubsub: PubSub::default(),

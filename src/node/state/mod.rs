@@ -7,6 +7,7 @@
 //! | `queues` | from the core to the threads that carry out its decisions |
 //! | `script_thread` | the way to the thread `script` |
 //! | `search_threads` | the queue of queries, and their cursors |
+//! | `readers` | the threads that read cold values, and their queue |
 //! | `groups_thread` | the way to the thread `groups` |
 //! | `sweep_alarm` | the way to wake the thread `sweep` |
 //! | `member_changes` | changes of the members that wait for that thread |
@@ -22,6 +23,7 @@ pub mod groups_thread;
 pub mod member_changes;
 pub mod pubsub;
 pub mod queues;
+pub mod readers;
 pub mod script_thread;
 pub mod search_threads;
 pub mod shared;

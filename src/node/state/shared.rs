@@ -17,6 +17,7 @@ use super::core::Core;
 use super::groups_thread::GroupsThread;
 use super::member_changes::PendingMemberChanges;
 use super::queues::SnapshotWork;
+use super::readers::Readers;
 use super::script_thread::ScriptThread;
 use super::search_threads::SearchThreads;
 use super::subscriptions::PubSub;
@@ -102,6 +103,8 @@ pub(crate) struct Shared {
     pub scripts: ScriptThread,
     /// The way to the threads of search.
     pub search: SearchThreads,
+    /// The threads that read cold values.
+    pub readers: Readers,
     /// The way to the thread that talks with other groups.
     pub groups: Arc<GroupsThread>,
     /// The latest changes of keys. The apply thread adds to them.
@@ -410,6 +413,16 @@ pub(crate) fn spawn(
         if matches!(name, "script" | "follow") { STACK_BYTES_MIN } else { STACK_BYTES };
     let spawned = Builder::new().name(name.into()).stack_size(stack_bytes).spawn(work);
     spawned.map_err(|e| Fatal::Io(format!("cannot start a thread: {e}")))
+}
+
+/// The readers of a node that is being built.
+pub(crate) fn readers(node: Weak<Shared>, store: Arc<Store>) -> Readers {
+    let start = move |number: usize| {
+        let shared = node.upgrade()?;
+        let thread = spawn(&shared, &format!("disk-{number}"), |shared| shared.readers.run());
+        thread.inspect_err(|error| shared.log_limiter.warn(&format!("Tiering {error}"))).ok()
+    };
+    Readers::new(store, Box::new(start))
 }
 
 /// Stops the node when the thread that owns this value panics. Otherwise the node would look alive

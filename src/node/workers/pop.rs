@@ -18,7 +18,11 @@ pub fn run(shared: &Shared) {
             continue;
         }
         let (work, next_at) = pops.next_work(now, &shared.store, shared.core.time());
-        let PopWork { requests, wants } = work;
+        let PopWork { requests, wants, reads } = work;
+        for (key, job) in reads {
+            let pops = Arc::clone(pops);
+            shared.readers.submit(job, Box::new(move || pops.counted(&key)));
+        }
         if !wants.is_empty() {
             shared.groups.give(GroupInput::Wants(wants));
         }

@@ -2,18 +2,24 @@
 //! as far as the output has room: a list of a million elements takes no memory of its own, and
 //! other clients may change it meanwhile.
 
+use std::ops::Range;
+
 use crate::protocol::framing::Protocol;
 use crate::protocol::framing::entry_sink::{EntrySink, Position, Section};
 use crate::protocol::framing::output::Output;
 use crate::protocol::framing::scalars::{put_double, put_header};
 use crate::types::{Elements, ReplyFormat};
-use crate::values::{Entry, Fields, Kind, Score, Shapes, StreamId};
+use crate::values::{Collection, CollectionRef, Entry, Fields, Kind, Score, Shapes, StreamId};
 
 /// A longer entry is written in sections.
 const SECTION_LEN_MIN: usize = 256 << 10;
 
 /// About the most sections of an entry. Each takes a pass over all fields of a stream's entry.
 const SECTIONS_MAX: usize = 128;
+
+/// The cold pages of a shorter reply stay in memory, as those of a look-up do. A longer one is a
+/// scan, which must displace nothing.
+const SCAN_LEN_MIN: usize = 64 << 10;
 
 /// The rest of a reply with entries.
 #[derive(Debug)]
@@ -23,6 +29,8 @@ pub struct ElementsWriter {
     is_separated: bool,
     /// The next section of a long entry that has begun.
     position: Option<Position>,
+    /// In a scan of cold pages: a copy of the collection that has loaded these entries.
+    window: Option<Box<(Collection, Range<usize>)>>,
 }
 
 /// How the entries of a reply are encoded.
@@ -50,20 +58,64 @@ impl ElementsWriter {
             }
         };
         put_header(out, marker, len);
-        ElementsWriter { rest: elements, is_separated: false, position: None }
+        ElementsWriter { rest: elements, is_separated: false, position: None, window: None }
     }
 
     /// Begins a list on a line. A blank precedes its first entry if `is_separated`.
     pub fn line(elements: Elements, is_separated: bool) -> ElementsWriter {
-        ElementsWriter { rest: elements, is_separated, position: None }
+        ElementsWriter { rest: elements, is_separated, position: None, window: None }
     }
 
     /// Writes entries until all are written or `out` holds `bytes_max`. True if all are.
     pub fn write_on(&mut self, out: &mut Output, protocol: Protocol, bytes_max: usize) -> bool {
-        let Elements { of, start, count, is_reversed, shown } = &mut self.rest;
-        let Some(collection) = of.as_ref().and_then(|share| share.collection()) else {
-            return true;
-        };
+        let Some(share) = self.rest.of.take() else { return true };
+        let Some(collection) = share.collection() else { return true };
+        let is_long = || collection.len() / collection.count() * self.rest.count >= SCAN_LEN_MIN;
+        if collection.is_partly_cold() && (self.window.is_some() || is_long()) {
+            self.write_windows(collection, out, protocol, bytes_max);
+        } else {
+            self.write_entries(collection, 0, out, protocol, bytes_max);
+        }
+        self.rest.of = Some(share);
+        self.rest.count == 0
+    }
+
+    /// Loads and writes one window of a partly cold collection after the other.
+    #[cold]
+    fn write_windows(
+        &mut self,
+        collection: CollectionRef<'_>,
+        out: &mut Output,
+        protocol: Protocol,
+        bytes_max: usize,
+    ) {
+        while self.rest.count > 0 && out.len() < bytes_max {
+            let rest = self.rest.numbers();
+            let loaded = |it: &Range<usize>| (it.start.max(rest.start)..it.end.min(rest.end)).len();
+            let window = self.window.take().filter(|it| loaded(&it.1) > 0).unwrap_or_else(|| {
+                let next = collection.window(rest.clone(), self.rest.is_reversed);
+                Box::new((next.collection().to_owned(), next.numbers.clone()))
+            });
+            let left_out = rest.len() - loaded(&window.1);
+            self.write_entries(window.0.as_ref(), left_out, out, protocol, bytes_max);
+            self.window = Some(window);
+        }
+    }
+
+    /// Writes all entries but the last `left_out`, until `out` holds `bytes_max`.
+    fn write_entries(
+        &mut self,
+        collection: CollectionRef<'_>,
+        left_out: usize,
+        out: &mut Output,
+        protocol: Protocol,
+        bytes_max: usize,
+    ) {
+        let Elements { start, count, is_reversed, shown, .. } = &mut self.rest;
+        // Even an iterator that is not used may load a page.
+        if *count == left_out {
+            return;
+        }
         let (mut forward, mut backward) = match is_reversed {
             false => (Some(collection.from(*start)), None),
             true => (None, Some(collection.back_from(*start))),
@@ -74,7 +126,7 @@ impl ElementsWriter {
         };
         let shapes = collection.stream().map(|stream| stream.shapes());
         let encoder = Encoder { protocol, shown: *shown, kind: collection.kind(), shapes };
-        while *count > 0 && out.len() < bytes_max {
+        while *count > left_out && out.len() < bytes_max {
             let Some(entry) = next() else { break };
             if protocol == Protocol::Line
                 && std::mem::replace(&mut self.is_separated, true)
@@ -94,7 +146,6 @@ impl ElementsWriter {
             *start = if *is_reversed { *start - 1 } else { *start + 1 };
             *count -= 1;
         }
-        *count == 0
     }
 
     /// The entries that are left.

@@ -218,7 +218,9 @@ pub fn write(out: &mut Vec<u8>, shape: ReplyShape, reply: &Reply) {
         (ReplyShape::Nodes, Reply::Array(nodes)) => {
             put_list(out, "NODES", nodes.iter().map(ListItem::One))
         }
-        (ReplyShape::Kind, Reply::Simple(_)) => put_scalar(out, "VALUE: ", reply),
+        (ReplyShape::Kind, Reply::Simple(_) | Reply::Status(_)) => {
+            put_scalar(out, "VALUE: ", reply)
+        }
         (ReplyShape::Deleted, Reply::Integer(_)) => {
             put_scalar(out, "OK: ", reply);
             out.extend_from_slice(b" deleted");

@@ -16,11 +16,18 @@ use crate::protocol::framing::line;
 use crate::protocol::framing::output::Output;
 use crate::protocol::framing::resp;
 use crate::protocol::framing::scalars;
-use crate::types::{RemoteReply, Reserved, Streamed, Value};
+use crate::types::{Failure, RemoteReply, Reserved, Streamed, Value};
+use crate::values::cold;
 
 /// The line protocol escapes a text in pieces of this many bytes. In a list it always quotes a
 /// longer text, because it would have to read all of it to find blanks.
 const TEXT_BYTES: usize = 64 << 10;
+
+/// A reader thread writes this many bytes of a cold reply at a time.
+const COLD_WINDOW_BYTES: usize = 256 << 10;
+
+/// About the memory of the pages that a cold reply has loaded.
+const COLD_PAGES_BYTES: usize = 1 << 20;
 
 /// The rest of the current reply. Empty if there is none.
 #[derive(Debug, Default)]
@@ -28,6 +35,8 @@ pub struct Parts {
     /// The lists and texts that are partly written, the innermost last.
     open: Vec<Part>,
     protocol: Protocol,
+    /// True if it leaves cold values to a [`ColdReply`]. Otherwise it waits for the disk.
+    avoids_disk: bool,
 }
 
 #[derive(Debug)]
@@ -51,6 +60,8 @@ enum Part {
     Streamed(StreamedWriter),
     /// A reply whose bytes the session gets from another node.
     Remote(RemoteReply),
+    /// A reply or an item with cold pages. `None` while a reader thread has it.
+    Cold(Option<Box<ColdReply>>),
     /// The working memory of the reply, which ends when the output has room again.
     Reserved(Reserved),
 }
@@ -78,7 +89,84 @@ impl StreamedWriter {
     }
 }
 
+/// The rest of a reply with cold pages, or of such an item. A reader thread writes it in windows.
+#[derive(Debug)]
+pub struct ColdReply {
+    /// The reply until its first window. An item of a list has no shape.
+    unwritten: Option<(Option<ReplyShape>, Reply)>,
+    parts: Parts,
+    window: Output,
+}
+
+impl ColdReply {
+    /// True if its next window may take a pass over a whole value, to find the length of that.
+    pub fn is_long(&self) -> bool {
+        matches!(self.unwritten, Some((_, Reply::Streamed(_))))
+    }
+
+    /// Reads the disk, and writes the next window. A damaged block in the first one makes the reply
+    /// an error. After that the client has a part of the reply, and this returns false.
+    pub fn write_window(&mut self) -> bool {
+        let Some((shape, reply)) = self.unwritten.take() else {
+            return cold::catch(|| self.parts.write_on(&mut self.window, COLD_WINDOW_BYTES))
+                .is_ok();
+        };
+        if cold::catch(|| self.begin(shape, reply)).is_err() {
+            (self.parts.open, self.window) = (Vec::new(), Output::default());
+            self.begin(shape, Reply::of_failure(Failure::Unreadable));
+        }
+        true
+    }
+
+    fn begin(&mut self, shape: Option<ReplyShape>, reply: Reply) {
+        let (parts, out) = (&mut self.parts, &mut self.window);
+        match shape {
+            Some(shape) => parts.begin_any(out, parts.protocol, (shape, reply), COLD_WINDOW_BYTES),
+            None => parts.put_item(out, reply, false),
+        }
+        parts.write_on(out, COLD_WINDOW_BYTES);
+    }
+}
+
 impl Parts {
+    /// Parts for a thread that must not wait for the disk.
+    pub fn avoiding_disk() -> Parts {
+        Parts { avoids_disk: true, ..Parts::default() }
+    }
+
+    /// True if the next bytes come from another node, or from a reader thread.
+    pub fn awaits_window(&self) -> bool {
+        matches!(self.open.last(), Some(Part::Remote(_) | Part::Cold(_)))
+    }
+
+    /// Takes the cold reply whose bytes come next, until [`Parts::return_cold`].
+    pub fn take_cold(&mut self) -> Option<Box<ColdReply>> {
+        if let Some(Part::Cold(reply)) = self.open.last_mut() { reply.take() } else { None }
+    }
+
+    /// Takes that reply back, and appends its new window to `out`.
+    pub fn return_cold(&mut self, mut reply: Box<ColdReply>, out: &mut Output) {
+        out.extend_from_slice(&reply.window.take());
+        self.open.pop();
+        if !reply.parts.is_empty() {
+            self.open.push(Part::Cold(Some(reply)));
+        }
+    }
+
+    /// True if a reader thread must write this reply. The items of a list are asked one by one.
+    fn is_for_reader(&self, reply: &Reply) -> bool {
+        matches!(reply, Reply::Elements(_) | Reply::Streamed(_) | Reply::Map(_))
+            && self.avoids_disk
+            && reply.is_cold()
+    }
+
+    #[cold]
+    fn open_cold(&mut self, shape: Option<ReplyShape>, reply: Reply) {
+        let parts = Parts { protocol: self.protocol, ..Parts::default() };
+        let cold = ColdReply { unwritten: Some((shape, reply)), parts, window: Output::default() };
+        self.open.push(Part::Cold(Some(Box::new(cold))));
+    }
+
     /// True if no reply is partly written.
     pub fn is_empty(&self) -> bool {
         self.open.is_empty()
@@ -121,6 +209,9 @@ impl Parts {
         bytes_max: usize,
     ) {
         self.protocol = protocol;
+        if self.is_for_reader(&reply) {
+            return self.open_cold(Some(shape), reply);
+        }
         let reply = if protocol == Protocol::Line { in_pairs(reply) } else { reply };
         match (protocol, reply) {
             (Protocol::Line, Reply::Array(items))
@@ -172,7 +263,7 @@ impl Parts {
                     out.extend_from_slice(end);
                     self.open.pop();
                 }
-                Part::Remote(_) => return,
+                Part::Remote(_) | Part::Cold(_) => return,
                 _ if out.len() >= bytes_max => return,
                 Part::Reserved(_) => _ = self.open.pop(),
                 Part::Streamed(writer) => {
@@ -203,13 +294,17 @@ impl Parts {
     }
 
     fn put_item(&mut self, out: &mut Output, item: Reply, is_separated: bool) {
-        if self.protocol != Protocol::Line {
-            return self.put_resp(out, item);
-        }
-        if is_separated {
+        let is_line = self.protocol == Protocol::Line;
+        if is_line && is_separated {
             out.push(b' ');
         }
-        self.put_line_item(out, item);
+        if self.is_for_reader(&item) {
+            self.open_cold(None, item);
+        } else if is_line {
+            self.put_line_item(out, item);
+        } else {
+            self.put_resp(out, item);
+        }
     }
 
     fn open(&mut self, items: Vec<Reply>, is_separated: bool, end: &'static [u8]) {
@@ -226,6 +321,11 @@ impl Parts {
             Reply::Keyed(items) if resp3 => {
                 scalars::put_header(out, b'%', items.len() / 2);
                 self.open(items, false, b"");
+            }
+            // XINFO STREAM FULL may hold more entries than the memory.
+            Reply::Map(pairs) if !self.avoids_disk && pairs.iter().any(|(_, it)| it.is_cold()) => {
+                let items = pairs.into_iter().flat_map(<[Reply; 2]>::from).collect();
+                self.put_resp(out, if resp3 { Reply::Keyed(items) } else { Reply::Array(items) });
             }
             keyed @ Reply::Keyed(_) => self.put_resp(out, in_pairs(keyed)),
             Reply::Array(items) if !are_names(&items) => {
@@ -289,6 +389,7 @@ impl Parts {
             Part::Text { .. } | Part::Elements(..) | Part::Remote(_) | Part::Reserved(_) => 0,
             // About the buffers of its encoder.
             Part::Streamed(_) => TEXT_BYTES,
+            Part::Cold(_) => COLD_PAGES_BYTES,
             Part::Several(replies) => size_of_val(replies.as_slice()),
         };
         self.open.iter().map(items).sum()
@@ -304,6 +405,11 @@ impl Parts {
                 Part::Text { value, .. } => visit(value),
                 Part::Streamed(writer) => visit(writer.string.source()),
                 Part::Remote(_) | Part::Reserved(_) => {}
+                Part::Cold(None) => {}
+                Part::Cold(Some(cold)) => {
+                    cold.unwritten.iter().for_each(|(_, reply)| reply.for_each_share(visit));
+                    cold.parts.for_each_share(visit);
+                }
                 Part::Elements(writer, _) => writer.rest().of.iter().for_each(&mut *visit),
                 Part::Several(replies) => {
                     replies.as_slice().iter().for_each(|reply| reply.for_each_share(visit));

@@ -157,6 +157,7 @@ impl ExecReply {
                 | Failure::AllGroups
                 | Failure::TooLongToForward
                 | Failure::OwnerNotUpgraded
+                | Failure::Unreadable
                 | Failure::Unserved(_)),
             ) => return Response::plain(Reply::of_failure(failure)),
             Outcome::Failed(failure) => {

@@ -231,7 +231,7 @@ impl Session {
             question: None,
             asking: None,
             leader: None,
-            parts: Parts::default(),
+            parts: Parts::avoiding_disk(),
             output: Output::default(),
             unread: 0,
             held_revision: 0,
@@ -531,6 +531,11 @@ impl Session {
     /// The encoded commands of the [`Work::Read`] or [`Work::ReadLocal`] that the driver has taken.
     pub fn reads_under_way(&self) -> &[u8] {
         self.run.unanswered()
+    }
+
+    /// Those reads, also one that stays out of the log. TYPE has the form that needs no value.
+    pub fn next_reads(&self) -> impl Iterator<Item = Command<'_>> {
+        self.run.unlogged().into_iter().chain(self.run.reads())
     }
 
     /// The same reads, also one that stays out of the log, encoded for another group.

@@ -1,4 +1,5 @@
-//! Replies that the owner of a key writes for this session, because they are long.
+//! Replies that others write for this session: the owner of a key if they are long, and a reader
+//! thread if they are cold.
 
 use super::exec_reply::Item;
 use super::{InProgress, Session};
@@ -6,6 +7,7 @@ use crate::codec::byte_form;
 use crate::commands::table::{PortableShape, ReplyShape};
 use crate::commands::{Dump, ENCODING_REPLY, MEMORY_USAGE_REPLY};
 use crate::protocol::framing::Protocol;
+use crate::protocol::framing::parts::ColdReply;
 use crate::types::{RemoteReply, ReplyId};
 
 /// How the owner may turn the long outcome of a forwarded command into its reply.
@@ -95,9 +97,26 @@ impl Session {
         self.update_output_room();
     }
 
-    /// Lets the output count as full during a remote reply, so that no later reply overtakes it.
+    /// The cold reply whose next window the session needs after a
+    /// [`Work::Flush`](crate::protocol::Work::Flush). It then waits for
+    /// [`Session::finish_cold_window`].
+    pub fn await_cold_window(&mut self) -> Option<Box<ColdReply>> {
+        let reply = if self.new_output() == 0 { self.parts.take_cold()? } else { return None };
+        self.in_progress = InProgress::Ask(ReplyShape::Plain);
+        Some(reply)
+    }
+
+    /// Takes that reply back with its window.
+    pub fn finish_cold_window(&mut self, reply: Box<ColdReply>) {
+        self.in_progress = InProgress::Nothing;
+        self.parts.return_cold(reply, &mut self.output);
+        self.held_revision += 1;
+        self.update_output_room();
+    }
+
+    /// Lets the output count as full during such a reply, so that no later reply overtakes it.
     pub(super) fn update_output_room(&mut self) {
-        let is_remote = self.parts.remote().is_some();
-        self.output_room = if is_remote { 0 } else { self.limits().output_bytes_max };
+        self.output_room =
+            if self.parts.awaits_window() { 0 } else { self.limits().output_bytes_max };
     }
 }

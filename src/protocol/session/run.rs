@@ -495,19 +495,26 @@ impl Run {
         if let Some(encoded) = &self.unlogged {
             return encoded.clone();
         }
-        let (commands, mut encoded) =
-            (Command::decode_all(self.unanswered()).flatten(), Vec::new());
-        for (command, shape) in commands.zip(&self.shapes[self.answered..]) {
-            match (command, shape) {
-                (Command::Get(Get { key }), ReplyShape::Kind) => Command::Type(Type { key }),
-                (Command::Watch(watch), _) => Command::Watch(Watch { id: None, ..watch }),
-                // The session sends these messages by itself, and then asks again.
-                (_, ReplyShape::Exec) => break,
-                (command, _) => command,
+        let mut encoded = Vec::new();
+        for read in self.reads() {
+            match read {
+                Command::Watch(watch) => Command::Watch(Watch { id: None, ..watch }),
+                read => read,
             }
             .encode(&mut encoded);
         }
         encoded
+    }
+
+    /// The next unanswered reads. TYPE has the form that needs no value.
+    pub(super) fn reads(&self) -> impl Iterator<Item = Command<'_>> {
+        let commands = Command::decode_all(self.unanswered()).flatten();
+        commands.zip(&self.shapes[self.answered..]).map_while(|shaped| match shaped {
+            (Command::Get(Get { key }), ReplyShape::Kind) => Some(Command::Type(Type { key })),
+            // The session sends these messages by itself, and then asks again.
+            (_, ReplyShape::Exec) => None,
+            (command, _) => Some(command),
+        })
     }
 
     /// The commands as one write batch. With `keep`, the run can still read them afterwards.

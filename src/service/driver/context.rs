@@ -5,6 +5,7 @@ use std::mem;
 use std::time::Duration;
 
 use super::Next;
+use super::cold_reads::ColdReads;
 use crate::clock::Now;
 use crate::protocol::{JobHandle, Reply, RunKeys, Session, Unblocked, Work};
 use crate::service::node_view::{AwaitedEntry, NodeView, Signal};
@@ -32,6 +33,8 @@ pub(super) enum Polled {
     Restart(Box<Work>, Option<Now>),
     /// The wait needs the answer to this request, with this many outcomes if it is a write.
     Ask(Request, usize),
+    /// The write of the wait needs values from the disk before it is proposed.
+    Load,
     /// The wait needs the end of this job, which the node has.
     Submitted(JobHandle),
     /// The client gets its earlier replies, and then waits in this way.
@@ -67,6 +70,8 @@ pub(super) struct RunContext {
     pub own_changes: Option<Vec<ChangeSource>>,
     /// True if the run, or a command that waits for the feature level, has had a ReadIndex.
     pub has_read_index: bool,
+    /// Set once a read of the run has needed the disk.
+    pub cold_reads: Option<Box<ColdReads>>,
     /// The keys that the client would cache, although it may hear of no change to them.
     uncached: Vec<Key>,
     /// The revision of the layout by which a slot-aware client is redirected.
@@ -82,6 +87,7 @@ impl RunContext {
             awaited: None,
             own_changes: None,
             has_read_index: false,
+            cold_reads: None,
             uncached: Vec::new(),
             redirects_revision: 0,
         }

@@ -113,7 +113,8 @@ impl Lookahead<'_> {
         match work {
             Work::Read => reading::are_served(view, session.encoded_of(at)),
             Work::Write { commands, eventual, may_take_long } => {
-                writing::chunks_of(self.cx, view, commands, *may_take_long).is_none()
+                view.store().is_none_or(|it| !it.has_cold() || it.plan_loads(commands).is_none())
+                    && writing::chunks_of(self.cx, view, commands, *may_take_long).is_none()
                     && (!eventual || view.undrained(commands).0.is_empty())
                     && view.store().and_then(|it| routing::unless_served(it, commands)).is_none()
             }

@@ -15,9 +15,10 @@ use crate::service::completion::ClientAnswer;
 use crate::service::node_view::NodeView;
 use crate::service::pops::{BlockedId, PopState, Popped};
 use crate::service::shell::Request;
-use crate::store::Store;
 use crate::store::slot::slot_number;
-use crate::types::{Awaited, Failure, Key, Outcome};
+use crate::store::{ColdRead, Store};
+use crate::types::{Awaited, Failure, Key, Outcome, Reserved};
+use crate::values::cold;
 
 /// A client whose time is over while a pop for it is under way waits for that outcome, but no
 /// longer than this. Otherwise the element would have to go back. It is enough for a new leader.
@@ -44,6 +45,8 @@ enum PopStage {
     /// The keys must be looked at. `is_sure` if this node knows all elements that were there when
     /// the command came.
     Look { is_sure: bool },
+    /// A reader thread looks at the cold streams of an XREAD.
+    Reading(ColdRead),
     /// It has found no element, and this node's store would not know better.
     Missed,
     /// The client is in the queues of its keys.
@@ -80,6 +83,8 @@ impl PopWait {
     pub fn poll(&mut self, cx: &mut RunContext, view: &impl NodeView) -> Polled {
         match self.stage {
             PopStage::Look { is_sure } => self.look(cx, view, is_sure),
+            PopStage::Reading(ref read) if !read.is_ready() => cx.sleep_until_woken(view),
+            PopStage::Reading(_) => self.finish_cold_read(cx, view),
             PopStage::Missed => self.join_queues(view, false),
             PopStage::Queued(id) => self.wait_in_queues(cx, view, id),
             PopStage::Overdue(id, until) => match view.pop_state(id, true) {
@@ -130,9 +135,7 @@ impl PopWait {
                 self.may_tick = false;
                 return Polled::Ask(Request::ReadAfterTick, 0);
             }
-            let outcome = view.read(&self.pop.decoded(), view.clock());
-            let is_done = self.finish_unless_nil(cx, view, outcome);
-            return if is_done { Polled::Done } else { self.join_queues(view, false) };
+            return self.read(cx, view);
         }
         // Its own pop could take an element that is on its way to an earlier client.
         if !self.must_ask && is_behind_others(view, &self.pop) {
@@ -146,6 +149,41 @@ impl PopWait {
             // An element may be in the log that this node has not applied yet.
             Polled::Ask(Request::Read, 0)
         }
+    }
+
+    /// Runs an XREAD, on a reader thread if it needs the disk.
+    fn read(&mut self, cx: &mut RunContext, view: &impl NodeView) -> Polled {
+        let pop = Arc::clone(&self.pop);
+        let (command, clock) = (pop.decoded(), view.clock());
+        let Some(store) = view.store() else {
+            return self.end_read(cx, view, view.read(&command, clock));
+        };
+        let (records, mut jobs) = (store.applied_view(clock), Vec::new());
+        if let Some(outcome) = records.read_resident(&command) {
+            return self.end_read(cx, view, outcome);
+        }
+        let before = records.read_set(&command);
+        let read = records.begin_cold_read(&command, before, Reserved::default(), false, &mut jobs);
+        jobs.into_iter().for_each(|job| view.submit_read(job));
+        self.stage = PopStage::Reading(read);
+        Polled::Continue
+    }
+
+    fn finish_cold_read(&mut self, cx: &mut RunContext, view: &impl NodeView) -> Polled {
+        let stage = mem::replace(&mut self.stage, PopStage::Look { is_sure: true });
+        let (PopStage::Reading(read), Some(store)) = (stage, view.store()) else {
+            unreachable!("the caller has matched it");
+        };
+        let result = read.finish(&store.applied_view(view.clock()), &self.pop.decoded(), true);
+        let Some(result) = result else { return Polled::Continue };
+        self.end_read(cx, view, result.unwrap_or(Outcome::OUT_OF_MEMORY))
+    }
+
+    fn end_read(&mut self, cx: &mut RunContext, view: &impl NodeView, outcome: Outcome) -> Polled {
+        if !self.finish_unless_nil(cx, view, outcome) {
+            return self.join_queues(view, false);
+        }
+        if self.has_waited { count_wait(cx, view) } else { Polled::Done }
     }
 
     fn join_queues(&mut self, view: &impl NodeView, must_ask: bool) -> Polled {
@@ -169,6 +207,7 @@ impl PopWait {
             // The client has left its queues, so the pop begins anew.
             PopState::Denied => {
                 (self.stage, self.has_waited) = (PopStage::Look { is_sure: false }, true);
+                self.must_ask = self.pop.is_of_consumer();
                 Polled::Continue
             }
             PopState::Nothing | PopState::UnderWay | PopState::Forwarded => {
@@ -249,7 +288,9 @@ fn may_pop(view: &impl NodeView, pop: &BlockingPop) -> bool {
         return false;
     }
     let count = |(key, awaited): (&Key, &Awaited)| view.read(&awaited.count(key), view.clock());
-    match pop.wants().map(count).find(|count| *count != Outcome::Integer(0)) {
+    let first = || pop.wants().map(count).find(|count| *count != Outcome::Integer(0));
+    // The entries of a cold stream are counted once the client is in its queue.
+    match cold::without_reads(first).flatten() {
         Some(Outcome::Integer(_)) => !view.has_blocked_clients(&pop.keys),
         is_wrong_type => is_wrong_type.is_some(),
     }

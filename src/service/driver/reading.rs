@@ -3,8 +3,10 @@
 use std::borrow::Cow;
 
 use super::Next;
+use super::cold_reads::ColdReads;
 use super::context::{Polled, RunContext, layout_revision, track_reads, waiting_time};
 use crate::clock::Now;
+use crate::commands::Command;
 use crate::protocol::{Session, Work};
 use crate::service::completion::ClientAnswer;
 use crate::service::forwarded::{ForwardedRequest, RoutedCommand};
@@ -12,7 +14,8 @@ use crate::service::node_view::{Kind, NodeView};
 use crate::service::shell::Request;
 use crate::service::write_chunks::{CHUNK_WORK_MAX, work_done};
 use crate::store::{ServedSizes, Store, Verdict, Walk, serves_all};
-use crate::types::{Failure, Outcome, Rejected, Shortage, WorkingMemory};
+use crate::types::{Outcome, Rejected, Reserved, Shortage, UnixTime, WorkingMemory};
+use crate::values::cold;
 
 /// Encoded reads up to this length name only a few keys.
 const SHORT_READS_BYTES: usize = 128;
@@ -27,6 +30,8 @@ pub(super) enum ReadWait {
     Tick,
     /// The first read waits until other requests have freed memory. Its ReadIndex stays valid.
     Memory { shortage: Shortage, is_local: bool, until: Now },
+    /// Reader threads work on the next reads. Or the first one waits for a repair, until this time.
+    Disk { is_local: bool, retry_at: Option<Now> },
     /// KEYS or SCAN, in turns, with the revisions of the store when it began.
     Walk { walk: Box<Walk>, layout_revision: u64, copy_revision: u64 },
 }
@@ -55,7 +60,20 @@ impl ReadWait {
                 self.await_memory(cx, view, needed, is_local, until)
             }
             ReadWait::Walk { walk, layout_revision, copy_revision } => {
-                walk_on(cx, view, walk, *layout_revision, *copy_revision)
+                let is_local = walk.is_newest();
+                let polled = walk_on(cx, view, walk, *layout_revision, *copy_revision);
+                polled.unwrap_or_else(|| self.await_disk(cx, view, is_local, true))
+            }
+            ReadWait::Disk { retry_at: Some(at), .. } if view.now() < *at => {
+                Polled::sleep_until(*at)
+            }
+            // The earlier replies of the run wait too, so that one write takes all of them.
+            ReadWait::Disk { .. } if cx.cold_reads.as_ref().is_some_and(|it| !it.is_ready()) => {
+                Polled::Need(Next::Wait(view.now() + cx.request_timeout))
+            }
+            &mut ReadWait::Disk { is_local, .. } => {
+                let may_wait = cx.cold_reads.as_ref().is_none_or(|it| it.may_wait(view.now()));
+                self.execute(cx, view, is_local, may_wait).unwrap_or_else(|| restart(cx, is_local))
             }
         }
     }
@@ -117,27 +135,67 @@ impl ReadWait {
         let copy_revision = view.store().map_or(0, Store::copy_revision);
         let walk = view.store().and_then(|_| cx.session.unlogged_read_under_way());
         let walk = walk.and_then(|command| Walk::new(&command, is_local, view.clock()));
-        if let Some(walk) = walk.map(Box::new) {
+        let has_begun = || cx.cold_reads.as_ref().is_some_and(|it| it.has_first());
+        if let Some(walk) = walk.filter(|_| !has_begun()).map(Box::new) {
             *self = ReadWait::Walk { walk, layout_revision: layout_revision(view), copy_revision };
             return Some(Polled::Continue);
         }
         track_reads(view, cx.session.run_keys());
         // A single short read has too few keys.
-        if cx.session.commands_under_way() > 1 || !are_short(&cx.session) {
+        if (cx.session.commands_under_way() > 1 || !are_short(&cx.session))
+            && cx.cold_reads.is_none()
+        {
             view.prefetch(cx.session.reads_under_way());
         }
         let reader = ReadPass { is_local, may_wait, holds_layout: layout.is_some(), copy_revision };
-        let work = reader.read_all(&mut cx.session, view);
+        let work = match view.store().filter(|store| store.has_cold()) {
+            None if cx.cold_reads.is_none() => reader.read_all(&mut cx.session, view),
+            _ => match reader.read_tiered(cx, view) {
+                Some(work) => work,
+                None => return Some(self.await_disk(cx, view, is_local, may_wait)),
+            },
+        };
         cx.note_time(view);
         Some(match work {
             Ok(..CHUNK_WORK_MAX) => Polled::Done,
             Ok(_) => Polled::DoneSlowly,
-            Err(shortage) => {
-                let until = view.now() + cx.request_timeout;
-                *self = ReadWait::Memory { shortage, is_local, until };
-                Polled::Need(Next::Yield)
-            }
+            Err(shortage) => self.lack_memory(cx, view, shortage, is_local),
         })
+    }
+
+    #[cold]
+    fn lack_memory(
+        &mut self,
+        cx: &mut RunContext,
+        view: &impl NodeView,
+        shortage: Shortage,
+        is_local: bool,
+    ) -> Polled {
+        let until = view.now() + cx.request_timeout;
+        let until =
+            cx.cold_reads.as_mut().map_or(until, |it| *it.memory_until.get_or_insert(until));
+        *self = ReadWait::Memory { shortage, is_local, until };
+        Polled::Need(Next::Yield)
+    }
+
+    /// Hands the next read, which needs the disk, to the readers. Its ReadIndex stays valid.
+    #[inline(never)]
+    fn await_disk(
+        &mut self,
+        cx: &mut RunContext,
+        view: &impl NodeView,
+        is_local: bool,
+        may_wait: bool,
+    ) -> Polled {
+        let reads = cx.cold_reads.get_or_insert_default();
+        let retry_at = reads.take_pause().map(|pause| view.now() + pause);
+        if retry_at.is_none()
+            && let Err(shortage) = reads.begin(&cx.session, view, is_local, may_wait)
+        {
+            return self.lack_memory(cx, view, shortage, is_local);
+        }
+        *self = ReadWait::Disk { is_local, retry_at };
+        Polled::Continue
     }
 
     /// Reads again once the `needed` bytes are free, or at `until`.
@@ -173,7 +231,11 @@ impl ReadWait {
     }
 }
 
+/// The working memory of the latest large reply, or the memory for which the next read waits.
+type ReplyMemory = Option<Result<Reserved, Shortage>>;
+
 /// The conditions under which reads are executed.
+#[derive(Clone, Copy)]
 struct ReadPass {
     is_local: bool,
     may_wait: bool,
@@ -187,7 +249,7 @@ impl ReadPass {
     /// next read waits.
     #[inline]
     fn read_all(self, session: &mut Session, view: &impl NodeView) -> Result<u64, Shortage> {
-        let ReadPass { is_local, may_wait, holds_layout, copy_revision } = self;
+        let ReadPass { is_local, may_wait, .. } = self;
         let (clock, mut work, mut large) = (view.clock(), 0, None);
         let touches = |store: &&Store| store.tracks_access() && !session.profile().no_touch;
         let touched = view.store().filter(touches);
@@ -211,13 +273,8 @@ impl ReadPass {
                     }
                 }
             }
-            // This thread has stood still from before the second group until after a move.
-            if !holds_layout && view.store().is_some_and(|it| it.verdict(command) != Verdict::Here)
-            {
-                return Outcome::Failed(Failure::Unserved(Rejected::Busy.into()));
-            }
-            if view.store().is_some_and(|it| !it.was_whole_since(copy_revision)) {
-                return Rejected::Copying.into();
+            if let Some(rejected) = self.refusal(view, command) {
+                return rejected.into();
             }
             if command.may_take_long() {
                 work += work_done(command, &outcome, ServedSizes(view.store()));
@@ -230,35 +287,166 @@ impl ReadPass {
         }
         Ok(work)
     }
+
+    /// The reason why the outcome that a read has just had is of no use.
+    #[inline(always)]
+    fn refusal(self, view: &impl NodeView, command: &Command<'_>) -> Option<Rejected> {
+        let store = view.store()?;
+        // This thread has stood still from before the second group until after a move.
+        if !self.holds_layout && store.verdict(command) != Verdict::Here {
+            return Some(Rejected::Busy);
+        }
+        (!store.was_whole_since(self.copy_revision)).then_some(Rejected::Copying)
+    }
+
+    /// Like [`ReadPass::read_all`], for a store with cold values. `None` if the next read needs
+    /// the disk.
+    #[inline(never)]
+    fn read_tiered(
+        self,
+        cx: &mut RunContext,
+        view: &impl NodeView,
+    ) -> Option<Result<u64, Shortage>> {
+        let (store, clock) = (view.store().expect("only a store has cold values"), view.clock());
+        let RunContext { session, cold_reads, .. } = cx;
+        let touches = store.tracks_access() && !session.profile().no_touch;
+        let (count, mut done, mut misses) = (session.commands_under_way(), 0, 0);
+        let (mut work, mut large, mut needs_disk) = (0, None, false);
+        session.finish_read(Ok(&mut |command, needs_rest| {
+            let of_readers = cold_reads.as_deref_mut().and_then(|reads| {
+                self.take_cold(reads, view, command, count - done, &mut large, &mut misses)
+            });
+            let resident =
+                || cold::without_reads(|| self.read_one(view, command, clock, &mut large));
+            let outcome = match of_readers.or_else(resident) {
+                Some(outcome) if !matches!(large, Some(Err(_))) => outcome,
+                unfinished => {
+                    needs_disk = unfinished.is_none();
+                    return Outcome::Elsewhere(command.to_vec().into());
+                }
+            };
+            done += 1;
+            // Only now, so that an attempt does not count as a use.
+            if touches {
+                store.note_access(command, clock);
+            }
+            if let Some(rejected) = self.refusal(view, command) {
+                return rejected.into();
+            }
+            if command.may_take_long() {
+                work += work_done(command, &outcome, ServedSizes(Some(store)));
+                *needs_rest = work >= CHUNK_WORK_MAX;
+            }
+            misses += usize::from(matches!(&outcome, Outcome::Elements(it) if it.is_cold()));
+            outcome
+        }));
+        store.read_counts.add(done.saturating_sub(misses), misses.min(done));
+        if done == count {
+            *cold_reads = None;
+        } else if let Some(reads) = cold_reads.as_mut().filter(|_| done > 0) {
+            reads.memory_until = None;
+        }
+        match large {
+            _ if needs_disk => return None,
+            Some(Err(shortage)) => return Some(Err(shortage)),
+            Some(Ok(reserved)) => session.hold(reserved),
+            None => {}
+        }
+        Some(Ok(work))
+    }
+
+    /// Executes one read. The outcome does not count if `large` becomes a shortage.
+    #[inline(always)]
+    fn read_one(
+        self,
+        view: &impl NodeView,
+        command: &Command<'_>,
+        clock: UnixTime,
+        large: &mut ReplyMemory,
+    ) -> Outcome {
+        let outcome =
+            if self.is_local { view.read_local(command, clock) } else { view.read(command, clock) };
+        let Some(store) = view.store().filter(|it| it.is_large_read(command, &outcome)) else {
+            return outcome;
+        };
+        *large = None;
+        let records = store.view(self.is_local, clock);
+        self.keep_memory(records.read_for_client(command, outcome, self.may_wait), large)
+    }
+
+    /// The same for a read that the readers have done. It has `rest` reads to the end of its run.
+    fn take_cold(
+        self,
+        reads: &mut ColdReads,
+        view: &impl NodeView,
+        command: &Command<'_>,
+        rest: usize,
+        large: &mut ReplyMemory,
+        misses: &mut usize,
+    ) -> Option<Outcome> {
+        let store = view.store()?;
+        let result =
+            reads.take(&store.view(self.is_local, view.clock()), command, rest, view.turn())?;
+        // TYPE has needed no reader.
+        let is_type = matches!((command, &result), (Command::Get(_), Ok(Outcome::Names(_))));
+        *misses += usize::from(!is_type);
+        // The values are in memory already, so a wait would save nothing.
+        let memory = store.working_memory();
+        let counted = result.map(|outcome| match outcome.own_bytes() {
+            bytes if bytes > memory.small_bytes() => (outcome, memory.count(bytes)),
+            _ => (outcome, Reserved::default()),
+        });
+        Some(self.keep_memory(counted, large))
+    }
+
+    fn keep_memory(
+        self,
+        result: Result<(Outcome, Reserved), Shortage>,
+        large: &mut ReplyMemory,
+    ) -> Outcome {
+        match result {
+            Ok((outcome, reserved)) => {
+                *large = Some(Ok(reserved));
+                outcome
+            }
+            Err(shortage) => {
+                *large = self.may_wait.then_some(Err(shortage));
+                Rejected::Busy.into()
+            }
+        }
+    }
 }
 
-/// Continues a walk for one turn.
+/// Continues a walk for one turn. `None` if its reply needs cold values.
 fn walk_on(
     cx: &mut RunContext,
     view: &impl NodeView,
     walk: &mut Walk,
     layout_revision: u64,
     copy_revision: u64,
-) -> Polled {
+) -> Option<Polled> {
     let store = view.store().expect("only a store has walks");
-    let Some((outcome, reserved)) = store.walk_packing(walk, Walk::TURN_WORK) else {
-        return Polled::Need(Next::Yield);
+    let Some((outcome, reserved)) =
+        cold::without_reads(|| store.walk_packing(walk, Walk::TURN_WORK))?
+    else {
+        return Some(Polled::Need(Next::Yield));
     };
     // Slots may have gone meanwhile.
     if store.layout_revision() != layout_revision {
-        return forward(cx, view, false);
+        return Some(forward(cx, view, false));
     }
     let is_whole = store.was_whole_since(copy_revision);
     let mut outcome = Some(if is_whole { outcome } else { Rejected::Copying.into() });
     let mut take = || outcome.take().expect("a walk is alone in its run");
     cx.session.finish_read(Ok(&mut |_, _| take()));
     cx.session.hold(reserved);
-    cx.done(view)
+    cx.cold_reads = None;
+    Some(cx.done(view))
 }
 
 /// Begins reads anew after a slot has gone or a key was locked. They then find that out.
 fn restart(cx: &mut RunContext, is_local: bool) -> Polled {
-    cx.has_read_index = false;
+    (cx.has_read_index, cx.cold_reads) = (false, None);
     Polled::Restart(Box::new(if is_local { Work::ReadLocal } else { Work::Read }), None)
 }
 
@@ -266,7 +454,7 @@ fn restart(cx: &mut RunContext, is_local: bool) -> Polled {
 fn forward(cx: &mut RunContext, view: &impl NodeView, is_eventual: bool) -> Polled {
     track_reads(view, cx.session.run_keys());
     // Later reads must not see an older state than these.
-    cx.has_read_index = false;
+    (cx.has_read_index, cx.cold_reads) = (false, None);
     let mut commands = RoutedCommand::decode_all(&cx.session.reads_for_other_group().into());
     // A slot-aware client asks each group, and adds up their replies.
     let store = view.store().filter(|_| cx.session.profile().is_slot_aware());

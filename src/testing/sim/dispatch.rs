@@ -85,6 +85,7 @@ impl World {
             SimEvent::Groups { node, .. } => self.work_for_groups(node),
             SimEvent::Search { node, .. } => self.run_searches(node),
             SimEvent::Index { node, .. } => self.run_indexer(node),
+            SimEvent::ColdRead { node, job, owner, .. } => self.run_read(node, job, owner),
             SimEvent::LoopTurn { node, client_loop, .. } => self.loop_turn(node, client_loop),
             SimEvent::RepliesTaken { connection, .. } => self.replies_taken(connection),
             SimEvent::Replies { connection, bytes } => self.replies(connection, &bytes),

@@ -12,6 +12,7 @@ mod loops;
 mod mutants;
 mod network;
 mod pops;
+mod readers;
 mod scripts;
 mod search;
 pub mod sessions;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::clock::Now;
 use crate::service::groups::GroupInput;
 use crate::service::{PopWork, ReplyTo, Served, SharedInbox, other_proposer, own_request};
-use crate::testing::sim::state::{SimClient, SimEvent};
+use crate::testing::sim::state::{ReadOwner, SimClient, SimEvent};
 use crate::testing::sim::world::World;
 use crate::types::{Entry, UnixTime};
 
@@ -16,10 +16,12 @@ impl World {
     /// The thread of a node that pops for its clients wakes up.
     pub fn pop_for_clients(&mut self, node: usize) {
         let wall = UnixTime(self.wall(node) / 1_000);
+        let mut jobs = Vec::new();
         let has_asked = self.turn(node, |process, now| {
             process.pops_at = None;
-            let PopWork { requests, wants } =
+            let PopWork { requests, wants, reads } =
                 process.pops.borrow_mut().next_work(now, &process.writer.store(), wall);
+            jobs = reads;
             if let Some(thread) = process.groups.as_ref().filter(|_| !wants.is_empty()) {
                 thread.inbox.push(GroupInput::Wants(wants));
             }
@@ -30,6 +32,7 @@ impl World {
             }
             has_asked
         });
+        jobs.into_iter().for_each(|(key, job)| self.submit_read(node, job, ReadOwner::Pops(key)));
         if has_asked == Some(true) && !self.calm && self.rng.chance(1, 4) {
             self.lose_waiting_client(node);
         }

@@ -18,13 +18,14 @@ use crate::service::{
     Page, PopState, Request, Requester, SessionDriver, StoreReads,
 };
 use crate::service::{SearchEnd, SearchJob};
-use crate::store::Store;
+use crate::store::{ReaderJob, Store};
 use crate::testing::sim::features::Feature;
 use crate::testing::sim::mutant::Mutant;
 use crate::testing::sim::state::audience::Talk;
-use crate::testing::sim::state::{Process, SimConnection, SimEvent, WaitsFor};
+use crate::testing::sim::state::{Process, ReadOwner, SimConnection, SimEvent, WaitsFor};
 use crate::testing::sim::world::World;
 use crate::types::{Index, Key, Level, NodeId, Outcome, Rejected, UnixTime, Version, Write};
+use crate::values::cold;
 
 /// The interval at which a client polls the progress of its node, in a seed without wake-ups.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -48,6 +49,8 @@ pub struct RecordingView<'a> {
     incremented: Cell<Option<Key>>,
     /// What the client publishes and listens to.
     pub talk: RefCell<Vec<Talk>>,
+    /// The jobs for readers. Without a list they run at once.
+    reads: Option<RefCell<Vec<ReaderJob>>>,
 }
 
 impl<'a> RecordingView<'a> {
@@ -59,7 +62,22 @@ impl<'a> RecordingView<'a> {
     ) -> RecordingView<'a> {
         let clock = UnixTime(wall / 1000);
         let (connection, local_reads, incremented, talk) = Default::default();
-        RecordingView { now, clock, process, store, connection, local_reads, incremented, talk }
+        RecordingView {
+            now,
+            clock,
+            process,
+            store,
+            connection,
+            local_reads,
+            incremented,
+            talk,
+            reads: None,
+        }
+    }
+
+    /// The view of a connection, whose cold reads take time.
+    fn of_connection(self, connection: usize) -> RecordingView<'a> {
+        RecordingView { connection, reads: Some(RefCell::default()), ..self }
     }
 }
 
@@ -113,7 +131,9 @@ impl StoreReads for RecordingView<'_> {
 
     fn read_local(&self, command: &Command<'_>, clock: UnixTime) -> Outcome {
         let outcome = self.store.newest_view(clock).read(command);
-        if let Command::Get(Get { key }) = command {
+        if let Command::Get(Get { key }) = command
+            && !cold::has_declined()
+        {
             self.local_reads.borrow_mut().push(((*key).into(), outcome.clone()));
         }
         outcome
@@ -121,6 +141,13 @@ impl StoreReads for RecordingView<'_> {
 
     fn store(&self) -> Option<&Store> {
         Some(self.store)
+    }
+
+    fn submit_read(&self, job: ReaderJob) {
+        match &self.reads {
+            Some(reads) => reads.borrow_mut().push(job),
+            None => _ = job.run(self.store),
+        }
     }
 
     fn undrained(&self, commands: &[u8]) -> (Vec<u8>, Version) {
@@ -194,6 +221,12 @@ impl BlockingPops for RecordingView<'_> {
     fn leave_queues(&self, id: BlockedId) {
         self.process.pops.borrow_mut().leave(id);
     }
+}
+
+/// Runs the work of a client loop, which must not read the disk.
+fn on_loop<T>(work: impl FnOnce() -> T) -> T {
+    let _rule = cold::forbid_reads();
+    work()
 }
 
 /// Lets a session go on until it has to wait, and returns its output.
@@ -316,22 +349,21 @@ impl World {
             let driver = driver.as_mut().filter(|_| *waits_for == WaitsFor::Bytes)?;
             let process = self.nodes[node].process.as_ref()?;
             let store = process.writer.store();
-            let view = RecordingView::new(clocks, process, &store);
-            let view = RecordingView { connection: number, ..view };
+            let view = RecordingView::new(clocks, process, &store).of_connection(number);
             let coalescer = &process.loops.get(*client_loop)?.coalescer;
-            let next = driver.next_overlapping(&view, coalescer, number);
+            let next = on_loop(|| driver.next_overlapping(&view, coalescer, number));
             let (requester, in_flight) = (driver.requester(number), driver.in_flight());
             let polls = !self.plan.has(Feature::WakeUps)
                 && process.awaiting_progress.borrow_mut().remove(&number);
-            let incremented = view.incremented.into_inner();
-            let local_reads = view.local_reads.into_inner();
+            let RecordingView { incremented, local_reads, reads, .. } = view;
+            self.submit_reads(number, reads);
             self.wake_scripts(node);
             self.wake_search(node);
-            self.check_local_reads(number, &local_reads);
+            self.check_local_reads(number, &local_reads.into_inner());
             match next {
                 Next::Ask(request) => {
                     self.connections[number].incremented =
-                        incremented.map(|it| (requester.tag, it));
+                        incremented.take().map(|it| (requester.tag, it));
                     return Some((request, requester));
                 }
                 Next::Read if in_flight == InFlight::Exclusive => {
@@ -451,14 +483,22 @@ impl World {
         let (Some(process), Some(driver)) = (&self.nodes[node].process, driver) else { return };
         let store = process.writer.store();
         let is_stamped = matches!(answer, ClientAnswer::Stamped { .. });
-        let view = RecordingView::new(clocks, process, &store);
-        driver.complete_tagged(&RecordingView { connection: number, ..view }, tag, answer);
+        let view = RecordingView::new(clocks, process, &store).of_connection(number);
+        on_loop(|| driver.complete_tagged(&view, tag, answer));
+        let reads = view.reads;
         // Acknowledged writes without a reply: other parts of them are still to be stamped.
         if is_stamped && driver.output().is_empty() {
             self.coverage.stamped_in_parts += 1;
         }
         if *waits_for == WaitsFor::Answer {
             *waits_for = WaitsFor::Bytes;
+        }
+        self.submit_reads(number, reads);
+    }
+
+    fn submit_reads(&mut self, number: usize, reads: Option<RefCell<Vec<ReaderJob>>>) {
+        for job in reads.unwrap_or_default().into_inner() {
+            self.submit_read(self.connections[number].node, job, ReadOwner::Connection(number));
         }
     }
 

@@ -5,7 +5,9 @@ use super::link::{ChunkPacket, Packet};
 use crate::clock::Now;
 use crate::replica::Alarm;
 use crate::service::AfterStep;
+use crate::store::ReaderJob;
 use crate::testing::sim::faults::FaultStep;
+use crate::types::Key;
 
 /// A deadline that a thread of a process waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +26,14 @@ impl Timer {
             Timer::Detector => 3,
         }
     }
+}
+
+/// The one who waits for the job of a reader thread.
+#[derive(Debug)]
+pub enum ReadOwner {
+    Connection(usize),
+    /// The clients that are blocked on this key.
+    Pops(Key),
 }
 
 /// Something that happens at a moment of virtual time. A `life` names the process that it happens
@@ -84,6 +94,8 @@ pub enum SimEvent {
     Search { node: usize, life: u64 },
     /// The thread that builds indexes has a turn.
     Index { node: usize, life: u64 },
+    /// A reader thread runs a job.
+    ColdRead { node: usize, life: u64, job: ReaderJob, owner: ReadOwner },
     /// A client loop wakes up.
     LoopTurn { node: usize, life: u64, client_loop: usize },
     /// A slow client has taken its replies.
@@ -136,6 +148,7 @@ impl SimEvent {
             | SimEvent::Script { node, life }
             | SimEvent::Search { node, life }
             | SimEvent::Index { node, life }
+            | SimEvent::ColdRead { node, life, .. }
             | SimEvent::LoopTurn { node, life, .. }
             | SimEvent::RepliesTaken { node, life, .. }
             | SimEvent::ChunkArrives(ChunkPacket { to: node, life, .. })

@@ -31,7 +31,7 @@ pub use connection::{SimConnection, WaitsFor};
 pub use disk::{
     Death, DirectoryCopy, IncomingSnapshot, OwnDirectory, SimDisk, Unfinished, Unreadable,
 };
-pub use events::{Scheduled, SimEvent, Timer};
+pub use events::{ReadOwner, Scheduled, SimEvent, Timer};
 pub use link::{ChunkPacket, Packet, SimLink};
 pub use log_model::LogModel;
 pub use membership::{

@@ -1,0 +1,56 @@
+//! Counts the awaited entries of cold streams on a reader thread. The apply thread and the client
+//! loops need the table of blocked clients, so its holder must not wait for the disk.
+
+use super::remote_keys::Counts;
+use crate::commands::{Command, Get};
+use crate::store::{Pending, ReadSet, ReaderJob, Store};
+use crate::types::{Awaited, Failure, Key, Outcome, UnixTime};
+
+/// The count of one key.
+#[derive(Debug)]
+pub(super) struct ColdCount {
+    pub key: Key,
+    wanted: Vec<Awaited>,
+    before: ReadSet,
+    pub result: Pending<Result<Counts, Failure>>,
+}
+
+impl ColdCount {
+    /// Begins to count what the clients of a key wait for.
+    pub fn begin(
+        store: &Store,
+        clock: UnixTime,
+        key: &Key,
+        wanted: Vec<Awaited>,
+    ) -> (ColdCount, ReaderJob) {
+        let before = store.applied_view(clock).read_set(&Command::Get(Get { key }));
+        let (own_key, own_wanted) = (key.clone(), wanted.clone());
+        let (job, result) =
+            ReaderJob::new(move |store: &Store| count(store, clock, &own_key, &own_wanted));
+        (ColdCount { key: key.clone(), wanted, before, result }, job)
+    }
+
+    /// True unless the key has changed since, or a client waits for other elements.
+    pub fn is_complete(&self, store: &Store, clock: UnixTime, wanted: &[Awaited]) -> bool {
+        let get = Command::Get(Get { key: &self.key });
+        wanted == self.wanted && self.before.is_current(&store.applied_view(clock), &get)
+    }
+}
+
+/// The numbers of the wanted elements at a key. Those of another type have none.
+pub(super) fn count(
+    store: &Store,
+    clock: UnixTime,
+    key: &[u8],
+    wanted: &[Awaited],
+) -> Result<Counts, Failure> {
+    let mut counts = Vec::new();
+    for awaited in wanted {
+        match store.applied_view(clock).read(&awaited.count(key)) {
+            Outcome::Integer(count) => counts.push((awaited.clone(), count.cast_unsigned())),
+            Outcome::Failed(Failure::Unreadable) => return Err(Failure::Unreadable),
+            _ => {}
+        }
+    }
+    Ok(counts)
+}

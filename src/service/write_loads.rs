@@ -1,0 +1,176 @@
+//! Loads the cold values of a write before it is proposed.
+//!
+//! All clients wait while the apply thread reads the disk, and it cannot skip a write whose value
+//! is damaged. Before the proposal only one client waits, and that client can get an error.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::forwarded::with_bytes;
+use super::write_chunks::put_placeholder;
+use crate::clock::Now;
+use crate::store::{Loads, Pending, ReaderJob, Store};
+use crate::types::{Failure, Outcome, Reserved, WorkingMemory};
+
+/// The most readers that share the commands of one request.
+const JOBS_MAX: usize = 8;
+
+/// After this many pauses for working memory, a write loads its values without a reservation.
+const MEMORY_PAUSES_MAX: u32 = 400;
+
+/// Lets a request that has met a damaged block wait for a peer's copy.
+#[derive(Debug, Default)]
+pub(super) struct RepairWait {
+    until: Option<Now>,
+}
+
+impl RepairWait {
+    /// The time between two attempts.
+    pub const PAUSE: Duration = Duration::from_millis(25);
+
+    /// The longest wait of a request, for all its keys together.
+    const PATIENCE: Duration = Duration::from_millis(500);
+
+    /// Notes a failed load. True if the request tries again.
+    pub fn goes_on(&mut self, now: Now) -> bool {
+        now < *self.until.get_or_insert(now + RepairWait::PATIENCE)
+    }
+}
+
+/// The loads of one request.
+#[derive(Debug, Default)]
+pub(super) struct WriteLoads {
+    commands: Bytes,
+    /// The memory of the whole values.
+    bytes: usize,
+    /// Each job returns its values, or the numbers of the commands that it could not load.
+    jobs: Vec<Pending<Result<Loads, Vec<usize>>>>,
+    /// The working memory of the jobs.
+    reserved: Reserved,
+    /// The number of pauses for that memory.
+    memory_pauses: u32,
+    /// The writer finds these values, for as long as they are kept.
+    loaded: Vec<Loads>,
+    retry_at: Option<Now>,
+    repair: RepairWait,
+    /// The positions of the outcomes of the commands that were not proposed.
+    withheld: Vec<usize>,
+}
+
+/// The result of [`WriteLoads::poll`].
+pub(super) enum Loading {
+    /// The readers work, and wake the owner of their jobs.
+    Running,
+    /// Poll again at this time.
+    Paused(Now),
+    /// Propose these commands, and give their outcomes to [`WriteLoads::explain`].
+    Ready(Bytes),
+}
+
+impl WriteLoads {
+    /// Submits the jobs for these encoded commands. `None` if their values are resident.
+    pub fn begin(
+        store: &Store,
+        commands: &Bytes,
+        submit: &mut dyn FnMut(ReaderJob),
+    ) -> Option<Box<WriteLoads>> {
+        let bytes = store.plan_loads(commands)?.bytes() as usize;
+        let mut loads = WriteLoads { commands: commands.clone(), bytes, ..WriteLoads::default() };
+        loads.submit(Now(0), store, submit);
+        Some(Box::new(loads))
+    }
+
+    fn submit(&mut self, now: Now, store: &Store, submit: &mut dyn FnMut(ReaderJob)) {
+        let memory = store.working_memory();
+        match memory.admit_reply(self.bytes, false) {
+            Ok(reserved) => self.reserved = reserved,
+            Err(_) if self.memory_pauses == MEMORY_PAUSES_MAX => {}
+            Err(_) => {
+                self.memory_pauses += 1;
+                return self.retry_at = Some(now + WorkingMemory::PAUSE);
+            }
+        }
+        // Each plan has a bound of its own, so several large ones could load much more.
+        let jobs_max = if self.bytes > memory.max() / JOBS_MAX { 1 } else { JOBS_MAX };
+        let all = with_bytes(&self.commands).map(|(it, bytes)| (bytes.len(), it.may_take_long()));
+        let all: Vec<(usize, bool)> = all.collect();
+        let (mut jobs, mut start, mut first) = (Vec::new(), 0, 0);
+        for part in all.chunks(all.len().div_ceil(jobs_max).max(1)) {
+            let end = start + part.iter().map(|(len, _)| len).sum::<usize>();
+            let commands = self.commands.slice(start..end);
+            if all.len() == 1 || store.plan_loads(&commands).is_some() {
+                let (mut job, pending) =
+                    ReaderJob::new(move |store: &Store| load(store, &commands, first));
+                job.is_long = part.iter().any(|(_, is_long)| *is_long);
+                jobs.push(job);
+                self.jobs.push(pending);
+            }
+            (start, first) = (end, first + part.len());
+        }
+        ReaderJob::batch(&mut jobs);
+        jobs.into_iter().for_each(submit);
+    }
+
+    /// Continues until it is ready.
+    pub fn poll(&mut self, now: Now, store: &Store, submit: &mut dyn FnMut(ReaderJob)) -> Loading {
+        if self.retry_at.take_if(|at| *at <= now).is_some() {
+            self.submit(now, store, submit);
+        }
+        if let Some(at) = self.retry_at {
+            return Loading::Paused(at);
+        }
+        if !self.jobs.iter().all(Pending::is_ready) {
+            return Loading::Running;
+        }
+        let mut damaged = Vec::new();
+        (self.loaded, self.reserved) = Default::default();
+        for result in self.jobs.drain(..).filter_map(|job| job.take()) {
+            match result {
+                Ok(loads) => self.loaded.push(loads),
+                Err(numbers) => damaged.extend(numbers),
+            }
+        }
+        if damaged.is_empty() {
+            return Loading::Ready(std::mem::take(&mut self.commands));
+        }
+        if self.repair.goes_on(now) {
+            return Loading::Paused(*self.retry_at.insert(now + RepairWait::PAUSE));
+        }
+        let (mut proposed, mut position) = (Vec::new(), 0);
+        for (number, (command, bytes)) in with_bytes(&self.commands).enumerate() {
+            if damaged.binary_search(&number).is_ok() {
+                put_placeholder(&command, &mut proposed);
+                self.withheld.push(position);
+            } else {
+                proposed.extend_from_slice(bytes);
+            }
+            position += usize::from(command.has_outcome());
+        }
+        Loading::Ready(proposed.into())
+    }
+
+    /// True if the proposal lacks a command.
+    pub fn has_withheld(&self) -> bool {
+        !self.withheld.is_empty()
+    }
+
+    /// Gives the withheld commands their error.
+    pub fn explain(&self, outcomes: &mut [Outcome]) {
+        for position in &self.withheld {
+            if let Some(outcome) = outcomes.get_mut(*position) {
+                *outcome = Outcome::Failed(Failure::Unreadable);
+            }
+        }
+    }
+}
+
+/// Loads the values of encoded commands, which are numbered from `first`. Fails with the numbers of
+/// those that have met a damaged block.
+fn load(store: &Store, commands: &[u8], first: usize) -> Result<Loads, Vec<usize>> {
+    let run = |bytes: &[u8]| store.plan_loads(bytes).unwrap_or_default().run(store);
+    run(commands).map_err(|_| {
+        let numbered = with_bytes(commands).zip(first..);
+        numbered.filter_map(|((_, bytes), number)| run(bytes).is_err().then_some(number)).collect()
+    })
+}
