@@ -56,6 +56,8 @@ enum Target {
     ValueToRead(Arc<LoadedValue>),
     /// The pages that this encoded command edits at this time. They stay in their tree.
     Pages(Arc<[u8]>, UnixTime),
+    /// The pages that this encoded read among writes looks at. It reports a failure by itself.
+    PagesToRead(Arc<[u8]>),
     /// The pages of this many fields that have expired at this time.
     ExpiredFields(usize, UnixTime),
     /// All elements of a collection. Like the following targets, they are only checked.
@@ -142,6 +144,11 @@ impl Load {
         match &self.target {
             Target::Value(value) => value.get(store).map(drop),
             Target::ValueToRead(value) => value.get(store).map(drop).or(Ok(())),
+            Target::PagesToRead(read) => {
+                let view = store.applied_view(store.time());
+                Command::decode_all(read).flatten().for_each(|it| _ = view.read_bounded(&it));
+                Ok(())
+            }
             Target::Database(database) => {
                 let records =
                     store.applied_view(store.time()).live_records(*database, store.time());
@@ -288,8 +295,14 @@ impl<'s> Planner<'s> {
             let target = if command.is_write() { Target::Value } else { Target::ValueToRead };
             return self.stub(&record, target);
         }
-        let Some(held) = record.collection().filter(|_| command.is_write()) else { return };
+        let Some(held) = record.collection() else { return };
+        let needs_disk = || self.store.applied_view(self.now).read_resident(command).is_none();
         match need {
+            // A bulk query keeps no page, so it would only run twice.
+            Need::Query(_, query) if !query.properties().is_bulk && needs_disk() => {
+                self.push(key, Target::PagesToRead(encoded(command)));
+            }
+            _ if !command.is_write() => {}
             Need::Edit(edit)
                 if edit.properties().kind == held.kind()
                     && !edit.is_loaded(held, self.now, self.store.working_memory())

@@ -389,7 +389,8 @@ impl Parts {
             Part::Text { .. } | Part::Elements(..) | Part::Remote(_) | Part::Reserved(_) => 0,
             // About the buffers of its encoder.
             Part::Streamed(_) => TEXT_BYTES,
-            Part::Cold(_) => COLD_PAGES_BYTES,
+            Part::Cold(Some(cold)) if cold.unwritten.is_none() => COLD_PAGES_BYTES,
+            Part::Cold(_) => 0,
             Part::Several(replies) => size_of_val(replies.as_slice()),
         };
         self.open.iter().map(items).sum()

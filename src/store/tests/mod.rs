@@ -4,6 +4,7 @@
 
 mod catalog;
 mod changes;
+mod cold_reads;
 mod collections;
 mod completions;
 mod computed;

@@ -16,9 +16,9 @@ use crate::values::cold::{Address, BlockReader, BlockRef, Unreadable, ValueFile}
 
 /// The state of all blocks of a test.
 #[derive(Default)]
-struct Device {
+pub(super) struct Device {
     reads: AtomicU64,
-    is_broken: AtomicBool,
+    pub is_broken: AtomicBool,
 }
 
 struct OneBlock(Vec<u8>, Arc<Device>);
@@ -36,9 +36,9 @@ impl BlockReader for OneBlock {
     fn count_loaded(&self, _: i64) {}
 }
 
-struct Node {
-    writer: Writer,
-    device: Arc<Device>,
+pub(super) struct Node {
+    pub writer: Writer,
+    pub device: Arc<Device>,
     time: u64,
 }
 
@@ -51,7 +51,7 @@ impl Node {
     }
 
     /// A node on which these requests have left only stubs.
-    fn cold(requests: &str) -> Node {
+    pub fn cold(requests: &str) -> Node {
         let mut node = Node::new();
         node.run(requests);
         node.writer.store().base_records().iter().for_each(|record| node.demote(record));
@@ -90,11 +90,11 @@ impl Node {
         self.writer.apply(&self.entry(commands), true)
     }
 
-    fn run(&mut self, requests: &str) -> Applied {
+    pub fn run(&mut self, requests: &str) -> Applied {
         self.apply(&encoded(requests)).unwrap()
     }
 
-    fn take_reads(&self) -> u64 {
+    pub fn take_reads(&self) -> u64 {
         self.device.reads.swap(0, Relaxed)
     }
 }

@@ -167,6 +167,9 @@ fn the_keys_of_a_missing_file_give_errors_and_can_be_replaced() {
         let reply = ask(client, line);
         assert!(reply.error().is_some_and(|it| it.starts_with("IOERR ")), "{line}: {reply:?}");
     }
+    let mixed = [vec!["INCR", "n"], vec!["APPEND", "key:1", "x"], vec!["INCR", "n"]];
+    let replies = client.pipeline(&mixed).unwrap();
+    assert!(replies[1].error().is_some() && replies[2] == Reply::Integer(2), "{replies:?}");
     assert_eq!(ask(client, "EXISTS key:1"), Reply::Integer(1));
     assert_eq!(ask(client, "DEL key:1"), Reply::Integer(1));
     assert_eq!((client.get("key:0").as_deref(), client.get("key:1")), (Some("new"), None));

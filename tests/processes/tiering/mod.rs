@@ -2,3 +2,4 @@
 
 pub mod helpers;
 mod known_failures;
+mod reads;

@@ -1,0 +1,81 @@
+//! Reads of cold values beside the writer.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::stubs::Node;
+use super::*;
+use crate::store::{ColdRead, ReaderJob};
+use crate::testing::requests::encoded;
+use crate::types::{Failure, Reserved};
+
+const CLOCK: UnixTime = UnixTime(1);
+
+fn decoded(bytes: &[u8]) -> Command<'_> {
+    Command::decode_all(bytes).next().unwrap().unwrap()
+}
+
+fn begin(node: &Node, request: &str) -> (ColdRead, Vec<ReaderJob>) {
+    let (store, bytes, mut jobs) = (node.writer.store(), encoded(request), Vec::new());
+    let (view, command) = (store.applied_view(CLOCK), decoded(&bytes));
+    let before = view.read_set(&command);
+    (view.begin_cold_read(&command, before, Reserved::default(), true, &mut jobs), jobs)
+}
+
+/// Runs the jobs of a read, with a `write` after the first one.
+fn read_beside(request: &str, write: &str, is_in_order: bool) -> Option<Outcome> {
+    let mut node = Node::cold("SET a 1;SET b 2");
+    let ((read, mut jobs), store) = (begin(&node, request), node.writer.store());
+    assert!(!read.is_ready());
+    jobs.remove(0).run(&store);
+    node.run(write);
+    jobs.into_iter().for_each(|job| _ = job.run(&store));
+    let bytes = encoded(request);
+    read.finish(&store.applied_view(CLOCK), &decoded(&bytes), is_in_order).map(Result::unwrap)
+}
+
+#[test]
+fn an_attempt_reads_no_disk_and_metadata_needs_none() {
+    let node = Node::cold("SET a 1;RPUSH list a;HSET hash f 1");
+    let store = node.writer.store();
+    let attempt = |it: &str| store.applied_view(CLOCK).read_resident(&decoded(&encoded(it)));
+    for request in ["EXISTS a list", "STRLEN a", "TTL a", "LLEN list", "HLEN hash", "KEYS *"] {
+        assert!(attempt(request).is_some(), "{request}");
+    }
+    assert_eq!(attempt("LLEN hash"), Some(Outcome::Failed(Failure::WrongType)));
+    let requests =
+        ["GET a", "MGET x a", "HGET hash f", "SORT list BY *", "KEYRANGE - + WITHVALUES"];
+    assert_eq!(requests.map(attempt), [const { None }; 5]);
+    assert_eq!(node.take_reads(), 0);
+    node.device.is_broken.store(true, Relaxed);
+    for request in requests {
+        let outcome = store.read(&decoded(&encoded(request)));
+        assert_eq!(outcome, Outcome::Failed(Failure::Unreadable), "{request}");
+    }
+}
+
+#[test]
+fn a_read_before_its_turn_counts_only_if_its_keys_stay() {
+    assert_eq!(read_beside("GET a", "SET b 3", false), Some(value(b"1")));
+    for write in ["SET a 3", "DEL a", "FLUSHALL"] {
+        assert_eq!(read_beside("GET a", write, false), None, "{write}");
+        assert_eq!(read_beside("GET a", write, true), Some(value(b"1")), "{write}");
+    }
+}
+
+#[test]
+fn the_parts_of_an_mget_are_of_one_moment() {
+    let both = Outcome::Values(vec![Some((*b"1").into()), Some((*b"2").into())]);
+    assert_eq!(read_beside("MGET a b", "SET c 3", true), Some(both));
+    assert_eq!(read_beside("MGET a b", "MSET a 3 b 4", true), None);
+}
+
+#[test]
+fn each_key_is_loaded_once_and_a_batch_wakes_once() {
+    let node = Node::cold("SET a 1;SET b 2");
+    for (request, wakes) in [("MGET a b", &[false, true][..]), ("MGET a b a a", &[true])] {
+        let (_, mut jobs) = begin(&node, request);
+        ReaderJob::batch(&mut jobs);
+        assert_eq!(Vec::from_iter(jobs.into_iter().map(|it| it.run(&node.writer.store()))), wakes);
+        assert_eq!(node.take_reads(), 2, "{request}");
+    }
+}

@@ -1,0 +1,78 @@
+//! Clients that read and write cold values, through both front ends.
+
+use super::helpers::{
+    assert_filled, assert_no_blocking_reads, await_cold, await_info, cold_cluster, fill, noise,
+    send_all, value,
+};
+use crate::common::client::{Reply, ask};
+use crate::common::shared;
+
+#[test]
+fn a_cold_get_takes_one_read_and_metadata_takes_none() {
+    const KEYS: usize = 100;
+    let _shared = shared();
+    for io in ["poll", "threads"] {
+        let cluster = cold_cluster(1, &["--io", io]);
+        let node = &cluster.nodes[0];
+        fill(node, 0..KEYS);
+        await_cold(node, KEYS);
+        let counts = || ["cold_reads", "tiering_misses"].map(|it| node.info_number(it));
+        let (before, client) = (counts(), &mut node.resp());
+        assert_eq!(ask(client, "TYPE key:1").text(), "string");
+        let lines = ["EXISTS key:1", "STRLEN key:1", "TTL key:1", "WATCH key:1", "SCAN 0"];
+        for line in lines.into_iter().chain(["KEYS *", "SET key:1 x NX"]) {
+            assert_eq!(ask(client, line).error(), None, "{line}");
+        }
+        assert_eq!(counts(), before, "{io}");
+        assert_filled(node, 0..KEYS);
+        assert_eq!(counts(), before.map(|count| count + KEYS as u64), "{io}");
+
+        assert!(ask(client, "MGET key:1 none key:2").items()[2] == *value(2));
+        assert!(ask(client, "KEYRANGE - + WITHVALUES").items()[0].items()[1] == *value(0));
+        assert!(ask(client, "GETDEL key:3") == *value(3));
+        assert_no_blocking_reads(node);
+    }
+}
+
+#[test]
+fn a_long_cold_reply_comes_whole_and_in_its_place() {
+    const COUNT: usize = 600;
+    let _shared = shared();
+    let cluster = cold_cluster(1, &[]);
+    let node = &cluster.nodes[0];
+    let elements = Vec::from_iter((0..COUNT).map(|number| noise(number, 2_500)));
+    send_all(node, elements.iter().map(|it| format!("RPUSH list {it}")));
+    await_info(node, "cold_bytes", 1 << 20);
+    let lines = "LRANGE list 0 -1,LLEN list,MULTI,LRANGE list 1 -1,LINDEX list 300,EXEC,DUMP list";
+    let requests = Vec::from_iter(lines.split(',').map(|it| Vec::from_iter(it.split(' '))));
+    let replies = node.resp().pipeline(&requests).unwrap();
+    let texts = |list: &Reply| Vec::from_iter(list.items().iter().map(Reply::text));
+    assert!(texts(&replies[0]) == elements);
+    assert_eq!(replies[1], Reply::Integer(COUNT as i64));
+    assert!(texts(&replies[5].items()[0]) == elements[1..]);
+    assert!(replies[5].items()[1] == *elements[300]);
+    assert!(matches!(&replies[6], Reply::Bulk(payload) if payload.len() > 1 << 20));
+    assert_no_blocking_reads(node);
+}
+
+#[test]
+fn clients_block_on_a_cold_stream_and_get_its_next_entry() {
+    let _shared = shared();
+    let cluster = cold_cluster(1, &[]);
+    let node = &cluster.nodes[0];
+    send_all(node, [format!("XADD s 1 f {}", value(1)), "XGROUP CREATE s g $".into()]);
+    await_cold(node, 1);
+    let lines = ["XREAD BLOCK 0 STREAMS s $", "XREADGROUP GROUP g c BLOCK 0 STREAMS s >"];
+    let clients = lines.map(|line| {
+        let mut client = node.resp();
+        client.send(&Vec::from_iter(line.split(' '))).unwrap();
+        client
+    });
+    await_info(node, "blocked_clients", 2);
+    send_all(node, ["XADD s 2 f next".to_string()]);
+    for mut client in clients {
+        let streams = client.receive().unwrap();
+        assert_eq!(streams.items()[0].items()[1].items()[0].items()[0].text(), "2-0");
+    }
+    assert_no_blocking_reads(node);
+}
