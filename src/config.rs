@@ -24,7 +24,9 @@ use std::time::Duration;
 
 use clap::Parser;
 
-use crate::types::{Consistency, Database, Endpoints, Level, NodeId, PolicyChange, full_version};
+use crate::types::{
+    Consistency, Database, Endpoints, Level, NodeId, PolicyChange, TieringMode, full_version,
+};
 pub use access::{AccessArgs, PeerSecretArgs, read_password, read_peer_secrets, without_secrets};
 pub use address::{AdvertisedAddress, PeerAddress, PeerList, server_address};
 use address::{check_members, endpoints};
@@ -252,6 +254,12 @@ pub struct NodeArgs {
     #[arg(long, env = "NODESYNC_MAXMEMORY", value_name = "BYTES", help_heading = heading::LIMITS)]
     pub maxmemory: Option<ByteSize>,
 
+    /// Limit for the size of all data, of which the values beyond --maxmemory stay on disk; 0 keeps
+    /// all data in memory
+    #[arg(long, env = "NODESYNC_MAXDISK", value_name = "BYTES", default_value = "0")]
+    #[arg(help_heading = heading::LIMITS)]
+    pub maxdisk: ByteSize,
+
     /// Eviction policy of a cluster that has none yet, such as allkeys-lru; 5:allkeys-lru for
     /// database 5 [default: noeviction]
     #[arg(long, env = "NODESYNC_MAXMEMORY_POLICY", value_name = "LIST")]
@@ -424,6 +432,11 @@ pub struct Config {
     pub pending_bytes_max: usize,
     /// Most bytes of memory for data, 0 for no bound; `None` for a share of the process's memory.
     pub memory_max: Option<usize>,
+    /// Most bytes of all data, in memory or on disk; 0 for no tiering.
+    pub disk_max: u64,
+    /// For tests: true if each value leaves the memory as soon as it can.
+    #[doc(hidden)]
+    pub forces_cold: bool,
     /// The eviction policies for a cluster that has none yet.
     pub eviction_policy: Option<PolicyChange>,
     /// Most bytes of memory for all clients, 0 for no bound; `None` for a share of the process's
@@ -448,6 +461,16 @@ pub struct Config {
 }
 
 impl Config {
+    /// Whether the node moves values to its disk, if it has this `maxdisk`.
+    #[doc(hidden)]
+    pub fn tiering(&self, disk_max: u64) -> TieringMode {
+        match disk_max {
+            _ if self.forces_cold => TieringMode::Always,
+            0 => TieringMode::Off,
+            _ => TieringMode::On,
+        }
+    }
+
     /// Checks the command line.
     ///
     /// # Errors
@@ -509,6 +532,8 @@ impl Config {
             value_bytes_max: args.max_value_size.0,
             pending_bytes_max: args.max_pending.0,
             memory_max: args.maxmemory.map(|bytes| bytes.0),
+            disk_max: args.maxdisk.0 as u64,
+            forces_cold: environment::forces_cold(),
             eviction_policy: args.maxmemory_policy,
             client_memory_max: args.max_client_memory.map(|bytes| bytes.0),
             consistency: args.consistency.into(),
@@ -590,6 +615,7 @@ impl Config {
             ("max-value-size", self.value_bytes_max.to_string()),
             ("max-version-lead", self.version_lead_max.as_secs().to_string()),
             ("maxclients", self.maxclients.to_string()),
+            ("maxdisk", self.disk_max.to_string()),
             ("maxmemory", number(self.memory_max)),
             ("maxmemory-clients", number(self.client_memory_max)),
             // CONFIG GET puts in the policy of its client's database.

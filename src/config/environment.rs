@@ -22,6 +22,9 @@ pub const ROUTINE_MARK: &[u8] = b"<routine>";
 /// A node that restarts itself passes its values of CONFIG SET on in this variable.
 pub const KEPT_SETTINGS: &str = "NODESYNC_KEPT_SETTINGS";
 
+/// With the value `always`, a node keeps no value in memory that its disk has.
+const TIERING: &str = "NODESYNC_TIERING";
+
 /// Variables that are not settings of a node, but may be in its environment.
 const OTHERS: &[&str] = &[
     KEPT_SETTINGS,
@@ -34,6 +37,7 @@ const OTHERS: &[&str] = &[
     "NODESYNC_COMMIT",
     "NODESYNC_DATE",
     // Of the test suite.
+    TIERING,
     "NODESYNC_FUZZ_SECONDS",
     "NODESYNC_FUZZ_SEED",
     "NODESYNC_FUZZ_TARGET",
@@ -48,6 +52,11 @@ const OTHERS: &[&str] = &[
     "NODESYNC_SEEDS",
     "NODESYNC_SIM_SECONDS",
 ];
+
+/// True if a test has asked for a node whose values are all cold.
+pub fn forces_cold() -> bool {
+    std::env::var_os(TIERING).is_some_and(|value| value == "always")
+}
 
 /// Ignores empty variables: a compose file sets one whose value is not given to nothing. An empty
 /// variable of a password or of TLS stays an error. Otherwise a forgotten secret would open a node,

@@ -167,6 +167,8 @@ pub enum Input {
     },
     /// The transfer of a snapshot to this peer has ended at a damaged file.
     SnapshotUnreadable(NodeId),
+    /// The apply thread has begun a snapshot at its own index, so that values can leave the memory.
+    SnapshotBegun,
     /// The memory of the store and of its latest changes, as measured at this index. Reported at
     /// each heartbeat.
     StoreMeasured {
@@ -180,6 +182,8 @@ pub enum Input {
         tombstones: TombstoneMemory,
         /// Further bytes that must stay free for a copy of a huge value.
         copy_reserve: u64,
+        /// The part of the data that is in memory, if the node has `--maxdisk`.
+        tier: Option<crate::types::TierMemory>,
         /// The last index that it has applied.
         applied: Index,
     },
@@ -333,6 +337,11 @@ pub enum Event {
         is_full: bool,
         /// The bytes that count on this node.
         used: u64,
+    },
+    /// The data has reached the `maxdisk` of a live node. [`Event::Memory`] reports the end.
+    MaxdiskReached {
+        /// The size of the data.
+        data: u64,
     },
     /// This node's disk takes nothing, and its memory no more entries: it serves no strong command.
     CutOff(Rejected),

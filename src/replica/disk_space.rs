@@ -23,6 +23,9 @@ const OVERSHOOT_BYTES_MAX: u64 = 1 << 20;
 /// An early snapshot must free at least its own size divided by this.
 const GAIN_PART: u64 = 16;
 
+/// With tiering, a snapshot copies at most the cold data divided by this, to collect garbage.
+const REWRITTEN_PART: u64 = 8;
+
 /// The latest measurement of this node's disk, and the limit that follows from all disks.
 #[derive(Debug)]
 pub(super) struct DiskMeter {
@@ -92,6 +95,10 @@ impl Replica {
         let data_in = |bytes: u64| {
             bytes.saturating_sub(COPIES * overshoot(space)) / (GAIN_PART + 1) * GAIN_PART
         };
+        // Cold values are on the disk once, beside their garbage.
+        if self.tier.memory.is_some() {
+            return Some(data_in(space.without_data) / 2);
+        }
         // A snapshot frees the former one and the log, but must fit first. Then the data counts
         // twice: in that snapshot, and in the reserve for the next one.
         let after_snapshot = space.for_snapshot.min(data_in(space.without_data) / 2);
@@ -100,6 +107,13 @@ impl Replica {
 
     /// The size of the next snapshot, on the safe side: data takes more memory than disk space.
     fn snapshot_estimate(&self) -> u64 {
+        let cold =
+            self.tier.memory.map_or(0, |it| self.measured_data().saturating_sub(it.resident));
+        self.state_bytes().saturating_sub(cold) + cold / REWRITTEN_PART
+    }
+
+    /// The size of the state with its tombstones and its cold values.
+    fn state_bytes(&self) -> u64 {
         self.measured_state() + self.eventual.floor.tombstones.snapshot_bytes
     }
 
@@ -145,8 +159,8 @@ impl Replica {
         };
         let data = self.snapshot_estimate();
         self.snapshot_backoff.note_space(space.for_snapshot > data);
-        self.disk_meter.data_peak = self.disk_meter.data_peak.max(data);
-        let deleted = self.disk_meter.data_peak - data;
+        self.disk_meter.data_peak = self.disk_meter.data_peak.max(self.state_bytes());
+        let deleted = self.disk_meter.data_peak - self.state_bytes();
         let gain = space.sealed + self.sealed_since_measurement(space) + deleted;
         let gain_min = data.max(space.segment) / GAIN_PART;
         // A follower that has no space for the latest snapshot may have it for a smaller one.

@@ -72,6 +72,6 @@ impl Replica {
         let backlog = self.unmeasured().min(self.log.bytes() as u64);
         backlog > self.settings.apply_backlog_bytes as u64
             && self.measured_index() < self.commit
-            && self.leader_heartbeat().is_some_and(|it| it.commit > self.log.last_index())
+            && (self.is_catching_up() || !self.is_leader() && self.lacks_write_buffer(backlog))
     }
 }

@@ -10,6 +10,8 @@
 //! - Entries have no soft limit, because the leader has already admitted them.
 //!
 //! Once nothing is left to evict, the rules of `memory.rs` hold again.
+//!
+//! With tiering, writes wait in the same way until values have left the memory (`tiering.rs`).
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -64,7 +66,8 @@ impl Replica {
             Evictable::NoKeys => self.measured_data() + needed < self.memory_limit().soft,
         };
         // A write that can never fit must not empty the cache.
-        let may_fit = max == 0 || needed <= max;
+        let fits_disk = self.tier.memory.is_none_or(|tier| needed <= tier.disk_max);
+        let may_fit = (max == 0 || needed <= max) && fits_disk;
         let may_log = self.may_be_led() && !self.disk_full;
         helps && may_fit && may_log && self.committed_members().level() >= Level::BOUNDS
     }
@@ -94,7 +97,9 @@ impl Replica {
     pub(super) fn hold_for_eviction(&mut self, now: Now, proposal: Proposal) -> Option<Proposal> {
         let commands = &proposal.commands;
         // Small writes must not overtake a large one for ever.
-        let is_short = !self.eviction.waiting.is_empty() || self.awaits_eviction(commands.len());
+        let is_short = !self.eviction.waiting.is_empty()
+            || self.awaits_eviction(commands.len())
+            || self.awaits_demotion();
         // An eviction waits for a claim of everything, so the end of that claim must not wait.
         if !is_short
             || !self.classifier.grows(commands)
@@ -102,6 +107,7 @@ impl Replica {
         {
             return Some(proposal);
         }
+        self.tier.write_waits += u64::from(self.awaits_demotion());
         self.eviction.waiting.push_back((proposal, now + PATIENCE));
         None
     }
@@ -121,12 +127,16 @@ impl Replica {
             return self.eviction.waiting.clear();
         }
         while let Some((proposal, until)) = self.eviction.waiting.pop_front() {
-            let must_wait = !self.may_append() || self.awaits_eviction(proposal.commands.len());
+            let lacks_room = self.may_append() && self.awaits_eviction(proposal.commands.len());
+            let must_wait = lacks_room || !self.may_append() || self.awaits_demotion();
             if must_wait && now < until {
                 return self.eviction.waiting.push_front((proposal, until));
             }
-            if must_wait || self.memory_refusal(&proposal.commands).is_some() {
-                self.refuse_held(proposal.id, Rejected::OutOfMemory, effects);
+            if must_wait && !lacks_room && self.tier.memory.is_some() {
+                // The disk is only slow, so a later attempt may succeed.
+                self.refuse_held(proposal.id, Rejected::Busy, effects);
+            } else if must_wait || self.memory_refusal(&proposal.commands).is_some() {
+                self.refuse_held(proposal.id, self.oom_reason(), effects);
             } else {
                 self.append_admitted(now, proposal, effects);
             }

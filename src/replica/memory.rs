@@ -14,12 +14,12 @@
 //!
 //! The memory in use is the store as it was measured last, the log in memory, the entries that the
 //! store had not applied then, and eventual writes that are not in the log yet. Tombstones have a
-//! budget of their own (`eventual/floor.rs`).
+//! budget of their own (`eventual/floor.rs`). With `--maxdisk` less counts (`tiering.rs`).
 
 use super::detector::Liveness;
 use super::{Effects, Event, Heartbeat, Replica};
 use crate::clock::Now;
-use crate::types::{Entry, Evictable, Index, Level, MemoryLimit, Rejected};
+use crate::types::{Entry, Evictable, Index, Level, MemoryLimit, Rejected, TierMemory};
 
 /// Memory counts as full when less than the bound divided by this is left. So a session refuses
 /// small writes one by one before the replica has to refuse a batch of them as a whole.
@@ -89,20 +89,25 @@ impl Replica {
         // No command may pass the hard limit, so such data is older than this node's bound: it was
         // replayed, or came in a snapshot. Workers need memory above it to drain their queues.
         let is_still_replaying = self.memory.replays_upto.is_some() && self.memory.used_least > 0;
-        if self.settings.memory_max > 0 && (data > self.hard_limit() || is_still_replaying) {
+        let fixed = self.fixed_data();
+        if self.settings.memory_max > 0 && (fixed > self.hard_limit() || is_still_replaying) {
             self.memory.used_least = u64::MAX;
         }
         self.memory.used_least = self.memory.used_least.min(self.memory_used());
         self.memory.replays_upto.take_if(|last| applied >= *last);
         // A full node takes no writes, so its log would never grow enough for the next snapshot.
-        if self.own_memory_is_full() && !self.is_full_at(self.memory_used() - self.log_bytes()) {
+        let used = self.memory_used();
+        if self.is_full_at(used) && !self.is_full_at(used - self.log_bytes()) {
             self.shrink_log(effects);
         }
         self.update_retention(effects);
         let is_full = self.memory_is_full();
         if is_full != self.memory.reported_full {
             self.memory.reported_full = is_full;
-            effects.events.push(Event::Memory { is_full, used: self.memory_used() });
+            effects.events.push(match self.oom_reason() {
+                Rejected::OutOfDisk if is_full => Event::MaxdiskReached { data },
+                _ => Event::Memory { is_full, used: self.memory_used() },
+            });
         }
     }
 
@@ -121,7 +126,21 @@ impl Replica {
 
     /// The bytes that count against the bound.
     pub fn memory_used(&self) -> u64 {
-        self.memory.data + self.unmeasured() + self.memory_beside_data()
+        let data = match self.tier.memory {
+            None => self.memory.data + self.unmeasured(),
+            Some(tier) => tier.fixed + TierMemory::write_buffer(self.settings.memory_max),
+        };
+        data + self.memory_beside_data()
+    }
+
+    /// The part of the measured data that cannot leave the memory.
+    fn fixed_data(&self) -> u64 {
+        self.tier.memory.map_or(self.memory.data, |tier| tier.fixed)
+    }
+
+    /// The memory of the indexes at the latest measurement.
+    pub(super) fn measured_indexes(&self) -> u64 {
+        self.memory.indexes
     }
 
     /// The size of the data at the latest measurement.
@@ -152,11 +171,18 @@ impl Replica {
     /// The log may use the reserve for a copy: a huge value was admitted with twice its length, and
     /// must not count three times while the log holds it.
     fn log_bytes(&self) -> u64 {
+        // With tiering the log is a part of the write buffer.
+        if self.tier.memory.is_some() {
+            return 0;
+        }
         (self.log.bytes() as u64).saturating_sub(self.memory.copy_reserve)
     }
 
     /// The size of data that this node has memory for, if the cluster's feature level knows limits.
     pub(super) fn own_memory_limit(&self) -> MemoryLimit {
+        if let Some(limit) = self.tiered_limit() {
+            return limit;
+        }
         let max = self.settings.memory_max;
         if max == 0 || self.committed_members().level() < Level::BOUNDS {
             return MemoryLimit::NONE;
@@ -168,7 +194,7 @@ impl Replica {
         if self.eviction.evictable != Evictable::Off {
             // Eviction goes by this limit, so the node must not count as full below it.
             let log_max = (max / EVICTING_LOG_PART).max(self.log_bytes_within_bound() as u64);
-            soft = max - max / MARGIN_PART + self.log_bytes().saturating_sub(log_max + ignored);
+            soft = self.full_mark() + self.log_bytes().saturating_sub(log_max + ignored);
         }
         // An evicted document frees its part of the indexes too. If they counted as fixed, indexes
         // above the bound would leave the data no memory at all, and every key would be evicted.
@@ -177,11 +203,11 @@ impl Replica {
         let in_proportion =
             u128::from(for_both) * u128::from(data) / u128::from(data + indexes).max(1);
         let soft = for_both.saturating_sub(indexes).max(in_proportion as u64);
-        MemoryLimit { soft, hard: hard.saturating_sub(beside).max(soft) }
+        MemoryLimit::new(soft, hard.saturating_sub(beside).max(soft))
     }
 
     /// The bytes that no command may make this node use.
-    fn hard_limit(&self) -> u64 {
+    pub(super) fn hard_limit(&self) -> u64 {
         // A bound that is lowered below the data must still let workers drain their queues.
         let held = self.settings.memory_max.max(self.memory.used_least);
         if self.settings.is_short_of_addresses && held < MemoryLimit::SMALL_BOUND {
@@ -193,11 +219,21 @@ impl Replica {
     /// The size of data that all live members have memory for.
     pub(super) fn memory_limit(&self) -> MemoryLimit {
         // A peer may know of the level before this leader has committed it.
-        if self.committed_members().level() < Level::BOUNDS {
+        let level = self.committed_members().level();
+        if level < Level::BOUNDS {
             return MemoryLimit::NONE;
         }
         let others = self.live_heartbeats().map(|heartbeat| heartbeat.memory_limit);
-        others.fold(self.own_memory_limit(), MemoryLimit::min)
+        let limit = others.fold(self.own_memory_limit(), MemoryLimit::min);
+        if level < Level::TIERING { MemoryLimit::new(limit.soft, limit.hard) } else { limit }
+    }
+
+    /// The refusal of a write that does not fit. It names `maxmemory` or `maxdisk`.
+    #[cold]
+    pub fn oom_reason(&self) -> Rejected {
+        let at_disk = |peer: &Heartbeat| peer.memory_full && peer.memory_limit.is_disk;
+        let is_disk = self.is_at_maxdisk() || self.live_heartbeats().any(at_disk);
+        if is_disk { Rejected::OutOfDisk } else { Rejected::OutOfMemory }
     }
 
     /// The most log between two snapshots of a small state that the bound on memory allows.
@@ -205,7 +241,7 @@ impl Replica {
         match self.settings.memory_max {
             0 => usize::MAX,
             // A bound far below the data must not have all data written out for each few entries.
-            max => (max.max(self.memory.data) / LOG_PART).max(LOG_BYTES_MIN) as usize,
+            max => (max.max(self.fixed_data()) / LOG_PART).max(LOG_BYTES_MIN) as usize,
         }
     }
 
@@ -215,6 +251,7 @@ impl Replica {
         let freed = self.log_bytes().saturating_sub(self.log_bytes_within_bound() as u64);
         match self.settings.memory_max {
             _ if self.is_any_member_full() => 0,
+            _ if let Some(tier) = self.tier.memory => self.tiered_room(tier),
             0 => u64::MAX,
             max => max.saturating_sub(self.memory_used() - freed),
         }
@@ -228,19 +265,25 @@ impl Replica {
         }
     }
 
-    /// True if this node has no memory for more data.
+    /// True if this node has no memory for more data, or is at its `maxdisk`.
     pub(super) fn own_memory_is_full(&self) -> bool {
-        self.is_full_at(self.memory_used())
+        self.is_full_at(self.memory_used()) || self.is_at_maxdisk()
     }
 
     /// True if this node is full, and has more log in memory than its bound allows.
     pub(super) fn is_full_of_log(&self) -> bool {
-        self.own_memory_is_full() && self.log.bytes() > self.log_bytes_within_bound()
+        let with_log = |tier: TierMemory| self.is_full_at(tier.resident + self.log.bytes() as u64);
+        let is_full = self.own_memory_is_full() || self.tier.memory.is_some_and(with_log);
+        is_full && self.log.bytes() > self.log_bytes_within_bound()
     }
 
-    fn is_full_at(&self, used: u64) -> bool {
-        let max = self.settings.memory_max;
-        max > 0 && used > max - max / MARGIN_PART
+    /// The memory in use above which the node counts as full.
+    pub(super) fn full_mark(&self) -> u64 {
+        self.settings.memory_max - self.settings.memory_max / MARGIN_PART
+    }
+
+    pub(super) fn is_full_at(&self, used: u64) -> bool {
+        self.settings.memory_max > 0 && used > self.full_mark()
     }
 
     /// True if writes that add data are refused: a live member is full, and eviction cannot help.
@@ -263,7 +306,7 @@ impl Replica {
     pub(super) fn memory_refusal(&self, commands: &[u8]) -> Option<Rejected> {
         // Ask the classifier last, because it decodes the commands.
         let is_refused = self.lacks_memory_for(commands.len()) && self.classifier.grows(commands);
-        is_refused.then_some(Rejected::OutOfMemory)
+        is_refused.then(|| self.oom_reason())
     }
 
     /// Frees the log if a write of this length was refused only because of it. An idle node would

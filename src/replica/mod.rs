@@ -66,6 +66,7 @@ mod settings;
 mod snapshot_backoff;
 mod status;
 mod stored;
+mod tiering;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -104,6 +105,7 @@ pub use settings::Settings;
 use snapshot_backoff::SnapshotBackoff;
 pub use status::{PeerStatus, RoleName, Status};
 pub use stored::StoredAppend;
+use tiering::TierMeter;
 
 /// If a log may hold a request, it waits this long for a lost majority, in election timeouts: 3 s
 /// by default, enough for a supervisor to start the processes again.
@@ -191,7 +193,8 @@ pub struct Replica {
     bytes_since_snapshot: usize,
     /// The length of the last snapshot that this process took.
     snapshot_bytes: u64,
-    snapshot_under_way: bool,
+    /// More than one if the apply thread has begun a snapshot of its own.
+    snapshots_under_way: u32,
     snapshot_backoff: SnapshotBackoff,
     disk_full: bool,
     disk_meter: DiskMeter,
@@ -200,6 +203,7 @@ pub struct Replica {
     /// This node's place among the members with long requests.
     request_ticket: Option<u64>,
     memory: MemoryMeter,
+    tier: TierMeter,
     eviction: Eviction,
     disk_watch: DiskWatch,
     stopping: bool,
@@ -265,13 +269,14 @@ impl Replica {
             urgent: false,
             bytes_since_snapshot: 0,
             snapshot_bytes: 0,
-            snapshot_under_way: false,
+            snapshots_under_way: 0,
             snapshot_backoff: SnapshotBackoff::default(),
             disk_full: false,
             disk_meter: DiskMeter::new(),
             serves_queries: false,
             request_ticket: None,
             memory,
+            tier: TierMeter::default(),
             eviction: Eviction::default(),
             disk_watch: DiskWatch::default(),
             stopping: false,
@@ -349,6 +354,7 @@ impl Replica {
                 self.persist_commit(now, effects);
             }
             Input::PersistCommit(_) => {}
+            Input::SnapshotBegun => self.snapshot_begun(),
             Input::TakeSnapshot => self.take_snapshot(effects),
             Input::SnapshotArrived { from, meta, founding, members } => {
                 self.snapshot_arrived(now, from, meta, (founding, members), effects);
@@ -360,7 +366,16 @@ impl Replica {
             Input::ServesQueries(serves) => self.serves_queries = serves,
             Input::RequestTicket(ticket) => self.request_ticket = ticket,
             Input::DiskFull(full) => self.disk_changed(now, full, effects),
-            Input::StoreMeasured { bytes, data, indexes, tombstones, copy_reserve, applied } => {
+            Input::StoreMeasured {
+                bytes,
+                data,
+                indexes,
+                tombstones,
+                copy_reserve,
+                tier,
+                applied,
+            } => {
+                self.tier_measured(tier, data);
                 self.memory.copy_reserve = copy_reserve;
                 self.eventual.floor.measured(tombstones);
                 self.evict_entries(applied);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::detector::Liveness;
 use super::raft::Role;
 use super::{Cause, Replica};
-use crate::types::{Index, NodeId, Term};
+use crate::types::{Index, NodeId, Rejected, Term};
 
 /// A node's role, as INFO shows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,6 +86,10 @@ pub struct Status {
     pub is_taking_snapshot: bool,
     /// True if this node itself has no memory for more data.
     pub own_memory_full: bool,
+    /// True if the data has reached the `maxdisk` of this node, or of another live one.
+    pub maxdisk_reached: bool,
+    /// The proposals that it has held back until values had left its memory.
+    pub tiering_write_waits: u64,
     /// True while this node, or another live one, takes no more data into memory.
     pub memory_full: bool,
     /// The bytes of entries that arrived while the disk took nothing.
@@ -229,6 +233,8 @@ impl Replica {
             is_taking_snapshot: self.is_taking_snapshot(),
             snapshot_failed: self.snapshot_backoff.has_failed(),
             own_memory_full: self.own_memory_is_full(),
+            maxdisk_reached: self.memory_is_full() && self.oom_reason() == Rejected::OutOfDisk,
+            tiering_write_waits: self.tier.write_waits,
             memory_full: self.memory_is_full(),
             unwritten: self.disk_watch.unwritten_bytes,
             last_election_cause: self.last_cause,

@@ -46,7 +46,7 @@ use crate::commands::{Command, Edit, EditCollection, PopFirst, Push, ScoredWhen,
 use crate::protocol::BlockingPop;
 use crate::store::slot::slot_number;
 use crate::store::{PopAttempt, ReaderJob, Store};
-use crate::types::{Awaited, Database, Key, NodeId, Outcome, Rejected, UnixTime, Unserved};
+use crate::types::{Awaited, Database, Key, NodeId, Outcome, UnixTime, Unserved};
 use crate::values::{Entry, Kind, Score, cold};
 
 /// The most clients that one request serves.
@@ -720,7 +720,7 @@ impl<L> WaitingPops<L> {
                     }
                 }
                 Err(Unserved::Rejected(reason)) if !gives_up(reason) => {
-                    if reason != Rejected::OutOfMemory {
+                    if !reason.is_oom() {
                         self.pop_at = now + RETRY_AFTER;
                     }
                 }
@@ -769,7 +769,7 @@ impl<L> WaitingPops<L> {
             // Memory may have become full while the request was in the log, or a key locked.
             Answer::Outcomes(outcomes, _) => {
                 let is_refused = |outcome: &Outcome| {
-                    *outcome == Outcome::OUT_OF_MEMORY || matches!(outcome, Outcome::Elsewhere(_))
+                    outcome.oom_reason().is_some() || matches!(outcome, Outcome::Elsewhere(_))
                 };
                 let refused = returns.into_iter().zip(outcomes).filter(|(_, it)| is_refused(it));
                 self.return_later(now, refused.map(|(command, _)| command).collect());
@@ -872,8 +872,8 @@ mod tests {
     use crate::commands::{End, FlushAll, LMove, Query, QueryCollection, Range};
     use crate::store::{Applied, Writer};
     use crate::types::{
-        Entry as LogEntry, NodeId, Payload, Proposal, ReplyFormat, RequestId, Stamp, Unknown,
-        Version,
+        Entry as LogEntry, NodeId, Payload, Proposal, Rejected, ReplyFormat, RequestId, Stamp,
+        Unknown, Version,
     };
 
     /// A node with its store, and the clients that wait there.

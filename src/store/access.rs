@@ -1,4 +1,4 @@
-//! Notes the use of keys for the policies LRU and LFU, and collects hints for the other nodes.
+//! Notes the use of keys for the policies LRU and LFU and for tiering, and collects hints.
 //!
 //! Any node serves reads, and any node may be the next leader. So a node tells all its peers of an
 //! access that has changed the time or the frequency of a record. That makes at most ten hints a
@@ -17,7 +17,7 @@ use super::slot::slot_of;
 use crate::codec::{BorrowedForm, Reader};
 use crate::commands::{Command, EnvelopeKind, Scope};
 use crate::rng::Rng;
-use crate::types::{Database, EvictionOrder, Record, UnixTime};
+use crate::types::{Database, EvictionOrder, Record, TieringMode, UnixTime};
 
 /// A batch of hints is closed at this length. A heartbeat on the same link may wait for one batch.
 const BATCH_BYTES: usize = 64 << 10;
@@ -68,30 +68,47 @@ impl Store {
     /// True if callers must report commands to [`Store::note_access`].
     #[inline]
     pub fn tracks_access(&self) -> bool {
-        self.metadata.policies.any_tracks_access()
+        self.metadata.policies.wants_notes()
     }
 
     /// Notes that a client of this node uses the keys of a command. No slot may be locked.
     pub fn note_access(&self, command: &Command<'_>, clock: UnixTime) {
         if is_access(command) {
-            let now = clock.max(self.time());
-            command.for_each_key(&mut |key| self.note_key(key, now));
+            let (now, is_sampled) = (clock.max(self.time()), self.take_note());
+            command.for_each_key(&mut |key| self.note_key(key, now, is_sampled));
         }
     }
 
-    fn note_key(&self, key: &[u8], now: UnixTime) {
-        let policy = self.metadata.policies.of(Database::of(key));
-        if !policy.tracks_access() {
+    fn note_key(&self, key: &[u8], now: UnixTime, is_sampled: bool) {
+        let is_tracked = self.metadata.policies.of(Database::of(key)).tracks_access();
+        if !is_tracked && !is_sampled {
             return;
         }
-        let random = || Rng::new(self.hints.draws.fetch_add(1, Ordering::Relaxed)).bits();
         let news = self.with_value(key, |record| {
-            let counts = policy.order() == Some(EvictionOrder::Lfu);
-            let frequency = if counts { record.next_frequency(now, random()) } else { 0 };
-            record.note_access(now, frequency).then_some(frequency)
+            // Tiering notes each load of a stub instead.
+            let is_wanted = is_tracked || record.may_go_cold() && !record.is_stub();
+            if is_wanted { self.note_record(record, now) } else { None }
         });
         if let Some(frequency) = news.flatten() {
             self.hints.add(key, frequency);
+        }
+    }
+
+    /// Notes a use of a record. Returns its frequency, if other nodes should hear of it.
+    fn note_record(&self, record: &Record, now: UnixTime) -> Option<u8> {
+        let order = self.metadata.policies.of(Database::of(record.key())).order();
+        let counts = order == Some(EvictionOrder::Lfu) || self.tiering.mode() == TieringMode::On;
+        let random = || Rng::new(self.hints.draws.fetch_add(1, Ordering::Relaxed)).bits();
+        let frequency = if counts { record.next_frequency(now, random()) } else { 0 };
+        record.note_access(now, frequency).then_some(frequency)
+    }
+
+    /// Notes that a client has loaded the value of a stub, unless an eviction policy has done so.
+    pub(super) fn note_loaded(&self, stub: &Record, now: UnixTime) {
+        if !self.metadata.policies.of(Database::of(stub.key())).tracks_access() {
+            self.note_record(stub, now);
+            // Also without news: the other nodes promote at the second hint.
+            self.hints.add(stub.key(), stub.frequency(now));
         }
     }
 
@@ -109,9 +126,15 @@ impl Store {
     /// Notes a batch of another node's hints, up to the first malformed one.
     pub fn receive_hints(&self, batch: &[u8], clock: UnixTime) {
         let (mut reader, now) = (Reader::new(batch), clock.max(self.time()));
+        let is_tiered = self.tiering.mode() == TieringMode::On;
         while let Ok((key, frequency)) = <(&[u8], u8)>::decode(&mut reader) {
-            if self.metadata.policies.of(Database::of(key)).tracks_access() {
-                self.with_value(key, |record| record.note_access(now, frequency));
+            if is_tiered || self.metadata.policies.of(Database::of(key)).tracks_access() {
+                self.with_value(key, |record| {
+                    record.note_access(now, frequency);
+                    if is_tiered && record.is_cold() {
+                        self.note_cold_hint(record);
+                    }
+                });
             }
         }
     }

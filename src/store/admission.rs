@@ -16,6 +16,8 @@
 //! JSON path. The growth of prepared transactions counts as data, because no limit can refuse their
 //! writes later.
 //!
+//! With tiering, the memory of a write must also fit a third limit (`load_limit.rs`).
+//!
 //! The same dry run refuses a transaction that passes its [`WorkBudget`].
 //!
 //! A short command below the soft limit pays one comparison for this. These rules and their figures
@@ -27,6 +29,7 @@ use std::sync::atomic::Ordering;
 use super::Store;
 use super::apply::{Batch, keep_ahead};
 use super::copy_account::CopyLimit;
+use super::load_limit::too_much_to_load;
 use super::work_budget::WorkBudget;
 use crate::commands::{
     Command, CostFlags, Estimate, Headroom, Move, SMALL_LEN_MAX, Scope, Scripted, Size, Sizes,
@@ -89,8 +92,13 @@ impl Batch<'_> {
     }
 
     /// The bytes that are left below the hard limit.
-    fn free(&self) -> u64 {
+    fn room(&self) -> u64 {
         self.limit.hard.saturating_sub(self.used())
+    }
+
+    /// The part of these that one write may take.
+    fn free(&self) -> u64 {
+        self.room().min(self.limit.load_max())
     }
 
     /// The working memory of the current write.
@@ -120,17 +128,33 @@ impl Batch<'_> {
         // A leader that can evict logs no soft limit (`replica/eviction.rs`).
         let can_evict = self.limit.soft == u64::MAX;
         // Eviction frees only the reserve. A write that needs more would wait in vain.
-        self.level >= Level::EVICTION_RETRY && can_evict && self.free() < self.limit.least_reserve()
+        self.level >= Level::EVICTION_RETRY && can_evict && self.room() < self.limit.least_reserve()
     }
 
     /// The outcome of a command or a transaction for which there is no memory.
     #[cold]
     pub fn memory_refusal(&mut self, command: &Command<'_>) -> Outcome {
         // The leader holds only a command that grows back until it has evicted.
-        if self.awaits_eviction() && command.grows() {
+        if std::mem::take(&mut self.is_deferred) || self.awaits_eviction() && command.grows() {
             return self.send_back(command);
         }
-        Outcome::OUT_OF_MEMORY
+        if self.has_room_for_any_load() { too_much_to_load() } else { self.oom_outcome() }
+    }
+
+    /// True if only the bound on loads can have refused a write.
+    fn has_room_for_any_load(&self) -> bool {
+        self.limit.is_tiered()
+            && self.used() < self.limit.soft
+            && self.room() >= self.limit.load_max()
+    }
+
+    /// The outcome of refused writes, which names `maxmemory` or `maxdisk`.
+    pub fn oom_outcome(&self) -> Outcome {
+        if self.has_room_for_any_load() {
+            Outcome::OUT_OF_MEMORY
+        } else {
+            self.limit.refusal().into()
+        }
     }
 
     /// The outcome of the encoded effects of scripts for which there is no memory. They are not
@@ -138,7 +162,7 @@ impl Batch<'_> {
     #[cold]
     pub fn effects_refusal(&self, commands: &[u8]) -> Outcome {
         let may_fit_later = self.awaits_eviction() && Command::any_grows(commands);
-        if may_fit_later { Outcome::AWAITS_EVICTION } else { Outcome::OUT_OF_MEMORY }
+        if may_fit_later { Outcome::AWAITS_EVICTION } else { self.oom_outcome() }
     }
 
     /// True if a single write may run.
@@ -149,9 +173,25 @@ impl Batch<'_> {
         }
         let (flags, is_full) = (command.cost_flags(), self.used() >= self.limit.soft);
         if !is_full && !flags.amplifies {
-            return true;
+            return !self.limit.is_tiered() || self.admits_loads(command, false);
         }
-        !(is_full && flags.grows) && self.has_memory_for(command)
+        !(is_full && flags.grows)
+            && (!self.limit.is_tiered() || self.admits_loads(command, flags.amplifies))
+            && self.has_memory_for(command)
+    }
+
+    /// True if a single write may load its values in this entry.
+    #[inline(never)]
+    fn admits_loads(&mut self, command: &Command<'_>, amplifies: bool) -> bool {
+        let loads = self.loads_of(command);
+        if loads.all > self.limit.load_max() {
+            return false;
+        }
+        let built = if amplifies { Estimate::new(&*self).next(command).growth } else { 0 };
+        let bytes = loads.new.saturating_add(built);
+        self.is_deferred = bytes > 0 && self.has_loaded_its_share();
+        self.count_load(bytes);
+        !self.is_deferred
     }
 
     /// Frees this entry's garbage if the process could not hold it beside all the data that the
@@ -215,7 +255,7 @@ impl Batch<'_> {
     /// limit, unless it is refused. Other transfers have yet to bring `awaited` bytes, which count
     /// too: values that cannot all fit would only starve each other.
     pub fn admit_staging(&self, weight: u64, awaited: u64, allows_oom: bool) -> Option<u64> {
-        let (MemoryLimit { soft, hard }, all) = (self.limit, awaited.saturating_add(weight));
+        let (MemoryLimit { soft, hard, .. }, all) = (self.limit, awaited.saturating_add(weight));
         let room = soft.saturating_sub(self.used().saturating_add(awaited));
         let is_admitted = if soft == u64::MAX {
             // A leader that logs no soft limit evicts while the parts come.
@@ -232,7 +272,7 @@ impl Batch<'_> {
     /// admitted and are reserved, so they must not count again.
     pub fn limit_beside(&self, staged: u64) -> MemoryLimit {
         let hard = self.limit.hard.max(self.used()).saturating_add(staged);
-        MemoryLimit { soft: self.limit.soft.saturating_add(staged), hard }
+        MemoryLimit { soft: self.limit.soft.saturating_add(staged), hard, ..self.limit }
     }
 
     /// Decodes effects as they would be applied now.
@@ -255,8 +295,20 @@ impl Batch<'_> {
         if flags.grows && !allows_oom && self.used() >= self.limit.soft {
             return Err(Failure::OUT_OF_MEMORY);
         }
-        let needs_dry_run = self.limit.is_set() && !self.fits_by_estimate(commands, flags)
-            || flags.takes_long && self.may_pass_budgets(commands, has_budget);
+        let certainly_fits = if self.limit.is_tiered() {
+            let loads = self.loads_of_all(commands);
+            if loads.all > self.limit.load_max() {
+                return Err(Failure::OUT_OF_MEMORY);
+            }
+            let growth = self.growth_of(commands, flags);
+            self.count_load(loads.new.saturating_add(if flags.amplifies { growth } else { 0 }));
+            // A transaction copies no page that it has not loaded.
+            self.fits(growth.saturating_add(loads.all))
+        } else {
+            !self.limit.is_set() || self.fits_by_estimate(commands, flags)
+        };
+        let needs_dry_run =
+            !certainly_fits || flags.takes_long && self.may_pass_budgets(commands, has_budget);
         if needs_dry_run { self.dry_run(decoded, has_budget).map(drop) } else { Ok(()) }
     }
 
@@ -281,13 +333,18 @@ impl Batch<'_> {
         })
     }
 
+    /// The most memory that these encoded commands add, or need while they run.
+    fn growth_of(&self, commands: &[u8], flags: CostFlags) -> u64 {
+        let by_length = commands.len() as u64 * GROWTH_PER_BYTE;
+        if !flags.amplifies && self.fits(by_length) {
+            return by_length;
+        }
+        Estimate::new(self).all(commands).memory()
+    }
+
     /// True if the growth and the copies of these encoded commands certainly fit.
     fn fits_by_estimate(&self, commands: &[u8], flags: CostFlags) -> bool {
-        let by_length = commands.len() as u64 * GROWTH_PER_BYTE;
-        let growth = match !flags.amplifies && self.fits(by_length) {
-            true => by_length,
-            false => Estimate::new(self).all(commands).memory(),
-        };
+        let growth = self.growth_of(commands, flags);
         // While all data could be copied, no key needs a look.
         self.fits(growth.saturating_add(self.used()))
             || self.fits(growth.saturating_add(self.weight_of_written(commands)))
@@ -321,7 +378,7 @@ impl Batch<'_> {
         batch.stage = Some(Box::default());
         (batch.throttle, batch.level) = (self.throttle, self.level);
         // Above the limit, a script that deletes a job may still add less than it has freed.
-        let mut limit = self.limit.hard.max(self.used());
+        let mut limit = self.used() + self.free();
         let (mut staged, mut budget) = (Staged::default(), WorkBudget::default());
         for command in commands {
             let before = batch.used();

@@ -76,6 +76,10 @@ pub(super) struct Batch<'a> {
     pub level: Level,
     /// The limit of the entry that is applied.
     pub limit: MemoryLimit,
+    /// The bytes that its writes have loaded or built, if the limit bounds those (`load_limit.rs`).
+    pub load_bytes: Cell<u64>,
+    /// True if the latest refused write needs only an entry that has loaded less.
+    pub is_deferred: bool,
     /// The memory that the current command may take for its result.
     pub headroom: Headroom,
     /// The work that commands have counted since a [`WorkBudget`] last took it.
@@ -133,6 +137,8 @@ impl<'a> Batch<'a> {
             commands: &[],
             level: Level::NEWEST,
             limit: MemoryLimit::NONE,
+            load_bytes: Cell::new(0),
+            is_deferred: false,
             headroom: Headroom::UNLIMITED,
             work: Cell::new(0),
             reported: Duration::ZERO,
@@ -302,6 +308,7 @@ impl<'a> Batch<'a> {
             // Its session gets the states with the answer to the WATCH, and sends it again.
             None => self.send_back(command),
             Some(false) => Outcome::Nil,
+            Some(true) if self.has_loaded_its_share() => self.send_back(command),
             Some(true) => match self.transaction(exec.commands)? {
                 Outcome::Failed(Failure::OUT_OF_MEMORY) => self.memory_refusal(command),
                 outcome => outcome,
@@ -416,7 +423,7 @@ impl<'a> Batch<'a> {
         let mut plan = short.as_ref().and_then(|it| self.install_plan(commands, it));
         // The scripts have had the outcomes. But only a node that wants them notes the use of keys.
         let wanted_outcomes = self.want_outcomes;
-        self.want_outcomes &= self.store.tracks_access();
+        self.want_outcomes &= self.store.policies().any_tracks_access();
         let mut write = |command: &mut Command<'_>| {
             if plan.as_mut().is_some_and(|plan| self.install(plan, command)) {
                 return Ok(());
@@ -607,7 +614,7 @@ impl<'a> Batch<'a> {
                 Modification::ExpiryOfAllFields(&expired)
             });
         }
-        if let Some(old) = old.as_ref().filter(|_| self.store.tracks_access()) {
+        if let Some(old) = old.as_ref().filter(|_| self.store.policies().keeps_frequency()) {
             record.set_frequency(old.frequency(now));
         }
         let former = old.as_ref().and_then(Record::key_type);

@@ -156,7 +156,7 @@ impl Batch<'_> {
         // In a transaction the first change of a key leaves the base alone.
         let mut held = taken.or_else(|| self.raw(key)).expect("the caller has found it");
         let former = held.key_type();
-        let frequency = store.tracks_access().then(|| held.frequency(self.now()));
+        let frequency = store.policies().keeps_frequency().then(|| held.frequency(self.now()));
         self.ledger.remove(&held);
         held = self.resident(held);
         let result = held.change_object(|object| change(self, object));

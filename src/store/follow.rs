@@ -243,9 +243,10 @@ impl Batch<'_> {
         batch: &SourceBatch<'_>,
         source: Source,
     ) -> Result<Outcome, Malformed> {
-        // The source has done these commands, so no budget of work may refuse them.
+        // The source has done these commands, so no budget of work or loads may refuse them.
+        self.limit.load = u32::MAX;
         if self.admit_transaction(batch.commands, false).is_err() {
-            return Ok(Outcome::OUT_OF_MEMORY);
+            return Ok(self.oom_outcome());
         }
         let store = self.store;
         let begins_copy = batch.to == Progress::EMPTIED;

@@ -253,6 +253,8 @@ impl Store {
     /// to a quarter.
     fn has_spare_memory(&self, bytes: u64) -> bool {
         let max = self.memory_max();
-        max == 0 || self.memory() + bytes <= max / 3 * 2
+        // With tiering the cache makes way.
+        let cached = self.data_memory().saturating_sub(self.fixed_memory());
+        max == 0 || self.memory().saturating_sub(cached) + bytes <= max / 3 * 2
     }
 }

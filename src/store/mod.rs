@@ -153,6 +153,7 @@ mod key_order;
 mod keyspace;
 mod large_reads;
 mod ledger;
+mod load_limit;
 mod loaded_values;
 mod look_ahead;
 mod map;
@@ -185,6 +186,7 @@ mod swap;
 #[cfg(test)]
 mod tests;
 mod throttle;
+mod tiering;
 mod timer;
 mod tombstones;
 mod totals;
@@ -246,6 +248,7 @@ pub use snapshot::{
 };
 pub use stage::StagedRecord;
 pub use throttle::{Throttle, WaitFor};
+pub use tiering::{Advice, PolicyInput, ResidencyPolicy, TieringState};
 pub use timer::{Execution, ExecutionObserver, ExecutionTimer};
 pub use view::View;
 pub use walk::Walk;
@@ -316,6 +319,8 @@ pub struct Store {
     following: Following,
     indexes: Indexes,
     key_orders: KeyOrders,
+    /// The settings and counters of tiering.
+    pub tiering: TieringState,
     /// The hits and misses of tiering.
     pub read_counts: ReadCounts,
     /// Times the commands that may take long.
@@ -414,6 +419,7 @@ impl Store {
             groups: Groups::default(),
             evicted: AtomicU64::new(0),
             hints: Hints::default(),
+            tiering: TieringState::default(),
             following: Following::default(),
             indexes: Indexes::default(),
             key_orders: KeyOrders::default(),
@@ -460,7 +466,7 @@ impl Store {
     /// staged or prepared.
     pub fn memory(&self) -> u64 {
         let derived = self.indexes.memory() + self.key_orders.memory();
-        self.stats().memory() + self.reserved_bytes() + derived + self.memory_beside_data()
+        self.data_memory() + self.reserved_bytes() + derived + self.memory_beside_data()
     }
 
     /// Its memory as `maxmemory` counts it. The orders of keys give way, so no write is refused and

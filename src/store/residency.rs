@@ -41,6 +41,12 @@ fn counts_of(record: &Record) -> Counts {
     }
 }
 
+/// A record's part of the clean, dirty and paged bytes.
+pub(super) fn movable_bytes_of(record: &Record) -> u64 {
+    let [_, _, clean, dirty, paged, _] = counts_of(record);
+    clean + dirty + paged
+}
+
 /// The writer's counts. They wrap, because a dry run removes records that it has never added.
 #[derive(Default)]
 pub(super) struct ResidencyAccount {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use super::Stats;
 use super::apply::Batch;
+use super::load_limit::{loads_whole, too_much_to_load};
 use crate::commands::{Event, Keyspace, SMALL_LEN_MAX};
 use crate::types::{Database, Failure, Outcome, Record};
 
@@ -36,6 +37,10 @@ impl Batch<'_> {
         self.ledger.swapped_bytes = live.iter().flatten().map(copied_bytes).sum();
         if !self.admits_copies(self.ledger.swapped_bytes) {
             return Outcome::OUT_OF_MEMORY;
+        }
+        let loaded = live.iter().flatten().filter(|it| loads_whole(it)).map(Record::value_weight);
+        if loaded.sum::<usize>() as u64 > self.limit.load_max() {
+            return too_much_to_load();
         }
         let version = self.ledger.version;
         // By name: the order of the changes must be the same on every replica.

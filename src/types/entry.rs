@@ -138,6 +138,8 @@ impl Entry {
     const LIMITED_BATCH: u8 = 7;
     /// A checkpoint with a bounded purge, from feature level 9 on.
     const BOUNDED_CHECKPOINT: u8 = 8;
+    /// A batch whose memory limit also bounds loads, from feature level 9 on.
+    const TIERED_BATCH: u8 = 9;
 
     /// The smallest encoded entry, in bytes.
     pub const ENCODED_LEN_MIN: usize = 8 + 8 + 1;
@@ -152,7 +154,7 @@ impl Entry {
                     let stamp_len = match Entry::kind_of_batch(stamp) {
                         Entry::TIMELESS_BATCH => 8,
                         Entry::BATCH => 8 + 8,
-                        _ => 8 + 8 + MemoryLimit::ENCODED_LEN,
+                        _ => 8 + 8 + stamp.memory.encoded_len(),
                     };
                     stamp_len + Proposal::OVERHEAD + proposal.commands.len()
                 }
@@ -165,7 +167,7 @@ impl Entry {
     /// The oldest kind that can hold a stamp, so that an entry of an old log keeps its bytes.
     fn kind_of_batch(stamp: &Stamp) -> u8 {
         if stamp.memory.is_set() {
-            Entry::LIMITED_BATCH
+            if stamp.memory.is_tiered() { Entry::TIERED_BATCH } else { Entry::LIMITED_BATCH }
         } else if stamp.time == UnixTime::default() {
             Entry::TIMELESS_BATCH
         } else {
@@ -198,7 +200,7 @@ impl Entry {
                 if kind != Entry::TIMELESS_BATCH {
                     out.put_u64_le(stamp.time.0);
                 }
-                if kind == Entry::LIMITED_BATCH {
+                if stamp.memory.is_set() {
                     stamp.memory.encode(out);
                 }
                 proposal.encode(out, share);
@@ -229,7 +231,10 @@ impl Entry {
                 let founding = Founding::decode(reader)?;
                 Payload::Founding(founding.ok_or(Malformed("founding"))?)
             }
-            kind @ (Entry::TIMELESS_BATCH | Entry::BATCH | Entry::LIMITED_BATCH) => {
+            kind @ (Entry::TIMELESS_BATCH
+            | Entry::BATCH
+            | Entry::LIMITED_BATCH
+            | Entry::TIERED_BATCH) => {
                 let version = Version(reader.u64("stamp")?);
                 let time = match kind {
                     Entry::TIMELESS_BATCH => 0,
@@ -239,7 +244,8 @@ impl Entry {
                     return Err(Malformed("time"));
                 }
                 let memory = match kind {
-                    Entry::LIMITED_BATCH => MemoryLimit::decode(reader)?,
+                    Entry::LIMITED_BATCH => MemoryLimit::decode(reader, false)?,
+                    Entry::TIERED_BATCH => MemoryLimit::decode(reader, true)?,
                     _ => MemoryLimit::NONE,
                 };
                 let stamp = Stamp { version, time: UnixTime(time), memory };

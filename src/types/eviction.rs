@@ -203,7 +203,7 @@ impl Metadata for EvictionPolicies {
             atomic.store(policy.0, Ordering::Relaxed);
         }
         local.any_evicts.store(all.iter().any(|it| it.evicts()), Ordering::Relaxed);
-        local.any_tracks_access.store(all.iter().any(|it| it.tracks_access()), Ordering::Relaxed);
+        local.set_trackers(BY_POLICY, all.iter().any(|it| it.tracks_access()));
     }
 }
 
@@ -244,14 +244,39 @@ pub type SharedPolicies = Arc<Replicated<EvictionPolicies>>;
 pub struct AtomicPolicies {
     by_database: [AtomicU8; Database::COUNT_MAX],
     any_evicts: AtomicBool,
-    any_tracks_access: AtomicBool,
+    /// The reasons to note the use of keys. They share one byte, so that a read pays for one load.
+    trackers: AtomicU8,
+}
+
+/// The bits of those reasons: a policy depends on reads, …
+const BY_POLICY: u8 = 1;
+
+/// … this node has tiering, …
+const TIERED: u8 = 2;
+
+/// … and tiering takes a sample at present.
+const SAMPLING: u8 = 4;
+
+impl AtomicPolicies {
+    fn set_trackers(&self, bits: u8, are_set: bool) {
+        if are_set {
+            self.trackers.fetch_or(bits, Ordering::Relaxed);
+        } else {
+            self.trackers.fetch_and(!bits, Ordering::Relaxed);
+        }
+    }
+
+    #[inline]
+    fn has_tracker(&self, bits: u8) -> bool {
+        self.trackers.load(Ordering::Relaxed) & bits != 0
+    }
 }
 
 impl Default for AtomicPolicies {
     fn default() -> AtomicPolicies {
-        let (any_evicts, any_tracks_access) = Default::default();
+        let (any_evicts, trackers) = Default::default();
         let by_database = [const { AtomicU8::new(0) }; Database::COUNT_MAX];
-        AtomicPolicies { by_database, any_evicts, any_tracks_access }
+        AtomicPolicies { by_database, any_evicts, trackers }
     }
 }
 
@@ -270,7 +295,34 @@ impl Replicated<EvictionPolicies> {
     /// True if the policy of any database depends on reads.
     #[inline]
     pub fn any_tracks_access(&self) -> bool {
-        self.local.any_tracks_access.load(Ordering::Relaxed)
+        self.local.has_tracker(BY_POLICY)
+    }
+
+    /// True if a policy or tiering wants a note of the next command.
+    #[inline]
+    pub fn wants_notes(&self) -> bool {
+        self.local.has_tracker(BY_POLICY | SAMPLING)
+    }
+
+    /// True if a write must pass the frequency of a key on to its new record.
+    #[inline]
+    pub fn keeps_frequency(&self) -> bool {
+        self.local.has_tracker(BY_POLICY | TIERED)
+    }
+
+    /// True if tiering wants a note of the next command.
+    pub fn is_sampling(&self) -> bool {
+        self.local.has_tracker(SAMPLING)
+    }
+
+    /// Begins or ends a sample of this node's commands.
+    pub fn set_sampling(&self, is_sampling: bool) {
+        self.local.set_trackers(SAMPLING, is_sampling);
+    }
+
+    /// Notes whether this node chooses its resident values by their use.
+    pub fn set_tiered(&self, is_tiered: bool) {
+        self.local.set_trackers(TIERED | SAMPLING, is_tiered);
     }
 }
 

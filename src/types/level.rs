@@ -139,6 +139,9 @@ impl Level {
     /// Snapshots lie in key files and value files, and are sent before their length is known.
     pub const KEY_FILES: Level = Level(9);
 
+    /// Values may lie on disk only, and a memory limit bounds the bytes that a write loads.
+    pub const TIERING: Level = Level(9);
+
     /// Mass deletions name their users, and nodes keep the states before flushes.
     pub const UNDO: Level = Level(9);
 

@@ -30,6 +30,7 @@ pub mod patterns;
 mod program;
 mod record;
 mod source;
+mod tiering;
 mod topic;
 mod users;
 mod value;
@@ -65,6 +66,7 @@ pub use record::{
     share_writes,
 };
 pub use source::{LinkStatus, Progress, Source};
+pub use tiering::{TierMemory, TieringMode};
 pub use topic::{Publication, Relayed, SentinelChannel, TopicKind};
 pub use users::{
     Grants, KeyAccess, RuleError, SharedUsers, User, Users, hashed_rule, is_removal_at_node,
@@ -156,6 +158,9 @@ pub enum Rejected {
     /// A node has no memory for more data.
     #[error("command not allowed when used memory > 'maxmemory'.")]
     OutOfMemory,
+    /// The data has reached a node's `maxdisk`. The rules of `maxmemory` apply.
+    #[error("command not allowed when used disk > 'maxdisk'.")]
+    OutOfDisk,
     /// The disk has not answered for so long that this node follows the log no more.
     #[error("the disk does not answer")]
     DiskStalled,
@@ -180,6 +185,13 @@ pub enum Rejected {
     /// Transactions across groups have held or changed its keys until the request timed out.
     #[error("other transactions have kept its keys busy")]
     Locked,
+}
+
+impl Rejected {
+    /// True if the data is at `maxmemory` or `maxdisk`.
+    pub fn is_oom(self) -> bool {
+        matches!(self, Rejected::OutOfMemory | Rejected::OutOfDisk)
+    }
 }
 
 /// Why the result of a request is not known. Unless the variant says more, the request **may or may
@@ -226,6 +238,11 @@ pub enum Unserved {
 impl Unserved {
     /// True if memory or disk space is missing. Commands that add no data may still be served.
     pub fn is_lack_of_space(self) -> bool {
-        matches!(self, Unserved::Rejected(Rejected::OutOfMemory | Rejected::DiskFull))
+        self.is_oom() || self == Rejected::DiskFull.into()
+    }
+
+    /// True if the data is at `maxmemory` or `maxdisk`.
+    pub fn is_oom(self) -> bool {
+        matches!(self, Unserved::Rejected(reason) if reason.is_oom())
     }
 }

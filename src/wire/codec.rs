@@ -225,6 +225,7 @@ fn put_heartbeat(out: &mut Vec<u8>, heartbeat: &Heartbeat) {
         heartbeat.disk_headroom.is_some(),
         heartbeat.serves_queries,
         heartbeat.request_ticket.is_some(),
+        has_limit && heartbeat.memory_limit.is_tiered(),
     ];
     out.put_u8(flags.iter().rev().fold(0, |byte, flag| byte << 1 | u8::from(*flag)));
     put_option(out, heartbeat.founder);
@@ -341,7 +342,8 @@ fn take_option(reader: &mut Reader<'_>, field: &'static str) -> Result<Option<u6
 /// The byte with the bits of a heartbeat.
 fn take_health(reader: &mut Reader<'_>) -> Result<u8, Malformed> {
     match reader.u8("health")? {
-        health @ 0..=127 => Ok(health),
+        // The highest bit describes the memory limit.
+        health if health & 128 == 0 || health & 8 != 0 => Ok(health),
         _ => Err(Malformed("health")),
     }
 }
@@ -378,7 +380,7 @@ fn take_heartbeat(reader: &mut Reader<'_>) -> Result<Heartbeat, Malformed> {
         },
         memory_limit: match health & 8 {
             0 => MemoryLimit::NONE,
-            _ => MemoryLimit::decode(reader)?,
+            _ => MemoryLimit::decode(reader, health & 128 != 0)?,
         },
         disk_headroom: (health & 16 != 0).then(|| reader.u64("disk headroom")).transpose()?,
         serves_queries: health & 32 != 0,
@@ -419,6 +421,7 @@ fn reason_code(reason: Rejected) -> u8 {
         | Rejected::Copying => 6,
         Rejected::ClockSkew => 7,
         Rejected::OutOfMemory => 8,
+        Rejected::OutOfDisk => 20,
         Rejected::DiskStalled => 9,
     }
 }
@@ -433,6 +436,7 @@ fn reason(code: u8) -> Result<Rejected, Malformed> {
         6 => Rejected::Joining,
         7 => Rejected::ClockSkew,
         8 => Rejected::OutOfMemory,
+        20 => Rejected::OutOfDisk,
         9 => Rejected::DiskStalled,
         _ => return Err(Malformed("reason")),
     })

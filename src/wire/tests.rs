@@ -57,8 +57,14 @@ fn writes() -> impl Strategy<Value = Writes> {
 }
 
 fn memory_limit() -> impl Strategy<Value = MemoryLimit> {
-    let set = any::<(u64, u64)>().prop_map(|(soft, hard)| MemoryLimit { soft, hard });
-    prop_oneof![Just(MemoryLimit::NONE), set]
+    let set = any::<(u64, u64)>().prop_map(|(soft, hard)| MemoryLimit::new(soft, hard));
+    let tiered = any::<(u32, bool)>().prop_map(|(load, is_disk)| MemoryLimit {
+        soft: 1,
+        hard: 2,
+        load: load / 2,
+        is_disk,
+    });
+    prop_oneof![Just(MemoryLimit::NONE), set, tiered]
 }
 
 fn entry() -> impl Strategy<Value = Entry> {
@@ -129,6 +135,7 @@ fn rejected() -> impl Strategy<Value = Rejected> {
         Rejected::Stopping,
         Rejected::DiskFull,
         Rejected::OutOfMemory,
+        Rejected::OutOfDisk,
         Rejected::DiskStalled,
         Rejected::Joining,
         Rejected::ClockSkew,

@@ -274,7 +274,7 @@ fn a_write_that_fails_in_the_store_stops_the_link_until_another_full_copy() {
 fn at_the_memory_limit_the_link_waits_and_says_so() {
     let mut log = Log::following();
     let mut follower = log.streaming();
-    log.stamp.memory = MemoryLimit { soft: 1, hard: 1 };
+    log.stamp.memory = MemoryLimit::new(1, 1);
     follower.take_bytes(&resp(&["INCR n"]));
     for _ in 0..3 {
         assert!(matches!(log.serve(&mut follower), Need::Pause(_)));

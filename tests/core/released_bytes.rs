@@ -49,6 +49,7 @@ const UNRELEASED: &[&str] = &[
     "Window",              // src/service/groups/router.rs
     "RenewReplies",        // src/service/groups/router.rs
     "CheckedSearch",       // src/service/groups/query_cut.rs
+    "OutOfDisk",           // src/service/groups/gateway.rs
     "Crossed",             // src/service/groups/query_cut.rs
     "Pause",               // src/service/groups/query_cut.rs
     "WrittenBy",           // src/service/scripts/launch.rs
@@ -214,7 +215,7 @@ fn envelope(term: u64, message: Message) -> Envelope {
 
 fn recode_job(bytes: &[u8]) -> Result<Sample, Malformed> {
     let server_info = Arc::new(ServerInfo::new(NodeId(1), REDIS_VERSION));
-    let job = Job::of_forwarded(bytes, None, server_info, (Level::RELEASED, UnixTime(1), false));
+    let job = Job::of_forwarded(bytes, None, server_info, (Level::RELEASED, UnixTime(1), None));
     let job = job.ok_or(Malformed("job"))?;
     let value = (&job.steps, job.is_transaction, &job.watched, job.consistency);
     Ok(Sample::new("job", job.forward(true, &|_| None).into(), &value))

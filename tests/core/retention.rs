@@ -31,6 +31,7 @@ fn start(id: NodeId) -> TestReplica {
 fn measure(node: &mut TestReplica, data: u64, applied: Index) {
     let (bytes, tombstones) = (data, TombstoneMemory::default());
     node.step(Input::StoreMeasured {
+        tier: None,
         bytes,
         data,
         indexes: 0,

@@ -66,7 +66,7 @@ fn every_setting_at_run_time_has_its_row_and_its_default() {
         let texts: Vec<&str> = row.split('"').collect();
         let (name, value) = (texts[1], texts[texts.len() - 2]);
         let value = match name {
-            "keep-flushed" | "maxclients" | "maxmemory" | "maxmemory-clients" => {
+            "keep-flushed" | "maxclients" | "maxdisk" | "maxmemory" | "maxmemory-clients" => {
                 "as started".into()
             }
             "masterauth" | "masteruser" | "tls-replication" => "as started".into(),

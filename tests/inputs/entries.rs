@@ -356,7 +356,7 @@ pub fn entries(index: u64) -> Vec<Entry> {
     let mut stamp = Stamp::new(Version(902 << 8 | 255), time);
     // The first entries of a log are of a level without memory limits.
     if index > 1 {
-        stamp.memory = MemoryLimit { soft: 1 << 30, hard: 5 << 28 };
+        stamp.memory = MemoryLimit::new(1 << 30, 5 << 28);
     }
     let writes = [write(900 << 8, b'a', Some(b"1")), write(901 << 8, b'b', None)];
     let payloads = [

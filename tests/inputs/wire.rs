@@ -146,7 +146,7 @@ fn heartbeat() -> Heartbeat {
         admitted: true,
         voter: true,
         fit: true,
-        memory_limit: MemoryLimit { soft: 1 << 30, hard: 5 << 28 },
+        memory_limit: MemoryLimit::new(1 << 30, 5 << 28),
         disk_headroom: Some(1 << 33),
         founder: Some(3),
         clock: 1_700_000_000_000_000,

@@ -14,7 +14,7 @@ fn rows(count: usize) -> String {
 
 #[test]
 fn a_short_command_cannot_pass_the_memory_limit() {
-    let limit = MemoryLimit { soft: 1 << 20, hard: 2 << 20 };
+    let limit = MemoryLimit::new(1 << 20, 2 << 20);
     let (mut writer, long) = (Writer::new(), format!("\"{}\"", "x".repeat(3_000)));
     run(&mut writer, &format!("JSON.SET d $ {}", rows(1_000)));
     let before = values(&writer);
@@ -50,7 +50,7 @@ fn each_match_counts_as_a_copy_in_a_transaction_from_its_level_on() {
     let is_refused = |writer: &mut Writer, requests: &str| {
         let hard = writer.store().stats().memory() + (1 << 20);
         let transaction = encoded(&format!("{requests}; DEL other"));
-        apply(writer, transaction, MemoryLimit { soft: hard, hard }) == Outcome::OUT_OF_MEMORY
+        apply(writer, transaction, MemoryLimit::new(hard, hard)) == Outcome::OUT_OF_MEMORY
     };
     for (level, counts_matches) in [(Level::BOUNDS, false), (Level::BUDGETS, true)] {
         raise_level(&mut writer, level);

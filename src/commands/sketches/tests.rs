@@ -7,7 +7,7 @@ use crate::types::{Failure, MemoryLimit, Outcome};
 
 #[test]
 fn a_short_command_cannot_pass_the_memory_limit() {
-    let limit = MemoryLimit { soft: 1 << 20, hard: 2 << 20 };
+    let limit = MemoryLimit::new(1 << 20, 2 << 20);
     let mut writer = Writer::new();
     // The next sub-filter of `full` has 4 MB, and so has the one after the next item of `nearly`.
     run(&mut writer, "BF.INSERT full CAPACITY 2 ERROR 1e-6 EXPANSION 500000 ITEMS a b");

@@ -232,6 +232,7 @@ fn facts(event: &Event) -> (&'static str, Vec<(&'static str, Value)>) {
         Event::Memory { is_full, used } => {
             (if *is_full { "memory_full" } else { "memory_free" }, vec![("bytes", (*used).into())])
         }
+        Event::MaxdiskReached { data } => ("memory_full", vec![("bytes", (*data).into())]),
         Event::CutOff(_) => ("cut_off", vec![]),
         Event::ClockJumped { by } => ("clock_jumped", vec![("us", (*by).into())]),
         Event::ClockFollowed { by } => ("clock_followed", vec![("us", (*by).into())]),
@@ -351,6 +352,11 @@ fn words(event: &Event) -> Line {
         Event::CaughtUp => info("Caught up with the log").routine(),
         Event::TombstonesPurged { absent } => tombstones_purged(absent),
         Event::Memory { is_full, used } => memory(*is_full, used >> 20),
+        Event::MaxdiskReached { data } => failure(format!(
+            "The data ({} MB) has reached the --maxdisk of a member: writes that add data are \
+             refused. Delete keys, or raise maxdisk",
+            data >> 20
+        )),
         Event::ClockJumped { by } => failure(format!(
             "The clock of this machine has jumped by {} ms, more than --max-clock-offset: the jump \
              is ignored, because no majority of the members confirms it",

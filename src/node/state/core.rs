@@ -82,6 +82,8 @@ pub struct Core {
     leader_since: AtomicU64,
     /// True while memory is full, as of the latest turn.
     memory_is_full: AtomicBool,
+    /// True if the limit that was reached is `maxdisk`.
+    is_at_maxdisk: AtomicBool,
     /// True while too few disks have space for more data, as of the latest turn.
     disks_refuse_data: AtomicBool,
     /// The cluster's feature level, as of the latest turn.
@@ -166,6 +168,7 @@ impl Core {
             leader,
             leader_since,
             memory_is_full,
+            is_at_maxdisk: AtomicBool::new(false),
             disks_refuse_data: AtomicBool::new(false),
             level: AtomicU8::new(Level::FIRST.0),
             awaits_level: AtomicBool::new(false),
@@ -243,6 +246,10 @@ impl Core {
             has_progress = true;
         }
         let is_full = shell.replica().memory_is_full();
+        if is_full {
+            let is_disk = shell.replica().oom_reason() == Rejected::OutOfDisk;
+            self.is_at_maxdisk.store(is_disk, Ordering::Relaxed);
+        }
         if self.memory_is_full.load(Ordering::Relaxed) != is_full {
             self.memory_is_full.store(is_full, Ordering::Relaxed);
         }
@@ -504,7 +511,10 @@ impl Core {
         if self.disks_refuse_data.load(Ordering::Relaxed) {
             return Some(Rejected::DiskFull);
         }
-        self.memory_is_full.load(Ordering::Relaxed).then_some(Rejected::OutOfMemory)
+        self.memory_is_full.load(Ordering::Relaxed).then(|| {
+            let is_disk = self.is_at_maxdisk.load(Ordering::Relaxed);
+            if is_disk { Rejected::OutOfDisk } else { Rejected::OutOfMemory }
+        })
     }
 
     /// The cluster's feature level.

@@ -434,7 +434,7 @@ pub fn write(out: &mut Output, reply: &Reply, resp3: bool) {
 pub fn unserved_text(unserved: &Unserved) -> String {
     let code = Reply::code(unserved);
     // Clients compare these texts with Redis's, so add nothing to them.
-    if let Unserved::Rejected(Rejected::OutOfMemory | Rejected::ReadOnly) = unserved {
+    if unserved.is_oom() || *unserved == Unserved::Rejected(Rejected::ReadOnly) {
         return format!("{code} {unserved}");
     }
     format!("{code} {unserved}: {}", Reply::consequence(unserved))

@@ -69,6 +69,8 @@ pub struct ScriptConn {
     is_admitted: bool,
     /// True once a command may have changed the state of the connection.
     has_run_session_command: bool,
+    /// The refusal of a command that adds data, if the script may not.
+    oom_reason: Rejected,
 }
 
 impl Caller {
@@ -112,11 +114,10 @@ impl Caller {
     pub(in crate::protocol) fn of_identity(
         (name, (id, draws)): (String, (u64, u64)),
         server_info: Arc<ServerInfo>,
-        (level, clock, memory_is_full): (Level, UnixTime, bool),
+        (level, clock, growth_refusal): (Level, UnixTime, Option<Rejected>),
     ) -> Option<Caller> {
         let users = Some(&server_info.access.users).filter(|users| users.are_known())?;
         let (user, knows_users) = (Account::new(&name, users.get().get(&name)?), true);
-        let growth_refusal = memory_is_full.then_some(Rejected::OutOfMemory);
         Some(Caller {
             id,
             server_info,
@@ -133,7 +134,12 @@ impl Caller {
     /// True if Redis's rules for scripts at `maxmemory` apply.
     #[inline]
     pub fn memory_is_full(&self) -> bool {
-        matches!(self.growth_refusal, Some(Rejected::OutOfMemory))
+        self.growth_refusal.is_some_and(Rejected::is_oom)
+    }
+
+    /// The refusal by those rules, which names `maxmemory` or `maxdisk`.
+    pub fn oom_reason(&self) -> Rejected {
+        self.growth_refusal.filter(|it| it.is_oom()).unwrap_or(Rejected::OutOfMemory)
     }
 
     /// The bounds of the client.
@@ -159,8 +165,15 @@ impl Caller {
             (conn.knows_users, conn.is_script) = (self.knows_users, true);
             conn.act_as(self.user.clone(), true);
             let spans = Vec::with_capacity(REQUEST_WORDS);
-            Box::new(ScriptConn { conn, spans, is_admitted: false, has_run_session_command: false })
+            Box::new(ScriptConn {
+                conn,
+                spans,
+                is_admitted: false,
+                has_run_session_command: false,
+                oom_reason: Rejected::OutOfMemory,
+            })
         });
+        script_conn.oom_reason = self.oom_reason();
         let conn = &mut script_conn.conn;
         self.draws = self.draws.wrapping_add(1 << 20);
         (conn.profile.protocol, conn.profile.commands) = (Protocol::Resp2, self.draws);
@@ -190,7 +203,7 @@ impl ScriptConn {
         let (args, conn) = (Args::new(&words.bytes, &self.spans), &mut self.conn);
         // A script that goes on after a failed SELECT has caught its error.
         conn.has_lost_database = false;
-        conn.growth_refusal = (!permits.may_grow).then_some(Rejected::OutOfMemory);
+        conn.growth_refusal = (!permits.may_grow).then_some(self.oom_reason);
         conn.profile.commands = conn.profile.commands.wrapping_add(1);
         let admitted = admit_to_script(conn, args, permits);
         self.is_admitted = admitted.is_ok();

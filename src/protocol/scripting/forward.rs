@@ -18,7 +18,7 @@ use crate::protocol::scripting::job::{Job, JobEnd, JobHandle, ReadConsistency};
 use crate::protocol::server::info::ServerInfo;
 use crate::types::groups::ForeignId;
 use crate::types::{
-    Database, Failure, Key, KeyState, Level, Outcome, UnixTime, Unserved, Value, Version,
+    Database, Failure, Key, KeyState, Level, Outcome, Rejected, UnixTime, Unserved, Value, Version,
 };
 
 /// The deepest nesting of a reply: that of a script's result, and some room.
@@ -242,7 +242,7 @@ impl Job {
         bytes: &[u8],
         id: Option<ForeignId>,
         server_info: Arc<ServerInfo>,
-        state: (Level, UnixTime, bool),
+        state: (Level, UnixTime, Option<Rejected>),
     ) -> Option<Job> {
         let ForwardedJob { mut steps, is_transaction, watched, consistency, caller } =
             ForwardedJob::from_bytes(bytes).ok()?;
@@ -351,7 +351,7 @@ impl DelegatedJob {
         level: Level,
         clock: UnixTime,
     ) -> Option<Job> {
-        let state = (level, clock, false);
+        let state = (level, clock, None);
         let mut job = Job::of_forwarded(&self.job, None, Arc::clone(server_info), state)?;
         job.forwarded = None;
         if let (false, [Step::Store(queued)]) = (job.is_transaction, &mut job.steps[..]) {

@@ -54,6 +54,7 @@ static CHANGEABLE: &[(&str, Kind, &str)] = &[
     ("masterauth", Text, ""),
     ("masteruser", Text, ""),
     ("maxclients", Number(1, u32::MAX as i64), "10000"),
+    ("maxdisk", Bytes, "0"),
     ("maxmemory", Bytes, "0"),
     ("maxmemory-clients", BytesOrPercent, "0"),
     ("notify-keyspace-events", Events, ""),

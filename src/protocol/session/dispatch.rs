@@ -14,7 +14,7 @@ use crate::protocol::command::{
 };
 use crate::protocol::connection::state::ConnState;
 use crate::types::groups::key_slot;
-use crate::types::{Consistency, Database, Rejected};
+use crate::types::{Consistency, Database};
 
 /// Eventual writes with at most this many other commands between them alternate with those.
 const ALTERNATION_GAP_MAX: u64 = 256;
@@ -259,7 +259,7 @@ impl Session {
             return self.refuse_exec(len, reply);
         }
         self.transaction.spoil();
-        if reply == Reply::Unserved(Rejected::OutOfMemory.into()) {
+        if matches!(reply, Reply::Unserved(why) if why.is_oom()) {
             self.conn.refused_for_memory += 1;
         }
         self.reply_now(len, None, Err(reply))

@@ -12,8 +12,9 @@ use crate::protocol::session::watched::LateStates;
 use crate::types::{Database, Failure, Outcome, Unknown, Unserved};
 
 /// The reply to the EXEC of a transaction for which there is no memory.
-pub(super) const DISCARDED_FOR_MEMORY: &str = "EXECABORT Transaction discarded because of: OOM \
-    command not allowed when used memory > 'maxmemory'.";
+pub(super) fn discarded_for_oom(why: Unserved) -> Reply {
+    Reply::error(format!("EXECABORT Transaction discarded because of: OOM {why}"))
+}
 
 /// A queued command.
 #[derive(Debug)]
@@ -149,8 +150,8 @@ impl ExecReply {
         let mut outcomes = match outcome {
             Outcome::All(outcomes) => outcomes,
             refusal @ Outcome::Error(_) => return Response::plain(Reply::of(refusal)),
-            Outcome::Failed(Failure::OUT_OF_MEMORY) => {
-                return Response::plain(Reply::error(DISCARDED_FOR_MEMORY));
+            Outcome::Failed(Failure::Unserved(why)) if why.is_oom() => {
+                return Response::plain(discarded_for_oom(why));
             }
             Outcome::Failed(
                 failure @ (Failure::SeveralGroups

@@ -8,7 +8,7 @@ use crate::commands::table::{Reply, ReplyShape};
 use crate::protocol::admission::check_rights;
 use crate::protocol::command::BlockingPop;
 use crate::protocol::framing::{Protocol, line, resp};
-use crate::protocol::session::exec_reply::DISCARDED_FOR_MEMORY;
+use crate::protocol::session::exec_reply::discarded_for_oom;
 use crate::types::{Database, Failure, NodeId, Outcome, Rejected, Reserved, Unknown, Unserved};
 
 /// Executes a read. Sets the flag if other clients should have their turn before the next read.
@@ -314,8 +314,10 @@ impl Session {
             let refused = self.run.transactions.pop_front().expect("each EXEC has one");
             self.settle_guess(&refused, (!may_be_done).then_some(false));
             refused.settle_database(false, &mut self.conn);
-            if reply == Reply::Unserved(Rejected::OutOfMemory.into()) {
-                reply = Reply::error(DISCARDED_FOR_MEMORY);
+            if let Reply::Unserved(why) = reply
+                && why.is_oom()
+            {
+                reply = discarded_for_oom(why);
             }
         }
         self.put(shape, reply);

@@ -118,7 +118,7 @@ impl Replica {
     /// the node is stopping.
     fn can_answer(&mut self, bytes: usize) -> bool {
         let has_room = self.eventual.has_room(bytes, self.settings.backlog_bytes_max);
-        self.stopping || has_room && !self.awaits_eviction(bytes)
+        self.stopping || has_room && !self.awaits_eviction(bytes) && !self.awaits_demotion()
     }
 
     /// Stamps the requests of this node's clients, as far as there is room.
@@ -211,7 +211,7 @@ impl Replica {
             self.shrink_log_for(len, effects);
         }
         let for_disks = self.lacks_space_for(len).then_some(Rejected::DiskFull);
-        let for_memory = || self.lacks_memory_for(len).then_some(Rejected::OutOfMemory);
+        let for_memory = || self.lacks_memory_for(len).then(|| self.oom_reason());
         for_disks.or_else(for_memory).filter(|_| writes.iter().any(|write| write.value().is_some()))
     }
 

@@ -40,7 +40,7 @@ impl Replica {
         bytes: u64,
         effects: &mut Effects,
     ) {
-        self.snapshot_under_way = false;
+        self.snapshots_under_way = self.snapshots_under_way.saturating_sub(1);
         self.snapshot_bytes = bytes;
         self.snapshot_backoff = SnapshotBackoff::default();
         self.disk_meter.note_snapshot();
@@ -58,7 +58,7 @@ impl Replica {
 
     /// Takes in that a snapshot has found no space.
     pub(in crate::replica) fn snapshot_failed(&mut self, now: Now) {
-        self.snapshot_under_way = false;
+        self.snapshots_under_way = self.snapshots_under_way.saturating_sub(1);
         if let Some(delay) = self.settings.snapshot_retry_delay {
             self.snapshot_backoff.note_failure(now, delay);
         }
@@ -77,7 +77,7 @@ impl Replica {
         let least = self.snapshot_log_bytes() as u64;
         let due = (self.snapshot_bytes / SNAPSHOT_PART)
             .clamp(least, least.saturating_mul(SNAPSHOT_LOGS_MAX));
-        self.bytes_since_snapshot as u64 >= due && !self.snapshot_under_way
+        self.bytes_since_snapshot as u64 >= due && !self.is_taking_snapshot()
     }
 
     /// The least log between two snapshots.
@@ -116,20 +116,25 @@ impl Replica {
     /// follower received that one and never installed it, it may be damaged on this node's disk.
     pub(super) fn renew_snapshot(&mut self, effects: &mut Effects) {
         if let Some(term) = self.log.term_at(self.commit)
-            && !self.snapshot_under_way
+            && !self.is_taking_snapshot()
             && !self.snapshot_backoff.is_pausing()
         {
-            self.disk_meter.forget_peak();
-            self.snapshot_under_way = true;
-            self.bytes_since_snapshot = 0;
+            self.snapshot_begun();
             let index = self.commit;
             effects.apply.push(Apply::Snapshot(SnapshotMeta { index, term }));
         }
     }
 
+    /// Counts a snapshot, until it is written or has failed.
+    pub(in crate::replica) fn snapshot_begun(&mut self) {
+        self.disk_meter.forget_peak();
+        self.snapshots_under_way += 1;
+        self.bytes_since_snapshot = 0;
+    }
+
     /// True from [`Apply::Snapshot`] until that snapshot is written, or has failed.
     pub fn is_taking_snapshot(&self) -> bool {
-        self.snapshot_under_way
+        self.snapshots_under_way > 0
     }
 
     /// The index after which the log stays in memory despite a `snapshot`. At least one entry

@@ -201,7 +201,7 @@ impl RunContext {
 
     /// Does the bookkeeping for a run that is not served.
     pub fn note_unserved(&mut self, view: &impl NodeView, unserved: Unserved) {
-        if unserved == Rejected::OutOfMemory.into() {
+        if unserved.is_oom() {
             view.count_refused_for_memory(self.session.commands_under_way() as u64);
         }
         self.end_tracked_writes(view);

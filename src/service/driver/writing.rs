@@ -12,7 +12,7 @@ use crate::service::shell::Request;
 use crate::service::tracking::ChangeSource;
 use crate::service::write_chunks::WriteChunks;
 use crate::store::AppliedSizes;
-use crate::types::{Failure, Index, Outcome, Rejected, Unserved, Write};
+use crate::types::{Index, Outcome, Rejected, Unserved, Write};
 
 /// A run on its way through the log.
 pub(super) enum WriteWait {
@@ -190,8 +190,7 @@ pub(super) fn hand_back(
 
 /// Counts the commands for which the log had no memory.
 pub(super) fn count_out_of_memory(view: &impl NodeView, outcomes: &[Outcome]) {
-    let is_refused = |it: &&Outcome| matches!(it, Outcome::Failed(Failure::OUT_OF_MEMORY));
-    if let refused @ 1.. = outcomes.iter().filter(is_refused).count() {
+    if let refused @ 1.. = outcomes.iter().filter_map(Outcome::oom_reason).count() {
         view.count_refused_for_memory(refused as u64);
     }
 }

@@ -189,9 +189,12 @@ impl Follower {
             // Keep the connection: another one might need another full copy.
             Some(Outcome::Failed(failure)) => {
                 self.retry_pause = Some(RETRY_PAUSE);
-                if failure == Failure::OUT_OF_MEMORY
-                    && let Some(report) = self.report("the memory of this cluster is full")
-                {
+                let shortage = match failure {
+                    Failure::OUT_OF_MEMORY => Some("the memory of this cluster is full"),
+                    Failure::Unserved(why) if why.is_oom() => Some("this cluster is at maxdisk"),
+                    _ => None,
+                };
+                if let Some(report) = shortage.and_then(|text| self.report(text)) {
                     self.proposals.push_front(report);
                 }
             }

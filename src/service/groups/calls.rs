@@ -515,8 +515,7 @@ impl Calls {
         }
         // All members refuse alike, and waiting does not help. But a minority may speak only of
         // its own disks.
-        let is_full = unserved == Rejected::OutOfMemory.into()
-            || 2 * call.without_space.len() > call.addresses.len();
+        let is_full = unserved.is_oom() || 2 * call.without_space.len() > call.addresses.len();
         if !is_full {
             hints.shun(now, &call.addresses[place]);
         }

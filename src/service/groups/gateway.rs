@@ -37,7 +37,7 @@ use crate::store::{AppliedSizes, ServedSizes, Verdict, verdict};
 use crate::types::groups::{
     ForeignId, GROUPS_MAX, Group, GroupStep, Ownership, SlotSet, StagedId, TransactionId,
 };
-use crate::types::{Failure, Key, KeyState, Level, Outcome, Rejected, Unknown};
+use crate::types::{Failure, Key, KeyState, Level, Outcome, Rejected, Unknown, Unserved};
 
 /// From this many bytes of outcomes on, the other reads of a call are left to a later one.
 const READ_BYTES: usize = 4 << 20;
@@ -453,7 +453,7 @@ impl Gateway {
     ) -> Option<Body> {
         let facts = cx.node.facts();
         let is_full = facts.room == 0 && cx.node.store().evictable_bytes() == 0;
-        let state = (facts.level, cx.node.clock(), is_full);
+        let state = (facts.level, cx.node.clock(), is_full.then_some(facts.oom_reason));
         // The job's user may be newer than this group's copy of the users.
         let job = Job::of_forwarded(job, id, cx.node.server_info(), state);
         let Some(job) = job.filter(|job| job.forwarded_level() <= facts.level) else {
@@ -748,6 +748,28 @@ fn may_offer(cx: &Context<'_>) -> bool {
     groups.filter_map(|it| cx.hints.reached_level(*it)).min() >= Some(Level::LONG_RESPONSES)
 }
 
+/// A caller below the level of tiering cannot read `OutOfDisk`, and gets `OutOfMemory` instead.
+fn downgrade_maxdisk(cx: &Context<'_>, body: &mut Body) {
+    let downgrade = |why: &mut Unserved| {
+        if *why == Rejected::OutOfDisk.into() && !may_offer(cx) {
+            *why = Rejected::OutOfMemory.into();
+        }
+    };
+    match body {
+        Body::Unserved(why) | Body::Setback(Setback::Failed(Failure::Unserved(why))) => {
+            downgrade(why)
+        }
+        Body::Outcomes(outcomes) => {
+            for outcome in outcomes {
+                if let Outcome::Failed(Failure::Unserved(why)) = outcome {
+                    downgrade(why);
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
 /// The caller may be in a group below the level of transactions, and cannot read `Locked` then.
 fn refusal_for_lock(cx: &Context<'_>) -> Rejected {
     let mut groups = cx.hints.layout().into_iter().flat_map(|layout| layout.groups.keys());
@@ -765,6 +787,7 @@ fn send_response(cx: &mut Context<'_>, origin: Origin, mut body: Body, may_wait:
     if weight > cx.settings.response_bytes_max {
         body.shorten_to(cx.settings.response_bytes_max, Failure::TooLongToForward);
     }
+    downgrade_maxdisk(cx, &mut body);
     let is_misrouted = |outcome: &Outcome| match outcome {
         Outcome::Failed(failure) => failure.needs_transaction(),
         outcome => matches!(outcome, Outcome::Elsewhere(_)),

@@ -107,6 +107,8 @@ pub struct Facts {
     pub room: u64,
     /// The longest write that adds data and has room at this node.
     pub write_bytes_max: u64,
+    /// The refusal of new data once there is no room.
+    pub oom_reason: Rejected,
     /// See [`Replica::awaited`].
     pub awaited: Index,
     /// The last index that this node knows to be committed.
@@ -131,6 +133,7 @@ impl Facts {
             level,
             room,
             write_bytes_max: replica.write_bytes_max(),
+            oom_reason: replica.oom_reason(),
             awaited: status.awaited,
             commit: status.commit,
         }

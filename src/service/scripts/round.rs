@@ -33,7 +33,7 @@ use crate::protocol::{
 use crate::script::{self, Aborted, Engine, Host, Resp};
 use crate::store::{OptimisticTransaction, ReadWriteSet, Savepoint, StagedWrites};
 use crate::types::groups::{MESSAGES_SLOT, METADATA_SLOT, Receipt};
-use crate::types::{Database, Key, KeyState, Level, Predecessor, Rejected, Reserved};
+use crate::types::{Database, Key, KeyState, Level, Predecessor, Reserved};
 
 /// A round takes no further script after this time, …
 pub(super) const ROUND_TIME: Duration = Duration::from_millis(8);
@@ -400,7 +400,7 @@ impl Round {
             Step::Library(step) => return self.library_step(engine, step, caller),
             Step::Run(call) => return self.call(engine, call, caller),
             Step::Load(_) if caller.memory_is_full() && !self.allow_oom(caller) => {
-                Reply::Unserved(Rejected::OutOfMemory.into())
+                Reply::Unserved(caller.oom_reason().into())
             }
             Step::Load(text) => {
                 let sha = script::sha(text);
@@ -463,7 +463,7 @@ impl Round {
             return Ok(Reply::error(WRITE_FLAG));
         }
         if declares_writes && is_full && !flags.allow_oom {
-            return Ok(Reply::Unserved(Rejected::OutOfMemory.into()));
+            return Ok(Reply::Unserved(caller.oom_reason().into()));
         }
         let may_store = caller.growth_refusal.is_none();
         if known.is_none() && may_store && self.consistency != ReadConsistency::Local {

@@ -100,7 +100,9 @@ impl<L> Scripts<L> {
             }
             (
                 Purpose::Commit(_),
-                Unserved::Rejected(reason @ (Rejected::OutOfMemory | Rejected::DiskFull)),
+                Unserved::Rejected(
+                    reason @ (Rejected::OutOfMemory | Rejected::OutOfDisk | Rejected::DiskFull),
+                ),
             ) => {
                 lanes.iter().for_each(|id| self.lanes.rewind(*id));
                 // The cause may be among the units that an earlier round has taken back.
@@ -192,8 +194,8 @@ impl<L> Scripts<L> {
         if !matches!(first.result, Tentative::Staged(_)) {
             // The client's driver knows what a write needs that the log has sent back.
             self.lanes.stop(first.lane);
-        } else if outcome == Some(&Outcome::OUT_OF_MEMORY) {
-            self.meet_growth_refusal(suspects, units.len(), Rejected::OutOfMemory);
+        } else if let Some(reason) = outcome.and_then(Outcome::oom_reason) {
+            self.meet_growth_refusal(suspects, units.len(), reason);
         } else if outcome == Some(&Outcome::AWAITS_EVICTION) {
             self.await_eviction(now, suspects);
         } else if first.is_delegated || after_write == Some(first.lane) {

@@ -167,7 +167,7 @@ impl Batch<'_> {
         };
         let Some(outcome) = admitted.filter(|_| self.fits(growth)) else {
             let may_fit_later = part.offset == 0 && self.awaits_eviction();
-            return if may_fit_later { Outcome::Nil } else { Outcome::OUT_OF_MEMORY };
+            return if may_fit_later { Outcome::Nil } else { self.oom_outcome() };
         };
         self.wait_for_memory();
         // Readers need the locks, and must not wait while the part is decoded.
@@ -222,7 +222,7 @@ impl Batch<'_> {
         if !self.admits_effects(&branch.effects, branch.allows_oom) {
             // As after a conflict, the coordinator tries again.
             let may_fit_later = self.awaits_eviction();
-            return Err(if may_fit_later { Outcome::Nil } else { Outcome::OUT_OF_MEMORY });
+            return Err(if may_fit_later { Outcome::Nil } else { self.oom_outcome() });
         }
         Ok(())
     }

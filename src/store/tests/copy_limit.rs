@@ -44,7 +44,7 @@ fn assert_refusals(fill: &str, cases: &[(&str, bool)]) {
             store.take_work();
             let hard = store.stats().memory() + (1 << 20);
             let commands = requests::encoded(&format!("{request} ; EXISTS k"));
-            let outcome = requests::apply(&mut writer, commands, MemoryLimit { soft: hard, hard });
+            let outcome = requests::apply(&mut writer, commands, MemoryLimit::new(hard, hard));
             assert_eq!(outcome == Outcome::OUT_OF_MEMORY, expected, "{request:.30}");
             if expected {
                 let has_run = store.take_work() > 0;

@@ -123,7 +123,7 @@ fn installed_results_equal_executed_effects() {
             let wants_changes = rng.chance(1, 10);
             nodes.0.iter_mut().for_each(|writer| writer.want_changes(wants_changes));
             let hard = nodes.0[0].store().stats().memory() + (1 << (5 + rng.below(35)));
-            nodes.apply(set, time, MemoryLimit { soft: hard, hard });
+            nodes.apply(set, time, MemoryLimit::new(hard, hard));
         }
     }
 }

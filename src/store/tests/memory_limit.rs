@@ -61,7 +61,7 @@ fn size(writer: &Writer) -> u64 {
 
 /// A limit this many bytes above the present size.
 fn above(writer: &Writer, soft: u64, hard: u64) -> MemoryLimit {
-    MemoryLimit { soft: size(writer) + soft, hard: size(writer) + hard }
+    MemoryLimit::new(size(writer) + soft, size(writer) + hard)
 }
 
 fn apply_within(writer: &mut Writer, limit: MemoryLimit, commands: &[Command<'_>]) -> Vec<Outcome> {
@@ -251,7 +251,7 @@ fn scripts_that_allow_oom_and_their_texts_stop_at_the_hard_limit() {
     // Even above the hard limit a script may add as much as it has freed.
     let pop = edit(b"list", Edit::Pop(Pop { end: End::Left, count: None }));
     let exchange = encoded(&[pop, edit(b"list", push)]);
-    assert!(run(&mut writer, MemoryLimit { soft: 0, hard: 0 }, &exchange, true));
+    assert!(run(&mut writer, MemoryLimit::new(0, 0), &exchange, true));
 }
 
 #[test]

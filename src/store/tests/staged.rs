@@ -56,7 +56,7 @@ fn a_transfer_begins_only_if_the_earlier_ones_fit_with_their_log() {
         let command = staging_steps(id(seq)).0.remove(0).command();
         let mut entry = entry(&writer, &[Command::decode_all(&command).next().unwrap().unwrap()]);
         let Payload::Batch { stamp, .. } = &mut entry.payload else { unreachable!() };
-        stamp.memory = MemoryLimit { soft: 3 * LEN, hard: 4 * LEN };
+        stamp.memory = MemoryLimit::new(3 * LEN, 4 * LEN);
         let throttle = |_: WaitFor<'_>| throttled.set(throttled.get() + 1);
         let applied = writer.apply_throttled(&entry, true, Some(&throttle)).unwrap();
         matches!(applied, Applied::Done(outcomes) if outcomes == [Outcome::OUT_OF_MEMORY])

@@ -233,6 +233,7 @@ pub fn event(event: &Event) -> String {
         Event::ClockDoubted { members } => format!("{members} members contradict its clock"),
         Event::Memory { is_full: true, .. } => "a node has no memory for more data".into(),
         Event::Memory { is_full: false, .. } => "there is memory for data again".into(),
+        Event::MaxdiskReached { .. } => "a node is at its maxdisk".into(),
         Event::VersionsBarred { ahead } => format!("may not stamp: versions {ahead} µs ahead"),
         Event::VersionsAhead { ahead } => format!("versions are {ahead} µs ahead"),
         Event::VersionsUsedUp => "has no versions left".into(),

@@ -71,6 +71,14 @@ impl Outcome {
     /// The outcome of a write that the limit of its entry has refused.
     pub const OUT_OF_MEMORY: Outcome = Outcome::Failed(Failure::OUT_OF_MEMORY);
 
+    /// The reason, if the command was refused at `maxmemory` or `maxdisk`.
+    pub fn oom_reason(&self) -> Option<Rejected> {
+        let Outcome::Failed(Failure::Unserved(Unserved::Rejected(reason))) = self else {
+            return None;
+        };
+        reason.is_oom().then_some(*reason)
+    }
+
     /// The outcome of the effects of scripts that may fit after evictions. The scripts run again.
     pub const AWAITS_EVICTION: Outcome =
         Outcome::Failed(Failure::Unserved(Unserved::Rejected(Rejected::Busy)));

@@ -67,6 +67,14 @@ impl Record {
         self.access().1.load(Relaxed).saturating_sub(periods.try_into().unwrap_or(u8::MAX))
     }
 
+    /// The steps by which its frequency had risen at its latest use, beyond the first one. `None`
+    /// if it was only written, and only once.
+    pub fn use_steps(&self) -> Option<u8> {
+        let (accessed_after, frequency) = self.access();
+        let steps = frequency.load(Relaxed).checked_sub(FREQUENCY_OF_NEW + 1);
+        steps.or((accessed_after.load(Relaxed) > 0).then_some(0))
+    }
+
     /// Gives a new record the frequency of the one that it replaces.
     pub fn set_frequency(&self, frequency: u8) {
         self.access().1.store(frequency, Relaxed);

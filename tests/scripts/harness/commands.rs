@@ -39,6 +39,7 @@
 //! | `cancel-stamp 1 2` | node 1's client cancels its eventual request n1~2 |
 //! | `get 1 x` | an eventual read at node 1 |
 //! | `skew 1 3000` | node 1's wall clock is 3000 ms ahead from now on |
+//! | `store 1 900 maxdisk=2000 fixed=90 room=0` | node 1 measures a store with tiering |
 //! | `corrupt 1 x=9` | changes x in node 1's store, as a memory error would |
 //! | `stores [1]` | shows the stores |
 //! | `outbox [1]` | shows the outboxes, their copies on disk, and the versions drained |
@@ -51,7 +52,7 @@ use std::time::Duration;
 use goldenscript::{ArgumentConsumer, Command, Context};
 use nodesync::replica::{Alarm, DiskSpace, Input, Settings};
 use nodesync::service::{Request, RequestHandle};
-use nodesync::types::{Entry, NodeId, Payload, RequestId};
+use nodesync::types::{Entry, NodeId, Payload, RequestId, TierMemory};
 
 use super::Cluster;
 use super::cluster::START;
@@ -294,9 +295,13 @@ impl Cluster {
         let mut tombstones = self.process(id).writer.store().tombstone_memory();
         tombstones.bytes = args.key("tombstones", tombstones.bytes)?;
         let (data, indexes, copy_reserve) = (bytes, 0, args.key("reserve", 0)?);
+        let (disk_max, fixed) = (args.key("maxdisk", 0)?, args.key("fixed", 0)?);
+        let write_room = args.key("room", u64::MAX)?;
+        let tier =
+            (disk_max > 0).then_some(TierMemory { disk_max, resident: fixed, fixed, write_room });
         self.step(
             id,
-            Input::StoreMeasured { bytes, data, indexes, tombstones, copy_reserve, applied },
+            Input::StoreMeasured { bytes, data, indexes, tombstones, copy_reserve, tier, applied },
         );
         Ok(())
     }

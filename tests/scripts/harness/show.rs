@@ -239,6 +239,7 @@ pub fn event(event: &Event) -> String {
         }
         Event::Memory { is_full: true, used } => format!("has no memory, {used} bytes are used"),
         Event::Memory { is_full: false, .. } => "has memory again".to_owned(),
+        Event::MaxdiskReached { data } => format!("is at maxdisk with {data} bytes"),
         Event::QuorumLost { stamper } => format!("sees no quorum: n{stamper} stamps"),
         Event::DirectoriesLost { members } => {
             format!("sees no leader to come: {members:?} have lost their directories")

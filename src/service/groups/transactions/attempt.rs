@@ -70,7 +70,9 @@ impl Conclusion {
     pub fn suggests_outage(&self) -> bool {
         match self {
             Conclusion::Done(_) => false,
-            Conclusion::Aborted(Setback::Failed(failure)) => *failure != Failure::OUT_OF_MEMORY,
+            Conclusion::Aborted(Setback::Failed(failure)) => {
+                !matches!(failure, Failure::Unserved(why) if why.is_oom())
+            }
             Conclusion::Aborted(setback) => matches!(setback, Setback::Stuck | Setback::Elsewhere),
             Conclusion::Unknown(_) => true,
         }

@@ -53,7 +53,7 @@ impl Round {
         }
         if may_write && caller.memory_is_full() {
             if !function.has_flag("allow-oom") {
-                return Ok(Reply::Unserved(Rejected::OutOfMemory.into()));
+                return Ok(Reply::Unserved(caller.oom_reason().into()));
             }
             // Without memory a job has its round to itself, so no other client profits.
             self.with(|it| it.transaction.allow_oom());
@@ -175,7 +175,7 @@ impl Round {
     ) -> Result<Library, Unchanged> {
         // A transaction may have queued the step while there was memory.
         if caller.memory_is_full() {
-            return Err(Unchanged::Refused(Reply::Unserved(Rejected::OutOfMemory.into())));
+            return Err(Unchanged::Refused(Reply::Unserved(caller.oom_reason().into())));
         }
         let sha = script::sha(code);
         let permits = Permits { may_write: false, may_grow: false };

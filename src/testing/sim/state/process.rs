@@ -246,7 +246,8 @@ impl Process {
         let mut tombstones = self.writer.store().tombstone_memory();
         tombstones.bytes *= self.tombstone_weight;
         let copy_reserve = self.writer.store().copy_reserve();
-        Input::StoreMeasured { bytes, data, indexes, tombstones, copy_reserve, applied }
+        let tier = self.writer.store().measure_tier(bytes - data);
+        Input::StoreMeasured { bytes, data, indexes, tombstones, copy_reserve, tier, applied }
     }
 
     /// The state whose change in a turn wakes [`Process::awaiting_progress`], if any client waits.

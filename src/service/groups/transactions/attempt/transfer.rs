@@ -193,7 +193,9 @@ impl Attempt {
     ) -> Result<(), Setback> {
         let waited = now.since(transfer.progress_at);
         match (&mut transfer.unconfirmed, setback) {
-            (Some(sent), Setback::Failed(Failure::OUT_OF_MEMORY)) if sent.part.offset > 0 => {
+            (Some(sent), Setback::Failed(Failure::Unserved(why)))
+                if why.is_oom() && sent.part.offset > 0 =>
+            {
                 let pause = if sent.allows_oom { HARD_LIMIT_PAUSE + waited } else { waited / 8 };
                 if now + pause + PATIENCE >= sent.until {
                     return Err(setback);

@@ -1,0 +1,101 @@
+//! The third limit of an entry: the bytes that its writes load or build.
+//!
+//! With tiering the other two limits exceed the memory. A thousand APPENDs to cold values add
+//! little data, and would still fill the memory of every replica, and again at each start. So:
+//!
+//! - A command, a transaction or the effects of scripts are refused if they alone pass the limit.
+//! - Once an entry has used a share of the limit, its further writes that load are sent back. Their
+//!   node proposes them again, and the apply thread can wait for a snapshot in between.
+//!
+//! Residency differs between replicas, so every value counts as cold. These figures decide the
+//! results of entries, so each change of them needs a new feature level.
+
+use super::apply::Batch;
+use super::map::Map;
+use crate::commands::{Command, Need, Scope};
+use crate::types::{KeyType, Outcome, Record};
+use crate::values::ObjectType;
+
+/// The writes of an entry share the limit divided by this, beside its last one.
+const ENTRY_PART: u64 = 8;
+
+/// A heavier collection is never a stub.
+const WHOLE_WEIGHT_MAX: u64 = 512 << 10;
+
+const TOO_MUCH_TO_LOAD: &[u8] = b"OOM not done: with 'maxdisk', a write or a transaction may \
+    load or build at most a quarter of 'maxmemory'";
+
+/// True if a value may have to be loaded whole.
+pub(super) fn loads_whole(record: &Record) -> bool {
+    let is_collection =
+        matches!(record.key_type(), Some(KeyType::Object(ObjectType::Collection(_))));
+    !is_collection || record.value_weight() as u64 <= WHOLE_WEIGHT_MAX
+}
+
+/// The outcome of a write that passes the limit.
+pub(super) fn too_much_to_load() -> Outcome {
+    Outcome::Error(TOO_MUCH_TO_LOAD.into())
+}
+
+/// The loads of some writes, in bytes.
+#[derive(Clone, Copy, Default)]
+pub(super) struct LoadBytes {
+    pub all: u64,
+    /// The part that earlier writes of the entry have not loaded.
+    pub new: u64,
+}
+
+impl Batch<'_> {
+    /// True if further writes that load must wait for another entry.
+    #[inline]
+    pub(super) fn has_loaded_its_share(&self) -> bool {
+        self.load_bytes.get() > self.limit.load_max() / ENTRY_PART
+    }
+
+    /// Counts bytes that an admitted write loads or builds.
+    pub(super) fn count_load(&self, bytes: u64) {
+        self.load_bytes.set(self.load_bytes.get() + bytes.min(self.limit.load_max()));
+    }
+
+    /// The loads of one write.
+    pub(super) fn loads_of(&self, command: &Command<'_>) -> LoadBytes {
+        let mut sum = LoadBytes::default();
+        self.add_loads(command, None, &mut sum);
+        sum
+    }
+
+    /// The loads of the writes among these encoded commands.
+    pub(super) fn loads_of_all(&self, commands: &[u8]) -> LoadBytes {
+        let (mut sum, mut seen) = (LoadBytes::default(), Map::default());
+        for command in Command::decode_all(commands).map_while(Result::ok) {
+            self.add_loads(&command, Some(&mut seen), &mut sum);
+        }
+        sum
+    }
+
+    /// `seen` has the records that earlier commands of the transaction have needed.
+    fn add_loads(&self, command: &Command<'_>, mut seen: Option<&mut Map>, sum: &mut LoadBytes) {
+        // Only one replica runs a read, and nothing may refuse expiry or eviction.
+        if !command.is_write() || !matches!(command.scope(), Scope::NamedKeys) {
+            return;
+        }
+        command.needs(&mut |key, need| {
+            let Some(record) = self.live(key) else { return };
+            let is_seen = seen.as_mut().is_some_and(|seen| seen.put(record.clone()).is_some());
+            // `shared` is the part that all writes to the key have in common.
+            let (bytes, shared) = match need {
+                _ if loads_whole(&record) => (record.value_weight() as u64, u64::MAX),
+                Need::Edit(edit) => {
+                    let loaded = record.clone().loaded();
+                    loaded.collection().map_or((0, 0), |held| (edit.loaded_bytes_max(held), 0))
+                }
+                // A scan goes by windows, and its result counts as built.
+                Need::Value | Need::Root | Need::Query(..) => (0, 0),
+            };
+            let further = bytes.saturating_sub(shared);
+            let is_written = record.version() == self.ledger.version;
+            sum.all += if is_seen { further } else { bytes };
+            sum.new += if is_seen || is_written { further } else { bytes };
+        });
+    }
+}

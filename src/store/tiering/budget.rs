@@ -1,0 +1,98 @@
+//! The shares of `maxmemory` at a node with tiering.
+//!
+//! | share | holds |
+//! |---|---|
+//! | three quarters | the *fixed* data, indexes and tombstones; the rest of it is the *cache* |
+//! | an eighth | the *write buffer*: the values that are written while a snapshot runs |
+//! | an eighth | the log, loads in flight, and the allocator's rounding |
+//!
+//! The fixed data may grow to seven eighths. Then the node is full (`replica/tiering.rs`).
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use crate::store::Store;
+use crate::types::TierMemory;
+
+/// The cache has at least `maxmemory` divided by this, however many keys there are.
+const CACHE_MIN_PART: u64 = 32;
+
+/// Stands for a `maxmemory` of 0, and for any higher one.
+const UNLIMITED_BYTES: u64 = 1 << 60;
+
+/// The memory of the data at one moment, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Budget {
+    /// The data that cannot leave.
+    pub fixed: u64,
+    /// The values that can leave, at once or after a snapshot.
+    pub cached: u64,
+    /// Above this, the coldest of them do.
+    pub cache_max: u64,
+    /// They may exceed the cache by this much before writes wait.
+    pub write_buffer: u64,
+}
+
+impl Budget {
+    /// The bytes that must leave.
+    pub fn excess(self) -> u64 {
+        self.cached.saturating_sub(self.cache_max)
+    }
+
+    /// The part of the write buffer that promoted values may borrow until others have left.
+    pub fn promotion_buffer(self) -> u64 {
+        self.write_buffer / 4
+    }
+}
+
+impl Store {
+    /// It takes no lock.
+    pub(super) fn budget(&self) -> Budget {
+        let max = if self.memory_max() == 0 { u64::MAX } else { self.memory_max() };
+        let (max, state) = (max.min(UNLIMITED_BYTES), &self.tiering);
+        let movable = self.movable_bytes().saturating_sub(state.stuck_bytes.load(Relaxed));
+        let fixed = self.resident_bytes().saturating_sub(movable);
+        let taken = fixed + state.beside_bytes.load(Relaxed);
+        let cache_max = (max / 4 * 3).saturating_sub(taken).max(max / CACHE_MIN_PART);
+        let write_buffer = TierMemory::write_buffer(max);
+        // A reply or a backup may keep loaded pages for long, and writes must not wait for those.
+        let loaded = state.loaded_page_bytes.load(Relaxed).min(cache_max + write_buffer / 2);
+        Budget { fixed, cached: movable + loaded, cache_max, write_buffer }
+    }
+
+    /// The resident bytes of all values that are long enough to go cold.
+    pub(super) fn movable_bytes(&self) -> u64 {
+        let residency = self.residency();
+        residency.clean_bytes + residency.dirty_bytes + residency.paged_bytes
+    }
+
+    /// About the memory of the records, with the cold pages that commands have loaded.
+    pub fn data_memory(&self) -> u64 {
+        self.resident_bytes() + self.tiering.loaded_page_bytes.load(Relaxed)
+    }
+
+    /// The memory of the records that counts against `maxmemory`: with `maxdisk`, only the part
+    /// that cannot leave.
+    pub fn fixed_memory(&self) -> u64 {
+        match self.tiering.disk_max() {
+            0 => self.stats().memory(),
+            // The search for victims finds the documents only once the cache is full.
+            _ => self.budget().fixed.max(self.indexes().document_bytes()),
+        }
+    }
+
+    /// Measures the data for the replica, if the node has a `maxdisk`. The cache makes way for the
+    /// bytes `beside` the records: indexes, metadata and the latest changes.
+    pub fn measure_tier(&self, beside: u64) -> Option<TierMemory> {
+        let disk_max = Some(self.tiering.disk_max()).filter(|max| *max > 0)?;
+        let derived = self.key_orders.memory() + self.tombstone_memory().bytes;
+        let reserved = self.reserved_bytes();
+        self.tiering.beside_bytes.store(beside + derived + reserved, Relaxed);
+        let Budget { cached, cache_max, write_buffer, .. } = self.budget();
+        Some(TierMemory {
+            disk_max,
+            resident: self.data_memory() + reserved,
+            fixed: self.fixed_memory() + reserved,
+            write_room: (cache_max + write_buffer).saturating_sub(cached),
+        })
+    }
+}

@@ -1,0 +1,131 @@
+//! Brings a cold value back into memory at its second read, so that a scan displaces nothing.
+//!
+//! A hint of another node counts as a read (`access.rs`). So each member loads the values that are
+//! hot anywhere, and a new leader is warm.
+
+use std::mem;
+use std::sync::atomic::Ordering::Relaxed;
+
+use crate::store::Store;
+use crate::store::reader_job::{Pending, ReaderJob};
+use crate::store::writer::Writer;
+use crate::types::{Record, TieringMode};
+use crate::values::{Kind, cold};
+
+/// The most values that wait to be loaded for hints. A hot key will be hinted again.
+const HINTED_MAX: usize = 4 << 10;
+
+/// True for a large list or stream, which is used at its ends as a rule.
+pub(super) fn is_queue(record: &Record) -> bool {
+    record.is_large_object()
+        && record.collection().is_some_and(|it| matches!(it.kind(), Kind::List | Kind::Stream))
+}
+
+impl Store {
+    /// Notes that a client's read has loaded the value of a stub.
+    pub fn note_cold_read(&self, stub: &Record, loaded: &Record) {
+        if self.tiering.mode() == TieringMode::On && stub.is_stub() {
+            self.note_loaded(stub, self.tiering.clock());
+            if self.is_second_read(stub) {
+                self.offer_promotion(loaded.clone());
+            }
+        }
+    }
+
+    /// Notes that a client of another node has used a value that is cold here.
+    pub(in crate::store) fn note_cold_hint(&self, record: &Record) {
+        // A hint names no page, so only a collection that is small beside the cache is loaded.
+        let fits = || record.value_weight() as u64 <= self.budget().cache_max / 8;
+        if (record.is_stub() || !is_queue(record) && fits()) && self.is_second_read(record) {
+            let hinted = &mut self.tiering.candidates.lock().hinted;
+            if hinted.len() < HINTED_MAX {
+                hinted.push(record.clone());
+            }
+        }
+    }
+
+    fn is_second_read(&self, record: &Record) -> bool {
+        let (residency, cache_max) = (self.residency(), self.budget().cache_max);
+        let mean_bytes = residency.cold_bytes / residency.cold_keys.max(1);
+        let ghosts = &mut self.tiering.candidates.lock().ghosts;
+        ghosts.fit((cache_max / mean_bytes.max(1)).min(self.stats().keys.saturating_mul(4)));
+        // A longer value would displace most others, and leave again at once.
+        record.value_weight() as u64 <= cache_max / 2 && ghosts.is_second_read(record.key())
+    }
+
+    fn offer_promotion(&self, loaded: Record) {
+        let bytes_max = self.budget().promotion_buffer();
+        let mut candidates = self.tiering.candidates.lock();
+        if candidates.loaded_bytes <= bytes_max {
+            candidates.loaded_bytes += loaded.value_weight() as u64;
+            candidates.loaded.push(loaded);
+        }
+    }
+
+    /// A job that loads hinted values, as many as can be promoted at once.
+    pub(super) fn warming_job(&self) -> Option<(ReaderJob, Pending<()>)> {
+        let (budget, mut records, mut bytes) = (self.budget(), Vec::new(), 0);
+        let hinted = &mut self.tiering.candidates.lock().hinted;
+        while budget.excess() + bytes <= budget.promotion_buffer()
+            && let Some(record) = hinted.pop()
+        {
+            bytes += record.cold_bytes() as u64;
+            records.push(record);
+        }
+        if records.is_empty() {
+            return None;
+        }
+        let (mut job, pending) = ReaderJob::new(move |store: &Store| {
+            // An earlier job may have promoted a value since its hint.
+            records.iter().filter_map(|it| store.stored(it.key())).for_each(|it| store.warm(&it));
+        });
+        job.is_long = true;
+        Some((job, pending))
+    }
+
+    /// No client waits for the value, and its file reports a failed read to repair.
+    fn warm(&self, record: &Record) {
+        if record.is_stub() {
+            if let Ok(loaded) = record.load() {
+                self.offer_promotion(loaded);
+            }
+        } else if let Some(held) = record.collection().filter(|_| record.is_partly_cold()) {
+            // A page that was read stays in its tree.
+            let _ = cold::catch(|| held.from(0).for_each(|_| ()));
+        }
+    }
+}
+
+impl Writer {
+    /// Promotes the values that readers have offered, as far as there is memory for them.
+    pub(super) fn promote_offered(&mut self) {
+        let store = self.store();
+        let mut candidates = store.tiering.candidates.lock();
+        let loaded = mem::take(&mut candidates.loaded);
+        candidates.loaded_bytes = 0;
+        drop(candidates);
+        for record in loaded {
+            let budget = store.budget();
+            if budget.excess() <= budget.promotion_buffer() && self.promote(record) {
+                store.tiering.promotions.fetch_add(1, Relaxed);
+            }
+        }
+    }
+
+    /// Loads the cold values of a slot for good, because tiering is off. False if it has none.
+    pub(super) fn promote_slot(&mut self, slot: usize) -> bool {
+        let (store, mut records) = (self.store(), Vec::new());
+        store.visit_slot(slot, &mut |it| records.extend(it.is_cold().then(|| it.clone())));
+        for record in &records {
+            // A damaged value stays cold until repair replaces it.
+            let is_promoted = if record.is_stub() {
+                record.load().is_ok_and(|loaded| self.promote(loaded))
+            } else {
+                cold::catch(|| self.rearrange(record.key(), &mut |it| it.promote()))
+                    .unwrap_or(false)
+            };
+            store.tiering.promotions.fetch_add(is_promoted.into(), Relaxed);
+        }
+        !records.is_empty()
+    }
+}

@@ -1,0 +1,114 @@
+//! The settings and counters of tiering. All accesses are relaxed: they only steer the policy.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
+
+use parking_lot::Mutex;
+
+use super::ghosts::Ghosts;
+use crate::store::Store;
+use crate::types::{Record, TieringMode, UnixTime};
+
+/// Tiering notes this many commands a millisecond. A note costs a look-up and may send a hint, so a
+/// busier node takes samples: a hot key is among them soon enough.
+const NOTES_PER_MS: u64 = 32;
+
+/// Unused notes are saved for at most this long.
+const NOTES_SAVED_MS: u64 = 2_000;
+
+/// Notes are granted at most this often, because each grant writes a flag that all readers share.
+const GRANT_INTERVAL_MS: u64 = 20;
+
+/// The state of tiering that the threads of a node share.
+#[derive(Default)]
+pub struct TieringState {
+    /// The values, or parts of values, that have left the memory since the process started.
+    pub demotions: AtomicU64,
+    /// The values that have come back.
+    pub promotions: AtomicU64,
+    disk_max: AtomicU64,
+    is_on: AtomicBool,
+    is_forced: AtomicBool,
+    /// The bytes of long values that the latest search could not demote, such as indexed documents.
+    pub(super) stuck_bytes: AtomicU64,
+    /// The bytes of cold pages that commands have loaded. No record counts them.
+    pub(super) loaded_page_bytes: AtomicU64,
+    /// The memory of the store beside its records.
+    pub(super) beside_bytes: AtomicU64,
+    /// The commands that may still be noted, …
+    notes_left: AtomicI64,
+    /// … and the time of the latest grant.
+    granted_at: AtomicU64,
+    /// No other lock is taken while this one is held.
+    pub(super) candidates: Mutex<Candidates>,
+}
+
+/// The cold values that may come back into memory.
+#[derive(Default)]
+pub(super) struct Candidates {
+    pub ghosts: Ghosts,
+    /// Those that are hot at other nodes, and that a reader has yet to load.
+    pub hinted: Vec<Record>,
+    /// Those that wait for the apply thread, …
+    pub loaded: Vec<Record>,
+    /// … and their weight.
+    pub loaded_bytes: u64,
+}
+
+impl TieringState {
+    /// Whether values leave the memory.
+    pub fn mode(&self) -> TieringMode {
+        match (self.is_on.load(Relaxed), self.is_forced.load(Relaxed)) {
+            (_, true) => TieringMode::Always,
+            (true, false) => TieringMode::On,
+            (false, false) => TieringMode::Off,
+        }
+    }
+
+    /// `maxdisk`; 0 for none.
+    pub fn disk_max(&self) -> u64 {
+        self.disk_max.load(Relaxed)
+    }
+
+    /// The node's clock, about as of the policy's latest step.
+    pub(super) fn clock(&self) -> UnixTime {
+        UnixTime(self.granted_at.load(Relaxed))
+    }
+}
+
+impl Store {
+    /// Turns tiering on or off, and sets `maxdisk`.
+    pub fn set_tiering(&self, mode: TieringMode, disk_max: u64) {
+        if mode != TieringMode::Off {
+            self.expect_cold();
+        }
+        self.tiering.disk_max.store(disk_max, Relaxed);
+        self.tiering.is_on.store(mode == TieringMode::On, Relaxed);
+        self.tiering.is_forced.store(mode == TieringMode::Always, Relaxed);
+        self.policies().set_tiered(mode == TieringMode::On);
+    }
+
+    /// Allows the notes for the time that has passed.
+    pub(super) fn grant_notes(&self, now: UnixTime) {
+        let TieringState { notes_left, granted_at, .. } = &self.tiering;
+        // The clock may have been set back.
+        let passed_ms = now.0.abs_diff(granted_at.load(Relaxed)).min(NOTES_SAVED_MS);
+        if passed_ms >= GRANT_INTERVAL_MS {
+            granted_at.store(now.0, Relaxed);
+            let notes = notes_left.load(Relaxed).max(0).cast_unsigned() + passed_ms * NOTES_PER_MS;
+            notes_left.store(notes.min(NOTES_SAVED_MS * NOTES_PER_MS).cast_signed(), Relaxed);
+            self.policies().set_sampling(true);
+        }
+    }
+
+    /// True if tiering wants a note of the present command.
+    pub(in crate::store) fn take_note(&self) -> bool {
+        if !self.policies().is_sampling() {
+            return false;
+        }
+        if self.tiering.notes_left.fetch_sub(1, Relaxed) <= 1 {
+            self.policies().set_sampling(false);
+        }
+        true
+    }
+}
