@@ -5,6 +5,9 @@
 //! copies the pages that it touches instead, so that no reader waits for it. So does every edit
 //! while a snapshot or a reader holds the object, which keeps its own version. An edit whose copies
 //! would not fit waits first (`page_copies.rs`).
+//!
+//! An edit that may read the disk always works on a copy. No reader waits for the disk then, and a
+//! failed read leaves the stored record intact.
 
 use super::apply::Batch;
 use super::changes::{Changes, Modification};
@@ -19,6 +22,21 @@ use crate::values::{Collection, CollectionRef, Kind, Listed, Object};
 /// True if an edit only removes expired fields. Nothing is written, so the key keeps its version.
 fn is_sweep(edit: &Edit<'_>) -> bool {
     matches!(edit, Edit::FieldEdit(edit) if *edit.action == FieldAction::Sweep)
+}
+
+/// Chooses between a change in place and a change of a copy.
+#[derive(Clone, Copy)]
+enum Pace {
+    Short,
+    Bulk,
+    /// It may wait for the disk.
+    Loading,
+}
+
+impl Pace {
+    fn bulk_if(is_bulk: bool) -> Pace {
+        if is_bulk { Pace::Bulk } else { Pace::Short }
+    }
 }
 
 impl Batch<'_> {
@@ -50,12 +68,16 @@ impl Batch<'_> {
                 let elements = found.and_then(|found| edit.scattered_elements(found));
                 copy = self.oversized_copy(large, elements);
             }
+            let pace = match found {
+                Some(found) if found.is_partly_cold() => self.prepare_cold(found, edit),
+                _ => Pace::bulk_if(is_bulk),
+            };
             // The writer must be the only one to hold it.
             drop(held);
             if let Some(copy) = copy {
                 self.wait_before_copy(key, copy, is_bulk);
             }
-            return self.edit_large(key, edit, is_bulk);
+            return self.edit_large(key, edit, pace);
         }
         held.iter().for_each(|held| self.before_copy(held));
         let mut collection = found.map_or_else(|| Collection::new(kind), CollectionRef::to_owned);
@@ -93,9 +115,23 @@ impl Batch<'_> {
         result
     }
 
+    /// Starts the read-ahead for an edit of a partly cold collection, and finds its pace.
+    #[inline(never)]
+    fn prepare_cold(&self, held: CollectionRef<'_>, edit: &Edit<'_>) -> Pace {
+        // A dry run would claim the pages, and never read them.
+        if self.changes.is_some()
+            && let Some(ahead) = edit.read_ahead(held)
+        {
+            self.read_ahead(move || ahead.run());
+        }
+        // A transaction changes its own version, and holds no lock.
+        let is_safe = self.stage.is_some() || edit.stays_in_memory(held);
+        if is_safe { Pace::bulk_if(edit.properties().is_bulk) } else { Pace::Loading }
+    }
+
     /// Edits a large collection that exists.
-    fn edit_large(&mut self, key: &[u8], edit: &Edit<'_>, is_bulk: bool) -> Ran {
-        self.change_in_place(key, is_bulk, is_sweep(edit), |batch, object| {
+    fn edit_large(&mut self, key: &[u8], edit: &Edit<'_>, pace: Pace) -> Ran {
+        self.change_in_place(key, pace, is_sweep(edit), |batch, object| {
             let collection = object.collection_mut().expect("the caller has checked the type");
             let before = collection.as_ref().count();
             let edited = batch.apply_edit(key, collection, edit)?;
@@ -122,7 +158,7 @@ impl Batch<'_> {
             if is_bulk {
                 self.before_scattered_change(key, None);
             }
-            return self.change_in_place(key, is_bulk, false, |batch, object| {
+            return self.change_in_place(key, Pace::bulk_if(is_bulk), false, |batch, object| {
                 run(batch, Held::Present(T::of_mut(object).expect("the type was checked above")))
             });
         }
@@ -139,7 +175,7 @@ impl Batch<'_> {
     fn change_in_place(
         &mut self,
         key: &[u8],
-        is_bulk: bool,
+        pace: Pace,
         keeps_version: bool,
         change: impl FnOnce(&mut Self, &mut Object) -> Result<(Option<Event>, Outcome), Failure>,
     ) -> Ran {
@@ -147,7 +183,11 @@ impl Batch<'_> {
         let place = if position.is_some() { 0 } else { slot_of(key) };
         let (store, mut freed) = (self.store, Vec::new());
         let mut slot = None;
-        let is_copied = is_bulk && (self.stage.is_some() || self.has_room_for_copy(key));
+        let is_copied = match pace {
+            Pace::Short => false,
+            Pace::Bulk => self.stage.is_some() || self.has_room_for_copy(key),
+            Pace::Loading => true,
+        };
         let taken = match &mut self.stage {
             _ if is_copied => None,
             Some(stage) => position.and_then(Result::ok).and_then(|at| stage.take(at)),

@@ -89,6 +89,10 @@ impl Store {
         planner.plan.run(self).map(|_| bytes)
     }
 
+    fn planned_bytes_max(&self) -> u64 {
+        self.memory_max().max(MEMORY_MIN) / PLAN_PARTS
+    }
+
     /// The most memory of values that are loaded for entries which are not applied yet.
     pub(super) fn waiting_bytes_max(&self) -> u64 {
         self.memory_max().max(MEMORY_MIN) / WAITING_PARTS
@@ -171,6 +175,7 @@ impl Load {
                     if let Need::Edit(edit) = need
                         && *key == *self.key
                         && edit.properties().kind == held.kind()
+                        && edit.loaded_bytes_max(held) <= store.planned_bytes_max()
                     {
                         edit.load(held, *now, store.working_memory());
                     }
@@ -208,7 +213,7 @@ struct Planner<'s> {
 
 impl<'s> Planner<'s> {
     fn new(store: &'s Store, now: UnixTime, is_logged: bool) -> Planner<'s> {
-        let bytes_max = store.memory_max().max(MEMORY_MIN) / PLAN_PARTS;
+        let bytes_max = store.planned_bytes_max();
         Planner { store, now, is_logged, depth: 0, bytes_max, plan: Loads::default() }
     }
 
@@ -305,8 +310,8 @@ impl<'s> Planner<'s> {
             _ if !command.is_write() => {}
             Need::Edit(edit)
                 if edit.properties().kind == held.kind()
-                    && !edit.is_loaded(held, self.now, self.store.working_memory())
-                    && edit.loaded_bytes_max(held) <= self.bytes_max =>
+                    && !(self.is_logged && edit.is_long_search(held))
+                    && !edit.is_loaded(held, self.now, self.store.working_memory()) =>
             {
                 self.push(key, Target::Pages(encoded(command), self.now));
             }

@@ -12,6 +12,12 @@ use std::panic::{self, AssertUnwindSafe};
 
 use triomphe::Arc;
 
+/// Blocks are read together if at most this many bytes lie between them, …
+const GAP_LEN_MAX: u64 = 16 << 10;
+
+/// … up to this length of one read.
+const SPAN_LEN_MAX: u64 = 1 << 20;
+
 /// The place of a block in its file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Address {
@@ -42,6 +48,16 @@ pub trait BlockReader: Send + Sync {
     /// The content of a block, checked and decompressed, or the cause of the failure.
     fn read(&self, address: Address) -> Result<Vec<u8>, String>;
 
+    /// The contents of blocks that lie close together in ascending order, by one read. After `None`
+    /// they are read one by one, which tells the damaged one.
+    fn read_adjacent(&self, _addresses: &[Address]) -> Option<Vec<Vec<u8>>> {
+        None
+    }
+
+    /// Counts the memory of a cold page that a collection keeps loaded, or with a negative number
+    /// has dropped.
+    fn count_loaded(&self, bytes: i64);
+
     /// Gets each failure: that of a read, and that of content which cannot be decoded.
     fn report(&self, failure: &Unreadable);
 
@@ -67,6 +83,18 @@ impl ValueFile {
     /// The number of handles, this one included.
     pub fn handles(&self) -> usize {
         Arc::count(&self.0)
+    }
+
+    pub(super) fn count_loaded(&self, bytes: i64) {
+        self.0.1.count_loaded(bytes);
+    }
+
+    /// Applies the rules of this thread to a read.
+    fn begin_read(&self) -> &dyn BlockReader {
+        if ARE_READS_FORBIDDEN.get() {
+            self.0.1.count_blocking_read();
+        }
+        &*self.0.1
     }
 }
 
@@ -101,11 +129,7 @@ impl BlockRef {
             let (file, offset) = (self.file.number(), self.address.offset);
             return Err(Unreadable { file, offset, cause: Box::default() });
         }
-        let reader = &self.file.0.1;
-        if ARE_READS_FORBIDDEN.get() {
-            reader.count_blocking_read();
-        }
-        reader.read(self.address).map_err(|cause| self.damaged(&cause))
+        self.file.begin_read().read(self.address).map_err(|cause| self.damaged(&cause))
     }
 
     /// Reports that the block is of no use, as when its content cannot be decoded.
@@ -116,6 +140,33 @@ impl BlockRef {
         self.file.0.1.report(&failure);
         failure
     }
+}
+
+/// The contents of blocks, by as few reads as their places allow.
+pub fn read_all(blocks: &[BlockRef]) -> Result<Vec<Vec<u8>>, Unreadable> {
+    let place = |it: &BlockRef| u64::from(it.file.number()) << 32 | u64::from(it.address.offset);
+    let mut places: Vec<(u64, usize)> = blocks.iter().map(place).zip(0..).collect();
+    places.sort_unstable();
+    let (mut contents, mut rest) = (vec![Vec::new(); blocks.len()], &places[..]);
+    while let Some(&(start, first)) = rest.first() {
+        let (file, mut end, mut addresses) = (&blocks[first].file, start, Vec::new());
+        for &(place, at) in rest {
+            let is_near = blocks[at].file == *file && (end..=end + GAP_LEN_MAX).contains(&place);
+            end = place + u64::from(blocks[at].address.len);
+            if at != first && (!is_near || end - start > SPAN_LEN_MAX) {
+                break;
+            }
+            addresses.push(blocks[at].address);
+        }
+        let is_one_read = addresses.len() > 1 && !declines_read();
+        let together = is_one_read.then(|| file.begin_read().read_adjacent(&addresses));
+        let mut together = together.flatten().unwrap_or_default().into_iter();
+        for &(_, at) in &rest[..addresses.len()] {
+            contents[at] = together.next().map_or_else(|| blocks[at].read(), Ok)?;
+        }
+        rest = &rest[addresses.len()..];
+    }
+    Ok(contents)
 }
 
 /// Unwinds to the nearest [`catch`].
@@ -139,6 +190,8 @@ thread_local! {
     static ARE_READS_FORBIDDEN: Cell<bool> = const { Cell::new(false) };
     /// Within [`without_reads`]: true once a read was declined.
     static HAS_DECLINED: Cell<Option<bool>> = const { Cell::new(None) };
+    /// The bytes of cold pages that this thread may still load and keep.
+    static BUDGET: Cell<u64> = const { Cell::new(u64::MAX) };
 }
 
 /// Runs `work` on resident values alone: each read fails at once, and is not reported. `None` if
@@ -159,6 +212,36 @@ pub fn declines_read() -> bool {
 /// True if [`without_reads`] will drop its result.
 pub fn has_declined() -> bool {
     HAS_DECLINED.get() == Some(true)
+}
+
+/// The payload that unwinds to [`within`].
+struct OverBudget;
+
+/// Runs `work` until it keeps more bytes of cold pages than these. The pages of windows do
+/// not count. It must change nothing that outlives a result of `None`.
+#[inline]
+pub fn within<T>(bytes: usize, work: impl FnOnce() -> T) -> Option<T> {
+    let withheld = BUDGET.get().saturating_sub(bytes as u64);
+    BUDGET.set(BUDGET.get() - withheld);
+    let result = panic::catch_unwind(AssertUnwindSafe(work));
+    BUDGET.set(BUDGET.get() + withheld);
+    result.map_err(pass_unless_over_budget).ok()
+}
+
+#[cold]
+fn pass_unless_over_budget(payload: Box<dyn std::any::Any + Send>) {
+    if !payload.is::<OverBudget>() {
+        panic::resume_unwind(payload);
+    }
+}
+
+/// Takes bytes from the budget of [`within`], or unwinds there.
+pub(super) fn charge(bytes: usize) {
+    match BUDGET.get().checked_sub(bytes as u64) {
+        _ if declines_read() => {}
+        Some(left) => BUDGET.set(left),
+        None => panic::resume_unwind(Box::new(OverBudget)),
+    }
 }
 
 /// Restores the thread's previous rule for reads when it is dropped.

@@ -68,13 +68,14 @@ impl Collection {
         self.deadlines = Some(set).filter(|set| !set.is_empty());
     }
 
-    /// Takes the deadlines of a byte form, and checks that they belong to this hash.
+    /// Takes the deadlines of a byte form, and checks that they belong to this hash. Cold pages are
+    /// not read for that: their fields were checked before they were written.
     pub(super) fn with_deadlines(mut self, set: Collection) -> Result<Collection, Malformed> {
         let is_sound = |entry: Entry<'_>| {
             let (field, deadline) = timed(entry);
             deadline <= DEADLINE_MAX
                 && score(deadline) == Score::unpack(entry.second)
-                && self.as_ref().has(field)
+                && (self.as_ref().is_partly_cold() || self.as_ref().has(field))
         };
         if !set.as_ref().from(0).all(is_sound) {
             return Err(Malformed("deadline of a field"));

@@ -7,10 +7,11 @@
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use super::page::{Entry, Page, Width, put_field, take_field};
 use super::pages::Pages;
-use super::tree::{Found, Order, Tree};
+use super::tree::{Order, Tree};
 use super::{Collection, CollectionRef, Kind, Score};
 use crate::codec::Malformed;
 
@@ -24,6 +25,9 @@ const PERSIST: u8 = 3;
 const TRIM: u8 = 4;
 const PUSH_FRONT: u8 = 5;
 const PUSH_BACK: u8 = 6;
+
+/// The most bytes of cold pages that a diff holds in memory.
+const WINDOW_LEN_MAX: usize = 1 << 20;
 
 /// The steps from one version to another that are not written yet.
 #[derive(Debug)]
@@ -122,17 +126,24 @@ impl Diff {
                 entries.write(out, len, PUT, REMOVE) && deadlines.write(out, len, EXPIRE, PERSIST)
             }
             Rest::List { new, front, back } => {
-                let pages = Pages::Tree(new);
-                let (mut before, mut after) = (pages.back_from(*front), pages.from(*back));
                 while out.len() < len {
-                    if let Some(entry) = before.next() {
-                        put_step(out, PUSH_FRONT, entry);
-                        *front -= 1;
-                    } else if let Some(entry) = after.next() {
-                        put_step(out, PUSH_BACK, entry);
-                        *back += 1;
-                    } else {
+                    let is_front = *front > 0;
+                    let rest = if is_front { 0..*front } else { *back..new.count() };
+                    if rest.is_empty() {
                         return true;
+                    }
+                    let window_len = WINDOW_LEN_MAX.min(len - out.len());
+                    let (window, mut numbers) = new.window(rest, is_front, window_len, false);
+                    let pages = Pages::Tree(&window);
+                    let (mut before, mut after) = (pages.back_from(*front), pages.from(*back));
+                    while out.len() < len && numbers.next().is_some() {
+                        if let Some(entry) = before.next() {
+                            put_step(out, PUSH_FRONT, entry);
+                            *front -= 1;
+                        } else if let Some(entry) = after.next() {
+                            put_step(out, PUSH_BACK, entry);
+                            *back += 1;
+                        }
                     }
                 }
                 false
@@ -155,11 +166,24 @@ impl Merge {
     /// Appends steps with these tags, page by page. True after the last one.
     fn write(&mut self, out: &mut Vec<u8>, len: usize, put: u8, remove: u8) -> bool {
         let (old, new, next) = (&self.old, &self.new, &mut self.next);
+        let mut windows = (old.clone(), new.clone());
         while *next != (old.count(), new.count()) {
             if out.len() >= len {
                 return false;
             }
-            let (one, other) = (old.at(next.0), new.at(next.1));
+            if old.cold_bytes() + new.cold_bytes() > 0 {
+                let equal = old.equal_cold_entries(next.0, new, next.1);
+                if let Some(count) = equal.or_else(|| new.equal_cold_entries(next.1, old, next.0)) {
+                    *next = (next.0 + count, next.1 + count);
+                    continue;
+                }
+                // Once one tree has ended, each page of the other is needed.
+                let is_rest = next.0 == old.count() || next.1 == new.count();
+                let window_len = if is_rest { WINDOW_LEN_MAX.min(len - out.len()) } else { 1 };
+                move_window(&mut windows.0, old, next.0, window_len);
+                move_window(&mut windows.1, new, next.1, window_len);
+            }
+            let (one, other) = (windows.0.at(next.0), windows.1.at(next.1));
             let ends = (one.before + one.page.count, other.before + other.page.count);
             let is_aligned = ends.0 - next.0 == ends.1 - next.1;
             if is_aligned && std::ptr::eq(one.page.bytes, other.page.bytes) {
@@ -192,26 +216,35 @@ impl Merge {
     }
 }
 
-fn pages(tree: &Tree) -> impl Iterator<Item = Found<'_>> {
-    let at = |number| (number < tree.count()).then(|| tree.at(number));
-    std::iter::successors(at(0), move |found| at(found.before + found.page.count))
+/// Makes `window` a copy of `tree` that has the page of [`Tree::at`] in memory.
+fn move_window(window: &mut Tree, tree: &Tree, number: usize, len: usize) {
+    let number = number.min(tree.count().saturating_sub(1));
+    if !window.is_loaded(number..number + 1) {
+        (*window, _) = tree.window(number..tree.count(), false, len, false);
+    }
 }
 
 /// The longest row of pages that two versions of a list share: the numbers of its elements in the
 /// old one, and that of its first element in the new one. A queue changes only at its ends.
-fn longest_shared_run(old: &Tree, new: &Tree) -> Option<(std::ops::Range<usize>, usize)> {
-    let places: BTreeMap<_, _> = pages(old).map(|it| (it.page.bytes.as_ptr(), it.before)).collect();
-    let (mut run, mut longest) = ((0..0, 0), (0..0, 0));
-    for Found { page, before, .. } in pages(new) {
-        let Some(&place) = places.get(&page.bytes.as_ptr()) else { continue };
-        if (run.0.end, run.1 + run.0.len()) != (place, before) {
-            run = (place..place, before);
+fn longest_shared_run(old: &Tree, new: &Tree) -> Option<(Range<usize>, usize)> {
+    let mut places = BTreeMap::new();
+    old.for_each_page(&mut |address, numbers| _ = places.insert(address, numbers.start));
+    let (mut run, mut longest) = ((0..0_usize, 0_usize), (0..0, 0));
+    new.for_each_page(&mut |address, numbers| {
+        let is_next = run.1 + run.0.len() == numbers.start;
+        // A page that has gone cold since has another address, but still continues the run.
+        let is_equal = || new.equal_cold_entries(numbers.start, old, run.0.end).is_some();
+        match places.get(&address) {
+            Some(&place) if is_next && place == run.0.end => {}
+            Some(&place) => run = (place..place, numbers.start),
+            None if is_next && is_equal() => {}
+            None => return,
         }
-        run.0.end += page.count;
+        run.0.end += numbers.len();
         if run.0.len() > longest.0.len() {
             longest = run.clone();
         }
-    }
+    });
     Some(longest).filter(|(kept, _)| !kept.is_empty())
 }
 

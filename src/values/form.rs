@@ -13,6 +13,7 @@
 
 use std::borrow::Cow;
 use std::iter;
+use std::ops::Range;
 
 use bytes::BufMut;
 
@@ -20,8 +21,10 @@ use super::deadlines::Deadlines;
 use super::page::{Entries, Entry, Page, PageRef};
 use super::pages::Pages;
 use super::paging::{BAD_PARTS, PageSink, PageSource};
-use super::tree::{Order, Tree, TreeBuilder};
-use super::{Collection, CollectionRef, Kind, Score, digest, list, names, stream};
+use super::tree::{HashSorter, Order, Totals, Tree, TreeBuilder};
+use super::{
+    Collection, CollectionRef, Kind, Score, cold, digest, list, list_digest, names, stream,
+};
 use crate::codec::pieces::{self, Pieces};
 use crate::codec::{Malformed, Reader, StreamReader};
 
@@ -32,7 +35,10 @@ const FLAT_HEAD_LEN: usize = 8 + 4;
 const FLAT_DEADLINES: u32 = 1 << 31;
 
 /// Stands in the first byte of a byte form that has deadlines.
-const DEADLINES: u8 = 2;
+pub(super) const DEADLINES: u8 = 2;
+
+/// Reads the entries of a collection with this size class.
+type ReadEntries = fn(Kind, &mut StreamReader<'_>, u8) -> Result<Collection, Malformed>;
 
 impl<'a> CollectionRef<'a> {
     /// Reads a flat form, which this process has written.
@@ -69,22 +75,29 @@ impl<'a> CollectionRef<'a> {
 
     /// Calls `put` with the byte form in pieces.
     pub fn encode(self, put: &mut dyn FnMut(&[u8])) {
-        if self.has_deadlines() {
+        if self.has_deadlines() || self.is_partly_cold() {
             return self.pieces().for_each(|piece| put(&piece));
         }
         // A snapshot has millions of small collections, so these allocate nothing.
         put(&[u8::from(self.is_indexed())]);
-        self.packed_pages().for_each(put);
+        self.packed_pages(0..self.count()).for_each(put);
     }
 
     /// The byte form in pieces.
     pub fn pieces(self) -> Pieces<'a> {
-        let header = self.header();
-        let Some(set) = self.deadlines.get() else {
-            return pieces::with_header(header, self.packed_pages());
+        let (header, all) = (self.header(), 0..self.count());
+        let entries: Pieces<'a> = if self.cold_entries().is_some() {
+            Box::new(self.windows(all, false).map(|window| {
+                let pages = window.collection().packed_pages(window.numbers.clone());
+                Cow::Owned(Vec::from_iter(pages).concat())
+            }))
+        } else if self.has_deadlines() {
+            Box::new(self.packed_pages(all).map(Cow::Borrowed))
+        } else {
+            return pieces::with_header(header, self.packed_pages(all));
         };
-        let entries = self.packed_pages().map(Cow::Borrowed);
-        Box::new(iter::once(Cow::Owned(header)).chain(set.pieces()).chain(entries))
+        let deadlines = self.deadlines.get().into_iter().flat_map(CollectionRef::pieces);
+        Box::new(iter::once(Cow::Owned(header)).chain(deadlines).chain(entries))
     }
 
     /// The bytes before the deadlines and the entries.
@@ -97,21 +110,36 @@ impl<'a> CollectionRef<'a> {
         header
     }
 
-    /// Shows the byte form page by page. A sorted set's tree of members is made anew by a load:
-    /// writing it would double the bytes, and each new member changes a random page of it.
+    /// Shows the byte form page by page. Without tiering a sorted set's tree of members is made
+    /// anew by a load: it would double the bytes, and each new member changes a random page of it.
     pub(super) fn show_pages(self, sink: &mut dyn PageSink) {
+        self.show_trees(sink, self.may_be_cold());
+    }
+
+    fn show_trees(self, sink: &mut dyn PageSink, may_be_cold: bool) {
         let Pages::Tree(tree) = self.entries else { panic!("a flat collection has no pages") };
         sink.bytes(&self.header());
         if let Some(set) = self.deadlines.get() {
-            set.show_pages(sink);
+            set.show_trees(sink, false);
         }
-        tree.show_pages(sink, &|cell, packed, sink| sink.leaf(cell, packed));
+        if !may_be_cold {
+            return tree.show_pages(sink, Some(&|cell, packed, sink| sink.leaf(cell, packed)));
+        }
+        tree.show_pages(sink, None);
+        // The garbage collection must see each block that the key's root on disk may lead to.
+        if let Some(members) = self.members
+            && (sink.wants_index() || members.is_stored_beside(tree))
+        {
+            sink.begin_index();
+            members.show_pages(sink, None);
+        }
     }
 
-    fn packed_pages(self) -> impl Iterator<Item = &'a [u8]> {
-        let mut number = 0;
+    /// The pages with these entries, which begin and end with a page.
+    fn packed_pages(self, numbers: Range<usize>) -> impl Iterator<Item = &'a [u8]> {
+        let mut number = numbers.start;
         iter::from_fn(move || {
-            let page = (number < self.count()).then(|| self.entries.at(number).page)?;
+            let page = (number < numbers.end).then(|| self.entries.at(number).page)?;
             number += page.count;
             Some(page.bytes)
         })
@@ -156,22 +184,68 @@ impl Collection {
         kind: Kind,
         source: &mut dyn PageSource,
     ) -> Result<Collection, Malformed> {
+        Collection::load_trees(kind, source, true)
+    }
+
+    fn load_trees(
+        kind: Kind,
+        source: &mut dyn PageSource,
+        may_be_cold: bool,
+    ) -> Result<Collection, Malformed> {
         let header = source.bytes()?;
         let is_large = header.first().ok_or(BAD_PARTS)? & 1 == 1;
         let has_deadlines = Collection::has_deadlines_in(kind, &header);
-        let set = has_deadlines.then(|| Collection::load_pages(Kind::SortedSet, source));
+        let set = has_deadlines.then(|| Collection::load_trees(Kind::SortedSet, source, false));
         let (set, order) = (set.transpose()?, order_of(kind, is_large));
-        let tree = Tree::load_pages(source, kind.width(), order, &mut |_, _| Err(BAD_PARTS))?;
-        let mut len = 0;
-        for entry in Pages::Tree(&tree).from(0) {
-            check_score(kind, entry)?;
-            len += entry.packed_len(kind.width());
-        }
-        let collection = Collection::of_tree(kind, tree, len, is_large)?;
+        let (width, may_be_cold) = (kind.width(), may_be_cold && is_large != kind.is_queue());
+        let tree = if may_be_cold {
+            Tree::load_pages(source, width, order, None)?
+        } else {
+            Tree::load_pages(source, width, order, Some(&mut |_, _| Err(BAD_PARTS)))?
+        };
+        let has_index = may_be_cold && kind == Kind::SortedSet && source.take_index();
+        let collection = if has_index || tree.cold_bytes() > 0 {
+            let members = has_index.then(|| Tree::load_pages(source, width, Order::Hash, None));
+            Collection::of_stored(kind, tree, members.transpose()?)?
+        } else {
+            let mut len = 0;
+            for entry in Pages::Tree(&tree).from(0) {
+                check_score(kind, entry)?;
+                len += entry.packed_len(width);
+            }
+            Collection::of_tree(kind, tree, len, is_large)?
+        };
         match set {
             Some(set) => collection.with_deadlines(set),
             None => Ok(collection),
         }
+    }
+
+    /// The collection of trees that may be cold. Their order is not checked: the checksums of their
+    /// blocks and the digest of the snapshot vouch for them.
+    fn of_stored(
+        kind: Kind,
+        entries: Tree,
+        members: Option<Tree>,
+    ) -> Result<Collection, Malformed> {
+        let (count, totals) = (entries.count(), entries.totals(0..entries.count()));
+        if members.as_ref().is_some_and(|members| members.totals(0..members.count()) != totals) {
+            return Err(BAD_PARTS);
+        }
+        let Totals { digest, len } = totals;
+        let mut stored = Collection { kind, digest, len, entries, members, deadlines: None };
+        if kind == Kind::SortedSet && stored.members.is_none() {
+            // It was written without tiering.
+            let mut sorter = HashSorter::new(kind.width(), count);
+            let sort = || {
+                for window in stored.as_ref().windows(0..count, false) {
+                    window.entries().for_each(|entry| sorter.push(entry));
+                }
+            };
+            cold::catch(sort).map_err(|_| BAD_PARTS)?;
+            stored.members = Some(sorter.finish());
+        }
+        Ok(stored)
     }
 
     /// Reads the byte form for RESTORE: a large collection whose entries fit into a small one
@@ -193,17 +267,24 @@ impl Collection {
     fn read_by(
         kind: Kind,
         input: &mut StreamReader<'_>,
-        read_entries: fn(Kind, &mut StreamReader<'_>, u8) -> Result<Collection, Malformed>,
+        read_entries: ReadEntries,
     ) -> Result<Collection, Malformed> {
         let first = input.u8("size class of a collection")?;
         if !Collection::has_deadlines_in(kind, &[first]) {
             return read_entries(kind, input, first);
         }
-        let len = usize::try_from(input.u64("deadlines")?).unwrap_or(usize::MAX);
-        let set = input.within(len, "deadlines", |input| {
-            Collection::read_by(Kind::SortedSet, input, read_entries)
-        })?;
+        let set = Collection::read_deadlines(input, read_entries)?;
         read_entries(kind, input, first & !DEADLINES)?.with_deadlines(set)
+    }
+
+    pub(super) fn read_deadlines(
+        input: &mut StreamReader<'_>,
+        read_entries: ReadEntries,
+    ) -> Result<Collection, Malformed> {
+        let len = usize::try_from(input.u64("deadlines")?).unwrap_or(usize::MAX);
+        input.within(len, "deadlines", |input| {
+            Collection::read_by(Kind::SortedSet, input, read_entries)
+        })
     }
 
     pub(super) fn decode_entries(
@@ -214,17 +295,14 @@ impl Collection {
         Collection::read_entries(kind, &mut StreamReader::new(bytes), is_large.into())
     }
 
-    fn read_entries(
+    pub(super) fn read_entries(
         kind: Kind,
         input: &mut StreamReader<'_>,
         size_class: u8,
     ) -> Result<Collection, Malformed> {
         let is_large = Reader::new(&[size_class]).bool("size class of a collection")?;
         let order = order_of(kind, is_large);
-        let is_long = match kind {
-            Kind::List => input.peek(list::PAGE_LEN_MAX + 1).len() > list::PAGE_LEN_MAX,
-            _ => is_large || kind == Kind::Stream,
-        };
+        let is_long = is_long(kind, is_large, input);
         let (tree, len) =
             if is_long { read_tree(kind, order, input)? } else { read_page(kind, input)? };
         Collection::of_tree(kind, tree, len, is_large)
@@ -242,7 +320,9 @@ impl Collection {
         let is_sound = tree.count() > 0
             && match kind {
                 Kind::List => !is_large,
-                Kind::Stream => !is_large && stream::are_sound(entries()),
+                Kind::Stream => {
+                    !is_large && entries().enumerate().all(|(at, row)| stream::is_sound_at(at, row))
+                }
                 _ => true,
             }
             && (order == Order::Place
@@ -251,7 +331,7 @@ impl Collection {
             return Err(malformed());
         }
         let digest = match kind {
-            Kind::List => list::digest_of(entries()),
+            Kind::List => list_digest::digest_of(entries()),
             _ => entries().map(digest).fold(0, u64::wrapping_add),
         };
         let mut collection =
@@ -268,7 +348,15 @@ impl Collection {
     }
 }
 
-fn order_of(kind: Kind, is_large: bool) -> Order {
+/// True if the entries that follow make a tree, and not one page.
+pub(super) fn is_long(kind: Kind, is_large: bool, input: &mut StreamReader<'_>) -> bool {
+    match kind {
+        Kind::List => input.peek(list::PAGE_LEN_MAX + 1).len() > list::PAGE_LEN_MAX,
+        _ => is_large || kind == Kind::Stream,
+    }
+}
+
+pub(super) fn order_of(kind: Kind, is_large: bool) -> Order {
     match (kind, is_large) {
         (Kind::Hash | Kind::Set, true) => Order::Hash,
         _ => kind.first_order(),
@@ -292,18 +380,32 @@ fn read_tree(
     order: Order,
     input: &mut StreamReader<'_>,
 ) -> Result<(Tree, usize), Malformed> {
-    let (mut tree, mut len) = (TreeBuilder::new(kind.width(), order), 0);
+    let mut tree = TreeBuilder::new(kind.width(), order);
+    let len = for_each_entry(kind, input, &mut |entry| {
+        tree.push(entry);
+        Ok(())
+    })?;
+    Ok((tree.finish(), len))
+}
+
+/// Shows packed entries as they arrive, up to the end of `input`. Returns their length.
+pub(super) fn for_each_entry(
+    kind: Kind,
+    input: &mut StreamReader<'_>,
+    see: &mut dyn FnMut(Entry<'_>) -> Result<(), Malformed>,
+) -> Result<usize, Malformed> {
+    let mut len = 0;
     // The length of the beginning of an entry whose end has not arrived.
     let mut cut_len = 0;
     loop {
         let arrived = input.peek(cut_len + 1);
         if arrived.len() == cut_len {
-            return input.finish("entry of a collection").map(|()| (tree.finish(), len));
+            return input.finish("entry of a collection").map(|()| len);
         }
         let mut whole_len = 0;
         for entry in Entries::new(arrived, kind.width()) {
             check_score(kind, entry)?;
-            tree.push(entry);
+            see(entry)?;
             whole_len += entry.packed_len(kind.width());
         }
         cut_len = arrived.len() - whole_len;

@@ -1,8 +1,8 @@
-//! Lists. Their digest is a sum of the elements' digests, each times a power that grows with its
-//! place: an element at either end changes it in one step.
+//! The operations of lists.
 
 use std::ops::Range;
 
+use super::list_digest::{FACTOR, INVERSE, moved_digest, power};
 use super::page::{Entries, Entry};
 use super::pages::Pages;
 use super::tree::Found;
@@ -11,50 +11,20 @@ use super::{COPIED_SLICE_LEN_MAX, Collection, CollectionRef, digest};
 /// A list in one page may have this many bytes: a change copies all of them.
 pub(super) const PAGE_LEN_MAX: usize = 2 << 10;
 
-/// The factor from one place to the next. It is odd, so that division is possible.
-const FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
-
-/// The inverse of the factor modulo 2^64 (Newton: each step doubles the number of right bits).
-const INVERSE: u64 = {
-    let (mut inverse, mut step) = (FACTOR, 0);
-    while step < 5 {
-        inverse = inverse.wrapping_mul(2_u64.wrapping_sub(FACTOR.wrapping_mul(inverse)));
-        step += 1;
-    }
-    inverse
-};
-
-fn power(mut base: u64, mut exponent: usize) -> u64 {
-    let mut power = 1_u64;
-    while exponent > 0 {
-        if exponent % 2 == 1 {
-            power = power.wrapping_mul(base);
-        }
-        base = base.wrapping_mul(base);
-        exponent /= 2;
-    }
-    power
-}
-
-/// The digest of elements, the first of which has the place 0.
-pub(super) fn digest_of<'a>(entries: impl Iterator<Item = Entry<'a>>) -> u64 {
-    let (mut sum, mut factor) = (0_u64, 1_u64);
-    for entry in entries {
-        sum = sum.wrapping_add(digest(entry).wrapping_mul(factor));
-        factor = factor.wrapping_mul(FACTOR);
-    }
-    sum
-}
-
 impl Collection {
+    /// The digest of these elements as a list of their own.
+    #[inline]
+    fn digest_of(&self, numbers: Range<usize>) -> u64 {
+        if numbers.is_empty() { 0 } else { self.entries.totals(numbers).digest }
+    }
+
     /// The digest of the elements before `number`. Reads those on its shorter side.
     fn digest_before(&self, number: usize) -> u64 {
-        let list = self.as_ref();
-        if number <= list.count() / 2 {
-            return digest_of(list.from(0).take(number));
+        let count = self.entries.count();
+        if number <= count / 2 {
+            return self.digest_of(0..number);
         }
-        let behind = digest_of(list.from(number)).wrapping_mul(power(FACTOR, number));
-        self.digest.wrapping_sub(behind)
+        self.digest.wrapping_sub(moved_digest(self.digest_of(number..count), number))
     }
 
     /// Puts an element before the one with this number, or at the end.
@@ -132,16 +102,21 @@ impl Collection {
         let before = if is_read_anew || is_at_end { 0 } else { self.digest_before(range.start) };
         let (mut removed, mut factor) = (0_u64, power(FACTOR, range.start));
         let mut len = 0;
-        self.entries.remove(range.start, range.len(), &mut |entry| {
-            len += entry.packed_len(width);
-            if !is_read_anew {
-                removed = removed.wrapping_add(digest(entry).wrapping_mul(factor));
-                factor = factor.wrapping_mul(FACTOR);
-            }
-        });
+        if self.entries.cold_bytes() > 0 && range.len() > 1 {
+            let totals = self.entries.discard(range.clone());
+            (removed, len) = (totals.digest.wrapping_mul(factor), totals.len);
+        } else {
+            self.entries.remove(range.start, range.len(), &mut |entry| {
+                len += entry.packed_len(width);
+                if !is_read_anew {
+                    removed = removed.wrapping_add(digest(entry).wrapping_mul(factor));
+                    factor = factor.wrapping_mul(FACTOR);
+                }
+            });
+        }
         self.len -= len;
         self.digest = match is_read_anew {
-            true => digest_of(self.as_ref().from(0)),
+            true => self.digest_of(0..self.entries.count()),
             false if is_at_end => self.digest.wrapping_sub(removed),
             false => {
                 let behind = self.digest.wrapping_sub(before).wrapping_sub(removed);
@@ -163,7 +138,7 @@ impl Collection {
             self.entries.remove(number, 1, &mut |entry| len += entry.packed_len(width));
         }
         self.len -= len;
-        let between = digest_of(self.as_ref().from(first).take(last + 1 - first - count));
+        let between = self.digest_of(first..last + 1 - count);
         self.digest = before
             .wrapping_add(between.wrapping_mul(power(FACTOR, first)))
             .wrapping_add(after.wrapping_mul(power(INVERSE, count)));

@@ -14,7 +14,10 @@
 //! | `pages` | both, for reading |
 //! | `paging` | large values page by page, for snapshots that write only the changes |
 //! | `cold` | references to blocks on disk, which load themselves |
+//! | `cold_page`, `residency` | a page on disk; collections that have such pages |
+//! | `window`, `spill` | scans and loads of collections that do not fit into the memory |
 //! | `list`, `names`, `sorted_set` | the operations of lists; of hashes and sets; of sorted sets |
+//! | `list_digest` | the digest of elements in their order |
 //! | `deadlines` | the deadlines of the fields of a hash |
 //! | `diff` | patches from one version of a collection to another |
 //! | `stream` | streams |
@@ -49,6 +52,7 @@ mod arguments;
 mod builder;
 mod chunks;
 pub mod cold;
+mod cold_page;
 mod deadlines;
 mod diff;
 mod form;
@@ -56,15 +60,18 @@ pub mod geo;
 pub mod half;
 pub mod hyperloglog;
 mod list;
+mod list_digest;
 mod names;
 mod object;
 mod page;
 mod pages;
 mod paging;
 mod prefetch;
+mod residency;
 mod score;
 pub mod sketch;
 mod sorted_set;
+mod spill;
 pub mod steps;
 mod stream;
 #[cfg(test)]
@@ -72,6 +79,7 @@ mod tests;
 mod touch;
 mod tree;
 mod value_type;
+mod window;
 
 use std::ops::Range;
 
@@ -79,13 +87,14 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 pub use builder::CollectionBuilder;
 pub use chunks::{CHUNK_LEN, CHUNKED_LEN_MIN, Chunks, Content};
+pub use cold_page::{ColdPage, Summary};
 pub use deadlines::DEADLINE_MAX;
 pub use diff::Diff;
 pub use names::page_order;
 pub use object::Listed;
 pub use page::Entry;
 pub use pages::{Backward, Forward};
-pub use paging::{BlockCell, BlockId, PageSink, PageSource, Part};
+pub use paging::{BlockCell, BlockId, PageSink, PageSource, Part, ResidentPage, StoredPages};
 pub use prefetch::{Aim, prefetch};
 pub use score::{PackedScore, Score};
 pub use stream::{
@@ -93,8 +102,9 @@ pub use stream::{
     StreamRef,
 };
 pub use touch::touch;
-pub use tree::HUGE_LEN_MIN;
+pub use tree::{Demotion, HUGE_LEN_MIN, PutBlock, ReadAhead};
 pub use value_type::{CommandWords, ValueType};
+pub use window::{Window, Windows};
 
 use deadlines::Deadlines;
 use page::{Page, Width};
@@ -155,6 +165,10 @@ impl Kind {
     /// The part of [`CollectionRef::len`] that an entry takes.
     pub fn packed_len(self, entry: Entry<'_>) -> usize {
         entry.packed_len(self.width())
+    }
+
+    fn is_queue(self) -> bool {
+        matches!(self, Kind::List | Kind::Stream)
     }
 
     fn width(self) -> Width {
@@ -302,13 +316,15 @@ impl<'a> CollectionRef<'a> {
     }
 
     /// The entries with these numbers, [listed](Collection::listed). Many bytes are not copied.
+    /// Only a slice of several entries and some megabytes may be partly cold.
     pub fn slice(self, range: Range<usize>) -> Collection {
         let (kind, entries) = (self.kind, || self.from(range.start).take(range.len()));
+        self.load(range.clone());
         if let Pages::Tree(tree) = self.entries
             && self.len > COPIED_SLICE_LEN_MAX
             && (range.len() > 1 || tree.at(range.start).page.count == 1)
         {
-            let len = entries().map(|entry| entry.packed_len(kind.width())).sum();
+            let len = self.len_of(range.clone());
             if len > COPIED_SLICE_LEN_MAX {
                 let (entries, members, deadlines) = (tree.slice(range), None, None);
                 return Collection { kind, digest: 0, len, entries, members, deadlines };
@@ -344,7 +360,7 @@ impl PartialEq for CollectionRef<'_> {
         (self.kind, self.digest, self.len, self.count())
             == (other.kind, other.digest, other.len, other.count())
             && self.is_indexed() == other.is_indexed()
-            && self.from(0).eq(other.from(0))
+            && self.has_entries_of(*other)
             && self.deadlines.get() == other.deadlines.get()
     }
 }

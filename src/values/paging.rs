@@ -6,12 +6,19 @@
 //!
 //! Each leaf and branch is [`Tracked`]: it remembers the block that holds it on disk, until it is
 //! changed. A change passes all branches above its leaf, so a snapshot skips a remembered branch.
+//!
+//! With tiering, a page of a collection is stored with its [`Summary`] in the branch above it. It
+//! can then leave the memory, and a start does not read it. Its block holds a part of the encoding,
+//! like that of a leaf.
 
+use std::borrow::Cow;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use triomphe::Arc;
 
+use super::cold::BlockRef;
+use super::cold_page::{ColdPage, Summary};
 use crate::codec::Malformed;
 
 /// The error for parts that no value of the type has.
@@ -23,20 +30,21 @@ pub struct BlockId(pub u64);
 
 /// Where a leaf or a branch remembers its block.
 ///
-/// Accesses are relaxed. Only one snapshot at a time reads and sets it, while it shares the page.
-/// The writer clears it only when nobody shares the page, and the reference count orders the two.
+/// Only one snapshot at a time sets it, while it shares the page. The writer clears it only when
+/// nobody shares the page. `set` releases and `get` acquires, so that a demotion which sees the new
+/// block of a branch sees those of its children too.
 #[derive(Debug, Default)]
 pub struct BlockCell(AtomicU64);
 
 impl BlockCell {
     /// The remembered block.
     pub fn get(&self) -> BlockId {
-        BlockId(self.0.load(Ordering::Relaxed))
+        BlockId(self.0.load(Ordering::Acquire))
     }
 
     /// Remembers a block.
     pub fn set(&self, block: BlockId) {
-        self.0.store(block.0, Ordering::Relaxed);
+        self.0.store(block.0, Ordering::Release);
     }
 }
 
@@ -84,7 +92,6 @@ impl<T: Clone> Tracked<T> {
     }
 
     /// True if both are the same memory.
-    #[cfg(test)]
     pub fn ptr_eq(this: &Tracked<T>, other: &Tracked<T>) -> bool {
         Arc::ptr_eq(&this.0, &other.0)
     }
@@ -112,6 +119,39 @@ pub trait PageSink {
 
     /// The branch ends.
     fn leave(&mut self, cell: &BlockCell);
+
+    /// A leaf of a collection, or a branch of leaves, that may be stored as one page with a
+    /// summary. If this returns false, it follows as a plain leaf or branch.
+    ///
+    /// A cell that has a block must keep it, and its form: another key may refer to that block.
+    fn page(&mut self, cell: &BlockCell, page: &dyn ResidentPage) -> bool;
+
+    /// A page that is only on disk. It has no cell.
+    fn cold_page(&mut self, page: &ColdPage);
+
+    /// True if the tree of a sorted set's members is wanted too, so that it can leave the memory.
+    fn wants_index(&self) -> bool;
+
+    /// The remaining parts of the value are that tree, which is no part of the encoding. A tree
+    /// that is on disk already is shown even if it is not wanted.
+    fn begin_index(&mut self);
+}
+
+/// A page in memory, for [`PageSink::page`].
+pub trait ResidentPage {
+    /// The content of a new block, and its summary. `None` for a branch that is better stored leaf
+    /// by leaf. It may read cold leaves, and never unwinds.
+    fn pack(&self) -> Option<(Cow<'_, [u8]>, Summary)>;
+
+    /// The summary of a page that was packed before, and had this digest. It hashes no content.
+    fn summary(&self, digest: u64) -> Summary;
+}
+
+/// The blocks that completed snapshots have given to the pages in memory.
+pub trait StoredPages: Send + Sync {
+    /// The block of a page with the digest of its summary, or that of a plain leaf without one.
+    /// `None` for a plain branch, and for a cell without a readable block.
+    fn find(&self, cell: &BlockCell) -> Option<(BlockRef, Option<u64>)>;
 }
 
 /// One call that a [`PageSink`] has seen.
@@ -123,6 +163,10 @@ pub enum Part {
     Leaf(BlockId, Vec<u8>),
     /// A branch begins.
     Branch(BlockId),
+    /// A page with a summary that is loaded into memory.
+    Page(BlockId, Summary, Vec<u8>),
+    /// A page with a summary that stays on disk.
+    Cold(ColdPage),
     /// A branch ends, or the value.
     End,
 }
@@ -131,6 +175,12 @@ pub enum Part {
 pub trait PageSource {
     /// The next part.
     fn next_part(&mut self) -> Result<Part, Malformed>;
+
+    /// Takes the mark of [`PageSink::begin_index`]. False if the next part is another one.
+    fn take_index(&mut self) -> bool;
+
+    /// The block of a plain leaf that was just returned, if the leaf should not stay in memory.
+    fn block_to_demote(&mut self, leaf: BlockId) -> Option<BlockRef>;
 
     /// The next part, which must be plain bytes.
     fn bytes(&mut self) -> Result<Vec<u8>, Malformed> {

@@ -13,12 +13,19 @@
 //!
 //! `build` makes a tree at once. `single` has the leaves of long entries. `slice` shares a range.
 //! `picks` shares scattered entries. `paged` shows a tree to a snapshot, and loads it.
+//!
+//! `cold` has the children that are on disk. `demote` makes them, `load` reads several at once, and
+//! `totals` works with their summaries.
 
 mod build;
+mod cold;
+mod demote;
+mod load;
 mod paged;
 mod picks;
 mod single;
 mod slice;
+mod totals;
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -31,7 +38,11 @@ use super::steps;
 use super::touch::{LINE, touch};
 
 pub use build::{HashSorter, TreeBuilder};
+pub use demote::{Demotion, PutBlock};
+pub use load::ReadAhead;
+pub use paged::{BLOCK_LEN_MAX, ENTRY_MARK_MIN};
 pub use single::{HUGE_LEN_MIN, Single};
+pub use totals::Totals;
 
 /// A longer page is split.
 pub const PAGE_LEN_MAX: usize = 1 << 10;
@@ -75,6 +86,8 @@ impl Order {
 pub struct Tree {
     root: Tracked<Node>,
     count: usize,
+    /// The sum of what its cold children save; 0 without any.
+    cold_bytes: usize,
     /// See [`Tree::huge_len`].
     huge_len: u32,
     width: Width,
@@ -90,6 +103,8 @@ enum Node {
     Branch(Vec<Child>),
     /// Only the root of a reply: see [`Tree::into_picks`].
     Picks(Box<picks::Picks>),
+    /// A leaf on disk, or a branch of leaves.
+    Cold(cold::Cold),
 }
 
 #[derive(Clone, Debug)]
@@ -144,7 +159,7 @@ impl Descent<'_> {
     pub fn step(&mut self, sum: &mut usize) -> bool {
         let children = match self.node {
             Node::Branch(children) => children,
-            Node::Picks(_) => return false,
+            Node::Picks(_) | Node::Cold(_) => return false,
             Node::Leaf(page) => {
                 *sum ^= touch(page.as_ref().bytes);
                 return false;
@@ -188,16 +203,9 @@ struct Splice<'e> {
 }
 
 impl Node {
+    /// The first entry of a leaf.
     fn first_entry(&self, width: Width) -> Option<Entry<'_>> {
-        let mut node = self;
-        loop {
-            match node {
-                Node::Leaf(page) => return page.as_ref().entries(width).next(),
-                Node::Single(bytes) => return Entries::new(bytes, width).next(),
-                Node::Branch(children) => node = &children.first()?.node,
-                Node::Picks(_) => unreachable!("a reply is only read by numbers"),
-            }
-        }
+        Entries::new(self.packed(), width).next()
     }
 
     /// Its length in parts of the longest node of its kind, a hundred for the longest.
@@ -205,7 +213,7 @@ impl Node {
         match self {
             Node::Leaf(page) => page.len() * 100 / PAGE_LEN_MAX,
             // It counts as full, so no neighbour is joined to it.
-            Node::Single(_) | Node::Picks(_) => 100,
+            Node::Single(_) | Node::Picks(_) | Node::Cold(_) => 100,
             Node::Branch(children) => children.len() * 100 / CHILDREN_MAX,
         }
     }
@@ -259,6 +267,7 @@ impl Node {
             (Node::Single(_), _) => unreachable!("its branch makes the change"),
             (Node::Branch(_), []) => unreachable!("a path leads to a page"),
             (Node::Picks(_), _) => unreachable!("a reply never changes"),
+            (Node::Cold(_), _) => unreachable!("its content has taken its place"),
         }
     }
 }
@@ -334,6 +343,7 @@ impl Tree {
         Tree {
             count: page.count(),
             root: Tracked::new(Node::Leaf(page)),
+            cold_bytes: 0,
             huge_len: 0,
             width,
             order,
@@ -359,7 +369,7 @@ impl Tree {
     pub fn as_page(&self) -> Option<PageRef<'_>> {
         match &*self.root {
             Node::Leaf(page) => Some(page.as_ref()),
-            Node::Single(_) | Node::Branch(_) | Node::Picks(_) => None,
+            Node::Single(_) | Node::Branch(_) | Node::Picks(_) | Node::Cold(_) => None,
         }
     }
 
@@ -436,7 +446,14 @@ impl Tree {
     /// among the marks is inlined.
     #[inline(never)]
     fn begins_after(&self, child: &Child, mark: u64, first: &[u8]) -> bool {
-        let entry = child.node.first_entry(self.width);
+        let mut leaf = child.node.first_leaf();
+        if let Node::Cold(cold) = leaf {
+            match cold.begins_after(self.order, mark, first) {
+                Some(begins_after) => return begins_after,
+                None => leaf = cold.load(self.layout()).first_leaf(),
+            }
+        }
+        let entry = leaf.first_entry(self.width);
         entry.is_some_and(|entry| (self.order.mark(entry), entry.first) > (mark, first))
     }
 
@@ -452,6 +469,7 @@ impl Tree {
                     return Found { page: PageRef { bytes, count: 1 }, before, path };
                 }
                 Node::Picks(_) => unreachable!("a reply is only read by numbers"),
+                Node::Cold(cold) => node = cold.load(self.layout()),
                 Node::Branch(children) => {
                     steps::count(1);
                     let chosen;
@@ -480,7 +498,26 @@ impl Tree {
         self.apply(path, &Splice { place, removed, entry, single, width, order });
     }
 
+    #[inline]
     fn apply(&mut self, path: &Path, splice: &Splice<'_>) {
+        if self.cold_bytes > 0 {
+            return self.apply_beside_cold(path, splice);
+        }
+        self.apply_in_memory(path, splice);
+    }
+
+    #[inline(never)]
+    fn apply_beside_cold(&mut self, path: &Path, splice: &Splice<'_>) {
+        let lost_entries = if splice.entry.is_some() { 0 } else { splice.removed };
+        let emptied = self.warm(&path.steps[..path.len], lost_entries);
+        self.apply_in_memory(path, splice);
+        if let Some(number) = emptied {
+            self.correct_mark(number);
+        }
+    }
+
+    /// Changes a page that has no cold child on its path.
+    fn apply_in_memory(&mut self, path: &Path, splice: &Splice<'_>) {
         let mut steps = &path.steps[..path.len];
         if steps.is_empty() && splice.meets_single(&self.root) {
             // Leaves come and go in a branch, so the only leaf needs one above it.

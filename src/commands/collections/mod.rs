@@ -7,9 +7,11 @@
 //! | file | holds |
 //! |---|---|
 //! | `edit`, `query` | the two traits, and their operations |
+//! | `cold` | the pages that an edit needs of a partly cold collection |
 //! | `elements` | the ends, ranges and replies of collections |
 //! | `lookup`, `random`, `scan`, `remove` | the edits and queries that several types use |
 
+mod cold;
 mod edit;
 mod elements;
 mod lookup;

@@ -70,6 +70,14 @@ fn matches<'c>(
 ) -> Box<dyn Iterator<Item = usize> + 'c> {
     let is_equal = move |(_, entry): &(usize, Entry<'_>)| entry.first == element;
     let len = list.count();
+    if list.is_partly_cold() {
+        let numbers = if from_end { len.saturating_sub(len_max)..len } else { 0..len_max };
+        return Box::new(list.windows(numbers, from_end).growing().flat_map(move |window| {
+            let (start, last) = (window.numbers.start, window.numbers.end - 1);
+            let equal = window.entries().enumerate().filter(is_equal);
+            Vec::from_iter(equal.map(|(at, _)| if from_end { last - at } else { start + at }))
+        }));
+    }
     if from_end {
         let equal = list.back_from(len).take(len_max).enumerate().filter(is_equal);
         return Box::new(equal.map(move |(number, _)| len - 1 - number));
@@ -137,7 +145,8 @@ impl<'a> CollectionEdit<'a> for LInsert<'a> {
 
     fn apply(&self, list: &mut Collection, _: EditContext<'_>) -> Result<Edited, Failure> {
         let len = list.as_ref().count();
-        Ok(match list.as_ref().from(0).position(|entry| entry.first == self.pivot) {
+        let found = matches(list.as_ref(), self.pivot, false, len).next();
+        Ok(match found {
             None if len == 0 => Edited::nothing(Outcome::Integer(0)),
             None => Edited::nothing(Outcome::Integer(-1)).after_scanning(len),
             Some(number) => {

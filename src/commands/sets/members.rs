@@ -155,6 +155,10 @@ impl<'a> CollectionEdit<'a> for SPop {
     fn removal(&self, set: CollectionRef<'_>) -> Removal {
         let wanted = count_to_pop(self.count, set.count());
         let is_chosen = chosen_flags(set.count(), wanted, &mut Rng::new(self.seed));
+        if set.is_partly_cold() {
+            let chosen = (0..set.count()).filter(|number| is_chosen[*number]);
+            return Removal::of(set, &mut chosen.filter_map(|number| set.get(number)));
+        }
         let flagged = set.from(0).zip(is_chosen);
         Removal::of(set, &mut flagged.filter(|(_, is_chosen)| *is_chosen).map(|(entry, _)| entry))
     }

@@ -92,7 +92,7 @@ impl<'a> CollectionEdit<'a> for ZPop {
     fn removal(&self, set: CollectionRef<'_>) -> Removal {
         let wanted = count_to_pop(self.count, set.count());
         let start = if self.end == End::Left { 0 } else { set.count() - wanted };
-        Removal::of(set, &mut set.from(start).take(wanted))
+        Removal { count: wanted, len: set.len_of(start..start + wanted) }
     }
 
     fn fields(&self) -> Vec<&'a [u8]> {
@@ -184,7 +184,7 @@ impl<'a> CollectionEdit<'a> for ZRemRange<'a> {
 
     fn removal(&self, set: CollectionRef<'_>) -> Removal {
         let ranks = self.range.ranks(set, false);
-        Removal::of(set, &mut set.from(ranks.start).take(ranks.len()))
+        Removal { count: ranks.len(), len: set.len_of(ranks) }
     }
 
     fn fields(&self) -> Vec<&'a [u8]> {

@@ -9,10 +9,12 @@
 //! | `edit`, `query` | the edit and the query, and the traits of the commands in them |
 //! | `args`, `outcomes`, `forms` | shared arguments, outcomes and encodings |
 //! | `groups` | what the commands on consumer groups share |
+//! | `cold` | the pages that a change needs of a partly cold stream |
 //! | `awaited` | the queries that a blocked client needs |
 
 mod args;
 mod awaited;
+mod cold;
 mod edit;
 mod forms;
 mod groups;

@@ -55,6 +55,13 @@ pub struct XAutoClaim<'a> {
 encoding!(XAutoClaim<'a> = 15 { claim, start, count });
 bindings!(XAutoClaim<'_> {});
 
+impl XAutoClaim<'_> {
+    /// The most pending entries that it looks at.
+    pub(super) fn attempts(&self) -> u64 {
+        self.count.saturating_mul(ATTEMPTS_FACTOR).min(ATTEMPTS_MAX)
+    }
+}
+
 impl<'a> ChangesStream<'a> for XAutoClaim<'a> {
     fn properties(&self) -> EditProperties {
         bulk_if(self.count > BULK_MIN as u64, AMPLIFIES | LONG)
@@ -67,7 +74,7 @@ impl<'a> ChangesStream<'a> for XAutoClaim<'a> {
     fn apply(&self, editor: &mut Editor<'_>) -> Answer {
         let group = self.claim.by.group;
         editor.group(group, "")?;
-        let attempts = self.count.saturating_mul(ATTEMPTS_FACTOR).min(ATTEMPTS_MAX) as usize;
+        let attempts = self.attempts() as usize;
         let pending = editor.held().pending_within(group, None, self.start..=StreamId::MAX);
         // One more id is the next cursor.
         let mut ids = pending.take(attempts + 1).map(|(id, _)| id).collect::<Vec<_>>().into_iter();

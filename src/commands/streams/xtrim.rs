@@ -208,7 +208,7 @@ impl Editor<'_> {
         let held = self.held();
         let delivered = held.groups().map(|(_, group)| group.last).min().unwrap_or_default();
         let (mut ids, mut lookups) = (Vec::new(), 0);
-        for id in held.ids(rows.clone()).take_while(|id| *id <= delivered) {
+        for id in held.scan_ids(rows.clone()).take_while(|id| *id <= delivered) {
             let waiting = held.groups().position(|(name, _)| held.pending(name, id).is_some());
             lookups += waiting.map_or(held.group_count(), |position| position + 1);
             ids.extend(waiting.is_none().then_some(id));
@@ -217,7 +217,7 @@ impl Editor<'_> {
             }
         }
         // Usually these are the oldest entries, which one step removes.
-        let oldest = held.ids(rows).zip(&ids).take_while(|(held, id)| held == *id).count();
+        let oldest = held.scan_ids(rows).zip(&ids).take_while(|(held, id)| held == *id).count();
         let (head, kept) = (held.head(), held.entries().len() - oldest);
         self.visited += lookups + held.group_count();
         if oldest > 0 {

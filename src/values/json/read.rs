@@ -86,9 +86,12 @@ pub fn load_node(source: &mut dyn PageSource, depth_max: usize) -> Result<Node, 
     let is_object = header.json_type == JsonType::Object;
     let mut builder = ContainerBuilder::new(is_object, header.count);
     let (width, order) = Container::layout(is_object);
-    let entries = Tree::load_pages(source, width, order, &mut |run, source| {
-        load_page(run, source, &mut builder, is_object, depth_max - 1)
-    })?;
+    let entries = Tree::load_pages(
+        source,
+        width,
+        order,
+        Some(&mut |run, source| load_page(run, source, &mut builder, is_object, depth_max - 1)),
+    )?;
     let container = builder.finish(Some(entries));
     require(container.has_distinct_names() && container.count() == header.count)?;
     Ok(Node::Container(container))
@@ -119,7 +122,7 @@ fn load_page(
         let packed_name = match source.next_part()? {
             Part::End => return Ok(builder.end_page()),
             Part::Bytes(bytes) => bytes,
-            Part::Leaf(..) | Part::Branch(_) => return Err(Malformed(FIELD)),
+            _ => return Err(Malformed(FIELD)),
         };
         if is_object {
             read_name(&mut StreamReader::new(&packed_name), &mut name)?;

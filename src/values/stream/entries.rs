@@ -72,7 +72,13 @@ impl<'a> Shapes<'a> {
 impl<'a> StreamRef<'a> {
     /// Its shapes.
     pub fn shapes(self) -> Shapes<'a> {
-        Shapes::of(self.0.from(0))
+        Shapes::of(self.first_rows())
+    }
+
+    /// The rows from the head on, as far as they may be shapes. The next one may be cold.
+    fn first_rows(self) -> impl Iterator<Item = Entry<'a>> {
+        let count = if self.0.is_partly_cold() { self.rank(&[SHAPE + 1]) } else { usize::MAX };
+        self.0.from(0).take(count)
     }
 
     /// The numbers of the rows of all entries.
@@ -93,6 +99,16 @@ impl<'a> StreamRef<'a> {
     /// The ids of the entries in these rows.
     pub fn ids(self, numbers: Range<usize>) -> impl Iterator<Item = StreamId> + use<'a> {
         self.rows(numbers).map(|row| RowReader(row.first).id())
+    }
+
+    /// The same for a long range, whose cold pages do not stay in memory.
+    pub fn scan_ids(self, numbers: Range<usize>) -> Box<dyn Iterator<Item = StreamId> + 'a> {
+        if !self.0.is_partly_cold() {
+            return Box::new(self.ids(numbers));
+        }
+        Box::new(self.0.windows(numbers, false).growing().flat_map(|window| {
+            Vec::from_iter(window.entries().map(|row| RowReader(row.first).id()))
+        }))
     }
 
     /// The ids of the first entry and of the last one.
@@ -136,7 +152,7 @@ impl StreamMut<'_> {
         }
         let len: usize = names().map(|name| Entry::one(name).packed_len(Width::One)).sum();
         let mut count = 0;
-        for mut known in shapes_in(self.0.as_ref().from(0)) {
+        for mut known in shapes_in(self.as_ref().first_rows()) {
             count += 1;
             if known.len() == len && names().all(|name| take_field(&mut known) == Some(name)) {
                 return count;

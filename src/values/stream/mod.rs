@@ -40,7 +40,7 @@ pub use groups::{Consumer, Group, Pending};
 pub use id::StreamId;
 pub use step::Step;
 
-pub(super) use rows::are_sound;
+pub(super) use rows::is_sound_at;
 
 use super::{Collection, CollectionRef, Kind};
 use rows::{HEAD, NUMBER_LEN_MAX, RowReader, pack_into};

@@ -8,7 +8,7 @@ use std::ops::{Deref, Range};
 use super::{STREAM_NAME_LEN_MAX, StreamId, StreamMut, StreamRef};
 use crate::values::digest;
 use crate::values::page::{Entries, Entry, Width, put_field, take_field};
-use crate::values::tree::{Found, Order, Tree};
+use crate::values::tree::{ENTRY_MARK_MIN, Found, Order, Tree};
 
 pub const HEAD: u8 = 0;
 pub const SHAPE: u8 = 1;
@@ -21,6 +21,8 @@ pub const ONCE_BY_NAME: u8 = 7;
 pub const ONCE_BY_PRODUCER: u8 = 8;
 /// No key of an entry begins with a lower byte.
 pub const ENTRY: u8 = 0xf0;
+
+const _: () = assert!(ENTRY_MARK_MIN == (ENTRY as u64) << 56);
 
 /// The longest byte form of a number.
 pub const NUMBER_LEN_MAX: usize = 9;
@@ -146,9 +148,9 @@ impl<'a> RowReader<'a> {
     }
 }
 
-/// True if rows of a disk, a peer or a client begin with a head, and only entries are long.
-pub fn are_sound<'a>(mut rows: impl Iterator<Item = Entry<'a>>) -> bool {
-    rows.next().is_some_and(|head| head.first == [HEAD] && is_sound(head)) && rows.all(is_sound)
+/// Checks a row of a disk, a peer or a client: the first is the head, and only entries are long.
+pub fn is_sound_at(number: usize, row: Entry<'_>) -> bool {
+    (number > 0 || row.first == [HEAD]) && is_sound(row)
 }
 
 /// True if a row is an entry, or short.
@@ -229,6 +231,12 @@ impl StreamMut<'_> {
     /// Removes the rows with these numbers.
     pub fn remove_rows(&mut self, numbers: Range<usize>) {
         let stream = &mut *self.0;
+        if stream.entries.cold_bytes() > 0 {
+            let removed = stream.entries.discard(numbers);
+            stream.digest = stream.digest.wrapping_sub(removed.digest);
+            stream.len -= removed.len;
+            return;
+        }
         stream.entries.remove(numbers.start, numbers.len(), &mut |row| {
             stream.digest = stream.digest.wrapping_sub(digest(row));
             stream.len -= row.packed_len(Width::Two);

@@ -1,5 +1,6 @@
 //! Trees that are made at once, from entries in order.
 
+use super::cold::Layout;
 use super::{CHILDREN_MAX, Child, Found, Node, Order, PAGE_LEN_MAX, Single, Tree, child_of};
 use crate::values::hash;
 use crate::values::page::{Entries, Entry, Page, Width};
@@ -57,7 +58,7 @@ impl TreeBuilder {
     /// Appends the entries of a tree in the order of the hashes of their first fields.
     fn extend_by_hash(&mut self, tree: &Tree) {
         let mut hashed = Vec::with_capacity(tree.count);
-        visit(&tree.root, tree.width, &mut |entry, single| {
+        visit(&tree.root, tree.layout(), &mut |entry, single| {
             hashed.push((hash(entry.first), entry, single));
         });
         hashed.sort_unstable_by_key(|(hash, entry, _)| (*hash, entry.first));
@@ -82,7 +83,8 @@ impl TreeBuilder {
             level = level.chunks(CHILDREN_MAX / 8 * 7).map(branch).collect();
         }
         let Child { node, count, .. } = level.pop().expect("one node is left");
-        Tree { huge_len: node.huge_len(), root: node, count, width: self.width, order: self.order }
+        let (width, order) = (self.width, self.order);
+        Tree { huge_len: node.huge_len(), root: node, count, cold_bytes: 0, width, order }
     }
 }
 
@@ -132,16 +134,18 @@ fn own_leaf(leaf: &Tracked<Node>) -> Option<&Tracked<Node>> {
 /// Shows each entry below a node, with its leaf if it has one of its own.
 fn visit<'t>(
     node: &'t Tracked<Node>,
-    width: Width,
+    layout: Layout,
     see: &mut impl FnMut(Entry<'t>, Option<&'t Tracked<Node>>),
 ) {
+    let width = layout.width;
     match &**node {
+        Node::Cold(cold) => visit(cold.load(layout), layout, see),
         Node::Leaf(page) => {
             let single = own_leaf(node);
             page.as_ref().entries(width).for_each(|entry| see(entry, single));
         }
         Node::Single(bytes) => Entries::new(bytes, width).for_each(|entry| see(entry, Some(node))),
-        Node::Branch(children) => children.iter().for_each(|child| visit(&child.node, width, see)),
+        Node::Branch(children) => children.iter().for_each(|it| visit(&it.node, layout, see)),
         Node::Picks(_) => unreachable!("a reply is only read by numbers"),
     }
 }
@@ -158,7 +162,7 @@ impl Tree {
     pub fn without(&self, is_removed: &[bool]) -> Tree {
         let (mut builder, mut flags) =
             (TreeBuilder::new(self.width, self.order), is_removed.iter());
-        visit(&self.root, self.width, &mut |entry, single| {
+        visit(&self.root, self.layout(), &mut |entry, single| {
             if flags.next() == Some(&false) {
                 builder.push_shared(entry, single);
             }
@@ -170,10 +174,11 @@ impl Tree {
     pub fn gather(&self, numbers: &mut dyn Iterator<Item = usize>) -> Tree {
         let mut builder = TreeBuilder::new(self.width, Order::Place);
         for number in numbers {
-            let (Found { page, before, path }, mut leaf) = (self.at(number), &self.root);
+            let Found { page, before, path } = self.at(number);
+            let mut leaf = self.content(&self.root);
             for step in &path.steps[..path.len] {
                 let Node::Branch(children) = &**leaf else { unreachable!("a path ends at a leaf") };
-                leaf = &children[usize::from(*step)].node;
+                leaf = self.content(&children[usize::from(*step)].node);
             }
             let entry = page.entries_from(number - before, self.width).next();
             builder.push_shared(entry.expect("the tree has this number"), own_leaf(leaf));
@@ -191,7 +196,7 @@ impl Tree {
             return sorted.finish();
         }
         let mut sorter = HashSorter::new(self.width, self.count);
-        visit(&self.root, self.width, &mut |entry, single| {
+        visit(&self.root, self.layout(), &mut |entry, single| {
             sorter.bucket_of(entry).push_shared(entry, single);
         });
         sorter.finish()

@@ -32,10 +32,11 @@ impl Picks {
 impl Tree {
     /// The entries with these numbers, of which there is at least one. The result copies none of
     /// them, keeps this whole tree in memory, and can only be read by [`Tree::at`].
-    pub fn into_picks(self, numbers: Vec<u32>) -> Tree {
+    pub fn into_picks(mut self, numbers: Vec<u32>) -> Tree {
+        self.promote();
         let (count, huge_len, width) = (numbers.len(), self.huge_len, self.width);
         let root = Tracked::new(Node::Picks(Box::new(Picks { source: self, numbers })));
-        Tree { root, count, huge_len, width, order: Order::Place }
+        Tree { root, count, cold_bytes: 0, huge_len, width, order: Order::Place }
     }
 
     /// True if another version shares the middle page, and so probably most pages.

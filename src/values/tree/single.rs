@@ -101,6 +101,7 @@ impl Node {
                 u32::try_from(bytes.len()).unwrap_or(u32::MAX)
             }
             Node::Single(_) | Node::Leaf(_) | Node::Picks(_) => 0,
+            Node::Cold(cold) => cold.huge_len(),
             Node::Branch(children) => {
                 children.iter().fold(0, |len, it| len.max(it.node.huge_len()))
             }

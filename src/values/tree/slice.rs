@@ -2,30 +2,39 @@
 
 use std::ops::Range;
 
+use super::cold::{Cold, Layout};
 use super::{Child, Node, Order, Tree};
-use crate::values::page::Width;
 use crate::values::paging::Tracked;
 
 impl Tree {
     /// The entries with these numbers, of which there is at least one. It copies at most two pages.
     pub fn slice(&self, range: Range<usize>) -> Tree {
         let (count, width) = (range.len(), self.width);
-        let root = slice(&self.root, self.count, range, width);
+        let root = slice(&self.root, self.count, range, self.layout());
         let huge_len = if self.huge_len == 0 { 0 } else { root.huge_len() };
-        Tree { root, count, huge_len, width, order: Order::Place }
+        let order = Order::Place;
+        let cold_bytes =
+            if self.cold_bytes == 0 { 0 } else { root.cold_bytes(Layout { width, order }) };
+        Tree { root, count, cold_bytes, huge_len, width, order }
     }
 }
 
 /// A part of a node that has `count` entries.
-fn slice(node: &Tracked<Node>, count: usize, range: Range<usize>, width: Width) -> Tracked<Node> {
+fn slice(node: &Tracked<Node>, count: usize, range: Range<usize>, layout: Layout) -> Tracked<Node> {
+    let width = layout.width;
     match &**node {
+        Node::Cold(cold) if range.len() < count || cold.loaded().is_some() => {
+            slice(cold.load(layout), count, range, layout)
+        }
+        // The slice has another order, so the original must not get the content that it loads.
+        Node::Cold(cold) => Cold::node(cold.page.clone()),
         Node::Branch(children) if range.len() < count => {
             let (mut parts, mut before) = (Vec::new(), 0);
             for child in children {
                 let within = |number: usize| number.saturating_sub(before).min(child.count);
                 let part = within(range.start)..within(range.end);
                 if !part.is_empty() {
-                    let (count, node) = (part.len(), slice(&child.node, child.count, part, width));
+                    let (count, node) = (part.len(), slice(&child.node, child.count, part, layout));
                     parts.push(Child { node, count, mark: 0 });
                 }
                 before += child.count;

@@ -294,25 +294,28 @@ impl Container {
     pub fn show_pages(&self, sink: &mut dyn PageSink) {
         let (header, len) = self.header();
         sink.bytes(&header[..len]);
-        self.entries.show_pages(sink, &|cell, packed, sink| {
-            if !sink.enter(cell) {
-                return;
-            }
-            let mut run = Vec::with_capacity(packed.len());
-            for entry in Entries::new(packed, self.entries.width()) {
-                let (field, (_, value)) = (self.field(entry), self.split(entry));
-                let Some(slot) = slot_of(value) else {
-                    run.extend_from_slice(field);
-                    continue;
-                };
+        self.entries.show_pages(
+            sink,
+            Some(&|cell, packed, sink| {
+                if !sink.enter(cell) {
+                    return;
+                }
+                let mut run = Vec::with_capacity(packed.len());
+                for entry in Entries::new(packed, self.entries.width()) {
+                    let (field, (_, value)) = (self.field(entry), self.split(entry));
+                    let Some(slot) = slot_of(value) else {
+                        run.extend_from_slice(field);
+                        continue;
+                    };
+                    sink.bytes(&run);
+                    run.clear();
+                    sink.bytes(&field[..field.len() - value.len()]);
+                    self.slots.get(slot).show_pages(sink);
+                }
                 sink.bytes(&run);
-                run.clear();
-                sink.bytes(&field[..field.len() - value.len()]);
-                self.slots.get(slot).show_pages(sink);
-            }
-            sink.bytes(&run);
-            sink.leave(cell);
-        });
+                sink.leave(cell);
+            }),
+        );
     }
 
     /// Puts its entries on the stack, and returns its header.

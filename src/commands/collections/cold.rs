@@ -1,0 +1,123 @@
+//! The pages that an edit needs of a partly cold collection.
+//!
+//! Any edit can be *rehearsed* on a clone. That loads exactly its pages, but copies the branches
+//! above them. So the frequent edits of queues and of single fields name their pages instead, and
+//! only those are made in place.
+
+use std::ops::Range;
+
+use super::edit::EditContext;
+use super::elements::{End, count_to_pop};
+use crate::commands::prelude::*;
+use crate::types::WorkingMemory;
+use crate::values::{ReadAhead, cold};
+
+/// An estimate of fewer bytes is not worth a search that would make it exact.
+const ROUGH_BYTES_MAX: usize = 1 << 20;
+
+/// The numbers of this many elements at an end.
+fn at_end(held: CollectionRef<'_>, end: End, count: usize) -> Range<usize> {
+    if end == End::Left { 0..count } else { held.count() - count..held.count() }
+}
+
+impl Edit<'_> {
+    /// True if it is known to read no disk, so that it may run under the lock of a slot.
+    pub fn stays_in_memory(&self, held: CollectionRef<'_>) -> bool {
+        cold::without_reads(|| self.load_named_pages(held)) == Some(true)
+    }
+
+    /// True if [`Edit::load`] has nothing to do. It reads no disk, and does no long work.
+    pub fn is_loaded(
+        &self,
+        held: CollectionRef<'_>,
+        now: UnixTime,
+        memory: &WorkingMemory,
+    ) -> bool {
+        match cold::without_reads(|| self.load_named_pages(held)) {
+            Some(false) if !self.properties().is_bulk => {
+                cold::without_reads(|| self.rehearse(held, now, memory)).is_some()
+            }
+            are_loaded => are_loaded == Some(true),
+        }
+    }
+
+    /// Loads the pages that it needs at this time. They stay in all versions of the collection.
+    pub fn load(&self, held: CollectionRef<'_>, now: UnixTime, memory: &WorkingMemory) {
+        if !self.load_named_pages(held) {
+            self.rehearse(held, now, memory);
+        }
+    }
+
+    /// True if it may search a long list. It keeps few of those pages, so a load saves no time.
+    pub fn is_long_search(&self, held: CollectionRef<'_>) -> bool {
+        matches!(self, Edit::LRem(_) | Edit::LInsert(_)) && held.len() > ROUGH_BYTES_MAX
+    }
+
+    /// The pages that further edits like this one will need, if it consumes a queue.
+    pub fn read_ahead(&self, held: CollectionRef<'_>) -> Option<ReadAhead> {
+        match self {
+            Edit::Pop(pop) => {
+                held.read_ahead(at_end(held, pop.end, 0).start, pop.end == End::Right)
+            }
+            Edit::StreamEdit(edit) => held.read_ahead(edit.next_delivery(held.stream()?)?, false),
+            _ => None,
+        }
+    }
+
+    /// About the bytes that it brings into memory if all pages are cold. It may read pages to tell.
+    /// The log refuses writes by this figure, so a change needs a new feature level.
+    ///
+    /// Edits at an end of a queue share their page, so they count only with their elements.
+    pub fn loaded_bytes_max(&self, held: CollectionRef<'_>) -> u64 {
+        let of_pages =
+            |count: usize| count.saturating_mul(held.bytes_per_load()).min(held.weight());
+        let scattered = || of_pages(self.scattered_elements(held).unwrap_or(usize::MAX));
+        let bytes = match self {
+            _ if self.properties().kind != held.kind() => 0,
+            Edit::Push(_) | Edit::LTrim(_) => 0,
+            Edit::Pop(pop) => count_to_pop(pop.count, held.count()) * held.mean_len(),
+            Edit::StreamEdit(edit) => edit.loaded_bytes_max(held),
+            Edit::LRem(_) if scattered() > ROUGH_BYTES_MAX => of_pages(self.removal(held).count),
+            _ => scattered(),
+        };
+        bytes as u64
+    }
+
+    /// Loads all pages that it reads, if it can name them. False otherwise.
+    fn load_named_pages(&self, held: CollectionRef<'_>) -> bool {
+        match self {
+            Edit::Push(push) => held.load(at_end(held, push.end, 1)),
+            Edit::Pop(pop) => {
+                held.load(at_end(held, pop.end, count_to_pop(pop.count, held.count())))
+            }
+            Edit::LTrim(trim) => {
+                let Range { start, end } = held.range(trim.start, trim.end);
+                held.load(start.saturating_sub(1)..start) && held.load(end..end + 1)
+            }
+            Edit::StreamEdit(edit) => edit.load_named_pages(held),
+            // After the change of one name, the search for another may end in a neighbouring page.
+            Edit::HSet(_) | Edit::HIncrBy(_) | Edit::SAdd(_) | Edit::Remove(_)
+                if held.kind() != Kind::SortedSet && self.named_elements() == 1 =>
+            {
+                let Aim::Name(name) = self.aim() else { return false };
+                held.has(name);
+                true
+            }
+            _ => false,
+        }
+    }
+
+    fn rehearse(&self, held: CollectionRef<'_>, now: UnixTime, memory: &WorkingMemory) {
+        let context = EditContext {
+            key: &[],
+            now,
+            time_of_fields: now,
+            wants_outcome: false,
+            memory,
+            moved: None,
+            propagated: None,
+        };
+        // A failure is an outcome, which the real edit reports.
+        _ = self.apply(&mut held.to_owned(), context);
+    }
+}

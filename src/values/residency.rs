@@ -1,0 +1,174 @@
+//! Collections that are partly on disk: which parts are, and how they leave and enter the memory.
+//!
+//! The expiries of a hash's fields always stay in memory, and so do all rows of a stream but its
+//! entries. Nearly each command asks for them, also under the lock of a slot.
+
+use std::io;
+use std::ops::Range;
+
+use super::cold::BlockRef;
+use super::pages::Pages;
+use super::paging::StoredPages;
+use super::tree::{BLOCK_LEN_MAX, Demotion, PAGE_LEN_MAX, PutBlock, ReadAhead, Tree};
+use super::{Collection, CollectionRef, Kind, hash};
+
+/// A queue is read ahead by this many bytes, and keeps as many at each end, …
+const READ_AHEAD_LEN_MAX: usize = 4 << 20;
+
+/// … but at most its length divided by this: a node may have thousands of queues.
+const READ_AHEAD_PARTS: usize = 64;
+
+/// The leaves in one block of a queue.
+const BLOCK_LEAVES: usize = 64;
+
+impl Collection {
+    /// Drops pages that are on disk, without I/O. Returns the freed bytes.
+    pub fn demote(&mut self, mut order: Demotion<'_>) -> usize {
+        if !self.as_ref().may_be_cold() {
+            return 0;
+        }
+        let all = 0..self.entries.count();
+        let allowed = if order.spares_hot { self.as_ref().middle() } else { all };
+        // Callers may simply count.
+        order.seed = hash(&order.seed.to_le_bytes());
+        let mut trees = [Some(&mut self.entries), self.members.as_mut()];
+        trees.rotate_left((order.seed >> 63) as usize);
+        let mut freed = 0;
+        for tree in trees.into_iter().flatten() {
+            let bytes = order.bytes.saturating_sub(freed);
+            freed += tree.demote(Demotion { bytes, ..order }, allowed.clone());
+        }
+        freed
+    }
+
+    /// Writes the pages that are not cold yet, and drops them. After an error some are still in
+    /// memory.
+    pub fn spill(&mut self, put: PutBlock<'_>) -> io::Result<()> {
+        if !self.is_large() || !self.as_ref().may_be_cold() {
+            return Ok(());
+        }
+        let count = self.entries.count();
+        self.entries.spill(0..count, put)?;
+        self.members.as_mut().map_or(Ok(()), |members| members.spill(0..count, put))
+    }
+
+    /// Loads all cold pages for good. They count as changed, until a snapshot writes them again.
+    pub fn promote(&mut self) {
+        if !self.as_ref().is_partly_cold() {
+            return;
+        }
+        // A snapshot may no longer look at the members, and must still notice the change.
+        self.entries.forget_block();
+        self.entries.promote();
+        if let Some(members) = &mut self.members {
+            members.promote();
+        }
+    }
+}
+
+impl<'a> CollectionRef<'a> {
+    /// The part of its [weight](CollectionRef::weight) that is on disk. A page that a read has
+    /// loaded still counts: its [reader](super::cold::BlockReader) has the sum of those.
+    #[inline]
+    pub fn cold_bytes(self) -> usize {
+        let Pages::Tree(entries) = self.entries else { return 0 };
+        entries.cold_bytes() + self.members.map_or(0, Tree::cold_bytes)
+    }
+
+    /// True if a read of it may need the disk.
+    #[inline]
+    pub fn is_partly_cold(self) -> bool {
+        self.cold_bytes() > 0
+    }
+
+    /// Shows the block of each cold page.
+    pub fn cold_blocks(self, see: &mut dyn FnMut(&BlockRef)) {
+        for tree in self.trees().filter(|tree| tree.cold_bytes() > 0) {
+            tree.cold_blocks(see);
+        }
+    }
+
+    /// The bytes that [`Collection::demote`] can free while it spares the ends of a queue. It
+    /// visits each page.
+    pub fn demotable_bytes(self, stored: &dyn StoredPages) -> usize {
+        let trees = self.trees().filter(|_| self.may_be_cold());
+        trees.map(|tree| tree.demotable_bytes(stored, &self.middle())).sum()
+    }
+
+    /// True if the entries with these numbers can be read without the disk.
+    #[inline]
+    pub fn is_loaded(self, numbers: Range<usize>) -> bool {
+        self.cold_entries().is_none_or(|tree| tree.is_loaded(numbers))
+    }
+
+    /// Loads a short range of entries for all readers. False for a long one, which stays as it is.
+    pub fn load(self, numbers: Range<usize>) -> bool {
+        self.cold_entries().is_none_or(|tree| tree.load(numbers, READ_AHEAD_LEN_MAX))
+    }
+
+    /// The pages to load for a consumer that goes on from this number, if any are due.
+    pub fn read_ahead(self, from: usize, is_reversed: bool) -> Option<ReadAhead> {
+        let (tree, count) = (self.cold_entries()?, self.read_ahead_count());
+        let ahead = if is_reversed {
+            from.saturating_sub(count)..from
+        } else {
+            from..self.count().min(from + count)
+        };
+        tree.read_ahead(Some(ahead).filter(|it| !it.is_empty())?, is_reversed, READ_AHEAD_LEN_MAX)
+    }
+
+    /// The packed length of the entries with these numbers. It reads at most two cold pages.
+    pub fn len_of(self, numbers: Range<usize>) -> usize {
+        if let Some(tree) = self.cold_entries() {
+            return tree.len_of(numbers);
+        }
+        self.from(numbers.start).take(numbers.len()).map(|it| self.kind.packed_len(it)).sum()
+    }
+
+    /// The mean packed length of an entry.
+    pub fn mean_len(self) -> usize {
+        self.len.div_ceil(self.count().max(1)).max(1)
+    }
+
+    /// About the bytes that the change of one entry loads if all pages are cold. All replicas
+    /// compute the same.
+    pub fn bytes_per_load(self) -> usize {
+        let leaf = self.mean_len().max(PAGE_LEN_MAX);
+        match self.kind {
+            Kind::List | Kind::Stream if leaf * BLOCK_LEAVES <= BLOCK_LEN_MAX => {
+                leaf * BLOCK_LEAVES
+            }
+            Kind::List | Kind::Stream | Kind::Hash | Kind::Set => leaf,
+            Kind::SortedSet => 2 * leaf,
+        }
+    }
+
+    /// The tree of its entries, if that has cold children.
+    #[inline]
+    pub(super) fn cold_entries(self) -> Option<&'a Tree> {
+        match self.entries {
+            Pages::Tree(tree) if tree.cold_bytes() > 0 => Some(tree),
+            _ => None,
+        }
+    }
+
+    /// False for a small hash, set or sorted set, whose entries must stay one page.
+    pub(super) fn may_be_cold(self) -> bool {
+        self.kind.is_queue() || self.is_indexed()
+    }
+
+    fn trees(self) -> impl Iterator<Item = &'a Tree> {
+        let entries = if let Pages::Tree(tree) = self.entries { Some(tree) } else { None };
+        entries.into_iter().chain(self.members)
+    }
+
+    fn read_ahead_count(self) -> usize {
+        (self.len / READ_AHEAD_PARTS).min(READ_AHEAD_LEN_MAX) / self.mean_len()
+    }
+
+    /// The numbers of all entries but those at the ends of a queue.
+    fn middle(self) -> Range<usize> {
+        let end = if self.kind.is_queue() { self.read_ahead_count() } else { 0 };
+        end..self.count() - end
+    }
+}
