@@ -3,6 +3,7 @@
 pub mod archive;
 pub mod groups;
 pub(super) mod shard;
+pub mod tiering;
 pub(super) mod usage;
 
 use std::fmt::Write;
@@ -144,7 +145,7 @@ const ON_REQUEST: [&str; 4] = ["Commandstats", "Executionstats", "Latencystats",
 
 /// INFO (Redis): the requested sections, or the default ones, for a client of this database.
 pub fn info(shared: &Shared, wanted: &[String], database: Database) -> String {
-    let sections: [(&str, Section); 18] = [
+    let sections: [(&str, Section); 19] = [
         ("Server", |shared, status, out| server(shared, status, "standalone", shared.port, out)),
         ("Clients", clients),
         ("Memory", memory),
@@ -165,6 +166,7 @@ pub fn info(shared: &Shared, wanted: &[String], database: Database) -> String {
         }),
         ("Raft", raft),
         ("Eventual", eventual),
+        ("Tiering", tiering::section),
         ("Groups", groups::section),
         ("Keyspace", keyspace),
     ];

@@ -12,7 +12,7 @@ use super::{Response, health, lab};
 use crate::clock::wall_micros;
 use crate::health::Condition;
 use crate::node::server_commands::info::groups::{GroupView, doubts, groups};
-use crate::node::server_commands::info::{archive, host_and_port};
+use crate::node::server_commands::info::{archive, host_and_port, tiering};
 use crate::node::state::shared::Shared;
 use crate::types::groups::SlotSet;
 use crate::types::{NodeId, VERSION};
@@ -94,6 +94,8 @@ pub fn view(shared: &Shared, request: &Request) -> Value {
     let usage = shared.statistics.total();
     let stages = shared.core.stages.all();
     let stages = stages.map(|(name, times)| (name.to_owned(), sum(times.totals())));
+    let tiering = tiering::figures(shared, &status).into_iter();
+    let tiering = tiering.map(|(name, value)| (name.to_owned(), Value::from(value)));
     let founding = shared.core.greeting().founding;
     let archive_lag = shared.archive.as_ref().map(|it| archive::lag(shared, &it.progress.lock()));
     json!({
@@ -128,6 +130,7 @@ pub fn view(shared: &Shared, request: &Request) -> Value {
         "clients": shared.clients.count(),
         "commands": {"count": usage.calls, "us": usage.micros, "errors": usage.failed},
         "stages": serde_json::Map::from_iter(stages),
+        "tiering": serde_json::Map::from_iter(tiering),
         "lab": lab::token(shared, request),
         "peers": peers,
         "conditions": health::conditions(shared).iter().map(Condition::json).collect::<Value>(),

@@ -19,8 +19,8 @@ use crate::types::size;
 use rates::{Pair, Rate};
 
 /// The sections of INFO with the sums of a node.
-const SECTIONS: [&str; 7] =
-    ["clients", "stats", "cpu", "commandstats", "executionstats", "stages", "keyspace"];
+const SECTIONS: [&str; 8] =
+    ["clients", "stats", "cpu", "commandstats", "executionstats", "stages", "tiering", "keyspace"];
 
 /// The seconds of a curve.
 const CURVE_LEN: usize = 50;
@@ -143,7 +143,8 @@ fn page(
     }
     let all = |name| pairs.values().map(|pair| pair.rate(name)).fold(Rate::default(), Rate::and);
     let total = commands.values().copied().fold(Rate::default(), Rate::and);
-    let transactions = pairs.values().map(Pair::transactions).fold(0.0, |sum, it| sum + it);
+    let transactions =
+        pairs.values().fold(0.0, |sum, it| sum + it.per_second("transactions_across_groups"));
     let mut shown = vec![
         ("commands a second", &mut curves.commands, Some(total.count), count as fn(f64) -> String),
         ("mean latency", &mut curves.latency, total.mean(), time),
@@ -165,10 +166,11 @@ fn page(
     busy.sort_by(|(_, one), (_, other)| other.count.total_cmp(&one.count));
     let rows: Vec<Vec<String>> = busy.iter().take(COMMANDS_MAX).map(command_row).collect();
     format!(
-        "{}\n\n{}\n{}\n{}{}{}",
+        "{}\n\n{}\n{}\n{}{}{}{}",
         view.headline(),
         curves.collect::<String>(),
         member_table(view, &MEMBER_COLUMNS, members, &LEAST, width),
+        tiering_table(view, &pairs),
         execution_table(view, &pairs),
         if rows.is_empty() { String::new() } else { table(&COMMAND_COLUMNS, &rows) + "\n" },
         view.concern_lines(width),
@@ -214,6 +216,41 @@ fn member_row(member: &Member, pair: Option<&Pair>) -> Vec<String> {
         or_dash(pair.map(|pair| format!("{:.0}%", pair.cores() * 100.0))),
         or_dash(number("raft_lag_ms").map(span)),
     ]
+}
+
+const TIERING_COLUMNS: [Column; 8] = [
+    Column::Left("tiering"),
+    Column::Right("resident"),
+    Column::Right("cold"),
+    Column::Right("hits"),
+    Column::Right("reads/s"),
+    Column::Right("read"),
+    Column::Right("repaired"),
+    Column::Right("damaged"),
+];
+
+/// A row for each member with `--maxdisk`.
+fn tiering_table(view: &ClusterView, pairs: &BTreeMap<(Option<u32>, u32), Pair>) -> String {
+    let row = |member: &Member| {
+        let report = member.report.as_ref().filter(|it| it.is("tiering_enabled", "1"))?;
+        let pair = pairs.get(&(member.group, member.id))?;
+        let [hits, misses, reads, micros] =
+            ["tiering_hits", "tiering_misses", "cold_reads", "cold_read_usec"]
+                .map(|name| pair.per_second(name));
+        let commands = hits + misses;
+        Some(vec![
+            member.address.clone(),
+            size(report.number("resident_bytes")?),
+            size(report.number("cold_bytes")?),
+            if commands > 0.0 { format!("{:.0}%", 100.0 * hits / commands) } else { "-".into() },
+            count(reads),
+            if reads > 0.0 { time(micros / reads) } else { "-".into() },
+            report.text("repaired_keys").into(),
+            report.text("damaged_keys").into(),
+        ])
+    };
+    let rows: Vec<Vec<String>> = view.members.iter().filter_map(row).collect();
+    if rows.is_empty() { String::new() } else { table(&TIERING_COLUMNS, &rows) + "\n" }
 }
 
 const COMMAND_COLUMNS: [Column; 4] = [

@@ -57,9 +57,9 @@ impl<'a> Pair<'a> {
         Rate { count: part("calls"), micros: part("usec"), failed: part("failed_calls") }
     }
 
-    /// The transactions across groups that the node has coordinated, per second.
-    pub fn transactions(&self) -> f64 {
-        let sum = |report: &Report| report.number("transactions_across_groups").unwrap_or(0);
+    /// The growth of a counter, per second.
+    pub fn per_second(&self, name: &str) -> f64 {
+        let sum = |report: &Report| report.number(name).unwrap_or(0);
         sum(self.now).saturating_sub(sum(self.before)) as f64 / self.seconds
     }
 

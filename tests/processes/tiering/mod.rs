@@ -2,4 +2,5 @@
 
 pub mod helpers;
 mod known_failures;
+mod monitoring;
 mod reads;
