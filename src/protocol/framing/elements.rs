@@ -17,10 +17,6 @@ const SECTION_LEN_MIN: usize = 256 << 10;
 /// About the most sections of an entry. Each takes a pass over all fields of a stream's entry.
 const SECTIONS_MAX: usize = 128;
 
-/// The cold pages of a shorter reply stay in memory, as those of a look-up do. A longer one is a
-/// scan, which must displace nothing.
-const SCAN_LEN_MIN: usize = 64 << 10;
-
 /// The rest of a reply with entries.
 #[derive(Debug)]
 pub struct ElementsWriter {
@@ -70,8 +66,7 @@ impl ElementsWriter {
     pub fn write_on(&mut self, out: &mut Output, protocol: Protocol, bytes_max: usize) -> bool {
         let Some(share) = self.rest.of.take() else { return true };
         let Some(collection) = share.collection() else { return true };
-        let is_long = || collection.len() / collection.count() * self.rest.count >= SCAN_LEN_MIN;
-        if collection.is_partly_cold() && (self.window.is_some() || is_long()) {
+        if self.window.is_some() || !collection.is_loaded(self.rest.numbers()) {
             self.write_windows(collection, out, protocol, bytes_max);
         } else {
             self.write_entries(collection, 0, out, protocol, bytes_max);
@@ -112,10 +107,6 @@ impl ElementsWriter {
         bytes_max: usize,
     ) {
         let Elements { start, count, is_reversed, shown, .. } = &mut self.rest;
-        // Even an iterator that is not used may load a page.
-        if *count == left_out {
-            return;
-        }
         let (mut forward, mut backward) = match is_reversed {
             false => (Some(collection.from(*start)), None),
             true => (None, Some(collection.back_from(*start))),
