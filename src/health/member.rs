@@ -63,7 +63,10 @@ pub(super) fn of_peers(report: &Report) -> Vec<Condition> {
         }
         // A cache is full as a rule, and evicts.
         if peer.has_full_memory && report.is("maxmemory_reached", "yes") {
-            found.push(full_memory(peer.id, "its memory is full"));
+            found.push(
+                at_maxdisk(peer.id, report)
+                    .unwrap_or_else(|| full_memory(peer.id, "its memory is full")),
+            );
         }
     }
     found
@@ -173,6 +176,12 @@ fn full_memory(id: u32, reason: &str) -> Condition {
     Condition::at(id, Kind::MemoryFull, &format!("refuses new data: {reason}"), FREE_MEMORY)
 }
 
+/// The condition of a full member, if the limit that was reached is `maxdisk`.
+fn at_maxdisk(id: u32, report: &Report) -> Option<Condition> {
+    let (text, remedy) = ("refuses new data: it is at maxdisk", "delete keys, or raise maxdisk");
+    report.is("maxdisk_reached", "yes").then(|| Condition::at(id, Kind::MemoryFull, text, remedy))
+}
+
 fn memory(id: u32, report: &Report) -> Option<Condition> {
     if !report.is("maxmemory_reached", "yes") {
         // Near the limit each snapshot frees the log, so a single look may miss the refusals.
@@ -181,6 +190,7 @@ fn memory(id: u32, report: &Report) -> Option<Condition> {
         return Some(Condition::at(id, Kind::MemoryWasFull, &text, FREE_MEMORY));
     }
     match report.text("maxmemory_reached_here") {
+        "yes" if let Some(condition) = at_maxdisk(id, report) => Some(condition),
         "yes" => Some(full_memory(id, &format!("its memory is full ({})", memory_use(report)))),
         "no" => None,
         // A node of an older release does not say whose memory it is.

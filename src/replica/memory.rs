@@ -117,7 +117,8 @@ impl Replica {
         let before = (self.own_memory_is_full(), self.own_memory_limit());
         self.settings.memory_max = bytes;
         self.memory.used_least = self.memory_used();
-        if (self.own_memory_is_full(), self.own_memory_limit()) != before {
+        // A new `maxdisk` has come with the measurement before.
+        if (self.own_memory_is_full(), self.own_memory_limit()) != before || before.1.is_tiered() {
             for peer in self.settings.peers() {
                 effects.send.push(self.heartbeat(now, peer));
             }

@@ -56,11 +56,17 @@ impl Replica {
         self.leader_heartbeat().is_some_and(|it| it.commit > self.log.last_index())
     }
 
+    /// True if the store may hold far less than that of the leader.
+    fn store_lags(&self) -> bool {
+        self.is_catching_up() || self.measured_index() < self.log.snapshot().index
+    }
+
     /// The limit of a node with `--maxdisk`. `None` if it has the limit of any other node.
     pub(super) fn tiered_limit(&self) -> Option<MemoryLimit> {
         let Some(tier) = self.tier.memory else {
             // The entries that it lacks may bring the feature level, and more data than memory.
-            return (self.tier.awaits_level && self.is_catching_up()).then_some(MemoryLimit::NONE);
+            return (self.tier.awaits_level && (self.store_lags() || self.commit == 0))
+                .then_some(MemoryLimit::NONE);
         };
         let (max, load_max) = (self.settings.memory_max, u64::from(u32::MAX - 1));
         let load = match max {

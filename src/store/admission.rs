@@ -70,7 +70,7 @@ impl Store {
     }
 
     /// `maxmemory`; 0 for no bound.
-    pub(super) fn memory_max(&self) -> u64 {
+    pub fn memory_max(&self) -> u64 {
         self.memory_max.load(Ordering::Relaxed)
     }
 }

@@ -11,6 +11,7 @@ use crate::clock::wall_micros;
 use crate::commands::Command;
 use crate::config::{Config, PeerAddress};
 use crate::node::process::files::{FileSnapshots, FileWal};
+use crate::node::process::tiering::set_limits;
 use crate::node::threading::stop::Fatal;
 use crate::replica::{HardState, Recovered, Settings, WalRecord};
 use crate::storage::Pieces;
@@ -55,7 +56,7 @@ impl Recovery {
     /// # Errors
     /// [`Fatal`], and nothing has been written, if the directory belongs to another node or
     /// cluster, is in use, or holds data that cannot be trusted.
-    pub fn open(config: &Config) -> Result<Recovery, Fatal> {
+    pub fn open(config: &Config, memory_max: u64) -> Result<Recovery, Fatal> {
         let started = Instant::now();
         let identity = Identity {
             cluster: config.cluster.clone(),
@@ -69,6 +70,7 @@ impl Recovery {
         let options =
             WalOptions::fitting(&disk, data_dir.incarnation(), config.segment_bytes as u64);
         let (snapshots, mut writer) = (FileSnapshots::new(Arc::clone(&disk)), Writer::new());
+        set_limits(config, &writer.store(), &snapshots, memory_max, config.disk_max);
         let mut users_changed_at = 0;
         let (mut log, mut recovered) = crash_loop::trace_load(&config.dir, || {
             let (log, found) = open_log(config, disk, options, &mut users_changed_at)?;

@@ -36,7 +36,7 @@ use crate::node::process::gauge;
 use crate::node::process::log_limiter::LogLimiter;
 use crate::node::process::memory::MemoryLimits;
 use crate::node::process::supervisor::Supervisor;
-use crate::node::server_commands::config_set::{level_name, restore_settings};
+use crate::node::server_commands::config_set::{kept_maxdisk, level_name, restore_settings};
 use crate::node::server_commands::members::differing_peers;
 use crate::node::state::archive::Archive;
 use crate::node::state::core::Core;
@@ -72,11 +72,12 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
     let started = Instant::now();
     let Means { certificates, port, room, maxclients_asked, memory } =
         means(&mut config, &listener)?;
+    config.disk_max = kept_maxdisk(&stop).unwrap_or(config.disk_max);
     let archive = Archive::open(&config, &stop)?;
     let sentinel_address = config.sentinel_port.map(|port| SocketAddr::new(config.bind, port));
     let sentinel_listener = sentinel_address.map(listen_on).transpose()?;
     // Clients that connect from now on wait in the listener's backlog until the recovery is done.
-    let mut recovery = Recovery::open(&config)?;
+    let mut recovery = Recovery::open(&config, memory.data)?;
     let ((queues, queue_ends), (loops, idle_loops)) = (queues(), loops(&config)?);
     let clock = Clock::start();
     let (mut shell, groups_poll, groups) = shell(&config, &memory, clock, &mut recovery)?;
@@ -278,6 +279,10 @@ fn spawn_all(
     let Owned { groups_poll, sweep_sooner, queue_ends, log, writer, .. } = owned;
     let web = web_listener(&shared.config)?;
     let mut threads = Spawner { shared, handles: Vec::new() };
+    // Otherwise the first heartbeat would advertise the limit of a node without tiering.
+    if shared.store.tiering.disk_max() > 0 {
+        shared.core.step([shared.measure_store()]);
+    }
     if let Some(one) = shared.archive.clone() {
         // Until the archive has answered, it may lack any entry.
         shared.core.step([Input::HoldLog(0)]);

@@ -10,6 +10,7 @@
 //! | `logging` | the lines of the log, and the thread that writes them to standard error |
 //! | `log_limiter` | logs a repeated warning once, and later the number of repetitions |
 //! | `interpreter` | the child process for scripts that may have ended a leader |
+//! | `tiering` | passes `maxmemory` and `maxdisk` on to the store and its files |
 //! | `supervisor` | reports to systemd |
 
 pub mod address_space;
@@ -21,3 +22,4 @@ pub mod log_limiter;
 pub mod logging;
 pub mod memory;
 pub mod supervisor;
+pub mod tiering;

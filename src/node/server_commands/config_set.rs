@@ -2,8 +2,10 @@
 
 use std::sync::atomic::Ordering;
 
+use crate::node::process::tiering::set_limits;
 use crate::node::state::queues::SnapshotWork;
 use crate::node::state::shared::Shared;
+use crate::node::threading::stop::Stop;
 use crate::protocol::{Changes, Reply};
 use crate::replica::Input;
 
@@ -40,6 +42,35 @@ pub fn restore_settings(shared: &Shared) {
     }
 }
 
+/// The `maxdisk` among those changes. The start needs it before it loads the data.
+pub fn kept_maxdisk(stop: &Stop) -> Option<u64> {
+    stop.settings.list().into_iter().find(|(name, _)| name == "maxdisk")?.1.parse().ok()
+}
+
+/// Applies `maxmemory` and `maxdisk` together, if `changes` has one. Returns the refusal, if any.
+fn change_limits(shared: &Shared, changes: &Changes) -> Option<Reply> {
+    let Shared { store, core, config, .. } = shared;
+    let changed =
+        |wanted: &str| changes.iter().find(|(name, _)| *name == wanted)?.1.parse::<u64>().ok();
+    changed("maxmemory").or(changed("maxdisk"))?;
+    let memory_max = changed("maxmemory").unwrap_or(store.memory_max());
+    let disk_max = changed("maxdisk").unwrap_or(store.tiering.disk_max());
+    let (data, process) = (store.stats().memory(), shared.memory.process);
+    let data_max = if memory_max == 0 { process } else { memory_max.min(process) };
+    let was_tiered = store.tiering.disk_max() > 0;
+    if was_tiered && disk_max == 0 && data > data_max {
+        return Some(Reply::error(format!(
+            "ERR CONFIG SET failed (possibly related to argument 'maxdisk') - the data takes \
+             {data} bytes, and only {data_max} fit into memory: delete keys or raise maxmemory"
+        )));
+    }
+    set_limits(config, store, &shared.snapshots, memory_max, disk_max);
+    // The client's next write must be judged by the new limits.
+    let measured = (was_tiered || disk_max > 0).then(|| shared.measure_store());
+    core.step(measured.into_iter().chain([Input::MemoryBound(memory_max)]));
+    None
+}
+
 /// Applies all `changes`, or none of them.
 pub fn configure(shared: &Shared, changes: &Changes) -> Reply {
     let parameters = &shared.server_info.config;
@@ -53,15 +84,13 @@ pub fn configure(shared: &Shared, changes: &Changes) -> Reply {
             shared.room.clients
         ));
     }
+    if let Some(refusal) = change_limits(shared, changes) {
+        return refusal;
+    }
     for (name, value) in changes {
         shared.stop.settings.set(name, value);
         match *name {
             "maxclients" => shared.maxclients.store(number(value), Ordering::Relaxed),
-            "maxmemory" => {
-                let bytes = value.parse().unwrap_or(0);
-                shared.store.bound_memory(bytes);
-                shared.core.step([Input::MemoryBound(bytes)]);
-            }
             "maxmemory-clients" => {
                 let bytes = client_bytes(value, &parameters.get("maxmemory"));
                 shared.clients.memory.set_max(bytes);

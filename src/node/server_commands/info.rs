@@ -322,6 +322,7 @@ fn memory(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "maxmemory_human", human(bound));
     line(out, "maxmemory_reached", yes_or_no(status.memory_full));
     line(out, "maxmemory_reached_here", yes_or_no(status.own_memory_full));
+    line(out, "maxdisk_reached", yes_or_no(status.maxdisk_reached));
     line(out, "last_oom_seconds_ago", shared.statistics.seconds_since_oom().map_or(-1, i128::from));
     let bound = clients.max();
     line(out, "maxmemory_clients", if bound == usize::MAX { 0 } else { bound });

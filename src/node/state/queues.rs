@@ -61,6 +61,10 @@ pub enum ApplyJob {
     TakeSnapshot(BackupId),
     /// Have that snapshot written, and watch the memory meanwhile.
     WriteSnapshot(Box<BackupSnapshot>),
+    /// Take a step of tiering, as after any other job.
+    Tend,
+    /// Take a snapshot, because it would free or replace value files.
+    CollectGarbage,
     /// The node is about to stop: refuse all parked reads, and every read from now on.
     RefuseReads,
     /// End.
@@ -94,8 +98,8 @@ impl SnapshotHold {
 
 /// Work for the snapshot thread.
 pub enum SnapshotWork {
-    /// Write this snapshot.
-    Write(Box<Snapshot>, SnapshotHold),
+    /// Write this snapshot, and send the stubs of the values that it has written.
+    Write(Box<Snapshot>, SnapshotHold, Sender<Vec<Record>>),
     /// Verify a snapshot of which all chunks have arrived.
     Arrived {
         /// The peer that has sent it.

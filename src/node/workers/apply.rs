@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, Sender};
 
 use super::flushes;
+use super::residency::ResidencyDriver;
 use super::running_snapshot::RunningSnapshots;
 use crate::node::groups::news::LayoutNews;
 use crate::node::process::files::FileLogReader;
@@ -48,7 +49,6 @@ pub fn run(
     jobs: &Receiver<ApplyJob>,
     snapshot_work: &Sender<SnapshotWork>,
 ) {
-    shared.store.bound_memory(shared.memory.data);
     shared.store.timer.report_to(Arc::clone(&shared.executions) as _);
     writer.derive_indexes();
     writer.count_listeners_by(shared.pubsub.listener_count());
@@ -66,11 +66,13 @@ pub fn run(
         noted: None,
         digest: Weak::new(),
         snapshots: RunningSnapshots::default(),
+        residency: ResidencyDriver::new(shared),
         layout_news: LayoutNews::default(),
         evictable: Evictable::Off,
     };
     shared.store.wait_for_snapshots_by(applier.snapshots.waiter());
     applier.note_evictable();
+    applier.tend();
     let mut watchdog = shared.supervisor.watchdog();
     // Also check the core's lock: if a thread held it for ever, no work would come, and this thread
     // would look idle.
@@ -81,6 +83,8 @@ pub fn run(
             ApplyJob::RefuseReads => reads.refuse_all(&mut answers),
             ApplyJob::BackUp(reply_to) => _ = reply_to.send(applier.snapshot_for_backup()),
             ApplyJob::Appended(entries) => applier.load_ahead(&entries),
+            ApplyJob::Tend => {}
+            ApplyJob::CollectGarbage => applier.collect_garbage(),
             ApplyJob::Heal(records) => applier.heal(records),
             // Without this group's part the backup times out.
             ApplyJob::TakeSnapshot(_) if applier.writer.is_torn() => {}
@@ -104,6 +108,7 @@ pub fn run(
         // Do this after each job, because a read may wait for an index that is already applied.
         reads.wake(applier.writer.applied().index, &mut answers);
         answers.deliver();
+        while applier.tend() && jobs.is_empty() {}
     }
     // Otherwise their clients would wait until their time-out.
     let mut answers = Answers::default();
@@ -128,6 +133,7 @@ struct Applier<'a> {
     /// The latest digest that the snapshot thread still computes.
     digest: Weak<StateDigest>,
     snapshots: RunningSnapshots,
+    residency: ResidencyDriver<'a>,
     layout_news: LayoutNews,
     /// The latest state that the replica was told.
     evictable: Evictable,
@@ -147,6 +153,17 @@ impl Applier<'_> {
         if let Some(work) = self.held.admit(work, &self.writer) {
             self.apply(work);
             indexer::note_backlogs(self.shared);
+        }
+    }
+
+    /// Takes a step of tiering. True if there is further work.
+    fn tend(&mut self) -> bool {
+        !self.failed && self.residency.tend(&mut self.writer, &mut self.snapshots)
+    }
+
+    fn collect_garbage(&mut self) {
+        if !self.failed {
+            self.residency.collect_garbage(&mut self.writer, &mut self.snapshots);
         }
     }
 
@@ -215,6 +232,7 @@ impl Applier<'_> {
                 let replaced = Box::new(self.writer.restore(*snapshot));
                 self.held.clear().iter().for_each(|_| core.step([Input::SnapshotFailed]));
                 self.look_ahead = LookAhead::default();
+                self.residency.restored();
                 // Freeing a large state takes long, so leave it to the snapshot thread.
                 let _ = self.snapshot_work.send(SnapshotWork::Discard(replaced));
                 self.publish_changes(subscribers, None);
@@ -226,9 +244,7 @@ impl Applier<'_> {
             }
             ApplyWork::Snapshot(meta) => {
                 debug_assert_eq!(meta, self.writer.applied());
-                let snapshot = Box::new(self.writer.snapshot_with_changes());
-                let hold = self.snapshots.begin_own();
-                let _ = self.snapshot_work.send(SnapshotWork::Write(snapshot, hold));
+                self.residency.begin_snapshot(&mut self.writer, &mut self.snapshots);
             }
             ApplyWork::Read(..) | ApplyWork::RefuseReads(_) => {
                 debug_assert!(false, "reads are parked, not applied");
@@ -389,6 +405,7 @@ impl Applier<'_> {
             if notes_each_entry {
                 start_trace.note_entry(Some(entry.index));
             }
+            self.residency.make_room_for(entry, &mut self.writer, &mut self.snapshots);
             self.load_ahead(entries);
             let (own, subscribers) = (own_request(entry, *id, *boot), self.subscribe());
             let users = UserChange::begin(self.shared, entry);

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `wal` | writes records, syncs, releases the messages that wait for the sync |
 //! | `apply` | applies committed entries to the store, answers clients |
+//! | `residency` | for `apply`: begins snapshots, and moves values out of memory and back |
 //! | `running_snapshot` | makes `apply` wait for a snapshot if memory is short |
 //! | `snapshot` | writes and verifies snapshots, makes spare log segments |
 //! | `flushes` | for `apply` and `snapshot`: logs flushes, and keeps the states before them |
@@ -22,6 +23,7 @@ pub mod backups;
 mod flushes;
 mod follow;
 pub mod pop;
+mod residency;
 mod running_snapshot;
 pub mod script;
 pub mod snapshot;

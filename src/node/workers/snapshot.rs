@@ -13,16 +13,16 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, RecvTimeoutError};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 
 use super::flushes;
 use crate::node::process::files::{FileSnapshots, SnapshotFile};
-use crate::node::state::queues::{SnapshotHold, SnapshotWork};
+use crate::node::state::queues::{ApplyJob, SnapshotHold, SnapshotWork};
 use crate::node::state::shared::Shared;
 use crate::node::threading::stop::{Fatal, Stop};
 use crate::replica::Input;
 use crate::store::{Garbage, Snapshot, SnapshotError};
-use crate::types::{Level, NodeId, SnapshotMeta, counted_keys};
+use crate::types::{Level, NodeId, Record, SnapshotMeta, counted_keys};
 use crate::wal::{FileDisk, FileWatch, SpareJob, is_full};
 
 /// The interval for measuring the disk, and for checking that the node's files still exist.
@@ -108,10 +108,9 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
     shared.samples.dir_bytes.store(watch.bytes(), Ordering::Relaxed);
     loop {
         match work.recv_timeout(LOOK_INTERVAL) {
-            Ok(SnapshotWork::Write(snapshot, under_way)) => {
-                write_own(shared, *snapshot, &under_way);
+            Ok(SnapshotWork::Write(snapshot, under_way, done)) => {
+                write_own(shared, *snapshot, &under_way, done, &mut held);
                 shared.snapshots.hold_space();
-                shared.store.fold_deltas().free(&mut held);
                 drop(under_way);
                 // The replaced values are freed, and an idle node would keep their pages.
                 mimalloc::collect(true);
@@ -143,6 +142,10 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
             warn_if_not_removed(shared, shared.snapshots.remove_unpinned());
             shared.snapshots.hold_space();
             shared.core.check_space();
+            // On an idle node no log would make a snapshot due.
+            if shared.snapshots.wants_snapshot(shared.store.stats().memory()) {
+                shared.core.send_to_apply(ApplyJob::CollectGarbage);
+            }
             mem::take(&mut held).free(&mut held);
             // The allocator looks for pages to give back only when it is called.
             mimalloc::collect(false);
@@ -155,12 +158,26 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
     }
 }
 
-fn write_own(shared: &Shared, snapshot: Snapshot, hold: &SnapshotHold) {
+fn write_own(
+    shared: &Shared,
+    snapshot: Snapshot,
+    hold: &SnapshotHold,
+    done: Sender<Vec<Record>>,
+    held: &mut Garbage,
+) {
     let (meta, keys, started) = (snapshot.meta(), snapshot.stats().keys, shared.clock.now());
     let bytes_max = shared.store.memory() + shared.store.tombstone_memory().snapshot_bytes;
     flushes::trim(shared);
     shared.snapshots.release_space(snapshot.stats().bytes, bytes_max);
-    match write(&shared.snapshots, snapshot, hold, &shared.stop) {
+    let written = write(&shared.snapshots, snapshot, hold, &shared.stop);
+    shared.store.fold_deltas().free(held);
+    // Before the replica orders the next snapshot, which would write the same values again.
+    if written.is_ok() {
+        let _ = done.send(shared.snapshots.take_stubs());
+    }
+    drop(done);
+    shared.core.send_to_apply(ApplyJob::Tend);
+    match written {
         Ok(bytes) => {
             if !flushes::save(shared, meta.index) {
                 return;
@@ -180,6 +197,11 @@ fn write_own(shared: &Shared, snapshot: Snapshot, hold: &SnapshotHold) {
         Err(error) if is_full(&error) => {
             log::error!(target: "FAILURE", "Disk full: no space for a snapshot");
             shared.free_kept_flushes();
+            shared.core.step([Input::SnapshotFailed]);
+        }
+        // An image has met a damaged value. The replica tries again, perhaps after its repair.
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+            shared.log_limiter.warn(&format!("A snapshot has failed: {error}"));
             shared.core.step([Input::SnapshotFailed]);
         }
         // Cut short by `write`, and its files are removed.

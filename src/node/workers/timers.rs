@@ -8,12 +8,14 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Select};
 
 use crate::node::clients::strangers::PATIENCE;
 use crate::node::peers::roster::{self, Roster};
-use crate::node::process::address_space;
+use crate::node::process::memory::process_used_bytes;
 use crate::node::process::supervisor::StatusLine;
+use crate::node::process::{address_space, heap};
 use crate::node::server_commands::eviction::PolicyWatch;
 use crate::node::server_commands::sentinel::watch_master;
 use crate::node::server_commands::users::UserWatch;
 use crate::node::state::pubsub::remind_of_roles;
+use crate::node::state::queues::ApplyJob;
 use crate::node::state::shared::Shared;
 use crate::node::threading::stop::Fatal;
 use crate::replica::{Alarm, Input, Status};
@@ -45,6 +47,7 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
         shared.store.working_memory().set_spare(shared.memory.spare_bytes(stored));
         shared.clients.check_retained();
         shared.core.send_hints();
+        tend_tiering(shared);
         let worked = shared.store.take_work();
         if worked > 0 {
             shared.core.step([Input::StoreWorked(worked)]);
@@ -90,6 +93,19 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
                 told = text;
             }
         }
+    }
+}
+
+/// Lets an idle node promote and demote too, and keeps the process near its `maxmemory`.
+fn tend_tiering(shared: &Shared) {
+    if !shared.store.has_cold() {
+        return;
+    }
+    shared.core.send_to_apply(ApplyJob::Tend);
+    // The allocator would keep the pages of demoted values for seconds.
+    let max = shared.store.memory_max();
+    if shared.store.tiering.disk_max() > 0 && max > 0 && process_used_bytes() / 9 > max / 8 {
+        heap::purge();
     }
 }
 

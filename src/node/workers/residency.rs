@@ -1,0 +1,144 @@
+//! The apply thread's part in tiering: it takes the steps of the [`ResidencyPolicy`], begins the
+//! node's snapshots, and adopts their stubs.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crossbeam_channel::{Receiver, TryRecvError, bounded};
+
+use super::running_snapshot::RunningSnapshots;
+use crate::node::state::queues::SnapshotWork;
+use crate::node::state::shared::Shared;
+use crate::replica::Input;
+use crate::store::{Advice, PolicyInput, ResidencyPolicy, Writer};
+use crate::types::{Entry, Record, TierMemory};
+
+/// The replica gets a measurement after entries of the write buffer divided by this. Until then it
+/// counts them twice, and writes would wait for the next heartbeat.
+const MEASURE_PART: u64 = 16;
+
+/// A snapshot that the snapshot thread has yet to finish.
+struct AwaitedSnapshot {
+    /// Not the apply thread's queue, in which a whole replay may come first. It is disconnected if
+    /// the snapshot fails.
+    stubs: Receiver<Vec<Record>>,
+    /// Ends the snapshot's rests.
+    is_urgent: Arc<AtomicBool>,
+}
+
+/// Carries out the advice of the policy.
+pub struct ResidencyDriver<'a> {
+    shared: &'a Shared,
+    policy: ResidencyPolicy,
+    awaited: VecDeque<AwaitedSnapshot>,
+    /// The bytes of the entries since the replica's latest measurement from here.
+    unmeasured: u64,
+    /// True if values may have left since then.
+    has_made_room: bool,
+}
+
+/// Calls `act` with the node's present input for the policy.
+fn with_input<T>(shared: &Shared, act: impl FnOnce(&PolicyInput<'_>) -> T) -> T {
+    let (pages, counters) = (shared.snapshots.stored_pages(), shared.snapshots.counters());
+    let loaded = || counters.loaded_page_bytes.load(Ordering::Relaxed).max(0).cast_unsigned();
+    act(&PolicyInput { pages: &*pages, loaded_page_bytes: &loaded, clock: shared.core.time() })
+}
+
+impl<'a> ResidencyDriver<'a> {
+    pub fn new(shared: &'a Shared) -> ResidencyDriver<'a> {
+        let (policy, awaited, unmeasured, has_made_room) = Default::default();
+        ResidencyDriver { shared, policy, awaited, unmeasured, has_made_room }
+    }
+
+    /// Takes one step. True if the policy has further work.
+    pub fn tend(&mut self, writer: &mut Writer, snapshots: &mut RunningSnapshots) -> bool {
+        let Shared { store, core, readers, .. } = self.shared;
+        if !store.has_cold() {
+            return false;
+        }
+        self.take_ended(writer);
+        let advice = with_input(self.shared, |input| self.policy.step(writer, input));
+        if advice == Advice::Snapshot {
+            core.step([Input::SnapshotBegun]);
+            self.begin_snapshot(writer, snapshots);
+        }
+        if !self.awaited.is_empty() && self.policy.is_urgent(store) {
+            self.awaited.iter().for_each(|it| it.is_urgent.store(true, Ordering::Relaxed));
+        }
+        if let Some(job) = self.policy.warming_job(store) {
+            readers.submit(job, Box::new(|| ()));
+        }
+        let is_busy = advice == Advice::Continue;
+        let unmeasured_max = TierMemory::write_buffer(store.memory_max()) / MEASURE_PART;
+        if self.has_made_room && !is_busy || (1..self.unmeasured).contains(&unmeasured_max) {
+            (self.unmeasured, self.has_made_room) = (0, is_busy);
+            core.step([self.shared.measure_store()]);
+        }
+        is_busy
+    }
+
+    /// Waits until the write buffer has room for the next entry.
+    #[inline]
+    pub fn make_room_for(
+        &mut self,
+        entry: &Entry,
+        writer: &mut Writer,
+        snapshots: &mut RunningSnapshots,
+    ) {
+        let Shared { store, stop, supervisor, .. } = self.shared;
+        if store.tiering.disk_max() == 0 {
+            return;
+        }
+        self.unmeasured += entry.encoded_len() as u64;
+        while self.policy.must_wait(store) && !stop.is_set() {
+            if self.tend(writer, snapshots) || !self.policy.must_wait(store) {
+                continue;
+            }
+            // Snapshots fail. Only the deletions in later entries can help.
+            let Some(oldest) = self.awaited.front() else { return };
+            // A long snapshot must not look like a hung node to the service manager.
+            let stubs = supervisor.watchdog().next(&oldest.stubs, || {});
+            self.end_snapshot(writer, stubs.as_deref());
+        }
+    }
+
+    /// Has the present state written. The replica must know of it already.
+    pub fn begin_snapshot(&mut self, writer: &mut Writer, snapshots: &mut RunningSnapshots) {
+        self.take_ended(writer);
+        with_input(self.shared, |input| self.policy.begin_snapshot(writer, input));
+        let snapshot = Box::new(writer.snapshot_with_changes());
+        let (hold, (done, stubs)) = (snapshots.begin_own(), bounded(1));
+        self.awaited.push_back(AwaitedSnapshot { stubs, is_urgent: Arc::clone(&hold.awaited) });
+        // This fails only if the snapshot thread has ended, and then the node stops.
+        let _ = self.shared.snapshot_work.send(SnapshotWork::Write(snapshot, hold, done));
+    }
+
+    /// Takes a snapshot that frees or replaces value files, unless another one will do so.
+    pub fn collect_garbage(&mut self, writer: &mut Writer, snapshots: &mut RunningSnapshots) {
+        let status = self.shared.core.status();
+        if !status.is_taking_snapshot && !status.snapshot_failed && !writer.is_torn() {
+            self.shared.core.step([Input::SnapshotBegun]);
+            self.begin_snapshot(writer, snapshots);
+        }
+    }
+
+    /// Call it after the writer has restored another state.
+    pub fn restored(&mut self) {
+        self.policy.forget_state(&self.shared.store);
+    }
+
+    fn take_ended(&mut self, writer: &mut Writer) {
+        while let Some(result) = self.awaited.front().map(|oldest| oldest.stubs.try_recv())
+            && !matches!(result, Err(TryRecvError::Empty))
+        {
+            self.end_snapshot(writer, result.as_deref().ok());
+        }
+    }
+
+    fn end_snapshot(&mut self, writer: &mut Writer, stubs: Option<&[Record]>) {
+        self.awaited.pop_front();
+        self.policy.end_snapshot(writer, stubs);
+        self.has_made_room = true;
+    }
+}
