@@ -3,6 +3,7 @@
 mod costs;
 mod failures;
 mod removal;
+mod residency;
 mod states;
 
 use std::io;

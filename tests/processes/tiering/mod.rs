@@ -3,4 +3,5 @@
 pub mod helpers;
 mod known_failures;
 mod monitoring;
+mod limits;
 mod reads;

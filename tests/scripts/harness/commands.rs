@@ -52,7 +52,7 @@ use std::time::Duration;
 use goldenscript::{ArgumentConsumer, Command, Context};
 use nodesync::replica::{Alarm, DiskSpace, Input, Settings};
 use nodesync::service::{Request, RequestHandle};
-use nodesync::types::{Entry, NodeId, Payload, RequestId, TierMemory};
+use nodesync::types::{Entry, Level, MemberChange, NodeId, Payload, RequestId, TierMemory};
 
 use super::Cluster;
 use super::cluster::START;
@@ -160,6 +160,9 @@ impl Cluster {
         self.bytes_max = args.key("bytes_max", 1 << 20)?;
         let members: Vec<NodeId> = (1..=count).map(NodeId).collect();
         let mut settings = Settings::new(NodeId(0), members.clone());
+        if let level @ 1.. = args.key("level", 0_u8)? {
+            settings.members = settings.members.after(&MemberChange::Raise(Level(level))).unwrap();
+        }
         settings.window.messages_max = args.key("window", settings.window.messages_max)?;
         settings.pending_bytes_max = args.key("pending", settings.pending_bytes_max)?;
         settings.memory_max = args.key("memory", settings.memory_max)?;

@@ -1,0 +1,127 @@
+//! `--maxdisk` beside `--maxmemory`: bulk loads, both refusals, eviction, and changes of both.
+
+use std::ops::Range;
+
+use super::helpers::{await_cold, await_info, send_all};
+use crate::common::client::{Resp, ask};
+use crate::common::cluster::{Cluster, Node};
+use crate::common::{SOON, eventually, shared};
+use crate::key_files::await_level;
+
+const AT_MAXDISK: &str = "OOM command not allowed when used disk > 'maxdisk'.";
+const AT_MAXMEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
+
+fn start(size: usize, flags: &[&str]) -> Cluster {
+    let cluster = Cluster::start(size, flags);
+    cluster.nodes.iter().for_each(|node| await_level(node, 9));
+    cluster
+}
+
+fn value(number: usize) -> String {
+    format!("{number}{}", "v".repeat(8_000))
+}
+
+fn fill(node: &Node, numbers: Range<usize>) {
+    send_all(node, numbers.map(|it| format!("SET k{it} {}", value(it))));
+}
+
+#[track_caller]
+fn assert_filled(node: &Node, keys: usize) {
+    let mut client = node.resp();
+    for number in (0..keys).step_by(41) {
+        assert!(client.get(&format!("k{number}")) == Some(value(number)), "k{number}");
+    }
+}
+
+/// Sends the numbered lines until one is refused, and returns the error.
+fn first_error(client: &mut Resp, line: impl Fn(usize) -> String) -> String {
+    let batch = |batch: usize| {
+        let words = |it| line(batch * 20 + it).split(' ').map(String::from).collect::<Vec<_>>();
+        let replies = client.pipeline(&Vec::from_iter((0..20).map(words))).unwrap();
+        replies.iter().find_map(|reply| reply.error().map(String::from))
+    };
+    (0..5_000).find_map(batch).expect("a write is refused")
+}
+
+#[track_caller]
+fn await_resident_below(node: &Node, bytes: u64) {
+    eventually("values leave", SOON, || (node.info_number("resident_bytes") < bytes).then_some(()));
+}
+
+#[test]
+fn a_bulk_load_passes_maxmemory_and_a_member_returns_with_less() {
+    let _machine = shared();
+    let mut cluster = start(3, &["--maxmemory=8mb", "--maxdisk=1gb"]);
+    fill(&cluster.nodes[0], 0..1_500);
+    cluster.nodes[0].kill();
+    fill(&cluster.nodes[1], 1_500..2_000);
+    cluster.nodes[0].flags.retain(|flag| !flag.starts_with("--maxmemory"));
+    cluster.nodes[0].flags.push("--maxmemory=4mb".into());
+    cluster.nodes[0].start();
+    cluster.wait_until_ready();
+    for (node, bytes) in cluster.nodes.iter().zip([4 << 20, 8 << 20, 8 << 20]) {
+        assert_filled(node, 2_000);
+        await_resident_below(node, bytes);
+    }
+}
+
+#[test]
+fn short_writes_to_many_cold_values_are_all_done_in_order() {
+    let _machine = shared();
+    let cluster = start(1, &["--maxmemory=8mb", "--maxdisk=1gb"]);
+    let (node, client) = (&cluster.nodes[0], &mut cluster.nodes[0].resp());
+    send_all(node, (0..40).map(|it| format!("SETRANGE k{it} 499999 x")));
+    let appends = (0..80).map(|it| vec!["APPEND".into(), format!("k{}", it % 40), "y".into()]);
+    for (at, reply) in (0..).zip(client.pipeline(&Vec::from_iter(appends)).unwrap()) {
+        assert_eq!(reply.number(), Some(500_001 + at / 40), "{at}: {reply:?}");
+    }
+    assert!(node.info_number("used_memory_peak") < 14 << 20);
+}
+
+#[test]
+fn the_refusal_names_the_disk_or_the_memory_and_deletions_work() {
+    let _machine = shared();
+    let cluster = start(1, &["--maxmemory=4mb", "--maxdisk=6mb"]);
+    let client = &mut cluster.nodes[0].resp();
+    assert_eq!(first_error(client, |it| format!("SET k{it} {}", value(it))), AT_MAXDISK);
+    eventually("INFO says so", SOON, || (client.info("maxdisk_reached") == "yes").then_some(()));
+    let refused = ask(client, "EVAL redis.call('SET','a','b') 0");
+    assert!(refused.error().is_some_and(|it| it.contains(AT_MAXDISK)), "{refused:?}");
+    assert_eq!(ask(client, "DEL k0").number(), Some(1));
+    assert!(ask(client, "CONFIG SET maxdisk 1gb").is_ok());
+    assert_eq!(first_error(client, |it| format!("SET {it:k<2000} 1")), AT_MAXMEMORY);
+    assert!(client.get("k1") == Some(value(1)));
+    assert!(ask(client, "FLUSHALL").is_ok());
+    eventually("there is room", SOON, || ask(client, "SET a b").is_ok().then_some(()));
+}
+
+#[test]
+fn a_cache_evicts_only_at_maxdisk_or_once_its_keys_fill_the_memory() {
+    let _machine = shared();
+    let cluster = start(1, &["--maxmemory=4mb", "--maxdisk=10mb"]);
+    let node = &cluster.nodes[0];
+    assert!(ask(&mut node.resp(), "CONFIG SET maxmemory-policy allkeys-lru").is_ok());
+    fill(node, 0..900);
+    assert_eq!(node.info_number("evicted_keys"), 0);
+    fill(node, 900..1_600);
+    await_info(node, "evicted_keys", 250);
+    send_all(node, (0..2_500).map(|it| format!("SET {it:k<2000} 1")));
+    await_resident_below(node, 4 << 20);
+}
+
+#[test]
+fn a_full_node_turns_tiering_on_and_off_while_it_runs() {
+    let _machine = shared();
+    let cluster = start(1, &["--maxmemory=4mb"]);
+    let (node, client) = (&cluster.nodes[0], &mut cluster.nodes[0].resp());
+    assert_eq!(first_error(client, |it| format!("RPUSH queue {}", value(it))), AT_MAXMEMORY);
+    assert!(ask(client, "CONFIG SET maxdisk 1gb").is_ok());
+    fill(node, 0..800);
+    await_cold(node, 100);
+    let refused = ask(client, "CONFIG SET maxdisk 0");
+    assert!(refused.error().is_some_and(|it| it.contains("fit into memory")), "{refused:?}");
+    assert!(ask(client, "CONFIG SET maxdisk 0 maxmemory 64mb").is_ok());
+    eventually("all is resident", SOON, || (node.info_number("cold_bytes") == 0).then_some(()));
+    assert_filled(node, 800);
+    assert!(ask(client, "LINDEX queue 50").text() == value(50));
+}
