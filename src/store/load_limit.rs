@@ -70,7 +70,9 @@ impl Batch<'_> {
         for command in Command::decode_all(commands).map_while(Result::ok) {
             self.add_loads(&command, Some(&mut seen), &mut sum);
         }
-        sum
+        // Many writes to one collection meet the same pages again.
+        let whole = seen.iter().map(|record| record.value_weight() as u64).sum();
+        LoadBytes { all: sum.all.min(whole), new: sum.new.min(whole) }
     }
 
     /// `seen` has the records that earlier commands of the transaction have needed.

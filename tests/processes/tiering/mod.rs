@@ -2,6 +2,6 @@
 
 pub mod helpers;
 mod known_failures;
-mod monitoring;
 mod limits;
+mod monitoring;
 mod reads;
