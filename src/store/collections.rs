@@ -17,7 +17,7 @@ use crate::commands::{
     Ran, Records, of_kind, typed,
 };
 use crate::types::{Failure, Outcome, Record};
-use crate::values::{Collection, CollectionRef, Kind, Listed, Object};
+use crate::values::{Collection, CollectionRef, Kind, Listed, Object, cold};
 
 /// True if an edit only removes expired fields. Nothing is written, so the key keeps its version.
 fn is_sweep(edit: &Edit<'_>) -> bool {
@@ -199,7 +199,9 @@ impl Batch<'_> {
         let frequency = store.policies().keeps_frequency().then(|| held.frequency(self.now()));
         self.ledger.remove(&held);
         held = self.resident(held);
+        let rule = slot.is_some().then(cold::forbid_reads);
         let result = held.change_object(|object| change(self, object));
+        drop(rule);
         let event = result.as_ref().ok().and_then(|(event, _)| *event);
         let version = if keeps_version { held.version() } else { self.version() };
         let changed = if event.is_some() { held.changed(version) } else { held };

@@ -12,7 +12,7 @@
 
 use super::apply::Batch;
 use super::map::Map;
-use crate::commands::{Command, Need, Scope};
+use crate::commands::{Command, Need, Scope, SetOperator};
 use crate::types::{KeyType, Outcome, Record};
 use crate::values::ObjectType;
 
@@ -75,12 +75,30 @@ impl Batch<'_> {
         LoadBytes { all: sum.all.min(whole), new: sum.new.min(whole) }
     }
 
+    /// The most elements of each source that a write visits, if its result does not bound them.
+    /// Their pages stay in memory until it ends.
+    fn visited_elements(&self, command: &Command<'_>) -> usize {
+        let (how, keys) = match command {
+            Command::SetAlgebra(it) => (it.how, &it.keys),
+            Command::SortedSetAlgebra(it) => (it.how, &it.keys),
+            Command::Sort(_) => return usize::MAX,
+            _ => return 0,
+        };
+        let mut counts = keys.iter().map(|key| self.live(key).map_or(0, |it| it.element_count()));
+        match how {
+            SetOperator::Union => usize::MAX,
+            SetOperator::Intersection => counts.min().unwrap_or(0),
+            SetOperator::Difference => counts.next().unwrap_or(0),
+        }
+    }
+
     /// `seen` has the records that earlier commands of the transaction have needed.
     fn add_loads(&self, command: &Command<'_>, mut seen: Option<&mut Map>, sum: &mut LoadBytes) {
         // Only one replica runs a read, and nothing may refuse expiry or eviction.
         if !command.is_write() || !matches!(command.scope(), Scope::NamedKeys) {
             return;
         }
+        let mut visited = None;
         command.needs(&mut |key, need| {
             let Some(record) = self.live(key) else { return };
             let is_seen = seen.as_mut().is_some_and(|seen| seen.put(record.clone()).is_some());
@@ -91,8 +109,13 @@ impl Batch<'_> {
                     let loaded = record.clone().loaded();
                     loaded.collection().map_or((0, 0), |held| (edit.loaded_bytes_max(held), 0))
                 }
-                // A scan goes by windows, and its result counts as built.
-                Need::Value | Need::Root | Need::Query(..) => (0, 0),
+                Need::Value => {
+                    let visited = *visited.get_or_insert_with(|| self.visited_elements(command));
+                    let each =
+                        record.clone().loaded().collection().map_or(0, |it| it.bytes_per_load());
+                    (visited.saturating_mul(each).min(record.value_weight()) as u64, 0)
+                }
+                Need::Root | Need::Query(..) => (0, 0),
             };
             let further = bytes.saturating_sub(shared);
             let is_written = record.version() == self.ledger.version;

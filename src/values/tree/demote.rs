@@ -46,14 +46,9 @@ struct Pass<'a> {
 
 impl Pass<'_> {
     fn run(&mut self, tree: &mut Tree) {
-        let Some(mut root) = self.replace(&tree.root, 0..tree.count) else { return };
-        if root.as_cold().is_some() && tree.root.as_cold().is_none() {
-            // The key file may name another block for this page. A branch without a block makes the
-            // garbage collection write the key again before it gives that one up.
-            let only = Child { node: root, count: tree.count, mark: 0 };
-            root = Tracked::new(Node::Branch(vec![only]));
+        if let Some(root) = self.replace(&tree.root, 0..tree.count) {
+            (tree.root, tree.cold_bytes) = (root, self.cold_bytes);
         }
-        (tree.root, tree.cold_bytes) = (root, self.cold_bytes);
     }
 
     /// The node that takes the place of this one, if anything below it leaves the memory.

@@ -151,11 +151,6 @@ impl Tree {
         }
     }
 
-    /// Makes its root count as changed.
-    pub fn forget_block(&mut self) {
-        Tracked::make_mut(&mut self.root);
-    }
-
     /// True if it is partly cold, or unchanged since it was stored. A root that is the root of
     /// `other` too may have got its block there.
     pub fn is_stored_beside(&self, other: &Tree) -> bool {
