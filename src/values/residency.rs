@@ -3,6 +3,9 @@
 //! The expiries of a hash's fields always stay in memory, and so do all rows of a stream but its
 //! entries. Nearly each command asks for them, also under the lock of a slot.
 
+#[cfg(test)]
+mod tests;
+
 use std::io;
 use std::ops::Range;
 
@@ -54,11 +57,6 @@ impl Collection {
 
     /// Loads all cold pages for good. They count as changed, until a snapshot writes them again.
     pub fn promote(&mut self) {
-        if !self.as_ref().is_partly_cold() {
-            return;
-        }
-        // A snapshot may no longer look at the members, and must still notice the change.
-        self.entries.forget_block();
         self.entries.promote();
         if let Some(members) = &mut self.members {
             members.promote();

@@ -1,5 +1,6 @@
 //! Nodes with more data than memory. [`helpers`] starts them, and makes their values cold.
 
+mod collections;
 pub mod helpers;
 mod known_failures;
 mod limits;

@@ -1,0 +1,330 @@
+//! Partly cold collections against the same collections in memory.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize};
+
+use parking_lot::Mutex;
+
+use crate::codec::StreamReader;
+use crate::rng::Rng;
+use crate::values::cold::{self, Address, BlockReader, BlockRef, Unreadable, ValueFile};
+use crate::values::*;
+
+/// One value file in memory.
+#[derive(Default)]
+struct Device {
+    bytes: Mutex<Vec<u8>>,
+    reads: AtomicUsize,
+    loaded_bytes: AtomicI64,
+    is_broken: AtomicBool,
+}
+
+impl BlockReader for Arc<Device> {
+    fn read(&self, address: Address) -> Result<Vec<u8>, String> {
+        self.read_adjacent(&[address]).map(|blocks| blocks.concat()).ok_or_else(|| "broken".into())
+    }
+
+    fn read_adjacent(&self, addresses: &[Address]) -> Option<Vec<Vec<u8>>> {
+        self.reads.fetch_add(1, Relaxed);
+        let block =
+            |it: &Address| self.bytes.lock()[it.offset as usize..][..it.len as usize].into();
+        (!self.is_broken.load(Relaxed)).then(|| addresses.iter().map(block).collect())
+    }
+
+    fn count_loaded(&self, bytes: i64) {
+        self.loaded_bytes.fetch_add(bytes, Relaxed);
+    }
+
+    fn report(&self, _: &Unreadable) {}
+
+    fn count_blocking_read(&self) {}
+}
+
+/// Takes snapshots of pages, and remembers their blocks.
+struct Storage {
+    device: Arc<Device>,
+    file: ValueFile,
+    pages: Vec<(BlockRef, Option<u64>)>,
+}
+
+impl Storage {
+    fn new() -> Storage {
+        let device = Arc::<Device>::default();
+        Storage { file: ValueFile::new(0, Box::new(device.clone())), device, pages: Vec::new() }
+    }
+
+    fn put(&self, content: &[u8]) -> BlockRef {
+        let mut bytes = self.device.bytes.lock();
+        let (offset, len) = (bytes.len() as u32, content.len() as u32);
+        bytes.extend_from_slice(content);
+        let address = Address { offset, len, plain_len: len, checksum: 0 };
+        BlockRef { file: self.file.clone(), address }
+    }
+
+    fn demote(&mut self, collection: &mut Collection, bytes: usize, spares_hot: bool) -> usize {
+        collection.as_ref().show_pages(self);
+        collection.demote(Demotion { stored: self, bytes, seed: bytes as u64, spares_hot })
+    }
+
+    fn cold_copy(&mut self, collection: &Collection) -> Collection {
+        let mut copy = collection.clone();
+        self.demote(&mut copy, usize::MAX, false);
+        copy
+    }
+
+    /// The reads since the last call.
+    fn reads(&self) -> usize {
+        self.device.reads.swap(0, Relaxed)
+    }
+
+    fn loaded_bytes(&self) -> i64 {
+        self.device.loaded_bytes.load(Relaxed)
+    }
+}
+
+impl StoredPages for Storage {
+    fn find(&self, cell: &BlockCell) -> Option<(BlockRef, Option<u64>)> {
+        self.pages.get(cell.get().0.checked_sub(1)? as usize).cloned()
+    }
+}
+
+impl PageSink for Storage {
+    fn bytes(&mut self, _: &[u8]) {}
+
+    fn leaf(&mut self, _: &BlockCell, _: &[u8]) {}
+
+    fn enter(&mut self, _: &BlockCell) -> bool {
+        true
+    }
+
+    fn leave(&mut self, _: &BlockCell) {}
+
+    fn page(&mut self, cell: &BlockCell, page: &dyn ResidentPage) -> bool {
+        if self.find(cell).is_none() {
+            let Some((content, summary)) = page.pack() else { return false };
+            self.pages.push((self.put(&content), Some(summary.digest)));
+            cell.set(BlockId(self.pages.len() as u64));
+        }
+        true
+    }
+
+    fn cold_page(&mut self, _: &ColdPage) {}
+
+    fn wants_index(&self) -> bool {
+        true
+    }
+
+    fn begin_index(&mut self) {}
+}
+
+/// Some names are long, and many begin alike for more bytes than a summary keeps.
+fn name(number: u64) -> Vec<u8> {
+    let len = if number.is_multiple_of(97) { 9_000 } else { number as usize % 5 * 60 };
+    [vec![b'x'; len], number.to_string().into_bytes()].concat()
+}
+
+fn id(number: u64) -> StreamId {
+    StreamId { ms: 1 << 40, seq: number }
+}
+
+fn add(to: &mut Collection, number: u64, value: u64) {
+    let (name, count) = (name(number), to.as_ref().count());
+    match to.kind {
+        Kind::List => to.insert([count, 0, number as usize % (count + 1)][value as usize], &name),
+        Kind::Hash => _ = to.put(Entry::two(&name, &value.to_le_bytes())),
+        Kind::Set => _ = to.put(Entry::one(&name)),
+        Kind::SortedSet => _ = to.set_score(&name, Score::new(value as f64).unwrap()),
+        Kind::Stream => {
+            let step = Step::Add { id: id(number), words: vec![b"field", &name] };
+            to.stream_mut().take(&step, 0);
+        }
+    }
+}
+
+fn filled(kind: Kind, count: u64) -> Collection {
+    let mut collection = Collection::new(kind);
+    (0..count).for_each(|number| add(&mut collection, number, 0));
+    collection
+}
+
+fn change(held: &mut Collection, mut rng: Rng) {
+    let (number, count) = (rng.below(3_000), held.as_ref().count());
+    let start = 2 + rng.below(count as u64 - 2) as usize;
+    let range = start..count.min(start + if rng.chance(1, 30) { count / 4 } else { 2 });
+    let pending = Pending { owner: Some(&[b'c'; 400]), time: 0, count: 1 };
+    match (held.kind, rng.below(6)) {
+        (_, value @ 0..3) => add(held, number, value),
+        (Kind::List, 3) => held.replace(start, &name(number)),
+        (Kind::List, 4) => held.remove_each([start / 2, start].into_iter()),
+        (Kind::List, _) => held.remove_range(range),
+        (Kind::Hash, 3) if held.as_ref().has(&name(number)) => {
+            held.set_deadline(&name(number), Some(number));
+        }
+        (Kind::Set, 3) => _ = held.take_by_hash(&Vec::from_iter(range)),
+        (Kind::Hash | Kind::Set, _) => _ = held.remove(&name(number)),
+        (Kind::SortedSet, 3) => held.remove_ranks(range, &mut |_| {}),
+        (Kind::SortedSet, _) => _ = held.remove_member(&name(number)),
+        (Kind::Stream, 3) => held.stream_mut().set_pending(b"group", id(number), pending),
+        (Kind::Stream, 4) => held.stream_mut().remove_rows(range),
+        (Kind::Stream, _) => _ = held.stream_mut().remove_entry(id(number)),
+    }
+}
+
+fn encoded(collection: &Collection) -> Vec<u8> {
+    Vec::from_iter(collection.as_ref().pieces()).concat()
+}
+
+fn patch(collection: &mut Collection, mut diff: Diff) {
+    let mut is_done = false;
+    while !is_done {
+        let mut steps = Vec::new();
+        is_done = diff.write(&mut steps, 20_000);
+        collection.patch(&steps).unwrap();
+    }
+}
+
+#[test]
+fn no_change_depends_on_residency() {
+    for kind in Kind::ALL {
+        let (mut storage, mut rng, mut plain) = (Storage::new(), Rng::new(1), filled(kind, 2_000));
+        let mut tiered = storage.cold_copy(&plain);
+        for round in 0..20 {
+            let (old, mut patched) = (tiered.clone(), plain.clone());
+            for _ in 0..25 {
+                let seed = rng.bits();
+                change(&mut plain, Rng::new(seed));
+                change(&mut tiered, Rng::new(seed));
+            }
+            storage.demote(&mut tiered, rng.below(400_000) as usize, round % 3 == 0);
+            assert!(tiered == plain && encoded(&tiered) == encoded(&plain), "{kind:?} {round}");
+            if let Some(diff) = Diff::between(old.as_ref(), tiered.as_ref()) {
+                patch(&mut patched, diff);
+                assert!(patched == plain, "patch of {kind:?} in round {round}");
+            }
+        }
+        assert!(tiered.as_ref().is_partly_cold(), "{kind:?}");
+        tiered.promote();
+        assert_eq!((tiered.as_ref().cold_bytes(), storage.loaded_bytes()), (0, 0), "{kind:?}");
+        assert_eq!(cold::without_reads(|| tiered == plain), Some(true), "{kind:?}");
+    }
+}
+
+#[test]
+fn scans_keep_no_page_and_read_many_at_once() {
+    for kind in Kind::ALL {
+        let (mut storage, plain) = (Storage::new(), filled(kind, 6_000));
+        let tiered = storage.cold_copy(&plain);
+        assert!(encoded(&tiered) == encoded(&plain), "{kind:?}");
+        assert!(storage.reads() <= 4, "{kind:?}");
+        let mut expected = plain.as_ref().back_from(5_990).take(5_980);
+        for window in tiered.as_ref().windows(10..5_990, true).growing() {
+            assert!(window.entries().all(|entry| expected.next() == Some(entry)), "{kind:?}");
+        }
+        assert_eq!((expected.next(), storage.loaded_bytes()), (None, 0), "{kind:?}");
+        let (mut copy, diff) = Diff::from_first_entry(tiered.as_ref()).unwrap();
+        patch(&mut copy, diff);
+        assert!(copy == plain && storage.loaded_bytes() < 20_000, "{kind:?}");
+        assert_eq!(cold::within(100_000, || tiered.as_ref().from(0).count()), None, "{kind:?}");
+    }
+}
+
+#[test]
+fn a_backlog_takes_little_memory_and_is_trimmed_unread() {
+    for kind in [Kind::List, Kind::Stream] {
+        let (mut storage, mut plain) = (Storage::new(), filled(kind, 20_000));
+        let mut tiered = storage.cold_copy(&plain);
+        let held = tiered.as_ref();
+        assert!(held.cold_bytes() > held.weight() / 100 * 99, "{kind:?}");
+        assert!(held.slice(5..19_995) == plain.as_ref().slice(5..19_995), "{kind:?}");
+        storage.demote(&mut tiered, usize::MAX, false);
+        storage.reads();
+        for queue in [&mut plain, &mut tiered] {
+            match kind {
+                Kind::List => queue.remove_range(0..15_000),
+                _ => queue.stream_mut().take(&Step::Keep { count: 5_000 }, 0),
+            }
+        }
+        assert!(storage.reads() <= 1 && tiered == plain, "{kind:?}");
+    }
+}
+
+#[test]
+fn a_consumer_finds_its_pages_read_ahead() {
+    let mut storage = Storage::new();
+    let mut list = storage.cold_copy(&filled(Kind::List, 20_000));
+    for number in 0..10_000 {
+        if let Some(ahead) = list.as_ref().read_ahead(0, false) {
+            ahead.run();
+        }
+        assert!(list.as_ref().is_loaded(0..1), "{number}");
+        assert!(storage.loaded_bytes() < 500_000, "{number}");
+        list.remove_range(0..1);
+    }
+}
+
+#[test]
+fn a_page_in_use_survives_one_demotion() {
+    let mut storage = Storage::new();
+    let mut hash = storage.cold_copy(&filled(Kind::Hash, 1_000));
+    for _ in 0..3 {
+        assert!(hash.as_ref().has(&name(1)));
+        assert_eq!(storage.demote(&mut hash, usize::MAX, true), 0);
+    }
+    let loaded = storage.loaded_bytes() as usize;
+    assert_eq!((storage.reads(), hash.as_ref().demotable_bytes(&storage)), (1, loaded));
+    assert_eq!((storage.demote(&mut hash, usize::MAX, true), storage.loaded_bytes()), (loaded, 0));
+}
+
+#[test]
+fn the_groups_of_a_stream_never_need_the_disk() {
+    let (mut storage, mut stream) = (Storage::new(), filled(Kind::Stream, 2_000));
+    let pending = Pending { owner: Some(&[b'c'; 400]), time: 0, count: 1 };
+    for round in 1..20 {
+        storage.demote(&mut stream, usize::MAX, false);
+        let counted = cold::without_reads(|| {
+            let mut stream = stream.stream_mut();
+            (0..round * 10).for_each(|it| stream.set_pending(b"group", id(it), pending));
+            (0..round * 10).for_each(|it| assert!(stream.remove_pending(b"group", id(it))));
+            (stream.as_ref().shapes().rows().len(), stream.as_ref().entries().len() as u64)
+        });
+        assert_eq!(counted, Some((1, 2_100 - round * 100)), "{round}");
+        stream.stream_mut().take(&Step::Keep { count: 2_000 - round * 100 }, 0);
+    }
+}
+
+#[test]
+fn a_failed_read_leaves_the_collection_intact() {
+    let (mut storage, plain) = (Storage::new(), filled(Kind::SortedSet, 500));
+    let tiered = storage.cold_copy(&plain);
+    storage.device.is_broken.store(true, Relaxed);
+    assert!(cold::catch(|| tiered.as_ref().score(&name(1))).is_err());
+    assert!(cold::catch(|| tiered.clone().remove_member(&name(1))).is_err());
+    storage.device.is_broken.store(false, Relaxed);
+    assert!(tiered == plain);
+}
+
+#[test]
+fn a_byte_form_is_read_straight_to_the_disk_and_checked() {
+    for (kind, count) in Kind::ALL.into_iter().zip([25_000, 900, 900, 45_000, 900]) {
+        let (storage, mut plain) = (Storage::new(), filled(kind, count));
+        if kind == Kind::Hash {
+            plain.set_deadline(&name(5), Some(1));
+        }
+        let read = |bytes: &[u8]| {
+            let input = &mut StreamReader::new(bytes);
+            Collection::read_cold(kind, input, &mut |block| Ok(storage.put(block))).unwrap()
+        };
+        let mut bytes = encoded(&plain);
+        let tiered = read(&bytes).unwrap();
+        let held = tiered.as_ref();
+        assert!(tiered == plain && held.cold_bytes() > held.weight() / 4 * 3, "{kind:?}");
+        assert!(kind.is_queue() || (0..900).all(|it| held.has(&name(it))), "{kind:?}");
+        if count == 900 {
+            // The last entry comes twice.
+            let last_len = held.len_of(held.count() - 1..held.count());
+            bytes.extend_from_within(bytes.len() - last_len..);
+            assert!(read(&bytes).is_err(), "{kind:?}");
+        }
+    }
+}
