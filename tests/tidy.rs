@@ -47,7 +47,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("store", "types codec clock rng replica values commands search"),
     ("wal", "types codec clock rng replica platform"),
     ("wire", "types codec clock rng replica"),
-    ("storage", "types codec replica store values wal"),
+    ("storage", "types codec clock replica store values wal"),
     ("archive", "types codec clock rng replica store storage wal tls commands"),
     (
         "service",

@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::sync::Arc;
 
 use crate::store::SnapshotError;
-use crate::types::SnapshotMeta;
+use crate::types::{COLD_LEN_MIN, SnapshotMeta};
 use crate::wal::{Disk, snapshot_name};
 
 /// The sizes by which snapshots are cut into files. Tests and the simulator make them tiny.
@@ -20,6 +20,22 @@ pub struct Limits {
 impl Default for Limits {
     fn default() -> Limits {
         Limits { file_bytes: 64 << 20, lap_bytes_min: 4 << 20 }
+    }
+}
+
+/// The settings of snapshots whose values may leave the memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Tiering {
+    /// A shorter value stays in its key file, and in memory.
+    pub value_len_min: usize,
+    /// The memory for long documents, sketches and strings that change between all snapshots. They
+    /// get no stubs, so that a snapshot writes only their changed pages.
+    pub resident_bytes: u64,
+}
+
+impl Default for Tiering {
+    fn default() -> Tiering {
+        Tiering { value_len_min: COLD_LEN_MIN, resident_bytes: 0 }
     }
 }
 

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use bytes::BufMut;
 
 use super::files::{FileStream, LoadError};
-use super::key_file::{EntryKind, PagedBody};
+use super::key_file::EntryKind;
 use super::manifest::Manifest;
 use super::merge::Merge;
-use super::value_files::{ValueReader, ValueStream};
+use super::value_files::{Directory, LoadMode, ValueReader, ValueStream};
 use crate::codec::put_bytes;
 use crate::store::Snapshot;
-use crate::types::Record;
+use crate::types::{Record, Version};
 
 /// A piece ends once it is this long.
 const PIECE_LEN: usize = 128 << 10;
@@ -36,7 +36,8 @@ impl ImageStream {
     /// `root` stands right after its `manifest`.
     pub fn new(root: FileStream, manifest: &Manifest) -> ImageStream {
         let records_at = root.offset + manifest.records_offset;
-        let values = ValueReader::new(Arc::clone(&root.source), manifest.value_files.clone());
+        let directory = Directory::of_source(Arc::clone(&root.source));
+        let values = ValueReader::new(&directory, &manifest.value_files, LoadMode::AsStored);
         let merge = Some(Merge::new(manifest));
         ImageStream { root, records_at, merge, values, paged: None, records: Vec::new() }
     }
@@ -70,13 +71,18 @@ impl ImageStream {
             } else if let Some(entry) = merge.current().filter(|entry| entry.body_len > 0) {
                 out.extend_from_slice(entry.body_piece(source)?);
             } else if let Some(entry) = merge.next(source)? {
-                if entry.kind == EntryKind::Paged {
-                    let body = entry.paged_body(source)?;
-                    let (key, value) = (entry.key.clone(), self.values.open(&body.root)?);
-                    self.paged = Some(PagedRecord { key, body, value, has_begun: false });
-                } else {
+                if entry.kind == EntryKind::Inline {
                     put_bytes(out, &entry.key);
+                    continue;
                 }
+                let (key, mut buffer) = (entry.key.clone(), Vec::new());
+                let body = entry.apart_body(source, &mut buffer)?;
+                let value = match entry.kind {
+                    EntryKind::Stub => self.values.open_stub(&key, body)?,
+                    _ => self.values.open(body.rest)?,
+                };
+                let (code, version) = (body.code, body.version);
+                self.paged = Some(PagedRecord { key, code, version, value, has_begun: false });
             } else {
                 self.merge = None;
             }
@@ -88,7 +94,8 @@ impl ImageStream {
 /// A record whose value is being copied from its blocks.
 struct PagedRecord {
     key: Vec<u8>,
-    body: PagedBody,
+    code: u8,
+    version: Version,
     value: ValueStream,
     has_begun: bool,
 }
@@ -105,11 +112,11 @@ impl PagedRecord {
             has_more = values.next(&mut self.value, &mut piece)?;
         }
         // An object may pass 4 GiB, so it comes in parts with a head each. A string has one head.
-        let is_object = matches!(Record::object_type_of(self.body.code), Ok(Some(_)));
+        let is_object = matches!(Record::object_type_of(self.code), Ok(Some(_)));
         if is_object || !self.has_begun {
             put_bytes(out, &self.key);
-            out.put_u8(self.body.code | if is_object && has_more { Snapshot::MORE } else { 0 });
-            out.put_u64_le(self.body.version.0);
+            out.put_u8(self.code | if is_object && has_more { Snapshot::MORE } else { 0 });
+            out.put_u64_le(self.version.0);
             out.put_u32_le(if is_object { piece.len() as u32 } else { self.value.len as u32 });
         }
         self.has_begun = true;

@@ -9,7 +9,9 @@
 //! | kind u8, slot u24 | `EntryKind`; the slot is counted through all databases |
 //! | length of the key u32, length of the body u32 | |
 //! | key | its stored name |
-//! | body | code u8 and version u64; value and expiry as in an image, or a root (`value_files`) |
+//! | body | code u8 and version u64; value and expiry as in an image, a root or a stub |
+//!
+//! `value_files` describes roots and stubs.
 
 use std::io;
 use std::mem;
@@ -48,17 +50,22 @@ pub(super) enum EntryKind {
     Inline,
     /// The body is the code and the version of the record, and the root of its pages.
     Paged,
+    /// The body is the code and the version of the record, and its stub.
+    Stub,
 }
 
 impl EntryKind {
-    const ALL: [EntryKind; 3] = [EntryKind::Removed, EntryKind::Inline, EntryKind::Paged];
+    const ALL: [EntryKind; 4] =
+        [EntryKind::Removed, EntryKind::Inline, EntryKind::Paged, EntryKind::Stub];
 }
 
-/// The body of an entry of the kind [`EntryKind::Paged`].
-pub(super) struct PagedBody {
+/// The body of an entry whose value lies in value files.
+#[derive(Clone, Copy)]
+pub struct ApartBody<'a> {
     pub code: u8,
     pub version: Version,
-    pub root: Vec<u8>,
+    /// The root or the stub.
+    pub rest: &'a [u8],
 }
 
 fn checksum(offset: u64, content: &[u8]) -> [u8; CHECKSUM_LEN] {
@@ -113,9 +120,15 @@ impl<'a> KeyFileWriter<'a> {
     }
 
     /// Writes a record whose value lies in value files.
-    pub fn put_paged(&mut self, slot: u32, record: &Record, root: &[u8]) -> io::Result<()> {
-        self.begin_record(EntryKind::Paged, slot, record, root.len())?;
-        self.put(root)
+    pub fn put_apart(
+        &mut self,
+        kind: EntryKind,
+        slot: u32,
+        record: &Record,
+        rest: &[u8],
+    ) -> io::Result<()> {
+        self.begin_record(kind, slot, record, rest.len())?;
+        self.put(rest)
     }
 
     /// Makes the last file durable, and returns all files.
@@ -290,18 +303,20 @@ impl KeyFileReader {
         Ok(&self.block[self.at - len..self.at])
     }
 
-    /// Reads the body of a paged record.
-    pub fn paged_body(&mut self, source: &dyn FileSource) -> Result<PagedBody, LoadError> {
+    /// Reads a body with a root or a stub into an empty buffer.
+    pub fn apart_body<'b>(
+        &mut self,
+        source: &dyn FileSource,
+        body: &'b mut Vec<u8>,
+    ) -> Result<ApartBody<'b>, LoadError> {
         if self.body_len < RECORD_HEAD_LEN {
             return Err(self.corrupt("length of a record"));
         }
-        let mut body = Vec::new();
         while self.body_len > 0 {
             body.extend_from_slice(self.body_piece(source)?);
         }
-        let root = body.split_off(RECORD_HEAD_LEN);
-        let mut head = &body[..];
-        Ok(PagedBody { code: head.get_u8(), version: Version(head.get_u64_le()), root })
+        let (mut head, rest) = body.split_at(RECORD_HEAD_LEN);
+        Ok(ApartBody { code: head.get_u8(), version: Version(head.get_u64_le()), rest })
     }
 
     /// The error for damage in the current block.

@@ -3,7 +3,7 @@
 //! ```text
 //! snapshot-<index>-<term>.image   the root file of a snapshot: its image, or a manifest
 //! snapshot-<index>-<hash>.keys    a key file, written by the snapshot of that index
-//! snapshot-<index>-<hash>.values  a value file, with pages of large values
+//! snapshot-<index>-<hash>.values  a value file, with pages of large values, and cold values
 //! *.part                          unfinished; removed at the next start
 //! ```
 //! An *image* is the whole state in one stream (`store/snapshot`). Backups and peers always get
@@ -15,15 +15,17 @@
 //! | write a snapshot | [`Snapshots::write`] |
 //! | load one at a start, or from any [`FileSource`] | [`Snapshots::resume`]; [`load`], [`visit`] |
 //! | send or receive one as an image | [`OutgoingSnapshot`], [`IncomingSnapshot`] |
+//! | take in a peer's | [`Snapshots::accept`], [`Snapshots::import`] |
+//! | keep values on disk | [`Snapshots::set_tiering`], [`Snapshots::take_stubs`] |
 //! | list its files, and keep them | [`Snapshots::pin`] |
 //! | delete | [`Snapshots::remove_older`] |
 //!
 //! # Rules
 //! - A file gets its name only when it is whole and durable, and the root file gets it last.
 //! - A root file goes only after the log's record of a later snapshot is durable. Any other file
-//!   goes only when no root file and no pin names it.
+//!   goes only when no root file, no pin and no cold value names it.
 //! - Every load verifies the counts and the digest of the state.
-//! - In any doubt about the previous snapshot, the next one writes all records.
+//! - In any doubt about the previous snapshot, the next one writes all keys and resident pages.
 
 mod files;
 mod image;
@@ -36,13 +38,15 @@ mod read;
 mod snapshots;
 #[cfg(test)]
 mod tests;
+mod tiering;
 mod transfer;
 mod value_files;
 mod write;
 
-pub use files::{FileSource, Limits, LoadError, StoredFile};
+pub use files::{FileSource, Limits, LoadError, StoredFile, Tiering};
 pub use part::{Pace, SnapshotReader, SnapshotWriter};
 pub use pin::Pinned;
-pub use read::{Pieces, ReadAhead, load, visit};
+pub use read::{Pieces, ReadAhead, load, load_spilling, visit};
 pub use snapshots::Snapshots;
 pub use transfer::{IncomingSnapshot, OutgoingSnapshot};
+pub use value_files::ReadCounters;

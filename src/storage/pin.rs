@@ -3,13 +3,13 @@
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::files::{FileSource, FileStream, LoadError, StoredFile, read_exact};
 use super::manifest::Manifest;
+use super::value_files::Directory;
 use crate::store::Snapshot;
 use crate::types::SnapshotMeta;
 use crate::wal::{Disk, data_file_hash, snapshot_name};
@@ -22,15 +22,14 @@ pub struct Pinned {
     meta: SnapshotMeta,
     files: Vec<StoredFile>,
     source: Arc<dyn FileSource>,
-    /// The flag of the directory.
-    is_damaged: Arc<AtomicBool>,
+    directory: Arc<Directory>,
 }
 
 impl Pinned {
     pub(super) fn open<D: Disk + 'static>(
         disk: &Arc<D>,
         meta: SnapshotMeta,
-        is_damaged: &Arc<AtomicBool>,
+        directory: &Arc<Directory>,
     ) -> io::Result<Pinned> {
         let name = snapshot_name(meta);
         let file = disk.open_to_read(&name)?;
@@ -39,7 +38,7 @@ impl Pinned {
             Arc::new(OpenRoot { disk: Arc::clone(disk), name, file: Mutex::new(file) });
         let manifest = Manifest::read(&mut FileStream::root(Arc::clone(&source), meta))?;
         let files = manifest.unwrap_or_default().files().cloned().chain([root]).collect();
-        Ok(Pinned { meta, files, source, is_damaged: Arc::clone(is_damaged) })
+        Ok(Pinned { meta, files, source, directory: Arc::clone(directory) })
     }
 
     /// The snapshot's index and term.
@@ -56,12 +55,12 @@ impl Pinned {
     ///
     /// # Errors
     /// The disk's, or `InvalidData` with the name of the file. If the file is damaged or missing,
-    /// the next snapshot builds on no older one.
+    /// the next snapshots replace it.
     pub fn verify(&self, file: &StoredFile) -> io::Result<()> {
         self.check(file).map_err(io::Error::from).inspect_err(|error| {
-            let is_lost = matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::NotFound);
-            // Relaxed: no other memory depends on it.
-            self.is_damaged.fetch_or(is_lost, Ordering::Relaxed);
+            if matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::NotFound) {
+                self.directory.condemn(&file.name);
+            }
         })
     }
 

@@ -1,19 +1,21 @@
 //! Loads a snapshot from its files, and verifies its counts and its digest.
 
-use std::io;
+use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
 use bytes::Buf;
 
 use super::files::{FileSource, FileStream, LoadError};
-use super::key_file::{EntryKind, RECORD_HEAD_LEN};
+use super::key_file::{ApartBody, EntryKind, RECORD_HEAD_LEN};
 use super::manifest::Manifest;
 use super::merge::Merge;
-use super::value_files::ValueReader;
+use super::value_files::{Directory, LoadMode, ValueReader};
 use super::write::Previous;
 use crate::codec::{Malformed, StreamReader, put_bytes};
 use crate::store::{Snapshot, SnapshotBuilder, SnapshotError, Summary};
-use crate::types::{Record, SnapshotMeta, Version};
+use crate::types::{Record, SnapshotMeta, Spill, Version};
+use crate::values::cold;
+use crate::wal::snapshot_name;
 
 /// A piece of merged entries ends once it is this long.
 const PIECE_LEN: usize = 128 << 10;
@@ -24,32 +26,59 @@ pub type Pieces = Box<dyn FnMut() -> Result<Vec<u8>, LoadError> + Send>;
 /// Moves that work to another thread. `Ok` leaves it on the thread that builds the records.
 pub type ReadAhead = fn(Pieces) -> io::Result<Pieces>;
 
-/// Loads the snapshot of this index and term.
+/// Loads the snapshot of this index and term. Values that were written with tiering stay on disk,
+/// and keep `source` alive.
 pub fn load(source: Arc<dyn FileSource>, meta: SnapshotMeta) -> Result<Snapshot, LoadError> {
-    Ok(read(source, meta, SnapshotBuilder::default(), Ok)?.0)
+    let builder = SnapshotBuilder::default();
+    Ok(read(&Directory::of_source(source), meta, LoadMode::AsStored, builder, Ok)?.0)
 }
 
-/// Verifies a snapshot like [`load`], but shows each record to `see` instead of keeping it. If
-/// `see` returns false, the result is an error.
+/// Loads a snapshot like [`load`], and gives the values that would take memory to `spill`.
+pub fn load_spilling(
+    source: Arc<dyn FileSource>,
+    meta: SnapshotMeta,
+    spill: Arc<dyn Spill>,
+) -> Result<Snapshot, LoadError> {
+    let builder = SnapshotBuilder::default().spilling(spill);
+    Ok(read(&Directory::of_source(source), meta, LoadMode::Cold, builder, Ok)?.0)
+}
+
+/// Verifies a snapshot with all its blocks, and shows each record to `see` instead of keeping it.
+/// No record is a stub, but pages may be cold. If `see` returns false, the result is an error.
 pub fn visit(
     source: Arc<dyn FileSource>,
     meta: SnapshotMeta,
     see: &mut dyn FnMut(&Record) -> bool,
 ) -> Result<Summary, LoadError> {
-    Ok(read(source, meta, SnapshotBuilder::that_shows(see), Ok)?.0.summary())
+    let builder = SnapshotBuilder::that_shows(see);
+    Ok(read(&Directory::of_source(source), meta, LoadMode::Verify, builder, Ok)?.0.summary())
 }
 
 /// Reads a snapshot. Unless it is an image, the next one can build on its files.
 pub(super) fn read(
-    source: Arc<dyn FileSource>,
+    directory: &Directory,
     meta: SnapshotMeta,
+    mode: LoadMode,
+    builder: SnapshotBuilder<'_>,
+    read_ahead: ReadAhead,
+) -> Result<(Snapshot, Option<Previous>), LoadError> {
+    cold::catch(|| read_files(directory, meta, mode, builder, read_ahead)).map_err(|failure| {
+        LoadError::of(&snapshot_name(meta), io::Error::new(ErrorKind::InvalidData, failure))
+    })?
+}
+
+fn read_files(
+    directory: &Directory,
+    meta: SnapshotMeta,
+    mode: LoadMode,
     mut builder: SnapshotBuilder<'_>,
     read_ahead: ReadAhead,
 ) -> Result<(Snapshot, Option<Previous>), LoadError> {
+    let source = Arc::clone(&directory.source);
     let mut root = FileStream::root(Arc::clone(&source), meta);
-    let mut previous = None;
+    let mut files = None;
     if let Some(manifest) = Manifest::read(&mut root)? {
-        let mut values = ValueReader::new(Arc::clone(&source), manifest.value_files.clone());
+        let mut values = ValueReader::new(directory, &manifest.value_files, mode);
         let mut merge = Merge::new(&manifest);
         let pieces = read_ahead(Box::new(move || next_piece(&mut merge, &*source)));
         let mut pieces = pieces.map_err(|error| LoadError::of(&root.name, error))?;
@@ -61,17 +90,23 @@ pub(super) fn read(
         StreamReader::over(refill, |input| {
             push_all(input, &mut values, &mut builder, &root.name)
         })??;
-        previous = Some(Previous { meta, manifest, values: values.into_files() });
+        files = Some((manifest, values));
     }
     let start = root.offset;
-    match builder.finish(&mut root) {
-        Ok(snapshot) if snapshot.meta() == meta => Ok((snapshot, previous)),
+    let snapshot = match builder.finish(&mut root) {
+        Ok(snapshot) if snapshot.meta() == meta => Ok(snapshot),
         Ok(_) => Err(LoadError::corrupt(&root.name, start, "it holds another snapshot")),
         Err(SnapshotError::Corrupt { offset, what }) => {
             Err(LoadError::corrupt(&root.name, start + offset, what))
         }
         Err(error) => Err(LoadError::of(&root.name, error)),
-    }
+    }?;
+    let data_bytes = snapshot.stats().memory();
+    let previous = files.map(|(manifest, values)| {
+        let is_outdated = values.has_converted;
+        Previous { meta, manifest, values: values.into_files(data_bytes), is_outdated }
+    });
+    Ok((snapshot, previous))
 }
 
 /// Copies the next merged entries: kind u8, key and body behind their lengths u32.
@@ -99,18 +134,28 @@ fn push_all(
     root_name: &str,
 ) -> Result<(), LoadError> {
     let corrupt = |Malformed(what)| LoadError::corrupt(root_name, 0, what);
-    let mut key = Vec::new();
+    let (mut key, spill) = (Vec::new(), builder.spill());
     while !input.has_ended() {
-        let is_paged = input.u8("kind of an entry").map_err(corrupt)? == EntryKind::Paged as u8;
+        let kind = input.u8("kind of an entry").map_err(corrupt)?;
         input.bytes("key").map_err(corrupt)?.clone_into(&mut key);
         let mut head = input.take(size_of::<u32>() + RECORD_HEAD_LEN, "record").map_err(corrupt)?;
         let len = (head.get_u32_le() as usize).saturating_sub(RECORD_HEAD_LEN);
         let (code, version) = (head.get_u8(), Version(head.get_u64_le()));
-        let record = if is_paged {
-            values.load(version, &key, code, input.take(len, "root").map_err(corrupt)?)?
-        } else {
+        let is_paged = kind == EntryKind::Paged as u8;
+        let mut record = if kind == EntryKind::Inline as u8 {
             Record::read_value(version, &key, code, input).map_err(corrupt)?
+        } else {
+            let body = ApartBody { code, version, rest: input.take(len, "root").map_err(corrupt)? };
+            if is_paged { values.load(&key, body)? } else { values.load_stub(&key, body)? }
         };
+        // The pages of a collection have their blocks already.
+        if let Some(spill) = &spill
+            && !record.is_stub()
+            && (!is_paged || record.collection().is_none())
+        {
+            record = spill.spill(&record).map_err(|error| LoadError::of(root_name, error))?;
+            values.has_converted |= record.is_cold();
+        }
         builder.push(record).map_err(corrupt)?;
     }
     Ok(())

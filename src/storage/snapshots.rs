@@ -1,7 +1,7 @@
 //! The snapshots in a node's directory: which form a new one takes, and when a file may go.
 
 use std::io::{self, ErrorKind, Write};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
@@ -10,9 +10,11 @@ use super::files::{Limits, LoadError};
 use super::part::{Output, Pace, SnapshotWriter};
 use super::pin::Pinned;
 use super::read::{ReadAhead, read};
+use super::value_files::{Context, Directory, LoadMode, SpillFiles};
 use super::write::{Previous, data_bytes, write_records};
 use crate::store::{Snapshot, SnapshotBuilder};
-use crate::types::{Index, Level, NodeId, SnapshotMeta};
+use crate::types::{Index, Level, NodeId, Record, SnapshotMeta};
+use crate::values::cold;
 use crate::wal::{
     Disk, FileDisk, PLACEHOLDER, UnlinkedFile, is_data_file, is_temporary, snapshot_name,
     snapshot_of,
@@ -25,16 +27,18 @@ const PLACEHOLDER_PART: u64 = 64;
 const PLACEHOLDER_BYTES_MAX: u64 = 2 << 20;
 
 /// The snapshots in a node's directory.
-pub struct Snapshots<D> {
+pub struct Snapshots<D: Disk> {
     pub(super) disk: Arc<D>,
-    limits: Limits,
+    pub(super) limits: Limits,
     /// Numbers the files that come from peers, and those for backups.
     next_part: AtomicU64,
     /// Locked while files are written or removed: no root file names a new file yet. This lock
     /// comes before that of `pins`.
-    previous: Mutex<Option<Previous>>,
-    /// True if a reader has failed at a file, on which no new snapshot may build then.
-    pub(super) is_damaged: Arc<AtomicBool>,
+    pub(super) previous: Mutex<Option<Previous>>,
+    pub(super) directory: Arc<Directory>,
+    pub(super) spill: Arc<SpillFiles<D>>,
+    /// The stubs of the latest snapshot, until the store takes them.
+    pub(super) stubs: Mutex<Vec<Record>>,
     pins: Mutex<Pins>,
 }
 
@@ -85,23 +89,45 @@ impl<D: Disk + 'static> Snapshots<D> {
 
     /// The snapshots on `disk`, of which new ones are cut by other limits than a server's.
     pub fn with_limits(disk: Arc<D>, limits: Limits) -> Snapshots<D> {
-        let (next_part, previous, is_damaged, pins) = Default::default();
-        Snapshots { disk, limits, next_part, previous, is_damaged, pins }
+        let (next_part, previous, stubs, pins) = Default::default();
+        let directory = Arc::new(Directory::on_disk(&disk));
+        let spill = SpillFiles::new(Arc::clone(&disk), Arc::clone(&directory), limits.file_bytes);
+        let spill = Arc::new(spill);
+        Snapshots { disk, limits, next_part, previous, directory, spill, stubs, pins }
     }
 
     /// Loads the snapshot with which a node starts. The next one builds on its files, if the store
     /// [notes its changes](crate::store::Writer::note_changed_keys).
+    ///
+    /// With tiering all values stay on disk, or go there. Without it all are loaded.
     pub fn resume(&self, meta: SnapshotMeta, ahead: ReadAhead) -> Result<Snapshot, LoadError> {
-        let (snapshot, previous) =
-            read(self.disk.clone(), meta, SnapshotBuilder::default(), ahead)?;
+        let is_tiered = self.directory.tiering.lock().is_some();
+        let mode = if is_tiered { LoadMode::Cold } else { LoadMode::Resident };
+        let (snapshot, mut previous) = read(&self.directory, meta, mode, self.builder(), ahead)?;
+        // A start removes unfinished files next.
+        self.spill.end_file().map_err(|error| LoadError::of(&snapshot_name(meta), error))?;
+        // Relaxed, here and below: no other memory depends on it.
+        self.directory.must_start_over.store(false, Ordering::Relaxed);
+        if let Some(previous) = &mut previous {
+            previous.values.publish(&self.directory);
+            self.look_for_files(previous);
+        }
         *self.previous.lock() = previous;
         Ok(snapshot)
+    }
+
+    /// A builder that spills its values if tiering is on.
+    pub(super) fn builder(&self) -> SnapshotBuilder<'static> {
+        let builder = SnapshotBuilder::default();
+        let is_tiered = self.directory.tiering.lock().is_some();
+        if is_tiered { builder.spilling(self.spill.clone()) } else { builder }
     }
 
     /// Makes a snapshot of this node's own state durable. Returns the bytes that it has written.
     ///
     /// # Errors
-    /// Those of the disk and of `pace`. Older snapshots stay whole, and the next one is complete.
+    /// Those of the disk and of `pace`. `InvalidData` if a cold value must be copied and cannot be
+    /// read. Older snapshots stay whole, and the next one writes all keys.
     pub fn write(&self, snapshot: Snapshot, pace: Pace<'_>) -> io::Result<u64> {
         let written = self.write_files(snapshot, pace);
         if written.is_err() {
@@ -113,38 +139,61 @@ impl<D: Disk + 'static> Snapshots<D> {
 
     fn write_files(&self, mut snapshot: Snapshot, pace: Pace<'_>) -> io::Result<u64> {
         let (mut latest, meta) = (self.previous.lock(), snapshot.meta());
-        // Relaxed: no other memory depends on it.
-        let is_damaged = self.is_damaged.swap(false, Ordering::Relaxed);
-        let previous = latest.take().filter(|it| !is_damaged && self.has_files_of(it));
+        if let Some(previous) = &*latest {
+            self.look_for_files(previous);
+        }
+        // Under one lock, because a change of the setting raises the flag.
+        let (tiering, starts_over) = {
+            let tiering = self.directory.tiering.lock();
+            (*tiering, self.directory.must_start_over.swap(false, Ordering::Relaxed))
+        };
+        let previous = latest.take().filter(|it| !starts_over && !it.is_outdated);
+        self.spill.end_file()?;
         let (files, bytes) = Default::default();
         let output = Output { disk: &self.disk, index: meta.index, pace, files, bytes };
         let mut root = output.begin()?;
         let mut written = None;
-        if self.wants_key_files(&snapshot) {
-            let records = write_records(&mut snapshot, previous, &output, self.limits)?;
+        if self.wants_key_files(&snapshot, tiering.is_some()) {
+            let context = Context {
+                directory: &self.directory,
+                data_bytes: snapshot.stats().memory(),
+                file_bytes: self.limits.file_bytes,
+                free_bytes: self.disk.free_bytes().unwrap_or(u64::MAX),
+            };
+            let records =
+                write_records(&mut snapshot, previous, &output, self.limits, context, tiering)?;
             root.write_all(&written.insert(records).manifest.encode())?;
         }
-        snapshot.write(&mut root)?;
+        let rest = cold::catch(|| snapshot.write(&mut root));
+        rest.map_err(|failure| io::Error::new(ErrorKind::InvalidData, failure))??;
         self.finish(root.part, meta)?;
+        let mut none = Previous::default();
+        let values = &mut written.as_mut().unwrap_or(&mut none).values;
+        values.publish(&self.directory);
+        *self.stubs.lock() = values.new_stubs().to_vec();
         *latest = written;
         Ok(output.bytes.get())
     }
 
-    fn wants_key_files(&self, snapshot: &Snapshot) -> bool {
+    fn wants_key_files(&self, snapshot: &Snapshot, is_tiered: bool) -> bool {
         // Key files hold dead bytes too, which must never take the reserve for a whole snapshot
         // (`replica/disk_space.rs`). An image frees them all.
         let needed = 2 * snapshot.stats().memory_with_tombstones() + self.limits.file_bytes;
+        let pays = data_bytes(snapshot) >= self.limits.lap_bytes_min
+            && self.disk.free_bytes().is_none_or(|free| free >= needed);
+        // An image would read all cold values, and free none of their files.
         snapshot.level() >= Level::KEY_FILES
-            && data_bytes(snapshot) >= self.limits.lap_bytes_min
-            && self.disk.free_bytes().is_none_or(|free| free >= needed)
+            && (pays || is_tiered || self.directory.has(&|_, has_users| has_users))
     }
 
-    /// False if a snapshot from a peer has replaced the files, or somebody has removed or cut one.
-    fn has_files_of(&self, previous: &Previous) -> bool {
-        previous.manifest.files().all(|file| {
+    /// Notices if a peer's snapshot has replaced the files, or somebody has removed or cut one.
+    fn look_for_files(&self, previous: &Previous) {
+        for file in previous.manifest.files() {
             let len = self.disk.open_to_read(&file.name).and_then(|open| self.disk.len(&open));
-            len.is_ok_and(|len| len == file.len)
-        })
+            if !len.is_ok_and(|len| len == file.len) {
+                self.directory.report_missing(&file.name);
+            }
+        }
     }
 
     /// Begins the file for the rest of a backup that must leave the memory. It is never finished.
@@ -213,7 +262,7 @@ impl<D: Disk + 'static> Snapshots<D> {
         if pins.leaving.contains(&meta) {
             return Err(ErrorKind::NotFound.into());
         }
-        let pinned = Arc::new(Pinned::open(&self.disk, meta, &self.is_damaged)?);
+        let pinned = Arc::new(Pinned::open(&self.disk, meta, &self.directory)?);
         pins.held.push(Arc::downgrade(&pinned));
         Ok(pinned)
     }
@@ -249,13 +298,16 @@ impl<D: Disk + 'static> Snapshots<D> {
         self.remove(&|other| other.index <= last && other != kept)
     }
 
-    /// Removes the files that only pins have kept, once these are dropped. Call it now and then.
+    /// Removes the files that only pins or cold values have kept, once these are dropped. Call it
+    /// now and then.
     ///
     /// # Errors
     /// The disk's.
     pub fn remove_unpinned(&self) -> io::Result<()> {
         let has_dropped = self.pins.lock().held.iter().any(|pin| pin.strong_count() == 0);
-        if has_dropped { self.remove(&|_| false) } else { Ok(()) }
+        self.spill.release_if_unused();
+        let has_unused = self.directory.has(&|file, has_users| !has_users && !file.is_named);
+        if has_dropped || has_unused { self.remove(&|_| false) } else { Ok(()) }
     }
 
     /// Removes the obsolete root files that no pin holds, and then the files that nothing names.
@@ -277,24 +329,31 @@ impl<D: Disk + 'static> Snapshots<D> {
         kept: &[SnapshotMeta],
         mut users: Vec<Arc<Pinned>>,
     ) -> io::Result<()> {
-        let mut is_unnamed: Vec<bool> = names.iter().map(|name| is_data_file(name)).collect();
-        if !is_unnamed.contains(&true) {
+        let mut is_kept: Vec<bool> = names.iter().map(|name| !is_data_file(name)).collect();
+        if !is_kept.contains(&false) && !self.directory.has(&|_, _| true) {
             return Ok(());
         }
         for meta in kept {
-            match Pinned::open(&self.disk, *meta, &self.is_damaged) {
+            match Pinned::open(&self.disk, *meta, &self.directory) {
                 Ok(user) => users.push(Arc::new(user)),
                 // A damaged manifest may name any file. A later snapshot makes it obsolete.
                 Err(error) if error.kind() == ErrorKind::InvalidData => return Ok(()),
                 Err(error) => return Err(error),
             }
         }
-        for file in users.iter().flat_map(|user| user.files()) {
-            if let Ok(at) = names.binary_search(&file.name) {
-                is_unnamed[at] = false;
+        // A manifest may name a file that is missing.
+        let mut named: Vec<String> =
+            users.iter().flat_map(|user| user.files()).map(|file| file.name.clone()).collect();
+        named.sort();
+        let is_named = |name: &str| named.binary_search_by(|it| it.as_str().cmp(name)).is_ok();
+        let (used, forgotten) = self.directory.forget_unused(&is_named);
+        // Two files with the same content have one name, so a user of either keeps it.
+        for (list, stays) in [(&forgotten, false), (&used, true), (&named, true)] {
+            for at in list.iter().filter_map(|name| names.binary_search(name).ok()) {
+                is_kept[at] = stays;
             }
         }
-        let mut unnamed = names.iter().zip(is_unnamed).filter(|(_, is_unnamed)| *is_unnamed);
+        let mut unnamed = names.iter().zip(is_kept).filter(|(_, is_kept)| !is_kept);
         unnamed.try_for_each(|(name, _)| self.disk.unlink(name).map(UnlinkedFile::free))
     }
 }

@@ -1,18 +1,20 @@
 //! A snapshot on its way between two nodes, as an image in chunks.
 
 use std::fmt;
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::mem;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::files::{FileStream, LoadError};
 use super::image::ImageStream;
 use super::manifest::Manifest;
-use super::part::SnapshotWriter;
+use super::part::{Pace, SnapshotWriter};
 use super::snapshots::Snapshots;
+use super::value_files::Directory;
 use crate::replica::Chunk;
-use crate::types::{NodeId, SnapshotMeta, Term};
+use crate::store::{Snapshot, SnapshotError};
+use crate::types::{Level, NodeId, Record, SnapshotMeta, Term};
+use crate::values::cold;
 use crate::wal::{Disk, snapshot_name};
 
 /// A snapshot on its way to a peer. It stays readable after newer ones have replaced it.
@@ -27,7 +29,7 @@ pub struct OutgoingSnapshot<D: Disk> {
 
 enum Source<D: Disk> {
     File(Arc<D>, D::File),
-    Merged { image: Box<ImageStream>, ahead: Vec<u8>, is_damaged: Arc<AtomicBool> },
+    Merged { image: Box<ImageStream>, ahead: Vec<u8>, directory: Arc<Directory> },
     Failed(LoadError),
 }
 
@@ -49,8 +51,8 @@ impl<D: Disk + 'static> Snapshots<D> {
                 let mut root = FileStream::root(pinned, meta);
                 if let Some(manifest) = Manifest::read(&mut root)? {
                     let image = Box::new(ImageStream::new(root, &manifest));
-                    let is_damaged = Arc::clone(&self.is_damaged);
-                    source = Source::Merged { image, ahead: Vec::new(), is_damaged };
+                    let directory = Arc::clone(&self.directory);
+                    source = Source::Merged { image, ahead: Vec::new(), directory };
                     total += manifest.data_bytes;
                 }
             }
@@ -59,6 +61,67 @@ impl<D: Disk + 'static> Snapshots<D> {
             Err(error) => return Err(error),
         }
         Ok(OutgoingSnapshot { source, meta, offset: 0, total, chunk_bytes })
+    }
+
+    /// Verifies a whole image from a peer, and makes it durable. With tiering its values are cold.
+    ///
+    /// # Errors
+    /// Those of the disk and of `pace`; `Corrupt` unless it is a sound image of this snapshot.
+    pub fn accept(
+        &self,
+        image: SnapshotWriter<D>,
+        meta: SnapshotMeta,
+        pace: Pace<'_>,
+    ) -> Result<Snapshot, SnapshotError> {
+        let snapshot = self.build(&mut image.read()?, Vec::new(), meta)?;
+        let is_tiered = self.directory.tiering.lock().is_some();
+        if is_tiered && snapshot.level() >= Level::KEY_FILES {
+            drop(image);
+            self.write_received(&snapshot, pace)?;
+        } else {
+            self.finish(image, meta)?;
+        }
+        Ok(snapshot)
+    }
+
+    /// Verifies and stores a snapshot whose image lacks the records in `kept`. These are in the
+    /// order of slots and keys, and their cold values are neither read nor copied.
+    ///
+    /// # Errors
+    /// Those of [`Snapshots::accept`].
+    pub fn import(
+        &self,
+        image: &mut dyn Read,
+        kept: Vec<Record>,
+        meta: SnapshotMeta,
+        pace: Pace<'_>,
+    ) -> Result<Snapshot, SnapshotError> {
+        let snapshot = self.build(image, kept, meta)?;
+        self.write_received(&snapshot, pace)?;
+        Ok(snapshot)
+    }
+
+    fn build(
+        &self,
+        image: &mut dyn Read,
+        kept: Vec<Record>,
+        meta: SnapshotMeta,
+    ) -> Result<Snapshot, SnapshotError> {
+        let corrupt = |what| SnapshotError::Corrupt { offset: 0, what };
+        let built = cold::catch(|| self.builder().merging(kept).finish(image));
+        let snapshot = built.map_err(|_| corrupt("a spilled block cannot be read back"))??;
+        // The snapshot is sound in itself. It must also be the one that the peer has announced.
+        if snapshot.meta() == meta { Ok(snapshot) } else { Err(corrupt("it is another snapshot")) }
+    }
+
+    fn write_received(&self, snapshot: &Snapshot, pace: Pace<'_>) -> io::Result<()> {
+        self.write(snapshot.clone(), pace)?;
+        // The replica may not install it, and the store may be at the same index with other blocks.
+        if let Some(written) = &mut *self.previous.lock() {
+            written.is_outdated = true;
+        }
+        self.stubs.lock().clear();
+        Ok(())
     }
 }
 
@@ -84,7 +147,7 @@ impl<D: Disk> OutgoingSnapshot<D> {
                 data.truncate(len);
                 data
             }
-            Source::Merged { image, ahead, is_damaged } => {
+            Source::Merged { image, ahead, directory } => {
                 let mut has_more = Ok(true);
                 while matches!(has_more, Ok(true)) && ahead.len() as u64 <= chunk_bytes {
                     has_more = image.next(ahead);
@@ -94,8 +157,7 @@ impl<D: Disk> OutgoingSnapshot<D> {
                     Ok(true) => self.total.max(known),
                     Ok(false) => known,
                     Err(error) => {
-                        // Relaxed: no other memory depends on it.
-                        is_damaged.store(true, Ordering::Relaxed);
+                        directory.condemn(&error.file);
                         self.source = Source::Failed(error);
                         return Ok(None);
                     }
@@ -112,7 +174,7 @@ impl<D: Disk> OutgoingSnapshot<D> {
     }
 
     /// The unreadable file at which the chunks have ended. The peer never installs them, so the
-    /// replica takes a new snapshot, and that one builds on no older file.
+    /// replica takes a new snapshot, and that one replaces the file.
     pub fn failure(&self) -> Option<&LoadError> {
         if let Source::Failed(error) = &self.source { Some(error) } else { None }
     }

@@ -7,11 +7,11 @@
 use std::io;
 use std::ops::Range;
 
-use super::files::{FileSink, Limits};
-use super::key_file::{ENTRY_HEAD_LEN, KeyFileWriter, RECORD_HEAD_LEN};
+use super::files::{FileSink, Limits, Tiering};
+use super::key_file::{ENTRY_HEAD_LEN, EntryKind, KeyFileWriter, RECORD_HEAD_LEN};
 use super::manifest::Manifest;
-use super::value_files::{ValueFiles, ValueWriter};
-use crate::store::slot::SLOTS;
+use super::value_files::{AllRecords, Context, Placement, ValueFiles, ValueWriter};
+use crate::store::slot::{SLOTS, slot_of};
 use crate::store::{ChangedKey, ChangedKeys, SlotRecords, Snapshot};
 use crate::types::{Record, SnapshotMeta};
 
@@ -30,6 +30,18 @@ pub(super) struct Previous {
     pub meta: SnapshotMeta,
     pub manifest: Manifest,
     pub values: ValueFiles,
+    /// True if the store may know other blocks than the files name, so that nothing builds on it.
+    pub is_outdated: bool,
+}
+
+impl AllRecords for Vec<SlotRecords> {
+    fn find(&self, key: &[u8]) -> Option<&Record> {
+        self[self.binary_search_by_key(&(slot_of(key) as u32), |it| it.slot).ok()?].get(key)
+    }
+
+    fn visit(&self, see: &mut dyn FnMut(&Record)) {
+        self.iter().flat_map(SlotRecords::iter).for_each(see);
+    }
 }
 
 /// About the length of a snapshot's records in an image.
@@ -45,17 +57,23 @@ pub(super) fn write_records(
     previous: Option<Previous>,
     sink: &dyn FileSink,
     limits: Limits,
+    context: Context<'_>,
+    tiering: Option<Tiering>,
 ) -> io::Result<Previous> {
     let known = previous.zip(snapshot.take_changed_keys());
-    let (previous, changed) = known.filter(|(it, changed)| it.meta == changed.since).unzip();
+    let (previous, mut changed) = known.filter(|(it, changed)| it.meta == changed.since).unzip();
     let Previous { mut manifest, values, .. } = previous.unwrap_or_default();
-    let (memory, file_bytes) = (snapshot.stats().memory(), limits.file_bytes);
-    let values = ValueWriter::begin(values, sink, &mut snapshot.records(), memory, file_bytes);
     let slots = snapshot.take_slots();
-    let mut out = RecordWriter { keys: KeyFileWriter::new(sink, file_bytes), values };
+    let mut rewrite = |key: &[u8]| {
+        if let Some(changed) = &mut changed {
+            changed.push(key);
+        }
+    };
+    let values = ValueWriter::begin(values, sink, &slots, context, tiering, &mut rewrite);
+    let keys = KeyFileWriter::new(sink, limits.file_bytes);
+    let mut out = RecordWriter { keys, values, body: Vec::new() };
     let deleted = manifest.data_bytes.saturating_sub(data_bytes(snapshot));
-    if let Some(mut changed) = changed {
-        out.values.moved_keys().iter().for_each(|key| changed.push(key));
+    if let Some(changed) = changed {
         let keys = changed.sorted();
         let garbage = deleted + out.changed_len(&slots, &changed, &keys);
         let stored: u64 = manifest.key_files.iter().map(|it| it.file.len).sum();
@@ -76,20 +94,23 @@ pub(super) fn write_records(
     manifest.value_files = values.files().to_vec();
     manifest.data_bytes = data_bytes(snapshot);
     manifest.records_offset = snapshot.records_offset()?;
-    Ok(Previous { meta: snapshot.meta(), manifest, values })
+    Ok(Previous { meta: snapshot.meta(), manifest, values, is_outdated: false })
 }
 
 /// Measures records, and writes them.
 struct RecordWriter<'a> {
     keys: KeyFileWriter<'a>,
     values: ValueWriter<'a>,
+    /// The root or the stub of the current record.
+    body: Vec<u8>,
 }
 
 impl RecordWriter<'_> {
     fn put(&mut self, slot: u32, record: &Record) -> io::Result<()> {
-        match self.values.put(record)? {
-            Some(root) => self.keys.put_paged(slot, record, &root),
-            None => self.keys.put_inline(slot, record),
+        match self.values.put(record, &mut self.body)? {
+            Placement::Inline => self.keys.put_inline(slot, record),
+            Placement::Whole => self.keys.put_apart(EntryKind::Stub, slot, record, &self.body),
+            Placement::Paged => self.keys.put_apart(EntryKind::Paged, slot, record, &self.body),
         }
     }
 
@@ -129,8 +150,7 @@ impl RecordWriter<'_> {
 
     /// About the length of a key's entry.
     fn entry_len(&self, key: &[u8], record: Option<&Record>) -> u64 {
-        let value_len = |it: &Record| self.values.root_len(it).unwrap_or_else(|| it.value_weight());
-        let body_len = record.map_or(0, |record| RECORD_HEAD_LEN + value_len(record));
+        let body_len = record.map_or(0, |record| RECORD_HEAD_LEN + self.values.body_len(record));
         (ENTRY_HEAD_LEN + key.len() + body_len) as u64
     }
 

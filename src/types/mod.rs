@@ -31,6 +31,7 @@ mod program;
 mod record;
 mod source;
 mod tiering;
+mod spill;
 mod topic;
 mod users;
 mod value;
@@ -67,6 +68,7 @@ pub use record::{
 };
 pub use source::{LinkStatus, Progress, Source};
 pub use tiering::{TierMemory, TieringMode};
+pub use spill::Spill;
 pub use topic::{Publication, Relayed, SentinelChannel, TopicKind};
 pub use users::{
     Grants, KeyAccess, RuleError, SharedUsers, User, Users, hashed_rule, is_removal_at_node,

@@ -26,7 +26,7 @@ pub(super) const FILE_MODE: u32 = 0o600;
 /// A directory of files, as the log needs it. The thread that makes spare segments shares it.
 pub trait Disk: Send + Sync {
     /// An open file. It stays the same file when it is renamed or removed.
-    type File: Send + Debug;
+    type File: Send + Sync + Debug;
 
     /// Names and lengths (bytes) of all files. A file that another thread renames or removes
     /// meanwhile may be missing, or be there under both names.
@@ -100,7 +100,8 @@ pub trait Disk: Send + Sync {
     /// `F_FULLFSYNC`).
     fn sync(&self, file: &Self::File) -> io::Result<()>;
 
-    /// Asks for direct I/O. It lasts while all writes to this open file are aligned.
+    /// Asks for direct I/O. It lasts while all writes to this open file are aligned. A read
+    /// that is not aligned fails with `InvalidInput`.
     fn bypass_cache(&self, _file: &Self::File) {}
 
     /// Drops these bytes from the page cache: they are synced and will not be read soon.

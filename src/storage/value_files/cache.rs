@@ -7,10 +7,15 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::blocks::{Block, position_of};
+use super::compression::decode;
 use crate::storage::files::{FileSource, LoadError, StoredFile, read_exact};
 
-/// The bytes of one read.
-pub const EXTENT_LEN: usize = 128 << 10;
+/// The bounds for the bytes of one read.
+pub const EXTENT_LEN_MAX: usize = 128 << 10;
+const EXTENT_LEN_MIN: usize = 4 << 10;
+
+/// The extents get shorter if those of all files would take more memory than this.
+const CACHE_BYTES_MAX: usize = 16 << 20;
 
 /// The extents of one file. A branch is read before its children, and lies after them.
 const EXTENTS_MAX: usize = 4;
@@ -21,13 +26,19 @@ pub struct BlockCache {
     pub files: Vec<(u64, StoredFile)>,
     /// For each file its extents with their offsets, the most recently used one last.
     extents: Vec<Vec<(usize, Vec<u8>)>>,
+    extent_len: usize,
+    /// True if most blocks are skipped, so that extents would be read in vain.
+    pub is_sparse: bool,
     /// The position of the latest block's file, and the block's offset.
     latest: Option<(usize, u32)>,
 }
 
 impl BlockCache {
     pub fn new(source: Arc<dyn FileSource>, files: Vec<(u64, StoredFile)>) -> BlockCache {
-        BlockCache { source, extents: vec![Vec::new(); files.len()], files, latest: None }
+        let share = CACHE_BYTES_MAX / EXTENTS_MAX / files.len().max(1);
+        let extent_len = share.clamp(EXTENT_LEN_MIN, EXTENT_LEN_MAX);
+        let extents = vec![Vec::new(); files.len()];
+        BlockCache { source, files, extents, extent_len, is_sparse: false, latest: None }
     }
 
     /// An error at the latest block.
@@ -38,16 +49,18 @@ impl BlockCache {
         }
     }
 
-    /// Reads a block, and checks it.
+    /// Reads a block, checks it, and returns its content.
     pub fn block(&mut self, block: Block) -> Result<Vec<u8>, LoadError> {
         let mut bytes = Vec::new();
-        self.append(block, 0..block.len as usize, &mut bytes)?;
-        self.check(block, crc32fast::hash(&bytes)).map(|()| bytes)
+        self.append(block, 0..block.address.len as usize, &mut bytes)?;
+        decode(block.address, bytes).map_err(|what| self.corrupt(what))
     }
 
-    /// Compares the checksum of the latest block with that in its reference.
-    pub fn check(&self, block: Block, checksum: u32) -> Result<(), LoadError> {
-        if checksum == block.checksum { Ok(()) } else { Err(self.corrupt("checksum of a block")) }
+    /// The position of the file that holds a block.
+    pub fn locate(&self, block: Block) -> Result<usize, LoadError> {
+        let end = u64::from(block.address.offset) + u64::from(block.address.len);
+        let at = position_of(block.file, &self.files).filter(|at| end <= self.files[*at].1.len);
+        at.ok_or_else(|| self.corrupt("reference to a block outside of the value files"))
     }
 
     /// Appends a range of a block's bytes, unchecked.
@@ -57,16 +70,18 @@ impl BlockCache {
         range: Range<usize>,
         out: &mut Vec<u8>,
     ) -> Result<(), LoadError> {
-        let block_end = u64::from(block.offset) + u64::from(block.len);
-        let at = position_of(block, &self.files).filter(|at| block_end <= self.files[*at].1.len);
-        let at =
-            at.ok_or_else(|| self.corrupt("reference to a block outside of the value files"))?;
-        self.latest = Some((at, block.offset));
+        let (at, extent_len) = (self.locate(block)?, self.extent_len);
+        self.latest = Some((at, block.address.offset));
+        let mut next = block.address.offset as usize + range.start;
+        if self.is_sparse || range.len() >= extent_len {
+            let (name, start) = (&self.files[at].1.name, out.len());
+            out.resize(start + range.len(), 0);
+            return read_exact(&*self.source, name, next as u64, &mut out[start..]);
+        }
         out.reserve(range.len());
-        let mut next = block.offset as usize + range.start;
         let end = next + range.len();
         while next < end {
-            let bytes = &self.extent(at, next - next % EXTENT_LEN)?[next % EXTENT_LEN..];
+            let bytes = &self.extent(at, next - next % extent_len)?[next % extent_len..];
             let len = bytes.len().min(end - next);
             out.extend_from_slice(&bytes[..len]);
             next += len;
@@ -82,7 +97,7 @@ impl BlockCache {
         } else {
             let is_full = extents.len() == EXTENTS_MAX;
             let mut bytes = if is_full { extents.remove(0).1 } else { Vec::new() };
-            bytes.resize(EXTENT_LEN.min(file.len as usize - start), 0);
+            bytes.resize(self.extent_len.min(file.len as usize - start), 0);
             read_exact(&*self.source, &file.name, start as u64, &mut bytes)?;
             bytes
         };

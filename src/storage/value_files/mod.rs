@@ -1,4 +1,5 @@
-//! Value files: the pages of large values, so that a snapshot writes only those that changed.
+//! Value files: the pages of large values, so that a snapshot writes only those that changed, and
+//! with tiering all values that may leave the memory.
 //!
 //! A value file is blocks, one after the other, with nothing between them. A *leaf* is the bytes of
 //! a page or a chunk. A *branch* is a row of parts. A key file has the *root* of a value: the
@@ -8,25 +9,48 @@
 //! |---|---|
 //! | 0, bytes | length u32, the bytes |
 //! | 1, leaf; 2, branch | number of the file u32, offset u32, length u32, CRC32 of the block u32 |
+//! | 3, page | those four, the length of the content u32, the page's summary |
+//! | 4, index | nothing; the parts after it are the tree of a sorted set's members |
 //!
-//! The bytes and leaves below a root are the value's encoding in an image. Each block can be read
-//! and checked alone. Its checksum is in the reference, which also finds a misdirected write.
+//! The *stub* of a value that lies in one block has the same five numbers, and then the bytes of
+//! `Record::encode_stub`. A block is compressed by LZ4 if its content has another length.
+//!
+//! The bytes, leaves and pages before the index are the value's encoding in an image. Each block
+//! can be read alone. Its checksum is in the reference, which also finds a misdirected write.
 //!
 //! | file | holds |
 //! |---|---|
 //! | `blocks` | references, and the table from a page in memory to its block |
-//! | `write` | the blocks of one snapshot |
+//! | `compression` | the bytes of a block |
+//! | `placement` | which values get blocks |
+//! | `write`, `output`, `state` | a snapshot's blocks; their files; what the next one needs |
 //! | `garbage` | which files are given up |
-//! | `read`, `cache` | values and their encodings from blocks; blocks from files |
+//! | `spill` | blocks that are written between snapshots |
+//! | `read`, `cache` | a snapshot's values and their encodings from blocks; blocks from files |
+//! | `directory` | the handles of files |
+//! | `open_files`, `counters` | the reads of cold values |
 
 mod blocks;
 mod cache;
+mod compression;
+mod counters;
+mod directory;
 mod garbage;
+mod open_files;
+mod output;
+mod placement;
 mod read;
+mod spill;
+mod state;
 #[cfg(test)]
 mod tests;
 mod write;
 
-pub(super) use blocks::ValueFiles;
-pub(super) use read::{ValueReader, ValueStream};
+pub use counters::ReadCounters;
+pub(super) use directory::Directory;
+pub(super) use garbage::{AllRecords, Context};
+pub(super) use placement::Placement;
+pub(super) use read::{LoadMode, ValueReader, ValueStream};
+pub(super) use spill::SpillFiles;
+pub(super) use state::ValueFiles;
 pub(super) use write::ValueWriter;

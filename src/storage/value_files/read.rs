@@ -1,27 +1,49 @@
-//! From a root to its value, or to the value's encoding. Both hold only the branches on the way to
-//! the current block.
+//! From a root or a stub to its record, or to the value's encoding. Both hold only the branches on
+//! the way to the current block.
 
 use std::sync::Arc;
 
 use crc32fast::Hasher;
 
-use super::blocks::{BRANCH, BYTES, Block, BlockTable, LEAF, ValueFiles};
-use super::cache::{BlockCache, EXTENT_LEN};
+use super::blocks::{BRANCH, BYTES, Block, BlockKind, BlockTable, INDEX, LEAF, PAGE};
+use super::cache::{BlockCache, EXTENT_LEN_MAX};
+use super::directory::Directory;
+use super::state::ValueFiles;
 use crate::codec::{ByteForm, Malformed, Reader};
-use crate::storage::files::{FileSource, LoadError, StoredFile};
-use crate::types::{Record, UnixTime, Version};
-use crate::values::{Chunks, PageSource, Part};
+use crate::storage::files::{LoadError, StoredFile};
+use crate::storage::key_file::ApartBody;
+use crate::types::{Record, UnixTime};
+use crate::values::cold::{BlockRef, ValueFile};
+use crate::values::{BlockId, Chunks, ColdPage, PageSource, Part, Summary};
 
 /// More branches inside one another than the deepest JSON document has.
 const DEPTH_MAX: usize = 1 << 10;
 
-/// Reads the large values of one snapshot.
+/// What a load does with the values that may stay on disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LoadMode {
+    /// It reads them into memory.
+    Resident,
+    /// It reads neither the value of a stub nor a page with a summary.
+    AsStored,
+    /// It also drops the pages that were written without tiering, once it has read them.
+    Cold,
+    /// It reads all blocks, but keeps no page of a collection that has a summary.
+    Verify,
+}
+
+/// Reads the values in the value files of one snapshot.
 pub struct ValueReader {
     cache: BlockCache,
+    /// One for each file of the cache.
+    handles: Vec<ValueFile>,
+    mode: LoadMode,
     /// The blocks of the loaded values.
     table: BlockTable,
     /// The length of the shortest loaded value.
     len_min: Option<u64>,
+    /// True if a value has got another form than the files have, because tiering was switched.
+    pub has_converted: bool,
 }
 
 /// A value that is being read.
@@ -42,6 +64,8 @@ enum StoredPart {
     Bytes(Vec<u8>),
     Leaf(Block),
     Branch(Block),
+    Page(Block, Summary),
+    Index,
     End,
 }
 
@@ -53,8 +77,10 @@ impl StoredPart {
         }
         match reader.u8(FIELD)? {
             BYTES => Ok(StoredPart::Bytes(reader.bytes(FIELD)?.to_vec())),
-            LEAF => Block::take(reader).map(StoredPart::Leaf),
-            BRANCH => Block::take(reader).map(StoredPart::Branch),
+            LEAF => Ok(StoredPart::Leaf(Block::of_short(ByteForm::take(reader)?))),
+            BRANCH => Ok(StoredPart::Branch(Block::of_short(ByteForm::take(reader)?))),
+            PAGE => Ok(StoredPart::Page(Block::take(reader)?, Summary::take(reader)?)),
+            INDEX => Ok(StoredPart::Index),
             _ => Err(Malformed(FIELD)),
         }
     }
@@ -73,7 +99,7 @@ impl ValueStream {
         match part {
             StoredPart::Branch(block) => self.open.push((cache.block(block)?, 0)),
             StoredPart::End => _ = self.open.pop(),
-            StoredPart::Bytes(_) | StoredPart::Leaf(_) => {}
+            _ => {}
         }
         Ok(part)
     }
@@ -81,9 +107,47 @@ impl ValueStream {
 
 impl ValueReader {
     /// A reader of the [files](ValueFiles::files) that a manifest lists.
-    pub fn new(source: Arc<dyn FileSource>, files: Vec<(u64, StoredFile)>) -> ValueReader {
-        let cache = BlockCache::new(source, files);
-        ValueReader { cache, table: BlockTable::default(), len_min: None }
+    pub fn new(directory: &Directory, files: &[(u64, StoredFile)], mode: LoadMode) -> ValueReader {
+        let handles = files.iter().map(|it| directory.add_listed(it.0 as u32, &it.1)).collect();
+        let cache = BlockCache::new(Arc::clone(&directory.source), files.to_vec());
+        let (table, len_min, has_converted) = Default::default();
+        ValueReader { cache, handles, mode, table, len_min, has_converted }
+    }
+
+    fn reference(&self, block: Block) -> Result<BlockRef, LoadError> {
+        let file = self.handles[self.cache.locate(block)?].clone();
+        Ok(BlockRef { file, address: block.address })
+    }
+
+    fn stub(&self, key: &[u8], body: ApartBody<'_>) -> Result<(Record, Block), LoadError> {
+        let corrupt = |Malformed(what)| self.cache.corrupt(what);
+        let mut reader = Reader::new(body.rest);
+        let block = Block::take(&mut reader).map_err(corrupt)?;
+        let place = self.reference(block)?;
+        let stub = Record::decode_stub(body.version, key, body.code, place, &mut reader);
+        Ok((stub.map_err(corrupt)?, block))
+    }
+
+    /// Builds the record of a stub in a key file.
+    pub fn load_stub(&mut self, key: &[u8], body: ApartBody<'_>) -> Result<Record, LoadError> {
+        let (stub, block) = self.stub(key, body)?;
+        if matches!(self.mode, LoadMode::AsStored | LoadMode::Cold) {
+            return Ok(stub);
+        }
+        self.has_converted = true;
+        let (bytes, expiry) = (self.cache.block(block)?, stub.deadline());
+        let record = Record::object_type_of(body.code).and_then(|object_type| match object_type {
+            Some(of) => Ok(Record::of_object(body.version, key, of.decode(&bytes)?, expiry)),
+            None => Ok(Record::expiring(body.version, key, Some(&bytes[..]), expiry)),
+        });
+        record.map_err(|it| self.cache.corrupt(it.0))
+    }
+
+    /// Begins to read the value of a stub in a key file.
+    pub fn open_stub(&self, key: &[u8], body: ApartBody<'_>) -> Result<ValueStream, LoadError> {
+        let (stub, block) = self.stub(key, body)?;
+        let (len, leaf) = (block.address.plain_len.into(), Some((block, 0, Hasher::new())));
+        Ok(ValueStream { len, expiry: stub.deadline(), open: Vec::new(), leaf, streamed: 0 })
     }
 
     /// Begins to read the value with this root. It must be the newest root of its key: an older one
@@ -100,20 +164,26 @@ impl ValueReader {
     /// in a long leaf shows only at its last piece.
     pub fn next(&mut self, stream: &mut ValueStream, out: &mut Vec<u8>) -> Result<bool, LoadError> {
         let start = out.len();
-        let has_ended = stream.open.is_empty();
-        if let Some((block, done, mut hasher)) = stream.leaf.take() {
-            let end = (done + EXTENT_LEN).min(block.len as usize);
+        let has_ended = stream.open.is_empty() && stream.leaf.is_none();
+        let compressed = stream.leaf.take_if(|(it, ..)| it.address.len != it.address.plain_len);
+        if let Some((block, ..)) = compressed {
+            out.append(&mut self.cache.block(block)?);
+        } else if let Some((block, done, mut hasher)) = stream.leaf.take() {
+            let end = (done + EXTENT_LEN_MAX).min(block.address.len as usize);
             self.cache.append(block, done..end, out)?;
             hasher.update(&out[start..]);
-            if end < block.len as usize {
+            if end < block.address.len as usize {
                 stream.leaf = Some((block, end, hasher));
-            } else {
-                self.cache.check(block, hasher.finalize())?;
+            } else if hasher.finalize() != block.address.checksum {
+                return Err(self.cache.corrupt("checksum of a block"));
             }
         } else if !has_ended {
             match stream.step(&mut self.cache)? {
                 StoredPart::Bytes(bytes) => out.extend_from_slice(&bytes),
-                StoredPart::Leaf(block) => stream.leaf = Some((block, 0, Hasher::new())),
+                StoredPart::Leaf(block) | StoredPart::Page(block, _) => {
+                    stream.leaf = Some((block, 0, Hasher::new()));
+                }
+                StoredPart::Index => stream.open.clear(),
                 StoredPart::Branch(_) | StoredPart::End => {}
             }
         }
@@ -124,27 +194,29 @@ impl ValueReader {
         Ok(!has_ended)
     }
 
-    /// Builds the record with this [code](Record::code) from the newest root of its key.
-    pub fn load(
-        &mut self,
-        version: Version,
-        key: &[u8],
-        code: u8,
-        root: &[u8],
-    ) -> Result<Record, LoadError> {
-        let stream = self.open(root)?;
+    /// Builds a record from the newest root of its key.
+    pub fn load(&mut self, key: &[u8], body: ApartBody<'_>) -> Result<Record, LoadError> {
+        let stream = self.open(body.rest)?;
         self.len_min = Some(stream.len.min(self.len_min.unwrap_or(u64::MAX)));
         let mut loader = Loader { reader: self, stream, error: None };
-        let record = loader.record(version, key, code);
+        let record = loader.record(key, body);
         let error = loader.error.take();
         record.map_err(|it| error.unwrap_or_else(|| self.cache.corrupt(it.0)))
     }
 
     /// What the next snapshot goes on with, once all values have been loaded.
-    pub fn into_files(self) -> ValueFiles {
-        let (files, table) = (self.cache.files, self.table);
-        // A collection is due at once, or a node that restarts often would never make one.
-        ValueFiles { files, table, paged_len_min: self.len_min, data_bytes: 0, credit: u64::MAX }
+    pub fn into_files(self, data_bytes: u64) -> ValueFiles {
+        let is_tiered = self.mode == LoadMode::Cold;
+        ValueFiles {
+            files: self.cache.files,
+            table: self.table,
+            paged_len_min: self.len_min.filter(|_| !is_tiered),
+            data_bytes_peak: data_bytes,
+            // A collection is due at once, or a node that restarts often would never make one.
+            credit: u64::MAX,
+            is_tiered,
+            ..ValueFiles::default()
+        }
     }
 }
 
@@ -157,7 +229,8 @@ struct Loader<'a> {
 }
 
 impl Loader<'_> {
-    fn record(&mut self, version: Version, key: &[u8], code: u8) -> Result<Record, Malformed> {
+    fn record(&mut self, key: &[u8], body: ApartBody<'_>) -> Result<Record, Malformed> {
+        let ApartBody { code, version, .. } = body;
         let (len, expiry) = (self.stream.len as usize, self.stream.expiry);
         let record = match Record::object_type_of(code)? {
             Some(of) => Record::of_object(version, key, of.load_pages(self)?, expiry),
@@ -170,10 +243,26 @@ impl Loader<'_> {
         let ValueReader { cache, table, .. } = &mut *self.reader;
         Ok(match self.stream.step(cache)? {
             StoredPart::Bytes(bytes) => Part::Bytes(bytes),
-            StoredPart::Leaf(block) => Part::Leaf(table.add(block), cache.block(block)?),
-            StoredPart::Branch(block) => Part::Branch(table.add(block)),
+            StoredPart::Leaf(it) => Part::Leaf(table.add(it, BlockKind::Leaf), cache.block(it)?),
+            StoredPart::Branch(block) => Part::Branch(table.add(block, BlockKind::Branch)),
+            StoredPart::Page(block, summary) => self.read_page(block, summary)?,
+            StoredPart::Index => return Err(cache.corrupt("index of a large value")),
             StoredPart::End => Part::End,
         })
+    }
+
+    fn read_page(&mut self, block: Block, summary: Summary) -> Result<Part, LoadError> {
+        let reader = &mut *self.reader;
+        match reader.mode {
+            LoadMode::Resident => {
+                reader.has_converted = true;
+                let id = reader.table.add(block, BlockKind::Page(summary.digest));
+                return Ok(Part::Page(id, summary, reader.cache.block(block)?));
+            }
+            LoadMode::Verify => drop(reader.cache.block(block)?),
+            LoadMode::AsStored | LoadMode::Cold => reader.cache.is_sparse = true,
+        }
+        Ok(Part::Cold(ColdPage::new(summary, reader.reference(block)?)))
     }
 }
 
@@ -183,5 +272,19 @@ impl PageSource for Loader<'_> {
             self.error = Some(error);
             Malformed("block of a large value")
         })
+    }
+
+    fn take_index(&mut self) -> bool {
+        let Some((parts, offset)) = self.stream.open.last_mut() else { return false };
+        let is_next = parts.get(*offset) == Some(&INDEX);
+        *offset += usize::from(is_next);
+        is_next
+    }
+
+    fn block_to_demote(&mut self, leaf: BlockId) -> Option<BlockRef> {
+        let reader = &mut *self.reader;
+        let (block, _) = reader.table.find(leaf).filter(|_| reader.mode == LoadMode::Cold)?;
+        reader.has_converted = true;
+        reader.reference(block).ok()
     }
 }

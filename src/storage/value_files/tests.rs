@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::sync::Arc;
 
-use super::{ValueFiles, ValueReader, ValueWriter};
+use super::{AllRecords, Context, LoadMode, Placement, ValueFiles, ValueReader, ValueWriter};
 use crate::rng::Rng;
 use crate::storage::files::{FileSink, LoadError, NewFile, StoredFile};
+use crate::storage::key_file::ApartBody;
 use crate::store::Writer;
 use crate::testing::large_values::{ALL_TYPES, edit};
 use crate::testing::requests::run;
@@ -16,8 +17,24 @@ use crate::wal::Disk;
 
 const FILE_BYTES: u64 = 256 << 10;
 
-#[derive(Default)]
-struct Directory(Arc<MemoryDisk>);
+struct Directory(Arc<MemoryDisk>, super::Directory);
+
+impl Default for Directory {
+    fn default() -> Directory {
+        let disk = Arc::new(MemoryDisk::new());
+        Directory(Arc::clone(&disk), super::Directory::on_disk(&disk))
+    }
+}
+
+impl AllRecords for &[Record] {
+    fn find(&self, key: &[u8]) -> Option<&Record> {
+        self.iter().find(|record| record.key() == key)
+    }
+
+    fn visit(&self, see: &mut dyn FnMut(&Record)) {
+        self.iter().for_each(see);
+    }
+}
 
 struct Unnamed<'a>(&'a MemoryDisk, Vec<u8>);
 
@@ -57,21 +74,26 @@ impl Stored {
     /// Takes a snapshot that puts the changed and the moved keys. Returns the bytes that it wrote.
     fn save(&mut self, records: &[Record], is_changed: &dyn Fn(&[u8]) -> bool) -> u64 {
         let (old, disk) = (self.values.files().to_vec(), &self.directory.0);
-        let size = records.iter().map(|it| it.value_weight() as u64).sum();
-        let (values, all) = (std::mem::take(&mut self.values), &mut records.iter());
-        let mut writer = ValueWriter::begin(values, &self.directory, all, size, FILE_BYTES);
-        let (moved, mut written) = (writer.moved_keys(), 0);
+        let data_bytes = records.iter().map(|it| it.value_weight() as u64).sum();
+        let (values, sink) = (std::mem::take(&mut self.values), &self.directory);
+        let context =
+            Context { directory: &sink.1, data_bytes, file_bytes: FILE_BYTES, free_bytes: 0 };
+        let (mut moved, mut written) = (Vec::new(), 0);
+        let mut rewrite = |key: &[u8]| moved.push(key.to_vec());
+        let mut writer = ValueWriter::begin(values, sink, &records, context, None, &mut rewrite);
         for record in records {
             let key = record.key().to_vec();
             if is_changed(&key) || moved.contains(&key) {
                 self.roots.remove(&key);
-                if let Some(root) = writer.put(record).unwrap() {
+                let mut root = Vec::new();
+                if writer.put(record, &mut root).unwrap() == Placement::Paged {
                     written += root.len() as u64;
                     self.roots.insert(key, root);
                 }
             }
         }
         self.values = writer.finish().unwrap();
+        self.values.publish(&sink.1);
         let files = self.values.files();
         for (name, _) in disk.list().unwrap() {
             if !files.iter().any(|it| it.1.name == name) {
@@ -90,11 +112,12 @@ impl Stored {
     }
 
     fn reader(&self) -> ValueReader {
-        ValueReader::new(self.directory.0.clone(), self.values.files().to_vec())
+        ValueReader::new(&self.directory.1, self.values.files(), LoadMode::Resident)
     }
 
     fn load(&self, reader: &mut ValueReader, of: &Record) -> Result<Record, LoadError> {
-        reader.load(of.version(), of.key(), of.code(), &self.roots[of.key()])
+        let rest = &self.roots[of.key()];
+        reader.load(of.key(), ApartBody { code: of.code(), version: of.version(), rest })
     }
 
     fn stream(&self, reader: &mut ValueReader, of: &Record) -> Result<Vec<u8>, LoadError> {
@@ -116,7 +139,7 @@ impl Stored {
             assert!(self.stream(&mut reader, record).unwrap() == value, "the stream of {key}");
             all.push(loaded);
         }
-        (all, reader.into_files())
+        (all, reader.into_files(0))
     }
 }
 

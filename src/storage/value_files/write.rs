@@ -1,32 +1,31 @@
-//! Writes the pages and branches that have no block yet, each branch after its children.
+//! Writes the values, pages and branches that have no block yet, each branch after its children.
 
-use std::io::{self, BufWriter, IntoInnerError, Write};
+use std::collections::BTreeMap;
+use std::{io, mem};
 
-use super::blocks::{BRANCH, BYTES, Block, LEAF, ValueFiles, show_pages};
-use super::garbage::{self, CREDIT_PER_BYTE};
+use super::blocks::{BRANCH, BYTES, Block, BlockKind, INDEX, LEAF, PAGE, ShortBlock, show_pages};
+use super::compression::BlockContent;
+use super::garbage::{self, AllRecords, Context};
+use super::output::BlockOutput;
+use super::placement::{Placement, PlacementRules};
+use super::state::ValueFiles;
 use crate::codec::{ByteForm, put_bytes};
-use crate::storage::files::{FileSink, NewFile};
+use crate::storage::files::{FileSink, Tiering};
 use crate::types::Record;
-use crate::values::{BlockCell, PageSink};
-use crate::wal::VALUE_FILE;
+use crate::values::cold::BlockRef;
+use crate::values::{BlockCell, ColdPage, PageSink, ResidentPage, Summary};
 
-/// A value stays in its key file if more than this many of its length fit into a file: below
-/// 32 KiB. Scattered blocks would save little there, and slow a start down.
-const VALUES_PER_FILE_MAX: u64 = 2 << 10;
+/// About the length of a stub in a key file, or of a reference with a summary.
+const STUB_LEN: usize = 40;
 
-/// The most bytes of one write to a file.
-const BUFFER_LEN: usize = 256 << 10;
-
-/// Writes the large values of one snapshot.
+/// Writes the values of one snapshot that do not lie in key files.
 pub struct ValueWriter<'a> {
-    values: ValueFiles,
-    directory: &'a dyn FileSink,
-    file_bytes: u64,
-    moved_keys: Vec<Vec<u8>>,
-    /// The current file, its number and its length.
-    file: Option<BufWriter<Box<dyn NewFile + 'a>>>,
-    number: u64,
-    offset: u64,
+    out: BlockOutput<'a>,
+    rules: PlacementRules,
+    new_stubs: Vec<Record>,
+    /// The positions among the moved pages, by old file and offset. Keys may share a page, and must
+    /// agree on its place.
+    moved_pages: BTreeMap<u64, u64>,
     /// The parts of the root, and of each open branch below it.
     open: Vec<Vec<u8>>,
     /// A [`PageSink`] cannot fail, so the first error waits here.
@@ -34,123 +33,155 @@ pub struct ValueWriter<'a> {
 }
 
 impl<'a> ValueWriter<'a> {
-    /// Begins a snapshot after the one that has left `values`. `records` are all of its records,
-    /// which take `data_bytes` of memory. A file ends after `file_bytes`.
+    /// Begins a snapshot after the one that has left `values`. `rewrite` gets the keys that it must
+    /// put even if they have not changed.
     pub(in crate::storage) fn begin(
         mut values: ValueFiles,
-        directory: &'a dyn FileSink,
-        records: &mut dyn Iterator<Item = &Record>,
-        data_bytes: u64,
-        file_bytes: u64,
+        sink: &'a dyn FileSink,
+        records: &dyn AllRecords,
+        context: Context<'a>,
+        tiering: Option<Tiering>,
+        rewrite: &mut dyn FnMut(&[u8]),
     ) -> ValueWriter<'a> {
+        let mut rules = PlacementRules::new(tiering, context.file_bytes);
+        values.is_tiered |= tiering.is_some();
         // The bound never rises, or the garbage collection would overlook values with blocks.
-        let len_min = values.paged_len_min.unwrap_or(u64::MAX);
-        values.paged_len_min = Some(len_min.min(file_bytes / VALUES_PER_FILE_MAX));
-        let number = values.files.last().map_or(0, |(number, _)| number + 1);
-        let moved_keys = garbage::collect(&mut values, records, data_bytes, file_bytes);
-        let (file, open, error) = (None, Vec::new(), None);
-        ValueWriter {
-            values,
-            directory,
-            file_bytes,
-            moved_keys,
-            file,
-            number,
-            offset: 0,
-            open,
-            error,
+        rules.paged_len_min = rules.paged_len_min.min(values.paged_len_min.unwrap_or(u64::MAX));
+        values.paged_len_min = Some(rules.paged_len_min);
+        // A stub that the store has not adopted yet is offered again.
+        values.new_stubs.retain(|stub| {
+            records
+                .find(stub.key())
+                .is_some_and(|it| it.block() != stub.block() && it.is_same(stub))
+        });
+        values.new_stubs.shrink_to_fit();
+        values.new_stubs.iter().for_each(|stub| rewrite(stub.key()));
+        let mut bytes_left = tiering.map_or(0, |tiering| tiering.resident_bytes);
+        for (key, written) in mem::take(&mut values.long_values) {
+            if let Some(record) = records.find(&key) {
+                rules.keep_if_edited(record, written, &mut bytes_left);
+                rewrite(&key);
+            }
         }
+        garbage::collect(&mut values, &rules, records, context, rewrite);
+        let (new_stubs, moved_pages, open, error) = Default::default();
+        let out = BlockOutput::new(values, sink, context);
+        ValueWriter { out, rules, new_stubs, moved_pages, open, error }
     }
 
-    /// The keys that this snapshot must put even if they have not changed, in any order. Their old
-    /// roots lead into files that it gives up.
-    pub fn moved_keys(&mut self) -> Vec<Vec<u8>> {
-        std::mem::take(&mut self.moved_keys)
-    }
-
-    /// Writes the changed pages of a large value, and returns its root, which has less than a
-    /// megabyte. `None` for any other record: the key file holds that itself.
+    /// Writes the blocks that a record lacks. Unless it is inline, `body` becomes its stub or its
+    /// root, which has less than a megabyte. Records must come in the order of slots and keys.
     #[inline]
-    pub fn put(&mut self, record: &Record) -> io::Result<Option<Vec<u8>>> {
-        let Some(len) = self.values.paged_len(record) else { return Ok(None) };
-        let mut root = Vec::new();
+    pub fn put(&mut self, record: &Record, body: &mut Vec<u8>) -> io::Result<Placement> {
+        let placement = self.rules.place(record);
+        body.clear();
+        match placement {
+            Placement::Inline => return Ok(placement),
+            Placement::Whole => self.put_whole(record, body)?,
+            Placement::Paged => *body = self.put_pages(record)?,
+        }
+        if self.rules.may_stay_paged(record) {
+            self.out.values.long_values.push((record.key().to_vec(), record.version()));
+        }
+        Ok(placement)
+    }
+
+    fn put_whole(&mut self, record: &Record, body: &mut Vec<u8>) -> io::Result<()> {
+        let block = match self.out.values.block_of(record).cloned() {
+            Some(block) if self.out.keep(&block) => block,
+            Some(block) if record.is_stub() => self.out.copy(&block)?,
+            _ => self.out.append(BlockContent::Value(record))?,
+        };
+        Block::of(&block).put(body);
+        if record.block() == Some(&block) {
+            record.encode_stub(body);
+        } else {
+            let stub = record.to_stub(block);
+            stub.encode_stub(body);
+            self.new_stubs.push(stub);
+        }
+        Ok(())
+    }
+
+    fn put_pages(&mut self, record: &Record) -> io::Result<Vec<u8>> {
+        let (len, mut root) = (record.encoded_value_len().unwrap_or(0) as u64, Vec::new());
         (len, record.deadline().map(|time| time.0)).put(&mut root);
         self.open.push(root);
         show_pages(record, self);
-        self.error.take().map_or(Ok(self.open.pop()), Err)
+        self.error.take().map_or(Ok(self.open.pop().unwrap_or_default()), Err)
     }
 
-    /// About the length of the root that [`ValueWriter::put`] would return. It writes nothing.
-    pub fn root_len(&self, record: &Record) -> Option<usize> {
-        self.values.paged_len(record)?;
-        let mut len = RootLen(0);
-        show_pages(record, &mut len);
-        Some(len.0)
+    /// About the bytes that a record's value takes in a key file. It writes nothing.
+    pub fn body_len(&self, record: &Record) -> usize {
+        match self.rules.place(record) {
+            Placement::Inline => record.value_weight(),
+            Placement::Whole => STUB_LEN,
+            Placement::Paged => {
+                let mut len = RootLen(0);
+                show_pages(record, &mut len);
+                len.0
+            }
+        }
     }
 
     /// Makes the blocks durable. If the snapshot fails after all, drop the result.
     pub fn finish(mut self) -> io::Result<ValueFiles> {
-        self.end_file()?;
-        Ok(self.values)
+        self.out.end_file()?;
+        Ok(ValueFiles { new_stubs: self.new_stubs, ..self.out.values })
     }
 
-    fn end_file(&mut self) -> io::Result<()> {
-        let Some(file) = self.file.take() else { return Ok(()) };
-        let stored = file.into_inner().map_err(IntoInnerError::into_error)?.finish(VALUE_FILE)?;
-        self.values.credit = self.values.credit.saturating_add(stored.len * CREDIT_PER_BYTE);
-        self.values.files.push((self.number, stored));
-        (self.number, self.offset) = (self.number + 1, 0);
-        Ok(())
-    }
-
-    fn append(&mut self, bytes: &[u8]) -> io::Result<Block> {
-        if self.offset >= self.file_bytes {
-            self.end_file()?;
-        }
-        let narrow = |number: u64| u32::try_from(number).map_err(io::Error::other);
-        let block = Block {
-            file: narrow(self.number)?,
-            offset: narrow(self.offset)?,
-            len: narrow(bytes.len() as u64)?,
-            checksum: crc32fast::hash(bytes),
+    /// Writes the block of a page or a branch. `None` after an error.
+    fn write(&mut self, cell: &BlockCell, kind: BlockKind, bytes: &[u8]) -> Option<Block> {
+        let content = match kind {
+            _ if self.error.is_some() => return None,
+            BlockKind::Page(_) => BlockContent::Bytes(bytes),
+            BlockKind::Leaf | BlockKind::Branch => BlockContent::Uncompressed(bytes),
         };
-        let file = match &mut self.file {
-            Some(file) => file,
-            none => none.insert(BufWriter::with_capacity(BUFFER_LEN, self.directory.create()?)),
-        };
-        // In pieces, so that the file is synced within a huge element too.
-        for piece in bytes.chunks(BUFFER_LEN) {
-            file.write_all(piece)?;
-        }
-        self.offset += bytes.len() as u64;
-        Ok(block)
+        let written = self.out.append(content);
+        let block = Block::of(&written.map_err(|error| self.error = Some(error)).ok()?);
+        cell.set(self.out.values.table.add(block, kind));
+        Some(block)
     }
 
-    /// Writes the block of a page, and refers to it.
-    fn write(&mut self, tag: u8, cell: &BlockCell, bytes: &[u8]) {
-        if self.error.is_some() {
-            return;
-        }
-        match self.append(bytes) {
-            Ok(block) => {
-                cell.set(self.values.table.add(block));
-                self.refer(tag, cell);
-            }
-            Err(error) => self.error = Some(error),
-        }
-    }
-
-    /// Refers to the block of a page. False if it has none.
+    /// Refers to the block of a leaf or a branch. False if it has none.
     fn refer(&mut self, tag: u8, cell: &BlockCell) -> bool {
-        let Some(block) = self.values.table.get(cell) else { return false };
-        block.put(self.begin_part(tag));
+        match self.out.values.table.get(cell) {
+            None | Some((_, BlockKind::Page(_))) => return false,
+            Some((block, _)) => block.short().put(self.begin_part(tag)),
+        }
         true
+    }
+
+    fn refer_to_page(&mut self, block: Block, summary: &Summary) {
+        let parts = self.begin_part(PAGE);
+        block.put(parts);
+        summary.put(parts);
     }
 
     fn begin_part(&mut self, tag: u8) -> &mut Vec<u8> {
         let parts = self.open.last_mut().expect("the root is open");
         parts.push(tag);
         parts
+    }
+
+    /// The block of a cold page in this snapshot.
+    fn place_of(&mut self, page: &ColdPage) -> io::Result<BlockRef> {
+        let old = page.block();
+        if self.out.keep(&old) {
+            return Ok(old);
+        }
+        let moved = &self.out.values.moved_pages;
+        let mut place = (u64::from(old.file.number()) << u32::BITS) | u64::from(old.address.offset);
+        let earlier = |place: u64| self.moved_pages.get(&place).map(|at| &moved[*at as usize]);
+        // Files of two directories may have the same number.
+        while earlier(place).is_some_and(|(other, _)| other.block() != old) {
+            place = place.wrapping_add(1);
+        }
+        let copied = earlier(place).map(|(_, new)| new.clone());
+        let new = copied.map_or_else(|| self.out.copy(&old), Ok)?;
+        self.moved_pages.insert(place, self.out.values.moved_pages.len() as u64);
+        self.out.values.moved_pages.push((page.clone(), new.clone()));
+        Ok(new)
     }
 }
 
@@ -163,15 +194,29 @@ impl PageSink for RootLen {
     }
 
     fn leaf(&mut self, _: &BlockCell, _: &[u8]) {
-        self.0 += size_of::<Block>();
+        self.0 += size_of::<ShortBlock>();
     }
 
     fn enter(&mut self, _: &BlockCell) -> bool {
-        self.0 += size_of::<Block>();
+        self.0 += size_of::<ShortBlock>();
         false
     }
 
     fn leave(&mut self, _: &BlockCell) {}
+
+    fn page(&mut self, _: &BlockCell, _: &dyn ResidentPage) -> bool {
+        false
+    }
+
+    fn cold_page(&mut self, _: &ColdPage) {
+        self.0 += STUB_LEN;
+    }
+
+    fn wants_index(&self) -> bool {
+        false
+    }
+
+    fn begin_index(&mut self) {}
 }
 
 impl PageSink for ValueWriter<'_> {
@@ -181,7 +226,8 @@ impl PageSink for ValueWriter<'_> {
 
     fn leaf(&mut self, cell: &BlockCell, bytes: &[u8]) {
         if !self.refer(LEAF, cell) {
-            self.write(LEAF, cell, bytes);
+            self.write(cell, BlockKind::Leaf, bytes);
+            self.refer(LEAF, cell);
         }
     }
 
@@ -195,6 +241,38 @@ impl PageSink for ValueWriter<'_> {
 
     fn leave(&mut self, cell: &BlockCell) {
         let parts = self.open.pop().expect("the branch was entered");
-        self.write(BRANCH, cell, &parts);
+        self.write(cell, BlockKind::Branch, &parts);
+        self.refer(BRANCH, cell);
+    }
+
+    fn page(&mut self, cell: &BlockCell, page: &dyn ResidentPage) -> bool {
+        match self.out.values.table.get(cell) {
+            Some((block, BlockKind::Page(it))) => self.refer_to_page(block, &page.summary(it)),
+            None if self.rules.tiering.is_some() => {
+                let Some((bytes, summary)) = page.pack() else { return false };
+                if let Some(block) = self.write(cell, BlockKind::Page(summary.digest), &bytes) {
+                    self.refer_to_page(block, &summary);
+                }
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    fn cold_page(&mut self, page: &ColdPage) {
+        if self.error.is_none() {
+            match self.place_of(page) {
+                Ok(block) => self.refer_to_page(Block::of(&block), page.summary()),
+                Err(error) => self.error = Some(error),
+            }
+        }
+    }
+
+    fn wants_index(&self) -> bool {
+        self.rules.tiering.is_some()
+    }
+
+    fn begin_index(&mut self) {
+        self.begin_part(INDEX);
     }
 }

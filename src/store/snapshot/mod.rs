@@ -431,6 +431,7 @@ impl Snapshot {
         source.metadata(&mut section, &mut metadata, Level::SCRIPTS..)?;
         let records = |buffer: &mut Vec<u8>| source.next_records(&mut section, buffer);
         let pushed = StreamReader::over(records, |input| builder.push_all(input))?;
+        builder.spill_error.take().map_or(Ok(()), Err)?;
         source.sound(pushed)?;
         let (slots, mut totals, mut parts) = builder.finish();
         if section == DATABASES {

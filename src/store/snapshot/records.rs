@@ -2,6 +2,7 @@
 
 use std::hint::black_box;
 use std::io;
+use std::sync::Arc;
 
 use bytes::BufMut;
 
@@ -14,7 +15,8 @@ use crate::store::ledger;
 use crate::store::map::Map;
 use crate::store::slot::{Maps, SLOTS, database_of, slot_of};
 use crate::store::totals::Totals;
-use crate::types::{Database, Record, UnixTime, Version};
+use crate::types::{Database, Record, Spill, UnixTime, Version};
+use crate::values::{Collection, Object, ObjectType};
 
 /// A slot's records in ascending order of their keys. Comparing two keys means waiting for the
 /// memory of both. Each key is therefore read once, for its eight bytes behind the prefix that all
@@ -87,8 +89,16 @@ fn put_head(record: &Record, more: u8, out: &mut Vec<u8>) {
     out.put_u64_le(record.version().0);
 }
 
+/// Builds an object that comes in several parts.
+type ReadLong<'a> =
+    &'a mut dyn FnMut(ObjectType, &mut StreamReader<'_>) -> Result<Object, Malformed>;
+
 /// Reads the next record with all its parts. `key` is a buffer.
-fn read(input: &mut StreamReader<'_>, key: &mut Vec<u8>) -> Result<Record, Malformed> {
+fn read(
+    input: &mut StreamReader<'_>,
+    key: &mut Vec<u8>,
+    read_long: ReadLong<'_>,
+) -> Result<Record, Malformed> {
     input.bytes("key")?.clone_into(key);
     let kind = input.u8("kind of a record")?;
     let (code, version) = (kind & !MORE, Version(input.u64("version")?));
@@ -113,7 +123,7 @@ fn read(input: &mut StreamReader<'_>, key: &mut Vec<u8>) -> Result<Record, Malfo
         }
         Ok(true)
     };
-    let object = StreamReader::over(next_part, |value| object_type.read(value))??;
+    let object = StreamReader::over(next_part, |value| read_long(object_type, value))??;
     Ok(Record::of_object(version, key, object, Record::read_deadline(code, input)?))
 }
 
@@ -196,6 +206,12 @@ pub(super) struct SlotsBuilder<'a> {
     databases: ledger::Parts,
     /// Sees each record. Then none is kept but the latest one, and no map is built.
     see: Option<&'a mut dyn FnMut(&Record) -> bool>,
+    /// Gets the values that are read.
+    pub spill: Option<Arc<dyn Spill>>,
+    /// Its error, which has ended the reading.
+    pub spill_error: Option<io::Error>,
+    /// The records that belong between those that are read.
+    pub merged: std::vec::IntoIter<Record>,
 }
 
 impl<'a> SlotsBuilder<'a> {
@@ -208,7 +224,39 @@ impl<'a> SlotsBuilder<'a> {
     pub fn push_all(&mut self, input: &mut StreamReader<'_>) -> Result<(), Malformed> {
         let mut key = Vec::new();
         while !input.has_ended() {
-            self.push(read(input, &mut key)?)?;
+            let mut record = read(input, &mut key, &mut |of, value| self.read_long(of, value))?;
+            if let Some(spill) = self.spill.as_ref().filter(|_| !record.is_cold()) {
+                let spilled = spill.spill(&record);
+                record = spilled.map_err(|error| self.fail(error))?;
+            }
+            self.merge_before(Some(record.key()))?;
+            self.push(record)?;
+        }
+        self.merge_before(None)
+    }
+
+    fn read_long(
+        &mut self,
+        of: ObjectType,
+        value: &mut StreamReader<'_>,
+    ) -> Result<Object, Malformed> {
+        let (Some(kind), Some(spill)) = (of.kind(), &self.spill) else { return of.read(value) };
+        let read = Collection::read_cold(kind, value, &mut |page| spill.put_block(page));
+        read.map_err(|error| self.fail(error))?.map(Object::Collection)
+    }
+
+    fn fail(&mut self, error: io::Error) -> Malformed {
+        self.spill_error = Some(error);
+        Malformed("not read to its end")
+    }
+
+    /// Pushes the merged records before this key, or all of them.
+    fn merge_before(&mut self, key: Option<&[u8]>) -> Result<(), Malformed> {
+        while let Some(next) = self.merged.as_slice().first().map(Record::key)
+            && key.is_none_or(|key| (slot_of(next), next) < (slot_of(key), key))
+            && let Some(record) = self.merged.next()
+        {
+            self.push(record)?;
         }
         Ok(())
     }

@@ -2,6 +2,7 @@
 
 use std::io::{self, Read};
 use std::mem;
+use std::sync::Arc;
 
 use super::records::{self, SlotsBuilder};
 use super::section::SectionWriter;
@@ -10,7 +11,7 @@ use crate::codec::Malformed;
 use crate::store::changed_keys::ChangedKeys;
 use crate::store::map::Map;
 use crate::store::slot::slots_of;
-use crate::types::Record;
+use crate::types::{Record, Spill};
 
 /// The records of one slot of a snapshot. Until they are dropped, the store writes beside them.
 pub struct SlotRecords {
@@ -79,6 +80,23 @@ impl<'a> SnapshotBuilder<'a> {
     /// A builder that keeps no record, and shows each to `see` until that returns false.
     pub fn that_shows(see: &'a mut dyn FnMut(&Record) -> bool) -> SnapshotBuilder<'a> {
         SnapshotBuilder(SlotsBuilder::that_shows(see))
+    }
+
+    /// Gives each value of the byte form to `spill` as it arrives, a collection page by page.
+    pub fn spilling(mut self, spill: Arc<dyn Spill>) -> SnapshotBuilder<'a> {
+        self.0.spill = Some(spill);
+        self
+    }
+
+    /// The target of [`SnapshotBuilder::spilling`].
+    pub fn spill(&self) -> Option<Arc<dyn Spill>> {
+        self.0.spill.clone()
+    }
+
+    /// Adds records that the byte form counts but lacks. They are in the order of slots and keys.
+    pub fn merging(mut self, records: Vec<Record>) -> SnapshotBuilder<'a> {
+        self.0.merged = records.into_iter();
+        self
     }
 
     /// Takes the next record, in the order of slots and keys.

@@ -1,0 +1,82 @@
+//! What a node with cold values asks of its snapshots. No other memory depends on the atomics here.
+
+use std::mem;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::files::Tiering;
+use super::snapshots::Snapshots;
+use super::value_files::ReadCounters;
+use crate::types::{Record, Spill};
+use crate::values::StoredPages;
+use crate::values::cold::Unreadable;
+use crate::wal::Disk;
+
+/// Deletions alone are worth a snapshot from the length of a file divided by this on.
+const GAIN_PART: u64 = 64;
+
+impl<D: Disk + 'static> Snapshots<D> {
+    /// Turns tiering on or off, for the next start or snapshot. Cold values stay readable.
+    pub fn set_tiering(&self, tiering: Option<Tiering>) {
+        let mut setting = self.directory.tiering.lock();
+        let former = mem::replace(&mut *setting, tiering);
+        // Unchanged values need their new form too.
+        let len_min = |it: Tiering| it.value_len_min;
+        self.directory
+            .must_start_over
+            .fetch_or(former.map(len_min) != tiering.map(len_min), Relaxed);
+    }
+
+    /// The settings of tiering, if it is on.
+    pub fn tiering(&self) -> Option<Tiering> {
+        *self.directory.tiering.lock()
+    }
+
+    /// Lets this many value files stay open between reads.
+    pub fn keep_open(&self, files: usize) {
+        self.directory.open_files.open_max.store(files, Relaxed);
+    }
+
+    /// The stubs of the values that the latest snapshot has written or moved. The store must adopt
+    /// them in the order of their snapshots. It may be late: the next snapshot offers them again.
+    pub fn take_stubs(&self) -> Vec<Record> {
+        mem::take(&mut *self.stubs.lock())
+    }
+
+    /// The blocks of resident pages, always as of the latest snapshot.
+    pub fn stored_pages(&self) -> Arc<dyn StoredPages> {
+        self.directory.clone()
+    }
+
+    /// Writes values into files that the next snapshot takes over.
+    pub fn spill(&self) -> Arc<dyn Spill> {
+        self.spill.clone()
+    }
+
+    /// True if a snapshot would free or replace files, although the log may not need one. The state
+    /// has `data_bytes` of [logical memory](crate::store::Stats::memory). It never waits.
+    pub fn wants_snapshot(&self, data_bytes: u64) -> bool {
+        let Some(previous) = self.previous.try_lock() else { return false };
+        let Some(previous) = &*previous else { return false };
+        let is_outdated = previous.is_outdated || self.directory.must_start_over.load(Relaxed);
+        let gain_min = self.limits.file_bytes / GAIN_PART;
+        is_outdated && self.tiering().is_some()
+            || previous.values.wants_snapshot(&self.directory, data_bytes, gain_min)
+    }
+
+    /// Makes the next snapshots replace a damaged file. A value file stays as long as a cold value
+    /// needs one of its unreadable blocks.
+    pub fn condemn(&self, name: &str) {
+        self.directory.condemn(name);
+    }
+
+    /// The blocks that could not be read since the last call.
+    pub fn take_failures(&self) -> Vec<Unreadable> {
+        mem::take(&mut *self.directory.open_files.failures.lock())
+    }
+
+    /// The counters of the reads of cold values.
+    pub fn counters(&self) -> &ReadCounters {
+        &self.directory.open_files.counters
+    }
+}
