@@ -204,8 +204,21 @@ pub enum Input {
     ServesQueries(bool),
     /// This node's place among the members with long requests. Heartbeats pass it on.
     RequestTicket(Option<u64>),
+    /// A decision of repair.
+    Repair(RepairInput),
     /// The node is about to stop: take no new requests, hand the leadership over.
     Stop,
+}
+
+/// A decision of repair that concerns the replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RepairInput {
+    /// Only a peer's state can mend this node's, or that is no longer so.
+    NeedsState(bool),
+    /// A catch-up by digests has failed: the leader should send its snapshot.
+    WantsWholeSnapshot,
+    /// Take a snapshot soon, even if nothing has been committed since the latest one.
+    RenewSnapshot,
 }
 
 /// The entry that takes the place of a delegated proposal.

@@ -60,6 +60,7 @@ impl Replica {
         let watch = &self.disk_watch;
         disk_lags && watch.unwritten_bytes > self.settings.unwritten_bytes_max
             || watch.is_bypassed && self.is_full_of_log()
+            || self.is_full_of_held_entries()
     }
 
     /// True while the disk takes nothing.
@@ -69,7 +70,7 @@ impl Replica {
 
     /// The reason for which this node does not follow the log, if it does not.
     pub(super) fn cut_off(&self) -> Option<Rejected> {
-        self.disk_watch.cut_off
+        self.disk_watch.cut_off.or(self.state_fetch.needs_state.then_some(Rejected::Loading))
     }
 
     /// Takes in that the disk has become full, or has room again.

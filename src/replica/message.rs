@@ -84,6 +84,14 @@ pub enum Message {
     Spread(Writes),
     /// The leader hands over: the receiver campaigns at once (TimeoutNow, thesis §3.10).
     Campaign,
+    /// The leader's log does not reach back to the receiver's, which should fetch the state by
+    /// digests. From [`Level::REPAIR`] on.
+    FetchState {
+        /// The state must have at least this index.
+        index: Index,
+    },
+    /// The answer of a follower that wants the whole snapshot instead.
+    FetchRefused,
 }
 
 /// A sign of life, with the positions that repair a lost message.

@@ -24,6 +24,7 @@
 //! | `evicted`, `stored` | the entries that only the disk holds, and their way to a follower |
 //! | `retention` | the entries that the disk keeps although a snapshot covers them |
 //! | `disk_space` | the reserve for deletions and a snapshot, and the writes that it refuses |
+//! | `state_fetch` | a node that lags or is damaged, while it fetches a peer's state by digests |
 //! | `snapshot_backoff` | the pauses between snapshots that find no space |
 //! | `disk_watch` | disks that are full or do not answer: what a node can still do |
 //! | `contract` | inputs and effects: the interface to the node's threads |
@@ -64,6 +65,7 @@ mod restart;
 mod retention;
 mod settings;
 mod snapshot_backoff;
+mod state_fetch;
 mod status;
 mod stored;
 mod tiering;
@@ -103,6 +105,8 @@ use restart::Restart;
 use retention::LogRetention;
 pub use settings::Settings;
 use snapshot_backoff::SnapshotBackoff;
+pub use state_fetch::RepairStatus;
+use state_fetch::StateFetch;
 pub use status::{PeerStatus, RoleName, Status};
 pub use stored::StoredAppend;
 use tiering::TierMeter;
@@ -206,6 +210,7 @@ pub struct Replica {
     tier: TierMeter,
     eviction: Eviction,
     disk_watch: DiskWatch,
+    state_fetch: StateFetch,
     stopping: bool,
     /// This node declines the leadership until this moment.
     unfit_until: Now,
@@ -279,6 +284,7 @@ impl Replica {
             tier: TierMeter::default(),
             eviction: Eviction::default(),
             disk_watch: DiskWatch::default(),
+            state_fetch: StateFetch::default(),
             stopping: false,
             unfit_until: now,
             hopeless_since: None,
@@ -388,6 +394,7 @@ impl Replica {
             Input::Stamp { id, writes } => self.request_stamp(id, writes, effects),
             Input::Clock(wall) => self.wall_clock(now, wall, effects),
             Input::CheckpointApplied { index, digest } => self.checkpoint_applied(index, digest),
+            Input::Repair(input) => self.take_repair(now, input, effects),
             Input::Stop => self.stop(now, effects),
         }
         self.follow_up(now, effects);
@@ -520,6 +527,7 @@ impl Replica {
             && !self.stopping
             && !self.disk_full
             && !self.disk_watch.is_bypassed
+            && !self.state_fetch.needs_state
             && now >= self.unfit_until
             && !self.eventual.doubts_clock()
             && !self.disk_is_stalled(now)

@@ -52,6 +52,17 @@ pub enum ProgressState {
     },
 }
 
+/// The state of a follower's catch-up by digests (`state_fetch.rs`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FetchProgress {
+    /// It has not been asked since it last got entries or a snapshot.
+    Unasked,
+    /// It was told to fetch the state.
+    Requested,
+    /// It wants the whole snapshot.
+    Refused,
+}
+
 /// Bounds on the appends under way to one follower.
 #[derive(Clone, Copy, Debug)]
 pub struct Window {
@@ -90,6 +101,8 @@ pub struct Progress {
     pub loads_until: Option<Now>,
     /// The index of the latest snapshot that it was sent, until it has caught up.
     pub catches_up_from: Option<Index>,
+    /// The state of its catch-up by digests.
+    pub fetch: FetchProgress,
 }
 
 impl Progress {
@@ -108,6 +121,7 @@ impl Progress {
             ready_since: None,
             loads_until: None,
             catches_up_from: None,
+            fetch: FetchProgress::Unasked,
         }
     }
 
@@ -195,6 +209,7 @@ impl Progress {
     }
 
     fn replicate(&mut self) {
+        self.fetch = FetchProgress::Unasked;
         self.next = self.matched.max(self.received) + 1;
         self.state = ProgressState::Replicate { inflight: VecDeque::new(), inflight_bytes: 0 };
     }
@@ -248,8 +263,28 @@ impl Progress {
     /// Begins to send a snapshot up to `index`; no append is sent meanwhile.
     pub fn snapshot(&mut self, now: Now, index: Index) {
         self.state = ProgressState::Snapshot { index, sent: false };
+        self.fetch = FetchProgress::Unasked;
         self.catches_up_from = Some(index);
         self.moved_at = now;
+    }
+
+    /// Notes that the follower was told to fetch a state from `index` on. The request is repeated
+    /// like a probe. The leader's log begins after `base`.
+    pub fn request_fetch(&mut self, now: Now, index: Index, base: Index) {
+        // Its fetch may have begun at the first request, and needs the entries from there on.
+        let is_repeated = self.fetch == FetchProgress::Requested;
+        let first = self.catches_up_from.filter(|first| is_repeated && *first >= base);
+        (self.catches_up_from, self.fetch) = (first.or(Some(index)), FetchProgress::Requested);
+        self.state = ProgressState::Probe { waiting: false };
+        self.sent(now, 0, 0, 0);
+    }
+
+    /// Notes that the follower wants the whole snapshot.
+    pub fn fetch_refused(&mut self) {
+        if self.fetch == FetchProgress::Requested {
+            self.fetch = FetchProgress::Refused;
+            self.probe();
+        }
     }
 
     /// Ends the catch-up once the follower holds all entries of the leader's latest `snapshot`.

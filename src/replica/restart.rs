@@ -54,6 +54,7 @@ impl Replica {
         match self.restart.goal {
             // It may have forgotten anything (joining.rs).
             _ if !self.is_voter() => Index::MAX,
+            _ if self.state_fetch.needs_state => Index::MAX,
             Goal::Unknown => Index::MAX,
             Goal::Own if !self.may_lead_with(self.log.last_index()) => Index::MAX,
             Goal::Own => self.commit,

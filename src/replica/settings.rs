@@ -93,6 +93,9 @@ pub struct Settings {
     /// The bound on entries that the disk keeps although a snapshot covers them, in bytes. With
     /// `None` it grows with the data. A driver that cannot read entries back leaves it at 0.
     pub retained_log_max: Option<u64>,
+    /// From this size of the data on, a follower beyond the log catches up by digests. A driver
+    /// without repair leaves it at `None`.
+    pub fetch_bytes_min: Option<u64>,
     /// The bytes of unapplied entries beyond which a follower that catches up slows its leader's
     /// sending.
     pub apply_backlog_bytes: usize,
@@ -141,6 +144,7 @@ impl Settings {
             log_retain_bytes: 16 << 20,
             log_cache_bytes: Settings::LOG_CACHE_BYTES,
             retained_log_max: Some(0),
+            fetch_bytes_min: None,
             apply_backlog_bytes: 8 << 20,
         }
     }

@@ -27,6 +27,7 @@
 //! | | heartbeats carry the headroom of the disk, and whether the indexes answer |
 //! | | users that are kept to databases; a change of an index carries its user's prefixes |
 //! | | proposals name their predecessors; WATCH in the log; scripts on uncommitted rounds |
+//! | | catch-up by digests; good copies of damaged keys |
 //! | | incremental snapshots; mass deletions name their users |
 //!
 //! **Levels up to [`Level::RELEASED`] are frozen:** their bytes and the results of their entries
@@ -141,6 +142,9 @@ impl Level {
 
     /// Values may lie on disk only, and a memory limit bounds the bytes that a write loads.
     pub const TIERING: Level = Level(9);
+
+    /// Peers exchange digests and records, to catch up and to heal damaged keys.
+    pub const REPAIR: Level = Level(9);
 
     /// Mass deletions name their users, and nodes keep the states before flushes.
     pub const UNDO: Level = Level(9);

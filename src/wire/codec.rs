@@ -36,6 +36,9 @@ pub(super) mod kind {
     /// A part of a long message, see `long.rs`.
     pub const PIECE: u8 = 18;
     pub const ACCESS_HINTS: u8 = 19;
+    pub const FETCH_STATE: u8 = 20;
+    pub const FETCH_REFUSED: u8 = 21;
+    pub const REPAIR: u8 = 22;
 }
 
 /// The content of a frame. The ends of the link are known from its handshake.
@@ -50,6 +53,8 @@ pub enum Frame {
     /// A batch of the keys that the sender's clients have used, from feature level 8 on. The store
     /// knows its layout.
     AccessHints(Bytes),
+    /// A call of repair or its response, from feature level 9 on. `repair` knows its layout.
+    Repair(Bytes),
 }
 
 byte_form!(struct VoteRequest { pre, transfer, last_index, last_term });
@@ -125,6 +130,11 @@ pub(super) fn put_content(envelope: &Envelope, out: &mut Vec<u8>, share: Share<'
             share_writes(writes, out, share);
         }
         Message::Campaign => head(out, kind::CAMPAIGN, term),
+        Message::FetchState { index } => {
+            head(out, kind::FETCH_STATE, term);
+            out.put_u64_le(*index);
+        }
+        Message::FetchRefused => head(out, kind::FETCH_REFUSED, term),
     }
 }
 
@@ -167,6 +177,14 @@ pub fn encode_hints(batch: &[u8], out: &mut Vec<u8>) {
     frame(out, |out| {
         head(out, kind::ACCESS_HINTS, 0);
         put_bytes(out, batch);
+    });
+}
+
+/// Appends the frame of a message of repair, which has no term.
+pub fn encode_repair(message: &[u8], out: &mut Vec<u8>) {
+    frame(out, |out| {
+        head(out, kind::REPAIR, 0);
+        put_bytes(out, message);
     });
 }
 
@@ -261,6 +279,7 @@ pub fn decode(body: &Bytes) -> Result<Frame, Malformed> {
         kind::ACCESS_HINTS if term == 0 => {
             Frame::AccessHints(body.slice_ref(reader.bytes("hints")?))
         }
+        kind::REPAIR if term == 0 => Frame::Repair(body.slice_ref(reader.bytes("repair")?)),
         _ => Frame::Message(term, take_message(&mut reader, kind, body)?),
     };
     reader.finish("frame")?;
@@ -314,6 +333,8 @@ fn take_message(reader: &mut Reader<'_>, kind: u8, body: &Bytes) -> Result<Messa
         }
         kind::SPREAD => Message::Spread(decode_writes(reader)?),
         kind::CAMPAIGN => Message::Campaign,
+        kind::FETCH_STATE => Message::FetchState { index: reader.u64("index")? },
+        kind::FETCH_REFUSED => Message::FetchRefused,
         _ => return Err(Malformed("kind")),
     })
 }

@@ -18,7 +18,7 @@ pub mod codec;
 pub mod handshake;
 mod long;
 
-pub use codec::{Frame, encode, encode_chunk, encode_hints, encode_relayed};
+pub use codec::{Frame, encode, encode_chunk, encode_hints, encode_relayed, encode_repair};
 pub use long::LongMessage;
 
 #[cfg(test)]

@@ -175,6 +175,8 @@ fn message() -> impl Strategy<Value = Message> {
         prop::collection::vec((request_id(), stamp()), 0..3).prop_map(Message::Stamped),
         writes().prop_map(Message::Spread),
         Just(Message::Campaign),
+        any::<u64>().prop_map(|index| Message::FetchState { index }),
+        Just(Message::FetchRefused),
     ]
 }
 
@@ -195,7 +197,8 @@ fn frame() -> impl Strategy<Value = Frame> {
         })
     });
     let hints = any::<Vec<u8>>().prop_map(|batch| Frame::AccessHints(batch.into()));
-    prop_oneof![9 => message, 1 => chunk, 1 => relayed, 1 => hints]
+    let repair = any::<Vec<u8>>().prop_map(|message| Frame::Repair(message.into()));
+    prop_oneof![9 => message, 1 => chunk, 1 => relayed, 1 => hints, 1 => repair]
 }
 
 fn encoded(frames: &[Frame]) -> Vec<u8> {
@@ -209,6 +212,7 @@ fn encoded(frames: &[Frame]) -> Vec<u8> {
             Frame::Chunk(chunk) => encode_chunk(&chunk, &mut out),
             Frame::Relayed(relayed) => encode_relayed(&relayed, &mut out),
             Frame::AccessHints(batch) => encode_hints(&batch, &mut out),
+            Frame::Repair(message) => encode_repair(&message, &mut out),
         }
     }
     out

@@ -32,6 +32,9 @@ use nodesync::wire::{self, Frame, LongMessage};
 /// Variants outside of commands that came after the last release, each with the file that guards
 /// it: a node may write one only above [`Level::RELEASED`]. (A command states its level itself.)
 const UNRELEASED: &[&str] = &[
+    "FetchState",          // src/replica/state_fetch.rs
+    "FetchRefused",        // src/replica/state_fetch.rs
+    "Repair",              // src/replica/state_fetch.rs
     "Export",              // src/service/groups/transactions/attempt/transfer.rs
     "ReadPart",            // src/service/groups/transactions/attempt/transfer.rs
     "EndExport",           // src/service/groups/transactions/attempt/transfer.rs
@@ -205,6 +208,7 @@ fn recode_frame(bytes: &[u8]) -> Result<Sample, Malformed> {
         Frame::Chunk(chunk) => wire::encode_chunk(chunk, &mut again),
         Frame::Relayed(relayed) => wire::encode_relayed(relayed, &mut again),
         Frame::AccessHints(batch) => wire::encode_hints(batch, &mut again),
+        Frame::Repair(message) => wire::encode_repair(message, &mut again),
     }
     Ok(Sample::new("frame", again.split_off(FRAME_HEAD_LEN), &frame))
 }

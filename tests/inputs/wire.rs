@@ -133,6 +133,7 @@ fn written(frame: &Frame) -> Vec<u8> {
         Frame::Chunk(chunk) => encode_chunk(&chunk, &mut out),
         Frame::Relayed(relayed) => encode_relayed(&relayed, &mut out),
         Frame::AccessHints(batch) => nodesync::wire::encode_hints(&batch, &mut out),
+        Frame::Repair(message) => nodesync::wire::encode_repair(&message, &mut out),
     }
     out
 }

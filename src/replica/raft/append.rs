@@ -3,7 +3,7 @@
 
 use super::Role;
 use crate::clock::Now;
-use crate::replica::progress::ProgressState;
+use crate::replica::progress::{FetchProgress, ProgressState};
 use crate::replica::{
     Append, AppendAck, Apply, Effects, Event, Heartbeat, Message, Pull, Replica, StoredAppend,
     Unusable, WalRecord,
@@ -210,7 +210,8 @@ impl Replica {
             return None;
         }
         let prev_index = progress.next - 1;
-        let has_returned = is_probing && progress.catches_up_from.is_none();
+        let has_returned = is_probing
+            && (progress.catches_up_from.is_none() || progress.fetch != FetchProgress::Unasked);
         if prev_index < self.log.cache_base() {
             // Raft §7: the entries that the peer needs are compacted, so it gets the snapshot.
             if prev_index < self.log.base_index()
@@ -234,6 +235,9 @@ impl Replica {
         let heartbeat = self.peers.get(&peer).and_then(|known| known.heartbeat.as_ref());
         if heartbeat.is_some_and(Heartbeat::drops_snapshots) {
             return None;
+        }
+        if let Some(request) = self.pull_fetch_request(now, peer) {
+            return Some(request);
         }
         let snapshot = self.log.snapshot();
         self.leader_state()?.progress.get_mut(&peer)?.snapshot(now, snapshot.index);
@@ -494,7 +498,8 @@ impl Replica {
         // Raft §5.3: the index is about the leader's log. It holds only for the part of this log
         // that is known to equal the leader's.
         let commit = commit.min(self.verified);
-        if commit > self.commit {
+        // A damaged node holds its commit index, so that a peer's state can reach it.
+        if commit > self.commit && !self.state_fetch.needs_state {
             self.commit_to(commit, effects);
         }
     }

@@ -83,6 +83,7 @@ impl Replica {
         self.watch_disks(now, effects);
         self.watch_space(effects);
         self.retry_snapshot(now, effects);
+        self.snapshot_for_repair(effects);
         self.watch_directories(now, effects);
         self.watch_restart(now);
         self.eventual.drained_claim = self.claim_drained(now);
@@ -246,12 +247,12 @@ impl Replica {
     }
 
     /// True if the peer is not suspected.
-    pub(super) fn peer_is_alive(&self, peer: NodeId) -> bool {
+    pub(in crate::replica) fn peer_is_alive(&self, peer: NodeId) -> bool {
         self.peers.get(&peer).is_some_and(|known| known.liveness == Liveness::Alive)
     }
 
     /// True if the peer is alive and does not decline the leadership.
-    pub(super) fn peer_is_fit(&self, peer: NodeId) -> bool {
+    pub(in crate::replica) fn peer_is_fit(&self, peer: NodeId) -> bool {
         let heartbeat = self.peers.get(&peer).and_then(|known| known.heartbeat.as_ref());
         self.peer_is_alive(peer) && heartbeat.is_some_and(|heartbeat| heartbeat.fit)
     }

@@ -221,6 +221,8 @@ impl Replica {
                 self.receive_read_index_reply(from, position, index, effects);
             }
             Message::Campaign => self.receive_campaign(now, from, effects),
+            Message::FetchState { index } => self.receive_fetch_request(from, index, effects),
+            Message::FetchRefused => self.receive_fetch_refusal(from, effects),
             Message::Stamp { .. } | Message::Stamped(_) | Message::Spread(_) => {}
         }
     }

@@ -114,7 +114,7 @@ impl Replica {
 
     /// Takes a snapshot of all that is committed, even if the latest one is just that: if a
     /// follower received that one and never installed it, it may be damaged on this node's disk.
-    pub(super) fn renew_snapshot(&mut self, effects: &mut Effects) {
+    pub(in crate::replica) fn renew_snapshot(&mut self, effects: &mut Effects) {
         if let Some(term) = self.log.term_at(self.commit)
             && !self.is_taking_snapshot()
             && !self.snapshot_backoff.is_pausing()
@@ -201,7 +201,9 @@ impl Replica {
         }
         // A snapshot behind the commit index says nothing new; a leader holds all committed
         // entries.
-        if meta.index > self.commit && !self.is_leader() {
+        let mends_state = self.state_fetch.needs_state && meta.index == self.commit;
+        if (meta.index > self.commit || mends_state) && !self.is_leader() {
+            self.state_fetch.needs_state = false;
             // Raft §7: without a matching entry the snapshot replaces the whole log.
             if self.log.restore(meta) {
                 self.membership.commit(meta.index);

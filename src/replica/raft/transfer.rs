@@ -93,7 +93,8 @@ impl Replica {
         self.update_readiness(now);
         let (timeout, delay) = (self.settings.election_timeout, self.settings.takeover_delay);
         let (stopping, id) = (self.stopping, self.settings.id);
-        let disk_full = self.disk_full || self.disk_watch.is_bypassed;
+        let has_bad_disk =
+            self.disk_full || self.disk_watch.is_bypassed || self.state_fetch.needs_state;
         let clock_is_doubted = self.eventual.doubts_clock();
         let voters: Vec<NodeId> = self.members().voter_ids().collect();
         if clock_is_doubted {
@@ -118,7 +119,7 @@ impl Replica {
             // A stopping node has no time to wait between attempts.
             None if stopping => self.start_transfer_to_best(now, effects),
             None if now < leader.no_transfer_before => {}
-            None if disk_full || clock_is_doubted => self.start_transfer_to_best(now, effects),
+            None if has_bad_disk || clock_is_doubted => self.start_transfer_to_best(now, effects),
             // Rank: the highest node that has been ready for the takeover delay.
             None => {
                 let is_ready = |progress: &Progress| {

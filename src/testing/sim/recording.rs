@@ -180,6 +180,8 @@ fn summary(message: &Message) -> (Purpose, String) {
             (Election, label.into())
         }
         Message::Campaign => (Election, "lead in my place".into()),
+        Message::FetchState { .. } => (Replication, "fetch my state".into()),
+        Message::FetchRefused => (Replication, "snapshot, please".into()),
         Message::Forward(_) => (Service, "write, please".into()),
         Message::Refuse { .. } => (Service, "refused".into()),
         Message::ReadIndex { .. } => (Service, "may I read?".into()),

@@ -66,6 +66,8 @@ pub fn message(message: &Message) -> String {
         }
         Message::Spread(writes) => format!("spreads {}", list_of(writes)),
         Message::Campaign => "hands over: campaign".into(),
+        Message::FetchState { index } => format!("fetch the state from {index} on"),
+        Message::FetchRefused => "wants the whole snapshot".into(),
     }
 }
 
@@ -248,6 +250,7 @@ pub fn inputs(inputs: &[Input]) -> String {
         Input::MemoryBound(bytes) => format!("memory bound {bytes}"),
         Input::RequestTicket(Some(ticket)) => format!("ticket {ticket}"),
         Input::RequestTicket(None) => "no ticket".to_owned(),
+        Input::Repair(input) => format!("repair: {input:?}"),
         Input::Clock(micros) => format!("clock {micros} µs"),
         Input::Peer { peer, liveness } => format!("{peer} is {}", name(liveness)),
         other => name(other),

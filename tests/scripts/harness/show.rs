@@ -59,6 +59,8 @@ pub fn message(message: &Message) -> String {
         }
         Message::Spread(writes) => format!("Spread {}", self::writes(writes)),
         Message::Campaign => "Campaign".to_owned(),
+        Message::FetchState { index } => format!("FetchState {index}"),
+        Message::FetchRefused => "FetchRefused".to_owned(),
     }
 }
 
