@@ -18,6 +18,7 @@
 //! | take in a peer's | [`Snapshots::accept`], [`Snapshots::import`] |
 //! | keep values on disk | [`Snapshots::set_tiering`], [`Snapshots::take_stubs`] |
 //! | list its files, and keep them | [`Snapshots::pin`] |
+//! | find damage, and start despite it | [`Scrubber`], [`Snapshots::salvage`] |
 //! | delete | [`Snapshots::remove_older`] |
 //!
 //! # Rules
@@ -35,6 +36,8 @@ mod merge;
 mod part;
 mod pin;
 mod read;
+mod salvage;
+mod scrub;
 mod snapshots;
 #[cfg(test)]
 mod tests;
@@ -47,6 +50,8 @@ pub use files::{FileSource, Limits, LoadError, StoredFile, Tiering};
 pub use part::{Pace, SnapshotReader, SnapshotWriter};
 pub use pin::Pinned;
 pub use read::{Pieces, ReadAhead, load, load_spilling, visit};
+pub use salvage::Salvaged;
+pub use scrub::{Scrubbed, Scrubber};
 pub use snapshots::Snapshots;
 pub use transfer::{IncomingSnapshot, OutgoingSnapshot};
 pub use value_files::ReadCounters;

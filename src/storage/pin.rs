@@ -64,7 +64,7 @@ impl Pinned {
         })
     }
 
-    fn check(&self, file: &StoredFile) -> Result<(), LoadError> {
+    pub(super) fn check(&self, file: &StoredFile) -> Result<(), LoadError> {
         let Some(expected) = data_file_hash(&file.name) else {
             let mut root = FileStream::root(Arc::clone(&self.source), self.meta);
             Manifest::read(&mut root)?;

@@ -74,22 +74,11 @@ fn read_files(
     mut builder: SnapshotBuilder<'_>,
     read_ahead: ReadAhead,
 ) -> Result<(Snapshot, Option<Previous>), LoadError> {
-    let source = Arc::clone(&directory.source);
-    let mut root = FileStream::root(Arc::clone(&source), meta);
+    let mut root = FileStream::root(Arc::clone(&directory.source), meta);
     let mut files = None;
     if let Some(manifest) = Manifest::read(&mut root)? {
-        let mut values = ValueReader::new(directory, &manifest.value_files, mode);
-        let mut merge = Merge::new(&manifest);
-        let pieces = read_ahead(Box::new(move || next_piece(&mut merge, &*source)));
-        let mut pieces = pieces.map_err(|error| LoadError::of(&root.name, error))?;
-        let refill = |buffer: &mut Vec<u8>| {
-            let piece = pieces()?;
-            buffer.extend_from_slice(&piece);
-            Ok::<_, LoadError>(!piece.is_empty())
-        };
-        StreamReader::over(refill, |input| {
-            push_all(input, &mut values, &mut builder, &root.name)
-        })??;
+        let values =
+            read_records(directory, &manifest, mode, &mut builder, read_ahead, &root.name, false)?;
         files = Some((manifest, values));
     }
     let start = root.offset;
@@ -107,6 +96,33 @@ fn read_files(
         Previous { meta, manifest, values: values.into_files(data_bytes), is_outdated }
     });
     Ok((snapshot, previous))
+}
+
+/// Gives the records of the key files to `builder`. If it `skips_damage`, it leaves out those whose
+/// blocks cannot be read.
+pub(super) fn read_records(
+    directory: &Directory,
+    manifest: &Manifest,
+    mode: LoadMode,
+    builder: &mut SnapshotBuilder<'_>,
+    read_ahead: ReadAhead,
+    root_name: &str,
+    skips_damage: bool,
+) -> Result<ValueReader, LoadError> {
+    let source = Arc::clone(&directory.source);
+    let mut values = ValueReader::new(directory, &manifest.value_files, mode);
+    let mut merge = Merge::new(manifest);
+    let pieces = read_ahead(Box::new(move || next_piece(&mut merge, &*source)));
+    let mut pieces = pieces.map_err(|error| LoadError::of(root_name, error))?;
+    let refill = |buffer: &mut Vec<u8>| {
+        let piece = pieces()?;
+        buffer.extend_from_slice(&piece);
+        Ok::<_, LoadError>(!piece.is_empty())
+    };
+    StreamReader::over(refill, |input| {
+        push_all(input, &mut values, builder, root_name, skips_damage)
+    })??;
+    Ok(values)
 }
 
 /// Copies the next merged entries: kind u8, key and body behind their lengths u32.
@@ -132,6 +148,7 @@ fn push_all(
     values: &mut ValueReader,
     builder: &mut SnapshotBuilder<'_>,
     root_name: &str,
+    skips_damage: bool,
 ) -> Result<(), LoadError> {
     let corrupt = |Malformed(what)| LoadError::corrupt(root_name, 0, what);
     let (mut key, spill) = (Vec::new(), builder.spill());
@@ -146,7 +163,10 @@ fn push_all(
             Record::read_value(version, &key, code, input).map_err(corrupt)?
         } else {
             let body = ApartBody { code, version, rest: input.take(len, "root").map_err(corrupt)? };
-            if is_paged { values.load(&key, body)? } else { values.load_stub(&key, body)? }
+            match if is_paged { values.load(&key, body) } else { values.load_stub(&key, body) } {
+                Err(_) if skips_damage => continue,
+                loaded => loaded?,
+            }
         };
         // The pages of a collection have their blocks already.
         if let Some(spill) = &spill

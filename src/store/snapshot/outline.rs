@@ -5,10 +5,10 @@ use std::io::Read;
 
 use super::section::{SECTION_HEAD_LEN, SectionReader, decode_whole};
 use super::{END, MEMBERS, RECORDS, Snapshot, SnapshotError};
-use crate::codec::Reader;
+use crate::codec::{Malformed, Reader};
 use crate::store::Stats;
 use crate::store::totals::Totals;
-use crate::types::Members;
+use crate::types::{Members, Stamp, UnixTime, Version};
 
 impl Snapshot {
     /// The length of the last section of the byte form.
@@ -40,7 +40,7 @@ impl Snapshot {
             }
         }
         let mut totals = Totals::default();
-        source.sound(totals.stats.read_counts(&mut Reader::new(&source.content)))?;
+        source.sound(totals.read_outline(&mut Reader::new(&source.content)))?;
         source.finish()?;
         let (metadata, scripts, deletions, completions, groups, source) = Default::default();
         let (requests, slots, parts, unread, freed) = Default::default();
@@ -64,8 +64,25 @@ impl Snapshot {
         })
     }
 
+    /// The latest version and time in its log.
+    pub fn latest(&self) -> Stamp {
+        Stamp::new(self.totals.latest, self.totals.time)
+    }
+
     /// True if it counts keys, and lacks their records.
     pub fn is_outline(&self) -> bool {
         self.totals.stats.keys > 0 && self.slots.is_empty()
+    }
+}
+
+impl Totals {
+    /// Takes the end of a snapshot, except for its digest.
+    fn read_outline(&mut self, end: &mut Reader<'_>) -> Result<(), Malformed> {
+        self.stats.read_counts(end)?;
+        (self.floor, self.latest) = (Version(end.u64("floor")?), Version(end.u64("latest")?));
+        end.u64("digest")?;
+        // The log of an earlier format had no time.
+        self.time = UnixTime(end.u64("time").unwrap_or(0));
+        Ok(())
     }
 }
