@@ -224,6 +224,11 @@ pub struct NodeArgs {
     #[arg(value_parser = seconds, help_heading = heading::STORAGE)]
     pub keep_flushed: u64,
 
+    /// Seconds in which all files of the snapshot are read once, to find damage. 0: never
+    #[arg(long, env = "NODESYNC_SCRUB_EVERY", value_name = "S", default_value_t = 86_400)]
+    #[arg(value_parser = seconds, help_heading = heading::STORAGE)]
+    pub scrub_every: u64,
+
     /// Size of a log segment
     #[arg(long, env = "NODESYNC_SEGMENT_SIZE", value_name = "BYTES", default_value = "16mb")]
     #[arg(help_heading = heading::STORAGE)]
@@ -420,6 +425,8 @@ pub struct Config {
     pub retained_log_max: Option<usize>,
     /// The time for which the state before a flush is kept.
     pub keep_flushed: Duration,
+    /// The time for one pass of the scrubber; zero for none.
+    pub scrub_every: Duration,
     /// Size of a log segment, in bytes.
     pub segment_bytes: usize,
     /// The number of databases that clients may select.
@@ -526,6 +533,7 @@ impl Config {
             snapshot_log_bytes: args.snapshot_log.0,
             retained_log_max: args.max_retained_log.map(|bytes| bytes.0),
             keep_flushed: Duration::from_secs(args.keep_flushed),
+            scrub_every: Duration::from_secs(args.scrub_every),
             segment_bytes: args.segment_size.0,
             databases: args.databases,
             key_bytes_max: args.max_key_size.0,
@@ -624,6 +632,7 @@ impl Config {
             ("proto-max-bulk-len", self.value_bytes_max.to_string()),
             ("request-timeout", millis(self.request_timeout)),
             ("save", String::new()),
+            ("scrub-every", self.scrub_every.as_secs().to_string()),
             ("segment-size", self.segment_bytes.to_string()),
             ("sentinel-advertise-port", number(self.sentinel_advertise_port.map(usize::from))),
             ("sentinel-master-name", self.master_name.clone()),

@@ -36,6 +36,7 @@
 //! | `store` | the replicated state: base, overlay, metadata, snapshots, applied requests |
 //! | `wal` | the write-ahead log, the data directory, recovery |
 //! | `storage` | snapshots on disk: images, or manifests with key files and value files |
+//! | `repair` | good copies of damaged keys, and catch-up by digests |
 //! | `archive` | past snapshots and entries in an object store: a directory, or S3 |
 //! | `wire` | frames between peers, and their handshake |
 //! | `psync` | a replica's side of Redis's replication; the commands in an AOF file |
@@ -64,7 +65,7 @@
 //! tls                    ←  client
 //! types tls client       ←  config
 //! replica protocol store ←  service
-//! store wal values       ←  storage  ←  archive  admin
+//! store wal values       ←  storage  ←  archive  admin  repair
 //! store wal tls commands ←  archive  ←  admin
 //! all of these           ←  node
 //! all but node, config   ←  testing
@@ -153,6 +154,9 @@ pub mod psync;
 #[cfg(feature = "server")]
 #[cfg_attr(not(house), doc(hidden))]
 pub mod rdb;
+#[cfg(feature = "server")]
+#[cfg_attr(not(house), doc(hidden))]
+pub mod repair;
 #[cfg(feature = "server")]
 #[cfg_attr(not(house), doc(hidden))]
 pub mod replica;

@@ -48,6 +48,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("wal", "types codec clock rng replica platform"),
     ("wire", "types codec clock rng replica"),
     ("storage", "types codec clock replica store values wal"),
+    ("repair", "types codec clock replica store storage values wal"),
     ("archive", "types codec clock rng replica store storage wal tls commands"),
     (
         "service",
@@ -56,12 +57,12 @@ const LAYERS: &[(&str, &str)] = &[
     (
         "node",
         "types codec clock rng replica store wal wire protocol service script config client tls \
-         commands platform psync rdb search health storage archive",
+         commands platform psync rdb search health storage repair archive",
     ),
     (
         "testing",
         "types codec clock rng replica store wal wire protocol service values commands psync rdb \
-         script search storage archive",
+         script search storage repair archive",
     ),
     (
         "tools",

@@ -70,6 +70,8 @@ kinds! {
     IndexesTooLarge: "indexes_too_large", Critical;
     /// An index has failed at a member, so its queries fail there.
     IndexFailed: "index_failed", Critical;
+    /// A member cannot read the values of some keys, and no peer has healed them yet.
+    DamagedKeys: "damaged_keys", Critical;
     /// Keys stay locked until another group decides.
     TransactionsInDoubt: "transactions_in_doubt", Critical;
     /// A node's certificate, or that of its authority, has expired.
@@ -90,6 +92,8 @@ kinds! {
     CatchingUp: "catching_up", Degraded;
     /// A starting member has crashed in two or more earlier starts.
     CrashLoop: "crash_loop", Degraded;
+    /// A member applies no entries until a peer has mended its state.
+    StateDamaged: "state_damaged", Degraded;
     /// A member lags by over a second.
     Lagging: "lagging", Degraded;
     /// A member rebuilds its indexes after its start.
@@ -120,6 +124,8 @@ kinds! {
     DiskReserveReached: "disk_reserve_reached", Warning;
     /// A disk's headroom is less than half the size of the data directory.
     DiskLow: "disk_low", Warning;
+    /// A member has found damage on its disk since its start.
+    DiskDamage: "disk_damage", Warning;
     /// A certificate expires within 14 days.
     CertificateExpiring: "certificate_expiring", Warning;
     /// A running member builds an index.

@@ -40,6 +40,8 @@ pub fn of_itself(report: &Report, may_catch_up: bool) -> Vec<Condition> {
         level,
         disk,
         snapshot,
+        blocked_apply,
+        damage,
         memory,
         index_memory,
         index_failures,
@@ -170,6 +172,25 @@ fn snapshot(id: u32, report: &Report) -> Option<Condition> {
             space_remedy(report),
         )
     })
+}
+
+fn blocked_apply(id: u32, report: &Report) -> Option<Condition> {
+    let entry = report.number("blocked_entry").filter(|entry| *entry > 0)?;
+    let text = format!("cannot apply entry {entry}, because its files are damaged");
+    let remedy = "start the other members, which mend it; without any, restore a backup";
+    Some(Condition::at(id, Kind::StateDamaged, &text, remedy).failing(ReadyCheck::CAUGHT_UP))
+}
+
+fn damage(id: u32, report: &Report) -> Option<Condition> {
+    if let Some(keys) = report.number("damaged_keys").filter(|keys| *keys > 0) {
+        let text = format!("cannot read {}", counted(keys, "key", "keys"));
+        let remedy = "start the other members, or delete or overwrite the keys that its log names";
+        return Some(Condition::at(id, Kind::DamagedKeys, &text, remedy));
+    }
+    let blocks = report.number("damaged_blocks").filter(|blocks| *blocks > 0)?;
+    let blocks = counted(blocks, "damaged block", "damaged blocks");
+    let text = format!("has found {blocks} since its start");
+    Some(Condition::at(id, Kind::DiskDamage, &text, "check its disk"))
 }
 
 fn full_memory(id: u32, reason: &str) -> Condition {

@@ -6,8 +6,8 @@ use super::group_report::{GroupReport, slots};
 use crate::types::groups::SlotSet;
 
 /// The sections of INFO from which the conditions follow.
-pub const SECTIONS: [&str; 7] =
-    ["server", "memory", "persistence", "replication", "raft", "eventual", "groups"];
+pub const SECTIONS: [&str; 8] =
+    ["server", "memory", "persistence", "replication", "raft", "eventual", "groups", "tiering"];
 
 /// The answer of one node: the fields of INFO.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -44,6 +44,7 @@
 //! | `wal` | jobs | writes, syncs, releases messages | `workers/wal.rs` |
 //! | `apply` | committed entries | writes the store's base, answers clients | `workers/apply.rs` |
 //! | `snapshot` | jobs | snapshots, spare log segments, digests | `workers/snapshot.rs` |
+//! | `repair` | damage, calls of peers | scrubs, heals, compares states | `workers/repair.rs` |
 //! | `backup` | `--backup-every` | writes backups to a directory | `workers/backups.rs` |
 //! | `archive-log` | each second | uploads committed entries | `workers/archive.rs` |
 //! | `archive-files` | its schedule | uploads snapshots, deletes old ones | `workers/archive.rs` |
@@ -292,6 +293,7 @@ impl Node {
         shared.core.stop_links();
         shared.core.poke_alarms();
         shared.sweep.wake();
+        shared.repair.wake();
         shared.core.pops.wake_thread();
         // The workers end last: no other thread gives them work any more, and they finish their
         // queues.

@@ -97,9 +97,9 @@ impl Replica {
     /// have begun before the repair.
     pub(super) fn snapshot_for_repair(&mut self, effects: &mut Effects) {
         let fetch = &self.state_fetch;
-        if fetch.wants_snapshot && !fetch.needs_state && !self.snapshot_under_way {
+        if fetch.wants_snapshot && !fetch.needs_state && !self.is_taking_snapshot() {
             self.renew_snapshot(effects);
-            self.state_fetch.wants_snapshot = !self.snapshot_under_way;
+            self.state_fetch.wants_snapshot = !self.is_taking_snapshot();
         }
     }
 

@@ -6,7 +6,7 @@
 //! happens.
 
 use super::Store;
-use super::slot::slot_of;
+use super::slot::{slot_of, slots_of};
 use super::writer::Writer;
 use crate::types::Record;
 use crate::values::Collection;
@@ -20,6 +20,19 @@ impl Store {
     /// Calls `visit` with each such record of a slot, in any order. The writer waits meanwhile.
     pub fn visit_slot(&self, slot: usize, visit: &mut dyn FnMut(&Record)) {
         self.slots[slot].read().base.iter().for_each(visit);
+    }
+
+    /// Those of them that are `wanted`, in the order of their keys.
+    pub fn sorted_slot(&self, slot: usize, wanted: &mut dyn FnMut(&Record) -> bool) -> Vec<Record> {
+        let mut records = Vec::new();
+        self.visit_slot(slot, &mut |record| records.extend(wanted(record).then(|| record.clone())));
+        records.sort_unstable_by(|one, other| one.key().cmp(other.key()));
+        records
+    }
+
+    /// The slots of the databases that are in use, in ascending order.
+    pub fn used_slots(&self) -> impl Iterator<Item = usize> {
+        self.used_databases().into_iter().flat_map(slots_of)
     }
 }
 

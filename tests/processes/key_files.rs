@@ -50,7 +50,7 @@ fn succeed(line: &str) -> String {
 }
 
 /// Makes a backup, for which the node also takes a snapshot. Returns the path of the backup.
-fn back_up(node: &Node) -> String {
+pub fn back_up(node: &Node) -> String {
     let index = |field| node.resp().info(field).parse::<u64>().unwrap();
     let (applied, file) = (index("raft_applied_index"), format!("{}.backup", node.dir.display()));
     succeed(&format!("backup --from 127.0.0.1:{} {file}", node.port));

@@ -165,6 +165,10 @@ fn a_full_follower_takes_a_snapshot_that_does_not_fit_beside_its_data() {
     let (follower, others) = cluster.nodes.split_first_mut().unwrap();
     assert_eq!(ask(&mut follower.resp(), "STRLEN 129").number(), Some(1_000_001));
     follower.stop();
+    // Too much differs for a catch-up by digests.
+    for key in 0..130 {
+        assert_eq!(ask(leader, &format!("EXPIRE {key} 100000")).number(), Some(1));
+    }
     // More than the leader keeps of its log before a snapshot.
     leader.set("0", "new");
     leader.set("filler", &"x".repeat(2_000_000));

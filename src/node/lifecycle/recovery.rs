@@ -14,9 +14,9 @@ use crate::node::process::files::{FileSnapshots, FileWal};
 use crate::node::process::tiering::set_limits;
 use crate::node::threading::stop::Fatal;
 use crate::replica::{HardState, Recovered, Settings, WalRecord};
-use crate::storage::Pieces;
-use crate::store::{Snapshot, SnapshotError, Writer};
-use crate::types::{Entry, Index, Level, Members, Metadata, NodeId, Payload, SnapshotMeta};
+use crate::storage::{LoadError, Pieces, Salvaged};
+use crate::store::{SnapshotError, Writer};
+use crate::types::{Entry, Index, Level, Members, Metadata, NodeId, Payload, Record, SnapshotMeta};
 use crate::wal::{
     Crashes, DataDir, DataDirError, FileDisk, Identity, StartTrace, WalError, WalOptions,
 };
@@ -38,6 +38,10 @@ pub struct Recovery {
     pub kept_flushes: KeptFlushes<FileDisk>,
     /// The store as of the snapshot, with the undrained eventual writes in its overlay.
     pub writer: Writer,
+    /// The members in the snapshot; `None` if they have not changed since the founding.
+    pub members: Option<Members>,
+    /// The readable records of a damaged snapshot. The store is empty then.
+    pub salvaged: Vec<Record>,
     /// The replica's durable state.
     pub recovered: Recovered,
     /// The incarnation in which the node takes part.
@@ -72,30 +76,21 @@ impl Recovery {
         let (snapshots, mut writer) = (FileSnapshots::new(Arc::clone(&disk)), Writer::new());
         set_limits(config, &writer.store(), &snapshots, memory_max, config.disk_max);
         let mut users_changed_at = 0;
-        let (mut log, mut recovered) = crash_loop::trace_load(&config.dir, || {
+        let (mut log, mut recovered, salvaged) = crash_loop::trace_load(&config.dir, || {
             let (log, found) = open_log(config, disk, options, &mut users_changed_at)?;
-            if found.snapshot.index > 0 {
-                writer.restore(load(&snapshots, config, found.snapshot)?);
-                writer.note_changed_keys();
-            }
-            Ok::<_, Fatal>((log, found))
+            let salvaged = restore(&mut writer, &snapshots, config, found.snapshot)?;
+            Ok::<_, Fatal>((log, found, salvaged))
         })?;
-        for founding in [recovered.hard.founding, writer.founding()] {
-            data_dir.check_founding(founding).map_err(|e| data_dir_error(&e))?;
-        }
-        recovered.hard.founding = recovered.hard.founding.or(writer.founding());
-        writer.store().put_overlay(&recovered.held);
+        let members = join_log_and_state(&data_dir, &mut recovered, &writer, salvaged.as_ref())?;
         // The users may have changed while this node was down, so do not use their old rights.
         let users = writer.store().users().clone();
-        if !users.get().is_default() || users_changed_at > recovered.snapshot.index {
+        let are_unknown = salvaged.is_some() || users_changed_at > recovered.snapshot.index;
+        if !users.get().is_default() || are_unknown {
             users.wait_for(Index::MAX);
         }
-        // New versions of this node must be higher than all that it has given or seen (hybrid
-        // clock).
-        recovered.logged = writer.latest();
         // Everything is verified. From here on, the directory is written to.
         if let Some(founding) = recovered.hard.founding {
-            let level = writer.members().map_or(Level::FIRST, Members::level);
+            let level = members.as_ref().map_or(Level::FIRST, Members::level);
             data_dir.note_cluster(founding, level);
         }
         if !config.peers.is_empty() {
@@ -124,6 +119,8 @@ impl Recovery {
             snapshots,
             kept_flushes,
             writer,
+            members,
+            salvaged: salvaged.map(|it| it.records).unwrap_or_default(),
             recovered,
             incarnation,
             last,
@@ -131,6 +128,27 @@ impl Recovery {
             trace,
         })
     }
+}
+
+/// Gives the replica and the store their facts about each other. Returns the snapshot's members.
+fn join_log_and_state(
+    data_dir: &DataDir,
+    recovered: &mut Recovered,
+    writer: &Writer,
+    salvaged: Option<&Salvaged>,
+) -> Result<Option<Members>, Fatal> {
+    let (founding, members, latest) = match salvaged {
+        Some(Salvaged { outline, .. }) => (outline.founding(), outline.members(), outline.latest()),
+        None => (writer.founding(), writer.members(), writer.latest()),
+    };
+    for founding in [recovered.hard.founding, founding] {
+        data_dir.check_founding(founding).map_err(|e| data_dir_error(&e))?;
+    }
+    recovered.hard.founding = recovered.hard.founding.or(founding);
+    writer.store().put_overlay(&recovered.held);
+    // New versions of this node must be higher than all that it has given or seen (hybrid clock).
+    recovered.logged = latest;
+    Ok(members.cloned())
 }
 
 /// Removes the redundant snapshots, except those that are kept for the states before flushes.
@@ -259,29 +277,49 @@ fn wal_error(config: &Config, error: &WalError) -> Fatal {
     }
 }
 
-/// Loads the snapshot that the log relies on. Without it the node cannot start: the log holds no
-/// entries from before the snapshot.
-pub fn load(
+/// Loads the snapshot that the log relies on. If it is damaged and peers can mend it, the store
+/// stays empty and applies nothing until they have.
+fn restore(
+    writer: &mut Writer,
     snapshots: &FileSnapshots,
     config: &Config,
     meta: SnapshotMeta,
-) -> Result<Snapshot, Fatal> {
+) -> Result<Option<Salvaged>, Fatal> {
+    if meta.index == 0 {
+        return Ok(None);
+    }
+    match snapshots.resume(meta, read_ahead) {
+        Ok(snapshot) => {
+            writer.restore(snapshot);
+            writer.note_changed_keys();
+            Ok(None)
+        }
+        Err(failed) => {
+            let salvaged =
+                snapshots.salvage(meta, &failed).ok_or_else(|| load_error(config, &failed))?;
+            log::error!(target: "FAILURE", "{failed}. This node serves once a peer has mended it");
+            writer.block_until_restore(meta.index + 1);
+            Ok(Some(salvaged))
+        }
+    }
+}
+
+/// The error for a snapshot that cannot be loaded. The log holds no entries from before it.
+fn load_error(config: &Config, failed: &LoadError) -> Fatal {
     let remedy = "Move this node's data directory away and start it with an empty one, so that it \
                   learns from its peers";
-    snapshots.resume(meta, read_ahead).map_err(|failed| {
-        let path = config.dir.join(&failed.file);
-        let path = path.display();
-        match &failed.error {
-            _ if failed.is_missing() => {
-                Fatal::Data(format!("{path}: missing, but the log relies on it. {remedy}"))
-            }
-            SnapshotError::Io(error) => Fatal::Io(format!("{path}: {error}")),
-            error @ SnapshotError::NewerFormat(_) => {
-                Fatal::Data(format!("{path}: {error}: upgrade this program"))
-            }
-            error => Fatal::Data(format!("{path}: {error}. {remedy}")),
+    let path = config.dir.join(&failed.file);
+    let path = path.display();
+    match &failed.error {
+        _ if failed.is_missing() => {
+            Fatal::Data(format!("{path}: missing, but the log relies on it. {remedy}"))
         }
-    })
+        SnapshotError::Io(error) => Fatal::Io(format!("{path}: {error}")),
+        error @ SnapshotError::NewerFormat(_) => {
+            Fatal::Data(format!("{path}: {error}: upgrade this program"))
+        }
+        error => Fatal::Data(format!("{path}: {error}. {remedy}")),
+    }
 }
 
 /// Merges the key files on a thread of its own, because they take more work than an image. The

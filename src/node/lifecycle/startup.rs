@@ -43,6 +43,7 @@ use crate::node::state::core::Core;
 use crate::node::state::groups_thread::GroupsThread;
 use crate::node::state::member_changes::PendingMemberChanges;
 use crate::node::state::queues::{ApplyJob, Queues, SnapshotWork, WalWork};
+use crate::node::state::repair_thread::RepairThread;
 use crate::node::state::script_thread::ScriptThread;
 use crate::node::state::search_threads::SearchThreads;
 use crate::node::state::shared::{Shared, readers, spawn};
@@ -51,17 +52,22 @@ use crate::node::state::sweep_alarm::SweepAlarm;
 use crate::node::threading::pool::Pool;
 use crate::node::threading::stop::{Fatal, Stop};
 use crate::node::web::WAITING_MAX;
-use crate::node::workers::{apply, archive, backups, pop, script, snapshot, sweep, timers, wal};
+use crate::node::workers::{
+    apply, archive, backups, pop, repair, script, snapshot, sweep, timers, wal,
+};
 use crate::protocol::{
     Access, Awaited, Limits, Parameters, Password, REDIS_VERSION, SentinelSettings, ServerInfo,
 };
 use crate::replica::detector::FailureDetector;
-use crate::replica::{Alarm, Input, Replica, RoleName, Settings, Standing};
+use crate::replica::{Alarm, Input, RepairInput, Replica, RoleName, Settings, Standing};
 use crate::rng::Rng;
 use crate::service::{CommandClassifier, Feed, Shell};
 use crate::store::Writer;
 use crate::tls::Certificates;
 use crate::types::{Index, Members};
+
+/// With less data, a lagging follower gets the whole snapshot: it takes fewer round trips.
+const FETCH_BYTES_MIN: u64 = 4 << 20;
 
 /// Starts a node on a socket that is bound and listening.
 ///
@@ -110,6 +116,7 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
         kept_flushes: recovery.kept_flushes,
         snapshot_work,
         archive,
+        repair: RepairThread::new(recovery.salvaged),
         sweep: SweepAlarm::new(sweep),
         contacts: Contacts::new(signs.clone()),
         cuts: Cuts::default(),
@@ -195,6 +202,10 @@ fn shell(
         groups::prepare().map_err(|e| Fatal::Io(format!("cannot wait for other groups: {e}")))?;
     let mut shell = Shell::new(replica, recovery.writer.store());
     shell.set_forwarder(Arc::clone(&thread) as _);
+    // Before the first turn, in which the node might find that it has caught up.
+    if recovery.writer.is_torn() {
+        shell.step(clock.now(), Input::Repair(RepairInput::NeedsState(true)));
+    }
     Ok((shell, poll, thread))
 }
 
@@ -318,6 +329,7 @@ fn spawn_all(
     }
     threads.spawn("sweep", move |shared| sweep::run(shared, &sweep_sooner))?;
     threads.spawn("pop", move |shared| pop::run(shared))?;
+    threads.spawn("repair", |shared| repair::run(shared))?;
     threads.spawn("script", script::run)?;
     threads.spawn("groups", move |shared| groups::run(shared, groups_poll))?;
     if let Some(plan) = shared.config.backups.clone() {
@@ -396,9 +408,10 @@ fn settings(config: &Config, memory: &MemoryLimits, recovery: &Recovery) -> Sett
         // Entries before the snapshot that stay, for peers that lag only a little.
         log_retain_bytes: config.snapshot_log_bytes / 4,
         retained_log_max: config.retained_log_max.map(|bytes| bytes as u64),
+        fetch_bytes_min: Some(FETCH_BYTES_MIN),
         ..Settings::new(config.id, recovery.founders.clone())
     };
-    match recovery.writer.members() {
+    match &recovery.members {
         Some(members) => Settings { members: members.clone(), ..settings },
         None => settings,
     }

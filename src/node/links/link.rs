@@ -146,6 +146,15 @@ impl PeerLink {
         }
     }
 
+    /// Leaves a message of repair to the link's thread. It may be dropped.
+    pub fn send_repair(&self, message: bytes::Bytes) {
+        if self.relays.add_repair(message) {
+            // As in `post`.
+            self.wanted.store(true, Ordering::Release);
+            self.wake_thread();
+        }
+    }
+
     /// Marks that the core has messages to pull. Call [`PeerLink::flush`] or
     /// [`PeerLink::wake_thread`] afterwards.
     pub fn want_pull(&self) {

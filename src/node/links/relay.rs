@@ -1,6 +1,6 @@
-//! The publications and access hints that wait for one peer. They have bounded queues of their own,
-//! and are sent after all messages of the replica. They may get lost; a late heartbeat costs an
-//! election.
+//! The publications, access hints and messages of repair that wait for one peer. They have bounded
+//! queues of their own, and are sent after all messages of the replica. They may get lost; a late
+//! heartbeat costs an election.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::types::Relayed;
-use crate::wire::{encode_hints, encode_relayed};
+use crate::wire::{encode_hints, encode_relayed, encode_repair};
 
 /// The most bytes that may wait. A single longer publication may wait alone.
 const WAITING_BYTES_MAX: usize = 16 << 20;
@@ -17,11 +17,14 @@ const WAITING_BYTES_MAX: usize = 16 << 20;
 /// The most batches of hints that may wait.
 const HINTS_MAX: usize = 64;
 
+/// The most messages of repair that may wait. Each node has one call at a time.
+const REPAIRS_MAX: usize = 4;
+
 /// The bytes that are added to the output together. The next heartbeat waits for no more than
 /// these.
 const PART_BYTES: usize = 64 << 10;
 
-/// The publications and access hints that wait for one peer.
+/// The messages outside of Raft that wait for one peer.
 #[derive(Default)]
 pub struct RelayQueue(Mutex<Waiting>);
 
@@ -33,6 +36,7 @@ struct Waiting {
     queue: VecDeque<Arc<Relayed>>,
     bytes: usize,
     hints: VecDeque<Bytes>,
+    repairs: VecDeque<Bytes>,
 }
 
 fn len(relayed: &Relayed) -> usize {
@@ -62,6 +66,14 @@ impl RelayQueue {
         is_taken
     }
 
+    /// Adds a message of repair. False if it is dropped, for the same reasons.
+    pub fn add_repair(&self, message: Bytes) -> bool {
+        let mut waiting = self.0.lock();
+        let is_taken = waiting.is_up && waiting.repairs.len() < REPAIRS_MAX;
+        waiting.repairs.extend(is_taken.then_some(message));
+        is_taken
+    }
+
     /// Moves the next part into `out`. True if there is more.
     pub fn put_part(&self, out: &mut Vec<u8>) -> bool {
         let mut waiting = self.0.lock();
@@ -76,7 +88,10 @@ impl RelayQueue {
         if let Some(batch) = waiting.hints.pop_front() {
             encode_hints(&batch, out);
         }
-        !waiting.queue.is_empty() || !waiting.hints.is_empty()
+        if let Some(message) = waiting.repairs.pop_front() {
+            encode_repair(&message, out);
+        }
+        !waiting.queue.is_empty() || !waiting.hints.is_empty() || !waiting.repairs.is_empty()
     }
 
     /// Empties the queue, because the link has got a stream or has lost it.

@@ -187,6 +187,7 @@ fn read_frames(shared: &Shared, wire: &mut Wire<'_, TcpStream>, peer: NodeId) ->
                 }
                 Frame::Relayed(relayed) => pubsub::relayed(shared, peer, &relayed),
                 Frame::AccessHints(batch) => shared.store.receive_hints(&batch, shared.core.time()),
+                Frame::Repair(message) => shared.repair.receive(peer, message),
                 Frame::Chunk(chunk) => {
                     let taken =
                         IncomingSnapshot::take(&mut incoming, &shared.snapshots, peer, &chunk);

@@ -6,6 +6,7 @@
 use std::io::{self, ErrorKind, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
@@ -226,7 +227,11 @@ impl ServingLink<'_> {
         }
         if let Some((term, snapshot)) = &mut output.snapshot {
             match snapshot.next(*term)? {
-                Some(chunk) => encode_chunk(&chunk, &mut output.out),
+                Some(chunk) => {
+                    let sent = &self.shared.repair.counters.catch_up_sent_bytes;
+                    sent.fetch_add(chunk.data.len() as u64, Ordering::Relaxed);
+                    encode_chunk(&chunk, &mut output.out);
+                }
                 None => {
                     if let Some(error) = snapshot.failure() {
                         let warning =

@@ -35,7 +35,8 @@ use crate::node::threading::stop::Stop;
 use crate::node::threading::waiter::Waiter;
 use crate::replica::greeting::Objection;
 use crate::replica::{
-    Alarm, Envelope, Greeting, Input, JobNo, LogRead, MemoryPressure, Pull, Status, WalRecord,
+    Alarm, Envelope, Greeting, Input, JobNo, LogRead, MemoryPressure, Pull, RepairStatus, Status,
+    WalRecord,
 };
 use crate::service::groups::Facts;
 use crate::service::{
@@ -446,6 +447,11 @@ impl Core {
     /// The replica's state at this moment.
     pub fn status(&self) -> Status {
         self.shell.lock().replica().status()
+    }
+
+    /// The part of that state on which repair depends.
+    pub fn repair_status(&self) -> RepairStatus {
+        self.shell.lock().replica().repair_status()
     }
 
     /// The leader, while this node hears both the leader and a majority.

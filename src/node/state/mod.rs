@@ -5,6 +5,7 @@
 //! | `shared` | `Shared`, which holds everything else |
 //! | `core` | the lock around the replica |
 //! | `queues` | from the core to the threads that carry out its decisions |
+//! | `repair_thread` | the way to the thread that repairs, and its counters |
 //! | `script_thread` | the way to the thread `script` |
 //! | `search_threads` | the queue of queries, and their cursors |
 //! | `readers` | the threads that read cold values, and their queue |
@@ -24,6 +25,7 @@ pub mod member_changes;
 pub mod pubsub;
 pub mod queues;
 pub mod readers;
+pub mod repair_thread;
 pub mod script_thread;
 pub mod search_threads;
 pub mod shared;

@@ -19,6 +19,7 @@ use parking_lot::RwLock;
 use crate::clock::Now;
 use crate::node::links::link::PeerLink;
 use crate::node::process::files::SnapshotFile;
+use crate::repair::FetchedState;
 use crate::replica::{Alarm, Envelope, JobNo, WalRecord};
 use crate::service::ApplyWork;
 use crate::service::groups::BackupId;
@@ -57,6 +58,8 @@ pub enum ApplyJob {
     Heal(Vec<Record>),
     /// Take a snapshot for a backup of this group, and watch the memory while it is held.
     BackUp(Sender<Result<(Snapshot, SnapshotHold), Rejected>>),
+    /// Report once all earlier jobs are done.
+    Barrier(Sender<()>),
     /// Take a snapshot for a backup of all groups.
     TakeSnapshot(BackupId),
     /// Have that snapshot written, and watch the memory meanwhile.
@@ -109,6 +112,8 @@ pub enum SnapshotWork {
         /// The file with the chunks.
         part: SnapshotFile,
     },
+    /// Install the result of a catch-up by digests, and report if that has succeeded.
+    Fetched(Box<FetchedState<FileDisk>>, Sender<()>),
     /// Compute the digest at the checkpoint of this index.
     Digest(Index, Arc<StateDigest>),
     /// Free the memory of a state that has been replaced.

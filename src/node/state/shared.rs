@@ -18,6 +18,7 @@ use super::groups_thread::GroupsThread;
 use super::member_changes::PendingMemberChanges;
 use super::queues::SnapshotWork;
 use super::readers::Readers;
+use super::repair_thread::RepairThread;
 use super::script_thread::ScriptThread;
 use super::search_threads::SearchThreads;
 use super::subscriptions::PubSub;
@@ -85,6 +86,7 @@ pub(crate) struct Shared {
     pub kept_flushes: KeptFlushes<FileDisk>,
     pub snapshot_work: Sender<SnapshotWork>,
     pub archive: Option<Arc<Archive>>,
+    pub repair: RepairThread,
     pub sweep: SweepAlarm,
     pub contacts: Contacts,
     pub cuts: Cuts,

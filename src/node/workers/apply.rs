@@ -86,6 +86,7 @@ pub fn run(
             ApplyJob::Tend => {}
             ApplyJob::CollectGarbage => applier.collect_garbage(),
             ApplyJob::Heal(records) => applier.heal(records),
+            ApplyJob::Barrier(reply_to) => _ = reply_to.send(()),
             // Without this group's part the backup times out.
             ApplyJob::TakeSnapshot(_) if applier.writer.is_torn() => {}
             ApplyJob::TakeSnapshot(id) => {

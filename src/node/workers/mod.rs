@@ -8,6 +8,7 @@
 //! | `residency` | for `apply`: begins snapshots, and moves values out of memory and back |
 //! | `running_snapshot` | makes `apply` wait for a snapshot if memory is short |
 //! | `snapshot` | writes and verifies snapshots, makes spare log segments |
+//! | `repair` | scrubs, heals damaged keys, catches up by digests |
 //! | `flushes` | for `apply` and `snapshot`: logs flushes, and keeps the states before them |
 //! | `backups` | writes backups into another directory now and then |
 //! | `archive` | uploads entries and snapshots to the archive |
@@ -23,6 +24,7 @@ pub mod backups;
 mod flushes;
 mod follow;
 pub mod pop;
+pub mod repair;
 mod residency;
 mod running_snapshot;
 pub mod script;

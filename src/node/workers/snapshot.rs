@@ -20,6 +20,7 @@ use crate::node::process::files::{FileSnapshots, SnapshotFile};
 use crate::node::state::queues::{ApplyJob, SnapshotHold, SnapshotWork};
 use crate::node::state::shared::Shared;
 use crate::node::threading::stop::{Fatal, Stop};
+use crate::repair::FetchedState;
 use crate::replica::Input;
 use crate::store::{Garbage, Snapshot, SnapshotError};
 use crate::types::{Level, NodeId, Record, SnapshotMeta, counted_keys};
@@ -46,9 +47,7 @@ fn write(
 ) -> io::Result<u64> {
     let rested = Cell::new(Instant::now());
     snapshots.write(snapshot, &|| {
-        if stop.is_set() {
-            return Err(io::Error::other("the node is stopping"));
-        }
+        fail_if_stopping(stop)?;
         // A rest would only delay the writes that wait for this snapshot.
         if !hold.is_awaited() {
             thread::sleep(rested.get().elapsed().min(REST_MAX));
@@ -56,6 +55,10 @@ fn write(
         rested.set(Instant::now());
         Ok(())
     })
+}
+
+fn fail_if_stopping(stop: &Stop) -> io::Result<()> {
+    if stop.is_set() { Err(io::Error::other("the node is stopping")) } else { Ok(()) }
 }
 
 /// Verifies a snapshot from a peer, and makes it durable.
@@ -116,6 +119,7 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
                 mimalloc::collect(true);
             }
             Ok(SnapshotWork::Arrived { from, meta, part }) => arrived(shared, from, meta, part),
+            Ok(SnapshotWork::Fetched(state, done)) => fetched(shared, *state, &done),
             Ok(SnapshotWork::Digest(index, digest)) => {
                 let digest = digest.get();
                 shared.core.step([Input::CheckpointApplied { index, digest }]);
@@ -211,8 +215,24 @@ fn write_own(
 }
 
 fn arrived(shared: &Shared, from: NodeId, meta: SnapshotMeta, part: SnapshotFile) {
-    match verify(shared, part, meta) {
+    install(shared, from, verify(shared, part, meta));
+}
+
+fn fetched(shared: &Shared, state: FetchedState<FileDisk>, done: &Sender<()>) {
+    let from = state.from;
+    let imported = state.import(&shared.snapshots, &|| fail_if_stopping(&shared.stop));
+    let is_sound = imported.is_ok();
+    install(shared, from, imported);
+    if is_sound {
+        let _ = done.send(());
+    }
+}
+
+/// Gives the replica a peer's state that is verified and durable.
+fn install(shared: &Shared, from: NodeId, verified: Result<Snapshot, SnapshotError>) {
+    match verified {
         Ok(snapshot) => {
+            let meta = snapshot.meta();
             log::info!(
                 target: "NodeSync",
                 "Snapshot at index {} with {} received from {from}",
@@ -226,8 +246,11 @@ fn arrived(shared: &Shared, from: NodeId, meta: SnapshotMeta, part: SnapshotFile
             shared.core.snapshot_arrived(from, Box::new(snapshot));
             remove_older(shared);
         }
+        Err(_) if shared.stop.is_set() => {}
         // This node's disk has failed, and other data may be lost too.
-        Err(SnapshotError::Io(error)) if !is_full(&error) => {
+        Err(SnapshotError::Io(error))
+            if !is_full(&error) && error.kind() != io::ErrorKind::InvalidData =>
+        {
             shared.stop.fail(Fatal::Io(format!("receiving a snapshot: {error}")));
         }
         // The peer's bytes are wrong, or the disk is full. Nothing was replaced, and the leader
@@ -298,7 +321,6 @@ mod tests {
     use crate::commands::Command;
     use crate::config::{Config, NodeArgs};
     use crate::node::Node;
-    use crate::node::lifecycle::recovery::load;
     use crate::node::tests::harness::ask;
     use crate::node::threading::waiter::Waiter;
     use crate::service::Request;
@@ -349,7 +371,7 @@ mod tests {
         snapshot.write(&mut part).unwrap();
         assert!(relied_on < meta && meta.index < shared.core.status().commit);
         arrived(shared, NodeId(2), meta, part);
-        assert!(load(&shared.snapshots, &shared.config, relied_on).is_ok());
+        assert!(shared.snapshots.resume(relied_on, Ok).is_ok());
         node.stop().unwrap();
         start(scratch.path()).stop().unwrap();
     }

@@ -53,6 +53,16 @@ impl Snapshot {
         slots
     }
 
+    /// Drops the records for which `stays` is false. Counts and digest remain those of the whole
+    /// state, so only a reader that has the other records can use the byte form.
+    pub fn retain_records(&mut self, stays: &mut dyn FnMut(&Record) -> bool) {
+        let mut records = Vec::new();
+        for map in self.slots.values_mut().flatten().filter(|map| !map.is_empty()) {
+            records.extend(map.iter().filter(|record| stays(record)).cloned());
+            *map = records.drain(..).collect();
+        }
+    }
+
     /// Takes out the keys that have changed since an earlier snapshot, if they are known.
     pub fn take_changed_keys(&mut self) -> Option<ChangedKeys> {
         self.changed_keys.take()

@@ -74,6 +74,7 @@ impl World {
             }
             SimEvent::ChunkArrives(packet) => self.chunk_arrives(&packet),
             SimEvent::SnapshotVerified { node, .. } => self.snapshot_verified(node),
+            SimEvent::Repair { node, life, message } => self.run_repair(node, life, message),
             SimEvent::StopCheck { node, patience, .. } => self.stop_check(node, patience),
             SimEvent::ClientBytes { connection, bytes, .. } => self.client_bytes(connection, bytes),
             SimEvent::Sweep { node, .. } => self.sweep(node),

@@ -217,6 +217,7 @@ impl Plan {
 
     /// Sets the bounds of the log and of the files of snapshots.
     fn enable_storage(&mut self, seed: u64) {
+        self.settings.fetch_bytes_min = self.has(Feature::Repair).then_some(0);
         if self.has(Feature::EntryCache) {
             self.evict_entries(seed);
         }

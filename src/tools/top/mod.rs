@@ -19,8 +19,8 @@ use crate::types::size;
 use rates::{Pair, Rate};
 
 /// The sections of INFO with the sums of a node.
-const SECTIONS: [&str; 8] =
-    ["clients", "stats", "cpu", "commandstats", "executionstats", "stages", "tiering", "keyspace"];
+const SECTIONS: [&str; 7] =
+    ["clients", "stats", "cpu", "commandstats", "executionstats", "stages", "keyspace"];
 
 /// The seconds of a curve.
 const CURVE_LEN: usize = 50;

@@ -132,6 +132,15 @@ impl Record {
         }
     }
 
+    /// Calls `visit` with each block that a read of the whole value may need. It reads none.
+    pub fn cold_blocks(&self, visit: &mut dyn FnMut(&BlockRef)) {
+        if let Head::Stub(stub) = self.head() {
+            visit(&stub.block);
+        } else if let Some(collection) = self.collection() {
+            collection.cold_blocks(visit);
+        }
+    }
+
     /// The plain record inside a clean one. Any other record is returned as it is.
     #[inline(always)]
     pub fn plain(&self) -> &Record {

@@ -133,6 +133,11 @@ fn a_follower_holds_no_second_copy_of_much_data() {
     };
     wait_for_snapshot(&cluster.nodes[0], written);
     cluster.nodes[0].kill();
+    // Too much differs for a catch-up by digests.
+    for key in 0..14 {
+        let reply = cluster.nodes[2].resp().call(&["APPEND", &key.to_string(), "y"]).unwrap();
+        assert_eq!(reply.error(), None);
+    }
     let left_at: u64 = cluster.nodes[2].resp().info("raft_commit_index").parse().unwrap();
     cluster.nodes[1..].iter().for_each(|node| wait_for_snapshot(node, left_at + 20));
     client.set("k", "new");

@@ -6,3 +6,4 @@ mod known_failures;
 mod limits;
 mod monitoring;
 mod reads;
+mod repair;

@@ -42,7 +42,7 @@ impl World {
     /// A start knows the members of its whole log, although it leaves entries on the disk.
     pub fn check_recovered_members(&mut self, node: usize) {
         let Some(process) = &self.nodes[node].process else { return };
-        let listed = process.writer.members().cloned().unwrap_or_else(|| self.founders());
+        let listed = self.snapshot_members(node, &process.writer);
         let logged = members_by(listed, &Vec::from(process.log_model.entries.clone()));
         let known = process.shell.replica().members();
         if known.epoch() != logged.epoch() {

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use crate::clock::Now;
 use crate::replica::{Input, Standing, StoredAppend};
-use crate::store::SnapshotError;
+use crate::store::{Snapshot, SnapshotError};
 use crate::testing::LogJob;
 use crate::testing::sim::features::Feature;
 use crate::testing::sim::mutant::Mutant;
 use crate::testing::sim::state::{ChunkPacket, IncomingSnapshot, SimEvent, Storage};
 use crate::testing::sim::words;
 use crate::testing::sim::world::World;
-use crate::types::SnapshotMeta;
+use crate::types::{NodeId, SnapshotMeta};
 use crate::wal::{WalError, is_full};
 
 /// The interval at which the log tries a full disk again.
@@ -294,19 +294,22 @@ impl World {
         };
         self.note(node, [8, meta.index, u64::from(verified.is_ok())], text);
         match verified {
-            Ok(snapshot) => {
-                self.save_flushes(node, meta.index);
-                self.tidy_snapshots(node);
-                self.turn(node, |process, now| {
-                    process.shell.snapshot_arrived(now, from, Box::new(snapshot));
-                });
-            }
+            Ok(snapshot) => self.accept_snapshot(node, from, snapshot),
             Err(SnapshotError::Io(error)) if !is_full(&error) => {
                 self.exit(node, &error.to_string())
             }
             // Damaged, or no room: the leader will send it again.
             Err(_) => {}
         }
+    }
+
+    /// Gives the replica a peer's state, which is durable.
+    pub fn accept_snapshot(&mut self, node: usize, from: NodeId, snapshot: Snapshot) {
+        self.save_flushes(node, snapshot.meta().index);
+        self.tidy_snapshots(node);
+        self.turn(node, |process, now| {
+            process.shell.snapshot_arrived(now, from, Box::new(snapshot));
+        });
     }
 
     /// Begins to send a snapshot.

@@ -38,15 +38,15 @@ impl World {
         };
         // The start has ended before the moment for which its interruption was planned.
         self.nodes[node].disk.files.kill();
-        self.nodes[node].rotten.clear();
+        if self.nodes[node].disk.salvaged.is_none() {
+            self.nodes[node].rotten.clear();
+        }
         self.check_found(node);
         self.copy_directory(node);
         let Some(incarnation) = self.claim(node) else { return };
         self.spoil_recovered(node, &mut recovered);
         let digest = self.digest_at(recovered.snapshot.index);
-        let writer = self.load_store(node, snapshot);
-        writer.store().put_overlay(&recovered.held);
-        recovered.logged = writer.latest();
+        let writer = self.load_store(node, snapshot, &mut recovered);
         self.note_durable(node);
         self.note_start(node);
         if !self.calm && self.rng.chance(1, 4) {
@@ -60,7 +60,7 @@ impl World {
         let program = self.nodes[node].program;
         let settings = Settings {
             id,
-            members: writer.members().cloned().unwrap_or_else(|| self.founders()),
+            members: self.snapshot_members(node, &writer),
             heard_members: self.oracle.members.clone(),
             boot,
             boots: self.nodes[node].boots.clone(),
@@ -97,6 +97,7 @@ impl World {
     /// Reads the log and its snapshot. The whole log is compared with its model first.
     fn open_directory(&mut self, node: usize) -> Result<(Recovered, Option<Snapshot>), Unreadable> {
         let (log_id, segment_bytes) = (self.nodes[node].incarnation, self.plan.segment_bytes);
+        self.nodes[node].disk.may_salvage = self.plan.has(Feature::Repair) && self.is_rotten(node);
         let disk = &mut self.nodes[node].disk;
         let (mut recovered, snapshot) = disk.open(log_id, segment_bytes)?;
         if self.plan.retains_log() {
@@ -107,7 +108,12 @@ impl World {
     }
 
     /// The store with which a process begins.
-    fn load_store(&mut self, node: usize, snapshot: Option<Snapshot>) -> Writer {
+    fn load_store(
+        &mut self,
+        node: usize,
+        snapshot: Option<Snapshot>,
+        log: &mut Recovered,
+    ) -> Writer {
         let mut writer = Writer::new();
         if !self.plan.has(Feature::TimelyReads) {
             writer.store().ignore_overdue_keys();
@@ -119,7 +125,20 @@ impl World {
         if let Some(start) = self.nodes[node].traced_start.clone() {
             start.prepare(&writer.store());
         }
+        writer.store().put_overlay(&log.held);
+        log.logged = writer.latest();
+        if let Some(salvaged) = &self.nodes[node].disk.salvaged {
+            writer.block_until_restore(log.snapshot.index + 1);
+            log.logged = salvaged.outline.latest();
+        }
         writer
+    }
+
+    /// The members in the snapshot with which a process begins.
+    pub fn snapshot_members(&self, node: usize, writer: &Writer) -> Members {
+        let salvaged = self.nodes[node].disk.salvaged.as_ref();
+        let members = salvaged.map_or(writer.members(), |it| it.outline.members());
+        members.cloned().unwrap_or_else(|| self.founders())
     }
 
     /// Gives a node its process, which knows what it has to wait for: see [`World::check_start`].
@@ -135,6 +154,7 @@ impl World {
         let committed_before = self.oracle.commits();
         self.nodes[node].process = Some(Process { committed_before, is_hasty, ..process });
         self.check_recovered_members(node);
+        self.start_repair(node);
         self.open_kept_flushes(node);
         self.start_groups(node);
         if let Some(life) = self.life(node).filter(|_| self.plan.has(Feature::Replicaof)) {

@@ -13,6 +13,7 @@ mod mutants;
 mod network;
 mod pops;
 mod readers;
+mod repair;
 mod scripts;
 mod search;
 pub mod sessions;

@@ -15,7 +15,9 @@ use std::sync::Arc;
 use super::log_model::LogModel;
 use crate::replica::{DiskSpace, Greeting, HardState, Recovered, StoredEntries, WalRecord};
 use crate::rng::Rng;
-use crate::storage::{self, Limits, LoadError, OutgoingSnapshot, SnapshotWriter, Snapshots};
+use crate::storage::{
+    self, Limits, LoadError, OutgoingSnapshot, Salvaged, SnapshotWriter, Snapshots,
+};
 use crate::store::{Snapshot, SnapshotError};
 use crate::testing::{LogJob, MemoryDisk};
 use crate::types::{Entry, Members, NodeId, SnapshotMeta};
@@ -94,6 +96,10 @@ pub struct SimDisk {
     pub is_stuck: bool,
     /// True once the log has found no space. It then gives up the entries retained for peers.
     pub was_full: bool,
+    /// True if a start goes on despite damaged files, …
+    pub may_salvage: bool,
+    /// … and what the latest one has then read in place of its snapshot.
+    pub salvaged: Option<Salvaged>,
     /// Jobs being synced.
     writing: Vec<LogJob>,
     /// The jobs in `writing` are appended. (A full disk may make them wait for their sync.)
@@ -126,6 +132,8 @@ impl SimDisk {
             doubtful: None,
             is_stuck: false,
             was_full: false,
+            may_salvage: false,
+            salvaged: None,
             writing: Vec::new(),
             appended: false,
             queue: VecDeque::new(),
@@ -160,7 +168,10 @@ impl SimDisk {
         let options = WalOptions { segment_bytes, ..WalOptions::new(log_id) };
         let (log, recovered) = Wal::open(Arc::clone(&self.files), options)?;
         let meta = recovered.snapshot;
-        let snapshot = if meta.index > 0 { Some(self.snapshots.resume(meta, Ok)?) } else { None };
+        let resumed = (meta.index > 0).then(|| self.snapshots.resume(meta, Ok)).transpose();
+        let failure = resumed.as_ref().err().filter(|_| self.may_salvage);
+        self.salvaged = failure.and_then(|failed| self.snapshots.salvage(meta, failed));
+        let snapshot = if self.salvaged.is_some() { None } else { resumed? };
         let found = LogModel::new(&recovered);
         // A crash may lose the jobs that were being written, and may keep them. Nothing else is
         // right.

@@ -1,5 +1,7 @@
 //! The events of a world.
 
+use bytes::Bytes;
+
 use super::audience::RelayPacket;
 use super::link::{ChunkPacket, Packet};
 use crate::clock::Now;
@@ -7,7 +9,7 @@ use crate::replica::Alarm;
 use crate::service::AfterStep;
 use crate::store::ReaderJob;
 use crate::testing::sim::faults::FaultStep;
-use crate::types::Key;
+use crate::types::{Key, NodeId};
 
 /// A deadline that a thread of a process waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +74,8 @@ pub enum SimEvent {
     ChunkArrives(ChunkPacket),
     /// A snapshot from a peer is verified.
     SnapshotVerified { node: usize, life: u64 },
+    /// The thread that repairs wakes up, or gets the message of a peer.
+    Repair { node: usize, life: u64, message: Option<(NodeId, Bytes)> },
     /// A stopping process checks whether it has finished. It does so at most `patience` times more.
     StopCheck { node: usize, life: u64, patience: u32 },
     /// Bytes of a client come to its node.
@@ -138,6 +142,7 @@ impl SimEvent {
             | SimEvent::Apply { node, life }
             | SimEvent::SnapshotWritten { node, life }
             | SimEvent::SnapshotVerified { node, life }
+            | SimEvent::Repair { node, life, .. }
             | SimEvent::StopCheck { node, life, .. }
             | SimEvent::ClientBytes { node, life, .. }
             | SimEvent::Sweep { node, life }

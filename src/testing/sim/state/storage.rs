@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use super::disk::{IncomingSnapshot, Unfinished};
 use crate::archive::flushed::KeptFlushes;
 use crate::clock::Now;
+use crate::repair::Repair;
 use crate::storage::{OutgoingSnapshot, SnapshotWriter};
 use crate::store::Snapshot;
 use crate::testing::MemoryDisk;
@@ -24,6 +25,8 @@ pub struct Storage {
     pub outgoing: BTreeMap<usize, (u64, OutgoingSnapshot<MemoryDisk>)>,
     /// The states before flushes, if the run keeps them.
     pub kept_flushes: Option<KeptFlushes<MemoryDisk>>,
+    /// The thread that repairs, if the run has one.
+    pub repair: Option<Box<Repair<MemoryDisk>>>,
     /// A spare segment being made.
     pub spare: Option<SpareJob<MemoryDisk>>,
     /// The last spare segment found no room.

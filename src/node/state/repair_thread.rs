@@ -1,0 +1,42 @@
+//! The way to the thread `repair`, and its counters.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use crossbeam_channel::{Receiver, Sender, bounded};
+use parking_lot::Mutex;
+
+use crate::repair::RepairCounters;
+use crate::types::{NodeId, Record};
+
+/// The most messages that wait. While the thread is busy, peers repeat their calls.
+const MESSAGES_MAX: usize = 32;
+
+/// The state that the thread `repair` shares.
+pub struct RepairThread {
+    /// The figures of INFO.
+    pub counters: Arc<RepairCounters>,
+    /// The readable records of a damaged snapshot, until the thread takes them.
+    pub salvaged: Mutex<Vec<Record>>,
+    /// The messages of peers. `None` only wakes the thread.
+    pub inbox: Receiver<Option<(NodeId, Bytes)>>,
+    sender: Sender<Option<(NodeId, Bytes)>>,
+}
+
+impl RepairThread {
+    /// The state of a node that starts.
+    pub fn new(salvaged: Vec<Record>) -> RepairThread {
+        let (sender, inbox) = bounded(MESSAGES_MAX);
+        RepairThread { counters: Arc::default(), salvaged: Mutex::new(salvaged), inbox, sender }
+    }
+
+    /// Passes a peer's message on, or drops it.
+    pub fn receive(&self, from: NodeId, message: Bytes) {
+        let _ = self.sender.try_send(Some((from, message)));
+    }
+
+    /// Makes the thread look for work at once.
+    pub fn wake(&self) {
+        let _ = self.sender.try_send(None);
+    }
+}

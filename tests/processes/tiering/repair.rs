@@ -1,0 +1,175 @@
+//! Damaged files heal from peers, and a follower beyond the log fetches only what differs.
+
+use std::ops::Range;
+use std::{fs, thread};
+
+use super::helpers::{
+    VALUE_LEN, assert_filled, await_cold, await_info, cold_cluster, files, fill, key, send_all,
+    value,
+};
+use crate::common::client::{Reply, Resp, ask};
+use crate::common::cluster::{Cluster, Node};
+use crate::common::tool::run;
+use crate::common::{SOON, eventually, shared};
+use crate::key_files::{await_level, back_up};
+
+/// Stops the nodes once their logs rely on snapshots of all that was written.
+fn stop_with_snapshots(nodes: &mut [Node]) {
+    for node in nodes.iter() {
+        insist(&mut node.resp(), "GET any");
+        back_up(node);
+    }
+    nodes.iter_mut().for_each(Node::stop);
+}
+
+/// Flips a bit in each copy of these values that a stopped node has in files with this extension.
+fn damage(node: &Node, extension: &str, numbers: Range<usize>) {
+    let mut found = vec![false; numbers.len()];
+    for path in files(node, extension) {
+        let mut bytes = fs::read(&path).unwrap();
+        let text: String = bytes.iter().map(|byte| char::from(byte & 0x7f)).collect();
+        for (number, is_found) in numbers.clone().zip(&mut found) {
+            // A checksum may stand in the middle of one part.
+            for part in [100..120, 500..520] {
+                for (at, _) in text.match_indices(&value(number)[part]) {
+                    (bytes[at], *is_found) = (bytes[at] ^ 1, true);
+                }
+            }
+        }
+        fs::write(path, bytes).unwrap();
+    }
+    assert!(!found.contains(&false), "some of {numbers:?} are in no file: {found:?}");
+}
+
+/// Repeats a command until its reply is no error, and returns that reply.
+#[track_caller]
+fn insist(client: &mut Resp, line: &str) -> Reply {
+    eventually(&format!("{line:.40} succeeds"), SOON, || {
+        Some(ask(client, line)).filter(|reply| reply.error().is_none())
+    })
+}
+
+#[track_caller]
+fn await_no_damaged_keys(node: &Node) {
+    let is_sound = || node.info_number("damaged_keys") + node.info_number("blocked_entry") == 0;
+    eventually("no key is damaged", SOON, || is_sound().then_some(()));
+}
+
+#[test]
+fn a_hundred_damaged_blocks_heal_under_load_without_a_wrong_reply() {
+    const KEYS: usize = 150;
+    let _shared = shared();
+    let mut cluster = cold_cluster(3, &[]);
+    fill(&cluster.nodes[2], 0..KEYS);
+    cluster.nodes.iter().for_each(|node| await_cold(node, KEYS));
+    stop_with_snapshots(&mut cluster.nodes);
+    for (node, numbers) in cluster.nodes.iter().zip([0..33, 33..66, 66..100]) {
+        damage(node, "values", numbers);
+    }
+    cluster.start_all();
+    cluster.wait_until_ready();
+    // Each node edits keys whose blocks the other nodes need in order to apply the edit.
+    let is_edited = |number: usize| number.is_multiple_of(5);
+    let edited = |number: usize| format!("#{}", &value(number)[1..]);
+    thread::scope(|scope| {
+        for (place, node) in cluster.nodes.iter().enumerate() {
+            let mut client = node.resp();
+            scope.spawn(move || {
+                for number in (0..KEYS).map(|it| (it + 35 * (place + 1)) % KEYS) {
+                    let mut expected = value(number);
+                    if is_edited(number) {
+                        insist(&mut client, &format!("SETRANGE {} 0 #", key(number)));
+                        expected = edited(number);
+                    }
+                    let reply = insist(&mut client, &format!("GET {}", key(number)));
+                    assert_eq!(reply.text(), expected);
+                }
+            });
+        }
+    });
+    cluster.nodes.iter().for_each(await_no_damaged_keys);
+    assert!(cluster.nodes.iter().any(|node| node.info_number("repaired_keys") > 0));
+}
+
+#[test]
+fn scrubbing_heals_a_page_of_a_list_that_fits_no_message() {
+    const ELEMENTS: usize = 3_500;
+    let _shared = shared();
+    let mut cluster = cold_cluster(2, &["--scrub-every", "1"]);
+    let push = |first| Vec::from_iter((first..first + 500).map(value)).join(" ");
+    let pushes = (0..ELEMENTS).step_by(500).map(|first| format!("RPUSH list {}", push(first)));
+    send_all(&cluster.nodes[1], pushes);
+    let node = &mut cluster.nodes[1];
+    await_cold(node, 1);
+    stop_with_snapshots(std::slice::from_mut(node));
+    damage(node, "values", 2_000..2_001);
+    node.start();
+    node.wait_until_ready();
+    await_info(node, "repaired_keys", 1);
+    assert_eq!(insist(&mut node.resp(), "LINDEX list 2000").text(), value(2_000));
+    await_no_damaged_keys(node);
+}
+
+#[test]
+fn without_a_good_copy_a_key_gives_errors_until_it_is_replaced() {
+    let _shared = shared();
+    let mut cluster = cold_cluster(1, &[]);
+    fill(&cluster.nodes[0], 0..10);
+    await_cold(&cluster.nodes[0], 10);
+    stop_with_snapshots(&mut cluster.nodes);
+    let node = &mut cluster.nodes[0];
+    damage(node, "values", 0..2);
+    node.start();
+    node.wait_until_ready();
+    for line in ["GET key:0", "APPEND key:1 x"] {
+        let reply = ask(&mut node.resp(), line);
+        assert!(reply.error().is_some_and(|it| it.starts_with("IOERR")), "{line}: {reply:?}");
+    }
+    await_info(node, "damaged_keys", 2);
+    let (_, page, _) = run(&format!("status --node {}", node.port));
+    assert!(page.contains("cannot read 2 keys"), "{page}");
+    eventually("the log names the keys", SOON, || node.log().contains("\"key:1\"").then_some(()));
+    send_all(node, ["DEL key:0".into()]);
+    fill(node, 1..2);
+    await_no_damaged_keys(node);
+    assert_filled(node, 1..10);
+}
+
+#[test]
+fn a_follower_fetches_only_what_differs_after_an_absence_and_after_damage_to_a_key_file() {
+    const KEYS: usize = 5_000;
+    const DATA_BYTES: u64 = (KEYS * VALUE_LEN) as u64;
+    let _shared = shared();
+    // No election may make a second member send the same records.
+    let flags = ["--snapshot-log", "1mb", "--max-retained-log", "0", "--election-timeout", "1000"];
+    let mut cluster = Cluster::start(3, &flags);
+    await_level(&cluster.nodes[2], 9);
+    fill(&cluster.nodes[2], 0..KEYS);
+    let (absent, others) = cluster.nodes.split_first_mut().unwrap();
+    let sent = |node: &Node| node.info_number("catch_up_sent_bytes");
+    stop_with_snapshots(std::slice::from_mut(absent));
+    // The repetitions push the follower's position out of the log.
+    let changes = (0..600).map(|it| format!("SET {} {}", key(it % 40), value(KEYS + it % 40)));
+    send_all(&others[1], changes.chain((40..50).map(|it| format!("DEL {}", key(it)))));
+    others.iter().for_each(|node| drop(back_up(node)));
+    let before: u64 = others.iter().map(sent).sum();
+    let assert_current = |node: &Node| {
+        eventually("it catches up", SOON, || node.log().contains("bytes differed").then_some(()));
+        node.wait_until_ready();
+        assert_eq!(node.resp().get("key:39"), Some(value(KEYS + 39)));
+        assert_eq!(node.resp().get("key:40"), None);
+        assert_filled(node, 50..KEYS);
+    };
+    absent.start();
+    assert_current(absent);
+    let after: u64 = others.iter().map(sent).sum();
+    let bytes = after - before + sent(absent);
+    assert!(bytes < DATA_BYTES * 3 / 100, "{bytes} bytes were sent");
+
+    stop_with_snapshots(std::slice::from_mut(absent));
+    damage(absent, "keys", 100..101);
+    absent.start();
+    assert_current(absent);
+    let bytes = others.iter().map(sent).sum::<u64>() - after;
+    assert!((1..DATA_BYTES / 2).contains(&bytes), "{bytes} bytes were sent");
+}
