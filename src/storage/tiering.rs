@@ -65,9 +65,9 @@ impl<D: Disk + 'static> Snapshots<D> {
     }
 
     /// Makes the next snapshots replace a damaged file. A value file stays as long as a cold value
-    /// needs one of its unreadable blocks.
-    pub fn condemn(&self, name: &str) {
-        self.directory.condemn(name);
+    /// needs one of its unreadable blocks. Returns the number of a value file.
+    pub fn condemn(&self, name: &str) -> Option<u32> {
+        self.directory.condemn(name)
     }
 
     /// The blocks that could not be read since the last call.

@@ -75,7 +75,7 @@ struct Kept {
 }
 
 /// A node at the moment of a call.
-pub struct NodeState<'a, D> {
+pub struct NodeState<'a, D: Disk> {
     /// Its snapshots.
     pub snapshots: &'a Snapshots<D>,
     /// The index of the one that its log relies on.

@@ -5,12 +5,13 @@ mod failures;
 mod removal;
 mod residency;
 mod states;
+mod tiering;
 
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::{IncomingSnapshot, Limits, Snapshots, load};
+use super::{IncomingSnapshot, Limits, Snapshots, Tiering, load};
 use crate::commands::Command;
 use crate::store::{Snapshot, Writer};
 use crate::testing::MemoryDisk;
@@ -53,9 +54,14 @@ impl Node {
 
     /// A new process on a copy of the disk, which starts from this snapshot.
     fn restarted(&self, meta: SnapshotMeta) -> Node {
+        self.restarted_with(meta, self.snapshots.tiering())
+    }
+
+    fn restarted_with(&self, meta: SnapshotMeta, tiering: Option<Tiering>) -> Node {
         let (mut writer, disk, limits) = (Writer::new(), Arc::new(self.disk.fork()), self.limits);
         disk.kill();
         let snapshots = Snapshots::with_limits(Arc::clone(&disk), limits);
+        snapshots.set_tiering(tiering);
         drop(writer.restore(snapshots.resume(meta, Ok).unwrap()));
         writer.note_changed_keys();
         snapshots.remove_unfinished().unwrap();

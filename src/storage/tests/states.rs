@@ -19,7 +19,7 @@ impl Node {
         self.apply(Payload::Checkpoint { floor, purge: Purge::Bounded(1_000) });
     }
 
-    fn change_at_random(&mut self, rng: &mut Rng) {
+    pub(super) fn change_at_random(&mut self, rng: &mut Rng) {
         let [key, other] = [(); 2].map(|()| format!("{{{}}}{}", rng.below(20), rng.below(5)));
         let requests = match rng.below(400) {
             0 => format!("FLUSHALL; SET {key} after"),

@@ -106,16 +106,25 @@ impl Directory {
         self.files.lock().iter().any(|it| is_wanted(&it.state.lock(), it.handle.handles() > 1))
     }
 
-    /// Notes that a file of a snapshot is damaged or missing.
-    pub fn condemn(&self, name: &str) {
+    /// Notes that a file of a snapshot is damaged or missing. Returns the number of a value file.
+    pub fn condemn(&self, name: &str) -> Option<u32> {
+        let mut number = None;
         for file in self.files.lock().iter() {
             let mut state = file.state.lock();
-            state.is_damaged |= state.name == name;
+            if state.name == name {
+                (state.is_damaged, number) = (true, Some(file.handle.number()));
+            }
         }
         // With tiering, the garbage collection replaces a value file alone.
         if !name.ends_with(VALUE_FILE) || self.tiering.lock().is_none() {
             self.must_start_over.store(true, Relaxed);
         }
+        number
+    }
+
+    /// True if a read or a check of the block's file has failed.
+    pub fn is_damaged(&self, block: &BlockRef) -> bool {
+        self.get(block.file.number()).is_some_and(|file| file.state.lock().is_damaged)
     }
 
     /// Notes that a file is missing or cut. Repair learns of it once, if cold values need it.

@@ -56,6 +56,9 @@ impl<'a> ValueWriter<'a> {
         });
         values.new_stubs.shrink_to_fit();
         values.new_stubs.iter().for_each(|stub| rewrite(stub.key()));
+        // A healed key must not get its damaged block back.
+        let is_damaged = |block: &BlockRef| context.directory.is_damaged(block);
+        values.new_stubs.retain(|stub| !stub.block().is_some_and(is_damaged));
         let mut bytes_left = tiering.map_or(0, |tiering| tiering.resident_bytes);
         for (key, written) in mem::take(&mut values.long_values) {
             if let Some(record) = records.find(&key) {

@@ -366,13 +366,7 @@ impl SimDisk {
         part: SnapshotWriter<MemoryDisk>,
         meta: SnapshotMeta,
     ) -> Result<Snapshot, SnapshotError> {
-        let snapshot = Snapshot::read(&mut part.read()?)?;
-        // The checksums are right, but the peer has sent another snapshot than it has announced.
-        if snapshot.meta() != meta {
-            return Err(SnapshotError::Corrupt { offset: 0, what: "it is another snapshot" });
-        }
-        self.snapshots.finish(part, meta)?;
-        Ok(snapshot)
+        self.snapshots.accept(part, meta, &|| Ok(()))
     }
 
     /// Removes the snapshots that are older than the one that the log relies on.
