@@ -73,7 +73,7 @@ impl<D: Disk + 'static> Snapshots<D> {
         meta: SnapshotMeta,
         pace: Pace<'_>,
     ) -> Result<Snapshot, SnapshotError> {
-        let snapshot = self.build(&mut image.read()?, Vec::new(), meta)?;
+        let snapshot = self.build(&mut Paced(&mut image.read()?, pace), Vec::new(), meta)?;
         let is_tiered = self.directory.tiering.lock().is_some();
         if is_tiered && snapshot.level() >= Level::KEY_FILES {
             drop(image);
@@ -96,7 +96,7 @@ impl<D: Disk + 'static> Snapshots<D> {
         meta: SnapshotMeta,
         pace: Pace<'_>,
     ) -> Result<Snapshot, SnapshotError> {
-        let snapshot = self.build(image, kept, meta)?;
+        let snapshot = self.build(&mut Paced(image, pace), kept, meta)?;
         self.write_received(&snapshot, pace)?;
         Ok(snapshot)
     }
@@ -122,6 +122,16 @@ impl<D: Disk + 'static> Snapshots<D> {
         }
         self.stubs.lock().clear();
         Ok(())
+    }
+}
+
+/// An image whose reading can be ended: gigabytes must not hold up a node that stops.
+struct Paced<'a>(&'a mut dyn Read, Pace<'a>);
+
+impl Read for Paced<'_> {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        (self.1)()?;
+        self.0.read(bytes)
     }
 }
 

@@ -81,7 +81,8 @@ impl Collection {
         put: PutBlock<'_>,
     ) -> io::Result<Result<Collection, Malformed>> {
         let mut output = Output { put, error: None };
-        let mut read = cold::catch(|| read(kind, input, &mut output)).map_err(io::Error::other)?;
+        let mut read = cold::catch(|| read(kind, input, &mut output))
+            .map_err(|it| io::Error::new(io::ErrorKind::InvalidData, it))?;
         if let Ok(collection) = &mut read {
             collection.spill(output.put)?;
         }

@@ -11,7 +11,7 @@
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::config::{Config, PeerAddress};
-use crate::node::process::address_space;
+use crate::node::process::{address_space, tiering};
 
 /// Connections that are served beyond `maxclients`. Only the first byte tells a peer from a client,
 /// so the node must accept first. A refused client must also be able to read the reason.
@@ -52,7 +52,7 @@ impl Room {
     /// # Errors
     /// A sentence for the operator, if there is no room for even one client.
     pub fn make(config: &Config, loops: usize, taken: u64) -> Result<Room, String> {
-        let own = own_descriptors(&config.peers, loops);
+        let own = own_descriptors(&config.peers, loops) + tiering::open_files(config).unwrap_or(0);
         let needed = taken + (own + config.maxclients) as u64;
         let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
         if current.is_some_and(|current| current < needed) {

@@ -76,9 +76,9 @@ const FETCH_BYTES_MIN: u64 = 4 << 20;
 #[expect(clippy::too_many_lines, reason = "two flat lists of fields")]
 pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> Result<Node, Fatal> {
     let started = Instant::now();
+    config.disk_max = kept_maxdisk(&stop).unwrap_or(config.disk_max);
     let Means { certificates, port, room, maxclients_asked, memory } =
         means(&mut config, &listener)?;
-    config.disk_max = kept_maxdisk(&stop).unwrap_or(config.disk_max);
     let archive = Archive::open(&config, &stop)?;
     let sentinel_address = config.sentinel_port.map(|port| SocketAddr::new(config.bind, port));
     let sentinel_listener = sentinel_address.map(listen_on).transpose()?;

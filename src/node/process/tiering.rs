@@ -6,6 +6,15 @@ use crate::storage::Tiering;
 use crate::store::Store;
 use crate::types::{COLD_LEN_MIN, TierMemory, TieringMode};
 
+/// The value files that a node keeps open: enough for 8 GB. A read of another one opens it first.
+const OPEN_FILES: usize = 128;
+
+/// The descriptors that a start sets aside for value files. `None` without `--maxdisk`: clients may
+/// have taken them by the time of a CONFIG SET, so only a few files stay open then.
+pub fn open_files(config: &Config) -> Option<usize> {
+    (config.disk_max > 0).then_some(OPEN_FILES)
+}
+
 /// Sets both limits. 0 means no bound on the memory, and no tiering.
 pub fn set_limits(
     config: &Config,
@@ -23,6 +32,9 @@ pub fn set_limits(
         TieringMode::On => Some(Tiering { value_len_min: COLD_LEN_MIN, resident_bytes }),
         TieringMode::Always => Some(Tiering { value_len_min: 0, resident_bytes: 0 }),
     });
+    if let Some(files) = open_files(config) {
+        snapshots.keep_open(files);
+    }
     store.bound_memory(memory_max);
     store.set_tiering(mode, disk_max);
 }

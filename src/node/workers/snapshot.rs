@@ -23,7 +23,7 @@ use crate::node::threading::stop::{Fatal, Stop};
 use crate::repair::FetchedState;
 use crate::replica::Input;
 use crate::store::{Garbage, Snapshot, SnapshotError};
-use crate::types::{Level, NodeId, Record, SnapshotMeta, counted_keys};
+use crate::types::{COLD_LEN_MIN, Level, NodeId, Record, SnapshotMeta, counted_keys};
 use crate::wal::{FileDisk, FileWatch, SpareJob, is_full};
 
 /// The interval for measuring the disk, and for checking that the node's files still exist.
@@ -67,7 +67,9 @@ fn verify(
     part: SnapshotFile,
     meta: SnapshotMeta,
 ) -> Result<Snapshot, SnapshotError> {
-    let snapshot = read_if_it_fits(shared, &part)?;
+    let Some(snapshot) = outline_unless_it_fits(shared, &part)? else {
+        return shared.snapshots.accept(part, meta, &|| fail_if_stopping(&shared.stop));
+    };
     // The snapshot is sound in itself. It must also be the one that its chunks were named after.
     if snapshot.meta() != meta {
         return Err(SnapshotError::Corrupt { offset: 0, what: "it is another snapshot" });
@@ -76,27 +78,34 @@ fn verify(
     Ok(snapshot)
 }
 
-/// Reads a snapshot, or only its outline if it is too large beside the data that it replaces. The
+/// Reads only the outline of a snapshot if it is too large beside the data that it replaces. The
 /// node then loads it by a restart. That frees the old values wherever they are held, in indexes
 /// and replies too, and no reader can see a store that is half loaded.
-fn read_if_it_fits(shared: &Shared, part: &SnapshotFile) -> Result<Snapshot, SnapshotError> {
+fn outline_unless_it_fits(
+    shared: &Shared,
+    part: &SnapshotFile,
+) -> Result<Option<Snapshot>, SnapshotError> {
     let (held, process) =
         (shared.memory_parts(&shared.core.status()).total(), shared.memory.process);
     let stats = Snapshot::read_stats(&mut part.read_last(Snapshot::END_LEN)?);
-    let arriving = stats.filter(|stats| stats.keys > 0).map_or(0, |stats| stats.memory());
+    let stats = stats.filter(|stats| stats.keys > 0).unwrap_or_default();
+    // With tiering the values go straight into files. A key keeps a stub, or a short value.
+    let is_tiered = shared.snapshots.tiering().is_some();
+    let kept_bytes = if is_tiered { stats.keys * COLD_LEN_MIN as u64 } else { u64::MAX };
+    let arriving = stats.memory() - stats.bytes.saturating_sub(kept_bytes);
     // With less, a restart would free too little to help.
     let lacks_memory = arriving > 0 && held > process / 8 && held + arriving > process / 4 * 3;
-    let is_large = arriving.min(shared.store.memory()) > SECOND_COPY_BYTES_MAX;
+    let is_large = !is_tiered && arriving.min(shared.store.memory()) > SECOND_COPY_BYTES_MAX;
     // An older leader keeps no entries for a follower that is silent while it restarts.
     let may_restart = shared.stop.can_restart() && shared.core.level() >= Level::KEY_FILES;
     if !lacks_memory {
         if !(is_large && may_restart) {
-            return Snapshot::read(&mut part.read()?);
+            return Ok(None);
         }
         // The start would find a wrong digest only after the old snapshot is gone.
         Snapshot::verify(&mut part.read()?)?;
     }
-    Snapshot::read_outline(&mut part.read()?)
+    Snapshot::read_outline(&mut part.read()?).map(Some)
 }
 
 /// Works until the node ends.
