@@ -141,6 +141,7 @@ impl<D: Disk + 'static> Repair<D> {
             Task::Preparing(deadline) => self.prepare(host, deadline),
             Task::Healing(_) | Task::Fetching(..) => self.watch_call(host, &status),
         }
+        self.store.set_damaged(self.damage.is_surveying() || !self.damage.keys.keys.is_empty());
         self.counters.damaged_keys.store(self.damage.keys.keys.len() as u64, Relaxed);
         self.counters.damaged_blocks.fetch_add(mem::take(&mut self.damage.new_blocks), Relaxed);
         self.damage.is_surveying()

@@ -293,6 +293,7 @@ pub struct Store {
     due: Due,
     residency: PublishedResidency,
     loaded: Arc<LoadedValues>,
+    has_damage: AtomicBool,
     /// A copy of [`Writer::blocked`].
     blocked: RwLock<Option<Blocked>>,
     /// The floor and the size of each database.
@@ -406,6 +407,7 @@ impl Store {
             due: Due::default(),
             residency: PublishedResidency::default(),
             loaded: Arc::default(),
+            has_damage: AtomicBool::new(false),
             blocked: RwLock::default(),
             databases: Database::all().map(|_| Published::default()).collect(),
             overlaid: AtomicU64::new(0),

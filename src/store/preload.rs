@@ -9,7 +9,9 @@
 //! A plan looks at the records as they are before the first of its commands. So it may miss a page
 //! that a later command reaches. The writer then loads that page in the middle of the entry.
 
+use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::Store;
 use super::fields::fields_per_key;
@@ -29,6 +31,10 @@ const WAITING_PARTS: u64 = 16;
 
 /// Stands for a `maxmemory` that is smaller, or not set.
 const MEMORY_MIN: u64 = 64 << 20;
+
+/// While a key is damaged, a consumer of a queue needs this many readable bytes ahead. The pops in
+/// flight all see the same head of the queue, and one of them would reach the damage in the log.
+const QUEUE_MARGIN_BYTES: usize = 1 << 20;
 
 /// No valid command lies in more envelopes.
 const DEPTH_MAX: usize = 4;
@@ -60,6 +66,8 @@ enum Target {
     PagesToRead(Arc<[u8]>),
     /// The pages of this many fields that have expired at this time.
     ExpiredFields(usize, UnixTime),
+    /// The pages of the elements with these numbers.
+    Margin(Range<usize>),
     /// All elements of a collection. Like the following targets, they are only checked.
     Elements,
     /// All stubs of a database.
@@ -87,6 +95,11 @@ impl Store {
         planner.expired_fields(key, fields_per_key(1));
         let bytes = planner.plan.bytes;
         planner.plan.run(self).map(|_| bytes)
+    }
+
+    /// Says whether repair knows of a damaged key.
+    pub fn set_damaged(&self, has_damage: bool) {
+        self.has_damage.store(has_damage, Ordering::Relaxed);
     }
 
     fn planned_bytes_max(&self) -> u64 {
@@ -159,9 +172,10 @@ impl Load {
                 records.iter().try_for_each(|record| record.load().map(drop))
             }
             Target::Patterns(command) => cold::catch(|| check_patterns(store, command)),
-            Target::Pages(..) | Target::ExpiredFields(..) | Target::Elements => {
-                cold::catch(|| self.load_pages(store))
-            }
+            Target::Pages(..)
+            | Target::Margin(_)
+            | Target::ExpiredFields(..)
+            | Target::Elements => cold::catch(|| self.load_pages(store)),
         }
     }
 
@@ -185,6 +199,9 @@ impl Load {
                 for (name, _) in held.deadlines_from(0).take(held.expired(now.0).min(*count)) {
                     held.has(name);
                 }
+            }
+            Target::Margin(numbers) => {
+                held.from(numbers.start.min(held.count())).take(numbers.len()).for_each(|_| ())
             }
             _ => held.windows(0..held.count(), false).for_each(drop),
         }
@@ -301,6 +318,15 @@ impl<'s> Planner<'s> {
             return self.stub(&record, target);
         }
         let Some(held) = record.collection() else { return };
+        if let Need::Edit(edit) = need
+            && !self.is_logged
+            && self.store.has_damage.load(Ordering::Relaxed)
+            && let Some(next) =
+                edit.next_consumed(held, QUEUE_MARGIN_BYTES.div_ceil(held.mean_len()))
+            && !held.is_loaded(next.clone())
+        {
+            self.push(key, Target::Margin(next));
+        }
         let needs_disk = || self.store.applied_view(self.now).read_resident(command).is_none();
         match need {
             // A bulk query keeps no page, so it would only run twice.

@@ -64,6 +64,19 @@ impl Edit<'_> {
         }
     }
 
+    /// The numbers of the next `count` elements that edits like this one consume, if it is a pop or
+    /// a delivery.
+    pub fn next_consumed(&self, held: CollectionRef<'_>, count: usize) -> Option<Range<usize>> {
+        match self {
+            Edit::Pop(pop) => Some(at_end(held, pop.end, count.min(held.count()))),
+            Edit::StreamEdit(edit) => {
+                let next = edit.next_delivery(held.stream()?)?;
+                Some(next..held.count().min(next + count))
+            }
+            _ => None,
+        }
+    }
+
     /// About the bytes that it brings into memory if all pages are cold. It may read pages to tell.
     /// The log refuses writes by this figure, so a change needs a new feature level.
     ///

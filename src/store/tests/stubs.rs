@@ -36,7 +36,13 @@ impl BlockReader for OneBlock {
     fn count_loaded(&self, _: i64) {}
 }
 
-pub(super) struct Node {
+pub(super) fn block(content: &[u8], device: &Arc<Device>) -> BlockRef {
+    let file = ValueFile::new(0, Box::new(OneBlock(content.to_vec(), Arc::clone(device))));
+    let len = content.len() as u32;
+    BlockRef { file, address: Address { offset: 0, len, plain_len: len, checksum: 0 } }
+}
+
+struct Node {
     pub writer: Writer,
     pub device: Arc<Device>,
     time: u64,
@@ -61,10 +67,7 @@ impl Node {
     fn stub_of(&self, record: &Record) -> Record {
         let mut bytes = Vec::new();
         record.encode_value(&mut bytes);
-        let value = Reader::new(&bytes).bytes("value").unwrap().to_vec();
-        let file = ValueFile::new(0, Box::new(OneBlock(value, Arc::clone(&self.device))));
-        let address = Address { offset: 0, len: 0, plain_len: 0, checksum: 0 };
-        record.to_stub(BlockRef { file, address })
+        record.to_stub(block(Reader::new(&bytes).bytes("value").unwrap(), &self.device))
     }
 
     fn demote(&mut self, record: &Record) {
@@ -284,4 +287,22 @@ fn the_sweeper_learns_of_a_damaged_hash_before_it_proposes() {
     node.device.is_broken.store(true, Relaxed);
     let may_sweep = |time| node.writer.store().load_for_sweep(b"h", UnixTime(time)).is_ok();
     assert_eq!([2, 9, 30].map(may_sweep), [true, false, true]);
+}
+
+#[test]
+fn consumers_stop_before_known_damage_and_producers_go_on() {
+    let (mut node, mut blocks) = (Node::new(), 0);
+    node.run(&format!("RPUSH q {}", vec!["e".repeat(500); 1_000].join(" ")));
+    let broken = Arc::new(Device { is_broken: true.into(), ..Device::default() });
+    let mut put = |content: &[u8]| {
+        blocks += 1;
+        Ok(block(content, if blocks == 4 { &broken } else { &node.device }))
+    };
+    assert!(node.writer.rearrange(b"q", &mut |list| list.spill(&mut put).unwrap()));
+    let store = node.writer.store();
+    assert_eq!(store.residency().cold_bytes, node.stored(b"q").cold_bytes() as u64);
+    let loads = |it| store.plan_loads(&encoded(it)).unwrap_or_default().run(&store).is_ok();
+    assert!(loads("LPOP q"));
+    store.set_damaged(true);
+    assert_eq!(["LPOP q", "RPUSH q e", "DEL q"].map(loads), [false, true, true]);
 }
