@@ -219,11 +219,17 @@ impl Replica {
         if heartbeat.commit > last {
             return self.outrun(now, from, heartbeat.commit, effects);
         }
-        // The log is shorter than what the follower acknowledged: it has lost its disk. Believe
-        // nothing that it acknowledged before.
-        if heartbeat.last < self.matched(from)
-            && let Some(leader) = self.leader_state()
+        // The log is shorter than what the follower acknowledged: it has lost its disk.
+        let has_lost_entries = heartbeat.last < self.matched(from);
+        // The last acknowledgement of a killed process can arrive after the link to the next one.
+        // That process learns no commit without an append, and an idle log would send it none.
+        let awaits_append =
+            heartbeat.matched == 0 && heartbeat.commit < self.commit && self.matched(from) == last;
+        let patience = self.settings.election_timeout;
+        // In both cases, believe nothing that the follower acknowledged before.
+        if let Some(leader) = self.leader_state()
             && let Some(progress) = leader.progress.get_mut(&from)
+            && (has_lost_entries || awaits_append && now.since(progress.moved_at) > patience)
         {
             progress.link_is_new(now, last);
             effects.pull.insert(from);
