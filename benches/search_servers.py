@@ -1,4 +1,4 @@
-"""The servers of `search.sh` and `snapshots.py`: their processes, their costs, and a load for them."""
+"""The servers of the benchmarks in Python: their processes, their costs, and a load for them."""
 
 import os
 import socket

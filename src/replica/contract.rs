@@ -26,7 +26,7 @@ use super::{Envelope, Greeting, StoredAppend, StoredEntries, WalRecord};
 use crate::clock::Now;
 use crate::types::{
     Entry, Founding, Index, Members, NodeId, Proposal, Rejected, RequestId, SnapshotMeta, Term,
-    Unserved, Write, Writes,
+    Unserved, Version, Write, Writes,
 };
 
 /// The number of a disk job: one step's records, synced together.
@@ -523,4 +523,6 @@ pub struct TombstoneMemory {
     pub snapshot_bytes: u64,
     /// True if the latest checkpoint has forgotten as many as it may.
     pub is_purge_unfinished: bool,
+    /// The latest version in the store. No tombstone has a later one.
+    pub latest: Version,
 }

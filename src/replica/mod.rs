@@ -383,7 +383,7 @@ impl Replica {
             } => {
                 self.tier_measured(tier, data);
                 self.memory.copy_reserve = copy_reserve;
-                self.eventual.floor.measured(tombstones);
+                self.tombstones_measured(tombstones);
                 self.evict_entries(applied);
                 self.store_measured(bytes, data, indexes, applied, effects);
             }

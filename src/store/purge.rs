@@ -18,6 +18,7 @@ impl Store {
             bytes,
             snapshot_bytes: bytes + self.history_bytes.load(Ordering::Relaxed),
             is_purge_unfinished: self.is_purge_unfinished.load(Ordering::Relaxed),
+            latest: self.latest(),
         }
     }
 

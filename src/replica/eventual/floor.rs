@@ -51,7 +51,7 @@ pub(in crate::replica) struct Floor {
 
 impl Floor {
     /// Takes a measurement of the store's tombstones.
-    pub fn measured(&mut self, tombstones: TombstoneMemory) {
+    fn measured(&mut self, tombstones: TombstoneMemory) {
         // A floor may fall anywhere in a burst of deletions. The rest of the burst must go too.
         let tolerated_bytes = if self.is_worth_purging { 0 } else { NEGLIGIBLE_BYTES };
         self.is_worth_purging = tombstones.bytes > tolerated_bytes;
@@ -60,6 +60,16 @@ impl Floor {
 }
 
 impl Replica {
+    /// Takes a measurement of the store's tombstones, and lets the drained claim reach them all.
+    pub(in crate::replica) fn tombstones_measured(&mut self, tombstones: TombstoneMemory) {
+        self.eventual.floor.measured(tombstones);
+        // A batch may rise above the stamp of its entry. While versions are ahead of the wall
+        // clock, nothing else would take the claim of an idle node that far.
+        if self.eventual.floor.is_worth_purging {
+            self.eventual.clock.observe_logged(tombstones.latest.tick());
+        }
+    }
+
     /// This node's drained claim for its heartbeats.
     pub(in crate::replica) fn claim_drained(&mut self, now: Now) -> Version {
         let durable = self.durable_claim(now);
