@@ -47,10 +47,13 @@ impl World {
             workers.push(Worker { client: self.add_client(node), request: None, jobs: 0 });
         }
         let producer = self.add_client(0);
-        let mut is_smooth = true;
+        let (mut is_smooth, mut has_left) = (true, false);
         for _ in 0..JOBS * workers.len() {
             for worker in &mut workers {
                 if worker.request.is_none_or(|request| !self.is_open(request)) {
+                    // A client with a short time-out hangs up before its turn, and loses its place.
+                    let state = worker.request.map(|request| &self.load.requests[request].state);
+                    has_left |= state == Some(&RequestState::Left);
                     let parts = vec![(key.clone(), Action::Queue(kind, wait.clone()))];
                     worker.request = self.send_requests(worker.client, parts, false).next();
                 }
@@ -64,7 +67,8 @@ impl World {
         self.wait("fresh requests end", SERVICE_MAX, |world| world.load.all_ended());
         let shares: Vec<usize> = workers.iter().map(|worker| worker.jobs).collect();
         self.coverage.shared += u64::from(is_smooth);
-        if is_smooth && shares.iter().any(|jobs| *jobs < JOBS / 2) {
+        let share_min = if has_left { 1 } else { JOBS / 2 };
+        if is_smooth && shares.iter().any(|jobs| *jobs < share_min) {
             self.fail("waiting clients of all nodes get their share", format!("{shares:?}"));
         }
     }

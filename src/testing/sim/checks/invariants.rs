@@ -315,8 +315,9 @@ impl World {
         let pending_max =
             settings.pending_bytes_max + if self.plan.has(Feature::Eviction) { ONE } else { 0 };
         // So is one more append, whose last entry may merge a whole backlog of eventual writes.
+        let append_max = self.plan.append_bytes_max + self.oracle.entry_bytes_max;
         let unwritten_max =
-            settings.unwritten_bytes_max + self.plan.append_bytes_max + self.oracle.entry_bytes_max;
+            settings.unwritten_bytes_max + append_max.max(self.oracle.stored_append_max);
         let beyond = process.filter(|_| bytes > pending_max);
         let (exempt, claims) = beyond.map_or((0, 0), |it| it.shell.replica().exempt_pending());
         let broken = if bytes > pending_max + exempt || claims > PENDING_CLAIMS_MAX {

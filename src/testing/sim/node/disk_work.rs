@@ -334,7 +334,11 @@ impl World {
         let wanted = append.entries;
         let fails = !self.calm && self.rng.chance(self.plan.snapshots_failed, 20_000);
         match self.read_stored(from, wanted) {
-            Some(entries) if !fails => self.post(from, append.complete(entries)),
+            Some(entries) if !fails => {
+                let bytes = entries.iter().map(|entry| entry.encoded_len()).sum();
+                self.oracle.stored_append_max = self.oracle.stored_append_max.max(bytes);
+                self.post(from, append.complete(entries));
+            }
             _ => self.step(from, vec![Input::EntriesUnreadable(wanted.last)]),
         }
     }

@@ -52,6 +52,8 @@ pub struct Oracle {
     pub restored: u64,
     /// The length of the longest entry in any log.
     pub entry_bytes_max: usize,
+    /// The bytes of the longest append from a disk. A leader reads its evicted entries in runs.
+    pub stored_append_max: usize,
     /// The length of the longest snapshot.
     pub snapshot_bytes: u64,
     /// The most snapshots that a node has got between two syncs of its log.
@@ -81,6 +83,7 @@ impl Oracle {
             snapshots: BTreeMap::new(),
             restored: 0,
             entry_bytes_max: 0,
+            stored_append_max: 0,
             snapshot_bytes: 0,
             waiting_snapshots_max: 0,
             behind_snapshot_max: 0,
