@@ -34,6 +34,8 @@ pub enum IndexFailure {
     /// The node has too little memory to index the document with this key. Leaving it out would
     /// make nodes answer differently, so the index waits until the key or the memory changes.
     DocumentTooLarge(Bytes),
+    /// The cold document with this key is damaged. The index waits until it is healed or replaced.
+    DocumentDamaged(Bytes),
 }
 
 impl IndexFailure {
@@ -42,6 +44,9 @@ impl IndexFailure {
         match self {
             IndexFailure::Discarded(reason) => {
                 Error::new(format!("ERR the index has failed: {reason}"))
+            }
+            IndexFailure::DocumentDamaged(_) => {
+                Error::new("IOERR a document is damaged on this node's disk: see FT.INFO")
             }
             IndexFailure::DocumentTooLarge(_) => {
                 Error::new("OOM a document needs too much memory to be indexed: see FT.INFO")
@@ -54,6 +59,11 @@ impl fmt::Display for IndexFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             IndexFailure::Discarded(reason) => f.write_str(reason),
+            IndexFailure::DocumentDamaged(key) => write!(
+                f,
+                "the document {} is damaged on disk; wait for its repair, or delete it",
+                key[..key.len().min(SHOWN_KEY_LEN_MAX)].escape_ascii()
+            ),
             IndexFailure::DocumentTooLarge(key) => write!(
                 f,
                 "the document {} needs too much memory; shorten it, delete it, or add memory",

@@ -66,6 +66,16 @@ impl Writer {
         true
     }
 
+    /// Promotes the documents that the builders of indexes have loaded.
+    pub fn promote_documents(&mut self) {
+        self.store().drain_loaded_documents(&mut |document| {
+            // A large hash has no stub, and a client's read may have promoted a second copy.
+            if !self.promote(document.clone()) {
+                self.heal(document);
+            }
+        });
+    }
+
     /// Lets `change` demote or promote pages in a clone of a large collection, while no slot is
     /// locked. False if the key has no such value, or one that must stay resident.
     pub fn rearrange(&mut self, key: &[u8], change: &mut dyn FnMut(&mut Collection)) -> bool {

@@ -42,9 +42,10 @@ impl IndexQuery for FtInfo {
             IndexStats::of(shard.index.statistics(shard.scope, budget)?, shard.progress);
         if let Some(failure) = shard.failure {
             let reason = match (failure, shard.scope.may_read) {
-                (IndexFailure::DocumentTooLarge(key), Some(may_read)) if !may_read(key) => {
-                    failure.error()
-                }
+                (
+                    IndexFailure::DocumentTooLarge(key) | IndexFailure::DocumentDamaged(key),
+                    Some(may_read),
+                ) if !may_read(key) => failure.error(),
                 _ => Error::new(format!("The index has failed: {failure}")),
             };
             // The reply shows the error of the lowest key, so an empty key hides all others.

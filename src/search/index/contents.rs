@@ -102,6 +102,11 @@ impl Index {
             + self.fields.iter().map(FieldIndex::memory).sum::<usize>()
     }
 
+    /// The memory of the values that it keeps resident.
+    pub fn document_bytes(&self) -> usize {
+        self.table.value_bytes
+    }
+
     /// The records of its documents, in an order that differs between nodes.
     pub fn records(&self) -> impl Iterator<Item = &Record> {
         self.documents.iter().map(|id| self.table.record(id))
@@ -128,7 +133,9 @@ impl Index {
         let document = Document::of(record, time, &definition).filter(|_| is_covered);
         let field_expiry = record.timed_hash().and_then(|hash| hash.next_deadline(time.0));
         let passed = match document {
-            Some(document) if self.passes_filter(document, budget)? => Some(document),
+            Some(document) if Index::passes_filter(&definition, document, budget)? => {
+                Some(document)
+            }
             _ => None,
         };
         if passed.is_none() && (document.is_none() || field_expiry.is_none()) {
@@ -195,12 +202,23 @@ impl Index {
             .expect("the table holds only records of the definition's type")
     }
 
+    /// True if the FILTER of a definition keeps a resident record out of its index, at any time.
+    pub fn filters_out(definition: &Definition, record: &Record) -> bool {
+        let fails = |document| {
+            let verdict = Index::passes_filter(definition, document, &mut Budget::unlimited());
+            matches!(verdict, Ok(false))
+        };
+        definition.filter.is_some()
+            && !record.has_field_expiries()
+            && Document::of(record, UnixTime(0), definition).is_some_and(fails)
+    }
+
     fn passes_filter(
-        &self,
+        definition: &Definition,
         document: Document<'_>,
         budget: &mut Budget<'_>,
     ) -> Result<bool, Error> {
-        let Some(filter) = &self.definition.filter else { return Ok(true) };
+        let Some(filter) = &definition.filter else { return Ok(true) };
         // All nodes must agree, so neither a clock nor this node's memory may decide.
         let verdict =
             budget.lend(&mut Budget::of_work(FILTER_WORK_MAX, FILTER_BYTES_MAX), |budget| {

@@ -35,6 +35,8 @@ pub struct Table {
     by_slot: SharedMap<(u16, DocumentId), ()>,
     by_expiry: SharedMap<(UnixTime, DocumentId), ()>,
     key_bytes: usize,
+    /// The weight of the records' values.
+    pub value_bytes: usize,
 }
 
 impl Table {
@@ -102,7 +104,9 @@ impl Table {
     }
 
     pub fn set(&mut self, id: DocumentId, record: Record, expiry: UnixTime) {
-        *self.records.entry(id as usize) = Some(record);
+        self.value_bytes += record.value_weight();
+        let old = self.records.entry(id as usize).replace(record);
+        self.value_bytes -= old.map_or(0, |old| old.value_weight());
         self.set_expiry(id, expiry);
     }
 
@@ -111,6 +115,7 @@ impl Table {
         self.by_key.remove(&record.key().into());
         self.by_slot.remove(&(key_slot(record.key()), id));
         self.key_bytes -= CompactBytes::heap_bytes(record.key().len());
+        self.value_bytes -= record.value_weight();
         self.set_expiry(id, FOREVER);
         self.free.push(id);
     }

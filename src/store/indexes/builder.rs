@@ -6,19 +6,24 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::backlog::{Backlog, LogPosition, remove_slots};
+use super::documents::is_document_of;
 use super::stack::RecordStack;
 use crate::search::{Budget, Definition, Index, IndexFailure, MemoryRefusal};
+use crate::store::Store;
 use crate::store::base::Base;
 use crate::store::map::Map;
 use crate::store::slot::slot_number;
 use crate::types::groups::SlotSet;
-use crate::types::{Record, UnixTime, WorkingMemory};
+use crate::types::{Record, UnixTime};
 
 /// A turn ends after records of this many bytes, …
 const TURN_BYTES: usize = 128 << 10;
 
 /// … where each record counts this much more.
 const RECORD_BYTES: usize = 512;
+
+/// A read of the disk takes as long as indexing this many bytes.
+const READ_BYTES: usize = 8 << 10;
 
 /// A document for which the allocator had no block is tried again after this many turns. No event
 /// tells that a block is free.
@@ -51,7 +56,7 @@ pub enum Lag {
 
 /// The limits of one turn.
 pub(super) struct TurnLimits<'a> {
-    pub memory: &'a Arc<WorkingMemory>,
+    pub store: &'a Store,
     /// The most memory for putting in one document. With `None` the turn stops before the first.
     pub document_bytes: Option<usize>,
     /// True if the turn takes only one document.
@@ -60,15 +65,17 @@ pub(super) struct TurnLimits<'a> {
 
 impl TurnLimits<'_> {
     fn budget(&self, bytes_max: usize) -> Budget<'static> {
-        Budget::new(&|| false, bytes_max).backed_by(self.memory).with_overdraft()
+        Budget::new(&|| false, bytes_max).backed_by(self.store.working_memory()).with_overdraft()
     }
 }
 
-/// When an oversized document is tried again.
+/// When a document that was set aside is tried again.
 enum Retry {
     /// With an eighth more than these bytes, because a try may take seconds.
     AboveBytes(usize),
     AfterTurns(usize),
+    /// The document is damaged, and may be healed after this many turns.
+    AfterRepair(usize),
 }
 
 /// An index, and the changes that it is about to get.
@@ -79,8 +86,8 @@ pub(super) struct Builder {
     crossed_at: u64,
     /// Only the keys of these records count: they leave the index.
     leaving: RecordStack,
-    /// A document that has not fitted.
-    oversized: Option<(Record, Retry)>,
+    /// A document that has not fitted, or could not be loaded.
+    set_aside: Option<(Record, Retry)>,
     reading: RecordStack,
     unread: Vec<(u16, Base)>,
     changed: Map,
@@ -104,7 +111,7 @@ impl Builder {
             position: LogPosition::default(),
             crossed_at: 0,
             leaving: RecordStack::default(),
-            oversized: None,
+            set_aside: None,
             reading: RecordStack::default(),
             unread: Vec::new(),
             changed: Map::default(),
@@ -139,12 +146,16 @@ impl Builder {
         self.index.memory()
     }
 
+    pub fn document_bytes(&self) -> usize {
+        self.index.document_bytes()
+    }
+
     /// True if the index has reached its position.
     pub fn is_complete(&self) -> bool {
         let has_all = self.reading.is_empty() && self.unread.is_empty() && self.changed.is_empty();
         has_all
             && self.leaving.is_empty()
-            && self.oversized.is_none()
+            && self.set_aside.is_none()
             && self.index.due(self.position.time).is_none()
     }
 
@@ -157,23 +168,26 @@ impl Builder {
         self.is_starved
     }
 
-    /// The failure of an index that waits because a document is too large.
+    /// The failure of an index that waits because a document is too large, or damaged.
     pub fn failure(&self) -> Option<IndexFailure> {
-        let record = self.oversized.as_ref().map(|(record, _)| record).or(self.stuck.as_ref())?;
+        if let Some((record, Retry::AfterRepair(_))) = &self.set_aside {
+            return Some(IndexFailure::DocumentDamaged(Bytes::copy_from_slice(record.key())));
+        }
+        let record = self.set_aside.as_ref().map(|(record, _)| record).or(self.stuck.as_ref())?;
         Some(IndexFailure::DocumentTooLarge(Bytes::copy_from_slice(record.key())))
     }
 
     /// True if documents may go in, given this much memory for each.
     pub fn resume(&mut self, document_bytes: usize) -> bool {
-        let retried = self.oversized.take_if(|(_, retry)| match retry {
+        let retried = self.set_aside.take_if(|(_, retry)| match retry {
             Retry::AboveBytes(tried) => document_bytes / 9 > *tried / 8,
-            Retry::AfterTurns(turns) => {
+            Retry::AfterTurns(turns) | Retry::AfterRepair(turns) => {
                 *turns -= 1;
                 *turns == 0
             }
         });
         self.reading.extend(retried.map(|(record, _)| record));
-        self.oversized.is_none()
+        self.set_aside.is_none()
     }
 
     /// A complete version that has reached `wanted`.
@@ -206,7 +220,7 @@ impl Builder {
             self.unread.extend(reload.bases.iter().cloned());
             self.slots_to_read = self.slots_to_read.max(self.unread.len());
         }
-        self.oversized.take_if(|(record, _)| backlog.changed.contains(record.key()));
+        self.set_aside.take_if(|(record, _)| backlog.changed.contains(record.key()));
         if self.changed.is_empty() {
             self.changed = backlog.changed;
         } else {
@@ -216,7 +230,7 @@ impl Builder {
     }
 
     fn drop_slots(&mut self, slots: &SlotSet) {
-        self.oversized.take_if(|(record, _)| slots.get(slot_number(record.key())));
+        self.set_aside.take_if(|(record, _)| slots.get(slot_number(record.key())));
         self.reading.retain(|record| !slots.get(slot_number(record.key())));
         self.unread.retain(|(slot, _)| !slots.get(*slot));
         remove_slots(&mut self.changed, slots);
@@ -250,7 +264,8 @@ impl Builder {
                 if self.changed.contains(record.key()) {
                     continue;
                 }
-                bytes += record.value_weight() + RECORD_BYTES;
+                bytes += record.value_weight();
+                bytes += if record.is_cold() { READ_BYTES } else { RECORD_BYTES };
                 if !self.put(&record, limits) {
                     return self.reading.push(record);
                 }
@@ -267,7 +282,7 @@ impl Builder {
                 }
             } else if let Some(record) = self.index.due(time) {
                 self.reading.push(record.clone());
-            } else if self.oversized.is_some() {
+            } else if self.set_aside.is_some() {
                 return;
             } else {
                 return self.finish();
@@ -275,15 +290,27 @@ impl Builder {
         }
     }
 
-    /// Puts a record into the index, or aside as oversized. False if it must wait for memory.
+    /// Puts a record into the index, or sets it aside. False if it must wait for memory.
     fn put(&mut self, record: &Record, limits: &TurnLimits<'_>) -> bool {
         let time = self.position.time;
-        if !record.is_live(time) {
+        // A cold value of another type is not worth a read.
+        let is_unwanted = record.is_cold() && !is_document_of(self.index.definition(), record);
+        if !record.is_live(time) || is_unwanted {
             return self.take_out(record, limits);
         }
-        let (Some(bytes_max), None) = (limits.document_bytes, &self.oversized) else {
+        let (Some(bytes_max), None) = (limits.document_bytes, &self.set_aside) else {
             return false;
         };
+        if record.is_cold() {
+            let fits = record.cold_bytes() <= bytes_max;
+            let retry = match fits.then(|| limits.store.load_document(record)) {
+                Some(Ok(resident)) => return self.put(&resident, limits),
+                Some(Err(_)) => Retry::AfterRepair(BLOCK_RETRY_TURNS),
+                None => Retry::AboveBytes(bytes_max),
+            };
+            self.set_aside = Some((record.clone(), retry));
+            return true;
+        }
         let refusal = loop {
             let mut budget = limits.budget(bytes_max);
             if Arc::make_mut(&mut self.index).try_put(record, time, &mut budget).is_ok() {
@@ -308,7 +335,7 @@ impl Builder {
             Some(MemoryRefusal::NoBlock) => Retry::AfterTurns(BLOCK_RETRY_TURNS),
             Some(MemoryRefusal::TooLarge) | None => Retry::AboveBytes(bytes_max),
         };
-        self.oversized = Some((record.clone(), retry));
+        self.set_aside = Some((record.clone(), retry));
         true
     }
 

@@ -11,6 +11,7 @@
 //! | `feeder` | the writer's side: collects the records of an entry |
 //! | `backlog` | the changes that an index does not have yet |
 //! | `builder` | brings these changes into an index, turn by turn |
+//! | `documents` | loads cold documents, and keeps them resident |
 //! | `stack` | the records that wait for a builder |
 //! | `shared` | the indexes as all threads see them |
 //!
@@ -35,6 +36,7 @@
 
 mod backlog;
 mod builder;
+mod documents;
 mod feeder;
 mod shared;
 mod stack;

@@ -14,8 +14,10 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::backlog::{Backlog, LogPosition};
 use super::builder::{Builder, IndexVersion, Lag, TurnLimits};
+use crate::search::schema::Source;
 use crate::search::{Budget, Definition, IndexFailure};
 use crate::store::Store;
+use crate::store::map::Map;
 use crate::types::MemoryLimit;
 
 const PANICKED: &str = "a bug has stopped its indexing; restart the node, or create the index anew";
@@ -37,6 +39,8 @@ pub struct Indexes {
     /// The failure with which new indexes begin.
     disabled: Mutex<Option<IndexFailure>>,
     observer: OnceLock<TurnObserver>,
+    /// The cold documents that builders have loaded. This lock comes before those of slots.
+    pub(super) loaded: Mutex<Map>,
 }
 
 /// What the writer hands to the builders.
@@ -56,6 +60,8 @@ pub struct DerivedIndex {
     builder: Mutex<Builder>,
     /// Its part of the sum, and the sum.
     memory: (AtomicU64, Arc<AtomicU64>),
+    /// The memory of its documents' values.
+    document_bytes: AtomicU64,
     /// The memory of the records that this memory stems from.
     data_bytes: AtomicU64,
     /// True if the builder has changes that are not in the index yet.
@@ -80,6 +86,7 @@ impl DerivedIndex {
             definition,
             builder,
             memory,
+            document_bytes: AtomicU64::new(0),
             data_bytes,
             is_behind,
             may_have_expiries: AtomicBool::new(true),
@@ -185,7 +192,7 @@ impl DerivedIndex {
         let has_work = has_news || !builder.is_complete();
         if has_work {
             let is_short = store.indexes.has_short_turns.load(Ordering::Relaxed);
-            let limits = TurnLimits { memory: store.working_memory(), document_bytes, is_short };
+            let limits = TurnLimits { store, document_bytes, is_short };
             self.change(store, builder, &|builder| builder.work(&limits));
         }
         let is_complete = builder.is_complete();
@@ -221,6 +228,7 @@ impl DerivedIndex {
         }
         observe(false);
         self.note_memory(builder.memory() as u64);
+        self.document_bytes.store(builder.document_bytes() as u64, Ordering::Relaxed);
     }
 
     fn set_failure(&self, failure: Option<IndexFailure>) {
@@ -308,6 +316,22 @@ impl Indexes {
     /// About the memory of all indexes, without the records that they share with the store.
     pub fn memory(&self) -> u64 {
         self.memory.load(Ordering::Relaxed)
+    }
+
+    /// At most the memory of the values that the indexes keep resident. Indexes with the same
+    /// prefixes share their documents.
+    pub fn document_bytes(&self) -> u64 {
+        let backlogs = self.backlogs.lock();
+        let mut shares: Vec<((&Source, &[Bytes]), u64)> = Vec::new();
+        for (index, _) in backlogs.indexes.values() {
+            let keys = (&index.definition.source, &index.definition.prefixes[..]);
+            let bytes = index.document_bytes.load(Ordering::Relaxed);
+            match shares.iter_mut().find(|(known, _)| *known == keys) {
+                Some((_, most)) => *most = bytes.max(*most),
+                None => shares.push((keys, bytes)),
+            }
+        }
+        shares.iter().map(|(_, bytes)| bytes).sum()
     }
 
     /// About their memory once they have followed the records, which take `data_bytes` now. Without
@@ -399,7 +423,7 @@ impl Store {
         let working = self.working_memory().max() as u64;
         let unused = match self.memory_max() {
             0 => u64::MAX,
-            max => max.saturating_sub(self.stats().memory() + self.indexes.memory()),
+            max => max.saturating_sub(self.fixed_memory() + self.indexes.memory()),
         };
         // About half of a document's bytes stay in the index, and may come from unused `maxmemory`.
         // Its removal needs the other half again, also on a full node.
@@ -426,7 +450,7 @@ impl Store {
             return Some(u64::MAX);
         }
         // The reserve is theirs also if the bound was lowered below the data.
-        let headroom = max.saturating_sub(self.stats().memory());
+        let headroom = max.saturating_sub(self.fixed_memory());
         let reserve = MemoryLimit::reserve(max, MemoryLimit::RESERVE_MIN);
         headroom.saturating_add(reserve).checked_sub(self.indexes.memory())
     }

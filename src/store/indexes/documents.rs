@@ -1,0 +1,59 @@
+//! Indexed documents stay resident: queries return their fields, and a removal needs the old ones.
+//!
+//! A builder meets cold documents after FT.CREATE, a start or a move of slots. It loads them, and
+//! the writer then promotes those very records. So the store and all indexes share one copy.
+
+use std::mem;
+
+use crate::search::schema::Source;
+use crate::search::{Definition, Index};
+use crate::store::Store;
+use crate::types::{Database, KeyType, Record};
+use crate::values::cold::{self, Unreadable};
+use crate::values::{Kind, ObjectType};
+
+/// True if a record has the type and the prefix of an index's documents. It may be a stub.
+pub(super) fn is_document_of(definition: &Definition, record: &Record) -> bool {
+    let object_type = match definition.source {
+        Source::Hash => ObjectType::Collection(Kind::Hash),
+        Source::Json => ObjectType::Json,
+    };
+    record.key_type() == Some(KeyType::Object(object_type)) && definition.covers(record.key())
+}
+
+impl Store {
+    /// True if an index may share the value of this record, so that a demotion would free nothing.
+    pub fn must_stay_resident(&self, record: &Record) -> bool {
+        let holds = |it: &Definition| is_document_of(it, record) && !Index::filters_out(it, record);
+        !record.is_text()
+            && !record.is_cold()
+            && Database::of(record.key()) == Database::ZERO
+            && self.catalog().definitions().any(|it| holds(it))
+    }
+
+    /// The resident record of a cold document.
+    pub(super) fn load_document(&self, document: &Record) -> Result<Record, Unreadable> {
+        // Another builder may have loaded it, and a repair may have replaced its block.
+        let (key, loaded) = (document.key(), self.indexes.loaded.lock());
+        let mut known = [loaded.get(key).cloned(), self.stored(key)].into_iter().flatten();
+        drop(loaded);
+        let best = known.find(|it| it.is_same(document)).unwrap_or_else(|| document.clone());
+        if !best.is_cold() {
+            return Ok(best);
+        }
+        let resident = cold::catch(|| best.fully_loaded())?;
+        if self.must_stay_resident(&resident) {
+            self.indexes.loaded.lock().put(resident.clone());
+        }
+        Ok(resident)
+    }
+
+    /// Hands over the documents that builders have loaded. `promote` puts them into the store.
+    pub(in crate::store) fn drain_loaded_documents(&self, promote: &mut dyn FnMut(Record)) {
+        // The lock lasts, so that a builder finds each document here or in the store.
+        let mut loaded = self.indexes.loaded.lock();
+        for document in mem::take(&mut *loaded).into_records() {
+            promote(document);
+        }
+    }
+}
