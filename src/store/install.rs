@@ -121,7 +121,7 @@ impl Batch<'_> {
         }
         let results = self.store.offers.find(self.commands, commands)?;
         for (key, digest) in &results.inherited {
-            if self.raw(key)?.collection()?.digest() != *digest {
+            if self.resident(self.raw(key)?).collection()?.digest() != *digest {
                 return None;
             }
         }

@@ -222,17 +222,22 @@ use slot::{SLOTS, Slot};
 pub use changed_keys::{ChangedKey, ChangedKeys};
 pub use changes::{Change, Handover};
 pub use cold_reads::{ColdRead, ReadCounts, ReadSet};
+pub use demotion::ReplaySpill;
 pub use digest::StateDigest;
 pub use entropy::seed_entropy;
 pub use eviction::EvictingDatabase;
 pub use garbage::Garbage;
-pub use groups::{CopyStream, Locks, OpenTransaction, SlotCopy, Verdict, serves_all, verdict};
+pub use groups::{
+    CopyError, CopyStream, Locks, OpenTransaction, SlotCopy, Verdict, serves_all, verdict,
+};
 pub use indexes::{DerivedIndex, IndexVersion, Indexes, Lag, LogPosition};
 pub use install::StagedResults;
 pub use look_ahead::LookAhead;
 pub use mass_deletion::{DeletionScope, MassDeletion};
 pub use metadata::{MetadataSnapshot, SharedMetadata, completes_metadata, downgrade_metadata};
-pub use optimistic::{Abort, OptimisticTransaction, ReadWriteSet, Savepoint, StagedWrites};
+pub use optimistic::{
+    Abort, OptimisticTransaction, PrefetchedValues, ReadWriteSet, Savepoint, StagedWrites,
+};
 pub use pop_attempts::{Found, PopAttempt};
 pub use preload::Loads;
 pub use ranges::slots_of_range;
@@ -468,7 +473,7 @@ impl Store {
     /// staged or prepared.
     pub fn memory(&self) -> u64 {
         let derived = self.indexes.memory() + self.key_orders.memory();
-        self.data_memory() + self.reserved_bytes() + derived + self.memory_beside_data()
+        self.data_memory() + self.reserved_memory() + derived + self.memory_beside_data()
     }
 
     /// Its memory as `maxmemory` counts it. The orders of keys give way, so no write is refused and

@@ -29,10 +29,12 @@
 //! - An inherited expiry is neither shown nor compared before the log has confirmed it.
 
 mod entry;
+mod loading;
 mod prediction;
 mod staged;
 
 pub use entry::ReadWriteSet;
+pub use loading::PrefetchedValues;
 pub use staged::StagedWrites;
 
 use std::collections::{BTreeSet, HashSet};
@@ -75,6 +77,10 @@ pub enum Abort {
     Unsettled,
     /// The process has no memory for the pages that the transaction's writes copy.
     OutOfMemory,
+    /// The cold values that the transaction needs at once exceed the working memory.
+    TooMuchToLoad,
+    /// A cold value is damaged.
+    Unreadable,
 }
 
 /// Commands on a stage of their own, and what the log needs to repeat them.
@@ -89,6 +95,9 @@ pub struct OptimisticTransaction {
     copied_bytes: u64,
     /// … and their number in each database.
     copied: Vec<u64>,
+    /// True if one of them was a stub.
+    has_stubs: bool,
+    loaded_bytes: usize,
     /// All states have held when the log had reached this version.
     horizon: Version,
     read_set: Vec<(Key, KeyState)>,
@@ -157,6 +166,8 @@ impl OptimisticTransaction {
             ledger,
             copied_bytes: 0,
             copied: Vec::new(),
+            has_stubs: false,
+            loaded_bytes: 0,
             horizon,
             read_set: Vec::new(),
             read_set_bytes: 0,
@@ -251,7 +262,12 @@ impl OptimisticTransaction {
     ///
     /// # Errors
     /// The command is not done. After a conflict the transaction is of no further use.
-    pub fn run(&mut self, mut command: Command<'_>) -> Result<Outcome, Abort> {
+    #[inline]
+    pub fn run(&mut self, command: Command<'_>) -> Result<Outcome, Abort> {
+        if self.store.has_cold() { self.run_loading(command) } else { self.perform(command) }
+    }
+
+    fn perform(&mut self, mut command: Command<'_>) -> Result<Outcome, Abort> {
         if let Some(refusal) = self.refusal(&command)? {
             return Ok(refusal);
         }
@@ -271,6 +287,9 @@ impl OptimisticTransaction {
         }
         if let Command::Watch(watch) = &command {
             return Ok(self.stored_states(&watch.keys));
+        }
+        if self.has_stubs {
+            self.load_needed(&command)?;
         }
         if !self.timed.is_empty() {
             let fields = command.fields();
@@ -352,8 +371,8 @@ impl OptimisticTransaction {
     #[cold]
     fn stored_states(&self, keys: &[&[u8]]) -> Outcome {
         let now = self.store.time();
-        let state = |key: &&[u8]| match self.store.slots[slot_of(key)].read().base.get(key) {
-            Some(record) if record.is_live(now) => KeyState::of(record, now),
+        let state = |key: &&[u8]| match self.store.stored(key) {
+            Some(record) if record.is_live(now) => KeyState::of(&record, now),
             _ => KeyState::Absent(self.horizon),
         };
         Outcome::States(keys.iter().map(state).collect())
@@ -439,8 +458,8 @@ impl OptimisticTransaction {
     /// The same for a hash that RESTORE has made: the log must not drop other fields of it.
     fn meet_restored(&mut self, key: &[u8]) {
         let staged = self.stage.as_ref().and_then(|stage| stage.get(key));
-        let first = staged.and_then(Record::timed_hash).and_then(|hash| hash.first_deadline());
-        if let Some(end) = first.and_then(|first| self.timed.rely_on(first)) {
+        let first = staged.and_then(Record::first_field_expiry);
+        if let Some(end) = first.and_then(|first| self.timed.rely_on(first.0)) {
             self.note_state(key, KeyState::Until(end));
         }
     }
@@ -449,7 +468,7 @@ impl OptimisticTransaction {
     fn meet_staged(&mut self, put: &PutStaged<'_>) {
         self.copied_bytes = self.copied_bytes.saturating_add(put.weight);
         let record = self.stage.as_ref().and_then(|stage| stage.get(put.key));
-        if let Some(hash) = record.filter(|record| record.timed_hash().is_some()) {
+        if let Some(hash) = record.filter(|record| record.has_field_expiries()) {
             self.timed.add(hash);
         }
     }
@@ -467,7 +486,8 @@ impl OptimisticTransaction {
             }
             let (now, of_fields) = (self.ledger.time(), self.ledger.time_of_fields());
             let staged = self.stage.as_ref().and_then(|stage| stage.get(name));
-            Ok(unless_expired(staged.filter(|it| it.is_live_at(now, of_fields)), field, of_fields))
+            let live = staged.filter(|it| it.is_live_at(now, of_fields)).cloned();
+            Ok(unless_expired(live.map(Record::loaded).as_ref(), field, of_fields))
         });
         touched.map(|()| sorted)
     }
@@ -610,9 +630,12 @@ impl OptimisticTransaction {
             Some((source, record)) => (Some(source), Some(record)),
             None => (None, self.copy(key).inspect_err(|_| self.note_state(key, changed))?),
         };
-        let record = record.filter(|record| record.is_live(self.store.time()));
+        let record = match record.filter(|record| record.is_live(self.store.time())) {
+            Some(stub) if stub.is_stub() => Some(self.admit_stub(stub)?),
+            record => record,
+        };
         let (record, now) = (record.as_ref(), self.ledger.time());
-        if let Some(hash) = record.filter(|record| record.timed_hash().is_some()) {
+        if let Some(hash) = record.filter(|record| record.has_field_expiries()) {
             self.timed.add(hash);
             // Fields go by the log's latest time, unless a field that was seen would vanish.
             let time = self.store.time().min(now);

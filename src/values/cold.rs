@@ -7,8 +7,8 @@
 //! by [`raise`] to the nearest [`catch`]. That is no panic: it runs no hook, and prints nothing.
 
 use std::cell::Cell;
-use std::fmt;
 use std::panic::{self, AssertUnwindSafe};
+use std::{fmt, io};
 
 use triomphe::Arc;
 
@@ -41,6 +41,12 @@ pub struct Unreadable {
     pub offset: u32,
     /// The error of the disk, or the failed check.
     pub cause: Box<str>,
+}
+
+impl From<Unreadable> for io::Error {
+    fn from(failure: Unreadable) -> io::Error {
+        io::Error::new(io::ErrorKind::InvalidData, failure)
+    }
 }
 
 /// Reads the blocks of one value file. It is dropped with the last [`ValueFile`], on any thread.

@@ -26,7 +26,7 @@ use crate::service::{
     Answer, Inbox, ReplyTo, Request, RequestHandle, ScriptNode, ScriptShell, Scripts, SharedInbox,
     Task, Ticket,
 };
-use crate::store::Store;
+use crate::store::{ReaderJob, Store};
 use crate::types::{Rejected, RequestId, UnixTime, Version};
 
 /// The most bytes of a script's message in the node's log.
@@ -55,7 +55,7 @@ pub fn run(shared: &Arc<Shared>) {
         }
         is_open = thread.mailbox.take(&mut taken);
         taken.jobs.drain(..).for_each(|(at, owner, job)| scripts.submit(at, owner, job));
-        taken.steps = 0;
+        (taken.steps, taken.has_loaded) = (0, false);
         taken.abandoned.drain(..).for_each(|ticket| scripts.abandon(ticket));
         taken.speculations.drain(..).for_each(|(ticket, it)| scripts.speculate(ticket, it));
         for (arrived, proposal) in taken.delegated_rounds.drain(..) {
@@ -202,6 +202,11 @@ impl ScriptNode for Node {
             Question::Publish(publication) => Some(self.0.pubsub.count_listeners(publication)),
             question => server_commands::describe(&self.0, question),
         }
+    }
+
+    fn load(&self, job: ReaderJob) {
+        let mailbox = Arc::clone(&self.0.scripts.mailbox);
+        self.0.readers.submit(job, Box::new(move || mailbox.post(|mail| mail.has_loaded = true)));
     }
 
     fn log(&self, level: u8, message: &[u8]) {

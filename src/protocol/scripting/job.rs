@@ -219,14 +219,17 @@ impl JobEnd {
 
 impl Queued {
     /// The reply for its outcome.
-    pub fn reply(&self, outcome: Outcome, caller: &Caller) -> Reply {
+    pub fn reply(&self, mut outcome: Outcome, caller: &Caller) -> Reply {
         let limits = caller.limits();
         match self.shape {
             // The job is another node's, which knows the shape.
             ReplyShape::Script if outcome.weight() > limits.reply_bytes_max => {
                 Reply::of_failure(Failure::TooLongToForward)
             }
-            ReplyShape::Script => Reply::bulk(&outcome.to_bytes()),
+            ReplyShape::Script => match outcome.load_pages(limits.reply_bytes_max) {
+                Ok(()) => Reply::bulk(&outcome.to_bytes()),
+                Err(failure) => Reply::of_failure(failure),
+            },
             shape => limits.reply(shape, outcome),
         }
     }

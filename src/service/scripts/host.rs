@@ -16,7 +16,7 @@ use crate::script::{CallReply, CallWords, Host, Isolated, Resp, Stopped};
 use crate::service::completion::Ticket;
 use crate::service::speculation::{Branches, RUNS_BEFORE_SUSPENSION};
 use crate::store::slot::slot_number;
-use crate::store::{Abort, OptimisticTransaction, Savepoint, Store, WorkBudget};
+use crate::store::{Abort, OptimisticTransaction, ReaderJob, Savepoint, Store, WorkBudget};
 use crate::types::groups::SlotSet;
 use crate::types::{
     Failure, Key, KeyState, Level, Outcome, Publication, Rejected, UnixTime, Unserved, Version,
@@ -131,6 +131,11 @@ pub trait ScriptNode {
     /// a script may not ask it.
     fn answer(&self, question: &Question) -> Option<Reply>;
 
+    /// Runs a job on a reader thread, and then wakes the scripts.
+    fn load(&self, job: ReaderJob) {
+        job.run(&self.store());
+    }
+
     /// Takes a message of `redis.log`.
     fn log(&self, _level: u8, _message: &[u8]) {}
 }
@@ -154,6 +159,8 @@ pub(super) enum Interrupted {
     Slow,
     /// It lacks working memory, and waits until other requests hold at most this many bytes.
     Shortage(usize),
+    /// It needs a damaged value, which a peer may heal in a moment.
+    Damaged,
     /// One of its scripts has passed a bound, and gets this error.
     Failed(Reply),
     /// One of its scripts waits for another group. The steps before it have these replies.
@@ -213,6 +220,8 @@ pub(super) struct Workspace {
     is_fresh: bool,
     /// True for jobs that only read, and may see an old state.
     pub passes_locks: bool,
+    /// True if the job runs again after it has met a damaged value.
+    pub may_await_repair: bool,
     /// False while a message of the job would overtake an earlier one of its client.
     pub may_publish: bool,
     /// True if only this node sends the messages of the job.
@@ -277,6 +286,7 @@ impl Workspace {
             is_over_budget: false,
             is_fresh,
             passes_locks: false,
+            may_await_repair: false,
             may_publish: true,
             relays_messages: false,
             skips_messages: false,
@@ -441,20 +451,13 @@ impl Workspace {
         if has_long_writes && command.is_write() && !self.transaction.reserve_writes() {
             return Err(Interrupted::allocation_failed());
         }
-        let outcome = self.transaction.run(command).map_err(|abort| match abort {
-            Abort::Conflict => Interrupted::Conflict,
-            Abort::Unsettled => Interrupted::Unsettled,
-            Abort::OutOfMemory => Interrupted::Failed(Reply::error(
-                "OOM the script changes more of a large value than the process has memory to \
-                 copy: nothing of it was done",
-            )),
-            // The command needs all slots, so any that this group lacks shows the way.
-            Abort::Elsewhere => {
-                let held = self.node.store().layout().map(|layout| layout.held());
-                let lacking = held.and_then(|it| SlotSet::new(true).without(&it).slots().next());
-                Interrupted::Elsewhere(lacking.unwrap_or(0))
-            }
-        })?;
+        // TYPE and OBJECT are a GET too. Their replies show no element of a collection.
+        let shows_elements = !matches!(command, Command::Get(_));
+        let mut outcome = self.transaction.run(command).map_err(|abort| self.aborted(abort))?;
+        if self.transaction.store().has_cold() && shows_elements {
+            let bytes_max = self.transaction.store().working_memory().max();
+            outcome.load_pages(bytes_max).map_err(|failure| self.load_failed(failure))?;
+        }
         // A node that lags may not know yet of REPLICAOF NO ONE, or of the end of a full copy.
         if let Outcome::Failed(Failure::Unserved(Unserved::Rejected(rejected))) = outcome
             && matches!(rejected, Rejected::ReadOnly | Rejected::Copying)
@@ -462,6 +465,40 @@ impl Workspace {
             self.check_fresh()?;
         }
         self.check_size().map(|()| outcome)
+    }
+
+    /// The end of a run whose cold values are damaged, or too large. No script may catch that
+    /// error, because its effects must not depend on where the values live.
+    pub fn load_failed(&self, failure: Failure) -> Interrupted {
+        match failure {
+            Failure::Unreadable if self.may_await_repair => Interrupted::Damaged,
+            Failure::Unreadable => Interrupted::Failed(Reply::of_failure(failure)),
+            _ => Interrupted::Failed(Reply::error(
+                "OOM the script needs more cold values at once than fit into the working memory: \
+                 nothing of it was done",
+            )),
+        }
+    }
+
+    /// The end of a run whose transaction has not done a command.
+    #[cold]
+    fn aborted(&self, abort: Abort) -> Interrupted {
+        match abort {
+            Abort::Conflict => Interrupted::Conflict,
+            Abort::Unsettled => Interrupted::Unsettled,
+            Abort::OutOfMemory => Interrupted::Failed(Reply::error(
+                "OOM the script changes more of a large value than the process has memory to \
+                 copy: nothing of it was done",
+            )),
+            Abort::TooMuchToLoad => self.load_failed(Failure::OUT_OF_MEMORY),
+            Abort::Unreadable => self.load_failed(Failure::Unreadable),
+            // The command needs all slots, so any that this group lacks shows the way.
+            Abort::Elsewhere => {
+                let held = self.node.store().layout().map(|layout| layout.held());
+                let lacking = held.and_then(|it| SlotSet::new(true).without(&it).slots().next());
+                Interrupted::Elsewhere(lacking.unwrap_or(0))
+            }
+        }
     }
 
     /// Adds a message that the client's node sends, at its place among the writes.
@@ -510,7 +547,7 @@ impl Workspace {
 
     /// About the memory that the round has taken.
     pub fn bytes(&self) -> usize {
-        self.transaction.bytes() + self.result_bytes
+        self.transaction.bytes() + self.transaction.loaded_bytes() + self.result_bytes
     }
 
     fn check_size(&mut self) -> Result<(), Interrupted> {
@@ -523,7 +560,7 @@ impl Workspace {
         if self.transaction.bytes() > OptimisticTransaction::BYTES_MAX {
             return Err(Interrupted::too_large(OptimisticTransaction::BYTES_MAX));
         }
-        if bytes > self.memory_limit {
+        if bytes - self.transaction.loaded_bytes() > self.memory_limit {
             return Err(Interrupted::too_large(self.memory_limit));
         }
         self.reserve()
@@ -535,7 +572,8 @@ impl Workspace {
         let calls = self.speculating.as_ref().map_or(0, |it| it.branches.bytes());
         let written = self.transaction.written().len();
         // The transaction does not count a staged value that replaces one of the same size.
-        self.transaction.bytes().max(2 * written) + self.result_bytes + 2 * (written + calls)
+        let staged = self.transaction.bytes().max(2 * written) + self.transaction.loaded_bytes();
+        staged + self.result_bytes + 2 * (written + calls)
     }
 
     /// Reserves the working memory that the round needs now.

@@ -21,6 +21,8 @@ use super::linger::OpenJobs;
 use crate::clock::Now;
 use crate::protocol::{Job, JobAfter, JobEnd, ReadConsistency, Reply, Step};
 use crate::service::completion::Ticket;
+use crate::service::write_loads::RepairWait;
+use crate::store::{self, PrefetchedValues, ReaderJob, Store};
 use crate::types::{Failure, Key, Outcome, Predecessor, Unserved};
 
 /// A job goes no further once its lane has made replies of this size since the job came. The client
@@ -55,6 +57,8 @@ struct Pending<L> {
     settled: usize,
     /// … and their results.
     end: Option<JobEnd>,
+    /// The cold values of its declared keys, which stay loaded until it ends.
+    values: Option<store::Pending<PrefetchedValues>>,
 }
 
 /// The end of a lane's launched units.
@@ -101,6 +105,10 @@ pub(super) struct Attempts {
     /// The number of times that delegating it was in vain.
     pub failed_delegations: u32,
     pub losses: Losses,
+    /// Its wait for the repair of a damaged value, …
+    pub repair: RepairWait,
+    /// … and true once that has lasted too long.
+    pub is_repair_overdue: bool,
     /// The keys of the long claim that it needs before its next run.
     pub long_claim: Option<Vec<Key>>,
     /// The slot that its latest run has found elsewhere, if it is another node's job.
@@ -151,6 +159,29 @@ impl<L> Lane<L> {
             pending.begun = now;
         }
         (&mut pending.job, self.cursor.step)
+    }
+
+    /// The reader's job for the cold values that its next job declares, unless it has had one.
+    pub fn begin_loading(&mut self, store: &Store) -> Option<ReaderJob> {
+        let pending = &mut self.jobs[self.cursor.job];
+        if self.cursor.step > 0 || pending.values.is_some() {
+            return None;
+        }
+        let (mut values, mut name) = (PrefetchedValues::default(), Vec::new());
+        for step in &pending.job.steps {
+            step.for_each_declared_key(&mut name, &mut |key| values.add(store, key));
+        }
+        if values.is_empty() {
+            return None;
+        }
+        let (job, values) = ReaderJob::new(move |store: &Store| values.load(store));
+        pending.values = Some(values);
+        Some(job)
+    }
+
+    /// True until that reader's job has ended.
+    pub fn is_loading(&self) -> bool {
+        self.jobs[self.cursor.job].values.as_ref().is_some_and(|values| !values.is_ready())
     }
 
     /// The steps of the unit that it has launched last.
@@ -335,8 +366,17 @@ impl<L> Lanes<L> {
         let (begun, bytes_before) = (Now(0), id.map_or(0, |id| self[id].settled_bytes));
         let steps = job.steps.len();
         self.open_jobs.add(steps);
-        let pending =
-            Pending { way, job, steps, arrival, bytes_before, begun, settled: 0, end: None };
+        let pending = Pending {
+            way,
+            job,
+            steps,
+            arrival,
+            bytes_before,
+            begun,
+            settled: 0,
+            end: None,
+            values: None,
+        };
         let Some(id) = id else { return self.ended.push(pending.end(false, &mut self.open_jobs)) };
         pending.job.handle.set_lane(id);
         self[id].jobs.push_back(pending);

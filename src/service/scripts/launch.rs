@@ -158,7 +158,7 @@ impl<L> Scripts<L> {
         let (mut is_first, is_drained) = (true, self.requests.all.is_empty());
         // The entry may get the time of the claim, which is too early for a later job.
         let has_long_claim = self.claim == Some(ClaimKind::Long);
-        let mut now = node.now();
+        let (mut now, has_cold) = (node.now(), node.store().has_cold());
         while let Some(lane) = self.lanes.front() {
             let (job, is_single) = (lane.next().0, lane.is_single() || has_long_claim);
             // The log drops a later copy of a forwarded job only if another entry has done it.
@@ -187,6 +187,11 @@ impl<L> Scripts<L> {
                 self.await_delegation(id, triage);
                 continue;
             }
+            // Other writers wait for the end of a claim, and the lane would need a new one.
+            if has_cold && self.claim.is_none() && self.awaits_values(&**node, id) {
+                continue;
+            }
+            round.await_repair(has_cold && !self.lanes[id].attempts.is_repair_overdue);
             let is_alone = is_drained && triage.ran.is_empty();
             let Some(is_successor) = self.order(id, round, triage) else { continue };
             self.predict(id, &**node, round);
@@ -208,6 +213,23 @@ impl<L> Scripts<L> {
                 break;
             }
         }
+    }
+
+    /// Lets a lane wait while a reader loads its declared keys, so that no other script waits for
+    /// the disk. Returns whether it waits.
+    fn awaits_values(&mut self, node: &dyn ScriptNode, id: LaneId) -> bool {
+        let lane = &mut self.lanes[id];
+        match lane.begin_loading(&node.store()) {
+            Some(job) => node.load(job),
+            None if lane.is_loading() => {}
+            None => return false,
+        }
+        if lane.in_flight().is_some() {
+            self.lanes.set(id, LaneWait::Answers);
+        } else {
+            self.loading.push(id);
+        }
+        true
     }
 
     fn await_delegation(&mut self, id: LaneId, triage: &mut Triage) {
@@ -373,6 +395,11 @@ impl<L> Scripts<L> {
             }
             Interrupted::Stale => triage.stale.push(id),
             Interrupted::Shortage(used_max) => self.await_memory(now, id, used_max),
+            Interrupted::Damaged => {
+                lane.attempts.is_repair_overdue = !lane.attempts.repair.goes_on(now);
+                // The same pause, after which any amount of memory will do.
+                self.await_memory(now, id, usize::MAX);
+            }
             Interrupted::Slow => self.lanes.resume(&[id]),
         }
     }

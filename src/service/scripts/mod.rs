@@ -23,6 +23,9 @@
 //! for the commit of the one before it: it runs on that round's staged records, and counts only if
 //! that round does. Below feature level 9, a job that needs a key of an entry in flight waits.
 //!
+//! **Cold values.** A job waits for a reader thread to load its declared keys, while other jobs
+//! run. Any other key, and a cold page of a collection, is loaded by the command that needs it.
+//!
 //! **Order.** The jobs of one client form a lane. An entry names the proposals that hold earlier
 //! steps of its lanes, and a prefix of it takes effect. So the steps that count are always a prefix
 //! of the client's pipeline, and all others run again or go back to the client's session.
@@ -90,7 +93,7 @@ use std::time::Duration;
 use self::contention::{ClaimKind, Contention, claim, long_claim};
 use self::delegation::{DelegatedRound, Delegator};
 use self::host::{MEMORY_IS_HELD, MEMORY_LIMIT_MIN};
-use self::lane::{Lane, LaneId, Lanes};
+use self::lane::{Lane, LaneId, LaneWait, Lanes};
 use self::linger::Linger;
 use self::requests::{Purpose, Requests, UnderWay};
 use self::speculator::Speculator;
@@ -118,6 +121,8 @@ pub struct Scripts<L> {
     short_of_memory: Vec<(LaneId, usize)>,
     /// … and the time of the next look at that memory, while there are any.
     memory_look: Option<Now>,
+    /// The lanes that wait for their cold values.
+    loading: Vec<LaneId>,
     requests: Requests,
     linger: Linger,
     /// The size of the latest round.
@@ -148,6 +153,7 @@ impl<L> Scripts<L> {
             lanes: Lanes::new(),
             short_of_memory: Vec::new(),
             memory_look: None,
+            loading: Vec::new(),
             requests: Requests::new(timeout),
             linger: Linger::default(),
             latest_size: Savepoint::default(),
@@ -238,7 +244,10 @@ impl<L> Scripts<L> {
 
     /// True if [`Scripts::work`] has a round to run.
     pub fn has_round(&self) -> bool {
-        !self.speculations.is_empty() || self.has_own_round() || self.has_delegated_round()
+        !self.speculations.is_empty()
+            || self.has_own_round()
+            || self.has_delegated_round()
+            || self.loading.iter().any(|id| !self.lanes[*id].is_loading())
     }
 
     fn has_own_round(&self) -> bool {
@@ -269,6 +278,13 @@ impl<L> Scripts<L> {
         if self.memory_look.is_some_and(|at| at <= now) {
             self.look_for_memory(now, node.store().working_memory());
         }
+        self.loading.retain(|&id| {
+            let is_loading = self.lanes[id].is_loading();
+            if !is_loading {
+                self.lanes.set(id, LaneWait::Turn);
+            }
+            is_loading
+        });
         // They may hold locks, so they come first. All that one turn takes return together.
         while let Some((ticket, speculation)) =
             self.speculations.pop_front_if(|_| node.now().since(now) < SPECULATING_MAX)
@@ -398,6 +414,7 @@ impl<L> Scripts<L> {
         }
         self.requests.all.clear();
         self.short_of_memory.clear();
+        self.loading.clear();
     }
 }
 

@@ -103,6 +103,11 @@ impl Round {
         self.savepoint
     }
 
+    /// Says whether its next jobs run again after they have met a damaged value, or fail.
+    pub fn await_repair(&mut self, may_wait: bool) {
+        self.with(|it| it.may_await_repair = may_wait);
+    }
+
     /// Gives it an entry even if it only reads.
     pub fn require_entry(&mut self) {
         self.with(|it| it.transaction.require_entry());

@@ -50,7 +50,7 @@ pub(super) struct EntryDraft {
     /// The keys that commands have written without the stage.
     unstaged: BTreeSet<Key>,
     /// True if such a command may have written any key.
-    has_unstaged_all: bool,
+    pub has_unstaged_all: bool,
 }
 
 impl EntryDraft {
@@ -294,6 +294,7 @@ impl OptimisticTransaction {
             }
             // No state could say which fields the log still has: their expiries differ there.
             let is_inheritable = is_shown
+                && !record.is_stub()
                 && record.version() == self.ledger.version
                 && record.timed_hash().is_none()
                 && divergence <= DIVERGENCE_MAX;
@@ -326,16 +327,14 @@ impl Store {
             // The locks first: a key that is unlocked later has got its new value before.
             let mut counts = bytes <= READ_BYTES_MAX;
             command.for_each_key(&mut |key| counts &= !self.is_locked(key));
-            let outcome = self.applied_view(clock).read(&command);
+            let outcome = self.applied_view(clock).read_resident(&command);
             // Check ownership after the read: a key whose slot has moved away looks absent.
             command.for_each_key(&mut |key| counts &= self.serves_key(key));
-            if !counts
-                || outcome == Outcome::OUT_OF_MEMORY
-                || self.refusal_while_following(&command).is_some()
-            {
+            counts &= self.refusal_while_following(&command).is_none();
+            let Some(outcome) = outcome.filter(|it| counts && *it != Outcome::OUT_OF_MEMORY) else {
                 outcomes.push(Outcome::Elsewhere(command.to_vec().into()));
                 return outcomes;
-            }
+            };
             if self.tracks_access() {
                 self.note_access(&command, clock);
             }

@@ -196,16 +196,14 @@ impl Outcome {
         }
     }
 
-    /// About the length of the byte form, in bytes.
+    /// About the length of the byte form, in bytes. It reads no disk.
     pub fn weight(&self) -> usize {
         let value = |value: &Value| 5 + value.len();
         let content = match self {
             Outcome::Value(text) | Outcome::Error(text) => value(text),
             Outcome::Streamed(string) => 5 + string.len(),
             Outcome::Object(held) => held.object().map_or(0, |held| held.encoded_len()),
-            Outcome::Elements(elements) => {
-                elements.entries().map(|entry| 8 + entry.first.len() + entry.second.len()).sum()
-            }
+            Outcome::Elements(elements) => elements.weight(),
             Outcome::Values(values) => values.iter().map(|it| it.as_ref().map_or(1, value)).sum(),
             Outcome::Names(names) | Outcome::Page(_, names) => names.iter().map(value).sum(),
             Outcome::States(states) => 9 * states.len(),

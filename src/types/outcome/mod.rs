@@ -3,6 +3,7 @@
 mod copies;
 mod elements;
 mod form;
+mod loading;
 mod remote;
 mod reply_budget;
 mod streamed;

@@ -12,6 +12,7 @@
 //! A stub answers all questions about metadata. Methods that return a value of their own load it,
 //! and [raise](cold::raise) a failure. Methods that would borrow the value panic.
 
+use std::io;
 use std::sync::atomic::{AtomicU8, AtomicU16};
 
 use bytes::BufMut;
@@ -20,7 +21,7 @@ use triomphe::ThinArc;
 use super::access::FREQUENCY_OF_NEW;
 use super::{Head, RECORD_HEAD_BYTES, Record};
 use crate::codec::{Malformed, Reader};
-use crate::types::{KeyType, UnixTime, Version};
+use crate::types::{Database, KeyType, UnixTime, Version};
 use crate::values::cold::{self, BlockRef, Unreadable};
 use crate::values::{CollectionRef, ObjectRef, ObjectType};
 
@@ -156,6 +157,30 @@ impl Record {
         Ok(loaded)
     }
 
+    /// Loads the stubs among these records, with one read for neighbours in a file. After a failure
+    /// some stay stubs, and [`Record::load`] finds the damaged one.
+    pub fn load_together(records: &mut [Record]) {
+        let stubs = records.iter().filter(|record| record.is_stub());
+        let blocks: Vec<BlockRef> = stubs.filter_map(Record::block).cloned().collect();
+        let contents = cold::read_all(&blocks).unwrap_or_default();
+        for (record, content) in records.iter_mut().filter(|it| it.is_stub()).zip(contents) {
+            if let Head::Stub(stub) = record.head()
+                && let Ok(loaded) = record.decode_block(stub, &content)
+            {
+                *record = loaded;
+            }
+        }
+    }
+
+    /// The error of a backup or an export that cannot load this record. It names the key.
+    #[cold]
+    pub fn damage(&self, failure: &Unreadable) -> io::Error {
+        let (database, key) = Database::split(self.key());
+        let key = key[..key.len().min(128)].escape_ascii();
+        let text = format!("the value of '{key}' in database {database} is damaged: {failure}");
+        io::Error::new(io::ErrorKind::InvalidData, text)
+    }
+
     fn decode_block(&self, stub: &Stub, bytes: &[u8]) -> Result<Record, Malformed> {
         let (version, key, expiry) = (stub.version, self.key(), self.deadline());
         match self.type_of_stub() {
@@ -169,6 +194,27 @@ impl Record {
     #[inline]
     pub fn loaded(self) -> Record {
         if self.is_stub() { self.load_or_raise() } else { self }
+    }
+
+    /// The same record with its whole value in memory, all pages included. A failure is
+    /// [raised](cold::raise).
+    pub fn fully_loaded(&self) -> Record {
+        let mut record = self.clone().loaded();
+        if record.is_partly_cold() {
+            record.change_object(|it| it.collection_mut().map(|pages| pages.promote()));
+        }
+        record
+    }
+
+    /// A clone for a holder that may keep it for hours, and must not keep the value in memory after
+    /// the store has demoted it: the stub of a clean record, unless that would save little.
+    pub fn for_long_hold(&self) -> Record {
+        match self.block() {
+            Some(block) if self.is_clean() && self.value_weight() >= 2 * COLD_LEN_MIN => {
+                self.to_stub(block.clone())
+            }
+            _ => self.clone(),
+        }
     }
 
     #[cold]

@@ -44,7 +44,7 @@ impl Round {
 
     /// Runs a plain command of a bundle. The reply is its encoded outcome.
     pub(super) fn run_bundled(&self, command: Command<'_>) -> Result<Reply, Interrupted> {
-        let outcome = self.with(|workspace| {
+        let mut outcome = self.with(|workspace| {
             let Some(branches) = workspace.branches() else {
                 return run_forwarded(workspace, command);
             };
@@ -52,6 +52,9 @@ impl Round {
             workspace.result_bytes += weigh(&outcome, TRANSACTION_BYTES_MAX)?;
             Ok(outcome)
         })?;
+        outcome
+            .load_pages(TRANSACTION_BYTES_MAX)
+            .map_err(|why| self.with(|it| it.load_failed(why)))?;
         Ok(Reply::bulk(&outcome.to_bytes()))
     }
 
