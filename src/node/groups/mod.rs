@@ -35,13 +35,14 @@ use crate::node::state::shared::Shared;
 use crate::node::threading::stop::Fatal;
 use crate::protocol::{EventClasses, Job, ServerInfo};
 use crate::service::groups::{
-    BackupId, Facts, GroupNode, GroupSettings, Groups, Streaming, TransactionReport, Way,
+    BackupId, Facts, GroupInput, GroupNode, GroupSettings, Groups, Streaming, TransactionReport,
+    Way,
 };
 use crate::service::{
     Answer, Contender, Counts, Feed, Inbox, ReplyTo, Request, RequestHandle, SearchJob,
     Speculation, SubscribersQuery, Ticket,
 };
-use crate::store::{Resolution, Snapshot, Store};
+use crate::store::{ReaderJob, Resolution, Snapshot, Store};
 use crate::types::groups::SlotRange;
 use crate::types::{Index, Key, Publication, Rejected, UnixTime, Value, Version};
 
@@ -195,6 +196,11 @@ impl GroupNode for Node<'_> {
 
     fn search(&mut self, ticket: Ticket, job: SearchJob) {
         queries::submit(self.shared, JobOwner::Call(Arc::clone(&self.shared.groups), ticket), job);
+    }
+
+    fn load(&mut self, job: ReaderJob) {
+        let thread = Arc::clone(&self.shared.groups);
+        self.shared.readers.submit(job, Box::new(move || thread.give(GroupInput::Loaded)));
     }
 
     fn note_transaction(&mut self, report: &TransactionReport<'_>) {

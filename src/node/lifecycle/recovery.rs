@@ -75,6 +75,7 @@ impl Recovery {
             WalOptions::fitting(&disk, data_dir.incarnation(), config.segment_bytes as u64);
         let (snapshots, mut writer) = (FileSnapshots::new(Arc::clone(&disk)), Writer::new());
         set_limits(config, &writer.store(), &snapshots, memory_max, config.disk_max);
+        writer.store().set_spill(snapshots.spill());
         let mut users_changed_at = 0;
         let (mut log, mut recovered, salvaged) = crash_loop::trace_load(&config.dir, || {
             let (log, found) = open_log(config, disk, options, &mut users_changed_at)?;

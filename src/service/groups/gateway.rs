@@ -3,11 +3,14 @@
 //! It never refuses a write because the slot seems to be elsewhere. An earlier copy of the call may
 //! be done, or a later one may still come: only the log can say "not here" for all copies.
 
+mod cold_calls;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
 
+use self::cold_calls::{ColdCall, StoreWork};
 use super::backup::Member;
 use super::calls::{Context, Ended, Purpose};
 use super::discovery::locate;
@@ -20,6 +23,7 @@ use super::listen_source::ListenSource;
 use super::message::{Addressed, Body, Call, Description, Execute, Response, Setback};
 use super::node::Origin;
 use super::parked_calls::ParkedCalls;
+use super::reads::Reading;
 use super::scatter_read::ScatterRead;
 use super::scatter_search::definitions;
 use super::script_cache::{self, ScriptHandover};
@@ -31,16 +35,13 @@ use crate::codec::{ByteForm, Reader};
 use crate::commands::{Command, Foreign};
 use crate::protocol::{Job, JobEnd, Rendering, Reply, SearchQuery};
 use crate::service::search::CutCheck;
-use crate::service::write_chunks::{CHUNK_WORK_MAX, Withheld, work_done};
+use crate::service::write_chunks::Withheld;
 use crate::service::{Answer, Request, RequestHandle, SearchEnd, SearchJob, Share, Ticket};
-use crate::store::{AppliedSizes, ServedSizes, Verdict, verdict};
+use crate::store::AppliedSizes;
 use crate::types::groups::{
     ForeignId, GROUPS_MAX, Group, GroupStep, Ownership, SlotSet, StagedId, TransactionId,
 };
 use crate::types::{Failure, Key, KeyState, Level, Outcome, Rejected, Unknown, Unserved};
-
-/// From this many bytes of outcomes on, the other reads of a call are left to a later one.
-const READ_BYTES: usize = 4 << 20;
 
 /// A longer write is worth the lock that tells whether it has room.
 const LONG_WRITE_BYTES: usize = 2 << 20;
@@ -61,6 +62,9 @@ pub(super) struct Gateway {
     pub watchers: Watchers,
     pub replies: KeptReplies,
     parked: ParkedCalls<(Origin, Then)>,
+    cold_calls: Vec<ColdCall>,
+    /// The calls for a window or a part that a reader prepares.
+    streaming: Vec<(Origin, Call)>,
     pub backups: Member,
     exports: Exports,
     pub listeners: ListenSource,
@@ -124,17 +128,6 @@ impl Then {
     }
 }
 
-/// What a read must see.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reading {
-    /// All that is committed, also by a transaction that this group has not finished.
-    Strong,
-    /// All that this member has applied.
-    PastLocks,
-    /// The same with this node's eventual writes.
-    Eventual,
-}
-
 impl Gateway {
     /// Takes an encoded call.
     pub fn take(
@@ -165,10 +158,7 @@ impl Gateway {
                 cx.offers.remove((way, number));
                 Some(Body::Done(true))
             }
-            Call::Window { id, offset, protocol } => {
-                let window = self.replies.window(cx, id, offset, protocol);
-                window.or_else(|| Some(Body::Refused("the reply is gone".into())))
-            }
+            Call::Window { .. } => self.stream(cx, origin, call),
             Call::RenewReplies(received) => {
                 self.replies.renew(cx.node.now(), &received);
                 Some(Body::Done(true))
@@ -216,7 +206,7 @@ impl Gateway {
                 self.read(cx, origin, Then::Read(commands, reading, renderings), true)
             }
             Call::Read { commands, is_eventual: true } => {
-                Some(read(cx, &commands, Reading::Eventual))
+                self.proceed(cx, origin, Then::Read(commands, Reading::Eventual, Vec::new()), false)
             }
             Call::Read { commands, .. } => {
                 self.read(cx, origin, Then::Read(commands, Reading::Strong, Vec::new()), true)
@@ -302,10 +292,25 @@ impl Gateway {
                 cx.hints.pauses.set(cx.node.now(), id, prefixes, lease);
                 Some(Body::Done(true))
             }
-            Call::ReadPart { id, offset } => Some(self.exports.part(cx, id, offset)),
+            Call::ReadPart { .. } => self.stream(cx, origin, call),
             Call::EndExport(id) => Some(self.exports.end(id)),
             _ => Some(Body::Refused(NONSENSE.into())),
         }
+    }
+
+    /// Serves a call for the next window of a reply, or the next part of a value.
+    fn stream(&mut self, cx: &mut Context<'_>, origin: Origin, call: Call) -> Option<Body> {
+        let body = match call {
+            Call::Window { id, offset, protocol } => self.replies.window(cx, id, offset, protocol),
+            Call::ReadPart { id, offset } => {
+                (!self.exports.is_loading(cx, id)).then(|| self.exports.part(cx, id, offset))
+            }
+            _ => Some(Body::Refused(NONSENSE.into())),
+        };
+        if body.is_none() {
+            self.streaming.push((origin, call));
+        }
+        body
     }
 
     /// Checks the encoded commands of a write, and proposes them. The caller's own checks do not
@@ -356,7 +361,13 @@ impl Gateway {
             let removal = Removal { request: request.into(), withheld, renderings };
             return self.ask(cx, origin, Request::Read, Then::Leave(removal));
         }
-        self.ask(cx, origin, Request::Write(request.into()), Then::Outcomes(withheld, renderings))
+        let then = Then::Outcomes(withheld, renderings);
+        // A transaction has loaded its values when it was executed, and may hold locks by now.
+        if decoded.iter().any(|command| matches!(command, Command::Group(_))) {
+            return self.ask(cx, origin, Request::Write(request.into()), then);
+        }
+        self.work_on_store(cx, origin, StoreWork::Preload(request.into()), then);
+        None
     }
 
     /// Hands over the next scripts. Proposes the removal once another group has all of them.
@@ -522,8 +533,7 @@ impl Gateway {
                             let room = cx.node.store().working_memory().response_bytes_max();
                             body.shorten_to(room, Failure::Unserved(Unknown::Dropped.into()));
                         }
-                        // The store keeps these outcomes anyway, so waiting would free no memory.
-                        return send_response(cx, origin, body, false);
+                        return self.respond_loaded(cx, origin, body, true);
                     }
                     _ => Body::Unserved(Unknown::Forgotten.into()),
                 }
@@ -554,10 +564,13 @@ impl Gateway {
         then: Then,
         has_waited: bool,
     ) -> Option<Body> {
-        let (store, clock) = (cx.node.store(), cx.node.clock());
+        let store = cx.node.store();
         let (ahead, patience) = match &then {
             Then::Execute(execute) => match participant::ahead_of(store, execute) {
-                Ok(ahead) if ahead.is_empty() => return Some(executed(cx, execute)),
+                Ok(ahead) if ahead.is_empty() => {
+                    self.work_on_store(cx, origin, StoreWork::Execute(execute.clone()), then);
+                    return None;
+                }
                 Ok(ahead) if !has_waited => (ahead, LOCK_PATIENCE),
                 ahead => return Some(Body::Setback(ahead.err().unwrap_or(Setback::Overtaken))),
             },
@@ -568,27 +581,21 @@ impl Gateway {
                 let ahead: Vec<_> =
                     open.iter().filter(|it| it.is_prepared).map(|it| it.id).collect();
                 if ahead.is_empty() {
-                    let command = Command::decode(&mut Reader::new(command)).ok();
-                    let Some(read) = command
-                        .and_then(|it| ScatterRead::new(store, slots, &it, clock, may_pack(cx)))
-                    else {
-                        return Some(Body::Refused(NONSENSE.into()));
-                    };
-                    self.scatter_reads.push_back((origin, read));
-                    return None;
+                    return self.begin_scatter_read(cx, origin, slots, command);
                 }
                 (ahead, cx.settings.request_timeout)
             }
-            Then::Export(id, execute) => return Some(self.exports.begin(cx, *id, execute)),
+            Then::Export(_, execute) => {
+                self.work_on_store(cx, origin, StoreWork::Execute(execute.clone()), then);
+                return None;
+            }
             Then::Validate(holder, read_set) => {
                 let validated = participant::validate(store, *holder, read_set);
                 return Some(validated.map_or_else(Body::Setback, |()| Body::Done(true)));
             }
-            Then::Read(commands, reading, renderings) => {
-                return Some(match read(cx, commands, *reading) {
-                    Body::Outcomes(all) => self.replies.keep_long(cx, all, renderings, true),
-                    refusal => refusal,
-                });
+            Then::Read(commands, reading, _) => {
+                self.work_on_store(cx, origin, StoreWork::Read(commands.clone(), *reading), then);
+                return None;
             }
             Then::Scripts(names) => return Some(script_cache::texts(cx, names)),
             Then::Definitions(index) => return Some(definitions(store, index.as_ref())),
@@ -606,6 +613,27 @@ impl Gateway {
             }
         };
         self.parked.add(cx.node.now(), (origin, then), ahead, patience);
+        None
+    }
+
+    fn begin_scatter_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        origin: Origin,
+        slots: &SlotSet,
+        encoded: &Bytes,
+    ) -> Option<Body> {
+        let (store, clock) = (cx.node.store(), cx.node.clock());
+        let command = Command::decode(&mut Reader::new(encoded)).ok();
+        let read = command.as_ref().map(|it| it.without_database().1);
+        if store.has_cold() && matches!(read, Some(Command::KeyRange(it)) if it.with_values) {
+            let work = StoreWork::Range(slots.clone(), encoded.clone());
+            self.work_on_store(cx, origin, work, Then::Done);
+            return None;
+        }
+        let read = command.and_then(|it| ScatterRead::new(store, slots, &it, clock, may_pack(cx)));
+        let Some(read) = read else { return Some(Body::Refused(NONSENSE.into())) };
+        self.scatter_reads.push_back((origin, read));
         None
     }
 
@@ -628,6 +656,7 @@ impl Gateway {
             };
             body.into_iter().for_each(|body| respond(cx, origin, body));
         }
+        self.tick_cold_calls(cx);
         cx.offers.tick(now);
         self.replies.tick(cx, now);
         self.backups.tick(cx);
@@ -654,6 +683,7 @@ impl Gateway {
         [
             scatter_read,
             asked,
+            self.cold_calls.iter().filter_map(|call| call.retry_at).min(),
             self.watchers.next_at(),
             self.parked.next_at(),
             self.replies.next_at(),
@@ -675,64 +705,6 @@ fn is_removal(command: &Command<'_>) -> bool {
 fn description(cx: &Context<'_>, recipient: Recipient<'_>) -> Body {
     let own = describe(cx, recipient).map(Box::new);
     own.map_or(Body::Unserved(Rejected::Loading.into()), Body::Description)
-}
-
-/// The report on a branch that no lock holds up.
-fn executed(cx: &Context<'_>, execute: &Execute) -> Body {
-    match participant::execute(cx.node.store(), cx.node.clock(), execute) {
-        Ok(report) => Body::Executed(Box::new(report)),
-        Err(setback) => Body::Setback(setback),
-    }
-}
-
-/// The outcomes of the first of these encoded reads.
-fn read(cx: &Context<'_>, commands: &[u8], reading: Reading) -> Body {
-    let (store, clock) = (cx.node.store(), cx.node.clock());
-    let Some(layout) = store.hold_layout() else { return Body::Unserved(Rejected::Loading.into()) };
-    let locks = (reading == Reading::Strong).then(|| store.hold_locks());
-    let view = if reading == Reading::Eventual {
-        store.newest_view(clock)
-    } else {
-        store.applied_view(clock)
-    };
-    let copy_revision = store.copy_revision();
-    store.prefetch_commands([commands]);
-    let (mut outcomes, mut weight, mut work) = (Vec::new(), 0, 0);
-    for command in Command::decode_all(commands).map_while(Result::ok) {
-        let outcome = match verdict(&layout, &command) {
-            _ if command.is_write() => return Body::Refused("a write is no read".into()),
-            Verdict::Here if locks.as_ref().is_some_and(|locks| locks.block(&command)) => {
-                Outcome::Elsewhere([].into())
-            }
-            Verdict::Here => {
-                if store.tracks_access() {
-                    store.note_access(&command, clock);
-                }
-                match view.read_large(&command, view.read(&command)) {
-                    Ok(outcome) => outcome,
-                    // The caller asks again, after a pause.
-                    Err(_) if outcomes.is_empty() => {
-                        return Body::Unserved(Unknown::Dropped.into());
-                    }
-                    Err(_) => break,
-                }
-            }
-            Verdict::Elsewhere => Outcome::Elsewhere([].into()),
-            Verdict::Refused(failure) => Outcome::Failed(failure),
-        };
-        weight += outcome.quick_weight();
-        if command.may_take_long() {
-            work += work_done(&command, &outcome, ServedSizes(Some(store)));
-        }
-        outcomes.push(outcome);
-        if weight >= READ_BYTES || work >= CHUNK_WORK_MAX {
-            break;
-        }
-    }
-    if !store.was_whole_since(copy_revision) {
-        outcomes.fill(Rejected::Copying.into());
-    }
-    Body::Outcomes(outcomes)
 }
 
 /// True if every group is known to join the packed names of KEYS. An old one would drop some.

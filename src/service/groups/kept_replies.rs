@@ -12,10 +12,12 @@ use bytes::Bytes;
 
 use super::calls::Context;
 use super::message::Body;
+use super::node::Streaming;
 use crate::clock::Now;
 use crate::protocol::{PortableShape, Protocol, Rendering, WindowWriter};
-use crate::store::Store;
+use crate::store::{Pending, ReaderJob, Store};
 use crate::types::{Outcome, RemoteReply, ReplyId, RequestId, Reserved, Unknown, Value};
+use crate::values::cold;
 
 /// The interval between two looks for readers that are gone, and for replaced values.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
@@ -39,9 +41,17 @@ pub(super) struct KeptReplies {
     sweep_at: Now,
 }
 
+/// A window, and the writer of the next one. `None` if a page is damaged.
+type LoadedWindow = Option<(Vec<u8>, WindowWriter)>;
+
 #[derive(Debug)]
 struct KeptReply {
-    writer: WindowWriter,
+    /// `None` while a reader has it, and after a failed load.
+    writer: Option<WindowWriter>,
+    /// True if the reply has cold pages. Then a reader writes each window.
+    is_cold: bool,
+    /// The window that a reader writes, with its memory.
+    loading: Option<(Pending<LoadedWindow>, Reserved)>,
     /// The number of bytes in all windows so far.
     written: u64,
     /// The latest window, until the caller confirms it. A broken link may have lost it.
@@ -52,6 +62,38 @@ struct KeptReply {
     stored: Vec<Value>,
     read_at: Now,
     renewed_at: Now,
+}
+
+impl KeptReply {
+    /// Writes the next window, begins a reader's job for it, or takes the result of that job.
+    fn write_window(&mut self, cx: &mut Context<'_>, streaming: Streaming, protocol: Protocol) {
+        self.unconfirmed = None;
+        if let Some((pending, reserved)) = self.loading.take_if(|(it, _)| it.is_ready()) {
+            return self.take_window(pending.take().flatten(), reserved);
+        }
+        let Some(mut writer) = self.writer.take() else { return };
+        // Windows double, so a client that does not read gets only short ones.
+        let len = (self.written as usize).max(streaming.bytes_min / 8);
+        let len = len.min(streaming.window_bytes_max);
+        let reserved = cx.node.store().working_memory().reserve(len);
+        let len = if reserved.is_some() { len } else { len.min(WINDOW_BYTES_MIN) };
+        let write = move |_: &Store| -> LoadedWindow {
+            let window = cold::catch(|| writer.next_window(len, protocol)).ok()?;
+            Some((window, writer))
+        };
+        if !self.is_cold {
+            return self.take_window(write(cx.node.store()), reserved.unwrap_or_default());
+        }
+        let (job, pending) = ReaderJob::new(write);
+        self.loading = Some((pending, reserved.unwrap_or_default()));
+        cx.node.load(job);
+    }
+
+    fn take_window(&mut self, window: LoadedWindow, reserved: Reserved) {
+        let Some((window, writer)) = window else { return };
+        self.written += window.len() as u64;
+        (self.unconfirmed, self.writer) = (Some((window.into(), reserved)), Some(writer));
+    }
 }
 
 impl KeptReplies {
@@ -111,14 +153,17 @@ impl KeptReplies {
         let (id, now) = (ReplyId { log: cx.own_log(), request }, cx.node.now());
         let outcome = mem::replace(outcome, Outcome::Remote(RemoteReply::new(id)));
         let reply = cx.node.server_info().limits.reply(shape.shape(), outcome);
-        let mut stored = Vec::new();
+        let (mut stored, mut is_cold) = (Vec::new(), false);
         reply.for_each_share(&mut |value: &Value| {
+            is_cold |= value.record().is_partly_cold();
             if value.has_key() && value.record_bytes() > WINDOW_BYTES_MIN {
                 stored.push(value.clone());
             }
         });
         let kept = KeptReply {
-            writer: WindowWriter::new(reply),
+            writer: Some(WindowWriter::new(reply)),
+            is_cold,
+            loading: None,
             written: 0,
             unconfirmed: None,
             reserved,
@@ -130,30 +175,29 @@ impl KeptReplies {
         true
     }
 
-    /// The window of a reply from this offset on. `None` if the reply is gone, or is further on.
+    /// The window of a reply from this offset on. `None` while a reader writes it: ask again then.
     pub fn window(
         &mut self,
-        cx: &Context<'_>,
+        cx: &mut Context<'_>,
         id: ReplyId,
         offset: u64,
         protocol: Protocol,
     ) -> Option<Body> {
-        let (kept, streaming) = (self.replies.get_mut(&id)?, cx.settings.streaming?);
+        let gone = || Some(Body::Refused("the reply is gone".into()));
+        let Some((kept, streaming)) = self.replies.get_mut(&id).zip(cx.settings.streaming) else {
+            return gone();
+        };
         (kept.read_at, kept.renewed_at) = (cx.node.now(), cx.node.now());
         if offset == kept.written {
-            kept.unconfirmed = None;
-            // Windows double, so a client that does not read gets only short ones.
-            let len = (offset as usize).max(streaming.bytes_min / 8);
-            let len = len.min(streaming.window_bytes_max);
-            let reserved = cx.node.store().working_memory().reserve(len);
-            let len = if reserved.is_some() { len } else { len.min(WINDOW_BYTES_MIN) };
-            let window = Bytes::from(kept.writer.next_window(len, protocol));
-            kept.written += window.len() as u64;
-            kept.unconfirmed = Some((window, reserved.unwrap_or_default()));
+            kept.write_window(cx, streaming, protocol);
         }
-        let bytes = kept.unconfirmed.as_ref()?.0.clone();
-        let is_wanted = offset == kept.written - bytes.len() as u64;
-        is_wanted.then_some(Body::Window { bytes, is_last: kept.writer.is_complete() })
+        match (&kept.unconfirmed, &kept.writer) {
+            _ if kept.loading.is_some() => None,
+            (Some((bytes, _)), Some(writer)) if offset == kept.written - bytes.len() as u64 => {
+                Some(Body::Window { bytes: bytes.clone(), is_last: writer.is_complete() })
+            }
+            _ => gone(),
+        }
     }
 
     /// Renews the lease of each reply that has its number of received bytes, and drops the others.

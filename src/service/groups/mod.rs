@@ -27,6 +27,8 @@
 //! | `transactions` | commands and scripts whose keys are in several groups, or locked |
 //! | `levels` | what a group at a lower feature level may get |
 //! | `gateway` | serves calls |
+//! | `reads` | the reads of one call |
+//! | `chunk_loader` | the cold values of a move or a transfer |
 //! | `scatter_read` | a group's share of KEYS, SCAN, DBSIZE and RANDOMKEY |
 //! | `scatter_search` | a query of search in all groups |
 //! | `query_cut`, `pauses` | such a query sees whole transactions, and pauses them if it must |
@@ -45,6 +47,7 @@
 
 mod backup;
 mod calls;
+mod chunk_loader;
 mod discovery;
 mod fan_out;
 mod fetches;
@@ -68,6 +71,7 @@ mod offers;
 mod parked_calls;
 mod pauses;
 mod query_cut;
+mod reads;
 mod relay;
 mod remote_replies;
 mod remote_waits;
@@ -119,6 +123,7 @@ use crate::codec::ByteForm;
 use crate::protocol::JobEnd;
 use crate::store::{Change, Snapshot, Store};
 use crate::types::{Index, Key, Level, Publication};
+use crate::values::cold;
 
 /// An event for [`Groups`].
 #[derive(Debug)]
@@ -140,6 +145,8 @@ pub enum GroupInput {
     JobEnded(Ticket, JobEnd),
     /// The end of a job of [`GroupNode::search`].
     Searched(Ticket, SearchEnd),
+    /// A job of [`GroupNode::load`] has ended.
+    Loaded,
     /// A transaction of [`GroupNode::speculate`] has had its run.
     Speculated(Ticket, Box<Speculation>),
     /// See [`GroupNode::watch_filled`].
@@ -221,6 +228,8 @@ impl Groups {
         let Groups { settings, calls, hints, router, waits, coordinator, gateway, .. } = self;
         let Groups { gossip, mover, relay, backups, discovery, .. } = self;
         let Groups { listeners, searches, offers, fetches, replies, .. } = self;
+        // All forwarded requests of the node wait for this thread.
+        let _rule = cold::forbid_reads();
         let mut answers = Answers::default();
         let cx = &mut Context { node, settings, calls, offers, hints, answers: &mut answers };
         cx.hints.follow(cx.node.store());
@@ -251,6 +260,8 @@ impl Groups {
                 GroupInput::Answer(ticket, answer) => gateway.answered(cx, ticket, answer),
                 GroupInput::JobEnded(ticket, end) => gateway.job_ended(cx, ticket, end),
                 GroupInput::Searched(ticket, end) => gateway.searched(cx, ticket, end),
+                // The tick of its owner finds the result.
+                GroupInput::Loaded => {}
                 GroupInput::Speculated(ticket, it) => coordinator.speculated(ticket, it),
                 GroupInput::Filled(keys) => gateway.watchers.look_at(cx.node, &keys),
                 GroupInput::Cleared => gateway.watchers.look_at_all(cx.node),

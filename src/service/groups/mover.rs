@@ -14,11 +14,12 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::calls::{Context, Ended, OWN, Purpose};
+use super::chunk_loader::ChunkLoader;
 use super::message::{Addressed, Body, Call, Description};
 use super::move_meter::MoveMeter;
 use super::pauses::PauseWait;
 use crate::clock::Now;
-use crate::store::{CopyStream, Store};
+use crate::store::{CopyError, CopyStream, Store};
 use crate::types::groups::{GroupStep, Layout, Leaving, Order, Ownership, SlotRange, Stage};
 use crate::types::{Index, Level, Outcome, Rejected, UnixTime};
 
@@ -78,8 +79,8 @@ enum Work {
     Nothing,
     /// The destination describes itself. This node's clock showed this time before.
     Prove(UnixTime),
-    /// The destination has reported this feature level.
-    Begin(Level),
+    /// The destination has reported this feature level. True for a long portion.
+    Begin(Level, bool),
     Attempt(Box<Attempt>),
     /// `give`, `keep`, or the end of the order.
     Decide,
@@ -92,6 +93,9 @@ struct Attempt {
     level: Level,
     phase: Phase,
     stream: CopyStream,
+    loader: ChunkLoader,
+    /// True for one slot that is larger than a usual portion, and may take hours.
+    is_long: bool,
     /// The number of the stream's passes so far.
     passes: u32,
     /// The moment of the latest progress since `freeze` was proposed.
@@ -217,6 +221,25 @@ impl Mover {
         self.propose(cx, Work::Decide, GroupStep::Cancel(reason));
     }
 
+    fn fail_copy(
+        &mut self,
+        cx: &mut Context<'_>,
+        attempt: Box<Attempt>,
+        slots: SlotRange,
+        error: CopyError,
+    ) {
+        match error {
+            CopyError::TooLong => {
+                let reason = format!("a value in slots {slots} has more than 4 GB");
+                self.propose(cx, Work::Decide, GroupStep::Cancel(reason));
+            }
+            CopyError::Unreadable => {
+                self.work = Work::Attempt(attempt);
+                self.give_up(cx, "the repair of a damaged value");
+            }
+        }
+    }
+
     fn continue_attempt(
         &mut self,
         cx: &mut Context<'_>,
@@ -236,10 +259,13 @@ impl Mover {
                 GroupStep::Offer { from, id: cx.own_log(), attempt, slots, epoch: to.epoch }
             }
             Phase::Copy | Phase::LastChanges => {
+                if !own.loader.poll(cx.node, &mut own.stream, cx.settings.chunk_bytes) {
+                    return self.work = Work::Attempt(own);
+                }
                 let offset = own.stream.offset();
-                let Some(bytes) = own.stream.take(cx.settings.chunk_bytes) else {
-                    let reason = format!("a value in slots {slots} has more than 4 GB");
-                    return self.propose(cx, Work::Decide, GroupStep::Cancel(reason));
+                let bytes = match own.stream.take(cx.settings.chunk_bytes) {
+                    Ok(bytes) => bytes,
+                    Err(error) => return self.fail_copy(cx, own, slots, error),
                 };
                 cx.hints.meter.add_chunk(now, bytes.len(), order.rate);
                 if own.phase == Phase::Copy && order.rate > 0 {
@@ -253,8 +279,7 @@ impl Mover {
                     return self.propose(cx, Work::Attempt(own), GroupStep::Freeze(attempt));
                 } else {
                     own.phase = Phase::Ready;
-                    let (digest, latest) =
-                        (own.stream.copy().digest(time), cx.node.store().latest());
+                    let (digest, latest) = (own.stream.digest(time), cx.node.store().latest());
                     GroupStep::Ready { from, attempt, digest, latest, time }
                 }
             }
@@ -306,10 +331,20 @@ impl Mover {
             (&mut Work::Prove(before), Ok(Body::Description(theirs)), _) => {
                 self.begin(cx, &theirs, before);
             }
-            (&mut Work::Begin(level), _, Some(Outcome::Integer(name))) => {
-                let (stream, passes, frozen_at, refused_at) = Default::default();
+            (&mut Work::Begin(level, is_long), _, Some(Outcome::Integer(name))) => {
+                let (stream, loader, passes, frozen_at, refused_at) = Default::default();
                 let (name, phase) = (name.cast_unsigned(), Phase::Offer);
-                let attempt = Attempt { name, level, phase, stream, passes, frozen_at, refused_at };
+                let attempt = Attempt {
+                    name,
+                    level,
+                    phase,
+                    stream,
+                    loader,
+                    is_long,
+                    passes,
+                    frozen_at,
+                    refused_at,
+                };
                 self.work = Work::Attempt(Box::new(attempt));
             }
             // The chunks fill the destination's log too, so each new attempt would fail alike.
@@ -401,7 +436,8 @@ impl Mover {
         } else if theirs.time.0 + offset < before || theirs.time.0 > after + offset {
             GroupStep::Cancel(format!("the time of group {to} differs by more than {offset} ms"))
         } else {
-            return self.propose(cx, Work::Begin(theirs.level), GroupStep::Begin(slots));
+            let work = Work::Begin(theirs.level, memory > cx.settings.portion_bytes);
+            return self.propose(cx, work, GroupStep::Begin(slots));
         };
         self.propose(cx, Work::Decide, step);
     }
@@ -469,7 +505,10 @@ impl Attempt {
         slots: SlotRange,
         time: UnixTime,
     ) -> Result<(), &'static str> {
-        let copy = cx.node.store().copy_slots(slots);
+        let mut copy = cx.node.store().copy_slots(slots);
+        if self.is_long && self.frozen_at.is_none() && cx.node.store().has_cold() {
+            copy = copy.for_long_hold();
+        }
         // This group may have been upgraded since `begin`. Ask after the copy is taken: then no
         // record of the copy is of a higher level.
         if self.level < cx.node.facts().level {

@@ -15,7 +15,7 @@ use crate::service::{
     Answer, Contender, Counts, Feed, Request, RequestHandle, SearchJob, Speculation,
     SubscribersQuery, Ticket,
 };
-use crate::store::{Resolution, Snapshot, Store};
+use crate::store::{ReaderJob, Resolution, Snapshot, Store};
 use crate::types::groups::{Group, SlotRange};
 use crate::types::{Index, Key, Level, NodeId, Publication, Rejected, UnixTime, Value, Version};
 
@@ -219,6 +219,9 @@ pub trait GroupNode {
 
     /// Hands a job to a thread of search. Its end comes as an input.
     fn search(&mut self, ticket: Ticket, job: SearchJob);
+
+    /// Hands a job to a reader thread. Its end comes as an input.
+    fn load(&mut self, job: ReaderJob);
 
     /// Takes the report on a transaction that this node has coordinated.
     fn note_transaction(&mut self, _report: &TransactionReport<'_>) {}

@@ -14,6 +14,7 @@ use crate::service::pops::Counts;
 use crate::service::turns::{Contender, YIELD_MAX};
 use crate::service::wait_queues::{Demand, WaitQueues, available};
 use crate::types::{Awaited, Key, Rejected, Version};
+use crate::values::cold;
 
 /// The longest time for which a call is held. Its response shows that this member is alive.
 pub(super) const HOLD: Duration = Duration::from_millis(500);
@@ -176,6 +177,8 @@ impl Watchers {
         let version = node.store().version(key);
         let was_reserved = self.reservations.get(key).is_some_and(|it| it.version == version);
         if node.store().serves_key(key) {
+            // A count needs at most a few blocks, and a guess would make the callers spin.
+            let _rule = cold::allow_reads();
             let read = |command: &Command<'_>| node.store().read(command);
             let count =
                 |awaited: &Awaited| available(key, awaited, &read).filter(|_| !was_reserved);

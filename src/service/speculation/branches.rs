@@ -31,6 +31,7 @@ use crate::types::groups::{Branch, Owner, SlotMap, TransactionId};
 use crate::types::{
     Expiry, GroupId, Key, KeyState, Level, Outcome, Publication, REQUEST_COPIES, UnixTime,
 };
+use crate::values::cold;
 
 /// The most bytes of the commands and outcomes of all runs.
 const BYTES_MAX: usize = 4 * OptimisticTransaction::BYTES_MAX;
@@ -297,7 +298,7 @@ impl Branches {
     }
 
     /// Executes the run's latest call on this node's store, after the writes before it. `None` if
-    /// the group must be asked, which waits for locks and ticks, and reports failures.
+    /// the group must be asked, which waits for locks, ticks and the disk, and reports failures.
     fn catch_up(
         &mut self,
         mut local: LocalRun,
@@ -327,7 +328,8 @@ impl Branches {
             if !is_free || local.work > COMMAND_WORK_MAX || store.meets_overdue(encoded, time) {
                 return None;
             }
-            latest = Some((position, stage.execute(command, encoded).ok()?));
+            let result = cold::without_reads(|| stage.execute(command, encoded))?.ok();
+            latest = Some((position, result.filter(|(outcome, _)| !outcome.is_cold())?));
         }
         local.calls = self.run.called.len();
         for (key, state) in &stage.read_set()[states..] {

@@ -86,6 +86,7 @@ impl BranchStage {
     /// writes and as values, and were reserved with their request.
     fn reserve(&mut self) -> Result<(), StageError> {
         let bytes = self.transaction.bytes().saturating_sub(2 * self.transaction.written().len());
+        let bytes = bytes + self.transaction.loaded_bytes();
         let more = bytes.saturating_sub(self.reserved.bytes());
         if bytes > self.memory.small_bytes() && more > self.memory.free_with_spare() {
             return Err(StageError::Failed(Failure::OUT_OF_MEMORY));
@@ -107,7 +108,10 @@ impl BranchStage {
         match command.scope() {
             Scope::NamedKeys | Scope::AllKeys(_) => {
                 self.transaction.run(command).map_err(|abort| match abort {
-                    Abort::OutOfMemory => StageError::Failed(Failure::OUT_OF_MEMORY),
+                    Abort::OutOfMemory | Abort::TooMuchToLoad => {
+                        StageError::Failed(Failure::OUT_OF_MEMORY)
+                    }
+                    Abort::Unreadable => StageError::Failed(Failure::Unreadable),
                     Abort::Conflict | Abort::Elsewhere | Abort::Unsettled => StageError::Changed,
                 })
             }

@@ -13,17 +13,17 @@
 //! clocks of its stampers have seen it, and WATCH finds the key changed.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use super::copy_reader::{CopyItem, CopyReader, LENGTH_LEN};
-use crate::codec::{ByteForm, Malformed, Reader, pieces};
+use parking_lot::Mutex;
+
+use super::copy_reader::LENGTH_LEN;
+use crate::codec::ByteForm;
 use crate::store::Store;
 use crate::store::map::Map;
 use crate::store::slot::{SLOTS, slot_of, slots_of};
 use crate::types::groups::SlotRange;
 use crate::types::{Database, Record, UnixTime, Version};
-
-/// The length of the pieces in which a snapshot holds a copy.
-const PIECE_LEN: usize = 256 << 10;
 
 /// The most records of a slot that are weighed at a time. Other clients wait meanwhile.
 const MEASURED_MAX: usize = 10_000;
@@ -43,15 +43,14 @@ impl SlotCopy {
         self.0.get(&slot_of(key))?.get(key)
     }
 
-    fn records(&self) -> impl Iterator<Item = &Record> {
+    pub(super) fn records(&self) -> impl Iterator<Item = &Record> {
         self.0.values().flat_map(Map::iter).filter(|record| record.has_value())
     }
 
     /// The records that turn `earlier` into this copy, by key, as far as they matter at `time`.
     pub fn changes_since(&self, earlier: &SlotCopy, time: UnixTime) -> Vec<Record> {
-        let is_sent = |record: &Record| {
-            earlier.get(record.key()).is_some_and(|sent| sent.address() == record.address())
-        };
+        let is_sent =
+            |record: &Record| earlier.get(record.key()).is_some_and(|sent| sent.is_same(record));
         let written = self.records().filter(|record| record.is_live(time) && !is_sent(record));
         let is_gone = |sent: &&Record| self.get(sent.key()).is_none_or(|it| !it.is_live(time));
         let tombstone = |sent: &Record| Record::new(Version::default(), sent.key(), None);
@@ -75,9 +74,9 @@ impl SlotCopy {
     }
 
     /// The digest of the keys that exist at `time`, whatever their versions.
-    pub fn digest(&self, time: UnixTime) -> u64 {
+    pub(super) fn digest(&self, time: UnixTime, stubs: &StubDigests) -> u64 {
         let live = self.records().filter(|record| record.is_live(time));
-        live.map(|record| record.digest_at(Version::default())).fold(0, u64::wrapping_add)
+        live.map(|record| stubs.digest_of(record)).fold(0, u64::wrapping_add)
     }
 
     /// The first of these slots that take no more memory than this together, or the first one.
@@ -98,14 +97,40 @@ impl SlotCopy {
         (SlotRange { last, ..slots }, weights.range(..=last).map(|(_, weight)| weight).sum())
     }
 
+    /// The same copy for a long move, during which the store must be able to free its values.
+    pub fn for_long_hold(mut self) -> SlotCopy {
+        for map in self.0.values_mut() {
+            *map = map.iter().map(Record::for_long_hold).collect();
+        }
+        self
+    }
+
     /// The records of each slot of the store.
     pub(super) fn into_maps(self) -> BTreeMap<usize, Map> {
         self.0
     }
 }
 
+/// The digests that the stubs of a copy have at version 0, by their own digests. Both sides note
+/// them while they have the values, so that frozen slots wait for no disk. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub(super) struct StubDigests(Arc<Mutex<BTreeMap<u64, u64>>>);
+
+impl StubDigests {
+    /// Notes the digest of a stub whose value is that of `resident`.
+    pub fn note(&self, stub: &Record, resident: &Record) {
+        let digest = resident.digest_at(Version::default());
+        self.0.lock().insert(stub.digest(), digest);
+    }
+
+    fn digest_of(&self, record: &Record) -> u64 {
+        let noted = record.is_stub().then(|| self.0.lock().get(&record.digest()).copied());
+        noted.flatten().unwrap_or_else(|| record.digest_at(Version::default()))
+    }
+}
+
 /// About the memory of a record, in bytes.
-fn weight(record: &Record) -> u64 {
+pub(super) fn weight(record: &Record) -> u64 {
     (record.key().len() + record.value_weight()) as u64 + Record::OVERHEAD_BYTES
 }
 
@@ -116,86 +141,6 @@ pub(super) fn encode_record(record: &Record, put: &mut dyn FnMut(&[u8])) {
     record.encode_head(&mut head);
     put(&head);
     record.stream_value(put);
-}
-
-/// The part of a stream that has come to the destination. It is no part of the keyspace.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Arrived {
-    /// The number of bytes.
-    pub received: u64,
-    pub copy: SlotCopy,
-    copy_bytes: u64,
-    reader: CopyReader,
-}
-
-impl Arrived {
-    /// No records yet, of a stream of which this many bytes have come.
-    pub fn after(received: u64) -> Arrived {
-        Arrived { received, ..Arrived::default() }
-    }
-
-    /// Takes the next bytes. The records that they complete get `version`, if there is one.
-    pub fn take(&mut self, mut bytes: &[u8], version: Option<Version>) -> Result<(), Malformed> {
-        while let Some(item) = self.reader.read(&mut bytes)? {
-            let record = match item {
-                CopyItem::Record(record) => record,
-                CopyItem::Patch(patch) => self.patched(&mut Reader::new(&patch))?,
-            };
-            if record.has_value() || record.version() != Version::default() {
-                let version = version.unwrap_or(record.version());
-                self.put(record.stamped(version));
-            } else {
-                self.remove(record.key());
-            }
-        }
-        Ok(())
-    }
-
-    /// Takes a record out of the copy, and returns it with this patch.
-    fn patched(&mut self, patch: &mut Reader<'_>) -> Result<Record, Malformed> {
-        let (key, deadline) = (patch.bytes("key")?, ByteForm::take(patch)?);
-        let old = self.copy.get(key).and_then(|old| Some((old.version(), old.collection()?)));
-        let (version, collection) = old.ok_or(Malformed("key of a patch"))?;
-        let mut collection = collection.to_owned();
-        // Without the old record no page is shared, so the patch changes them in place.
-        self.remove(key);
-        collection.patch(patch.rest())?;
-        Ok(Record::of_collection(version, key, collection, deadline))
-    }
-
-    fn put(&mut self, record: Record) {
-        self.copy_bytes += weight(&record);
-        let old = self.copy.0.entry(slot_of(record.key())).or_default().put(record);
-        self.copy_bytes -= old.as_ref().map_or(0, weight);
-    }
-
-    fn remove(&mut self, key: &[u8]) {
-        let old = self.copy.0.get_mut(&slot_of(key)).and_then(|map| map.remove(key));
-        self.copy_bytes -= old.as_ref().map_or(0, weight);
-    }
-
-    /// True unless a record has come in part.
-    pub fn is_whole(&self) -> bool {
-        self.reader.pending_len() == 0
-    }
-
-    /// About its memory.
-    pub fn memory(&self) -> u64 {
-        self.copy_bytes + self.reader.pending_len() as u64
-    }
-
-    /// Calls `put` with a stream that brings the same state. Equal states have equal pieces.
-    pub fn write_pieces<E>(&self, mut put: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
-        let (nothing, time) = (SlotCopy::default(), UnixTime::default());
-        let mut records = self.copy.changes_since(&nothing, time);
-        records.extend(self.copy.tombstones_since(&nothing, time));
-        let encode = |put: &mut dyn FnMut(&[u8])| {
-            records.iter().for_each(|record| encode_record(record, put));
-            self.reader.encode(put);
-        };
-        let last = pieces::in_parts(encode, PIECE_LEN, &mut put)?;
-        if last.is_empty() { Ok(()) } else { put(&last) }
-    }
 }
 
 impl Store {

@@ -289,6 +289,8 @@ pub(super) struct SharedLocks {
     bytes: AtomicU64,
     /// The sum of the reservations. Relaxed: only the writer's own decisions need it exactly.
     reserved: AtomicU64,
+    /// The bytes of staged values that are only on disk.
+    pub spilled: AtomicU64,
     revision: AtomicU64,
 }
 
@@ -315,6 +317,7 @@ impl SharedLocks {
         let result = change(&mut table);
         self.bytes.store(table.bytes.max(table.holders.len()) as u64, Ordering::SeqCst);
         self.reserved.store(table.reserved, Ordering::Relaxed);
+        self.spilled.store(table.staged.cold_bytes(), Ordering::Relaxed);
         self.revision.fetch_add(1, Ordering::SeqCst);
         result
     }

@@ -6,7 +6,8 @@
 //! |---|---|
 //! | `verdict` | whether a command is done here |
 //! | `steps` | applies the steps of groups, and moves records when the layout changes |
-//! | `copy` | the records of a portion: at the source, as bytes, and at the destination |
+//! | `copy` | the records of a portion, and their bytes |
+//! | `arrived` | those records at the destination |
 //! | `copy_stream`, `copy_reader` | write and read those bytes |
 //! | `foreign` | the requests of other groups, each done once |
 //! | `locks` | the keys that transactions have locked, and their decisions |
@@ -18,6 +19,7 @@
 //! the read lock ([`Store::hold_layout`]) finds every record of each slot that the layout serves.
 //! That lock comes before those of slots.
 
+mod arrived;
 mod copy;
 mod copy_reader;
 mod copy_stream;
@@ -26,19 +28,22 @@ mod locks;
 mod read_guard;
 mod staged;
 mod steps;
+#[cfg(test)]
+mod tests;
 mod transactions;
 mod verdict;
 
 use std::ops::Deref;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use xxhash_rust::xxh3::xxh3_64;
 
-use self::copy::Arrived;
+use self::arrived::Arrived;
+pub(super) use self::arrived::SpillRule;
 pub use self::copy::SlotCopy;
-pub use self::copy_stream::CopyStream;
+pub use self::copy_stream::{CopyError, CopyStream};
 use self::foreign::{ForeignRequests, KeptOutcomes};
 use self::locks::SharedLocks;
 pub use self::locks::{Locks, OpenTransaction};
@@ -49,7 +54,11 @@ use super::slot::slot_number;
 use crate::codec::{ByteForm, Malformed, Reader, byte_form};
 use crate::commands::Command;
 use crate::types::groups::{ForeignId, Layout, SlotMap, SlotSet};
-use crate::types::{Founding, KeyState, Level, Outcome, Record, Version};
+use crate::types::{Founding, KeyState, Level, Outcome, Record, Spill, TieringMode, Version};
+
+/// Arriving values are spilled in steps of `maxmemory` divided by this. The members of a sorted
+/// set come in the order of their hashes, so each step rewrites many of its pages.
+const SPILL_STEP_PARTS: u64 = 16;
 
 /// The part of a store that concerns groups.
 #[derive(Default)]
@@ -61,6 +70,7 @@ pub(super) struct Groups {
     /// A thread that holds this lock takes no other one.
     books: Mutex<Books>,
     locks: SharedLocks,
+    spill: OnceLock<Arc<dyn Spill>>,
 }
 
 #[derive(Default)]
@@ -148,8 +158,12 @@ impl GroupsSnapshot {
     }
 
     /// Calls `put` with the copy, in pieces for [`GroupsSnapshot::take_piece`].
-    pub fn write_pieces<E>(&self, put: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
-        self.arrived.write_pieces(put)
+    pub fn write_pieces<E>(
+        &self,
+        level: Level,
+        put: impl FnMut(&[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.arrived.write_pieces(level, put)
     }
 
     /// Calls `put` with the staged values, in pieces for [`GroupsSnapshot::take_staged`].
@@ -157,12 +171,12 @@ impl GroupsSnapshot {
         self.locks.staged.write_pieces(put)
     }
 
-    pub fn take_staged(&mut self, piece: &[u8]) -> Result<(), Malformed> {
-        self.locks.staged.take_piece(piece)
+    pub fn take_staged(&mut self, piece: &[u8], rule: Option<&SpillRule>) -> Result<(), Malformed> {
+        self.locks.staged.take_piece(piece, rule)
     }
 
-    pub fn take_piece(&mut self, piece: &[u8]) -> Result<(), Malformed> {
-        self.arrived.take(piece, None)
+    pub fn take_piece(&mut self, piece: &[u8], rule: Option<&SpillRule>) -> Result<(), Malformed> {
+        self.arrived.take(piece, None, rule)
     }
 }
 
@@ -226,14 +240,41 @@ impl Groups {
     /// About the memory of the copy, the kept outcomes and the locks.
     pub fn memory(&self, memory_max: u64) -> u64 {
         let books = self.books.lock();
-        books.arrived.memory() + books.outcomes.memory(memory_max) + self.locks.bytes()
+        let arrived = books.arrived.memory() - books.arrived.cold_bytes;
+        arrived + books.outcomes.memory(memory_max) + self.locks.bytes()
     }
 }
 
 impl Store {
-    /// The memory of the slots that have arrived from another group and are not served yet.
+    /// The size of the slots that have arrived from another group and are not served yet.
     pub fn arrived_bytes(&self) -> u64 {
         self.groups.books.lock().arrived.memory()
+    }
+
+    /// The part of [`Store::arrived_bytes`] that is only on disk.
+    pub fn arrived_cold_bytes(&self) -> u64 {
+        self.groups.books.lock().arrived.cold_bytes
+    }
+
+    /// The part of [`Store::reserved_bytes`] that takes memory, or will.
+    pub(super) fn reserved_memory(&self) -> u64 {
+        let spilled = self.groups.locks.spilled.load(Ordering::Relaxed);
+        self.reserved_bytes().saturating_sub(spilled)
+    }
+
+    /// Sets the files that take arriving values while tiering is on. Only the first call counts.
+    pub fn set_spill(&self, spill: Arc<dyn Spill>) {
+        self.groups.spill.get_or_init(|| spill);
+    }
+
+    fn spill_rule(&self) -> Option<SpillRule> {
+        let rule = SpillRule::new(Arc::clone(self.groups.spill.get()?));
+        let step_bytes = match self.tiering.mode() {
+            TieringMode::Off => return None,
+            TieringMode::On => rule.step_bytes.max(self.memory_max() / SPILL_STEP_PARTS),
+            TieringMode::Always => 0,
+        };
+        Some(SpillRule { step_bytes, ..rule })
     }
 
     /// Grows with each change of the layout; 0 while the cluster has one group.

@@ -7,13 +7,14 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use super::copy::{Arrived, SlotCopy};
+use super::arrived::{Arrived, SpillRule};
+use super::copy::SlotCopy;
 use crate::codec::{ByteForm, Malformed, Reader};
 use crate::commands::PutStaged;
 use crate::store::map::Map;
 use crate::store::slot::slot_of;
 use crate::types::groups::{StagedId, TransactionId, ValuePart};
-use crate::types::{Record, Version};
+use crate::types::{Level, Record, Version};
 
 /// The staged values of all transactions.
 #[derive(Clone, Debug, Default)]
@@ -31,10 +32,15 @@ pub(super) struct StagedValue {
 
 impl StagedValue {
     /// Takes the next part.
-    pub fn add(&mut self, part: &ValuePart, version: Version) -> Result<(), Malformed> {
+    pub fn add(
+        &mut self,
+        part: &ValuePart,
+        version: Version,
+        rule: Option<&SpillRule>,
+    ) -> Result<(), Malformed> {
         self.arrived.received += part.bytes.len() as u64;
         (self.weight, self.total_weight) = (part.weight, part.total_weight);
-        self.arrived.take(&part.bytes, Some(version))
+        self.arrived.take(&part.bytes, Some(version), rule)
     }
 
     /// Its record, which may lack the elements of later parts.
@@ -73,6 +79,11 @@ impl StagedValues {
     /// About the memory of all parts, as measured here. The weights are the sources' estimates.
     pub fn memory(&self) -> u64 {
         self.0.values().map(|value| value.arrived.memory()).sum()
+    }
+
+    /// The part of [`StagedValues::memory`] that is spilled.
+    pub fn cold_bytes(&self) -> u64 {
+        self.0.values().map(|value| value.arrived.cold_bytes).sum()
     }
 
     /// The memory of a transaction's parts; 0 if it has none.
@@ -116,15 +127,21 @@ impl StagedValues {
     /// Calls `put` with the records, in pieces for [`StagedValues::take_piece`].
     pub fn write_pieces<E>(&self, mut put: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
         for (id, value) in &self.0 {
-            value.arrived.write_pieces(|piece| put(&[&id.to_bytes()[..], piece].concat()))?;
+            value.arrived.write_pieces(Level::STAGED_VALUES, |piece| {
+                put(&[&id.to_bytes()[..], piece].concat())
+            })?;
         }
         Ok(())
     }
 
-    pub fn take_piece(&mut self, piece: &[u8]) -> Result<(), Malformed> {
+    pub fn take_piece(&mut self, piece: &[u8], rule: Option<&SpillRule>) -> Result<(), Malformed> {
         let mut reader = Reader::new(piece);
         let id: StagedId = ByteForm::take(&mut reader)?;
-        self.0.get_mut(&id).ok_or(Malformed("staged value"))?.arrived.take(reader.rest(), None)
+        self.0.get_mut(&id).ok_or(Malformed("staged value"))?.arrived.take(
+            reader.rest(),
+            None,
+            rule,
+        )
     }
 }
 

@@ -3,7 +3,7 @@
 use std::mem;
 use std::sync::Arc;
 
-use super::copy::Arrived;
+use super::arrived::Arrived;
 use super::verdict::needs_keys;
 use super::{Arrival, Verdict, verdict};
 use crate::codec::{ByteForm, Malformed, Reader};
@@ -278,6 +278,7 @@ impl Batch<'_> {
             self.wait_for_memory();
         }
         let version = self.ledger.version;
+        let rule = self.store.spill_rule().filter(|_| self.level >= Level::KEY_FILES);
         let arrived = &mut self.store.groups.books.lock().arrived;
         let is_open = |arriving: &&mut Arriving, from, attempt| {
             (arriving.from, arriving.attempt, arriving.ready) == (from, attempt, None)
@@ -302,14 +303,14 @@ impl Batch<'_> {
                 (offset == arrived.received).then_some(())?;
                 arrived.received += bytes.len() as u64;
                 // A stream that cannot be read ends the attempt, and not this node.
-                if arrived.take(bytes, Some(version)).is_err() {
+                if arrived.take(bytes, Some(version), rule.as_ref()).is_err() {
                     layout.arriving = None;
                     return None;
                 }
             }
             GroupStep::Ready { from, attempt, digest, latest, time } => {
                 let arriving = layout.arriving.as_mut().filter(|it| is_open(it, from, attempt))?;
-                (arrived.is_whole() && arrived.copy.digest(time) == digest).then_some(())?;
+                (arrived.is_whole() && arrived.digest(time) == digest).then_some(())?;
                 arriving.ready = Some((latest, time));
             }
             _ => return None,

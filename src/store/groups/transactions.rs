@@ -172,7 +172,7 @@ impl Batch<'_> {
         self.wait_for_memory();
         // Readers need the locks, and must not wait while the part is decoded.
         let mut value = locks.change(|locks| locks.staged.lend(id));
-        if value.add(part, self.version()).is_err() {
+        if value.add(part, self.version(), self.store.spill_rule().as_ref()).is_err() {
             // A stream that cannot be read ends the transaction, and not this node.
             self.unlock(name, transaction);
             return Outcome::Failed(Failure::Malformed);

@@ -85,11 +85,11 @@ impl Store {
     pub fn measure_tier(&self, beside: u64) -> Option<TierMemory> {
         let disk_max = Some(self.tiering.disk_max()).filter(|max| *max > 0)?;
         let derived = self.key_orders.memory() + self.tombstone_memory().bytes;
-        let reserved = self.reserved_bytes();
+        let reserved = self.reserved_memory();
         self.tiering.beside_bytes.store(beside + derived + reserved, Relaxed);
         let Budget { cached, cache_max, write_buffer, .. } = self.budget();
         Some(TierMemory {
-            disk_max,
+            disk_max: disk_max.saturating_sub(self.arrived_cold_bytes()).max(1),
             resident: self.data_memory() + reserved,
             fixed: self.fixed_memory() + reserved,
             write_room: (cache_max + write_buffer).saturating_sub(cached),

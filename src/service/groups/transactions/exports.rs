@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::time::Duration;
 
-use super::participant;
 use crate::clock::Now;
 use crate::service::groups::calls::Context;
-use crate::service::groups::message::{Body, Execute, Setback};
+use crate::service::groups::chunk_loader::ChunkLoader;
+use crate::service::groups::message::{Body, Setback};
 use crate::service::groups::mover::SNAPSHOT_BYTES_PER_MICRO;
-use crate::store::{CopyStream, SlotCopy};
+use crate::service::speculation::Executed;
+use crate::store::{CopyError, CopyStream, SlotCopy};
 use crate::types::groups::{StagedId, ValuePart};
 use crate::types::{Failure, Key, KeyState, Level, Outcome, Record, Reserved, UnixTime};
 
@@ -46,7 +47,10 @@ impl ValueStream {
     /// The next part, of about this length.
     pub fn next_part(&mut self, len: usize) -> Result<ValuePart, Setback> {
         let (offset, total_weight) = (self.stream.offset(), self.total_weight);
-        let bytes = self.stream.take(len).ok_or(Setback::Failed(Failure::TransactionTooLarge))?;
+        let bytes = self.stream.take(len).map_err(|error| match error {
+            CopyError::TooLong => Setback::Failed(Failure::TransactionTooLarge),
+            CopyError::Unreadable => Setback::Failed(Failure::Unreadable),
+        })?;
         let is_last = self.stream.has_ended();
         let sent = if is_last { self.len } else { self.stream.offset().min(self.len) };
         let weight = (u128::from(total_weight) * u128::from(sent) / u128::from(self.len)) as u64;
@@ -62,6 +66,7 @@ pub(in crate::service::groups) struct Exports(BTreeMap<StagedId, Export>);
 struct Export {
     /// `None` after the last part: the value of a renamed key must be freed with the key.
     rest: Option<(ValueStream, Reserved)>,
+    loader: ChunkLoader,
     /// A call may come twice.
     latest: Option<ValuePart>,
     read_set: Vec<(Key, KeyState)>,
@@ -70,15 +75,23 @@ struct Export {
 }
 
 impl Exports {
-    /// Executes a branch, and keeps the value that its last command returns.
-    pub fn begin(&mut self, cx: &Context<'_>, id: StagedId, execute: &Execute) -> Body {
+    /// Keeps the value that the last command of a branch has returned.
+    pub fn begin(&mut self, cx: &Context<'_>, id: StagedId, report: Executed) -> Body {
         if let Entry::Vacant(vacant) = self.0.entry(id) {
-            match Export::new(cx, execute) {
+            match Export::new(cx, report) {
                 Ok(export) => _ = vacant.insert(export),
                 Err(setback) => return Body::Setback(setback),
             }
         }
         Body::Exporter(cx.settings.id)
+    }
+
+    /// True while a reader loads the next part of a value. [`Exports::part`] must wait for that.
+    pub fn is_loading(&mut self, cx: &mut Context<'_>, id: StagedId) -> bool {
+        let Some(Export { rest: Some((value, _)), loader, .. }) = self.0.get_mut(&id) else {
+            return false;
+        };
+        !loader.poll(cx.node, &mut value.stream, cx.settings.chunk_bytes)
     }
 
     /// The part of a value at this offset.
@@ -100,14 +113,14 @@ impl Exports {
 }
 
 impl Export {
-    fn new(cx: &Context<'_>, execute: &Execute) -> Result<Export, Setback> {
-        let mut report = participant::execute(cx.node.store(), cx.node.clock(), execute)?;
+    fn new(cx: &Context<'_>, mut report: Executed) -> Result<Export, Setback> {
         let Some((Outcome::Value(value) | Outcome::Object(value), _)) = report.results.pop() else {
             return Err(Setback::Changed);
         };
         let reserved = reserve_for_parts(cx)?;
         let rest = Some((ValueStream::new(value.record().clone()), reserved));
-        Ok(Export { rest, latest: None, read_set: report.read_set, until: cx.deadline() })
+        let (loader, read_set) = (ChunkLoader::default(), report.read_set);
+        Ok(Export { rest, loader, latest: None, read_set, until: cx.deadline() })
     }
 
     fn part(&mut self, cx: &Context<'_>, offset: u64) -> Result<ValuePart, Setback> {

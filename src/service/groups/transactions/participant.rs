@@ -65,8 +65,11 @@ pub(in crate::service::groups) fn execute(
 /// The encoded commands that rebuild these keys, as far as they fit into `bytes_max`.
 fn copy(store: &Store, keys: &[Key], mut bytes_max: u64) -> Vec<(Key, Bytes)> {
     let copy = |key: &Key| {
-        let outcome = store.read(&Dump::of(key));
+        // A copy only improves guesses, so a long cold value is not worth a read.
+        store.stored(key).filter(|record| record.cold_bytes() as u64 <= bytes_max)?;
+        let mut outcome = store.read(&Dump::of(key));
         bytes_max = bytes_max.checked_sub(outcome.weight() as u64)?;
+        outcome.load_pages(store.working_memory().max()).ok()?;
         let (Outcome::Value(value) | Outcome::Object(value)) = outcome else { return None };
         // Many rate limiters write only if their key has no TTL.
         let expiry = match store.read(&Command::Ttl(Ttl { key })) {

@@ -22,16 +22,17 @@ use crate::service::{
     Answer, Contender, Counts, Feed, ReplyTo, Request, RequestHandle, Scripts, Shell, Speculation,
     SubscribersQuery, Ticket, WaitingPops,
 };
-use crate::store::{Change, Resolution, Snapshot, Store, Writer};
+use crate::store::{Change, ReaderJob, Resolution, Snapshot, Store, Writer};
 use crate::testing::sim::mutant::Mutant;
 use crate::testing::sim::state::search::SearchThreads;
 use crate::testing::sim::state::{
-    Address, FORWARDED, GroupInbox, GroupThread, Process, Sent, SimEvent,
+    Address, FORWARDED, GroupInbox, GroupThread, Process, ReadOwner, Sent, SimEvent,
 };
 use crate::testing::sim::words;
 use crate::testing::sim::world::World;
 use crate::types::groups::SlotRange;
 use crate::types::{Index, Key, NodeId, Publication, Rejected, Term, UnixTime, Value, Version};
+use crate::values::cold;
 
 /// The node during one turn, in which no time passes.
 struct Turn<'a> {
@@ -57,6 +58,7 @@ struct Turn<'a> {
 struct Output {
     asked: Vec<RequestHandle>,
     sent: Vec<Sent>,
+    loads: Vec<ReaderJob>,
     lines: Vec<String>,
     notifications: Vec<Publication>,
     own_messages: Vec<Publication>,
@@ -139,6 +141,10 @@ impl GroupNode for Turn<'_> {
         self.search.jobs.push((self.now, FORWARDED + ticket as usize, job));
     }
 
+    fn load(&mut self, job: ReaderJob) {
+        self.output.loads.push(job);
+    }
+
     fn abandon_speculation(&mut self, ticket: Ticket) {
         self.scripts.abandon(ticket);
     }
@@ -207,8 +213,11 @@ impl GroupNode for Turn<'_> {
             decided.committed.clear();
         }
         let mut bytes = Vec::new();
-        snapshot.resolved(&decided).write(&mut bytes).expect("a vector takes all bytes");
-        self.inbox.push(GroupInput::SnapshotWritten(id, Ok(Box::new(SnapshotInMemory(bytes)))));
+        // A server does this on the thread of the backup.
+        let _rule = cold::allow_reads();
+        let written = snapshot.resolved(&decided).and_then(|it| it.write(&mut bytes));
+        let bytes = written.map(|_| Box::new(SnapshotInMemory(bytes)) as Box<dyn SnapshotBytes>);
+        self.inbox.push(GroupInput::SnapshotWritten(id, bytes.map_err(|it| it.to_string())));
     }
 
     fn call(&mut self, address: &str, number: u64, bytes: Bytes) {
@@ -298,6 +307,9 @@ impl World {
             if let Some(membership) = &mut self.membership {
                 membership.outbox.push((node, sent));
             }
+        }
+        for job in output.loads {
+            self.submit_read(node, job, ReadOwner::Groups);
         }
         if let Some(reason) = output.failure {
             self.fail("a new group enters its cluster", reason);

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use crate::service::groups::GroupInput;
 use crate::store::ReaderJob;
 use crate::testing::sim::state::{ReadOwner, SimEvent};
 use crate::testing::sim::world::World;
@@ -31,6 +32,10 @@ impl World {
         }
         match owner {
             ReadOwner::Connection(connection) => self.has_turn_soon(connection),
+            ReadOwner::Groups => {
+                self.tell_groups(node, GroupInput::Loaded);
+                self.wake_groups(node);
+            }
             ReadOwner::Pops(key) => {
                 process.pops.borrow_mut().changed([&key]);
                 self.wake_pops(node);

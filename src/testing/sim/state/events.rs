@@ -36,6 +36,8 @@ pub enum ReadOwner {
     Connection(usize),
     /// The clients that are blocked on this key.
     Pops(Key),
+    /// The thread for other groups.
+    Groups,
 }
 
 /// Something that happens at a moment of virtual time. A `life` names the process that it happens

@@ -1,0 +1,227 @@
+//! The calls that wait for the disk.
+//!
+//! The gateway first tries a call on resident values. If that fails, a reader thread does the
+//! call's work on the store, and the gateway goes on with the result.
+
+use std::mem;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::{Gateway, NONSENSE, Then, respond, send_response};
+use crate::clock::Now;
+use crate::commands::Command;
+use crate::service::Request;
+use crate::service::groups::calls::Context;
+use crate::service::groups::message::{Body, Execute, Setback};
+use crate::service::groups::node::Origin;
+use crate::service::groups::reads::{Reading, Reads};
+use crate::service::groups::scatter_read::ScatterRead;
+use crate::service::groups::transactions::participant;
+use crate::service::write_loads::RepairWait;
+use crate::store::{Pending, ReaderJob, Store};
+use crate::types::groups::SlotSet;
+use crate::types::{Failure, Outcome, Rejected, UnixTime, Unknown};
+use crate::values::cold;
+
+/// The part of a call that may need cold values. It changes nothing, so it can be repeated.
+#[derive(Clone, Debug)]
+pub(super) enum StoreWork {
+    Read(Bytes, Reading),
+    Execute(Execute),
+    /// A page of an encoded KEYRANGE with values, from these slots.
+    Range(SlotSet, Bytes),
+    /// Loads the values of an encoded write that is not proposed yet.
+    Preload(Bytes),
+    /// Loads the pages that the outcomes of a response show. True if those are of writes.
+    Respond(Body, bool),
+}
+
+/// A call whose work a reader does.
+#[derive(Debug)]
+pub(super) struct ColdCall {
+    origin: Origin,
+    work: StoreWork,
+    then: Then,
+    pending: Pending<Body>,
+    repair: RepairWait,
+    /// After a damaged block the work is repeated at this time.
+    pub retry_at: Option<Now>,
+}
+
+impl StoreWork {
+    /// Its result, unless that needs the disk.
+    fn without_disk(&self, store: &Arc<Store>, clock: UnixTime) -> Option<Body> {
+        match self {
+            &StoreWork::Read(ref commands, reading) => {
+                Reads { store, clock, commands, reading }.without_disk()
+            }
+            StoreWork::Execute(execute) => cold::without_reads(|| executed(store, clock, execute)),
+            StoreWork::Preload(request) => {
+                store.plan_loads(request).is_none().then_some(Body::Done(true))
+            }
+            StoreWork::Range(..) | StoreWork::Respond(..) => None,
+        }
+    }
+
+    fn with_disk(self, store: &Arc<Store>, clock: UnixTime) -> Body {
+        match self {
+            StoreWork::Read(commands, reading) => {
+                Reads { store, clock, commands: &commands, reading }.with_disk()
+            }
+            StoreWork::Execute(execute) => executed(store, clock, &execute),
+            StoreWork::Range(slots, command) => range(store, clock, &slots, &command),
+            StoreWork::Preload(request) => {
+                Body::Done(store.plan_loads(&request).is_none_or(|it| it.run(store).is_ok()))
+            }
+            StoreWork::Respond(body, are_writes) => loaded(store, body, are_writes),
+        }
+    }
+
+    fn submit(&self, cx: &mut Context<'_>) -> Pending<Body> {
+        let (work, store, clock) = (self.clone(), Arc::clone(cx.node.store()), cx.node.clock());
+        let (mut job, pending) = ReaderJob::new(move |_: &Store| work.with_disk(&store, clock));
+        job.is_long = match self {
+            StoreWork::Read(commands, _) | StoreWork::Execute(Execute { commands, .. }) => {
+                Command::decode_all(commands).flatten().any(|it| it.may_take_long())
+            }
+            StoreWork::Range(..) => true,
+            StoreWork::Preload(_) | StoreWork::Respond(..) => false,
+        };
+        cx.node.load(job);
+        pending
+    }
+}
+
+impl Gateway {
+    /// Does the work of a call, at once if its values are resident. `then` takes the result.
+    pub(super) fn work_on_store(
+        &mut self,
+        cx: &mut Context<'_>,
+        origin: Origin,
+        work: StoreWork,
+        then: Then,
+    ) {
+        if let Some(body) = work.without_disk(cx.node.store(), cx.node.clock()) {
+            return self.take_result(cx, origin, work, then, body);
+        }
+        let (pending, repair) = (work.submit(cx), RepairWait::default());
+        self.cold_calls.push(ColdCall { origin, work, then, pending, repair, retry_at: None });
+    }
+
+    /// Sends a response once the pages of its outcomes are loaded.
+    pub(super) fn respond_loaded(
+        &mut self,
+        cx: &mut Context<'_>,
+        origin: Origin,
+        body: Body,
+        are_writes: bool,
+    ) {
+        if cx.node.store().has_cold() && body.outcomes().any(Outcome::is_cold) {
+            self.work_on_store(cx, origin, StoreWork::Respond(body, are_writes), Then::Done);
+        } else {
+            // The store keeps the outcomes of writes anyway, so waiting would free no memory.
+            send_response(cx, origin, body, !are_writes);
+        }
+    }
+
+    /// Goes on with the calls whose readers have ended.
+    pub(super) fn tick_cold_calls(&mut self, cx: &mut Context<'_>) {
+        let now = cx.node.now();
+        for mut call in mem::take(&mut self.cold_calls) {
+            if call.retry_at.take_if(|at| *at <= now).is_some() {
+                call.pending = call.work.submit(cx);
+            }
+            match call.pending.take() {
+                Some(body) if has_met_damage(&body) && call.repair.goes_on(now) => {
+                    call.retry_at = Some(now + RepairWait::PAUSE);
+                    self.cold_calls.push(call);
+                }
+                Some(body) => self.take_result(cx, call.origin, call.work, call.then, body),
+                None => self.cold_calls.push(call),
+            }
+        }
+        for (origin, call) in mem::take(&mut self.streaming) {
+            if let Some(body) = self.stream(cx, origin, call) {
+                respond(cx, origin, body);
+            }
+        }
+    }
+
+    fn take_result(
+        &mut self,
+        cx: &mut Context<'_>,
+        origin: Origin,
+        work: StoreWork,
+        then: Then,
+        body: Body,
+    ) {
+        let body = match (work, then, body) {
+            (StoreWork::Respond(_, are_writes), _, body) => {
+                return send_response(cx, origin, body, !are_writes);
+            }
+            (StoreWork::Preload(request), then, Body::Done(true)) => {
+                self.ask(cx, origin, Request::Write(request), then);
+                return;
+            }
+            // Not an outcome: another member may have a good value, or have taken an earlier copy.
+            (StoreWork::Preload(_), ..) => Body::Unserved(Rejected::Busy.into()),
+            (_, Then::Read(_, _, renderings), Body::Outcomes(all)) if !renderings.is_empty() => {
+                self.replies.keep_long(cx, all, &renderings, true)
+            }
+            (_, Then::Export(id, _), Body::Executed(report)) => self.exports.begin(cx, id, *report),
+            (.., body) => body,
+        };
+        self.respond_loaded(cx, origin, body, false);
+    }
+}
+
+/// The report on a branch that no lock holds up.
+fn executed(store: &Arc<Store>, clock: UnixTime, execute: &Execute) -> Body {
+    match participant::execute(store, clock, execute) {
+        Ok(report) => Body::Executed(Box::new(report)),
+        Err(setback) => Body::Setback(setback),
+    }
+}
+
+fn range(store: &Store, clock: UnixTime, slots: &SlotSet, command: &[u8]) -> Body {
+    let command = Command::decode_all(command).flatten().next();
+    let read = command.and_then(|it| ScatterRead::new(store, slots, &it, clock, false));
+    let Some(mut read) = read else { return Body::Refused(NONSENSE.into()) };
+    loop {
+        if let Some((slots, outcome)) = read.advance(store) {
+            return Body::Surveyed { slots, outcome };
+        }
+    }
+}
+
+/// A response whose outcomes need no disk.
+fn loaded(store: &Store, mut body: Body, are_writes: bool) -> Body {
+    let mut room = store.working_memory().response_bytes_max();
+    let mut load = |outcome: &mut Outcome| {
+        outcome.load_pages(room).inspect(|()| room = room.saturating_sub(outcome.quick_weight()))
+    };
+    match &mut body {
+        Body::Outcomes(all) => {
+            for outcome in all {
+                if let Err(failure) = load(outcome) {
+                    // No error may invite a client to repeat a write that is done.
+                    let dropped = Failure::Unserved(Unknown::Dropped.into());
+                    *outcome = Outcome::Failed(if are_writes { dropped } else { failure });
+                }
+            }
+        }
+        Body::Executed(report) => {
+            if let Err(failure) = report.results.iter_mut().try_for_each(|it| load(&mut it.0)) {
+                return Body::Setback(Setback::Failed(failure));
+            }
+        }
+        _ => {}
+    }
+    body
+}
+
+fn has_met_damage(body: &Body) -> bool {
+    matches!(body, Body::Done(false) | Body::Setback(Setback::Failed(Failure::Unreadable)))
+        || body.outcomes().any(|it| matches!(it, Outcome::Failed(Failure::Unreadable)))
+}
