@@ -9,14 +9,12 @@
 //! | `choice` | replays a past state into the form of a backup |
 //! | `verify` | `nodesync archive verify` |
 //! | `time` | the times on the command line |
-//! | `scratch` | temporary files |
 
 mod archived;
 mod choice;
 mod directory;
 mod events;
 mod log;
-mod scratch;
 mod source;
 mod time;
 mod verify;

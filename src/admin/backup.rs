@@ -20,8 +20,8 @@ use clap::{Args, Subcommand};
 
 use super::failure::{Failure, named_nodes};
 use super::info::Info;
-use super::input;
 use super::output::write_whole;
+use super::{input, spill};
 use crate::client::{Connection, Options, Reply, encode};
 use crate::clock::wall_micros;
 use crate::config::ConnectionArgs;
@@ -103,9 +103,7 @@ pub fn run(args: BackupArgs) -> Result<(), Failure> {
         failure
     })?;
     let contents = write_whole(&file, |out| {
-        Contents::read(&mut Copying { stream: &mut stream, out }, Path::new("backup"), &mut |_| {
-            true
-        })
+        Contents::read(&mut Copying { stream: &mut stream, out }, Path::new("backup"), None)
     })?;
     let (now, keys, bytes) =
         (UnixTime(wall_micros() / 1000), counted_keys(contents.keys()), stream.total);
@@ -133,11 +131,13 @@ impl Contents {
     pub fn read(
         input: &mut dyn Read,
         source: &Path,
-        see: &mut dyn FnMut(&Record) -> bool,
+        see: Option<&mut dyn FnMut(&Record) -> bool>,
     ) -> Result<Contents, Failure> {
         let file = BackupFile::open(input).map_err(Failure::snapshot(source))?;
         let (is_cluster, origin) = (file.manifest().is_some(), file.origin());
-        let snapshots = file.visit(see).map_err(Failure::snapshot(source))?;
+        let file = file.spilling(spill::for_streaming());
+        let snapshots = if let Some(see) = see { file.visit(see) } else { file.verify() };
+        let snapshots = snapshots.map_err(Failure::snapshot(source))?;
         Ok(Contents { snapshots, is_cluster, origin })
     }
 
@@ -385,7 +385,7 @@ impl Read for Copying<'_> {
 
 /// `nodesync backup inspect`
 pub fn describe(path: &Path) -> Result<(), Failure> {
-    let contents = Contents::read(&mut input::open(path)?, path, &mut |_| true)?;
+    let contents = Contents::read(&mut input::open(path)?, path, None)?;
     println!("{}: sound", path.display());
     match &contents.snapshots[..] {
         [only] if !contents.is_cluster => describe_snapshot(only),

@@ -274,7 +274,7 @@ impl Export<'_> {
             }
             failed.is_none()
         };
-        let seen = Contents::read(backup, source, &mut see);
+        let seen = Contents::read(backup, source, Some(&mut see));
         match failed {
             Some(error) => Err(Failure::from(error)),
             None => seen,

@@ -22,6 +22,7 @@
 //! | `settings` | what a node would start with, and where each setting comes from |
 //! | `seed` | the directory that `restore` and `recover` make |
 //! | `survivor` | the content of a stopped node's directory |
+//! | `spill`, `scratch` | temporary files for data that exceeds the memory |
 //! | `log_listing` | the writes in log entries, as text |
 //! | `progress` | a line of progress on a terminal |
 //! | `failure` | the errors, with their exit codes |
@@ -53,9 +54,11 @@ mod progress;
 mod recover;
 mod reply;
 mod restore;
+mod scratch;
 mod seed;
 mod servers;
 mod settings;
+mod spill;
 mod survivor;
 mod transfer;
 

@@ -11,16 +11,17 @@ mod cut;
 
 use std::fs;
 use std::io::{self, BufRead, IsTerminal, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use clap::Args;
 
 use super::survivor::Survivor;
-use super::{Failure, seed};
+use super::{Failure, seed, spill};
 use crate::clock::wall_micros;
 use crate::config::{Config, NodeArgs};
-use crate::store::{Snapshot, Writer};
-use crate::types::{Entry, Index, Payload, counted_keys};
+use crate::store::{ReplaySpill, Snapshot, Writer};
+use crate::types::{Entry, Index, Payload, Spill, counted_keys};
 use cut::Cut;
 
 /// The command line of `nodesync recover`.
@@ -56,7 +57,8 @@ pub fn run(args: RecoverArgs) -> Result<(), Failure> {
     if !args.yes && !is_confirmed()? {
         return Err(Failure::refused("nothing was changed"));
     }
-    let snapshot = state(&survivor)?;
+    let aside = aside(&config);
+    let snapshot = state(&survivor, &aside, spill::for_node(&config))?;
     if !args.alone && cut.is_some_and(|cut| cut.forgets_groups(&snapshot)) {
         return Err(Failure::refused(
             "the kept log knows no other group, so the new cluster would own all slots: add \
@@ -64,9 +66,8 @@ pub fn run(args: RecoverArgs) -> Result<(), Failure> {
         ));
     }
     let keys = snapshot.stats().keys;
-    let aside = aside(&config);
+    let (snapshot, role) = seed::among_groups(&config, snapshot, args.alone)?;
     fs::rename(dir, &aside).map_err(Failure::at(dir))?;
-    let (snapshot, role) = seed::among_groups(&config, snapshot, args.alone);
     let group = snapshot.layout().map(|layout| layout.own);
     let founding = seed::sow(&config, snapshot).inspect_err(|_| {
         // Sowing has failed, so put the old directory back.
@@ -141,9 +142,9 @@ fn is_confirmed() -> Result<bool, Failure> {
 
 /// The state that the directory adds up to: its snapshot, all entries of its log, and the eventual
 /// writes that it holds.
-fn state(survivor: &Survivor) -> Result<Snapshot, Failure> {
+fn state(survivor: &Survivor, aside: &Path, spill: Arc<dyn Spill>) -> Result<Snapshot, Failure> {
     let mut writer = Writer::new();
-    if let Some(snapshot) = survivor.load()? {
+    if let Some(snapshot) = survivor.load(aside, Arc::clone(&spill))? {
         drop(writer.restore(snapshot));
     }
     let (term, last) = survivor.end();
@@ -151,8 +152,11 @@ fn state(survivor: &Survivor) -> Result<Snapshot, Failure> {
     // The log may have some of these writes already. Merging a write twice changes nothing.
     let merge = Entry { index: last + 1, term, payload: Payload::Merge(held.into()) };
     let merge = (!held.is_empty()).then_some(&merge);
+    let mut spill = ReplaySpill::new(spill);
     for entry in survivor.recovered.entries.iter().chain(merge) {
         writer.apply(entry, false).map_err(|error| Failure::data(error.to_string()))?;
+        drop(writer.take_garbage());
+        spill.step(&mut writer)?;
     }
     Ok(writer.snapshot())
 }

@@ -10,7 +10,7 @@ use clap::Args;
 use clap::parser::ValueSource;
 
 use super::past::PastArgs;
-use super::{Failure, input, seed};
+use super::{Failure, input, seed, spill};
 use crate::config::{Config, NodeArgs};
 use crate::store::{BackupFile, Snapshot};
 use crate::types::groups::{GROUPS_MAX, Group, Layout};
@@ -99,6 +99,7 @@ pub fn run(args: RestoreArgs) -> Result<(), Failure> {
         None => input::open(&path)?,
     };
     let file = BackupFile::open(&mut input).map_err(Failure::snapshot(&path))?;
+    let file = file.spilling(spill::for_node(&config));
     let (snapshot, as_of, role) = if let Some((own, groups)) = own.zip(groups) {
         let (snapshot, role) = resharded(&config, file, &path, own, groups)?;
         (snapshot, String::new(), role)
@@ -108,7 +109,7 @@ pub fn run(args: RestoreArgs) -> Result<(), Failure> {
             group => (read_group(file, &path, group.map(GroupId))?, String::new()),
         };
         let as_of = format!(" as of index {}", snapshot.meta().index);
-        let (snapshot, role) = seed::among_groups(&config, snapshot, alone);
+        let (snapshot, role) = seed::among_groups(&config, snapshot, alone)?;
         (snapshot, as_of, role + &choice)
     };
     drop(input);

@@ -6,9 +6,9 @@
 //! the old log. It lies before the beginning of the new one, so they get `COMPACTED` and start
 //! again with a complete copy. Otherwise they would miss changes without an error.
 
-use std::fs;
 use std::path::Path;
 use std::sync::Arc;
+use std::{fs, io};
 
 use super::Failure;
 use super::backup::earlier_loss;
@@ -82,7 +82,10 @@ fn fill(
     let hard = HardState { term: meta.term, founding: Some(founding), ..HardState::default() };
     log.append(&[WalRecord::Hard(hard), WalRecord::Snapshot(meta)]);
     log.close().map_err(Failure::log(dir))?;
-    Snapshots::new(disk).write(snapshot, &|| Ok(())).map_err(Failure::at(dir))?;
+    Snapshots::new(disk).write(snapshot, &|| Ok(())).map_err(|error| match error.kind() {
+        io::ErrorKind::InvalidData => Failure::data(error.to_string()),
+        _ => Failure::at(dir)(error),
+    })?;
     data_dir.note_cluster(founding, level);
     Ok(data_dir.begin()?)
 }
@@ -94,16 +97,20 @@ fn keeps_restored_empty(config: &Config, snapshot: &Snapshot) -> bool {
 }
 
 /// The state to found a cluster with, and for one group of several a line that says what follows.
-pub fn among_groups(config: &Config, snapshot: Snapshot, is_alone: bool) -> (Snapshot, String) {
+pub fn among_groups(
+    config: &Config,
+    snapshot: Snapshot,
+    is_alone: bool,
+) -> io::Result<(Snapshot, String)> {
     let Some((own, share)) = snapshot.layout().map(|layout| (layout.own, layout.share())) else {
-        return (snapshot, String::new());
+        return Ok((snapshot, String::new()));
     };
     // No other group would confirm it. Under the old cluster's name it would compete for the slots
     // with groups that have come since.
     if snapshot.layout().is_some_and(|layout| layout.groups.len() == 1) {
         let loss = loss(config, &snapshot, true);
         let role = format!("\nIt is a cluster of one group: start it without --extend.{loss}");
-        return (snapshot.resolved(&Resolution::default()).alone(), role);
+        return Ok((snapshot.resolved(&Resolution::default())?.alone(), role));
     }
     let held = format!("\nIt holds only {share}.");
     let loss = loss(config, &snapshot, is_alone);
@@ -114,14 +121,14 @@ pub fn among_groups(config: &Config, snapshot: Snapshot, is_alone: bool) -> (Sna
                 &format!("\nIt aborts {} in doubt.", counted(count, "transaction", "transactions"));
         }
         // No group is left to ask. The eventual writes that waited for the locks take effect.
-        return (snapshot.resolved(&Resolution::default()).alone(), role);
+        return Ok((snapshot.resolved(&Resolution::default())?.alone(), role));
     }
     let role = format!(
         "{held}\nIt takes the place of group {own}, and serves its slots once all other groups \
          have confirmed them. Slots that the group has got since come back empty: `nodesync \
          status` then names them. For a separate cluster, repeat this with --alone.{loss}"
     );
-    (snapshot, role)
+    Ok((snapshot, role))
 }
 
 /// A line on the slots that came back empty in an earlier restore, if there are any.

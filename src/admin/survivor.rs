@@ -1,13 +1,14 @@
 //! The content of a stopped node's directory, read without changing it.
 
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::Failure;
+use super::{Failure, spill};
 use crate::replica::{Recovered, Standing};
-use crate::storage;
+use crate::storage::{self, FileSource};
 use crate::store::{Snapshot, Summary};
-use crate::types::{Founding, Index, Term, conflict};
+use crate::types::{Founding, Index, Spill, Term, conflict};
 use crate::wal::{FileDisk, Survey};
 
 /// A directory whose log and snapshot are undamaged.
@@ -40,16 +41,24 @@ impl Survivor {
     }
 
     /// Loads the snapshot that the log relies on; `None` if it relies on none.
-    pub fn load(&self) -> Result<Option<Snapshot>, Failure> {
-        let (disk, meta) = (Arc::new(FileDisk::new(&self.dir)), self.recovered.snapshot);
-        let loaded = (meta.index > 0).then(|| storage::load(disk, meta));
+    ///
+    /// Its cold values stay readable when the directory is renamed to `later_name`.
+    pub fn load(
+        &self,
+        later_name: &Path,
+        spill: Arc<dyn Spill>,
+    ) -> Result<Option<Snapshot>, Failure> {
+        let (old, new) = (FileDisk::new(&self.dir), FileDisk::new(later_name));
+        let (files, meta) = (Arc::new(RenamedDir { old, new }), self.recovered.snapshot);
+        let loaded = (meta.index > 0).then(|| storage::load_spilling(files, meta, spill));
         loaded.transpose().map_err(Failure::stored(&self.dir))
     }
 
     /// Verifies that snapshot without keeping its records.
     pub fn verify(&self) -> Result<Option<Summary>, Failure> {
         let (disk, meta) = (Arc::new(FileDisk::new(&self.dir)), self.recovered.snapshot);
-        let verified = (meta.index > 0).then(|| storage::visit(disk, meta, &mut |_| true));
+        let verified =
+            (meta.index > 0).then(|| storage::verify(disk, meta, spill::for_streaming()));
         verified.transpose().map_err(Failure::stored(&self.dir))
     }
 
@@ -69,5 +78,22 @@ impl Survivor {
     /// True if the log once had records, and has none now.
     pub fn has_lost_log(&self) -> bool {
         self.survey.has_begun && self.end() == (0, 0) && self.recovered.hard == Default::default()
+    }
+}
+
+/// A directory under either of two names. The seed under the old name has no value files.
+struct RenamedDir {
+    old: FileDisk,
+    new: FileDisk,
+}
+
+impl FileSource for RenamedDir {
+    fn read_file(&self, name: &str, offset: u64, bytes: &mut [u8]) -> io::Result<usize> {
+        match self.old.read_file(name, offset, bytes) {
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                self.new.read_file(name, offset, bytes)
+            }
+            read => read,
+        }
     }
 }

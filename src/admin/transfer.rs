@@ -176,10 +176,10 @@ impl Content {
             Content::Object(Object::Json(it)) => documents::rewrite(key, it.root(), &mut put),
             Content::Object(object) => rewrite(key, object.as_ref(), |command| put(vec![command])),
             Content::Stream(steps) => steps.parts().try_for_each(|part| put(part.commands(key))),
-            Content::Elements(elements) => match elements.as_ref().stream() {
-                Some(stream) => Steps::of(stream).try_for_each(|part| put(part.commands(key))),
-                None => adding(key, elements.as_ref()).try_for_each(put),
-            },
+            Content::Elements(stream) if stream.as_ref().kind() == Kind::Stream => {
+                Steps::of(stream.as_ref()).try_for_each(|part| put(part.commands(key)))
+            }
+            Content::Elements(elements) => adding(key, elements.as_ref()).try_for_each(put),
         }
     }
 }
@@ -201,9 +201,9 @@ fn encoded<W: AsRef<[u8]>>(words: &[W]) -> Vec<u8> {
 fn adding(key: &[u8], elements: CollectionRef<'_>) -> impl Iterator<Item = Vec<Vec<Vec<u8>>>> {
     let (name, mut next) = (elements.kind().adding_command().as_bytes(), 0);
     std::iter::from_fn(move || {
-        if next == elements.count() {
-            return None;
-        }
+        // A window is longer than a part.
+        let window = elements.windows(next..elements.count(), false).next()?;
+        let elements = window.collection();
         let (arguments, end) = elements.arguments(next, PART_BYTES);
         let arguments = arguments.into_iter().map(|argument| argument.into_owned());
         let add = [name.to_vec(), key.to_vec()].into_iter().chain(arguments).collect();
@@ -322,6 +322,9 @@ fn write_commands(
         // An import reads these in parts, so each part has the expiries of its own fields.
         ObjectRef::Collection(elements) if elements.kind() != Kind::Stream => {
             adding(key, elements).flatten().try_for_each(&mut write)?
+        }
+        ObjectRef::Collection(stream) => {
+            Steps::of(stream).flat_map(|part| part.commands(key)).try_for_each(&mut write)?
         }
         // The one command of its rewrite would hold the whole text.
         ObjectRef::Json(document) => {

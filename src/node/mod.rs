@@ -149,6 +149,7 @@ pub use process::interpreter::serve_if_interpreter;
 use process::logging;
 pub use process::logging::{Log, LogStyle};
 pub use process::memory::MemoryLimits;
+pub(crate) use process::memory::{process_bytes, process_used_bytes};
 use state::queues::SnapshotWork;
 use state::shared::Shared;
 pub use threading::kept_settings::KeptSettings;

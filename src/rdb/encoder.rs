@@ -8,7 +8,7 @@ use super::output::Output;
 use super::write_value::Writable;
 use crate::codec::resumable::run_to_end;
 use crate::types::{Database, Record, UnixTime};
-use crate::values::ObjectRef;
+use crate::values::{ObjectRef, cold};
 
 /// Writes an RDB file. It buffers its writes, and keeps no value.
 ///
@@ -48,6 +48,11 @@ impl<W: Write> Encoder<W> {
         if !record.is_live(self.now) {
             return Ok(None);
         }
+        cold::catch(|| self.live_record(&record.clone().loaded()))
+            .map_err(|it| record.damage(&it))?
+    }
+
+    fn live_record(&mut self, record: &Record) -> io::Result<Option<LeftOut>> {
         let (database, key) = Database::split(record.key());
         let left_out = |reason| LeftOut { key: Some((database.0.into(), key.to_vec())), reason };
         let value = match (record.object(), record.content()) {

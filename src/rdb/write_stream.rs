@@ -10,7 +10,7 @@ use std::ops::Range;
 use super::format::{Format, entry_flags};
 use super::listpack::{ListpackWriter, is_disputed};
 use super::output::Output;
-use crate::values::{Consumer, Group, Head, Pending, StreamId, StreamRef};
+use crate::values::{CollectionRef, Consumer, Group, Head, Pending, StreamId, StreamRef, Window};
 
 /// The most entries of a node, and the bytes from which on it is full: the defaults of
 /// `stream-node-max-entries` and `stream-node-max-bytes`.
@@ -26,24 +26,33 @@ pub fn needs_redis_88(stream: StreamRef<'_>) -> bool {
 }
 
 /// True if an entry has a string whose element in a listpack the servers read differently.
-pub fn has_disputed_string(stream: StreamRef<'_>) -> bool {
-    let shapes = stream.shapes();
-    // Nearly all rows are too short for one.
-    let mut rows = stream.rows(stream.entries()).filter(|row| row.second.len() > NODE_BYTES);
-    rows.any(|row| shapes.read(row).1.flatten().any(is_disputed))
+pub fn has_disputed_string(all: CollectionRef<'_>) -> bool {
+    all.windows(stream_of(all).entries(), false).any(|window| {
+        let shapes = stream_of(window.collection()).shapes();
+        // Nearly all rows are too short for one.
+        let mut rows = window.entries().filter(|row| row.second.len() > NODE_BYTES);
+        rows.any(|row| shapes.read(row).1.flatten().any(is_disputed))
+    })
+}
+
+fn stream_of(all: CollectionRef<'_>) -> StreamRef<'_> {
+    all.stream().expect("the collection is a stream")
 }
 
 pub async fn write_stream(
-    stream: StreamRef<'_>,
+    all: CollectionRef<'_>,
     format: Format,
     out: &mut Output<impl Write>,
 ) -> io::Result<()> {
-    out.count(nodes(stream).count())?;
-    for rows in nodes(stream) {
-        let (base, node) = pack_node(stream, rows, format);
-        out.string(&raw_id(base))?;
-        node.write(out).await?;
+    out.count(windows(all).map(|it| nodes(it.collection(), it.numbers.clone()).count()).sum())?;
+    for window in windows(all) {
+        for rows in nodes(window.collection(), window.numbers.clone()) {
+            let (base, node) = pack_node(stream_of(window.collection()), rows, format);
+            out.string(&raw_id(base))?;
+            node.write(out).await?;
+        }
     }
+    let stream = stream_of(all);
     let head = stream.head();
     out.count(stream.entries().len())?;
     write_id(head.last, out)?;
@@ -61,10 +70,31 @@ pub async fn write_stream(
     if format == Format::Redis88 { write_producers(stream, out).await } else { Ok(()) }
 }
 
-/// The numbers of the rows in each node.
-fn nodes(stream: StreamRef<'_>) -> impl Iterator<Item = Range<usize>> + Send {
-    let mut end = stream.entries().start;
-    let mut rows = stream.rows(stream.entries());
+/// Windows that end with a node, so that the bytes do not depend on which pages are cold.
+fn windows(all: CollectionRef<'_>) -> impl Iterator<Item = Window<'_>> + Send {
+    let mut rest = stream_of(all).entries();
+    std::iter::from_fn(move || {
+        let mut window = all.windows(rest.clone(), false).next()?;
+        if window.numbers.end < rest.end {
+            // Its last node may go on in the next window.
+            let mut end = nodes(window.collection(), window.numbers.clone()).last()?.start;
+            if end == rest.start {
+                end = nodes(window.collection(), rest.clone()).next()?.end;
+            }
+            window.numbers.end = end;
+        }
+        rest.start = window.numbers.end;
+        Some(window)
+    })
+}
+
+/// Cuts these rows into nodes.
+fn nodes(
+    all: CollectionRef<'_>,
+    numbers: Range<usize>,
+) -> impl Iterator<Item = Range<usize>> + Send {
+    let mut end = numbers.start;
+    let mut rows = stream_of(all).rows(numbers);
     std::iter::from_fn(move || {
         let (start, mut bytes) = (end, 0);
         while end - start < NODE_ENTRIES_MAX

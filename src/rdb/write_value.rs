@@ -58,7 +58,8 @@ impl Writable<'_> {
         if format != Format::Redis88 && needs_redis_88(stream) {
             return Some(Reason::StreamState);
         }
-        (format.pads_listpacks() && has_disputed_string(stream)).then_some(Reason::DisputedLength)
+        (format.pads_listpacks() && has_disputed_string(collection))
+            .then_some(Reason::DisputedLength)
     }
 
     /// Writes what follows the type and the key.
@@ -74,23 +75,22 @@ impl Writable<'_> {
             Writable::Json(document) => return write_document(document, out).await,
             Writable::Collection { collection, format, now } => (collection, format, now),
         };
-        if let Some(stream) = collection.stream() {
-            return write_stream(stream, format, out).await;
+        if collection.kind() == Kind::Stream {
+            return write_stream(collection, format, out).await;
         }
         if collection.kind() == Kind::Hash {
             return write_hash(collection, self.type_number(), now, out).await;
         }
         out.count(collection.count())?;
-        if collection.kind() != Kind::SortedSet {
-            for entry in collection.from(0) {
-                out.long_string(entry.first).await?;
-            }
-            return Ok(());
-        }
         // The highest score first: Redis then inserts each member at the head of its skip list.
-        for entry in collection.back_from(collection.count()) {
-            out.long_string(entry.first).await?;
-            out.bytes(&Score::unpack(entry.second).get().to_le_bytes())?;
+        let has_scores = collection.kind() == Kind::SortedSet;
+        for window in collection.windows(0..collection.count(), has_scores) {
+            for entry in window.entries() {
+                out.long_string(entry.first).await?;
+                if has_scores {
+                    out.bytes(&Score::unpack(entry.second).get().to_le_bytes())?;
+                }
+            }
         }
         Ok(())
     }
@@ -107,19 +107,21 @@ async fn write_hash(
         out.time(base)?;
     }
     out.count(hash.count() - hash.expired(now.0))?;
-    for entry in hash.from(0) {
-        let expiry = hash.deadline(entry.first);
-        if expiry.is_some_and(|expiry| expiry < now.0) {
-            continue;
-        }
-        if type_number == types::HASH_METADATA {
-            // 0 is no expiry, so a distance from the base is written one higher.
-            out.length(expiry.map_or(0, |expiry| expiry - base + 1))?;
-        }
-        out.long_string(entry.first).await?;
-        out.long_string(entry.second).await?;
-        if type_number == types::HASH_2 {
-            out.optional_time(expiry)?;
+    for window in hash.windows(0..hash.count(), false) {
+        for entry in window.entries() {
+            let expiry = hash.deadline(entry.first);
+            if expiry.is_some_and(|expiry| expiry < now.0) {
+                continue;
+            }
+            if type_number == types::HASH_METADATA {
+                // 0 is no expiry, so a distance from the base is written one higher.
+                out.length(expiry.map_or(0, |expiry| expiry - base + 1))?;
+            }
+            out.long_string(entry.first).await?;
+            out.long_string(entry.second).await?;
+            if type_number == types::HASH_2 {
+                out.optional_time(expiry)?;
+            }
         }
     }
     Ok(())

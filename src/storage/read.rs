@@ -54,6 +54,17 @@ pub fn visit(
     Ok(read(&Directory::of_source(source), meta, LoadMode::Verify, builder, Ok)?.0.summary())
 }
 
+/// Verifies a snapshot like [`visit`]. Of an image, only a sorted set needs `spill` meanwhile.
+pub fn verify(
+    source: Arc<dyn FileSource>,
+    meta: SnapshotMeta,
+    spill: Arc<dyn Spill>,
+) -> Result<Summary, LoadError> {
+    let mut see = |_: &Record| true;
+    let builder = SnapshotBuilder::that_shows(&mut see).spilling(spill).dropping_pages();
+    Ok(read(&Directory::of_source(source), meta, LoadMode::Verify, builder, Ok)?.0.summary())
+}
+
 /// Reads a snapshot. Unless it is an image, the next one can build on its files.
 pub(super) fn read(
     directory: &Directory,

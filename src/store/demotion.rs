@@ -5,11 +5,56 @@
 //! prepared most of these records, and the key may have been written or flushed since. Then nothing
 //! happens.
 
+use std::io;
+use std::sync::Arc;
+
 use super::Store;
 use super::slot::{slot_of, slots_of};
 use super::writer::Writer;
-use crate::types::Record;
+use crate::types::{Record, Spill};
 use crate::values::Collection;
+
+/// A replay offers its values again once they have grown by this much, or by a quarter.
+const SPILL_STEP_BYTES: u64 = 16 << 20;
+
+/// Bounds the memory of a tool that replays a log. It takes no snapshots, so it spills instead.
+pub struct ReplaySpill {
+    spill: Arc<dyn Spill>,
+    /// The least resident bytes since the latest spill.
+    resident_min: u64,
+}
+
+impl ReplaySpill {
+    /// `spill` decides which of the offered values leave the memory.
+    pub fn new(spill: Arc<dyn Spill>) -> ReplaySpill {
+        ReplaySpill { spill, resident_min: u64::MAX }
+    }
+
+    /// Call it after each entry.
+    pub fn step(&mut self, writer: &mut Writer) -> io::Result<()> {
+        let resident = writer.store.resident_bytes();
+        self.resident_min = self.resident_min.min(resident);
+        if resident - self.resident_min < SPILL_STEP_BYTES.max(self.resident_min / 4) {
+            return Ok(());
+        }
+        for slot in writer.store().used_slots() {
+            let mut offered = Vec::new();
+            writer.store.visit_slot(slot, &mut |record| {
+                if record.may_go_cold() && !record.is_stub() {
+                    offered.push(record.clone());
+                }
+            });
+            for held in offered {
+                let spilled = self.spill.spill(&held)?;
+                if spilled.is_cold() {
+                    writer.exchange(held, spilled);
+                }
+            }
+        }
+        self.resident_min = writer.store.resident_bytes();
+        Ok(())
+    }
+}
 
 impl Store {
     /// The record that the log has applied to a key: also a stub, a tombstone or an expired one.

@@ -1,11 +1,14 @@
 //! Ends the transactions and the move that a snapshot has caught half done, as the snapshots of the
 //! deciding groups say. It applies the very steps that the group's log would have brought.
 
+use std::io;
+
 use super::snapshot::Snapshot;
 use super::writer::Writer;
 use crate::codec::byte_form;
 use crate::types::Stamp;
 use crate::types::groups::{Action, GossipReport, GroupStep, TransactionId, TransactionStep};
+use crate::values::cold;
 
 /// What the other groups had decided at the instant of a backup.
 #[derive(Clone, Debug, Default)]
@@ -21,7 +24,10 @@ byte_form!(struct Resolution { giver, committed });
 impl Snapshot {
     /// The state without open transactions, and with the slots that the group was given. Its index
     /// stays. It may visit every record, but copies only the slots that change.
-    pub fn resolved(self, resolution: &Resolution) -> Snapshot {
+    ///
+    /// # Errors
+    /// A cold value that a committed transaction changes is damaged.
+    pub fn resolved(self, resolution: &Resolution) -> io::Result<Snapshot> {
         let finish = |id| {
             let is_committed = resolution.committed.binary_search(&id).is_ok();
             let step = TransactionStep { id, floor: 0, action: Action::Finish { is_committed } };
@@ -31,13 +37,12 @@ impl Snapshot {
         let steps = self.open_transactions().into_iter().map(|open| finish(open.id)).chain(own);
         let commands: Vec<u8> = steps.flat_map(GroupStep::command).collect();
         if commands.is_empty() {
-            return self;
+            return Ok(self);
         }
         let mut writer = Writer::new();
         drop(writer.restore(self));
-        writer
-            .run(None, Stamp::default(), &commands, false, None)
+        cold::catch(|| writer.run(None, Stamp::default(), &commands, false, None))?
             .expect("the steps are well formed");
-        writer.snapshot()
+        Ok(writer.snapshot())
     }
 }

@@ -8,13 +8,13 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
-use super::scratch;
 use crate::admin::progress::Progress;
+use crate::admin::{scratch, spill};
 use crate::archive::history::{EntryBatch, History, Limit, Outline, Replay};
 use crate::archive::{Catalog, EntriesName, FileList, Head, LogFolder, LogIdentity};
 use crate::storage::{self, FileSource};
 use crate::store::Snapshot;
-use crate::types::{Founding, GroupId, Index, NodeId, SnapshotMeta, size};
+use crate::types::{Founding, GroupId, Index, NodeId, SnapshotMeta, Spill, size};
 
 /// The most requests at a time.
 const REQUESTS_MAX: usize = 8;
@@ -125,8 +125,13 @@ impl History for ArchivedLog {
         self.download = Some(Arc::clone(&download));
         let (meta, object) = (download.meta, folder.store.locate(&name.path(folder.log)));
         let _line = Progress::with(&format!("loading the snapshot at index {index}"));
-        let loaded = storage::load(download, meta).map_err(io::Error::from);
+        let loaded =
+            storage::load_spilling(download, meta, spill::for_state()).map_err(io::Error::from);
         loaded.map_err(|error| io::Error::new(error.kind(), format!("{object}: {error}")))
+    }
+
+    fn spill(&self) -> Option<Arc<dyn Spill>> {
+        Some(spill::for_state())
     }
 
     fn read(&mut self, first: Index) -> io::Result<EntryBatch> {

@@ -2,9 +2,9 @@
 
 use std::io::{self, Cursor, Read, Seek, Write};
 
-use super::{scratch, time};
-use crate::admin::Failure;
+use super::time;
 use crate::admin::progress::{Metered, Progress};
+use crate::admin::{Failure, scratch};
 use crate::archive::history::{CLOCK_SKEW_MS, Cut, History, RestorePoint, missing_group};
 use crate::clock::wall_micros;
 use crate::store::{Manifest, ManifestEntry, Snapshot};
@@ -79,7 +79,10 @@ impl Choice {
             let is_listed = self.needs_all_groups || share.resolution.is_some();
             let slots = layout.filter(|_| is_listed).map(|layout| layout.held());
             let _line = Progress::with(&format!("group {group}: writing {keys}"));
-            let len = snapshot.write(out).map_err(scratch::failed)?;
+            let len = snapshot.write(out).map_err(|error| match error.kind() {
+                io::ErrorKind::InvalidData => error,
+                _ => scratch::failed(error),
+            })?;
             entries.extend(slots.map(|slots| ManifestEntry { group, index, slots, len }));
         }
         let head = if entries.is_empty() { Vec::new() } else { Manifest(entries).head(None) };

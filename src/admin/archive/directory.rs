@@ -14,10 +14,9 @@ use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use super::scratch;
-use crate::admin::Failure;
 use crate::admin::log_listing::commands_of;
 use crate::admin::progress::Progress;
+use crate::admin::{Failure, scratch, spill};
 use crate::archive::flushed::{FlushFile, copy_entries};
 use crate::archive::history::{EntryBatch, EntryFile, History, Origin, Outline};
 use crate::archive::upload::unless_lost;
@@ -26,7 +25,7 @@ use crate::commands::Command;
 use crate::storage::{self, FileSource, Snapshots};
 use crate::store::Snapshot;
 use crate::types::groups::{GroupStep, Layout};
-use crate::types::{Entry, Founding, GroupId, Index, SnapshotMeta, UnixTime, counted};
+use crate::types::{Entry, Founding, GroupId, Index, SnapshotMeta, Spill, UnixTime, counted};
 use crate::wal::{
     CommittedLog, Disk, FileDisk, Survey, WalOptions, keep_whole, naming, snapshot_name,
 };
@@ -103,8 +102,13 @@ impl History for DirectoryLog {
     fn load(&mut self, index: Index) -> io::Result<Snapshot> {
         let meta = self.capture.bases.iter().find(|meta| meta.index == index);
         let _line = Progress::with(&format!("loading the snapshot at index {index}"));
-        let loaded = storage::load(self.capture.files.clone(), *meta.expect("it is an origin"));
+        let (files, meta) = (self.capture.files.clone(), *meta.expect("it is an origin"));
+        let loaded = storage::load_spilling(files, meta, spill::for_state());
         loaded.map_err(io::Error::from).map_err(|it| self.outline.error(it.kind(), &it.to_string()))
+    }
+
+    fn spill(&self) -> Option<Arc<dyn Spill>> {
+        Some(spill::for_state())
     }
 
     fn read(&mut self, first: Index) -> io::Result<EntryBatch> {
@@ -199,7 +203,7 @@ impl Capture {
         let mut end = (0, UnixTime(founding.at_ms));
         for meta in &self.bases {
             let _line = Progress::with(&format!("reading the snapshot at index {}", meta.index));
-            let visit = || storage::visit(self.files.clone(), *meta, &mut |_| true);
+            let visit = || storage::verify(self.files.clone(), *meta, spill::for_streaming());
             let time = match (meta.index > 0).then(visit) {
                 None => UnixTime(0),
                 Some(Ok(summary)) => {

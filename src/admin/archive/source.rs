@@ -2,6 +2,7 @@
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use super::archived::ArchivedLog;
 use super::choice::Choice;
@@ -12,7 +13,7 @@ use crate::admin::progress::Progress;
 use crate::archive::history::{EntryBatch, History, Outline, RestorePoint};
 use crate::archive::{LogFolder, entry_time, objects};
 use crate::store::Snapshot;
-use crate::types::{Founding, GroupId, Index, UnixTime};
+use crate::types::{Founding, GroupId, Index, Spill, UnixTime};
 use crate::wal::DataDir;
 
 /// The histories at a location.
@@ -209,6 +210,10 @@ impl History for ShownHistory {
 
     fn load(&mut self, index: Index) -> io::Result<Snapshot> {
         self.log.load(index)
+    }
+
+    fn spill(&self) -> Option<Arc<dyn Spill>> {
+        self.log.spill()
     }
 
     fn read(&mut self, first: Index) -> io::Result<EntryBatch> {

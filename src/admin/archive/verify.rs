@@ -126,6 +126,10 @@ impl Findings {
         let text = format!("the snapshot at index {origin} differs from the entries before it");
         let mismatch = log.outline().error(io::ErrorKind::InvalidData, &text);
         let mut replay = Replay::begin(log, origin)?;
+        // A load leaves cold values unread.
+        if replay.writer.store().has_cold() {
+            replay.writer.snapshot().write(&mut io::sink())?;
+        }
         self.snapshots += u64::from(origin > 0);
         match replayed {
             Some(digest) if digest == replay.writer.digest() => self.equal_digests += 1,

@@ -10,6 +10,7 @@ use crate::config::Switch;
 use crate::rdb::{Encoder, Format, Reason};
 use crate::search::Catalog;
 use crate::types::{Database, Record, UnixTime};
+use crate::values::cold;
 
 /// The values of `--form`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -98,7 +99,8 @@ impl<'a> Writer<'a> {
         match self {
             // A tombstone has no value: it is a deleted key.
             Writer::Text { out, form, selected, keys } => {
-                *keys += u64::from(transfer::write(record, *form, selected, *out)?);
+                let written = cold::catch(|| transfer::write(record, *form, selected, *out))?;
+                *keys += u64::from(written?);
             }
             Writer::Rdb(encoder) => {
                 if let Some(left_out) = encoder.record(record)? {

@@ -11,9 +11,7 @@ use super::{Content, Item, PART_BYTES, Steps, add, expire};
 use crate::codec::pieces;
 use crate::types::{Database, UnixTime};
 use crate::values::json::print_string;
-use crate::values::{
-    self, Collection, CollectionRef, Entry, Kind, ObjectRef, ObjectType, Score, StreamRef,
-};
+use crate::values::{self, Collection, CollectionRef, Entry, Kind, ObjectRef, ObjectType, Score};
 
 /// Integers up to here are written without a fraction.
 const PLAIN_MAX: f64 = (1_u64 << 53) as f64;
@@ -47,19 +45,19 @@ pub fn write_elements(
     deadline: Option<UnixTime>,
     out: &mut dyn Write,
 ) -> io::Result<()> {
-    if let Some(stream) = elements.stream() {
-        return write_stream(key, stream, deadline, out);
+    if elements.kind() == Kind::Stream {
+        return write_stream(key, elements, deadline, out);
     }
     let (kind, count) = (elements.kind(), elements.count());
     let mut next = 0;
-    while next < count {
+    while let Some(window) = elements.windows(next..count, false).next() {
         let mut bytes = 0;
         let is_within = |entry: &Entry<'_>| {
             let has_room = bytes < PART_BYTES;
             bytes += entry.first.len() + entry.second.len() + 1;
             has_room
         };
-        let part: Vec<Entry<'_>> = elements.from(next).take_while(is_within).collect();
+        let part: Vec<Entry<'_>> = window.entries().take_while(is_within).collect();
         next += part.len();
         let mut fields = Map::new();
         fields.insert("type".into(), kind.name().into());
@@ -143,7 +141,7 @@ pub fn library_of(object: &Map<String, Value>) -> Option<Result<Vec<u8>, String>
 
 fn write_stream(
     key: &[u8],
-    stream: StreamRef<'_>,
+    stream: CollectionRef<'_>,
     deadline: Option<UnixTime>,
     out: &mut dyn Write,
 ) -> io::Result<()> {

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use super::PART_BYTES;
 use super::json_text::{bytes_of, text};
 use crate::clock::wall_micros;
-use crate::values::{Collection, Group, Kind, Pending, Step, StreamId, StreamRef};
+use crate::values::{Collection, CollectionRef, Group, Kind, Pending, Step, StreamId};
 
 /// Steps that own their words, as commands without a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,8 +29,16 @@ pub struct Steps {
 
 impl Steps {
     /// All steps of a stream, in parts.
-    pub fn of(stream: StreamRef<'_>) -> impl Iterator<Item = Steps> {
-        Steps::in_parts(stream.steps(0))
+    pub fn of(stream: CollectionRef<'_>) -> impl Iterator<Item = Steps> {
+        let (first, mut done) = (stream.stream().map_or(0, |it| it.entries().start), 0);
+        std::iter::from_fn(move || {
+            // A window is longer than a part.
+            let window = stream.windows(first + done..usize::MAX, false).next();
+            let loaded = window.as_ref().map_or(stream, |window| window.collection());
+            let part = Steps::in_parts(loaded.stream()?.steps(done)).next()?;
+            done += part.commands.len();
+            Some(part)
+        })
     }
 
     /// The same steps, in parts.

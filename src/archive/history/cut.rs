@@ -78,7 +78,7 @@ impl CutLog {
     pub fn restore(&self, logs: &mut [Box<dyn History>]) -> io::Result<Snapshot> {
         let snapshot = Replay::at(&mut *logs[self.place], self.limit)?.writer.snapshot();
         Ok(match &self.resolution {
-            Some(resolution) => snapshot.resolved(resolution),
+            Some(resolution) => snapshot.resolved(resolution)?,
             None => snapshot,
         })
     }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 
 use super::source::{History, Limit};
-use crate::store::{Applied, Writer};
+use crate::store::{Applied, ReplaySpill, Writer};
 use crate::types::{Entry, Index};
 
 /// The most digests that wait for their counterparts. Not every checkpoint's is archived.
@@ -17,6 +17,7 @@ pub struct Replay<'a> {
     /// The number of checkpoints at which the state had the digest that a member has recorded.
     pub equal_digests: u64,
     history: &'a mut dyn History,
+    spill: Option<ReplaySpill>,
     /// The entries that are read and not applied.
     ahead: VecDeque<Entry>,
     /// The digests of checkpoints. Either may be known first.
@@ -32,7 +33,8 @@ impl<'a> Replay<'a> {
             drop(writer.restore(history.load(origin)?));
         }
         let (ahead, computed, recorded) = Default::default();
-        Ok(Replay { writer, equal_digests: 0, history, ahead, computed, recorded })
+        let spill = history.spill().map(ReplaySpill::new);
+        Ok(Replay { writer, equal_digests: 0, history, spill, ahead, computed, recorded })
     }
 
     /// The state at `limit`, from the nearest origin.
@@ -94,6 +96,9 @@ impl<'a> Replay<'a> {
         let applied = self.writer.apply(&entry, false);
         let applied = applied.map_err(|error| self.damage(&error.to_string()))?;
         drop(self.writer.take_garbage());
+        if let Some(spill) = &mut self.spill {
+            spill.step(&mut self.writer)?;
+        }
         if let Applied::Checkpoint { digest } = &applied {
             remember(&mut self.computed, (entry.index, digest.get()));
             self.compare_digests(entry.index)?;

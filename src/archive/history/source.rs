@@ -2,12 +2,13 @@
 
 use std::io::{self, ErrorKind};
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use crate::archive::catalog::{Catalog, Span};
 use crate::archive::format::{LogIdentity, entry_time};
 use crate::archive::names;
 use crate::store::Snapshot;
-use crate::types::{Entry, Index, UnixTime};
+use crate::types::{Entry, Index, Spill, UnixTime};
 
 /// The snapshots and committed entries of one log. Each error names its object or file.
 pub trait History {
@@ -16,6 +17,11 @@ pub trait History {
 
     /// Loads the snapshot of an [`Origin`] whose index is not 0.
     fn load(&mut self, index: Index) -> io::Result<Snapshot>;
+
+    /// The place for the values of a replay that have no room in memory.
+    fn spill(&self) -> Option<Arc<dyn Spill>> {
+        None
+    }
 
     /// Reads the entry `first`, which is at most [`Outline::last`], and any number of neighbours.
     fn read(&mut self, first: Index) -> io::Result<EntryBatch>;

@@ -117,7 +117,7 @@ fn bound(bytes: u64) -> usize {
 
 /// The memory that this process may use: that of the machine, or less if a control group or a
 /// process limit says so.
-fn process_bytes() -> u64 {
+pub fn process_bytes() -> u64 {
     let limits = [address_space::limit(), address_space::usable_bytes(), machine::memory_bytes()];
     limits.into_iter().flatten().min().unwrap_or(u64::MAX)
 }

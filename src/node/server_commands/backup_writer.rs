@@ -60,7 +60,7 @@ pub struct NativeFormat;
 
 impl BackupFormat for NativeFormat {
     fn measure(&mut self, snapshot: &Snapshot, meter: &mut Meter<'_>) -> io::Result<()> {
-        self.write(snapshot.clone(), meter)
+        snapshot.clone().measure(meter).map(drop)
     }
 
     fn write(&self, snapshot: Snapshot, out: &mut dyn Write) -> io::Result<()> {
@@ -101,7 +101,10 @@ pub fn start_for_groups(shared: &Shared, part: Box<BackupSnapshot>, hold: Snapsh
         // It cannot wait for memory: until the snapshot is detached, writes may have to wait too.
         let bytes = working_bytes(shared, part.snapshot.stats());
         let hold = BackupHold { snapshot: hold, maps: shared.store.working_memory().count(bytes) };
-        let snapshot = detach(shared, part.snapshot.resolved(&part.resolution));
+        let snapshot = match part.snapshot.resolved(&part.resolution) {
+            Ok(resolved) => detach(shared, resolved),
+            Err(error) => return ready(shared, Err(error)),
+        };
         encode(shared, snapshot, hold, NativeFormat, |stream| ready(shared, stream));
     });
     if let Err(error) = started {

@@ -27,6 +27,7 @@ use crate::service::{Answer, ForwardedRequest, Request, RoutedCommand};
 use crate::types::{
     Database, Failure, KeyState, Outcome, Rejected, RemoteReply, Unknown, Unserved, Value,
 };
+use crate::values::cold;
 use target::Target;
 
 /// The clients that may migrate keys at the same time. Each has a thread and a socket.
@@ -34,6 +35,9 @@ const MIGRATIONS_MAX: usize = 16;
 
 /// The most keys that are read, sent and deleted together.
 const BATCH_KEYS_MAX: usize = 256;
+
+/// A batch takes no further key once it has loaded this many bytes of cold values.
+const LOADED_BYTES_MAX: usize = 4 << 20;
 
 /// The number of commands that [`put_reads`] writes for a key.
 const READS_PER_KEY: usize = 4;
@@ -213,10 +217,15 @@ impl<'a> Transfer<'a> {
             if store.meets_overdue(&reads, core.time()) {
                 self.ask(Request::ReadAfterTick)?;
             }
-            let clock = core.time();
-            let commands = Command::decode_all(&reads).flatten();
-            let outcomes = commands.map(|command| store.applied_view(clock).read(&command));
-            let outcomes = outcomes.collect();
+            let (view, mut outcomes, mut loaded) = (store.applied_view(core.time()), Vec::new(), 0);
+            for command in Command::decode_all(&reads).flatten() {
+                let outcome = view.read(&command);
+                loaded += outcome.own_bytes();
+                outcomes.push(outcome);
+                if loaded > LOADED_BYTES_MAX && outcomes.len().is_multiple_of(READS_PER_KEY) {
+                    break;
+                }
+            }
             // If a second group has come meanwhile, a key whose slot has moved looks absent.
             if store.layout_revision() == 0 {
                 return Ok(outcomes);
@@ -267,7 +276,11 @@ impl<'a> Transfer<'a> {
         // Valkey refuses the later versions of Redis, and has its own for the expiries of fields.
         for family in [Family::Redis, Family::Valkey] {
             let keys = mem::take(&mut unsent);
-            let sent = keys.iter().try_for_each(|key| self.write_restore(key, family, &mut target));
+            let write = |key: &&Found<'a>| self.write_restore(key, family, &mut target);
+            // The target may have taken the earlier keys. They stay here too, as after any IOERR.
+            let sent = cold::catch(|| keys.iter().try_for_each(write));
+            let sent =
+                sent.map_err(|_| Reply::error("IOERR a value is damaged on this node's disk"))?;
             sent.and_then(|()| target.flush()).map_err(|_| target::io_error("writing"))?;
             for key in keys {
                 match target.receive().map_err(|_| target::io_error("reading"))? {

@@ -11,13 +11,14 @@
 //! replaces that group.
 
 use std::io::{Chain, Cursor, Read};
+use std::sync::Arc;
 
 use super::records::SlotsBuilder;
 use super::section::{SectionReader, SectionWriter, decode_whole};
 use super::{MAGIC, Snapshot, SnapshotError, Summary};
 use crate::codec::{ByteForm, byte_form};
 use crate::types::groups::{SLOTS, SlotSet};
-use crate::types::{GroupId, Index, Record};
+use crate::types::{GroupId, Index, Record, Spill};
 
 const FORMAT: u8 = 129;
 const FORMAT_WITHOUT_ORIGIN: u8 = 128;
@@ -65,6 +66,10 @@ impl Manifest {
     }
 }
 
+/// Reads the snapshot of the group that the manifest names.
+type ReadOne<'r> =
+    &'r mut dyn FnMut(Option<GroupId>, &mut dyn Read) -> Result<Snapshot, SnapshotError>;
+
 /// A backup that is being read. It is read once, from its beginning to its end.
 pub struct BackupFile<'a> {
     input: Chain<Cursor<Vec<u8>>, &'a mut dyn Read>,
@@ -72,6 +77,7 @@ pub struct BackupFile<'a> {
     origin: Option<GroupId>,
     /// The offset of the first snapshot.
     start: u64,
+    pub(super) spill: Option<Arc<dyn Spill>>,
 }
 
 impl<'a> BackupFile<'a> {
@@ -81,7 +87,7 @@ impl<'a> BackupFile<'a> {
         (&mut *input).take(MAGIC.len() as u64 + 1).read_to_end(&mut head)?;
         let Some(&[format @ (FORMAT | FORMAT_WITHOUT_ORIGIN)]) = head.strip_prefix(&MAGIC) else {
             let input = Cursor::new(head).chain(input);
-            return Ok(BackupFile { input, manifest: None, origin: None, start: 0 });
+            return Ok(BackupFile { input, manifest: None, origin: None, start: 0, spill: None });
         };
         let mut source = SectionReader::new(&mut *input, head.len() as u64);
         if source.section()? != MANIFEST {
@@ -96,7 +102,12 @@ impl<'a> BackupFile<'a> {
         }
         let start = source.end;
         let input = Cursor::default().chain(input);
-        Ok(BackupFile { input, manifest: Some(manifest), origin, start })
+        Ok(BackupFile { input, manifest: Some(manifest), origin, start, spill: None })
+    }
+
+    /// Lets `spill` take the values that have no room in memory.
+    pub fn spilling(self, spill: Arc<dyn Spill>) -> BackupFile<'a> {
+        BackupFile { spill: Some(spill), ..self }
     }
 
     /// The group that was asked for a backup of several groups, if the file names it.
@@ -107,6 +118,13 @@ impl<'a> BackupFile<'a> {
     /// The manifest; `None` if the file is one snapshot.
     pub fn manifest(&self) -> Option<&Manifest> {
         self.manifest.as_ref()
+    }
+
+    /// Verifies all snapshots.
+    pub fn verify(self) -> Result<Vec<Summary>, SnapshotError> {
+        let spill = self.spill.clone();
+        let snapshots = self.read_each(&mut |_, input| verify(input, spill.clone()))?;
+        Ok(snapshots.into_iter().map(Snapshot::summary).collect())
     }
 
     /// Verifies all snapshots, and shows each record to `see`, like [`Snapshot::visit`].
@@ -122,18 +140,21 @@ impl<'a> BackupFile<'a> {
         self,
         see: &mut dyn FnMut(&Record) -> bool,
     ) -> Result<Vec<Snapshot>, SnapshotError> {
-        self.read_each(|_, input| Snapshot::read_into(SlotsBuilder::that_shows(&mut *see), input))
+        let spill = self.spill.clone();
+        self.read_each(&mut |_, input| {
+            read(SlotsBuilder::that_shows(&mut *see), input, spill.clone())
+        })
     }
 
     /// Verifies all snapshots, and returns that of `group`, if there is one. Without a group it
     /// returns the only snapshot of a file that has no manifest.
     pub fn read_group(self, group: Option<GroupId>) -> Result<Option<Snapshot>, SnapshotError> {
-        let has_manifest = self.manifest.is_some();
-        let snapshots = self.read_each(|listed, input| {
+        let (has_manifest, spill) = (self.manifest.is_some(), self.spill.clone());
+        let snapshots = self.read_each(&mut |listed, input| {
             if listed.is_none() || listed == group {
-                return Snapshot::read(input);
+                return read(SlotsBuilder::default(), input, spill.clone());
             }
-            Snapshot::read_into(SlotsBuilder::that_shows(&mut |_| true), input)
+            verify(input, spill.clone())
         })?;
         Ok(snapshots.into_iter().find(|snapshot| match group {
             Some(group) => snapshot.layout().is_some_and(|layout| layout.own == group),
@@ -142,10 +163,7 @@ impl<'a> BackupFile<'a> {
     }
 
     /// Lets `read` read one snapshot after the other, and compares each with the manifest.
-    fn read_each(
-        mut self,
-        mut read: impl FnMut(Option<GroupId>, &mut dyn Read) -> Result<Snapshot, SnapshotError>,
-    ) -> Result<Vec<Snapshot>, SnapshotError> {
+    fn read_each(mut self, read: ReadOne<'_>) -> Result<Vec<Snapshot>, SnapshotError> {
         let Some(Manifest(entries)) = &self.manifest else {
             return Ok(vec![read(None, &mut self.input)?]);
         };
@@ -173,4 +191,21 @@ impl<'a> BackupFile<'a> {
         SectionReader::new(&mut self.input, start).finish()?;
         Ok(snapshots)
     }
+}
+
+fn read(
+    mut builder: SlotsBuilder<'_>,
+    input: &mut dyn Read,
+    spill: Option<Arc<dyn Spill>>,
+) -> Result<Snapshot, SnapshotError> {
+    builder.spill = spill;
+    Snapshot::read_into(builder, input)
+}
+
+/// Verifies a snapshot, and returns it without its records.
+fn verify(input: &mut dyn Read, spill: Option<Arc<dyn Spill>>) -> Result<Snapshot, SnapshotError> {
+    let mut see = |_: &Record| true;
+    let mut builder = SlotsBuilder::that_shows(&mut see);
+    builder.drops_pages = true;
+    read(builder, input, spill)
 }

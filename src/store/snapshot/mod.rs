@@ -65,6 +65,7 @@
 
 mod backup_file;
 mod outline;
+mod record_writer;
 mod records;
 mod reshard;
 mod section;
@@ -81,7 +82,7 @@ use super::Stats;
 use super::changed_keys::ChangedKeys;
 use super::completions::Completions;
 use super::deletions::Deletions;
-use super::groups::{GroupsSnapshot, Locks, OpenTransaction};
+use super::groups::{GroupsSnapshot, Locks, OpenTransaction, SpillRule};
 use super::ledger::Parts;
 use super::metadata::{MetadataSnapshot, kinds};
 use super::requests::AppliedRequests;
@@ -91,8 +92,10 @@ use super::totals::Totals;
 use crate::codec::{ByteForm, Malformed, Reader, StreamReader};
 use crate::types::groups::{Layout, SlotSet};
 use crate::types::{Founding, Index, Level, Members, Record, SnapshotMeta, Source, UnixTime};
+use crate::values::cold;
 
 pub use backup_file::{BackupFile, Manifest, ManifestEntry};
+use record_writer::RecordWriter;
 use records::SlotsBuilder;
 use section::{SectionReader, SectionWriter, decode_whole};
 pub use split::{SlotRecords, SnapshotBuilder};
@@ -294,7 +297,7 @@ impl Snapshot {
     /// store, and no map: the writer would have to copy each shared map for its next snapshot.
     pub fn detached(mut self) -> Snapshot {
         for map in self.slots.values_mut().flatten() {
-            *map = map.iter().cloned().collect();
+            *map = map.iter().map(Record::for_long_hold).collect();
         }
         // No WATCH or proposal outlives a restore, and older programs cannot read these sections.
         let (deletions, completions, freed) = Default::default();
@@ -307,21 +310,32 @@ impl Snapshot {
     }
 
     /// Writes the byte form in large pieces, and returns its length in bytes. Does not flush.
+    ///
+    /// # Errors
+    /// Those of `out`, and `InvalidData` if a cold value is damaged.
     pub fn write(self, out: &mut dyn Write) -> io::Result<u64> {
-        let mut sink = SectionWriter { out, offset: 0 };
+        cold::catch(|| self.write_sections(out, false))?
+    }
+
+    /// Writes as many bytes as [`Snapshot::write`], but zeros instead of the cold values of keys.
+    pub fn measure(self, out: &mut dyn Write) -> io::Result<u64> {
+        cold::catch(|| self.write_sections(out, true))?
+    }
+
+    fn write_sections(self, out: &mut dyn Write, only_measures: bool) -> io::Result<u64> {
+        let (mut sink, level) = (SectionWriter { out, offset: 0 }, self.level());
         self.write_before_records(&mut sink)?;
         let Snapshot { slots, totals, unread, .. } = self;
-        let mut content = Vec::with_capacity(SECTION_LEN);
+        let mut writer = RecordWriter::new(&mut sink, only_measures);
         // Each slot's map is released as soon as it is written: from then on the store changes it
         // in place again.
         for slot in slots.into_values().flatten().filter(|slot| !slot.is_empty()) {
             for record in records::by_key(&slot) {
-                records::put(record, &mut content, &mut sink)?;
+                writer.push(record)?;
             }
         }
-        if !content.is_empty() {
-            sink.section(RECORDS, &mut content)?;
-        }
+        writer.finish()?;
+        let mut content = Vec::new();
         // Also without a floor: an older program must not take the records for those of database 0.
         if self.parts.are_needed() {
             self.parts.encode(&mut content);
@@ -330,7 +344,7 @@ impl Snapshot {
         if let Some(groups) = self.groups {
             groups.encode(&mut content);
             sink.section(GROUPS, &mut content)?;
-            groups.write_pieces(|piece| sink.streamed_section(COPY, |put| put(piece)))?;
+            groups.write_pieces(level, |piece| sink.streamed_section(COPY, |put| put(piece)))?;
             if !groups.locks.is_unused() {
                 groups.locks.put(&mut content);
                 sink.section(LOCKS, &mut content)?;
@@ -433,13 +447,14 @@ impl Snapshot {
         let pushed = StreamReader::over(records, |input| builder.push_all(input))?;
         builder.spill_error.take().map_or(Ok(()), Err)?;
         source.sound(pushed)?;
+        let rule = builder.spill.clone().map(SpillRule::new);
         let (slots, mut totals, mut parts) = builder.finish();
         if section == DATABASES {
             source.sound(decode_whole(&source.content, |reader| parts.decode(reader)))?;
             totals.add_digest(parts.floors_digest());
             section = source.section()?;
         }
-        let groups = (section == GROUPS).then(|| read_groups(&mut source, &mut section));
+        let groups = (section == GROUPS).then(|| read_groups(&mut source, &mut section, rule));
         let groups = groups.transpose()?;
         let followed = source.optional(&mut section, SOURCE, Source::take)?;
         let deletions = source.optional(&mut section, DELETIONS, Deletions::decode)?;
@@ -531,16 +546,19 @@ impl fmt::Debug for Snapshot {
 fn read_groups(
     source: &mut SectionReader<'_>,
     section: &mut u8,
+    rule: Option<SpillRule>,
 ) -> Result<GroupsSnapshot, SnapshotError> {
     let mut groups = source.sound(decode_whole(&source.content, GroupsSnapshot::decode))?;
     *section = source.section()?;
     while *section == COPY {
-        source.sound(groups.take_piece(&source.content))?;
+        let taken = cold::catch(|| groups.take_piece(&source.content, rule.as_ref()));
+        source.sound(taken.map_err(io::Error::from)?)?;
         *section = source.section()?;
     }
     groups.locks = source.optional(section, LOCKS, Locks::take)?.unwrap_or_default();
     while *section == STAGED {
-        source.sound(groups.take_staged(&source.content))?;
+        let taken = cold::catch(|| groups.take_staged(&source.content, rule.as_ref()));
+        source.sound(taken.map_err(io::Error::from)?)?;
         *section = source.section()?;
     }
     Ok(groups)

@@ -6,9 +6,7 @@ use std::sync::Arc;
 
 use bytes::BufMut;
 
-use super::section::SectionWriter;
-use super::{RECORDS, SECTION_LEN};
-use crate::codec::{Malformed, Reader, StreamReader, pieces, put_bytes};
+use crate::codec::{Malformed, Reader, StreamReader};
 use crate::store::Stats;
 use crate::store::apply::empty_maps;
 use crate::store::ledger;
@@ -16,7 +14,8 @@ use crate::store::map::Map;
 use crate::store::slot::{Maps, SLOTS, database_of, slot_of};
 use crate::store::totals::Totals;
 use crate::types::{Database, Record, Spill, UnixTime, Version};
-use crate::values::{Collection, Object, ObjectType};
+use crate::values::cold::{Address, BlockReader, BlockRef, Unreadable, ValueFile};
+use crate::values::{Collection, Kind, Object, ObjectType};
 
 /// A slot's records in ascending order of their keys. Comparing two keys means waiting for the
 /// memory of both. Each key is therefore read once, for its eight bytes behind the prefix that all
@@ -41,53 +40,8 @@ pub(super) fn by_key(slot: &Map) -> impl Iterator<Item = &Record> {
     records.into_iter().map(|(_, record)| record)
 }
 
-/// The length of all parts of a long object but the last.
-const PART_LEN: usize = SECTION_LEN / 2;
-
 /// Stands in the kind of a record that goes on in the next one.
 pub(super) const MORE: u8 = 1 << 7;
-
-/// Appends a record to the content of a section, and writes the section when it is full.
-pub(super) fn put(
-    record: &Record,
-    content: &mut Vec<u8>,
-    sink: &mut SectionWriter<'_>,
-) -> io::Result<()> {
-    let len = record.encoded_len();
-    if !content.is_empty() && content.len() + len > SECTION_LEN {
-        sink.section(RECORDS, content)?;
-    }
-    if len <= SECTION_LEN {
-        put_head(record, 0, content);
-        record.encode_value(content);
-        return Ok(());
-    }
-    let Some(object) = record.object() else {
-        // The format gives a long string one section of its own.
-        let mut head = Vec::new();
-        put_head(record, 0, &mut head);
-        return sink.streamed_section(RECORDS, |put| {
-            put(&head);
-            record.stream_value(put);
-        });
-    };
-    let put_part = |part: &[u8]| {
-        put_head(record, MORE, content);
-        put_bytes(content, part);
-        sink.section(RECORDS, content)
-    };
-    let last = pieces::in_parts(|put| object.encode(put), PART_LEN, put_part)?;
-    put_head(record, 0, content);
-    put_bytes(content, &last);
-    record.deadline().into_iter().for_each(|deadline| content.put_u64_le(deadline.0));
-    Ok(())
-}
-
-fn put_head(record: &Record, more: u8, out: &mut Vec<u8>) {
-    put_bytes(out, record.key());
-    out.put_u8(record.code() | more);
-    out.put_u64_le(record.version().0);
-}
 
 /// Builds an object that comes in several parts.
 type ReadLong<'a> =
@@ -194,6 +148,28 @@ impl ledger::Parts {
     }
 }
 
+/// Stands for the file of pages that were only verified.
+struct DroppedPages;
+
+impl DroppedPages {
+    fn block() -> BlockRef {
+        let address = Address { offset: 0, len: 0, plain_len: 0, checksum: 0 };
+        BlockRef { file: ValueFile::new(0, Box::new(DroppedPages)), address }
+    }
+}
+
+impl BlockReader for DroppedPages {
+    fn read(&self, _: Address) -> Result<Vec<u8>, String> {
+        Err("a verification keeps no page".into())
+    }
+
+    fn count_loaded(&self, _: i64) {}
+
+    fn report(&self, _: &Unreadable) {}
+
+    fn count_blocking_read(&self) {}
+}
+
 /// Builds one slot's map after the other from sorted records.
 #[derive(Default)]
 pub(super) struct SlotsBuilder<'a> {
@@ -206,6 +182,8 @@ pub(super) struct SlotsBuilder<'a> {
     databases: ledger::Parts,
     /// Sees each record. Then none is kept but the latest one, and no map is built.
     see: Option<&'a mut dyn FnMut(&Record) -> bool>,
+    /// True if nobody reads the elements of collections.
+    pub drops_pages: bool,
     /// Gets the values that are read.
     pub spill: Option<Arc<dyn Spill>>,
     /// Its error, which has ended the reading.
@@ -225,7 +203,8 @@ impl<'a> SlotsBuilder<'a> {
         let mut key = Vec::new();
         while !input.has_ended() {
             let mut record = read(input, &mut key, &mut |of, value| self.read_long(of, value))?;
-            if let Some(spill) = self.spill.as_ref().filter(|_| !record.is_cold()) {
+            let takes_memory = self.see.is_none() && !record.is_cold();
+            if let Some(spill) = self.spill.as_ref().filter(|_| takes_memory) {
                 let spilled = spill.spill(&record);
                 record = spilled.map_err(|error| self.fail(error))?;
             }
@@ -241,7 +220,10 @@ impl<'a> SlotsBuilder<'a> {
         value: &mut StreamReader<'_>,
     ) -> Result<Object, Malformed> {
         let (Some(kind), Some(spill)) = (of.kind(), &self.spill) else { return of.read(value) };
-        let read = Collection::read_cold(kind, value, &mut |page| spill.put_block(page));
+        // The reader of a sorted set needs its pages again, to find a repeated member.
+        let dropped = (self.drops_pages && kind != Kind::SortedSet).then(DroppedPages::block);
+        let mut put = |page: &[u8]| dropped.clone().map_or_else(|| spill.put_block(page), Ok);
+        let read = Collection::read_cold(kind, value, &mut put);
         read.map_err(|error| self.fail(error))?.map(Object::Collection)
     }
 

@@ -28,13 +28,16 @@ impl BackupFile<'_> {
     ) -> Result<Option<Snapshot>, SnapshotError> {
         let (owners, has_manifest) = (owners(self.manifest(), groups), self.manifest().is_some());
         let (mut slots, mut totals, mut parts) = (Maps::new(), Totals::default(), Parts::default());
+        let spill = self.spill.clone();
         let former = self.without_records(&mut |record: &Record| {
             if record.has_value() && owners.get(slot_number(record.key())).group == own {
                 totals.add(record);
                 parts.change(record.key(), |part| part.add(record));
                 let place = slot_of(record.key());
                 let maps = slots.entry(database_of(place)).or_insert_with(empty_maps);
-                maps[place % usize::from(SLOTS)].put(record.clone());
+                // A value that cannot be spilled stays in memory.
+                let spilled = spill.as_ref().and_then(|spill| spill.spill(record).ok());
+                maps[place % usize::from(SLOTS)].put(spilled.unwrap_or_else(|| record.clone()));
             }
             true
         })?;

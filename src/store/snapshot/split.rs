@@ -98,9 +98,16 @@ impl<'a> SnapshotBuilder<'a> {
         self
     }
 
-    /// The target of [`SnapshotBuilder::spilling`].
+    /// Drops the pages of collections instead of spilling them, where it can. The records that it
+    /// shows are then good only for their metadata.
+    pub fn dropping_pages(mut self) -> SnapshotBuilder<'a> {
+        self.0.drops_pages = true;
+        self
+    }
+
+    /// The target of [`SnapshotBuilder::spilling`], unless the builder only verifies.
     pub fn spill(&self) -> Option<Arc<dyn Spill>> {
-        self.0.spill.clone()
+        self.0.spill.clone().filter(|_| !self.0.drops_pages)
     }
 
     /// Adds records that the byte form counts but lacks. They are in the order of slots and keys.
