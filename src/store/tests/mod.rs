@@ -5,6 +5,7 @@
 mod catalog;
 mod changes;
 mod cold_reads;
+mod cold_users;
 mod collections;
 mod completions;
 mod computed;
@@ -28,7 +29,7 @@ mod repeats;
 mod snapshot;
 mod staged;
 mod stress;
-mod stubs;
+pub(super) mod stubs;
 mod threads;
 
 use bytes::Bytes;

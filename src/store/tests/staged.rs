@@ -106,7 +106,7 @@ fn a_prepared_value_in_a_backup_is_published_or_dropped_as_its_decider_says() {
     for (is_committed, expected) in [(true, value(&content())), (false, Outcome::Nil)] {
         // A backup of all groups knows the decision, and `restore --alone` aborts.
         let committed = if is_committed { vec![id(1)] } else { Vec::new() };
-        let resolved = restored(backup().resolved(&Resolution { giver: None, committed }));
+        let resolved = restored(backup().resolved(&Resolution { giver: None, committed }).unwrap());
         // A single group asks the decider after its restore.
         let mut single = restored(backup().refounded(group(3).founding, 1_000));
         let finish = step_of(id(1), Action::Finish { is_committed });

@@ -11,14 +11,20 @@ use crate::commands::{DeleteExpired, Exec, Size};
 use crate::rng::Rng;
 use crate::store::{ApplyError, Blocked, LookAhead, Residency};
 use crate::testing::requests::{self, raise_level};
-use crate::types::{Failure, Level, Record};
+use crate::types::{Failure, Level, Record, Spill};
 use crate::values::cold::{Address, BlockReader, BlockRef, Unreadable, ValueFile};
 
 /// The state of all blocks of a test.
 #[derive(Default)]
-pub(super) struct Device {
-    reads: AtomicU64,
+pub struct Device {
+    pub reads: AtomicU64,
     pub is_broken: AtomicBool,
+}
+
+impl Spill for Arc<Device> {
+    fn put_block(&self, content: &[u8]) -> std::io::Result<BlockRef> {
+        Ok(block(content, self))
+    }
 }
 
 struct OneBlock(Vec<u8>, Arc<Device>);

@@ -1,6 +1,7 @@
 //! Nodes with more data than memory. [`helpers`] starts them, and makes their values cold.
 
 mod collections;
+mod features;
 pub mod helpers;
 mod known_failures;
 mod limits;

@@ -14,7 +14,7 @@ use crate::common::{SOON, eventually, shared};
 use crate::key_files::{await_level, back_up};
 
 /// Stops the nodes once their logs rely on snapshots of all that was written.
-fn stop_with_snapshots(nodes: &mut [Node]) {
+pub fn stop_with_snapshots(nodes: &mut [Node]) {
     for node in nodes.iter() {
         insist(&mut node.resp(), "GET any");
         back_up(node);
@@ -23,7 +23,7 @@ fn stop_with_snapshots(nodes: &mut [Node]) {
 }
 
 /// Flips a bit in each copy of these values that a stopped node has in files with this extension.
-fn damage(node: &Node, extension: &str, numbers: Range<usize>) {
+pub fn damage(node: &Node, extension: &str, numbers: Range<usize>) {
     let mut found = vec![false; numbers.len()];
     for path in files(node, extension) {
         let mut bytes = fs::read(&path).unwrap();

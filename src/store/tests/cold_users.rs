@@ -1,0 +1,86 @@
+//! Optimistic transactions, indexes and images on cold values.
+
+use std::io;
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::stubs::Node;
+use crate::commands::Command;
+use crate::store::{Abort, OptimisticTransaction, PrefetchedValues, Snapshot};
+use crate::testing::requests::encoded;
+use crate::types::{Outcome, UnixTime};
+
+fn begin(node: &Node) -> OptimisticTransaction {
+    let mut transaction = OptimisticTransaction::new(node.writer.store(), UnixTime(1), false);
+    transaction.build_on(Vec::new());
+    transaction
+}
+
+fn call(transaction: &mut OptimisticTransaction, request: &str) -> Result<Outcome, Abort> {
+    let bytes = encoded(request);
+    let command = Command::decode_all(&bytes).next().unwrap().unwrap();
+    transaction.run(command)
+}
+
+#[test]
+fn a_transaction_reads_a_value_once_and_only_if_a_command_needs_it() {
+    let node = Node::cold("SET a 1;SET b 2;SET c 3;HSET hash f 1");
+    let (mut transaction, store) = (begin(&node), node.writer.store());
+    let mut prefetched = PrefetchedValues::default();
+    prefetched.add(&store, b"c");
+    let _prefetched = prefetched.load(&store);
+    assert_eq!(node.take_reads(), 1);
+    let requests = ["EXISTS a hash", "SET a 4", "DEL b", "GET c", "HGET hash f", "HSET hash g 2"];
+    let reads = requests.map(|it| call(&mut transaction, it).map(|_| node.take_reads()));
+    assert_eq!(reads, [0, 0, 0, 0, 1, 0].map(Ok));
+}
+
+#[test]
+fn after_a_failed_load_the_earlier_writes_are_logged_but_never_inherited() {
+    let node = Node::cold("SET weight_a 1");
+    let mut transaction = begin(&node);
+    call(&mut transaction, "RPUSH list a").unwrap();
+    let savepoint = transaction.savepoint();
+    node.device.is_broken.store(true, Relaxed);
+    assert_eq!(call(&mut transaction, "SORT list BY weight_* STORE list"), Err(Abort::Unreadable));
+    let set = transaction.finish_at(savepoint);
+    assert!(!set.effects.is_empty() && set.is_barrier);
+    assert!(set.staged.is_empty() && set.results.is_none());
+}
+
+#[test]
+fn indexes_wait_for_a_damaged_document_and_then_share_it_with_the_store() {
+    let mut node = Node::cold("HSET doc:1 n 1;HSET doc:2 n 2;SET doc:3 text;HSET other n 1");
+    let store = node.writer.store();
+    node.writer.derive_indexes();
+    for name in ["one", "two"] {
+        node.run(&format!("FT.CREATE {name} PREFIX 1 doc: FILTER @n<2 SCHEMA n NUMERIC"));
+    }
+    for (is_broken, failures) in [(true, 2), (false, 0)] {
+        node.device.is_broken.store(is_broken, Relaxed);
+        (0..99).for_each(|_| _ = store.work_on_indexes());
+        assert_eq!(store.indexes().failures().len(), failures);
+    }
+    node.writer.promote_documents();
+    assert_eq!((node.writer.demote(b"doc:1"), store.residency().cold_keys), (0, 3));
+    let stored = store.stored(b"doc:1").unwrap();
+    assert_eq!(store.indexes().document_bytes(), stored.value_weight() as u64);
+    for index in store.indexes().all() {
+        let held = Vec::from_iter(index.unfinished().index.records().map(|it| it.address()));
+        assert_eq!(held, [stored.plain().address()]);
+    }
+}
+
+#[test]
+fn an_image_is_measured_without_a_read_and_a_failure_names_its_key() {
+    let node = Node::cold("SET a 1 PX 99;SETRANGE long 300000 x;BF.RESERVE filter 0.001 300000");
+    let len = node.writer.snapshot().measure(&mut io::sink()).unwrap();
+    assert_eq!(node.take_reads(), 0);
+    let mut image = Vec::new();
+    assert_eq!(node.writer.snapshot().write(&mut image).unwrap(), len);
+    assert_eq!(Snapshot::read(&mut &image[..]).unwrap().stats().keys, 3);
+
+    let node = Node::cold("SET name 1");
+    node.device.is_broken.store(true, Relaxed);
+    let error = node.writer.snapshot().write(&mut io::sink()).unwrap_err();
+    assert!(error.to_string().starts_with("the value of 'name' in database 0"), "{error}");
+}

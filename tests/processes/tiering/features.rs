@@ -1,0 +1,212 @@
+//! Scripts, groups, search and the tools give the same results on cold values as on resident ones.
+
+use std::fs;
+
+use super::helpers::{
+    assert_no_blocking_reads, await_cold, cold_cluster, fill, force_cold, noise, send_all, value,
+};
+use super::repair::{damage, stop_with_snapshots};
+use crate::common::client::{Reply, ask};
+use crate::common::cluster::{Cluster, Node};
+use crate::common::groups::{Groups, LOWER, UPPER};
+use crate::common::tool::{command, limited, result_of, run};
+use crate::common::{SOON, busy, eventually, shared};
+use crate::groups::assert_error;
+use crate::key_files::await_level;
+
+/// The keys of [`load`]. The tag `b` lies in the lower half of the slots, and `a` in the upper one.
+const KEYS: [&str; 7] =
+    ["{b}text", "{b}short", "{b}list", "{b}hash", "{b}set", "{b}zset", "{b}log"];
+
+/// Writes whole values, and collections with pages. The list and the stream exceed one window.
+fn load(node: &Node) {
+    let mut lines = vec![format!("SET {{b}}text {}", value(0)), "HSET {b}short f 1".into()];
+    for number in 1..=400 {
+        let (short, long) = (noise(number, 100), noise(number, 3_000));
+        lines.push(format!("RPUSH {{b}}list {long}"));
+        lines.push(format!("XADD {{b}}log {number}-0 f {long}"));
+        lines.push(format!("HSET {{b}}hash {number} {short}"));
+        lines.push(format!("SADD {{b}}set {short}"));
+        lines.push(format!("ZADD {{b}}zset {number} {short}"));
+    }
+    send_all(node, lines);
+}
+
+/// A node without tiering that has the values of [`load`].
+fn resident_twin() -> Cluster {
+    let twin = Cluster::start(1, &[]);
+    await_level(&twin.nodes[0], 9);
+    load(&twin.nodes[0]);
+    twin
+}
+
+#[track_caller]
+fn assert_same(node: &Node, twin: &Node, line: &str) {
+    let [reply, wanted] = [node, twin].map(|it| ask(&mut it.resp(), line));
+    assert!(reply == wanted && reply.error().is_none(), "{line}: {:.200}", format!("{reply:?}"));
+}
+
+#[track_caller]
+fn assert_same_dumps(node: &Node, twin: &Node) {
+    for key in KEYS {
+        assert_same(node, twin, &format!("DUMP {key}"));
+    }
+}
+
+/// Runs a tool, and returns its output.
+#[track_caller]
+fn succeed(line: &str) -> String {
+    let (code, output, errors) = run(line);
+    assert_eq!(code, Some(0), "{line}: {errors}");
+    output
+}
+
+#[test]
+fn commands_and_scripts_reach_cold_values_through_groups_across_them_and_after_a_move() {
+    let _shared = shared();
+    let (mut groups, twin) =
+        (Groups::new([1, 1], &["--request-timeout", "60000"]), resident_twin());
+    force_cold(&mut groups.first.nodes[0]);
+    force_cold(&mut groups.second.nodes[0]);
+    groups.start_all();
+    groups.wait_until_ready();
+    groups.nodes().for_each(|node| await_level(node, 9));
+    groups.move_slots(UPPER, 2);
+    load(groups.node(1));
+    await_cold(groups.node(1), KEYS.len());
+    for line in [
+        "MGET {b}text {b}short {a}none",
+        "LRANGE {b}list 0 -1",
+        "KEYRANGE [{b} + WITHVALUES",
+        "APPEND {b}text x",
+        "EVAL return{redis.call('GET',KEYS[1]),redis.call('LRANGE','{b}list',200,202)} 1 {b}text",
+        "EVAL return{redis.call('TYPE',KEYS[1]),#redis.call('DUMP',KEYS[1])} 1 {b}set",
+        "EVAL return(redis.call('SET',KEYS[2],redis.call('HGET',KEYS[1],7))) 2 {b}hash {a}field",
+        "ZINTERSTORE {a}both 2 {b}zset {b}set",
+        "COPY {b}log {a}log REPLACE",
+        "DUMP {a}log",
+    ] {
+        groups.nodes().for_each(|node| assert_same(node, &twin.nodes[0], line));
+    }
+    groups.move_slots(LOWER, 2);
+    await_cold(groups.node(2), KEYS.len());
+    assert_same_dumps(groups.node(1), &twin.nodes[0]);
+    groups.nodes().for_each(assert_no_blocking_reads);
+}
+
+#[test]
+fn backup_export_recover_restore_and_migrate_keep_cold_values() {
+    let _shared = shared();
+    let (mut cluster, twin, dir) =
+        (cold_cluster(1, &[]), resident_twin(), tempfile::tempdir().unwrap());
+    let (backup, twin) = (dir.path().join("backup"), &twin.nodes[0]);
+    load(&cluster.nodes[0]);
+    await_cold(&cluster.nodes[0], KEYS.len());
+    succeed(&format!("backup --node {} {}", cluster.nodes[0].port, backup.display()));
+    stop_with_snapshots(&mut cluster.nodes);
+
+    let node = &mut cluster.nodes[0];
+    let export = |source: String| succeed(&format!("export {source} --match {{b}}* -"));
+    let wanted = export(format!("--node {}", twin.port));
+    assert!(export(format!("--archive {}", node.dir.display())) == wanted);
+    succeed(&format!("recover --yes {} --dir {}", node.port, node.dir.display()));
+    assert!(export(format!("--archive {}", node.dir.display())) == wanted);
+
+    fs::remove_dir_all(&node.dir).unwrap();
+    succeed(&format!("restore {} {} --dir {}", backup.display(), node.port, node.dir.display()));
+    node.start();
+    node.wait_until_ready();
+    await_level(node, 9);
+    await_cold(node, KEYS.len());
+    assert_same_dumps(node, twin);
+    send_all(twin, ["FLUSHALL".into()]);
+    let migrate = format!("MIGRATE 127.0.0.1 {}  0 60000 COPY KEYS {}", twin.port, KEYS.join(" "));
+    send_all(node, [migrate]);
+    assert_same_dumps(node, twin);
+    assert_no_blocking_reads(node);
+}
+
+#[test]
+fn an_index_loads_cold_documents_and_keeps_only_those_resident() {
+    let _shared = shared();
+    let mut cluster = cold_cluster(1, &[]);
+    send_all(&cluster.nodes[0], (0..50).map(|it| format!("HSET doc:{it} n {it} v {}", value(it))));
+    fill(&cluster.nodes[0], 0..10);
+    await_cold(&cluster.nodes[0], 60);
+    send_all(&cluster.nodes[0], ["FT.CREATE docs PREFIX 1 doc: SCHEMA n NUMERIC".into()]);
+    let check = |node: &Node| {
+        let found = eventually("the index is built", SOON, || {
+            let reply = node.resp().call(&["FT.SEARCH", "docs", "@n:[7 7]", "RETURN", "1", "v"]);
+            reply.ok().filter(|reply| reply.error().is_none())
+        });
+        assert_eq!(found.items()[2].items()[1].text(), value(7));
+        // The helpers have written up to two strings of their own.
+        let are_promoted = || (10..=12).contains(&node.info_number("cold_keys")).then_some(());
+        eventually("only the strings are cold", SOON, are_promoted);
+        assert_no_blocking_reads(node);
+    };
+    check(&cluster.nodes[0]);
+    stop_with_snapshots(&mut cluster.nodes);
+    cluster.start_all();
+    cluster.wait_until_ready();
+    check(&cluster.nodes[0]);
+}
+
+#[test]
+fn a_damaged_value_fails_a_whole_script_and_a_backup_names_it() {
+    let _shared = shared();
+    let (mut cluster, dir) = (cold_cluster(1, &[]), tempfile::tempdir().unwrap());
+    fill(&cluster.nodes[0], 0..3);
+    await_cold(&cluster.nodes[0], 3);
+    stop_with_snapshots(&mut cluster.nodes);
+    damage(&cluster.nodes[0], "values", 1..2);
+    cluster.start_all();
+    cluster.wait_until_ready();
+    let (node, backup) = (&cluster.nodes[0], dir.path().join("backup"));
+    let script = "EVAL redis.call('SET','done',1)redis.pcall('GET',KEYS[1]) 1 key:1";
+    assert_error(&ask(&mut node.resp(), script), &["IOERR"]);
+    assert_eq!(node.resp().get("done"), None);
+
+    let back_up = format!("backup --node {} {}", node.port, backup.display());
+    let (code, _, errors) = run(&back_up);
+    assert!(code != Some(0) && errors.contains("'key:1'") && !backup.exists(), "{errors}");
+    let deleted = ask(&mut node.resp(), "EVAL return(redis.call('DEL',KEYS[1])) 1 key:1");
+    assert_eq!(deleted, Reply::Integer(1));
+    succeed(&back_up);
+}
+
+#[test]
+#[ignore = "it moves 300 MB several times: .ci/nightly"]
+fn a_slot_moves_and_the_tools_work_with_more_data_than_memory() {
+    let _busy = busy();
+    let flags = ["--maxmemory", "64mb", "--maxdisk", "2gb", "--request-timeout", "60000"];
+    let (mut groups, dir) = (Groups::capped(250, &flags), tempfile::tempdir().unwrap());
+    groups.nodes().for_each(|node| await_level(node, 9));
+    let long = noise(0, 10_000);
+    for batch in 0..100 {
+        let strings = (0..100).map(|it| format!("SET {{b}}{batch}:{it} {long}"));
+        send_all(groups.node(1), strings.chain(vec![format!("RPUSH {{b}}list {long}"); 200]));
+    }
+    groups.order(LOWER, 2, &[]);
+    eventually("the slots have arrived", 20 * SOON, || groups.row(2).owns(&LOWER).then_some(()));
+    groups.wait_until_owned(LOWER, 2);
+    let (dir, node) = (dir.path().display(), &mut groups.second.nodes[0]);
+    let (port, data) = (node.port, node.dir.display().to_string());
+    let succeed_in_little_memory = |line: String| {
+        let (code, _, errors) = result_of(limited(&command(&line), "-d", 150).output().unwrap());
+        assert_eq!(code, Some(0), "{line}: {errors}");
+    };
+    succeed_in_little_memory(format!("backup --node {port} {dir}/backup"));
+    node.stop();
+    for line in [
+        format!("restore {dir}/backup --groups 1 {port} --dir {dir}/restored"),
+        format!("check {dir}/restored"),
+        format!("export --archive {dir}/restored --match {{b}}* --form rdb {dir}/one.rdb"),
+        format!("recover --yes --alone {port} --dir {data}"),
+        format!("export --archive {data} --match {{b}}* --form rdb {dir}/two.rdb"),
+    ] {
+        succeed_in_little_memory(line);
+    }
+    let [one, two] = ["one", "two"].map(|name| fs::read(format!("{dir}/{name}.rdb")).unwrap());
+    assert!(one.len() > 300_000_000 && one == two);
+}
