@@ -48,7 +48,7 @@ pub(super) fn block(content: &[u8], device: &Arc<Device>) -> BlockRef {
     BlockRef { file, address: Address { offset: 0, len, plain_len: len, checksum: 0 } }
 }
 
-struct Node {
+pub(super) struct Node {
     pub writer: Writer,
     pub device: Arc<Device>,
     time: u64,
