@@ -311,7 +311,7 @@ mod tests {
     #[test]
     fn a_reused_connection_has_the_rights_and_the_database_of_its_new_client() {
         let info = Arc::new(ServerInfo::new(NodeId(1), "1"));
-        let state = (Level::NEWEST, UnixTime(1), false);
+        let state = (Level::NEWEST, UnixTime(1), None);
         let mut first = Caller::of_identity(("default".into(), (1, 0)), info, state).unwrap();
         for (user, is_limited) in [(first.user.clone(), false), (Account::default(), true)] {
             let second = Caller { id: 2, user, ..first.clone() };
@@ -325,7 +325,7 @@ mod tests {
     #[test]
     fn a_node_acts_for_the_client_of_another_one_only_once_it_has_the_latest_users() {
         let info = Arc::new(ServerInfo::new(NodeId(1), "1"));
-        let state = (Level::NEWEST, UnixTime(1), false);
+        let state = (Level::NEWEST, UnixTime(1), None);
         let caller = || Caller::of_identity(("default".into(), (1, 0)), Arc::clone(&info), state);
         info.access.users.wait_for(5);
         assert!(caller().is_none());
