@@ -38,6 +38,8 @@ pub(super) struct Manifest {
     pub data_bytes: u64,
     /// The place of the records in the rest of the file.
     pub records_offset: u64,
+    /// The memory that all data would take, if it was written with tiering. Otherwise 0.
+    pub tiered_bytes: u64,
 }
 
 /// A key file that still has live extents.
@@ -60,7 +62,7 @@ pub(super) struct Extent {
 }
 
 byte_form!(struct Manifest {
-    key_files, value_files, next_slot, credit, data_bytes, records_offset
+    key_files, value_files, next_slot, credit, data_bytes, records_offset, tiered_bytes
 });
 byte_form!(struct KeyFile { file, extents });
 byte_form!(struct Extent { offset, len, first_slot, end_slot });

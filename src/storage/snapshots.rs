@@ -160,8 +160,10 @@ impl<D: Disk + 'static> Snapshots<D> {
                 file_bytes: self.limits.file_bytes,
                 free_bytes: self.disk.free_bytes().unwrap_or(u64::MAX),
             };
-            let records =
+            let tiered_bytes = tiering.map_or(0, |_| context.data_bytes);
+            let mut records =
                 write_records(&mut snapshot, previous, &output, self.limits, context, tiering)?;
+            records.manifest.tiered_bytes = tiered_bytes;
             root.write_all(&written.insert(records).manifest.encode())?;
         }
         let rest = cold::catch(|| snapshot.write(&mut root));

@@ -4,10 +4,11 @@ use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::files::Tiering;
+use super::files::{FileStream, Tiering};
+use super::manifest::Manifest;
 use super::snapshots::Snapshots;
 use super::value_files::ReadCounters;
-use crate::types::{Record, Spill};
+use crate::types::{Record, SnapshotMeta, Spill};
 use crate::values::StoredPages;
 use crate::values::cold::Unreadable;
 use crate::wal::Disk;
@@ -30,6 +31,13 @@ impl<D: Disk + 'static> Snapshots<D> {
     /// The settings of tiering, if it is on.
     pub fn tiering(&self) -> Option<Tiering> {
         *self.directory.tiering.lock()
+    }
+
+    /// The memory that a start without tiering needs for a snapshot that was written with it.
+    /// `None` for any other snapshot, also for a damaged one.
+    pub fn tiered_bytes(&self, meta: SnapshotMeta) -> Option<u64> {
+        let mut root = FileStream::root(Arc::clone(&self.directory.source), meta);
+        Some(Manifest::read(&mut root).ok()??.tiered_bytes).filter(|bytes| *bytes > 0)
     }
 
     /// Lets this many value files stay open between reads.

@@ -16,7 +16,9 @@ use crate::node::threading::stop::Fatal;
 use crate::replica::{HardState, Recovered, Settings, WalRecord};
 use crate::storage::{LoadError, Pieces, Salvaged};
 use crate::store::{SnapshotError, Writer};
-use crate::types::{Entry, Index, Level, Members, Metadata, NodeId, Payload, Record, SnapshotMeta};
+use crate::types::{
+    Entry, Index, Level, Members, MemoryLimit, Metadata, NodeId, Payload, Record, SnapshotMeta,
+};
 use crate::wal::{
     Crashes, DataDir, DataDirError, FileDisk, Identity, StartTrace, WalError, WalOptions,
 };
@@ -288,6 +290,21 @@ fn restore(
 ) -> Result<Option<Salvaged>, Fatal> {
     if meta.index == 0 {
         return Ok(None);
+    }
+    // The node would run out of memory, or its low limit would make the leader evict most keys.
+    let max = writer.store().memory_max();
+    let hard_limit = max.saturating_add(MemoryLimit::reserve(max, MemoryLimit::RESERVE_MIN));
+    if max > 0
+        && snapshots.tiering().is_none()
+        && let Some(bytes) = snapshots.tiered_bytes(meta).filter(|bytes| *bytes > hard_limit)
+    {
+        return Err(Fatal::Config(format!(
+            "{} has {} MB of data from a run with --maxdisk, and --maxmemory is {} MB: set \
+             --maxdisk again, or raise --maxmemory",
+            config.dir.display(),
+            bytes >> 20,
+            max >> 20
+        )));
     }
     match snapshots.resume(meta, read_ahead) {
         Ok(snapshot) => {

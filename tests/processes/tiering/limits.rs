@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::helpers::{await_cold, await_info, send_all};
 use crate::common::client::{Resp, ask};
-use crate::common::cluster::{Cluster, Node};
+use crate::common::cluster::{Cluster, Node, run_to_end};
 use crate::common::{SOON, eventually, shared};
 use crate::key_files::await_level;
 
@@ -66,16 +66,22 @@ fn a_bulk_load_passes_maxmemory_and_a_member_returns_with_less() {
 }
 
 #[test]
-fn short_writes_to_many_cold_values_are_all_done_in_order() {
+fn short_writes_to_many_cold_values_are_done_in_order_and_the_next_start_needs_maxdisk() {
     let _machine = shared();
-    let cluster = start(1, &["--maxmemory=8mb", "--maxdisk=1gb"]);
+    let mut cluster = start(1, &["--maxmemory=8mb", "--maxdisk=1gb"]);
     let (node, client) = (&cluster.nodes[0], &mut cluster.nodes[0].resp());
-    send_all(node, (0..40).map(|it| format!("SETRANGE k{it} 499999 x")));
-    let appends = (0..80).map(|it| vec!["APPEND".into(), format!("k{}", it % 40), "y".into()]);
+    send_all(node, (0..80).map(|it| format!("SETRANGE k{it} 499999 x")));
+    let appends = (0..160).map(|it| vec!["APPEND".into(), format!("k{}", it % 80), "y".into()]);
     for (at, reply) in (0..).zip(client.pipeline(&Vec::from_iter(appends)).unwrap()) {
-        assert_eq!(reply.number(), Some(500_001 + at / 40), "{at}: {reply:?}");
+        assert_eq!(reply.number(), Some(500_001 + at / 80), "{at}: {reply:?}");
     }
-    assert!(node.info_number("used_memory_peak") < 14 << 20);
+    assert!(node.info_number("used_memory_peak") < 20 << 20);
+
+    let node = &mut cluster.nodes[0];
+    node.stop();
+    node.flags.retain(|flag| !flag.starts_with("--maxdisk"));
+    let (code, errors) = run_to_end(node.command(), SOON);
+    assert!(code == Some(78) && errors.contains("set --maxdisk again"), "{code:?}: {errors}");
 }
 
 #[test]
