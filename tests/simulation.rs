@@ -263,6 +263,20 @@ fn an_archive_that_fails_restores_each_state_that_it_offers() {
 }
 
 #[test]
+fn nodes_with_different_residencies_agree_and_hold_more_data_than_memory() {
+    take_paths("tiering,value-files", &[("a load has exceeded the memory", |c| c.bulk_loads)]);
+}
+
+#[test]
+fn damaged_values_are_healed_from_peers() {
+    let paths: [Path; 2] = [
+        ("a peer's record has healed a key", |c| c.healed_keys),
+        ("a damaged value has held up an entry", |c| c.blocked_entries),
+    ];
+    take_paths("tiering,repair", &paths);
+}
+
+#[test]
 fn members_take_turns_for_long_requests() {
     take_paths("long-requests", &[]);
 }

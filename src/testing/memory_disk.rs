@@ -11,9 +11,11 @@
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::bad_sectors::{BadSectors, ReadFault, holds_values};
 use crate::rng::Rng;
 use crate::wal::Disk;
 
@@ -31,11 +33,12 @@ struct DiskState {
     files: BTreeMap<u64, FileContent>,
     next_file: u64,
     capacity_bytes: Option<u64>,
-    /// The sum of all file lengths, until it may have changed. The simulator asks at each step.
+    /// The sum of all file lengths, until the names change. The simulator asks at each step.
     used_bytes: OnceCell<u64>,
     sync_fails: bool,
     sync_lies: bool,
     write_fails: bool,
+    bad_sectors: BadSectors,
     /// Set once the disk has been told to forget directory syncs: the durable names, and the
     /// changes of names since, in order.
     unsynced_names: Option<(BTreeMap<String, u64>, Vec<NameChange>)>,
@@ -79,6 +82,17 @@ struct Sector {
     forgotten: bool,
 }
 
+/// While it exists, its disk has no [`ReadFault`].
+#[derive(Debug)]
+#[must_use = "the faults return when this is dropped"]
+pub struct Observer(Arc<MemoryDisk>);
+
+impl Drop for Observer {
+    fn drop(&mut self) {
+        self.0.0.lock().bad_sectors.observers -= 1;
+    }
+}
+
 impl MemoryDisk {
     /// An empty disk without limit.
     pub fn new() -> MemoryDisk {
@@ -105,10 +119,29 @@ impl MemoryDisk {
         self.0.lock().write_fails = true;
     }
 
-    /// Takes back the failures that were ordered, and the limit.
+    /// Makes the next read of a value file fail, and later reads of the same place.
+    pub fn fail_next_read(&self, fault: ReadFault) {
+        self.0.lock().bad_sectors.next = Some(fault);
+    }
+
+    /// Lets a check read the right bytes, so that it neither fails nor finds damage for the node.
+    pub fn observe(self: &Arc<Self>) -> Observer {
+        self.0.lock().bad_sectors.observers += 1;
+        Observer(Arc::clone(self))
+    }
+
+    /// The names of the files that have a [`ReadFault`].
+    pub fn damaged_files(&self) -> Vec<String> {
+        let state = self.0.lock();
+        let damaged = state.names.iter().filter(|(_, file)| state.bad_sectors.affect(**file));
+        damaged.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Takes back the failures that were ordered, and the limit. Lasting damage stays.
     pub fn heal(&self) {
         let state = &mut *self.0.lock();
         (state.sync_fails, state.write_fails, state.capacity_bytes) = (false, false, None);
+        state.bad_sectors.keep_lasting();
     }
 
     /// From now on a sync does nothing and reports success: a disk that breaks its contract, to
@@ -222,6 +255,7 @@ impl DiskState {
 
     /// Closes all files: those without a name are gone.
     fn close_all(&mut self) {
+        self.bad_sectors.keep_lasting();
         self.used_bytes.take();
         let names: BTreeSet<u64> = self.names.values().copied().collect();
         self.files.retain(|id, _| names.contains(id));
@@ -375,11 +409,17 @@ impl Disk for MemoryDisk {
     }
 
     fn read_at(&self, file: &u64, offset: u64, bytes: &mut [u8]) -> io::Result<usize> {
-        let state = self.0.lock();
+        let state = &mut *self.0.lock();
         let content = state.files.get(file).ok_or(ErrorKind::NotFound)?;
         let rest = content.seen.get(offset as usize..).unwrap_or_default();
         let len = rest.len().min(bytes.len());
         bytes[..len].copy_from_slice(&rest[..len]);
+        if state.bad_sectors.is_waiting()
+            && state.names.iter().any(|(name, id)| id == file && holds_values(name))
+        {
+            state.bad_sectors.strike(*file, offset..offset + rest.len() as u64);
+        }
+        state.bad_sectors.spoil(*file, offset, &mut bytes[..len])?;
         Ok(len)
     }
 
@@ -396,14 +436,17 @@ impl Disk for MemoryDisk {
             return Err(io::Error::other("a write beyond the end of a preallocated file"));
         }
         state.has_room(end.saturating_sub(len))?;
-        if end > len {
-            state.used_bytes.take();
-        }
         // A write that the stop interrupts may reach the disk: `power_cut` decides.
         if (done.is_ok() || interrupted)
             && let Some(content) = state.files.get_mut(file)
         {
             content.write(offset as usize, bytes);
+            if end > len
+                && let Some(used) = state.used_bytes.get_mut()
+                && state.names.values().any(|named| named == file)
+            {
+                *used += end - len;
+            }
         }
         done
     }

@@ -1,6 +1,8 @@
 //! Tests of the whole server: the simulator, the judges of histories, a disk that loses power.
 
+mod bad_sectors;
 pub mod bank;
+pub mod cold;
 mod decisions;
 pub mod large_values;
 pub mod linearizability;
@@ -15,8 +17,9 @@ pub mod serializability;
 pub mod sim;
 mod sim_objects;
 
+pub use bad_sectors::ReadFault;
 pub use decisions::{Decision, Decisions, LogJob};
-pub use memory_disk::MemoryDisk;
+pub use memory_disk::{MemoryDisk, Observer};
 pub use sim_objects::SimObjects;
 
 /// The name of a fault, a mutant or another value on the command line.

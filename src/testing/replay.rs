@@ -91,5 +91,5 @@ pub fn values(writer: &Writer) -> BTreeMap<Vec<u8>, (String, usize)> {
         };
         (format!("{value} {:?}", record.deadline()), count)
     };
-    live.map(|record| (record.key().to_vec(), value(&record))).collect()
+    live.map(Record::loaded).map(|record| (record.key().to_vec(), value(&record))).collect()
 }

@@ -14,7 +14,8 @@ pub type Finding = (&'static str, String);
 pub type Reply = Result<Seen, String>;
 
 /// The first words of errors after which a request is certainly not done.
-const REFUSALS: [&str; 6] = ["CLUSTERDOWN", "TRYAGAIN", "LOADING", "MISCONF", "OOM", "EXECABORT"];
+const REFUSALS: [&str; 7] =
+    ["CLUSTERDOWN", "IOERR", "TRYAGAIN", "LOADING", "MISCONF", "OOM", "EXECABORT"];
 
 /// Accounts and items, and their history.
 #[derive(Debug)]

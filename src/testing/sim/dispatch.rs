@@ -6,6 +6,7 @@
 use std::cmp::Reverse;
 
 use crate::clock::Now;
+use crate::testing::sim::features::Feature;
 use crate::testing::sim::state::SimEvent;
 use crate::testing::sim::world::World;
 
@@ -28,6 +29,9 @@ impl World {
             self.now = next.at;
             self.steps += 1;
             self.happen(next.event);
+            if self.plan.has(Feature::Tiering) {
+                self.check_blocking_reads();
+            }
             if self.plan.features.has_pipeliners() {
                 self.hear_pipeliners();
             }

@@ -221,9 +221,12 @@ impl Plan {
         if self.has(Feature::EntryCache) {
             self.evict_entries(seed);
         }
-        if self.has(Feature::KeyFiles) || self.has(Feature::ValueFiles) {
+        if [Feature::KeyFiles, Feature::ValueFiles, Feature::Tiering].iter().any(|it| self.has(*it))
+        {
             let mut rng = Feature::KeyFiles.parameters(seed);
             let (file_bytes, lap_bytes_min) = (256 << rng.below(8), 16 << rng.below(5));
+            // With tiering all values lie in blocks, and hundreds of files would slow a run down.
+            let file_bytes = if self.has(Feature::Tiering) { 4 * file_bytes } else { file_bytes };
             self.snapshot_limits = Some(storage::Limits { file_bytes, lap_bytes_min });
         }
         if self.has(Feature::Archive) {

@@ -7,12 +7,16 @@ use std::fmt;
 use crate::testing::sim::faults::Struck;
 use crate::testing::sim::features::{Feature, Features};
 use crate::testing::sim::recording::Recording;
+use crate::values::cold::Unreadable;
 
 /// The invariant that a panic breaks.
 pub const NO_PANIC: &str = "nothing panics";
 
 /// The broken invariant and the facts of a panic.
 pub fn failure_of(panic: &(dyn Any + Send)) -> (&'static str, String) {
+    if let Some(failure) = panic.downcast_ref::<Unreadable>() {
+        return ("each failed load is caught", failure.to_string());
+    }
     let text = panic.downcast_ref::<String>().map(String::as_str);
     (NO_PANIC, text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("a panic").to_owned())
 }
@@ -123,6 +127,12 @@ pub struct Coverage {
     pub inherited_lost: u64,
     /// Writes that have filled a cache in calm.
     pub cache_fills: u64,
+    /// Loads of more data than memory in calm.
+    pub bulk_loads: u64,
+    /// Times that an apply thread has stopped at a damaged value.
+    pub blocked_entries: u64,
+    /// Damaged values that a peer's record has replaced.
+    pub healed_keys: u64,
     /// Directories that came back as older copies.
     pub rolled_back: u64,
     /// Directories of another cluster.

@@ -21,6 +21,7 @@ use crate::testing::sim::state::bursts::Bursts;
 use crate::testing::sim::state::feed_readers::FeedReaders;
 use crate::testing::sim::state::oracle::Oracle;
 use crate::testing::sim::state::pipeliners::Pipeliners;
+use crate::testing::sim::state::residency::TierSettings;
 use crate::testing::sim::state::search::Searchers;
 use crate::testing::sim::state::source::SourceModel;
 use crate::testing::sim::state::traced_start::TracedStart;
@@ -77,6 +78,16 @@ pub struct SimNode {
     pub rate_ppm: i64,
     pub disk_slow_until: Now,
     pub disk_stalled_until: Now,
+    pub tier: TierSettings,
+    /// The bytes that the simulator has spilled for it, which a server would have kept in memory.
+    pub spilled_bytes: u64,
+}
+
+impl SimNode {
+    /// False if damage to its files may have cost it data.
+    pub fn is_sound(&self) -> bool {
+        self.rotten.is_empty() && !self.disk.has_failed_reads
+    }
 }
 
 /// The virtual time at which a run begins. It is not zero, so that a moment long ago can be written

@@ -46,9 +46,10 @@ impl<T> Fate<T> {
         match answer {
             Ok(Reply::Error(text)) => match text.split(' ').next() {
                 // EXECABORT: a command of a transaction was refused, so none was done.
-                Some("CLUSTERDOWN" | "TRYAGAIN" | "LOADING" | "MISCONF" | "OOM" | "EXECABORT") => {
-                    Fate::Refused
-                }
+                Some(
+                    "CLUSTERDOWN" | "TRYAGAIN" | "LOADING" | "MISCONF" | "OOM" | "EXECABORT"
+                    | "IOERR",
+                ) => Fate::Refused,
                 // The command that makes the group of a stream was refused.
                 Some("NOGROUP") => Fate::Refused,
                 Some("UNKNOWN") => Fate::Unknown,
@@ -208,7 +209,7 @@ mod tests {
 
     #[test]
     fn the_first_word_of_an_error_decides_the_fate() {
-        for word in ["CLUSTERDOWN", "TRYAGAIN", "LOADING", "MISCONF", "OOM", "EXECABORT"] {
+        for word in ["CLUSTERDOWN", "TRYAGAIN", "LOADING", "MISCONF", "OOM", "EXECABORT", "IOERR"] {
             assert_eq!(fate(Ok(Reply::Error(format!("{word} why")))), Fate::Refused);
         }
         assert_eq!(fate(Ok(Reply::Error("UNKNOWN why".into()))), Fate::Unknown);

@@ -30,6 +30,7 @@ impl World {
         self.run_for(end, options.steps.unwrap_or(u64::MAX));
         let steps = self.steps;
         self.calm_down();
+        self.await_healing();
         self.wait("the highest node leads, all serve, all requests end", RECOVERY_MAX, |world| {
             world.all_serve_under_the_highest() && world.load.all_ended()
         });
@@ -55,6 +56,7 @@ impl World {
         self.leave_crash_loops();
         self.take_turns_for_long_requests();
         self.survive_a_fatal_script();
+        self.load_more_than_memory();
         self.await_archive();
         self.wait("expired keys are deleted", SERVICE_MAX, |world| {
             let stores = world.nodes.iter().filter_map(|node| node.process.as_ref());
@@ -123,6 +125,7 @@ impl World {
                 self.resume(node);
             }
             self.nodes[node].disk.files.heal();
+            self.set_tier_settings(node, self.nodes[node].tier.unbounded());
             self.set_clock(node, SKEW_MICROS);
             self.schedule(self.now, SimEvent::Start(node));
             for peer in 0..self.nodes.len() {
@@ -187,6 +190,9 @@ impl World {
         }
         for node in 0..self.nodes.len() {
             let (log_id, segment_bytes) = (self.nodes[node].incarnation, self.plan.segment_bytes);
+            // Without tiering a start reads every block.
+            self.nodes[node].disk.reset_snapshots(self.plan.snapshot_limits);
+            self.nodes[node].disk.may_salvage = false;
             let (recovered, snapshot) = match self.nodes[node].disk.open(log_id, segment_bytes) {
                 Ok(found) => found,
                 // Bits have flipped in its files: it may refuse them.
@@ -227,6 +233,7 @@ impl World {
 
     /// Compares the snapshots of all states, byte for byte.
     pub fn compare_states(&mut self) {
+        self.check_residency();
         let mut hashes = Vec::new();
         for process in self.nodes.iter().filter_map(|node| node.process.as_ref()) {
             let mut bytes = Vec::new();

@@ -5,6 +5,7 @@ use super::ending::RECOVERY_MAX;
 use crate::commands::{Command, Event, Ttl};
 use crate::testing::linearizability::Seen;
 use crate::testing::sim::clients::cache::CACHES;
+use crate::testing::sim::clients::memory::logical_memory;
 use crate::testing::sim::features::Feature;
 use crate::testing::sim::world::World;
 use crate::types::{Database, Entry, Key, Level, Lifetime, Outcome, Payload};
@@ -75,7 +76,7 @@ impl World {
         else {
             return;
         };
-        let bound = process.writer.store().memory() + CACHE_BYTES;
+        let bound = logical_memory(&process.writer.store()) + CACHE_BYTES;
         let node = self.rng.below(self.nodes.len() as u64) as usize;
         let (client, cache) = (self.add_reader(node), CACHES[0]);
         let policy = format!("CONFIG SET maxmemory-policy {cache}:allkeys-lru");

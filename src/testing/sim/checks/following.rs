@@ -143,7 +143,7 @@ impl World {
         }
         // Also expired keys count: only the source removes them.
         let find = |name: Name| {
-            let record = store.newest(&Database(name.0).qualify(name.1.as_bytes()))?;
+            let record = store.newest(&Database(name.0).qualify(name.1.as_bytes()))?.loaded();
             let value = match record.object() {
                 Some(object) => object.digest(),
                 None => str::from_utf8(record.value()?).ok()?.parse().ok()?,
@@ -165,6 +165,7 @@ impl World {
         self.run_for(end, options.steps.unwrap_or(u64::MAX));
         let steps = self.steps;
         self.calm_down();
+        self.await_healing();
         self.wait("the highest node leads, and follows the source", RECOVERY_MAX, |world| {
             world.all_serve_under_the_highest() && world.source.iter().all(|it| it.is_followed)
         });

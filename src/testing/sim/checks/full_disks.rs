@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use super::ending::RECOVERY_MAX;
+use crate::testing::sim::clients::memory::logical_memory;
 use crate::testing::sim::features::Feature;
 use crate::testing::sim::world::World;
 use crate::types::Level;
@@ -56,7 +57,7 @@ impl World {
         let full = &self.nodes[(node + 1) % self.nodes.len()];
         let has_other_majority = self.oracle.members.voters() >= 3 && self.failure.is_none();
         let Some(process) = full.process.as_ref().filter(|_| has_other_majority) else { return };
-        let data = process.writer.store().memory();
+        let data = logical_memory(&process.writer.store());
         let free = FREE_BYTES + data / 8;
         full.disk.files.set_capacity(Some(full.disk.files.used_bytes()));
         self.plan.calm_memory_max = data + free;

@@ -5,7 +5,7 @@ use crate::replica::{Envelope, Input, Message, Status, WalRecord};
 use crate::service::{
     Answers, ApplyWork, Consequence, ReplyTo, RequestHandle, Superseded, consequence, own_request,
 };
-use crate::store::Applied;
+use crate::store::{Applied, ApplyError};
 use crate::testing::sim::clients::memory::bounded_size;
 use crate::testing::sim::features::Feature;
 use crate::testing::sim::state::oracle::{Committed, hash, hash_applied, versions_before};
@@ -291,9 +291,9 @@ impl World {
         let backlog_max = (settings.backlog_bytes_max + ONE) * self.nodes.len();
         let used = self.nodes[node].disk.files.used_bytes();
         // Old snapshots stay while the log's sync stalls, and a small, busy cache takes many.
-        let stalled =
-            if self.plan.has(Feature::Eviction) { self.oracle.waiting_snapshots_max } else { 0 };
-        let snapshots = self.oracle.snapshot_bytes * (8 + stalled);
+        let takes_many = self.plan.has(Feature::Eviction) || self.plan.has(Feature::Tiering);
+        let stalled = if takes_many { self.oracle.waiting_snapshots_max } else { 0 };
+        let snapshots = self.oracle.snapshot_bytes * (8 + stalled) + self.nodes[node].spilled_bytes;
         // A segment grows to hold an upload.
         let has_uploads = self.calm && self.plan.has(Feature::LongRequests);
         let entry_max = if has_uploads { self.oracle.entry_bytes_max.max(ONE) } else { ONE };
@@ -370,19 +370,24 @@ impl World {
         self.check_merge(node, entry);
         let victims = self.allowed_victims(node, entry);
         let spoilt = self.spoil_entry(node, entry);
-        let id = self.nodes[node].id;
-        let Some(process) = &mut self.nodes[node].process else { return };
+        let SimNode { id, disk, process: Some(process), .. } = &mut self.nodes[node] else {
+            return;
+        };
         let store = process.writer.store();
         let least = versions_before(entry, &store);
         let (size_before, arrived_before) = (bounded_size(&store), store.arrived_bytes());
         let applied = match process.writer.apply(spoilt.as_ref().unwrap_or(entry), true) {
             Ok(applied) => applied,
+            Err(ApplyError::Unreadable { .. }) => return self.check_blocked(node),
             Err(error) => return self.fail("committed entries can be applied", error.to_string()),
         };
-        process.digest =
-            mix(mix(mix(process.digest, entry.index), entry.term), hash_applied(&applied));
+        let _observer = disk.files.observe();
+        // A read in the entry may meet a damaged block, so `check_outcomes` compares the results.
+        let is_tiered = self.plan.has(Feature::Tiering);
+        let result = if is_tiered { process.writer.digest() } else { hash_applied(&applied) };
+        process.digest = mix(mix(mix(process.digest, entry.index), entry.term), result);
         let (digest, life) = (process.digest, process.life);
-        let own = own_request(entry, id, life);
+        let own = own_request(entry, *id, life);
         if own.is_some() {
             process.own_messages.get_mut().extend_from_slice(process.writer.published());
         }
@@ -395,6 +400,7 @@ impl World {
             let how = format!("#{node}: {key:?} at {}, after {version:?}", entry.index);
             return self.fail("versions do not fall", how);
         }
+        self.check_outcomes(node, entry.index, &applied);
         self.check_digest(node, entry.index, digest);
         self.check_memory(node, entry, size_before, arrived_before);
         self.check_work(node, entry, &applied);
@@ -420,6 +426,18 @@ impl World {
             let how = format!("{own:?} at {}", entry.index);
             return self.fail("the first copy of a request is answered", how);
         }
+        self.pass_result(node, entry, own, applied, answers);
+    }
+
+    /// Gives the result of an entry to the client that waits for it, or to the replica.
+    fn pass_result(
+        &mut self,
+        node: usize,
+        entry: &Entry,
+        own: Option<RequestId>,
+        applied: Applied,
+        answers: &mut Answers,
+    ) {
         match consequence(entry.index, own, applied) {
             Ok(Some(Consequence::Answer(request, answer))) => {
                 // A client is about to get its answer: the write must survive any minority.

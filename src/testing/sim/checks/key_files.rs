@@ -9,10 +9,11 @@ use crate::wal::{KEY_FILE, VALUE_FILE};
 impl World {
     /// A node has written a snapshot. Until the log has its record, a start needs the earlier one.
     pub fn check_key_files(&mut self, node: usize, meta: SnapshotMeta) {
-        if self.plan.snapshot_limits.is_none() || self.is_rotten(node) {
+        if self.plan.snapshot_limits.is_none() || self.has_flipped_bit(node) {
             return;
         }
         let (id, disk) = (self.nodes[node].id, &self.nodes[node].disk);
+        let _observer = disk.files.observe();
         let verify = |meta| storage::visit(disk.files.clone(), meta, &mut |_| true).err();
         let relied_on = Some(disk.synced.snapshot).filter(|it| it.index > 0);
         if let Some(error) = verify(meta) {

@@ -2,6 +2,8 @@
 //! and uses `fresh` and `fairness` in calm.
 
 mod archive;
+mod bulk_load;
+pub mod cold_values;
 mod crash_loops;
 pub mod ending;
 mod eventual;

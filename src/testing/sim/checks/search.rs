@@ -51,6 +51,7 @@ impl World {
     pub fn check_indexes(&mut self, node: usize) {
         let Some(process) = &self.nodes[node].process else { return };
         let store = process.writer.store();
+        let _observer = self.nodes[node].disk.files.observe();
         let mut expected = BTreeMap::new();
         for definition in store.catalog().definitions() {
             let keys = (0..KEYS).map(|number| key(number).into_bytes());
@@ -101,7 +102,7 @@ impl World {
 /// The document at a key, unless the key is missing or does not fit the indexes.
 fn document(store: &Store, key: &[u8]) -> Option<Document> {
     let time = store.time();
-    let record = store.newest(key).filter(|record| record.is_live_at(time, time))?;
+    let record = store.newest(key).filter(|record| record.is_live_at(time, time))?.loaded();
     let hash = record.collection().filter(|hash| hash.kind() == Kind::Hash)?;
     let field = |name: &[u8]| {
         unless_expired(Some(&record), Some(name), time)?;

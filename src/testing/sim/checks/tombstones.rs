@@ -4,6 +4,7 @@
 use super::ending::RECOVERY_MAX;
 use crate::replica::Message;
 use crate::testing::linearizability::Seen;
+use crate::testing::sim::clients::memory::logical_memory;
 use crate::testing::sim::features::Feature;
 use crate::testing::sim::state::{Death, SimEvent};
 use crate::testing::sim::world::World;
@@ -40,7 +41,7 @@ impl World {
             return;
         };
         let store = process.writer.store();
-        self.plan.calm_memory_max = store.memory() + FREE_BYTES;
+        self.plan.calm_memory_max = logical_memory(&store) + FREE_BYTES;
         if !self.has_short_horizon() {
             self.purge_beside_an_undrained_write();
         }

@@ -8,6 +8,7 @@ use crate::testing::linearizability::Action;
 use crate::testing::sim::features::Feature;
 use crate::testing::sim::state::in_own_database;
 use crate::testing::sim::world::World;
+use crate::types::Record;
 
 impl World {
     /// A client uses a field with a deadline.
@@ -30,7 +31,7 @@ impl World {
         }
         let store = process.writer.store();
         for change in process.writer.changes() {
-            if store.newest(&change.key).is_some_and(|record| record.timed_hash().is_some()) {
+            if store.newest(&change.key).is_some_and(|record| record.has_field_expiries()) {
                 self.coverage.exercise(Feature::FieldExpiry);
             }
         }
@@ -38,8 +39,7 @@ impl World {
 
     /// True if no node holds a field with a deadline any more.
     pub fn all_fields_are_swept(&self) -> bool {
-        let has_timed =
-            |store: &Store| store.base_records().iter().any(|record| record.timed_hash().is_some());
+        let has_timed = |store: &Store| store.base_records().iter().any(Record::has_field_expiries);
         let mut processes = self.nodes.iter().filter_map(|node| node.process.as_ref());
         !self.plan.has(Feature::FieldExpiry) || !processes.any(|it| has_timed(&it.writer.store()))
     }

@@ -36,6 +36,11 @@ pub fn bounded_size(store: &Store) -> u64 {
     store.stats().memory() + store.reserved_bytes()
 }
 
+/// The memory that a store would take if all its values were resident.
+pub fn logical_memory(store: &Store) -> u64 {
+    store.memory() - store.data_memory() + store.stats().memory()
+}
+
 impl World {
     /// The bound of a node: each has a tenth more than the one before. Operators lift it in calm.
     pub fn memory_max(&self, node: usize) -> u64 {

@@ -120,6 +120,7 @@ impl World {
     fn pipelined_list(&self, node: usize, key: &str) -> Vec<u8> {
         let key = Database(self.pipeliners.workload.setting().database).qualify(key.as_bytes());
         let get = Command::Get(Get { key: &key });
+        let _observer = self.nodes[node].disk.files.observe();
         match self.nodes[node].process.as_ref().map(|process| process.writer.store().read(&get)) {
             Some(Outcome::Value(list)) => list.to_vec(),
             _ => Vec::new(),

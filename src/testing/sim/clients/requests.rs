@@ -393,6 +393,7 @@ impl World {
             "CLUSTERDOWN" | "TRYAGAIN" | "LOADING" | "MISCONF" | "OOM" | "EXECABORT" => {
                 Some(RequestState::NotDone)
             }
+            "IOERR" if self.plan.has(Feature::Repair) => Some(RequestState::NotDone),
             // The command that makes the group was refused.
             "NOGROUP" => Some(RequestState::NotDone),
             _ if error.contains("until all nodes are upgraded") => Some(RequestState::NotDone),

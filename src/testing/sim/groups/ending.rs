@@ -9,7 +9,9 @@ use crate::store::Writer;
 use crate::testing::bank::Job;
 use crate::testing::linearizability::queue::QueueStep;
 use crate::testing::linearizability::{Action, Operation};
+use crate::testing::sim::checks::cold_values::IS_HEALED;
 use crate::testing::sim::checks::ending::{RECOVERY_MAX, SERVICE_MAX};
+use crate::testing::sim::features::Feature;
 use crate::testing::sim::report::Report;
 use crate::testing::sim::state::RequestState;
 use crate::testing::sim::trace::mix;
@@ -77,6 +79,9 @@ impl Federation {
             };
             (0..cluster.worlds.len()).all(is_upgraded)
         });
+        if self.worlds[0].plan.has(Feature::Repair) {
+            self.wait(IS_HEALED, RECOVERY_MAX, |it| it.worlds.iter().all(World::is_healed));
+        }
         self.settle();
     }
 

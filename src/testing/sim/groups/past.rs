@@ -90,6 +90,7 @@ impl Federation {
                 return Err(("a restore has no part of the undone flush", how));
             }
             let records = snapshot.records().filter(|record| record.has_value());
+            let records = records.map(|record| record.clone().loaded());
             keys.extend(records.map(|it| (it.key().to_vec(), it.value().map(<[u8]>::to_vec))));
         }
         let value_of = |key: &str| keys.get(key.as_bytes()).cloned().flatten();

@@ -134,7 +134,7 @@ impl World {
         let all_know = (0..self.nodes.len()).all(knows);
         // A second one would leave no majority that agrees on the founding.
         let is_first =
-            self.nodes.iter().all(|node| node.own.is_none()) && self.nodes[node].rotten.is_empty();
+            self.nodes.iter().all(|node| node.own.is_none()) && self.nodes[node].is_sound();
         let has_changed = self.lists().iter().any(|list| list.epoch() > 0);
         if self.nodes.len() < 3
             || has_changed

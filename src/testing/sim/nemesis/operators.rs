@@ -98,7 +98,7 @@ impl World {
     fn all_are_sound(&self) -> bool {
         self.lists().iter().flat_map(|list| list.voter_ids()).all(|id| {
             let node = &self.nodes[self.position(id)];
-            node.founded && node.ghosts.is_empty() && node.rotten.is_empty() && node.own.is_none()
+            node.founded && node.ghosts.is_empty() && node.is_sound() && node.own.is_none()
         })
     }
 

@@ -6,6 +6,7 @@ use crate::clock::Now;
 use crate::rng::Rng;
 use crate::testing::name_of;
 use crate::testing::sim::faults::{Fault, FaultStep, Struck};
+use crate::testing::sim::features::Feature;
 use crate::testing::sim::state::{Death, SimDisk, SimEvent};
 use crate::testing::sim::trace::mix;
 use crate::testing::sim::world::{SKEW_MICROS, SimNode, World};
@@ -182,7 +183,7 @@ impl World {
     /// something and not caught up since.
     pub fn may_lose_directory(&self, node: usize) -> bool {
         let loses = |(at, other): &(usize, &SimNode)| {
-            *at == node || !other.ghosts.is_empty() || !other.rotten.is_empty()
+            *at == node || !other.ghosts.is_empty() || !other.is_sound()
         };
         let may_lose = |list: &Members| {
             // A learner may get its vote at any moment, before anybody knows of its loss.
@@ -204,7 +205,7 @@ impl World {
 
     fn rot(&mut self, node: usize) {
         if self.may_lose_directory(node) {
-            let rotten = self.nodes[node].disk.rot(&mut self.rng);
+            let rotten = self.nodes[node].disk.rot(&mut self.rng, self.plan.has(Feature::Tiering));
             self.note(node, [24, 0, 0], || {
                 format!("ROT in {}", rotten.as_deref().unwrap_or("no file"))
             });

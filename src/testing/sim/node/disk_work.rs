@@ -1,6 +1,7 @@
 //! The threads of a node that use its disk: one writes the log, another one writes and verifies
 //! snapshots and makes spare segments.
 
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use crate::clock::Now;
@@ -45,6 +46,7 @@ impl World {
                 self.post(node, envelope);
             }
         }
+        self.load_appended(node, &job.records);
         self.nodes[node].disk.push(job);
         self.begin_sync(node);
         if self.mutant == Some(Mutant::PersistedTooEarly) {
@@ -191,6 +193,8 @@ impl World {
 
     /// The apply thread takes a snapshot of its state.
     pub fn take_snapshot(&mut self, node: usize, meta: SnapshotMeta) {
+        self.prepare_snapshot(node);
+        let _observer = self.nodes[node].disk.files.observe();
         let Some(process) = &mut self.nodes[node].process else { return };
         let (life, applied) = (process.life, process.writer.applied());
         if process.writer.store().open_transactions().iter().any(|open| open.is_prepared) {
@@ -199,6 +203,7 @@ impl World {
         let snapshot = process.writer.snapshot_with_changes();
         let mut bytes = Vec::new();
         let written = snapshot.clone().write(&mut bytes);
+        self.check_failed_reads(node);
         // The snapshot belongs between two entries, exactly behind the one that the replica has
         // named.
         if applied != meta || written.is_err() {
@@ -224,9 +229,12 @@ impl World {
         };
         let meta = snapshot.meta();
         if !self.calm && self.rng.chance(self.plan.snapshots_failed, 1000) {
+            self.pass_stubs(node, false);
             return self.step(node, vec![Input::SnapshotFailed]);
         }
-        match self.nodes[node].disk.write(snapshot) {
+        let written = self.nodes[node].disk.write(snapshot);
+        self.pass_stubs(node, written.is_ok());
+        match written {
             Ok(bytes) => {
                 self.note(node, [7, meta.index, 0], || {
                     format!("has snapshot {}", words::meta(&meta))
@@ -236,7 +244,10 @@ impl World {
                 self.tidy_snapshots(node);
                 self.step(node, vec![Input::SnapshotTaken { meta, bytes }]);
             }
-            Err(error) if is_full(&error) => self.step(node, vec![Input::SnapshotFailed]),
+            // It has found no room, or must copy a value that is not healed yet.
+            Err(error) if is_full(&error) || error.kind() == ErrorKind::InvalidData => {
+                self.step(node, vec![Input::SnapshotFailed]);
+            }
             Err(error) => self.exit(node, &error.to_string()),
         }
     }

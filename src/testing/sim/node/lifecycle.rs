@@ -38,9 +38,7 @@ impl World {
         };
         // The start has ended before the moment for which its interruption was planned.
         self.nodes[node].disk.files.kill();
-        if self.nodes[node].disk.salvaged.is_none() {
-            self.nodes[node].rotten.clear();
-        }
+        self.forget_damage(node);
         self.check_found(node);
         self.copy_directory(node);
         let Some(incarnation) = self.claim(node) else { return };
@@ -92,11 +90,22 @@ impl World {
         self.schedule_sweep(node, Duration::from_millis(1));
         self.schedule_timers(node);
         self.start_archiving(node);
+        self.set_tier_settings(node, self.nodes[node].tier);
+    }
+
+    /// A start has found all that it needs, but it has read no cold value.
+    fn forget_damage(&mut self, node: usize) {
+        let SimNode { disk, rotten, .. } = &mut self.nodes[node];
+        disk.has_failed_reads = !disk.files.damaged_files().is_empty();
+        if disk.salvaged.is_none() {
+            rotten.clear();
+        }
     }
 
     /// Reads the log and its snapshot. The whole log is compared with its model first.
     fn open_directory(&mut self, node: usize) -> Result<(Recovered, Option<Snapshot>), Unreadable> {
         let (log_id, segment_bytes) = (self.nodes[node].incarnation, self.plan.segment_bytes);
+        self.draw_tier_settings(node);
         self.nodes[node].disk.may_salvage = self.plan.has(Feature::Repair) && self.is_rotten(node);
         let disk = &mut self.nodes[node].disk;
         let (mut recovered, snapshot) = disk.open(log_id, segment_bytes)?;
@@ -219,8 +228,13 @@ impl World {
         }
     }
 
+    /// True if the disk still has a damaged file.
+    fn is_rotten(&self, node: usize) -> bool {
+        self.has_flipped_bit(node) || !self.nodes[node].disk.files.damaged_files().is_empty()
+    }
+
     /// True if the disk still has a file in which a bit has flipped.
-    pub fn is_rotten(&self, node: usize) -> bool {
+    pub fn has_flipped_bit(&self, node: usize) -> bool {
         let SimNode { disk, rotten, .. } = &self.nodes[node];
         rotten.iter().any(|name| disk.has(name))
     }

@@ -14,6 +14,7 @@ mod network;
 mod pops;
 mod readers;
 mod repair;
+mod residency;
 mod scripts;
 mod search;
 pub mod sessions;

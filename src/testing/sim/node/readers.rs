@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::service::groups::GroupInput;
 use crate::store::ReaderJob;
+use crate::testing::sim::features::Feature;
 use crate::testing::sim::state::{ReadOwner, SimEvent};
 use crate::testing::sim::world::World;
 
@@ -27,10 +28,12 @@ impl World {
     /// A reader runs a job, and wakes its owner.
     pub fn run_read(&mut self, node: usize, job: ReaderJob, owner: ReadOwner) {
         let Some(process) = &self.nodes[node].process else { return };
+        self.coverage.exercise(Feature::Tiering);
         if !job.run(&process.writer.store()) {
             return;
         }
         match owner {
+            ReadOwner::Apply => {}
             ReadOwner::Connection(connection) => self.has_turn_soon(connection),
             ReadOwner::Groups => {
                 self.tell_groups(node, GroupInput::Loaded);

@@ -42,6 +42,7 @@ impl World {
 
     /// The thread takes a peer's message, or wakes up by itself.
     pub fn run_repair(&mut self, node: usize, life: u64, message: Option<(NodeId, Bytes)>) {
+        self.check_failed_reads(node);
         let Some(mut repair) = self.storage(node).and_then(|it| it.repair.take()) else { return };
         let is_pressed = !self.calm && self.rng.chance(1, 20);
         let mut host = SimHost { world: self, node, is_pressed, failure: None };

@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 use crate::search::Cursors;
+use crate::search::IndexFailure;
 use crate::service::groups::GroupInput;
 use crate::service::{SearchProgress, Ticket};
 use crate::testing::search::run_once;
@@ -17,6 +18,9 @@ const TURN_MICROS: u64 = 3_000;
 
 /// The rows of a batch with [`Feature::SearchBatches`].
 const BATCH_LEN: usize = 4;
+
+/// The pause between two turns while an index waits for a damaged document.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 impl World {
     /// Lets the threads wake up when there is work for them.
@@ -76,9 +80,13 @@ impl World {
     pub fn run_indexer(&mut self, node: usize) {
         let Some(process) = &mut self.nodes[node].process else { return };
         let (life, has_worked) = (process.life, process.writer.store().work_on_indexes());
-        process.search.get_mut().is_indexing = has_worked;
+        let awaits_repair = (process.writer.store().indexes().all().iter())
+            .any(|index| matches!(index.failure(), Some(IndexFailure::DocumentDamaged(_))));
+        process.search.get_mut().is_indexing = has_worked || awaits_repair;
         if has_worked {
             self.schedule_indexer(node, life);
+        } else if awaits_repair {
+            self.schedule(self.now + RETRY_PAUSE, SimEvent::Index { node, life });
         } else if self.nodes[node].traced_start.is_none() {
             // A node in a crash loop may lack its indexes.
             self.check_indexes(node);

@@ -9,14 +9,14 @@ use crate::commands::Event;
 use crate::replica::detector::Liveness;
 use crate::replica::{Alarm, Envelope, Input, Unusable};
 use crate::service::{AfterStep, Answer, Answers, ApplyWork, Failure};
-use crate::store::Snapshot;
+use crate::store::{LookAhead, Snapshot};
 use crate::testing::sim::features::Feature;
 use crate::testing::sim::mutant::Mutant;
 use crate::testing::sim::state::{Process, SimEvent, Timer};
 use crate::testing::sim::words;
 use crate::testing::sim::world::World;
 use crate::testing::{Decision, Decisions};
-use crate::types::Entry;
+use crate::types::{Entry, Record};
 
 impl World {
     /// Steps a replica with these inputs, in one turn of its shell.
@@ -150,7 +150,7 @@ impl World {
         }
     }
 
-    fn schedule_apply(&mut self, node: usize) {
+    pub fn schedule_apply(&mut self, node: usize) {
         let Some(life) = self.life(node) else { return };
         let at = self.now + Duration::from_micros(1 + self.rng.below(self.plan.apply_micros));
         self.schedule(at, SimEvent::Apply { node, life });
@@ -158,15 +158,41 @@ impl World {
 
     /// The apply thread takes the next work from its queue.
     pub fn apply_next(&mut self, node: usize) {
-        let now = self.local(node);
-        let Some(process) = &mut self.nodes[node].process else { return };
+        let process = self.nodes[node].process.as_mut();
+        let Some(process) = process.filter(|it| !it.cold.is_waiting) else { return };
         let work = process.apply_queue.pop_front();
         process.apply_is_busy = !process.apply_queue.is_empty();
+        let work = work.and_then(|work| process.cold.held.admit(work, &process.writer));
+        self.apply_work(node, work, true);
+    }
+
+    /// The apply thread replaces damaged values, and goes on with the work that they have held up.
+    pub fn heal(&mut self, node: usize, records: Vec<Record>) {
+        let Some(process) = &mut self.nodes[node].process else { return };
+        for good in records {
+            self.coverage.healed_keys += u64::from(process.writer.heal(good));
+        }
+        while let Some(process) = &mut self.nodes[node].process
+            && let Some(work) = process.cold.held.retry(&process.writer)
+        {
+            self.apply_work(node, Some(work), false);
+            if self.nodes[node].process.as_ref().is_some_and(|it| it.writer.blocked().is_some()) {
+                break;
+            }
+        }
+    }
+
+    /// Work that `is_queued` may go back into the queue, to wait for memory.
+    fn apply_work(&mut self, node: usize, work: Option<ApplyWork>, is_queued: bool) {
+        let now = self.local(node);
+        let Some(process) = &mut self.nodes[node].process else { return };
         let mut answers = Answers::default();
         match work {
-            Some(ApplyWork::Entries(entries)) => self.apply_entries(node, &entries, &mut answers),
+            Some(ApplyWork::Entries(entries)) => {
+                self.apply_entries(node, &entries, is_queued, &mut answers)
+            }
             Some(ApplyWork::Stored(wanted)) => match self.read_stored(node, wanted) {
-                Some(entries) => self.apply_entries(node, &entries, &mut answers),
+                Some(entries) => self.apply_entries(node, &entries, is_queued, &mut answers),
                 None => self.exit(node, "the log cannot be replayed"),
             },
             Some(ApplyWork::Read(index, reply_to)) => {
@@ -184,7 +210,7 @@ impl World {
         }
         let Some(process) = &mut self.nodes[node].process else { return };
         process.parked_reads.wake(process.writer.applied().index, &mut answers);
-        let busy = process.apply_is_busy;
+        let busy = process.apply_is_busy && is_queued;
         if self.plan.has(Feature::Eviction) {
             self.note_evictable(node);
         }
@@ -196,11 +222,36 @@ impl World {
         }
     }
 
-    fn apply_entries(&mut self, node: usize, entries: &[Entry], answers: &mut Answers) {
+    fn apply_entries(
+        &mut self,
+        node: usize,
+        entries: &[Entry],
+        may_wait: bool,
+        answers: &mut Answers,
+    ) {
         if let Some(start) = &self.nodes[node].traced_start {
             entries.iter().for_each(|entry| start.meet_entry(entry.index));
         }
-        entries.iter().for_each(|entry| self.apply_entry(node, entry, answers));
+        for (at, entry) in entries.iter().enumerate() {
+            if may_wait && !self.make_room(node) {
+                let Some(process) = &mut self.nodes[node].process else { break };
+                process.apply_queue.push_front(ApplyWork::Entries(entries[at..].to_vec()));
+                process.cold.is_waiting = true;
+                self.note(node, [53, entry.index, 0], || "waits for its snapshot".to_owned());
+                break;
+            }
+            self.load_ahead(node, entries);
+            self.apply_entry(node, entry, answers);
+            if let Some(process) = &mut self.nodes[node].process
+                && process.writer.blocked().is_some()
+            {
+                process.cold.held.put_back(entries, &process.writer);
+                break;
+            }
+            self.check_resident_bytes(node);
+            self.spill_now_and_then(node);
+        }
+        self.load_ahead(node, &[]);
         self.wake_for_progress(node);
     }
 
@@ -213,9 +264,13 @@ impl World {
         process.writer.restore(spoilt);
         process.digest = digest;
         process.snapshot = meta.index;
-        let Process { shell, writer, .. } = process;
+        let Process { shell, writer, cold, .. } = process;
+        cold.policy.forget_state(&writer.store());
+        cold.look_ahead = LookAhead::default();
+        let dropped_snapshots = cold.held.clear();
         shell.restored(writer.latest(), |id| writer.lost_result(id), answers);
         self.publish_changes(node);
+        dropped_snapshots.iter().for_each(|_| self.step(node, vec![Input::SnapshotFailed]));
     }
 
     /// Passes the changes of the latest entry or snapshot to blocked clients and to the feed, as
@@ -290,6 +345,7 @@ impl World {
         }
         if matches!(timer, Timer::Alarm(Alarm::Heartbeat)) {
             self.trim_flushes(node);
+            self.tend_at_heartbeat(node);
         }
         if matches!(timer, Timer::Alarm(Alarm::Heartbeat)) && self.plan.has(Feature::FullDisks) {
             self.measure_space(node);

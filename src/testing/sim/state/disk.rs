@@ -21,7 +21,7 @@ use crate::storage::{
 use crate::store::{Snapshot, SnapshotError};
 use crate::testing::{LogJob, MemoryDisk};
 use crate::types::{Entry, Members, NodeId, SnapshotMeta};
-use crate::wal::{Disk as _, SpareJob, Wal, WalError, WalOptions};
+use crate::wal::{Disk as _, SpareJob, VALUE_FILE, Wal, WalError, WalOptions};
 
 /// A crash interrupts the unfinished work within this many changes of the disk.
 const CRASH_WITHIN: u64 = 14;
@@ -96,6 +96,8 @@ pub struct SimDisk {
     pub is_stuck: bool,
     /// True once the log has found no space. It then gives up the entries retained for peers.
     pub was_full: bool,
+    /// True if reads of value files may have failed since the latest start.
+    pub has_failed_reads: bool,
     /// True if a start goes on despite damaged files, …
     pub may_salvage: bool,
     /// … and what the latest one has then read in place of its snapshot.
@@ -132,6 +134,7 @@ impl SimDisk {
             doubtful: None,
             is_stuck: false,
             was_full: false,
+            has_failed_reads: false,
             may_salvage: false,
             salvaged: None,
             writing: Vec::new(),
@@ -380,15 +383,16 @@ impl SimDisk {
     }
 
     /// Flips a bit of a sealed segment or a snapshot. Returns the name of the file; `None` if there
-    /// is no such file.
-    pub fn rot(&self, rng: &mut Rng) -> Option<String> {
+    /// is no such file. With tiering value files are spared: they have faults of their own.
+    pub fn rot(&self, rng: &mut Rng, has_tiering: bool) -> Option<String> {
         let mut names = self.files.list().ok()?;
         // Only sealed files: damage at the end of the last segment looks like a torn write.
         let last = names.iter().map(|(name, _)| name).filter(|name| is_segment(name)).max();
         let last = last.cloned();
         names.retain(|(name, len)| {
             let sealed = is_segment(name) && Some(name) != last.as_ref();
-            *len > 0 && (sealed || name.starts_with("snapshot-"))
+            let is_spared = has_tiering && name.ends_with(VALUE_FILE);
+            *len > 0 && !is_spared && (sealed || name.starts_with("snapshot-"))
         });
         let (name, len) = names.get(rng.below(names.len() as u64) as usize)?;
         self.files.flip_bit(name, rng.below(len * 8) as usize);

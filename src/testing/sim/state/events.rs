@@ -33,6 +33,8 @@ impl Timer {
 /// The one who waits for the job of a reader thread.
 #[derive(Debug)]
 pub enum ReadOwner {
+    /// The apply thread, which loads a value itself rather than wait.
+    Apply,
     Connection(usize),
     /// The clients that are blocked on this key.
     Pops(Key),

@@ -18,6 +18,7 @@ pub mod oracle;
 pub mod pipeliners;
 mod process;
 mod promises;
+pub mod residency;
 pub mod search;
 pub mod source;
 pub mod source_objects;

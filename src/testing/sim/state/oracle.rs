@@ -46,6 +46,8 @@ pub struct Oracle {
     /// For each node: its latest life of which a request was executed, and the index of the first
     /// one.
     pub boots: BTreeMap<NodeId, (u64, Index)>,
+    /// With tiering, the hash of the outcomes of each entry.
+    pub outcomes: BTreeMap<Index, u64>,
     /// The hash of the snapshot of each index.
     pub snapshots: BTreeMap<Index, u64>,
     /// The number of stores that a snapshot has replaced.
@@ -80,6 +82,7 @@ impl Oracle {
             committed: Vec::new(),
             executed: HashMap::new(),
             boots: BTreeMap::new(),
+            outcomes: BTreeMap::new(),
             snapshots: BTreeMap::new(),
             restored: 0,
             entry_bytes_max: 0,

@@ -10,6 +10,7 @@ use super::call_reader::CallReader;
 use super::client_loop::{ClientLoop, LoopInbox};
 use super::log_model::LogModel;
 use super::membership::GroupThread;
+use super::residency::ColdWork;
 use super::search::SearchThreads;
 use super::source::FollowThread;
 use super::storage::Storage;
@@ -77,6 +78,7 @@ pub struct Process {
     /// The queue of the apply thread.
     pub apply_queue: VecDeque<ApplyWork>,
     pub apply_is_busy: bool,
+    pub cold: ColdWork,
     pub parked_reads: ParkedReads,
     /// The loops that serve its clients. If each client has a thread, one loop for each client.
     pub loops: Vec<ClientLoop>,
@@ -199,6 +201,7 @@ impl Process {
             handed,
             apply_queue: VecDeque::new(),
             apply_is_busy: false,
+            cold: ColdWork::default(),
             parked_reads: ParkedReads::default(),
             awaiting_progress: RefCell::default(),
             pops: RefCell::default(),

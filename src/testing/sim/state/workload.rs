@@ -50,7 +50,8 @@ pub fn in_own_database(client: usize, key: &str) -> Vec<u8> {
 }
 
 /// The first words of errors that say nothing about the keys.
-const UNSERVED: [&str; 6] = ["CLUSTERDOWN", "TRYAGAIN", "LOADING", "MISCONF", "OOM", "UNKNOWN"];
+const UNSERVED: [&str; 7] =
+    ["CLUSTERDOWN", "IOERR", "TRYAGAIN", "LOADING", "MISCONF", "OOM", "UNKNOWN"];
 
 /// True if an error says nothing about the keys.
 pub fn is_unserved(error: &str) -> bool {

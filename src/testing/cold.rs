@@ -1,0 +1,35 @@
+//! Makes values cold right after their writes. A snapshot for each entry would take far longer.
+
+use std::sync::Arc;
+
+use crate::storage::{Limits, Snapshots, Tiering};
+use crate::store::Writer;
+use crate::testing::MemoryDisk;
+use crate::types::Spill;
+
+/// The settings with which even the shortest values go to value files.
+pub const ALL_VALUES: Tiering = Tiering { value_len_min: 0, resident_bytes: 0 };
+
+/// Value files on a disk in memory. Each collection of several pages goes there page by page.
+pub fn spill_in_memory() -> Arc<dyn Spill> {
+    let limits = Limits { file_bytes: 1 << 20, ..Limits::default() };
+    let snapshots = Snapshots::with_limits(Arc::new(MemoryDisk::new()), limits);
+    snapshots.set_tiering(Some(ALL_VALUES));
+    snapshots.spill()
+}
+
+/// Spills the values that the latest entry has written, as far as the disk takes them. The writer
+/// must [note its changes](Writer::want_changes).
+pub fn spill_changed(writer: &mut Writer, spill: &dyn Spill) {
+    let store = writer.store();
+    for key in Vec::from_iter(writer.changes().iter().map(|change| change.key.clone())) {
+        if let Some(record) = store.stored(&key)
+            && record.has_value()
+            && !store.must_stay_resident(&record)
+            && let Ok(cold) = spill.spill(&record)
+        {
+            // It swaps in any form of the same record, and has the next snapshot name its blocks.
+            writer.heal(cold);
+        }
+    }
+}
