@@ -13,7 +13,7 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use super::client::{Line, Reply, Resp};
-use super::{Port, SOON, binary, eventually};
+use super::{Port, SOON, binary, eventually, is_forced_cold};
 
 /// Number of log lines that a failing test prints for each node.
 const LOG_LINES_SHOWN: usize = 80;
@@ -171,6 +171,15 @@ impl Node {
         paths.filter(|path| !path.ends_with("placeholder.zeros")).map(|path| bytes_of(&path)).sum()
     }
 
+    /// The reads from the disk that have held up other clients, if the node answers soon.
+    fn blocking_cold_reads(&self) -> Option<u64> {
+        let mut client = Resp::connect(self.port).ok()?;
+        client.stream().set_read_timeout(Some(Duration::from_secs(2))).ok()?;
+        let Reply::Bulk(info) = client.call(&["INFO", "tiering"]).ok()? else { return None };
+        let mut lines = str::from_utf8(&info).ok()?.lines();
+        lines.find_map(|line| line.strip_prefix("blocking_cold_reads:"))?.parse().ok()
+    }
+
     /// Prints the last lines of the log.
     pub fn show_log(&self) {
         let log = self.log();
@@ -187,6 +196,8 @@ fn bytes_of(path: &Path) -> u64 {
 
 impl Drop for Node {
     fn drop(&mut self) {
+        let is_checked = is_forced_cold() && self.child.is_some() && !std::thread::panicking();
+        let blocking_reads = if is_checked { self.blocking_cold_reads() } else { None };
         if let Some(child) = &mut self.child {
             let _ = child.kill();
             let _ = child.wait();
@@ -194,6 +205,7 @@ impl Drop for Node {
         if std::thread::panicking() {
             self.show_log();
         }
+        assert_eq!(blocking_reads.unwrap_or(0), 0, "blocking cold reads at {}", self.port);
     }
 }
 

@@ -143,6 +143,11 @@ pub fn long() -> bool {
     std::env::var("NODESYNC_LONG").is_ok_and(|value| value == "1")
 }
 
+/// True if `NODESYNC_TIERING=always` makes all nodes of the tests keep their values on disk.
+pub fn is_forced_cold() -> bool {
+    std::env::var("NODESYNC_TIERING").is_ok_and(|value| value == "always")
+}
+
 /// Free port of 127.0.0.1, reserved while the value lives.
 ///
 /// A socket holds the port: it is bound and does not listen. A server that reuses addresses, as

@@ -21,12 +21,13 @@ use nodesync::service::{
     WakeUps, WorkPermit,
 };
 use nodesync::store::{Applied, AppliedSizes, Change, Store, Writer};
+use nodesync::testing::cold::{spill_changed, spill_in_memory};
 use nodesync::testing::search::run_at_once;
 use nodesync::types::groups::{SlotRange, SlotSet};
 use nodesync::types::{
     Consistency, Endpoint, Endpoints, Entry, Expiry, GroupId, Index, Key, Level, MemberChange,
-    NodeId, Outcome, Payload, Proposal, Record, Rejected, RequestId, Stamp, UnixTime, Unserved,
-    Value, Version, Write,
+    NodeId, Outcome, Payload, Proposal, Record, Rejected, RequestId, Spill, Stamp, UnixTime,
+    Unserved, Value, Version, Write,
 };
 
 /// The node's clock, and the time of its log.
@@ -48,9 +49,17 @@ pub struct LoggedStore {
     pub writer: Writer,
     /// The sum of the costs that commands state, while a test wants it.
     pub stated: Option<Cost>,
+    /// Takes each value after its write, if they are forced cold.
+    spill: Option<Arc<dyn Spill>>,
 }
 
 impl LoggedStore {
+    /// From now on each command finds its values on a disk.
+    pub fn force_cold(&mut self) {
+        self.writer.want_changes(true);
+        self.spill = Some(spill_in_memory());
+    }
+
     pub fn run(&mut self, command: &Command<'_>) -> Outcome {
         if let Some(stated) = &mut self.stated {
             let store = self.writer.store();
@@ -64,7 +73,11 @@ impl LoggedStore {
         let proposal = Proposal { id, floor: index, commands: command.to_vec().into() };
         let stamp = Stamp::new(Version(index << 8), NOW);
         let entry = Entry { index, term: 1, payload: Payload::Batch { stamp, proposal } };
-        match self.writer.apply(&entry, true) {
+        let applied = self.writer.apply(&entry, true);
+        if let Some(spill) = &self.spill {
+            spill_changed(&mut self.writer, &**spill);
+        }
+        match applied {
             Ok(Applied::Done(outcomes)) => outcomes.into_iter().next().expect("one command"),
             other => panic!("{other:?}"),
         }

@@ -24,6 +24,7 @@ mod scripted;
 mod transcript;
 
 use std::error::Error;
+use std::path::PathBuf;
 
 use driven::{Action, Driven, replies, request, unbatched};
 use limits::tight;
@@ -188,8 +189,7 @@ impl goldenscript::Runner for Script {
     }
 }
 
-#[test]
-fn sessions_follow_their_scripts() {
+fn session_scripts() -> Vec<PathBuf> {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts/session");
     let mut scripts: Vec<_> = std::fs::read_dir(folder)
         .expect("the folder exists")
@@ -197,11 +197,34 @@ fn sessions_follow_their_scripts() {
         .collect();
     scripts.sort();
     assert!(!scripts.is_empty());
-    for script in scripts {
+    scripts
+}
+
+#[test]
+fn sessions_follow_their_scripts() {
+    for script in session_scripts() {
         println!("{}", script.display());
         let mut runner = Script(Driven::new(Limits::default(), None));
         goldenscript::run(&mut runner, &script).expect("the script runs");
     }
+}
+
+#[test]
+fn sessions_follow_their_scripts_with_every_value_cold() {
+    let (mut differences, mut has_cold) = (Vec::new(), false);
+    for script in session_scripts() {
+        println!("{}", script.display());
+        let mut runner = Script(Driven::new(Limits::default(), None));
+        runner.0.node.store.get_mut().force_cold();
+        let expected = std::fs::read_to_string(&script).unwrap();
+        let found = goldenscript::generate(&mut runner, &expected).expect("the script runs");
+        has_cold |= runner.0.node.store.get_mut().writer.store().residency().cold_keys > 0;
+        if found != expected {
+            let lines = found.lines().zip(expected.lines()).filter(|(own, other)| own != other);
+            differences.push(format!("{}: {:?}", script.display(), Vec::from_iter(lines.take(3))));
+        }
+    }
+    assert!(has_cold && differences.is_empty(), "{}", differences.join("\n"));
 }
 
 /// Commands, output and final state of a session that receives these pieces.
