@@ -13,6 +13,7 @@ use crate::common::groups::Groups;
 use crate::common::tool::run;
 use crate::common::{Port, SOON, eventually, shared};
 use crate::real_redis::{Program, Redis};
+use crate::tiering::helpers::{assert_no_blocking_reads, await_cold, cold_cluster};
 use crate::tls::Authority;
 
 /// By default a source waits five seconds for further replicas.
@@ -173,6 +174,29 @@ fn collections_of_many_parts_are_copied_whole() {
         catch_up(&cluster.nodes[0], &source);
         assert_equal(&cluster.nodes[0], &source);
     }
+}
+
+#[test]
+fn the_writes_of_a_source_change_cold_values() {
+    let _shared = shared();
+    let Some(source) = Redis::start(&AT_ONCE) else { return };
+    let fill = "local long = string.rep('x', 300) for n = 1, 300 do \
+        redis.call('RPUSH', 'list', n .. long) redis.call('HSET', 'hash', n, long) \
+        redis.call('ZADD', 'zset', n, n .. long) redis.call('SET', n % 3, long) end";
+    assert_eq!(source.resp().call(&["EVAL", fill, "0"]).unwrap(), Reply::Nil);
+    let cluster = cold_cluster(1, &[]);
+    let node = &cluster.nodes[0];
+    ask(&mut node.resp(), "DEL ready");
+    follow(node, source.port.number);
+    catch_up(node, &source);
+    await_cold(node, 6);
+    for line in "APPEND 0 x|RENAME 1 a|LSET list 150 x|HDEL hash 7|ZUNIONSTORE z 1 zset".split('|')
+    {
+        source.call(line);
+    }
+    catch_up(node, &source);
+    assert_equal(node, &source);
+    assert_no_blocking_reads(node);
 }
 
 #[test]
