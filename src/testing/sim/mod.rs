@@ -86,6 +86,9 @@
 //! All nodes note the same changes of keys. A client of CHANGES learns of each once and in order,
 //! though it goes on at other nodes; a node forgets changes only for want of memory.
 //!
+//! No outcome depends on where a value lives, and no client loop reads the disk. A cold value stays
+//! readable, or is healed from a peer (`checks/cold_values.rs`, `checks/bulk_load.rs`).
+//!
 //! In some runs the cluster follows a model of Redis instead (`checks/following.rs`). Each store
 //! then holds exactly what the source had at its offset, and no reader sees a part of a full copy.
 //!
@@ -110,7 +113,8 @@
 //!   come back; partitions of all shapes.
 //! - Disks: power fails at any change of a disk, in the middle of a batch, of a snapshot that is
 //!   written, received or renamed, and of a recovery; a minority loses its directories; bits flip
-//!   in sealed segments and snapshots; writes and syncs fail; disks are slow, stalled and full.
+//!   in sealed segments and snapshots; writes and syncs fail; disks are slow, stalled and full;
+//!   reads of cold values are late, fail, and return wrong bytes.
 //! - Clocks: wall clocks differ and jump, alone or all together; monotonic clocks run at different
 //!   speeds.
 //!
