@@ -5,6 +5,8 @@
 //! path after the other, and must be the same at the end. A case goes on after a path has failed,
 //! and names all such paths.
 //!
+//! With `NODESYNC_TIERING=always` the values take all paths cold.
+//!
 //! A follower that has data loads a snapshot by a restart, and reads no value before that. So
 //! `working_memory.rs` tests that path with one type.
 
@@ -20,7 +22,7 @@ use nodesync::values::{Kind, ObjectType};
 
 use crate::common::cluster::{Cluster, Node};
 use crate::common::groups::{Groups, extension_of};
-use crate::common::{SOON, busy};
+use crate::common::{SOON, busy, is_forced_cold};
 use fill::{KEY, Shape, fill, index_definition, whole_read};
 
 /// True if a name has one of the texts in this variable, or if that is not set.
@@ -71,9 +73,12 @@ impl Case {
     /// Panics only in the steps without which no later path can run.
     fn run(&mut self, key_type: KeyType, shape: Shape) {
         let file = self.groups.first.scratch.path().join("backup");
-        paths::start(&mut self.groups.first.nodes[0]);
+        paths::start_resident(&mut self.groups.first.nodes[0]);
         fill(&mut self.groups.node(1).resp(), key_type, shape);
         let digests = paths::back_up(self.groups.node(1), &file);
+        if is_forced_cold() {
+            paths::restart_cold(&mut self.groups.first.nodes[0]);
+        }
         let (read, dump) = (whole_read(key_type), format!("DUMP {KEY}"));
         self.take("check and restart", |it| paths::restart(&mut it.first.nodes[0]));
         self.take("SYNC and BACKUP", |it| paths::download_together(it.node(1), key_type));

@@ -58,6 +58,23 @@ pub fn start(node: &mut Node) {
     wait_until_ready(node);
 }
 
+/// Starts a node that is never forced cold, so that its memory shows the size of its data.
+pub fn start_resident(node: &mut Node) {
+    let mut command = limited(&node.command(), "-d", cap_mb());
+    command.env_remove("NODESYNC_TIERING");
+    node.start_by(command);
+    wait_until_ready(node);
+}
+
+/// Restarts that node, and waits until most of its data is on disk.
+pub fn restart_cold(node: &mut Node) {
+    let cold_min = node.info_number("used_memory_dataset") / 4 * 3;
+    node.kill();
+    start(node);
+    let is_cold = || node.info_number("cold_bytes") >= cold_min;
+    eventually("the values are cold", 4 * SOON, || is_cold().then_some(()));
+}
+
 pub fn spawn(node: &mut Node) {
     node.start_by(limited(&node.command(), "-d", cap_mb()));
 }
