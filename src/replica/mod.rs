@@ -327,6 +327,7 @@ impl Replica {
     }
 
     /// Takes in an event that happened at `now` and adds the resulting work to `effects`.
+    #[expect(clippy::too_many_lines, reason = "one flat match")]
     pub fn step(&mut self, now: Now, input: Input, effects: &mut Effects) {
         let before = (effects.persist.len(), effects.after_persist.len());
         if self.commit < self.commit_written {
