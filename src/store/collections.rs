@@ -198,13 +198,19 @@ impl Batch<'_> {
         let former = held.key_type();
         let frequency = store.policies().keeps_frequency().then(|| held.frequency(self.now()));
         self.ledger.remove(&held);
+        let stub = held.block().map(|block| held.to_stub(block.clone()));
         held = self.resident(held);
         let rule = slot.is_some().then(cold::forbid_reads);
         let result = held.change_object(|object| change(self, object));
         drop(rule);
         let event = result.as_ref().ok().and_then(|(event, _)| *event);
         let version = if keeps_version { held.version() } else { self.version() };
-        let changed = if event.is_some() { held.changed(version) } else { held };
+        let changed = match stub {
+            _ if event.is_some() => held.changed(version),
+            // An unchanged value keeps its block, or the next snapshot would write all of it again.
+            Some(stub) if stub.is_same(&held) => stub.with_resident(held),
+            _ => held,
+        };
         if let Some(frequency) = frequency.filter(|_| event.is_some()) {
             changed.set_frequency(frequency);
         }

@@ -320,7 +320,13 @@ impl Writer {
     #[inline(never)]
     fn preload(&mut self, entry: &Entry) -> Result<Loads, ApplyError> {
         self.changes.read_ahead.get_mut().clear();
-        let loads = Loads::of_entry(&self.store, entry);
+        let loads = match &entry.payload {
+            // A second copy of a proposal runs nothing, so no damage may block it.
+            Payload::Batch { proposal, .. } if self.requests.is_settled(proposal.id) => {
+                Loads::default()
+            }
+            _ => Loads::of_entry(&self.store, entry),
+        };
         let keys = loads.unreadable_keys(&self.store);
         if !keys.is_empty() {
             return Err(self.block(entry.index, keys, false));

@@ -312,3 +312,13 @@ fn consumers_stop_before_known_damage_and_producers_go_on() {
     store.set_damaged(true);
     assert_eq!(["LPOP q", "RPUSH q e", "DEL q"].map(loads), [false, true, true]);
 }
+
+#[test]
+fn a_write_that_changes_nothing_leaves_the_value_its_block() {
+    let mut node = Node::cold("BF.ADD filter x");
+    let stub = node.stored(b"filter");
+    node.run("BF.ADD filter x; BF.ADD filter x");
+    assert_eq!(node.stored(b"filter").block(), stub.block());
+    node.run("BF.ADD filter y");
+    assert_eq!(node.stored(b"filter").block(), None);
+}
