@@ -74,7 +74,7 @@ use super::write_loads::{Loading, WriteLoads};
 use crate::clock::Now;
 use crate::protocol::{Listening, MoveNotice, Output, Profile, Push, Session, Work};
 use crate::store::Store;
-use crate::types::{Reserved, Value};
+use crate::types::{Rejected, Reserved, Value};
 
 /// The most runs of local reads in one call. Each of them may walk the whole store.
 const LOCAL_READS_MAX: usize = 16;
@@ -427,14 +427,19 @@ impl SessionDriver {
     #[cold]
     fn poll_loads(&mut self, view: &impl NodeView) -> Option<Next> {
         let (store, (loads, count)) = view.store().zip(self.loads.as_mut())?;
-        let count = *count;
-        let until = match loads.poll(view.now(), store, &mut |job| view.submit_read(job)) {
-            Loading::Running => view.now() + self.cx.request_timeout,
+        let (count, now) = (*count, view.now());
+        let until = match loads.poll(now, store, &mut |job| view.submit_read(job)) {
+            Loading::Running => loads.waits_since(now) + self.cx.request_timeout,
             Loading::Paused(until) => until,
             Loading::Ready(commands) => {
                 return Some(Next::Ask(self.ask(view, Request::Write(commands), count)));
             }
         };
+        // The disk hangs.
+        if until <= now {
+            let polled = self.take(view, ClientAnswer::Unserved(Rejected::Busy.into()));
+            return self.follow(view, polled);
+        }
         Some(self.after_flush(Next::Wait(until)))
     }
 

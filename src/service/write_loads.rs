@@ -54,6 +54,9 @@ pub(super) struct WriteLoads {
     loaded: Vec<Loads>,
     retry_at: Option<Now>,
     repair: RepairWait,
+    /// True if a job may scan for any time.
+    is_long: bool,
+    waits_since: Option<Now>,
     /// The positions of the outcomes of the commands that were not proposed.
     withheld: Vec<usize>,
 }
@@ -83,7 +86,7 @@ impl WriteLoads {
 
     fn submit(&mut self, now: Now, store: &Store, submit: &mut dyn FnMut(ReaderJob)) {
         let memory = store.working_memory();
-        match memory.admit_reply(self.bytes, false) {
+        match store.admit_load(self.bytes, true) {
             Ok(reserved) => self.reserved = reserved,
             Err(_) if self.memory_pauses == MEMORY_PAUSES_MAX => {}
             Err(_) => {
@@ -103,6 +106,7 @@ impl WriteLoads {
                 let (mut job, pending) =
                     ReaderJob::new(move |store: &Store| load(store, &commands, first));
                 job.is_long = part.iter().any(|(_, is_long)| *is_long);
+                self.is_long |= job.is_long;
                 jobs.push(job);
                 self.jobs.push(pending);
             }
@@ -148,6 +152,11 @@ impl WriteLoads {
             position += usize::from(command.has_outcome());
         }
         Loading::Ready(proposed.into())
+    }
+
+    /// The time from which the wait for the readers counts against the request's time-out.
+    pub fn waits_since(&mut self, now: Now) -> Now {
+        if self.is_long { now } else { *self.waits_since.get_or_insert(now) }
     }
 
     /// True if the proposal lacks a command.

@@ -18,6 +18,15 @@ use crate::values::cold;
 /// The most readers that share the keys of an MGET.
 const MGET_PARTS_MAX: usize = 16;
 
+/// A shorter load reserves no memory.
+const RESERVED_BYTES_MIN: usize = 256 << 10;
+
+/// Loads wait while the working memory in use would exceed `maxmemory` divided by this, …
+const LOADS_PART: usize = 8;
+
+/// … and this many bytes.
+const LOADS_BYTES_MIN: usize = 8 << 20;
+
 /// The reads of this node's clients since it has had cold values.
 #[derive(Debug, Default)]
 pub struct ReadCounts {
@@ -118,6 +127,27 @@ impl ColdRead {
         }
         let parts = self.parts.iter().map(|part| part.take()?.ok());
         Some(Ok(Outcome::joined_values(parts.collect::<Option<_>>()?)))
+    }
+}
+
+impl Store {
+    /// Reserves the working memory for whole values that a request is about to load. On a large
+    /// machine that budget may exceed `maxmemory`, so a request that `may_wait` gets less of it.
+    pub fn admit_load(&self, bytes: usize, may_wait: bool) -> Result<Reserved, Shortage> {
+        let memory = self.working_memory();
+        if bytes < RESERVED_BYTES_MIN || !may_wait || self.memory_max() == 0 {
+            return memory.admit_reply(bytes, may_wait);
+        }
+        let share = (self.memory_max() as usize / LOADS_PART).max(LOADS_BYTES_MIN);
+        // A value that fills the share passes once few others are left.
+        let used_max = share.saturating_sub(bytes).max(share / 4);
+        if memory.used() > used_max {
+            return Err(Shortage(memory.max().saturating_sub(used_max)));
+        }
+        if bytes <= memory.small_bytes() {
+            return Ok(memory.count(bytes));
+        }
+        memory.admit_reply(bytes, may_wait)
     }
 }
 

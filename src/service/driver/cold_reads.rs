@@ -49,6 +49,8 @@ pub(super) struct ColdReads {
     /// True if it has met a damaged block.
     is_damaged: bool,
     repair: RepairWait,
+    /// The time at which the readers got the next read, unless that may scan for any time.
+    pub began: Option<Now>,
     /// The end of the next read's wait for working memory, which outlasts its attempts.
     pub memory_until: Option<Now>,
 }
@@ -69,6 +71,7 @@ impl ColdReads {
         let (records, mut jobs) = (store.view(is_local, view.clock()), Vec::new());
         let mut reads = session.next_reads();
         let Some(first) = reads.next() else { return Ok(()) };
+        self.began = (!first.may_take_long()).then(|| view.now());
         self.begin_first(store, &records, &first, may_wait, &mut jobs)?;
         if !jobs.is_empty() && self.early.is_empty() {
             self.begin_early(&records, &mut reads, session.commands_under_way(), &mut jobs);
@@ -98,7 +101,7 @@ impl ColdReads {
             self.outcome = Some(Outcome::OUT_OF_MEMORY);
             return Ok(());
         }
-        match memory.admit_reply(bytes, may_wait) {
+        match store.admit_load(bytes, may_wait) {
             Ok(reserved) => {
                 let may_split = !self.is_repeated;
                 self.first = Some(records.begin_cold_read(read, before, reserved, may_split, jobs));

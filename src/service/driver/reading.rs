@@ -67,9 +67,8 @@ impl ReadWait {
             ReadWait::Disk { retry_at: Some(at), .. } if view.now() < *at => {
                 Polled::sleep_until(*at)
             }
-            // The earlier replies of the run wait too, so that one write takes all of them.
             ReadWait::Disk { .. } if cx.cold_reads.as_ref().is_some_and(|it| !it.is_ready()) => {
-                Polled::Need(Next::Wait(view.now() + cx.request_timeout))
+                await_readers(cx, view)
             }
             &mut ReadWait::Disk { is_local, .. } => {
                 let may_wait = cx.cold_reads.as_ref().is_none_or(|it| it.may_wait(view.now()));
@@ -415,6 +414,20 @@ impl ReadPass {
             }
         }
     }
+}
+
+/// Waits for the readers, or refuses the rest of the run if the disk hangs.
+fn await_readers(cx: &mut RunContext, view: &impl NodeView) -> Polled {
+    let now = view.now();
+    let until = cx.cold_reads.as_ref().and_then(|it| it.began).unwrap_or(now) + cx.request_timeout;
+    if now < until {
+        // The earlier replies of the run wait too, so that one write takes all of them.
+        return Polled::Need(Next::Wait(until));
+    }
+    cx.cold_reads = None;
+    cx.note_unserved(view, Rejected::Busy.into());
+    cx.session.finish_read(Err(Rejected::Busy.into()));
+    cx.done(view)
 }
 
 /// Continues a walk for one turn. `None` if its reply needs cold values.
