@@ -17,7 +17,7 @@ use crate::types::{KeyType, Outcome, Record};
 use crate::values::ObjectType;
 
 /// The writes of an entry share the limit divided by this, beside its last one.
-const ENTRY_PART: u64 = 8;
+pub(super) const ENTRY_PART: u64 = 8;
 
 /// A heavier collection is never a stub.
 const WHOLE_WEIGHT_MAX: u64 = 512 << 10;

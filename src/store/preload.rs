@@ -15,7 +15,9 @@ use std::sync::atomic::Ordering;
 
 use super::Store;
 use super::fields::fields_per_key;
+use super::load_limit::ENTRY_PART;
 use super::loaded_values::LoadedValue;
+use super::map::Map;
 use super::slot::slot_of;
 use super::swap::may_swap;
 use crate::commands::{Command, EnvelopeKind, Need, Scope, Scripted};
@@ -85,6 +87,9 @@ impl Store {
             return None;
         }
         let mut planner = Planner::new(self, self.time(), false);
+        if self.tiering.disk_max() > 0 {
+            planner.entry_bytes_max = planner.bytes_max / ENTRY_PART;
+        }
         planner.commands(commands);
         Some(planner.plan).filter(|plan| !plan.loads.is_empty())
     }
@@ -117,6 +122,7 @@ impl Loads {
     pub(super) fn of_entry(store: &Store, entry: &Entry) -> Loads {
         let Payload::Batch { stamp, proposal } = &entry.payload else { return Loads::default() };
         let mut planner = Planner::new(store, store.time().max(stamp.time), true);
+        planner.entry_bytes_max = stamp.memory.load_max() / ENTRY_PART;
         planner.commands(&proposal.commands);
         planner.plan
     }
@@ -225,13 +231,27 @@ struct Planner<'s> {
     is_logged: bool,
     depth: usize,
     bytes_max: u64,
+    /// After this many bytes the log sends a client's further writes back (`load_limit.rs`).
+    entry_bytes_max: u64,
+    /// The stubs that the plan has counted.
+    counted: Map,
     plan: Loads,
 }
 
 impl<'s> Planner<'s> {
     fn new(store: &'s Store, now: UnixTime, is_logged: bool) -> Planner<'s> {
         let bytes_max = store.planned_bytes_max();
-        Planner { store, now, is_logged, depth: 0, bytes_max, plan: Loads::default() }
+        let (depth, counted, plan) = Default::default();
+        Planner {
+            store,
+            now,
+            is_logged,
+            depth,
+            bytes_max,
+            entry_bytes_max: u64::MAX,
+            counted,
+            plan,
+        }
     }
 
     fn commands(&mut self, commands: &[u8]) {
@@ -251,7 +271,9 @@ impl<'s> Planner<'s> {
 
     fn command(&mut self, command: &Command<'_>) {
         self.undeclared(command);
+        let is_sent_back = self.depth == 1 && self.plan.bytes > self.entry_bytes_max;
         match (command, command.scope()) {
+            (Command::Exec(_), _) | (_, Scope::NamedKeys) if is_sent_back => {}
             (_, Scope::Envelope(EnvelopeKind::Transaction(inner))) => self.commands(inner),
             // Only the source expires keys.
             (_, Scope::Envelope(EnvelopeKind::Source(inner))) => {
@@ -373,12 +395,11 @@ impl<'s> Planner<'s> {
     }
 
     fn stub(&mut self, stub: &Record, target: fn(Arc<LoadedValue>) -> Target) {
-        // Commands in a row often name one key, whose value must count only once.
-        let is_same = |last: &Load| last.key.record_address() == stub.address();
-        let is_repeated = self.plan.loads.last().is_some_and(is_same);
+        let is_repeated = self.counted.contains(stub.key());
         let bytes = self.plan.bytes + if is_repeated { 0 } else { stub.value_weight() as u64 };
         if bytes <= self.bytes_max {
             self.plan.bytes = bytes;
+            self.counted.put(stub.clone());
             let target = target(self.store.loaded.entry(stub));
             self.plan.loads.push(Load { key: stub.share_key(), target });
         }
