@@ -24,6 +24,9 @@ use crate::types::{Failure, Index, Outcome, Rejected, ReplyBudget, Unserved};
 /// The pause after a proposal of which nothing was done: the leader has yet to measure its store.
 const PAUSE: Duration = Duration::from_millis(5);
 
+/// After this long without progress, the pending commands get an entry of their own.
+const ALONE_AFTER: Duration = Duration::from_millis(250);
+
 /// A request of which some commands are not done yet.
 pub(super) struct Retry {
     /// One for each command. The pending commands are `Elsewhere`.
@@ -91,6 +94,8 @@ impl Retry {
         } else if self.may_pause {
             self.propose_at = now + PAUSE;
         }
+        // The writes of other clients may use up the loads of each entry (`store/load_limit.rs`).
+        self.is_alone |= now.since(self.progress_at) >= ALONE_AFTER;
         let is_done = self.pending().next().is_none();
         is_done.then(|| ClientAnswer::Outcomes(std::mem::take(&mut self.outcomes), self.entry))
     }
