@@ -14,7 +14,7 @@ use super::write::Previous;
 use crate::codec::{Malformed, StreamReader, put_bytes};
 use crate::store::{Snapshot, SnapshotBuilder, SnapshotError, Summary};
 use crate::types::{Record, SnapshotMeta, Spill, Version};
-use crate::values::cold;
+use crate::values::{Kind, cold};
 use crate::wal::snapshot_name;
 
 /// A piece of merged entries ends once it is this long.
@@ -179,10 +179,12 @@ fn push_all(
                 loaded => loaded?,
             }
         };
-        // The pages of a collection have their blocks already.
+        // The pages of a collection have their blocks already. But without tiering the index of a
+        // sorted set's members was not stored, and has just been built in memory.
+        let has_new_index = |kind| kind == Kind::SortedSet && values.has_converted;
         if let Some(spill) = &spill
             && !record.is_stub()
-            && (!is_paged || record.collection().is_none())
+            && (!is_paged || record.collection().is_none_or(|it| has_new_index(it.kind())))
         {
             record = spill.spill(&record).map_err(|error| LoadError::of(root_name, error))?;
             values.has_converted |= record.is_cold();

@@ -147,7 +147,10 @@ impl<D: Disk + 'static> Snapshots<D> {
             let tiering = self.directory.tiering.lock();
             (*tiering, self.directory.must_start_over.swap(false, Ordering::Relaxed))
         };
-        let previous = latest.take().filter(|it| !starts_over && !it.is_outdated);
+        let mut previous = latest.take().unwrap_or_default();
+        previous.is_outdated |= starts_over;
+        // This stays if the snapshot fails.
+        *latest = Some(previous.started_over());
         self.spill.end_file()?;
         let (files, bytes) = Default::default();
         let output = Output { disk: &self.disk, index: meta.index, pace, files, bytes };

@@ -34,6 +34,13 @@ pub(super) struct Previous {
     pub is_outdated: bool,
 }
 
+impl Previous {
+    /// The basis of a snapshot that writes all keys. No list of changes begins at its index, 0.
+    pub fn started_over(&self) -> Previous {
+        Previous { values: self.values.started_over(), ..Previous::default() }
+    }
+}
+
 impl AllRecords for Vec<SlotRecords> {
     fn find(&self, key: &[u8]) -> Option<&Record> {
         self[self.binary_search_by_key(&(slot_of(key) as u32), |it| it.slot).ok()?].get(key)
@@ -54,15 +61,16 @@ pub(super) fn data_bytes(snapshot: &Snapshot) -> u64 {
 /// changes since `previous`.
 pub(super) fn write_records(
     snapshot: &mut Snapshot,
-    previous: Option<Previous>,
+    previous: Previous,
     sink: &dyn FileSink,
     limits: Limits,
     context: Context<'_>,
     tiering: Option<Tiering>,
 ) -> io::Result<Previous> {
-    let known = previous.zip(snapshot.take_changed_keys());
-    let (previous, mut changed) = known.filter(|(it, changed)| it.meta == changed.since).unzip();
-    let Previous { mut manifest, values, .. } = previous.unwrap_or_default();
+    let mut changed = snapshot.take_changed_keys();
+    changed.take_if(|it| it.since != previous.meta || previous.is_outdated);
+    let Previous { mut manifest, values, .. } =
+        if changed.is_some() { previous } else { previous.started_over() };
     let slots = snapshot.take_slots();
     let mut rewrite = |key: &[u8]| {
         if let Some(changed) = &mut changed {

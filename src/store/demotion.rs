@@ -96,7 +96,9 @@ impl Writer {
     /// snapshot and no reader holds the value.
     pub fn demote(&mut self, key: &[u8]) -> u64 {
         let Some(held) = self.store.stored(key).filter(Record::is_clean) else { return 0 };
-        let block = held.block().filter(|_| !self.store.must_stay_resident(&held));
+        let block = held
+            .block()
+            .filter(|it| !it.is_in_damaged_file() && !self.store.must_stay_resident(&held));
         let Some(stub) = block.map(|block| held.to_stub(block.clone())) else { return 0 };
         let freed = (held.value_weight() + held.stub_bytes()).saturating_sub(stub.stub_bytes());
         self.exchange(held, stub);

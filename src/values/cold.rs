@@ -67,6 +67,11 @@ pub trait BlockReader: Send + Sync {
     /// Gets each failure: that of a read, and that of content which cannot be decoded.
     fn report(&self, failure: &Unreadable);
 
+    /// True if a read or a check of the file has failed.
+    fn is_damaged(&self) -> bool {
+        false
+    }
+
     /// Counts a read on a thread that [must not wait](forbid_reads).
     fn count_blocking_read(&self);
 }
@@ -136,6 +141,11 @@ impl BlockRef {
             return Err(Unreadable { file, offset, cause: Box::default() });
         }
         self.file.begin_read().read(self.address).map_err(|cause| self.damaged(&cause))
+    }
+
+    /// True if its file is damaged somewhere. A copy in memory may then be the only good one.
+    pub fn is_in_damaged_file(&self) -> bool {
+        self.file.0.1.is_damaged()
     }
 
     /// Reports that the block is of no use, as when its content cannot be decoded.

@@ -114,12 +114,12 @@ impl Node {
 
 #[test]
 fn random_changes_survive_late_adoption_failures_restarts_and_switches() {
-    for seed in 0..rounds(9) {
+    for seed in 0..rounds(6) {
         println!("seed {seed}");
         let mut rng = Rng::new(seed);
         let mut node = Node::tiered(Limits { file_bytes: 1 << (10 + seed % 3 * 3), ..LIMITS });
         let (mut twin, mut late) = (Node::new(LIMITS), Vec::new());
-        for _ in 0..30 {
+        for _ in 0..rounds(60) {
             for change in Vec::from_iter((0..rng.below(40)).map(|_| rng.bits())) {
                 node.change_at_random(&mut Rng::new(change));
                 twin.change_at_random(&mut Rng::new(change));
@@ -200,6 +200,21 @@ fn a_damaged_block_keeps_its_file_until_its_key_is_healed() {
 }
 
 #[test]
+fn a_value_stays_in_memory_until_it_has_left_a_damaged_file() {
+    let mut node = Node::cold(1);
+    let (loaded, name) = (node.record("0").load().unwrap(), node.value_files().remove(0));
+    assert!(node.writer.promote(loaded));
+    node.disk.flip_bit(&name, 3);
+    node.snapshots.condemn(&name);
+    assert_eq!(node.writer.demote(b"0"), 0);
+    drop(node.writer.snapshot_with_changes());
+    node.fill(1..2);
+    node.offload();
+    assert!(node.record("0").is_stub());
+    node.assert_saved();
+}
+
+#[test]
 fn deleted_values_leave_an_idle_disk_in_bounded_steps_but_stay_for_their_readers() {
     let mut node = Node::cold(1_000);
     let held = node.record("1");
@@ -261,6 +276,8 @@ fn a_start_turns_tiering_on_and_off() {
         for tiering in [TIERING, TIERING, None, None] {
             node = node.restarted_with(node.meta(), tiering);
             assert!(node.records().iter().all(|it| it.is_cold() == tiering.is_some()), "{level:?}");
+            let scores = node.record("scores");
+            assert!(tiering.is_none() || scores.resident_weight() < scores.value_weight() / 2);
             node.save();
             assert!(node.image() == image, "{level:?}, {tiering:?}");
         }
@@ -283,6 +300,22 @@ fn a_peers_image_arrives_cold_and_is_written_once() {
 }
 
 #[test]
+fn a_stub_that_is_adopted_after_a_restore_agrees_with_the_key_files() {
+    let mut node = Node::tiered(LIMITS);
+    node.fill(0..40);
+    let image = node.image();
+    let imported = node.snapshots.import(&mut &image[..], Vec::new(), node.meta(), &|| Ok(()));
+    node.save();
+    let late = node.snapshots.take_stubs();
+    drop(node.writer.restore(imported.unwrap()));
+    node.save();
+    node.writer.adopt(&late);
+    let place = |record: &Record| record.block().map(|it| (it.file.number(), it.address));
+    let stored = load(node.disk.clone(), node.meta()).unwrap();
+    assert!(stored.sorted_records().map(place).eq(node.records().iter().map(place)));
+}
+
+#[test]
 fn an_import_reads_no_kept_value_and_refuses_a_missing_one() {
     let node = Node::cold(100);
     let mut rest = node.writer.snapshot();
@@ -301,6 +334,8 @@ fn cold_values_of_another_directory_are_copied() {
     origin.fill_collections();
     run(&mut origin.writer, "COPY list copy");
     origin.offload();
+    // This snapshot finds its own stubs adopted, so none stands in for a value of the origin.
+    node.offload();
     node.writer = Writer::new();
     drop(node.writer.restore(load(origin.disk.clone(), origin.meta()).unwrap()));
     node.offload();

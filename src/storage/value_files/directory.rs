@@ -68,6 +68,7 @@ impl Directory {
     fn make(&self, number: u32) -> KnownFile {
         let (state, files) = (Arc::default(), Arc::clone(&self.open_files));
         let reader = FileReader { state: Arc::clone(&state), files };
+        reader.state.lock().number = number;
         KnownFile { handle: ValueFile::new(number, Box::new(reader)), state }
     }
 
@@ -120,11 +121,6 @@ impl Directory {
             self.must_start_over.store(true, Relaxed);
         }
         number
-    }
-
-    /// True if a read or a check of the block's file has failed.
-    pub fn is_damaged(&self, block: &BlockRef) -> bool {
-        self.get(block.file.number()).is_some_and(|file| file.state.lock().is_damaged)
     }
 
     /// Notes that a file is missing or cut. Repair learns of it once, if cold values need it.

@@ -25,6 +25,9 @@ const SHORT_FILES_MAX: u64 = 16;
 /// With tiering writers wait for snapshots, so one snapshot moves at most this many full files.
 const MOVED_FILES_MAX: u64 = 2;
 
+/// Each moved block takes memory until the snapshot ends, so a short one counts as this long.
+const MOVED_BLOCK_LEN_MIN: u32 = 1 << 10;
+
 /// The records of a snapshot.
 pub trait AllRecords {
     /// The record of a key.
@@ -96,6 +99,8 @@ struct Usage {
     live: u64,
     /// The bytes of their content.
     live_plain: u64,
+    /// The part of a snapshot's bound that their move would take.
+    move_cost: u64,
     is_damaged: bool,
     stays: bool,
 }
@@ -175,12 +180,12 @@ impl Choice {
     fn give_up(&mut self, at: usize) -> bool {
         let file = &mut self.files[at];
         // The first file may pass the bound, or one with a huge block would stay for ever.
-        let takes_long = self.has_moved && file.live_plain > self.plain_bytes_left;
+        let takes_long = self.has_moved && file.move_cost > self.plain_bytes_left;
         if takes_long || file.live > self.space_left {
             self.has_work_left = self.has_moved;
             return false;
         }
-        self.plain_bytes_left = self.plain_bytes_left.saturating_sub(file.live_plain);
+        self.plain_bytes_left = self.plain_bytes_left.saturating_sub(file.move_cost);
         self.space_left -= file.live;
         (file.stays, self.has_moved) = (false, true);
         true
@@ -207,6 +212,7 @@ impl Census<'_> {
         if let Some(at) = position_of(block.file, &self.values.files) {
             self.files[at].live += u64::from(block.address.len);
             self.files[at].live_plain += u64::from(block.address.plain_len);
+            self.files[at].move_cost += u64::from(block.address.plain_len.max(MOVED_BLOCK_LEN_MIN));
         }
     }
 }

@@ -68,6 +68,8 @@ impl OpenFiles {
 /// What a process knows about one value file.
 #[derive(Default)]
 pub struct FileState {
+    pub number: u32,
+    /// A file that is written again with the same content has a new number, and the same name.
     pub name: String,
     /// `None` until the file is durable under its final name.
     pub len: Option<u64>,
@@ -181,6 +183,10 @@ impl BlockReader for FileReader {
         if failures.len() < FAILURES_MAX && !failures.contains(failure) {
             failures.push(failure.clone());
         }
+    }
+
+    fn is_damaged(&self) -> bool {
+        self.state.lock().is_damaged
     }
 
     fn count_blocking_read(&self) {

@@ -3,7 +3,7 @@
 use std::mem;
 use std::sync::atomic::Ordering;
 
-use super::blocks::BlockTable;
+use super::blocks::{BlockTable, position_of};
 use super::directory::Directory;
 use crate::storage::files::StoredFile;
 use crate::store::slot::slot_of;
@@ -54,6 +54,12 @@ impl ValueFiles {
         &self.new_stubs
     }
 
+    /// Forgets all files, but not the stubs: the store may still adopt them, so the key files must
+    /// go on naming their blocks.
+    pub fn started_over(&self) -> ValueFiles {
+        ValueFiles { new_stubs: self.new_stubs.clone(), ..ValueFiles::default() }
+    }
+
     /// The block of a whole value. A stub that the store has not adopted yet counts first, because
     /// the key files have that one.
     pub(super) fn block_of<'a>(&'a self, record: &'a Record) -> Option<&'a BlockRef> {
@@ -82,13 +88,13 @@ impl ValueFiles {
 
     /// True if a collection is due for another reason than new garbage.
     pub(super) fn has_urgent_work(&self, directory: &Directory) -> bool {
-        let is_listed = |name: &str| self.files.iter().any(|(_, file)| file.name == name);
+        let is_listed = |number| position_of(number, &self.files).is_some();
         self.has_work_left
             || directory.has(&|file, has_users| match (file.is_given_up, has_users) {
-                (false, _) => file.is_damaged && is_listed(&file.name),
+                (false, _) => file.is_damaged && is_listed(file.number),
                 (true, true) => self.has_moved,
                 // It stayed for unreadable blocks, whose keys are healed or deleted now.
-                (true, false) => is_listed(&file.name),
+                (true, false) => is_listed(file.number),
             })
     }
 

@@ -57,8 +57,7 @@ impl<'a> ValueWriter<'a> {
         values.new_stubs.shrink_to_fit();
         values.new_stubs.iter().for_each(|stub| rewrite(stub.key()));
         // A healed key must not get its damaged block back.
-        let is_damaged = |block: &BlockRef| context.directory.is_damaged(block);
-        values.new_stubs.retain(|stub| !stub.block().is_some_and(is_damaged));
+        values.new_stubs.retain(|stub| !stub.block().is_some_and(BlockRef::is_in_damaged_file));
         let mut bytes_left = tiering.map_or(0, |tiering| tiering.resident_bytes);
         for (key, written) in mem::take(&mut values.long_values) {
             if let Some(record) = records.find(&key) {
@@ -90,7 +89,8 @@ impl<'a> ValueWriter<'a> {
     }
 
     fn put_whole(&mut self, record: &Record, body: &mut Vec<u8>) -> io::Result<()> {
-        let block = match self.out.values.block_of(record).cloned() {
+        let is_of_use = |block: &&BlockRef| record.is_stub() || !block.is_in_damaged_file();
+        let block = match self.out.values.block_of(record).filter(is_of_use).cloned() {
             Some(block) if self.out.keep(&block) => block,
             Some(block) if record.is_stub() => self.out.copy(&block)?,
             _ => self.out.append(BlockContent::Value(record))?,
