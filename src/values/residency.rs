@@ -55,6 +55,13 @@ impl Collection {
         self.members.as_mut().map_or(Ok(()), |members| members.spill(0..count, put))
     }
 
+    /// Prepares a copy for a long hold. It would otherwise keep each page in memory that a reader
+    /// of the original loads.
+    pub fn detach_cold(&mut self) {
+        self.entries.detach_cold();
+        self.members.iter_mut().for_each(Tree::detach_cold);
+    }
+
     /// Loads all cold pages for good. They count as changed, until a snapshot writes them again.
     pub fn promote(&mut self) {
         self.entries.promote();

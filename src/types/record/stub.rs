@@ -207,11 +207,17 @@ impl Record {
     }
 
     /// A clone for a holder that may keep it for hours, and must not keep the value in memory after
-    /// the store has demoted it: the stub of a clean record, unless that would save little.
+    /// the store has demoted it: the stub of a clean record, unless that would save little. A
+    /// partly cold collection does not share the pages that readers load later.
     pub fn for_long_hold(&self) -> Record {
         match self.block() {
             Some(block) if self.is_clean() && self.value_weight() >= 2 * COLD_LEN_MIN => {
                 self.to_stub(block.clone())
+            }
+            _ if self.is_partly_cold() => {
+                let mut copy = self.clone();
+                copy.change_object(|it| it.collection_mut().map(|pages| pages.detach_cold()));
+                copy
             }
             _ => self.clone(),
         }

@@ -305,6 +305,19 @@ fn a_failed_read_leaves_the_collection_intact() {
 }
 
 #[test]
+fn a_detached_copy_keeps_no_page_that_the_original_loads() {
+    let (mut storage, plain) = (Storage::new(), filled(Kind::SortedSet, 900));
+    let mut tiered = storage.cold_copy(&plain);
+    let mut held = tiered.clone();
+    held.detach_cold();
+    assert_eq!(tiered.as_ref().from(0).count(), 900);
+    assert!(tiered.as_ref().has(&name(1)) && storage.loaded_bytes() > 0);
+    storage.demote(&mut tiered, usize::MAX, false);
+    assert_eq!(storage.loaded_bytes(), 0);
+    assert!(held == plain);
+}
+
+#[test]
 fn a_byte_form_is_read_straight_to_the_disk_and_checked() {
     for (kind, count) in Kind::ALL.into_iter().zip([25_000, 900, 900, 45_000, 900]) {
         let (storage, mut plain) = (Storage::new(), filled(kind, count));

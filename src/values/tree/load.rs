@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::cold::{Cold, Layout};
-use super::{Node, Tree};
+use super::{Child, Node, Tree};
 use crate::values::cold;
 use crate::values::paging::Tracked;
 
@@ -31,6 +31,18 @@ fn load_all(children: &[&Cold], layout: Layout) {
     cold::charge(children.iter().map(|child| child.loaded_bytes()).sum());
     for (child, content) in children.iter().zip(layout.read(children)) {
         child.keep(content);
+    }
+}
+
+/// The same node with cold children of its own, which are not loaded.
+pub(super) fn detached(node: &Tracked<Node>) -> Tracked<Node> {
+    match &**node {
+        Node::Cold(cold) => Cold::node(cold.page.clone()),
+        Node::Branch(children) => {
+            let child = |child: &Child| Child { node: detached(&child.node), ..*child };
+            Tracked::new(Node::Branch(children.iter().map(child).collect()))
+        }
+        Node::Leaf(_) | Node::Single(_) | Node::Picks(_) => Tracked::clone(node),
     }
 }
 
@@ -110,6 +122,13 @@ impl Tree {
             copy.replace_cold(starts[at], content);
         }
         (copy, numbers)
+    }
+
+    /// Stops sharing its cold children with other versions.
+    pub fn detach_cold(&mut self) {
+        if self.cold_bytes > 0 {
+            self.root = detached(&self.root);
+        }
     }
 
     /// Replaces each cold child by its content.
