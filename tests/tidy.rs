@@ -162,6 +162,7 @@ const RESERVED: &[Reserved] = &[
             "src/replica/eventual/outbox.rs",
             "src/search/aggregate/grouping.rs",
             "src/store/groups/locks.rs",
+            "src/store/loaded_values.rs",
             "src/store/optimistic.rs",
             "src/store/optimistic_fields.rs",
             "src/store/undrained.rs",

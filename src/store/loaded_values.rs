@@ -14,7 +14,7 @@ use super::Store;
 use crate::types::Record;
 use crate::values::cold::Unreadable;
 
-/// The values by the addresses of their stubs.
+/// The values by the addresses of their stubs. Nothing goes through them in order.
 #[derive(Default)]
 pub(super) struct LoadedValues {
     by_address: Mutex<HashMap<usize, Weak<LoadedValue>>>,

@@ -4,6 +4,7 @@
 
 mod awaited;
 pub mod control;
+mod damage;
 mod database;
 mod date;
 pub mod dump;

@@ -12,7 +12,6 @@
 //! A stub answers all questions about metadata. Methods that return a value of their own load it,
 //! and [raise](cold::raise) a failure. Methods that would borrow the value panic.
 
-use std::io;
 use std::sync::atomic::{AtomicU8, AtomicU16};
 
 use bytes::BufMut;
@@ -21,7 +20,7 @@ use triomphe::ThinArc;
 use super::access::FREQUENCY_OF_NEW;
 use super::{Head, RECORD_HEAD_BYTES, Record};
 use crate::codec::{Malformed, Reader};
-use crate::types::{Database, KeyType, UnixTime, Version};
+use crate::types::{KeyType, UnixTime, Version};
 use crate::values::cold::{self, BlockRef, Unreadable};
 use crate::values::{CollectionRef, ObjectRef, ObjectType};
 
@@ -170,15 +169,6 @@ impl Record {
                 *record = loaded;
             }
         }
-    }
-
-    /// The error of a backup or an export that cannot load this record. It names the key.
-    #[cold]
-    pub fn damage(&self, failure: &Unreadable) -> io::Error {
-        let (database, key) = Database::split(self.key());
-        let key = key[..key.len().min(128)].escape_ascii();
-        let text = format!("the value of '{key}' in database {database} is damaged: {failure}");
-        io::Error::new(io::ErrorKind::InvalidData, text)
     }
 
     fn decode_block(&self, stub: &Stub, bytes: &[u8]) -> Result<Record, Malformed> {
