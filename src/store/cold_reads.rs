@@ -131,6 +131,17 @@ impl ColdRead {
 }
 
 impl Store {
+    /// The most bytes of several cold values, or of cold pages, that one read may hold at once.
+    pub fn read_load_max(&self) -> usize {
+        let is_bounded = self.tiering.disk_max() > 0 && self.memory_max() > 0;
+        let max = if is_bounded { 2 * self.loads_share() } else { usize::MAX };
+        max.min(self.working_memory().max_with_spare())
+    }
+
+    fn loads_share(&self) -> usize {
+        (self.memory_max() as usize / LOADS_PART).max(LOADS_BYTES_MIN)
+    }
+
     /// Reserves the working memory for whole values that a request is about to load. On a large
     /// machine that budget may exceed `maxmemory`, so a request that `may_wait` gets less of it.
     pub fn admit_load(&self, bytes: usize, may_wait: bool) -> Result<Reserved, Shortage> {
@@ -138,7 +149,7 @@ impl Store {
         if bytes < RESERVED_BYTES_MIN || !may_wait || self.memory_max() == 0 {
             return memory.admit_reply(bytes, may_wait);
         }
-        let share = (self.memory_max() as usize / LOADS_PART).max(LOADS_BYTES_MIN);
+        let share = self.loads_share();
         // A value that fills the share passes once few others are left.
         let used_max = share.saturating_sub(bytes).max(share / 4);
         if memory.used() > used_max {

@@ -48,7 +48,8 @@ impl Store {
 impl View<'_> {
     /// Like [`View::read`], but the cold pages that it keeps must fit its headroom too.
     pub(super) fn read_bounded(&self, command: &Command<'_>) -> Outcome {
-        let bytes = PINNED_BYTES_MIN.max(self.headroom().0 as usize);
+        let bytes =
+            self.store.read_load_max().min(self.headroom().0 as usize).max(PINNED_BYTES_MIN);
         cold::within(bytes, || self.read(command)).unwrap_or(Outcome::OUT_OF_MEMORY)
     }
 

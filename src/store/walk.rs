@@ -140,9 +140,9 @@ impl Walk {
         self.names.drain(..sorted).try_for_each(|name| packed.push(&name, memory))
     }
 
-    fn outcome(&mut self, memory: &WorkingMemory) -> Outcome {
+    fn outcome(&mut self, store: &Store) -> Outcome {
         if let Some(page) = self.page.take() {
-            return page.outcome(memory.max() / 2);
+            return page.outcome(store.read_load_max());
         }
         let names = mem::take(&mut self.names);
         match self.count {
@@ -216,7 +216,7 @@ impl Store {
         walk.names = names;
         Some(match walk.pack(&self.working_memory).map(|()| walk.packed.take()) {
             Ok(Some(packed)) => packed.finish(cursor),
-            Ok(None) => (walk.outcome(&self.working_memory), Reserved::default()),
+            Ok(None) => (walk.outcome(self), Reserved::default()),
             Err(rejected) => refusal(rejected),
         })
     }
@@ -240,7 +240,7 @@ impl View<'_> {
             }
             let has_page = walk.page.as_ref().is_some_and(|page| page.is_done());
             if walk.slot == SLOTS || walk.is_page_full() || has_page {
-                return Some(walk.outcome(&self.store.working_memory));
+                return Some(walk.outcome(self.store));
             }
             if steps == 0 {
                 return None;

@@ -400,7 +400,9 @@ fn put_scalar(out: &mut Vec<u8>, label: &str, reply: &Reply) {
         Reply::Boolean(yes) => out.extend_from_slice(if *yes { b"true" } else { b"false" }),
         Reply::Bulk(bytes) => put_escaped(out, bytes),
         Reply::Text(text) => put_escaped(out, text.as_bytes()),
-        Reply::BigNumber(digits) | Reply::Decimal(digits) => put_escaped(out, digits.as_bytes()),
+        Reply::Status(text) | Reply::BigNumber(text) | Reply::Decimal(text) => {
+            put_escaped(out, text.as_bytes())
+        }
         Reply::Verbatim(text) => {
             let lines = text.lines().filter(|line| !line.is_empty());
             put_escaped(out, lines.collect::<Vec<_>>().join(" | ").as_bytes());

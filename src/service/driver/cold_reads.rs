@@ -94,10 +94,10 @@ impl ColdReads {
             self.outcome = Some(records.read(read));
             return Ok(());
         }
-        let (before, memory) = (records.read_set(read), store.working_memory());
+        let before = records.read_set(read);
         let bytes = before.loaded_bytes();
         // One value can always be read: it was in memory when it was written.
-        if bytes > memory.max_with_spare() && before.stub_count() > 1 {
+        if bytes > store.read_load_max() && before.stub_count() > 1 {
             self.outcome = Some(Outcome::OUT_OF_MEMORY);
             return Ok(());
         }

@@ -19,6 +19,7 @@ fn a_cold_get_takes_one_read_and_metadata_takes_none() {
         let counts = || ["cold_reads", "tiering_misses"].map(|it| node.info_number(it));
         let (before, client) = (counts(), &mut node.resp());
         assert_eq!(ask(client, "TYPE key:1").text(), "string");
+        assert_eq!(node.line().ask("TYPE key:1").unwrap().trim_end(), "VALUE: string");
         let lines = ["EXISTS key:1", "STRLEN key:1", "TTL key:1", "WATCH key:1", "SCAN 0"];
         for line in lines.into_iter().chain(["KEYS *", "SET key:1 x NX"]) {
             assert_eq!(ask(client, line).error(), None, "{line}");
