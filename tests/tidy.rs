@@ -57,7 +57,7 @@ const LAYERS: &[(&str, &str)] = &[
     (
         "node",
         "types codec clock rng replica store wal wire protocol service script config client tls \
-         commands platform psync rdb search health storage repair archive",
+         commands platform psync rdb search health storage repair archive values",
     ),
     (
         "testing",
