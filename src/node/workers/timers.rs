@@ -8,7 +8,6 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Select};
 
 use crate::node::clients::strangers::PATIENCE;
 use crate::node::peers::roster::{self, Roster};
-use crate::node::process::memory::process_used_bytes;
 use crate::node::process::supervisor::StatusLine;
 use crate::node::process::{address_space, heap};
 use crate::node::server_commands::eviction::PolicyWatch;
@@ -18,6 +17,7 @@ use crate::node::state::pubsub::remind_of_roles;
 use crate::node::state::queues::ApplyJob;
 use crate::node::state::shared::Shared;
 use crate::node::threading::stop::Fatal;
+use crate::platform::own_process::resident_bytes;
 use crate::replica::{Alarm, Input, Status};
 use crate::service::{RoleReminders, exchange_request_tickets};
 
@@ -102,11 +102,15 @@ fn tend_tiering(shared: &Shared) {
         return;
     }
     shared.core.send_to_apply(ApplyJob::Tend);
+    // Requests and replies have limits of their own, and must not displace hot values.
+    let others = (shared.clients.memory.bytes() + shared.store.working_memory().used()) as u64;
+    let mark = shared.store.process_mark();
+    let measure = || mark.map_or(0, |mark| resident_bytes().saturating_sub(mark + others));
     // The allocator would keep the pages of demoted values for seconds.
-    let max = shared.store.memory_max();
-    if shared.store.tiering.disk_max() > 0 && max > 0 && process_used_bytes() / 9 > max / 8 {
+    if measure() > 0 {
         heap::purge();
     }
+    shared.store.note_process_excess(measure());
 }
 
 /// Under `ulimit` the allocator may keep the addresses of its peak, and leave none for a stack.

@@ -37,7 +37,7 @@ impl Node {
         let (mut writer, policy) = (Writer::new(), ResidencyPolicy::default());
         raise_level(&mut writer, Level::TIERING);
         writer.store().bound_memory(MEMORY);
-        writer.store().set_tiering(mode, 1 << 40);
+        writer.store().set_tiering(mode, if mode == TieringMode::Off { 0 } else { 1 << 40 });
         Node { writer, snapshots, policy, clock: UnixTime(1_800_000_000_000), limit: LIMIT }
     }
 
@@ -165,6 +165,18 @@ fn values_that_cannot_leave_count_as_fixed_until_they_are_deleted() {
     node.fill("SET k", 0..1_000);
     (0..20).for_each(|_| node.tend());
     assert!(store.fixed_memory() < MEMORY / 8, "{}", store.fixed_memory());
+}
+
+#[test]
+fn the_cache_yields_quickly_while_the_process_is_too_large_and_grows_back_slowly() {
+    let store = Node::new(TieringMode::On).writer.store();
+    store.bound_memory(1 << 30);
+    let room_after = |heartbeats: usize, excess: u64| {
+        (0..heartbeats).for_each(|_| store.note_process_excess(excess << 20));
+        store.measure_tier(0).unwrap().write_room >> 20
+    };
+    assert_eq!([room_after(1, 0), room_after(1, 25), room_after(9, 25)], [896, 880, 796]);
+    assert_eq!([room_after(99, 9_000), room_after(20, 0), room_after(2_000, 0)], [320, 330, 896]);
 }
 
 #[test]

@@ -7,6 +7,9 @@
 //! | an eighth | the log, loads in flight, and the allocator's rounding |
 //!
 //! The fixed data may grow to seven eighths. Then the node is full (`replica/tiering.rs`).
+//!
+//! The allocator adds up to a quarter to a value, and keeps a page as long as one block in it is
+//! used. No count foresees that, so the cache also *yields* when the process itself grows too far.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -15,6 +18,19 @@ use crate::types::TierMemory;
 
 /// The cache has at least `maxmemory` divided by this, however many keys there are.
 const CACHE_MIN_PART: u64 = 32;
+
+/// The cache yields this many bytes for each one by which the process passes its mark.
+const YIELD_FACTOR: u64 = 4;
+
+/// One measurement shrinks the cache by at most `maxmemory` divided by this: the process follows
+/// only after the next snapshot.
+const SHRINK_PART: u64 = 64;
+
+/// It grows back far more slowly, so that it does not swing with each snapshot.
+const REGROW_PART: u64 = 2 << 10;
+
+/// Below this `maxmemory` the program and its buffers decide the size of the process.
+const WATCHED_BYTES_MIN: u64 = 128 << 20;
 
 /// Stands for a `maxmemory` of 0, and for any higher one.
 const UNLIMITED_BYTES: u64 = 1 << 60;
@@ -28,6 +44,8 @@ pub(super) struct Budget {
     pub cached: u64,
     /// Above this, the coldest of them do.
     pub cache_max: u64,
+    /// The cache is smaller by this much, because the process is too large.
+    pub yielded: u64,
     /// They may exceed the cache by this much before writes wait.
     pub write_buffer: u64,
 }
@@ -52,11 +70,29 @@ impl Store {
         let movable = self.movable_bytes().saturating_sub(state.stuck_bytes.load(Relaxed));
         let fixed = self.resident_bytes().saturating_sub(movable);
         let taken = fixed + state.beside_bytes.load(Relaxed);
-        let cache_max = (max / 4 * 3).saturating_sub(taken).max(max / CACHE_MIN_PART);
+        let share = (max / 4 * 3).saturating_sub(taken).max(max / CACHE_MIN_PART);
+        // The cause may be another one, such as a program that embeds the node.
+        let yielded = state.yielded_bytes.load(Relaxed).min(share / 4 * 3);
+        let cache_max = share - yielded;
         let write_buffer = TierMemory::write_buffer(max);
         // A reply or a backup may keep loaded pages for long, and writes must not wait for those.
         let loaded = state.loaded_page_bytes.load(Relaxed).min(cache_max + write_buffer / 2);
-        Budget { fixed, cached: movable + loaded, cache_max, write_buffer }
+        Budget { fixed, cached: movable + loaded, cache_max, yielded, write_buffer }
+    }
+
+    /// The size of the process from which the cache yields. `None` if it never does.
+    pub fn process_mark(&self) -> Option<u64> {
+        let max = self.memory_max();
+        let is_watched = (WATCHED_BYTES_MIN..UNLIMITED_BYTES).contains(&max);
+        (is_watched && self.tiering.disk_max() > 0).then(|| max + max / 12)
+    }
+
+    /// At each heartbeat: takes the bytes by which the process exceeds that mark.
+    pub fn note_process_excess(&self, bytes: u64) {
+        let (max, before) = (self.memory_max().min(UNLIMITED_BYTES), self.budget().yielded);
+        let (least, most) = (before.saturating_sub(max / REGROW_PART), before + max / SHRINK_PART);
+        let yielded = bytes.saturating_mul(YIELD_FACTOR).clamp(least, most);
+        self.tiering.yielded_bytes.store(self.process_mark().map_or(0, |_| yielded), Relaxed);
     }
 
     /// The resident bytes of all values that are long enough to go cold.

@@ -253,6 +253,8 @@ impl ResidencyPolicy {
         let budget = store.budget();
         // An operator who lowers `maxmemory` must not stop all reads until the excess is on disk.
         let allowed = budget.write_buffer.max(self.excess_least) + budget.write_buffer / 4;
+        // Nor must each step by which the cache yields.
+        let allowed = allowed + budget.yielded.min(budget.write_buffer / 2);
         self.settings == (store.tiering.mode(), store.memory_max())
             && store.tiering.disk_max() > 0
             && budget.excess() > allowed

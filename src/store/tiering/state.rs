@@ -35,6 +35,8 @@ pub struct TieringState {
     pub(super) loaded_page_bytes: AtomicU64,
     /// The memory of the store beside its records.
     pub(super) beside_bytes: AtomicU64,
+    /// The bytes that the cache gives up, because the process is larger than its data explains.
+    pub(super) yielded_bytes: AtomicU64,
     /// The commands that may still be noted, …
     notes_left: AtomicI64,
     /// … and the time of the latest grant.
