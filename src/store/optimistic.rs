@@ -806,7 +806,11 @@ impl Store {
     /// several keys, one after the other, there was a moment at which all had their states.
     pub fn is_unchanged(&self, key: &[u8], state: KeyState) -> bool {
         let state = self.resolved(state);
-        let holds = state.holds(self.slots[slot_of(key)].read().base.get(key), self.time());
+        let holds = match self.slots[slot_of(key)].read().base.get(key) {
+            // No disk is read under the lock. A repeated run finds the version of the key instead.
+            Some(held) if matches!(state, KeyState::Content(..)) && held.is_stub() => false,
+            held => state.holds(held, self.time()),
+        };
         // Check ownership after the read: a key whose slot has moved away looks absent.
         holds && self.serves_key(key)
     }
