@@ -173,9 +173,13 @@ impl Hand {
         writer.store.tiering.demotions.fetch_add(freed.min(1), Relaxed);
     }
 
-    /// Moves on to the next slot. True if that begins a new lap.
+    /// Moves on to the next slot, past empty ones. True if that begins a new lap.
     pub fn advance(&mut self, store: &Store) -> bool {
         self.slot += 1;
+        // With a few large keys, empty slots would take most of the time of a lap.
+        while !self.slot.is_multiple_of(SLOTS) && store.slots[self.slot].read().base.is_empty() {
+            self.slot += 1;
+        }
         if self.slot.is_multiple_of(SLOTS) {
             let mut used = store.used_databases().into_iter();
             let next =
