@@ -40,6 +40,11 @@ impl ReaderJob {
         jobs.iter_mut().for_each(|job| job.batch.clone_from(&batch));
     }
 
+    /// True if its owner waits for other jobs too.
+    pub fn is_in_batch(&self) -> bool {
+        self.batch.is_some()
+    }
+
     /// Does the work. True if the job's owner must be woken.
     pub fn run(self, store: &Store) -> bool {
         let _rule = cold::allow_reads();

@@ -12,14 +12,14 @@ use crate::testing::sim::world::World;
 /// The longest usual delay of a job, in microseconds, …
 const READ_MICROS: u64 = 300;
 
-/// … and that of one job in eight.
+/// … and that of a slow one. In a batch half are slow, so that writes come between them.
 const SLOW_READ_MICROS: u64 = 20_000;
 
 impl World {
     /// Hands a job to the readers of a node.
     pub fn submit_read(&mut self, node: usize, job: ReaderJob, owner: ReadOwner) {
         let Some(life) = self.life(node) else { return };
-        let is_slow = !self.calm && self.rng.chance(1, 8);
+        let is_slow = !self.calm && self.rng.chance(1, if job.is_in_batch() { 2 } else { 8 });
         let micros = 1 + self.rng.below(if is_slow { SLOW_READ_MICROS } else { READ_MICROS });
         let event = SimEvent::ColdRead { node, life, job, owner };
         self.schedule(self.now + Duration::from_micros(micros), event);
