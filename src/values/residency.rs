@@ -55,8 +55,8 @@ impl Collection {
         self.members.as_mut().map_or(Ok(()), |members| members.spill(0..count, put))
     }
 
-    /// Prepares a copy for a long hold. It would otherwise keep each page in memory that a reader
-    /// of the original loads.
+    /// Separates it from its other versions. One that is held for long would otherwise keep each
+    /// page in memory that a reader of another one loads.
     pub fn detach_cold(&mut self) {
         self.entries.detach_cold();
         self.members.iter_mut().for_each(Tree::detach_cold);
@@ -84,6 +84,12 @@ impl<'a> CollectionRef<'a> {
     #[inline]
     pub fn is_partly_cold(self) -> bool {
         self.cold_bytes() > 0
+    }
+
+    /// True if another version shares most of its cold pages: see [`Collection::detach_cold`]. It
+    /// visits each page.
+    pub fn shares_cold_pages(self) -> bool {
+        self.trees().map(Tree::shared_cold_bytes).sum::<usize>() > self.cold_bytes() / 2
     }
 
     /// Shows the block of each cold page.

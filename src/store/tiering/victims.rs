@@ -145,13 +145,17 @@ impl Hand {
             self.lap.stuck += rest;
         }
         let spares_hot = !is_forced && self.fruitless_laps < PATIENT_LAPS;
+        // Pages stay from their first read on, so a scan of a collection must displace its own.
+        let is_flooding = record.is_partly_cold()
+            && store.tiering.loaded_page_bytes.load(Relaxed) > store.budget().cache_max / 4;
+        // The reply to a stalled client must not go on to keep the pages that others load.
+        if is_flooding && record.collection().is_some_and(|held| held.shares_cold_pages()) {
+            writer.rearrange(record.key(), &mut |held| held.detach_cold());
+        }
         // The ends of a queue do not count as demotable, but they can be forced to leave.
         if bytes == 0 && (spares_hot || !record.is_large_object()) {
             return;
         }
-        // Pages stay from their first read on, so a scan of a collection must displace its own.
-        let is_flooding = record.is_partly_cold()
-            && store.tiering.loaded_page_bytes.load(Relaxed) > store.budget().cache_max / 4;
         let coldness = if is_flooding { COLDEST } else { coldness(record, bytes, search.now) };
         self.lap.by_coldness[coldness] += bytes;
         if wanted == 0 || spares_hot && coldness < self.cutoff.unwrap_or(COLDEST) {

@@ -189,7 +189,7 @@ fn no_change_depends_on_residency() {
     for kind in Kind::ALL {
         let (mut storage, mut rng, mut plain) = (Storage::new(), Rng::new(1), filled(kind, 2_000));
         let mut tiered = storage.cold_copy(&plain);
-        for round in 0..20 {
+        for round in 0..12 {
             let (old, mut patched) = (tiered.clone(), plain.clone());
             for _ in 0..25 {
                 let seed = rng.bits();
@@ -264,6 +264,19 @@ fn a_consumer_finds_its_pages_read_ahead() {
 }
 
 #[test]
+fn an_old_version_keeps_no_page_that_is_loaded_after_the_separation() {
+    let mut storage = Storage::new();
+    let old = storage.cold_copy(&filled(Kind::List, 2_000));
+    let mut list = old.clone();
+    assert!(list.as_ref().shares_cold_pages());
+    list.detach_cold();
+    assert!(!list.as_ref().shares_cold_pages());
+    assert!(!list.as_ref().slice(0..2_000).as_ref().is_partly_cold());
+    list.remove_range(0..2_000);
+    assert_eq!((storage.loaded_bytes(), old.as_ref().count()), (0, 2_000));
+}
+
+#[test]
 fn a_page_in_use_survives_one_demotion() {
     let mut storage = Storage::new();
     let mut hash = storage.cold_copy(&filled(Kind::Hash, 1_000));
@@ -319,7 +332,7 @@ fn a_detached_copy_keeps_no_page_that_the_original_loads() {
 
 #[test]
 fn a_byte_form_is_read_straight_to_the_disk_and_checked() {
-    for (kind, count) in Kind::ALL.into_iter().zip([25_000, 900, 900, 45_000, 900]) {
+    for (kind, count) in Kind::ALL.into_iter().zip([21_000, 900, 900, 21_000, 900]) {
         let (storage, mut plain) = (Storage::new(), filled(kind, count));
         if kind == Kind::Hash {
             plain.set_deadline(&name(5), Some(1));

@@ -35,14 +35,28 @@ fn load_all(children: &[&Cold], layout: Layout) {
 }
 
 /// The same node with cold children of its own, which are not loaded.
-pub(super) fn detached(node: &Tracked<Node>) -> Tracked<Node> {
+fn detached(node: &Tracked<Node>) -> Tracked<Node> {
     match &**node {
-        Node::Cold(cold) => Cold::node(cold.page.clone()),
+        Node::Cold(cold) => {
+            cold.page.release();
+            Cold::node(cold.page.clone())
+        }
         Node::Branch(children) => {
             let child = |child: &Child| Child { node: detached(&child.node), ..*child };
-            Tracked::new(Node::Branch(children.iter().map(child).collect()))
+            Tracked::loaded(node.cell().get(), Node::Branch(children.iter().map(child).collect()))
         }
         Node::Leaf(_) | Node::Single(_) | Node::Picks(_) => Tracked::clone(node),
+    }
+}
+
+/// The cold bytes below a node whose children another version has too.
+fn shared_cold_bytes(node: &Tracked<Node>, layout: Layout) -> usize {
+    match &**node {
+        _ if Tracked::strong_count(node) > 1 => node.cold_bytes(layout),
+        Node::Branch(children) => {
+            children.iter().map(|it| shared_cold_bytes(&it.node, layout)).sum()
+        }
+        _ => 0,
     }
 }
 
@@ -122,6 +136,11 @@ impl Tree {
             copy.replace_cold(starts[at], content);
         }
         (copy, numbers)
+    }
+
+    /// The part of [`Tree::cold_bytes`] that other versions share.
+    pub fn shared_cold_bytes(&self) -> usize {
+        shared_cold_bytes(&self.root, self.layout())
     }
 
     /// Stops sharing its cold children with other versions.

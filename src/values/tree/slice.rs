@@ -28,7 +28,7 @@ fn slice(node: &Tracked<Node>, count: usize, range: Range<usize>, layout: Layout
         }
         // The slice has another order, so the original must not get the content that it loads.
         Node::Cold(cold) => Cold::node(cold.page.clone()),
-        Node::Branch(children) if range.len() < count => {
+        Node::Branch(children) if range.len() < count || node.cold_bytes(layout) > 0 => {
             let (mut parts, mut before) = (Vec::new(), 0);
             for child in children {
                 let within = |number: usize| number.saturating_sub(before).min(child.count);
