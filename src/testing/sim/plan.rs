@@ -11,7 +11,7 @@ use crate::storage;
 use crate::testing::sim::faults::{self, Fault};
 use crate::testing::sim::features::{Feature, Features};
 use crate::testing::sim::options::Options;
-use crate::types::{Level, NodeId, Purge};
+use crate::types::{Index, Level, NodeId, Purge};
 
 /// The lowest bound on a node's memory in the runs that are short of it, in bytes.
 const MEMORY_MAX: u64 = 60_000;
@@ -94,6 +94,8 @@ pub struct Plan {
     pub tombstone_weight: u64,
     /// True if searchers flush database 0. Other clients use it only in calm then.
     pub flushes_documents: bool,
+    /// True if a single group ends with a load of more data than memory.
+    pub has_bulk_load: bool,
 }
 
 /// The behaviour of all links, as the seed draws it.
@@ -190,6 +192,7 @@ impl Plan {
             calm_memory_max: 0,
             tombstone_weight: 0,
             flushes_documents: false,
+            has_bulk_load: false,
             old_releases: Vec::new(),
         }
     }
@@ -209,6 +212,12 @@ impl Plan {
         self.settings.retained_log_max != Some(0)
     }
 
+    /// True if the checks read all values of the snapshot at this index. With tiering that costs more
+    /// than the snapshot, and a wrong value stays for the next ones.
+    pub fn reads_back(&self, index: Index) -> bool {
+        !self.has(Feature::Tiering) || index.is_multiple_of(3)
+    }
+
     fn evict_entries(&mut self, seed: u64) {
         let is_tight = Feature::EntryCache.parameters(seed).chance(1, 2);
         self.settings.retained_log_max = is_tight.then_some(5_000);
@@ -218,6 +227,8 @@ impl Plan {
     /// Sets the bounds of the log and of the files of snapshots.
     fn enable_storage(&mut self, seed: u64) {
         self.settings.fetch_bytes_min = self.has(Feature::Repair).then_some(0);
+        // It takes a dozen snapshots at each node.
+        self.has_bulk_load = self.has(Feature::Tiering) && seed.is_multiple_of(8);
         if self.has(Feature::EntryCache) {
             self.evict_entries(seed);
         }

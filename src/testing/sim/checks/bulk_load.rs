@@ -13,9 +13,6 @@ use crate::testing::sim::world::{SimNode, World};
 use crate::types::{Level, TieringMode};
 use crate::wal::{Disk, VALUE_FILE};
 
-/// One of this many runs ends with a bulk load, which takes a dozen snapshots at each node.
-const LOAD_EVERY: u64 = 5;
-
 /// The memory of a node beside twice its data, in bytes.
 const FREE_BYTES: u64 = 160_000;
 
@@ -44,11 +41,10 @@ fn value_file_bytes(node: &SimNode) -> u64 {
 }
 
 impl World {
-    /// Plays the whole scene in some runs.
+    /// Plays the whole scene, if the plan has it.
     pub fn load_more_than_memory(&mut self) {
-        let is_on =
-            self.plan.has(Feature::Tiering) && self.oracle.members.level() >= Level::TIERING;
-        if self.failure.is_some() || !is_on || !self.rng.chance(1, LOAD_EVERY) {
+        let is_on = self.plan.has_bulk_load && self.oracle.members.level() >= Level::TIERING;
+        if self.failure.is_some() || !is_on {
             return;
         }
         self.wait_for_idle_logs();

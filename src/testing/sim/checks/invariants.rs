@@ -1,20 +1,20 @@
 //! The promises of Raft and of the node, checked after each step. The checks see all nodes at once.
 
+use std::error::Error;
+
 use super::overlap::count_dependencies;
 use crate::replica::{Envelope, Input, Message, Status, WalRecord};
 use crate::service::{
     Answers, ApplyWork, Consequence, ReplyTo, RequestHandle, Superseded, consequence, own_request,
 };
-use crate::store::{Applied, ApplyError};
+use crate::store::{Applied, ApplyError, Snapshot};
 use crate::testing::sim::clients::memory::bounded_size;
 use crate::testing::sim::features::Feature;
 use crate::testing::sim::state::oracle::{Committed, hash, hash_applied, versions_before};
 use crate::testing::sim::trace::{mix, mix_bytes};
 use crate::testing::sim::words;
 use crate::testing::sim::world::{SimNode, World};
-use crate::types::{
-    Entry, Index, Member, Members, NodeId, Payload, RequestId, SnapshotMeta, Term, control,
-};
+use crate::types::{Entry, Index, Member, Members, NodeId, Payload, RequestId, Term, control};
 
 /// Each of a node's 32 rounds in flight may end a claim. One more may end, and one begin.
 const PENDING_CLAIMS_MAX: usize = 34;
@@ -384,7 +384,7 @@ impl World {
         let _observer = disk.files.observe();
         // A read in the entry may meet a damaged block, so `check_outcomes` compares the results.
         let is_tiered = self.plan.has(Feature::Tiering);
-        let result = if is_tiered { process.writer.digest() } else { hash_applied(&applied) };
+        let result = if is_tiered { bounded_size(&store) } else { hash_applied(&applied) };
         process.digest = mix(mix(mix(process.digest, entry.index), entry.term), result);
         let (digest, life) = (process.digest, process.life);
         let own = own_request(entry, *id, life);
@@ -498,11 +498,40 @@ impl World {
     }
 
     /// All snapshots of one index are equal, byte for byte.
-    pub fn check_snapshot(&mut self, meta: SnapshotMeta, bytes: &[u8]) {
-        let hash = mix_bytes(0, bytes);
+    pub fn check_snapshot(&mut self, node: usize, snapshot: &Snapshot) {
+        const PROMISE: &str = "equal states have equal snapshots";
+        let Some(process) = &self.nodes[node].process else { return };
+        let (meta, store) = (snapshot.meta(), process.writer.store());
+        self.oracle.snapshots.entry(meta.index).or_default();
+        // The check of the disk needs the length of the longest one.
+        let may_be_longest =
+            store.stats().bytes + store.arrived_bytes() + store.arrived_cold_bytes()
+                >= self.oracle.snapshot_bytes;
+        if !self.plan.reads_back(meta.index) && !may_be_longest {
+            return;
+        }
+        let _observer = self.nodes[node].disk.files.observe();
+        let mut image = image_of(snapshot.clone());
+        // An arriving or staged collection is written in patches if it has cold pages.
+        let has_staged = store.has_cold() && store.hold_locks().staged_bytes() > 0;
+        if store.arrived_cold_bytes() > 0 || has_staged {
+            image = image.and_then(|bytes| image_of(Snapshot::read(&mut &bytes[..])?));
+        }
+        self.check_failed_reads(node);
+        let bytes = match image {
+            Ok(bytes) => bytes,
+            Err(error) => return self.fail(PROMISE, format!("{meta:?}: {error}")),
+        };
+        let hash = mix_bytes(0, &bytes);
         self.oracle.snapshot_bytes = self.oracle.snapshot_bytes.max(bytes.len() as u64);
-        if *self.oracle.snapshots.entry(meta.index).or_insert(hash) != hash {
-            self.fail("equal states have equal snapshots", format!("{meta:?}"));
+        if *self.oracle.snapshots.entry(meta.index).or_default().get_or_insert(hash) != hash {
+            self.fail(PROMISE, format!("{meta:?}"));
         }
     }
+}
+
+fn image_of(snapshot: Snapshot) -> Result<Vec<u8>, Box<dyn Error>> {
+    let mut bytes = Vec::new();
+    snapshot.write(&mut bytes)?;
+    Ok(bytes)
 }

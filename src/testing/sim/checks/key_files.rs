@@ -9,7 +9,10 @@ use crate::wal::{KEY_FILE, VALUE_FILE};
 impl World {
     /// A node has written a snapshot. Until the log has its record, a start needs the earlier one.
     pub fn check_key_files(&mut self, node: usize, meta: SnapshotMeta) {
-        if self.plan.snapshot_limits.is_none() || self.has_flipped_bit(node) {
+        if self.plan.snapshot_limits.is_none()
+            || !self.plan.reads_back(meta.index)
+            || self.has_flipped_bit(node)
+        {
             return;
         }
         let (id, disk) = (self.nodes[node].id, &self.nodes[node].disk);

@@ -194,22 +194,18 @@ impl World {
     /// The apply thread takes a snapshot of its state.
     pub fn take_snapshot(&mut self, node: usize, meta: SnapshotMeta) {
         self.prepare_snapshot(node);
-        let _observer = self.nodes[node].disk.files.observe();
         let Some(process) = &mut self.nodes[node].process else { return };
         let (life, applied) = (process.life, process.writer.applied());
         if process.writer.store().open_transactions().iter().any(|open| open.is_prepared) {
             self.coverage.groups.count("snapshots with a transaction in doubt");
         }
         let snapshot = process.writer.snapshot_with_changes();
-        let mut bytes = Vec::new();
-        let written = snapshot.clone().write(&mut bytes);
-        self.check_failed_reads(node);
         // The snapshot belongs between two entries, exactly behind the one that the replica has
         // named.
-        if applied != meta || written.is_err() {
+        if applied != meta {
             return self.fail("a snapshot is of its index", format!("{meta:?} at {applied:?}"));
         }
-        self.check_snapshot(meta, &bytes);
+        self.check_snapshot(node, &snapshot);
         let Some(storage) = self.storage(node) else { return };
         storage.snapshots.push_back(snapshot);
         let at = self.in_snapshot_time();

@@ -48,8 +48,8 @@ pub struct Oracle {
     pub boots: BTreeMap<NodeId, (u64, Index)>,
     /// With tiering, the hash of the outcomes of each entry.
     pub outcomes: BTreeMap<Index, u64>,
-    /// The hash of the snapshot of each index.
-    pub snapshots: BTreeMap<Index, u64>,
+    /// The hash of the snapshot of each index, if it was read back.
+    pub snapshots: BTreeMap<Index, Option<u64>>,
     /// The number of stores that a snapshot has replaced.
     pub restored: u64,
     /// The length of the longest entry in any log.
