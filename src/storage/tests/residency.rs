@@ -180,6 +180,18 @@ fn the_cache_yields_quickly_while_the_process_is_too_large_and_grows_back_slowly
 }
 
 #[test]
+fn entries_wait_for_a_snapshot_that_keeps_too_many_loaded_pages() {
+    let Node { mut writer, snapshots, mut policy, clock, .. } = Node::new(TieringMode::On);
+    let pages = snapshots.stored_pages();
+    let input = PolicyInput { pages: &*pages, loaded_page_bytes: &|| 2 * MEMORY, clock };
+    policy.begin_snapshot(&mut writer, &input);
+    assert!(policy.must_wait(&writer.store()));
+    // Now only a reply can keep them, and its client may never read it.
+    policy.end_snapshot(&mut writer, Some(&[]));
+    assert!(!policy.must_wait(&writer.store()));
+}
+
+#[test]
 fn the_limit_on_loads_decides_alike_wherever_the_values_live() {
     let digests = [TieringMode::Off, TieringMode::Always].map(|mode| {
         let mut node = Node::new(mode);

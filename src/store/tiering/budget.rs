@@ -42,6 +42,8 @@ pub(super) struct Budget {
     pub fixed: u64,
     /// The values that can leave, at once or after a snapshot.
     pub cached: u64,
+    /// Further loaded pages, for which no write is held back.
+    pub overflow: u64,
     /// Above this, the coldest of them do.
     pub cache_max: u64,
     /// The cache is smaller by this much, because the process is too large.
@@ -76,15 +78,23 @@ impl Store {
         let cache_max = share - yielded;
         let write_buffer = TierMemory::write_buffer(max);
         // A reply or a backup may keep loaded pages for long, and writes must not wait for those.
-        let loaded = state.loaded_page_bytes.load(Relaxed).min(cache_max + write_buffer / 2);
-        Budget { fixed, cached: movable + loaded, cache_max, yielded, write_buffer }
+        let loaded = state.loaded_page_bytes.load(Relaxed);
+        let overflow = loaded.saturating_sub(cache_max + write_buffer / 2);
+        Budget {
+            fixed,
+            cached: movable + loaded - overflow,
+            overflow,
+            cache_max,
+            yielded,
+            write_buffer,
+        }
     }
 
     /// The size of the process from which the cache yields. `None` if it never does.
     pub fn process_mark(&self) -> Option<u64> {
         let max = self.memory_max();
         let is_watched = (WATCHED_BYTES_MIN..UNLIMITED_BYTES).contains(&max);
-        (is_watched && self.tiering.disk_max() > 0).then(|| max + max / 12)
+        (is_watched && self.tiering.disk_max() > 0).then(|| max + max / 10)
     }
 
     /// At each heartbeat: takes the bytes by which the process exceeds that mark.

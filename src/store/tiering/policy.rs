@@ -255,9 +255,11 @@ impl ResidencyPolicy {
         let allowed = budget.write_buffer.max(self.excess_least) + budget.write_buffer / 4;
         // Nor must each step by which the cache yields.
         let allowed = allowed + budget.yielded.min(budget.write_buffer / 2);
+        // A running snapshot keeps each page that the consumers of a queue load and pop.
+        let pinned = if self.running.is_empty() { 0 } else { budget.overflow };
         self.settings == (store.tiering.mode(), store.memory_max())
             && store.tiering.disk_max() > 0
-            && budget.excess() > allowed
+            && budget.excess() + pinned > allowed
     }
 
     /// True if the running snapshots should not rest, because writes may soon wait for them.

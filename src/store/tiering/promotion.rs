@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use crate::store::Store;
 use crate::store::reader_job::{Pending, ReaderJob};
 use crate::store::writer::Writer;
-use crate::types::{Record, TieringMode};
+use crate::types::{CHUNKED_LEN_MIN, Record, TieringMode};
 use crate::values::{Kind, cold};
 
 /// The most values that wait to be loaded for hints. A hot key will be hinted again.
@@ -19,6 +19,15 @@ const HINTED_MAX: usize = 4 << 10;
 pub(super) fn is_queue(record: &Record) -> bool {
     record.is_large_object()
         && record.collection().is_some_and(|it| matches!(it.kind(), Kind::List | Kind::Stream))
+}
+
+/// A copy of a short value in this thread's heap. It fills a gap that a demotion has left there,
+/// which the allocator would give to no reader.
+fn reallocated(loaded: Record) -> Record {
+    if loaded.value_weight() >= CHUNKED_LEN_MIN || loaded.is_large_object() {
+        return loaded;
+    }
+    Record::with_value_of(&loaded, loaded.version(), loaded.key(), loaded.deadline())
 }
 
 impl Store {
@@ -106,7 +115,7 @@ impl Writer {
         drop(candidates);
         for record in loaded {
             let budget = store.budget();
-            if budget.excess() <= budget.promotion_buffer() && self.promote(record) {
+            if budget.excess() <= budget.promotion_buffer() && self.promote(reallocated(record)) {
                 store.tiering.promotions.fetch_add(1, Relaxed);
             }
         }

@@ -166,7 +166,10 @@ impl Hand {
             freed = writer.demote(record.key());
         } else {
             // The hand returns only after a whole lap, so it takes more than it needs now.
-            let (stored, bytes) = (search.pages, wanted.max(bytes / VICTIMS_PART) as usize);
+            // A backlog that is mostly cold gains little by the rest, and its consumers need room.
+            let is_backlog = is_queue(record) && record.cold_bytes() as u64 > bytes;
+            let least = if is_backlog { bytes } else { bytes / VICTIMS_PART };
+            let (stored, bytes) = (search.pages, wanted.max(least) as usize);
             let seed = Rng::new(self.laps).bits();
             let is_changed = writer.rearrange(record.key(), &mut |held| {
                 freed = held.demote(Demotion { stored, bytes, seed, spares_hot }) as u64;
