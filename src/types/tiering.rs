@@ -23,6 +23,8 @@ pub struct TierMemory {
     pub fixed: u64,
     /// The memory that writes may still take before they must wait for a snapshot.
     pub write_room: u64,
+    /// The cold values of slots that are still arriving. Each snapshot copies all of them.
+    pub arriving: u64,
 }
 
 impl TierMemory {

@@ -77,6 +77,8 @@ impl Replica {
         let least = self.snapshot_log_bytes() as u64;
         let due = (self.snapshot_bytes / SNAPSHOT_PART)
             .clamp(least, least.saturating_mul(SNAPSHOT_LOGS_MAX));
+        // At a fixed interval, the writes for a huge slot would grow with the square of its size.
+        let due = due.max(self.tier.memory.map_or(0, |tier| tier.arriving / 2));
         self.bytes_since_snapshot as u64 >= due && !self.is_taking_snapshot()
     }
 

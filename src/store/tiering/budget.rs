@@ -134,8 +134,10 @@ impl Store {
         let reserved = self.reserved_memory();
         self.tiering.beside_bytes.store(beside + derived + reserved, Relaxed);
         let Budget { cached, cache_max, write_buffer, .. } = self.budget();
+        let arriving = self.arrived_cold_bytes();
         Some(TierMemory {
-            disk_max: disk_max.saturating_sub(self.arrived_cold_bytes()).max(1),
+            disk_max: disk_max.saturating_sub(arriving).max(1),
+            arriving,
             resident: self.data_memory() + reserved,
             fixed: self.fixed_memory() + reserved,
             write_room: (cache_max + write_buffer).saturating_sub(cached),

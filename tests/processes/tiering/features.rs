@@ -190,6 +190,8 @@ fn a_slot_moves_and_the_tools_work_with_more_data_than_memory() {
     groups.order(LOWER, 2, &[]);
     eventually("the slots have arrived", 20 * SOON, || groups.row(2).owns(&LOWER).then_some(()));
     groups.wait_until_owned(LOWER, 2);
+    let snapshots = groups.node(2).log().matches("with 0 keys written").count();
+    assert!(snapshots < 18, "{snapshots} snapshots have copied the arriving slot");
     let (dir, node) = (dir.path().display(), &mut groups.second.nodes[0]);
     let (port, data) = (node.port, node.dir.display().to_string());
     let succeed_in_little_memory = |line: String| {

@@ -300,8 +300,8 @@ impl Cluster {
         let (data, indexes, copy_reserve) = (bytes, 0, args.key("reserve", 0)?);
         let (disk_max, fixed) = (args.key("maxdisk", 0)?, args.key("fixed", 0)?);
         let write_room = args.key("room", u64::MAX)?;
-        let tier =
-            (disk_max > 0).then_some(TierMemory { disk_max, resident: fixed, fixed, write_room });
+        let tier = TierMemory { disk_max, resident: fixed, fixed, write_room, arriving: 0 };
+        let tier = (disk_max > 0).then_some(tier);
         self.step(
             id,
             Input::StoreMeasured { bytes, data, indexes, tombstones, copy_reserve, tier, applied },
