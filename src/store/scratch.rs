@@ -35,6 +35,10 @@ impl Scratch {
     /// Performs a command on named keys for a guess, which is not worth much memory. `store` only
     /// lends its limits.
     pub fn run(&mut self, store: &Store, command: &Command<'_>) -> Outcome {
+        // The value may be spilled, and a guess is not worth a read. Any other group lacks it too.
+        if store.has_cold() && matches!(command, Command::PutStaged(_)) {
+            return Outcome::Nil;
+        }
         let bytes =
             (store.headroom().0 / GUESS_PARTS).saturating_sub(self.ledger.totals.stats.bytes);
         self.run_within(store, command, Headroom(bytes))
