@@ -105,6 +105,7 @@ impl Batch<'_> {
             // `shared` is the part that all writes to the key have in common.
             let (bytes, shared) = match need {
                 _ if loads_whole(&record) => (record.value_weight() as u64, u64::MAX),
+                Need::Edit(edit) if edit.growing_end().is_some() => (0, 0),
                 Need::Edit(edit) => {
                     let loaded = record.clone().loaded();
                     loaded.collection().map_or((0, 0), |held| (edit.loaded_bytes_max(held), 0))

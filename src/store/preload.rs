@@ -20,6 +20,7 @@ use super::loaded_values::LoadedValue;
 use super::map::Map;
 use super::slot::slot_of;
 use super::swap::may_swap;
+use crate::codec::Reader;
 use crate::commands::{Command, EnvelopeKind, Need, Scope, Scripted};
 use crate::types::groups::{Action, GroupStep};
 use crate::types::{Database, Entry, Key, KeyState, Payload, Record, UnixTime};
@@ -255,11 +256,30 @@ impl<'s> Planner<'s> {
     }
 
     fn commands(&mut self, commands: &[u8]) {
-        if self.depth <= DEPTH_MAX {
-            self.depth += 1;
-            Command::decode_all(commands).map_while(Result::ok).for_each(|it| self.command(&it));
-            self.depth -= 1;
+        if self.depth > DEPTH_MAX {
+            return;
         }
+        self.depth += 1;
+        // All commands are planned on the same records. So the pipeline of a queue's producer or
+        // consumer needs the plan of its first command alone.
+        let (mut rest, mut previous_end) = (commands, None);
+        while !rest.is_empty() {
+            let mut reader = Reader::new(rest);
+            let Ok(command) = Command::decode(&mut reader) else { break };
+            let end = match &command {
+                Command::EditCollection(it) => it.edit.growing_end().map(|end| (it.key, end)),
+                _ => None,
+            };
+            if end.is_none() || end != previous_end {
+                self.command(&command);
+            }
+            let planned = &rest[..rest.len() - reader.rest().len()];
+            (rest, previous_end) = (reader.rest(), end);
+            while let Some(after_repetition) = rest.strip_prefix(planned) {
+                rest = after_repetition;
+            }
+        }
+        self.depth -= 1;
     }
 
     /// Plans commands that run at another time than their entry.

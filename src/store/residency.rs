@@ -28,14 +28,20 @@ type Counts = [u64; 6];
 
 /// The counts of one record.
 fn counts_of(record: &Record) -> Counts {
-    let (weight, cold) = (record.value_weight() as u64, record.cold_bytes() as u64);
+    // First, because each edit of a large collection comes here twice.
+    if record.is_large_object()
+        && !record.is_clean()
+        && let Some(held) = record.collection()
+    {
+        let cold = held.cold_bytes() as u64;
+        return [cold.min(1), cold, 0, 0, (held.weight() as u64).saturating_sub(cold), 0];
+    }
+    let weight = record.value_weight() as u64;
     let stub = record.stub_bytes() as u64;
     if record.is_stub() {
-        [1, cold, 0, 0, 0, stub]
+        [1, weight, 0, 0, 0, stub]
     } else if record.is_clean() {
         [0, 0, weight, 0, 0, stub]
-    } else if record.is_large_object() && record.collection().is_some() {
-        [cold.min(1), cold, 0, 0, weight.saturating_sub(cold), 0]
     } else {
         [0, 0, 0, if weight >= COLD_LEN_MIN as u64 { weight } else { 0 }, 0, 0]
     }

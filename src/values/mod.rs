@@ -243,6 +243,7 @@ impl Collection {
     }
 
     /// The collection, to read it.
+    #[inline]
     pub fn as_ref(&self) -> CollectionRef<'_> {
         let Collection { kind, digest, len, entries, members, deadlines } = self;
         let entries = Pages::Tree(entries);

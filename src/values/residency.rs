@@ -112,6 +112,12 @@ impl<'a> CollectionRef<'a> {
         self.cold_entries().is_none_or(|tree| tree.is_loaded(numbers))
     }
 
+    /// True unless its first or its last entry is in a cold page, even in a loaded one.
+    #[inline]
+    pub fn has_resident_end(self, is_last: bool) -> bool {
+        self.cold_entries().is_none_or(|tree| tree.has_resident_end(is_last))
+    }
+
     /// Loads a short range of entries for all readers. False for a long one, which stays as it is.
     pub fn load(self, numbers: Range<usize>) -> bool {
         self.cold_entries().is_none_or(|tree| tree.load(numbers, READ_AHEAD_LEN_MAX))

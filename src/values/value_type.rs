@@ -130,6 +130,7 @@ macro_rules! value_types {
 
         impl Object {
             /// The object, to read it.
+            #[inline]
             pub fn as_ref(&self) -> ObjectRef<'_> {
                 match self {
                     Object::Collection(it) => ObjectRef::Collection(it.as_ref()),

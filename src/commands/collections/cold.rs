@@ -23,7 +23,12 @@ fn at_end(held: CollectionRef<'_>, end: End, count: usize) -> Range<usize> {
 impl Edit<'_> {
     /// True if it is known to read no disk, so that it may run under the lock of a slot.
     pub fn stays_in_memory(&self, held: CollectionRef<'_>) -> bool {
-        cold::without_reads(|| self.load_named_pages(held)) == Some(true)
+        let end = match self {
+            Edit::Pop(pop) if pop.count.is_none() => Some(pop.end),
+            _ => self.growing_end().map(|(_, end)| end),
+        };
+        end.is_some_and(|end| held.has_resident_end(end == End::Right))
+            || cold::without_reads(|| self.load_named_pages(held)) == Some(true)
     }
 
     /// True if [`Edit::load`] has nothing to do. It reads no disk, and does no long work.
@@ -48,6 +53,16 @@ impl Edit<'_> {
         }
     }
 
+    /// The type and the end of a queue, if it only adds elements there. All such edits need the
+    /// same page.
+    pub fn growing_end(&self) -> Option<(Kind, End)> {
+        match self {
+            Edit::Push(push) => Some((Kind::List, push.end)),
+            Edit::StreamEdit(edit) if edit.only_appends() => Some((Kind::Stream, End::Right)),
+            _ => None,
+        }
+    }
+
     /// True if it may search a long list. It keeps few of those pages, so a load saves no time.
     pub fn is_long_search(&self, held: CollectionRef<'_>) -> bool {
         matches!(self, Edit::LRem(_) | Edit::LInsert(_)) && held.len() > ROUGH_BYTES_MAX
@@ -56,6 +71,12 @@ impl Edit<'_> {
     /// The pages that further edits like this one will need, if it consumes a queue.
     pub fn read_ahead(&self, held: CollectionRef<'_>) -> Option<ReadAhead> {
         match self {
+            // Single pops look ahead only when they reach a cold page, which is often enough.
+            Edit::Pop(pop)
+                if pop.count.is_none() && held.has_resident_end(pop.end == End::Right) =>
+            {
+                None
+            }
             Edit::Pop(pop) => {
                 held.read_ahead(at_end(held, pop.end, 0).start, pop.end == End::Right)
             }

@@ -10,6 +10,11 @@ use crate::values::{StreamId, StreamRef};
 const DELIVERY_BYTES_MAX: usize = 1 << 20;
 
 impl StreamEdit<'_> {
+    /// True for an XADD without a trim.
+    pub(in crate::commands) fn only_appends(&self) -> bool {
+        matches!(&*self.change, StreamChange::XAdd(add) if add.trim.is_none())
+    }
+
     /// The number of the first row that it delivers, if it asks for new entries.
     pub(in crate::commands) fn next_delivery(&self, stream: StreamRef<'_>) -> Option<usize> {
         let StreamChange::XReadGroup(read) = &*self.change else { return None };

@@ -300,6 +300,15 @@ impl Tree {
         }
     }
 
+    /// True unless its first or its last entry is in a cold child.
+    pub fn has_resident_end(&self, is_last: bool) -> bool {
+        let mut node = &*self.root;
+        while let Node::Branch(children) = node {
+            node = &children[if is_last { children.len() - 1 } else { 0 }].node;
+        }
+        node.as_cold().is_none()
+    }
+
     /// The leaf or cold child with an entry, and the numbers of all its entries.
     pub(super) fn leaf_with(&self, number: usize) -> (&Tracked<Node>, Range<usize>) {
         let mut found = (&self.root, 0..self.count);
