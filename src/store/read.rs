@@ -223,16 +223,28 @@ impl View<'_> {
     /// # Panics
     /// On a command that writes: those go through the log.
     pub fn read(&self, command: &Command<'_>) -> Outcome {
-        if command.is_timed() { self.read_timed(command) } else { self.read_untimed(command) }
+        if command.is_timed() {
+            self.read_timed(command)
+        } else if self.store.has_cold() {
+            self.read_catching(command)
+        } else {
+            self.read_untimed(command)
+        }
     }
 
     #[cold]
     fn read_timed(&self, command: &Command<'_>) -> Outcome {
-        self.store.timer.time(command, &mut || self.read_untimed(command))
+        self.store.timer.time(command, &mut || self.read_catching(command))
+    }
+
+    /// Turns a failed load into an outcome. A store without cold values must not pay for that.
+    #[inline(never)]
+    fn read_catching(&self, command: &Command<'_>) -> Outcome {
+        cold::catch(|| self.read_untimed(command)).unwrap_or(Outcome::Failed(Failure::Unreadable))
     }
 
     fn read_untimed(&self, command: &Command<'_>) -> Outcome {
-        cold::catch(|| command.read(self)).unwrap_or(Outcome::Failed(Failure::Unreadable))
+        command.read(self)
     }
 
     /// Calls `see` with each record, loaded. A key that comes several times is loaded once.
