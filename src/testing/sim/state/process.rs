@@ -191,8 +191,8 @@ impl Process {
             delegated_rounds,
             // A process without loops gets one for each client that connects.
             loops: (0..plan.loops).map(|_| ClientLoop::new(plan)).collect(),
+            feed: Feed::new(plan.feed_bytes_max, writer.applied().index),
             writer,
-            feed: Feed::new(plan.feed_bytes_max, handed),
             snapshot: handed,
             detector,
             peers_revision: 0,
