@@ -28,11 +28,7 @@ type Counts = [u64; 6];
 
 /// The counts of one record.
 fn counts_of(record: &Record) -> Counts {
-    // First, because each edit of a large collection comes here twice.
-    if record.is_large_object()
-        && !record.is_clean()
-        && let Some(held) = record.collection()
-    {
+    if let Some(held) = record.paged_collection() {
         let cold = held.cold_bytes() as u64;
         return [cold.min(1), cold, 0, 0, (held.weight() as u64).saturating_sub(cold), 0];
     }
@@ -81,8 +77,14 @@ impl ResidencyAccount {
 
     #[inline(never)]
     fn count(&mut self, record: &Record, sign: u64) {
-        let counts = counts_of(record);
-        for (sum, count) in self.part(Database::of(record.key())).iter_mut().zip(counts) {
+        let sums = self.part(Database::of(record.key()));
+        // Each edit of a large collection passes here twice, also without tiering.
+        if let Some(held) = record.paged_collection().filter(|held| !held.is_partly_cold()) {
+            let [.., paged_bytes, _] = sums;
+            *paged_bytes = paged_bytes.wrapping_add((held.weight() as u64).wrapping_mul(sign));
+            return;
+        }
+        for (sum, count) in sums.iter_mut().zip(counts_of(record)) {
             *sum = sum.wrapping_add(count.wrapping_mul(sign));
         }
     }

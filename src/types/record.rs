@@ -396,6 +396,7 @@ impl Record {
     }
 
     /// The version at which it was written.
+    #[inline]
     pub fn version(&self) -> Version {
         if let Head::Flat { version, .. } = self.head() { *version } else { self.boxed_version() }
     }
@@ -555,6 +556,7 @@ impl Record {
     }
 
     /// True if the value is a text.
+    #[inline]
     pub fn is_text(&self) -> bool {
         match self.head() {
             Head::Flat { form, .. } => matches!(form, Form::Text | Form::ExpiringText),
@@ -564,6 +566,7 @@ impl Record {
 
     /// True for any object in memory but a small collection. It stands apart, and is changed in
     /// place.
+    #[inline]
     pub fn is_large_object(&self) -> bool {
         matches!(self.apart_value(), Some(ApartValue::Object(_)))
     }
@@ -588,6 +591,7 @@ impl Record {
     }
 
     /// The text in one piece, empty if the value is none.
+    #[inline]
     fn whole_text(&self) -> &[u8] {
         if let Head::Flat { .. } = self.head() { self.flat_value() } else { self.boxed_text() }
     }
@@ -620,10 +624,12 @@ impl Record {
     }
 
     /// True if its value is a text in chunks.
+    #[inline]
     pub fn is_chunked(&self) -> bool {
         self.long_text().is_some()
     }
 
+    #[inline]
     fn long_text(&self) -> Option<&LongText> {
         if let ApartValue::Text(text) = self.apart_value()? { Some(text) } else { None }
     }
@@ -642,6 +648,7 @@ impl Record {
     }
 
     /// The last moment at which the value is there, if it has one.
+    #[inline]
     pub fn deadline(&self) -> Option<UnixTime> {
         match self.head() {
             Head::Flat { form, .. } if !form.has_deadline() => None,
@@ -665,6 +672,7 @@ impl Record {
 
     /// True if there is a value whose deadline, if it has one, has not passed at `now`. A hash
     /// also needs a field of which that is true.
+    #[inline]
     pub fn is_live(&self, now: UnixTime) -> bool {
         self.is_live_at(now, now)
     }

@@ -87,6 +87,12 @@ impl Record {
         matches!(self.head(), Head::Apart(_)) && self.cold_bytes() > 0
     }
 
+    /// The large collection of a plain record, which may go cold page by page.
+    #[inline]
+    pub fn paged_collection(&self) -> Option<CollectionRef<'_>> {
+        if matches!(self.head(), Head::Apart(_)) { self.collection() } else { None }
+    }
+
     /// True if a read of its value may need the disk.
     #[inline]
     pub fn is_cold(&self) -> bool {
