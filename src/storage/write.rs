@@ -22,6 +22,10 @@ const LAP_EIGHTHS: u64 = 7;
 /// A lap takes at most about this many snapshots, each of which leaves a file.
 const LAP_SNAPSHOTS_MAX: u64 = 1024;
 
+/// With tiering, snapshots are short and frequent, and writers wait for them. So the least bytes of
+/// a lap's step are divided by this, and so is the length of a lap, which bounds the files.
+const TIERED_LAP_PART: u64 = 8;
+
 const ALL_SLOTS: Range<u32> = 0..u32::MAX;
 
 /// The latest snapshot in key files, on which the next one builds.
@@ -83,10 +87,8 @@ pub(super) fn write_records(
     let deleted = manifest.data_bytes.saturating_sub(data_bytes(snapshot));
     if let Some(changed) = changed {
         let keys = changed.sorted();
-        let garbage = deleted + out.changed_len(&slots, &changed, &keys);
-        let stored: u64 = manifest.key_files.iter().map(|it| it.file.len).sum();
-        manifest.credit +=
-            (garbage / 8 * LAP_EIGHTHS).max(limits.lap_bytes_min).max(stored / LAP_SNAPSHOTS_MAX);
+        let changed_len = out.changed_len(&slots, &changed, &keys);
+        manifest.credit += lap_credit(&manifest, changed_len, deleted, limits, tiering.is_some());
         let mut complete = out.advance_lap(&mut manifest, &slots);
         for database in &changed.flushed {
             let first = u32::from(database.0) * SLOTS as u32;
@@ -103,6 +105,24 @@ pub(super) fn write_records(
     manifest.data_bytes = data_bytes(snapshot);
     manifest.records_offset = snapshot.records_offset()?;
     Ok(Previous { meta: snapshot.meta(), manifest, values, is_outdated: false })
+}
+
+/// The bytes that a snapshot adds to the lap, for these changed entries and deleted data.
+fn lap_credit(
+    of: &Manifest,
+    changed: u64,
+    mut deleted: u64,
+    limits: Limits,
+    is_tiered: bool,
+) -> u64 {
+    let (stored, mut part): (u64, u64) = (of.key_files.iter().map(|it| it.file.len).sum(), 1);
+    if is_tiered {
+        // Most of the deleted bytes lay in value files.
+        deleted /= (of.data_bytes / stored.max(1)).max(1);
+        part = TIERED_LAP_PART;
+    }
+    let least = (limits.lap_bytes_min / part).max(stored * part / LAP_SNAPSHOTS_MAX);
+    ((changed + deleted) / 8 * LAP_EIGHTHS).max(least)
 }
 
 /// Measures records, and writes them.

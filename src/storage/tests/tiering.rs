@@ -231,6 +231,16 @@ fn deleted_values_leave_an_idle_disk_in_bounded_steps_but_stay_for_their_readers
 }
 
 #[test]
+fn the_deletion_of_a_long_cold_value_rewrites_few_stubs() {
+    let mut node = Node::cold(1_000);
+    node.set_key(b"long", 60_000);
+    node.offload();
+    run(&mut node.writer, "DEL long");
+    let written = node.offload();
+    assert!(written < 20_000, "{written}");
+}
+
+#[test]
 fn the_snapshot_after_a_failed_one_copies_no_cold_value() {
     let mut node = Node::cold(300);
     node.fill_collections();

@@ -61,7 +61,8 @@ pub fn collect(
     let deleted = mem::replace(&mut values.data_bytes, data_bytes).saturating_sub(data_bytes);
     values.data_bytes_peak = values.data_bytes_peak.max(data_bytes);
     // Each snapshot pays a little too: new small keys may hide the deletion of a large one.
-    values.credit = values.credit.saturating_add(deleted * CREDIT_PER_BYTE + file_bytes);
+    let fee = if values.is_tiered { file_bytes / CREDIT_PER_BYTE } else { file_bytes };
+    values.credit = values.credit.saturating_add(deleted * CREDIT_PER_BYTE + fee);
     if values.files.is_empty() || values.credit < data_bytes && !values.has_urgent_work(directory) {
         return;
     }
