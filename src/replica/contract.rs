@@ -195,6 +195,8 @@ pub enum Input {
     Evictable(crate::types::Evictable),
     /// Data may take this many bytes of memory from now on; 0 for no bound.
     MemoryBound(u64),
+    /// `maxdisk` has changed to this. A measurement follows.
+    DiskBound(u64),
     /// The disk has no room for further log segments, or has room again.
     DiskFull(bool),
     /// The space of the disk; `None` if its file system reports no size. Reported about once a

@@ -390,6 +390,7 @@ impl Replica {
             }
             Input::StoreWorked(bytes) => self.store_worked(bytes, effects),
             Input::Evictable(evictable) => self.eviction.evictable = evictable,
+            Input::DiskBound(bytes) => self.tier.bound = Some(bytes),
             Input::MemoryBound(bytes) => self.bound_memory(now, bytes, effects),
             Input::Alarm(Alarm::Drain) => self.drain_alarm(now, effects),
             Input::Stamp { id, writes } => self.request_stamp(id, writes, effects),

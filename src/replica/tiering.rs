@@ -18,8 +18,10 @@ const DISK_BYTES_MAX: u64 = 1 << 60;
 pub(super) struct TierMeter {
     /// The latest measurement. `None` without `--maxdisk`, and below its feature level.
     pub memory: Option<TierMemory>,
-    /// True if only the feature level is missing.
-    awaits_level: bool,
+    /// The latest measurement, while only the feature level is missing.
+    early: Option<TierMemory>,
+    /// `maxdisk`, once an operator has changed it.
+    pub bound: Option<u64>,
     /// The least size of the data since `maxdisk` was last changed.
     data_least: u64,
     /// The proposals that have waited for a snapshot.
@@ -29,10 +31,13 @@ pub(super) struct TierMeter {
 impl Replica {
     /// Takes in a measurement of a store whose data has this size.
     pub(super) fn tier_measured(&mut self, tier: Option<TierMemory>, data: u64) {
-        self.tier.awaits_level =
-            tier.is_some() && self.committed_members().level() < Level::TIERING;
+        // Another thread may have measured just before the change.
+        if self.tier.bound.is_some_and(|bound| bound != tier.map_or(0, |it| it.disk_max)) {
+            return;
+        }
+        self.tier.early = tier.filter(|_| self.committed_members().level() < Level::TIERING);
         let former = self.tier.memory.take();
-        let Some(mut tier) = tier.filter(|_| !self.tier.awaits_level) else { return };
+        let Some(mut tier) = tier.filter(|_| self.tier.early.is_none()) else { return };
         tier.disk_max = tier.disk_max.min(DISK_BYTES_MAX);
         // Without snapshots no new value can leave the memory, and writes would wait in vain.
         if self.snapshot_backoff.has_failed() {
@@ -43,6 +48,14 @@ impl Replica {
             || data > self.hard_disk_limit(tier);
         self.tier.data_least = if is_new_bound { data } else { self.tier.data_least.min(data) };
         self.tier.memory = Some(tier);
+    }
+
+    /// Call it when members are committed. The next write must not meet the limit of the memory.
+    #[cold]
+    pub(super) fn follow_tiering_level(&mut self) {
+        if self.tier.early.is_some() {
+            self.tier_measured(self.tier.early, self.measured_data());
+        }
     }
 
     fn hard_disk_limit(&self, tier: TierMemory) -> u64 {
@@ -65,7 +78,7 @@ impl Replica {
     pub(super) fn tiered_limit(&self) -> Option<MemoryLimit> {
         let Some(tier) = self.tier.memory else {
             // The entries that it lacks may bring the feature level, and more data than memory.
-            return (self.tier.awaits_level && (self.store_lags() || self.commit == 0))
+            return (self.tier.early.is_some() && (self.store_lags() || self.commit == 0))
                 .then_some(MemoryLimit::NONE);
         };
         let (max, load_max) = (self.settings.memory_max, u64::from(u32::MAX - 1));

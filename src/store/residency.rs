@@ -115,6 +115,8 @@ pub(super) struct PublishedResidency {
     counts: [AtomicU64; 6],
     /// One number, because the logical size and the cold bytes of two entries may differ widely.
     resident_bytes: AtomicU64,
+    /// The part of these that is neither clean, dirty nor paged. One number for the same reason.
+    unmovable_bytes: AtomicU64,
     has_cold: AtomicBool,
 }
 
@@ -126,6 +128,7 @@ impl PublishedResidency {
             self.set(account, logical_bytes);
         } else {
             self.resident_bytes.store(logical_bytes, Ordering::Relaxed);
+            self.unmovable_bytes.store(logical_bytes, Ordering::Relaxed);
         }
     }
 
@@ -133,9 +136,11 @@ impl PublishedResidency {
     pub fn set(&self, account: &ResidencyAccount, logical_bytes: u64) {
         let add = |sum: Counts, part: &Counts| array::from_fn(|at| sum[at].wrapping_add(part[at]));
         let sums: Counts = account.others.iter().fold(account.first, add);
-        let [cold_keys, cold_bytes, .., stub_bytes] = sums;
+        let [cold_keys, cold_bytes, clean, dirty, paged, stub_bytes] = sums;
         let resident = logical_bytes.saturating_sub(cold_bytes).saturating_add(stub_bytes);
         self.resident_bytes.store(resident, Ordering::Relaxed);
+        let unmovable = resident.saturating_sub(clean + dirty + paged);
+        self.unmovable_bytes.store(unmovable, Ordering::Relaxed);
         for (count, sum) in self.counts.iter().zip(sums) {
             count.store(sum, Ordering::Relaxed);
         }
@@ -163,6 +168,11 @@ impl Store {
         let [cold_keys, cold_bytes, clean_bytes, dirty_bytes, paged_bytes, stub_bytes] =
             self.residency.counts.each_ref().map(|count| count.load(Ordering::Relaxed));
         Residency { cold_keys, cold_bytes, clean_bytes, dirty_bytes, paged_bytes, stub_bytes }
+    }
+
+    /// The memory of keys, stubs, and the values that are too short to go cold.
+    pub(super) fn unmovable_bytes(&self) -> u64 {
+        self.residency.unmovable_bytes.load(Ordering::Relaxed)
     }
 
     /// About the memory of its records. Without tiering it is [`Stats::memory`].

@@ -136,6 +136,7 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
         strangers: Strangers::new(room.strangers).with_open_discovery(config.has_open_discovery),
         visitors: Strangers::new(WAITING_MAX.min(room.strangers)),
         memory,
+        limit_change: Mutex::default(),
         samples: Samples::new(started),
         server_info: Arc::new(server_info),
         pool: Pool::default(),

@@ -53,6 +53,8 @@ fn change_limits(shared: &Shared, changes: &Changes) -> Option<Reply> {
     let changed =
         |wanted: &str| changes.iter().find(|(name, _)| *name == wanted)?.1.parse::<u64>().ok();
     changed("maxmemory").or(changed("maxdisk"))?;
+    // Otherwise two clients could leave the store and the replica with different limits.
+    let _one_at_a_time = shared.limit_change.lock();
     let memory_max = changed("maxmemory").unwrap_or(store.memory_max());
     let disk_max = changed("maxdisk").unwrap_or(store.tiering.disk_max());
     let (data, process) = (store.stats().memory(), shared.memory.process);
@@ -67,7 +69,8 @@ fn change_limits(shared: &Shared, changes: &Changes) -> Option<Reply> {
     set_limits(config, store, &shared.snapshots, memory_max, disk_max);
     // The client's next write must be judged by the new limits.
     let measured = (was_tiered || disk_max > 0).then(|| shared.measure_store());
-    core.step(measured.into_iter().chain([Input::MemoryBound(memory_max)]));
+    let inputs = [Input::DiskBound(disk_max)].into_iter().chain(measured);
+    core.step(inputs.chain([Input::MemoryBound(memory_max)]));
     None
 }
 

@@ -116,6 +116,8 @@ pub(crate) struct Shared {
     /// The execution times of commands, and SLOWLOG.
     pub executions: Arc<Executions>,
     pub memory: MemoryLimits,
+    /// Held while CONFIG SET changes `maxmemory` or `maxdisk`. It comes before all other locks.
+    pub limit_change: Mutex<()>,
     /// Figures of INFO that need regular samples.
     pub samples: Samples,
     /// The number of connections that the system's limits allow.

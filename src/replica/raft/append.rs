@@ -523,6 +523,7 @@ impl Replica {
         self.commit = index;
         if let Some(members) = self.membership.commit(index) {
             effects.events.push(Event::Members(members));
+            self.follow_tiering_level();
         }
         for entry in &entries {
             self.bytes_since_snapshot += entry.encoded_len();

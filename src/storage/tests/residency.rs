@@ -211,7 +211,7 @@ fn the_limit_on_loads_decides_alike_wherever_the_values_live() {
         // A queue may be far larger than the limit.
         node.apply((0..30).map(|_| format!("RPUSH queue {value}")));
         assert!(matches!(node.run("LPOP queue; RPUSH queue x; EXPIRE queue 99"), Outcome::All(_)));
-        assert_eq!(node.run("RENAME queue other"), Outcome::Done);
+        assert_eq!(node.run("RENAME queue other"), Outcome::Integer(1));
         node.limit.soft = 1;
         assert_eq!(node.run("SET new 1").oom_reason(), Some(Rejected::OutOfDisk));
         assert_eq!(node.run("DEL other k0"), Outcome::Integer(2));

@@ -69,8 +69,9 @@ impl Store {
     pub(super) fn budget(&self) -> Budget {
         let max = if self.memory_max() == 0 { u64::MAX } else { self.memory_max() };
         let (max, state) = (max.min(UNLIMITED_BYTES), &self.tiering);
-        let movable = self.movable_bytes().saturating_sub(state.stuck_bytes.load(Relaxed));
-        let fixed = self.resident_bytes().saturating_sub(movable);
+        let long = self.movable_bytes();
+        let stuck = state.stuck_bytes.load(Relaxed).min(long);
+        let (movable, fixed) = (long - stuck, self.unmovable_bytes() + stuck);
         let taken = fixed + state.beside_bytes.load(Relaxed);
         let share = (max / 4 * 3).saturating_sub(taken).max(max / CACHE_MIN_PART);
         // The cause may be another one, such as a program that embeds the node.

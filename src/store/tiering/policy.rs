@@ -94,6 +94,8 @@ impl ResidencyPolicy {
         let Some(mode) = mode_of(writer) else { return Advice::Rest };
         self.follow_settings(&store, mode);
         self.growth += store.movable_bytes().saturating_sub(self.movable);
+        // After a flush, new values must not be taken for the stuck ones.
+        store.tiering.stuck_bytes.fetch_min(store.movable_bytes(), Relaxed);
         writer.promote_offered();
         let advice = match mode {
             TieringMode::Off => self.promote_all(writer),
