@@ -24,6 +24,7 @@
 mod cold_counts;
 mod remote_keys;
 mod reservations;
+mod returns;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
@@ -36,18 +37,20 @@ use self::cold_counts::ColdCount;
 use self::remote_keys::RemoteKeys;
 pub use self::remote_keys::{Counts, Wants};
 use self::reservations::Reservations;
+use self::returns::put_back;
 use super::completion::{Answer, Ticket};
 use super::forwarded::{ForwardedRequest, RoutedCommand};
 use super::shell::Request;
 use super::turns::{Contender, SHOWN_MAX, Turns};
 use super::wait_queues::{Demand, WaitQueues, available};
+use super::write_loads::{Loading, WriteLoads};
 use crate::clock::Now;
-use crate::commands::{Command, Edit, EditCollection, PopFirst, Push, ScoredWhen, ZAdd};
+use crate::commands::Command;
 use crate::protocol::BlockingPop;
 use crate::store::slot::slot_number;
 use crate::store::{PopAttempt, ReaderJob, Store};
-use crate::types::{Awaited, Database, Key, NodeId, Outcome, UnixTime, Unserved};
-use crate::values::{Entry, Kind, Score, cold};
+use crate::types::{Awaited, Key, NodeId, Outcome, UnixTime, Unserved};
+use crate::values::cold;
 
 /// The most clients that one request serves.
 const CLIENTS_MAX: usize = 1_000;
@@ -107,6 +110,10 @@ pub struct WaitingPops<L> {
     last_ticket: Ticket,
     remote_keys: RemoteKeys,
     cold_counts: Vec<ColdCount>,
+    /// The cold values of the batch until it is proposed, with the key for the readers' report, …
+    loading: Option<(Key, Box<WriteLoads>)>,
+    /// … and then until its answer.
+    loaded: Option<Box<WriteLoads>>,
     reservations: Reservations,
     /// The clients that have joined without a pop, each with the time of its first one.
     first_pops: VecDeque<(Now, BlockedId)>,
@@ -246,6 +253,8 @@ impl<L> Default for WaitingPops<L> {
             last_ticket: BATCH,
             remote_keys: RemoteKeys::default(),
             cold_counts: Vec::new(),
+            loading: None,
+            loaded: None,
             reservations: Reservations::default(),
             first_pops: VecDeque::new(),
             has_groups: false,
@@ -368,11 +377,13 @@ impl<L> WaitingPops<L> {
     /// The time from which on [`WaitingPops::next_work`] may have any. `None` until something
     /// happens.
     pub fn next_at(&self) -> Option<Now> {
+        let of_loads = self.loading.as_ref().and_then(|(_, loads)| loads.next_at());
         // In one group all work waits for the batch.
         if self.has_batch() && !self.has_groups {
-            return None;
+            return of_loads;
         }
         let times = [
+            of_loads,
             (!self.ready_keys.is_empty()).then_some(Now(0)),
             (!self.returns.is_empty() && !self.has_batch()).then_some(self.return_at),
             self.reservations.due_at(),
@@ -388,6 +399,7 @@ impl<L> WaitingPops<L> {
     /// The work that is due, at a node with this store and this time on its wall clock.
     pub fn next_work(&mut self, now: Now, store: &Store, clock: UnixTime) -> PopWork {
         let (mut work, look) = (PopWork::default(), Look { now, store, clock });
+        self.propose_loaded(look, &mut work);
         if self.next_at().is_none_or(|at| now < at) {
             return work;
         }
@@ -610,15 +622,29 @@ impl<L> WaitingPops<L> {
             let ticket = self.forward(&pop.command, under_way, work);
             self.clients.entry(id).and_modify(|client| client.request = Some(ticket));
         }
-        if pops.is_empty() {
-            return;
-        }
+        let Some(key) = pops.values().find_map(|pop| pop.keys.first()) else { return };
         for id in pops.keys() {
             self.clients.entry(*id).and_modify(|client| client.request = Some(BATCH));
         }
         let commands: Vec<&[u8]> = pops.values().map(|pop| &pop.command[..]).collect();
-        work.requests.push((BATCH, Request::Write(commands.concat().into())));
+        let commands = Bytes::from(commands.concat());
+        let mut submit = |job: ReaderJob| work.reads.push((key.clone(), job));
+        let loads = WriteLoads::begin(look.store, &commands, &mut submit);
+        self.loading = loads.map(|loads| (key.clone(), loads));
+        if self.loading.is_none() {
+            work.requests.push((BATCH, Request::Write(commands)));
+        }
         self.under_way.insert(BATCH, UnderWay::Pops(pops));
+    }
+
+    /// Proposes the batch once its cold values are loaded. A damaged one would block the log.
+    fn propose_loaded(&mut self, look: Look<'_>, work: &mut PopWork) {
+        let Some((key, loads)) = &mut self.loading else { return };
+        let mut submit = |job: ReaderJob| work.reads.push((key.clone(), job));
+        if let Loading::Ready(commands) = loads.poll(look.now, look.store, &mut submit) {
+            work.requests.push((BATCH, Request::Write(commands)));
+            self.loaded = self.loading.take().map(|(_, loads)| loads);
+        }
     }
 
     /// Adds pops for clients that will get nothing, so that the log shows them to the other nodes.
@@ -664,13 +690,13 @@ impl<L> WaitingPops<L> {
     }
 
     /// Takes the answer to a request.
-    pub fn answered(&mut self, now: Now, ticket: Ticket, answer: Answer) -> Served<L>
+    pub fn answered(&mut self, now: Now, ticket: Ticket, mut answer: Answer) -> Served<L>
     where
         L: Clone,
     {
         let mut served = Served { woken: Vec::new(), doubtful: 0 };
         if ticket == BATCH {
-            self.ready_keys.append(&mut self.reservations.take_deferred());
+            self.end_batch(&mut answer);
         }
         let pops = match self.under_way.remove(&ticket) {
             Some(UnderWay::Pops(pops)) => pops,
@@ -736,6 +762,14 @@ impl<L> WaitingPops<L> {
         // The last one that was taken goes back first.
         abandoned.into_iter().for_each(|command| self.returns.push_front(command));
         served
+    }
+
+    /// Frees the keys and values of the batch, and gives its withheld pops their errors.
+    fn end_batch(&mut self, answer: &mut Answer) {
+        self.ready_keys.append(&mut self.reservations.take_deferred());
+        if let (Some(loads), Answer::Outcomes(outcomes, _)) = (self.loaded.take(), answer) {
+            loads.explain(outcomes);
+        }
     }
 
     /// The client that gets the elements of a forwarded pop. The first pop of a client can reach
@@ -839,42 +873,19 @@ fn position(id: BlockedId, awaited: &Awaited) -> Position {
     (matches!(awaited, Awaited::Elements(_)), id)
 }
 
-/// The command that puts the elements of an outcome back where they came from. `None` if the pop
-/// has moved its element: that stays where it is.
-fn put_back(pop: &BlockingPop, outcome: &Outcome) -> Option<Bytes> {
-    let Outcome::All(parts) = outcome else { return None };
-    let [Outcome::Value(key), Outcome::Elements(popped)] = &parts[..] else { return None };
-    let Command::PopFirst(PopFirst { kind, end, .. }) = pop.decoded() else { return None };
-    let entries: Vec<Entry<'_>> = popped.entries().collect();
-    let edit = match kind {
-        Kind::SortedSet => Edit::ZAdd(ZAdd {
-            members: entries.iter().map(|it| (Score::unpack(it.second), it.first)).collect(),
-            // Another client may have given the member a new score meanwhile.
-            when: ScoredWhen { absent: true, ..ScoredWhen::default() },
-            counts_changes: false,
-            increments: false,
-        }),
-        _ => {
-            let elements = entries.iter().rev().map(|it| it.first).collect();
-            Edit::Push(Push { elements, end, only_existing: false })
-        }
-    };
-    // The outcome has the client's key, and all keys of a pop are of one database.
-    let key = &Database::of(pop.keys.first()?).qualify(key);
-    let mut command = Vec::new();
-    Command::EditCollection(EditCollection { key, edit }).encode(&mut command);
-    Some(command.into())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::{End, FlushAll, LMove, Query, QueryCollection, Range};
+    use crate::commands::{
+        Edit, EditCollection, End, FlushAll, LMove, PopFirst, Push, Query, QueryCollection, Range,
+        ScoredWhen, ZAdd,
+    };
     use crate::store::{Applied, Writer};
     use crate::types::{
         Entry as LogEntry, NodeId, Payload, Proposal, Rejected, ReplyFormat, RequestId, Stamp,
         Unknown, Version,
     };
+    use crate::values::{Entry, Kind, Score};
 
     /// A node with its store, and the clients that wait there.
     #[derive(Default)]

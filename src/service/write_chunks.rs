@@ -20,12 +20,11 @@ use bytes::Bytes;
 use super::chunks::Chunked;
 use super::forwarded::with_bytes;
 use super::node_view::WorkPermit;
+use super::write_loads::put_placeholder;
 use crate::clock::Now;
 use crate::codec::Reader;
 use crate::commands::{COMMAND_WORK_MAX, Command, Del, Estimate, Exec, Sizes};
-use crate::types::{
-    Failure, KeyState, Outcome, Rejected, ReplyBudget, Unserved, Version, WorkingMemory,
-};
+use crate::types::{Failure, Outcome, Rejected, ReplyBudget, Unserved, WorkingMemory};
 
 /// The most work without a pause, unless a single command is more. It takes a node some ten
 /// milliseconds.
@@ -121,15 +120,6 @@ impl Withheld {
             }
         }
     }
-}
-
-/// Encodes a transaction that takes the place of a command, and does nothing.
-pub(super) fn put_placeholder(command: &Command<'_>, out: &mut Vec<u8>) {
-    let mut key = None;
-    command.for_each_key(&mut |named| key = Some(named));
-    // No record has version 0.
-    let watched = Vec::from_iter(key.map(|key| (key, KeyState::Present(Version::default()))));
-    Command::Exec(Exec { watched, commands: &[] }).encode(out);
 }
 
 /// A part of a run.

@@ -8,10 +8,10 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::forwarded::with_bytes;
-use super::write_chunks::put_placeholder;
 use crate::clock::Now;
+use crate::commands::{Command, Exec};
 use crate::store::{Loads, Pending, ReaderJob, Store};
-use crate::types::{Failure, Outcome, Reserved, WorkingMemory};
+use crate::types::{Failure, KeyState, Outcome, Reserved, Version, WorkingMemory};
 
 /// The most readers that share the commands of one request.
 const JOBS_MAX: usize = 8;
@@ -116,6 +116,11 @@ impl WriteLoads {
         jobs.into_iter().for_each(submit);
     }
 
+    /// The time of its next poll. `None` while the readers work.
+    pub fn next_at(&self) -> Option<Now> {
+        self.retry_at.or_else(|| self.jobs.iter().all(Pending::is_ready).then_some(Now(0)))
+    }
+
     /// Continues until it is ready.
     pub fn poll(&mut self, now: Now, store: &Store, submit: &mut dyn FnMut(ReaderJob)) -> Loading {
         if self.retry_at.take_if(|at| *at <= now).is_some() {
@@ -182,4 +187,13 @@ fn load(store: &Store, commands: &[u8], first: usize) -> Result<Loads, Vec<usize
         let numbered = with_bytes(commands).zip(first..);
         numbered.filter_map(|((_, bytes), number)| run(bytes).is_err().then_some(number)).collect()
     })
+}
+
+/// Encodes a transaction that takes the place of a command, and does nothing.
+pub(super) fn put_placeholder(command: &Command<'_>, out: &mut Vec<u8>) {
+    let mut key = None;
+    command.for_each_key(&mut |named| key = Some(named));
+    // No record has version 0.
+    let watched = Vec::from_iter(key.map(|key| (key, KeyState::Present(Version::default()))));
+    Command::Exec(Exec { watched, commands: &[] }).encode(out);
 }

@@ -12,7 +12,7 @@
 //! 2. The apply thread reports the keys of an `LPUSH` to `changed`. The thread `pop` proposes pops
 //!    for the clients in front, all in one request (`src/service/pops.rs:next_work`).
 //! 3. The outcomes come back in that order, and `src/service/pops.rs:answered` wakes the clients.
-//!    If a client has left, `src/service/pops.rs:put_back` returns its element.
+//!    If a client has left, `src/service/pops/returns.rs:put_back` returns its element.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -139,8 +139,8 @@ impl Pops {
         self.table.lock().rivals_ahead(queue, is_in_queue)
     }
 
-    /// Reports that a reader thread has counted the elements of a key.
-    pub fn counted(&self, key: &Key) {
+    /// Reports that a reader thread has done its job for a key.
+    pub fn loaded(&self, key: &Key) {
         self.with(|table| table.changed([key]));
     }
 

@@ -136,6 +136,29 @@ fn without_a_good_copy_a_key_gives_errors_until_it_is_replaced() {
 }
 
 #[test]
+fn a_blocked_move_into_a_damaged_list_fails_and_the_log_goes_on() {
+    let _shared = shared();
+    let mut cluster = cold_cluster(1, &[]);
+    send_all(&cluster.nodes[0], [0, 1].map(|it| format!("RPUSH {} {}", key(it), value(it))));
+    await_cold(&cluster.nodes[0], 2);
+    stop_with_snapshots(&mut cluster.nodes);
+    let node = &mut cluster.nodes[0];
+    damage(node, "values", 0..1);
+    node.start();
+    node.wait_until_ready();
+    let mut clients = [(1, "key:0"), (2, "key:1")].map(|(blocked, destination)| {
+        let mut client = node.resp();
+        client.send(&["BLMOVE", "jobs", destination, "LEFT", "RIGHT", "0"]).unwrap();
+        await_info(node, "blocked_clients", blocked);
+        client
+    });
+    send_all(node, ["RPUSH jobs job".into()]);
+    let reply = clients[0].receive().unwrap();
+    assert!(reply.error().is_some_and(|it| it.starts_with("IOERR")), "{reply:?}");
+    assert_eq!(clients[1].receive().unwrap().text(), "job");
+}
+
+#[test]
 fn a_follower_fetches_only_what_differs_after_an_absence_and_after_damage_to_a_key_file() {
     const KEYS: usize = 5_000;
     const DATA_BYTES: u64 = (KEYS * VALUE_LEN) as u64;

@@ -1,0 +1,35 @@
+//! The way back for elements whose client has left.
+
+use bytes::Bytes;
+
+use crate::commands::{Command, Edit, EditCollection, PopFirst, Push, ScoredWhen, ZAdd};
+use crate::protocol::BlockingPop;
+use crate::types::{Database, Outcome};
+use crate::values::{Entry, Kind, Score};
+
+/// The command that puts the elements of an outcome back where they came from. `None` if the pop
+/// has moved its element: that stays where it is.
+pub(super) fn put_back(pop: &BlockingPop, outcome: &Outcome) -> Option<Bytes> {
+    let Outcome::All(parts) = outcome else { return None };
+    let [Outcome::Value(key), Outcome::Elements(popped)] = &parts[..] else { return None };
+    let Command::PopFirst(PopFirst { kind, end, .. }) = pop.decoded() else { return None };
+    let entries: Vec<Entry<'_>> = popped.entries().collect();
+    let edit = match kind {
+        Kind::SortedSet => Edit::ZAdd(ZAdd {
+            members: entries.iter().map(|it| (Score::unpack(it.second), it.first)).collect(),
+            // Another client may have given the member a new score meanwhile.
+            when: ScoredWhen { absent: true, ..ScoredWhen::default() },
+            counts_changes: false,
+            increments: false,
+        }),
+        _ => {
+            let elements = entries.iter().rev().map(|it| it.first).collect();
+            Edit::Push(Push { elements, end, only_existing: false })
+        }
+    };
+    // The outcome has the client's key, and all keys of a pop are of one database.
+    let key = &Database::of(pop.keys.first()?).qualify(key);
+    let mut command = Vec::new();
+    Command::EditCollection(EditCollection { key, edit }).encode(&mut command);
+    Some(command.into())
+}
