@@ -31,7 +31,6 @@ use crate::types::{
     Database, Expiry, Failure, KeyState, Level, MemoryLimit, Metadata, Outcome, Publication,
     Record, ReplyBudget, RequestId, RuleError, UnixTime, Value, is_user_name,
 };
-use crate::values::cold;
 
 /// Effects up to this length are decoded only once, and may be installed (`install.rs`). Their
 /// admission depends on it, so a change needs a new feature level.
@@ -263,13 +262,9 @@ impl<'a> Batch<'a> {
         if self.reply_budget.is_spent() && self.stage.is_some() {
             return ReplyBudget::DROPPED;
         }
-        // Only this node reads for its client, so a damaged value need not block the entry.
-        let outcome = match cold::catch(|| command.read(self)) {
-            Ok(outcome) => outcome,
-            Err(_) if self.changes.is_some() => Outcome::Failed(Failure::Unreadable),
-            // A script could catch an error, and log writes that depend on this node's disk.
-            Err(failure) => cold::raise(failure),
-        };
+        // A script could catch an error, and log writes that depend on this node's disk.
+        let may_fail = self.store.has_cold() && self.changes.is_some();
+        let outcome = if may_fail { self.read_cold(command) } else { command.read(self) };
         self.keep_outcome(outcome)
     }
 

@@ -6,13 +6,14 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::Store;
+use super::apply::Batch;
 use super::map::Map;
 use super::reader_job::{Pending, ReaderJob};
 use super::slot::slot_of;
 use super::view::View;
 use crate::codec::Reader;
 use crate::commands::{Command, MGet, Records};
-use crate::types::{Database, Outcome, Record, Reserved, Shortage, UnixTime};
+use crate::types::{Database, Failure, Outcome, Record, Reserved, Shortage, UnixTime};
 use crate::values::cold;
 
 /// The most readers that share the keys of an MGET.
@@ -159,6 +160,31 @@ impl Store {
             return Ok(memory.count(bytes));
         }
         memory.admit_reply(bytes, may_wait)
+    }
+}
+
+impl Batch<'_> {
+    /// Runs a read of an entry. Only this node reads for its client, so a value that is damaged or
+    /// too large fails the command, and does not block the entry.
+    #[inline(never)]
+    pub(super) fn read_cold(&self, command: &Command<'_>) -> Outcome {
+        let bytes_max = self.store.read_load_max().max(LOADS_BYTES_MIN);
+        let (mut stubs, mut bytes) = (0, 0);
+        command.needs(&mut |key, _| {
+            if let Some(stub) = self.live(key).filter(Record::is_stub) {
+                (stubs, bytes) = (stubs + 1, bytes + stub.value_weight());
+            }
+        });
+        if stubs > 1 && bytes > bytes_max {
+            return Outcome::OUT_OF_MEMORY;
+        }
+        let outcome = cold::catch(|| cold::within(bytes_max, || command.read(self)));
+        // A value that looks shared would not count against the budget of replies.
+        self.last_loaded.set(None);
+        match outcome {
+            Ok(outcome) => outcome.unwrap_or(Outcome::OUT_OF_MEMORY),
+            Err(_) => Outcome::Failed(Failure::Unreadable),
+        }
     }
 }
 

@@ -77,3 +77,19 @@ fn clients_block_on_a_cold_stream_and_get_its_next_entry() {
     }
     assert_no_blocking_reads(node);
 }
+
+#[test]
+fn a_read_in_a_transaction_loads_no_more_than_any_other() {
+    let _shared = shared();
+    let cluster = cold_cluster(1, &["--maxmemory", "64mb", "--maxdisk", "1gb"]);
+    let node = &cluster.nodes[0];
+    send_all(node, (0..3).map(|it| format!("SETRANGE {it} 6000000 x")));
+    await_cold(node, 3);
+    let client = &mut node.resp();
+    for line in ["MULTI", "SET other 1", "MGET 0 1 2", "GETRANGE 2 -1 -1"] {
+        assert_eq!(ask(client, line).error(), None, "{line}");
+    }
+    let replies = ask(client, "EXEC");
+    assert!(replies.items()[1].error().is_some_and(|it| it.starts_with("OOM")));
+    assert_eq!(replies.items()[2].text(), "x");
+}
