@@ -152,7 +152,7 @@ fn state(survivor: &Survivor, aside: &Path, spill: Arc<dyn Spill>) -> Result<Sna
     // The log may have some of these writes already. Merging a write twice changes nothing.
     let merge = Entry { index: last + 1, term, payload: Payload::Merge(held.into()) };
     let merge = (!held.is_empty()).then_some(&merge);
-    let mut spill = ReplaySpill::new(spill);
+    let mut spill = ReplaySpill::new(&writer, spill);
     for entry in survivor.recovered.entries.iter().chain(merge) {
         writer.apply(entry, false).map_err(|error| Failure::data(error.to_string()))?;
         drop(writer.take_garbage());

@@ -9,6 +9,7 @@ use std::io;
 use std::sync::Arc;
 
 use super::Store;
+use super::groups::SpillRule;
 use super::slot::{slot_of, slots_of};
 use super::writer::Writer;
 use crate::types::{Record, Spill};
@@ -25,8 +26,9 @@ pub struct ReplaySpill {
 }
 
 impl ReplaySpill {
-    /// `spill` decides which of the offered values leave the memory.
-    pub fn new(spill: Arc<dyn Spill>) -> ReplaySpill {
+    /// `spill` decides which of the offered values leave the memory, also of arriving slots.
+    pub fn new(writer: &Writer, spill: Arc<dyn Spill>) -> ReplaySpill {
+        writer.store.groups.replay_rule.get_or_init(|| SpillRule::new(Arc::clone(&spill)));
         ReplaySpill { spill, resident_min: u64::MAX }
     }
 

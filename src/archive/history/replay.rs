@@ -33,7 +33,7 @@ impl<'a> Replay<'a> {
             drop(writer.restore(history.load(origin)?));
         }
         let (ahead, computed, recorded) = Default::default();
-        let spill = history.spill().map(ReplaySpill::new);
+        let spill = history.spill().map(|spill| ReplaySpill::new(&writer, spill));
         Ok(Replay { writer, equal_digests: 0, history, spill, ahead, computed, recorded })
     }
 

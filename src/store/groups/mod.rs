@@ -71,6 +71,8 @@ pub(super) struct Groups {
     books: Mutex<Books>,
     locks: SharedLocks,
     spill: OnceLock<Arc<dyn Spill>>,
+    /// The rule of a tool that replays a log. Its store has no tiering.
+    pub replay_rule: OnceLock<SpillRule>,
 }
 
 #[derive(Default)]
@@ -268,7 +270,10 @@ impl Store {
     }
 
     fn spill_rule(&self) -> Option<SpillRule> {
-        let rule = SpillRule::new(Arc::clone(self.groups.spill.get()?));
+        let Some(spill) = self.groups.spill.get() else {
+            return self.groups.replay_rule.get().cloned();
+        };
+        let rule = SpillRule::new(Arc::clone(spill));
         let step_bytes = match self.tiering.mode() {
             TieringMode::Off => return None,
             TieringMode::On => rule.step_bytes.max(self.memory_max() / SPILL_STEP_PARTS),

@@ -6,7 +6,7 @@ use super::helpers::{
     assert_no_blocking_reads, await_cold, cold_cluster, fill, force_cold, noise, send_all, value,
 };
 use super::repair::{damage, stop_with_snapshots};
-use crate::common::client::{Reply, ask};
+use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::{Cluster, Node};
 use crate::common::groups::{Groups, LOWER, UPPER};
 use crate::common::tool::{command, limited, result_of, run};
@@ -182,10 +182,12 @@ fn a_slot_moves_and_the_tools_work_with_more_data_than_memory() {
     let flags = ["--maxmemory", "64mb", "--maxdisk", "2gb", "--request-timeout", "60000"];
     let (mut groups, dir) = (Groups::capped(250, &flags), tempfile::tempdir().unwrap());
     groups.nodes().for_each(|node| await_level(node, 9));
-    let long = noise(0, 10_000);
-    for batch in 0..100 {
-        let strings = (0..100).map(|it| format!("SET {{b}}{batch}:{it} {long}"));
-        send_all(groups.node(1), strings.chain(vec![format!("RPUSH {{b}}list {long}"); 200]));
+    let (long, mut client) = (noise(0, 10_000), groups.node(1).resp());
+    let script = "for n = 1, 50 do redis.call('SET', '{b}' .. ARGV[1] .. ':' .. n, ARGV[2]) \
+        redis.call('RPUSH', KEYS[1], ARGV[2], ARGV[2]) end";
+    for batch in 0..200 {
+        let words = ["EVAL", script, "1", "{b}list", &batch.to_string(), &long];
+        assert_eq!(client.call(&words).unwrap(), Reply::Nil);
     }
     groups.order(LOWER, 2, &[]);
     eventually("the slots have arrived", 20 * SOON, || groups.row(2).owns(&LOWER).then_some(()));
@@ -198,6 +200,18 @@ fn a_slot_moves_and_the_tools_work_with_more_data_than_memory() {
         let (code, _, errors) = result_of(limited(&command(&line), "-d", 150).output().unwrap());
         assert_eq!(code, Some(0), "{line}: {errors}");
     };
+    // The log still has much of the move, unless a snapshot has been quick.
+    node.kill();
+    succeed_in_little_memory(format!("export --archive {data} --match none {dir}/none"));
+    node.start();
+    // `recover` holds the log in memory.
+    eventually("a snapshot has the slots", 20 * SOON, || {
+        Resp::connect_as(port, None).ok()?.call(&["SET", "{b}tick", &long.repeat(20)]).ok()?;
+        let log = node.log();
+        let latest = log.lines().rfind(|line| line.contains("Snapshot at index"))?;
+        (!latest.contains("with 0 keys")).then_some(())
+    });
+    node.wait_until_ready();
     succeed_in_little_memory(format!("backup --node {port} {dir}/backup"));
     node.stop();
     for line in [
