@@ -737,7 +737,8 @@ impl<L> WaitingPops<L> {
             match popped {
                 // Another node was faster.
                 Ok(Outcome::Nil) => {}
-                Ok(Outcome::Elsewhere(_)) => client.must_forward = true,
+                // In one group it waits for an eviction, or for an entry that has loaded less.
+                Ok(Outcome::Elsewhere(_)) => client.must_forward = self.has_groups,
                 // Certainly not done: the client waits on.
                 Err(Unserved::Rejected(reason)) if !gives_up(reason) && ticket != BATCH => {
                     client.rests_until = now + RETRY_AFTER;
@@ -1024,6 +1025,17 @@ mod tests {
         assert_eq!(node.serve(), "c3 a: 3");
         assert_eq!(node.pops.state(node.ids["c3"], false), PopState::Nothing);
         assert!(node.pops.is_empty() && node.pops.queues.by_key().is_empty());
+    }
+
+    #[test]
+    fn a_pop_that_the_only_group_sends_back_joins_the_next_batch() {
+        let mut node = Node::default();
+        node.wait("c1", "a");
+        node.push("a", "1");
+        let sent_back = Outcome::Elsewhere(node.request().unwrap().to_vec().into());
+        let answer = Answer::Outcomes(vec![sent_back], 1);
+        assert!(node.pops.answered(node.now, BATCH, answer).woken.is_empty());
+        assert_eq!(node.serve(), "c1 a: 1");
     }
 
     #[test]
