@@ -720,25 +720,37 @@ fn may_offer(cx: &Context<'_>) -> bool {
     groups.filter_map(|it| cx.hints.reached_level(*it)).min() >= Some(Level::LONG_RESPONSES)
 }
 
-/// A caller below the level of tiering cannot read `OutOfDisk`, and gets `OutOfMemory` instead.
-fn downgrade_maxdisk(cx: &Context<'_>, body: &mut Body) {
-    let downgrade = |why: &mut Unserved| {
-        if *why == Rejected::OutOfDisk.into() && !may_offer(cx) {
+/// Replaces the failures that a caller below the level of tiering cannot read.
+fn downgrade(cx: &Context<'_>, body: &mut Body) {
+    match body {
+        Body::Unserved(why) if why.is_oom() && !may_offer(cx) => {
             *why = Rejected::OutOfMemory.into();
         }
-    };
-    match body {
-        Body::Unserved(why) | Body::Setback(Setback::Failed(Failure::Unserved(why))) => {
-            downgrade(why)
-        }
-        Body::Outcomes(outcomes) => {
-            for outcome in outcomes {
-                if let Outcome::Failed(Failure::Unserved(why)) = outcome {
-                    downgrade(why);
-                }
-            }
-        }
+        Body::Setback(Setback::Failed(failure)) => downgrade_failure(cx, failure),
+        Body::Outcomes(outcomes) => downgrade_outcomes(cx, outcomes),
+        Body::Surveyed { outcome, .. } => downgrade_outcomes(cx, std::slice::from_mut(outcome)),
         _ => {}
+    }
+}
+
+fn downgrade_outcomes(cx: &Context<'_>, outcomes: &mut [Outcome]) {
+    for outcome in outcomes {
+        match outcome {
+            Outcome::Failed(failure) => downgrade_failure(cx, failure),
+            Outcome::All(inner) => downgrade_outcomes(cx, inner),
+            _ => {}
+        }
+    }
+}
+
+fn downgrade_failure(cx: &Context<'_>, failure: &mut Failure) {
+    let older = match failure {
+        Failure::Unserved(Unserved::Rejected(Rejected::OutOfDisk)) => Rejected::OutOfMemory,
+        Failure::Unreadable => Rejected::DiskStalled,
+        _ => return,
+    };
+    if !may_offer(cx) {
+        *failure = Failure::Unserved(older.into());
     }
 }
 
@@ -759,7 +771,7 @@ fn send_response(cx: &mut Context<'_>, origin: Origin, mut body: Body, may_wait:
     if weight > cx.settings.response_bytes_max {
         body.shorten_to(cx.settings.response_bytes_max, Failure::TooLongToForward);
     }
-    downgrade_maxdisk(cx, &mut body);
+    downgrade(cx, &mut body);
     let is_misrouted = |outcome: &Outcome| match outcome {
         Outcome::Failed(failure) => failure.needs_transaction(),
         outcome => matches!(outcome, Outcome::Elsewhere(_)),
