@@ -16,6 +16,9 @@ use crate::wal::Crashes;
 /// The most writes of a fatal entry that are shown. `recover --before` lists all.
 const WRITES_SHOWN_MAX: usize = 10;
 
+/// The most damaged keys that are shown. `recover` lists all.
+const KEYS_SHOWN_MAX: usize = 10;
+
 /// The command line of `nodesync check`.
 #[derive(Debug, Args)]
 pub struct CheckArgs {
@@ -26,10 +29,13 @@ pub struct CheckArgs {
 
 /// Runs the command. All directories are read; the first failure is the result.
 pub fn run(args: &CheckArgs) -> Result<(), Failure> {
-    let (mut sound, mut failure) = (Vec::new(), None);
+    let (mut sound, mut failure, mut has_damaged_keys) = (Vec::new(), None, false);
     for dir in &args.dirs {
-        let described =
-            if is_backup(dir) { backup::describe(dir).map(|()| None) } else { describe(dir) };
+        let described = if is_backup(dir) {
+            backup::describe(dir).map(|()| None)
+        } else {
+            describe(dir, &mut has_damaged_keys)
+        };
         match described {
             Ok(survivor) => sound.extend(survivor),
             Err(error) => {
@@ -40,6 +46,12 @@ pub fn run(args: &CheckArgs) -> Result<(), Failure> {
     }
     if args.dirs.iter().filter(|dir| !is_backup(dir)).count() > 1 {
         println!("{}", compare(&sound));
+    }
+    if has_damaged_keys && failure.is_none() {
+        return Err(Failure::data(
+            "some values are damaged: a started node fetches them from its peers, and `nodesync \
+             recover --drop-damaged` saves all other keys",
+        ));
     }
     let what = if args.dirs.iter().any(|dir| is_backup(dir)) {
         "backup or directory"
@@ -60,7 +72,7 @@ fn is_archive(dir: &Path) -> bool {
 }
 
 /// Reads a directory and describes it.
-fn describe(dir: &Path) -> Result<Option<Survivor>, Failure> {
+fn describe(dir: &Path, has_damaged_keys: &mut bool) -> Result<Option<Survivor>, Failure> {
     let Some(survivor) = Survivor::read(dir)? else {
         if is_archive(dir) {
             return Err(Failure::usage("this is an archive: `nodesync archive verify` checks it"));
@@ -69,11 +81,11 @@ fn describe(dir: &Path) -> Result<Option<Survivor>, Failure> {
         return Ok(None);
     };
     let founders = || Members::founders(&survivor.survey.founders);
-    let (keys, listed, layout) = match survivor.verify()? {
-        Some(summary) => {
-            (summary.stats.keys, summary.members.unwrap_or_else(founders), summary.layout)
+    let (keys, listed, layout, damaged) = match survivor.verify()? {
+        Some((summary, damaged)) => {
+            (summary.stats.keys, summary.members.unwrap_or_else(founders), summary.layout, damaged)
         }
-        None => (0, founders(), None),
+        None => (0, founders(), None, Vec::new()),
     };
     let (recovered, (term, last)) = (&survivor.recovered, survivor.end());
     let founding = survivor.founding.map_or("not founded yet".into(), |it| it.to_string());
@@ -101,6 +113,14 @@ fn describe(dir: &Path) -> Result<Option<Survivor>, Failure> {
         counted(recovered.entries.len(), "entry", "entries")
     );
     layout.iter().for_each(|layout| println!("              of {}", layout.share()));
+    if !damaged.is_empty() {
+        *has_damaged_keys = true;
+        let count = counted_keys(damaged.len() as u64);
+        println!("  DAMAGED     the values of {count}; with --maxdisk the node serves all others");
+        for record in damaged.iter().take(KEYS_SHOWN_MAX) {
+            println!("                {}", record.shown_key());
+        }
+    }
     if !recovered.held.is_empty() {
         println!("  eventual    {} writes that are not in the log yet", recovered.held.len());
     }

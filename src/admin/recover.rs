@@ -20,7 +20,7 @@ use super::survivor::Survivor;
 use super::{Failure, seed, spill};
 use crate::clock::wall_micros;
 use crate::config::{Config, NodeArgs};
-use crate::store::{ReplaySpill, Snapshot, Writer};
+use crate::store::{ApplyError, ReplaySpill, Snapshot, Writer};
 use crate::types::{Entry, Index, Payload, Spill, counted_keys};
 use cut::Cut;
 
@@ -34,6 +34,10 @@ pub struct RecoverArgs {
     /// Recover one group as a separate cluster that owns all slots
     #[arg(long)]
     alone: bool,
+
+    /// Drop the keys whose cold values are damaged; lists them
+    #[arg(long)]
+    drop_damaged: bool,
 
     /// Drop the log from this entry on, because it crashes every node; lists the dropped writes
     // The first entry founds the cluster.
@@ -58,7 +62,8 @@ pub fn run(args: RecoverArgs) -> Result<(), Failure> {
         return Err(Failure::refused("nothing was changed"));
     }
     let aside = aside(&config);
-    let snapshot = state(&survivor, &aside, spill::for_node(&config))?;
+    let mut snapshot = state(&survivor, &aside, spill::for_node(&config))?;
+    drop_damaged(&mut snapshot, args.drop_damaged)?;
     if !args.alone && cut.is_some_and(|cut| cut.forgets_groups(&snapshot)) {
         return Err(Failure::refused(
             "the kept log knows no other group, so the new cluster would own all slots: add \
@@ -78,6 +83,20 @@ pub fn run(args: RecoverArgs) -> Result<(), Failure> {
     println!("Recovered {}. The old directory is now {}.", counted_keys(keys), aside.display());
     println!("{}{role}", seed::next_steps(&config, founding, group));
     Ok(())
+}
+
+/// Lists the keys whose values cannot be read, and drops them if the operator allows that.
+fn drop_damaged(snapshot: &mut Snapshot, is_allowed: bool) -> Result<(), Failure> {
+    let damaged = snapshot.drop_unreadable();
+    let label = if is_allowed { "Dropped" } else { "Damaged" };
+    damaged.iter().for_each(|record| println!("{label}: {}", record.shown_key()));
+    if damaged.is_empty() || is_allowed {
+        return Ok(());
+    }
+    Err(Failure::data(format!(
+        "{} cannot be read, and nothing was changed: use another survivor, or add --drop-damaged",
+        counted_keys(damaged.len() as u64)
+    )))
 }
 
 /// The new name of the old directory.
@@ -154,7 +173,12 @@ fn state(survivor: &Survivor, aside: &Path, spill: Arc<dyn Spill>) -> Result<Sna
     let merge = (!held.is_empty()).then_some(&merge);
     let mut spill = ReplaySpill::new(&writer, spill);
     for entry in survivor.recovered.entries.iter().chain(merge) {
-        writer.apply(entry, false).map_err(|error| Failure::data(error.to_string()))?;
+        writer.apply(entry, false).map_err(|error| match error {
+            ApplyError::Unreadable { index } => Failure::data(format!(
+                "{error}: use another survivor, or add --before {index} --drop-damaged"
+            )),
+            _ => Failure::data(error.to_string()),
+        })?;
         drop(writer.take_garbage());
         spill.step(&mut writer)?;
     }

@@ -8,7 +8,7 @@ use super::{Failure, spill};
 use crate::replica::{Recovered, Standing};
 use crate::storage::{self, FileSource};
 use crate::store::{Snapshot, Summary};
-use crate::types::{Founding, Index, Spill, Term, conflict};
+use crate::types::{Founding, Index, Record, Spill, Term, conflict};
 use crate::wal::{FileDisk, Survey};
 
 /// A directory whose log and snapshot are undamaged.
@@ -54,12 +54,20 @@ impl Survivor {
         loaded.transpose().map_err(Failure::stored(&self.dir))
     }
 
-    /// Verifies that snapshot without keeping its records.
-    pub fn verify(&self) -> Result<Option<Summary>, Failure> {
+    /// Verifies that snapshot without keeping its records. Returns those with damaged cold values,
+    /// which do not keep a node from starting.
+    pub fn verify(&self) -> Result<Option<(Summary, Vec<Record>)>, Failure> {
         let (disk, meta) = (Arc::new(FileDisk::new(&self.dir)), self.recovered.snapshot);
-        let verified =
-            (meta.index > 0).then(|| storage::verify(disk, meta, spill::for_streaming()));
-        verified.transpose().map_err(Failure::stored(&self.dir))
+        if meta.index == 0 {
+            return Ok(None);
+        }
+        match storage::verify(disk.clone(), meta, spill::for_streaming()) {
+            Ok(summary) => Ok(Some((summary, Vec::new()))),
+            Err(error) => match storage::find_unreadable(disk, meta, spill::for_streaming()) {
+                Ok(found) if !found.1.is_empty() => Ok(Some(found)),
+                _ => Err(Failure::stored(&self.dir)(error)),
+            },
+        }
     }
 
     /// The term and the index of the end of its log. Of two logs of one cluster, the one with the

@@ -49,7 +49,7 @@ mod write;
 pub use files::{FileSource, Limits, LoadError, StoredFile, Tiering};
 pub use part::{Pace, SnapshotReader, SnapshotWriter};
 pub use pin::Pinned;
-pub use read::{Pieces, ReadAhead, load, load_spilling, verify, visit};
+pub use read::{Pieces, ReadAhead, find_unreadable, load, load_spilling, verify, visit};
 pub use salvage::Salvaged;
 pub use scrub::{Scrubbed, Scrubber};
 pub use snapshots::Snapshots;

@@ -65,6 +65,23 @@ pub fn verify(
     Ok(read(&Directory::of_source(source), meta, LoadMode::Verify, builder, Ok)?.0.summary())
 }
 
+/// Verifies as much of a snapshot as a start with tiering needs. Returns the records whose cold
+/// values are damaged too.
+pub fn find_unreadable(
+    source: Arc<dyn FileSource>,
+    meta: SnapshotMeta,
+    spill: Arc<dyn Spill>,
+) -> Result<(Summary, Vec<Record>), LoadError> {
+    let mut unreadable = Vec::new();
+    let mut see = |record: &Record| {
+        unreadable.extend((!record.is_readable()).then(|| record.clone()));
+        true
+    };
+    let builder = SnapshotBuilder::that_shows(&mut see).spilling(spill);
+    let (snapshot, _) = read(&Directory::of_source(source), meta, LoadMode::AsStored, builder, Ok)?;
+    Ok((snapshot.summary(), unreadable))
+}
+
 /// Reads a snapshot. Unless it is an image, the next one can build on its files.
 pub(super) fn read(
     directory: &Directory,

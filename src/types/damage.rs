@@ -9,9 +9,22 @@ impl Record {
     /// The error of a backup or an export that cannot load this record. It names the key.
     #[cold]
     pub fn damage(&self, failure: &Unreadable) -> io::Error {
-        let (database, key) = Database::split(self.key());
-        let key = key[..key.len().min(128)].escape_ascii();
-        let text = format!("the value of '{key}' in database {database} is damaged: {failure}");
+        let text = format!("the value of {} is damaged: {failure}", self.shown_key());
         io::Error::new(io::ErrorKind::InvalidData, text)
+    }
+
+    /// Its key and its database, for a message.
+    pub fn shown_key(&self) -> String {
+        let (database, key) = Database::split(self.key());
+        format!("'{}' in database {database}", key[..key.len().min(128)].escape_ascii())
+    }
+
+    /// True unless a cold block of its value is damaged. It reads them all.
+    pub fn is_readable(&self) -> bool {
+        let mut is_readable = true;
+        if self.is_cold() {
+            self.cold_blocks(&mut |block| is_readable = is_readable && block.read().is_ok());
+        }
+        is_readable
     }
 }

@@ -63,6 +63,21 @@ impl Snapshot {
         }
     }
 
+    /// Removes the keys whose cold values are damaged from the state, and returns their records.
+    pub fn drop_unreadable(&mut self) -> Vec<Record> {
+        let mut dropped: Vec<Record> = Vec::new();
+        for map in self.slots.values_mut().flatten() {
+            let start = dropped.len();
+            dropped.extend(map.iter().filter(|record| !record.is_readable()).cloned());
+            for record in &dropped[start..] {
+                map.remove(record.key());
+                self.totals.remove(record);
+                self.parts.change(record.key(), |part| part.remove(record));
+            }
+        }
+        dropped
+    }
+
     /// Takes out the keys that have changed since an earlier snapshot, if they are known.
     pub fn take_changed_keys(&mut self) -> Option<ChangedKeys> {
         self.changed_keys.take()

@@ -3,7 +3,8 @@
 use std::fs;
 
 use super::helpers::{
-    assert_no_blocking_reads, await_cold, cold_cluster, fill, force_cold, noise, send_all, value,
+    assert_filled, assert_no_blocking_reads, await_cold, cold_cluster, fill, force_cold, noise,
+    send_all, value,
 };
 use super::repair::{damage, stop_with_snapshots};
 use crate::common::client::{Reply, Resp, ask};
@@ -173,6 +174,28 @@ fn a_damaged_value_fails_a_whole_script_and_a_backup_names_it() {
     let deleted = ask(&mut node.resp(), "EVAL return(redis.call('DEL',KEYS[1])) 1 key:1");
     assert_eq!(deleted, Reply::Integer(1));
     succeed(&back_up);
+}
+
+#[test]
+fn check_names_a_damaged_key_and_recover_saves_the_others_on_request() {
+    let _shared = shared();
+    let mut cluster = cold_cluster(1, &[]);
+    fill(&cluster.nodes[0], 0..3);
+    await_cold(&cluster.nodes[0], 3);
+    stop_with_snapshots(&mut cluster.nodes);
+    let node = &mut cluster.nodes[0];
+    damage(node, "values", 0..1);
+    let recover = format!("recover --yes {} --dir {}", node.port, node.dir.display());
+    for line in [&format!("check {}", node.dir.display()), &recover] {
+        let (code, output, errors) = run(line);
+        let has_advice = output.contains("'key:0'") && errors.contains("--drop-damaged");
+        assert!(code == Some(65) && has_advice, "{line}: {output}{errors}");
+    }
+    assert!(succeed(&format!("{recover} --drop-damaged")).contains("Dropped: 'key:0'"));
+    node.start();
+    node.wait_until_ready();
+    assert_eq!(node.resp().get("key:0"), None);
+    assert_filled(node, 1..3);
 }
 
 #[test]
