@@ -7,7 +7,7 @@ use std::mem;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::store::Store;
+use crate::store::{DamagedPage, Store};
 use crate::values::cold::BlockRef;
 
 /// One step looks at about this many slots and records, …
@@ -110,18 +110,22 @@ impl Damage {
 
     /// Forgets the keys that were healed, overwritten or deleted. It reads no block.
     pub fn prune(&mut self, store: &Store) {
+        let mut pages = Vec::new();
         for key in mem::take(&mut self.keys).keys {
-            let mut is_damaged = false;
-            if let Some(record) = store.stored(&key) {
-                record.cold_blocks(&mut |block| {
-                    let id = block_id(block.file.number(), block.address.offset);
-                    is_damaged |= self.seen.contains(&id);
-                });
+            let Some(record) = store.stored(&key) else { continue };
+            let mut damaged = None;
+            record.cold_blocks(&mut |block| {
+                if self.seen.contains(&block_id(block.file.number(), block.address.offset)) {
+                    damaged = Some(block.address);
+                }
+            });
+            let Some(address) = damaged else { continue };
+            if record.is_partly_cold() {
+                pages.push(DamagedPage { key: key.to_vec(), address });
             }
-            if is_damaged {
-                self.keys.insert(key);
-            }
+            self.keys.insert(key);
         }
+        store.set_damaged_pages(pages);
     }
 
     /// Does one step of a survey, if one is due. True if it has ended.

@@ -239,7 +239,7 @@ pub use optimistic::{
     Abort, OptimisticTransaction, PrefetchedValues, ReadWriteSet, Savepoint, StagedWrites,
 };
 pub use pop_attempts::{Found, PopAttempt};
-pub use preload::Loads;
+pub use preload::{DamagedPage, Loads};
 pub use ranges::slots_of_range;
 pub use reader_job::{Pending, ReaderJob};
 pub use requests::{Admission, AppliedRequests};
@@ -299,6 +299,7 @@ pub struct Store {
     residency: PublishedResidency,
     loaded: Arc<LoadedValues>,
     has_damage: AtomicBool,
+    damaged_pages: RwLock<Vec<DamagedPage>>,
     /// A copy of [`Writer::blocked`].
     blocked: RwLock<Option<Blocked>>,
     /// The floor and the size of each database.
@@ -413,6 +414,7 @@ impl Store {
             residency: PublishedResidency::default(),
             loaded: Arc::default(),
             has_damage: AtomicBool::new(false),
+            damaged_pages: RwLock::default(),
             blocked: RwLock::default(),
             databases: Database::all().map(|_| Published::default()).collect(),
             overlaid: AtomicU64::new(0),

@@ -24,7 +24,8 @@ use crate::codec::Reader;
 use crate::commands::{Command, EnvelopeKind, Need, Scope, Scripted};
 use crate::types::groups::{Action, GroupStep};
 use crate::types::{Database, Entry, Key, KeyState, Payload, Record, UnixTime};
-use crate::values::cold::{self, Unreadable};
+use crate::values::CollectionRef;
+use crate::values::cold::{self, Address, Unreadable};
 
 /// A plan loads at most `maxmemory` divided by this. The log refuses a write that needs more.
 const PLAN_PARTS: u64 = 4;
@@ -49,6 +50,15 @@ pub struct Loads {
     bytes: u64,
 }
 
+/// A page that repair has found unreadable.
+#[derive(Debug)]
+pub struct DamagedPage {
+    /// The stored name of its collection.
+    pub key: Vec<u8>,
+    /// Its block. A reference would keep the file.
+    pub address: Address,
+}
+
 /// The reads of the disk for one key.
 #[derive(Clone)]
 pub(super) struct Load {
@@ -71,6 +81,8 @@ enum Target {
     ExpiredFields(usize, UnixTime),
     /// The pages of the elements with these numbers.
     Margin(Range<usize>),
+    /// A block that has failed before, if the collection still needs it.
+    Damaged(Address),
     /// All elements of a collection. Like the following targets, they are only checked.
     Elements,
     /// All stubs of a database.
@@ -106,6 +118,11 @@ impl Store {
     /// Says whether repair knows of a damaged key.
     pub fn set_damaged(&self, has_damage: bool) {
         self.has_damage.store(has_damage, Ordering::Relaxed);
+    }
+
+    /// Names one unreadable page of each damaged collection.
+    pub fn set_damaged_pages(&self, pages: Vec<DamagedPage>) {
+        *self.damaged_pages.write() = pages;
     }
 
     fn planned_bytes_max(&self) -> u64 {
@@ -181,6 +198,7 @@ impl Load {
             Target::Patterns(command) => cold::catch(|| check_patterns(store, command)),
             Target::Pages(..)
             | Target::Margin(_)
+            | Target::Damaged(_)
             | Target::ExpiredFields(..)
             | Target::Elements => cold::catch(|| self.load_pages(store)),
         }
@@ -207,6 +225,13 @@ impl Load {
                     held.has(name);
                 }
             }
+            Target::Damaged(address) => held.cold_blocks(&mut |block| {
+                if block.address == *address
+                    && let Err(failure) = block.read()
+                {
+                    cold::raise(failure);
+                }
+            }),
             Target::Margin(numbers) => {
                 held.from(numbers.start.min(held.count())).take(numbers.len()).for_each(|_| ())
             }
@@ -360,14 +385,8 @@ impl<'s> Planner<'s> {
             return self.stub(&record, target);
         }
         let Some(held) = record.collection() else { return };
-        if let Need::Edit(edit) = need
-            && !self.is_logged
-            && self.store.has_damage.load(Ordering::Relaxed)
-            && let Some(next) =
-                edit.next_consumed(held, QUEUE_MARGIN_BYTES.div_ceil(held.mean_len()))
-            && !held.is_loaded(next.clone())
-        {
-            self.push(key, Target::Margin(next));
+        if !self.is_logged && self.store.has_damage.load(Ordering::Relaxed) {
+            self.avoid_damage(command, key, need, held);
         }
         let needs_disk = || self.store.applied_view(self.now).read_resident(command).is_none();
         match need {
@@ -385,6 +404,32 @@ impl<'s> Planner<'s> {
             }
             Need::Value if !self.is_logged && held.cold_bytes() as u64 <= self.bytes_max => {
                 self.push(key, Target::Elements);
+            }
+            _ => {}
+        }
+    }
+
+    /// Makes a write fail now if it could reach a damaged page in the log, or lead others there.
+    #[cold]
+    fn avoid_damage(
+        &mut self,
+        command: &Command<'_>,
+        key: &[u8],
+        need: Need<'_>,
+        held: CollectionRef<'_>,
+    ) {
+        match (need, command) {
+            (Need::Edit(edit), _) if edit.has_predictable_pages(held) => {
+                let next = edit.next_consumed(held, QUEUE_MARGIN_BYTES.div_ceil(held.mean_len()));
+                if let Some(next) = next.filter(|next| !held.is_loaded(next.clone())) {
+                    self.push(key, Target::Margin(next));
+                }
+            }
+            (Need::Edit(_), _) | (_, Command::Move(_)) => {
+                let store = self.store;
+                for page in store.damaged_pages.read().iter().filter(|page| page.key == key) {
+                    self.push(key, Target::Damaged(page.address));
+                }
             }
             _ => {}
         }

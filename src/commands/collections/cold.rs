@@ -85,6 +85,15 @@ impl Edit<'_> {
         }
     }
 
+    /// True if other writes in flight cannot lead it to distant pages.
+    pub fn has_predictable_pages(&self, held: CollectionRef<'_>) -> bool {
+        match self {
+            Edit::Push(_) | Edit::SAdd(_) | Edit::Remove(_) => true,
+            Edit::StreamEdit(edit) if edit.only_appends() || edit.only_acknowledges() => true,
+            _ => held.kind() == Kind::Hash || self.next_consumed(held, 1).is_some(),
+        }
+    }
+
     /// The numbers of the next `count` elements that edits like this one consume, if it is a pop or
     /// a delivery.
     pub fn next_consumed(&self, held: CollectionRef<'_>, count: usize) -> Option<Range<usize>> {

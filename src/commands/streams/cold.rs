@@ -15,6 +15,11 @@ impl StreamEdit<'_> {
         matches!(&*self.change, StreamChange::XAdd(add) if add.trim.is_none())
     }
 
+    /// True for an XACK.
+    pub(in crate::commands) fn only_acknowledges(&self) -> bool {
+        matches!(&*self.change, StreamChange::XAck(_))
+    }
+
     /// The number of the first row that it delivers, if it asks for new entries.
     pub(in crate::commands) fn next_delivery(&self, stream: StreamRef<'_>) -> Option<usize> {
         let StreamChange::XReadGroup(read) = &*self.change else { return None };

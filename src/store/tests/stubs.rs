@@ -9,7 +9,7 @@ use super::*;
 use crate::codec::Reader;
 use crate::commands::{DeleteExpired, Exec, Size};
 use crate::rng::Rng;
-use crate::store::{ApplyError, Blocked, LookAhead, Residency};
+use crate::store::{ApplyError, Blocked, DamagedPage, LookAhead, Residency};
 use crate::testing::requests::{self, raise_level};
 use crate::types::{Failure, Level, Record, Spill};
 use crate::values::cold::{Address, BlockReader, BlockRef, Unreadable, ValueFile};
@@ -321,4 +321,28 @@ fn a_write_that_changes_nothing_leaves_the_value_its_block() {
     assert_eq!(node.stored(b"filter").block(), stub.block());
     node.run("BF.ADD filter y");
     assert_eq!(node.stored(b"filter").block(), None);
+}
+
+#[test]
+fn a_damaged_collection_refuses_the_writes_that_could_wander_to_its_damage() {
+    let (mut node, mut addresses) = (Node::new(), Vec::new());
+    let members = Vec::from_iter((0..500).map(|it| format!("{it} {it:0100}")));
+    node.run(&format!("ZADD z {}", members.join(" ")));
+    let device = Arc::new(Device::default());
+    let mut put = |content: &[u8]| {
+        let block = block(content, &device);
+        addresses.push(block.address);
+        Ok(block)
+    };
+    assert!(node.writer.rearrange(b"z", &mut |set| set.spill(&mut put).unwrap()));
+    let store = node.writer.store();
+    let loads = |it| store.plan_loads(&encoded(it)).unwrap_or_default().run(&store).is_ok();
+    assert!(loads("ZPOPMIN z"));
+    device.is_broken.store(true, Relaxed);
+    assert!(loads("ZPOPMIN z"), "the first pop has its pages");
+    store.set_damaged(true);
+    store.set_damaged_pages(vec![DamagedPage { key: b"z".to_vec(), address: addresses[5] }]);
+    assert_eq!(["ZPOPMIN z", "RENAME z y", "EXPIRE z 9"].map(loads), [false, false, true]);
+    device.is_broken.store(false, Relaxed);
+    assert!(loads("ZPOPMIN z"), "a stale report refuses nothing");
 }
