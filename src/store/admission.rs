@@ -29,12 +29,11 @@ use std::sync::atomic::Ordering;
 use super::Store;
 use super::apply::{Batch, keep_ahead};
 use super::copy_account::CopyLimit;
-use super::load_limit::too_much_to_load;
 use super::work_budget::WorkBudget;
 use crate::commands::{
     Command, CostFlags, Estimate, Headroom, Move, SMALL_LEN_MAX, Scope, Scripted, Size, Sizes,
 };
-use crate::types::{CHUNKED_LEN_MIN, Failure, Level, MemoryLimit, Outcome};
+use crate::types::{CHUNKED_LEN_MIN, Failure, Level, MemoryLimit, Outcome, Rejected};
 
 /// The most growth for each byte of a command that does not amplify. An HSET of 20 bytes may make a
 /// small hash of 64 kB a large one.
@@ -138,7 +137,7 @@ impl Batch<'_> {
         if std::mem::take(&mut self.is_deferred) || self.awaits_eviction() && command.grows() {
             return self.send_back(command);
         }
-        if self.has_room_for_any_load() { too_much_to_load() } else { self.oom_outcome() }
+        self.oom_outcome()
     }
 
     /// True if only the bound on loads can have refused a write.
@@ -148,10 +147,10 @@ impl Batch<'_> {
             && self.room() >= self.limit.load_max()
     }
 
-    /// The outcome of refused writes, which names `maxmemory` or `maxdisk`.
+    /// The outcome of refused writes, which names the limit that they have met.
     pub fn oom_outcome(&self) -> Outcome {
         if self.has_room_for_any_load() {
-            Outcome::OUT_OF_MEMORY
+            Rejected::TooMuchToLoad.into()
         } else {
             self.limit.refusal().into()
         }

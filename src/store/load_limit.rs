@@ -13,7 +13,7 @@
 use super::apply::Batch;
 use super::map::Map;
 use crate::commands::{Command, Need, Scope, SetOperator};
-use crate::types::{KeyType, Outcome, Record};
+use crate::types::{KeyType, Record};
 use crate::values::ObjectType;
 
 /// The writes of an entry share the limit divided by this, beside its last one.
@@ -22,19 +22,11 @@ pub(super) const ENTRY_PART: u64 = 8;
 /// A heavier collection is never a stub.
 const WHOLE_WEIGHT_MAX: u64 = 512 << 10;
 
-const TOO_MUCH_TO_LOAD: &[u8] = b"OOM not done: with 'maxdisk', a write or a transaction may \
-    load or build at most a quarter of 'maxmemory'";
-
 /// True if a value may have to be loaded whole.
 pub(super) fn loads_whole(record: &Record) -> bool {
     let is_collection =
         matches!(record.key_type(), Some(KeyType::Object(ObjectType::Collection(_))));
     !is_collection || record.value_weight() as u64 <= WHOLE_WEIGHT_MAX
-}
-
-/// The outcome of a write that passes the limit.
-pub(super) fn too_much_to_load() -> Outcome {
-    Outcome::Error(TOO_MUCH_TO_LOAD.into())
 }
 
 /// The loads of some writes, in bytes.

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 
 use super::Stats;
 use super::apply::Batch;
-use super::load_limit::{loads_whole, too_much_to_load};
+use super::load_limit::loads_whole;
 use crate::commands::{Event, Keyspace, SMALL_LEN_MAX};
-use crate::types::{Database, Failure, Outcome, Record};
+use crate::types::{Database, Failure, Outcome, Record, Rejected};
 
 /// The most keys of both databases. No other entry is applied for about a second.
 const KEYS_MAX: u64 = 250_000;
@@ -40,7 +40,7 @@ impl Batch<'_> {
         }
         let loaded = live.iter().flatten().filter(|it| loads_whole(it)).map(Record::value_weight);
         if loaded.sum::<usize>() as u64 > self.limit.load_max() {
-            return too_much_to_load();
+            return Rejected::TooMuchToLoad.into();
         }
         let version = self.ledger.version;
         // By name: the order of the changes must be the same on every replica.

@@ -31,8 +31,8 @@ pub mod patterns;
 mod program;
 mod record;
 mod source;
-mod tiering;
 mod spill;
+mod tiering;
 mod topic;
 mod users;
 mod value;
@@ -68,8 +68,8 @@ pub use record::{
     share_writes,
 };
 pub use source::{LinkStatus, Progress, Source};
-pub use tiering::{TierMemory, TieringMode};
 pub use spill::Spill;
+pub use tiering::{TierMemory, TieringMode};
 pub use topic::{Publication, Relayed, SentinelChannel, TopicKind};
 pub use users::{
     Grants, KeyAccess, RuleError, SharedUsers, User, Users, hashed_rule, is_removal_at_node,
@@ -164,6 +164,12 @@ pub enum Rejected {
     /// The data has reached a node's `maxdisk`. The rules of `maxmemory` apply.
     #[error("command not allowed when used disk > 'maxdisk'.")]
     OutOfDisk,
+    /// A write would pass [`MemoryLimit::load`].
+    #[error(
+        "not done: with 'maxdisk', a write or a transaction may load or build at most a quarter of \
+         'maxmemory'"
+    )]
+    TooMuchToLoad,
     /// The disk has not answered for so long that this node follows the log no more.
     #[error("the disk does not answer")]
     DiskStalled,
@@ -191,9 +197,9 @@ pub enum Rejected {
 }
 
 impl Rejected {
-    /// True if the data is at `maxmemory` or `maxdisk`.
+    /// True if `maxmemory` or `maxdisk` is the reason.
     pub fn is_oom(self) -> bool {
-        matches!(self, Rejected::OutOfMemory | Rejected::OutOfDisk)
+        matches!(self, Rejected::OutOfMemory | Rejected::OutOfDisk | Rejected::TooMuchToLoad)
     }
 }
 
@@ -244,7 +250,7 @@ impl Unserved {
         self.is_oom() || self == Rejected::DiskFull.into()
     }
 
-    /// True if the data is at `maxmemory` or `maxdisk`.
+    /// True if `maxmemory` or `maxdisk` is the reason.
     pub fn is_oom(self) -> bool {
         matches!(self, Unserved::Rejected(reason) if reason.is_oom())
     }

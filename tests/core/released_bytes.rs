@@ -52,6 +52,7 @@ const UNRELEASED: &[&str] = &[
     "Window",              // src/service/groups/router.rs
     "RenewReplies",        // src/service/groups/router.rs
     "CheckedSearch",       // src/service/groups/query_cut.rs
+    "TooMuchToLoad",       // src/service/groups/gateway.rs
     "OutOfDisk",           // src/service/groups/gateway.rs
     "Unreadable",          // src/service/groups/gateway.rs
     "Crossed",             // src/service/groups/query_cut.rs

@@ -208,7 +208,9 @@ impl Reply {
                 Rejected::Busy | Rejected::Stopping | Rejected::ClockSkew | Rejected::Locked,
             ) => "TRYAGAIN",
             Unserved::Rejected(Rejected::DiskFull | Rejected::DiskStalled) => "MISCONF",
-            Unserved::Rejected(Rejected::OutOfMemory | Rejected::OutOfDisk) => "OOM",
+            Unserved::Rejected(
+                Rejected::OutOfMemory | Rejected::OutOfDisk | Rejected::TooMuchToLoad,
+            ) => "OOM",
             Unserved::Rejected(Rejected::Joining | Rejected::Loading | Rejected::Copying) => {
                 "LOADING"
             }

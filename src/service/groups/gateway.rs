@@ -41,7 +41,7 @@ use crate::store::AppliedSizes;
 use crate::types::groups::{
     ForeignId, GROUPS_MAX, Group, GroupStep, Ownership, SlotSet, StagedId, TransactionId,
 };
-use crate::types::{Failure, Key, KeyState, Level, Outcome, Rejected, Unknown, Unserved};
+use crate::types::{Failure, Key, KeyState, Level, Outcome, Rejected, Unknown};
 
 /// A longer write is worth the lock that tells whether it has room.
 const LONG_WRITE_BYTES: usize = 2 << 20;
@@ -745,7 +745,7 @@ fn downgrade_outcomes(cx: &Context<'_>, outcomes: &mut [Outcome]) {
 
 fn downgrade_failure(cx: &Context<'_>, failure: &mut Failure) {
     let older = match failure {
-        Failure::Unserved(Unserved::Rejected(Rejected::OutOfDisk)) => Rejected::OutOfMemory,
+        Failure::Unserved(why) if why.is_oom() => Rejected::OutOfMemory,
         Failure::Unreadable => Rejected::DiskStalled,
         _ => return,
     };

@@ -198,8 +198,7 @@ fn the_limit_on_loads_decides_alike_wherever_the_values_live() {
         let value = "v".repeat(100_000);
         node.apply((0..12).map(|it| format!("SET k{it} {value}")));
         let is_sent_back = |it: &&Outcome| matches!(it, Outcome::Elsewhere(_));
-        let is_refused =
-            |it: Outcome| matches!(it, Outcome::Error(text) if text.starts_with(b"OOM"));
+        let is_refused = |it: Outcome| it.oom_reason() == Some(Rejected::TooMuchToLoad);
         let appends =
             |keys: usize| Vec::from_iter((0..12).map(|it| format!("APPEND k{} x", it % keys)));
         assert_eq!(node.apply(appends(12)).iter().filter(is_sent_back).count(), 10);
