@@ -224,7 +224,7 @@ pub struct NodeArgs {
     #[arg(value_parser = seconds, help_heading = heading::STORAGE)]
     pub keep_flushed: u64,
 
-    /// Seconds in which all files of the snapshot are read once, to find damage. 0: never
+    /// Time to check all files once; 0: never
     #[arg(long, env = "NODESYNC_SCRUB_EVERY", value_name = "S", default_value_t = 86_400)]
     #[arg(value_parser = seconds, help_heading = heading::STORAGE)]
     pub scrub_every: u64,
@@ -259,8 +259,7 @@ pub struct NodeArgs {
     #[arg(long, env = "NODESYNC_MAXMEMORY", value_name = "BYTES", help_heading = heading::LIMITS)]
     pub maxmemory: Option<ByteSize>,
 
-    /// Limit for the size of all data, of which the values beyond --maxmemory stay on disk; 0 keeps
-    /// all data in memory
+    /// Limit for all data, cold on disk; 0: no tiering
     #[arg(long, env = "NODESYNC_MAXDISK", value_name = "BYTES", default_value = "0")]
     #[arg(help_heading = heading::LIMITS)]
     pub maxdisk: ByteSize,
