@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::rng::Rng;
 use crate::storage::{Limits, Snapshots, Tiering};
 use crate::store::Writer;
 use crate::testing::MemoryDisk;
@@ -9,6 +10,12 @@ use crate::types::Spill;
 
 /// The settings with which even the shortest values go to value files.
 pub const ALL_VALUES: Tiering = Tiering { value_len_min: 0, resident_bytes: 0 };
+
+/// Letters that differ for each seed, and that LZ4 cannot shorten.
+pub fn noise(seed: usize, len: usize) -> String {
+    let mut rng = Rng::new(seed as u64).fork();
+    (0..len).map(|_| char::from(b'a' + rng.below(26) as u8)).collect()
+}
 
 /// Value files on a disk in memory. Each collection of several pages goes there page by page.
 pub fn spill_in_memory() -> Arc<dyn Spill> {

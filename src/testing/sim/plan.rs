@@ -212,8 +212,8 @@ impl Plan {
         self.settings.retained_log_max != Some(0)
     }
 
-    /// True if the checks read all values of the snapshot at this index. With tiering that costs more
-    /// than the snapshot, and a wrong value stays for the next ones.
+    /// True if the checks read all values of the snapshot at this index. With tiering that costs
+    /// more than the snapshot, and a wrong value stays for the next ones.
     pub fn reads_back(&self, index: Index) -> bool {
         !self.has(Feature::Tiering) || index.is_multiple_of(3)
     }

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use nodesync::rng::Rng;
+pub use nodesync::testing::cold::noise;
 
 use crate::common::cluster::{Cluster, Node};
 use crate::common::{SOON, eventually};
@@ -33,12 +33,6 @@ pub fn cold_cluster(size: usize, flags: &[&str]) -> Cluster {
 /// The key that [`fill`] writes for a number.
 pub fn key(number: usize) -> String {
     format!("key:{number}")
-}
-
-/// Letters that differ for each seed, and that LZ4 cannot shorten.
-pub fn noise(seed: usize, len: usize) -> String {
-    let mut rng = Rng::new(seed as u64).fork();
-    (0..len).map(|_| char::from(b'a' + rng.below(26) as u8)).collect()
 }
 
 /// The value that [`fill`] writes for a number.

@@ -1,4 +1,4 @@
-//! The ways in which other stores with tiering have lost data, brought it back, or kept it for ever.
+//! How other stores with tiering have lost data, brought it back, or kept it for ever.
 
 use std::fs;
 use std::ops::Range;

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::ending::{RECOVERY_MAX, SERVICE_MAX};
 use crate::replica::Input;
-use crate::rng::Rng;
+use crate::testing::cold::noise;
 use crate::testing::linearizability::Seen;
 use crate::testing::sim::features::Feature;
 use crate::testing::sim::state::residency::TierSettings;
@@ -25,10 +25,8 @@ fn key(number: u64) -> String {
     format!("bulk-{number}")
 }
 
-/// Letters that LZ4 cannot shorten.
 fn value(number: u64) -> String {
-    let mut rng = Rng::new(number).fork();
-    (0..VALUE_LEN).map(|_| char::from(b'a' + rng.below(26) as u8)).collect()
+    noise(number as usize, VALUE_LEN as usize)
 }
 
 fn set(number: u64) -> String {

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use super::ending::RECOVERY_MAX;
+use crate::testing::cold::noise;
 use crate::testing::sim::clients::memory::logical_memory;
 use crate::testing::sim::features::Feature;
 use crate::testing::sim::world::World;
@@ -31,14 +32,19 @@ impl World {
         if self.oracle.members.level() < Level::HEALTH {
             return;
         }
-        self.shrink_disks();
+        let capacity = self.shrink_disks();
         let node = self.rng.below(self.nodes.len() as u64) as usize;
         let value_len =
             (self.plan.segment_bytes as usize / 20).min(self.plan.limits.request_bytes_max / 2);
-        let set = |key: usize| format!("SET hoard-{key} {}", "x".repeat(value_len));
+        // Value files are compressed, so equal letters would hardly fill a disk.
+        let set = |key: usize| format!("SET hoard-{key} {}", noise(key, value_len));
         let (client, mut keys) = (self.add_reader(node), 0);
         while self.insist(client, &set(keys)).is_ok() {
             keys += 1;
+            if (keys * value_len) as u64 > 2 * capacity {
+                return self
+                    .fail("full disks refuse data", format!("{keys} keys in {capacity} bytes"));
+            }
         }
         self.coverage.exercise(Feature::FullDisks);
         let deletions = (0..=keys).map(|key| format!("DEL hoard-{key}"));
@@ -83,8 +89,8 @@ impl World {
         );
     }
 
-    /// Gives all disks one size, with space for the log's spares and two snapshots.
-    fn shrink_disks(&mut self) {
+    /// Gives all disks one size, with space for the log's spares and two snapshots. Returns it.
+    fn shrink_disks(&mut self) -> u64 {
         let segment = self.plan.segment_bytes;
         let needs = self.nodes.iter().filter_map(|machine| {
             let store = machine.process.as_ref()?.writer.store();
@@ -95,6 +101,7 @@ impl World {
         let capacity = needs.max();
         self.nodes.iter().for_each(|machine| machine.disk.files.set_capacity(capacity));
         self.run_until(self.now + SETTLING);
+        capacity.unwrap_or(0)
     }
 
     /// Repeats a command until it is done. Returns its last error otherwise.
