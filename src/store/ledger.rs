@@ -191,9 +191,9 @@ impl Ledger {
             self.parts.change(record.key(), |part| part.count(record));
             return self.totals.count(record);
         }
-        self.residency.add(record);
         // A small edit must not read all of a long value.
         if record.is_chunked() {
+            self.residency.add(record);
             self.totals.count(record);
             self.parts.change(record.key(), |part| part.count(record));
             self.unread.insert(record.share_key(), record.clone());
@@ -201,7 +201,9 @@ impl Ledger {
         }
         let bytes_before = self.totals.stats.bytes;
         self.totals.add(record);
-        if self.totals.stats.bytes - bytes_before >= HUGE_LEN_MIN as u64 {
+        let added = self.totals.stats.bytes - bytes_before;
+        self.residency.follow(record, added, 1);
+        if added >= HUGE_LEN_MIN as u64 {
             self.huge.add(record);
         }
         self.parts.change(record.key(), |part| part.add(record));
@@ -217,14 +219,16 @@ impl Ledger {
         }
         self.huge.remove(record);
         let is_staged = self.log_time.is_some();
-        if !is_staged {
-            self.residency.remove(record);
-        }
         if is_staged || record.is_chunked() && self.unread.remove(record.key()).is_some() {
+            if !is_staged {
+                self.residency.remove(record);
+            }
             self.parts.change(record.key(), |part| part.discount(record));
             return self.totals.discount(record);
         }
+        let bytes_before = self.totals.stats.bytes;
         self.totals.remove(record);
+        self.residency.follow(record, bytes_before - self.totals.stats.bytes, -1);
         self.parts.change(record.key(), |part| part.remove(record));
         if !record.has_value() {
             self.tombstones.remove(record);

@@ -582,6 +582,7 @@ impl Store {
     }
 
     /// Publishes the totals and the index of an entry or a snapshot, after its slots have changed.
+    #[inline]
     fn publish(&self, ledger: &Ledger, applied: Index) {
         self.publish_sizes(ledger);
         let totals = &ledger.totals;

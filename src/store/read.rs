@@ -234,7 +234,8 @@ impl View<'_> {
 
     #[cold]
     fn read_timed(&self, command: &Command<'_>) -> Outcome {
-        self.store.timer.time(command, &mut || self.read_catching(command))
+        let read = if self.store.has_cold() { Self::read_catching } else { Self::read_untimed };
+        self.store.timer.time(command, &mut || read(self, command))
     }
 
     /// Turns a failed load into an outcome. A store without cold values must not pay for that.

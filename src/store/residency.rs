@@ -75,15 +75,37 @@ impl ResidencyAccount {
         }
     }
 
+    /// Adds or removes a record by which the bytes of the totals have changed by `delta`. Each edit
+    /// passes here twice, also without tiering, so it does not weigh the value again.
+    #[inline]
+    pub fn follow(&mut self, record: &Record, delta: u64, sign: i64) {
+        if record.may_go_cold() {
+            self.count_weighed(record, delta, sign.cast_unsigned());
+        }
+    }
+
+    #[inline(never)]
+    fn count_weighed(&mut self, record: &Record, delta: u64, sign: u64) {
+        let (key, paged) = (record.key(), record.paged_collection());
+        if record.block().is_some()
+            || paged.is_some_and(|held| held.is_partly_cold())
+            || Database::of(key) != Database::ZERO
+        {
+            return self.count(record, sign);
+        }
+        // The key of a tombstone is not in the totals.
+        let weight = delta.saturating_sub(key.len() as u64);
+        if paged.is_some() || weight >= COLD_LEN_MIN as u64 {
+            let [.., dirty_bytes, paged_bytes, _] = &mut self.first;
+            let sum = if paged.is_some() { paged_bytes } else { dirty_bytes };
+            *sum = sum.wrapping_add(weight.wrapping_mul(sign));
+            self.is_used = true;
+        }
+    }
+
     #[inline(never)]
     fn count(&mut self, record: &Record, sign: u64) {
         let sums = self.part(Database::of(record.key()));
-        // Each edit of a large collection passes here twice, also without tiering.
-        if let Some(held) = record.paged_collection().filter(|held| !held.is_partly_cold()) {
-            let [.., paged_bytes, _] = sums;
-            *paged_bytes = paged_bytes.wrapping_add((held.weight() as u64).wrapping_mul(sign));
-            return;
-        }
         for (sum, count) in sums.iter_mut().zip(counts_of(record)) {
             *sum = sum.wrapping_add(count.wrapping_mul(sign));
         }

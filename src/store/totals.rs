@@ -26,12 +26,14 @@ fn len(record: &Record) -> u64 {
 
 impl Totals {
     /// Adds a record with its digest.
+    #[inline]
     pub fn add(&mut self, record: &Record) {
         self.sum = self.sum.wrapping_add(record.digest());
         self.count(record);
     }
 
     /// Removes a record with its digest.
+    #[inline]
     pub fn remove(&mut self, record: &Record) {
         self.sum = self.sum.wrapping_sub(record.digest());
         self.discount(record);
@@ -43,6 +45,7 @@ impl Totals {
     }
 
     /// Adds a record without its digest.
+    #[inline]
     pub fn count(&mut self, record: &Record) {
         if record.has_value() {
             self.stats.keys += 1;
@@ -57,6 +60,7 @@ impl Totals {
     }
 
     /// Removes a record whose digest was never added.
+    #[inline]
     pub fn discount(&mut self, record: &Record) {
         if record.has_value() {
             self.stats.keys -= 1;

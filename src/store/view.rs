@@ -32,6 +32,7 @@ impl View<'_> {
     }
 
     /// True if the key of this record exists. Under a slot's lock.
+    #[inline]
     pub(super) fn is_live(&self, record: &Record) -> bool {
         record.is_live(self.time_of_expiry())
     }

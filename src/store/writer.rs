@@ -311,7 +311,21 @@ impl Writer {
         if entry.index != expected {
             return Err(ApplyError::OutOfOrder { expected, found: entry.index });
         }
-        let _loads = if self.store.has_cold() { Some(self.preload(entry)?) } else { None };
+        if self.store.has_cold() {
+            self.apply_cold(entry, want_outcomes, throttle)
+        } else {
+            self.apply_loaded(entry, want_outcomes, throttle)
+        }
+    }
+
+    #[inline(never)]
+    fn apply_cold(
+        &mut self,
+        entry: &Entry,
+        want_outcomes: bool,
+        throttle: Option<Throttle<'_>>,
+    ) -> Result<Applied, ApplyError> {
+        let _loads = self.preload(entry)?;
         cold::catch(|| self.apply_loaded(entry, want_outcomes, throttle))
             .unwrap_or_else(|_| Err(self.block(entry.index, Vec::new(), true)))
     }
@@ -369,7 +383,6 @@ impl Writer {
         }
     }
 
-    #[inline]
     fn apply_loaded(
         &mut self,
         entry: &Entry,

@@ -398,17 +398,17 @@ impl Record {
     /// The version at which it was written.
     #[inline]
     pub fn version(&self) -> Version {
-        if let Head::Flat { version, .. } = self.head() { *version } else { self.boxed_version() }
+        if let Head::Flat { version, .. } = self.head() {
+            return *version;
+        }
+        if let Head::Apart(apart) = self.head() { apart.version } else { self.tiered_version() }
     }
 
-    // The `boxed_` methods keep the other heads out of the code that is inlined for flat records.
+    // The `tiered_` methods keep stubs and clean records out of the code that is inlined.
+    #[cold]
     #[inline(never)]
-    fn boxed_version(&self) -> Version {
-        match self.head() {
-            Head::Apart(apart) => apart.version,
-            Head::Stub(stub) => stub.version,
-            _ => self.plain().version(),
-        }
+    fn tiered_version(&self) -> Version {
+        if let Head::Stub(stub) = self.head() { stub.version } else { self.plain().version() }
     }
 
     /// The key.
@@ -440,6 +440,7 @@ impl Record {
                 Some(Content::Whole(self.flat_value()))
             }
             Head::Flat { .. } => None,
+            _ if self.apart_object().is_some() => None,
             _ => self.boxed_content(),
         }
     }
@@ -550,7 +551,7 @@ impl Record {
     pub fn touch_rest(&self) -> usize {
         let apart = match self.head() {
             Head::Flat { .. } => 0,
-            _ => self.boxed_version().0 as usize,
+            _ => self.version().0 as usize,
         };
         ThinArc::strong_count(&self.0) ^ touch(&self.0.slice) ^ apart
     }
@@ -569,6 +570,13 @@ impl Record {
     #[inline]
     pub fn is_large_object(&self) -> bool {
         matches!(self.apart_value(), Some(ApartValue::Object(_)))
+    }
+
+    /// The large object of a plain record.
+    #[inline(always)]
+    fn apart_object(&self) -> Option<&Object> {
+        let Head::Apart(apart) = self.head() else { return None };
+        if let ApartValue::Object(object) = &apart.value { Some(object) } else { None }
     }
 
     #[inline]
@@ -636,9 +644,17 @@ impl Record {
 
     /// About the memory of the value when it is resident, in bytes: exactly its length if it is a
     /// text.
+    #[inline]
     pub fn value_weight(&self) -> usize {
         match self.head() {
             Head::Flat { form: Form::Text | Form::ExpiringText, .. } => self.flat_value().len(),
+            _ => self.apart_object().map_or_else(|| self.other_weight(), weight_of),
+        }
+    }
+
+    #[inline(never)]
+    fn other_weight(&self) -> usize {
+        match self.head() {
             Head::Stub(stub) => self.weight_of_stub(stub),
             _ => match self.object() {
                 Some(object) => object.memory(),
@@ -653,14 +669,20 @@ impl Record {
         match self.head() {
             Head::Flat { form, .. } if !form.has_deadline() => None,
             Head::Flat { .. } => self.trailing_deadline(),
-            _ => self.boxed_deadline(),
+            head => {
+                if let Head::Apart(apart) = head {
+                    apart.deadline
+                } else {
+                    self.tiered_deadline()
+                }
+            }
         }
     }
 
+    #[cold]
     #[inline(never)]
-    fn boxed_deadline(&self) -> Option<UnixTime> {
+    fn tiered_deadline(&self) -> Option<UnixTime> {
         match self.head() {
-            Head::Apart(apart) => apart.deadline,
             Head::Stub(stub) => self.trailing_deadline().filter(|_| stub.has_deadline()),
             _ => self.plain().deadline(),
         }
@@ -685,6 +707,7 @@ impl Record {
     }
 
     /// True if the key has expired, or each of its fields.
+    #[inline(never)]
     fn has_ended(&self, now: UnixTime, of_fields: UnixTime) -> bool {
         // Most records have no deadline, and then the bytes behind the value are not touched.
         self.deadline().is_some_and(|deadline| deadline < now)
@@ -703,8 +726,13 @@ impl Record {
 
     #[inline]
     fn may_be_hash(&self) -> bool {
-        let Head::Flat { form, .. } = self.head() else { return true };
-        matches!(form, Form::Hash | Form::ExpiringHash)
+        if let Head::Flat { form, .. } = self.head() {
+            return matches!(form, Form::Hash | Form::ExpiringHash);
+        }
+        match self.apart_object() {
+            Some(Object::Collection(held)) => held.as_ref().kind() == Kind::Hash,
+            other => other.is_none(),
+        }
     }
 
     /// The earliest deadline of the key or of one of its fields.
@@ -719,6 +747,11 @@ impl Record {
     fn head(&self) -> &Head {
         &self.0.header.header
     }
+}
+
+#[inline(never)]
+fn weight_of(object: &Object) -> usize {
+    object.as_ref().memory()
 }
 
 /// The number of bytes behind the head of a flat record.

@@ -293,6 +293,7 @@ impl Parts {
         }
     }
 
+    #[inline(always)] // a call would cost each item of a list
     fn put_item(&mut self, out: &mut Output, item: Reply, is_separated: bool) {
         let is_line = self.protocol == Protocol::Line;
         if is_line && is_separated {

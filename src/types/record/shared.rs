@@ -36,6 +36,7 @@ impl Record {
     }
 
     /// A share of it that is its value, if that is a text. It loads a stub.
+    #[inline]
     pub fn share_value(&self) -> Option<SharedBytes> {
         self.is_text().then(|| self.share_plain())
     }
@@ -49,11 +50,14 @@ impl Record {
     /// A reply holds the plain record, so that it keeps no value file from being removed.
     #[inline]
     fn share_plain(&self) -> SharedBytes {
-        match self.head() {
-            Head::Clean(clean) => clean.plain.clone().into_value(),
-            Head::Stub(_) => self.load_or_raise().into_value(),
-            _ => self.clone().into_value(),
-        }
+        let plain = if self.block().is_none() { self.clone() } else { self.tiered_plain() };
+        plain.into_value()
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn tiered_plain(&self) -> Record {
+        self.plain().clone().loaded()
     }
 
     /// The share of it that is its value, empty for a tombstone.

@@ -22,7 +22,7 @@ use super::{Head, RECORD_HEAD_BYTES, Record};
 use crate::codec::{Malformed, Reader};
 use crate::types::{KeyType, UnixTime, Version};
 use crate::values::cold::{self, BlockRef, Unreadable};
-use crate::values::{CollectionRef, ObjectRef, ObjectType};
+use crate::values::{CollectionRef, Object, ObjectRef, ObjectType};
 
 /// A shorter value is not worth a stub.
 pub const COLD_LEN_MIN: usize = 256;
@@ -84,13 +84,13 @@ impl Record {
     /// True for a large collection of which some pages are only on disk.
     #[inline]
     pub fn is_partly_cold(&self) -> bool {
-        matches!(self.head(), Head::Apart(_)) && self.cold_bytes() > 0
+        matches!(self.apart_object(), Some(Object::Collection(_))) && self.cold_bytes() > 0
     }
 
     /// The large collection of a plain record, which may go cold page by page.
     #[inline]
     pub fn paged_collection(&self) -> Option<CollectionRef<'_>> {
-        if matches!(self.head(), Head::Apart(_)) { self.collection() } else { None }
+        if let Object::Collection(held) = self.apart_object()? { Some(held.as_ref()) } else { None }
     }
 
     /// True if a read of its value may need the disk.
