@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::commands::{Command, Edit, EditCollection, PopFirst, Push, ScoredWhen, ZAdd};
 use crate::protocol::BlockingPop;
 use crate::types::{Database, Outcome};
-use crate::values::{Entry, Kind, Score};
+use crate::values::{Entry, Kind, Score, cold};
 
 /// The command that puts the elements of an outcome back where they came from. `None` if the pop
 /// has moved its element: that stays where it is.
@@ -13,7 +13,8 @@ pub(super) fn put_back(pop: &BlockingPop, outcome: &Outcome) -> Option<Bytes> {
     let Outcome::All(parts) = outcome else { return None };
     let [Outcome::Value(key), Outcome::Elements(popped)] = &parts[..] else { return None };
     let Command::PopFirst(PopFirst { kind, end, .. }) = pop.decoded() else { return None };
-    let entries: Vec<Entry<'_>> = popped.entries().collect();
+    // A long pop shares cold pages. No peer has them any more, so damage there loses the elements.
+    let entries: Vec<Entry<'_>> = cold::catch(|| popped.entries().collect()).ok()?;
     let edit = match kind {
         Kind::SortedSet => Edit::ZAdd(ZAdd {
             members: entries.iter().map(|it| (Score::unpack(it.second), it.first)).collect(),
