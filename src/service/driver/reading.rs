@@ -248,7 +248,6 @@ impl ReadPass {
     /// next read waits.
     #[inline]
     fn read_all(self, session: &mut Session, view: &impl NodeView) -> Result<u64, Shortage> {
-        let ReadPass { is_local, may_wait, .. } = self;
         let (clock, mut work, mut large) = (view.clock(), 0, None);
         let touches = |store: &&Store| store.tracks_access() && !session.profile().no_touch;
         let touched = view.store().filter(touches);
@@ -256,21 +255,9 @@ impl ReadPass {
             if let Some(store) = touched {
                 store.note_access(command, clock);
             }
-            let mut outcome =
-                if is_local { view.read_local(command, clock) } else { view.read(command, clock) };
-            if let Some(store) = view.store().filter(|it| it.is_large_read(command, &outcome)) {
-                let records =
-                    if is_local { store.newest_view(clock) } else { store.applied_view(clock) };
-                // The run has gone on, so an earlier reply is copied into the output.
-                large = None;
-                match records.read_for_client(command, outcome, may_wait) {
-                    Ok((read, reserved)) => (outcome, large) = (read, Some(Ok(reserved))),
-                    Err(_) if !may_wait => outcome = Rejected::Busy.into(),
-                    Err(shortage) => {
-                        large = Some(Err(shortage));
-                        return Outcome::Elsewhere(command.to_vec().into());
-                    }
-                }
+            let outcome = self.read_one(view, command, clock, &mut large);
+            if matches!(large, Some(Err(_))) {
+                return Outcome::Elsewhere(command.to_vec().into());
             }
             if let Some(rejected) = self.refusal(view, command) {
                 return rejected.into();
@@ -368,6 +355,7 @@ impl ReadPass {
         let Some(store) = view.store().filter(|it| it.is_large_read(command, &outcome)) else {
             return outcome;
         };
+        // The run has gone on, so an earlier reply is copied into the output.
         *large = None;
         let records = store.view(self.is_local, clock);
         self.keep_memory(records.read_for_client(command, outcome, self.may_wait), large)
