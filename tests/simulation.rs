@@ -24,7 +24,8 @@ use std::time::{Duration, Instant};
 use clap::ValueEnum;
 use nodesync::testing::name_of;
 use nodesync::testing::sim::{
-    Coverage, Feature, Features, Mutant, NO_PANIC, Options, Report, Scenario, TraceDetail, run,
+    Coverage, Fault, Feature, Features, Mutant, NO_PANIC, Options, Report, Scenario, TraceDetail,
+    run,
 };
 use parking_lot::Mutex;
 
@@ -269,11 +270,17 @@ fn nodes_with_different_residencies_agree_and_hold_more_data_than_memory() {
 
 #[test]
 fn damaged_values_are_healed_from_peers() {
-    let paths: [Path; 2] = [
-        ("a peer's record has healed a key", |c| c.healed_keys),
-        ("a damaged value has held up an entry", |c| c.blocked_entries),
-    ];
-    take_paths("tiering,repair", &paths);
+    // No other fault strikes: a disk is damaged only while all its peers are sound.
+    let options = Options {
+        features: Some("tiering,repair,value-files".parse().unwrap()),
+        nodes: Some(3),
+        gentle: true,
+        only: Some(BTreeSet::new()),
+        without: BTreeSet::from([Fault::CrashVoters, Fault::CrashLeaders]),
+        ..Options::default()
+    };
+    let mut runs = (3..40).map(|seed| run_seed(seed, &options).coverage);
+    assert!(runs.any(|it| it.healed_keys > 0 && it.blocked_entries > 0));
 }
 
 #[test]

@@ -144,7 +144,13 @@ impl World {
 
     /// A node has applied an entry. Its changes must equal those of every other node.
     pub fn compare_changes(&mut self, node: usize, index: Index) {
-        let Some(process) = &self.nodes[node].process else { return };
+        let is_sound = self.nodes[node].is_sound();
+        let Some(process) = &mut self.nodes[node].process else { return };
+        // A copy of a damaged collection cannot be told, so this node's feed begins anew.
+        if !is_sound && process.writer.changes_are_bare() {
+            process.snapshot = index;
+            return;
+        }
         let changes = process.writer.changes();
         let first = self.feed_readers.changes.entry(index).or_insert_with(|| changes.to_vec());
         if first.len() != changes.len() || !first.iter().zip(changes).all(|(a, b)| are_same(a, b)) {

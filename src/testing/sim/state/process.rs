@@ -64,7 +64,7 @@ pub struct Process {
     pub writer: Writer,
     /// The latest changes of its keys.
     pub feed: Feed,
-    /// The index of the snapshot that its state began with: it knows no change before.
+    /// The index at which its feed began, as a rule that of a snapshot: it knows no change before.
     pub snapshot: Index,
     pub detector: FailureDetector,
     /// The replica's peers that the detector watches.
