@@ -12,7 +12,7 @@
 //! (`wal/spare.rs`), and a small snapshot replaces a placeholder (`storage/snapshots.rs`).
 
 use super::{DiskSpace, Effects, Heartbeat, Replica};
-use crate::types::{Entry, Level, Rejected};
+use crate::types::{Entry, Founding, Level, Rejected};
 
 /// A write takes this many times its length: once in the log, once in the next snapshot.
 const COPIES: u64 = 2;
@@ -141,8 +141,10 @@ impl Replica {
         // Without a majority only eventual writes are accepted, and they go to this node's disk.
         self.disk_meter.log_limit = if self.quorum_is_alive() {
             self.reached_by_majority(|id| match self.peers.get(&id) {
-                Some(peer) if self.is_live_voter(id) => peer.log_limit,
-                Some(_) => 0,
+                Some(_) if !self.is_live_voter(id) => 0,
+                // Until a new cluster has its feature level, this disk stands for all.
+                Some(peer) if peer.heartbeat.as_ref().is_none_or(precedes_level) => own,
+                Some(peer) => peer.log_limit,
                 None => own,
             })
         } else {
@@ -210,6 +212,11 @@ impl Replica {
 /// refuse them one by one, and the cluster does not look healthy while it refuses them.
 fn overshoot(space: DiskSpace) -> u64 {
     (space.segment / 2).min(OVERSHOOT_BYTES_MAX)
+}
+
+/// True if the sender of a heartbeat may not know yet that it should announce its headroom.
+fn precedes_level(heartbeat: &Heartbeat) -> bool {
+    heartbeat.disk_headroom.is_none() && heartbeat.commit < Founding::ENTRIES_MAX
 }
 
 fn log_limit(bytes_taken: u64, headroom: Option<u64>) -> u64 {

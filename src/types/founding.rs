@@ -19,6 +19,9 @@ pub struct Founding {
 }
 
 impl Founding {
+    /// The most entries with which a new or restored cluster begins, up to its first feature level.
+    pub const ENTRIES_MAX: u64 = 4;
+
     /// The length of the byte form, in bytes.
     pub const ENCODED_LEN: usize = 16;
 

@@ -12,15 +12,12 @@ use crate::service::completion::ClientAnswer;
 use crate::service::node_view::NodeView;
 use crate::service::shell::Request;
 use crate::store::Store;
-use crate::types::{Index, Rejected, Unserved, WorkingMemory};
+use crate::types::{Founding, Index, Rejected, Unserved, WorkingMemory};
 
 /// How long a node that has just started lets a client wait for the latest data. After a quick
 /// start no client sees an error. After a slow start the client soon gets one, and tries another
 /// node.
 const LOADING_PATIENCE: Duration = Duration::from_millis(100);
-
-/// The most entries with which a new or restored cluster begins, up to its first feature level.
-const FOUNDING_ENTRIES: Index = 4;
 
 /// The backlog of eventual writes is long above the working memory divided by this.
 const BACKLOG_PARTS: usize = 16;
@@ -114,7 +111,7 @@ pub(super) fn is_too_early(view: &impl NodeView, work: &Work) -> bool {
         // A node that only waits for the first entries of a new cluster has nothing to load.
         Work::AwaitLevel => view.awaited().is_some_and(|index| {
             let missing = index.saturating_sub(view.store().map_or(0, Store::applied));
-            index < Index::MAX && !(1..=FOUNDING_ENTRIES).contains(&missing)
+            index < Index::MAX && !(1..=Founding::ENTRIES_MAX).contains(&missing)
         }),
         // A new group waits for its first layout. That brings the cluster's users, which
         // would replace any that it had logged itself.
