@@ -32,7 +32,7 @@ use parking_lot::Mutex;
 use mutant_table::{MutantTable, Row};
 
 /// Seeds that run until they have taken some paths, as many as it takes.
-const PATH_SEEDS: RangeInclusive<u64> = 0..=19;
+const PATH_SEEDS: RangeInclusive<u64> = 0..=59;
 
 /// Seeds of the long runs.
 const FIXED_SEEDS: RangeInclusive<u64> = 0..=15;

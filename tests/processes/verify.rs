@@ -144,7 +144,7 @@ fn mistakes_on_the_command_line_are_named() {
         ("--spawn 3 --node 127.0.0.1:5000", "cannot be used with"),
         ("--node nowhere", "HOST:PORT"),
         ("--node 127.0.0.1:5000 --faults kill", "cannot be used with"),
-        ("--node nowhere --tiering", "cannot be used with"),
+        ("--node 127.0.0.1:1 --tiering", "cannot be used with"),
         ("--spawn 3 --faults fire", "fire"),
         ("--spawn 2 --faults wipe", "wipe needs more nodes"),
         ("--spawn 3 --faults none,kill", "stands alone"),

@@ -1,6 +1,6 @@
 //! What operators see of tiering.
 
-use super::helpers::{assert_filled, await_cold, cold_cluster, fill};
+use super::helpers::{assert_filled, await_cold, cold_cluster, fill, send_all};
 use crate::browser::Browser;
 use crate::common::shared;
 use crate::common::tool::run;
@@ -11,14 +11,19 @@ fn info_metrics_top_and_the_page_show_cold_values_and_their_reads() {
     let _shared = shared();
     let cluster = cold_cluster(1, &[]);
     let node = &cluster.nodes[0];
+    send_all(node, ["DEL ready".into()]);
     fill(node, 0..30);
     await_cold(node, 30);
-    assert_filled(node, 0..3);
-    assert_eq!(node.resp().get("absent"), None);
+    assert_filled(node, 0..30);
+    // The wait for the node has had some hits.
+    for _ in node.info_number("tiering_hits")..10 {
+        assert_eq!(node.resp().get("absent"), None);
+    }
     assert_eq!(node.resp().info("tiering_hit_rate"), "0.2500");
 
     let (_, metrics) = get(node.port, "/metrics", "");
-    for sample in ["cold_bytes 30000", "cold_keys 30", "cold_reads_total 3", "damaged_keys 0"] {
+    for sample in ["cold_bytes 30000", "cold_keys 30", "tiering_misses_total 30", "damaged_keys 0"]
+    {
         assert!(metrics.contains(&format!("\nnodesync_{sample}\n")), "{sample}: {metrics}");
     }
 
