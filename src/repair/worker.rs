@@ -321,7 +321,7 @@ impl<D: Disk + 'static> Repair<D> {
         // the digest of a long JSON array misses some such changes.
         let is_torn = self.store.blocked().is_some_and(|blocked| blocked.is_torn);
         let (latest, mut records) = (self.store.latest(), Vec::new());
-        for slot in self.store.used_slots() {
+        for slot in self.store.occupied_slots() {
             records.append(&mut self.store.sorted_slot(slot, &mut |record| {
                 let is_half_done = is_torn && record.version() > latest;
                 !is_half_done && !self.in_state.contains(record.key())

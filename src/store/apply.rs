@@ -17,7 +17,6 @@ use super::changes::{Changes, Modification};
 use super::completions::EntryParts;
 use super::ledger::Ledger;
 use super::loaded_values::LoadedValue;
-use super::map::Map;
 use super::slot::{LockOrder, Maps, Replaced, SLOTS, database_of, slot_of, slots_of};
 use super::stage::Stage;
 use super::throttle::{Throttle, WaitFor};
@@ -500,7 +499,7 @@ impl<'a> Batch<'a> {
             self.store.late.fetch_add(1, Ordering::Relaxed);
             return Merged::Late;
         }
-        let replaced = self.store.put_into(&mut slot, &record);
+        let replaced = self.store.put_into(place, &mut slot, &record);
         drop(slot);
         self.store.due.note(place, record.first_deadline());
         let event = if record.deadline().is_some() { Event::SetWithExpiry } else { Event::Set };
@@ -566,18 +565,17 @@ impl<'a> Batch<'a> {
     /// moment; returns what these have replaced.
     pub fn empty_slots(&mut self, databases: &[Database], records: &[Record]) -> Vec<Replaced> {
         self.store.count_work(CLEAR_WORK * databases.len() as u64);
-        let empty = databases.iter().map(|database| (*database, empty_maps())).collect();
         // Locked before the slots, so that no reader misses a key both there and in the history.
         let mut deletions = self.store.deletions.write();
-        let (old, replaced) = self.store.replace_all(empty, self.ledger, records, || {});
+        let (old, replaced) =
+            self.store.replace_all(databases, Maps::new(), self.ledger, records, || {});
         if self.level >= Level::TOMBSTONES {
-            debug_assert!(databases.is_sorted(), "the old slots come in this order");
-            for (database, slots) in databases.iter().zip(old.chunks(SLOTS)) {
+            for (database, slots) in databases.iter().zip(&old) {
                 Arc::make_mut(&mut deletions).insert_flushed(*database, slots, self.ledger.version);
             }
             self.store.publish_history_bytes(&deletions);
         }
-        self.ledger.garbage.add_slots(old);
+        old.into_iter().for_each(|slots| self.ledger.garbage.add_slots(slots));
         replaced
     }
 
@@ -663,45 +661,63 @@ impl Store {
         self.slots.used().map(|(database, _)| database).collect()
     }
 
-    /// Replaces the bases of the databases in `maps`, supersedes all writes up to the ledger's
-    /// floors, and puts `records`; returns the old bases, and what the records have replaced. To
-    /// all readers but KEYS and SCAN it is one moment: every lock is held from before the first
+    /// Replaces the bases of `databases` by `maps`, supersedes all writes up to the ledger's
+    /// floors, and puts `records`. Returns the old bases of each database, and what the records
+    /// have replaced.
+    ///
+    /// To all readers but KEYS and SCAN it is one moment: every lock is held from before the first
     /// slot changes until `publish` has run. A lock over the whole store would do as well, but
     /// every reader would pay for it all the time.
     pub(super) fn replace_all(
         &self,
+        databases: &[Database],
         maps: Maps,
         ledger: &Ledger,
         records: &[Record],
         publish: impl FnOnce(),
-    ) -> (Vec<Base>, Vec<Replaced>) {
-        let mut forgotten = Vec::new();
-        let mut order: Vec<usize> = maps.keys().copied().flat_map(slots_of).collect();
+    ) -> (Vec<Vec<Base>>, Vec<Replaced>) {
+        let (mut old, mut forgotten) = (Vec::new(), Vec::new());
+        let mut order = Vec::with_capacity(databases.len() * SLOTS + records.len());
+        databases.iter().for_each(|database| order.extend(slots_of(*database)));
         order.extend(records.iter().map(|record| slot_of(record.key())));
         // Lock order: ascending, and each slot once.
         order.sort_unstable();
         order.dedup();
         let place = |slot| order.binary_search(&slot).expect("every slot was put in above");
-        let databases: Vec<Database> = maps.keys().copied().collect();
         // Before the locks, because a new base counts its keys.
-        let mut bases: Vec<Base> = maps.into_values().flatten().map(Base::from).collect();
+        let mut bases: Vec<_> = maps.into_iter().map(|(at, map)| (at, Base::from(map))).collect();
         let mut slots: Vec<_> = order.iter().map(|&slot| self.slots[slot].write()).collect();
         self.publish_floors(ledger);
-        for (database, bases) in databases.into_iter().zip(bases.chunks_mut(SLOTS)) {
+        for &database in databases {
             self.key_orders.end(database);
-            let (first, floor) = (place(slots_of(database).start), ledger.floor_of(database));
-            for (slot, base) in slots[first..].iter_mut().zip(bases) {
-                let slot = &mut **slot;
-                mem::swap(&mut slot.base, base);
-                slot.overlay.prune(&slot.base, floor, &mut forgotten);
+            let range = slots_of(database);
+            let slots = &mut slots[place(range.start)..][..SLOTS];
+            let take = |at: usize| mem::take(&mut slots[at % SLOTS].base);
+            old.push(Vec::from_iter(self.occupied.of(database).map(take)));
+            self.occupied.clear(database);
+            let first = bases.partition_point(|(at, _)| *at < range.start);
+            for (at, base) in bases[first..].iter_mut().take_while(|(at, _)| *at < range.end) {
+                self.occupied.mark(*at);
+                mem::swap(&mut slots[*at % SLOTS].base, base);
+            }
+            // A write is counted under the lock of its slot, so the count misses none of these.
+            if self.overlaid() > 0 {
+                let floor = ledger.floor_of(database);
+                for slot in slots {
+                    let slot = &mut **slot;
+                    slot.overlay.prune(&slot.base, floor, &mut forgotten);
+                }
             }
         }
-        let put = |record: &Record| self.put_into(&mut slots[place(slot_of(record.key()))], record);
+        let put = |record: &Record| {
+            let at = slot_of(record.key());
+            self.put_into(at, &mut slots[place(at)], record)
+        };
         let replaced = records.iter().map(put).collect();
         publish();
         drop(slots);
         self.count_forgotten(forgotten.len());
-        (bases, replaced)
+        (old, replaced)
     }
 
     /// Puts records into their slots in one moment; returns what they have replaced.
@@ -711,7 +727,7 @@ impl Store {
         // One moment for every reader: all locks are held before the first slot changes.
         let mut slots: Vec<_> = order.slots.iter().map(|&slot| self.slots[slot].write()).collect();
         for (record, &place) in records.iter().zip(&order.places) {
-            replaced.push(self.put_into(&mut slots[place], record));
+            replaced.push(self.put_into(order.slots[place], &mut slots[place], record));
         }
         drop(slots);
         replaced
@@ -725,8 +741,8 @@ impl Store {
         // Lock order: ascending, and each slot once.
         slots.extend(by_slot().map(|same| self.slots[same[0].0].write()));
         for (same, slot) in by_slot().zip(&mut slots) {
-            for (_, record) in same {
-                replaced.push(self.put_into(slot, record));
+            for (place, record) in same {
+                replaced.push(self.put_into(*place, slot, record));
             }
         }
         drop(slots);
@@ -753,11 +769,6 @@ fn count_with_foreign(commands: &[u8]) -> usize {
         _ => 1,
     };
     Command::decode_all(commands).map_while(Result::ok).map(count).sum()
-}
-
-/// The maps of a database without records.
-pub(super) fn empty_maps() -> Vec<Map> {
-    (0..SLOTS).map(|_| Map::default()).collect()
 }
 
 /// Keeps the expiry of a script's command ahead of `now`, the time of its entry, if it was ahead

@@ -87,16 +87,13 @@ impl Base {
     #[inline]
     pub fn put(&mut self, record: Record, freed: &mut Vec<Record>) -> Option<Record> {
         self.keys += key_count(Some(&record));
-        let replaced = if self.delta.is_none() && !self.is_shared() {
-            self.map.put(record)
-        } else {
-            self.put_beside_snapshot(record, freed)
-        };
+        let put = if self.delta.is_none() { self.map.put_in_place(record) } else { Err(record) };
+        let replaced = put.unwrap_or_else(|record| self.put_beside_snapshot(record, freed));
         self.keys -= key_count(replaced.as_ref());
         replaced
     }
 
-    /// Puts a record into a base that is shared, or still has a delta.
+    /// Puts a record into a base that is shared, still has a delta, or has no table yet.
     #[inline(never)]
     fn put_beside_snapshot(&mut self, record: Record, freed: &mut Vec<Record>) -> Option<Record> {
         // Not shared, or no longer: a snapshot that held the map has been written. The slot's write

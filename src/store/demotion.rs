@@ -39,7 +39,7 @@ impl ReplaySpill {
         if resident - self.resident_min < SPILL_STEP_BYTES.max(self.resident_min / 4) {
             return Ok(());
         }
-        for slot in writer.store().used_slots() {
+        for slot in writer.store().occupied_slots() {
             let mut offered = Vec::new();
             writer.store.visit_slot(slot, &mut |record| {
                 if record.may_go_cold() && !record.is_stub() {
@@ -75,6 +75,11 @@ impl Store {
         self.visit_slot(slot, &mut |record| records.extend(wanted(record).then(|| record.clone())));
         records.sort_unstable_by(|one, other| one.key().cmp(other.key()));
         records
+    }
+
+    /// The slots that may have such records, in ascending order.
+    pub fn occupied_slots(&self) -> impl Iterator<Item = usize> {
+        self.slots.used().flat_map(move |(database, _)| self.occupied.of(database))
     }
 
     /// The slots of the databases that are in use, in ascending order.

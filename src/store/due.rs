@@ -87,9 +87,9 @@ impl Due {
 
     /// Notes the deadlines of restored records, and shows each to `visit` while it is in the cache.
     pub fn note_all(&self, slots: &Maps, mut visit: impl FnMut(&Record)) {
-        for (slot, map) in slots.iter().flat_map(|(database, maps)| slots_of(*database).zip(maps)) {
+        for (slot, map) in slots {
             let records = map.iter().inspect(|record| visit(record));
-            self.note(slot, records.filter_map(Record::first_deadline).min());
+            self.note(*slot, records.filter_map(Record::first_deadline).min());
         }
     }
 }

@@ -81,7 +81,11 @@ impl Store {
     /// Calls `visit` with the records of one slot, in any order. Of a very large slot it takes a
     /// part, which `random` chooses. The writer waits meanwhile.
     pub fn sample(&self, database: Database, slot: u16, random: u64, visit: impl FnMut(&Record)) {
-        let slot = self.slots[slots_of(database).start + usize::from(slot)].read();
+        let place = slots_of(database).start + usize::from(slot);
+        if !self.occupied.contains(place) {
+            return;
+        }
+        let slot = self.slots[place].read();
         let left_out = slot.base.maps().0.len().saturating_sub(SAMPLED_MAX);
         let first = random as usize % (left_out + 1);
         slot.base.iter().skip(first).take(SAMPLED_MAX).for_each(visit);

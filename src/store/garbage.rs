@@ -7,7 +7,6 @@
 
 use super::Store;
 use super::base::Base;
-use super::slot::slots_of;
 use crate::types::Record;
 
 /// Less garbage is not worth a measurement of the memory.
@@ -70,7 +69,7 @@ impl Store {
     /// no key changes its record.
     pub fn fold_deltas(&self) -> Garbage {
         let (mut garbage, mut freed) = (Garbage::default(), Vec::new());
-        for slot in self.used_databases().into_iter().flat_map(slots_of) {
+        for slot in self.occupied_slots() {
             if self.slots[slot].read().base.may_fold() {
                 self.slots[slot].write().base.fold(&mut freed);
                 garbage.add(freed.drain(..));

@@ -165,9 +165,12 @@ impl KeyOrders {
 }
 
 impl Store {
-    /// Puts a record into the base of its slot.
+    /// Puts a record into the base of its slot, which has the number `place`.
     #[inline]
-    pub(super) fn put_into(&self, slot: &mut Slot, record: &Record) -> Replaced {
+    pub(super) fn put_into(&self, place: usize, slot: &mut Slot, record: &Record) -> Replaced {
+        if slot.base.keys() == 0 {
+            self.occupied.mark(place);
+        }
         let replaced = slot.put(record.clone());
         if self.key_orders.are_used() {
             let had_value = replaced.base.as_ref().is_some_and(Record::has_value);

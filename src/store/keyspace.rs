@@ -116,7 +116,7 @@ impl Keyspace for Batch<'_> {
             Replaced { base, ..Replaced::default() }
         } else {
             let slot = slot_of(record.key());
-            let replaced = self.store.put_into(&mut self.store.slots[slot].write(), &record);
+            let replaced = self.store.put_into(slot, &mut self.store.slots[slot].write(), &record);
             self.store.due.note(slot, record.first_deadline());
             replaced
         };

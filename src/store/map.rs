@@ -72,12 +72,15 @@ impl Map {
 
     /// Puts a record in; returns the record of its key that it replaces.
     pub fn put(&mut self, record: Record) -> Option<Record> {
-        match self.table_mut().raw_entry_mut().from_key(record.key()) {
-            RawEntryMut::Occupied(mut entry) => Some(entry.insert_key(ByKey(record)).0),
-            RawEntryMut::Vacant(entry) => {
-                entry.insert(ByKey(record), ());
-                None
-            }
+        put_in(self.table_mut(), record)
+    }
+
+    /// Like [`Map::put`], but gives the record back if the table must be made or copied first.
+    #[inline]
+    pub fn put_in_place(&mut self, record: Record) -> Result<Option<Record>, Record> {
+        match self.0.as_mut().and_then(Arc::get_mut) {
+            Some(table) => Ok(put_in(table, record)),
+            None => Err(record),
         }
     }
 
@@ -139,6 +142,16 @@ impl Map {
             self.prefetch();
         }
         Arc::make_mut(self.0.get_or_insert_default())
+    }
+}
+
+fn put_in(table: &mut Table, record: Record) -> Option<Record> {
+    match table.raw_entry_mut().from_key(record.key()) {
+        RawEntryMut::Occupied(mut entry) => Some(entry.insert_key(ByKey(record)).0),
+        RawEntryMut::Vacant(entry) => {
+            entry.insert(ByKey(record), ());
+            None
+        }
     }
 }
 

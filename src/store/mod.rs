@@ -89,8 +89,8 @@
 //! no computing, no long copies, no freeing.
 //!
 //! # Snapshots
-//! A snapshot must show one index while writes go on. [`Writer::snapshot`] copies 16384 pointers,
-//! one to each slot's map. From then on writes gather in a delta beside a slot's map, until the
+//! A snapshot must show one index while writes go on. [`Writer::snapshot`] copies one pointer for
+//! each slot with records. From then on writes gather in a delta beside a slot's map, until the
 //! snapshot has released the map (`base.rs`). No thread is paused, no map is copied except to
 //! forget a tombstone, and only new writes take memory.
 //!
@@ -159,6 +159,7 @@ mod look_ahead;
 mod map;
 mod mass_deletion;
 mod metadata;
+mod occupied;
 mod old_values;
 mod optimistic;
 mod optimistic_fields;
@@ -215,6 +216,7 @@ use groups::Groups;
 use key_order::KeyOrders;
 use ledger::Ledger;
 use loaded_values::LoadedValues;
+use occupied::Occupied;
 use residency::PublishedResidency;
 use scripts::Scripts;
 use slot::{SLOTS, Slot};
@@ -263,6 +265,7 @@ pub use writer::{Applied, ApplyError, Blocked, Writer};
 /// The stored data, for reading. [`Writer::store`] returns it.
 pub struct Store {
     slots: BySlot<RwLock<Slot>>,
+    occupied: Occupied,
     applied: AtomicU64,
     keys: AtomicU64,
     bytes: AtomicU64,
@@ -388,6 +391,7 @@ impl Store {
         let slots = || (0..SLOTS).map(|_| RwLock::default()).collect();
         Store {
             slots: BySlot::new(slots),
+            occupied: Occupied::default(),
             timer: ExecutionTimer::default(),
             read_counts: ReadCounts::default(),
             applied: AtomicU64::new(0),

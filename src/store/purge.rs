@@ -46,10 +46,12 @@ impl Store {
     /// transaction, which stays in doubt for as long as another group is down.
     fn shield_deferred_writes(&self, ledger: &mut Ledger) {
         for key in self.deferred_keys() {
-            let (mut slot, mut freed) = (self.slots[slot_of(&key)].write(), Vec::new());
+            let place = slot_of(&key);
+            let (mut slot, mut freed) = (self.slots[place].write(), Vec::new());
             if slot.base.get(&key).is_none() {
                 let tombstone = Record::new(ledger.floor_of(Database::of(&key)), &key, None);
                 ledger.add(&tombstone);
+                self.occupied.mark(place);
                 slot.base.put(tombstone, &mut freed);
             }
             ledger.garbage.add(freed);

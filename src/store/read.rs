@@ -188,8 +188,8 @@ impl Store {
     /// Every record that the log has applied, tombstones among them, slot by slot. For a view of
     /// small stores.
     pub fn base_records(&self) -> Vec<Record> {
-        let records = |slot: &RwLock<Slot>| slot.read().base.iter().cloned().collect::<Vec<_>>();
-        self.slots.iter().flat_map(records).collect()
+        let records = |slot: usize| Vec::from_iter(self.slots[slot].read().base.iter().cloned());
+        self.occupied_slots().flat_map(records).collect()
     }
 
     /// Every record of the overlays, slot by slot. For a view of small stores.

@@ -1,7 +1,6 @@
 //! The slots that the key space is cut into: the slot of a key, the content of a slot, and the
 //! order in which the slots of a command with many keys are locked.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::base::{Base, key_count};
@@ -47,8 +46,8 @@ pub(super) struct Slot {
     pub overlay: Overlay,
 }
 
-/// The records of some databases: [`SLOTS`] maps for each.
-pub(super) type Maps = BTreeMap<Database, Vec<Map>>;
+/// Slots with their records, ascending. A slot without records may be left out.
+pub(super) type Maps = Vec<(usize, Map)>;
 
 /// The records that a write to a slot has replaced, to be freed after the lock is released.
 #[derive(Debug, Default)]

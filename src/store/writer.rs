@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use thiserror::Error;
 
 use super::Store;
-use super::apply::{Batch, Merged, empty_maps};
+use super::apply::{Batch, Merged};
 use super::changed_keys::ChangedKeys;
 use super::changes::{Change, Changes, Modification};
 use super::digest::StateDigest;
@@ -22,7 +22,7 @@ use super::prefetch;
 use super::preload::Loads;
 use super::reader_job::ReaderJob;
 use super::requests::{Admission, AppliedRequests};
-use super::slot::slots_of;
+use super::slot::database_of;
 use super::snapshot::Snapshot;
 use super::throttle::Throttle;
 use crate::codec::{Malformed, Reader};
@@ -517,9 +517,8 @@ impl Writer {
     pub fn snapshot(&self) -> Snapshot {
         let mut freed = Vec::new();
         // Slot by slot, not under one lock: this is the only writer, so no base changes meanwhile.
-        let mut share = |slot| self.store.slots[slot].write().base.share(&mut freed);
-        let maps = |database| (database, slots_of(database).map(&mut share).collect());
-        let slots = self.ledger.databases().map(maps).collect();
+        let share = |slot: usize| (slot, self.store.slots[slot].write().base.share(&mut freed));
+        let slots = self.store.occupied_slots().map(share).collect();
         let parts = self.ledger.parts.clone();
         let (requests, totals) = (self.requests.clone(), self.ledger.totals);
         let (meta, founding, members) = (self.applied, self.founding, self.members.clone());
@@ -581,7 +580,7 @@ impl Writer {
             source,
             requests,
             completions,
-            mut slots,
+            slots,
             totals,
             parts,
             unread,
@@ -590,8 +589,11 @@ impl Writer {
         } = snapshot;
         let ledger = mem::replace(&mut self.ledger, Ledger::of(totals, parts, unread));
         // A database that the snapshot lacks is empty now.
-        for database in self.store.used_databases() {
-            slots.entry(database).or_insert_with(empty_maps);
+        let mut databases = self.store.used_databases();
+        for database in slots.iter().map(|(slot, _)| database_of(*slot)) {
+            if let Err(at) = databases.binary_search(&database) {
+                databases.insert(at, database);
+            }
         }
         for database in ledger.databases().skip(1) {
             self.ledger.parts.totals.entry(database).or_default();
@@ -608,7 +610,7 @@ impl Writer {
         self.store.publish_history_bytes(&deletions);
         // Before the slots: the newer history covers the tombstones that they lose.
         *self.store.deletions.write() = deletions;
-        let replace = || self.store.replace_all(slots, &self.ledger, &[], publish);
+        let replace = || self.store.replace_all(&databases, slots, &self.ledger, &[], publish);
         let replace = || self.store.groups.restore(groups, replace);
         let (slots, _) = self.store.following.replace(source, replace);
         (self.applied, self.founding, self.members) = (meta, founding, members);

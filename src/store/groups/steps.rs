@@ -407,6 +407,7 @@ impl Batch<'_> {
         for (place, map) in arrived.copy.into_maps() {
             map.iter().for_each(|record| self.ledger.add(record));
             self.store.due.note(place, map.iter().filter_map(Record::first_deadline).min());
+            self.store.occupied.mark(place);
             self.store.slots[place].write().base = map.into();
         }
         self.end_key_orders();

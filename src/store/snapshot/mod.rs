@@ -280,12 +280,12 @@ impl Snapshot {
 
     /// All records, tombstones too, one database after the other.
     pub fn records(&self) -> impl Iterator<Item = &Record> {
-        self.slots.values().flatten().flat_map(|slot| slot.iter())
+        self.slots.iter().flat_map(|(_, map)| map.iter())
     }
 
     /// All records in the order of the byte form.
     pub fn sorted_records(&self) -> impl Iterator<Item = &Record> {
-        self.slots.values().flatten().flat_map(records::by_key)
+        self.slots.iter().flat_map(|(_, map)| records::by_key(map))
     }
 
     /// The users, and the other metadata.
@@ -296,7 +296,7 @@ impl Snapshot {
     /// The same state for a backup, which may keep it for long. It shares only the records with the
     /// store, and no map: the writer would have to copy each shared map for its next snapshot.
     pub fn detached(mut self) -> Snapshot {
-        for map in self.slots.values_mut().flatten() {
+        for (_, map) in &mut self.slots {
             *map = map.iter().map(Record::for_long_hold).collect();
         }
         // No WATCH or proposal outlives a restore, and older programs cannot read these sections.
@@ -329,8 +329,8 @@ impl Snapshot {
         let mut writer = RecordWriter::new(&mut sink, only_measures);
         // Each slot's map is released as soon as it is written: from then on the store changes it
         // in place again.
-        for slot in slots.into_values().flatten().filter(|slot| !slot.is_empty()) {
-            for record in records::by_key(&slot) {
+        for (_, map) in slots {
+            for record in records::by_key(&map) {
                 writer.push(record)?;
             }
         }

@@ -8,10 +8,9 @@ use bytes::BufMut;
 
 use crate::codec::{Malformed, Reader, StreamReader};
 use crate::store::Stats;
-use crate::store::apply::empty_maps;
 use crate::store::ledger;
 use crate::store::map::Map;
-use crate::store::slot::{Maps, SLOTS, database_of, slot_of};
+use crate::store::slot::{Maps, slot_of};
 use crate::store::totals::Totals;
 use crate::types::{Database, Record, Spill, UnixTime, Version};
 use crate::values::cold::{Address, BlockReader, BlockRef, Unreadable, ValueFile};
@@ -273,8 +272,7 @@ impl<'a> SlotsBuilder<'a> {
         if self.see.is_some() {
             self.records.clear();
         } else if !self.records.is_empty() {
-            let maps = self.finished.entry(database_of(self.slot)).or_insert_with(empty_maps);
-            maps[self.slot % SLOTS] = self.records.drain(..).collect();
+            self.finished.push((self.slot, self.records.drain(..).collect()));
         }
         self.slot = next;
     }

@@ -3,6 +3,7 @@
 //! Each new group is restored on its own machine, and reads the whole file. So the slots of all
 //! groups and the id of their cluster follow from the file and the number of groups alone.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -10,10 +11,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::backup_file::{BackupFile, Manifest};
 use super::{Snapshot, SnapshotError};
 use crate::codec::ByteForm;
-use crate::store::apply::empty_maps;
 use crate::store::groups::GroupsSnapshot;
 use crate::store::ledger::Parts;
-use crate::store::slot::{Maps, database_of, slot_number, slot_of};
+use crate::store::map::Map;
+use crate::store::slot::{slot_number, slot_of};
 use crate::store::totals::Totals;
 use crate::types::groups::{Group, Layout, Owner, SLOTS, SlotMap, SlotRange, SlotSet};
 use crate::types::{Founding, GroupId, Record};
@@ -27,17 +28,17 @@ impl BackupFile<'_> {
         groups: u32,
     ) -> Result<Option<Snapshot>, SnapshotError> {
         let (owners, has_manifest) = (owners(self.manifest(), groups), self.manifest().is_some());
-        let (mut slots, mut totals, mut parts) = (Maps::new(), Totals::default(), Parts::default());
+        let mut maps: BTreeMap<usize, Map> = BTreeMap::new();
+        let (mut totals, mut parts) = (Totals::default(), Parts::default());
         let spill = self.spill.clone();
         let former = self.without_records(&mut |record: &Record| {
             if record.has_value() && owners.get(slot_number(record.key())).group == own {
                 totals.add(record);
                 parts.change(record.key(), |part| part.add(record));
-                let place = slot_of(record.key());
-                let maps = slots.entry(database_of(place)).or_insert_with(empty_maps);
+                let map = maps.entry(slot_of(record.key())).or_default();
                 // A value that cannot be spilled stays in memory.
                 let spilled = spill.as_ref().and_then(|spill| spill.spill(record).ok());
-                maps[place % usize::from(SLOTS)].put(spilled.unwrap_or_else(|| record.clone()));
+                map.put(spilled.unwrap_or_else(|| record.clone()));
             }
             true
         })?;
@@ -60,6 +61,7 @@ impl BackupFile<'_> {
         totals.floor = totals.latest;
         let restored_empty = restored_empty.and(&layout.held());
         let groups = Some(GroupsSnapshot::new(layout, restored_empty));
+        let slots = maps.into_iter().collect();
         Ok(Some(Snapshot { groups, source: None, slots, totals, parts, ..state }))
     }
 }

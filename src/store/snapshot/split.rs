@@ -10,7 +10,6 @@ use super::{RECORDS, Snapshot, SnapshotError};
 use crate::codec::Malformed;
 use crate::store::changed_keys::ChangedKeys;
 use crate::store::map::Map;
-use crate::store::slot::slots_of;
 use crate::types::{Record, Spill};
 
 /// The records of one slot of a snapshot. Until they are dropped, the store writes beside them.
@@ -44,20 +43,15 @@ impl Snapshot {
     /// Takes out the slots that have records, in ascending order. [`Snapshot::write`] then writes
     /// all other sections, with the counts and the digest of the whole state.
     pub fn take_slots(&mut self) -> Vec<SlotRecords> {
-        let mut slots = Vec::new();
-        for (database, maps) in mem::take(&mut self.slots) {
-            for (slot, map) in slots_of(database).zip(maps).filter(|(_, map)| !map.is_empty()) {
-                slots.push(SlotRecords { slot: slot as u32, map });
-            }
-        }
-        slots
+        let slots = mem::take(&mut self.slots).into_iter().filter(|(_, map)| !map.is_empty());
+        slots.map(|(slot, map)| SlotRecords { slot: slot as u32, map }).collect()
     }
 
     /// Drops the records for which `stays` is false. Counts and digest remain those of the whole
     /// state, so only a reader that has the other records can use the byte form.
     pub fn retain_records(&mut self, stays: &mut dyn FnMut(&Record) -> bool) {
         let mut records = Vec::new();
-        for map in self.slots.values_mut().flatten().filter(|map| !map.is_empty()) {
+        for (_, map) in self.slots.iter_mut().filter(|(_, map)| !map.is_empty()) {
             records.extend(map.iter().filter(|record| stays(record)).cloned());
             *map = records.drain(..).collect();
         }
@@ -66,7 +60,7 @@ impl Snapshot {
     /// Removes the keys whose cold values are damaged from the state, and returns their records.
     pub fn drop_unreadable(&mut self) -> Vec<Record> {
         let mut dropped: Vec<Record> = Vec::new();
-        for map in self.slots.values_mut().flatten() {
+        for (_, map) in &mut self.slots {
             let start = dropped.len();
             dropped.extend(map.iter().filter(|record| !record.is_readable()).cloned());
             for record in &dropped[start..] {

@@ -5,7 +5,6 @@ use proptest::sample::Index;
 
 use super::*;
 use crate::commands::*;
-use crate::store::map::Map;
 
 /// Few keys and few versions, so that writes meet. A version belongs to one write to a key.
 fn writes() -> impl Strategy<Value = Vec<Write>> {
@@ -36,15 +35,7 @@ fn strong(number: u8) -> Vec<Command<'static>> {
 
 fn same_state(one: &Writer, other: &Writer) -> bool {
     let (one_snapshot, other_snapshot) = (one.snapshot(), other.snapshot());
-    let same_slot = |(one, other): (&Map, &Map)| {
-        one.len() == other.len() && one.iter().all(|record| other.get(record.key()) == Some(record))
-    };
-    one_snapshot
-        .slots
-        .values()
-        .flatten()
-        .zip(other_snapshot.slots.values().flatten())
-        .all(same_slot)
+    one_snapshot.sorted_records().eq(other_snapshot.sorted_records())
         && one_snapshot.totals == other_snapshot.totals
         && one.digest() == other.digest()
 }

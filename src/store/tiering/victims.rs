@@ -184,8 +184,10 @@ impl Hand {
     pub fn advance(&mut self, store: &Store) -> bool {
         self.slot += 1;
         // With a few large keys, empty slots would take most of the time of a lap.
-        while !self.slot.is_multiple_of(SLOTS) && store.slots[self.slot].read().base.is_empty() {
-            self.slot += 1;
+        if !self.slot.is_multiple_of(SLOTS) {
+            let has_records = |slot: &usize| !store.slots[*slot].read().base.is_empty();
+            let next = store.occupied.starting_at(self.slot).find(has_records);
+            self.slot = next.unwrap_or(self.slot.next_multiple_of(SLOTS));
         }
         if self.slot.is_multiple_of(SLOTS) {
             let mut used = store.used_databases().into_iter();

@@ -116,7 +116,8 @@ impl World {
 
 fn has_damaged_block(store: &Store) -> bool {
     let mut has_failed = false;
-    for record in store.used_slots().flat_map(|slot| store.sorted_slot(slot, &mut Record::is_cold))
+    for record in
+        store.occupied_slots().flat_map(|slot| store.sorted_slot(slot, &mut Record::is_cold))
     {
         record.cold_blocks(&mut |block| has_failed |= block.read().is_err());
     }
