@@ -36,8 +36,8 @@ const FLUSHED_MAX: usize = 16 << 10;
 /// The latest deletions whose tombstones are gone. It does not depend on the order of insertion.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Deletions {
-    /// Empty before the first deletion. Each bucket is sorted.
-    buckets: Vec<Vec<Deletion>>,
+    /// The buckets in use with their numbers, ascending. Each bucket is sorted.
+    buckets: Vec<(u16, Vec<Deletion>)>,
     /// The number of deletions in all buckets.
     count: u64,
     /// The highest version in all buckets. Only a newer deletion replaces one, so it never falls.
@@ -55,9 +55,9 @@ struct Deletion {
 }
 
 /// The bucket and the fingerprint of a key. Slots would not do: one hash tag may hold all keys.
-fn locate(key: &[u8]) -> (usize, u32) {
+fn locate(key: &[u8]) -> (u16, u32) {
     let hash = xxh3_64(key);
-    (usize::from(hash as u16 % BUCKETS), (hash >> 32) as u32)
+    (hash as u16 % BUCKETS, (hash >> 32) as u32)
 }
 
 impl Deletions {
@@ -65,9 +65,28 @@ impl Deletions {
         *self == Deletions::default()
     }
 
-    fn bucket_mut(&mut self, at: usize) -> &mut Vec<Deletion> {
-        self.buckets.resize_with(BUCKETS.into(), Vec::new);
-        &mut self.buckets[at]
+    /// The position of a bucket in the list, or the position at which it belongs.
+    fn position(&self, number: u16) -> usize {
+        // Only missing buckets move it ahead of its number, so a full list needs no search.
+        let missing = usize::from(BUCKETS) - self.buckets.len();
+        let first = usize::from(number).saturating_sub(missing);
+        let end = usize::from(number).min(self.buckets.len());
+        first + self.buckets[first..end].partition_point(|(other, _)| *other < number)
+    }
+
+    fn bucket(&self, number: u16) -> &[Deletion] {
+        match self.buckets.get(self.position(number)) {
+            Some((found, bucket)) if *found == number => bucket,
+            _ => &[],
+        }
+    }
+
+    fn bucket_mut(&mut self, number: u16) -> &mut Vec<Deletion> {
+        let at = self.position(number);
+        if self.buckets.get(at).is_none_or(|(found, _)| *found != number) {
+            self.buckets.insert(at, (number, Vec::new()));
+        }
+        &mut self.buckets[at].1
     }
 
     /// Notes that a key's record of this version is gone.
@@ -105,14 +124,13 @@ impl Deletions {
             return false;
         }
         let (at, fingerprint) = locate(key);
-        let mut bucket = self.buckets.get(at).into_iter().flatten();
-        bucket.any(|it| it.fingerprint == fingerprint && it.version > since)
+        self.bucket(at).iter().any(|it| it.fingerprint == fingerprint && it.version > since)
     }
 
     /// True if the history may have dropped a record of the key that was newer than `since`.
     fn may_have_dropped(&self, key: &[u8], since: Version) -> bool {
-        let bucket = self.buckets.get(locate(key).0);
-        bucket.is_some_and(|bucket| bucket.len() == WAYS && bucket[0].version > since)
+        let bucket = self.bucket(locate(key).0);
+        bucket.len() == WAYS && bucket[0].version > since
             || self.flushes.get(&Database::of(key)).is_some_and(|flush| *flush > since)
     }
 
@@ -139,8 +157,8 @@ impl Deletions {
             out.put_u8(database.0);
             out.put_u64_le(version.0);
         }
-        for (at, bucket) in (0..).zip(&self.buckets).filter(|(_, bucket)| !bucket.is_empty()) {
-            out.put_u16_le(at);
+        for (at, bucket) in &self.buckets {
+            out.put_u16_le(*at);
             out.put_u8(bucket.len() as u8);
             for deletion in bucket {
                 out.put_u64_le(deletion.version.0);
@@ -164,7 +182,7 @@ impl Deletions {
             }
             next = at + 1;
             deletions.count += u64::from(count);
-            let bucket = deletions.bucket_mut(at.into());
+            let bucket = deletions.bucket_mut(at);
             for _ in 0..count {
                 let version = Version(reader.u64("deletion")?);
                 bucket.push(Deletion { version, fingerprint: reader.u32("fingerprint")? });
