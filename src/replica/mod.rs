@@ -107,7 +107,7 @@ pub use settings::Settings;
 use snapshot_backoff::SnapshotBackoff;
 pub use state_fetch::RepairStatus;
 use state_fetch::StateFetch;
-pub use status::{PeerStatus, RoleName, Status};
+pub use status::{PeerStatus, QueueSizes, RoleName, Status};
 pub use stored::StoredAppend;
 use tiering::TierMeter;
 

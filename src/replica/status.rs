@@ -109,6 +109,17 @@ impl Status {
     }
 }
 
+/// The sizes of a replica's bounded queues. They cost far less than a whole [`Status`].
+#[derive(Clone, Copy, Debug)]
+pub struct QueueSizes {
+    /// The pending proposals of its own clients, and their bytes.
+    pub pending: (usize, usize),
+    /// The eventual writes that are not known to be in the log, and their size in bytes.
+    pub backlog: (usize, usize),
+    /// The bytes of entries that arrived while the disk took nothing.
+    pub unwritten: usize,
+}
+
 /// A peer at one moment.
 #[derive(Clone, Debug)]
 pub struct PeerStatus {
@@ -171,6 +182,17 @@ impl Replica {
         if self.disk_watch.majority_is_full { commit } else { last }
     }
 
+    /// The sizes of its queues at this moment.
+    pub fn queue_sizes(&self) -> QueueSizes {
+        // A tick is no request of a client.
+        let requests = self.pending.len().saturating_sub(self.tick.iter().len());
+        QueueSizes {
+            pending: (requests, self.pending.bytes()),
+            backlog: self.eventual.backlog(),
+            unwritten: self.disk_watch.unwritten_bytes,
+        }
+    }
+
     /// This replica at this moment.
     pub fn status(&self) -> Status {
         let role = match &self.role {
@@ -196,6 +218,7 @@ impl Replica {
                 _ => None,
             },
         });
+        let QueueSizes { pending, backlog, unwritten } = self.queue_sizes();
         Status {
             id: self.settings.id,
             role,
@@ -210,15 +233,11 @@ impl Replica {
             awaited: self.awaited(),
             awaits_level: self.awaits_level(),
             snapshot: self.log.snapshot().index,
-            // A tick is no request of a client.
-            pending: (
-                self.pending.len().saturating_sub(self.tick.iter().len()),
-                self.pending.bytes(),
-            ),
+            pending,
             log_bytes: self.log.bytes(),
             quorum: self.may_be_led(),
             stamper: self.stamper(),
-            backlog: self.eventual.backlog(),
+            backlog,
             unsynced: self.eventual.unsynced(),
             clock_trusted: !self.eventual.doubts_clock(),
             version_lead: self.eventual.version_lead(),
@@ -236,7 +255,7 @@ impl Replica {
             maxdisk_reached: self.memory_is_full() && self.oom_reason() == Rejected::OutOfDisk,
             tiering_write_waits: self.tier.write_waits,
             memory_full: self.memory_is_full(),
-            unwritten: self.disk_watch.unwritten_bytes,
+            unwritten,
             last_election_cause: self.last_cause,
             holders_min: self.members().voters() / 2,
             peers: peers.collect(),

@@ -309,10 +309,14 @@ impl<D: Disk + 'static> Snapshots<D> {
     /// # Errors
     /// The disk's.
     pub fn remove_unpinned(&self) -> io::Result<()> {
-        let has_dropped = self.pins.lock().held.iter().any(|pin| pin.strong_count() == 0);
         self.spill.release_if_unused();
-        let has_unused = self.directory.has(&|file, has_users| !has_users && !file.is_named);
-        if has_dropped || has_unused { self.remove(&|_| false) } else { Ok(()) }
+        if self.has_unpinned() { self.remove(&|_| false) } else { Ok(()) }
+    }
+
+    /// True if a pin, or the last user of an unnamed file, has gone since the latest removal.
+    pub fn has_unpinned(&self) -> bool {
+        let has_dropped = self.pins.lock().held.iter().any(|pin| pin.strong_count() == 0);
+        has_dropped || self.directory.has(&|file, has_users| !has_users && !file.is_named)
     }
 
     /// Removes the obsolete root files that no pin holds, and then the files that nothing names.

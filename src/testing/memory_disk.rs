@@ -44,6 +44,8 @@ struct DiskState {
     unsynced_names: Option<(BTreeMap<String, u64>, Vec<NameChange>)>,
     /// Changes made so far: writes, syncs, creations, renames, removals.
     changes: u64,
+    /// The creations, renames and removals among them.
+    name_changes: u64,
     /// The disk stops before the change with this number, counted from 0.
     stop_after: Option<u64>,
     /// The change of names that was under way when the disk stopped.
@@ -167,6 +169,11 @@ impl MemoryDisk {
         self.0.lock().changes
     }
 
+    /// The creations, renames and removals made so far.
+    pub fn name_changes(&self) -> u64 {
+        self.0.lock().name_changes
+    }
+
     /// Makes the disk stop before it completes the change number `changes`, counted from 0: that
     /// one and all later ones fail until [`MemoryDisk::power_cut`] or [`MemoryDisk::kill`].
     pub fn stop_after(&self, changes: u64) {
@@ -280,6 +287,7 @@ impl DiskState {
     }
 
     fn note_change(&mut self, change: NameChange) {
+        self.name_changes += 1;
         self.used_bytes.take();
         if let Some((_, changes)) = &mut self.unsynced_names {
             changes.push(change);

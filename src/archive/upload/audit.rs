@@ -60,7 +60,9 @@ pub(super) fn audit_snapshot(folder: &LogFolder, name: &SnapshotName) -> io::Res
             .is_ok_and(|at| stored[at].len == piece.len)
     };
     let loss = list.pieces().find(is_lost).and_then(|piece| lost(&piece.path(folder.log)));
-    list.files.retain(|file| !file.pieces.iter().any(|piece| is_lost(&piece)));
+    if loss.is_some() {
+        list.files.retain(|file| !file.pieces.iter().any(|piece| is_lost(&piece)));
+    }
     Ok(Audit { files: list.files, loss, ..Audit::default() })
 }
 

@@ -105,7 +105,7 @@ impl Meter {
                 self.depths.entry((group, index)).or_insert(self.commits + 1);
             }
             let Some(Reverse(next)) = world.queue.peek() else { continue };
-            let SimEvent::Arrive(packet) = &next.event else { continue };
+            let SimEvent::Arrive(packet) = &*next.event else { continue };
             let number = match &packet.envelope.message {
                 Message::Heartbeat(heartbeat) if heartbeat.read_round > 0 => heartbeat.read_round,
                 Message::ReadIndex { position } => *position,

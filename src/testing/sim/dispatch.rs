@@ -28,7 +28,7 @@ impl World {
         {
             self.now = next.at;
             self.steps += 1;
-            self.happen(next.event);
+            self.happen(*next.event);
             if self.plan.has(Feature::Tiering) {
                 self.check_blocking_reads();
             }

@@ -261,6 +261,7 @@ impl World {
     /// Lets an event happen at `at`.
     pub fn schedule(&mut self, at: Now, event: SimEvent) {
         self.sequence += 1;
+        let event = Box::new(event);
         self.queue.push(Reverse(Scheduled { at, sequence: self.sequence, event }));
     }
 

@@ -3,7 +3,7 @@
 use std::error::Error;
 
 use super::overlap::count_dependencies;
-use crate::replica::{Envelope, Input, Message, Status, WalRecord};
+use crate::replica::{Envelope, Input, Message, QueueSizes, WalRecord};
 use crate::service::{
     Answers, ApplyWork, Consequence, ReplyTo, RequestHandle, Superseded, consequence, own_request,
 };
@@ -225,35 +225,34 @@ impl World {
     /// Checks a replica after each of its steps.
     pub fn check_step(&mut self, node: usize) {
         let Some(process) = &mut self.nodes[node].process else { return };
-        let status = process.shell.replica().status();
+        let (term, last, commit) = process.shell.replica().position();
+        let queues = process.shell.replica().queue_sizes();
         let leads = process.shell.replica().is_leader();
         let has_begun = leads && !std::mem::replace(&mut process.led, leads);
         process.led = leads;
         if has_begun {
-            process.led_from = status.last;
+            process.led_from = last;
         }
         let term_start = process.led_from;
-        let before = std::mem::replace(&mut process.reached, (status.term, status.commit));
-        let has_counted = leads && !has_begun && status.commit > before.1;
-        let text = || format!("#{node}: {status:?}");
+        let before = std::mem::replace(&mut process.reached, (term, commit));
+        let has_counted = leads && !has_begun && commit > before.1;
+        let text = || format!("#{node}: {:?}", process.shell.replica().status());
         let is_write = |handle: &&RequestHandle| matches!(handle, RequestHandle::Write(_));
         let waiting = process.shell.waiting().filter(is_write).count();
-        let broken = if status.term < before.0 || status.commit < before.1 {
+        let broken = if term < before.0 || commit < before.1 {
             Some("term and commit never fall")
-        } else if has_counted && process.log_model.term_at(status.commit) != Some(status.term) {
+        } else if has_counted && process.log_model.term_at(commit) != Some(term) {
             // Figure 8 needs two more changes of leader to lose such an entry, which is rare.
             Some("a leader commits only with an entry of its own term")
-        } else if status.commit != process.handed {
+        } else if commit != process.handed {
             Some("all that is committed is applied")
-        } else if status.pending.0 > waiting {
+        } else if queues.pending.0 > waiting {
             // A cancelled request must not stay pending: no client would learn that it is done.
             Some("only what is waited for is pending")
         } else if process.shell.unclaimed_refusals() > 0 {
             // A second answer, or one after a result: the client may already have acted on it.
             Some("only waiting requests are refused")
-        } else if (status.term, status.last)
-            != (process.log_model.hard.term, process.log_model.last_index())
-        {
+        } else if (term, last) != (process.log_model.hard.term, process.log_model.last_index()) {
             Some("all that is decided is written")
         } else {
             None
@@ -261,12 +260,12 @@ impl World {
         if let Some(failure) = broken.map(|invariant| (invariant, text())) {
             self.fail(failure.0, failure.1);
         }
-        self.check_bounds(node, &status);
-        self.note_untold(node, status.term);
+        self.check_bounds(node, last, queues);
+        self.note_untold(node, term);
         if leads {
-            self.check_leader(node, status.term, has_begun);
+            self.check_leader(node, term, has_begun);
             // The first commits of its term.
-            if status.commit > before.1 && before.1 < term_start {
+            if commit > before.1 && before.1 < term_start {
                 self.after_leading(node);
             }
         }
@@ -274,14 +273,14 @@ impl World {
 
     /// Queues and disks stay within their limits. Each queue admits one item more than fits,
     /// because an empty queue takes an item of any length.
-    fn check_bounds(&mut self, node: usize, status: &Status) {
+    fn check_bounds(&mut self, node: usize, last: Index, queues: QueueSizes) {
         /// Longer than any eventual write or eviction. An entry may be longer.
         const ONE: usize = 4_096;
         /// Longer than the average entry.
         const ENTRY: u64 = 256;
         // The log grows while a snapshot is written, and the clients of a contest never pause.
         let written = self.storage(node).and_then(|it| Some(it.snapshots.front()?.meta().index));
-        let behind = written.map_or(0, |index| status.last.saturating_sub(index));
+        let behind = written.map_or(0, |index| last.saturating_sub(index));
         self.oracle.behind_snapshot_max = self.oracle.behind_snapshot_max.max(behind);
         let process = self.nodes[node].process.as_ref();
         let retained = process.map_or(0, |process| process.shell.replica().retained_bytes());
@@ -310,7 +309,7 @@ impl World {
             ENTRY * self.oracle.behind_snapshot_max + 16 * self.oracle.retained_bytes_max;
         let disk_max = snapshots + segments + log + hard_states + waiting + uncommitted + meanwhile;
         // Below the bound one more request is taken, however long it is. A claim always is.
-        let (requests, bytes) = status.pending;
+        let (requests, bytes) = queues.pending;
         // So is an eviction, beside any others.
         let pending_max =
             settings.pending_bytes_max + if self.plan.has(Feature::Eviction) { ONE } else { 0 };
@@ -322,10 +321,10 @@ impl World {
         let (exempt, claims) = beyond.map_or((0, 0), |it| it.shell.replica().exempt_pending());
         let broken = if bytes > pending_max + exempt || claims > PENDING_CLAIMS_MAX {
             Some(format!("{bytes} bytes pending in {requests} requests"))
-        } else if status.unwritten > unwritten_max {
-            Some(format!("{} bytes in memory that the disk does not take", status.unwritten))
-        } else if status.backlog.1 > backlog_max {
-            Some(format!("{} bytes of eventual writes", status.backlog.1))
+        } else if queues.unwritten > unwritten_max {
+            Some(format!("{} bytes in memory that the disk does not take", queues.unwritten))
+        } else if queues.backlog.1 > backlog_max {
+            Some(format!("{} bytes of eventual writes", queues.backlog.1))
         } else if used > disk_max {
             Some(format!("{used} bytes on the disk, expected at most {disk_max}"))
         } else {

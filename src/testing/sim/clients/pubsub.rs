@@ -89,7 +89,7 @@ impl World {
         let Talker { connection, driver, .. } = &mut self.audience.talkers[at];
         let connection = *connection;
         let (Some(driver), Some(process)) = (driver, &self.nodes[node].process) else { return };
-        let bytes: Vec<u8> = lines.iter().flat_map(|line| encoded(line)).collect();
+        let bytes = Vec::from_iter(lines.iter().map(|line| encoded(line))).concat();
         driver.space()[..bytes.len()].copy_from_slice(&bytes);
         driver.filled(bytes.len());
         let store = process.writer.store();

@@ -241,10 +241,14 @@ pub fn converse(driver: &mut SessionDriver, view: &RecordingView<'_>) -> Vec<u8>
 
 /// A request in RESP, from its words.
 pub fn encoded(line: &str) -> Vec<u8> {
-    let words: Vec<&str> = line.split(' ').collect();
-    let head = format!("*{}\r\n", words.len());
-    let words = words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len()));
-    [head].into_iter().chain(words).collect::<String>().into_bytes()
+    let count = line.split(' ').count();
+    let (mut text, mut digits) =
+        (String::with_capacity(line.len() + 16 * count), itoa::Buffer::new());
+    text.extend(["*", digits.format(count), "\r\n"]);
+    for word in line.split(' ') {
+        text.extend(["$", digits.format(word.len()), "\r\n", word, "\r\n"]);
+    }
+    text.into_bytes()
 }
 
 /// The facts and limits that all sessions of a node share.

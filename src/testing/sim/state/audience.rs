@@ -80,9 +80,10 @@ pub fn text(connection: u64, number: u64) -> String {
 
 /// The messages in the bytes that a talker gets.
 pub fn messages(bytes: &[u8]) -> Vec<(u64, u64)> {
-    let message = |line: &str| {
-        let (connection, number) = line.strip_prefix('m')?.split_once('-')?;
+    let message = |line: &[u8]| {
+        let text = std::str::from_utf8(line.strip_prefix(b"m")?).ok()?;
+        let (connection, number) = text.split_once('-')?;
         Some((connection.parse().ok()?, number.parse().ok()?))
     };
-    String::from_utf8_lossy(bytes).split("\r\n").filter_map(message).collect()
+    bytes.split(|byte| matches!(byte, b'\r' | b'\n')).filter_map(message).collect()
 }

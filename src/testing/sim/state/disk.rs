@@ -7,6 +7,7 @@
 //! decides which of the unsynced changes survive the power cut. So the power may fail at every
 //! moment of a write, a sync, a rename and a removal.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::fmt;
 use std::io;
@@ -85,6 +86,8 @@ pub struct SimDisk {
     snapshots: Snapshots<MemoryDisk>,
     /// True if a snapshot may write many files.
     has_key_files: bool,
+    /// The log's snapshot and the count of name changes, after the latest removal of older ones.
+    tidied: Cell<Option<(SnapshotMeta, u64)>>,
     /// Open while a process runs.
     log: Option<Wal<MemoryDisk>>,
     /// The sum of all synced jobs.
@@ -129,6 +132,7 @@ impl SimDisk {
             snapshots: Snapshots::new(Arc::clone(&files)),
             files,
             has_key_files: false,
+            tidied: Cell::new(None),
             log: None,
             synced: LogModel::default(),
             doubtful: None,
@@ -160,6 +164,7 @@ impl SimDisk {
         self.snapshots =
             Snapshots::with_limits(Arc::clone(&self.files), limits.unwrap_or_default());
         self.has_key_files = limits.is_some();
+        self.tidied.set(None);
     }
 
     /// A process starts: reads the log, and the snapshot that it relies on.
@@ -374,7 +379,12 @@ impl SimDisk {
 
     /// Removes the snapshots that are older than the one that the log relies on.
     pub fn remove_older_snapshots(&self) {
-        let _ = self.snapshots.remove_older(self.synced.snapshot);
+        let state = || (self.synced.snapshot, self.files.name_changes());
+        // Each heartbeat may ask for it, and a removal reads all manifests.
+        if self.tidied.get() != Some(state()) || self.snapshots.has_unpinned() {
+            let removed = self.snapshots.remove_older(self.synced.snapshot);
+            self.tidied.set(removed.is_ok().then(state));
+        }
     }
 
     /// True if there is a file of this name.

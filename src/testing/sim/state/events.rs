@@ -176,7 +176,8 @@ pub struct Scheduled {
     pub at: Now,
     /// Grows with each event that is scheduled.
     pub sequence: u64,
-    pub event: SimEvent,
+    /// Boxed, because the queue moves its items many times.
+    pub event: Box<SimEvent>,
 }
 
 impl PartialEq for Scheduled {
