@@ -1,6 +1,7 @@
 //! `nodesync check`: reads the directories of stopped nodes, verifies every checksum, and says what
 //! they hold. It changes nothing. A file counts as a backup.
 
+use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -10,7 +11,7 @@ use super::survivor::Survivor;
 use super::{Failure, backup};
 use crate::archive::{LogFolder, objects};
 use crate::replica::{Standing, members_by};
-use crate::types::{Entry, Members, counted, counted_keys};
+use crate::types::{Members, counted, counted_keys};
 use crate::wal::Crashes;
 
 /// The most writes of a fatal entry that are shown. `recover --before` lists all.
@@ -73,7 +74,7 @@ fn is_archive(dir: &Path) -> bool {
 
 /// Reads a directory and describes it.
 fn describe(dir: &Path, has_damaged_keys: &mut bool) -> Result<Option<Survivor>, Failure> {
-    let Some(survivor) = Survivor::read(dir)? else {
+    let Some(mut survivor) = Survivor::read(dir)? else {
         if is_archive(dir) {
             return Err(Failure::usage("this is an archive: `nodesync archive verify` checks it"));
         }
@@ -96,7 +97,9 @@ fn describe(dir: &Path, has_damaged_keys: &mut bool) -> Result<Option<Survivor>,
         Standing::Voter { .. } => "full member",
         Standing::CatchingUp | Standing::RolledBack => "must catch up with a leader first",
     };
-    let (node, members) = (survivor.survey.node, members_by(listed, &recovered.entries));
+    let older = recovered.stored.as_ref().map_or(&[][..], |it| it.member_changes.as_slice());
+    let members = members_by(members_by(listed, older), &recovered.entries);
+    let node = survivor.survey.node;
     let standing = if members.get(node).is_some() { standing } else { "removed from the cluster" };
     let members: Vec<String> = members.ids().map(|id| id.to_string()).collect();
     let members = members.join(" ");
@@ -110,7 +113,7 @@ fn describe(dir: &Path, has_damaged_keys: &mut bool) -> Result<Option<Survivor>,
         "  snapshot    {} at index {}, {} after it",
         counted_keys(keys),
         recovered.snapshot.index,
-        counted(recovered.entries.len(), "entry", "entries")
+        counted(last - recovered.snapshot.index, "entry", "entries")
     );
     layout.iter().for_each(|layout| println!("              of {}", layout.share()));
     if !damaged.is_empty() {
@@ -125,15 +128,22 @@ fn describe(dir: &Path, has_damaged_keys: &mut bool) -> Result<Option<Survivor>,
         println!("  eventual    {} writes that are not in the log yet", recovered.held.len());
     }
     if crashes.is_loop() {
-        describe_crashes(&crashes, &recovered.entries);
+        describe_crashes(&crashes, &mut survivor).map_err(Failure::history)?;
     }
     Ok(Some(survivor))
 }
 
-fn describe_crashes(crashes: &Crashes, entries: &[Entry]) {
+fn describe_crashes(crashes: &Crashes, survivor: &mut Survivor) -> io::Result<()> {
     println!("  crash loop  {crashes}");
-    if let Some(at) = entries.iter().position(|it| Some(it.index) == crashes.fatal_entry()) {
-        let lines = LogListing::after(&entries[..at]).lines(&entries[at]);
+    let fatal = crashes.fatal_entry().filter(|index| *index <= survivor.last).unwrap_or(0);
+    let mut listing = LogListing::default();
+    for entry in survivor.log.entries(fatal) {
+        let entry = entry?;
+        if entry.index < fatal {
+            listing.skip(&entry);
+            continue;
+        }
+        let lines = listing.lines(&entry);
         for line in lines.iter().take(WRITES_SHOWN_MAX) {
             println!("                {line:.200}");
         }
@@ -144,6 +154,7 @@ fn describe_crashes(crashes: &Crashes, entries: &[Entry]) {
     if crashes.disables_indexes() {
         println!("              its next start builds no indexes");
     }
+    Ok(())
 }
 
 /// Names the most complete directory of several.

@@ -32,28 +32,27 @@ pub enum Hazard {
 pub struct LogListing {
     /// The hazards in the entries that were described.
     pub hazards: BTreeSet<Hazard>,
-    /// The entry and the writes of each transaction that was prepared before the listed entries.
+    /// The entry and the writes of each transaction that is still open before the listed entries.
     prepared: BTreeMap<TransactionId, (Index, Bytes)>,
     lines: Vec<String>,
 }
 
 impl LogListing {
-    /// A listing of entries that follow `earlier`.
-    pub fn after(earlier: &[Entry]) -> LogListing {
-        let mut listing = LogListing::default();
-        for entry in earlier {
-            for command in commands_of(entry) {
-                if let Command::Group(group) = command
-                    && let GroupStep::Transaction(step) = &*group.step
-                    && let Action::Prepare { branch, .. } = &step.action
-                {
-                    // A step may be logged twice, and its first copy counts.
-                    let prepared = (entry.index, branch.effects.clone());
-                    listing.prepared.entry(step.id).or_insert(prepared);
+    /// Notes an entry that precedes the listed ones.
+    pub fn skip(&mut self, entry: &Entry) {
+        for command in commands_of(entry) {
+            let Command::Group(group) = command else { continue };
+            let GroupStep::Transaction(step) = &*group.step else { continue };
+            match &step.action {
+                // A step may be logged twice, and its first copy counts.
+                Action::Prepare { branch, .. } => {
+                    self.prepared.entry(step.id).or_insert((entry.index, branch.effects.clone()));
                 }
+                // The writes of all transactions in a log may not fit into the memory.
+                Action::Finish { .. } | Action::Salvage => drop(self.prepared.remove(&step.id)),
+                _ => {}
             }
         }
-        listing
     }
 
     /// One line for each write of an entry. The cluster's own bookkeeping has none.

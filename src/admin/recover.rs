@@ -9,10 +9,10 @@
 
 mod cut;
 
-use std::fs;
 use std::io::{self, BufRead, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, mem};
 
 use clap::Args;
 
@@ -55,14 +55,17 @@ pub fn run(args: RecoverArgs) -> Result<(), Failure> {
     let Some(mut survivor) = survivor else {
         return Err(Failure::refused(format!("{}: holds no data to recover", dir.display())));
     };
-    let make_cut = |first| Cut::make(&mut survivor.recovered, first, &mut io::stdout());
+    let make_cut = |first: Index| {
+        let mut entries = survivor.log.entries(mem::replace(&mut survivor.last, first - 1));
+        Cut::make(&mut survivor.recovered, &mut entries, first, &mut io::stdout())
+    };
     let cut = args.before.map(make_cut).transpose()?;
     println!("{}", stakes(&survivor, cut.as_ref()));
     if !args.yes && !is_confirmed()? {
         return Err(Failure::refused("nothing was changed"));
     }
     let aside = aside(&config);
-    let mut snapshot = state(&survivor, &aside, spill::for_node(&config))?;
+    let mut snapshot = state(&mut survivor, &aside, spill::for_node(&config))?;
     drop_damaged(&mut snapshot, args.drop_damaged)?;
     if !args.alone && cut.is_some_and(|cut| cut.forgets_groups(&snapshot)) {
         return Err(Failure::refused(
@@ -161,7 +164,11 @@ fn is_confirmed() -> Result<bool, Failure> {
 
 /// The state that the directory adds up to: its snapshot, all entries of its log, and the eventual
 /// writes that it holds.
-fn state(survivor: &Survivor, aside: &Path, spill: Arc<dyn Spill>) -> Result<Snapshot, Failure> {
+fn state(
+    survivor: &mut Survivor,
+    aside: &Path,
+    spill: Arc<dyn Spill>,
+) -> Result<Snapshot, Failure> {
     let mut writer = Writer::new();
     if let Some(snapshot) = survivor.load(aside, Arc::clone(&spill))? {
         drop(writer.restore(snapshot));
@@ -170,10 +177,11 @@ fn state(survivor: &Survivor, aside: &Path, spill: Arc<dyn Spill>) -> Result<Sna
     let held = survivor.recovered.held.as_slice();
     // The log may have some of these writes already. Merging a write twice changes nothing.
     let merge = Entry { index: last + 1, term, payload: Payload::Merge(held.into()) };
-    let merge = (!held.is_empty()).then_some(&merge);
+    let merge = (!held.is_empty()).then_some(Ok(merge));
     let mut spill = ReplaySpill::new(&writer, spill);
-    for entry in survivor.recovered.entries.iter().chain(merge) {
-        writer.apply(entry, false).map_err(|error| match error {
+    for entry in survivor.log.entries(last).chain(merge) {
+        let entry = entry.map_err(Failure::history)?;
+        writer.apply(&entry, false).map_err(|error| match error {
             ApplyError::Unreadable { index } => Failure::data(format!(
                 "{error}: use another survivor, or add --before {index} --drop-damaged"
             )),

@@ -9,7 +9,7 @@ use crate::replica::{Recovered, Standing};
 use crate::storage::{self, FileSource};
 use crate::store::{Snapshot, Summary};
 use crate::types::{Founding, Index, Record, Spill, Term, conflict};
-use crate::wal::{FileDisk, Survey};
+use crate::wal::{FileDisk, OfflineLog, Survey};
 
 /// A directory whose log and snapshot are undamaged.
 #[derive(Debug)]
@@ -18,8 +18,12 @@ pub struct Survivor {
     pub dir: PathBuf,
     /// Its identity. The directory stays locked until this value is dropped.
     pub survey: Survey,
-    /// The state that its log describes.
+    /// The state that its log describes, with only the newest entries.
     pub recovered: Recovered,
+    /// All entries.
+    pub log: OfflineLog<FileDisk>,
+    /// The last entry that counts. `recover --before` lowers it.
+    pub last: Index,
     /// The id of its cluster, if it knows one.
     pub founding: Option<Founding>,
 }
@@ -28,7 +32,7 @@ impl Survivor {
     /// Reads the directory's log. `None` if no node has started from it.
     pub fn read(dir: &Path) -> Result<Option<Survivor>, Failure> {
         let Some(survey) = Survey::of(dir)? else { return Ok(None) };
-        let recovered = survey.log().map_err(Failure::log(dir))?;
+        let (log, recovered) = survey.log().map_err(Failure::log(dir))?;
         if let Some((log, identity)) = conflict(recovered.hard.founding, survey.founding) {
             let text = "files of two directories are mixed";
             return Err(Failure::data(format!(
@@ -37,7 +41,8 @@ impl Survivor {
             )));
         }
         let founding = recovered.hard.founding.or(survey.founding);
-        Ok(Some(Survivor { dir: dir.into(), survey, recovered, founding }))
+        let last = recovered.last_index();
+        Ok(Some(Survivor { dir: dir.into(), survey, recovered, log, last, founding }))
     }
 
     /// Loads the snapshot that the log relies on; `None` if it relies on none.
@@ -73,9 +78,7 @@ impl Survivor {
     /// The term and the index of the end of its log. Of two logs of one cluster, the one with the
     /// higher pair is the more complete (Raft §5.4.1).
     pub fn end(&self) -> (Term, Index) {
-        let snapshot = self.recovered.snapshot;
-        let last = self.recovered.entries.last();
-        last.map_or((snapshot.term, snapshot.index), |entry| (entry.term, entry.index))
+        (self.log.term_at(self.last).expect("the log reaches its snapshot"), self.last)
     }
 
     /// True if the node remembers all its promises. Only then does its log count in an election.

@@ -49,7 +49,6 @@
 //! from its peers.
 
 mod bulk;
-mod committed;
 mod data_dir;
 mod disk;
 mod error;
@@ -57,6 +56,7 @@ mod evicting;
 mod frame;
 mod history;
 mod identity;
+mod offline;
 mod reader;
 mod recover;
 mod retention;
@@ -68,11 +68,11 @@ mod spare;
 #[cfg(test)]
 mod tests;
 
-pub use committed::CommittedLog;
 pub use data_dir::{Crashes, DataDir, DataDirError, FileWatch, LOCK, StartTrace, Survey};
 pub use disk::{Disk, FileDisk, UnlinkedFile, keep_whole};
 pub use error::{WalError, naming};
 pub use identity::Identity;
+pub use offline::OfflineLog;
 pub use reader::LogReader;
 pub use snapshots::{
     FLUSH_FILE, KEY_FILE, PLACEHOLDER, UNFINISHED, VALUE_FILE, data_file_hash, data_file_name,

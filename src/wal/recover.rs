@@ -62,6 +62,15 @@ struct TailRepair {
     bytes: Vec<u8>,
 }
 
+/// The segments that a reading verifies.
+#[derive(Clone, Copy)]
+pub(super) enum Coverage {
+    /// Also the retained ones.
+    All,
+    /// Those without an index. Only a reading with a cache can use the indexes.
+    Unindexed,
+}
+
 enum LogVerdict {
     Sound(Box<RecoveredLog>, Option<TailRepair>),
     /// The last segment never began.
@@ -77,8 +86,9 @@ pub(super) fn recover<D: Disk>(
 ) -> Result<RecoveredLog, WalError> {
     let mut numbers = segment_numbers(disk)?;
     let mut never_began = None;
+    let coverage = if cache_bytes.is_some() { Coverage::Unindexed } else { Coverage::All };
     loop {
-        match judge(disk, options, &numbers, cache_bytes, see)? {
+        match judge(disk, options, &numbers, cache_bytes, coverage, see)? {
             // Judge again without it: the segment before it now follows the rules for a last one,
             // so later batches behind an unreadable one are looked for in it too. This happens once
             // at most, because as a sealed segment it has just shown a whole first batch.
@@ -103,28 +113,31 @@ pub(super) fn recover<D: Disk>(
 pub(super) fn read<D: Disk>(
     disk: &D,
     options: &WalOptions,
-    cache_bytes: Option<usize>,
+    cache_bytes: usize,
+    coverage: Coverage,
 ) -> Result<Recovered, WalError> {
     let mut numbers = segment_numbers(disk)?;
     loop {
-        match judge(disk, options, &numbers, cache_bytes, &mut |_| ())? {
+        match judge(disk, options, &numbers, Some(cache_bytes), coverage, &mut |_| ())? {
             LogVerdict::LastNeverBegan => _ = numbers.pop(),
             LogVerdict::Sound(log, _) => return Ok(log.recovered),
         }
     }
 }
 
-/// Reads all segments, or with `cache_bytes` those without an index; changes nothing.
+/// Reads the segments of `coverage`; changes nothing.
 fn judge<D: Disk>(
     disk: &D,
     options: &WalOptions,
     numbers: &[u64],
     cache_bytes: Option<usize>,
+    coverage: Coverage,
     see: &mut dyn FnMut(&Entry),
 ) -> Result<LogVerdict, WalError> {
-    let IndexedSegments { segments, entries } = cache_bytes
-        .map(|_| IndexedSegments::read(disk, options.log_id, numbers))
-        .unwrap_or_default();
+    let IndexedSegments { segments, entries } = match coverage {
+        Coverage::All => IndexedSegments::default(),
+        Coverage::Unindexed => IndexedSegments::read(disk, options.log_id, numbers),
+    };
     let indexed = segments.len();
     let mut reading = LogReading {
         options,

@@ -27,7 +27,7 @@ use crate::store::Snapshot;
 use crate::types::groups::{GroupStep, Layout};
 use crate::types::{Entry, Founding, GroupId, Index, SnapshotMeta, Spill, UnixTime, counted};
 use crate::wal::{
-    CommittedLog, Disk, FileDisk, Survey, WalOptions, keep_whole, naming, snapshot_name,
+    Disk, FileDisk, OfflineLog, Survey, WalOptions, keep_whole, naming, snapshot_name,
 };
 
 /// A running node may replace files during each attempt to read them.
@@ -127,7 +127,7 @@ impl Capture {
     fn patiently(dir: &Path, options: WalOptions, founding: Founding) -> Result<Capture, Failure> {
         let mut previous = String::new();
         for _ in 0..ATTEMPTS_MAX {
-            let log = CommittedLog::open(Arc::new(FileDisk::new(dir)), options);
+            let log = OfflineLog::open(Arc::new(FileDisk::new(dir)), options);
             let capture = |log| Capture::of(dir, log, founding).map_err(Failure::history);
             match log.map_err(Failure::log(dir)).and_then(capture) {
                 Err(failure) if failure.text != previous => previous = failure.text,
@@ -138,7 +138,7 @@ impl Capture {
         Err(Failure::refused(format!("{} changes faster than it is read: {remedy}", dir.display())))
     }
 
-    fn of(dir: &Path, mut log: CommittedLog<FileDisk>, founding: Founding) -> io::Result<Capture> {
+    fn of(dir: &Path, mut log: OfflineLog<FileDisk>, founding: Founding) -> io::Result<Capture> {
         let (relied_on, mut files, mut stretches) = (log.snapshot(), OpenFiles::default(), vec![]);
         files.add(dir, relied_on)?;
         let mut bases = vec![relied_on];

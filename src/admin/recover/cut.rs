@@ -4,14 +4,14 @@
 //! state that no client has asked for.
 
 use std::collections::BTreeSet;
-use std::io::{BufWriter, Write};
+use std::io::{self, BufWriter, Write};
 
 use crate::admin::Failure;
 use crate::admin::log_listing::{Hazard, LogListing, commands_of};
 use crate::commands::Command;
 use crate::replica::Recovered;
 use crate::store::Snapshot;
-use crate::types::{Entry, Index, Payload, Version, counted};
+use crate::types::{Entry, Index, Payload, Record, Version, counted};
 
 /// The dropped end of a log.
 pub struct Cut {
@@ -21,10 +21,16 @@ pub struct Cut {
 }
 
 impl Cut {
-    /// Removes the entries from `first` on, in memory only, and lists their writes.
-    pub fn make(log: &mut Recovered, first: Index, out: &mut dyn Write) -> Result<Cut, Failure> {
+    /// Lists the writes from the entry `first` on, and removes them from the held writes of `log`.
+    /// `entries` are all those after the snapshot.
+    pub fn make(
+        log: &mut Recovered,
+        entries: &mut dyn Iterator<Item = io::Result<Entry>>,
+        first: Index,
+        out: &mut dyn Write,
+    ) -> Result<Cut, Failure> {
         let snapshot = log.snapshot.index;
-        let last = snapshot + log.entries.len() as u64;
+        let last = log.last_index();
         if first <= snapshot {
             return Err(Failure::refused(format!(
                 "entry {first} is already in the snapshot at index {snapshot}: use a member with \
@@ -36,24 +42,28 @@ impl Cut {
                 "the log ends at index {last}, before entry {first}: use a member that has it"
             )));
         }
-        let dropped = log.entries.split_off((first - snapshot - 1) as usize);
-        // The node may still hold an eventual write that the log has too. It must not return.
-        let merged = merged_writes(&dropped);
-        log.held.retain(|write| !merged.contains(&(write.version(), write.key().to_vec())));
-
-        let mut listing = LogListing::after(&log.entries);
-        let mut out = BufWriter::new(out);
+        let mut kept = BTreeSet::new();
+        kept.extend(log.held.iter().map(identity));
+        let (mut listing, mut out) = (LogListing::default(), BufWriter::new(out));
         writeln!(out, "Writes to drop, by index:")?;
-        for entry in &dropped {
+        for entry in entries {
+            let entry = entry.map_err(Failure::history)?;
+            if entry.index < first {
+                listing.skip(&entry);
+                continue;
+            }
+            // The node may still hold an eventual write that the log has too. It must not return.
+            for_each_merged(&entry, &mut |write| _ = kept.remove(&identity(write)));
             let time = match &entry.payload {
                 Payload::Batch { stamp, .. } => stamp.time.to_string(),
                 _ => String::new(),
             };
-            for line in listing.lines(entry) {
+            for line in listing.lines(&entry) {
                 writeln!(out, "  {}  {time:23}  {line}", entry.index)?;
             }
         }
         out.flush()?;
+        log.held.retain(|write| kept.contains(&identity(write)));
         Ok(Cut { first, last, hazards: listing.hazards })
     }
 
@@ -87,26 +97,25 @@ impl Cut {
     }
 }
 
-/// The version and the key of each eventual write in these entries.
-fn merged_writes(entries: &[Entry]) -> BTreeSet<(Version, Vec<u8>)> {
-    let mut merged = BTreeSet::new();
-    for entry in entries {
-        if let Payload::Merge(writes) = &entry.payload {
-            merged.extend(writes.iter().map(|it| (it.version(), it.key().to_vec())));
-        }
-        for command in commands_of(entry) {
-            if let Command::Merge(it) = command {
-                merged.insert((it.write.version(), it.write.key().to_vec()));
-            }
+fn identity(write: &Record) -> (Version, Vec<u8>) {
+    (write.version(), write.key().to_vec())
+}
+
+/// Shows each eventual write in an entry.
+fn for_each_merged(entry: &Entry, see: &mut dyn FnMut(&Record)) {
+    if let Payload::Merge(writes) = &entry.payload {
+        writes.iter().for_each(&mut *see);
+    }
+    for command in commands_of(entry) {
+        if let Command::Merge(it) = command {
+            see(&it.write);
         }
     }
-    merged
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Record;
 
     #[test]
     fn a_held_eventual_write_stays_unless_its_entry_is_dropped() {
@@ -115,7 +124,7 @@ mod tests {
             |index| Entry { index, term: 1, payload: Payload::Merge([write(index)].into()) };
         let (entries, held) = (vec![entry(1), entry(2)], vec![write(2), write(3)]);
         let mut log = Recovered { entries, held, ..Recovered::default() };
-        Cut::make(&mut log, 2, &mut std::io::sink()).unwrap();
-        assert_eq!((log.entries, log.held), (vec![entry(1)], vec![write(3)]));
+        Cut::make(&mut log, &mut (1..=2).map(entry).map(Ok), 2, &mut io::sink()).unwrap();
+        assert_eq!(log.held, vec![write(3)]);
     }
 }

@@ -2,11 +2,13 @@
 
 use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use super::{DataDirError, failed, read_identity};
 use crate::replica::Recovered;
 use crate::types::{Founding, NodeId};
-use crate::wal::{FileDisk, WalError, WalOptions, recover};
+use crate::wal::recover::Coverage;
+use crate::wal::{FileDisk, OfflineLog, WalError, WalOptions};
 
 /// A node's directory, which no other process uses as long as this value lives.
 #[derive(Debug)]
@@ -51,12 +53,13 @@ impl Survey {
         Ok(survey)
     }
 
-    /// The state that the records of its log add up to.
+    /// Verifies all segments of its log. Returns the log, and the state that its records add up to.
     ///
     /// # Errors
     /// Those of [`Wal::open`](crate::wal::Wal::open).
-    pub fn log(&self) -> Result<Recovered, WalError> {
-        recover::read(&FileDisk::new(&self.dir), &WalOptions::new(self.log_id), None)
+    pub fn log(&self) -> Result<(OfflineLog<FileDisk>, Recovered), WalError> {
+        let disk = Arc::new(FileDisk::new(&self.dir));
+        OfflineLog::open_with_state(disk, WalOptions::new(self.log_id), Coverage::All)
     }
 
     /// The options of the log in `dir`, and the founding of its cluster, once it has one. This

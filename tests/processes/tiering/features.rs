@@ -1,13 +1,14 @@
 //! Scripts, groups, search and the tools give the same results on cold values as on resident ones.
 
 use std::fs;
+use std::process::Command;
 
 use super::helpers::{
     assert_filled, assert_no_blocking_reads, await_cold, cold_cluster, fill, force_cold, noise,
     send_all, value,
 };
 use super::repair::{damage, stop_with_snapshots};
-use crate::common::client::{Reply, Resp, ask};
+use crate::common::client::{Reply, ask};
 use crate::common::cluster::{Cluster, Node};
 use crate::common::groups::{Groups, LOWER, UPPER};
 use crate::common::tool::{command, limited, result_of, run};
@@ -226,14 +227,9 @@ fn a_slot_moves_and_the_tools_work_with_more_data_than_memory() {
     // The log still has much of the move, unless a snapshot has been quick.
     node.kill();
     succeed_in_little_memory(format!("export --archive {data} --match none {dir}/none"));
+    let copy = Command::new("cp").args(["-r", &data, &format!("{dir}/survivor")]).status();
+    assert!(copy.unwrap().success());
     node.start();
-    // `recover` holds the log in memory.
-    eventually("a snapshot has the slots", 20 * SOON, || {
-        Resp::connect_as(port, None).ok()?.call(&["SET", "{b}tick", &long.repeat(20)]).ok()?;
-        let log = node.log();
-        let latest = log.lines().rfind(|line| line.contains("Snapshot at index"))?;
-        (!latest.contains("with 0 keys")).then_some(())
-    });
     node.wait_until_ready();
     succeed_in_little_memory(format!("backup --node {port} {dir}/backup"));
     node.stop();
@@ -241,8 +237,9 @@ fn a_slot_moves_and_the_tools_work_with_more_data_than_memory() {
         format!("restore {dir}/backup --groups 1 {port} --dir {dir}/restored"),
         format!("check {dir}/restored"),
         format!("export --archive {dir}/restored --match {{b}}* --form rdb {dir}/one.rdb"),
-        format!("recover --yes --alone {port} --dir {data}"),
-        format!("export --archive {data} --match {{b}}* --form rdb {dir}/two.rdb"),
+        format!("check {dir}/survivor"),
+        format!("recover --yes --alone {port} --dir {dir}/survivor"),
+        format!("export --archive {dir}/survivor --match {{b}}* --form rdb {dir}/two.rdb"),
     ] {
         succeed_in_little_memory(line);
     }

@@ -6,5 +6,6 @@ pub mod helpers;
 mod known_failures;
 mod limits;
 mod monitoring;
+mod offline_tools;
 mod reads;
 mod repair;

@@ -1,0 +1,44 @@
+//! The tools that read the directory of a node have less memory than its log and its data take.
+
+use super::helpers::{noise, send_all};
+use crate::common::client::ask;
+use crate::common::cluster::Cluster;
+use crate::common::shared;
+use crate::common::tool::{command, limited, result_of};
+
+/// The memory of a tool.
+const LIMIT_MB: u64 = 100;
+
+#[track_caller]
+fn succeed_in_little_memory(line: &str) -> String {
+    let output = limited(&command(line), "-d", LIMIT_MB).output().unwrap();
+    let (code, output, errors) = result_of(output);
+    assert_eq!(code, Some(0), "{line}: {errors}");
+    output
+}
+
+#[test]
+fn check_and_recover_read_a_log_that_is_longer_than_their_memory() {
+    const WRITES: usize = 2_000;
+    let _shared = shared();
+    let flags = ["--snapshot-log=1gb", "--maxmemory=0", "--segment-size=1mb"];
+    let mut cluster = Cluster::start(1, &flags);
+    let (node, long) = (&mut cluster.nodes[0], noise(0, 60_000));
+    let write = |it: usize| [format!("SET long {it}{long}"), "INCR writes".to_string()];
+    for first in (0..WRITES).step_by(10) {
+        send_all(node, (first..first + 10).flat_map(write));
+    }
+    let cut = node.info_number("raft_commit_index") + 1;
+    send_all(node, (0..100).flat_map(write));
+    node.kill();
+
+    let dir = node.dir.display();
+    let report = succeed_in_little_memory(&format!("check {dir}"));
+    assert!(report.contains("at index 0,"), "{report}");
+    let recover = format!("recover --yes --before {cut} {} --dir {dir}", node.port);
+    assert_eq!(succeed_in_little_memory(&recover).matches("\"long\"").count(), 100);
+    node.start();
+    node.wait_until_ready();
+    assert_eq!(ask(&mut node.resp(), "GET writes").number(), Some(WRITES as u64));
+    assert!(node.resp().get("long") == Some(format!("{}{long}", WRITES - 1)));
+}
