@@ -56,7 +56,7 @@ pub enum WalError {
     Io(#[from] io::Error),
 }
 
-/// The same error, its text beginning with the file's name.
-pub fn naming(path: &Path, error: io::Error) -> io::Error {
-    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+/// The same error, its text beginning with the name of a file, or the URL of an object.
+pub fn naming(path: &(impl AsRef<Path> + ?Sized), error: io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{}: {error}", path.as_ref().display()))
 }

@@ -5,8 +5,9 @@ use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use super::store::{Object, ObjectStore, Upload, check_name, naming};
+use super::store::{Object, ObjectStore, Upload, check_name};
 use crate::types::UnixTime;
+use crate::wal::naming;
 
 /// The end of the name of an unfinished upload.
 const UNFINISHED: &str = ".part";
@@ -69,7 +70,7 @@ impl Directory {
         };
         match read() {
             Err(error) if self.is_absence(&error) => Ok(Vec::new()),
-            names => names.map_err(|error| naming(&self.locate(folder), &error)),
+            names => names.map_err(|error| naming(&self.locate(folder), error)),
         }
     }
 
@@ -99,7 +100,7 @@ impl Directory {
                     }
                     // Another node has deleted it since its name was read.
                     Err(error) if self.is_absence(&error) => {}
-                    Err(error) => return Err(naming(&self.locate(&name), &error)),
+                    Err(error) => return Err(naming(&self.locate(&name), error)),
                 }
             }
         }
@@ -114,12 +115,12 @@ impl ObjectStore for Directory {
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn Upload + '_>> {
-        Ok(Box::new(self.begin(name).map_err(|error| naming(&self.locate(name), &error))?))
+        Ok(Box::new(self.begin(name).map_err(|error| naming(&self.locate(name), error))?))
     }
 
     fn get(&self, name: &str, offset: u64) -> io::Result<Box<dyn Read + Send>> {
         let location = self.locate(name);
-        let file = self.open(name, offset).map_err(|error| naming(&location, &error))?;
+        let file = self.open(name, offset).map_err(|error| naming(&location, error))?;
         Ok(Box::new(FileDownload { file, location }))
     }
 
@@ -136,7 +137,7 @@ impl ObjectStore for Directory {
         let remove = |path: PathBuf| fs::remove_file(&path).and_then(|()| sync_parent(&path));
         match self.path(name).and_then(remove) {
             Err(error) if self.is_absence(&error) => Ok(()),
-            removed => removed.map_err(|error| naming(&self.locate(name), &error)),
+            removed => removed.map_err(|error| naming(&self.locate(name), error)),
         }
     }
 
@@ -158,7 +159,7 @@ struct FileUpload {
 
 impl Write for FileUpload {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.file.write(bytes).map_err(|error| naming(&self.path.to_string_lossy(), &error))
+        self.file.write(bytes).map_err(|error| naming(&self.path, error))
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -170,7 +171,7 @@ impl Upload for FileUpload {
     fn finish(self: Box<Self>) -> io::Result<()> {
         let renamed = self.file.sync_all().and_then(|()| fs::rename(&self.part, &self.path));
         let synced = renamed.and_then(|()| sync_parent(&self.path));
-        synced.map_err(|error| naming(&self.path.to_string_lossy(), &error))
+        synced.map_err(|error| naming(&self.path, error))
     }
 }
 
@@ -188,6 +189,6 @@ struct FileDownload {
 
 impl Read for FileDownload {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
-        self.file.read(bytes).map_err(|error| naming(&self.location, &error))
+        self.file.read(bytes).map_err(|error| naming(&self.location, error))
     }
 }

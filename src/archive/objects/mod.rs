@@ -26,7 +26,7 @@ pub fn open(location: &Path, interrupt: Option<Interrupt>) -> io::Result<Arc<dyn
         return Ok(Arc::new(directory::Directory(location.into())));
     }
     let url = location.to_string_lossy();
-    open_s3(&url, interrupt).map_err(|error| store::naming(&url, &error))
+    open_s3(&url, interrupt).map_err(|error| crate::wal::naming(location, error))
 }
 
 /// The store around the object at an `s3://` URL, and the object's name in it.

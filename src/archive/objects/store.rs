@@ -79,11 +79,6 @@ pub trait Upload: Write {
     fn finish(self: Box<Self>) -> io::Result<()>;
 }
 
-/// The same error, its text beginning with `location`.
-pub(super) fn naming(location: &str, error: &io::Error) -> io::Error {
-    io::Error::new(error.kind(), format!("{location}: {error}"))
-}
-
 /// Refuses a name that would lead out of the store. Names also come from archived manifests.
 pub(super) fn check_name(name: &str) -> io::Result<()> {
     if name.split('/').any(|component| matches!(component, "" | "." | "..")) {

@@ -18,7 +18,8 @@ use std::sync::Arc;
 
 use rusty_s3::Method;
 
-use super::store::{Interrupt, Object, ObjectStore, Upload, check_name, naming};
+use super::store::{Interrupt, Object, ObjectStore, Upload, check_name};
+use crate::wal::naming;
 use client::{Client, Request};
 use download::Download;
 use listing::ListPage;
@@ -59,7 +60,7 @@ impl S3 {
     }
 
     fn key(&self, name: &str) -> io::Result<String> {
-        check_name(name).map_err(|error| naming(&self.locate(name), &error))?;
+        check_name(name).map_err(|error| naming(&self.locate(name), error))?;
         Ok(format!("{}{name}", self.root))
     }
 
