@@ -243,10 +243,9 @@ impl Keyspace for Batch<'_> {
         self.swap_databases(one, other)
     }
 
-    fn before_scattered_change(&self, key: &[u8], elements: Option<usize>) {
-        if self.raw(key).is_some_and(|held| self.oversized_copy(&held, elements).is_some()) {
-            self.wait_for_snapshots();
-        }
+    fn admit_clone(&mut self, key: &[u8], elements: usize, is_exact: bool) -> Result<(), Failure> {
+        self.before_scattered_change(key, is_exact.then_some(elements));
+        self.admit_copy(key, elements)
     }
 
     fn admit_copy(&mut self, key: &[u8], elements: usize) -> Result<(), Failure> {

@@ -63,6 +63,13 @@ impl Batch<'_> {
         (!fits).then_some(copy)
     }
 
+    /// Waits for running snapshots if the pages that such a write copies may not fit.
+    pub(super) fn before_scattered_change(&self, key: &[u8], elements: Option<usize>) {
+        if self.raw(key).is_some_and(|held| self.oversized_copy(&held, elements).is_some()) {
+            self.wait_for_snapshots();
+        }
+    }
+
     /// Waits until the other versions of a collection are freed. The caller must not hold it.
     #[cold]
     pub(super) fn wait_before_copy(&self, key: &[u8], copy: OversizedCopy, is_bulk: bool) {

@@ -157,8 +157,7 @@ impl<'a> Operation<'a> for BitField<'a> {
 
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
         if self.operations.len() > 1 {
-            keys.before_scattered_change(self.key, Some(self.operations.len()));
-            keys.admit_copy(self.key, self.operations.len())?;
+            keys.admit_clone(self.key, self.operations.len(), true)?;
         }
         edit_string(keys, Event::SetBit, self.key, |old| Ok(self.change(old.unwrap_or_default())))
     }

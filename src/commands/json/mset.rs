@@ -172,10 +172,8 @@ impl<'a> Operation<'a> for JsonMSet<'a> {
             let are_singular = assignments
                 .iter()
                 .all(|it| Path::parse(it.target.path).is_ok_and(|path| path.is_singular()));
-            let elements = are_singular.then_some(assignments.len());
             let key = assignments[0].target.key;
-            keys.before_scattered_change(key, elements);
-            keys.admit_copy(key, assignments.len())?;
+            keys.admit_clone(key, assignments.len(), are_singular)?;
             if !are_singular {
                 budget.limit_copies(keys, key);
             }

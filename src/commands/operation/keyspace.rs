@@ -169,9 +169,9 @@ pub trait Keyspace: Records {
     /// string shares its unchanged bytes with the old one.
     fn before_change(&mut self, held: Record) -> Record;
 
-    /// Call it before a change of this many scattered elements, or of an unknown number, in a clone
-    /// of a key's value. It waits for running snapshots if the copied pages may not fit.
-    fn before_scattered_change(&self, key: &[u8], elements: Option<usize>);
+    /// [`Keyspace::admit_copy`] for a change in a clone of the value. It first waits for running
+    /// snapshots if the copied pages may not fit. Without `is_exact`, more elements may change.
+    fn admit_clone(&mut self, key: &[u8], elements: usize, is_exact: bool) -> Result<(), Failure>;
 
     /// Checks that a change of this many scattered elements may copy their pages of a key's value.
     /// It fails only in a run whose writes are not admitted yet.
