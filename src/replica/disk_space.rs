@@ -12,7 +12,7 @@
 //! (`wal/spare.rs`), and a small snapshot replaces a placeholder (`storage/snapshots.rs`).
 
 use super::{DiskSpace, Effects, Heartbeat, Replica};
-use crate::types::{Entry, Founding, Level, Rejected};
+use crate::types::{Entry, Founding, Index, Level, Rejected};
 
 /// A write takes this many times its length: once in the log, once in the next snapshot.
 const COPIES: u64 = 2;
@@ -39,12 +39,14 @@ pub(super) struct DiskMeter {
     is_outdated: bool,
     /// The value of `Log::bytes_taken` at which no majority of the disks has headroom any more.
     log_limit: u64,
+    /// A peer with a lower commit index may lack the first feature level of its cluster.
+    level_index: Index,
 }
 
 impl DiskMeter {
     pub fn new() -> DiskMeter {
-        let (space, written_bytes, data_peak, is_outdated) = Default::default();
-        DiskMeter { space, written_bytes, data_peak, is_outdated, log_limit: u64::MAX }
+        let (space, written_bytes, data_peak, is_outdated, level_index) = Default::default();
+        DiskMeter { space, written_bytes, data_peak, is_outdated, log_limit: u64::MAX, level_index }
     }
 
     /// Notes a new snapshot, which releases the log before it and the former snapshot.
@@ -138,6 +140,11 @@ impl Replica {
     /// At each heartbeat and measurement: renews the limit, and frees space if it runs short.
     pub(super) fn watch_space(&mut self, effects: &mut Effects) {
         let own = log_limit(self.log.bytes_taken(), self.disk_headroom());
+        // The log of a restored cluster begins at any index.
+        let known = self.disk_meter.level_index.min(self.commit).max(Founding::ENTRIES_MAX);
+        let level_index = if self.awaits_level() { Index::MAX } else { known };
+        self.disk_meter.level_index = level_index;
+        let precedes_level = |it: &Heartbeat| it.disk_headroom.is_none() && it.commit < level_index;
         // Without a majority only eventual writes are accepted, and they go to this node's disk.
         self.disk_meter.log_limit = if self.quorum_is_alive() {
             self.reached_by_majority(|id| match self.peers.get(&id) {
@@ -212,11 +219,6 @@ impl Replica {
 /// refuse them one by one, and the cluster does not look healthy while it refuses them.
 fn overshoot(space: DiskSpace) -> u64 {
     (space.segment / 2).min(OVERSHOOT_BYTES_MAX)
-}
-
-/// True if the sender of a heartbeat may not know yet that it should announce its headroom.
-fn precedes_level(heartbeat: &Heartbeat) -> bool {
-    heartbeat.disk_headroom.is_none() && heartbeat.commit < Founding::ENTRIES_MAX
 }
 
 fn log_limit(bytes_taken: u64, headroom: Option<u64>) -> u64 {
