@@ -59,7 +59,8 @@ impl Spill for LazySpill {
     }
 
     fn spill(&self, record: &Record) -> io::Result<Record> {
-        let bytes = record.resident_weight() + Record::OVERHEAD_BYTES as usize;
+        // Any cold page may be loaded.
+        let bytes = record.value_weight() + Record::OVERHEAD_BYTES as usize;
         if self.0.uses_disk(bytes) { self.0.spill(record) } else { Ok(record.clone()) }
     }
 }

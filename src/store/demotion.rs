@@ -13,7 +13,7 @@ use super::groups::SpillRule;
 use super::slot::{slot_of, slots_of};
 use super::writer::Writer;
 use crate::types::{Record, Spill};
-use crate::values::Collection;
+use crate::values::{Collection, cold};
 
 /// A replay offers its values again once they have grown by this much, or by a quarter.
 const SPILL_STEP_BYTES: u64 = 16 << 20;
@@ -23,20 +23,24 @@ pub struct ReplaySpill {
     spill: Arc<dyn Spill>,
     /// The least resident bytes since the latest spill.
     resident_min: u64,
+    /// The value of [`cold::charged_bytes`] at that spill.
+    charged_bytes: u64,
 }
 
 impl ReplaySpill {
     /// `spill` decides which of the offered values leave the memory, also of arriving slots.
     pub fn new(writer: &Writer, spill: Arc<dyn Spill>) -> ReplaySpill {
         writer.store.groups.replay_rule.get_or_init(|| SpillRule::new(Arc::clone(&spill)));
-        ReplaySpill { spill, resident_min: u64::MAX }
+        ReplaySpill { spill, resident_min: u64::MAX, charged_bytes: cold::charged_bytes() }
     }
 
-    /// Call it after each entry.
+    /// Call it after each entry, on the thread that has applied it.
     pub fn step(&mut self, writer: &mut Writer) -> io::Result<()> {
         let resident = writer.store.resident_bytes();
         self.resident_min = self.resident_min.min(resident);
-        if resident - self.resident_min < SPILL_STEP_BYTES.max(self.resident_min / 4) {
+        // A write also loads pages that it leaves unchanged, and no record counts those.
+        let loaded = cold::charged_bytes().saturating_sub(self.charged_bytes);
+        if resident - self.resident_min + loaded < SPILL_STEP_BYTES.max(self.resident_min / 4) {
             return Ok(());
         }
         for slot in writer.store().occupied_slots() {
@@ -54,6 +58,7 @@ impl ReplaySpill {
             }
         }
         self.resident_min = writer.store.resident_bytes();
+        self.charged_bytes = cold::charged_bytes();
         Ok(())
     }
 }

@@ -251,6 +251,11 @@ fn pass_unless_over_budget(payload: Box<dyn std::any::Any + Send>) {
     }
 }
 
+/// The bytes of all cold pages that this thread has loaded and kept. Call it outside of [`within`].
+pub fn charged_bytes() -> u64 {
+    u64::MAX - BUDGET.get()
+}
+
 /// Takes bytes from the budget of [`within`], or unwinds there.
 pub(super) fn charge(bytes: usize) {
     match BUDGET.get().checked_sub(bytes as u64) {

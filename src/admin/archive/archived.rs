@@ -5,19 +5,22 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Write};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::thread::{self, JoinHandle};
 
 use crate::admin::progress::Progress;
 use crate::admin::{scratch, spill};
 use crate::archive::history::{EntryBatch, History, Limit, Outline, Replay};
 use crate::archive::{Catalog, EntriesName, FileList, Head, LogFolder, LogIdentity};
+use crate::node::process_bytes;
 use crate::storage::{self, FileSource};
 use crate::store::Snapshot;
 use crate::types::{Founding, GroupId, Index, NodeId, SnapshotMeta, Spill, size};
 
-/// The most requests at a time.
-const REQUESTS_MAX: usize = 8;
+/// The most requests at a time. Each may hold an object of 8 MB twice, and together they take about
+/// a quarter of the memory at most.
+static REQUESTS_MAX: LazyLock<usize> =
+    LazyLock::new(|| (process_bytes() / (64 << 20)).clamp(1, 8) as usize);
 
 /// An archived log.
 pub struct ArchivedLog {
@@ -140,7 +143,7 @@ impl History for ArchivedLog {
             self.request(self.catalog.object_with(first)?)?;
         }
         // A missing object is an error only once the replay needs it.
-        while self.ahead.len() < REQUESTS_MAX
+        while self.ahead.len() < *REQUESTS_MAX
             && let Some(next) = self.ahead.back().map(|(name, _)| name.last + 1)
             && let Ok(name) = self.catalog.object_with(next)
         {
@@ -162,7 +165,7 @@ impl Download {
         let (mut file, mut progress, mut done) = (scratch::create()?, Progress::new(), 0);
         let (mut pieces, mut readers) = (list.pieces().copied(), VecDeque::new());
         loop {
-            for piece in pieces.by_ref().take(REQUESTS_MAX - readers.len()) {
+            for piece in pieces.by_ref().take(*REQUESTS_MAX - readers.len()) {
                 let folder = folder.clone();
                 readers.push_back(thread::Builder::new().spawn(move || folder.piece(&piece))?);
             }

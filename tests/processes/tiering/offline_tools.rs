@@ -1,10 +1,12 @@
-//! The tools that read the directory of a node have less memory than its log and its data take.
+//! The tools that read a directory or an archive have less memory than the log and the data take.
 
 use super::helpers::{noise, send_all};
 use crate::common::client::ask;
 use crate::common::cluster::Cluster;
-use crate::common::shared;
 use crate::common::tool::{command, limited, result_of};
+use crate::common::{busy, shared};
+use crate::key_files::await_level;
+use crate::undo::wait_until_archived;
 
 /// The memory of a tool.
 const LIMIT_MB: u64 = 100;
@@ -41,4 +43,35 @@ fn check_and_recover_read_a_log_that_is_longer_than_their_memory() {
     node.wait_until_ready();
     assert_eq!(ask(&mut node.resp(), "GET writes").number(), Some(WRITES as u64));
     assert!(node.resp().get("long") == Some(format!("{}{long}", WRITES - 1)));
+}
+
+#[test]
+#[ignore = "it replays 150 MB several times: .ci/nightly"]
+fn a_replay_keeps_no_pages_that_its_writes_have_only_read() {
+    const FIELDS: usize = 15_000;
+    let (_busy, scratch) = (busy(), tempfile::tempdir().unwrap());
+    let archive = scratch.path().to_str().unwrap();
+    let flags = ["--maxmemory=64mb", "--maxdisk=2gb", "--segment-size=1mb", "--archive", archive];
+    let mut cluster = Cluster::start(1, &flags);
+    let (node, long) = (&mut cluster.nodes[0], noise(0, 10_000));
+    await_level(node, 9);
+    for first in (0..FIELDS).step_by(100) {
+        send_all(node, (first..first + 100).map(|it| format!("HSET hash {it} {long}")));
+    }
+    send_all(node, (0..FIELDS).map(|it| format!("HSETNX hash {it} other")));
+    wait_until_archived(node);
+    node.kill();
+    let (port, dir) = (node.port, node.dir.display());
+    for line in [
+        format!("archive verify {archive}"),
+        format!("archive log {archive}"),
+        format!("restore --archive {archive} {port} --dir {dir}.restored"),
+        format!("recover --yes {port} --dir {dir}"),
+    ] {
+        succeed_in_little_memory(&line);
+    }
+    node.start();
+    node.wait_until_ready();
+    assert_eq!(ask(&mut node.resp(), "HLEN hash").number(), Some(FIELDS as u64));
+    assert!(ask(&mut node.resp(), "HGET hash 7") == *long);
 }
