@@ -88,6 +88,8 @@ pub struct Status {
     pub own_memory_full: bool,
     /// True if the data has reached the `maxdisk` of this node, or of another live one.
     pub maxdisk_reached: bool,
+    /// True if another live member has `--maxdisk`.
+    pub has_tiered_peer: bool,
     /// The proposals that it has held back until values had left its memory.
     pub tiering_write_waits: u64,
     /// True while this node, or another live one, takes no more data into memory.
@@ -253,6 +255,7 @@ impl Replica {
             snapshot_failed: self.snapshot_backoff.has_failed(),
             own_memory_full: self.own_memory_is_full(),
             maxdisk_reached: self.memory_is_full() && self.oom_reason() == Rejected::OutOfDisk,
+            has_tiered_peer: self.has_tiered_peer(),
             tiering_write_waits: self.tier.write_waits,
             memory_full: self.memory_is_full(),
             unwritten,

@@ -117,6 +117,11 @@ impl Replica {
         of_memory.min(tier.disk_max).saturating_sub(self.measured_data()).max(1)
     }
 
+    /// True if another live member has `--maxdisk`.
+    pub fn has_tiered_peer(&self) -> bool {
+        self.live_heartbeats().any(|heartbeat| heartbeat.memory_limit.is_tiered())
+    }
+
     /// True if the data has reached this node's `maxdisk`.
     pub(super) fn is_at_maxdisk(&self) -> bool {
         self.tier.memory.is_some_and(|tier| self.measured_data() >= tier.disk_max)

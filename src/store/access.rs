@@ -97,7 +97,7 @@ impl Store {
     /// Notes a use of a record. Returns its frequency, if other nodes should hear of it.
     fn note_record(&self, record: &Record, now: UnixTime) -> Option<u8> {
         let order = self.metadata.policies.of(Database::of(record.key())).order();
-        let counts = order == Some(EvictionOrder::Lfu) || self.tiering.mode() == TieringMode::On;
+        let counts = order == Some(EvictionOrder::Lfu) || self.policies().is_tiered();
         let random = || Rng::new(self.hints.draws.fetch_add(1, Ordering::Relaxed)).bits();
         let frequency = if counts { record.next_frequency(now, random()) } else { 0 };
         record.note_access(now, frequency).then_some(frequency)

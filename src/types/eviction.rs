@@ -251,7 +251,7 @@ pub struct AtomicPolicies {
 /// The bits of those reasons: a policy depends on reads, …
 const BY_POLICY: u8 = 1;
 
-/// … this node has tiering, …
+/// … this node or a peer has tiering, …
 const TIERED: u8 = 2;
 
 /// … and tiering takes a sample at present.
@@ -320,7 +320,12 @@ impl Replicated<EvictionPolicies> {
         self.local.set_trackers(SAMPLING, is_sampling);
     }
 
-    /// Notes whether this node chooses its resident values by their use.
+    /// True if this node or a peer chooses its resident values by their use.
+    pub fn is_tiered(&self) -> bool {
+        self.local.has_tracker(TIERED)
+    }
+
+    /// Notes whether this node or a peer chooses its resident values by their use.
     pub fn set_tiered(&self, is_tiered: bool) {
         self.local.set_trackers(TIERED | SAMPLING, is_tiered);
     }

@@ -57,6 +57,7 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
         }
         let status = shared.core.status();
         shared.take_samples(&status);
+        shared.store.sample_for_peers(status.has_tiered_peer, shared.core.time());
         exchange_tickets(shared, &status, &mut ticket);
         if serves_queries != shared.serves_queries(&status) {
             serves_queries = !serves_queries;

@@ -152,6 +152,19 @@ fn the_reads_of_another_node_warm_this_one() {
 }
 
 #[test]
+fn a_node_without_tiering_takes_notes_only_while_a_peer_has_it() {
+    let mut node = Node::new(TieringMode::Off);
+    node.fill("SET k", 0..3);
+    let store = node.writer.store();
+    for (number, has_tiered_peer) in [false, true, false].into_iter().enumerate() {
+        store.sample_for_peers(has_tiered_peer, node.clock);
+        assert_eq!(store.tracks_access(), has_tiered_peer);
+        node.read(&[number]);
+        assert_eq!(store.take_hints().len(), usize::from(has_tiered_peer));
+    }
+}
+
+#[test]
 fn values_that_cannot_leave_count_as_fixed_until_they_are_deleted() {
     let mut node = Node::new(TieringMode::On);
     // As if the files took none of these values.

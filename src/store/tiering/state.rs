@@ -103,6 +103,21 @@ impl Store {
         }
     }
 
+    /// Call it at each heartbeat. A node without tiering takes notes only while a peer has tiering,
+    /// which needs their hints to be warm after a failover.
+    pub fn sample_for_peers(&self, has_tiered_peer: bool, clock: UnixTime) {
+        let mode = self.tiering.mode();
+        let is_for_peers = has_tiered_peer && mode == TieringMode::Off;
+        // This also corrects a call that has raced with a change of the mode.
+        let is_tiered = is_for_peers || mode == TieringMode::On;
+        if is_tiered != self.policies().is_tiered() {
+            self.policies().set_tiered(is_tiered);
+        }
+        if is_for_peers {
+            self.grant_notes(clock.max(self.time()));
+        }
+    }
+
     /// True if tiering wants a note of the present command.
     pub(in crate::store) fn take_note(&self) -> bool {
         if !self.policies().is_sampling() {

@@ -5,6 +5,7 @@ mod features;
 pub mod helpers;
 mod known_failures;
 mod limits;
+mod members;
 mod monitoring;
 mod offline_tools;
 mod reads;

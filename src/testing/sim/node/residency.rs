@@ -122,6 +122,11 @@ impl World {
             self.draw_tier_settings(node);
         }
         self.damage_now_and_then(node);
+        let clock = UnixTime(self.wall(node) / 1_000);
+        if let Some(process) = &self.nodes[node].process {
+            let has_tiered_peer = process.shell.replica().has_tiered_peer();
+            process.writer.store().sample_for_peers(has_tiered_peer, clock);
+        }
         self.send_hints(node);
         self.tend(node);
         self.check_failed_reads(node);
