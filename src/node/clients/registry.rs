@@ -244,6 +244,11 @@ impl ConnectedClient {
         asleep.iter().for_each(|mailbox| mailbox.wake());
     }
 
+    /// True if a loop serves it.
+    pub fn is_on_loop(&self) -> bool {
+        self.place.get().is_some()
+    }
+
     /// Sets the loop that serves it from now on, and its key there.
     pub fn set_place(&self, mailbox: &Arc<LoopMailbox>, key: usize) {
         // A client never leaves its loop, so this is called once.

@@ -116,6 +116,7 @@ impl PollLoop {
             serving.check_watched();
             serving.serve(poll.registry());
             shared.scripts.call();
+            shared.readers.call();
         }
         mailbox.close();
         // Dropping the mail closes the connections that were on their way to this loop.
@@ -402,6 +403,8 @@ impl ServingLoop<'_> {
         let mut filled = mem::take(&mut self.filled);
         filled.drain(..).for_each(|key| self.resume_in_phase(key));
         self.filled = filled;
+        // The disk works while the loop writes.
+        self.shared.readers.call();
         self.write_answered();
     }
 

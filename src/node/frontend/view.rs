@@ -114,7 +114,11 @@ impl StoreReads for ClientView<'_> {
 
     fn submit_read(&self, job: ReaderJob) {
         let client = Arc::clone(self.client);
-        self.shared.readers.submit(job, Box::new(move || client.wake()));
+        self.shared.readers.stage(job, Box::new(move || client.wake()));
+        // A loop calls once for many clients.
+        if !self.client.is_on_loop() {
+            self.shared.readers.call();
+        }
     }
 
     fn undrained(&self, commands: &[u8]) -> (Vec<u8>, Version) {

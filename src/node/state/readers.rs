@@ -1,9 +1,15 @@
 //! The threads `disk-i`, which run the jobs that read cold values. They start with their first
 //! work. Each has one read in flight, so their number is the depth of the disk's queue.
+//!
+//! A reader that wakes often takes the core of its waker. So a loop only *stages* the jobs of its
+//! clients, and calls one reader for all of them. That reader wakes further ones. Reads that begin
+//! together also share the disk's interrupts.
 
 use std::collections::VecDeque;
 use std::mem;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::thread::{self, JoinHandle, Thread};
 
 use parking_lot::{Mutex, MutexGuard};
@@ -25,6 +31,8 @@ pub type Spawn = Box<dyn Fn(usize) -> Option<JoinHandle<()>> + Send + Sync>;
 /// The reader threads of a node.
 pub struct Readers {
     queue: Mutex<ReaderQueue>,
+    /// True if jobs were staged since the latest call. It changes only under the lock.
+    has_staged: AtomicBool,
     store: Arc<Store>,
     spawn: Spawn,
 }
@@ -33,7 +41,9 @@ pub struct Readers {
 struct ReaderQueue {
     short: VecDeque<(ReaderJob, Wake)>,
     long: VecDeque<(ReaderJob, Wake)>,
-    /// The number of long jobs that run.
+    /// The number of jobs that run, …
+    running: usize,
+    /// … and of the long ones among them.
     running_long: usize,
     /// The threads that sleep. The last one has the warmest caches, and gets the next job.
     idle: Vec<Thread>,
@@ -44,15 +54,20 @@ struct ReaderQueue {
 impl Readers {
     /// Readers of this store, without a thread so far.
     pub fn new(store: Arc<Store>, spawn: Spawn) -> Readers {
-        Readers { queue: Mutex::default(), store, spawn }
+        Readers { queue: Mutex::default(), has_staged: AtomicBool::new(false), store, spawn }
     }
 
     /// Takes a job, which runs in any case.
     pub fn submit(&self, job: ReaderJob, wake: Wake) {
+        self.stage(job, wake);
+        self.call();
+    }
+
+    /// Takes a job, and wakes no thread. The caller must [call](Readers::call) before it sleeps.
+    pub fn stage(&self, job: ReaderJob, wake: Wake) {
         let mut queue = self.queue.lock();
-        let (idle, threads) = (queue.idle.pop(), queue.handles.len());
-        if idle.is_none() && threads < THREADS_MAX && !queue.is_closed {
-            queue.handles.extend((self.spawn)(threads));
+        if queue.handles.is_empty() {
+            self.start_thread(&mut queue);
         }
         // The node ends, or the system has no thread for it.
         if queue.handles.is_empty() {
@@ -61,9 +76,45 @@ impl Readers {
         }
         let jobs = if job.is_long { &mut queue.long } else { &mut queue.short };
         jobs.push_back((job, wake));
+        self.has_staged.store(true, Relaxed);
+    }
+
+    /// Lets the staged jobs begin.
+    #[inline]
+    pub fn call(&self) {
+        if self.has_staged.load(Relaxed) {
+            self.call_for_staged();
+        }
+    }
+
+    #[inline(never)]
+    fn call_for_staged(&self) {
+        let mut queue = self.queue.lock();
+        self.has_staged.store(false, Relaxed);
+        let sleeper = self.recruit(&mut queue);
         drop(queue);
-        if let Some(thread) = idle {
+        if let Some(thread) = sleeper {
             thread.unpark();
+        }
+    }
+
+    /// Finds one more thread if a job lacks one. Returns it if the caller must unpark it.
+    fn recruit(&self, queue: &mut ReaderQueue) -> Option<Thread> {
+        let jobs = queue.short.len() + queue.long.len().min(LONG_THREADS_MAX - queue.running_long);
+        // A thread that neither sleeps nor runs a job is on its way to the queue.
+        if queue.handles.len() >= queue.idle.len() + queue.running + jobs {
+            return None;
+        }
+        if queue.idle.is_empty() {
+            self.start_thread(queue);
+        }
+        queue.idle.pop()
+    }
+
+    fn start_thread(&self, queue: &mut ReaderQueue) {
+        let threads = queue.handles.len();
+        if threads < THREADS_MAX && !queue.is_closed {
+            queue.handles.extend((self.spawn)(threads));
         }
     }
 
@@ -75,8 +126,15 @@ impl Readers {
             let next = queue.long.pop_front_if(|_| has_room).or_else(|| queue.short.pop_front());
             if let Some((job, wake)) = next {
                 let long = usize::from(job.is_long);
+                queue.running += 1;
                 queue.running_long += long;
-                MutexGuard::unlocked(&mut queue, || self.finish(job, wake));
+                // With two, the last thread starts after four wake-ups in a row, not fifteen.
+                let sleepers = [self.recruit(&mut queue), self.recruit(&mut queue)];
+                MutexGuard::unlocked(&mut queue, || {
+                    sleepers.iter().flatten().for_each(Thread::unpark);
+                    self.finish(job, wake);
+                });
+                queue.running -= 1;
                 queue.running_long -= long;
             } else if queue.is_closed {
                 return;
@@ -101,5 +159,37 @@ impl Readers {
         queue.is_closed = true;
         queue.idle.drain(..).for_each(|thread| thread.unpark());
         mem::take(&mut queue.handles)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Barrier, Weak};
+    use std::time::Duration;
+
+    use super::*;
+    use crate::store::Writer;
+
+    #[test]
+    fn one_call_gives_each_staged_job_a_thread() {
+        let readers = Arc::new_cyclic(|readers: &Weak<Readers>| {
+            let readers = readers.clone();
+            let spawn = move |_: usize| readers.upgrade().map(|it| thread::spawn(move || it.run()));
+            Readers::new(Writer::new().store(), Box::new(spawn))
+        });
+        let (done, ended) = crossbeam_channel::unbounded();
+        // Threads start in the first rounds, and sleep or are about to in the later ones.
+        for count in (1..=THREADS_MAX).chain([THREADS_MAX; 20]) {
+            let all_run = Arc::new(Barrier::new(count));
+            for number in 0..count {
+                let (all_run, done) = (Arc::clone(&all_run), done.clone());
+                let (mut job, _) = ReaderJob::new(move |_: &Store| all_run.wait().is_leader());
+                job.is_long = number % 2 == 1;
+                readers.stage(job, Box::new(move || done.send(()).unwrap()));
+            }
+            readers.call();
+            (0..count).for_each(|_| ended.recv_timeout(Duration::from_secs(120)).unwrap());
+        }
+        readers.close().into_iter().for_each(|thread| thread.join().unwrap());
     }
 }
