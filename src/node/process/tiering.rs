@@ -1,18 +1,31 @@
 //! Passes `maxmemory` and `maxdisk` on to the store and its files, at a start and by CONFIG SET.
 
+use rustix::process::{Resource, getrlimit};
+
 use super::files::FileSnapshots;
 use crate::config::Config;
 use crate::storage::Tiering;
 use crate::store::Store;
 use crate::types::{COLD_LEN_MIN, TierMemory, TieringMode};
 
-/// The value files that a node keeps open: enough for 8 GB. A read of another one opens it first.
-const OPEN_FILES: usize = 128;
+/// The value files that a node keeps open. A read of another one opens it first, …
+const OPEN_FILES_MIN: u64 = 128;
+
+/// … and each snapshot adds a file, so there are hundreds for a few GB.
+const OPEN_FILES_MAX: u64 = 4 << 10;
 
 /// The descriptors that a start sets aside for value files. `None` without `--maxdisk`: clients may
 /// have taken them by the time of a CONFIG SET, so only a few files stay open then.
 pub fn open_files(config: &Config) -> Option<usize> {
-    (config.disk_max > 0).then_some(OPEN_FILES)
+    let limit = getrlimit(Resource::Nofile).maximum;
+    (config.disk_max > 0).then(|| open_files_within(limit, config.maxclients))
+}
+
+/// A quarter of the descriptors that the hard limit leaves beside the clients.
+fn open_files_within(limit: Option<u64>, maxclients: usize) -> usize {
+    // macOS reports no hard limit, and still refuses a high soft one.
+    let spare = limit.unwrap_or(0).saturating_sub(maxclients as u64);
+    (spare / 4).clamp(OPEN_FILES_MIN, OPEN_FILES_MAX) as usize
 }
 
 /// Sets both limits. 0 means no bound on the memory, and no tiering.
@@ -37,4 +50,15 @@ pub fn set_limits(
     }
     store.bound_memory(memory_max);
     store.set_tiering(mode, disk_max);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn further_value_files_stay_open_only_with_descriptors_that_no_client_needs() {
+        let limits = [None, Some(1_024), Some(10_400), Some(14_000), Some(524_288)];
+        assert_eq!(limits.map(|it| open_files_within(it, 10_000)), [128, 128, 128, 1_000, 4_096]);
+    }
 }

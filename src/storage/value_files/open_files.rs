@@ -3,6 +3,7 @@
 //! The reads bypass the page cache where the file system allows it. A value that is read often
 //! returns to memory, so a cached copy would only take memory that no limit counts.
 
+use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -36,8 +37,8 @@ pub struct OpenFiles {
     open: Open,
     /// The position in [`ALIGNMENTS`] of the first one that the file system has not refused.
     alignment: AtomicUsize,
-    /// The files in the order in which they were opened.
-    opened: Mutex<Vec<Weak<Mutex<FileState>>>>,
+    /// The latest files that were opened, in that order. All open ones are among them.
+    opened: Mutex<VecDeque<Weak<Mutex<FileState>>>>,
     pub open_max: AtomicUsize,
     pub failures: Mutex<Vec<Unreadable>>,
     pub counters: ReadCounters,
@@ -55,9 +56,11 @@ impl OpenFiles {
     /// Notes a file that was just opened, and closes the oldest one if there are too many.
     fn note_opened(&self, file: &Arc<Mutex<FileState>>) {
         let mut opened = self.opened.lock();
-        opened.retain(|it| it.strong_count() > 0 && it.as_ptr() != Arc::as_ptr(file));
-        opened.push(Arc::downgrade(file));
-        let oldest = (opened.len() > self.open_max.load(Relaxed)).then(|| opened.remove(0));
+        // A file that is gone or listed twice keeps its place: a search would take longer than
+        // opening another file once more.
+        let is_full = opened.len() >= self.open_max.load(Relaxed);
+        let oldest = opened.pop_front_if(|_| is_full).filter(|it| it.as_ptr() != Arc::as_ptr(file));
+        opened.push_back(Arc::downgrade(file));
         drop(opened);
         if let Some(oldest) = oldest.and_then(|it| it.upgrade()) {
             oldest.lock().open = None;
