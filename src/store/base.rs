@@ -59,8 +59,9 @@ impl Base {
     /// The record of every key.
     pub fn iter(&self) -> impl Iterator<Item = &Record> {
         let delta = self.delta.as_deref();
-        let is_replaced = move |key| delta.is_some_and(|delta| delta.contains(key));
-        let kept = self.map.iter().filter(move |record| !is_replaced(record.key()));
+        // The key of a stub costs another cache miss, so it is read only for a delta.
+        let is_replaced = move |it: &Record| delta.is_some_and(|delta| delta.contains(it.key()));
+        let kept = self.map.iter().filter(move |record| !is_replaced(record));
         kept.chain(delta.into_iter().flat_map(Map::iter))
     }
 

@@ -80,29 +80,40 @@ impl Store {
         // No lock is waited for, so they need no order. A key whose slot is busy is left out.
         let slots = locks.map(|lock| lock?.try_read());
         let slots = slots.each_ref().map(Option::as_deref);
-        prefetch_in(slots.map(|slot| Some(slot?.base.maps().0)), targets);
-        prefetch_in(slots.map(|slot| slot?.base.maps().1), targets);
-        prefetch_in(slots.map(|slot| slot?.overlay.map()), targets);
+        prefetch_in(slots.map(|slot| Some(slot?.base.maps().0)), targets, self.has_cold());
+        prefetch_in(slots.map(|slot| slot?.base.maps().1), targets, false);
+        prefetch_in(slots.map(|slot| slot?.overlay.map()), targets, false);
         read(&slots.map(|slot| slot?.overlay.only()), Record::touch);
     }
 }
 
 /// Looks each key up in its map, if it has one.
-fn prefetch_in(maps: [Option<&Map>; GROUP], targets: &[Target<'_>]) {
+fn prefetch_in(maps: [Option<&Map>; GROUP], targets: &[Target<'_>], expects_clean: bool) {
     if maps.iter().all(Option::is_none) {
         return;
     }
     read(&maps, |map| map.len() ^ usize::from(map.is_shared()));
     // Most tables are so small that this reads nearly all of them.
     read(&maps, |map| map.iter().next().map_or(0, Record::touch_pointer));
-    let records: [_; GROUP] = array::from_fn(|at| maps[at]?.candidate(targets[at].0));
+    let mut records: [_; GROUP] = array::from_fn(|at| maps[at]?.candidate(targets[at].0));
     read(&records, Record::touch_pointer);
     read(&records, Record::touch);
+    if expects_clean {
+        follow_clean(&mut records);
+    }
     read(&records, Record::touch_rest);
     let aims = records.iter().zip(targets).filter(|(_, (_, aim))| !matches!(aim, Aim::Nothing));
     values::prefetch(aims.filter_map(|(record, (_, aim))| {
         Some((record.filter(|it| !it.is_stub())?.collection()?, *aim))
     }));
+}
+
+/// Replaces each clean record by its plain one, which is two steps further.
+#[inline(never)]
+fn follow_clean(records: &mut [Option<&Record>; GROUP]) {
+    read(records, |record| record.plain().touch_pointer() ^ values::touch(record.key()));
+    *records = records.map(|record| record.map(Record::plain));
+    read(records, Record::touch);
 }
 
 /// Takes one step for each key. Nothing depends on what is read, so the processor does not wait.

@@ -136,6 +136,24 @@ fn hot_values_come_back_and_outlast_a_scan_a_bulk_load_and_a_backlog() {
 }
 
 #[test]
+fn a_busy_node_takes_fewer_samples_while_no_value_leaves() {
+    let mut node = Node::new(TieringMode::On);
+    node.fill("SET k", 0..1_000);
+    let (store, get) = (node.writer.store(), Command::Get(Get { key: b"absent" }));
+    let mut notes_after_step = || {
+        node.tend();
+        let mut notes = 0;
+        while store.tracks_access() {
+            store.note_access(&get, node.clock);
+            notes += 1;
+        }
+        notes
+    };
+    let notes = [(); 90].map(|()| notes_after_step());
+    assert_eq!([notes[1], notes[89]], [25 * 32, 25 * 8]);
+}
+
+#[test]
 fn the_reads_of_another_node_warm_this_one() {
     let [mut leader, mut follower] = [TieringMode::On; 2].map(Node::new);
     leader.fill("SET k", 0..1_200);

@@ -13,6 +13,12 @@ use crate::types::{Record, TieringMode, UnixTime};
 /// busier node takes samples: a hot key is among them soon enough.
 const NOTES_PER_MS: u64 = 32;
 
+/// Fewer notes suffice while the hot values fit, …
+const CALM_NOTES_PER_MS: u64 = 8;
+
+/// … which is once no value has left for this long.
+const CALM_AFTER_MS: u64 = 2_000;
+
 /// Unused notes are saved for at most this long.
 const NOTES_SAVED_MS: u64 = 2_000;
 
@@ -41,6 +47,8 @@ pub struct TieringState {
     notes_left: AtomicI64,
     /// … and the time of the latest grant.
     granted_at: AtomicU64,
+    /// The time of the latest demotion.
+    pub(super) demoted_at: AtomicU64,
     /// No other lock is taken while this one is held.
     pub(super) candidates: Mutex<Candidates>,
 }
@@ -92,13 +100,15 @@ impl Store {
 
     /// Allows the notes for the time that has passed.
     pub(super) fn grant_notes(&self, now: UnixTime) {
-        let TieringState { notes_left, granted_at, .. } = &self.tiering;
+        let TieringState { notes_left, granted_at, demoted_at, .. } = &self.tiering;
         // The clock may have been set back.
         let passed_ms = now.0.abs_diff(granted_at.load(Relaxed)).min(NOTES_SAVED_MS);
         if passed_ms >= GRANT_INTERVAL_MS {
             granted_at.store(now.0, Relaxed);
-            let notes = notes_left.load(Relaxed).max(0).cast_unsigned() + passed_ms * NOTES_PER_MS;
-            notes_left.store(notes.min(NOTES_SAVED_MS * NOTES_PER_MS).cast_signed(), Relaxed);
+            let is_calm = now.0.abs_diff(demoted_at.load(Relaxed)) > CALM_AFTER_MS;
+            let per_ms = if is_calm { CALM_NOTES_PER_MS } else { NOTES_PER_MS };
+            let notes = notes_left.load(Relaxed).max(0).cast_unsigned() + passed_ms * per_ms;
+            notes_left.store(notes.min(NOTES_SAVED_MS * per_ms).cast_signed(), Relaxed);
             self.policies().set_sampling(true);
         }
     }

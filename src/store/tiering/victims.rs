@@ -121,6 +121,8 @@ impl Hand {
     /// leave. Returns the number of its records.
     pub fn visit(&mut self, writer: &mut Writer, search: &Search<'_>, wanted: u64) -> usize {
         let (mut records, mut count) = (Vec::new(), 0);
+        // Most records are stubs that no command has touched for long.
+        writer.store.slots[self.slot].read().base.maps().0.prefetch();
         writer.store.visit_slot(self.slot, &mut |record| {
             count += 1;
             if record.may_go_cold() && !record.is_stub() {
@@ -177,6 +179,7 @@ impl Hand {
             freed *= u64::from(is_changed);
         }
         self.lap.freed += freed;
+        writer.store.tiering.demoted_at.store(search.now.0, Relaxed);
         writer.store.tiering.demotions.fetch_add(freed.min(1), Relaxed);
     }
 
