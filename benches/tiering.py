@@ -2,7 +2,7 @@
 
 strings: one node with tiering, one without, and Kvrocks get the same values of 4 KB, and then the same
 loads in turn. All sync each write. NodeSync bypasses the page cache. Kvrocks needs it, so `--cgroup`
-bounds its memory and its cache together.
+bounds its memory and its cache together. Before each load, all get the same number of its requests.
 
 queues: a list and a stream are filled and drained, with tiering and without.
 
@@ -25,7 +25,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from statistics import median
-from typing import Any
+from typing import Any, NamedTuple
 
 from search_servers import PATIENCE, WORK_PATIENCE, Server, free_ports
 from snapshots import MB, find_program, positive, print_row, process_counter, rest, restart_seconds
@@ -38,11 +38,30 @@ SET = "SET {key} " + "".join(random.Random(1).choices(string.ascii_letters, k=VA
 # Kvrocks gets the resident memory that a node may reach.
 MEMORY_FACTOR = 1.3
 
+# In seconds: the allocator has returned freed pages by then.
+PURGE_PAUSE = 6
+
 # The elements of a queue that travel together, and the batches in flight.
 BATCH, DEPTH = 256, 4
 
 # A request, and the reply that it must get.
 Exchange = tuple[bytes, bytes]
+
+
+class Load(NamedTuple):
+    label: str
+    flags: str
+    # The requests that fill a server's cache with the keys of this load.
+    warm_up: int
+    # Each round is cut into this many, so that a drifting machine slows all servers alike.
+    parts: int = 1
+    has_writes: bool = False
+
+
+class Run(NamedTuple):
+    requests: int
+    rate: float
+    processor_seconds: float
 
 
 def tiering_flags(memory_mb: int, data_mb: int) -> list[str]:
@@ -143,16 +162,45 @@ def print_head(title: str, columns: list[str]) -> None:
     print("|---|" + "---:|" * len(columns))
 
 
-def print_load(label: str, servers: list[Server], flags: str, options: argparse.Namespace) -> None:
-    """Prints the medians of a load that the servers get in turn. The first round only warms them."""
-    rounds: dict[str, list[tuple[float, float]]] = {server.name: [] for server in servers}
-    for _ in range(options.rounds + 1):
-        for server in servers:
-            before = server.processor_time()
-            requests, seconds = bench(server, f"{flags} --seconds {options.seconds}", "--command", SET)
-            rounds[server.name].append((requests / seconds, 1e6 * (server.processor_time() - before) / requests))
-    medians = [map(median, zip(*results[1:], strict=True)) for results in rounds.values()]
-    print_row(label, [f"{rate:,.0f}/s, {micros:.1f} µs" for rate, micros in medians])
+def run_load(server: Server, load: Load, length: str) -> Run:
+    before = server.processor_time()
+    requests, seconds = bench(server, f"{load.flags} {length}", "--command", SET)
+    # A snapshot or a compaction is this server's cost, and must not slow the next one.
+    if load.has_writes:
+        server.wait_until_idle()
+    return Run(requests, requests / seconds, server.processor_time() - before)
+
+
+def print_load(load: Load, servers: list[Server], options: argparse.Namespace) -> None:
+    """Prints the median rates of a load that the servers get in turn. The first server has tiering."""
+    for server in servers:
+        run_load(server, load, f"--requests {load.warm_up}")
+    before = {name: info(servers[0], name) for name in ("tiering_hits", "tiering_misses")}
+    runs: dict[str, list[Run]] = {server.name: [] for server in servers}
+    for number in range(options.rounds * load.parts):
+        for server in servers[:: -1 if number % 2 else 1]:
+            runs[server.name].append(run_load(server, load, f"--seconds {options.seconds / load.parts}"))
+    hits, misses = (info(servers[0], name) - count for name, count in before.items())
+    cells = []
+    for own in runs.values():
+        micros = 1e6 * sum(run.processor_seconds for run in own) / sum(run.requests for run in own)
+        cells.append(f"{median(run.rate for run in own):,.0f}/s, {micros:.1f} µs")
+    tiered, *others = runs.values()
+    factors = (median(ours.rate / theirs.rate for ours, theirs in zip(tiered, other, strict=True)) for other in others)
+    print_row(load.label, cells)
+    print_row("… tiering has", [f"{hits / (hits + misses):.1%} hits", *(f"{it:.2f}× this rate" for it in factors)])
+
+
+def heap_bytes(server: Server) -> int:
+    """The resident memory of a node, without its program and its log."""
+    return (process_counter(server, "status", "RssAnon") << 10) - info(server, "used_memory_log")
+
+
+def restart(server: Server, rounds: int) -> tuple[float, int]:
+    """Returns the median seconds of a restart, and the heap after the last one."""
+    seconds = median(restart_seconds(server) for _ in range(rounds))
+    time.sleep(PURGE_PAUSE)
+    return seconds, heap_bytes(server)
 
 
 def print_strings(options: argparse.Namespace) -> None:
@@ -166,18 +214,24 @@ def print_strings(options: argparse.Namespace) -> None:
         print_head(f"{data_mb:,} MB in {memory_mb} MB", [server.name for server in servers])
         print_row("bulk load", [f"{data_mb / fill(server, keys):,.0f} MB/s" for server in servers])
         reads, misses = info(tiered, "cold_reads"), info(tiered, "tiering_misses")
-        print_load("uniform GETs", servers, f"--keys {keys} --ratio 1", options)
+        print_load(Load("uniform GETs", f"--keys {keys} --ratio 1", warm_up=keys // 10), servers, options)
         reads_per_miss = (info(tiered, "cold_reads") - reads) / (info(tiered, "tiering_misses") - misses)
-        print_load("GETs of 1 % of the keys", servers, f"--keys {keys // 100} --ratio 1", options)
-        print_load("Zipf, 90 % reads", servers, f"--keys {keys} --ratio 0.9 --distribution zipfian", options)
+        hot, zipf = f"--keys {keys // 100} --ratio 1", f"--keys {keys} --ratio 0.9 --distribution zipfian"
+        print_load(Load("GETs of 1 % of the keys", hot, warm_up=keys // 5, parts=10), servers, options)
+        print_load(Load("Zipf, 90 % reads", zipf, warm_up=keys, parts=2, has_writes=True), servers, options)
         print_row("peak resident memory", [peak_memory(server) for server in servers])
         rest(tiered, pause=1)
-        restart = median(restart_seconds(tiered) for _ in range(options.rounds))
+        seconds, heap = restart(tiered, options.rounds)
+        # The values in the replayed log are resident.
+        heap -= (keys - info(tiered, "cold_keys")) * VALUE_BYTES
     with nodes("short values", resident_flags(data_mb)) as (short,):
+        empty = heap_bytes(short)
         fill(short, keys, "SET {key} short")
-        short_restart = median(restart_seconds(short) for _ in range(options.rounds))
+        short_seconds, short_heap = restart(short, options.rounds)
     print(f"\nDisk reads for each cold GET: {reads_per_miss:.2f}")
-    print(f"Restart: {restart:.2f} s; with as many short values: {short_restart:.2f} s")
+    print(f"Restart: {seconds:.2f} s; with as many short values: {short_seconds:.2f} s")
+    cold_key, short_key = (heap - empty) / keys, (short_heap - empty) / keys
+    print(f"Bytes for a cold key: {cold_key:.0f}; for a key with a short value, without tiering: {short_key:.0f}")
 
 
 def bulk(word: bytes) -> bytes:
@@ -288,8 +342,8 @@ def main() -> None:
     parser.add_argument("--data-mb", type=positive, default=5000, help="default: 5000")
     parser.add_argument("--memory-mb", type=positive, help="default: 512, and 256 for queues")
     parser.add_argument("--cgroup", type=Path, help="strings: measure kvrocks too, in a new memory cgroup below this")
-    parser.add_argument("--rounds", type=positive, default=3, help="strings: the runs of each load (default: 3)")
-    parser.add_argument("--seconds", type=positive, default=5, help="strings: the time of a run (default: 5)")
+    parser.add_argument("--rounds", type=positive, default=3, help="strings: the rounds of each load (default: 3)")
+    parser.add_argument("--seconds", type=positive, default=5, help="strings: the time of a round (default: 5)")
     options = parser.parse_args()
     if "NODESYNC" not in os.environ:
         parser.error("set NODESYNC to the program, such as target/release/nodesync")
