@@ -190,12 +190,20 @@ fn the_category_json_and_patterns_of_keys_bound_a_user() {
     assert_unchanged(user, "shown", 2);
 }
 
+/// The data that counts against `maxmemory`. If the node is forced cold, its cold values do too.
+fn used(client: &mut Resp) -> usize {
+    eventually("no value goes cold meanwhile", SOON, || {
+        let [cold, resident, cold_after] = ["cold_bytes", "used_memory_dataset", "cold_bytes"]
+            .map(|field| client.info(field).parse::<usize>().unwrap());
+        (cold == cold_after).then_some(resident + cold)
+    })
+}
+
 #[test]
 fn documents_count_against_maxmemory_and_are_evicted() {
     let _shared = shared();
     let cluster = Cluster::start(1, &["--maxmemory", "4mb"]);
     let client = &mut cluster.nodes[0].resp();
-    let used = |client: &mut Resp| client.info("used_memory_dataset").parse::<usize>().unwrap();
     let before = used(client);
     create(client, "doc", 2_000);
     assert!(used(client) > before + 2_000 * 72);
