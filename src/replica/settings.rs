@@ -149,6 +149,19 @@ impl Settings {
         }
     }
 
+    /// Shrinks the buffers of entries for a `maxmemory` below 256 MB. With tiering they do not
+    /// count against that limit, so together they must fit into an eighth of it.
+    pub fn scale_buffers(&mut self) {
+        if self.memory_max == 0 {
+            return;
+        }
+        // The window stays longer than one message.
+        let max = usize::try_from(self.memory_max).unwrap_or(usize::MAX).max(32 << 20);
+        self.window.bytes_max = self.window.bytes_max.min(max / 16);
+        self.apply_backlog_bytes = self.apply_backlog_bytes.min(max / 32);
+        self.log_cache_bytes = self.log_cache_bytes.min(max / 64);
+    }
+
     /// The nodes that this node talks to at first: the members, and those that it was told of.
     pub fn peers(&self) -> impl Iterator<Item = NodeId> {
         let ids = self.members.ids().chain(self.heard_members.ids());

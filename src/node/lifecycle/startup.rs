@@ -387,7 +387,7 @@ impl Spawner<'_> {
 /// The replica's settings.
 fn settings(config: &Config, memory: &MemoryLimits, recovery: &Recovery) -> Settings {
     let Recovery { data_dir, incarnation, .. } = recovery;
-    let settings = Settings {
+    let mut settings = Settings {
         boot: data_dir.boot(),
         boots: data_dir.boots(),
         directory: data_dir.incarnation(),
@@ -412,6 +412,9 @@ fn settings(config: &Config, memory: &MemoryLimits, recovery: &Recovery) -> Sett
         fetch_bytes_min: Some(FETCH_BYTES_MIN),
         ..Settings::new(config.id, recovery.founders.clone())
     };
+    if config.disk_max > 0 {
+        settings.scale_buffers();
+    }
     match &recovery.members {
         Some(members) => Settings { members: members.clone(), ..settings },
         None => settings,

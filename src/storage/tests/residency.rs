@@ -211,6 +211,19 @@ fn the_cache_yields_quickly_while_the_process_is_too_large_and_grows_back_slowly
 }
 
 #[test]
+fn a_small_maxmemory_leaves_room_for_the_program() {
+    let rooms_mb = [16, 64, 128, 256].map(|max_mb: u64| {
+        let store = Node::new(TieringMode::On).writer.store();
+        store.bound_memory(max_mb << 20);
+        [0, u64::MAX].map(|excess| {
+            (0..64).for_each(|_| store.note_process_excess(excess));
+            store.measure_tier(0).unwrap().write_room >> 20
+        })
+    });
+    assert_eq!(rooms_mb, [[14, 14], [32, 20], [96, 36], [224, 80]]);
+}
+
+#[test]
 fn entries_wait_for_a_snapshot_that_keeps_too_many_loaded_pages() {
     let Node { mut writer, snapshots, mut policy, clock, .. } = Node::new(TieringMode::On);
     let pages = snapshots.stored_pages();

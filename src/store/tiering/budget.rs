@@ -6,7 +6,8 @@
 //! | an eighth | the *write buffer*: the values that are written while a snapshot runs |
 //! | an eighth | the log, loads in flight, and the allocator's rounding |
 //!
-//! The fixed data may grow to seven eighths. Then the node is full (`replica/tiering.rs`).
+//! The fixed data may grow to seven eighths. Then the node is full (`replica/tiering.rs`). Below
+//! 256 MB the first share is smaller, because the program itself takes much of the process.
 //!
 //! The allocator adds up to a quarter to a value, and keeps a page as long as one block in it is
 //! used. No count foresees that, so the cache also *yields* when the process itself grows too far.
@@ -29,8 +30,11 @@ const SHRINK_PART: u64 = 64;
 /// It grows back far more slowly, so that it does not swing with each snapshot.
 const REGROW_PART: u64 = 2 << 10;
 
-/// Below this `maxmemory` the program and its buffers decide the size of the process.
-const WATCHED_BYTES_MIN: u64 = 128 << 20;
+/// The memory that no limit scales: code, stacks, slots, and each thread's pages of the allocator.
+const PROGRAM_BYTES: u64 = 32 << 20;
+
+/// The data keeps this much of its share, however large the process is. Less would save little.
+const KEPT_BYTES: u64 = 12 << 20;
 
 /// Stands for a `maxmemory` of 0, and for any higher one.
 const UNLIMITED_BYTES: u64 = 1 << 60;
@@ -64,6 +68,12 @@ impl Budget {
     }
 }
 
+/// The part of this `maxmemory` that holds the fixed data and the cache. A bulk load fills it
+/// before the cache can yield, so it leaves room for the program from the start.
+fn data_share(max: u64) -> u64 {
+    (max / 8 * 7).saturating_sub(PROGRAM_BYTES).max(KEPT_BYTES).min(max / 4 * 3)
+}
+
 impl Store {
     /// It takes no lock.
     pub(super) fn budget(&self) -> Budget {
@@ -73,7 +83,7 @@ impl Store {
         let stuck = state.stuck_bytes.load(Relaxed).min(long);
         let (movable, fixed) = (long - stuck, self.unmovable_bytes() + stuck);
         let taken = fixed + state.beside_bytes.load(Relaxed);
-        let share = (max / 4 * 3).saturating_sub(taken).max(max / CACHE_MIN_PART);
+        let share = data_share(max).saturating_sub(taken).max(max / CACHE_MIN_PART);
         // The cause may be another one, such as a program that embeds the node.
         let yielded = state.yielded_bytes.load(Relaxed).min(share / 4 * 3);
         let cache_max = share - yielded;
@@ -91,10 +101,10 @@ impl Store {
         }
     }
 
-    /// The size of the process from which the cache yields. `None` if it never does.
+    /// The size of the process from which freed pages go back at once, and the cache yields.
     pub fn process_mark(&self) -> Option<u64> {
         let max = self.memory_max();
-        let is_watched = (WATCHED_BYTES_MIN..UNLIMITED_BYTES).contains(&max);
+        let is_watched = (1..UNLIMITED_BYTES).contains(&max);
         (is_watched && self.tiering.disk_max() > 0).then(|| max + max / 10)
     }
 
@@ -103,6 +113,7 @@ impl Store {
         let (max, before) = (self.memory_max().min(UNLIMITED_BYTES), self.budget().yielded);
         let (least, most) = (before.saturating_sub(max / REGROW_PART), before + max / SHRINK_PART);
         let yielded = bytes.saturating_mul(YIELD_FACTOR).clamp(least, most);
+        let yielded = yielded.min(data_share(max).saturating_sub(KEPT_BYTES));
         self.tiering.yielded_bytes.store(self.process_mark().map_or(0, |_| yielded), Relaxed);
     }
 
