@@ -521,7 +521,7 @@ pub enum Pull {
 pub struct TombstoneMemory {
     /// About the bytes that they take.
     pub bytes: u64,
-    /// The most bytes that they and the history of deletions take in a snapshot.
+    /// The most bytes that they, the history of deletions and the completions take in a snapshot.
     pub snapshot_bytes: u64,
     /// True if the latest checkpoint has forgotten as many as it may.
     pub is_purge_unfinished: bool,

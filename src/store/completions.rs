@@ -63,6 +63,17 @@ impl Completions {
         self.0.is_empty()
     }
 
+    /// The most bytes of the byte form. No item is longer there than in memory.
+    pub fn encoded_len_max(&self) -> u64 {
+        let mut bytes = 0;
+        for node in self.0.values() {
+            bytes +=
+                size_of_val(node) + size_of_val(&node.ring[..]) + size_of_val(&node.watches[..]);
+            bytes += node.watches.iter().map(|(_, states)| size_of_val(&states[..])).sum::<usize>();
+        }
+        bytes as u64
+    }
+
     /// Records the end of a proposal that the table of requests has admitted.
     pub fn insert(&mut self, id: RequestId, version: Version, parts: EntryParts) {
         let node = self.of_proposer(id);

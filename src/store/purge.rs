@@ -14,9 +14,10 @@ impl Store {
     /// The tombstones as of the last applied entry.
     pub fn tombstone_memory(&self) -> TombstoneMemory {
         let bytes = self.tombstone_bytes.load(Ordering::Relaxed);
+        let completions = self.completions.read().encoded_len_max();
         TombstoneMemory {
             bytes,
-            snapshot_bytes: bytes + self.history_bytes.load(Ordering::Relaxed),
+            snapshot_bytes: bytes + self.history_bytes.load(Ordering::Relaxed) + completions,
             is_purge_unfinished: self.is_purge_unfinished.load(Ordering::Relaxed),
             latest: self.latest(),
         }

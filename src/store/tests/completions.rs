@@ -105,3 +105,15 @@ fn a_guess_at_a_watched_key_fails_once_that_is_locked() {
     let (_, outcomes) = propose(&mut writer, &commands);
     assert!(matches!(outcomes[..], [Outcome::Nil, Outcome::Elsewhere(_)]), "{outcomes:?}");
 }
+
+#[test]
+fn the_reserve_for_a_snapshot_covers_the_completions() {
+    let mut writer = writer();
+    propose(&mut writer, &[set(b"k", b"")]);
+    let before = snapshot_bytes(&writer).len();
+    for _ in 0..300 {
+        propose(&mut writer, &[set(b"k", b"")]);
+    }
+    let growth = (snapshot_bytes(&writer).len() - before) as u64;
+    assert!(growth > 1_000 && writer.store().tombstone_memory().snapshot_bytes >= growth);
+}
