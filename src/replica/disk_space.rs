@@ -76,6 +76,11 @@ impl Replica {
         if meter.space.is_none() {
             meter.data_peak = space.map_or(0, |space| space.snapshot);
         }
+        // The estimate may have been too hopeful when a snapshot failed, so a large gain counts.
+        let free = space.map_or(u64::MAX, |space| space.free);
+        if meter.free().is_some_and(|former| free / 2 > former) {
+            self.snapshot_backoff.note_space(false);
+        }
         (meter.space, meter.is_outdated) = (space, false);
         self.watch_space(effects);
     }
@@ -164,7 +169,7 @@ impl Replica {
     /// Writes can go on in that headroom meanwhile.
     fn reclaim_space(&mut self, effects: &mut Effects) {
         let Some((space, headroom)) = self.disk_meter.space.zip(self.disk_headroom()) else {
-            return;
+            return self.snapshot_backoff.note_space(true);
         };
         let data = self.snapshot_estimate();
         self.snapshot_backoff.note_space(space.for_snapshot > data);
