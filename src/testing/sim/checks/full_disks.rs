@@ -7,8 +7,9 @@ use super::ending::RECOVERY_MAX;
 use crate::testing::cold::noise;
 use crate::testing::sim::clients::memory::logical_memory;
 use crate::testing::sim::features::Feature;
-use crate::testing::sim::world::World;
+use crate::testing::sim::world::{SimNode, World};
 use crate::types::Level;
+use crate::wal::Disk;
 
 /// The disks have space for about this many bytes of new data, and for a segment of it.
 const DATA_BYTES: u64 = 10_000;
@@ -50,7 +51,8 @@ impl World {
         let deletions = (0..=keys).map(|key| format!("DEL hoard-{key}"));
         for line in deletions.chain((0..=keys / 8).map(set)) {
             if let Err(error) = self.insist(client, &line) {
-                let how = format!("{line:.20} of {keys} keys: {error}{}", self.describe());
+                let (nodes, files) = (self.describe(), self.describe_files());
+                let how = format!("{line:.20} of {keys} keys: {error}{nodes}{files}");
                 return self.fail("deletions recover from full disks", how);
             }
         }
@@ -78,6 +80,11 @@ impl World {
         }
         self.plan.calm_memory_max = 0;
         self.enlarge_disks();
+    }
+
+    fn describe_files(&self) -> String {
+        let of_node = |it: &SimNode| format!("\n    {} {:?}", it.id, it.disk.files.list());
+        self.nodes.iter().map(of_node).collect()
     }
 
     fn enlarge_disks(&mut self) {

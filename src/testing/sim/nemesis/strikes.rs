@@ -274,6 +274,8 @@ impl World {
             FaultStep::AllClocks => {
                 (0..self.nodes.len()).for_each(|node| self.set_clock(node, SKEW_MICROS));
             }
+            // It has freed all disks too, and its checks fill them again.
+            FaultStep::HasRoom(_) if self.calm => {}
             FaultStep::HasRoom(node) => self.nodes[node].disk.files.set_capacity(None),
         }
     }
