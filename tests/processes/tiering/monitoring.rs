@@ -26,6 +26,9 @@ fn info_metrics_top_and_the_page_show_cold_values_and_their_reads() {
     {
         assert!(metrics.contains(&format!("\nnodesync_{sample}\n")), "{sample}: {metrics}");
     }
+    for name in ["resident_data_bytes", "cold_read_seconds_total", "repaired_keys_total"] {
+        assert!(metrics.contains(&format!("\nnodesync_{name} ")), "{name}: {metrics}");
+    }
 
     let (_, top, _) = run(&format!("top -n 1 --node {}", node.port));
     let row = top.lines().skip_while(|line| !line.contains("resident")).nth(1);
@@ -35,4 +38,6 @@ fn info_metrics_top_and_the_page_show_cold_values_and_their_reads() {
     let mut page = browser.open(&format!("http://127.0.0.1:{}/", node.port));
     page.shows(".tiering:not([hidden]) #hit-rate", "25 %");
     page.shows("#cold-read", "ms");
+    page.shows("#resident", "KB");
+    page.shows("#cold", "29.3 KB");
 }
