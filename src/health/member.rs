@@ -29,6 +29,8 @@ const MEMORY_PARTS: [(&str, &str); 5] = [
 
 const WAIT: &str = "wait before you stop another member";
 const FREE_MEMORY: &str = "delete keys, raise maxmemory, or set an eviction policy";
+const FREE_MEMORY_OR_TIER: &str =
+    "delete keys, raise maxmemory, or set an eviction policy or maxdisk";
 pub(super) const ADD_SPACE: &str = "add disk space, but delete no file of a data directory";
 
 /// The conditions that a node reports of itself. `may_catch_up` is false if no leader can come.
@@ -67,7 +69,7 @@ pub(super) fn of_peers(report: &Report) -> Vec<Condition> {
         if peer.has_full_memory && report.is("maxmemory_reached", "yes") {
             found.push(
                 at_maxdisk(peer.id, report)
-                    .unwrap_or_else(|| full_memory(peer.id, "its memory is full")),
+                    .unwrap_or_else(|| full_memory(peer.id, "its memory is full", FREE_MEMORY)),
             );
         }
     }
@@ -193,8 +195,13 @@ fn damage(id: u32, report: &Report) -> Option<Condition> {
     Some(Condition::at(id, Kind::DiskDamage, &text, "check its disk"))
 }
 
-fn full_memory(id: u32, reason: &str) -> Condition {
-    Condition::at(id, Kind::MemoryFull, &format!("refuses new data: {reason}"), FREE_MEMORY)
+/// The remedy for a full memory. Only a program that knows tiering reports `maxdisk`.
+fn memory_remedy(report: &Report) -> &'static str {
+    if report.number("maxdisk") == Some(0) { FREE_MEMORY_OR_TIER } else { FREE_MEMORY }
+}
+
+fn full_memory(id: u32, reason: &str, remedy: &'static str) -> Condition {
+    Condition::at(id, Kind::MemoryFull, &format!("refuses new data: {reason}"), remedy)
 }
 
 /// The condition of a full member, if the limit that was reached is `maxdisk`.
@@ -208,14 +215,18 @@ fn memory(id: u32, report: &Report) -> Option<Condition> {
         // Near the limit each snapshot frees the log, so a single look may miss the refusals.
         let ago = report.number("last_oom_seconds_ago").filter(|ago| *ago < OOM_WARNING_SECONDS)?;
         let text = format!("answered OOM {ago} s ago ({})", memory_use(report));
-        return Some(Condition::at(id, Kind::MemoryWasFull, &text, FREE_MEMORY));
+        return Some(Condition::at(id, Kind::MemoryWasFull, &text, memory_remedy(report)));
     }
     match report.text("maxmemory_reached_here") {
         "yes" if let Some(condition) = at_maxdisk(id, report) => Some(condition),
-        "yes" => Some(full_memory(id, &format!("its memory is full ({})", memory_use(report)))),
+        "yes" => Some(full_memory(
+            id,
+            &format!("its memory is full ({})", memory_use(report)),
+            memory_remedy(report),
+        )),
         "no" => None,
         // A node of an older release does not say whose memory it is.
-        _ => Some(full_memory(id, "memory is full, here or at another member")),
+        _ => Some(full_memory(id, "memory is full, here or at another member", FREE_MEMORY)),
     }
 }
 

@@ -5,6 +5,7 @@ use std::ops::Range;
 use super::helpers::{await_cold, await_info, send_all};
 use crate::common::client::{Resp, ask};
 use crate::common::cluster::{Cluster, Node, run_to_end};
+use crate::common::tool::run;
 use crate::common::{SOON, eventually, shared};
 use crate::key_files::await_level;
 
@@ -134,4 +135,28 @@ fn a_full_node_turns_tiering_on_and_off_while_it_runs() {
     eventually("all is resident", SOON, || (node.info_number("cold_bytes") == 0).then_some(()));
     assert_filled(node, 800);
     assert!(ask(client, "LINDEX queue 50").text() == value(50));
+}
+
+#[test]
+fn a_group_passes_its_memory_once_the_last_member_has_tiering_and_each_can_leave_it() {
+    let _machine = shared();
+    let cluster = start(3, &["--maxmemory=4mb"]);
+    let (last, others) = cluster.nodes.split_first().unwrap();
+    others.iter().for_each(|node| send_all(node, ["CONFIG SET maxdisk 1gb".into()]));
+    let client = &mut last.resp();
+    assert_eq!(first_error(client, |it| format!("SET k{it} {}", value(it))), AT_MAXMEMORY);
+    let status = format!("status --node {}", last.port);
+    eventually("the remedy is named", SOON, || run(&status).1.find("or maxdisk"));
+    send_all(last, ["CONFIG SET maxdisk 1gb".into()]);
+    // The leader learns of the new limit by a heartbeat.
+    for number in 0..700 {
+        let line = format!("SET k{number} {}", value(number));
+        eventually("there is room", SOON, || ask(client, &line).is_ok().then_some(()));
+    }
+    for node in &cluster.nodes {
+        await_cold(node, 100);
+        send_all(node, ["CONFIG SET maxdisk 0 maxmemory 64mb".into()]);
+        eventually("all is resident", SOON, || (node.info_number("cold_bytes") == 0).then_some(()));
+        assert_filled(node, 700);
+    }
 }
