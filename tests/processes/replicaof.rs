@@ -182,6 +182,7 @@ fn the_writes_of_a_source_change_cold_values() {
     let Some(source) = Redis::start(&AT_ONCE) else { return };
     let fill = "local long = string.rep('x', 300) for n = 1, 300 do \
         redis.call('RPUSH', 'list', n .. long) redis.call('HSET', 'hash', n, long) \
+        redis.call('SADD', 'set', n .. long) redis.call('XADD', 'log', n, 'f', long) \
         redis.call('ZADD', 'zset', n, n .. long) redis.call('SET', n % 3, long) end";
     assert_eq!(source.resp().call(&["EVAL", fill, "0"]).unwrap(), Reply::Nil);
     let cluster = cold_cluster(1, &[]);
@@ -189,9 +190,10 @@ fn the_writes_of_a_source_change_cold_values() {
     ask(&mut node.resp(), "DEL ready");
     follow(node, source.port.number);
     catch_up(node, &source);
-    await_cold(node, 6);
-    for line in "APPEND 0 x|RENAME 1 a|LSET list 150 x|HDEL hash 7|ZUNIONSTORE z 1 zset".split('|')
-    {
+    await_cold(node, 8);
+    let lines = "APPEND 0 x|RENAME 1 a|LSET list 150 x|HDEL hash 7|ZUNIONSTORE z 1 zset|\
+        SPOP set 3|XDEL log 150-0";
+    for line in lines.split('|') {
         source.call(line);
     }
     catch_up(node, &source);

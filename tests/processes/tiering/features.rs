@@ -4,8 +4,8 @@ use std::fs;
 use std::process::Command;
 
 use super::helpers::{
-    assert_filled, assert_no_blocking_reads, await_cold, cold_cluster, fill, force_cold, noise,
-    send_all, value,
+    assert_filled, assert_no_blocking_reads, await_cold, await_info, cold_cluster, fill,
+    force_cold, noise, send_all, value,
 };
 use super::repair::{damage, stop_with_snapshots};
 use crate::common::client::{Reply, ask};
@@ -15,14 +15,42 @@ use crate::common::tool::{command, limited, result_of, run};
 use crate::common::{SOON, busy, eventually, shared};
 use crate::groups::assert_error;
 use crate::key_files::await_level;
+use crate::undo::{exported, wait_until_archived};
 
 /// The keys of [`load`]. The tag `b` lies in the lower half of the slots, and `a` in the upper one.
-const KEYS: [&str; 7] =
-    ["{b}text", "{b}short", "{b}list", "{b}hash", "{b}set", "{b}zset", "{b}log"];
+const KEYS: [&str; 14] = [
+    "{b}text",
+    "{b}short",
+    "{b}list",
+    "{b}hash",
+    "{b}set",
+    "{b}zset",
+    "{b}log",
+    "{b}timed",
+    "{b}json",
+    "{b}bloom",
+    "{b}cuckoo",
+    "{b}cms",
+    "{b}topk",
+    "{b}digest",
+];
 
-/// Writes whole values, and collections with pages. The list and the stream exceed one window.
+/// The short values of [`load`].
+const SHORT_VALUES: &str = "HSET {b}short f 1|HSETEX {b}timed EXAT 9000000000 FIELDS 1 f v|\
+    JSON.SET {b}json $ [1,[2]]|BF.ADD {b}bloom a|CF.ADD {b}cuckoo a|CMS.INITBYDIM {b}cms 100 3|\
+    CMS.INCRBY {b}cms a 2|TOPK.RESERVE {b}topk 3|TOPK.ADD {b}topk a|TDIGEST.CREATE {b}digest|\
+    TDIGEST.ADD {b}digest 1 2 3";
+
+/// A write to each of the [`KEYS`] whose reply or result depends on the old value.
+const EDITS: &str = "APPEND {b}text x|HINCRBY {b}short f 1|LSET {b}list 200 x|HSETNX {b}hash 7 x|\
+    SADD {b}set x|ZREMRANGEBYRANK {b}zset 200 201|XDEL {b}log 200-0|HSET {b}timed g v|\
+    JSON.ARRAPPEND {b}json $ 3|BF.MADD {b}bloom a b|CF.ADDNX {b}cuckoo a|CMS.INCRBY {b}cms a 1|\
+    TOPK.ADD {b}topk b|TDIGEST.ADD {b}digest 4";
+
+/// Writes each type, and collections with pages. The list and the stream exceed one window.
 fn load(node: &Node) {
-    let mut lines = vec![format!("SET {{b}}text {}", value(0)), "HSET {b}short f 1".into()];
+    let mut lines = vec![format!("SET {{b}}text {}", value(0))];
+    lines.extend(SHORT_VALUES.split('|').map(String::from));
     for number in 1..=400 {
         let (short, long) = (noise(number, 100), noise(number, 3_000));
         lines.push(format!("RPUSH {{b}}list {long}"));
@@ -125,6 +153,66 @@ fn backup_export_recover_restore_and_migrate_keep_cold_values() {
     let migrate = format!("MIGRATE 127.0.0.1 {}  0 60000 COPY KEYS {}", twin.port, KEYS.join(" "));
     send_all(node, [migrate]);
     assert_same_dumps(node, twin);
+    assert_no_blocking_reads(node);
+}
+
+#[test]
+fn each_type_is_edited_cold_and_comes_back_from_the_archive_after_a_flush() {
+    let (_shared, scratch) = (shared(), tempfile::tempdir().unwrap());
+    let archive = scratch.path().to_str().unwrap();
+    let (mut cluster, twin) = (cold_cluster(1, &[]), resident_twin());
+    load(&cluster.nodes[0]);
+    // So the archive begins with a snapshot of cold values, which the replay of the edits loads.
+    stop_with_snapshots(&mut cluster.nodes);
+    let (node, twin) = (&mut cluster.nodes[0], &twin.nodes[0]);
+    node.flags.push(format!("--archive={archive}"));
+    node.start();
+    node.wait_until_ready();
+    await_info(node, "archive_snapshot_index", 1);
+    send_all(node, ["DEL ready synced".into()]);
+
+    let edits = Vec::from_iter(EDITS.split('|').map(|it| Vec::from_iter(it.split(' '))));
+    let calls = edits.iter().map(|words| format!("redis.call('{}'),", words.join("','")));
+    let script = format!("return {{{}}}", calls.collect::<String>());
+    let transaction = [vec![vec!["MULTI"]], edits, vec![vec!["EXEC"]]].concat();
+    for requests in [transaction, vec![vec!["EVAL", &script, "0"]]] {
+        await_cold(node, KEYS.len());
+        let [replies, wanted] = [&*node, twin].map(|it| it.resp().pipeline(&requests).unwrap());
+        assert_eq!(replies, wanted);
+        assert!(replies.last().unwrap().items().iter().all(|it| it.error().is_none()));
+    }
+    assert_same_dumps(node, twin);
+
+    let flush = node.info_number("raft_commit_index") + 1;
+    send_all(node, ["FLUSHALL".into()]);
+    wait_until_archived(node);
+    assert_no_blocking_reads(node);
+    node.stop();
+    succeed(&format!("archive verify {archive}"));
+    let wanted = exported(&format!("--node {} --match {{b}}*", twin.port));
+    for source in [archive, node.dir.to_str().unwrap()] {
+        assert!(exported(&format!("--archive {source} --before {flush}")) == wanted, "{source}");
+    }
+}
+
+#[test]
+fn cold_values_of_each_type_expire_and_are_evicted() {
+    let _shared = shared();
+    let cluster = cold_cluster(1, &[]);
+    let node = &cluster.nodes[0];
+    send_all(node, ["DEL ready".into()]);
+    let expiry = KEYS.map(|key| format!("PEXPIRE {key} 300")).to_vec();
+    let eviction =
+        ["maxmemory-policy allkeys-lru", "maxdisk 1"].map(|it| format!("CONFIG SET {it}")).to_vec();
+    for (lines, counter) in [(expiry, "expired_keys"), (eviction, "evicted_keys")] {
+        load(node);
+        await_cold(node, KEYS.len());
+        send_all(node, lines);
+        await_info(node, counter, KEYS.len() as u64);
+        let left = || node.info_number("cold_keys") + node.info_number("cold_bytes");
+        eventually("nothing is cold", SOON, || (left() == 0).then_some(()));
+        assert_eq!(ask(&mut node.resp(), "DBSIZE"), Reply::Integer(0));
+    }
     assert_no_blocking_reads(node);
 }
 
