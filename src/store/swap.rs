@@ -36,7 +36,7 @@ impl Batch<'_> {
         let live = [one, other].map(|it| self.view().live_records(it, self.ledger.time()));
         self.ledger.swapped_bytes = live.iter().flatten().map(copied_bytes).sum();
         if !self.admits_copies(self.ledger.swapped_bytes) {
-            return Outcome::OUT_OF_MEMORY;
+            return self.oom_outcome();
         }
         let loaded = live.iter().flatten().filter(|it| loads_whole(it)).map(Record::value_weight);
         if loaded.sum::<usize>() as u64 > self.limit.load_max() {

@@ -78,8 +78,10 @@ fn short_writes_to_many_cold_values_are_done_in_order_and_the_next_start_needs_m
     }
     assert!(node.info_number("used_memory_peak") < 20 << 20);
     let script = "for i = 0, 35 do redis.call('APPEND', 'k' .. i, 'z') end";
-    let refused = client.call(&["EVAL", script, "0"]).unwrap();
-    assert!(refused.error().is_some_and(|it| it.contains("may load or build")), "{refused:?}");
+    for words in [["EVAL", script, "0"], ["SWAPDB", "0", "1"]] {
+        let refused = client.call(&words).unwrap();
+        assert!(refused.error().is_some_and(|it| it.contains("may load or build")), "{refused:?}");
+    }
     assert_eq!(ask(client, "STRLEN k0").number(), Some(500_002));
 
     let node = &mut cluster.nodes[0];
