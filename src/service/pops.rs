@@ -21,7 +21,7 @@
 //! way to a client is. A pop that moves its element to another key loses nothing: the element
 //! stays there. Neither does XREADGROUP: the entries are pending for its consumer.
 
-mod cold_counts;
+pub(super) mod cold_counts;
 mod remote_keys;
 mod reservations;
 mod returns;

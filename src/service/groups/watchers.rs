@@ -11,6 +11,7 @@ use super::node::{GroupNode, Origin, Way};
 use crate::clock::Now;
 use crate::commands::Command;
 use crate::service::pops::Counts;
+use crate::service::pops::cold_counts::{self, ColdCount};
 use crate::service::turns::{Contender, YIELD_MAX};
 use crate::service::wait_queues::{Demand, WaitQueues, available};
 use crate::types::{Awaited, Key, Rejected, Version};
@@ -47,6 +48,8 @@ pub(super) struct Watchers {
     /// Keys whose elements were reported to some nodes only. Those may not pop after all.
     rechecks: VecDeque<(Now, Key)>,
     reservations: BTreeMap<Key, Reservation>,
+    /// The streams whose entries a reader counts.
+    cold_counts: Vec<ColdCount>,
     /// The store's revision of its layout at the latest look.
     revision: u64,
     last_number: u64,
@@ -169,19 +172,50 @@ impl Watchers {
         self.watchers.remove(&caller);
     }
 
+    /// Counts the awaited entries of the stream at a key. `None` while a reader does that.
+    fn count_entries(&mut self, node: &mut dyn GroupNode, key: &Key) -> Option<Counts> {
+        let (store, clock) = (node.store(), node.clock());
+        let queue = self.queues.by_key().get(key).into_iter().flat_map(BTreeMap::values);
+        // A stub knows the length of a list or a sorted set.
+        let wanted: Vec<Awaited> =
+            queue.filter(|it| !matches!(it, Awaited::Elements(_))).cloned().collect();
+        let counted = match self.cold_counts.iter().position(|it| it.key == *key) {
+            Some(at) if !self.cold_counts[at].result.is_ready() => return None,
+            Some(at) => {
+                let count = self.cold_counts.swap_remove(at);
+                if !count.is_complete(store, clock, &wanted) {
+                    self.rechecks.push_front((Now(0), key.clone()));
+                }
+                count.result.take()
+            }
+            None => cold::without_reads(|| cold_counts::count(store, clock, key, &wanted)),
+        };
+        let Some(counted) = counted else {
+            let (count, job) = ColdCount::begin(store, clock, key, wanted);
+            self.cold_counts.push(count);
+            node.load(job);
+            return None;
+        };
+        // After a failed load each caller tries by itself, and gets the error or a repaired key.
+        Some(counted.unwrap_or_else(|_| wanted.into_iter().map(|it| (it, 1)).collect()))
+    }
+
     /// Reports a key to as many nodes as it has elements, but leaves the members of this group
     /// their turns. All nodes hear of it if this group does not serve the key.
-    fn look(&mut self, node: &dyn GroupNode, key: &Key) {
+    fn look(&mut self, node: &mut dyn GroupNode, key: &Key) {
+        let Some(entries) = self.count_entries(node, key) else { return };
+        let (entries, node): (BTreeMap<_, _>, _) = (entries.into_iter().collect(), &*node);
         let Some(queue) = self.queues.by_key().get(key) else { return };
         let mut reports = BTreeMap::<Caller, Counts>::new();
         let version = node.store().version(key);
         let was_reserved = self.reservations.get(key).is_some_and(|it| it.version == version);
         if node.store().serves_key(key) {
-            // A count needs at most a few blocks, and a guess would make the callers spin.
-            let _rule = cold::allow_reads();
             let read = |command: &Command<'_>| node.store().read(command);
-            let count =
-                |awaited: &Awaited| available(key, awaited, &read).filter(|_| !was_reserved);
+            let count = |awaited: &Awaited| match awaited {
+                _ if was_reserved => None,
+                Awaited::Elements(_) => available(key, awaited, &read),
+                _ => entries.get(awaited).copied(),
+            };
             let is_caller = |contender| matches!(contender, Contender::Caller(..));
             let rivals_ahead = |queue| node.rivals_ahead(queue, is_caller);
             self.queues.hand_out(key, node.now(), count, rivals_ahead, |position, awaited| {
@@ -215,24 +249,26 @@ impl Watchers {
     }
 
     /// Looks at keys that may have got elements.
-    pub fn look_at(&mut self, node: &dyn GroupNode, keys: &[Key]) {
+    pub fn look_at(&mut self, node: &mut dyn GroupNode, keys: &[Key]) {
         keys.iter().for_each(|key| self.look(node, key));
     }
 
     /// Looks at all keys, because any may have changed.
-    pub fn look_at_all(&mut self, node: &dyn GroupNode) {
+    pub fn look_at_all(&mut self, node: &mut dyn GroupNode) {
         let keys: Vec<Key> = self.queues.by_key().keys().cloned().collect();
         self.look_at(node, &keys);
     }
 
     /// Does all that is due, and returns the responses.
-    pub fn tick(&mut self, node: &dyn GroupNode) -> Vec<(Origin, Body)> {
+    pub fn tick(&mut self, node: &mut dyn GroupNode) -> Vec<(Origin, Body)> {
         let (now, revision) = (node.now(), node.store().layout_revision());
         // Slots may have left, or a snapshot has replaced the store.
         if mem::replace(&mut self.revision, revision) != revision {
             self.look_at_all(node);
         }
         let mut keys: Vec<Key> = self.queues.yielded_until(now).cloned().collect();
+        let counted = self.cold_counts.iter().filter(|count| count.result.is_ready());
+        keys.extend(counted.map(|count| count.key.clone()));
         while let Some((_, key)) = self.rechecks.pop_front_if(|(at, _)| *at <= now) {
             if self.reservations.get(&key).is_some_and(|it| it.until <= now) {
                 self.reservations.remove(&key);

@@ -8,7 +8,7 @@ use crate::types::{Awaited, Failure, Key, Outcome, UnixTime};
 
 /// The count of one key.
 #[derive(Debug)]
-pub(super) struct ColdCount {
+pub struct ColdCount {
     pub key: Key,
     wanted: Vec<Awaited>,
     before: ReadSet,
@@ -38,7 +38,7 @@ impl ColdCount {
 }
 
 /// The numbers of the wanted elements at a key. Those of another type have none.
-pub(super) fn count(
+pub fn count(
     store: &Store,
     clock: UnixTime,
     key: &[u8],
