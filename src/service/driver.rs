@@ -29,7 +29,7 @@
 //! | `lookahead` | whether a later run is sent now, and how it names its predecessor |
 //! | `waiting` | the wait of the oldest run, which is one of the kinds below |
 //! | `reading`, `writing`, `scripting` | the waits of runs |
-//! | `cold_reads` | the reads of a run that wait for reader threads |
+//! | `cold_reads`, `cold_window` | the reads and the replies that wait for reader threads |
 //! | `compound` | several runs that go to other groups as one job |
 //! | `popping`, `searching`, `rdb`, `events`, `exchange` | the waits of single commands |
 //! | `admission` | work that may not begin yet |
@@ -38,6 +38,7 @@
 
 mod admission;
 mod cold_reads;
+mod cold_window;
 mod compound;
 mod context;
 mod events;

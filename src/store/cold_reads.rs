@@ -6,14 +6,14 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::Store;
-use super::apply::Batch;
+use super::deferred_reads::needs_all_at_once;
 use super::map::Map;
 use super::reader_job::{Pending, ReaderJob};
 use super::slot::slot_of;
 use super::view::View;
 use crate::codec::Reader;
 use crate::commands::{Command, MGet, Records};
-use crate::types::{Database, Failure, Outcome, Record, Reserved, Shortage, UnixTime};
+use crate::types::{Database, Outcome, Record, Reserved, Shortage, UnixTime};
 use crate::values::cold;
 
 /// The most readers that share the keys of an MGET.
@@ -76,6 +76,13 @@ impl ReadSet {
         let is_new =
             |stub: &&Record| self.records.len() == 1 || seen.put((*stub).clone()).is_none();
         self.stubs().filter(is_new).map(Record::value_weight).sum()
+    }
+
+    /// True if the read needs more of these values at once than a read may load. One value can
+    /// always be read: it was in memory when it was written.
+    pub fn is_too_much(&self, store: &Store, command: &Command<'_>) -> bool {
+        let largest = self.stubs().map(Record::value_weight).max().unwrap_or(0);
+        needs_all_at_once(command) && self.loaded_bytes() > store.read_load_max().max(largest)
     }
 
     fn stubs(&self) -> impl Iterator<Item = &Record> {
@@ -160,31 +167,6 @@ impl Store {
             return Ok(memory.count(bytes));
         }
         memory.admit_reply(bytes, may_wait)
-    }
-}
-
-impl Batch<'_> {
-    /// Runs a read of an entry. Only this node reads for its client, so a value that is damaged or
-    /// too large fails the command, and does not block the entry.
-    #[inline(never)]
-    pub(super) fn read_cold(&self, command: &Command<'_>) -> Outcome {
-        let bytes_max = self.store.read_load_max().max(LOADS_BYTES_MIN);
-        let (mut stubs, mut bytes) = (0, 0);
-        command.needs(&mut |key, _| {
-            if let Some(stub) = self.live(key).filter(Record::is_stub) {
-                (stubs, bytes) = (stubs + 1, bytes + stub.value_weight());
-            }
-        });
-        if stubs > 1 && bytes > bytes_max {
-            return Outcome::OUT_OF_MEMORY;
-        }
-        let outcome = cold::catch(|| cold::within(bytes_max, || command.read(self)));
-        // A value that looks shared would not count against the budget of replies.
-        self.last_loaded.set(None);
-        match outcome {
-            Ok(outcome) => outcome.unwrap_or(Outcome::OUT_OF_MEMORY),
-            Err(_) => Outcome::Failed(Failure::Unreadable),
-        }
     }
 }
 

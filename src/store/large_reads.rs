@@ -47,10 +47,13 @@ impl Store {
 
 impl View<'_> {
     /// Like [`View::read`], but the cold pages that it keeps must fit its headroom too.
-    pub(super) fn read_bounded(&self, command: &Command<'_>) -> Outcome {
-        let bytes =
-            self.store.read_load_max().min(self.headroom().0 as usize).max(PINNED_BYTES_MIN);
-        cold::within(bytes, || self.read(command)).unwrap_or(Outcome::OUT_OF_MEMORY)
+    pub fn read_bounded(&self, command: &Command<'_>) -> Outcome {
+        let (load_max, headroom) = (self.store.read_load_max(), self.headroom().0 as usize);
+        let bytes = load_max.min(headroom).max(PINNED_BYTES_MIN);
+        // After OOM the read runs again with more headroom.
+        let failure =
+            if bytes < load_max { Failure::OUT_OF_MEMORY } else { Failure::TooMuchToRead };
+        cold::within(bytes, || self.read(command)).unwrap_or(Outcome::Failed(failure))
     }
 
     /// The final outcome of a read whose `first` one came from [`View::read`].

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use super::Store;
 use crate::types::Record;
-use crate::values::cold::Unreadable;
+use crate::values::cold::{self, Unreadable};
 
 /// The values by the addresses of their stubs. Nothing goes through them in order.
 #[derive(Default)]
@@ -58,7 +58,12 @@ impl LoadedValue {
 
     /// The plain record. After a failure, the next call reads again.
     pub fn get(&self, store: &Store) -> Result<Record, Unreadable> {
-        let mut plain = self.plain.lock();
+        let mut plain = match self.plain.try_lock() {
+            Some(plain) => plain,
+            // Another thread may be reading it. This load fails at once, instead of waiting.
+            None if cold::declines_read() => return self.stub.load(),
+            None => self.plain.lock(),
+        };
         if let Some(plain) = &*plain {
             return Ok(plain.clone());
         }

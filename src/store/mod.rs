@@ -130,11 +130,13 @@ mod catalog;
 mod changed_keys;
 mod changes;
 mod cold_reads;
+mod cold_strings;
 mod collections;
 mod completions;
 mod copy_account;
 mod copy_limit;
 mod databases;
+mod deferred_reads;
 mod deletions;
 mod demotion;
 mod dependent_reads;
@@ -200,7 +202,7 @@ mod writer;
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::RwLock;
 
@@ -264,6 +266,8 @@ pub use writer::{Applied, ApplyError, Blocked, Writer};
 
 /// The stored data, for reading. [`Writer::store`] returns it.
 pub struct Store {
+    /// For deferred reads. The store keeps some of them, so they must not keep the store.
+    this: Weak<Store>,
     slots: BySlot<RwLock<Slot>>,
     occupied: Occupied,
     applied: AtomicU64,
@@ -387,9 +391,10 @@ pub struct StoreMemory {
 }
 
 impl Store {
-    fn empty() -> Store {
+    fn empty(this: &Weak<Store>) -> Store {
         let slots = || (0..SLOTS).map(|_| RwLock::default()).collect();
         Store {
+            this: this.clone(),
             slots: BySlot::new(slots),
             occupied: Occupied::default(),
             timer: ExecutionTimer::default(),

@@ -9,6 +9,8 @@ use std::collections::BinaryHeap;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use super::Store;
+use super::cold_strings::{Form, capture};
 use super::key_order::{KeyOrder, Name};
 use super::map::Map;
 use super::slot::{SLOTS, slot_number, slots_of};
@@ -16,8 +18,7 @@ use super::view::View;
 use crate::codec::{BorrowedForm, Reader};
 use crate::commands::{KeyRange, NameBound};
 use crate::types::groups::{SlotRange, SlotSet, key_slot};
-use crate::types::{Database, Failure, Index, Outcome, Record};
-use crate::values::cold;
+use crate::types::{Database, Index, Outcome, Record, Value};
 
 /// A page builds this many slots of an incomplete order. So a single page takes little longer than
 /// its scan, and paging soon needs none.
@@ -281,23 +282,16 @@ impl Page {
         }
     }
 
-    /// The outcome at the end of the walk. Several cold values may take up to `loaded_bytes_max`.
-    pub fn outcome(self, loaded_bytes_max: usize) -> Outcome {
-        let with_values = decoded(&self.range).with_values;
-        let strings =
-            self.best.iter().map(|it| &it.record).filter(|it| with_values && it.is_text());
-        if self.best.len() > 1 && strings.map(Record::cold_bytes).sum::<usize>() > loaded_bytes_max
-        {
-            return Outcome::OUT_OF_MEMORY;
+    /// The outcome at the end of the walk. It is deferred if it has cold values.
+    pub fn outcome(self, store: &Store) -> Outcome {
+        let page = self.best.into_sorted_vec();
+        // Copies: a share of a key would keep a collection until the client has read it.
+        let names = page.iter().map(|it| Value::from(Database::split(it.record.key()).1));
+        if !decoded(&self.range).with_values {
+            return Outcome::All(names.map(Outcome::Value).collect());
         }
-        let item = |Ranked { record, .. }| {
-            // A copy: a share of the key would keep a collection until the client has read it.
-            let key = Outcome::Value(Database::split(record.key()).1.into());
-            let value = || record.share_value().map_or(Outcome::Nil, Outcome::Value);
-            if with_values { Outcome::All(vec![key, value()]) } else { key }
-        };
-        let items = cold::catch(|| self.best.into_sorted_vec().into_iter().map(item).collect());
-        items.map_or(Outcome::Failed(Failure::Unreadable), Outcome::All)
+        let strings = page.iter().map(|it| capture(Some(&it.record))).collect();
+        store.strings_outcome(Form::Pairs(names.collect()), strings)
     }
 }
 

@@ -118,11 +118,6 @@ impl Walk {
         self
     }
 
-    /// True if it sees what [`Store::newest_view`] sees.
-    pub fn is_newest(&self) -> bool {
-        self.is_newest
-    }
-
     /// True if the page is full. Empty slots cost little, so a page goes on until it has seen a
     /// record: a client that scans a small store does not make thousands of calls.
     fn is_page_full(&self) -> bool {
@@ -142,7 +137,7 @@ impl Walk {
 
     fn outcome(&mut self, store: &Store) -> Outcome {
         if let Some(page) = self.page.take() {
-            return page.outcome(store.read_load_max());
+            return page.outcome(store);
         }
         let names = mem::take(&mut self.names);
         match self.count {

@@ -114,7 +114,7 @@ pub enum ApplyError {
 impl Writer {
     /// The writer of a new, empty store, which has applied nothing.
     pub fn new() -> Writer {
-        let store = Arc::new(Store::empty());
+        let store = Arc::new_cyclic(Store::empty);
         Writer {
             requests: AppliedRequests::default(),
             applied: SnapshotMeta::default(),

@@ -60,7 +60,8 @@ pub use members::{Member, MemberChange, Members, Unchangeable};
 pub use memory_limit::MemoryLimit;
 pub use metadata::{Metadata, Replicated};
 pub use outcome::{
-    Elements, Failure, Lifetime, Outcome, RemoteReply, ReplyBudget, ReplyFormat, ReplyId, Streamed,
+    CapturedRead, DeferredRead, Elements, Failure, Lifetime, Outcome, RemoteReply, ReplyBudget,
+    ReplyFormat, ReplyId, Streamed,
 };
 pub use program::{COMMIT, VERSION, full_version};
 pub use record::{

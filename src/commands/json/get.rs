@@ -201,7 +201,8 @@ bindings!(JsonMGet<'_> {});
 
 impl JsonMGet<'_> {
     fn get(&self, keys: &impl Records) -> Result<Outcome, Refusal> {
-        let (records, headroom) = (keys.find_all(&self.keys), keys.headroom());
+        let (mut records, headroom) = (Vec::with_capacity(self.keys.len()), keys.headroom());
+        keys.see_all_stored(&self.keys, |held| records.push(held.cloned()));
         let (path, only_first) = (Path::parse(self.path)?, Path::is_legacy(self.path));
         let (mut budget, mut len_max) = (StepBudget::default(), text_len_max(headroom));
         let mut text_of = |document: &Json| {
@@ -213,8 +214,11 @@ impl JsonMGet<'_> {
             len_max = len_max.checked_sub(text.len()).ok_or(Limit::Text)?;
             Ok(has_text.then(|| Value::from(text)))
         };
-        let documents = records.iter().map(|held| typed::<Json>(held.as_ref()).ok().flatten());
-        let texts = documents.map(|document| document.map_or(Ok(None), &mut text_of));
+        // One cold document at a time: together they may exceed the memory.
+        let texts = records.into_iter().map(|stored| {
+            let held = stored.and_then(|stored| keys.load(stored));
+            typed::<Json>(held.as_ref()).ok().flatten().map_or(Ok(None), &mut text_of)
+        });
         texts.collect::<Result<_, _>>().map(Outcome::Values).map_err(|it| refusal(it, headroom))
     }
 }

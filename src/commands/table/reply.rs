@@ -1,9 +1,12 @@
 //! Replies, independent of the protocol.
 
 use std::borrow::Cow;
+use std::fmt;
+use std::sync::Arc;
 
 use crate::types::{
-    Elements, Failure, NodeId, Rejected, RemoteReply, Streamed, Unknown, Unserved, Value,
+    DeferredRead, Elements, Failure, NodeId, Outcome, Rejected, RemoteReply, Streamed, Unknown,
+    Unserved, Value,
 };
 use crate::values::Score;
 
@@ -84,6 +87,38 @@ pub enum Reply {
     Several(Vec<Reply>),
     /// A reply whose bytes another node writes. It stands alone, or in the array of EXEC.
     Remote(RemoteReply),
+    /// The reply to a read that still needs the disk. It stands alone, or in the array of EXEC.
+    Deferred(DeferredReply),
+}
+
+/// A deferred read, with the way from its outcome to its reply.
+#[derive(Clone)]
+pub struct DeferredReply {
+    /// The read.
+    pub read: DeferredRead,
+    /// Makes the reply of its whole outcome.
+    pub format: Arc<dyn Fn(Outcome) -> Reply + Send + Sync>,
+}
+
+impl DeferredReply {
+    /// Reads the disk, and returns the whole reply.
+    pub fn load(&self) -> Reply {
+        (self.format)(self.read.outcome())
+    }
+}
+
+impl PartialEq for DeferredReply {
+    fn eq(&self, other: &DeferredReply) -> bool {
+        self.read == other.read
+    }
+}
+
+impl Eq for DeferredReply {}
+
+impl fmt::Debug for DeferredReply {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("DeferredReply")
+    }
 }
 
 impl Reply {
@@ -106,6 +141,7 @@ impl Reply {
             Failure::WrongType | Failure::NotAHyperLogLog => "WRONGTYPE",
             Failure::CorruptHyperLogLog => "INVALIDOBJ",
             Failure::Unreadable => "IOERR",
+            Failure::TooMuchToRead => "OOM",
             Failure::SeveralGroups | Failure::AllGroups | Failure::PatternAcrossGroups => {
                 "CROSSSLOT"
             }
@@ -134,7 +170,7 @@ impl Reply {
         if let Reply::Elements(elements) = self {
             return elements.is_cold();
         }
-        let mut is_cold = false;
+        let mut is_cold = matches!(self, Reply::Deferred(_));
         self.for_each_share(&mut |share| is_cold |= !share.is_key() && share.record().is_cold());
         is_cold
     }
@@ -174,6 +210,7 @@ impl Reply {
         match self {
             Reply::Bulk(value) => visit(value),
             Reply::Streamed(string) => visit(string.source()),
+            Reply::Deferred(deferred) => deferred.read.for_each_share(visit),
             Reply::Elements(elements) => elements.of.iter().for_each(visit),
             Reply::Array(items)
             | Reply::Set(items)

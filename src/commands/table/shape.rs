@@ -2,8 +2,10 @@
 
 #![expect(unpredictable_function_pointer_comparisons, reason = "no code looks for a `Format`")]
 
-use super::reply::Reply;
-use crate::types::{Consistency, Failure, Outcome, Rejected, UnixTime, Value};
+use std::sync::Arc;
+
+use super::reply::{DeferredReply, Reply};
+use crate::types::{Consistency, DeferredRead, Failure, Outcome, Rejected, UnixTime, Value};
 
 /// How the outcome of a command becomes its reply. A family brings its own replies as a `Format`.
 /// The other shapes matter to the session or to the line protocol.
@@ -94,6 +96,9 @@ impl ReplyShape {
         let bytes = match &outcome {
             Outcome::Value(value) => value.len(),
             Outcome::Done | Outcome::Nil | Outcome::Integer(_) => 0,
+            Outcome::Deferred(read) if read.known_len() <= bytes_max => {
+                return self.defer(read, bytes_max);
+            }
             other => weight(other),
         };
         if bytes > bytes_max {
@@ -114,6 +119,12 @@ impl ReplyShape {
             ) => keyless.reply(error, true),
             (_, outcome) => Reply::of(outcome),
         }
+    }
+
+    #[cold]
+    fn defer(self, read: &DeferredRead, bytes_max: usize) -> Reply {
+        let format = Arc::new(move |outcome: Outcome| self.reply(outcome, bytes_max));
+        Reply::Deferred(DeferredReply { read: read.clone(), format })
     }
 }
 
@@ -150,6 +161,7 @@ impl Reply {
             Outcome::Failed(failure) => Reply::of_failure(failure),
             Outcome::Error(text) => Reply::error(String::from_utf8_lossy(&text).into_owned()),
             Outcome::Remote(handle) => Reply::Remote(handle),
+            Outcome::Deferred(read) => ReplyShape::Plain.defer(&read, usize::MAX),
             Outcome::Elsewhere(_) => Reply::Unserved(Rejected::NoOwner.into()),
         }
     }
@@ -208,6 +220,7 @@ fn weight(outcome: &Outcome) -> usize {
             names.iter().map(|name| name.len()).sum()
         }
         Outcome::Value(value) => value.len(),
+        Outcome::Deferred(read) => read.known_len(),
         // They are written from the store's own memory.
         Outcome::Object(_) | Outcome::Streamed(_) | Outcome::Elements(_) | Outcome::Score(_) => 0,
         Outcome::All(outcomes) => outcomes.iter().map(weight).sum(),

@@ -214,8 +214,13 @@ impl Calls {
     /// Counts the found and the missing keys of a read.
     pub fn look_up(&mut self, shape: ReplyShape, outcome: &Outcome) {
         let (hits, misses) = match outcome {
-            Outcome::Value(_) | Outcome::Remote(_) if shape == ReplyShape::Lookup => (1, 0),
+            Outcome::Value(_) | Outcome::Remote(_) | Outcome::Deferred(_)
+                if shape == ReplyShape::Lookup =>
+            {
+                (1, 0)
+            }
             Outcome::Nil if shape == ReplyShape::Lookup => (0, 1),
+            Outcome::Deferred(read) => read.lookups(),
             Outcome::Values(values) => {
                 let hits = values.iter().flatten().count();
                 (hits as u64, (values.len() - hits) as u64)

@@ -252,6 +252,7 @@ pub fn write(out: &mut Vec<u8>, shape: ReplyShape, reply: &Reply) {
             put_list(out, "VALUES:", pairs.iter().map(|(name, value)| ListItem::Pair(name, value)));
         }
         (_, Reply::Streamed(string)) => return write(out, shape, &Reply::Bulk(string.to_value())),
+        (_, Reply::Deferred(deferred)) => return write(out, shape, &deferred.load()),
         (_, Reply::Remote(_)) => unreachable!("`Parts` relays a remote reply"),
         (_, Reply::Keyed(items)) => return write(out, shape, &Reply::pairs(items)),
         (_, Reply::ByProtocol(both)) => return write(out, shape, &both[0]),
@@ -345,6 +346,7 @@ pub fn put_value(out: &mut Vec<u8>, item: &Reply) {
             let pairs = pairs.iter().map(|(name, value)| ListItem::Pair(name, value));
             put_nested(out, *b"{}", pairs);
         }
+        Reply::Deferred(deferred) => put_value(out, &deferred.load()),
         Reply::Remote(_) => unreachable!("no list on a line has a remote reply"),
         Reply::Keyed(items) => put_value(out, &Reply::pairs(items)),
         Reply::ByProtocol(both) => put_value(out, &both[0]),

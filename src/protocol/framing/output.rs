@@ -130,6 +130,15 @@ impl Output {
         self.shares_added += 1;
     }
 
+    /// Appends an output of which nothing is written yet. Its long values stay shared.
+    pub(in crate::protocol) fn append(&mut self, other: Output) {
+        let start = self.own.len();
+        self.own.extend_from_slice(&other.own);
+        self.shares.extend(other.shares.into_iter().map(|(at, value)| (start + at, value)));
+        self.shared_len += other.shared_len;
+        self.shares_added += other.shares_added;
+    }
+
     /// The buffer of the copied bytes, to append to it.
     pub(in crate::protocol) fn own(&mut self) -> &mut Vec<u8> {
         &mut self.own

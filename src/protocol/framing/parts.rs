@@ -9,14 +9,14 @@
 use std::{iter, vec};
 
 use crate::codec::resumable::Encoder;
-use crate::commands::table::{Reply, ReplyShape};
+use crate::commands::table::{DeferredReply, Reply, ReplyShape};
 use crate::protocol::framing::Protocol;
 use crate::protocol::framing::elements::ElementsWriter;
 use crate::protocol::framing::line;
 use crate::protocol::framing::output::Output;
 use crate::protocol::framing::resp;
 use crate::protocol::framing::scalars;
-use crate::types::{Failure, RemoteReply, Reserved, Streamed, Value};
+use crate::types::{DeferredRead, Failure, Outcome, RemoteReply, Reserved, Streamed, Value};
 use crate::values::cold;
 
 /// The line protocol escapes a text in pieces of this many bytes. In a list it always quotes a
@@ -37,6 +37,30 @@ pub struct Parts {
     protocol: Protocol,
     /// True if it leaves cold values to a [`ColdReply`]. Otherwise it waits for the disk.
     avoids_disk: bool,
+    on_damage: OnDamage,
+}
+
+/// What happens when a deferred read meets a damaged block.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum OnDamage {
+    /// Its reply is an error.
+    #[default]
+    Fails,
+    /// The writing stops, so that the read can be tried again.
+    Stops,
+    /// It has stopped.
+    HasStopped,
+}
+
+impl OnDamage {
+    /// True if the writing stops before these outcomes.
+    fn stops_at(&mut self, outcomes: &[Outcome]) -> bool {
+        if *self != OnDamage::Fails {
+            let is_damaged = outcomes.iter().any(Outcome::has_unreadable);
+            *self = if is_damaged { OnDamage::HasStopped } else { OnDamage::Stops };
+        }
+        *self == OnDamage::HasStopped
+    }
 }
 
 #[derive(Debug)]
@@ -62,8 +86,19 @@ enum Part {
     Remote(RemoteReply),
     /// A reply or an item with cold pages. `None` while a reader thread has it.
     Cold(Option<Box<ColdReply>>),
+    Deferred(Box<DeferredWriter>),
     /// The working memory of the reply, which ends when the output has room again.
     Reserved(Reserved),
+}
+
+/// A read that is evaluated once the output has room.
+#[derive(Debug)]
+struct DeferredWriter {
+    reply: DeferredReply,
+    /// An item of a list has no shape.
+    shape: Option<ReplyShape>,
+    /// The number of its written items, if it loads them in windows.
+    written: usize,
 }
 
 /// The rest of a string that is encoded as the client reads it.
@@ -89,7 +124,7 @@ impl StreamedWriter {
     }
 }
 
-/// The rest of a reply with cold pages, or of such an item. A reader thread writes it in windows.
+/// The rest of a reply that needs the disk, or of such an item. A reader writes it in windows.
 #[derive(Debug)]
 pub struct ColdReply {
     /// The reply until its first window. An item of a list has no shape.
@@ -99,9 +134,36 @@ pub struct ColdReply {
 }
 
 impl ColdReply {
-    /// True if its next window may take a pass over a whole value, to find the length of that.
+    /// The deferred read that its next window evaluates.
+    fn next_read(&self) -> Option<&DeferredRead> {
+        if let Some((_, Reply::Deferred(deferred))) = &self.unwritten {
+            return Some(&deferred.read);
+        }
+        self.parts.open.iter().find_map(|part| match part {
+            Part::Deferred(writer) => Some(&writer.reply.read),
+            _ => None,
+        })
+    }
+
+    /// About the memory of the whole values that its next window loads.
+    pub fn load_bytes(&self) -> usize {
+        self.next_read().map_or(0, |read| read.load_bytes())
+    }
+
+    /// True if its window has stopped at a damaged block. Write it again after a pause.
+    pub fn awaits_repair(&self) -> bool {
+        self.parts.on_damage == OnDamage::HasStopped
+    }
+
+    /// Lets each further damaged value become an error.
+    pub fn end_repair_wait(&mut self) {
+        self.parts.on_damage = OnDamage::Fails;
+    }
+
+    /// True if its next window may take a pass over a whole value.
     pub fn is_long(&self) -> bool {
         matches!(self.unwritten, Some((_, Reply::Streamed(_))))
+            || self.next_read().is_some_and(|read| read.is_long())
     }
 
     /// Reads the disk, and writes the next window. A damaged block in the first one makes the reply
@@ -122,9 +184,11 @@ impl ColdReply {
         let (parts, out) = (&mut self.parts, &mut self.window);
         match shape {
             Some(shape) => parts.begin_any(out, parts.protocol, (shape, reply), COLD_WINDOW_BYTES),
-            None => parts.put_item(out, reply, false),
+            None => {
+                parts.put_item(out, reply, false);
+                parts.write_on(out, COLD_WINDOW_BYTES);
+            }
         }
-        parts.write_on(out, COLD_WINDOW_BYTES);
     }
 }
 
@@ -146,7 +210,7 @@ impl Parts {
 
     /// Takes that reply back, and appends its new window to `out`.
     pub fn return_cold(&mut self, mut reply: Box<ColdReply>, out: &mut Output) {
-        out.extend_from_slice(&reply.window.take());
+        out.append(std::mem::take(&mut reply.window));
         self.open.pop();
         if !reply.parts.is_empty() {
             self.open.push(Part::Cold(Some(reply)));
@@ -155,16 +219,63 @@ impl Parts {
 
     /// True if a reader thread must write this reply. The items of a list are asked one by one.
     fn is_for_reader(&self, reply: &Reply) -> bool {
-        matches!(reply, Reply::Elements(_) | Reply::Streamed(_) | Reply::Map(_))
-            && self.avoids_disk
+        matches!(
+            reply,
+            Reply::Elements(_) | Reply::Streamed(_) | Reply::Map(_) | Reply::Deferred(_)
+        ) && self.avoids_disk
             && reply.is_cold()
     }
 
     #[cold]
     fn open_cold(&mut self, shape: Option<ReplyShape>, reply: Reply) {
-        let parts = Parts { protocol: self.protocol, ..Parts::default() };
+        let parts =
+            Parts { protocol: self.protocol, on_damage: OnDamage::Stops, ..Parts::default() };
         let cold = ColdReply { unwritten: Some((shape, reply)), parts, window: Output::default() };
         self.open.push(Part::Cold(Some(Box::new(cold))));
+    }
+
+    #[cold]
+    fn open_deferred(&mut self, out: &mut Output, shape: Option<ReplyShape>, reply: DeferredReply) {
+        match (reply.read.item_count(), self.protocol, shape) {
+            (None, ..) => {}
+            (Some(count), Protocol::Line, Some(_)) => {
+                out.extend_from_slice(line::list_label(count));
+                self.open(Vec::new(), false, b"\n");
+            }
+            (Some(_), Protocol::Line, None) => {
+                out.push(b'[');
+                self.open(Vec::new(), false, b"]");
+            }
+            (Some(count), ..) => scalars::put_header(out, b'*', count),
+        }
+        self.open.push(Part::Deferred(Box::new(DeferredWriter { reply, shape, written: 0 })));
+    }
+
+    /// Evaluates the deferred read that comes next, or its next window. False if it has stopped at
+    /// a damaged block.
+    #[cold]
+    fn evaluate(&mut self, out: &mut Output, bytes_max: usize) -> bool {
+        let Some(Part::Deferred(writer)) = self.open.last_mut() else { return true };
+        let (read, shape, first) = (&writer.reply.read, writer.shape, writer.written);
+        let count = read.item_count();
+        let mut outcomes = if count.is_some() { read.items(first) } else { vec![read.outcome()] };
+        if self.on_damage.stops_at(&outcomes) {
+            return false;
+        }
+        if let Some(count) = count {
+            writer.written += outcomes.len();
+            self.open.pop_if(|_| first + outcomes.len() == count);
+            let is_separated = first > 0 || shape.is_some();
+            self.open(outcomes.into_iter().map(Reply::of).collect(), is_separated, b"");
+            return true;
+        }
+        let reply = (writer.reply.format)(outcomes.remove(0));
+        self.open.pop();
+        match shape {
+            Some(shape) => self.begin_any(out, self.protocol, (shape, reply), bytes_max),
+            None => self.put_item(out, reply, false),
+        }
+        true
     }
 
     /// True if no reply is partly written.
@@ -235,6 +346,7 @@ impl Parts {
             }
             (_, Reply::Several(replies)) => self.open.push(Part::Several(replies.into_iter())),
             (_, Reply::Remote(handle)) => self.open.push(Part::Remote(handle)),
+            (_, Reply::Deferred(deferred)) => self.open_deferred(out, Some(shape), deferred),
             (Protocol::Line, reply) => line::write(out.own(), shape, &reply),
             (_, reply) => self.put_resp(out, reply),
         }
@@ -266,6 +378,11 @@ impl Parts {
                 Part::Remote(_) | Part::Cold(_) => return,
                 _ if out.len() >= bytes_max => return,
                 Part::Reserved(_) => _ = self.open.pop(),
+                Part::Deferred(_) => {
+                    if !self.evaluate(out, bytes_max) {
+                        return;
+                    }
+                }
                 Part::Streamed(writer) => {
                     if writer.write_on(out, self.protocol) {
                         self.open.pop();
@@ -342,6 +459,7 @@ impl Parts {
                 self.open_streamed(string, b"\r\n");
             }
             Reply::Remote(handle) => self.open.push(Part::Remote(handle)),
+            Reply::Deferred(deferred) => self.open_deferred(out, None, deferred),
             other => resp::write(out, &other, resp3),
         }
     }
@@ -364,6 +482,7 @@ impl Parts {
                 out.push(b'"');
                 self.open_streamed(string, b"\"");
             }
+            Reply::Deferred(deferred) => self.open_deferred(out, None, deferred),
             other => line::put_value(out.own(), &other),
         }
     }
@@ -391,7 +510,7 @@ impl Parts {
             // About the buffers of its encoder.
             Part::Streamed(_) => TEXT_BYTES,
             Part::Cold(Some(cold)) if cold.unwritten.is_none() => COLD_PAGES_BYTES,
-            Part::Cold(_) => 0,
+            Part::Cold(_) | Part::Deferred(_) => 0,
             Part::Several(replies) => size_of_val(replies.as_slice()),
         };
         self.open.iter().map(items).sum()
@@ -408,6 +527,7 @@ impl Parts {
                 Part::Streamed(writer) => visit(writer.string.source()),
                 Part::Remote(_) | Part::Reserved(_) => {}
                 Part::Cold(None) => {}
+                Part::Deferred(writer) => writer.reply.read.for_each_share(visit),
                 Part::Cold(Some(cold)) => {
                     cold.unwritten.iter().for_each(|(_, reply)| reply.for_each_share(visit));
                     cold.parts.for_each_share(visit);
@@ -432,7 +552,7 @@ fn in_pairs(reply: Reply) -> Reply {
 /// values that they would keep in memory.
 fn are_names(items: &[Reply]) -> bool {
     matches!(items.first(), Some(Reply::Bulk(value)) if value.is_key())
-        && !items.iter().any(|item| matches!(item, Reply::Remote(_)))
+        && !items.iter().any(|item| matches!(item, Reply::Remote(_) | Reply::Deferred(_)))
 }
 
 #[cfg(test)]

@@ -23,6 +23,7 @@ byte_form!(enum Protocol { 0 Undecided, 1 Line, 2 Resp2, 3 Resp3 });
 pub struct WindowWriter {
     /// The reply, until its first byte is written.
     unwritten: Option<Reply>,
+    shape: ReplyShape,
     /// The encoder that measures a string for its head, and the bytes so far.
     measuring: Option<(Encoder, usize)>,
     parts: Parts,
@@ -31,9 +32,9 @@ pub struct WindowWriter {
 
 impl WindowWriter {
     /// A writer at the first byte of a reply.
-    pub fn new(reply: Reply) -> WindowWriter {
+    pub fn new(shape: ReplyShape, reply: Reply) -> WindowWriter {
         let (parts, output) = Default::default();
-        WindowWriter { unwritten: Some(reply), measuring: None, parts, output }
+        WindowWriter { unwritten: Some(reply), shape, measuring: None, parts, output }
     }
 
     /// The next `len` bytes for a client of this protocol, or all that are left. The windows are
@@ -51,7 +52,7 @@ impl WindowWriter {
             return Vec::new();
         }
         if let Some(reply) = self.unwritten.take() {
-            self.parts.begin(&mut self.output, protocol, (ReplyShape::Plain, reply), BUFFER_BYTES);
+            self.parts.begin(&mut self.output, protocol, (self.shape, reply), BUFFER_BYTES);
         }
         let mut window = vec![0_u8; len];
         let mut free = &mut window[..];

@@ -95,13 +95,11 @@ impl ColdReads {
             return Ok(());
         }
         let before = records.read_set(read);
-        let bytes = before.loaded_bytes();
-        // One value can always be read: it was in memory when it was written.
-        if bytes > store.read_load_max() && before.stub_count() > 1 {
-            self.outcome = Some(Outcome::OUT_OF_MEMORY);
+        if before.is_too_much(store, read) {
+            self.outcome = Some(Outcome::Failed(Failure::TooMuchToRead));
             return Ok(());
         }
-        match store.admit_load(bytes, may_wait) {
+        match store.admit_load(before.loaded_bytes(), may_wait) {
             Ok(reserved) => {
                 let may_split = !self.is_repeated;
                 self.first = Some(records.begin_cold_read(read, before, reserved, may_split, jobs));
@@ -148,11 +146,6 @@ impl ColdReads {
     /// True if the next read may still wait for working memory.
     pub fn may_wait(&self, now: Now) -> bool {
         self.memory_until.is_none_or(|until| now < until)
-    }
-
-    /// True if the next read has begun.
-    pub fn has_first(&self) -> bool {
-        self.first.is_some() || self.outcome.is_some()
     }
 
     /// The result of the next read, which has `rest` reads up to the end of its run. `None` if it

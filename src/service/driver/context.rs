@@ -8,9 +8,11 @@ use super::Next;
 use super::cold_reads::ColdReads;
 use crate::clock::Now;
 use crate::protocol::{JobHandle, Reply, RunKeys, Session, Unblocked, Work};
+use crate::service::load_gate::LoadGate;
 use crate::service::node_view::{AwaitedEntry, NodeView, Signal};
 use crate::service::shell::Request;
 use crate::service::tracking::ChangeSource;
+use crate::service::write_loads::RepairWait;
 use crate::store::Store;
 use crate::types::groups::SlotSet;
 use crate::types::{Consistency, Key, Level, Rejected, Unserved};
@@ -72,6 +74,10 @@ pub(super) struct RunContext {
     pub has_read_index: bool,
     /// Set once a read of the run has needed the disk.
     pub cold_reads: Option<Box<ColdReads>>,
+    /// The wait of cold replies for memory, …
+    pub load_gate: LoadGate,
+    /// … and for a repair, with the time at which they have last met damage.
+    pub reply_repair: (Now, RepairWait),
     /// The keys that the client would cache, although it may hear of no change to them.
     uncached: Vec<Key>,
     /// The revision of the layout by which a slot-aware client is redirected.
@@ -88,6 +94,8 @@ impl RunContext {
             own_changes: None,
             has_read_index: false,
             cold_reads: None,
+            load_gate: LoadGate::default(),
+            reply_repair: Default::default(),
             uncached: Vec::new(),
             redirects_revision: 0,
         }

@@ -60,9 +60,7 @@ impl ReadWait {
                 self.await_memory(cx, view, needed, is_local, until)
             }
             ReadWait::Walk { walk, layout_revision, copy_revision } => {
-                let is_local = walk.is_newest();
-                let polled = walk_on(cx, view, walk, *layout_revision, *copy_revision);
-                polled.unwrap_or_else(|| self.await_disk(cx, view, is_local, true))
+                walk_on(cx, view, walk, *layout_revision, *copy_revision)
             }
             ReadWait::Disk { retry_at: Some(at), .. } if view.now() < *at => {
                 Polled::sleep_until(*at)
@@ -134,8 +132,7 @@ impl ReadWait {
         let copy_revision = view.store().map_or(0, Store::copy_revision);
         let walk = view.store().and_then(|_| cx.session.unlogged_read_under_way());
         let walk = walk.and_then(|command| Walk::new(&command, is_local, view.clock()));
-        let has_begun = || cx.cold_reads.as_ref().is_some_and(|it| it.has_first());
-        if let Some(walk) = walk.filter(|_| !has_begun()).map(Box::new) {
+        if let Some(walk) = walk.map(Box::new) {
             *self = ReadWait::Walk { walk, layout_revision: layout_revision(view), copy_revision };
             return Some(Polled::Continue);
         }
@@ -304,7 +301,8 @@ impl ReadPass {
             });
             let resident =
                 || cold::without_reads(|| self.read_one(view, command, clock, &mut large));
-            let outcome = match of_readers.or_else(resident) {
+            let deferred = || store.view(self.is_local, clock).defer_long_mget(command);
+            let outcome = match of_readers.or_else(resident).or_else(deferred) {
                 Some(outcome) if !matches!(large, Some(Err(_))) => outcome,
                 unfinished => {
                     needs_disk = unfinished.is_none();
@@ -323,7 +321,9 @@ impl ReadPass {
                 work += work_done(command, &outcome, ServedSizes(Some(store)));
                 *needs_rest = work >= CHUNK_WORK_MAX;
             }
-            misses += usize::from(matches!(&outcome, Outcome::Elements(it) if it.is_cold()));
+            misses += usize::from(
+                matches!(outcome, Outcome::Elements(_) | Outcome::Deferred(_)) && outcome.is_cold(),
+            );
             outcome
         }));
         store.read_counts.add(done.saturating_sub(misses), misses.min(done));
@@ -418,31 +418,28 @@ fn await_readers(cx: &mut RunContext, view: &impl NodeView) -> Polled {
     cx.done(view)
 }
 
-/// Continues a walk for one turn. `None` if its reply needs cold values.
+/// Continues a walk for one turn.
 fn walk_on(
     cx: &mut RunContext,
     view: &impl NodeView,
     walk: &mut Walk,
     layout_revision: u64,
     copy_revision: u64,
-) -> Option<Polled> {
+) -> Polled {
     let store = view.store().expect("only a store has walks");
-    let Some((outcome, reserved)) =
-        cold::without_reads(|| store.walk_packing(walk, Walk::TURN_WORK))?
-    else {
-        return Some(Polled::Need(Next::Yield));
+    let Some((outcome, reserved)) = store.walk_packing(walk, Walk::TURN_WORK) else {
+        return Polled::Need(Next::Yield);
     };
     // Slots may have gone meanwhile.
     if store.layout_revision() != layout_revision {
-        return Some(forward(cx, view, false));
+        return forward(cx, view, false);
     }
     let is_whole = store.was_whole_since(copy_revision);
     let mut outcome = Some(if is_whole { outcome } else { Rejected::Copying.into() });
     let mut take = || outcome.take().expect("a walk is alone in its run");
     cx.session.finish_read(Ok(&mut |_, _| take()));
     cx.session.hold(reserved);
-    cx.cold_reads = None;
-    Some(cx.done(view))
+    cx.done(view)
 }
 
 /// Begins reads anew after a slot has gone or a key was locked. They then find that out.

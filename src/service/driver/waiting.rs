@@ -4,6 +4,7 @@ use std::mem;
 use std::time::Duration;
 
 use super::admission::{self, Hold};
+use super::cold_window::ColdWindow;
 use super::context::{Polled, RunContext, layout_revision};
 use super::events::{AwaitedEvent, await_master};
 use super::exchange::{Exchange, ask_groups, configure, propose};
@@ -14,7 +15,7 @@ use super::scripting::JobWait;
 use super::searching::SearchWait;
 use super::writing::{StampWait, WriteWait};
 use super::{Next, wrong_password_delay};
-use crate::protocol::{ColdReply, Compound, Question, Reply, Work};
+use crate::protocol::{Compound, Question, Reply, Work};
 use crate::service::completion::ClientAnswer;
 use crate::service::feed::Following;
 use crate::service::forwarded::{
@@ -24,7 +25,6 @@ use crate::service::node_view::NodeView;
 use crate::service::notifications::keyspace_topics;
 use crate::service::shell::Request;
 use crate::service::wait::Wait;
-use crate::store::{Pending, ReaderJob, Store};
 use crate::types::glob::Glob;
 
 const ONE_GROUP: &str = "ERR this cluster has one group: start another one with --extend";
@@ -51,8 +51,7 @@ pub(super) enum RunWait {
     Rdb(RdbTransfer),
     Event(AwaitedEvent),
     Exchange(Exchange),
-    /// A reader thread writes the next window of a reply. It returns nothing after a failure.
-    ColdWindow(Pending<Option<Box<ColdReply>>>),
+    ColdWindow(Box<ColdWindow>),
     /// The connection closes without a reply to its work.
     Disconnect,
 }
@@ -75,10 +74,7 @@ impl RunWait {
             RunWait::Search(searching) => searching.poll(cx, view),
             RunWait::Rdb(transfer) => transfer.poll(cx, view),
             RunWait::Event(event) => event.poll(cx, view),
-            RunWait::ColdWindow(pending) => match pending.take() {
-                Some(reply) => take_window(cx, reply),
-                None => cx.sleep_until_woken(view),
-            },
+            RunWait::ColdWindow(window) => window.poll(cx, view),
             RunWait::Disconnect => Polled::Need(Next::Close),
             RunWait::Idle | RunWait::Exchange(_) | RunWait::Compound(_) => {
                 unreachable!("it has nothing to continue")
@@ -134,7 +130,7 @@ impl RunWait {
             }
             Work::Ask(question) => return self.begin_question(cx, view, question),
             Work::AwaitMemory => return admission::await_memory(cx, view),
-            Work::Flush => return self.flush_or_relay(cx, view),
+            Work::Flush => return self.flush_or_relay(cx),
             Work::Wait => return Polled::Need(Next::Read),
             Work::WaitFor(time) => return Polled::Need(Next::ReadFor(time)),
             Work::Close => return Polled::Need(Next::Close),
@@ -255,17 +251,9 @@ impl RunWait {
 
     /// Writes the output, or asks for the next window of a remote or cold reply once it is written.
     #[cold]
-    fn flush_or_relay(&mut self, cx: &mut RunContext, view: &impl NodeView) -> Polled {
-        if let Some(mut reply) = cx.session.await_cold_window() {
-            let is_long = reply.is_long();
-            let write = move || reply.write_window().then_some(reply);
-            if view.store().is_none() {
-                return take_window(cx, write());
-            }
-            let (mut job, pending) = ReaderJob::new(move |_: &Store| write());
-            job.is_long = is_long;
-            view.submit_read(job);
-            *self = RunWait::ColdWindow(pending);
+    fn flush_or_relay(&mut self, cx: &mut RunContext) -> Polled {
+        if let Some(reply) = cx.session.await_cold_window() {
+            *self = RunWait::ColdWindow(Box::new(ColdWindow::new(reply)));
             return Polled::Continue;
         }
         let Some(id) = cx.session.await_window() else { return Polled::Need(Next::Flush) };
@@ -277,13 +265,6 @@ impl RunWait {
         *self = RunWait::Exchange(exchange);
         ask
     }
-}
-
-/// Goes on after a window of a cold reply. No error can stand in the middle of a reply.
-fn take_window(cx: &mut RunContext, reply: Option<Box<ColdReply>>) -> Polled {
-    let Some(reply) = reply else { return Polled::Disconnect };
-    cx.session.finish_cold_window(reply);
-    Polled::Done
 }
 
 /// The request that answers a question for all groups, if it is one of PUBSUB, or CONFIG SET of

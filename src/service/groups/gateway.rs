@@ -63,6 +63,8 @@ pub(super) struct Gateway {
     pub replies: KeptReplies,
     parked: ParkedCalls<(Origin, Then)>,
     cold_calls: Vec<ColdCall>,
+    /// The time of the next look for cold outcomes that no caller waits for any more.
+    forget_at: Now,
     /// The calls for a window or a part that a reader prepares.
     streaming: Vec<(Origin, Call)>,
     pub backups: Member,
@@ -625,12 +627,6 @@ impl Gateway {
     ) -> Option<Body> {
         let (store, clock) = (cx.node.store(), cx.node.clock());
         let command = Command::decode(&mut Reader::new(encoded)).ok();
-        let read = command.as_ref().map(|it| it.without_database().1);
-        if store.has_cold() && matches!(read, Some(Command::KeyRange(it)) if it.with_values) {
-            let work = StoreWork::Range(slots.clone(), encoded.clone());
-            self.work_on_store(cx, origin, work, Then::Done);
-            return None;
-        }
         let read = command.and_then(|it| ScatterRead::new(store, slots, &it, clock, may_pack(cx)));
         let Some(read) = read else { return Some(Body::Refused(NONSENSE.into())) };
         self.scatter_reads.push_back((origin, read));
@@ -665,7 +661,9 @@ impl Gateway {
         self.listeners.tick(cx).into_iter().for_each(|(it, body)| respond(cx, it, body));
         if let Some((origin, mut read)) = self.scatter_reads.pop_front() {
             match read.advance(cx.node.store()) {
-                Some((slots, outcome)) => respond(cx, origin, Body::Surveyed { slots, outcome }),
+                Some((slots, outcome)) => {
+                    self.respond_loaded(cx, origin, Body::Surveyed { slots, outcome }, false);
+                }
                 None => self.scatter_reads.push_back((origin, read)),
             }
         }
@@ -746,6 +744,7 @@ fn downgrade_outcomes(cx: &Context<'_>, outcomes: &mut [Outcome]) {
 fn downgrade_failure(cx: &Context<'_>, failure: &mut Failure) {
     let older = match failure {
         Failure::Unserved(why) if why.is_oom() => Rejected::OutOfMemory,
+        Failure::TooMuchToRead => Rejected::OutOfMemory,
         Failure::Unreadable => Rejected::DiskStalled,
         _ => return,
     };

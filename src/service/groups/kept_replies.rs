@@ -15,6 +15,7 @@ use super::message::Body;
 use super::node::Streaming;
 use crate::clock::Now;
 use crate::protocol::{PortableShape, Protocol, Rendering, WindowWriter};
+use crate::service::load_gate::LoadGate;
 use crate::store::{Pending, ReaderJob, Store};
 use crate::types::{Outcome, RemoteReply, ReplyId, RequestId, Reserved, Unknown, Value};
 use crate::values::cold;
@@ -48,8 +49,12 @@ type LoadedWindow = Option<(Vec<u8>, WindowWriter)>;
 struct KeptReply {
     /// `None` while a reader has it, and after a failed load.
     writer: Option<WindowWriter>,
-    /// True if the reply has cold pages. Then a reader writes each window.
+    /// True if the reply needs the disk. Then a reader writes each window.
     is_cold: bool,
+    /// True if its next window may scan a large value.
+    is_long: bool,
+    /// Until the first window of a deferred read: the memory of its values, and the wait for that.
+    unreserved: Option<(usize, LoadGate)>,
     /// The window that a reader writes, with its memory.
     loading: Option<(Pending<LoadedWindow>, Reserved)>,
     /// The number of bytes in all windows so far.
@@ -71,6 +76,12 @@ impl KeptReply {
         if let Some((pending, reserved)) = self.loading.take_if(|(it, _)| it.is_ready()) {
             return self.take_window(pending.take().flatten(), reserved);
         }
+        if let Some((bytes, gate)) = &mut self.unreserved {
+            let (now, timeout) = (cx.node.now(), cx.settings.request_timeout);
+            let Some(reserved) = gate.admit(cx.node.store(), *bytes, now, timeout) else { return };
+            self.reserved.merge(reserved);
+            self.unreserved = None;
+        }
         let Some(mut writer) = self.writer.take() else { return };
         // Windows double, so a client that does not read gets only short ones.
         let len = (self.written as usize).max(streaming.bytes_min / 8);
@@ -84,7 +95,8 @@ impl KeptReply {
         if !self.is_cold {
             return self.take_window(write(cx.node.store()), reserved.unwrap_or_default());
         }
-        let (job, pending) = ReaderJob::new(write);
+        let (mut job, pending) = ReaderJob::new(write);
+        job.is_long = mem::take(&mut self.is_long);
         self.loading = Some((pending, reserved.unwrap_or_default()));
         cx.node.load(job);
     }
@@ -92,6 +104,10 @@ impl KeptReply {
     fn take_window(&mut self, window: LoadedWindow, reserved: Reserved) {
         let Some((window, writer)) = window else { return };
         self.written += window.len() as u64;
+        // The next reply of the same client may wait for this memory.
+        if self.is_cold && writer.is_complete() {
+            self.reserved = Reserved::default();
+        }
         (self.unconfirmed, self.writer) = (Some((window.into(), reserved)), Some(writer));
     }
 }
@@ -143,7 +159,24 @@ impl KeptReplies {
         shape: PortableShape,
         may_wait: bool,
     ) -> bool {
-        let (memory, copied) = (cx.node.store().working_memory(), outcome.copied_bytes());
+        let store = cx.node.store();
+        // A value that a read has loaded is a copy, which waits for its memory like any other.
+        // Counted as a replaced value, it would end replies that are under way.
+        let is_loaded = |value: &Value| {
+            may_wait
+                && store.has_cold()
+                && value.has_key()
+                && value.record().paged_collection().is_none()
+                && !store.has_record_at(value.record().key(), value.record_address())
+        };
+        let mut loaded = BTreeMap::<usize, usize>::new();
+        outcome.for_each_value(&mut |value| {
+            if is_loaded(value) {
+                loaded.insert(value.record_address(), value.record_bytes());
+            }
+        });
+        let copied = outcome.copied_bytes().max(loaded.values().sum());
+        let memory = store.working_memory();
         let admitted =
             if may_wait { memory.admit_reply(copied, true) } else { Ok(memory.count(copied)) };
         let Ok(reserved) = admitted else { return false };
@@ -152,17 +185,23 @@ impl KeptReplies {
             RequestId { node: cx.settings.id, boot: cx.settings.boot, seq: self.last_seq };
         let (id, now) = (ReplyId { log: cx.own_log(), request }, cx.node.now());
         let outcome = mem::replace(outcome, Outcome::Remote(RemoteReply::new(id)));
+        let read = if let Outcome::Deferred(read) = &outcome { Some(read) } else { None };
+        let is_long = read.is_some_and(|read| read.is_long());
+        let unreserved = read.map(|read| (read.load_bytes(), LoadGate::default()));
         let reply = cx.node.server_info().limits.reply(shape.shape(), outcome);
-        let (mut stored, mut is_cold) = (Vec::new(), false);
+        let (mut stored, mut is_cold) = (Vec::new(), unreserved.is_some());
         reply.for_each_share(&mut |value: &Value| {
             is_cold |= value.record().is_partly_cold();
-            if value.has_key() && value.record_bytes() > WINDOW_BYTES_MIN {
+            let is_stored = value.has_key() && !loaded.contains_key(&value.record_address());
+            if is_stored && value.record_bytes() > WINDOW_BYTES_MIN {
                 stored.push(value.clone());
             }
         });
         let kept = KeptReply {
-            writer: Some(WindowWriter::new(reply)),
+            writer: Some(WindowWriter::new(shape.shape(), reply)),
             is_cold,
+            is_long,
+            unreserved,
             loading: None,
             written: 0,
             unconfirmed: None,
@@ -175,7 +214,7 @@ impl KeptReplies {
         true
     }
 
-    /// The window of a reply from this offset on. `None` while a reader writes it: ask again then.
+    /// The window of a reply from this offset on. `None` if it is not ready: ask again then.
     pub fn window(
         &mut self,
         cx: &mut Context<'_>,
@@ -192,7 +231,7 @@ impl KeptReplies {
             kept.write_window(cx, streaming, protocol);
         }
         match (&kept.unconfirmed, &kept.writer) {
-            _ if kept.loading.is_some() => None,
+            _ if kept.loading.is_some() || kept.unreserved.is_some() => None,
             (Some((bytes, _)), Some(writer)) if offset == kept.written - bytes.len() as u64 => {
                 Some(Body::Window { bytes: bytes.clone(), is_last: writer.is_complete() })
             }

@@ -7,9 +7,9 @@ use super::message::Body;
 use crate::commands::Command;
 use crate::service::write_chunks::{CHUNK_WORK_MAX, work_done};
 use crate::store::slot::slot_number;
-use crate::store::{Locks, ServedSizes, Store, Verdict, View, verdict};
+use crate::store::{Locks, ReadSet, ServedSizes, Store, Verdict, View, verdict};
 use crate::types::groups::Layout;
-use crate::types::{Outcome, Rejected, UnixTime, Unknown};
+use crate::types::{Failure, Outcome, Rejected, UnixTime, Unknown};
 use crate::values::cold;
 
 /// From this many bytes of outcomes on, the other reads of a call are left to a later one.
@@ -44,7 +44,8 @@ impl Reads<'_> {
         let locks = (self.reading == Reading::Strong).then(|| store.hold_locks());
         store.prefetch_commands([self.commands]);
         let mut read = |command: &Command<'_>| {
-            refusal(&layout, locks.as_deref(), command).or_else(|| self.read(&view, command))
+            refusal(&layout, locks.as_deref(), command)
+                .or_else(|| self.finish(&view, command, view.read(command)))
         };
         cold::without_reads(|| self.collect(&mut read))
     }
@@ -58,9 +59,9 @@ impl Reads<'_> {
         self.store.view(self.reading == Reading::Eventual, self.clock)
     }
 
-    /// `None` if the read must wait for working memory.
-    fn read(&self, view: &View<'_>, command: &Command<'_>) -> Option<Outcome> {
-        let outcome = view.read_large(command, view.read(command)).ok()?;
+    /// Goes on with the `first` outcome of a read. `None` if it must wait for working memory.
+    fn finish(&self, view: &View<'_>, command: &Command<'_>, first: Outcome) -> Option<Outcome> {
+        let outcome = view.read_large(command, first).ok()?;
         if self.store.tracks_access() && !cold::has_declined() {
             self.store.note_access(command, self.clock);
         }
@@ -68,7 +69,7 @@ impl Reads<'_> {
     }
 
     fn read_cold(&self, command: &Command<'_>) -> Option<Outcome> {
-        let (store, view, memory) = (self.store, self.view(), self.store.working_memory());
+        let (store, view) = (self.store, self.view());
         let layout = store.layout()?;
         let locks = (self.reading == Reading::Strong).then(|| store.hold_locks());
         if let Some(refusal) = refusal(&layout, locks.as_deref(), command) {
@@ -80,13 +81,7 @@ impl Reads<'_> {
         let mut slots = Vec::new();
         command.for_each_key(&mut |key| slots.push(slot_number(key)));
         let is_one_key = slots.len() == 1 && !command.concerns_all_keys();
-        let _reserved = match before.loaded_bytes() {
-            bytes if bytes <= memory.small_bytes() => None,
-            bytes if bytes > memory.max() && !is_one_key => return Some(Outcome::OUT_OF_MEMORY),
-            bytes => Some(memory.reserve(bytes.min(memory.nearly_all()))?),
-        };
-        let outcome = cold::within(memory.max(), || self.read(&view, command));
-        let outcome = outcome.unwrap_or(Some(Outcome::OUT_OF_MEMORY))?;
+        let outcome = self.load(command, &before)?;
 
         // A slot with the same epoch has had its records here all the time.
         let after = store.layout()?;
@@ -102,6 +97,22 @@ impl Reads<'_> {
             || store.locks_revision() == locks_revision
             || before.is_current(&view, command);
         Some(if has_stayed && is_atomic { outcome } else { Outcome::Elsewhere([].into()) })
+    }
+
+    /// Loads the values of a read, and runs it. `None` if it must wait for working memory.
+    fn load(&self, command: &Command<'_>, before: &ReadSet) -> Option<Outcome> {
+        let (view, memory) = (self.view(), self.store.working_memory());
+        if let Some(deferred) = view.defer_long_mget(command) {
+            return self.finish(&view, command, deferred);
+        }
+        if before.is_too_much(self.store, command) {
+            return Some(Outcome::Failed(Failure::TooMuchToRead));
+        }
+        let _reserved = match before.loaded_bytes() {
+            bytes if bytes <= memory.small_bytes() => None,
+            bytes => Some(memory.reserve(bytes.min(memory.nearly_all()))?),
+        };
+        self.finish(&view, command, view.read_bounded(command))
     }
 
     fn collect(&self, read: &mut dyn FnMut(&Command<'_>) -> Option<Outcome>) -> Body {

@@ -51,13 +51,21 @@ impl ForeignRequests {
     }
 }
 
-/// The outcomes of one node's requests with their weights, oldest first.
-type Outcomes = VecDeque<(RequestId, Outcome, usize)>;
+/// The outcome of one request.
+#[derive(Debug)]
+struct KeptOutcome {
+    request: RequestId,
+    outcome: Outcome,
+    weight: usize,
+    /// True once [`KeptOutcomes::forget_cold`] has seen it.
+    is_old: bool,
+}
 
 /// The outcomes that nodes may still ask for.
 #[derive(Debug, Default)]
 pub(super) struct KeptOutcomes {
-    by_node: BTreeMap<(u64, NodeId), Outcomes>,
+    /// The oldest come first.
+    by_node: BTreeMap<(u64, NodeId), VecDeque<KeptOutcome>>,
     bytes: usize,
 }
 
@@ -66,29 +74,43 @@ impl KeptOutcomes {
     pub fn keep(&mut self, id: ForeignId, outcome: Outcome, memory_max: u64) {
         let ForeignId { group, request, floor } = id;
         let kept = self.by_node.entry((group, request.node)).or_default();
-        while let Some((_, _, weight)) =
-            kept.pop_front_if(|(old, ..)| (old.boot, old.seq) < (request.boot, floor))
+        while let Some(KeptOutcome { weight, .. }) =
+            kept.pop_front_if(|old| (old.request.boot, old.request.seq) < (request.boot, floor))
         {
             self.bytes -= weight;
         }
         // The node with the most outcomes gives way: it is the one whose floor does not rise.
         while self.bytes as u64 > kept_bytes_max(memory_max)
             && let Some(longest) = self.by_node.values_mut().max_by_key(|kept| kept.len())
-            && let Some((_, _, weight)) = longest.pop_front()
+            && let Some(KeptOutcome { weight, .. }) = longest.pop_front()
         {
             self.bytes -= weight;
         }
         let weight = outcome.weight();
         self.bytes += weight;
         let kept = self.by_node.entry((group, request.node)).or_default();
-        kept.push_back((request, outcome, weight));
+        kept.push_back(KeptOutcome { request, outcome, weight, is_old: false });
+    }
+
+    /// Drops the outcomes with cold values that were here at the previous call.
+    pub fn forget_cold(&mut self) {
+        for of_node in self.by_node.values_mut() {
+            of_node.retain_mut(|kept| {
+                let mut is_dropped = false;
+                if std::mem::replace(&mut kept.is_old, true) {
+                    kept.outcome.for_each_value(&mut |it| is_dropped |= it.record().is_cold());
+                }
+                self.bytes -= if is_dropped { kept.weight } else { 0 };
+                !is_dropped
+            });
+        }
     }
 
     /// The outcome of a request that is done.
     pub fn get(&self, id: ForeignId) -> Outcome {
         let mut kept = self.by_node.get(&(id.group, id.request.node)).into_iter().flatten();
-        match kept.rfind(|(request, ..)| *request == id.request) {
-            Some((_, outcome, _)) => outcome.clone(),
+        match kept.rfind(|kept| kept.request == id.request) {
+            Some(kept) => kept.outcome.clone(),
             None => Outcome::Failed(Failure::Unserved(Unknown::Forgotten.into())),
         }
     }

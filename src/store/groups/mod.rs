@@ -347,6 +347,12 @@ impl Store {
         books.requests.contains(id).then(|| books.outcomes.get(id))
     }
 
+    /// Drops those outcomes if they have cold values, and were kept at the previous call too. The
+    /// latest request of an idle node would keep their files on the disk for ever.
+    pub fn forget_cold_outcomes(&self) {
+        self.groups.books.lock().outcomes.forget_cold();
+    }
+
     fn arrival(&self, key: &[u8]) -> Arrival {
         match self.layout_revision() {
             0 => Arrival::default(),

@@ -42,9 +42,8 @@ fn an_attempt_reads_no_disk_and_metadata_needs_none() {
         assert!(attempt(request).is_some(), "{request}");
     }
     assert_eq!(attempt("LLEN hash"), Some(Outcome::Failed(Failure::WrongType)));
-    let requests =
-        ["GET a", "MGET x a", "HGET hash f", "SORT list BY *", "KEYRANGE - + WITHVALUES"];
-    assert_eq!(requests.map(attempt), [const { None }; 5]);
+    let requests = ["GET a", "MGET x a", "HGET hash f", "SORT list BY *"];
+    assert_eq!(requests.map(attempt), [const { None }; 4]);
     assert_eq!(node.take_reads(), 0);
     node.device.is_broken.store(true, Relaxed);
     for request in requests {

@@ -11,6 +11,7 @@ mod completions;
 mod computed;
 mod copy_limit;
 mod databases;
+mod deferred_reads;
 mod entries;
 mod fields;
 mod fields_model;

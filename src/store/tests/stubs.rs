@@ -96,7 +96,11 @@ impl Node {
     }
 
     fn apply(&mut self, commands: &[u8]) -> Result<Applied, ApplyError> {
-        self.writer.apply(&self.entry(commands), true)
+        let mut applied = self.writer.apply(&self.entry(commands), true)?;
+        if let Applied::Done(outcomes) = &mut applied {
+            outcomes.iter_mut().for_each(|outcome| outcome.evaluate(&mut { usize::MAX }));
+        }
+        Ok(applied)
     }
 
     pub fn run(&mut self, requests: &str) -> Applied {

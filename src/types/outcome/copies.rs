@@ -19,6 +19,7 @@ impl Outcome {
             Outcome::Value(value) | Outcome::Object(value) => visit(value),
             Outcome::Streamed(string) => visit(string.source()),
             Outcome::Elements(elements) => elements.of.iter().for_each(visit),
+            Outcome::Deferred(read) => read.for_each_share(visit),
             Outcome::Values(values) => values.iter().flatten().for_each(visit),
             Outcome::All(all) => all.iter().for_each(|it| it.for_each_value(visit)),
             _ => {}
@@ -31,6 +32,7 @@ impl Outcome {
             Outcome::Value(value) | Outcome::Object(value) => own(value),
             Outcome::Streamed(string) => own(string.source()),
             Outcome::Elements(elements) => elements.of.as_ref().map_or(0, own),
+            Outcome::Deferred(read) => read.own_bytes(),
             Outcome::Values(all) => {
                 size_of_val(&all[..]) + all.iter().flatten().map(own).sum::<usize>()
             }

@@ -41,7 +41,7 @@ byte_form!(enum Failure {
     50 Infinite, 51 ChangeOverflows, 52 NotADigest,
     60 DeadlineTooLate, 61 TooManyRepeats,
     70 TransactionTooLarge,
-    80 Unreadable,
+    80 Unreadable, 81 TooMuchToRead,
 });
 
 impl ByteForm for Value {
@@ -145,6 +145,7 @@ impl ByteForm for Outcome {
             Outcome::Elsewhere(_) => out.push(14),
             Outcome::Error(text) => tagged(out, 15, text),
             Outcome::Remote(handle) => tagged(out, 16, handle),
+            Outcome::Deferred(read) => read.outcome().put(out),
         }
     }
 
@@ -188,10 +189,15 @@ fn take_nested(reader: &mut Reader<'_>, depth: usize) -> Result<Outcome, Malform
 }
 
 impl Outcome {
-    /// The [weight](Outcome::weight), or a guess if a long string would have to be encoded for it.
+    /// The [weight](Outcome::weight), or a guess if only long work or the disk could tell it.
     pub fn quick_weight(&self) -> usize {
         match self {
             Outcome::Streamed(string) if !string.is_measured() => string.source().record_bytes(),
+            Outcome::Deferred(read) => {
+                let mut bytes = size_of::<Outcome>();
+                read.for_each_share(&mut |share| bytes += share.record().value_weight());
+                bytes
+            }
             outcome => outcome.weight(),
         }
     }
@@ -206,6 +212,7 @@ impl Outcome {
             Outcome::Elements(elements) => elements.weight(),
             Outcome::Values(values) => values.iter().map(|it| it.as_ref().map_or(1, value)).sum(),
             Outcome::Names(names) | Outcome::Page(_, names) => names.iter().map(value).sum(),
+            Outcome::Deferred(read) => read.own_bytes() + read.known_len(),
             Outcome::States(states) => 9 * states.len(),
             Outcome::All(outcomes) => outcomes.iter().map(Outcome::weight).sum(),
             _ => 0,

@@ -1,4 +1,4 @@
-//! Outcomes that share a partly cold collection.
+//! Outcomes that are deferred, or share a partly cold collection.
 //!
 //! A client's session reads those window by window. A script and a response to another group need
 //! all of an outcome at once, in code that can neither wait nor fail, so they load it first.
@@ -12,18 +12,44 @@ impl Outcome {
         match self {
             Outcome::Object(value) => value.record().is_partly_cold(),
             Outcome::Elements(elements) => elements.is_cold(),
+            Outcome::Deferred(_) => true,
             Outcome::All(all) => all.iter().any(Outcome::is_cold),
             _ => false,
         }
     }
 
-    /// Loads the cold pages that it shows.
+    /// True if it is the failure of a load, or a list with one.
+    pub fn has_unreadable(&self) -> bool {
+        match self {
+            Outcome::All(all) => all.iter().any(Outcome::has_unreadable),
+            outcome => matches!(outcome, Outcome::Failed(Failure::Unreadable)),
+        }
+    }
+
+    /// Replaces each deferred read by its outcome, or by OOM once they have taken all the `room`.
+    pub fn evaluate(&mut self, room: &mut usize) {
+        match self {
+            Outcome::Deferred(read) if read.known_len() >= *room => *self = Outcome::OUT_OF_MEMORY,
+            Outcome::Deferred(read) => {
+                *self = read.outcome();
+                *room = room.saturating_sub(self.quick_weight().max(self.own_bytes()));
+            }
+            Outcome::All(all) => all.iter_mut().for_each(|it| it.evaluate(room)),
+            _ => {}
+        }
+    }
+
+    /// Loads the cold values and pages that it shows.
     ///
     /// # Errors
     /// A page is damaged, or the pages take more than `bytes_max`.
     pub fn load_pages(&mut self, bytes_max: usize) -> Result<(), Failure> {
         if !self.is_cold() {
             return Ok(());
+        }
+        self.evaluate(&mut { bytes_max });
+        if let Outcome::Failed(failure @ (Failure::Unreadable | Failure::OUT_OF_MEMORY)) = *self {
+            return Err(failure);
         }
         // The weight is only an estimate, but it saves the reads of a hopeless attempt.
         if self.weight() > bytes_max {

@@ -1,6 +1,7 @@
 //! The results of commands.
 
 mod copies;
+mod deferred;
 mod elements;
 mod form;
 mod loading;
@@ -8,6 +9,7 @@ mod remote;
 mod reply_budget;
 mod streamed;
 
+pub use deferred::{CapturedRead, DeferredRead};
 pub use elements::{Elements, ReplyFormat};
 pub use remote::{RemoteReply, ReplyId};
 pub use reply_budget::ReplyBudget;
@@ -56,6 +58,8 @@ pub enum Outcome {
     Elsewhere(Value),
     /// A long outcome that stays in another group, which writes its reply.
     Remote(RemoteReply),
+    /// A read that still needs the disk. It stands for a whole command, also within a transaction.
+    Deferred(DeferredRead),
 }
 
 impl Failure {
@@ -267,6 +271,12 @@ pub enum Failure {
     /// This node cannot load a cold value. No write has this outcome in the log.
     #[error("not done: the value is damaged on this node's disk, and is not repaired yet")]
     Unreadable,
+    /// A read computes with more cold values or pages than it may keep in memory.
+    #[error(
+        "not done: with 'maxdisk', a read that combines or sorts cold values may load at most a \
+         quarter of 'maxmemory'"
+    )]
+    TooMuchToRead,
     /// The command went to another group apart from its run, and was not served there.
     #[error(transparent)]
     Unserved(Unserved),

@@ -79,17 +79,27 @@ fn clients_block_on_a_cold_stream_and_get_its_next_entry() {
 }
 
 #[test]
-fn a_read_in_a_transaction_loads_no_more_than_any_other() {
+fn cold_strings_beyond_the_bound_of_a_read_come_in_windows() {
     let _shared = shared();
     let cluster = cold_cluster(1, &["--maxmemory", "64mb", "--maxdisk", "1gb"]);
     let node = &cluster.nodes[0];
-    send_all(node, (0..3).map(|it| format!("SETRANGE {it} 6000000 x")));
-    await_cold(node, 3);
+    send_all(node, (0..18).map(|it| format!("SETRANGE {it} 1000000 {it}")));
+    await_cold(node, 18);
     let client = &mut node.resp();
-    for line in ["MULTI", "SET other 1", "MGET 0 1 2", "GETRANGE 2 -1 -1"] {
+    let all = Vec::from_iter((0..18).map(|it| it.to_string())).join(" ");
+    let repeated = ["7"; 20].join(" ");
+    let ends = |list: &Reply| {
+        Vec::from_iter(list.items().iter().map(|it| it.text().split_off(1_000_000))).join(" ")
+    };
+    assert_eq!(ends(&ask(client, &format!("MGET {all}"))), all);
+    let lines = format!("MULTI,MGET {all},MGET {repeated},PFCOUNT {all},GETRANGE 2 -1 -1,FLUSHALL");
+    for line in lines.split(',') {
         assert_eq!(ask(client, line).error(), None, "{line}");
     }
     let replies = ask(client, "EXEC");
-    assert!(replies.items()[1].error().is_some_and(|it| it.starts_with("OOM")));
-    assert_eq!(replies.items()[2].text(), "x");
+    assert_eq!([ends(&replies.items()[0]), ends(&replies.items()[1])], [all, repeated]);
+    let refusal = "OOM not done: with 'maxdisk', a read";
+    assert!(replies.items()[2].error().is_some_and(|it| it.starts_with(refusal)));
+    assert_eq!(replies.items()[3].text(), "2");
+    assert_no_blocking_reads(node);
 }

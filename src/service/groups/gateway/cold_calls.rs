@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Gateway, NONSENSE, Then, respond, send_response};
+use super::{Gateway, Then, respond, send_response};
 use crate::clock::Now;
 use crate::commands::Command;
 use crate::service::Request;
@@ -16,11 +16,9 @@ use crate::service::groups::calls::Context;
 use crate::service::groups::message::{Body, Execute, Setback};
 use crate::service::groups::node::Origin;
 use crate::service::groups::reads::{Reading, Reads};
-use crate::service::groups::scatter_read::ScatterRead;
 use crate::service::groups::transactions::participant;
 use crate::service::write_loads::RepairWait;
 use crate::store::{Pending, ReaderJob, Store};
-use crate::types::groups::SlotSet;
 use crate::types::{Failure, Outcome, Rejected, UnixTime, Unknown};
 use crate::values::cold;
 
@@ -29,11 +27,9 @@ use crate::values::cold;
 pub(super) enum StoreWork {
     Read(Bytes, Reading),
     Execute(Execute),
-    /// A page of an encoded KEYRANGE with values, from these slots.
-    Range(SlotSet, Bytes),
     /// Loads the values of an encoded write that is not proposed yet.
     Preload(Bytes),
-    /// Loads the pages that the outcomes of a response show. True if those are of writes.
+    /// Loads the cold outcomes of a response. True if those are of writes.
     Respond(Body, bool),
 }
 
@@ -60,7 +56,7 @@ impl StoreWork {
             StoreWork::Preload(request) => {
                 store.plan_loads(request).is_none().then_some(Body::Done(true))
             }
-            StoreWork::Range(..) | StoreWork::Respond(..) => None,
+            StoreWork::Respond(..) => None,
         }
     }
 
@@ -70,7 +66,6 @@ impl StoreWork {
                 Reads { store, clock, commands: &commands, reading }.with_disk()
             }
             StoreWork::Execute(execute) => executed(store, clock, &execute),
-            StoreWork::Range(slots, command) => range(store, clock, &slots, &command),
             StoreWork::Preload(request) => {
                 Body::Done(store.plan_loads(&request).is_none_or(|it| it.run(store).is_ok()))
             }
@@ -85,8 +80,8 @@ impl StoreWork {
             StoreWork::Read(commands, _) | StoreWork::Execute(Execute { commands, .. }) => {
                 Command::decode_all(commands).flatten().any(|it| it.may_take_long())
             }
-            StoreWork::Range(..) => true,
-            StoreWork::Preload(_) | StoreWork::Respond(..) => false,
+            StoreWork::Respond(body, _) => body.outcomes().any(is_long),
+            StoreWork::Preload(_) => false,
         };
         cx.node.load(job);
         pending
@@ -128,6 +123,11 @@ impl Gateway {
     /// Goes on with the calls whose readers have ended.
     pub(super) fn tick_cold_calls(&mut self, cx: &mut Context<'_>) {
         let now = cx.node.now();
+        // Gossip brings a tick often enough.
+        if now >= self.forget_at && cx.node.store().has_cold() {
+            self.forget_at = now + cx.settings.request_timeout;
+            cx.node.store().forget_cold_outcomes();
+        }
         for mut call in mem::take(&mut self.cold_calls) {
             if call.retry_at.take_if(|at| *at <= now).is_some() {
                 call.pending = call.work.submit(cx);
@@ -184,14 +184,12 @@ fn executed(store: &Arc<Store>, clock: UnixTime, execute: &Execute) -> Body {
     }
 }
 
-fn range(store: &Store, clock: UnixTime, slots: &SlotSet, command: &[u8]) -> Body {
-    let command = Command::decode_all(command).flatten().next();
-    let read = command.and_then(|it| ScatterRead::new(store, slots, &it, clock, false));
-    let Some(mut read) = read else { return Body::Refused(NONSENSE.into()) };
-    loop {
-        if let Some((slots, outcome)) = read.advance(store) {
-            return Body::Surveyed { slots, outcome };
-        }
+/// True if an outcome has a deferred read that may keep its reader for long.
+fn is_long(outcome: &Outcome) -> bool {
+    match outcome {
+        Outcome::Deferred(read) => read.is_long() || read.item_count().is_some(),
+        Outcome::All(all) => all.iter().any(is_long),
+        _ => false,
     }
 }
 
@@ -204,11 +202,17 @@ fn loaded(store: &Store, mut body: Body, are_writes: bool) -> Body {
     match &mut body {
         Body::Outcomes(all) => {
             for outcome in all {
+                let is_write = are_writes && !matches!(outcome, Outcome::Deferred(_));
                 if let Err(failure) = load(outcome) {
                     // No error may invite a client to repeat a write that is done.
                     let dropped = Failure::Unserved(Unknown::Dropped.into());
-                    *outcome = Outcome::Failed(if are_writes { dropped } else { failure });
+                    *outcome = Outcome::Failed(if is_write { dropped } else { failure });
                 }
+            }
+        }
+        Body::Surveyed { outcome, .. } => {
+            if let Err(failure) = load(outcome) {
+                *outcome = Outcome::Failed(failure);
             }
         }
         Body::Executed(report) => {
@@ -223,5 +227,5 @@ fn loaded(store: &Store, mut body: Body, are_writes: bool) -> Body {
 
 fn has_met_damage(body: &Body) -> bool {
     matches!(body, Body::Done(false) | Body::Setback(Setback::Failed(Failure::Unreadable)))
-        || body.outcomes().any(|it| matches!(it, Outcome::Failed(Failure::Unreadable)))
+        || body.outcomes().any(Outcome::has_unreadable)
 }

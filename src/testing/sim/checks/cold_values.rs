@@ -18,11 +18,16 @@ pub const IS_HEALED: &str = "damaged values are healed";
 
 /// The hash of outcomes with their values. `None` if this node could not give one of them.
 fn hash_outcomes(outcomes: &[Outcome]) -> Option<u64> {
-    outcomes.iter().try_fold(0, |hash, outcome| match outcome {
+    hash_from(0, outcomes)
+}
+
+fn hash_from(first: u64, outcomes: &[Outcome]) -> Option<u64> {
+    outcomes.iter().try_fold(first, |hash, outcome| match outcome {
         Outcome::Failed(Failure::Unreadable) => None,
         // The outcomes for other groups are kept within each node's own memory.
         Outcome::Failed(Failure::Unserved(Unserved::Unknown(Unknown::Forgotten))) => None,
         Outcome::All(inner) => Some(mix(hash, hash_outcomes(inner)?)),
+        Outcome::Deferred(read) => hash_from(hash, &[read.outcome()]),
         // These depend on a node's hash tables, on its reads or on its memory.
         Outcome::Names(_) | Outcome::Page(..) | Outcome::Lifetime(_) | Outcome::Streamed(_) => {
             Some(hash)

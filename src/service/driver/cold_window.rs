@@ -1,0 +1,76 @@
+//! The wait for the next window of a cold reply, which a reader thread writes.
+
+use super::context::{Polled, RunContext};
+use crate::clock::Now;
+use crate::protocol::ColdReply;
+use crate::service::node_view::NodeView;
+use crate::service::write_loads::RepairWait;
+use crate::store::{Pending, ReaderJob, Store};
+use crate::types::{Reserved, WorkingMemory};
+
+/// The wait of one window.
+pub(super) struct ColdWindow {
+    /// The reply while it waits for memory or for a repair, …
+    reply: Option<Box<ColdReply>>,
+    /// … which is at least until this time.
+    retry_at: Now,
+    /// The reader's job, with the memory of its values. It returns nothing after a failure.
+    writing: Option<(Pending<Option<Box<ColdReply>>>, Reserved)>,
+}
+
+impl ColdWindow {
+    pub fn new(reply: Box<ColdReply>) -> ColdWindow {
+        ColdWindow { reply: Some(reply), retry_at: Now(0), writing: None }
+    }
+
+    /// Continues until the session has the window.
+    pub fn poll(&mut self, cx: &mut RunContext, view: &impl NodeView) -> Polled {
+        let now = view.now();
+        if now < self.retry_at {
+            return Polled::sleep_until(self.retry_at);
+        }
+        if let Some(mut reply) = self.reply.take() {
+            let Some(store) = view.store() else {
+                reply.end_repair_wait();
+                return self.take(cx, now, reply.write_window().then_some(reply));
+            };
+            let admitted = cx.load_gate.admit(store, reply.load_bytes(), now, cx.request_timeout);
+            let Some(reserved) = admitted else {
+                return self.pause(reply, now + WorkingMemory::PAUSE);
+            };
+            let is_long = reply.is_long();
+            let (mut job, pending) =
+                ReaderJob::new(move |_: &Store| reply.write_window().then_some(reply));
+            (job.is_long, self.writing) = (is_long, Some((pending, reserved)));
+            view.submit_read(job);
+        }
+        match self.writing.as_ref().and_then(|(pending, _)| pending.take()) {
+            Some(reply) => self.take(cx, now, reply),
+            None => cx.sleep_until_woken(view),
+        }
+    }
+
+    fn take(&mut self, cx: &mut RunContext, now: Now, reply: Option<Box<ColdReply>>) -> Polled {
+        // No error can stand in the middle of a value.
+        let Some(mut reply) = reply else { return Polled::Disconnect };
+        if !reply.awaits_repair() {
+            cx.session.finish_cold_window(reply);
+            return Polled::Done;
+        }
+        // Damaged values that follow each other share one wait: a reply may have thousands.
+        let (met_at, repair) = &mut cx.reply_repair;
+        if now.since(std::mem::replace(met_at, now)) > cx.request_timeout {
+            *repair = RepairWait::default();
+        }
+        if repair.goes_on(now) {
+            return self.pause(reply, now + RepairWait::PAUSE);
+        }
+        reply.end_repair_wait();
+        self.pause(reply, now)
+    }
+
+    fn pause(&mut self, reply: Box<ColdReply>, until: Now) -> Polled {
+        (self.reply, self.retry_at, self.writing) = (Some(reply), until, None);
+        Polled::Continue
+    }
+}
