@@ -240,7 +240,7 @@ pub use look_ahead::LookAhead;
 pub use mass_deletion::{DeletionScope, MassDeletion};
 pub use metadata::{MetadataSnapshot, SharedMetadata, completes_metadata, downgrade_metadata};
 pub use optimistic::{
-    Abort, OptimisticTransaction, PrefetchedValues, ReadWriteSet, Savepoint, StagedWrites,
+    Abort, ColdMiss, OptimisticTransaction, PrefetchedValues, ReadWriteSet, Savepoint, StagedWrites,
 };
 pub use pop_attempts::{Found, PopAttempt};
 pub use preload::{DamagedPage, Loads};

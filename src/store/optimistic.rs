@@ -34,7 +34,7 @@ mod prediction;
 mod staged;
 
 pub use entry::ReadWriteSet;
-pub use loading::PrefetchedValues;
+pub use loading::{ColdMiss, PrefetchedValues};
 pub use staged::StagedWrites;
 
 use std::collections::{BTreeSet, HashSet};

@@ -16,7 +16,9 @@ use crate::script::{CallReply, CallWords, Host, Isolated, Resp, Stopped};
 use crate::service::completion::Ticket;
 use crate::service::speculation::{Branches, RUNS_BEFORE_SUSPENSION};
 use crate::store::slot::slot_number;
-use crate::store::{Abort, OptimisticTransaction, ReaderJob, Savepoint, Store, WorkBudget};
+use crate::store::{
+    Abort, ColdMiss, OptimisticTransaction, ReaderJob, Savepoint, Store, WorkBudget,
+};
 use crate::types::groups::SlotSet;
 use crate::types::{
     Failure, Key, KeyState, Level, Outcome, Publication, Rejected, UnixTime, Unserved, Version,
@@ -159,6 +161,8 @@ pub(super) enum Interrupted {
     Slow,
     /// It lacks working memory, and waits until other requests hold at most this many bytes.
     Shortage(usize),
+    /// Its command with this number needs the disk. A reader loads for it, while other jobs run.
+    Cold(u32, Box<ColdMiss>),
     /// It needs a damaged value, which a peer may heal in a moment.
     Damaged,
     /// One of its scripts has passed a bound, and gets this error.
@@ -222,6 +226,10 @@ pub(super) struct Workspace {
     pub passes_locks: bool,
     /// True if the job runs again after it has met a damaged value.
     pub may_await_repair: bool,
+    /// True if it runs again after a reader has loaded a cold value, …
+    pub may_await_disk: bool,
+    /// … and then the number of its commands so far.
+    commands: u32,
     /// False while a message of the job would overtake an earlier one of its client.
     pub may_publish: bool,
     /// True if only this node sends the messages of the job.
@@ -287,6 +295,8 @@ impl Workspace {
             is_fresh,
             passes_locks: false,
             may_await_repair: false,
+            may_await_disk: false,
+            commands: 0,
             may_publish: true,
             relays_messages: false,
             skips_messages: false,
@@ -309,7 +319,7 @@ impl Workspace {
         (self.is_fresh, self.slice_end) = (is_fresh, slice_end);
         (self.budget, self.budget_before_step, self.is_over_budget) = Default::default();
         self.step_starts.clear();
-        self.skips_to = 0;
+        (self.skips_to, self.commands) = (0, 0);
         if self.speculating.is_some() {
             self.job_begun = self.node.now();
             self.limit_guessing();
@@ -447,6 +457,9 @@ impl Workspace {
             self.limit_guessing();
             return outcome.ok_or(Interrupted::Suspended(Vec::new()));
         }
+        if self.may_await_disk {
+            self.check_resident(&command)?;
+        }
         let has_long_writes = self.transaction.written().len() > SMALL_BYTES;
         if has_long_writes && command.is_write() && !self.transaction.reserve_writes() {
             return Err(Interrupted::allocation_failed());
@@ -465,6 +478,14 @@ impl Workspace {
             self.check_fresh()?;
         }
         self.check_size().map(|()| outcome)
+    }
+
+    /// Checks that a command will not wait for the disk.
+    #[inline(never)]
+    fn check_resident(&mut self, command: &Command<'_>) -> Result<(), Interrupted> {
+        self.commands = self.commands.saturating_add(1);
+        let miss = self.transaction.cold_miss(command);
+        miss.map_or(Ok(()), |miss| Err(Interrupted::Cold(self.commands, miss)))
     }
 
     /// The end of a run whose cold values are damaged, or too large. No script may catch that

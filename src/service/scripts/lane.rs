@@ -9,7 +9,7 @@
 //! ```
 //!
 //! If a unit does not count, no later one does, and the cursor goes back to it. Only an *idle*
-//! lane, which has nothing in flight, waits for anything but its own rounds.
+//! lane, which has nothing in flight, waits for anything but its own rounds and the disk.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -22,7 +22,7 @@ use crate::clock::Now;
 use crate::protocol::{Job, JobAfter, JobEnd, ReadConsistency, Reply, Step};
 use crate::service::completion::Ticket;
 use crate::service::write_loads::RepairWait;
-use crate::store::{self, PrefetchedValues, ReaderJob, Store};
+use crate::store::{self, ColdMiss, PrefetchedValues, ReaderJob, Store};
 use crate::types::{Failure, Key, Outcome, Predecessor, Unserved};
 
 /// A job goes no further once its lane has made replies of this size since the job came. The client
@@ -57,8 +57,10 @@ struct Pending<L> {
     settled: usize,
     /// … and their results.
     end: Option<JobEnd>,
-    /// The cold values of its declared keys, which stay loaded until it ends.
+    /// The cold values of its declared keys, …
     values: Option<store::Pending<PrefetchedValues>>,
+    /// … and those that its runs have missed. They stay loaded until it ends.
+    missed: Vec<store::Pending<PrefetchedValues>>,
 }
 
 /// The end of a lane's launched units.
@@ -79,6 +81,8 @@ struct Cursor {
 pub(super) enum LaneWait {
     /// Its turn in the queue.
     Turn,
+    /// The end of a reader's job for its next unit.
+    Disk,
     /// Another job: it has launched all that it has.
     Job,
     /// The answers to its units in flight.
@@ -105,6 +109,10 @@ pub(super) struct Attempts {
     /// The number of times that delegating it was in vain.
     pub failed_delegations: u32,
     pub losses: Losses,
+    /// The number of its runs that have ended at a cold value, …
+    pub misses: u32,
+    /// … and the number of the command at which the latest one has.
+    pub missed_at: u32,
     /// Its wait for the repair of a damaged value, …
     pub repair: RepairWait,
     /// … and true once that has lasted too long.
@@ -179,9 +187,20 @@ impl<L> Lane<L> {
         Some(job)
     }
 
-    /// True until that reader's job has ended.
+    /// The reader's job for a command of its next unit.
+    pub fn load_missed(&mut self, miss: ColdMiss) -> ReaderJob {
+        let is_long = miss.is_long();
+        let (mut job, values) = ReaderJob::new(move |store: &Store| miss.load(store));
+        job.is_long = is_long;
+        self.jobs[self.cursor.job].missed.push(values);
+        job
+    }
+
+    /// True until the readers have done the jobs for its next unit.
     pub fn is_loading(&self) -> bool {
-        self.jobs[self.cursor.job].values.as_ref().is_some_and(|values| !values.is_ready())
+        self.jobs.get(self.cursor.job).is_some_and(|pending| {
+            pending.values.iter().chain(pending.missed.last()).any(|values| !values.is_ready())
+        })
     }
 
     /// The steps of the unit that it has launched last.
@@ -376,6 +395,7 @@ impl<L> Lanes<L> {
             settled: 0,
             end: None,
             values: None,
+            missed: Vec::new(),
         };
         let Some(id) = id else { return self.ended.push(pending.end(false, &mut self.open_jobs)) };
         pending.job.handle.set_lane(id);

@@ -187,11 +187,13 @@ impl<L> Scripts<L> {
                 self.await_delegation(id, triage);
                 continue;
             }
-            // Other writers wait for the end of a claim, and the lane would need a new one.
-            if has_cold && self.claim.is_none() && self.awaits_values(&**node, id) {
-                continue;
+            if has_cold {
+                if self.awaits_values(&**node, id) {
+                    continue;
+                }
+                round.await_disk(self.may_await_disk(now, id));
+                round.await_repair(!self.lanes[id].attempts.is_repair_overdue);
             }
-            round.await_repair(has_cold && !self.lanes[id].attempts.is_repair_overdue);
             let is_alone = is_drained && triage.ran.is_empty();
             let Some(is_successor) = self.order(id, round, triage) else { continue };
             self.predict(id, &**node, round);
@@ -207,29 +209,13 @@ impl<L> Scripts<L> {
                 Err(Interrupted::Busy(Blocker::Claim)) if self.may_delegate(now, &**node, id) => {
                     self.await_delegation(id, triage);
                 }
+                Err(Interrupted::Cold(at, miss)) => self.take_miss(&**node, id, at, *miss),
                 Err(interrupted) => self.interrupt(now, id, interrupted, triage),
             }
             if is_single {
                 break;
             }
         }
-    }
-
-    /// Lets a lane wait while a reader loads its declared keys, so that no other script waits for
-    /// the disk. Returns whether it waits.
-    fn awaits_values(&mut self, node: &dyn ScriptNode, id: LaneId) -> bool {
-        let lane = &mut self.lanes[id];
-        match lane.begin_loading(&node.store()) {
-            Some(job) => node.load(job),
-            None if lane.is_loading() => {}
-            None => return false,
-        }
-        if lane.in_flight().is_some() {
-            self.lanes.set(id, LaneWait::Answers);
-        } else {
-            self.loading.push(id);
-        }
-        true
     }
 
     fn await_delegation(&mut self, id: LaneId, triage: &mut Triage) {
@@ -292,6 +278,7 @@ impl<L> Scripts<L> {
             result?;
             let lane = &mut self.lanes[turn.lane];
             lane.attempts.was_declined = false;
+            (lane.attempts.misses, lane.attempts.missed_at) = (0, 0);
             if self.contention.is_near(begun) && lane.attempts.elsewhere.is_none() {
                 self.delegator.note_run(&node.store(), lane.latest(), turn.now.since(begun));
             }
@@ -359,8 +346,8 @@ impl<L> Scripts<L> {
         let is_idle = lane.in_flight().is_none();
         lane.attempts.is_slow |= matches!(why, Interrupted::Slow);
         match why {
-            Interrupted::Conflict | Interrupted::Suspended(_) => {
-                unreachable!("a conflict ends the round, and this engine suspends no script")
+            Interrupted::Conflict | Interrupted::Cold(..) | Interrupted::Suspended(_) => {
+                unreachable!("the caller takes those, and this engine suspends no script")
             }
             Interrupted::Failed(_) => {
                 // Its other steps have not had their time.

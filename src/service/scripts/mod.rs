@@ -23,9 +23,6 @@
 //! for the commit of the one before it: it runs on that round's staged records, and counts only if
 //! that round does. Below feature level 9, a job that needs a key of an entry in flight waits.
 //!
-//! **Cold values.** A job waits for a reader thread to load its declared keys, while other jobs
-//! run. Any other key, and a cold page of a collection, is loaded by the command that needs it.
-//!
 //! **Order.** The jobs of one client form a lane. An entry names the proposals that hold earlier
 //! steps of its lanes, and a prefix of it takes effect. So the steps that count are always a prefix
 //! of the client's pipeline, and all others run again or go back to the client's session.
@@ -46,6 +43,7 @@
 //! | `lane` | the jobs of one client, and the queue of clients |
 //! | `launch` | fills a round, and makes its request |
 //! | `linger` | lets rounds grow while the clients are slower than the node |
+//! | `loading` | lets a job wait for its cold values, while others run |
 //! | `round` | runs steps in one optimistic transaction |
 //! | `host`, `memory` | the calls and the bounds of a running script |
 //! | `requests` | the rounds in flight, and their dependencies |
@@ -74,6 +72,7 @@ mod host;
 mod lane;
 mod launch;
 mod linger;
+mod loading;
 mod memory;
 mod requests;
 mod round;
@@ -93,7 +92,7 @@ use std::time::Duration;
 use self::contention::{ClaimKind, Contention, claim, long_claim};
 use self::delegation::{DelegatedRound, Delegator};
 use self::host::{MEMORY_IS_HELD, MEMORY_LIMIT_MIN};
-use self::lane::{Lane, LaneId, LaneWait, Lanes};
+use self::lane::{Lane, LaneId, Lanes};
 use self::linger::Linger;
 use self::requests::{Purpose, Requests, UnderWay};
 use self::speculator::Speculator;
@@ -123,6 +122,8 @@ pub struct Scripts<L> {
     memory_look: Option<Now>,
     /// The lanes that wait for their cold values.
     loading: Vec<LaneId>,
+    /// Before this time no run ends at a cold value.
+    awaits_disk_from: Now,
     requests: Requests,
     linger: Linger,
     /// The size of the latest round.
@@ -154,6 +155,7 @@ impl<L> Scripts<L> {
             short_of_memory: Vec::new(),
             memory_look: None,
             loading: Vec::new(),
+            awaits_disk_from: Now(0),
             requests: Requests::new(timeout),
             linger: Linger::default(),
             latest_size: Savepoint::default(),
@@ -278,13 +280,7 @@ impl<L> Scripts<L> {
         if self.memory_look.is_some_and(|at| at <= now) {
             self.look_for_memory(now, node.store().working_memory());
         }
-        self.loading.retain(|&id| {
-            let is_loading = self.lanes[id].is_loading();
-            if !is_loading {
-                self.lanes.set(id, LaneWait::Turn);
-            }
-            is_loading
-        });
+        self.resume_loaded();
         // They may hold locks, so they come first. All that one turn takes return together.
         while let Some((ticket, speculation)) =
             self.speculations.pop_front_if(|_| node.now().since(now) < SPECULATING_MAX)

@@ -108,6 +108,11 @@ impl Round {
         self.with(|it| it.may_await_repair = may_wait);
     }
 
+    /// Says whether its next jobs run again after they have met a cold value, or load it.
+    pub fn await_disk(&mut self, may_wait: bool) {
+        self.with(|it| it.may_await_disk = may_wait);
+    }
+
     /// Gives it an entry even if it only reads.
     pub fn require_entry(&mut self) {
         self.with(|it| it.transaction.require_entry());
@@ -213,6 +218,7 @@ impl Round {
                 | Interrupted::Stale
                 | Interrupted::Elsewhere(_)
                 | Interrupted::Unsettled
+                | Interrupted::Cold(..)
                 | Interrupted::Returned,
             ) => self.is_spoiled |= has_written,
             Err(_) => self.is_spoiled = true,

@@ -1,13 +1,16 @@
 //! The cold values of an optimistic transaction.
 //!
 //! A key enters the stage as its stub, and the first command that needs the value loads it on the
-//! transaction's own thread. A script's declared keys are loaded earlier, on a reader thread.
+//! transaction's own thread. As a rule a reader thread has done that for a script: for its declared
+//! keys before it begins, and for any other value or page after a [`ColdMiss`].
 
 use std::sync::Arc;
 
 use super::{Abort, OptimisticTransaction};
-use crate::commands::Command;
+use crate::commands::{Command, Need};
 use crate::store::Store;
+use crate::store::deferred_reads::{Capture, CapturedCommand};
+use crate::store::entropy::key_hash;
 use crate::store::loaded_values::LoadedValue;
 use crate::store::map::Map;
 use crate::store::slot::slot_of;
@@ -17,6 +20,9 @@ use crate::values::cold;
 /// Values that are only read, or are loaded in advance, stay in memory up to the working memory
 /// divided by this.
 const KEPT_PART: usize = 8;
+
+/// A scan keeps no page. For a script it does, up to the bound of a read divided by this.
+const SCANNED_PART: usize = 4;
 
 /// The cold values of some keys. While it exists, transactions and the writer find them loaded.
 #[derive(Default)]
@@ -47,7 +53,104 @@ impl PrefetchedValues {
     }
 }
 
+/// A command that would wait for the disk, with its records.
+#[derive(Debug)]
+pub struct ColdMiss(CapturedCommand);
+
+impl ColdMiss {
+    /// True if its load may scan a large value.
+    pub fn is_long(&self) -> bool {
+        self.0.command().may_take_long()
+    }
+
+    /// Reads the disk. The pages stay in all versions of their collections. The command itself
+    /// meets any failure again.
+    pub fn load(self, store: &Store) -> PrefetchedValues {
+        let stubs = self.0.records().filter(|record| record.is_stub());
+        let values = stubs.map(|stub| (store.loaded.entry(stub), stub.value_weight()));
+        let values = PrefetchedValues(values.collect()).load(store);
+        let _ = cold::catch(|| {
+            self.visit_pages(store);
+            if self.lacks_pages(store) {
+                self.keep_all_pages(store);
+            }
+        });
+        values
+    }
+
+    fn lacks_pages(&self, store: &Store) -> bool {
+        cold::without_reads(|| self.visit_pages(store)).is_none()
+    }
+
+    /// Goes through the pages that the command needs, and changes nothing.
+    fn visit_pages(&self, store: &Store) {
+        if !self.0.records().any(Record::is_partly_cold) {
+            return;
+        }
+        let (command, bytes_max) = (self.0.command(), store.read_load_max());
+        if !command.is_write() {
+            let _ = self.0.read(store, &Record::clone).load_pages(bytes_max);
+            return;
+        }
+        command.needs(&mut |key, need| {
+            if let Need::Edit(edit) = need
+                && let Some(record) = self.0.records().find(|record| record.key() == key)
+                && let Some(held) = record.paged_collection()
+                && edit.properties().kind == held.kind()
+                && edit.loaded_bytes_max(held) <= bytes_max as u64
+            {
+                edit.load(held, self.0.now, &store.working_memory);
+            }
+        });
+    }
+
+    fn keep_all_pages(&self, store: &Store) {
+        let bytes: usize = self.0.records().map(Record::cold_bytes).sum();
+        if bytes <= store.read_load_max() / SCANNED_PART {
+            for held in self.0.records().filter_map(Record::paged_collection) {
+                held.from(0).for_each(|_| ());
+            }
+        }
+    }
+}
+
 impl OptimisticTransaction {
+    /// Tells whether a command would wait for the disk. It reads none, and changes nothing.
+    pub fn cold_miss(&self, command: &Command<'_>) -> Option<Box<ColdMiss>> {
+        let store = &*self.store;
+        let (mut lacks_value, mut may_lack_pages) = (false, false);
+        command.needs(&mut |key, need| {
+            let Some(record) = self.peek(key).filter(Record::is_cold) else { return };
+            match (record.paged_collection(), need) {
+                (None, _) => {
+                    let value = store.loaded.entry(&record);
+                    lacks_value |= cold::without_reads(|| value.get(store)).is_none();
+                }
+                (Some(_), Need::Root) => {}
+                (Some(held), Need::Edit(edit)) => {
+                    may_lack_pages |=
+                        edit.properties().kind == held.kind() && !edit.stays_in_memory(held);
+                }
+                (Some(_), _) => may_lack_pages = true,
+            }
+        });
+        if !lacks_value && !may_lack_pages {
+            return None;
+        }
+        let mut found = Capture::default();
+        command.needs(&mut |key, _| found.add(self.peek(key)));
+        let miss = ColdMiss(found.finish(store, &self.ledger, command));
+        (lacks_value || miss.lacks_pages(store)).then(|| Box::new(miss))
+    }
+
+    /// The record that a command will probably find at a key.
+    fn peek(&self, key: &[u8]) -> Option<Record> {
+        let staged = self.stage.as_ref().and_then(|stage| stage.get(key));
+        let staged = staged.or_else(|| Some(&self.in_flight(key_hash(key), key)?.1.record));
+        let record = staged.cloned().or_else(|| self.store.stored(key));
+        record.filter(|record| record.is_live(self.store.time()))
+    }
+
     /// The memory of the cold values that its stage has loaded.
     pub fn loaded_bytes(&self) -> usize {
         self.loaded_bytes

@@ -15,7 +15,8 @@ use crate::script::{Aborted, Engine, Host, Invocation, Isolated, Resp};
 use crate::service::completion::{Answer, Ticket};
 use crate::service::scripts::{ScriptNode, ScriptShell, Scripts, Task};
 use crate::service::shell::{Request, RequestHandle};
-use crate::store::{Applied, Store, Writer};
+use crate::store::{Applied, ReaderJob, Store, Writer};
+use crate::testing::cold::{spill_changed, spill_in_memory};
 use crate::testing::requests::{encoded, raise_level};
 use crate::types::{
     Entry, Level, NodeId, Payload, Predecessor, Proposal, Rejected, RequestId, Stamp, UnixTime,
@@ -34,6 +35,7 @@ pub struct Node {
     pub is_leader: Cell<bool>,
     pub is_follower: Cell<bool>,
     pub isolated: Rc<CountingInterpreter>,
+    reads: RefCell<Vec<ReaderJob>>,
 }
 
 /// An isolated interpreter that counts its runs, and dies at the argument `fatal`.
@@ -91,6 +93,10 @@ impl ScriptNode for Node {
         }
     }
 
+    fn load(&self, job: ReaderJob) {
+        self.reads.borrow_mut().push(job);
+    }
+
     fn answer(&self, _: &Question) -> Option<Reply> {
         Some(Reply::Integer(0))
     }
@@ -141,9 +147,10 @@ impl Bench {
     pub fn new(level: Level) -> Bench {
         let mut writer = Writer::new();
         raise_level(&mut writer, level);
-        let (now, script_time, is_leader, is_follower, isolated) = Default::default();
+        let (now, script_time, is_leader, is_follower, isolated, reads) = Default::default();
         let store = writer.store();
-        let node = Rc::new(Node { store, now, script_time, is_leader, is_follower, isolated });
+        let node =
+            Rc::new(Node { store, now, script_time, is_leader, is_follower, isolated, reads });
         let scripts = Scripts::new(Duration::from_secs(60));
         Bench { scripts, node, log: Log::default(), writer, level }
     }
@@ -222,6 +229,18 @@ impl Bench {
         self.log.proposals += 1;
         self.apply(self.log.proposals, encoded(request).into());
         JobAfter::Write(Predecessor { seq: self.log.proposals, part: 0 })
+    }
+
+    /// Applies a write, and moves its value to a disk.
+    pub fn write_cold(&mut self, request: &str) {
+        self.writer.want_changes(true);
+        self.write(request);
+        spill_changed(&mut self.writer, &*spill_in_memory());
+    }
+
+    /// Runs the jobs that wait for a reader, and returns their number.
+    pub fn run_readers(&self) -> usize {
+        self.node.reads.take().into_iter().map(|job| usize::from(job.run(&self.node.store))).sum()
     }
 
     /// Serves the request in flight at this position.

@@ -2,6 +2,7 @@
 
 mod bench;
 mod delegation;
+mod loading;
 
 use std::time::Duration;
 

@@ -1,0 +1,77 @@
+//! Lets a lane wait for a reader thread, so that no other script waits for the disk.
+//!
+//! The declared keys of a job are loaded before it begins. A run that meets any other cold value or
+//! page is abandoned, and the job runs again once a reader has loaded that.
+
+use std::mem;
+use std::time::Duration;
+
+use super::Scripts;
+use super::host::ScriptNode;
+use super::lane::{LaneId, LaneWait};
+use crate::clock::Now;
+use crate::store::ColdMiss;
+
+/// Each miss repeats all earlier commands. After this many, that takes longer than a read of the
+/// disk, and the script loads its further values itself.
+const MISSES_MAX: u32 = 32;
+
+/// After a wait in vain, scripts load their values themselves for this long. The workers of a queue
+/// all miss its first job, and all but one then miss the next one.
+const FUTILE_PAUSE: Duration = Duration::from_secs(1);
+
+impl<L> Scripts<L> {
+    /// Lets a lane wait while a reader loads its declared keys. Returns whether it waits.
+    pub(super) fn awaits_values(&mut self, node: &dyn ScriptNode, id: LaneId) -> bool {
+        // Other writers wait for the end of a claim, and the lane would need a new one.
+        if self.claim.is_some() {
+            return false;
+        }
+        let lane = &mut self.lanes[id];
+        match lane.begin_loading(&node.store()) {
+            Some(job) => node.load(job),
+            None if lane.is_loading() => {}
+            None => return false,
+        }
+        self.await_reader(id);
+        true
+    }
+
+    /// True if the next run of a lane ends at a cold value.
+    pub(super) fn may_await_disk(&self, now: Now, id: LaneId) -> bool {
+        let attempts = &self.lanes[id].attempts;
+        self.claim.is_none()
+            && now >= self.awaits_disk_from
+            && !attempts.is_slow
+            && attempts.misses < MISSES_MAX
+    }
+
+    /// Takes a run that has ended at its command with the number `at`.
+    pub(super) fn take_miss(&mut self, node: &dyn ScriptNode, id: LaneId, at: u32, miss: ColdMiss) {
+        let lane = &mut self.lanes[id];
+        lane.attempts.misses += 1;
+        if at <= mem::replace(&mut lane.attempts.missed_at, at) {
+            lane.attempts.misses = MISSES_MAX;
+            self.awaits_disk_from = node.now() + FUTILE_PAUSE;
+            return self.lanes.resume(&[id]);
+        }
+        node.load(lane.load_missed(miss));
+        self.await_reader(id);
+    }
+
+    fn await_reader(&mut self, id: LaneId) {
+        self.lanes.set(id, LaneWait::Disk);
+        self.loading.push(id);
+    }
+
+    /// Gives the lanes whose readers have ended their turns.
+    pub(super) fn resume_loaded(&mut self) {
+        self.loading.retain(|&id| {
+            // The answer to one of its rounds may have taken the lane back, or ended it.
+            if self.lanes[id].awaits == LaneWait::Disk && !self.lanes[id].is_loading() {
+                self.lanes.set(id, LaneWait::Turn);
+            }
+            self.lanes[id].awaits == LaneWait::Disk
+        });
+    }
+}
