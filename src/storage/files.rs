@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::store::SnapshotError;
 use crate::types::{COLD_LEN_MIN, SnapshotMeta};
-use crate::wal::{Disk, snapshot_name};
+use crate::wal::{Disk, is_full, snapshot_name};
 
 /// The sizes by which snapshots are cut into files. Tests and the simulator make them tiny.
 #[derive(Clone, Copy, Debug)]
@@ -134,6 +134,11 @@ impl LoadError {
 
     pub(super) fn corrupt(file: &str, offset: u64, what: &'static str) -> LoadError {
         LoadError::of(file, SnapshotError::Corrupt { offset, what })
+    }
+
+    /// True if values had to be spilled, and have found no space.
+    pub fn lacks_space(&self) -> bool {
+        matches!(&self.error, SnapshotError::Io(error) if is_full(error))
     }
 
     /// True if the file does not exist.

@@ -101,6 +101,18 @@ impl<D: Disk + 'static> Snapshots<D> {
     ///
     /// With tiering all values stay on disk, or go there. Without it all are loaded.
     pub fn resume(&self, meta: SnapshotMeta, ahead: ReadAhead) -> Result<Snapshot, LoadError> {
+        let attempt = || {
+            self.try_resume(meta, ahead).inspect_err(|failed| {
+                if failed.lacks_space() {
+                    let _ = self.remove_unfinished();
+                }
+            })
+        };
+        // The previous process may have spilled the same image, and its files are gone now.
+        attempt().or_else(|failed| if failed.lacks_space() { attempt() } else { Err(failed) })
+    }
+
+    fn try_resume(&self, meta: SnapshotMeta, ahead: ReadAhead) -> Result<Snapshot, LoadError> {
         let is_tiered = self.directory.tiering.lock().is_some();
         let mode = if is_tiered { LoadMode::Cold } else { LoadMode::Resident };
         let (snapshot, mut previous) = read(&self.directory, meta, mode, self.builder(), ahead)?;

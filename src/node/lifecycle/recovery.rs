@@ -332,6 +332,10 @@ fn load_error(config: &Config, failed: &LoadError) -> Fatal {
         _ if failed.is_missing() => {
             Fatal::Data(format!("{path}: missing, but the log relies on it. {remedy}"))
         }
+        _ if failed.lacks_space() => Fatal::Io(format!(
+            "{path}: the disk has no space for a copy of its values, which --maxdisk needs. Free \
+             some space, or start without --maxdisk if the data fits into memory"
+        )),
         SnapshotError::Io(error) => Fatal::Io(format!("{path}: {error}")),
         error @ SnapshotError::NewerFormat(_) => {
             Fatal::Data(format!("{path}: {error}: upgrade this program"))

@@ -3,10 +3,11 @@
 use std::io::{ErrorKind, Read};
 use std::iter;
 
-use super::{Limits, Node, image_of};
+use super::{Limits, Node, TINY, image_of};
 use crate::replica::Chunk;
 use crate::storage::{IncomingSnapshot, load};
 use crate::store::Snapshot;
+use crate::testing::cold::ALL_VALUES;
 use crate::testing::requests::run;
 use crate::types::NodeId;
 use crate::wal::snapshot_name;
@@ -86,4 +87,20 @@ fn chunks_make_the_same_snapshot_and_misplaced_ones_are_dropped() {
     assert_eq!(bytes, node.image());
     drop(part);
     assert_eq!(node.names(), [snapshot_name(node.meta())]);
+}
+
+#[test]
+fn a_start_on_an_image_takes_the_space_of_earlier_spills_and_leaves_none_if_it_fails() {
+    let mut node = Node::new(Limits { lap_bytes_min: u64::MAX, ..TINY });
+    node.set(0..60, 400);
+    node.save();
+    let crashed = node.restarted_with(node.meta(), Some(ALL_VALUES));
+    let (before, after) = (node.disk.used_bytes(), crashed.disk.used_bytes());
+    crashed.disk.set_capacity(Some(after));
+    assert_eq!(crashed.restarted(node.meta()).image(), node.image());
+
+    node.disk.set_capacity(Some(before.midpoint(after)));
+    node.snapshots.set_tiering(Some(ALL_VALUES));
+    assert!(node.snapshots.resume(node.meta(), Ok).unwrap_err().lacks_space());
+    assert_eq!(node.disk.used_bytes(), before);
 }

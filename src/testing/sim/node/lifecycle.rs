@@ -218,6 +218,11 @@ impl World {
                 self.die(node, Death::Killed);
                 self.start_again(node, 1_000);
             }
+            // With tiering, a start on an image needs space for its values.
+            Unreadable::Snapshot(failed) if failed.lacks_space() => {
+                self.die(node, Death::Killed);
+                self.start_again(node, 1_000);
+            }
             // Bits have flipped, and the node has noticed. It starts again with an empty directory.
             _ if self.is_rotten(node) => {
                 self.die(node, Death::Killed);
