@@ -43,13 +43,13 @@ use super::forwarded::{ForwardedRequest, RoutedCommand};
 use super::shell::Request;
 use super::turns::{Contender, SHOWN_MAX, Turns};
 use super::wait_queues::{Demand, WaitQueues, available};
-use super::write_loads::{Loading, WriteLoads};
+use super::write_loads::{Loading, RepairWait, WriteLoads};
 use crate::clock::Now;
 use crate::commands::Command;
 use crate::protocol::BlockingPop;
 use crate::store::slot::slot_number;
 use crate::store::{PopAttempt, ReaderJob, Store};
-use crate::types::{Awaited, Key, NodeId, Outcome, UnixTime, Unserved};
+use crate::types::{Awaited, Failure, Key, NodeId, Outcome, UnixTime, Unserved};
 use crate::values::cold;
 
 /// The most clients that one request serves.
@@ -110,8 +110,8 @@ pub struct WaitingPops<L> {
     last_ticket: Ticket,
     remote_keys: RemoteKeys,
     cold_counts: Vec<ColdCount>,
-    /// The cold values of the batch until it is proposed, with the key for the readers' report, …
-    loading: Option<(Key, Box<WriteLoads>)>,
+    /// The cold values of the batch until it is proposed, …
+    loading: Option<Box<WriteLoads>>,
     /// … and then until its answer.
     loaded: Option<Box<WriteLoads>>,
     reservations: Reservations,
@@ -148,8 +148,9 @@ struct BlockedClient<L> {
     /// True once this group's log has refused its pop. On a hot key a batch may never pass.
     must_forward: bool,
     is_over: bool,
-    /// It loses its turns until this time, because its forwarded pop was refused.
+    /// It loses its turns until this time, because its pop was refused or has met damage.
     rests_until: Now,
+    repair: RepairWait,
 }
 
 impl<L> BlockedClient<L> {
@@ -175,8 +176,8 @@ pub struct PopWork {
     pub requests: Vec<(Ticket, Request)>,
     /// For the groups that own these keys.
     pub wants: Vec<(Key, Wants)>,
-    /// For the readers. After each job, report its key to [`WaitingPops::changed`].
-    pub reads: Vec<(Key, ReaderJob)>,
+    /// For the readers. After each job, report any key to [`WaitingPops::changed`], and ask for work.
+    pub reads: Vec<(Option<Key>, ReaderJob)>,
 }
 
 /// The store and the time of one look at the keys.
@@ -289,6 +290,7 @@ impl<L> WaitingPops<L> {
             must_forward: false,
             is_over: false,
             rests_until: Now(0),
+            repair: RepairWait::default(),
         };
         self.clients.insert(id, client);
         self.first_pops.extend(must_ask.then_some((now + FIRST_POP_AFTER, id)));
@@ -377,7 +379,7 @@ impl<L> WaitingPops<L> {
     /// The time from which on [`WaitingPops::next_work`] may have any. `None` until something
     /// happens.
     pub fn next_at(&self) -> Option<Now> {
-        let of_loads = self.loading.as_ref().and_then(|(_, loads)| loads.next_at());
+        let of_loads = self.loading.as_ref().and_then(|loads| loads.next_at());
         // In one group all work waits for the batch.
         if self.has_batch() && !self.has_groups {
             return of_loads;
@@ -433,7 +435,7 @@ impl<L> WaitingPops<L> {
             }
         }
         if !returns.is_empty() {
-            work.requests.push((BATCH, Request::Write(returns.concat().into())));
+            self.load_batch(look, returns.concat().into(), work);
             self.under_way.insert(BATCH, UnderWay::Returns(returns));
         }
     }
@@ -521,7 +523,7 @@ impl<L> WaitingPops<L> {
             None => {
                 let (count, job) = ColdCount::begin(store, clock, &key, wanted);
                 self.cold_counts.push(count);
-                work.reads.push((key, job));
+                work.reads.push((Some(key), job));
             }
         }
     }
@@ -622,28 +624,34 @@ impl<L> WaitingPops<L> {
             let ticket = self.forward(&pop.command, under_way, work);
             self.clients.entry(id).and_modify(|client| client.request = Some(ticket));
         }
-        let Some(key) = pops.values().find_map(|pop| pop.keys.first()) else { return };
+        if pops.is_empty() {
+            return;
+        }
         for id in pops.keys() {
             self.clients.entry(*id).and_modify(|client| client.request = Some(BATCH));
         }
         let commands: Vec<&[u8]> = pops.values().map(|pop| &pop.command[..]).collect();
-        let commands = Bytes::from(commands.concat());
-        let mut submit = |job: ReaderJob| work.reads.push((key.clone(), job));
-        let loads = WriteLoads::begin(look.store, &commands, &mut submit);
-        self.loading = loads.map(|loads| (key.clone(), loads));
-        if self.loading.is_none() {
-            work.requests.push((BATCH, Request::Write(commands)));
-        }
+        self.load_batch(look, commands.concat().into(), work);
         self.under_way.insert(BATCH, UnderWay::Pops(pops));
+    }
+
+    /// Proposes the batch, or first hands its cold values to the readers.
+    fn load_batch(&mut self, look: Look<'_>, commands: Bytes, work: &mut PopWork) {
+        let mut submit = |job: ReaderJob| work.reads.push((None, job));
+        self.loading = WriteLoads::begin(look.store, &commands, &mut submit);
+        match &mut self.loading {
+            Some(loads) => loads.skip_repair_wait(),
+            None => work.requests.push((BATCH, Request::Write(commands))),
+        }
     }
 
     /// Proposes the batch once its cold values are loaded. A damaged one would block the log.
     fn propose_loaded(&mut self, look: Look<'_>, work: &mut PopWork) {
-        let Some((key, loads)) = &mut self.loading else { return };
-        let mut submit = |job: ReaderJob| work.reads.push((key.clone(), job));
+        let Some(loads) = &mut self.loading else { return };
+        let mut submit = |job: ReaderJob| work.reads.push((None, job));
         if let Loading::Ready(commands) = loads.poll(look.now, look.store, &mut submit) {
             work.requests.push((BATCH, Request::Write(commands)));
-            self.loaded = self.loading.take().map(|(_, loads)| loads);
+            self.loaded = self.loading.take();
         }
     }
 
@@ -734,13 +742,18 @@ impl<L> WaitingPops<L> {
                 let is_full = Unserved::Rejected(reason).is_lack_of_space();
                 was_first || is_full && Command::any_grows(&pop.command)
             };
+            let rests = match &popped {
+                Ok(Outcome::Failed(Failure::Unreadable)) => client.repair.goes_on(now),
+                Err(Unserved::Rejected(reason)) => !gives_up(*reason) && ticket != BATCH,
+                _ => false,
+            };
             match popped {
                 // Another node was faster.
                 Ok(Outcome::Nil) => {}
                 // In one group it waits for an eviction, or for an entry that has loaded less.
                 Ok(Outcome::Elsewhere(_)) => client.must_forward = self.has_groups,
                 // Certainly not done: the client waits on.
-                Err(Unserved::Rejected(reason)) if !gives_up(reason) && ticket != BATCH => {
+                _ if rests => {
                     client.rests_until = now + RETRY_AFTER;
                     for key in &pop.keys {
                         self.reservations.defer(key.clone(), Some(client.rests_until));
@@ -804,7 +817,11 @@ impl<L> WaitingPops<L> {
             // Memory may have become full while the request was in the log, or a key locked.
             Answer::Outcomes(outcomes, _) => {
                 let is_refused = |outcome: &Outcome| {
-                    outcome.oom_reason().is_some() || matches!(outcome, Outcome::Elsewhere(_))
+                    outcome.oom_reason().is_some()
+                        || matches!(
+                            outcome,
+                            Outcome::Elsewhere(_) | Outcome::Failed(Failure::Unreadable)
+                        )
                 };
                 let refused = returns.into_iter().zip(outcomes).filter(|(_, it)| is_refused(it));
                 self.return_later(now, refused.map(|(command, _)| command).collect());

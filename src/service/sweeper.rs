@@ -81,7 +81,8 @@ impl Sweep {
 fn keep_loadable(keys: &mut Vec<Key>, time: UnixTime, store: &Store) {
     let mut loaded = 0;
     keys.retain(|key| {
-        loaded < LOADED_BYTES_MAX && store.load_for_sweep(key, time).map(|it| loaded += it).is_ok()
+        loaded < LOADED_BYTES_MAX
+            && store.load_for_sweep(key, time).map(|it| loaded += it).is_some()
     });
 }
 

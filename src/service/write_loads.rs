@@ -3,6 +3,7 @@
 //! All clients wait while the apply thread reads the disk, and it cannot skip a write whose value
 //! is damaged. Before the proposal only one client waits, and that client can get an error.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -42,10 +43,8 @@ impl RepairWait {
 #[derive(Debug, Default)]
 pub(super) struct WriteLoads {
     commands: Bytes,
-    /// The memory of the whole values.
-    bytes: usize,
     /// Each job returns its values, or the numbers of the commands that it could not load.
-    jobs: Vec<Pending<Result<Loads, Vec<usize>>>>,
+    jobs: Vec<Pending<Result<Loads, Vec<Range<usize>>>>>,
     /// The working memory of the jobs.
     reserved: Reserved,
     /// The number of pauses for that memory.
@@ -78,15 +77,19 @@ impl WriteLoads {
         commands: &Bytes,
         submit: &mut dyn FnMut(ReaderJob),
     ) -> Option<Box<WriteLoads>> {
-        let bytes = store.plan_loads(commands)?.bytes() as usize;
-        let mut loads = WriteLoads { commands: commands.clone(), bytes, ..WriteLoads::default() };
-        loads.submit(Now(0), store, submit);
+        let plan = store.plan_loads(commands)?;
+        let mut loads = WriteLoads { commands: commands.clone(), ..WriteLoads::default() };
+        loads.submit(Now(0), store, plan, submit);
         Some(Box::new(loads))
     }
 
-    fn submit(&mut self, now: Now, store: &Store, submit: &mut dyn FnMut(ReaderJob)) {
-        let memory = store.working_memory();
-        match store.admit_load(self.bytes, true) {
+    /// Withholds a command with a damaged value at once, because other clients share the request.
+    pub fn skip_repair_wait(&mut self) {
+        self.repair.until = Some(Now(0));
+    }
+
+    fn submit(&mut self, now: Now, store: &Store, plan: Loads, submit: &mut dyn FnMut(ReaderJob)) {
+        match store.admit_load(plan.bytes() as usize, true) {
             Ok(reserved) => self.reserved = reserved,
             Err(_) if self.memory_pauses == MEMORY_PAUSES_MAX => {}
             Err(_) => {
@@ -94,23 +97,14 @@ impl WriteLoads {
                 return self.retry_at = Some(now + WorkingMemory::PAUSE);
             }
         }
-        // Each plan has a bound of its own, so several large ones could load much more.
-        let jobs_max = if self.bytes > memory.max() / JOBS_MAX { 1 } else { JOBS_MAX };
-        let all = with_bytes(&self.commands).map(|(it, bytes)| (bytes.len(), it.may_take_long()));
-        let all: Vec<(usize, bool)> = all.collect();
-        let (mut jobs, mut start, mut first) = (Vec::new(), 0, 0);
-        for part in all.chunks(all.len().div_ceil(jobs_max).max(1)) {
-            let end = start + part.iter().map(|(len, _)| len).sum::<usize>();
-            let commands = self.commands.slice(start..end);
-            if all.len() == 1 || store.plan_loads(&commands).is_some() {
-                let (mut job, pending) =
-                    ReaderJob::new(move |store: &Store| load(store, &commands, first));
-                job.is_long = part.iter().any(|(_, is_long)| *is_long);
-                self.is_long |= job.is_long;
-                jobs.push(job);
-                self.jobs.push(pending);
-            }
-            (start, first) = (end, first + part.len());
+        self.is_long |= plan.is_long();
+        let mut jobs = Vec::new();
+        for part in plan.split(JOBS_MAX) {
+            let is_long = part.is_long();
+            let (mut job, pending) = ReaderJob::new(move |store: &Store| part.run(store));
+            job.is_long = is_long;
+            jobs.push(job);
+            self.jobs.push(pending);
         }
         ReaderJob::batch(&mut jobs);
         jobs.into_iter().for_each(submit);
@@ -124,7 +118,8 @@ impl WriteLoads {
     /// Continues until it is ready.
     pub fn poll(&mut self, now: Now, store: &Store, submit: &mut dyn FnMut(ReaderJob)) -> Loading {
         if self.retry_at.take_if(|at| *at <= now).is_some() {
-            self.submit(now, store, submit);
+            // The records may have changed during the pause.
+            self.submit(now, store, store.plan_loads(&self.commands).unwrap_or_default(), submit);
         }
         if let Some(at) = self.retry_at {
             return Loading::Paused(at);
@@ -132,7 +127,7 @@ impl WriteLoads {
         if !self.jobs.iter().all(Pending::is_ready) {
             return Loading::Running;
         }
-        let mut damaged = Vec::new();
+        let mut damaged: Vec<Range<usize>> = Vec::new();
         (self.loaded, self.reserved) = Default::default();
         for result in self.jobs.drain(..).filter_map(|job| job.take()) {
             match result {
@@ -146,9 +141,11 @@ impl WriteLoads {
         if self.repair.goes_on(now) {
             return Loading::Paused(*self.retry_at.insert(now + RepairWait::PAUSE));
         }
+        let mut is_damaged = vec![false; with_bytes(&self.commands).count()];
+        damaged.into_iter().for_each(|numbers| is_damaged[numbers].fill(true));
         let (mut proposed, mut position) = (Vec::new(), 0);
-        for (number, (command, bytes)) in with_bytes(&self.commands).enumerate() {
-            if damaged.binary_search(&number).is_ok() {
+        for ((command, bytes), is_damaged) in with_bytes(&self.commands).zip(is_damaged) {
+            if is_damaged {
                 put_placeholder(&command, &mut proposed);
                 self.withheld.push(position);
             } else {
@@ -177,16 +174,6 @@ impl WriteLoads {
             }
         }
     }
-}
-
-/// Loads the values of encoded commands, which are numbered from `first`. Fails with the numbers of
-/// those that have met a damaged block.
-fn load(store: &Store, commands: &[u8], first: usize) -> Result<Loads, Vec<usize>> {
-    let run = |bytes: &[u8]| store.plan_loads(bytes).unwrap_or_default().run(store);
-    run(commands).map_err(|_| {
-        let numbered = with_bytes(commands).zip(first..);
-        numbered.filter_map(|((_, bytes), number)| run(bytes).is_err().then_some(number)).collect()
-    })
 }
 
 /// Encodes a transaction that takes the place of a command, and does nothing.

@@ -374,7 +374,8 @@ impl Batch<'_> {
     ) -> Result<u64, Failure> {
         let mut ledger = self.ledger.for_dry_run();
         let mut batch = Batch::new(self.store, &mut ledger, None, false);
-        batch.stage = Some(Box::default());
+        // Only a rehearsal has a stage here.
+        batch.stage = Some(self.stage.clone().unwrap_or_default());
         (batch.throttle, batch.level) = (self.throttle, self.level);
         // Above the limit, a script that deletes a job may still add less than it has freed.
         let mut limit = self.used() + self.free();

@@ -10,10 +10,11 @@
 //! Residency differs between replicas, so every value counts as cold. These figures decide the
 //! results of entries, so each change of them needs a new feature level.
 
+use super::Store;
 use super::apply::Batch;
 use super::map::Map;
 use crate::commands::{Command, Need, Scope, SetOperator};
-use crate::types::{KeyType, Record};
+use crate::types::{KeyType, MemoryLimit, Record};
 use crate::values::ObjectType;
 
 /// The writes of an entry share the limit divided by this, beside its last one.
@@ -35,6 +36,13 @@ pub(super) struct LoadBytes {
     pub all: u64,
     /// The part that earlier writes of the entry have not loaded.
     pub new: u64,
+}
+
+impl Store {
+    /// The bytes that one command may load at this node. Its replica offers the same to the log.
+    pub fn load_max(&self) -> u64 {
+        MemoryLimit::reserve(self.memory_max(), MemoryLimit::RESERVE_MIN)
+    }
 }
 
 impl Batch<'_> {
@@ -94,26 +102,25 @@ impl Batch<'_> {
         command.needs(&mut |key, need| {
             let Some(record) = self.live(key) else { return };
             let is_seen = seen.as_mut().is_some_and(|seen| seen.put(record.clone()).is_some());
-            // `shared` is the part that all writes to the key have in common.
-            let (bytes, shared) = match need {
-                _ if loads_whole(&record) => (record.value_weight() as u64, u64::MAX),
-                Need::Edit(edit) if edit.growing_end().is_some() => (0, 0),
+            let is_whole = loads_whole(&record);
+            let bytes = match need {
+                _ if is_whole => record.value_weight() as u64,
+                Need::Edit(edit) if edit.growing_end().is_some() => 0,
                 Need::Edit(edit) => {
-                    let loaded = record.clone().loaded();
-                    loaded.collection().map_or((0, 0), |held| (edit.loaded_bytes_max(held), 0))
+                    record.clone().loaded().collection().map_or(0, |it| edit.loaded_bytes_max(it))
                 }
                 Need::Value => {
                     let visited = *visited.get_or_insert_with(|| self.visited_elements(command));
                     let each =
                         record.clone().loaded().collection().map_or(0, |it| it.bytes_per_load());
-                    (visited.saturating_mul(each).min(record.value_weight()) as u64, 0)
+                    visited.saturating_mul(each).min(record.value_weight()) as u64
                 }
-                Need::Root | Need::Query(..) => (0, 0),
+                Need::Root | Need::Query(..) => 0,
             };
-            let further = bytes.saturating_sub(shared);
+            // All writes to a key share the load of its whole value.
             let is_written = record.version() == self.ledger.version;
-            sum.all += if is_seen { further } else { bytes };
-            sum.new += if is_seen || is_written { further } else { bytes };
+            sum.all += if is_whole && is_seen { 0 } else { bytes };
+            sum.new += if is_whole && (is_seen || is_written) { 0 } else { bytes };
         });
     }
 }

@@ -41,16 +41,19 @@ impl LookAhead {
                 break;
             }
             self.planned = entry.index;
-            let plan = Loads::of_entry(store, entry);
+            let plan = store.plan_entry(entry, false);
             if plan.loads.is_empty() {
                 continue;
             }
             let missing: Vec<Load> =
                 plan.loads.iter().filter(|it| it.is_missing()).cloned().collect();
             for loads in missing.chunks(LOADS_PER_JOB).map(<[Load]>::to_vec) {
+                let is_long = loads.iter().any(|load| load.is_long);
                 // The writer meets a failure again.
                 let work = move |store: &Store| loads.iter().for_each(|it| _ = it.run(store));
-                jobs.push(ReaderJob::new(work).0);
+                let (mut job, _) = ReaderJob::new(work);
+                job.is_long = is_long;
+                jobs.push(job);
             }
             self.bytes += bytes_of(&plan);
             self.waiting.push_back((entry.index, plan));

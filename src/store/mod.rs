@@ -156,6 +156,7 @@ mod keyspace;
 mod large_reads;
 mod ledger;
 mod load_limit;
+mod load_plan;
 mod loaded_values;
 mod look_ahead;
 mod map;
@@ -176,6 +177,7 @@ mod purge;
 mod ranges;
 mod read;
 mod reader_job;
+mod rehearsal;
 mod requests;
 mod residency;
 mod resolution;
@@ -236,6 +238,7 @@ pub use groups::{
 };
 pub use indexes::{DerivedIndex, IndexVersion, Indexes, Lag, LogPosition};
 pub use install::StagedResults;
+pub use load_plan::DamagedPage;
 pub use look_ahead::LookAhead;
 pub use mass_deletion::{DeletionScope, MassDeletion};
 pub use metadata::{MetadataSnapshot, SharedMetadata, completes_metadata, downgrade_metadata};
@@ -243,7 +246,7 @@ pub use optimistic::{
     Abort, ColdMiss, OptimisticTransaction, PrefetchedValues, ReadWriteSet, Savepoint, StagedWrites,
 };
 pub use pop_attempts::{Found, PopAttempt};
-pub use preload::{DamagedPage, Loads};
+pub use preload::Loads;
 pub use ranges::slots_of_range;
 pub use reader_job::{Pending, ReaderJob};
 pub use requests::{Admission, AppliedRequests};

@@ -14,7 +14,7 @@ use crate::types::{Database, Record};
 use crate::values::steps;
 
 /// A key on a stage.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct StageRow {
     /// `None` between [`Stage::take`] and [`Stage::put_at`].
     pub record: Option<Record>,
@@ -49,7 +49,7 @@ impl StagedRecord {
 }
 
 /// The writes of a transaction that only its own commands see.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Stage {
     rows: Vec<StageRow>,
     /// The positions of the rows, by their hashes.

@@ -21,6 +21,7 @@ use super::pop_attempts::PopAttempt;
 use super::prefetch;
 use super::preload::Loads;
 use super::reader_job::ReaderJob;
+use super::rehearsal::rehearse;
 use super::requests::{Admission, AppliedRequests};
 use super::slot::database_of;
 use super::snapshot::Snapshot;
@@ -325,24 +326,37 @@ impl Writer {
         want_outcomes: bool,
         throttle: Option<Throttle<'_>>,
     ) -> Result<Applied, ApplyError> {
-        let _loads = self.preload(entry)?;
+        let _loads = self.preload(entry, throttle)?;
         cold::catch(|| self.apply_loaded(entry, want_outcomes, throttle))
             .unwrap_or_else(|_| Err(self.block(entry.index, Vec::new(), true)))
     }
 
     /// Loads the cold values that the writes of the next entry need.
     #[inline(never)]
-    fn preload(&mut self, entry: &Entry) -> Result<Loads, ApplyError> {
+    fn preload(
+        &mut self,
+        entry: &Entry,
+        throttle: Option<Throttle<'_>>,
+    ) -> Result<Loads, ApplyError> {
         self.changes.read_ahead.get_mut().clear();
-        let loads = match &entry.payload {
+        let mut loads = match &entry.payload {
             // A second copy of a proposal runs nothing, so no damage may block it.
             Payload::Batch { proposal, .. } if self.requests.is_settled(proposal.id) => {
                 Loads::default()
             }
-            _ => Loads::of_entry(&self.store, entry),
+            _ => self.store.plan_entry(entry, false),
         };
-        let keys = loads.unreadable_keys(&self.store);
-        if !keys.is_empty() {
+        if !loads.unreadable_keys(&self.store).is_empty() {
+            loads = self.store.plan_entry(entry, true);
+            let keys = loads.unreadable_keys(&self.store);
+            if !keys.is_empty() {
+                return Err(self.block(entry.index, keys, false));
+            }
+        }
+        let level = self.members.as_ref().map(Members::level).unwrap_or_default();
+        if loads.is_partial
+            && let Err(keys) = rehearse(&self.store, &self.ledger, level, entry, throttle)
+        {
             return Err(self.block(entry.index, keys, false));
         }
         self.unblock();

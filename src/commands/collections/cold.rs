@@ -63,9 +63,14 @@ impl Edit<'_> {
         }
     }
 
-    /// True if it may search a long list. It keeps few of those pages, so a load saves no time.
-    pub fn is_long_search(&self, held: CollectionRef<'_>) -> bool {
-        matches!(self, Edit::LRem(_) | Edit::LInsert(_)) && held.len() > ROUGH_BYTES_MAX
+    /// True for an XACK, which needs no page.
+    pub fn only_acknowledges(&self) -> bool {
+        matches!(self, Edit::StreamEdit(edit) if edit.only_acknowledges())
+    }
+
+    /// The first row that it keeps, if it is an XTRIM. It may read a page to tell.
+    pub fn first_kept(&self, held: CollectionRef<'_>) -> Option<usize> {
+        if let Edit::StreamEdit(edit) = self { edit.first_kept(held.stream()?) } else { None }
     }
 
     /// The pages that further edits like this one will need, if it consumes a queue.

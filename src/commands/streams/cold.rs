@@ -27,6 +27,13 @@ impl StreamEdit<'_> {
         Some(stream.entries_behind(group.last).start)
     }
 
+    /// Its part of [`Edit::first_kept`].
+    pub(in crate::commands) fn first_kept(&self, stream: StreamRef<'_>) -> Option<usize> {
+        let StreamChange::XTrim(it) = &*self.change else { return None };
+        let (rows, count) = it.trim.candidates(stream);
+        Some(rows.start + count)
+    }
+
     /// Loads all pages that it reads, if it can name them. False otherwise.
     pub(in crate::commands) fn load_named_pages(&self, held: CollectionRef<'_>) -> bool {
         let Some(stream) = held.stream() else { return false };

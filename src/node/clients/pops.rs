@@ -140,8 +140,8 @@ impl Pops {
     }
 
     /// Reports that a reader thread has done its job for a key.
-    pub fn loaded(&self, key: &Key) {
-        self.with(|table| table.changed([key]));
+    pub fn loaded(&self, key: Option<&Key>) {
+        self.with(|table| table.changed(key));
     }
 
     /// Reports that any key may have changed.

@@ -21,7 +21,7 @@ pub fn run(shared: &Shared) {
         let PopWork { requests, wants, reads } = work;
         for (key, job) in reads {
             let pops = Arc::clone(pops);
-            shared.readers.submit(job, Box::new(move || pops.loaded(&key)));
+            shared.readers.submit(job, Box::new(move || pops.loaded(key.as_ref())));
         }
         if !wants.is_empty() {
             shared.groups.give(GroupInput::Wants(wants));

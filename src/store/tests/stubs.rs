@@ -259,19 +259,17 @@ fn a_write_to_a_damaged_key_changes_nothing_until_the_key_is_healed() {
 }
 
 #[test]
-fn after_a_failure_within_an_entry_only_a_restore_helps() {
+fn a_rehearsal_finds_the_damage_that_no_plan_names() {
     let mut node = Node::cold("SET w:1 5");
     node.run("RPUSH list 1");
-    let (store, before) = (node.writer.store(), node.writer.snapshot());
+    let store = node.writer.store();
     node.device.is_broken.store(true, Relaxed);
     let commands = encoded("INCR n; SORT list BY w:* STORE sorted");
     for refused in [&commands, &encoded("SWAPDB 0 1")] {
         assert!(store.plan_loads(refused).unwrap().run(&store).is_err());
     }
-    assert!(node.apply(&commands).is_err() && node.writer.is_torn());
+    assert!(node.apply(&commands).is_err() && !node.writer.is_torn());
     node.device.is_broken.store(false, Relaxed);
-    assert!(node.apply(&commands).is_err(), "INCR must not run twice");
-    drop(node.writer.restore(before));
     assert_eq!(node.apply(&commands), Ok(Applied::Done(vec![Outcome::Integer(1); 2])));
 }
 
@@ -295,7 +293,7 @@ fn the_client_the_readers_and_the_writer_share_one_read() {
 fn the_sweeper_learns_of_a_damaged_hash_before_it_proposes() {
     let node = Node::cold("HSET h f 1 g 2; HPEXPIRE h 2 FIELDS 1 f; PEXPIRE h 20");
     node.device.is_broken.store(true, Relaxed);
-    let may_sweep = |time| node.writer.store().load_for_sweep(b"h", UnixTime(time)).is_ok();
+    let may_sweep = |time| node.writer.store().load_for_sweep(b"h", UnixTime(time)).is_some();
     assert_eq!([2, 9, 30].map(may_sweep), [true, false, true]);
 }
 
@@ -349,4 +347,64 @@ fn a_damaged_collection_refuses_the_writes_that_could_wander_to_its_damage() {
     assert_eq!(["ZPOPMIN z", "RENAME z y", "EXPIRE z 9"].map(loads), [false, false, true]);
     device.is_broken.store(false, Relaxed);
     assert!(loads("ZPOPMIN z"), "a stale report refuses nothing");
+}
+
+/// A node whose collection `q` is cold, and the device of its one broken block.
+fn with_broken_page(requests: &str) -> (Node, Arc<Device>) {
+    let (mut node, mut blocks) = (Node::new(), 0);
+    node.run(requests);
+    let broken = Arc::new(Device { is_broken: true.into(), ..Device::default() });
+    let mut put = |content: &[u8]| {
+        blocks += 1;
+        Ok(block(content, if blocks == 9 { &broken } else { &node.device }))
+    };
+    assert!(node.writer.rearrange(b"q", &mut |all| all.spill(&mut put).unwrap()));
+    (node, broken)
+}
+
+/// A request for each number below 300, which takes the place of `#`. `%` is a long text.
+fn numbered(request: &str) -> String {
+    let one = |it: usize| request.replace('#', &it.to_string()).replace('%', &format!("{it:0300}"));
+    Vec::from_iter((1..300).map(one)).join("; ")
+}
+
+#[test]
+fn no_chain_of_edits_tears_the_state() {
+    let (list, set) = (numbered("RPUSH q %"), numbered("SADD q %"));
+    let stream = numbered("XADD q 1-# f %") + "; XGROUP CREATE q g 0";
+    let cases = [
+        (&list, numbered("LPOP q"), true),
+        (&list, numbered("RPOP q; INCR n"), true),
+        (&list, numbered("LMOVE q other LEFT LEFT"), true),
+        (&stream, numbered("XREADGROUP GROUP g c COUNT 1 STREAMS q >; XACK q g 1-#"), true),
+        (&list, numbered("LTRIM q 1 -1"), false),
+        (&list, format!("RENAME q r; {}", numbered("LPOP r")), false),
+        (&set, numbered("SPOP q"), false),
+        (&numbered("ZADD q # %"), numbered("ZPOPMIN q"), false),
+    ];
+    for (fill, edits, is_planned) in cases {
+        let pipeline = encoded(&edits);
+        let transaction = Command::Exec(Exec { watched: Vec::new(), commands: &pipeline }).to_vec();
+        for commands in [&pipeline, &transaction] {
+            let (mut node, broken) = with_broken_page(fill);
+            let (store, digest) = (node.writer.store(), node.writer.digest());
+            let is_met = || store.plan_loads(commands).unwrap().run(&store).is_err();
+            assert!(!is_planned || is_met(), "{edits:.40}");
+            assert!(node.apply(commands).is_err() && !node.writer.is_torn(), "{edits:.40}");
+            assert_eq!(node.writer.digest(), digest);
+            broken.is_broken.store(false, Relaxed);
+            assert!(node.apply(commands).is_ok());
+        }
+    }
+}
+
+#[test]
+fn a_damaged_key_takes_edits_after_its_deletion_in_the_same_request() {
+    let mut node = Node::cold("SET k value");
+    let store = node.writer.store();
+    node.device.is_broken.store(true, Relaxed);
+    store.set_damaged(true);
+    let plan = store.plan_loads(&encoded("INCR n; INCR k; INCR k; DEL k; INCR k")).unwrap();
+    assert_eq!(Vec::from_iter(plan.run(&store).unwrap_err().into_iter().flatten()), [1, 2]);
+    assert_eq!(node.run("DEL k; INCR k"), Applied::Done(vec![Outcome::Integer(1); 2]));
 }

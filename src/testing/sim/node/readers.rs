@@ -40,7 +40,7 @@ impl World {
                 self.wake_groups(node);
             }
             ReadOwner::Pops(key) => {
-                process.pops.borrow_mut().changed([&key]);
+                process.pops.borrow_mut().changed(&key);
                 self.wake_pops(node);
             }
         }

@@ -37,7 +37,7 @@ pub enum ReadOwner {
     Apply,
     Connection(usize),
     /// The clients that are blocked on this key.
-    Pops(Key),
+    Pops(Option<Key>),
     /// The thread for other groups.
     Groups,
 }
