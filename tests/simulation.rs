@@ -284,6 +284,21 @@ fn damaged_values_are_healed_from_peers() {
 }
 
 #[test]
+fn an_entry_that_no_member_can_read_is_given_up() {
+    for nodes in [1, 3] {
+        let options = Options {
+            features: Some("tiering,repair,archive".parse().unwrap()),
+            nodes: Some(nodes),
+            gentle: true,
+            only: Some(BTreeSet::new()),
+            steps: Some(3_000),
+            ..Options::default()
+        };
+        assert!((1..40).any(|seed| run_seed(seed, &options).coverage.void_entries > 0));
+    }
+}
+
+#[test]
 fn members_take_turns_for_long_requests() {
     take_paths("long-requests", &[]);
 }

@@ -86,7 +86,9 @@ impl<D: Disk> Fetch<D> {
                 return Ok((!is_last).then_some(Request::Read));
             }
             Response::Refused(reason) => return Err(io::Error::other(reason)),
-            Response::Copies(_) => return Err(io::Error::other("its response does not fit")),
+            Response::Copies(_) | Response::Vote(_) => {
+                return Err(io::Error::other("its response does not fit"));
+            }
         }
         Ok(Some(self.next_request()))
     }

@@ -9,7 +9,7 @@ use crate::clock::Now;
 use crate::replica::{RepairInput, RepairStatus};
 use crate::storage::{Pace, SnapshotWriter, Snapshots};
 use crate::store::{Snapshot, SnapshotError};
-use crate::types::{Database, NodeId, Record, SnapshotMeta, counted_keys};
+use crate::types::{Database, Index, NodeId, Record, SnapshotMeta, counted_keys};
 use crate::wal::Disk;
 
 /// The most keys that one line of the log names, and the most bytes of each.
@@ -84,6 +84,8 @@ pub enum RepairEvent<'a> {
     Healed(u64),
     /// No live peer has helped with these keys.
     NoGoodCopy(&'a [Bytes]),
+    /// All members have given this entry up.
+    Void(Index),
     /// This node has installed a peer's state, of which this many bytes have travelled.
     Fetched(NodeId, u64),
     /// A catch-up from this peer has failed, for this reason.
@@ -105,6 +107,9 @@ impl fmt::Display for RepairEvent<'_> {
                     }
                 }
                 f.write_str(if keys.len() > NAMED_KEYS_MAX { " and more" } else { "" })
+            }
+            RepairEvent::Void(index) => {
+                write!(f, "Entry {index} is void, because no member can read a value that it needs")
             }
             RepairEvent::Fetched(peer, bytes) => {
                 write!(f, "Caught up with {peer} by digests: {bytes} bytes differed")

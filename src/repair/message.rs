@@ -16,6 +16,8 @@ pub enum RepairMessage {
     Response(u64, Response),
     /// The sender has given up the comparison whose latest call had this number.
     Close(u64),
+    /// All members have promised not to run this entry.
+    Void(Index),
 }
 
 #[derive(Debug)]
@@ -31,6 +33,8 @@ pub enum Request {
     Digests(Vec<u64>),
     /// Asks for the next [`Response::Piece`].
     Read,
+    /// Asks for a [`Response::Vote`] on an entry, and if it `is_binding` for a promise.
+    Vote { index: Index, epoch: u64, is_binding: bool },
 }
 
 #[derive(Debug)]
@@ -45,6 +49,23 @@ pub enum Response {
     Piece { data: Bytes, is_last: bool },
     /// The comparison has ended, for this reason.
     Refused(String),
+    /// The sender's vote on the entry.
+    Vote(Vote),
+}
+
+/// A member's answer to the question whether an entry may be void, from the weakest on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Vote {
+    /// It has run the entry, or cannot rule that out.
+    Unable,
+    /// It has yet to try the entry.
+    Behind,
+    /// It is blocked at or before the entry.
+    Willing,
+    /// Its promise not to run the entry is durable.
+    Promised,
+    /// It knows that all members have promised.
+    Void,
 }
 
 /// A peer's answer about one key.
@@ -58,14 +79,18 @@ pub enum KeyCopy {
     Damaged,
 }
 
-byte_form!(enum RepairMessage { 0 Request(id, request), 1 Response(id, response), 2 Close(id) });
+byte_form!(enum RepairMessage {
+    0 Request(id, request), 1 Response(id, response), 2 Close(id), 3 Void(index)
+});
 byte_form!(enum Request {
-    0 Keys(keys), 1 Open { index_min, buckets, bytes_max }, 2 Sums(sums), 3 Digests(all), 4 Read
+    0 Keys(keys), 1 Open { index_min, buckets, bytes_max }, 2 Sums(sums), 3 Digests(all), 4 Read,
+    5 Vote { index, epoch, is_binding }
 });
 byte_form!(enum Response {
     0 Copies(copies), 1 Opened { index, term, bytes }, 2 Differences(bits),
-    3 Piece { data, is_last }, 4 Refused(reason)
+    3 Piece { data, is_last }, 4 Refused(reason), 5 Vote(vote)
 });
+byte_form!(enum Vote { 0 Unable, 1 Behind, 2 Willing, 3 Promised, 4 Void });
 byte_form!(enum KeyCopy { 0 Good(record), 1 InState, 2 Damaged });
 
 /// The bucket of a record. Slots would not do: hash tags may put all keys into one.

@@ -10,9 +10,11 @@
 //! | `survey` | from damaged blocks to their keys |
 //! | `heal` | good copies of single keys, at both ends |
 //! | `fetch`, `source` | the two ends of a catch-up by digests |
+//! | `ballot` | the agreement to give up an entry that no member can apply |
 //! | `message` | requests and responses |
 //! | `host` | the interface to the node, and the counters |
 
+mod ballot;
 mod fetch;
 mod heal;
 mod host;

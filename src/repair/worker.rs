@@ -1,7 +1,8 @@
 //! The order of a node's repairs, and its calls to peers.
 //!
 //! A *round* first asks all peers for the damaged keys. If that does not help, it fetches the state
-//! of one peer after the other. Rounds repeat with growing pauses while any damage is left.
+//! of one peer after the other. Rounds repeat with growing pauses while any damage is left. A
+//! blocked node holds a ballot before it fetches, because its peers may be blocked too.
 
 use std::fmt;
 use std::mem;
@@ -11,10 +12,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::ballot::{self, Ballot};
 use super::fetch::Fetch;
 use super::heal::{self, Healing};
 use super::host::{Host, RepairCounters, RepairEvent};
-use super::message::{RepairMessage, Request, Response};
+use super::message::{RepairMessage, Request, Response, Vote};
 use super::source::Session;
 use super::survey::{Damage, KeyList};
 use crate::clock::Now;
@@ -72,6 +74,8 @@ struct Schedule {
     pause: Duration,
     /// The entry at which apply was blocked in the latest round.
     blocked_at: Option<Index>,
+    /// The latest entry for which a ballot has given a lagging member another round.
+    waited_at: Index,
     /// The number of live peers at the latest step.
     peers: usize,
     prune_at: Now,
@@ -80,6 +84,7 @@ struct Schedule {
 enum Task<D: Disk> {
     Idle,
     Healing(Healing),
+    Voting(Ballot),
     /// Until this time, the node waits to become a follower and to apply its committed entries.
     Preparing(Now),
     /// A catch-up, and the peers to try after it.
@@ -139,7 +144,9 @@ impl<D: Disk + 'static> Repair<D> {
         match self.task {
             Task::Idle => self.begin_task(host, &status),
             Task::Preparing(deadline) => self.prepare(host, deadline),
-            Task::Healing(_) | Task::Fetching(..) => self.watch_call(host, &status),
+            Task::Healing(_) | Task::Voting(_) | Task::Fetching(..) => {
+                self.watch_call(host, &status)
+            }
         }
         self.store.set_damaged(self.damage.is_surveying() || !self.damage.keys.keys.is_empty());
         self.counters.damaged_keys.store(self.damage.keys.keys.len() as u64, Relaxed);
@@ -154,6 +161,11 @@ impl<D: Disk + 'static> Repair<D> {
                 let copies = heal::copies(&self.store, &self.damage.keys, &keys, self.piece_bytes);
                 self.send(host, from, RepairMessage::Response(id, copies).to_bytes());
             }
+            Ok(RepairMessage::Request(id, Request::Vote { index, epoch, is_binding })) => {
+                let vote = ballot::vote(&self.store, host, index, epoch, is_binding);
+                self.send(host, from, RepairMessage::Response(id, Response::Vote(vote)).to_bytes());
+            }
+            Ok(RepairMessage::Void(index)) => _ = ballot::set_void(&self.store, host, index),
             Ok(RepairMessage::Request(id, request)) => {
                 let piece_bytes = self.piece_bytes;
                 let session = self.session(from, host.now());
@@ -272,13 +284,46 @@ impl<D: Disk + 'static> Repair<D> {
             // In one round, the peers may only have been a few entries ahead or behind.
             None => status.may_follow && earlier.keys.iter().any(|it| self.in_state.contains(it)),
         };
-        if needs_state {
-            host.step(RepairInput::NeedsState(true));
-            let deadline = host.now() + SHORT_TIMEOUT;
-            self.prepare(host, deadline);
-        } else {
-            self.end_round(host);
+        match self.schedule.blocked_at {
+            _ if !needs_state => self.end_round(host),
+            Some(index) => {
+                let ballot = Ballot::begin(&self.store, host, index, false);
+                self.continue_ballot(host, ballot);
+            }
+            None => self.ask_for_state(host),
         }
+    }
+
+    fn continue_ballot(&mut self, host: &mut dyn Host<D>, mut ballot: Ballot) {
+        if let Some((member, request)) = ballot.request() {
+            self.task = Task::Voting(ballot);
+            return self.call(host, member, request, SHORT_TIMEOUT);
+        }
+        let index = ballot.index;
+        match ballot.result {
+            // Another member's ballot has been faster.
+            _ if self.store.applied() >= index => {}
+            Vote::Willing => {
+                let ballot = Ballot::begin(&self.store, host, index, true);
+                return self.continue_ballot(host, ballot);
+            }
+            Vote::Promised | Vote::Void if ballot::set_void(&self.store, host, index) => {
+                for peer in host.status().peers {
+                    self.send(host, peer, RepairMessage::Void(index).to_bytes());
+                }
+            }
+            // That member has no later state yet, and may be about to meet damage too.
+            Vote::Behind if self.schedule.waited_at != index => self.schedule.waited_at = index,
+            _ => return self.ask_for_state(host),
+        }
+        self.schedule.pause = Duration::ZERO;
+        self.end_round(host);
+    }
+
+    fn ask_for_state(&mut self, host: &mut dyn Host<D>) {
+        host.step(RepairInput::NeedsState(true));
+        let deadline = host.now() + SHORT_TIMEOUT;
+        self.prepare(host, deadline);
     }
 
     fn prepare(&mut self, host: &mut dyn Host<D>, deadline: Now) {
@@ -351,6 +396,10 @@ impl<D: Disk + 'static> Repair<D> {
                     self.schedule.is_round_due = true;
                 }
                 self.continue_healing(host, healing);
+            }
+            Task::Voting(mut ballot) => {
+                ballot.take(&response);
+                self.continue_ballot(host, ballot);
             }
             Task::Fetching(mut fetch, others) => match fetch.take(response) {
                 Ok(Some(request)) => {

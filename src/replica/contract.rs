@@ -221,6 +221,8 @@ pub enum RepairInput {
     WantsWholeSnapshot,
     /// Take a snapshot soon, even if nothing has been committed since the latest one.
     RenewSnapshot,
+    /// Send no follower the entries up to this one, which may be void.
+    Withhold(Index),
 }
 
 /// The entry that takes the place of a delegated proposal.

@@ -62,6 +62,15 @@ impl Replica {
         }
     }
 
+    /// An index at or after each entry that was committed before this process began, if it knows
+    /// one. Its own log does not tell: a node may apply an entry before its disk has it.
+    pub(super) fn log_end_at_start(&self) -> Option<Index> {
+        match self.restart.goal {
+            Goal::Leader { last, .. } if self.is_voter() => Some(last),
+            _ => None,
+        }
+    }
+
     fn is_goal_committed(&self) -> bool {
         matches!(self.restart.goal, Goal::Leader { last, .. } if last <= self.commit)
     }

@@ -23,6 +23,11 @@ pub(super) struct StateFetch {
     refused_until: Index,
     /// True if the files of the latest snapshot are damaged, or lack healed values.
     wants_snapshot: bool,
+    /// A follower that lacks this entry gets a snapshot: it could not know that the entry is void.
+    pub withheld: Index,
+    /// The end of the log at the latest change of the members. One that has left may have applied
+    /// the entries up to there.
+    pub members_changed_at: Index,
 }
 
 /// The facts about a replica on which repair depends.
@@ -30,6 +35,10 @@ pub(super) struct StateFetch {
 pub struct RepairStatus {
     /// The live peers, the leader first. None below the feature level of repair.
     pub peers: Vec<NodeId>,
+    /// All other members, and the epoch of their list.
+    pub members: (Vec<NodeId>, u64),
+    /// No former member and no earlier process of this node has applied an entry after this one.
+    pub vouches_after: Index,
     /// True if this node leads.
     pub is_leader: bool,
     /// True if it follows a leader, or can hand the leadership over.
@@ -58,7 +67,12 @@ impl Replica {
         let is_current = |(from, index): &(NodeId, Index)| {
             Some(*from) == leader && *index > self.commit && peers.contains(from)
         };
+        let (members, own) = (self.members(), self.settings.id);
+        let is_stable = has_level && members.epoch() == self.committed_members().epoch();
+        let started_at = self.log_end_at_start().filter(|_| is_stable).unwrap_or(Index::MAX);
         RepairStatus {
+            members: (members.ids().filter(|id| *id != own).collect(), members.epoch()),
+            vouches_after: started_at.max(self.state_fetch.members_changed_at),
             is_leader: self.is_leader(),
             may_follow: leader.is_some() && (!self.is_leader() || peers.iter().any(may_lead)),
             commit: self.commit,
@@ -68,6 +82,11 @@ impl Replica {
             disk_headroom: self.disk_headroom(),
             peers,
         }
+    }
+
+    /// Sends no follower the entries up to this one.
+    pub fn withhold_entries(&mut self, index: Index) {
+        self.state_fetch.withheld = self.state_fetch.withheld.max(index);
     }
 
     fn has_repair_level(&self) -> bool {
@@ -90,6 +109,7 @@ impl Replica {
                 }
             }
             RepairInput::RenewSnapshot => self.state_fetch.wants_snapshot = true,
+            RepairInput::Withhold(index) => self.withhold_entries(index),
         }
     }
 

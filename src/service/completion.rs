@@ -36,7 +36,9 @@ use bytes::Bytes;
 use crate::clock::Now;
 use crate::protocol::{JobEnd, Reply};
 use crate::store::{Applied, StateDigest};
-use crate::types::{Entry, Index, NodeId, Outcome, Payload, RequestId, Unknown, Unserved};
+use crate::types::{
+    Entry, Index, NodeId, Outcome, Payload, Rejected, RequestId, Unknown, Unserved,
+};
 
 /// The result of a [`Request`](super::Request).
 #[derive(Debug)]
@@ -230,6 +232,9 @@ pub fn consequence(
     match (applied, own) {
         (Applied::Done(outcomes), Some(id)) => {
             Ok(Some(Consequence::Answer(id, Answer::Outcomes(outcomes, index))))
+        }
+        (Applied::Void, Some(id)) => {
+            Ok(Some(Consequence::Answer(id, Answer::Unserved(Rejected::Unreadable.into()))))
         }
         (Applied::Stale, Some(_)) => Err(Superseded),
         (Applied::Checkpoint { digest }, _) => Ok(Some(Consequence::Digest(index, digest))),

@@ -331,7 +331,7 @@ impl SessionDriver {
             {
                 return writing::hand_back(&mut self.cx, view, outcomes, entry);
             }
-            ClientAnswer::Unserved(why) if why.is_lack_of_space() && self.has_pending_states() => {
+            ClientAnswer::Unserved(why) if why.may_spare_others() && self.has_pending_states() => {
                 return writing::hand_back(&mut self.cx, view, Vec::new(), 0);
             }
             ClientAnswer::Outcomes(outcomes, entry)
@@ -350,7 +350,7 @@ impl SessionDriver {
             ClientAnswer::Unserved(why) if self.cx.must_rediscover(view, why) => {
                 return Polled::Disconnect;
             }
-            ClientAnswer::Unserved(why) if why.is_lack_of_space() && self.retry.is_none() => {
+            ClientAnswer::Unserved(why) if why.may_spare_others() && self.retry.is_none() => {
                 if let RunWait::Write(writing) = &self.waiting {
                     let pending = writing.as_sent_back(&self.cx, why);
                     self.retry = pending.map(|it| Retry::new(it, 0, view.now(), true));

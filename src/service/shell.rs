@@ -151,7 +151,8 @@ impl AfterStep {
 
 impl Shell {
     /// Wraps a replica that has not been stepped yet.
-    pub fn new(replica: Replica, store: Arc<Store>) -> Shell {
+    pub fn new(mut replica: Replica, store: Arc<Store>) -> Shell {
+        replica.withhold_entries(store.promises().last_index());
         Shell {
             replica,
             effects: Effects::default(),

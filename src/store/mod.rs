@@ -78,7 +78,8 @@
 //! With tiering, a record may be the stub of a value on disk. Each node decides that for itself,
 //! between entries (`demotion.rs`), and no outcome and no digest depends on it. The writer loads
 //! the values of an entry before it changes anything (`preload.rs`). If it cannot, it is
-//! [`Blocked`]: the failure of one node's disk must not become an outcome.
+//! [`Blocked`]: the failure of one node's disk must not become an outcome. Only all members
+//! together can give an entry up (`promises.rs`).
 //!
 //! # Indexes
 //! The indexes of search follow the records beside the writer (`indexes/`).
@@ -173,6 +174,7 @@ mod page_copies;
 mod pop_attempts;
 mod prefetch;
 mod preload;
+mod promises;
 mod purge;
 mod ranges;
 mod read;
@@ -247,6 +249,7 @@ pub use optimistic::{
 };
 pub use pop_attempts::{Found, PopAttempt};
 pub use preload::Loads;
+pub use promises::{Promise, Promises};
 pub use ranges::slots_of_range;
 pub use reader_job::{Pending, ReaderJob};
 pub use requests::{Admission, AppliedRequests};
@@ -312,6 +315,7 @@ pub struct Store {
     damaged_pages: RwLock<Vec<DamagedPage>>,
     /// A copy of [`Writer::blocked`].
     blocked: RwLock<Option<Blocked>>,
+    fence: RwLock<promises::Fence>,
     /// The floor and the size of each database.
     databases: Box<[Published]>,
     /// Records in all overlays; for a moment more, because a record is counted before it can be
@@ -428,6 +432,7 @@ impl Store {
             has_damage: AtomicBool::new(false),
             damaged_pages: RwLock::default(),
             blocked: RwLock::default(),
+            fence: RwLock::default(),
             databases: Database::all().map(|_| Published::default()).collect(),
             overlaid: AtomicU64::new(0),
             drained_by: AtomicU64::new(0),

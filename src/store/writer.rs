@@ -20,6 +20,7 @@ use super::mass_deletion::MassDeletion;
 use super::pop_attempts::PopAttempt;
 use super::prefetch;
 use super::preload::Loads;
+use super::promises::voided;
 use super::reader_job::ReaderJob;
 use super::rehearsal::rehearse;
 use super::requests::{Admission, AppliedRequests};
@@ -68,6 +69,8 @@ pub enum Applied {
     Duplicate,
     /// A request of an earlier process of its node. Nothing was done.
     Stale,
+    /// No member could read a value that the request needs. Nothing was done.
+    Void,
     /// Done. One outcome for each command of the batch that has one, if outcomes were wanted.
     Done(Vec<Outcome>),
     /// Versioned writes were merged. Those not counted here were older than their keys' records.
@@ -326,7 +329,16 @@ impl Writer {
         want_outcomes: bool,
         throttle: Option<Throttle<'_>>,
     ) -> Result<Applied, ApplyError> {
-        let _loads = self.preload(entry, throttle)?;
+        let is_promised = self.store.promise_for(entry.index).is_some();
+        let _loads = if is_promised { Loads::default() } else { self.preload(entry, throttle)? };
+        // Repair may have promised until `preload` has unblocked the writer.
+        if let Some(promise) = self.store.promise_for(entry.index) {
+            if !promise.is_void {
+                return Err(self.block(entry.index, Vec::new(), false));
+            }
+            self.unblock();
+            return self.apply_loaded(&voided(entry), false, None).map(|_| Applied::Void);
+        }
         cold::catch(|| self.apply_loaded(entry, want_outcomes, throttle))
             .unwrap_or_else(|_| Err(self.block(entry.index, Vec::new(), true)))
     }

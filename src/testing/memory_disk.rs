@@ -126,6 +126,11 @@ impl MemoryDisk {
         self.0.lock().bad_sectors.next = Some(fault);
     }
 
+    /// Ends each [`ReadFault`], also a lasting one.
+    pub fn end_read_faults(&self) {
+        self.0.lock().bad_sectors = BadSectors::default();
+    }
+
     /// Lets a check read the right bytes, so that it neither fails nor finds damage for the node.
     pub fn observe(self: &Arc<Self>) -> Observer {
         self.0.lock().bad_sectors.observers += 1;

@@ -171,6 +171,9 @@ pub enum Rejected {
          'maxmemory'"
     )]
     TooMuchToLoad,
+    /// A write of the request needs a value that the asked members cannot read.
+    #[error("a write of this batch needs a value that is damaged on disk")]
+    Unreadable,
     /// The disk has not answered for so long that this node follows the log no more.
     #[error("the disk does not answer")]
     DiskStalled,
@@ -246,6 +249,11 @@ pub enum Unserved {
 }
 
 impl Unserved {
+    /// True if a single command may be the cause, so that the others can be served without it.
+    pub fn may_spare_others(self) -> bool {
+        self.is_lack_of_space() || self == Rejected::Unreadable.into()
+    }
+
     /// True if memory or disk space is missing. Commands that add no data may still be served.
     pub fn is_lack_of_space(self) -> bool {
         self.is_oom() || self == Rejected::DiskFull.into()

@@ -347,7 +347,7 @@ fn close_to_others(dir: &Path) -> io::Result<()> {
 
 /// True if a node makes files with this name.
 fn is_ours(name: &str) -> bool {
-    [IDENTITY, LOCK, STARTING].contains(&name)
+    [IDENTITY, LOCK, STARTING, super::snapshots::PROMISE_FILE].contains(&name)
         || name.starts_with("snapshot-")
         || name.starts_with(super::snapshots::FLUSH_FILE)
         || is_temporary(name)

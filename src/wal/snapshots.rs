@@ -16,6 +16,9 @@ pub const UNFINISHED: &str = ".part";
 /// The beginning of the name of a file with the entries before a flush.
 pub const FLUSH_FILE: &str = "flush-";
 
+/// The file with the entries that the node has promised not to run.
+pub const PROMISE_FILE: &str = "void-entries";
+
 const ROOT_FILE: &str = ".image";
 
 /// Holds space for a small snapshot, in case another program fills the volume. It is

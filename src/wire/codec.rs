@@ -443,7 +443,7 @@ fn reason_code(reason: Rejected) -> u8 {
         Rejected::ClockSkew => 7,
         Rejected::OutOfMemory | Rejected::TooMuchToLoad => 8,
         Rejected::OutOfDisk => 20,
-        Rejected::DiskStalled => 9,
+        Rejected::DiskStalled | Rejected::Unreadable => 9,
     }
 }
 

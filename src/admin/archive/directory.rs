@@ -162,9 +162,10 @@ impl Capture {
         stretches.sort_by_key(|stretch| stretch.last);
 
         let (last, uncertain) = (log.commit(), log.uncertain());
+        let promises = storage::read_promises(&FileDisk::new(dir))?;
         let (mut copy, mut time, mut entered) = (scratch::create()?, UnixTime(0), None);
         let mut read = |first| -> io::Result<Vec<Entry>> {
-            let entries = log.read(first)?;
+            let entries = promises.amend(log.read(first)?, last)?;
             time = entries.iter().filter_map(entry_time).fold(time, UnixTime::max);
             if entered.is_none() {
                 entered = entries.iter().find_map(|entry| entered_layout(entry, founding));

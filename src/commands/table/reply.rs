@@ -233,9 +233,8 @@ impl Reply {
     }
 
     /// The first word of the RESP error for an unserved request, which is a contract.
-    /// `CLUSTERDOWN`, `TRYAGAIN`, `MISCONF`, `OOM`, `LOADING` and `READONLY` mean that the request
-    /// is certainly not done, so the client may repeat it; `UNKNOWN` means that it may or may not
-    /// be done.
+    /// `UNKNOWN` means that the request may or may not be done. All other words mean that it is
+    /// certainly not done, so the client may repeat it.
     pub fn code(unserved: &Unserved) -> &'static str {
         match unserved {
             Unserved::Rejected(Rejected::NoQuorum | Rejected::NoLeader | Rejected::NoOwner) => {
@@ -251,6 +250,7 @@ impl Reply {
             Unserved::Rejected(Rejected::Joining | Rejected::Loading | Rejected::Copying) => {
                 "LOADING"
             }
+            Unserved::Rejected(Rejected::Unreadable) => "IOERR",
             Unserved::Rejected(Rejected::ReadOnly) => "READONLY",
             Unserved::Unknown(
                 Unknown::TimedOut

@@ -14,7 +14,7 @@ use crate::node::process::files::{FileSnapshots, FileWal};
 use crate::node::process::tiering::set_limits;
 use crate::node::threading::stop::Fatal;
 use crate::replica::{HardState, Recovered, Settings, WalRecord};
-use crate::storage::{LoadError, Pieces, Salvaged};
+use crate::storage::{LoadError, Pieces, Salvaged, read_promises};
 use crate::store::{SnapshotError, Writer};
 use crate::types::{
     Entry, Index, Level, Members, MemoryLimit, Metadata, NodeId, Payload, Record, SnapshotMeta,
@@ -85,6 +85,7 @@ impl Recovery {
             Ok::<_, Fatal>((log, found, salvaged))
         })?;
         let members = join_log_and_state(&data_dir, &mut recovered, &writer, salvaged.as_ref())?;
+        resume_promises(config, &writer, recovered.last_index())?;
         // The users may have changed while this node was down, so do not use their old rights.
         let users = writer.store().users().clone();
         let are_unknown = salvaged.is_some() || users_changed_at > recovered.snapshot.index;
@@ -131,6 +132,14 @@ impl Recovery {
             trace,
         })
     }
+}
+
+/// Tells the store which entries of a log that ends at `last` it must not run.
+fn resume_promises(config: &Config, writer: &Writer, last: Index) -> Result<(), Fatal> {
+    let promises = read_promises(&FileDisk::new(&config.dir));
+    let promises = promises.map_err(|e| Fatal::Data(format!("{}: {e}", config.dir.display())))?;
+    writer.store().resume_promises(promises, last);
+    Ok(())
 }
 
 /// Gives the replica and the store their facts about each other. Returns the snapshot's members.

@@ -410,7 +410,8 @@ impl Core {
         self.shell.lock().pull(self.clock.now(), peer, bytes_max)
     }
 
-    /// The committed entries from `first` on: about `bytes_max` of them, but at least one.
+    /// The committed entries from `first` on: about `bytes_max` of them, but at least one. A node
+    /// with cold values returns an entry only after it has applied it.
     pub fn read_committed(
         &self,
         reader: &mut FileLogReader,
@@ -419,13 +420,14 @@ impl Core {
     ) -> io::Result<Vec<Entry>> {
         let read = self.shell.lock().replica().read_committed(first, bytes_max);
         let fits = || self.shell.lock().replica().can_read_back(first);
-        match read {
+        let entries = match read {
             LogRead::Cached(entries) => Ok(entries),
             LogRead::Stored(stored) if fits() => reader.read(stored),
             // A reported gap is better than a node that runs out of memory.
             LogRead::Stored(_) => Err(io::Error::other("a long entry does not fit into memory")),
             LogRead::Dropped(_) => Err(io::ErrorKind::NotFound.into()),
-        }
+        };
+        self.store.release_entries(entries?)
     }
 
     /// The length of the entries that the disk keeps although a snapshot covers them.

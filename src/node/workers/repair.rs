@@ -148,7 +148,9 @@ impl Host<FileDisk> for NodeHost<'_> {
             RepairEvent::Healed(_) | RepairEvent::Fetched(..) => {
                 log::info!(target: "RECOVERED", "{event}");
             }
-            RepairEvent::Damage(_) => log::error!(target: "FAILURE", "{event}"),
+            RepairEvent::Damage(_) | RepairEvent::Void(_) => {
+                log::error!(target: "FAILURE", "{event}")
+            }
             RepairEvent::NoGoodCopy(_) | RepairEvent::FetchFailed(..) => {
                 self.shared.log_limiter.warn(&event.to_string());
             }

@@ -226,6 +226,13 @@ impl Queued {
             ReplyShape::Script if outcome.weight() > limits.reply_bytes_max => {
                 Reply::of_failure(Failure::TooLongToForward)
             }
+            // An older caller could not decode these as outcomes.
+            ReplyShape::Script
+                if let Outcome::Failed(why @ (Failure::Unreadable | Failure::Unserved(_))) =
+                    outcome =>
+            {
+                Reply::of_failure(why)
+            }
             ReplyShape::Script => match outcome.load_pages(limits.reply_bytes_max) {
                 Ok(()) => Reply::bulk(&outcome.to_bytes()),
                 Err(failure) => Reply::of_failure(failure),

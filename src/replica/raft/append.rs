@@ -212,6 +212,9 @@ impl Replica {
         let prev_index = progress.next - 1;
         let has_returned = is_probing
             && (progress.catches_up_from.is_none() || progress.fetch != FetchProgress::Unasked);
+        if prev_index < self.state_fetch.withheld {
+            return self.pull_snapshot_of(now, peer, self.state_fetch.withheld);
+        }
         if prev_index < self.log.cache_base() {
             // Raft §7: the entries that the peer needs are compacted, so it gets the snapshot.
             if prev_index < self.log.base_index()
@@ -244,6 +247,16 @@ impl Replica {
         Some(Pull::Snapshot(snapshot))
     }
 
+    /// A snapshot in place of an entry that cannot be sent, once there is one.
+    #[cold]
+    fn pull_snapshot_of(&mut self, now: Now, peer: NodeId, index: Index) -> Option<Pull> {
+        if index <= self.log.snapshot().index {
+            return self.pull_snapshot(now, peer);
+        }
+        self.want_snapshot_of(index);
+        None
+    }
+
     /// An append of the evicted entries after `prev_index`.
     fn pull_stored(
         &mut self,
@@ -255,11 +268,7 @@ impl Replica {
         let (entries, bytes) = self.log.stored_from(prev_index + 1, bytes_max)?;
         // An entry is read whole, but a snapshot is streamed.
         if entries.first == entries.last && bytes > self.readable_len_max() {
-            if entries.last <= self.log.snapshot().index {
-                return self.pull_snapshot(now, peer);
-            }
-            self.want_snapshot_of(entries.last);
-            return None;
+            return self.pull_snapshot_of(now, peer, entries.last);
         }
         let (prev_term, commit) = (self.log.term_at(prev_index)?, self.commit);
         self.leader_state()?.progress.get_mut(&peer)?.sent(now, entries.last, bytes, commit);
@@ -523,6 +532,7 @@ impl Replica {
         self.commit = index;
         if let Some(members) = self.membership.commit(index) {
             effects.events.push(Event::Members(members));
+            self.state_fetch.members_changed_at = self.log.last_index();
             self.follow_tiering_level();
         }
         for entry in &entries {

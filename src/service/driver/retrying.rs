@@ -6,6 +6,7 @@
 //! - The store sends a run back in the same way if it does not know the predecessor to be complete.
 //! - A leader without memory or disk space refuses a whole proposal. Its reads and deletions must
 //!   be done.
+//! - An entry is void. The damage is known by now, so only the commands that need it fail.
 
 use std::time::Duration;
 
@@ -108,7 +109,9 @@ impl Retry {
     /// Ends the pending commands that this reason concerns.
     fn fail(&mut self, unserved: Unserved) {
         let may_have_grown = !self.is_alone || self.pending().any(Command::any_grows);
-        self.is_alone = true;
+        if !std::mem::replace(&mut self.is_alone, true) && unserved == Rejected::Unreadable.into() {
+            return;
+        }
         let spares_others = unserved.is_lack_of_space() && may_have_grown;
         for outcome in &mut self.outcomes {
             if pending_command(outcome).is_some_and(|it| !spares_others || Command::any_grows(it)) {
@@ -124,7 +127,7 @@ impl Retry {
 pub(super) fn sent_back(commands: &[u8], why: Unserved) -> Option<Vec<Outcome>> {
     let outcome = |command: &Command<'_>, bytes: &[u8]| {
         // A full node has no memory to copy a long command that is about to fail.
-        if bytes.len() >= LONG_LEN && command.grows() {
+        if bytes.len() >= LONG_LEN && command.grows() && why.is_lack_of_space() {
             return Outcome::Failed(Failure::Unserved(why));
         }
         Outcome::Elsewhere(bytes.into())

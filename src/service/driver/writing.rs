@@ -117,14 +117,15 @@ impl WriteWait {
         if let WriteWait::Chunks(chunks) = self { chunks.commands_done() } else { 0 }
     }
 
-    /// The commands of a proposal that found no space, as if the log had sent each back. `None` if
+    /// The commands of a proposal that was refused, as if the log had sent each back. `None` if
     /// they fail as a whole.
     pub fn as_sent_back(&self, cx: &RunContext, why: Unserved) -> Option<Vec<Outcome>> {
         match self {
             WriteWait::Chunks(chunks) => sent_back(chunks.sent(), why),
             WriteWait::Whole(kept) => {
                 let commands = kept.as_deref().unwrap_or(cx.session.writes_under_way());
-                sent_back(commands, why).filter(|pending| !all_grow(pending))
+                sent_back(commands, why)
+                    .filter(|pending| !why.is_lack_of_space() || !all_grow(pending))
             }
         }
     }

@@ -33,7 +33,7 @@ use super::watchers::Watchers;
 use crate::clock::Now;
 use crate::codec::{ByteForm, Reader};
 use crate::commands::{Command, Foreign};
-use crate::protocol::{Job, JobEnd, Rendering, Reply, SearchQuery};
+use crate::protocol::{ForwardedEnd, Job, JobEnd, Rendering, Reply, SearchQuery};
 use crate::service::search::CutCheck;
 use crate::service::write_chunks::Withheld;
 use crate::service::{Answer, Request, RequestHandle, SearchEnd, SearchJob, Share, Ticket};
@@ -41,7 +41,7 @@ use crate::store::AppliedSizes;
 use crate::types::groups::{
     ForeignId, GROUPS_MAX, Group, GroupStep, Ownership, SlotSet, StagedId, TransactionId,
 };
-use crate::types::{Failure, Key, KeyState, Level, Outcome, Rejected, Unknown};
+use crate::types::{Failure, Key, KeyState, Level, Outcome, Rejected, Unknown, Unserved};
 
 /// A longer write is worth the lock that tells whether it has room.
 const LONG_WRITE_BYTES: usize = 2 << 20;
@@ -721,8 +721,15 @@ fn may_offer(cx: &Context<'_>) -> bool {
 /// Replaces the failures that a caller below the level of tiering cannot read.
 fn downgrade(cx: &Context<'_>, body: &mut Body) {
     match body {
-        Body::Unserved(why) if why.is_oom() && !may_offer(cx) => {
-            *why = Rejected::OutOfMemory.into();
+        Body::Unserved(why) => downgrade_reason(cx, why),
+        Body::Job(end) if !may_offer(cx) => {
+            let Ok(ForwardedEnd::Done(mut replies)) = ForwardedEnd::from_bytes(end) else { return };
+            for reply in &mut replies {
+                if let Reply::Unserved(why) = reply {
+                    downgrade_reason(cx, why);
+                }
+            }
+            *end = ForwardedEnd::Done(replies).to_bytes();
         }
         Body::Setback(Setback::Failed(failure)) => downgrade_failure(cx, failure),
         Body::Outcomes(outcomes) => downgrade_outcomes(cx, outcomes),
@@ -743,13 +750,19 @@ fn downgrade_outcomes(cx: &Context<'_>, outcomes: &mut [Outcome]) {
 
 fn downgrade_failure(cx: &Context<'_>, failure: &mut Failure) {
     let older = match failure {
-        Failure::Unserved(why) if why.is_oom() => Rejected::OutOfMemory,
+        Failure::Unserved(why) => return downgrade_reason(cx, why),
         Failure::TooMuchToRead => Rejected::OutOfMemory,
         Failure::Unreadable => Rejected::DiskStalled,
         _ => return,
     };
     if !may_offer(cx) {
         *failure = Failure::Unserved(older.into());
+    }
+}
+
+fn downgrade_reason(cx: &Context<'_>, why: &mut Unserved) {
+    if (why.is_oom() || *why == Rejected::Unreadable.into()) && !may_offer(cx) {
+        *why = if why.is_oom() { Rejected::OutOfMemory } else { Rejected::DiskStalled }.into();
     }
 }
 

@@ -408,3 +408,28 @@ fn a_damaged_key_takes_edits_after_its_deletion_in_the_same_request() {
     assert_eq!(Vec::from_iter(plan.run(&store).unwrap_err().into_iter().flatten()), [1, 2]);
     assert_eq!(node.run("DEL k; INCR k"), Applied::Done(vec![Outcome::Integer(1); 2]));
 }
+
+#[test]
+fn a_promised_entry_never_runs_and_leaves_the_node_only_as_a_void_one() {
+    let (mut node, mut replay) = (Node::cold("SET k value"), Node::cold("SET k value"));
+    let (store, entry) = (node.writer.store(), node.entry(&encoded("INCR n; APPEND k !")));
+    let release = || store.release_entries(vec![entry.clone()]).unwrap();
+    assert!(!store.try_promise(entry.index, Some(1)), "the writer has not tried it");
+    node.device.is_broken.store(true, Relaxed);
+    assert!(node.writer.apply(&entry, true).is_err() && release().is_empty());
+    assert!(store.try_promise(entry.index, Some(1)));
+    node.device.is_broken.store(false, Relaxed);
+    assert!(node.writer.apply(&entry, true).is_err());
+
+    let mut promises = store.promises();
+    assert!(promises.amend(vec![entry.clone()], entry.index).is_err());
+    promises.set_void(entry.index, 0);
+    store.set_promises(promises);
+    assert_eq!(node.writer.apply(&entry, true), Ok(Applied::Void));
+    replay.writer.apply(&release()[0], false).unwrap();
+    assert_eq!((node.writer.digest(), store.stored(b"n")), (replay.writer.digest(), None));
+    let Payload::Batch { proposal, .. } = &entry.payload else { unreachable!() };
+    assert_eq!(store.version_of(proposal.id), None, "no successor may run");
+    let copy = Entry { index: entry.index + 1, ..entry.clone() };
+    assert_eq!(node.writer.apply(&copy, true), Ok(Applied::Duplicate));
+}

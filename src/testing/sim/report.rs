@@ -131,6 +131,8 @@ pub struct Coverage {
     pub bulk_loads: u64,
     /// Times that an apply thread has stopped at a damaged value.
     pub blocked_entries: u64,
+    /// Entries that all members have given up.
+    pub void_entries: u64,
     /// Damaged values that a peer's record has replaced.
     pub healed_keys: u64,
     /// Directories that came back as older copies.

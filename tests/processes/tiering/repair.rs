@@ -152,10 +152,67 @@ fn a_blocked_move_into_a_damaged_list_fails_and_the_log_goes_on() {
         await_info(node, "blocked_clients", blocked);
         client
     });
-    send_all(node, ["RPUSH jobs job".into()]);
+    send_all(node, ["RPUSH jobs job other".into()]);
     let reply = clients[0].receive().unwrap();
     assert!(reply.error().is_some_and(|it| it.starts_with("IOERR")), "{reply:?}");
     assert_eq!(clients[1].receive().unwrap().text(), "job");
+}
+
+/// A running cluster with the lists `a` and `b`. Each node has lost the middle of the one that
+/// `list_of` names for its place, and has not noticed that.
+fn with_damaged_lists(size: usize, list_of: fn(usize) -> usize) -> Cluster {
+    let mut cluster = cold_cluster(size, &["--scrub-every", "0", "--request-timeout", "60000"]);
+    let elements = |first: usize| Vec::from_iter((first..first + 100).map(value)).join(" ");
+    let pushes = [format!("RPUSH a {}", elements(0)), format!("RPUSH b {}", elements(100))];
+    send_all(&cluster.nodes[size - 1], pushes);
+    cluster.nodes.iter().for_each(|node| await_cold(node, 2));
+    stop_with_snapshots(&mut cluster.nodes);
+    for (place, node) in cluster.nodes.iter().enumerate() {
+        damage(node, "values", 100 * list_of(place) + 50..100 * list_of(place) + 51);
+    }
+    cluster.start_all();
+    cluster.wait_until_ready();
+    cluster
+}
+
+/// The reply to a transaction that repeats these commands 80 times.
+fn repeat_atomically(node: &Node, lines: &[&str]) -> Reply {
+    let lines = [&["MULTI"][..], &lines.repeat(80), &["EXEC"]].concat();
+    let requests: Vec<Vec<&str>> = lines.iter().map(|line| line.split(' ').collect()).collect();
+    node.resp().pipeline(&requests).unwrap().pop().unwrap()
+}
+
+#[test]
+fn edits_that_reach_unknown_damage_without_a_good_copy_fail_and_all_nodes_go_on() {
+    let _shared = shared();
+    // A plan foresees the pages of pops. The trims meet the damage only in the log.
+    for (size, edit) in [(1, "LPOP a"), (1, "LTRIM a 1 -1"), (3, "LTRIM a 1 -1")] {
+        let mut cluster = with_damaged_lists(size, |_| 0);
+        let reply = repeat_atomically(&cluster.nodes[0], &["INCR n", edit]);
+        // A member of a group may answer LOADING or UNKNOWN while it waits for the others.
+        assert!(reply.error().is_some_and(|it| size > 1 || it.starts_with("IOERR")), "{reply:?}");
+        for node in &cluster.nodes {
+            insist(&mut node.resp(), "SET other 1");
+        }
+        cluster.nodes[0].kill();
+        cluster.nodes[0].start();
+        cluster.wait_until_ready();
+        for node in &cluster.nodes {
+            assert_eq!(insist(&mut node.resp(), "EXISTS n other"), Reply::Integer(1));
+            assert_eq!(insist(&mut node.resp(), "LLEN a"), Reply::Integer(100));
+        }
+    }
+}
+
+#[test]
+fn members_that_one_entry_blocks_at_different_keys_go_on() {
+    let _shared = shared();
+    let cluster = with_damaged_lists(2, |place| place);
+    repeat_atomically(&cluster.nodes[0], &["LTRIM a 1 -1", "LTRIM b 1 -1"]);
+    for node in &cluster.nodes {
+        assert_eq!(insist(&mut node.resp(), "LINDEX a -1").text(), value(99));
+        await_no_damaged_keys(node);
+    }
 }
 
 #[test]

@@ -165,7 +165,7 @@ impl Gateway {
                 return;
             }
             // Not an outcome: another member may have a good value, or have taken an earlier copy.
-            (StoreWork::Preload(_), ..) => Body::Unserved(Rejected::Busy.into()),
+            (StoreWork::Preload(_), ..) => Body::Unserved(Rejected::Unreadable.into()),
             (_, Then::Read(_, _, renderings), Body::Outcomes(all)) if !renderings.is_empty() => {
                 self.replies.keep_long(cx, all, &renderings, true)
             }

@@ -29,7 +29,12 @@ impl World {
         for name in folder.list_entries(after).expect("the copy has no faults") {
             let (_, entries) = folder.entries(&name).expect("the copy has no faults");
             let known = |index| self.oracle.committed(index).map(|known| known.hash);
-            if let Some(entry) = entries.iter().find(|it| known(it.index) != Some(hash(it))) {
+            // A void entry must have been replaced.
+            let is_void = |index| self.oracle.void.contains(&index);
+            let mut all = entries.iter();
+            if let Some(entry) =
+                all.find(|it| (known(it.index) == Some(hash(it))) == is_void(it.index))
+            {
                 return self.fail("only committed entries are archived", format!("{entry:?}"));
             }
         }

@@ -71,7 +71,7 @@ impl World {
         self.coverage.bulk_loads += 1;
     }
 
-    fn bound_all(&mut self, memory_max: u64, disk_max: u64) {
+    pub(super) fn bound_all(&mut self, memory_max: u64, disk_max: u64) {
         self.plan.calm_memory_max = memory_max;
         for node in 0..self.nodes.len() {
             let settings =

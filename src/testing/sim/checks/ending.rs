@@ -57,6 +57,7 @@ impl World {
         self.take_turns_for_long_requests();
         self.survive_a_fatal_script();
         self.load_more_than_memory();
+        self.lose_every_copy();
         self.await_archive();
         self.wait("expired keys are deleted", SERVICE_MAX, |world| {
             let stores = world.nodes.iter().filter_map(|node| node.process.as_ref());
@@ -204,6 +205,7 @@ impl World {
             };
             let mut writer = Writer::new();
             snapshot.map(|snapshot| writer.restore(snapshot));
+            self.resume_promises(node, &writer, index);
             // Entries behind `index` were never applied: they may be on the disk or not.
             let entries = recovered.entries.iter().take_while(|entry| entry.index <= index);
             let mut applied = entries.map(|entry| writer.apply(entry, false));

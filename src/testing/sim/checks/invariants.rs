@@ -399,6 +399,7 @@ impl World {
             let how = format!("#{node}: {key:?} at {}, after {version:?}", entry.index);
             return self.fail("versions do not fall", how);
         }
+        self.check_void(node, entry.index, &applied);
         self.check_outcomes(node, entry.index, &applied);
         self.check_digest(node, entry.index, digest);
         self.check_memory(node, entry, size_before, arrived_before);

@@ -18,6 +18,7 @@ mod invariants;
 mod kept_flushes;
 mod key_files;
 mod long_requests;
+mod lost_values;
 mod overlap;
 mod retention;
 pub mod search;

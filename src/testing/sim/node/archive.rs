@@ -10,6 +10,7 @@ use crate::archive::upload::{EntryUploader, LocalData, MemberView, Next, Snapsho
 use crate::replica::{Input, LogRead, Replica};
 use crate::service::{Answer, ReplyTo, Request};
 use crate::storage::Pinned;
+use crate::store::Store;
 use crate::testing::sim::state::archive::ArchiveThreads;
 use crate::testing::sim::state::{LoopInbox, SimDisk, SimEvent};
 use crate::testing::sim::world::{SKEW_MICROS, SimNode, World};
@@ -19,17 +20,19 @@ use crate::types::{Entry, Index, UnixTime};
 struct Member<'a> {
     replica: &'a Replica,
     disk: &'a SimDisk,
+    store: Arc<Store>,
     /// For the replica, after the step.
     inputs: Vec<Input>,
 }
 
 impl LocalData for Member<'_> {
     fn read_committed(&mut self, first: Index, bytes_max: usize) -> Option<Vec<Entry>> {
-        match self.replica.read_committed(first, bytes_max) {
+        let entries = match self.replica.read_committed(first, bytes_max) {
             LogRead::Cached(entries) => Some(entries),
             LogRead::Stored(stored) => self.disk.read_entries(stored).ok(),
             LogRead::Dropped(_) => None,
-        }
+        };
+        self.store.release_entries(entries?).ok()
     }
 
     fn hold_log(&mut self, after: Index) {
@@ -119,7 +122,12 @@ impl World {
                 read: None,
             })
         });
-        let mut member = Member { replica: process.shell.replica(), disk, inputs: Vec::new() };
+        let mut member = Member {
+            replica: process.shell.replica(),
+            disk,
+            store: process.writer.store(),
+            inputs: Vec::new(),
+        };
         let (before, bytes) = (threads.entries.head(), archive.objects.uploaded_bytes());
         let next = if is_reading { Next::Step } else { threads.entries.step(&view, &mut member) };
         let (head, has_uploaded) =

@@ -41,11 +41,12 @@ impl World {
     pub fn save_flushes(&self, node: usize, covered: Index) {
         let SimNode { process: Some(process), disk, .. } = &self.nodes[node] else { return };
         let Some((kept, state)) = self.kept_flushes(node) else { return };
-        let mut read = |first| match process.shell.replica().read_committed(first, 300) {
+        let logged = |first| match process.shell.replica().read_committed(first, 300) {
             LogRead::Cached(entries) => Ok(entries),
             LogRead::Stored(stored) => disk.read_entries(stored),
             LogRead::Dropped(_) => Err(io::ErrorKind::NotFound.into()),
         };
+        let mut read = |first| process.writer.store().release_entries(logged(first)?);
         // A server only logs the error.
         let _ = kept.save(&state, covered, &mut read);
     }

@@ -240,6 +240,7 @@ impl World {
                 self.note(node, [53, entry.index, 0], || "waits for its snapshot".to_owned());
                 break;
             }
+            self.strike_doomed_value(node, entry);
             self.load_ahead(node, entries);
             self.apply_entry(node, entry, answers);
             if let Some(process) = &mut self.nodes[node].process

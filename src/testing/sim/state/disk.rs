@@ -101,6 +101,8 @@ pub struct SimDisk {
     pub was_full: bool,
     /// True if reads of value files may have failed since the latest start.
     pub has_failed_reads: bool,
+    /// True if it is about to lose the value that `checks/lost_values.rs` edits.
+    pub is_doomed: bool,
     /// True if a start goes on despite damaged files, …
     pub may_salvage: bool,
     /// … and what the latest one has then read in place of its snapshot.
@@ -139,6 +141,7 @@ impl SimDisk {
             is_stuck: false,
             was_full: false,
             has_failed_reads: false,
+            is_doomed: false,
             may_salvage: false,
             salvaged: None,
             writing: Vec::new(),

@@ -27,6 +27,8 @@ pub struct Committed {
 /// The history of the whole cluster. No result depends on the order of its hash tables.
 #[derive(Debug)]
 pub struct Oracle {
+    /// The entries that any node has passed as void.
+    pub void: Vec<Index>,
     /// The members by the committed log.
     pub members: Members,
     /// The moment at which a replica first went by a higher feature level than the first one.
@@ -72,6 +74,7 @@ impl Oracle {
     /// No history yet, of a cluster with these founders.
     pub fn new(founders: Vec<NodeId>) -> Oracle {
         Oracle {
+            void: Vec::new(),
             raised_at: None,
             origins: BTreeMap::new(),
             members: Members::founders(&founders),
@@ -169,6 +172,7 @@ pub fn hash_applied(applied: &Applied) -> u64 {
         Applied::Nothing => 1,
         Applied::Duplicate => 2,
         Applied::Stale => 3,
+        Applied::Void => 7,
         Applied::Merged { taken, late } => mix(mix(5, *taken), *late),
         Applied::Checkpoint { digest } => mix(6, digest.get()),
         Applied::Done(outcomes) => outcomes.iter().fold(4, |hash, outcome| match outcome {
