@@ -58,7 +58,7 @@ impl World {
         objection
     }
 
-    /// A backup is made of the directory that a start has found sound, by chance.
+    /// A backup is made of the directory that a start has accepted, by chance.
     pub fn copy_directory(&mut self, node: usize) {
         let machine = &mut self.nodes[node];
         if machine.own.is_some() || !self.rng.chance(1, 2) {
@@ -68,6 +68,7 @@ impl World {
         files.kill();
         machine.copies.push(DirectoryCopy {
             files,
+            rotten: machine.rotten.clone(),
             synced: machine.disk.synced.clone(),
             boots: machine.boots.clone(),
             has_log: machine.has_log,
@@ -105,6 +106,7 @@ impl World {
         disk.synced = copy.synced;
         self.replace_directory(node, disk, copy.boots, copy.has_log);
         self.nodes[node].rolled_back = true;
+        self.nodes[node].rotten = copy.rotten;
         self.coverage.rolled_back += 1;
     }
 

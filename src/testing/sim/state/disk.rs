@@ -8,7 +8,7 @@
 //! moment of a write, a sync, a rename and a removal.
 
 use std::cell::Cell;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 use std::io;
 use std::sync::Arc;
@@ -48,6 +48,8 @@ pub enum Unreadable {
 #[derive(Debug)]
 pub struct DirectoryCopy {
     pub files: MemoryDisk,
+    /// Those in which a bit has flipped, if the start has salvaged them.
+    pub rotten: BTreeSet<String>,
     pub synced: LogModel,
     pub boots: Vec<u64>,
     pub has_log: bool,
