@@ -302,7 +302,8 @@ impl Builder {
             return false;
         };
         if record.is_cold() {
-            let fits = record.cold_bytes() <= bytes_max;
+            // Without `maxdisk`, a cold value counts against `maxmemory` already.
+            let fits = limits.store.tiering.disk_max() == 0 || record.cold_bytes() <= bytes_max;
             let retry = match fits.then(|| limits.store.load_document(record)) {
                 Some(Ok(resident)) => return self.put(&resident, limits),
                 Some(Err(_)) => Retry::AfterRepair(BLOCK_RETRY_TURNS),

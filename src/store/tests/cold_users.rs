@@ -71,6 +71,19 @@ fn indexes_wait_for_a_damaged_document_and_then_share_it_with_the_store() {
 }
 
 #[test]
+fn an_index_does_not_count_a_cold_document_against_maxmemory_twice() {
+    let mut node = Node::cold(&format!("HSET doc n 1 other {}", "x".repeat(300_000)));
+    let store = node.writer.store();
+    node.writer.derive_indexes();
+    node.run("FT.CREATE index SCHEMA n NUMERIC");
+    store.bound_memory(store.stats().memory());
+    store.working_memory().set_max(200_000);
+    (0..99).for_each(|_| _ = store.work_on_indexes());
+    assert!(store.indexes().failures().is_empty());
+    assert!(store.indexes().document_bytes() > 300_000);
+}
+
+#[test]
 fn an_image_is_measured_without_a_read_and_a_failure_names_its_key() {
     let node = Node::cold("SET a 1 PX 99;SETRANGE long 300000 x;BF.RESERVE filter 0.001 300000");
     let len = node.writer.snapshot().measure(&mut io::sink()).unwrap();
