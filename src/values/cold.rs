@@ -6,6 +6,7 @@
 //! Most methods of a value cannot return an error. If one of them fails to load a page, it unwinds
 //! by [`raise`] to the nearest [`catch`]. That is no panic: it runs no hook, and prints nothing.
 
+use std::borrow::Cow;
 use std::cell::Cell;
 use std::panic::{self, AssertUnwindSafe};
 use std::{fmt, io};
@@ -54,11 +55,9 @@ pub trait BlockReader: Send + Sync {
     /// The content of a block, checked and decompressed, or the cause of the failure.
     fn read(&self, address: Address) -> Result<Vec<u8>, String>;
 
-    /// The contents of blocks that lie close together in ascending order, by one read. After `None`
-    /// they are read one by one, which tells the damaged one.
-    fn read_adjacent(&self, _addresses: &[Address]) -> Option<Vec<Vec<u8>>> {
-        None
-    }
+    /// Shows the contents of blocks that lie close together in ascending order, by one read. It may
+    /// stop at any block. The rest is then read one by one, which tells the damaged one.
+    fn read_adjacent(&self, _addresses: &[Address], _see: &mut dyn FnMut(Cow<'_, [u8]>)) {}
 
     /// Counts the memory of a cold page that a collection keeps loaded, or with a negative number
     /// has dropped.
@@ -160,10 +159,20 @@ impl BlockRef {
 
 /// The contents of blocks, by as few reads as their places allow.
 pub fn read_all(blocks: &[BlockRef]) -> Result<Vec<Vec<u8>>, Unreadable> {
+    let mut contents = vec![Vec::new(); blocks.len()];
+    read_each(blocks, &mut |at, content| contents[at] = content.into_owned())?;
+    Ok(contents)
+}
+
+/// Shows the position and the content of each block as soon as it is read, in any order.
+pub fn read_each(
+    blocks: &[BlockRef],
+    see: &mut dyn FnMut(usize, Cow<'_, [u8]>),
+) -> Result<(), Unreadable> {
     let place = |it: &BlockRef| u64::from(it.file.number()) << 32 | u64::from(it.address.offset);
     let mut places: Vec<(u64, usize)> = blocks.iter().map(place).zip(0..).collect();
     places.sort_unstable();
-    let (mut contents, mut rest) = (vec![Vec::new(); blocks.len()], &places[..]);
+    let mut rest = &places[..];
     while let Some(&(start, first)) = rest.first() {
         let (file, mut end, mut addresses) = (&blocks[first].file, start, Vec::new());
         for &(place, at) in rest {
@@ -174,15 +183,19 @@ pub fn read_all(blocks: &[BlockRef]) -> Result<Vec<Vec<u8>>, Unreadable> {
             }
             addresses.push(blocks[at].address);
         }
-        let is_one_read = addresses.len() > 1 && !declines_read();
-        let together = is_one_read.then(|| file.begin_read().read_adjacent(&addresses));
-        let mut together = together.flatten().unwrap_or_default().into_iter();
-        for &(_, at) in &rest[..addresses.len()] {
-            contents[at] = together.next().map_or_else(|| blocks[at].read(), Ok)?;
+        let mut shown = 0;
+        if addresses.len() > 1 && !declines_read() {
+            file.begin_read().read_adjacent(&addresses, &mut |content| {
+                see(rest[shown].1, content);
+                shown += 1;
+            });
+        }
+        for &(_, at) in &rest[shown..addresses.len()] {
+            see(at, blocks[at].read()?.into());
         }
         rest = &rest[addresses.len()..];
     }
-    Ok(contents)
+    Ok(())
 }
 
 /// Unwinds to the nearest [`catch`].

@@ -53,7 +53,7 @@ impl BlockCache {
     pub fn block(&mut self, block: Block) -> Result<Vec<u8>, LoadError> {
         let mut bytes = Vec::new();
         self.append(block, 0..block.address.len as usize, &mut bytes)?;
-        decode(block.address, bytes).map_err(|what| self.corrupt(what))
+        Ok(decode(block.address, bytes.into()).map_err(|what| self.corrupt(what))?.into_owned())
     }
 
     /// The position of the file that holds a block.

@@ -1,5 +1,6 @@
 //! From content to the bytes of a block, and back.
 
+use std::borrow::Cow;
 use std::io;
 
 use crate::codec::pieces;
@@ -88,7 +89,7 @@ fn compress<'a>(plain: &'a [u8], buffer: &'a mut Vec<u8>) -> &'a [u8] {
 }
 
 /// Checks the bytes of a block, and returns its content.
-pub fn decode(address: Address, bytes: Vec<u8>) -> Result<Vec<u8>, &'static str> {
+pub fn decode(address: Address, bytes: Cow<'_, [u8]>) -> Result<Cow<'_, [u8]>, &'static str> {
     if crc32fast::hash(&bytes) != address.checksum {
         return Err("checksum of a block");
     }
@@ -98,7 +99,7 @@ pub fn decode(address: Address, bytes: Vec<u8>) -> Result<Vec<u8>, &'static str>
     // The reference may come from an archive, so its length is not trusted.
     let mut plain = vec![0; COMPRESSED_LEN_MAX.min(address.plain_len as usize)];
     match lz4_flex::block::decompress_into(&bytes, &mut plain) {
-        Ok(len) if len == address.plain_len as usize => Ok(plain),
+        Ok(len) if len == address.plain_len as usize => Ok(plain.into()),
         _ => Err("compression of a block"),
     }
 }

@@ -3,6 +3,7 @@
 //! The reads bypass the page cache where the file system allows it. A value that is read often
 //! returns to memory, so a cached copy would only take memory that no limit counts.
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 use std::sync::atomic::AtomicUsize;
@@ -121,6 +122,13 @@ impl FileReader {
     }
 
     fn read_range(&self, offset: u32, len: usize) -> io::Result<Vec<u8>> {
+        let (mut buffer, start) = self.read_padded(offset, len)?;
+        buffer.drain(..start);
+        Ok(buffer)
+    }
+
+    /// Returns a buffer that ends with the range, and the position of the range in it.
+    fn read_padded(&self, offset: u32, len: usize) -> io::Result<(Vec<u8>, usize)> {
         let started = self.files.clock.now();
         loop {
             let (file, at) = self.open()?;
@@ -137,12 +145,18 @@ impl FileReader {
 
     fn read_once(&self, address: Address) -> Result<Vec<u8>, String> {
         let bytes = self.read_range(address.offset, address.len as usize);
-        Ok(decode(address, bytes.map_err(|error| error.kind().to_string())?)?)
+        let bytes = bytes.map_err(|error| error.kind().to_string())?;
+        Ok(decode(address, bytes.into())?.into_owned())
     }
 }
 
 /// Reads a range, with offset, length and buffer at multiples of `alignment`.
-fn read_aligned(file: &ReadAt, offset: usize, len: usize, alignment: usize) -> io::Result<Vec<u8>> {
+fn read_aligned(
+    file: &ReadAt,
+    offset: usize,
+    len: usize,
+    alignment: usize,
+) -> io::Result<(Vec<u8>, usize)> {
     let skipped = offset % alignment;
     let span = (skipped + len).next_multiple_of(alignment);
     let mut buffer = vec![0_u8; span + alignment - 1];
@@ -155,9 +169,8 @@ fn read_aligned(file: &ReadAt, offset: usize, len: usize, alignment: usize) -> i
             return Err(ErrorKind::UnexpectedEof.into());
         }
     }
-    buffer.copy_within(start + skipped..start + skipped + len, 0);
-    buffer.truncate(len);
-    Ok(buffer)
+    buffer.truncate(start + skipped + len);
+    Ok((buffer, start + skipped))
 }
 
 impl BlockReader for FileReader {
@@ -169,15 +182,16 @@ impl BlockReader for FileReader {
         })
     }
 
-    fn read_adjacent(&self, addresses: &[Address]) -> Option<Vec<Vec<u8>>> {
-        let (start, last) = (addresses.first()?.offset, addresses.last()?);
-        let len = last.offset.checked_sub(start)? as usize + last.len as usize;
-        let (bytes, mut blocks) = (self.read_range(start, len).ok()?, Vec::new());
+    fn read_adjacent(&self, addresses: &[Address], see: &mut dyn FnMut(Cow<'_, [u8]>)) {
+        let [first, .., last] = addresses else { return };
+        let len = (last.offset - first.offset) as usize + last.len as usize;
+        let Ok((buffer, start)) = self.read_padded(first.offset, len) else { return };
         for address in addresses {
-            let at = address.offset.checked_sub(start)? as usize;
-            blocks.push(decode(*address, bytes.get(at..at + address.len as usize)?.to_vec()).ok()?);
+            let at = start + (address.offset - first.offset) as usize;
+            let bytes = Cow::Borrowed(&buffer[at..at + address.len as usize]);
+            let Ok(content) = decode(*address, bytes) else { return };
+            see(content);
         }
-        Some(blocks)
     }
 
     fn report(&self, failure: &Unreadable) {

@@ -1,5 +1,6 @@
 //! Partly cold collections against the same collections in memory.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize};
@@ -22,14 +23,16 @@ struct Device {
 
 impl BlockReader for Arc<Device> {
     fn read(&self, address: Address) -> Result<Vec<u8>, String> {
-        self.read_adjacent(&[address]).map(|blocks| blocks.concat()).ok_or_else(|| "broken".into())
+        let mut read = Err("broken".into());
+        self.read_adjacent(&[address], &mut |content| read = Ok(content.into_owned()));
+        read
     }
 
-    fn read_adjacent(&self, addresses: &[Address]) -> Option<Vec<Vec<u8>>> {
+    fn read_adjacent(&self, addresses: &[Address], see: &mut dyn FnMut(Cow<'_, [u8]>)) {
         self.reads.fetch_add(1, Relaxed);
-        let block =
-            |it: &Address| self.bytes.lock()[it.offset as usize..][..it.len as usize].into();
-        (!self.is_broken.load(Relaxed)).then(|| addresses.iter().map(block).collect())
+        for it in addresses.iter().filter(|_| !self.is_broken.load(Relaxed)) {
+            see(Cow::Borrowed(&self.bytes.lock()[it.offset as usize..][..it.len as usize]));
+        }
     }
 
     fn count_loaded(&self, bytes: i64) {

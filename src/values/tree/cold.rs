@@ -4,6 +4,7 @@
 //! does not depend on its residency. A search that reaches it loads it, and all versions that share
 //! the child then have its content. A change first puts that content in the child's place.
 
+use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::OnceLock;
 
@@ -117,23 +118,28 @@ impl Layout {
 
     /// Reads the content of cold children, and does not keep it.
     pub fn read(self, children: &[&Cold]) -> Vec<Tracked<Node>> {
+        let mut nodes = vec![None; children.len()];
+        self.read_each(children, &mut |at, node| nodes[at] = Some(node));
+        nodes.into_iter().flatten().collect()
+    }
+
+    /// Shows the position and the content of each child as soon as it is read, in any order.
+    pub fn read_each(self, children: &[&Cold], see: &mut dyn FnMut(usize, Tracked<Node>)) {
         let blocks: Vec<BlockRef> = children.iter().map(|child| child.page.block()).collect();
-        let contents = cold::read_all(&blocks).unwrap_or_else(|failure| cold::raise(failure));
-        let mut nodes = Vec::with_capacity(blocks.len());
-        for (at, packed) in contents.into_iter().enumerate() {
-            match self.unpack(children[at].page.summary(), packed) {
-                Ok(node) => nodes.push(Tracked::new(node)),
-                Err(_) => cold::raise(blocks[at].damaged("the page does not match its summary")),
-            }
-        }
-        nodes
+        let read = cold::read_each(&blocks, &mut |at, packed| match self
+            .unpack(children[at].page.summary(), packed)
+        {
+            Ok(node) => see(at, Tracked::new(node)),
+            Err(_) => cold::raise(blocks[at].damaged("the page does not match its summary")),
+        });
+        read.unwrap_or_else(|failure| cold::raise(failure));
     }
 
     /// The node in the block of a page with this summary.
-    pub fn unpack(self, summary: &Summary, packed: Vec<u8>) -> Result<Node, Malformed> {
+    pub fn unpack(self, summary: &Summary, packed: Cow<'_, [u8]>) -> Result<Node, Malformed> {
         let len = packed.len();
         let (node, count) =
-            if summary.is_branch { self.branch(&packed)? } else { self.leaf(packed)? };
+            if summary.is_branch { self.branch(&packed)? } else { self.leaf(packed.into_owned())? };
         let is_sound = (count, len) == (summary.count as usize, summary.len as usize);
         if is_sound { Ok(node) } else { Err(BAD_PARTS) }
     }

@@ -29,9 +29,7 @@ fn load_all(children: &[&Cold], layout: Layout) {
         return;
     }
     cold::charge(children.iter().map(|child| child.loaded_bytes()).sum());
-    for (child, content) in children.iter().zip(layout.read(children)) {
-        child.keep(content);
-    }
+    layout.read_each(children, &mut |at, content| _ = children[at].keep(content));
 }
 
 /// The same node with cold children of its own, which are not loaded.

@@ -209,7 +209,7 @@ impl Loader<'_> {
                 (count, node)
             }
             Part::Page(block, summary, packed) if may_be_cold => {
-                let node = self.layout.unpack(&summary, packed)?;
+                let node = self.layout.unpack(&summary, packed.into())?;
                 (summary.count as usize, Tracked::loaded(block, node))
             }
             Part::Cold(page) if may_be_cold => (page.summary().count as usize, Cold::node(page)),
