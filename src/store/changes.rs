@@ -23,6 +23,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::PopAttempt;
+use super::bursts::BurstMeter;
 use super::indexes::Feeder;
 use super::mass_deletion::{DeletionScope, MassDeletion};
 use super::reader_job::ReaderJob;
@@ -210,6 +211,7 @@ pub(super) struct Changes {
     pub indexes: Feeder,
     /// Loads of pages that later entries will probably need. Some callers never take them.
     pub read_ahead: Mutex<Vec<ReaderJob>>,
+    pub bursts: BurstMeter,
     /// The entry that is being applied.
     index: Index,
 }

@@ -17,7 +17,10 @@ use crate::commands::{
     Ran, Records, of_kind, typed,
 };
 use crate::types::{Failure, Outcome, Record};
-use crate::values::{Collection, CollectionRef, Kind, Listed, Object, cold};
+use crate::values::{Burst, Collection, CollectionRef, Kind, Listed, Object, cold};
+
+/// Even the fastest consumer takes tens of milliseconds for this much of a queue.
+const BURST_READ_AHEAD_BYTES_MAX: u64 = 32 << 20;
 
 /// True if an edit only removes expired fields. Nothing is written, so the key keeps its version.
 fn is_sweep(edit: &Edit<'_>) -> bool {
@@ -69,7 +72,7 @@ impl Batch<'_> {
                 copy = self.oversized_copy(large, elements);
             }
             let pace = match found {
-                Some(found) if found.is_partly_cold() => self.prepare_cold(found, edit),
+                Some(found) if found.is_partly_cold() => self.prepare_cold(key, found, edit),
                 _ => Pace::bulk_if(is_bulk),
             };
             // The writer must be the only one to hold it.
@@ -117,12 +120,16 @@ impl Batch<'_> {
 
     /// Starts the read-ahead for an edit of a partly cold collection, and finds its pace.
     #[inline(never)]
-    fn prepare_cold(&self, held: CollectionRef<'_>, edit: &Edit<'_>) -> Pace {
+    fn prepare_cold(&mut self, key: &[u8], held: CollectionRef<'_>, edit: &Edit<'_>) -> Pace {
         // A dry run would claim the pages, and never read them.
-        if self.changes.is_some()
-            && let Some(ahead) = edit.read_ahead(held)
+        if let Some(changes) = &mut self.changes
+            && let Some(count) = edit.burst_count()
         {
-            self.read_ahead(move || ahead.run());
+            let count = changes.bursts.add(key, self.ledger.version, count);
+            let len_max = self.store.waiting_bytes_max().min(BURST_READ_AHEAD_BYTES_MAX) as usize;
+            if let Some(ahead) = edit.read_ahead(held, Burst { count, len_max }) {
+                self.read_ahead(move || ahead.run());
+            }
         }
         // A transaction changes its own version, and holds no lock.
         let is_safe = self.stage.is_some() || edit.stays_in_memory(held);

@@ -127,6 +127,7 @@ mod access;
 mod admission;
 mod apply;
 mod base;
+mod bursts;
 mod catalog;
 mod changed_keys;
 mod changes;

@@ -15,14 +15,27 @@ use super::paging::StoredPages;
 use super::tree::{BLOCK_LEN_MAX, Demotion, PAGE_LEN_MAX, PutBlock, ReadAhead, Tree};
 use super::{Collection, CollectionRef, Kind, hash};
 
-/// A queue is read ahead by this many bytes, and keeps as many at each end, …
+/// Any consumer is read ahead by this many bytes, and a queue keeps as many at each end, …
 const READ_AHEAD_LEN_MAX: usize = 4 << 20;
 
 /// … but at most its length divided by this: a node may have thousands of queues.
 const READ_AHEAD_PARTS: usize = 64;
 
+/// A fast consumer is read ahead by this many of its bursts. The reads start only after a burst,
+/// and the next one may be longer.
+const READ_AHEAD_BURSTS: usize = 8;
+
 /// The leaves in one block of a queue.
 const BLOCK_LEAVES: usize = 64;
+
+/// The elements that consumers have just taken from a queue at once.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Burst {
+    /// Their number.
+    pub count: usize,
+    /// The most bytes to which they extend the read-ahead.
+    pub len_max: usize,
+}
 
 impl Collection {
     /// Drops pages that are on disk, without I/O. Returns the freed bytes.
@@ -124,14 +137,16 @@ impl<'a> CollectionRef<'a> {
     }
 
     /// The pages to load for a consumer that goes on from this number, if any are due.
-    pub fn read_ahead(self, from: usize, is_reversed: bool) -> Option<ReadAhead> {
-        let (tree, count) = (self.cold_entries()?, self.read_ahead_count());
+    pub fn read_ahead(self, from: usize, is_reversed: bool, burst: Burst) -> Option<ReadAhead> {
+        let (tree, len_max) = (self.cold_entries()?, burst.len_max.max(READ_AHEAD_LEN_MAX));
+        let count = burst.count.saturating_mul(READ_AHEAD_BURSTS).min(len_max / self.mean_len());
+        let count = count.max(self.read_ahead_count());
         let ahead = if is_reversed {
             from.saturating_sub(count)..from
         } else {
             from..self.count().min(from + count)
         };
-        tree.read_ahead(Some(ahead).filter(|it| !it.is_empty())?, is_reversed, READ_AHEAD_LEN_MAX)
+        tree.read_ahead(Some(ahead).filter(|it| !it.is_empty())?, is_reversed, len_max)
     }
 
     /// The packed length of the entries with these numbers. It reads at most two cold pages.

@@ -10,7 +10,7 @@ use super::edit::EditContext;
 use super::elements::{End, count_to_pop};
 use crate::commands::prelude::*;
 use crate::types::WorkingMemory;
-use crate::values::{ReadAhead, cold};
+use crate::values::{Burst, ReadAhead, cold};
 
 /// An estimate of fewer bytes is not worth a search that would make it exact.
 const ROUGH_BYTES_MAX: usize = 1 << 20;
@@ -73,8 +73,22 @@ impl Edit<'_> {
         if let Edit::StreamEdit(edit) = self { edit.first_kept(held.stream()?) } else { None }
     }
 
+    /// The most elements that it takes, if it consumes a queue.
+    pub fn burst_count(&self) -> Option<u64> {
+        match self {
+            Edit::Pop(pop) => Some(pop.count.unwrap_or(1)),
+            Edit::StreamEdit(edit) => edit.burst_count(),
+            _ => None,
+        }
+    }
+
+    /// True for an exact XTRIM by MINID. Earlier edits do not change the pages that it needs.
+    pub fn trims_to_id(&self) -> bool {
+        matches!(self, Edit::StreamEdit(edit) if edit.trims_to_id())
+    }
+
     /// The pages that further edits like this one will need, if it consumes a queue.
-    pub fn read_ahead(&self, held: CollectionRef<'_>) -> Option<ReadAhead> {
+    pub fn read_ahead(&self, held: CollectionRef<'_>, burst: Burst) -> Option<ReadAhead> {
         match self {
             // Single pops look ahead only when they reach a cold page, which is often enough.
             Edit::Pop(pop)
@@ -83,9 +97,11 @@ impl Edit<'_> {
                 None
             }
             Edit::Pop(pop) => {
-                held.read_ahead(at_end(held, pop.end, 0).start, pop.end == End::Right)
+                held.read_ahead(at_end(held, pop.end, 0).start, pop.end == End::Right, burst)
             }
-            Edit::StreamEdit(edit) => held.read_ahead(edit.next_delivery(held.stream()?)?, false),
+            Edit::StreamEdit(edit) => {
+                held.read_ahead(edit.next_delivery(held.stream()?)?, false, burst)
+            }
             _ => None,
         }
     }

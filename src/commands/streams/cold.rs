@@ -20,6 +20,18 @@ impl StreamEdit<'_> {
         matches!(&*self.change, StreamChange::XAck(_))
     }
 
+    /// The COUNT of an XREADGROUP.
+    pub(in crate::commands) fn burst_count(&self) -> Option<u64> {
+        if let StreamChange::XReadGroup(read) = &*self.change { Some(read.count) } else { None }
+    }
+
+    /// Its part of [`Edit::trims_to_id`].
+    pub(in crate::commands) fn trims_to_id(&self) -> bool {
+        let StreamChange::XTrim(it) = &*self.change else { return false };
+        matches!(it.trim, StreamTrim { kept: TrimStrategy::MinId(_), step: None, limit: None, .. })
+            && it.trim.references == DeleteStrategy::KeepRef
+    }
+
     /// The number of the first row that it delivers, if it asks for new entries.
     pub(in crate::commands) fn next_delivery(&self, stream: StreamRef<'_>) -> Option<usize> {
         let StreamChange::XReadGroup(read) = &*self.change else { return None };
@@ -50,6 +62,11 @@ impl StreamEdit<'_> {
         };
         match &*self.change {
             StreamChange::XAck(_) => true,
+            // Whole pages go by their summaries, so only that of the first kept entry is cut.
+            StreamChange::XTrim(it) if it.trim.references == DeleteStrategy::KeepRef => {
+                let (rows, count) = it.trim.candidates(stream);
+                count == 0 || load(rows.start + count, 1)
+            }
             StreamChange::XAdd(add) => {
                 load(held.count() - 1, 1) && add.trim.is_none_or(load_trimmed)
             }

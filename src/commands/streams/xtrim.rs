@@ -8,7 +8,7 @@ use super::groups::{DeleteStrategy, if_repeated};
 use super::outcomes::{Answer, saturated};
 use crate::commands::collections::{BULK_MIN, EditProperties};
 use crate::commands::prelude::*;
-use crate::values::{Step, StreamId};
+use crate::values::{Step, StreamId, StreamRef};
 
 /// The most pending entries that one trim looks up in the groups: about half a second.
 const LOOKUPS_MAX: usize = 1_000_000;
@@ -143,6 +143,24 @@ impl StreamTrim {
         self.limit.or(usual).filter(|limit| *limit > 0).unwrap_or(u64::MAX)
     }
 
+    /// The rows among which it removes entries, and the most that it removes.
+    pub(super) fn candidates(self, held: StreamRef<'_>) -> (Range<usize>, usize) {
+        let all = held.entries();
+        let (excess, end) = match self.kept {
+            TrimStrategy::MaxLen(count) => (all.len().saturating_sub(saturated(count)), all.end),
+            TrimStrategy::MinId(id) => {
+                let end = held.entries_between(id, StreamId::MAX).start.max(all.start);
+                (end - all.start, end)
+            }
+        };
+        let mut count = excess.min(saturated(self.count_max()));
+        // The last step may be a short one.
+        if count < all.len() {
+            count -= count % saturated(self.step.unwrap_or(1).max(1));
+        }
+        (all.start..end, count)
+    }
+
     /// The properties of a command that has this trim, and these flags without it.
     pub(super) fn properties(self, flags: CostFlags) -> EditProperties {
         let is_bulk = self.references.asks_groups() || self.count_max() > 10 * BULK_MIN as u64;
@@ -171,30 +189,19 @@ impl StreamTrim {
 impl Editor<'_> {
     /// Removes the oldest entries. Returns their number.
     pub fn trim(&mut self, trim: StreamTrim, event: &'static str) -> usize {
-        let all = self.held().entries();
-        let (excess, end) = match trim.kept {
-            TrimStrategy::MaxLen(count) => (all.len().saturating_sub(saturated(count)), all.end),
-            TrimStrategy::MinId(id) => {
-                let end = self.held().entries_between(id, StreamId::MAX).start.max(all.start);
-                (end - all.start, end)
-            }
-        };
-        let mut count = excess.min(saturated(trim.count_max()));
-        // The last step may be a short one.
-        if count < all.len() {
-            count -= count % saturated(trim.step.unwrap_or(1).max(1));
-        }
+        let (rows, count) = trim.candidates(self.held());
         let groups = if trim.references.asks_groups() { self.held().group_count() } else { 0 };
         if count == 0 {
             return 0;
         }
         if groups > 0 && trim.references == DeleteStrategy::Acked {
-            return self.trim_acknowledged(all.start..end, count, event);
+            return self.trim_acknowledged(rows, count, event);
         }
+        let kept = self.held().entries().len() - count;
         if groups > 0 {
-            self.acknowledge_through(all.start + count - 1);
+            self.acknowledge_through(rows.start + count - 1);
         }
-        self.take(event, Step::Keep { count: (all.len() - count) as u64 });
+        self.take(event, Step::Keep { count: kept as u64 });
         count
     }
 

@@ -164,7 +164,7 @@ impl Tree {
     }
 
     /// Up to about `len` bytes of the pages in `ahead`, which a consumer enters at one end. `None`
-    /// while the first half is in memory or on its way, so that the reads are long ones.
+    /// while the first three quarters are in memory or on their way, so that the reads are long.
     pub fn read_ahead(
         &self,
         ahead: Range<usize>,
@@ -172,13 +172,19 @@ impl Tree {
         len: usize,
     ) -> Option<ReadAhead> {
         let is_due = |leaf: &Node| leaf.as_unloaded().is_some_and(|cold| cold.page.claim());
-        let (middle, _) = self.leaf_with(ahead.start.midpoint(ahead.end));
-        if !is_due(middle) {
+        let margin = ahead.len() / 4;
+        let probed = if is_reversed { ahead.start + margin } else { ahead.end - 1 - margin };
+        let (probe, _) = self.leaf_with(probed);
+        if !is_due(probe) {
             return None;
         }
         let (mut children, mut total) = (Vec::new(), 0);
         self.walk(ahead, is_reversed, &mut |leaf, _| {
-            if Tracked::ptr_eq(leaf, middle) || is_due(leaf) {
+            // The demotion must spare the pages that an earlier read-ahead has loaded.
+            if let Some(cold) = leaf.as_cold() {
+                cold.page.set_used(true);
+            }
+            if Tracked::ptr_eq(leaf, probe) || is_due(leaf) {
                 children.push(Tracked::clone(leaf));
             }
             total += leaf.len();

@@ -1,0 +1,22 @@
+//! Measures how fast a queue is consumed, so that its read-ahead can keep pace.
+
+use crate::types::Version;
+
+/// The latest run of pops or deliveries from one queue within one entry.
+#[derive(Default)]
+pub(super) struct BurstMeter {
+    key: Vec<u8>,
+    version: Version,
+    count: u64,
+}
+
+impl BurstMeter {
+    /// Counts elements that the entry with this version takes. Returns those of the whole run.
+    pub fn add(&mut self, key: &[u8], version: Version, count: u64) -> usize {
+        if self.version != version || self.key != key {
+            *self = BurstMeter { key: key.to_vec(), version, count: 0 };
+        }
+        self.count = self.count.saturating_add(count);
+        self.count.try_into().unwrap_or(usize::MAX)
+    }
+}
