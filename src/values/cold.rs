@@ -11,7 +11,10 @@ use std::cell::Cell;
 use std::panic::{self, AssertUnwindSafe};
 use std::{fmt, io};
 
+use parking_lot::Mutex;
 use triomphe::Arc;
+
+use super::match_counts::{Fingerprint, MatchCounts};
 
 /// Blocks are read together if at most this many bytes lie between them, …
 const GAP_LEN_MAX: u64 = 16 << 10;
@@ -77,17 +80,24 @@ pub trait BlockReader: Send + Sync {
 
 /// A counted handle of a value file. It takes 8 bytes.
 #[derive(Clone)]
-pub struct ValueFile(Arc<(u32, Box<dyn BlockReader>)>);
+pub struct ValueFile(Arc<SharedFile>);
+
+struct SharedFile {
+    number: u32,
+    reader: Box<dyn BlockReader>,
+    /// No other lock is taken while this one is held.
+    matches: Mutex<MatchCounts>,
+}
 
 impl ValueFile {
     /// The first handle of the file with this number.
     pub fn new(number: u32, reader: Box<dyn BlockReader>) -> ValueFile {
-        ValueFile(Arc::new((number, reader)))
+        ValueFile(Arc::new(SharedFile { number, reader, matches: Mutex::default() }))
     }
 
     /// The number of the file.
     pub fn number(&self) -> u32 {
-        self.0.0
+        self.0.number
     }
 
     /// The number of handles, this one included.
@@ -96,15 +106,15 @@ impl ValueFile {
     }
 
     pub(super) fn count_loaded(&self, bytes: i64) {
-        self.0.1.count_loaded(bytes);
+        self.0.reader.count_loaded(bytes);
     }
 
     /// Applies the rules of this thread to a read.
     fn begin_read(&self) -> &dyn BlockReader {
         if ARE_READS_FORBIDDEN.get() {
-            self.0.1.count_blocking_read();
+            self.0.reader.count_blocking_read();
         }
-        &*self.0.1
+        &*self.0.reader
     }
 }
 
@@ -144,7 +154,18 @@ impl BlockRef {
 
     /// True if its file is damaged somewhere. A copy in memory may then be the only good one.
     pub fn is_in_damaged_file(&self) -> bool {
-        self.file.0.1.is_damaged()
+        self.file.0.reader.is_damaged()
+    }
+
+    /// The number of times that this page of a list has an element, if a search has noted it.
+    pub(super) fn match_count(&self, element: Fingerprint) -> Option<usize> {
+        self.file.0.matches.lock().get(element, self.address.offset.into())
+    }
+
+    pub(super) fn note_match_count(&self, element: Fingerprint, count: usize) {
+        let start = u64::from(self.address.offset);
+        let bytes = start..start + u64::from(self.address.len);
+        self.file.0.matches.lock().insert(element, bytes, count);
     }
 
     /// Reports that the block is of no use, as when its content cannot be decoded.
@@ -152,7 +173,7 @@ impl BlockRef {
     pub fn damaged(&self, cause: &str) -> Unreadable {
         let (file, offset) = (self.file.number(), self.address.offset);
         let failure = Unreadable { file, offset, cause: cause.into() };
-        self.file.0.1.report(&failure);
+        self.file.0.reader.report(&failure);
         failure
     }
 }

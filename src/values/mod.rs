@@ -17,6 +17,7 @@
 //! | `cold_page`, `residency` | a page on disk; collections that have such pages |
 //! | `window`, `spill` | scans and loads of collections that do not fit into the memory |
 //! | `list`, `names`, `sorted_set` | the operations of lists; of hashes and sets; of sorted sets |
+//! | `match_counts` | the results of recent searches in cold lists |
 //! | `list_digest` | the digest of elements in their order |
 //! | `deadlines` | the deadlines of the fields of a hash |
 //! | `diff` | patches from one version of a collection to another |
@@ -61,6 +62,7 @@ pub mod half;
 pub mod hyperloglog;
 mod list;
 mod list_digest;
+mod match_counts;
 mod names;
 mod object;
 mod page;
@@ -103,7 +105,7 @@ pub use stream::{
     StreamRef,
 };
 pub use touch::touch;
-pub use tree::{Demotion, HUGE_LEN_MIN, PutBlock, ReadAhead};
+pub use tree::{ColdMatches, Demotion, HUGE_LEN_MIN, PutBlock, ReadAhead};
 pub use value_type::{CommandWords, ValueType};
 pub use window::{Window, Windows};
 

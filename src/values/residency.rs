@@ -12,7 +12,7 @@ use std::ops::Range;
 use super::cold::BlockRef;
 use super::pages::Pages;
 use super::paging::StoredPages;
-use super::tree::{BLOCK_LEN_MAX, Demotion, PAGE_LEN_MAX, PutBlock, ReadAhead, Tree};
+use super::tree::{BLOCK_LEN_MAX, ColdMatches, Demotion, PAGE_LEN_MAX, PutBlock, ReadAhead, Tree};
 use super::{Collection, CollectionRef, Kind, hash};
 
 /// Any consumer is read ahead by this many bytes, and a queue keeps as many at each end, …
@@ -147,6 +147,16 @@ impl<'a> CollectionRef<'a> {
             from..self.count().min(from + count)
         };
         tree.read_ahead(Some(ahead).filter(|it| !it.is_empty())?, is_reversed, len_max)
+    }
+
+    /// Searches the elements with these numbers, if the list is partly cold.
+    pub fn cold_matches(
+        self,
+        element: &'a [u8],
+        numbers: Range<usize>,
+        is_reversed: bool,
+    ) -> Option<ColdMatches<'a>> {
+        Some(self.cold_entries()?.matches(element, numbers, is_reversed))
     }
 
     /// The packed length of the entries with these numbers. It reads at most two cold pages.

@@ -15,7 +15,7 @@
 //! `picks` shares scattered entries. `paged` shows a tree to a snapshot, and loads it.
 //!
 //! `cold` has the children that are on disk. `demote` makes them, `load` reads several at once, and
-//! `totals` works with their summaries.
+//! `totals` works with their summaries. `search` finds an element of a list among them.
 
 mod build;
 mod cold;
@@ -23,6 +23,7 @@ mod demote;
 mod load;
 mod paged;
 mod picks;
+mod search;
 mod single;
 mod slice;
 mod totals;
@@ -41,6 +42,7 @@ pub use build::{HashSorter, TreeBuilder};
 pub use demote::{Demotion, PutBlock};
 pub use load::ReadAhead;
 pub use paged::{BLOCK_LEN_MAX, ENTRY_MARK_MIN};
+pub use search::ColdMatches;
 pub use single::{HUGE_LEN_MIN, Single};
 pub use totals::Totals;
 

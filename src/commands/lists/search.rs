@@ -70,13 +70,9 @@ fn matches<'c>(
 ) -> Box<dyn Iterator<Item = usize> + 'c> {
     let is_equal = move |(_, entry): &(usize, Entry<'_>)| entry.first == element;
     let len = list.count();
-    if list.is_partly_cold() {
-        let numbers = if from_end { len.saturating_sub(len_max)..len } else { 0..len_max };
-        return Box::new(list.windows(numbers, from_end).growing().flat_map(move |window| {
-            let (start, last) = (window.numbers.start, window.numbers.end - 1);
-            let equal = window.entries().enumerate().filter(is_equal);
-            Vec::from_iter(equal.map(|(at, _)| if from_end { last - at } else { start + at }))
-        }));
+    let numbers = if from_end { len.saturating_sub(len_max)..len } else { 0..len_max };
+    if let Some(found) = list.cold_matches(element, numbers, from_end) {
+        return Box::new(found);
     }
     if from_end {
         let equal = list.back_from(len).take(len_max).enumerate().filter(is_equal);
@@ -239,8 +235,11 @@ impl<'a> CollectionEdit<'a> for LRem<'a> {
     }
 
     fn removal(&self, list: CollectionRef<'_>) -> Removal {
-        let found = matches(list, self.element, self.count < 0, list.count());
-        let count = found.take(unless_zero(self.count.unsigned_abs())).count();
+        let (len, wanted) = (list.count(), unless_zero(self.count.unsigned_abs()));
+        let count = match list.cold_matches(self.element, 0..len, self.count < 0) {
+            Some(found) => found.count_up_to(wanted),
+            None => matches(list, self.element, self.count < 0, len).take(wanted).count(),
+        };
         Removal { count, len: count * Kind::List.packed_len(Entry::one(self.element)) }
     }
 

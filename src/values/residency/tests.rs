@@ -280,6 +280,32 @@ fn an_old_version_keeps_no_page_that_is_loaded_after_the_separation() {
 }
 
 #[test]
+fn a_search_finds_the_same_with_and_without_earlier_ones() {
+    let (mut storage, mut rng, mut plain) =
+        (Storage::new(), Rng::new(1), filled(Kind::List, 3_000));
+    (0..30).for_each(|it| plain.replace(rng.below(3_000) as usize, &[it % 4]));
+    let mut tiered = storage.cold_copy(&plain);
+    for round in 0..100 {
+        let (element, is_reversed) = ([rng.below(5) as u8], rng.chance(1, 2));
+        let [start, len, changed] = [(); 3].map(|()| rng.below(3_000) as usize);
+        let all = plain.as_ref().from(start).zip(start..start + len);
+        let mut expected = Vec::from_iter(all.filter(|it| it.0.first == element).map(|it| it.1));
+        if is_reversed {
+            expected.reverse();
+        }
+        let held = tiered.as_ref();
+        let search = || held.cold_matches(&element, start..start + len, is_reversed).unwrap();
+        assert_eq!(Vec::from_iter(search()), expected, "{round}");
+        assert_eq!(search().count_up_to(9), expected.len().min(9), "{round}");
+        plain.insert(changed, &element);
+        tiered.insert(changed, &element);
+        if round % 3 == 0 {
+            storage.demote(&mut tiered, usize::MAX, false);
+        }
+    }
+}
+
+#[test]
 fn a_page_in_use_survives_one_demotion() {
     let mut storage = Storage::new();
     let mut hash = storage.cold_copy(&filled(Kind::Hash, 1_000));
