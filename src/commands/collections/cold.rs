@@ -6,7 +6,7 @@
 
 use std::ops::Range;
 
-use super::edit::EditContext;
+use super::edit::{EditContext, Removal};
 use super::elements::{End, count_to_pop};
 use crate::commands::prelude::*;
 use crate::types::WorkingMemory;
@@ -142,6 +142,14 @@ impl Edit<'_> {
             Edit::Pop(pop) => count_to_pop(pop.count, held.count()) * held.mean_len(),
             Edit::StreamEdit(edit) => edit.loaded_bytes_max(held),
             Edit::LRem(_) if scattered() > ROUGH_BYTES_MAX => of_pages(self.removal(held).count),
+            // The set is dropped unread.
+            Edit::ZRemRange(_) if self.scattered_elements(held) == Some(held.count()) => 0,
+            Edit::ZRemRange(_) | Edit::ZPop(_) if scattered() > ROUGH_BYTES_MAX => {
+                // The members are neighbours by score, and scattered only in the tree of names.
+                let Removal { count, len } = self.removal(held);
+                let of_names = (of_pages(count) / 2).max(len);
+                (len + held.bytes_per_load() + of_names).min(held.weight())
+            }
             _ => scattered(),
         };
         bytes as u64

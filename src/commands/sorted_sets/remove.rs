@@ -138,7 +138,11 @@ impl<'a> CollectionEdit<'a> for ZRemRange<'a> {
     fn apply(&self, set: &mut Collection, _: EditContext<'_>) -> Result<Edited, Failure> {
         let ranks = self.range.ranks(set.as_ref(), false);
         let removed = ranks.len();
-        set.remove_ranks(ranks, &mut |_| {});
+        if removed == set.as_ref().count() && set.as_ref().is_partly_cold() {
+            *set = Collection::new(Kind::SortedSet);
+        } else {
+            set.remove_ranks(ranks, &mut |_| {});
+        }
         let event = match *self.range {
             MemberRange::Ranks(..) => "zremrangebyrank",
             MemberRange::Scores(..) => "zremrangebyscore",

@@ -4,6 +4,7 @@
 
 mod catalog;
 mod changes;
+mod cold_queues;
 mod cold_reads;
 mod cold_users;
 mod collections;
