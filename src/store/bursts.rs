@@ -3,7 +3,7 @@
 use crate::types::Version;
 
 /// The latest run of pops or deliveries from one queue within one entry.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(super) struct BurstMeter {
     key: Vec<u8>,
     version: Version,

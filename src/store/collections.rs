@@ -17,7 +17,7 @@ use crate::commands::{
     Ran, Records, of_kind, typed,
 };
 use crate::types::{Failure, Outcome, Record};
-use crate::values::{Burst, Collection, CollectionRef, Kind, Listed, Object, cold};
+use crate::values::{Collection, CollectionRef, Kind, Listed, Object, QueueBurst, cold};
 
 /// Even the fastest consumer takes tens of milliseconds for this much of a queue.
 const BURST_READ_AHEAD_BYTES_MAX: u64 = 32 << 20;
@@ -127,7 +127,7 @@ impl Batch<'_> {
         {
             let count = changes.bursts.add(key, self.ledger.version, count);
             let len_max = self.store.waiting_bytes_max().min(BURST_READ_AHEAD_BYTES_MAX) as usize;
-            if let Some(ahead) = edit.read_ahead(held, Burst { count, len_max }) {
+            if let Some(ahead) = edit.read_ahead(held, QueueBurst { count, len_max }) {
                 self.read_ahead(move || ahead.run());
             }
         }

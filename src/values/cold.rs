@@ -14,7 +14,7 @@ use std::{fmt, io};
 use parking_lot::Mutex;
 use triomphe::Arc;
 
-use super::match_counts::{Fingerprint, MatchCounts};
+use super::match_counts::{ElementHash, MatchCounts};
 
 /// Blocks are read together if at most this many bytes lie between them, …
 const GAP_LEN_MAX: u64 = 16 << 10;
@@ -158,11 +158,11 @@ impl BlockRef {
     }
 
     /// The number of times that this page of a list has an element, if a search has noted it.
-    pub(super) fn match_count(&self, element: Fingerprint) -> Option<usize> {
+    pub(super) fn match_count(&self, element: ElementHash) -> Option<usize> {
         self.file.0.matches.lock().get(element, self.address.offset.into())
     }
 
-    pub(super) fn note_match_count(&self, element: Fingerprint, count: usize) {
+    pub(super) fn note_match_count(&self, element: ElementHash, count: usize) {
         let start = u64::from(self.address.offset);
         let bytes = start..start + u64::from(self.address.len);
         self.file.0.matches.lock().insert(element, bytes, count);

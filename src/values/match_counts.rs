@@ -15,11 +15,11 @@ const RUNS_MAX: usize = 4 << 10;
 
 /// Stands for an element. A collision would let replicas differ, so the hash is cryptographic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Fingerprint([u8; 32]);
+pub struct ElementHash([u8; 32]);
 
-impl Fingerprint {
-    pub fn of(element: &[u8]) -> Fingerprint {
-        Fingerprint(Sha256::digest(element).into())
+impl ElementHash {
+    pub fn of(element: &[u8]) -> ElementHash {
+        ElementHash(Sha256::digest(element).into())
     }
 }
 
@@ -31,18 +31,18 @@ struct BlockRun {
 
 /// The searches, the oldest first. The runs of each ascend.
 #[derive(Default)]
-pub struct MatchCounts(Vec<(Fingerprint, Vec<BlockRun>)>);
+pub struct MatchCounts(Vec<(ElementHash, Vec<BlockRun>)>);
 
 impl MatchCounts {
     /// The number of matches in the block at this offset, if it is known.
-    pub fn get(&self, element: Fingerprint, offset: u64) -> Option<usize> {
+    pub fn get(&self, element: ElementHash, offset: u64) -> Option<usize> {
         let runs = &self.0[self.position(element)?].1;
         let run = runs.get(runs.partition_point(|run| run.bytes.end <= offset))?;
         run.bytes.contains(&offset).then_some(run.count)
     }
 
     /// Notes the number of matches in the block with these bytes.
-    pub fn insert(&mut self, element: Fingerprint, bytes: Range<u64>, count: usize) {
+    pub fn insert(&mut self, element: ElementHash, bytes: Range<u64>, count: usize) {
         if self.get(element, bytes.start).is_some() {
             return;
         }
@@ -60,12 +60,12 @@ impl MatchCounts {
         }
     }
 
-    fn position(&self, element: Fingerprint) -> Option<usize> {
+    fn position(&self, element: ElementHash) -> Option<usize> {
         self.0.iter().rposition(|(known, _)| *known == element)
     }
 
     /// Adds a search, and returns its position.
-    fn begin(&mut self, element: Fingerprint) -> usize {
+    fn begin(&mut self, element: ElementHash) -> usize {
         let mut runs: usize = self.0.iter().map(|(_, runs)| runs.len()).sum();
         while self.0.len() >= SEARCHES_MAX || runs > RUNS_MAX {
             runs -= self.0.remove(0).1.len();
@@ -81,15 +81,15 @@ mod tests {
 
     #[test]
     fn only_equal_neighbours_join_and_old_searches_go() {
-        let (mut counts, element) = (MatchCounts::default(), Fingerprint::of(b"a"));
+        let (mut counts, element) = (MatchCounts::default(), ElementHash::of(b"a"));
         for (block, count) in [(2, 0), (0, 0), (5, 7), (1, 0), (4, 0), (1, 0)] {
             counts.insert(element, block * 10..block * 10 + 10, count);
         }
         let known = [0, 10, 20, 30, 40, 50, 60].map(|offset| counts.get(element, offset));
         assert_eq!(known, [Some(0), Some(0), Some(0), None, Some(0), Some(7), None]);
-        assert_eq!((counts.0[0].1.len(), counts.get(Fingerprint::of(b"b"), 0)), (3, None));
+        assert_eq!((counts.0[0].1.len(), counts.get(ElementHash::of(b"b"), 0)), (3, None));
         for other in 0..SEARCHES_MAX {
-            counts.insert(Fingerprint::of(&other.to_le_bytes()), 0..10, 1);
+            counts.insert(ElementHash::of(&other.to_le_bytes()), 0..10, 1);
         }
         assert_eq!((counts.0.len(), counts.get(element, 0)), (SEARCHES_MAX, None));
     }

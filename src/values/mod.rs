@@ -98,7 +98,7 @@ pub use page::Entry;
 pub use pages::{Backward, Forward};
 pub use paging::{BlockCell, BlockId, PageSink, PageSource, Part, ResidentPage, StoredPages};
 pub use prefetch::{Aim, prefetch};
-pub use residency::Burst;
+pub use residency::QueueBurst;
 pub use score::{PackedScore, Score};
 pub use stream::{
     Consumer, Fields, Group, Head, Pending, STREAM_NAME_LEN_MAX, Shapes, Step, StreamId, StreamMut,

@@ -30,7 +30,7 @@ const BLOCK_LEAVES: usize = 64;
 
 /// The elements that consumers have just taken from a queue at once.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Burst {
+pub struct QueueBurst {
     /// Their number.
     pub count: usize,
     /// The most bytes to which they extend the read-ahead.
@@ -137,7 +137,12 @@ impl<'a> CollectionRef<'a> {
     }
 
     /// The pages to load for a consumer that goes on from this number, if any are due.
-    pub fn read_ahead(self, from: usize, is_reversed: bool, burst: Burst) -> Option<ReadAhead> {
+    pub fn read_ahead(
+        self,
+        from: usize,
+        is_reversed: bool,
+        burst: QueueBurst,
+    ) -> Option<ReadAhead> {
         let (tree, len_max) = (self.cold_entries()?, burst.len_max.max(READ_AHEAD_LEN_MAX));
         let count = burst.count.saturating_mul(READ_AHEAD_BURSTS).min(len_max / self.mean_len());
         let count = count.max(self.read_ahead_count());

@@ -10,7 +10,7 @@ use super::edit::{EditContext, Removal};
 use super::elements::{End, count_to_pop};
 use crate::commands::prelude::*;
 use crate::types::WorkingMemory;
-use crate::values::{Burst, ReadAhead, cold};
+use crate::values::{QueueBurst, ReadAhead, cold};
 
 /// An estimate of fewer bytes is not worth a search that would make it exact.
 const ROUGH_BYTES_MAX: usize = 1 << 20;
@@ -88,7 +88,7 @@ impl Edit<'_> {
     }
 
     /// The pages that further edits like this one will need, if it consumes a queue.
-    pub fn read_ahead(&self, held: CollectionRef<'_>, burst: Burst) -> Option<ReadAhead> {
+    pub fn read_ahead(&self, held: CollectionRef<'_>, burst: QueueBurst) -> Option<ReadAhead> {
         match self {
             // Single pops look ahead only when they reach a cold page, which is often enough.
             Edit::Pop(pop)

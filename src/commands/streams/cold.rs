@@ -64,8 +64,9 @@ impl StreamEdit<'_> {
             StreamChange::XAck(_) => true,
             // Whole pages go by their summaries, so only that of the first kept entry is cut.
             StreamChange::XTrim(it) if it.trim.references == DeleteStrategy::KeepRef => {
-                let (rows, count) = it.trim.candidates(stream);
-                count == 0 || load(rows.start + count, 1)
+                let all = stream.entries();
+                let (count, _) = it.trim.extent(stream, &all);
+                count == 0 || load(all.start + count, 1)
             }
             StreamChange::XAdd(add) => {
                 load(held.count() - 1, 1) && add.trim.is_none_or(load_trimmed)

@@ -143,9 +143,9 @@ impl StreamTrim {
         self.limit.or(usual).filter(|limit| *limit > 0).unwrap_or(u64::MAX)
     }
 
-    /// The rows among which it removes entries, and the most that it removes.
-    pub(super) fn candidates(self, held: StreamRef<'_>) -> (Range<usize>, usize) {
-        let all = held.entries();
+    /// The most entries that it removes among the rows of `all`, and the row before which they lie.
+    #[inline]
+    pub(super) fn extent(self, held: StreamRef<'_>, all: &Range<usize>) -> (usize, usize) {
         let (excess, end) = match self.kept {
             TrimStrategy::MaxLen(count) => (all.len().saturating_sub(saturated(count)), all.end),
             TrimStrategy::MinId(id) => {
@@ -158,7 +158,7 @@ impl StreamTrim {
         if count < all.len() {
             count -= count % saturated(self.step.unwrap_or(1).max(1));
         }
-        (all.start..end, count)
+        (count, end)
     }
 
     /// The properties of a command that has this trim, and these flags without it.
@@ -189,19 +189,19 @@ impl StreamTrim {
 impl Editor<'_> {
     /// Removes the oldest entries. Returns their number.
     pub fn trim(&mut self, trim: StreamTrim, event: &'static str) -> usize {
-        let (rows, count) = trim.candidates(self.held());
+        let all = self.held().entries();
+        let (count, end) = trim.extent(self.held(), &all);
         let groups = if trim.references.asks_groups() { self.held().group_count() } else { 0 };
         if count == 0 {
             return 0;
         }
         if groups > 0 && trim.references == DeleteStrategy::Acked {
-            return self.trim_acknowledged(rows, count, event);
+            return self.trim_acknowledged(all.start..end, count, event);
         }
-        let kept = self.held().entries().len() - count;
         if groups > 0 {
-            self.acknowledge_through(rows.start + count - 1);
+            self.acknowledge_through(all.start + count - 1);
         }
-        self.take(event, Step::Keep { count: kept as u64 });
+        self.take(event, Step::Keep { count: (all.len() - count) as u64 });
         count
     }
 

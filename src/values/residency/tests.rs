@@ -257,7 +257,7 @@ fn a_consumer_finds_its_pages_read_ahead() {
     let mut storage = Storage::new();
     let mut list = storage.cold_copy(&filled(Kind::List, 20_000));
     for number in 0..10_000 {
-        if let Some(ahead) = list.as_ref().read_ahead(0, false, Burst::default()) {
+        if let Some(ahead) = list.as_ref().read_ahead(0, false, QueueBurst::default()) {
             ahead.run();
         }
         assert!(list.as_ref().is_loaded(0..1), "{number}");

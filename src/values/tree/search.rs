@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use super::cold::walk;
 use super::{Node, Tree};
-use crate::values::match_counts::Fingerprint;
+use crate::values::match_counts::ElementHash;
 use crate::values::page::Entries;
 use crate::values::paging::Tracked;
 
@@ -22,7 +22,7 @@ const STEP_LEN_MAX: usize = 1 << 20;
 pub struct ColdMatches<'a> {
     tree: &'a Tree,
     element: &'a [u8],
-    fingerprint: OnceCell<Fingerprint>,
+    element_hash: OnceCell<ElementHash>,
     /// The elements that are not searched yet.
     rest: Range<usize>,
     is_reversed: bool,
@@ -42,7 +42,7 @@ impl Tree {
         ColdMatches {
             tree: self,
             element,
-            fingerprint: OnceCell::new(),
+            element_hash: OnceCell::new(),
             rest: numbers.start..numbers.end.min(self.count),
             is_reversed,
             step_len: STEP_LEN_MIN,
@@ -61,8 +61,8 @@ impl ColdMatches<'_> {
         count.min(limit)
     }
 
-    fn fingerprint(&self) -> Fingerprint {
-        *self.fingerprint.get_or_init(|| Fingerprint::of(self.element))
+    fn element_hash(&self) -> ElementHash {
+        *self.element_hash.get_or_init(|| ElementHash::of(self.element))
     }
 
     /// Searches the next pages, and returns the number of their matches. With `only_counts`, some
@@ -79,7 +79,7 @@ impl ColdMatches<'_> {
             len += leaf.len();
             let is_whole = wanted.start <= own.start && own.end <= wanted.end;
             let cold = leaf.as_cold();
-            match cold.and_then(|cold| cold.page.block().match_count(self.fingerprint())) {
+            match cold.and_then(|cold| cold.page.block().match_count(self.element_hash())) {
                 Some(count) if count == 0 || only_counts && is_whole => counted += count,
                 _ => {
                     let content = cold.map_or(Some(leaf), |cold| cold.loaded());
@@ -97,7 +97,7 @@ impl ColdMatches<'_> {
             let content = content.or_else(|| read.next()).expect("each other page was read");
             let count = self.search_page(content, own);
             if let Some(cold) = cold {
-                cold.page.block().note_match_count(self.fingerprint(), count);
+                cold.page.block().note_match_count(self.element_hash(), count);
             }
         }
         self.found.retain(|number| wanted.contains(number));
