@@ -103,6 +103,13 @@ impl World {
         self.plan.limits.request_bytes_max >= 1 << 10
     }
 
+    /// False in calm if each load of the library was refused: every request must succeed then.
+    fn calls_functions(&self, node: usize) -> bool {
+        let process = self.nodes[node].process.as_ref().filter(|_| self.calm);
+        self.plan.has(Feature::Functions)
+            && process.is_none_or(|it| it.writer.store().libraries().function(b"any").is_some())
+    }
+
     /// A client moves money by a script, or looks at it.
     fn move_money(&mut self, client: usize) {
         let key = [MONEY, (self.now.0 / 500_000).to_string().as_bytes()].concat();
@@ -167,7 +174,7 @@ impl World {
         let quarters = if parts[0].0.starts_with(BUSY) { 3 } else { 1 };
         let by_scripts = self.has_scripts() && (needs_script || self.rng.chance(quarters, 4));
         let means = match by_scripts {
-            true if self.plan.has(Feature::Functions) => Means::Functions,
+            true if self.calls_functions(node) => Means::Functions,
             true => Means::Scripts,
             false => Means::Commands,
         };
