@@ -42,8 +42,9 @@ impl StreamEdit<'_> {
     /// Its part of [`Edit::first_kept`].
     pub(in crate::commands) fn first_kept(&self, stream: StreamRef<'_>) -> Option<usize> {
         let StreamChange::XTrim(it) = &*self.change else { return None };
-        let (rows, count) = it.trim.candidates(stream);
-        Some(rows.start + count)
+        let all = stream.entries();
+        let (count, _) = it.trim.extent(stream, &all);
+        Some(all.start + count)
     }
 
     /// Loads all pages that it reads, if it can name them. False otherwise.
