@@ -22,11 +22,8 @@ const MGET_PARTS_MAX: usize = 16;
 /// A shorter load reserves no memory.
 const RESERVED_BYTES_MIN: usize = 256 << 10;
 
-/// Loads wait while the working memory in use would exceed `maxmemory` divided by this, …
-const LOADS_PART: usize = 8;
-
-/// … and this many bytes.
-const LOADS_BYTES_MIN: usize = 8 << 20;
+/// The loads of requests that can wait share [`Store::load_max`] divided by this.
+const LOADS_PART: usize = 2;
 
 /// The reads of this node's clients since it has had cold values.
 #[derive(Debug, Default)]
@@ -142,12 +139,8 @@ impl Store {
     /// The most bytes of several cold values, or of cold pages, that one read may hold at once.
     pub fn read_load_max(&self) -> usize {
         let is_bounded = self.tiering.disk_max() > 0 && self.memory_max() > 0;
-        let max = if is_bounded { 2 * self.loads_share() } else { usize::MAX };
+        let max = if is_bounded { self.load_max() as usize } else { usize::MAX };
         max.min(self.working_memory().max_with_spare())
-    }
-
-    fn loads_share(&self) -> usize {
-        (self.memory_max() as usize / LOADS_PART).max(LOADS_BYTES_MIN)
     }
 
     /// Reserves the working memory for whole values that a request is about to load. On a large
@@ -157,7 +150,7 @@ impl Store {
         if bytes < RESERVED_BYTES_MIN || !may_wait || self.memory_max() == 0 {
             return memory.admit_reply(bytes, may_wait);
         }
-        let share = self.loads_share();
+        let share = self.load_max() as usize / LOADS_PART;
         // A value that fills the share passes once few others are left.
         let used_max = share.saturating_sub(bytes).max(share / 4);
         if memory.used() > used_max {

@@ -228,8 +228,9 @@ impl Queued {
             }
             // An older caller could not decode these as outcomes.
             ReplyShape::Script
-                if let Outcome::Failed(why @ (Failure::Unreadable | Failure::Unserved(_))) =
-                    outcome =>
+                if let Outcome::Failed(
+                    why @ (Failure::Unreadable | Failure::TooMuchToRead | Failure::Unserved(_)),
+                ) = outcome =>
             {
                 Reply::of_failure(why)
             }
