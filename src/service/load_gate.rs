@@ -16,7 +16,7 @@ impl LoadGate {
     /// Reserves the memory of a load. `None` if the load must wait.
     ///
     /// It cannot be refused: the writes beside its read are done. So it passes after half of the
-    /// `timeout`, and further loads pass at once while that shortage lasts.
+    /// `timeout`, if the process has room. Further loads in that shortage do not wait again.
     pub fn admit(
         &mut self,
         store: &Store,
@@ -24,13 +24,15 @@ impl LoadGate {
         now: Now,
         timeout: Duration,
     ) -> Option<Reserved> {
-        let bytes = bytes.min(store.read_load_max());
         if let Ok(reserved) = store.admit_load(bytes, true) {
             // A short load passes in any case, so it does not show that the shortage is over.
             self.closed_since.take_if(|_| reserved.bytes() > 0);
             return Some(reserved);
         }
         let waited = now.since(*self.closed_since.get_or_insert(now));
-        (waited >= timeout / 2).then(|| store.working_memory().count(bytes))
+        let memory = store.working_memory();
+        // Other loads may not have allocated their reserved bytes yet.
+        let fits = || bytes <= memory.result_bytes_max(memory.used());
+        (waited >= timeout / 2 && fits()).then(|| memory.count(bytes))
     }
 }

@@ -143,8 +143,8 @@ impl CapturedCommand {
         self.records.iter().map(Value::record)
     }
 
-    fn stubs(&self) -> impl Iterator<Item = &Record> {
-        self.records().filter(|record| record.is_stub())
+    fn stub_weights(&self) -> impl Iterator<Item = usize> {
+        self.records().filter(|record| record.is_stub()).map(Record::value_weight)
     }
 
     /// Runs the read on a stage of its own, with the form of each record that `form` returns.
@@ -160,7 +160,7 @@ impl CapturedCommand {
             }
             stage.put(record);
         }
-        if values.len() > 1 && self.load_bytes() > store.entry_read_load_max() {
+        if values.len() > 1 && self.stub_weights().sum::<usize>() > store.entry_read_load_max() {
             return Outcome::Failed(Failure::TooMuchToRead);
         }
         let mut batch = Batch::new(store, &mut ledger, None, true);
@@ -189,7 +189,8 @@ impl CapturedRead for CapturedCommand {
     }
 
     fn load_bytes(&self) -> usize {
-        self.stubs().map(Record::value_weight).sum()
+        let bytes_max = self.store.upgrade().map_or(0, |store| store.entry_read_load_max());
+        self.stub_weights().sum::<usize>().min(self.stub_weights().fold(bytes_max, usize::max))
     }
 
     fn own_bytes(&self) -> usize {
