@@ -152,6 +152,12 @@ impl BlockReader for Medium {
         }
     }
 
+    fn read_part(&self, offset: u32, len: usize) -> Option<Vec<u8>> {
+        let Medium::File(file) = self else { return None };
+        let mut part = vec![0; len];
+        file.read_exact_at(&mut part, offset.into()).is_ok().then_some(part)
+    }
+
     fn count_loaded(&self, _: i64) {}
 
     fn report(&self, _: &Unreadable) {}

@@ -137,7 +137,7 @@ impl Damage {
         let Some(mut survey) = self.survey.take() else { return false };
         let has_seen_all = survey.gather(store);
         for (key, block) in survey.queue.split_off(survey.queue.len().saturating_sub(STEP_READS)) {
-            if block.read().is_err() {
+            if block.check().is_err() {
                 self.count_block(block.file.number(), block.address.offset);
                 self.suspect(block.file.number());
                 survey.found.insert(key);

@@ -13,7 +13,7 @@ use super::slot::slot_of;
 use super::view::View;
 use crate::codec::Reader;
 use crate::commands::{Command, MGet, Records};
-use crate::types::{Database, Outcome, Record, Reserved, Shortage, UnixTime};
+use crate::types::{Database, Outcome, Record, Reserved, Shortage, UnixTime, huge_loads};
 use crate::values::cold;
 
 /// The most readers that share the keys of an MGET.
@@ -72,7 +72,8 @@ impl ReadSet {
         let mut seen = Map::default();
         let is_new =
             |stub: &&Record| self.records.len() == 1 || seen.put((*stub).clone()).is_none();
-        self.stubs().filter(is_new).map(Record::value_weight).sum()
+        let missing = self.stubs().filter(|stub| huge_loads::get(stub).is_none());
+        missing.filter(is_new).map(Record::value_weight).sum()
     }
 
     /// True if the read needs more of these values at once than a read may load. One value can
@@ -147,6 +148,13 @@ impl Store {
     /// machine that budget may exceed `maxmemory`, so a request that `may_wait` gets less of it.
     pub fn admit_load(&self, bytes: usize, may_wait: bool) -> Result<Reserved, Shortage> {
         let memory = self.working_memory();
+        // One huge value is in no budget, so only the process shows whether another one fits.
+        if bytes >= huge_loads::BYTES_MIN
+            && huge_loads::bytes() > 0
+            && memory.free_in_process() < bytes
+        {
+            return Err(Shortage(memory.nearly_all()));
+        }
         if bytes < RESERVED_BYTES_MIN || !may_wait || self.memory_max() == 0 {
             return memory.admit_reply(bytes, may_wait);
         }

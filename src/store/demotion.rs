@@ -12,7 +12,7 @@ use super::Store;
 use super::groups::SpillRule;
 use super::slot::{slot_of, slots_of};
 use super::writer::Writer;
-use crate::types::{Record, Spill};
+use crate::types::{Record, Spill, huge_loads};
 use crate::values::{Collection, cold};
 
 /// A replay offers its values again once they have grown by this much, or by a quarter.
@@ -166,6 +166,7 @@ impl Writer {
 
     fn exchange(&mut self, old: Record, new: Record) {
         new.copy_access_of(&old);
+        huge_loads::hand_over(&old, &new);
         self.ledger.exchange(&old, &new);
         // Before a reader can find the record: see `Store::has_cold`.
         self.store.publish_residency(&self.ledger);

@@ -183,7 +183,7 @@ impl Load {
             }
             Target::Damaged(address) => held.cold_blocks(&mut |block| {
                 if block.address == *address
-                    && let Err(failure) = block.read()
+                    && let Err(failure) = block.check()
                 {
                     cold::raise(failure);
                 }

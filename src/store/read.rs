@@ -14,6 +14,7 @@ use super::walk::Walk;
 use crate::commands::{Command, Find, Headroom, Ran, Records};
 use crate::types::{
     Database, EvictionPolicy, Failure, KeyState, Outcome, Record, UnixTime, Version, WorkingMemory,
+    huge_loads,
 };
 use crate::values::cold;
 
@@ -176,13 +177,16 @@ impl Store {
     }
 
     /// True if the store keeps the record of a key that has this [address](Record::address).
+    /// The largest loaded value counts as kept, so that clients can read a cold value of any size.
     pub fn has_record_at(&self, key: &[u8], address: usize) -> bool {
         if self.replaced_soon.load(Ordering::Relaxed) == address {
             return false;
         }
         let slot = self.slots[slot_of(key)].read();
         let held = [slot.base.get(key), slot.newest(key, self.floor_of(Database::of(key)))];
-        held.iter().flatten().any(|record| record.address() == address)
+        held.iter()
+            .flatten()
+            .any(|it| it.address() == address || huge_loads::is_largest(it, address))
     }
 
     /// Every record that the log has applied, tombstones among them, slot by slot. For a view of

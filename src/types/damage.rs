@@ -23,7 +23,7 @@ impl Record {
     pub fn is_readable(&self) -> bool {
         let mut is_readable = true;
         if self.is_cold() {
-            self.cold_blocks(&mut |block| is_readable = is_readable && block.read().is_ok());
+            self.cold_blocks(&mut |block| is_readable = is_readable && block.check().is_ok());
         }
         is_readable
     }

@@ -66,7 +66,7 @@ pub use outcome::{
 pub use program::{COMMIT, VERSION, full_version};
 pub use record::{
     COLD_LEN_MIN, Key, Record, SharedBytes, Value, Write, Writes, decode_writes, encode_writes,
-    share_writes,
+    huge_loads, share_writes,
 };
 pub use source::{LinkStatus, Progress, Source};
 pub use spill::Spill;

@@ -15,6 +15,7 @@
 mod access;
 mod codec;
 mod digest;
+pub mod huge_loads;
 mod shared;
 mod stub;
 

@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use triomphe::Arc;
 
 use super::match_counts::{ElementHash, MatchCounts};
+use crate::codec::StreamReader;
 
 /// Blocks are read together if at most this many bytes lie between them, …
 const GAP_LEN_MAX: u64 = 16 << 10;
@@ -61,6 +62,11 @@ pub trait BlockReader: Send + Sync {
     /// Shows the contents of blocks that lie close together in ascending order, by one read. It may
     /// stop at any block. The rest is then read one by one, which tells the damaged one.
     fn read_adjacent(&self, _addresses: &[Address], _see: &mut dyn FnMut(Cow<'_, [u8]>)) {}
+
+    /// A range of the file, unchecked. After `None` its block is read whole.
+    fn read_part(&self, _offset: u32, _len: usize) -> Option<Vec<u8>> {
+        None
+    }
 
     /// Counts the memory of a cold page that a collection keeps loaded, or with a negative number
     /// has dropped.
@@ -150,6 +156,43 @@ impl BlockRef {
             return Err(Unreadable { file, offset, cause: Box::default() });
         }
         self.file.begin_read().read(self.address).map_err(|cause| self.damaged(&cause))
+    }
+
+    /// Lets `read` take the content of a long block in parts, before it is checked. True if `read`
+    /// has taken all, and that was sound. A failure is not reported.
+    pub fn stream(&self, read: &mut dyn FnMut(&mut StreamReader<'_>)) -> bool {
+        let Address { offset, len, plain_len, checksum } = self.address;
+        if u64::from(len) <= SPAN_LEN_MAX || len != plain_len || declines_read() {
+            return false;
+        }
+        let (file, mut hasher, mut done) = (self.file.begin_read(), crc32fast::Hasher::new(), 0);
+        let refill = |buffer: &mut Vec<u8>| -> Result<bool, ()> {
+            if done == len {
+                return Ok(false);
+            }
+            let part_len = u32::min(len - done, SPAN_LEN_MAX as u32);
+            let start = offset.checked_add(done).ok_or(())?;
+            let part = file.read_part(start, part_len as usize).ok_or(())?;
+            hasher.update(&part);
+            buffer.extend_from_slice(&part);
+            done += part_len;
+            Ok(true)
+        };
+        let has_ended = StreamReader::over(refill, |input| {
+            read(input);
+            input.has_ended()
+        });
+        has_ended == Ok(true) && done == len && hasher.finalize() == checksum
+    }
+
+    /// Fails as [`BlockRef::read`] does, but holds only a part of a long block that is sound.
+    pub fn check(&self) -> Result<(), Unreadable> {
+        let is_sound = self.stream(&mut |input| {
+            while let len @ 1.. = input.peek(1).len() {
+                let _ = input.take(len, "block");
+            }
+        });
+        if is_sound { Ok(()) } else { self.read().map(drop) }
     }
 
     /// True if its file is damaged somewhere. A copy in memory may then be the only good one.

@@ -12,7 +12,7 @@ use crate::node::state::queues::SnapshotWork;
 use crate::node::state::shared::Shared;
 use crate::replica::Input;
 use crate::store::{Advice, PolicyInput, ResidencyPolicy, Writer};
-use crate::types::{Entry, Record, TierMemory};
+use crate::types::{Entry, Record, TierMemory, huge_loads};
 
 /// The replica gets a measurement after entries of the write buffer divided by this. Until then it
 /// counts them twice, and writes would wait for the next heartbeat.
@@ -58,7 +58,11 @@ impl<'a> ResidencyDriver<'a> {
             return false;
         }
         self.take_ended(writer);
-        let advice = with_input(self.shared, |input| self.policy.step(writer, input));
+        let advice = with_input(self.shared, |input| {
+            let advice = self.policy.step(writer, input);
+            huge_loads::sweep(input.clock);
+            advice
+        });
         if advice == Advice::Snapshot {
             core.step([Input::SnapshotBegun]);
             self.begin_snapshot(writer, snapshots);

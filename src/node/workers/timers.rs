@@ -20,6 +20,7 @@ use crate::node::threading::stop::Fatal;
 use crate::platform::own_process::resident_bytes;
 use crate::replica::{Alarm, Input, Status};
 use crate::service::{RoleReminders, exchange_request_tickets};
+use crate::types::huge_loads;
 
 /// After this time, a node that waits for other members logs it. It logs again when the missing
 /// members change.
@@ -43,7 +44,7 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
         // an early heartbeat does no harm.
         sleep_until(shared.core.watch(Alarm::Heartbeat), stopped);
         shared.core.step_with_clock([shared.measure_store(), Input::Alarm(Alarm::Heartbeat)]);
-        let stored = shared.store.memory();
+        let stored = shared.store.memory() + huge_loads::bytes();
         shared.store.working_memory().set_spare(shared.memory.spare_bytes(stored));
         shared.clients.check_retained();
         shared.core.send_hints();

@@ -194,6 +194,10 @@ impl BlockReader for FileReader {
         }
     }
 
+    fn read_part(&self, offset: u32, len: usize) -> Option<Vec<u8>> {
+        self.read_range(offset, len).ok()
+    }
+
     fn report(&self, failure: &Unreadable) {
         self.state.lock().is_damaged = true;
         let mut failures = self.files.failures.lock();

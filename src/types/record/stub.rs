@@ -18,11 +18,11 @@ use bytes::BufMut;
 use triomphe::ThinArc;
 
 use super::access::FREQUENCY_OF_NEW;
-use super::{Head, RECORD_HEAD_BYTES, Record};
-use crate::codec::{Malformed, Reader};
+use super::{Head, RECORD_HEAD_BYTES, Record, huge_loads};
+use crate::codec::{Malformed, Reader, StreamReader};
 use crate::types::{KeyType, UnixTime, Version};
 use crate::values::cold::{self, BlockRef, Unreadable};
-use crate::values::{CollectionRef, Object, ObjectRef, ObjectType};
+use crate::values::{Chunks, CollectionRef, Object, ObjectRef, ObjectType};
 
 /// A shorter value is not worth a stub.
 pub const COLD_LEN_MIN: usize = 256;
@@ -156,6 +156,30 @@ impl Record {
     /// Reads the plain record of a stub from the disk. Any other record is cloned.
     pub fn load(&self) -> Result<Record, Unreadable> {
         let Head::Stub(stub) = self.head() else { return Ok(self.clone()) };
+        if huge_loads::covers(self) {
+            let read = || self.read_in_parts(stub).map_or_else(|| self.read_whole(stub), Ok);
+            return huge_loads::load(self, &read);
+        }
+        self.read_whole(stub)
+    }
+
+    /// Builds the value without holding its encoding. After `None`, a whole read tells the cause.
+    fn read_in_parts(&self, stub: &Stub) -> Option<Record> {
+        let (version, key, expiry) = (stub.version, self.key(), self.deadline());
+        let (len, mut loaded) = (stub.len as usize, None);
+        let decode = |input: &mut StreamReader<'_>| -> Result<Record, Malformed> {
+            Ok(match self.type_of_stub() {
+                KeyType::String => {
+                    Record::chunked(version, key, Chunks::take(input, len, "value")?, expiry)
+                }
+                KeyType::Object(of) => Record::of_object(version, key, of.read(input)?, expiry),
+            })
+        };
+        let is_sound = stub.block.stream(&mut |input| loaded = decode(input).ok());
+        loaded.filter(|_| is_sound).inspect(|loaded| loaded.copy_access_of(self))
+    }
+
+    fn read_whole(&self, stub: &Stub) -> Result<Record, Unreadable> {
         let decoded = self.decode_block(stub, &stub.block.read()?);
         let loaded = decoded.map_err(|malformed| stub.block.damaged(&malformed.to_string()))?;
         loaded.copy_access_of(self);
@@ -163,12 +187,13 @@ impl Record {
     }
 
     /// Loads the stubs among these records, with one read for neighbours in a file. After a failure
-    /// some stay stubs, and [`Record::load`] finds the damaged one.
+    /// some stay stubs, and [`Record::load`] finds the damaged one. Huge ones stay stubs too.
     pub fn load_together(records: &mut [Record]) {
-        let stubs = records.iter().filter(|record| record.is_stub());
+        let is_wanted = |record: &Record| record.is_stub() && !huge_loads::covers(record);
+        let stubs = records.iter().filter(|record| is_wanted(record));
         let blocks: Vec<BlockRef> = stubs.filter_map(Record::block).cloned().collect();
         let contents = cold::read_all(&blocks).unwrap_or_default();
-        for (record, content) in records.iter_mut().filter(|it| it.is_stub()).zip(contents) {
+        for (record, content) in records.iter_mut().filter(|it| is_wanted(it)).zip(contents) {
             if let Head::Stub(stub) = record.head()
                 && let Ok(loaded) = record.decode_block(stub, &content)
             {

@@ -103,3 +103,23 @@ fn cold_strings_beyond_the_bound_of_a_read_come_in_windows() {
     assert_eq!(replies.items()[3].text(), "2");
     assert_no_blocking_reads(node);
 }
+
+#[test]
+fn the_readers_of_a_huge_cold_value_share_one_copy_beyond_the_memory_for_clients() {
+    const LEN: usize = 24 << 20;
+    let _shared = shared();
+    let cluster = cold_cluster(1, &["--max-client-memory", "8mb", "--max-value-size", "32mb"]);
+    let node = &cluster.nodes[0];
+    send_all(node, [format!("SETRANGE huge {} x", LEN - 1)]);
+    await_cold(node, 1);
+    let mut clients = [node.resp(), node.resp(), node.resp()];
+    for client in &mut clients {
+        client.send(&["GET", "huge"]).unwrap();
+        assert_eq!(client.stream().peek(&mut [0]).unwrap(), 1);
+    }
+    let expected = "\0".repeat(LEN - 1) + "x";
+    for client in &mut clients {
+        assert!(client.receive().unwrap() == *expected, "another value");
+    }
+    assert!(node.info_number("cold_read_bytes") < 2 * LEN as u64);
+}
