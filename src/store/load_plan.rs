@@ -218,6 +218,9 @@ impl<'s> Planner<'s> {
             (_, Scope::Envelope(EnvelopeKind::Source(inner))) => {
                 self.commands_at(inner, UnixTime(0))
             }
+            // A second copy runs nothing, so no damage may fail it.
+            (Command::Foreign(copy), _)
+                if self.has_damage && self.store.foreign_outcome(copy.id).is_some() => {}
             (Command::Foreign(foreign), _) => {
                 // The gateway keeps no loaded value.
                 self.read_bytes_left = 0;

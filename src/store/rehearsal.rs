@@ -87,7 +87,9 @@ impl Batch<'_> {
                     self.has_refused = true;
                 }
             }
-            (Command::Foreign(foreign), _) => self.rehearse_each(foreign.commands, depth + 1),
+            (Command::Foreign(foreign), _) if self.store.foreign_outcome(foreign.id).is_none() => {
+                self.rehearse_each(foreign.commands, depth + 1);
+            }
             (Command::Group(group), _) => self.rehearse_step(&group.step, depth),
             // Only the source expires keys.
             (_, Scope::Envelope(EnvelopeKind::Source(writes))) => {
