@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, TryRecvError, bounded};
 
@@ -18,6 +19,16 @@ use crate::types::{Entry, Record, TierMemory, huge_loads};
 /// counts them twice, and writes would wait for the next heartbeat.
 const MEASURE_PART: u64 = 16;
 
+/// A node that is forced cold rests after a snapshot that took longer than this. Otherwise its
+/// snapshots would take a whole processor, and starve the test.
+const QUICK_SNAPSHOT: Duration = Duration::from_millis(5);
+
+/// The rest is this many times the excess, …
+const REST_FACTOR: u32 = 4;
+
+/// … up to this long.
+const REST_MAX: Duration = Duration::from_secs(5);
+
 /// A snapshot that the snapshot thread has yet to finish.
 struct AwaitedSnapshot {
     /// Not the apply thread's queue, in which a whole replay may come first. It is disconnected if
@@ -25,6 +36,7 @@ struct AwaitedSnapshot {
     stubs: Receiver<Vec<Record>>,
     /// Ends the snapshot's rests.
     is_urgent: Arc<AtomicBool>,
+    begun: Instant,
 }
 
 /// Carries out the advice of the policy.
@@ -36,6 +48,8 @@ pub struct ResidencyDriver<'a> {
     unmeasured: u64,
     /// True if values may have left since then.
     has_made_room: bool,
+    /// Only a node that is forced cold rests between its snapshots.
+    rests_until: Option<Instant>,
 }
 
 /// Calls `act` with the node's present input for the policy.
@@ -48,7 +62,7 @@ fn with_input<T>(shared: &Shared, act: impl FnOnce(&PolicyInput<'_>) -> T) -> T 
 impl<'a> ResidencyDriver<'a> {
     pub fn new(shared: &'a Shared) -> ResidencyDriver<'a> {
         let (policy, awaited, unmeasured, has_made_room) = Default::default();
-        ResidencyDriver { shared, policy, awaited, unmeasured, has_made_room }
+        ResidencyDriver { shared, policy, awaited, unmeasured, has_made_room, rests_until: None }
     }
 
     /// Takes one step. True if the policy has further work.
@@ -63,7 +77,8 @@ impl<'a> ResidencyDriver<'a> {
             huge_loads::sweep(input.clock);
             advice
         });
-        if advice == Advice::Snapshot {
+        let is_resting = self.rests_until.is_some_and(|end| Instant::now() < end);
+        if advice == Advice::Snapshot && (!is_resting || self.policy.must_wait(store)) {
             core.step([Input::SnapshotBegun]);
             self.begin_snapshot(writer, snapshots);
         }
@@ -113,7 +128,8 @@ impl<'a> ResidencyDriver<'a> {
         with_input(self.shared, |input| self.policy.begin_snapshot(writer, input));
         let snapshot = Box::new(writer.snapshot_with_changes());
         let (hold, (done, stubs)) = (snapshots.begin_own(), bounded(1));
-        self.awaited.push_back(AwaitedSnapshot { stubs, is_urgent: Arc::clone(&hold.awaited) });
+        let is_urgent = Arc::clone(&hold.awaited);
+        self.awaited.push_back(AwaitedSnapshot { stubs, is_urgent, begun: Instant::now() });
         // This fails only if the snapshot thread has ended, and then the node stops.
         let _ = self.shared.snapshot_work.send(SnapshotWork::Write(snapshot, hold, done));
     }
@@ -141,7 +157,12 @@ impl<'a> ResidencyDriver<'a> {
     }
 
     fn end_snapshot(&mut self, writer: &mut Writer, stubs: Option<&[Record]>) {
-        self.awaited.pop_front();
+        if let Some(ended) = self.awaited.pop_front()
+            && self.shared.config.forces_cold
+        {
+            let rest = ended.begun.elapsed().saturating_sub(QUICK_SNAPSHOT) * REST_FACTOR;
+            self.rests_until = Some(Instant::now() + rest.min(REST_MAX));
+        }
         self.policy.end_snapshot(writer, stubs);
         self.has_made_room = true;
     }
