@@ -38,7 +38,7 @@ use crate::psync::{CommandStream, Position, Resync};
 use crate::rdb::Item;
 use crate::store::Store;
 use crate::types::{
-    Failure, Index, LinkStatus, Outcome, Progress, REQUEST_COPIES, UnixTime, Unserved,
+    Failure, Index, LinkStatus, Outcome, Progress, REQUEST_COPIES, Rejected, UnixTime, Unserved,
 };
 
 /// The pause before another connection, as in Redis.
@@ -188,8 +188,11 @@ impl Follower {
             Some(Outcome::Done) => _ = self.proposals.pop_front(),
             // Keep the connection: another one might need another full copy.
             Some(Outcome::Failed(failure)) => {
-                self.retry_pause = Some(RETRY_PAUSE);
+                // Each further attempt at a void batch stops the group for a ballot.
+                let is_void = failure == Failure::Unserved(Rejected::Unreadable.into());
+                self.retry_pause = Some(if is_void { RECONNECT_PAUSE } else { RETRY_PAUSE });
                 let shortage = match failure {
+                    _ if is_void => Some("a write needs a value that is damaged in this cluster"),
                     Failure::OUT_OF_MEMORY => Some("the memory of this cluster is full"),
                     Failure::Unserved(why) if why.is_oom() => Some("this cluster is at maxdisk"),
                     _ => None,

@@ -535,6 +535,10 @@ impl Calls {
                 let pause = PATIENCE * call.sent.min(4) as u32;
                 self.schedule(name, now + pause);
             }
+            // Each copy may stop the group for a ballot.
+            (false, true) if unserved == Rejected::Unreadable.into() => {
+                self.schedule(name, now + PATIENCE);
+            }
             (false, true) => self.schedule(name, now + PAUSE),
             (false, false) => self.send(now, name),
         }
