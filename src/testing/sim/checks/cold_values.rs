@@ -55,7 +55,12 @@ impl World {
         let blocked = self.nodes[node].process.as_ref().and_then(|it| it.writer.blocked().cloned());
         self.note(node, [52, 0, 0], || format!("-- {blocked:?}"));
         self.coverage.blocked_entries += 1;
-        if self.nodes[node].is_sound() {
+        // A promise not to apply the entry outlives the damage, which a restart may have removed.
+        let stopped = self.nodes[node].process.as_ref().zip(blocked.as_ref());
+        let has_promised = stopped.is_some_and(|(process, blocked)| {
+            process.writer.store().promise_for(blocked.index).is_some()
+        });
+        if self.nodes[node].is_sound() && !has_promised {
             self.fail(STAYS_READABLE, format!("#{node}: {blocked:?}"));
         }
     }
