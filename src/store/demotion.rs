@@ -71,7 +71,9 @@ impl Store {
 
     /// Calls `visit` with each such record of a slot, in any order. The writer waits meanwhile.
     pub fn visit_slot(&self, slot: usize, visit: &mut dyn FnMut(&Record)) {
-        self.slots[slot].read().base.iter().for_each(visit);
+        if self.occupied.contains(slot) {
+            self.slots[slot].read().base.iter().for_each(visit);
+        }
     }
 
     /// Those of them that are `wanted`, in the order of their keys.
