@@ -121,18 +121,22 @@ impl Batch<'_> {
     /// Starts the read-ahead for an edit of a partly cold collection, and finds its pace.
     #[inline(never)]
     fn prepare_cold(&mut self, key: &[u8], held: CollectionRef<'_>, edit: &Edit<'_>) -> Pace {
+        // Single pops look ahead only when they reach a cold page, which is often enough.
+        let is_at_resident_end = edit.is_at_resident_end(held);
         // A dry run would claim the pages, and never read them.
         if let Some(changes) = &mut self.changes
             && let Some(count) = edit.burst_count()
         {
             let count = changes.bursts.add(key, self.ledger.version, count);
             let len_max = self.store.waiting_bytes_max().min(BURST_READ_AHEAD_BYTES_MAX) as usize;
-            if let Some(ahead) = edit.read_ahead(held, QueueBurst { count, len_max }) {
+            if !is_at_resident_end
+                && let Some(ahead) = edit.read_ahead(held, QueueBurst { count, len_max })
+            {
                 self.read_ahead(move || ahead.run());
             }
         }
         // A transaction changes its own version, and holds no lock.
-        let is_safe = self.stage.is_some() || edit.stays_in_memory(held);
+        let is_safe = self.stage.is_some() || is_at_resident_end || edit.stays_in_memory(held);
         if is_safe { Pace::bulk_if(edit.properties().is_bulk) } else { Pace::Loading }
     }
 

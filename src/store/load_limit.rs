@@ -103,11 +103,12 @@ impl Batch<'_> {
             let Some(record) = self.live(key) else { return };
             let is_seen = seen.as_mut().is_some_and(|seen| seen.put(record.clone()).is_some());
             let is_whole = loads_whole(&record);
+            let is_written = record.version() == self.ledger.version;
             let bytes = match need {
                 _ if is_whole => record.value_weight() as u64,
                 Need::Edit(edit) if edit.growing_end().is_some() => 0,
                 Need::Edit(edit) => {
-                    record.clone().loaded().collection().map_or(0, |it| edit.loaded_bytes_max(it))
+                    record.loaded().collection().map_or(0, |it| edit.loaded_bytes_max(it))
                 }
                 Need::Value => {
                     let visited = *visited.get_or_insert_with(|| self.visited_elements(command));
@@ -118,7 +119,6 @@ impl Batch<'_> {
                 Need::Root | Need::Query(..) => 0,
             };
             // All writes to a key share the load of its whole value.
-            let is_written = record.version() == self.ledger.version;
             sum.all += if is_whole && is_seen { 0 } else { bytes };
             sum.new += if is_whole && (is_seen || is_written) { 0 } else { bytes };
         });

@@ -23,12 +23,16 @@ fn at_end(held: CollectionRef<'_>, end: End, count: usize) -> Range<usize> {
 impl Edit<'_> {
     /// True if it is known to read no disk, so that it may run under the lock of a slot.
     pub fn stays_in_memory(&self, held: CollectionRef<'_>) -> bool {
+        cold::without_reads(|| self.load_named_pages(held)) == Some(true)
+    }
+
+    /// True for a push or a single pop whose page is not cold. It is cheaper than the check above.
+    pub fn is_at_resident_end(&self, held: CollectionRef<'_>) -> bool {
         let end = match self {
             Edit::Pop(pop) if pop.count.is_none() => Some(pop.end),
             _ => self.growing_end().map(|(_, end)| end),
         };
         end.is_some_and(|end| held.has_resident_end(end == End::Right))
-            || cold::without_reads(|| self.load_named_pages(held)) == Some(true)
     }
 
     /// True if [`Edit::load`] has nothing to do. It reads no disk, and does no long work.
@@ -90,12 +94,6 @@ impl Edit<'_> {
     /// The pages that further edits like this one will need, if it consumes a queue.
     pub fn read_ahead(&self, held: CollectionRef<'_>, burst: QueueBurst) -> Option<ReadAhead> {
         match self {
-            // Single pops look ahead only when they reach a cold page, which is often enough.
-            Edit::Pop(pop)
-                if pop.count.is_none() && held.has_resident_end(pop.end == End::Right) =>
-            {
-                None
-            }
             Edit::Pop(pop) => {
                 held.read_ahead(at_end(held, pop.end, 0).start, pop.end == End::Right, burst)
             }

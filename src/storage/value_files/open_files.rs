@@ -43,15 +43,17 @@ pub struct OpenFiles {
     pub open_max: AtomicUsize,
     pub failures: Mutex<Vec<Unreadable>>,
     pub counters: ReadCounters,
+    /// The buffer of the latest read of adjacent blocks, at most 1 MB. A new one must be zeroed.
+    spare_buffer: Mutex<Vec<u8>>,
     clock: Clock,
 }
 
 impl OpenFiles {
     pub fn new(open: Open, tries_direct: bool) -> OpenFiles {
         let alignment = AtomicUsize::new(if tries_direct { 0 } else { ALIGNMENTS.len() - 1 });
-        let (opened, failures, counters) = Default::default();
+        let (opened, failures, counters, spare_buffer) = Default::default();
         let (open_max, clock) = (AtomicUsize::new(OPEN_FILES_DEFAULT), Clock::start());
-        OpenFiles { open, alignment, opened, open_max, failures, counters, clock }
+        OpenFiles { open, alignment, opened, open_max, failures, counters, spare_buffer, clock }
     }
 
     /// Notes a file that was just opened, and closes the oldest one if there are too many.
@@ -122,17 +124,19 @@ impl FileReader {
     }
 
     fn read_range(&self, offset: u32, len: usize) -> io::Result<Vec<u8>> {
-        let (mut buffer, start) = self.read_padded(offset, len)?;
+        let mut buffer = Vec::new();
+        let start = self.read_into(&mut buffer, offset, len)?;
+        buffer.truncate(start + len);
         buffer.drain(..start);
         Ok(buffer)
     }
 
-    /// Returns a buffer that ends with the range, and the position of the range in it.
-    fn read_padded(&self, offset: u32, len: usize) -> io::Result<(Vec<u8>, usize)> {
+    /// Returns the position of the range in the buffer, which grows if it must.
+    fn read_into(&self, buffer: &mut Vec<u8>, offset: u32, len: usize) -> io::Result<usize> {
         let started = self.files.clock.now();
         loop {
             let (file, at) = self.open()?;
-            let read = read_aligned(&file, offset as usize, len, ALIGNMENTS[at]);
+            let read = read_aligned(&file, buffer, offset as usize, len, ALIGNMENTS[at]);
             let is_refused = read.as_ref().is_err_and(|it| it.kind() == ErrorKind::InvalidInput);
             if !is_refused || at + 1 == ALIGNMENTS.len() {
                 self.files.counters.count(len, self.files.clock.now().since(started));
@@ -153,13 +157,16 @@ impl FileReader {
 /// Reads a range, with offset, length and buffer at multiples of `alignment`.
 fn read_aligned(
     file: &ReadAt,
+    buffer: &mut Vec<u8>,
     offset: usize,
     len: usize,
     alignment: usize,
-) -> io::Result<(Vec<u8>, usize)> {
+) -> io::Result<usize> {
     let skipped = offset % alignment;
     let span = (skipped + len).next_multiple_of(alignment);
-    let mut buffer = vec![0_u8; span + alignment - 1];
+    if buffer.len() < span + alignment - 1 {
+        *buffer = vec![0; span + alignment - 1];
+    }
     let (start, mut done) = (buffer.as_ptr().addr().wrapping_neg() % alignment, 0);
     while done < skipped + len {
         let read = file((offset - skipped + done) as u64, &mut buffer[start + done..start + span])?;
@@ -169,8 +176,7 @@ fn read_aligned(
             return Err(ErrorKind::UnexpectedEof.into());
         }
     }
-    buffer.truncate(start + skipped + len);
-    Ok((buffer, start + skipped))
+    Ok(start + skipped)
 }
 
 impl BlockReader for FileReader {
@@ -185,13 +191,15 @@ impl BlockReader for FileReader {
     fn read_adjacent(&self, addresses: &[Address], see: &mut dyn FnMut(Cow<'_, [u8]>)) {
         let [first, .., last] = addresses else { return };
         let len = (last.offset - first.offset) as usize + last.len as usize;
-        let Ok((buffer, start)) = self.read_padded(first.offset, len) else { return };
+        let mut buffer = std::mem::take(&mut *self.files.spare_buffer.lock());
+        let Ok(start) = self.read_into(&mut buffer, first.offset, len) else { return };
         for address in addresses {
             let at = start + (address.offset - first.offset) as usize;
             let bytes = Cow::Borrowed(&buffer[at..at + address.len as usize]);
             let Ok(content) = decode(*address, bytes) else { return };
             see(content);
         }
+        *self.files.spare_buffer.lock() = buffer;
     }
 
     fn read_part(&self, offset: u32, len: usize) -> Option<Vec<u8>> {
