@@ -38,18 +38,23 @@ struct ColdStrings {
     latest: Mutex<Map>,
 }
 
-/// A share of a record that holds a string. That of a stub is its key, which needs no disk.
+/// A share of a record that holds a string. It is that of the key, which needs no disk.
 pub(super) fn capture(held: Option<&Record>) -> Option<Value> {
-    let held = held.filter(|held| held.is_text())?;
-    if held.is_stub() { Some(held.share_key()) } else { held.share_value() }
+    held.filter(|held| held.is_text()).map(Record::share_key)
 }
 
 impl Store {
     /// The outcome with these [captured](capture) strings. It is deferred if one of them is cold.
-    pub(super) fn strings_outcome(&self, form: Form, strings: Vec<Option<Value>>) -> Outcome {
-        let records = || strings.iter().flatten().map(Value::record);
-        let len = records().map(Record::value_weight).sum();
-        let longest = records().filter(|it| it.is_stub()).map(Record::value_weight).max();
+    pub(super) fn strings_outcome(&self, form: Form, mut strings: Vec<Option<Value>>) -> Outcome {
+        let len: usize = strings.iter().flatten().map(|it| it.record().value_weight()).sum();
+        // A long reply must not keep values in memory that the store demotes meanwhile.
+        if len > self.read_load_max() / 2 {
+            for string in strings.iter_mut().flatten() {
+                *string = string.record().for_long_hold().share_key();
+            }
+        }
+        let records = strings.iter().flatten().map(Value::record);
+        let longest = records.filter(|it| it.is_stub()).map(Record::value_weight).max();
         let (store, latest) = (self.this.clone(), Mutex::default());
         let all = ColdStrings { store, form, strings, len, longest: longest.unwrap_or(0), latest };
         if longest.is_none() {
@@ -60,6 +65,10 @@ impl Store {
 
     /// The plain record of a stub. A repair may have replaced the stub in the store meanwhile.
     fn load_captured(&self, stub: &Record) -> Result<Record, Failure> {
+        let has_its_value = |it: &Record| it.is_clean() && it.block() == stub.block();
+        if let Some(resident) = self.stored(stub.key()).filter(has_its_value) {
+            return Ok(resident.plain().clone());
+        }
         let loaded = self.loaded.entry(stub).get(self).ok();
         loaded.or_else(|| self.healed(stub)?.load().ok()).ok_or(Failure::Unreadable)
     }
@@ -84,7 +93,7 @@ impl ColdStrings {
     fn string(&self, at: usize, loaded: &mut Map) -> Result<Option<Value>, Failure> {
         let held = self.strings[at].as_ref();
         let Some(stub) = held.map(Value::record).filter(|it| it.is_stub()) else {
-            return Ok(held.cloned());
+            return Ok(held.and_then(|it| it.record().share_value()));
         };
         if !loaded.contains(stub.key()) {
             let store = self.store.upgrade().ok_or(Failure::Unserved(Rejected::Stopping.into()))?;

@@ -74,6 +74,13 @@ impl Batch<'_> {
             // The node acts on these outcomes: it keeps the states, or lets the client block.
             Command::Watch(_) => command.read(self),
             Command::XRead(_) if self.stage.is_none() => command.read(self),
+            // Many replies must not keep values in memory that the store demotes meanwhile.
+            Command::Get(get)
+                if self.shared_len > LOAD_BYTES_MIN.max(self.store.read_load_max() / 4)
+                    && let Some(held) = self.live(get.key).filter(Record::is_text) =>
+            {
+                self.store.strings_outcome(Form::Single, vec![capture(Some(&held.for_long_hold()))])
+            }
             _ if let Some(outcome) = cold::without_reads(|| command.read(self)) => outcome,
             Command::Get(get) if let Some(string) = string(get.key) => {
                 self.store.strings_outcome(Form::Single, vec![Some(string)])

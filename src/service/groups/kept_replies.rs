@@ -40,6 +40,8 @@ pub(super) struct KeptReplies {
     /// For the values that the store has replaced, and that only these replies keep.
     retained: Reserved,
     sweep_at: Now,
+    /// One for all, or each of a transaction's replies would wait out the same shortage.
+    gate: LoadGate,
 }
 
 /// A window, and the writer of the next one. `None` if a page is damaged.
@@ -53,8 +55,8 @@ struct KeptReply {
     is_cold: bool,
     /// True if its next window may scan a large value.
     is_long: bool,
-    /// Until the first window of a deferred read: the memory of its values, and the wait for that.
-    unreserved: Option<(usize, LoadGate)>,
+    /// Until the first window of a deferred read: the memory of its values.
+    unreserved: Option<usize>,
     /// The window that a reader writes, with its memory.
     loading: Option<(Pending<LoadedWindow>, Reserved)>,
     /// The number of bytes in all windows so far.
@@ -75,12 +77,6 @@ impl KeptReply {
         self.unconfirmed = None;
         if let Some((pending, reserved)) = self.loading.take_if(|(it, _)| it.is_ready()) {
             return self.take_window(pending.take().flatten(), reserved);
-        }
-        if let Some((bytes, gate)) = &mut self.unreserved {
-            let (now, timeout) = (cx.node.now(), cx.settings.request_timeout);
-            let Some(reserved) = gate.admit(cx.node.store(), *bytes, now, timeout) else { return };
-            self.reserved.merge(reserved);
-            self.unreserved = None;
         }
         let Some(mut writer) = self.writer.take() else { return };
         // Windows double, so a client that does not read gets only short ones.
@@ -187,7 +183,7 @@ impl KeptReplies {
         let outcome = mem::replace(outcome, Outcome::Remote(RemoteReply::new(id)));
         let read = if let Outcome::Deferred(read) = &outcome { Some(read) } else { None };
         let is_long = read.is_some_and(|read| read.is_long());
-        let unreserved = read.map(|read| (read.load_bytes(), LoadGate::default()));
+        let unreserved = read.map(|read| read.load_bytes());
         let reply = cx.node.server_info().limits.reply(shape.shape(), outcome);
         let (mut stored, mut is_cold) = (Vec::new(), unreserved.is_some());
         reply.for_each_share(&mut |value: &Value| {
@@ -227,11 +223,16 @@ impl KeptReplies {
             return gone();
         };
         (kept.read_at, kept.renewed_at) = (cx.node.now(), cx.node.now());
+        if let Some(bytes) = kept.unreserved {
+            let (now, timeout) = (cx.node.now(), cx.settings.request_timeout);
+            kept.reserved.merge(self.gate.admit(cx.node.store(), bytes, now, timeout)?);
+            kept.unreserved = None;
+        }
         if offset == kept.written {
             kept.write_window(cx, streaming, protocol);
         }
         match (&kept.unconfirmed, &kept.writer) {
-            _ if kept.loading.is_some() || kept.unreserved.is_some() => None,
+            _ if kept.loading.is_some() => None,
             (Some((bytes, _)), Some(writer)) if offset == kept.written - bytes.len() as u64 => {
                 Some(Body::Window { bytes: bytes.clone(), is_last: writer.is_complete() })
             }

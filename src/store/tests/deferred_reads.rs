@@ -70,3 +70,18 @@ fn a_damaged_value_is_an_error_until_the_same_value_is_healed() {
         node.writer.heal(good.clone());
     }
 }
+
+#[test]
+fn a_long_list_takes_resident_values_from_the_store_and_does_not_keep_them() {
+    let mut node = Node::cold("SETRANGE a 140000 x;SET b 1");
+    let store = node.writer.store();
+    store.working_memory().set_max(100_000);
+    node.writer.promote(store.stored(b"a").unwrap().load().unwrap());
+    let Outcome::Deferred(read) = run(&mut node.writer, "MGET a b") else { panic!() };
+    read.for_each_share(&mut |share| assert!(share.record().is_stub()));
+    node.take_reads();
+    let resident = read.outcome();
+    assert_eq!(node.take_reads(), 1);
+    node.run("SET a 2");
+    assert!(read.outcome() == resident);
+}
