@@ -5,10 +5,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::stubs::Node;
 use crate::codec::ByteForm;
 use crate::commands::table::{Reply, ReplyShape};
+use crate::commands::{Command, Foreign};
 use crate::protocol::{Protocol, WindowWriter};
 use crate::store::Writer;
-use crate::testing::requests::{raise_level, run};
-use crate::types::{Failure, Level, Outcome};
+use crate::testing::requests::{apply, encoded, raise_level, run};
+use crate::types::groups::ForeignId;
+use crate::types::{Failure, Level, MemoryLimit, NodeId, Outcome, RequestId};
 
 /// The outcome of a transaction on cold values, its node, and the outcome on resident values.
 fn cold_and_resident(set_up: &str, transaction: &str) -> (Outcome, Node, Outcome) {
@@ -84,4 +86,18 @@ fn a_long_list_takes_resident_values_from_the_store_and_does_not_keep_them() {
     assert_eq!(node.take_reads(), 1);
     node.run("SET a 2");
     assert!(read.outcome() == resident);
+}
+
+#[test]
+fn the_kept_outcome_for_another_group_takes_no_read_and_lets_go_of_its_file() {
+    let mut node = Node::cold("SET a 1");
+    let store = node.writer.store();
+    let request = RequestId { node: NodeId(7), boot: 1, seq: 1 };
+    let (id, commands) = (ForeignId { group: 9, request, floor: 1 }, &encoded("GET a;DEL a"));
+    apply(&mut node.writer, Command::Foreign(Foreign { id, commands }).to_vec(), MemoryLimit::NONE);
+    assert_eq!(node.take_reads(), 0);
+    for is_kept in [true, false] {
+        store.forget_cold_outcomes();
+        assert_eq!(store.foreign_outcome(id).unwrap().is_cold(), is_kept);
+    }
 }

@@ -1,10 +1,11 @@
 //! Clients that read and write cold values, through both front ends.
 
 use super::helpers::{
-    assert_filled, assert_no_blocking_reads, await_cold, await_info, cold_cluster, fill, noise,
-    send_all, value,
+    assert_filled, assert_no_blocking_reads, await_cold, await_info, cold_cluster, fill,
+    force_cold, noise, send_all, value,
 };
 use crate::common::client::{Reply, ask};
+use crate::common::groups::Groups;
 use crate::common::shared;
 
 #[test]
@@ -122,4 +123,30 @@ fn the_readers_of_a_huge_cold_value_share_one_copy_beyond_the_memory_for_clients
         assert!(client.receive().unwrap() == *expected, "another value");
     }
     assert!(node.info_number("cold_read_bytes") < 2 * LEN as u64);
+}
+
+#[test]
+fn the_cold_reads_of_another_group_leave_the_disk_to_the_readers() {
+    let _shared = shared();
+    let mut groups = Groups::new([1, 1], &["--request-timeout", "60000"]);
+    force_cold(&mut groups.first.nodes[0]);
+    groups.start_all();
+    groups.wait_until_ready();
+    groups.nodes().for_each(|node| await_info(node, "feature_level", 9));
+    let (owner, client) = (groups.node(1), &mut groups.node(2).resp());
+    fill(owner, 0..1);
+    send_all(owner, ["SETRANGE long 5000000 x".into(), format!("XADD s 1 f {}", value(1))]);
+    await_cold(owner, 3);
+    for line in ["MULTI", "GET key:0", "MGET long key:0", "BITCOUNT long", "DEL key:0 long"] {
+        assert_eq!(ask(client, line).error(), None, "{line}");
+    }
+    let replies = ask(client, "EXEC");
+    assert!(replies.items()[0] == *value(0) && replies.items()[1].items()[1] == *value(0));
+    assert_eq!(replies.items()[2], Reply::Integer(4));
+
+    client.send(&["XREAD", "BLOCK", "0", "STREAMS", "s", "1"]).unwrap();
+    await_info(groups.node(2), "blocked_clients", 1);
+    send_all(owner, ["XADD s 2 f next".to_string()]);
+    assert_eq!(client.receive().unwrap().items()[0].items()[1].items().len(), 1);
+    assert_no_blocking_reads(owner);
 }
