@@ -176,7 +176,7 @@ pub struct PopWork {
     pub requests: Vec<(Ticket, Request)>,
     /// For the groups that own these keys.
     pub wants: Vec<(Key, Wants)>,
-    /// For the readers. After each job, report any key to [`WaitingPops::changed`], and ask for work.
+    /// For the readers. After each job, call [`WaitingPops::changed`] with its key or none.
     pub reads: Vec<(Option<Key>, ReaderJob)>,
 }
 

@@ -146,7 +146,7 @@ impl Store {
         may_promise
     }
 
-    /// Prepares committed entries for a copy of the log. Those that may yet become void stay behind.
+    /// Prepares committed entries for a copy of the log. Those that may become void stay behind.
     ///
     /// # Errors
     /// Those of [`Promises::amend`].

@@ -371,7 +371,7 @@ fn numbered(request: &str) -> String {
 #[test]
 fn no_chain_of_edits_tears_the_state() {
     let (list, set) = (numbered("RPUSH q %"), numbered("SADD q %"));
-    let stream = numbered("XADD q 1-# f %") + "; XGROUP CREATE q g 0";
+    let stream = numbered("XADD q 1-# f %") + "; xgroup|create create q g 0";
     let cases = [
         (&list, numbered("LPOP q"), true),
         (&list, numbered("RPOP q; INCR n"), true),
