@@ -342,7 +342,7 @@ impl<'s> Planner<'s> {
         }
         if let Some((_, end)) = edit.growing_end() {
             chain.pushed[usize::from(end == End::Right)] = true;
-        } else if let Some(next) = self.consume(&mut chain, edit, held) {
+        } else if let Some(next) = self.consume(&mut chain, command, key, edit, held) {
             // A delivery also reads both ends of its stream.
             is_covered = held.kind() == Kind::List;
             if !held.is_loaded(next.clone()) {
@@ -376,10 +376,12 @@ impl<'s> Planner<'s> {
     }
 
     /// Adds a consumer of a queue to its chain, and returns the elements that it may reach. `None`
-    /// for any other edit, and beyond the elements that one entry can take.
+    /// for any other edit, if only the disk can tell, and beyond the share of one entry.
     fn consume(
         &mut self,
         chain: &mut EditChain,
+        command: &Command<'_>,
+        key: &[u8],
         edit: &Edit<'_>,
         held: CollectionRef<'_>,
     ) -> Option<Range<usize>> {
@@ -387,15 +389,24 @@ impl<'s> Planner<'s> {
         let count = each.saturating_mul(self.times).min(held.count());
         let has_margin = self.has_damage && !self.is_logged;
         let margin = if has_margin { QUEUE_MARGIN_BYTES.div_ceil(held.mean_len()) } else { 0 };
-        let next = edit.next_consumed(held, chain.consumed + count + margin)?;
-        let bytes = self.consumed_bytes + (count.min(next.len()) * held.mean_len()) as u64;
+        let reach = chain.consumed + count + margin;
+        // The position of a consumer group may lie in a cold page.
+        let next = match cold::without_reads(|| edit.next_consumed(held, reach)) {
+            Some(next) => Some(next?),
+            None => None,
+        };
+        let taken = next.as_ref().map_or(count, |next| count.min(next.len()));
+        let bytes = self.consumed_bytes + (taken * held.mean_len()) as u64;
         if bytes > self.bytes_max.min(self.entry_bytes_max.saturating_mul(2)) {
             return None;
         }
-        // A trim has moved the consumer further on.
-        chain.is_irregular |= chain.first_kept > next.start + chain.consumed;
+        match &next {
+            // A trim has moved the consumer further on.
+            Some(next) => chain.is_irregular |= chain.first_kept > next.start + chain.consumed,
+            None => self.push(key, Target::Consumed(encoded(command), reach)),
+        }
         (self.consumed_bytes, chain.consumed) = (bytes, chain.consumed + count);
-        Some(next)
+        next
     }
 
     /// Plans reads that keep no value. The writer needs none, because its rehearsal makes them.
@@ -416,7 +427,8 @@ impl<'s> Planner<'s> {
         held: CollectionRef<'_>,
     ) {
         match (need, command) {
-            (Need::Edit(edit), _) if edit.has_predictable_pages(held) => {}
+            (Need::Edit(edit), _)
+                if cold::without_reads(|| edit.has_predictable_pages(held)) != Some(false) => {}
             (Need::Edit(_), _) | (_, Command::Move(_)) => {
                 let store = self.store;
                 for page in store.damaged_pages.read().iter().filter(|page| page.key == key) {

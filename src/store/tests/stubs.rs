@@ -433,3 +433,15 @@ fn a_promised_entry_never_runs_and_leaves_the_node_only_as_a_void_one() {
     let copy = Entry { index: entry.index + 1, ..entry.clone() };
     assert_eq!(node.writer.apply(&copy, true), Ok(Applied::Duplicate));
 }
+
+#[test]
+fn the_plan_of_a_delivery_reads_no_page_to_find_its_group() {
+    let (node, _) =
+        with_broken_page(&(numbered("XADD q 1-# f %") + "; xgroup|create create q g 1-200"));
+    let (store, commands) = (node.writer.store(), encoded("XREADGROUP GROUP g c STREAMS q >"));
+    node.take_reads();
+    for has_damage in [false, true] {
+        store.set_damaged(has_damage);
+        assert_eq!((store.plan_loads(&commands).is_some(), node.take_reads()), (true, 0));
+    }
+}
