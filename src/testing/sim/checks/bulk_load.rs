@@ -45,6 +45,11 @@ impl World {
         if self.failure.is_some() || !is_on {
             return;
         }
+        // A disk may have been full a moment ago, and its node measures it only once a second.
+        self.wait("a failed snapshot is repeated once it has space", SERVICE_MAX, |world| {
+            let mut processes = world.nodes.iter().filter_map(|node| node.process.as_ref());
+            processes.all(|process| !process.shell.replica().status().snapshot_failed)
+        });
         self.wait_for_idle_logs();
         let Some(process) = &self.nodes[0].process else { return };
         let (data, files) = (process.writer.store().measure().bytes, &self.nodes);
