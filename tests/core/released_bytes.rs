@@ -53,6 +53,7 @@ const UNRELEASED: &[&str] = &[
     "RenewReplies",        // src/service/groups/router.rs
     "CheckedSearch",       // src/service/groups/query_cut.rs
     "TooMuchToLoad",       // src/service/groups/gateway.rs
+    "TooMuchToRead",       // src/service/groups/gateway.rs
     "OutOfDisk",           // src/service/groups/gateway.rs
     "Unreadable",          // src/service/groups/gateway.rs
     "Crossed",             // src/service/groups/query_cut.rs
