@@ -16,6 +16,12 @@ use crate::wal::Disk;
 /// Deletions alone are worth a snapshot from the length of a file divided by this on.
 const GAIN_PART: u64 = 64;
 
+/// Garbage waits while the data shrinks by this much in a second, …
+const DRAIN_BYTES_MIN: u64 = 32 << 20;
+
+/// … if the disk has this much headroom, which writers do not use up before the next look.
+const DRAIN_HEADROOM_MIN: u64 = 2 << 30;
+
 impl<D: Disk + 'static> Snapshots<D> {
     /// Turns tiering on or off, for the next start or snapshot. Cold values stay readable.
     pub fn set_tiering(&self, tiering: Option<Tiering>) {
@@ -59,6 +65,13 @@ impl<D: Disk + 'static> Snapshots<D> {
     /// Writes values into files that the next snapshot takes over.
     pub fn spill(&self) -> Arc<dyn Spill> {
         self.spill.clone()
+    }
+
+    /// Takes the bytes by which the data has shrunk in the last second. The garbage of a fast drain
+    /// waits for its end: a device that discards files reads only half as fast meanwhile.
+    pub fn note_drain(&self, bytes: u64, disk_headroom: u64) {
+        let may_wait = self.tiering().is_some() && disk_headroom >= DRAIN_HEADROOM_MIN;
+        self.directory.postpones_garbage.store(may_wait && bytes >= DRAIN_BYTES_MIN, Relaxed);
     }
 
     /// True if a snapshot would free or replace files, although the log may not need one. The state

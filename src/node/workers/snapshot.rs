@@ -114,7 +114,7 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
     shared.snapshots.hold_space();
     let mut spare_failed = false;
     let mut watch = FileWatch::new(&shared.config.dir, shared.boot);
-    let mut looked = Instant::now();
+    let (mut looked, mut data_bytes) = (Instant::now(), 0);
     // Collections that clients still read.
     let mut held = Garbage::default();
     shared.samples.dir_bytes.store(watch.bytes(), Ordering::Relaxed);
@@ -155,10 +155,7 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
             warn_if_not_removed(shared, shared.snapshots.remove_unpinned());
             shared.snapshots.hold_space();
             shared.core.check_space();
-            // On an idle node no log would make a snapshot due.
-            if shared.snapshots.wants_snapshot(shared.store.stats().memory()) {
-                shared.core.send_to_apply(ApplyJob::CollectGarbage);
-            }
+            data_bytes = look_for_garbage(shared, data_bytes);
             mem::take(&mut held).free(&mut held);
             // The allocator looks for pages to give back only when it is called.
             mimalloc::collect(false);
@@ -169,6 +166,18 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
             shared.samples.dir_bytes.store(watch.bytes(), Ordering::Relaxed);
         }
     }
+}
+
+/// Asks for a snapshot if that would free value files. Returns the size of the data.
+fn look_for_garbage(shared: &Shared, data_bytes_before: u64) -> u64 {
+    let data_bytes = shared.store.stats().memory();
+    let headroom = shared.core.status().disk_headroom.unwrap_or(0);
+    shared.snapshots.note_drain(data_bytes_before.saturating_sub(data_bytes), headroom);
+    // On an idle node no log would make a snapshot due.
+    if shared.snapshots.wants_snapshot(data_bytes) {
+        shared.core.send_to_apply(ApplyJob::CollectGarbage);
+    }
+    data_bytes
 }
 
 fn write_own(

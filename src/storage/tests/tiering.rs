@@ -231,6 +231,21 @@ fn deleted_values_leave_an_idle_disk_in_bounded_steps_but_stay_for_their_readers
 }
 
 #[test]
+fn garbage_waits_for_the_end_of_a_drain_unless_space_is_short() {
+    const MUCH: u64 = 1 << 40;
+    for (drained, headroom) in [(0, MUCH), (MUCH, 0)] {
+        let mut node = Node::cold(20);
+        node.delete(0..20);
+        node.snapshots.note_drain(MUCH, MUCH);
+        node.offload();
+        assert!(node.settle() == 0 && !node.value_files().is_empty());
+        node.snapshots.note_drain(drained, headroom);
+        node.settle();
+        assert!(node.value_files().is_empty());
+    }
+}
+
+#[test]
 fn the_deletion_of_a_long_cold_value_rewrites_few_stubs() {
     let mut node = Node::cold(1_000);
     node.set_key(b"long", 60_000);

@@ -27,6 +27,8 @@ pub struct Directory {
     pub tiering: Mutex<Option<Tiering>>,
     /// True if the next snapshot must not build on the previous one.
     pub must_start_over: AtomicBool,
+    /// True while new garbage is no reason for a collection.
+    pub postpones_garbage: AtomicBool,
     /// The blocks that the latest snapshot has given to resident pages.
     pub(super) pages: Mutex<BlockTable>,
     /// By ascending numbers. Only this lock gives a file without users a new one, so such a file
@@ -60,9 +62,19 @@ impl Directory {
     }
 
     fn new(source: Arc<dyn FileSource>, open_files: OpenFiles) -> Directory {
-        let (tiering, must_start_over, pages, files, next_number) = Default::default();
+        let (tiering, must_start_over, postpones_garbage, pages, files, next_number) =
+            Default::default();
         let open_files = Arc::new(open_files);
-        Directory { source, open_files, tiering, must_start_over, pages, files, next_number }
+        Directory {
+            source,
+            open_files,
+            tiering,
+            must_start_over,
+            postpones_garbage,
+            pages,
+            files,
+            next_number,
+        }
     }
 
     fn make(&self, number: u32) -> KnownFile {

@@ -6,6 +6,7 @@
 //! as changed, with the branches above it and its key, and the same snapshot writes it again.
 
 use std::mem;
+use std::sync::atomic::Ordering::Relaxed;
 
 use super::blocks::{Block, BlockKind, BlockTable, position_of, show_pages};
 use super::directory::{Directory, KnownFile};
@@ -63,7 +64,8 @@ pub fn collect(
     // Each snapshot pays a little too: new small keys may hide the deletion of a large one.
     let fee = if values.is_tiered { file_bytes / CREDIT_PER_BYTE } else { file_bytes };
     values.credit = values.credit.saturating_add(deleted * CREDIT_PER_BYTE + fee);
-    if values.files.is_empty() || values.credit < data_bytes && !values.has_urgent_work(directory) {
+    let is_due = values.credit >= data_bytes && !directory.postpones_garbage.load(Relaxed);
+    if values.files.is_empty() || !is_due && !values.has_urgent_work(directory) {
         return;
     }
     let usage = |number: u64, len| Usage { len, ..Usage::of(directory.get(number as u32)) };

@@ -102,6 +102,7 @@ impl ValueFiles {
     pub fn wants_snapshot(&self, directory: &Directory, data_bytes: u64, gain_min: u64) -> bool {
         let deleted = self.data_bytes_peak.saturating_sub(data_bytes);
         let has_shrunk = deleted > (self.data_bytes_peak / 8).max(gain_min) || data_bytes == 0;
-        self.is_tiered && !self.files.is_empty() && (has_shrunk || self.has_urgent_work(directory))
+        let is_due = has_shrunk && !directory.postpones_garbage.load(Ordering::Relaxed);
+        self.is_tiered && !self.files.is_empty() && (is_due || self.has_urgent_work(directory))
     }
 }
