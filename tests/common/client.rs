@@ -200,7 +200,7 @@ impl Resp {
 
     /// Sends a pipeline and returns all its replies.
     pub fn pipeline<W: AsRef<[u8]>>(&mut self, requests: &[Vec<W>]) -> io::Result<Vec<Reply>> {
-        let bytes: Vec<u8> = requests.iter().flat_map(|words| request(words)).collect();
+        let bytes = Vec::from_iter(requests.iter().map(|words| request(words))).concat();
         self.send_bytes(&bytes)?;
         requests.iter().map(|_| self.receive()).collect()
     }
