@@ -20,6 +20,7 @@ pub(super) struct Totals {
 }
 
 /// The bytes of a record's key and value.
+#[inline(always)] // each write asks twice
 fn len(record: &Record) -> u64 {
     (record.key().len() + record.value_weight()) as u64
 }

@@ -617,6 +617,7 @@ impl Record {
     }
 
     /// What stands between the key and the deadline.
+    #[inline]
     fn flat_value(&self) -> &[u8] {
         match self.head() {
             Head::Flat { key_len, form, .. } => {
@@ -725,10 +726,11 @@ impl Record {
         if self.has_field_expiries() { self.collection() } else { None }
     }
 
-    #[inline]
-    fn may_be_hash(&self) -> bool {
+    #[inline(always)] // for a string it is one comparison
+    fn may_have_field_expiries(&self) -> bool {
         if let Head::Flat { form, .. } = self.head() {
-            return matches!(form, Form::Hash | Form::ExpiringHash);
+            return matches!(form, Form::Hash | Form::ExpiringHash)
+                && CollectionRef::flat_has_expiries(self.flat_value());
         }
         match self.apart_object() {
             Some(Object::Collection(held)) => held.as_ref().kind() == Kind::Hash,

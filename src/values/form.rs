@@ -55,6 +55,13 @@ impl<'a> CollectionRef<'a> {
         CollectionRef { kind, digest, len: page.bytes.len(), entries, members: None, deadlines }
     }
 
+    /// True if a field of this flat form has an expiry. It reads only the head.
+    #[inline]
+    pub fn flat_has_expiries(flat: &[u8]) -> bool {
+        let count = flat.get(size_of::<u64>()..).and_then(<[u8]>::first_chunk);
+        count.is_some_and(|count| u32::from_le_bytes(*count) & FLAT_DEADLINES != 0)
+    }
+
     /// A copy that may be changed. One of a large collection shares its tree.
     pub fn to_owned(self) -> Collection {
         let CollectionRef { kind, digest, len, entries, members, deadlines } = self;

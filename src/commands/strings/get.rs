@@ -71,7 +71,7 @@ impl<'a> Operation<'a> for Get<'a> {
 }
 
 /// A share of a key's value, of any type.
-#[inline]
+#[inline(always)] // a call would cost a GET one percent
 pub fn any_value(held: Option<&Record>) -> Outcome {
     let Some(held) = held else { return Outcome::Nil };
     let string = held.share_value().map(Outcome::Value);

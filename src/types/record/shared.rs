@@ -8,7 +8,7 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::ops::Deref;
 
-use super::{Apart, Head, RECORD_HEAD_BYTES, Record};
+use super::{Apart, Form, Head, RECORD_HEAD_BYTES, Record};
 use crate::types::{Content, Version};
 use crate::values::{COPIED_SLICE_LEN_MAX, Chunks, CollectionRef, ObjectRef};
 
@@ -170,7 +170,18 @@ impl SharedBytes {
 
     /// The bytes, in one piece or in chunks. As a slice a value in chunks is joined first:
     /// see [`Record::value`].
+    #[inline(always)] // the reply to a GET asks three times
     pub fn content(&self) -> Content<'_> {
+        match (self.field, self.record.head()) {
+            (Field::Value, Head::Flat { form: Form::Text | Form::ExpiringText, .. }) => {
+                Content::Whole(self.record.flat_value())
+            }
+            _ => self.other_content(),
+        }
+    }
+
+    #[inline(never)]
+    fn other_content(&self) -> Content<'_> {
         match self.field {
             Field::Value => self.record.content().unwrap_or_default(),
             _ => Content::Whole(self),

@@ -392,7 +392,11 @@ impl Record {
     /// The earliest expiry of a field, also one that has passed.
     #[inline]
     pub fn first_field_expiry(&self) -> Option<UnixTime> {
-        if self.may_be_hash() { self.find_first_field_expiry().map(UnixTime) } else { None }
+        if self.may_have_field_expiries() {
+            self.find_first_field_expiry().map(UnixTime)
+        } else {
+            None
+        }
     }
 
     #[inline(never)]
