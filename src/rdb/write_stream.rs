@@ -75,8 +75,11 @@ fn windows(all: CollectionRef<'_>) -> impl Iterator<Item = Window<'_>> + Send {
     let mut rest = stream_of(all).entries();
     std::iter::from_fn(move || {
         let mut window = all.windows(rest.clone(), false).next()?;
-        if window.numbers.end < rest.end {
-            // Its last node may go on in the next window.
+        // Its last node may go on in the next window. A long row ends it, and is not read again.
+        let last = window.numbers.end.saturating_sub(1)..window.numbers.end;
+        if last.end < rest.end
+            && stream_of(window.collection()).rows(last).all(|row| row.second.len() < NODE_BYTES)
+        {
             let mut end = nodes(window.collection(), window.numbers.clone()).last()?.start;
             if end == rest.start {
                 end = nodes(window.collection(), rest.clone()).next()?.end;
