@@ -20,10 +20,8 @@ use super::survivor::Survivor;
 use super::{Failure, seed, spill};
 use crate::clock::wall_micros;
 use crate::config::{Config, NodeArgs};
-use crate::storage::read_promises;
 use crate::store::{ApplyError, ReplaySpill, Snapshot, Writer};
 use crate::types::{Entry, Index, Payload, Spill, counted_keys};
-use crate::wal::FileDisk;
 use cut::Cut;
 
 /// The command line of `nodesync recover`.
@@ -172,9 +170,7 @@ fn state(
     spill: Arc<dyn Spill>,
 ) -> Result<Snapshot, Failure> {
     let mut writer = Writer::new();
-    let promises =
-        read_promises(&FileDisk::new(&survivor.dir)).map_err(Failure::at(&survivor.dir))?;
-    writer.store().resume_promises(promises.decided(), 0);
+    writer.store().resume_promises(survivor.void_entries.clone(), 0);
     if let Some(snapshot) = survivor.load(aside, Arc::clone(&spill))? {
         drop(writer.restore(snapshot));
     }

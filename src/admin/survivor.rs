@@ -7,9 +7,9 @@ use std::sync::Arc;
 use super::{Failure, spill};
 use crate::replica::{Recovered, Standing};
 use crate::storage::{self, FileSource};
-use crate::store::{Snapshot, Summary};
+use crate::store::{Promises, Snapshot, Summary};
 use crate::types::{Founding, Index, Record, Spill, Term, conflict};
-use crate::wal::{FileDisk, OfflineLog, Survey};
+use crate::wal::{FileDisk, OfflineLog, Survey, naming};
 
 /// A directory whose log and snapshot are undamaged.
 #[derive(Debug)]
@@ -24,6 +24,8 @@ pub struct Survivor {
     pub log: OfflineLog<FileDisk>,
     /// The last entry that counts. `recover --before` lowers it.
     pub last: Index,
+    /// The entries that must not run.
+    pub void_entries: Promises,
     /// The id of its cluster, if it knows one.
     pub founding: Option<Founding>,
 }
@@ -42,7 +44,9 @@ impl Survivor {
         }
         let founding = recovered.hard.founding.or(survey.founding);
         let last = recovered.last_index();
-        Ok(Some(Survivor { dir: dir.into(), survey, recovered, log, last, founding }))
+        let promises = storage::read_promises(&FileDisk::new(dir));
+        let void_entries = promises.map_err(|it| Failure::history(naming(dir, it)))?.decided();
+        Ok(Some(Survivor { dir: dir.into(), survey, recovered, log, last, void_entries, founding }))
     }
 
     /// Loads the snapshot that the log relies on; `None` if it relies on none.

@@ -19,8 +19,8 @@ pub fn read_promises(disk: &impl Disk) -> io::Result<Promises> {
     };
     let sound = bytes.split_last_chunk().filter(|(form, sum)| checksum(form) == **sum);
     let promises = sound.and_then(|(form, _)| Promises::from_bytes(form).ok());
-    promises
-        .ok_or_else(|| io::Error::new(ErrorKind::InvalidData, format!("{PROMISE_FILE} is damaged")))
+    let text = "is damaged, and the log needs it: do not delete the file, replace the directory";
+    promises.ok_or_else(|| io::Error::new(ErrorKind::InvalidData, format!("{PROMISE_FILE} {text}")))
 }
 
 fn checksum(bytes: &[u8]) -> [u8; 4] {

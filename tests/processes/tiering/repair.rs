@@ -205,6 +205,21 @@ fn edits_that_reach_unknown_damage_without_a_good_copy_fail_and_all_nodes_go_on(
 }
 
 #[test]
+fn check_and_recover_refuse_a_damaged_file_of_void_entries() {
+    let _shared = shared();
+    let mut cluster = Cluster::start(1, &[]);
+    let node = &mut cluster.nodes[0];
+    node.stop();
+    fs::write(node.dir.join("void-entries"), "nonsense").unwrap();
+    let (port, dir) = (node.port, node.dir.display());
+    for line in [format!("check {dir}"), format!("recover --yes {port} --dir {dir}")] {
+        let (code, output, errors) = run(&line);
+        assert_eq!(code, Some(65), "{line}");
+        assert!(format!("{output}{errors}").contains("void-entries is damaged"), "{line}");
+    }
+}
+
+#[test]
 fn members_that_one_entry_blocks_at_different_keys_go_on() {
     let _shared = shared();
     let cluster = with_damaged_lists(2, |place| place);
