@@ -84,6 +84,7 @@ fn cold_strings_beyond_the_bound_of_a_read_come_in_windows() {
     let _shared = shared();
     let cluster = cold_cluster(1, &["--maxmemory", "64mb", "--maxdisk", "1gb"]);
     let node = &cluster.nodes[0];
+    send_all(node, ["DEL ready".into()]);
     send_all(node, (0..18).map(|it| format!("SETRANGE {it} 1000000 {it}")));
     await_cold(node, 18);
     let client = &mut node.resp();
@@ -111,7 +112,7 @@ fn the_readers_of_a_huge_cold_value_share_one_copy_beyond_the_memory_for_clients
     let _shared = shared();
     let cluster = cold_cluster(1, &["--max-client-memory", "8mb", "--max-value-size", "32mb"]);
     let node = &cluster.nodes[0];
-    send_all(node, [format!("SETRANGE huge {} x", LEN - 1)]);
+    send_all(node, ["DEL ready".into(), format!("SETRANGE huge {} x", LEN - 1)]);
     await_cold(node, 1);
     let mut clients = [node.resp(), node.resp(), node.resp()];
     for client in &mut clients {
