@@ -119,6 +119,8 @@ struct Planner<'s> {
     /// True if some block is known to be damaged, which is worth a closer look.
     has_damage: bool,
     depth: usize,
+    /// The depth of the commands that have numbers, because each may fail by itself.
+    numbered_depth: usize,
     /// The numbers of the current command and its repetitions, or of those around it.
     numbers: Range<usize>,
     /// How often the current command runs.
@@ -149,6 +151,7 @@ impl<'s> Planner<'s> {
             is_logged,
             has_damage: false,
             depth: 0,
+            numbered_depth: 1,
             numbers: 0..0,
             times: 1,
             is_long: false,
@@ -179,7 +182,7 @@ impl<'s> Planner<'s> {
                 (rest, times) = (after_repetition, times + 1);
             }
             self.times = outer_times.saturating_mul(times);
-            if self.depth == 1 {
+            if self.depth == self.numbered_depth {
                 self.numbers = self.numbers.end..self.numbers.end + times;
             }
             let end = match &command {
@@ -224,6 +227,9 @@ impl<'s> Planner<'s> {
             (Command::Foreign(foreign), _) => {
                 // The gateway keeps no loaded value.
                 self.read_bytes_left = 0;
+                if !self.is_logged {
+                    (self.numbered_depth, self.numbers) = (self.depth + 1, 0..0);
+                }
                 self.commands(foreign.commands);
             }
             (Command::Group(group), _) => self.group_step(&group.step),

@@ -99,7 +99,8 @@ impl Loads {
     /// many wait for it already.
     ///
     /// # Errors
-    /// The numbers of the commands that need a damaged block.
+    /// The numbers of the commands that need a damaged block. For the request of another group,
+    /// these are the commands inside it.
     pub fn run(self, store: &Store) -> Result<Loads, Vec<Range<usize>>> {
         let mut failed = Vec::new();
         for load in self.loads.iter().filter(|load| load.run(store).is_err()) {

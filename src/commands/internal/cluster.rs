@@ -170,6 +170,7 @@ impl<'a> Operation<'a> for Group {
         let level = match *self.step {
             GroupStep::Accept | GroupStep::Report(_) | GroupStep::Relocate(..) => Level::BOUNDS,
             GroupStep::Purged(_) => Level::TOMBSTONES,
+            GroupStep::Unreadable => Level::TIERING,
             GroupStep::Leave(_) => Level::BOUNDS,
             GroupStep::Enter { ref report, .. } | GroupStep::Learn(ref report)
                 if report.layout.has_removals() =>

@@ -182,6 +182,7 @@ impl Batch<'_> {
                 self.store.note_purged_elsewhere(*version);
                 Some(Outcome::Done)
             }
+            GroupStep::Unreadable => Some(Outcome::Failed(Failure::Unreadable)),
             GroupStep::Clear(command) => Some(self.clear_share(&layout, command)?),
             GroupStep::Scripts { receipts, effects } => return self.scripts(receipts, effects),
             GroupStep::Transaction(_) => unreachable!("it changes no layout, and was taken above"),

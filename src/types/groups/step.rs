@@ -79,6 +79,8 @@ pub enum GroupStep {
     /// The source of a move has forgotten tombstones up to this version, so the copy lacks them.
     /// From level 9 on
     Purged(Version),
+    /// → `Failed`. It stands for a forwarded command that needs a damaged value. From level 9 on
+    Unreadable,
 }
 
 byte_form!(struct ForeignId { group, request, floor });
@@ -104,4 +106,5 @@ byte_form!(enum GroupStep {
     40 Relocate(number, group),
     50 Leave(number),
     60 Purged(version),
+    61 Unreadable,
 });

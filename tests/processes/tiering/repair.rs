@@ -4,11 +4,12 @@ use std::ops::Range;
 use std::{fs, thread};
 
 use super::helpers::{
-    VALUE_LEN, assert_filled, await_cold, await_info, cold_cluster, files, fill, key, send_all,
-    value,
+    VALUE_LEN, assert_filled, await_cold, await_info, cold_cluster, files, fill, force_cold, key,
+    send_all, value,
 };
 use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::{Cluster, Node};
+use crate::common::groups::Groups;
 use crate::common::tool::run;
 use crate::common::{SOON, eventually, shared};
 use crate::key_files::{await_level, back_up};
@@ -133,6 +134,33 @@ fn without_a_good_copy_a_key_gives_errors_until_it_is_replaced() {
     fill(node, 1..2);
     await_no_damaged_keys(node);
     assert_filled(node, 1..10);
+}
+
+#[test]
+fn a_damaged_key_fails_only_its_own_commands_in_a_call_of_another_group() {
+    let _shared = shared();
+    let mut groups = Groups::new([1, 1], &["--request-timeout", "60000"]);
+    force_cold(&mut groups.first.nodes[0]);
+    groups.start_all();
+    groups.wait_until_ready();
+    groups.nodes().for_each(|node| await_level(node, 9));
+    fill(groups.node(1), 0..2);
+    await_cold(groups.node(1), 2);
+    stop_with_snapshots(&mut groups.first.nodes);
+    damage(groups.node(1), "values", 0..1);
+    groups.start_all();
+    let mut client = groups.node(2).resp();
+    insist(&mut client, "SET n 0");
+    // Until the owner has heard the caller's level, it sends an older error.
+    let is_refused = |reply: &Reply| reply.error().is_some_and(|it| it.starts_with("IOERR"));
+    eventually("the key fails", SOON, || Some(ask(&mut client, "GET key:0")).filter(is_refused));
+    let lines =
+        ["INCR n", "INCR n", "APPEND key:0 x", "APPEND key:1 x", "APPEND key:0 y", "INCR n"];
+    let replies = client.pipeline(&lines.map(|line| Vec::from_iter(line.split(' ')))).unwrap();
+    assert!(is_refused(&replies[2]) && is_refused(&replies[4]), "{replies:?}");
+    for (at, number) in [(0, 1), (1, 2), (3, VALUE_LEN as i64 + 1), (5, 3)] {
+        assert_eq!(replies[at], Reply::Integer(number));
+    }
 }
 
 #[test]

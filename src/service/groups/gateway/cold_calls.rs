@@ -4,14 +4,16 @@
 //! call's work on the store, and the gateway goes on with the result.
 
 use std::mem;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::{Gateway, Then, respond, send_response};
 use crate::clock::Now;
-use crate::commands::Command;
+use crate::commands::{Command, Foreign};
 use crate::service::Request;
+use crate::service::forwarded::with_bytes;
 use crate::service::groups::calls::Context;
 use crate::service::groups::message::{Body, Execute, Setback};
 use crate::service::groups::node::Origin;
@@ -19,7 +21,8 @@ use crate::service::groups::reads::{Reading, Reads};
 use crate::service::groups::transactions::participant;
 use crate::service::write_loads::RepairWait;
 use crate::store::{Pending, ReaderJob, Store};
-use crate::types::{Failure, Outcome, Rejected, UnixTime, Unknown};
+use crate::types::groups::GroupStep;
+use crate::types::{Failure, Level, Outcome, Rejected, UnixTime, Unknown};
 use crate::values::cold;
 
 /// The part of a call that may need cold values. It changes nothing, so it can be repeated.
@@ -33,13 +36,21 @@ pub(super) enum StoreWork {
     Respond(Body, bool),
 }
 
+/// The result of a reader's work.
+#[derive(Debug)]
+enum Worked {
+    Done(Body),
+    /// A preload has failed. This request lacks the commands that need the damaged values.
+    Reduced(Bytes),
+}
+
 /// A call whose work a reader does.
 #[derive(Debug)]
 pub(super) struct ColdCall {
     origin: Origin,
     work: StoreWork,
     then: Then,
-    pending: Pending<Body>,
+    pending: Pending<Worked>,
     repair: RepairWait,
     /// After a damaged block the work is repeated at this time.
     pub retry_at: Option<Now>,
@@ -60,20 +71,23 @@ impl StoreWork {
         }
     }
 
-    fn with_disk(self, store: &Arc<Store>, clock: UnixTime) -> Body {
-        match self {
+    fn with_disk(self, store: &Arc<Store>, clock: UnixTime) -> Worked {
+        Worked::Done(match self {
             StoreWork::Read(commands, reading) => {
                 Reads { store, clock, commands: &commands, reading }.with_disk()
             }
             StoreWork::Execute(execute) => executed(store, clock, &execute),
             StoreWork::Preload(request) => {
-                Body::Done(store.plan_loads(&request).is_none_or(|it| it.run(store).is_ok()))
+                if let Some(Err(damaged)) = store.plan_loads(&request).map(|it| it.run(store)) {
+                    return Worked::Reduced(without_commands(&request, damaged));
+                }
+                Body::Done(true)
             }
             StoreWork::Respond(body, are_writes) => loaded(store, body, are_writes),
-        }
+        })
     }
 
-    fn submit(&self, cx: &mut Context<'_>) -> Pending<Body> {
+    fn submit(&self, cx: &mut Context<'_>) -> Pending<Worked> {
         let (work, store, clock) = (self.clone(), Arc::clone(cx.node.store()), cx.node.clock());
         let (mut job, pending) = ReaderJob::new(move |_: &Store| work.with_disk(&store, clock));
         job.is_long = match self {
@@ -133,11 +147,20 @@ impl Gateway {
                 call.pending = call.work.submit(cx);
             }
             match call.pending.take() {
-                Some(body) if has_met_damage(&body) && call.repair.goes_on(now) => {
+                Some(worked) if has_met_damage(&worked) && call.repair.goes_on(now) => {
                     call.retry_at = Some(now + RepairWait::PAUSE);
                     self.cold_calls.push(call);
                 }
-                Some(body) => self.take_result(cx, call.origin, call.work, call.then, body),
+                Some(Worked::Done(body)) => {
+                    self.take_result(cx, call.origin, call.work, call.then, body);
+                }
+                // A restored group may have cold values before its level has risen.
+                Some(Worked::Reduced(_)) if self.level < Level::TIERING => {
+                    respond(cx, call.origin, Body::Unserved(Rejected::Unreadable.into()));
+                }
+                Some(Worked::Reduced(request)) => {
+                    self.ask(cx, call.origin, Request::Write(request), call.then);
+                }
                 None => self.cold_calls.push(call),
             }
         }
@@ -160,12 +183,10 @@ impl Gateway {
             (StoreWork::Respond(_, are_writes), _, body) => {
                 return send_response(cx, origin, body, !are_writes);
             }
-            (StoreWork::Preload(request), then, Body::Done(true)) => {
+            (StoreWork::Preload(request), then, _) => {
                 self.ask(cx, origin, Request::Write(request), then);
                 return;
             }
-            // Not an outcome: another member may have a good value, or have taken an earlier copy.
-            (StoreWork::Preload(_), ..) => Body::Unserved(Rejected::Unreadable.into()),
             (_, Then::Read(_, _, renderings), Body::Outcomes(all)) if !renderings.is_empty() => {
                 self.replies.keep_long(cx, all, &renderings, true)
             }
@@ -174,6 +195,22 @@ impl Gateway {
         };
         self.respond_loaded(cx, origin, body, false);
     }
+}
+
+/// The same request, in which the commands with these numbers fail. Their error must come from the
+/// log: another member may propose or answer another copy of the call, and the first copy counts.
+fn without_commands(request: &[u8], damaged: Vec<Range<usize>>) -> Bytes {
+    let Some((Command::Foreign(Foreign { id, commands }), _)) = with_bytes(request).next() else {
+        unreachable!("the gateway has encoded it")
+    };
+    let mut is_damaged = vec![false; with_bytes(commands).count()];
+    damaged.into_iter().for_each(|numbers| is_damaged[numbers].fill(true));
+    let (failure, mut reduced) = (GroupStep::Unreadable.command(), Vec::<u8>::new());
+    for ((command, bytes), is_damaged) in with_bytes(commands).zip(is_damaged) {
+        let fails = is_damaged && command.has_outcome();
+        reduced.extend_from_slice(if fails { &failure[..] } else { bytes });
+    }
+    Command::Foreign(Foreign { id, commands: &reduced }).to_vec().into()
 }
 
 /// The report on a branch that no lock holds up.
@@ -225,7 +262,8 @@ fn loaded(store: &Store, mut body: Body, are_writes: bool) -> Body {
     body
 }
 
-fn has_met_damage(body: &Body) -> bool {
-    matches!(body, Body::Done(false) | Body::Setback(Setback::Failed(Failure::Unreadable)))
+fn has_met_damage(worked: &Worked) -> bool {
+    let Worked::Done(body) = worked else { return true };
+    matches!(body, Body::Setback(Setback::Failed(Failure::Unreadable)))
         || body.outcomes().any(Outcome::has_unreadable)
 }
