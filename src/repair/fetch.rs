@@ -86,7 +86,10 @@ impl<D: Disk> Fetch<D> {
                 return Ok((!is_last).then_some(Request::Read));
             }
             Response::Refused(reason) => return Err(io::Error::other(reason)),
-            Response::Copies(_) | Response::Vote(_) => {
+            Response::Copies(_)
+            | Response::Vote(_)
+            | Response::Page { .. }
+            | Response::SearchOn => {
                 return Err(io::Error::other("its response does not fit"));
             }
         }

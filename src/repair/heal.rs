@@ -5,6 +5,7 @@ use std::mem;
 
 use bytes::Bytes;
 
+use super::mend::Mending;
 use super::message::{KeyCopy, Request, Response};
 use super::survey::KeyList;
 use crate::codec::Reader;
@@ -13,7 +14,7 @@ use crate::types::{NodeId, Record};
 use crate::values::cold;
 
 /// A message holds a record of at most this many pieces. A longer one would delay heartbeats.
-const RECORD_PIECES_MAX: usize = 12;
+pub const RECORD_PIECES_MAX: usize = 12;
 
 /// The most keys of one request.
 const KEYS_MAX: usize = 256;
@@ -31,6 +32,8 @@ pub struct Healing {
     pub in_state: KeyList,
     /// The number of healed keys.
     pub healed: u64,
+    /// The calls for single pages, which follow those for whole keys.
+    pub pages: Box<Mending>,
 }
 
 impl Healing {
@@ -72,7 +75,10 @@ impl Healing {
                     self.in_state.insert(key.clone());
                     self.unhealed.push(key);
                 }
-                KeyCopy::Damaged => self.unhealed.push(key),
+                KeyCopy::Damaged => {
+                    self.pages.sources.extend(self.peers.first().map(|peer| (*peer, key.clone())));
+                    self.unhealed.push(key);
+                }
             }
         }
         good
@@ -81,6 +87,7 @@ impl Healing {
     /// Makes no further call.
     pub fn give_up(&mut self) {
         self.peers.clear();
+        self.pages.sources.clear();
     }
 
     fn skip_peer(&mut self) {

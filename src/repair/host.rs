@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::clock::Now;
 use crate::replica::{RepairInput, RepairStatus};
 use crate::storage::{Pace, SnapshotWriter, Snapshots};
-use crate::store::{Snapshot, SnapshotError};
+use crate::store::{GoodCopy, Snapshot, SnapshotError};
 use crate::types::{Database, Index, NodeId, Record, SnapshotMeta, counted_keys};
 use crate::wal::Disk;
 
@@ -46,8 +46,8 @@ pub trait Host<D: Disk> {
     /// The most bytes of records that a lagging node takes beside its state.
     fn difference_bytes_max(&self) -> u64;
 
-    /// Puts good copies in place of damaged records, and lets a blocked apply try again.
-    fn heal(&mut self, records: Vec<Record>);
+    /// Puts good copies in place of damaged values, and lets a blocked apply try again.
+    fn heal(&mut self, copies: Vec<GoodCopy>);
 
     /// Verifies a state, makes it durable, and gives it to the replica. False if that has failed.
     fn install(&mut self, state: FetchedState<D>) -> bool;

@@ -5,6 +5,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::codec::byte_form;
 use crate::types::{Index, Record, Term};
+use crate::values::LostPage;
 
 /// The most buckets of a comparison. Their sums take 64 MB.
 pub const BUCKETS_MAX: usize = 1 << 23;
@@ -35,6 +36,9 @@ pub enum Request {
     Read,
     /// Asks for a [`Response::Vote`] on an entry, and if it `is_binding` for a promise.
     Vote { index: Index, epoch: u64, is_binding: bool },
+    /// Asks for a step of the search for a page of the record with this digest: [`Response::Page`],
+    /// [`Response::SearchOn`] or [`Response::Refused`].
+    Page { key: Bytes, digest: u64, page: LostPage, step: u32 },
 }
 
 #[derive(Debug)]
@@ -47,10 +51,14 @@ pub enum Response {
     Differences(Bytes),
     /// A piece of the image that has only the differing records.
     Piece { data: Bytes, is_last: bool },
-    /// The comparison has ended, for this reason.
+    /// The comparison or the search has ended, for this reason.
     Refused(String),
     /// The sender's vote on the entry.
     Vote(Vote),
+    /// The entries of the page, and the number that the first one has at the sender.
+    Page { first: u64, packed: Bytes },
+    /// The next step may find the page.
+    SearchOn,
 }
 
 /// A member's answer to the question whether an entry may be void, from the weakest on.
@@ -84,11 +92,11 @@ byte_form!(enum RepairMessage {
 });
 byte_form!(enum Request {
     0 Keys(keys), 1 Open { index_min, buckets, bytes_max }, 2 Sums(sums), 3 Digests(all), 4 Read,
-    5 Vote { index, epoch, is_binding }
+    5 Vote { index, epoch, is_binding }, 6 Page { key, digest, page, step }
 });
 byte_form!(enum Response {
     0 Copies(copies), 1 Opened { index, term, bytes }, 2 Differences(bits),
-    3 Piece { data, is_last }, 4 Refused(reason), 5 Vote(vote)
+    3 Piece { data, is_last }, 4 Refused(reason), 5 Vote(vote), 6 Page { first, packed }, 7 SearchOn
 });
 byte_form!(enum Vote { 0 Unable, 1 Behind, 2 Willing, 3 Promised, 4 Void });
 byte_form!(enum KeyCopy { 0 Good(record), 1 InState, 2 Damaged });

@@ -9,6 +9,7 @@
 //! | `worker` | [`Repair`]: which task comes next, and the calls |
 //! | `survey` | from damaged blocks to their keys |
 //! | `heal` | good copies of single keys, at both ends |
+//! | `mend` | good copies of single pages, at both ends |
 //! | `fetch`, `source` | the two ends of a catch-up by digests |
 //! | `ballot` | the agreement to give up an entry that no member can apply |
 //! | `message` | requests and responses |
@@ -18,6 +19,7 @@ mod ballot;
 mod fetch;
 mod heal;
 mod host;
+mod mend;
 mod message;
 mod source;
 mod survey;

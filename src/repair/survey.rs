@@ -93,6 +93,11 @@ impl Damage {
         self.is_survey_due || self.survey.is_some()
     }
 
+    /// True if a read of this block has ever failed.
+    pub fn has_failed(&self, block: &BlockRef) -> bool {
+        self.seen.contains(&block_id(block.file.number(), block.address.offset))
+    }
+
     fn suspect(&mut self, file: u32) {
         if !self.suspects.contains(&file) {
             self.suspects.push(file);
@@ -115,7 +120,7 @@ impl Damage {
             let Some(record) = store.stored(&key) else { continue };
             let mut damaged = None;
             record.cold_blocks(&mut |block| {
-                if self.seen.contains(&block_id(block.file.number(), block.address.offset)) {
+                if self.has_failed(block) {
                     damaged = Some(block.address);
                 }
             });

@@ -16,6 +16,7 @@ use super::ballot::{self, Ballot};
 use super::fetch::Fetch;
 use super::heal::{self, Healing};
 use super::host::{Host, RepairCounters, RepairEvent};
+use super::mend;
 use super::message::{RepairMessage, Request, Response, Vote};
 use super::source::Session;
 use super::survey::{Damage, KeyList};
@@ -24,7 +25,7 @@ use crate::codec::ByteForm;
 use crate::replica::progress::time_for;
 use crate::replica::{RepairInput, RepairStatus};
 use crate::storage::Scrubber;
-use crate::store::{Blocked, Store};
+use crate::store::{Blocked, GoodCopy, Store};
 use crate::types::{Index, NodeId, Record};
 use crate::wal::Disk;
 
@@ -165,6 +166,12 @@ impl<D: Disk + 'static> Repair<D> {
                 let vote = ballot::vote(&self.store, host, index, epoch, is_binding);
                 self.send(host, from, RepairMessage::Response(id, Response::Vote(vote)).to_bytes());
             }
+            Ok(RepairMessage::Request(id, Request::Page { key, digest, page, step })) => {
+                let fits = page.packed_len() <= heal::RECORD_PIECES_MAX * self.piece_bytes;
+                let found = fits.then(|| mend::search(&self.store, &key, digest, &page, step));
+                let response = found.flatten().unwrap_or(Response::Refused("no such page".into()));
+                self.send(host, from, RepairMessage::Response(id, response).to_bytes());
+            }
             Ok(RepairMessage::Void(index)) => _ = ballot::set_void(&self.store, host, index),
             Ok(RepairMessage::Request(id, request)) => {
                 let piece_bytes = self.piece_bytes;
@@ -259,12 +266,18 @@ impl<D: Disk + 'static> Repair<D> {
     }
 
     fn continue_healing(&mut self, host: &mut dyn Host<D>, mut healing: Healing) {
-        if let Some((peer, request)) = healing.request(&self.store, self.piece_bytes) {
+        let (call, mut mended) = (healing.request(&self.store, self.piece_bytes), 0);
+        let call = call.or_else(|| healing.pages.request(&self.store, &self.damage, &mut mended));
+        self.counters.repaired_keys.fetch_add(mended, Relaxed);
+        healing.healed += mended;
+        if let Some((peer, request)) = call {
             self.task = Task::Healing(healing);
             return self.call(host, peer, request, SHORT_TIMEOUT);
         }
         if healing.healed > 0 {
             host.report(RepairEvent::Healed(healing.healed));
+        }
+        if healing.healed > 0 || healing.pages.bytes > 0 {
             host.step(RepairInput::RenewSnapshot);
             self.schedule.pause = Duration::ZERO;
         }
@@ -379,17 +392,12 @@ impl<D: Disk + 'static> Repair<D> {
         self.call = None;
         match mem::replace(&mut self.task, Task::Idle) {
             Task::Healing(mut healing) => {
-                let mut good = healing.take(response);
-                good.retain(|it| self.store.stored(it.key()).is_some_and(|own| own.is_same(it)));
-                let healed = good.len() as u64;
-                // The values of lost files would fill the memory faster than snapshots demote them.
-                if host.snapshots().tiering().is_some() && self.schedule.blocked_at.is_none() {
-                    let spill = host.snapshots().spill();
-                    good = good.into_iter().map(|it| spill.spill(&it).unwrap_or(it)).collect();
+                if !healing.pages.is_asking() {
+                    let good = healing.take(response);
+                    healing.healed += self.heal_records(host, good);
+                } else if let Some(page) = healing.pages.take(response) {
+                    host.heal(vec![page]);
                 }
-                host.heal(good);
-                self.counters.repaired_keys.fetch_add(healed, Relaxed);
-                healing.healed += healed;
                 // The keys of a blocked entry do not wait for those of a whole file.
                 if self.schedule.blocked_at.is_none() && self.blocked(&host.status()).is_some() {
                     healing.give_up();
@@ -416,6 +424,20 @@ impl<D: Disk + 'static> Repair<D> {
             },
             Task::Idle | Task::Preparing(_) => {}
         }
+    }
+
+    /// Returns the number of the records that this node still needed.
+    fn heal_records(&self, host: &mut dyn Host<D>, mut good: Vec<Record>) -> u64 {
+        good.retain(|it| self.store.stored(it.key()).is_some_and(|own| own.is_same(it)));
+        let healed = good.len() as u64;
+        // The values of lost files would fill the memory faster than snapshots demote them.
+        if host.snapshots().tiering().is_some() && self.schedule.blocked_at.is_none() {
+            let spill = host.snapshots().spill();
+            good = good.into_iter().map(|it| spill.spill(&it).unwrap_or(it)).collect();
+        }
+        host.heal(good.into_iter().map(GoodCopy::Record).collect());
+        self.counters.repaired_keys.fetch_add(healed, Relaxed);
+        healed
     }
 
     fn install(&mut self, host: &mut dyn Host<D>, fetch: Fetch<D>) {

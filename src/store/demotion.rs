@@ -8,15 +8,26 @@
 use std::io;
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::Store;
 use super::groups::SpillRule;
 use super::slot::{slot_of, slots_of};
 use super::writer::Writer;
 use crate::types::{Record, Spill, huge_loads};
+use crate::values::cold::BlockRef;
 use crate::values::{Collection, cold};
 
 /// A replay offers its values again once they have grown by this much, or by a quarter.
 const SPILL_STEP_BYTES: u64 = 16 << 20;
+
+/// A peer's copy of something that this node cannot read.
+pub enum GoodCopy {
+    /// A whole record.
+    Record(Record),
+    /// The key of a collection, the block of one of its pages, and the packed entries of that page.
+    Page(Bytes, BlockRef, Bytes),
+}
 
 /// Bounds the memory of a tool that replays a log. It takes no snapshots, so it spills instead.
 pub struct ReplaySpill {
@@ -159,6 +170,19 @@ impl Writer {
         self.ledger.note_changed(&good);
         self.exchange(held, good);
         true
+    }
+
+    /// Heals a record or a page. The other pages of a collection may have changed meanwhile.
+    pub fn take_copy(&mut self, copy: GoodCopy) -> bool {
+        let (key, block, packed) = match copy {
+            GoodCopy::Record(good) => return self.heal(good),
+            GoodCopy::Page(key, block, packed) => (key, block, packed),
+        };
+        let Some(mut new) = self.store.stored(&key).filter(Record::is_partly_cold) else {
+            return false;
+        };
+        new.change_object(|it| it.collection_mut().is_some_and(|it| it.mend_page(&block, &packed)))
+            && self.heal(new)
     }
 
     /// The stored record of a key, if it is the same as this one.

@@ -231,7 +231,7 @@ use slot::{SLOTS, Slot};
 pub use changed_keys::{ChangedKey, ChangedKeys};
 pub use changes::{Change, Handover};
 pub use cold_reads::{ColdRead, ReadCounts, ReadSet};
-pub use demotion::ReplaySpill;
+pub use demotion::{GoodCopy, ReplaySpill};
 pub use digest::StateDigest;
 pub use entropy::seed_entropy;
 pub use eviction::EvictingDatabase;

@@ -15,6 +15,7 @@
 //! | `paging` | large values page by page, for snapshots that write only the changes |
 //! | `cold` | references to blocks on disk, which load themselves |
 //! | `cold_page`, `residency` | a page on disk; collections that have such pages |
+//! | `lost_page` | the search for a damaged page in a peer's collection |
 //! | `window`, `spill` | scans and loads of collections that do not fit into the memory |
 //! | `list`, `names`, `sorted_set` | the operations of lists; of hashes and sets; of sorted sets |
 //! | `match_counts` | the results of recent searches in cold lists |
@@ -62,6 +63,7 @@ pub mod half;
 pub mod hyperloglog;
 mod list;
 mod list_digest;
+mod lost_page;
 mod match_counts;
 mod names;
 mod object;
@@ -92,6 +94,7 @@ pub use chunks::{CHUNK_LEN, CHUNKED_LEN_MIN, Chunks, Content};
 pub use cold_page::{ColdPage, Summary};
 pub use deadlines::DEADLINE_MAX;
 pub use diff::Diff;
+pub use lost_page::LostPage;
 pub use names::page_order;
 pub use object::Listed;
 pub use page::Entry;

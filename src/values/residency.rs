@@ -204,7 +204,7 @@ impl<'a> CollectionRef<'a> {
         self.kind.is_queue() || self.is_indexed()
     }
 
-    fn trees(self) -> impl Iterator<Item = &'a Tree> {
+    pub(super) fn trees(self) -> impl Iterator<Item = &'a Tree> {
         let entries = if let Pages::Tree(tree) = self.entries { Some(tree) } else { None };
         entries.into_iter().chain(self.members)
     }

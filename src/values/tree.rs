@@ -16,11 +16,13 @@
 //!
 //! `cold` has the children that are on disk. `demote` makes them, `load` reads several at once, and
 //! `totals` works with their summaries. `search` finds an element of a list among them.
+//! `mend` replaces one that is damaged.
 
 mod build;
 mod cold;
 mod demote;
 mod load;
+mod mend;
 mod paged;
 mod picks;
 mod search;

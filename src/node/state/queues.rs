@@ -23,7 +23,7 @@ use crate::repair::FetchedState;
 use crate::replica::{Alarm, Envelope, JobNo, WalRecord};
 use crate::service::ApplyWork;
 use crate::service::groups::BackupId;
-use crate::store::{Garbage, Resolution, Snapshot, StateDigest};
+use crate::store::{Garbage, GoodCopy, Resolution, Snapshot, StateDigest};
 use crate::types::{Entry, Index, NodeId, Record, Rejected, SnapshotMeta};
 use crate::wal::{FileDisk, SpareJob};
 
@@ -55,7 +55,7 @@ pub enum ApplyJob {
     /// Start loading the cold values of these entries, which the log has just appended.
     Appended(Vec<Entry>),
     /// Put these copies in the place of damaged values. Then try a blocked entry again.
-    Heal(Vec<Record>),
+    Heal(Vec<GoodCopy>),
     /// Take a snapshot for a backup of this group, and watch the memory while it is held.
     BackUp(Sender<Result<(Snapshot, SnapshotHold), Rejected>>),
     /// Report once all earlier jobs are done.

@@ -31,9 +31,9 @@ use crate::service::{
     other_proposer, own_request, stale_after,
 };
 use crate::store::{
-    Applied, ApplyError, Change, LookAhead, Snapshot, StateDigest, WaitFor, Writer,
+    Applied, ApplyError, Change, GoodCopy, LookAhead, Snapshot, StateDigest, WaitFor, Writer,
 };
-use crate::types::{Entry, Evictable, Index, Level, Members, NodeId, Record, Rejected, RequestId};
+use crate::types::{Entry, Evictable, Index, Level, Members, NodeId, Rejected, RequestId};
 
 /// The warning about the writes that [`Store::late`](crate::store::Store::late) counts.
 const LATE_WRITES: &str = "Eventual writes to missing keys were refused, because they are older \
@@ -85,7 +85,7 @@ pub fn run(
             ApplyJob::Appended(entries) => applier.load_ahead(&entries),
             ApplyJob::Tend => {}
             ApplyJob::CollectGarbage => applier.collect_garbage(),
-            ApplyJob::Heal(records) => applier.heal(records),
+            ApplyJob::Heal(copies) => applier.heal(copies),
             ApplyJob::Barrier(reply_to) => _ = reply_to.send(()),
             // Without this group's part the backup times out.
             ApplyJob::TakeSnapshot(_) if applier.writer.is_torn() => {}
@@ -169,8 +169,8 @@ impl Applier<'_> {
     }
 
     /// Replaces damaged values, and goes on with the work that they have held up.
-    fn heal(&mut self, records: Vec<Record>) {
-        records.into_iter().for_each(|good| _ = self.writer.heal(good));
+    fn heal(&mut self, copies: Vec<GoodCopy>) {
+        copies.into_iter().for_each(|good| _ = self.writer.take_copy(good));
         while let Some(work) = self.held.retry(&self.writer) {
             self.apply(work);
             if self.writer.blocked().is_some() {

@@ -16,8 +16,8 @@ use crate::node::state::shared::Shared;
 use crate::repair::{FetchedState, Host, Repair, RepairEvent};
 use crate::replica::{Input, RepairInput, RepairStatus};
 use crate::storage::Scrubber;
-use crate::store::Snapshot;
-use crate::types::{NodeId, Record};
+use crate::store::{GoodCopy, Snapshot};
+use crate::types::NodeId;
 use crate::wal::FileDisk;
 
 const INTERVAL: Duration = Repair::<FileDisk>::INTERVAL;
@@ -129,8 +129,8 @@ impl Host<FileDisk> for NodeHost<'_> {
         half.min(free).min(DIFFERENCE_BYTES_MIN.max(half / 2))
     }
 
-    fn heal(&mut self, records: Vec<Record>) {
-        self.shared.core.send_to_apply(ApplyJob::Heal(records));
+    fn heal(&mut self, copies: Vec<GoodCopy>) {
+        self.shared.core.send_to_apply(ApplyJob::Heal(copies));
         self.drain_apply();
     }
 

@@ -188,6 +188,32 @@ fn patch(collection: &mut Collection, mut diff: Diff) {
 }
 
 #[test]
+fn lost_pages_are_found_in_a_version_whose_entries_have_moved() {
+    for kind in Kind::ALL {
+        let (mut storage, plain) = (Storage::new(), filled(kind, 3_000));
+        let (mut damaged, mut other) = (storage.cold_copy(&plain), plain.clone());
+        // Each kind but the stream gets this entry before the end, so the later ones move.
+        add(&mut other, 3_001, u64::from(kind == Kind::List));
+        let (other, mut blocks) = (Storage::new().cold_copy(&other), Vec::new());
+        damaged.as_ref().cold_blocks(&mut |block| blocks.push(block.clone()));
+        let longest = blocks.iter().max_by_key(|block| block.address.len).unwrap();
+        for block in [&blocks[1], longest, &blocks[blocks.len() - 2]] {
+            let (page, _) = damaged.as_ref().lost_page(&|it| it == block).unwrap();
+            let (peer, mut steps) = (other.as_ref(), 1..=other.as_ref().last_search_step());
+            let found = steps.find_map(|step| peer.find_page(&page, step));
+            assert!(found == peer.find_page(&page, 0), "{kind:?}");
+            let (_, packed) = found.unwrap();
+            let mut wrong = packed.clone();
+            *wrong.last_mut().unwrap() ^= 1;
+            assert!(!damaged.mend_page(block, &wrong), "{kind:?}");
+            assert!(damaged.mend_page(block, &packed), "{kind:?}");
+            assert!(damaged.as_ref().lost_page(&|it| it == block).is_none(), "{kind:?}");
+        }
+        assert!(encoded(&damaged) == encoded(&plain), "{kind:?}");
+    }
+}
+
+#[test]
 fn no_change_depends_on_residency() {
     for kind in Kind::ALL {
         let (mut storage, mut rng, mut plain) = (Storage::new(), Rng::new(1), filled(kind, 2_000));

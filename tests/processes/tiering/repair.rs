@@ -186,9 +186,9 @@ fn a_blocked_move_into_a_damaged_list_fails_and_the_log_goes_on() {
     assert_eq!(clients[1].receive().unwrap().text(), "job");
 }
 
-/// A running cluster with the lists `a` and `b`. Each node has lost the middle of the one that
-/// `list_of` names for its place, and has not noticed that.
-fn with_damaged_lists(size: usize, list_of: fn(usize) -> usize) -> Cluster {
+/// A running cluster with the lists `a` and `b`. They hold the values from 0 and from 100 on. Each
+/// node has lost the one that `lost` names for its place, and has not noticed that.
+fn with_damaged_lists(size: usize, lost: fn(usize) -> usize) -> Cluster {
     let mut cluster = cold_cluster(size, &["--scrub-every", "0", "--request-timeout", "60000"]);
     let elements = |first: usize| Vec::from_iter((first..first + 100).map(value)).join(" ");
     let pushes = [format!("RPUSH a {}", elements(0)), format!("RPUSH b {}", elements(100))];
@@ -196,7 +196,7 @@ fn with_damaged_lists(size: usize, list_of: fn(usize) -> usize) -> Cluster {
     cluster.nodes.iter().for_each(|node| await_cold(node, 2));
     stop_with_snapshots(&mut cluster.nodes);
     for (place, node) in cluster.nodes.iter().enumerate() {
-        damage(node, "values", 100 * list_of(place) + 50..100 * list_of(place) + 51);
+        damage(node, "values", lost(place)..lost(place) + 1);
     }
     cluster.start_all();
     cluster.wait_until_ready();
@@ -215,7 +215,7 @@ fn edits_that_reach_unknown_damage_without_a_good_copy_fail_and_all_nodes_go_on(
     let _shared = shared();
     // A plan foresees the pages of pops. The trims meet the damage only in the log.
     for (size, edit) in [(1, "LPOP a"), (1, "LTRIM a 1 -1"), (3, "LTRIM a 1 -1")] {
-        let mut cluster = with_damaged_lists(size, |_| 0);
+        let mut cluster = with_damaged_lists(size, |_| 50);
         let reply = repeat_atomically(&cluster.nodes[0], &["INCR n", edit]);
         // A member of a group may answer LOADING or UNKNOWN while it waits for the others.
         assert!(reply.error().is_some_and(|it| size > 1 || it.starts_with("IOERR")), "{reply:?}");
@@ -250,12 +250,32 @@ fn check_and_recover_refuse_a_damaged_file_of_void_entries() {
 #[test]
 fn members_that_one_entry_blocks_at_different_keys_go_on() {
     let _shared = shared();
-    let cluster = with_damaged_lists(2, |place| place);
+    let cluster = with_damaged_lists(2, |place| 100 * place + 50);
     repeat_atomically(&cluster.nodes[0], &["LTRIM a 1 -1", "LTRIM b 1 -1"]);
     for node in &cluster.nodes {
         assert_eq!(insist(&mut node.resp(), "LINDEX a -1").text(), value(99));
         await_no_damaged_keys(node);
     }
+}
+
+#[test]
+fn members_that_have_lost_different_pages_of_one_list_heal_each_other() {
+    let _shared = shared();
+    let mut cluster = with_damaged_lists(3, |place| 20 + 25 * place);
+    // Only the leader can apply this. Then it lacks the pages that block the others.
+    send_all(&cluster.nodes[2], ["LPOP a 50".into(), format!("RPUSH a {}", value(100))]);
+    let assert_whole = |node: &Node| {
+        let mut client = node.resp();
+        for (at, number) in (50..=100).enumerate() {
+            assert_eq!(insist(&mut client, &format!("LINDEX a {at}")).text(), value(number));
+        }
+        await_no_damaged_keys(node);
+    };
+    cluster.nodes.iter().for_each(assert_whole);
+    let furthest = &mut cluster.nodes[2];
+    stop_with_snapshots(std::slice::from_mut(furthest));
+    let (code, output, errors) = run(&format!("check {}", furthest.dir.display()));
+    assert_eq!(code, Some(0), "{output}{errors}");
 }
 
 #[test]

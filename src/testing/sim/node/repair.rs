@@ -9,12 +9,12 @@ use crate::clock::Now;
 use crate::repair::{FetchedState, Host, Repair, RepairEvent};
 use crate::replica::{Input, RepairInput, RepairStatus};
 use crate::storage::{Scrubber, Snapshots};
-use crate::store::{Snapshot, SnapshotError};
+use crate::store::{GoodCopy, Snapshot, SnapshotError};
 use crate::testing::MemoryDisk;
 use crate::testing::sim::features::Feature;
 use crate::testing::sim::state::SimEvent;
 use crate::testing::sim::world::World;
-use crate::types::{NodeId, Record};
+use crate::types::NodeId;
 use crate::wal::is_full;
 
 /// The time for one pass of the scrubber.
@@ -126,8 +126,8 @@ impl Host<MemoryDisk> for SimHost<'_> {
         if self.is_pressed { 0 } else { u64::MAX }
     }
 
-    fn heal(&mut self, records: Vec<Record>) {
-        self.world.heal(self.node, records);
+    fn heal(&mut self, copies: Vec<GoodCopy>) {
+        self.world.heal(self.node, copies);
     }
 
     fn install(&mut self, state: FetchedState<MemoryDisk>) -> bool {

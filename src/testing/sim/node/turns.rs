@@ -9,14 +9,14 @@ use crate::commands::Event;
 use crate::replica::detector::Liveness;
 use crate::replica::{Alarm, Envelope, Input, Unusable};
 use crate::service::{AfterStep, Answer, Answers, ApplyWork, Failure};
-use crate::store::{LookAhead, Snapshot};
+use crate::store::{GoodCopy, LookAhead, Snapshot};
 use crate::testing::sim::features::Feature;
 use crate::testing::sim::mutant::Mutant;
 use crate::testing::sim::state::{Process, SimEvent, Timer};
 use crate::testing::sim::words;
 use crate::testing::sim::world::World;
 use crate::testing::{Decision, Decisions};
-use crate::types::{Entry, Record};
+use crate::types::Entry;
 
 impl World {
     /// Steps a replica with these inputs, in one turn of its shell.
@@ -167,10 +167,10 @@ impl World {
     }
 
     /// The apply thread replaces damaged values, and goes on with the work that they have held up.
-    pub fn heal(&mut self, node: usize, records: Vec<Record>) {
+    pub fn heal(&mut self, node: usize, copies: Vec<GoodCopy>) {
         let Some(process) = &mut self.nodes[node].process else { return };
-        for good in records {
-            self.coverage.healed_keys += u64::from(process.writer.heal(good));
+        for good in copies {
+            self.coverage.healed_keys += u64::from(process.writer.take_copy(good));
         }
         while let Some(process) = &mut self.nodes[node].process
             && let Some(work) = process.cold.held.retry(&process.writer)
