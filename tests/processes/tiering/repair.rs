@@ -11,7 +11,7 @@ use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::{Cluster, Node};
 use crate::common::groups::Groups;
 use crate::common::tool::run;
-use crate::common::{SOON, eventually, shared};
+use crate::common::{SOON, eventually, is_forced_cold, shared};
 use crate::key_files::{await_level, back_up};
 
 /// Stops the nodes once their logs rely on snapshots of all that was written.
@@ -228,6 +228,50 @@ fn edits_that_reach_unknown_damage_without_a_good_copy_fail_and_all_nodes_go_on(
         for node in &cluster.nodes {
             assert_eq!(insist(&mut node.resp(), "EXISTS n other"), Reply::Integer(1));
             assert_eq!(insist(&mut node.resp(), "LLEN a"), Reply::Integer(100));
+        }
+    }
+}
+
+/// Leaves a stopped node whose log has a void increment of `n` by 10, between two by 1. After real
+/// damage a snapshot soon covers such an entry, so this function writes the decision itself.
+fn log_a_void_entry(node: &mut Node) {
+    node.start();
+    node.wait_until_ready();
+    await_level(node, 9);
+    back_up(node);
+    let [before, void, _] = ["INCR n", "INCRBY n 10", "INCR n"].map(|line| {
+        send_all(node, [line.into()]);
+        node.info_number("raft_commit_index")
+    });
+    node.kill();
+    let mut file = ((void - before) as u32).to_le_bytes().to_vec();
+    for index in before + 1..=void {
+        let (epoch, is_void) = (0_u64, 1);
+        file.extend([index, epoch].into_iter().flat_map(u64::to_le_bytes).chain([is_void]));
+    }
+    file.extend(crc32fast::hash(&file).to_le_bytes());
+    fs::write(node.dir.join("void-entries"), file).unwrap();
+}
+
+#[test]
+fn neither_recover_nor_a_new_member_runs_a_void_entry() {
+    if is_forced_cold() {
+        return eprintln!("skipped: a snapshot would cover the entry");
+    }
+    let _shared = shared();
+    for (size, recovers) in [(1, true), (2, false)] {
+        let mut cluster = Cluster::growing(size, &["--request-timeout", "60000"]);
+        let node = &mut cluster.nodes[0];
+        log_a_void_entry(node);
+        if recovers {
+            let line = format!("recover --yes {} --dir {}", node.port, node.dir.display());
+            let (code, _, errors) = run(&line);
+            assert_eq!(code, Some(0), "{errors}");
+        }
+        for node in &mut cluster.nodes {
+            node.start();
+            node.wait_until_ready();
+            assert_eq!(insist(&mut node.resp(), "GET n").text(), "2");
         }
     }
 }
