@@ -51,13 +51,17 @@ impl Pinned {
         &self.files
     }
 
-    /// Reads all of one of its files, and checks it without building a value.
+    /// Reads all of one of its files, and checks it without building a value. Returns the XXH3 hash
+    /// that a copy must have.
     ///
     /// # Errors
     /// The disk's, or `InvalidData` with the name of the file. If the file is damaged or missing,
     /// the next snapshots replace it.
-    pub fn verify(&self, file: &StoredFile) -> io::Result<()> {
-        self.check(file).map_err(io::Error::from).inspect_err(|error| {
+    pub fn verify(&self, file: &StoredFile) -> io::Result<u64> {
+        // The hash comes first, so that the check finds any lasting damage that it has taken in.
+        let hash = data_file_hash(&file.name).map_or_else(|| self.hash(file), Ok);
+        let checked = hash.and_then(|hash| self.check(file).map(|()| hash));
+        checked.map_err(io::Error::from).inspect_err(|error| {
             if matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::NotFound) {
                 self.directory.condemn(&file.name);
             }
@@ -71,16 +75,20 @@ impl Pinned {
             let outline = Snapshot::read_outline(&mut root);
             return outline.map(drop).map_err(|error| LoadError::of(&file.name, error));
         };
+        if self.hash(file)? != expected {
+            return Err(LoadError::corrupt(&file.name, 0, "hash of the file"));
+        }
+        Ok(())
+    }
+
+    fn hash(&self, file: &StoredFile) -> Result<u64, LoadError> {
         let (mut hash, mut piece) = (Xxh3::new(), Vec::new());
         for offset in (0..file.len).step_by(READ_LEN) {
             piece.resize((file.len - offset).min(READ_LEN as u64) as usize, 0);
             read_exact(self, &file.name, offset, &mut piece)?;
             hash.update(&piece);
         }
-        if hash.digest() != expected {
-            return Err(LoadError::corrupt(&file.name, 0, "hash of the file"));
-        }
-        Ok(())
+        Ok(hash.digest())
     }
 }
 

@@ -1,10 +1,9 @@
 //! The upload of one snapshot's files, piece by piece. A failed piece is simply tried again.
 
 use std::io::{self, ErrorKind};
-use std::mem;
 use std::sync::Arc;
 
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use super::member::{LocalData, MemberView};
 use crate::archive::folder::LogFolder;
@@ -20,7 +19,10 @@ pub(super) struct FileUpload {
     pub list: FileList,
     /// The uploaded pieces of the next file.
     pieces: Vec<PieceName>,
-    is_next_verified: bool,
+    /// Their hash, …
+    hash: Box<Xxh3>,
+    /// … and that of the whole file, once it is verified.
+    verified_hash: Option<u64>,
     /// The number of pieces uploaded so far.
     count: u64,
     /// The member's latest snapshot, and the pinned bytes that it does not share.
@@ -30,8 +32,8 @@ pub(super) struct FileUpload {
 impl FileUpload {
     pub fn new(pinned: Arc<Pinned>, name: SnapshotName) -> FileUpload {
         let list = FileList { name, term: pinned.meta().term, files: Vec::new() };
-        let (pieces, is_next_verified, count) = Default::default();
-        FileUpload { pinned, list, pieces, is_next_verified, count, obsolete: (name.index, 0) }
+        let (pieces, hash, verified_hash, count) = Default::default();
+        FileUpload { pinned, list, pieces, hash, verified_hash, count, obsolete: (name.index, 0) }
     }
 
     pub fn is_complete(&self) -> bool {
@@ -65,8 +67,8 @@ impl FileUpload {
             return Ok(None);
         }
         // Retention would replace sound snapshots by a damaged one.
-        if !mem::replace(&mut self.is_next_verified, true) {
-            self.pinned.verify(&file)?;
+        if self.verified_hash.is_none() {
+            self.verified_hash = Some(self.pinned.verify(&file)?);
         }
         let (offset, mut filled) = (self.offset(), 0);
         let mut piece = vec![0; (file.len - offset).min(len_max as u64) as usize];
@@ -76,6 +78,15 @@ impl FileUpload {
                 len => filled += len,
             }
         }
+        // The upload may take minutes, and the disk may have failed since the verification.
+        if offset + piece.len() as u64 == file.len {
+            let mut hash = self.hash.clone();
+            hash.update(&piece);
+            if self.verified_hash != Some(hash.digest()) {
+                let text = file.name + ": damaged during its upload";
+                return Err(io::Error::new(ErrorKind::InvalidData, text));
+            }
+        }
         Ok(Some(piece))
     }
 
@@ -83,7 +94,10 @@ impl FileUpload {
     pub fn put(&mut self, folder: &LogFolder, piece: Vec<u8>) -> io::Result<Option<ArchivedFile>> {
         let (len, checksum) = (piece.len() as u64, xxh3_64(&piece));
         let name = PieceName { index: self.list.name.index, number: self.count, len, checksum };
+        let mut hash = self.hash.clone();
+        hash.update(&piece);
         folder.put(&name.path(folder.log), &[piece.into()])?;
+        self.hash = hash;
         self.pieces.push(name);
         self.count += 1;
         if self.offset() < self.next_file().len {
@@ -105,6 +119,6 @@ impl FileUpload {
 
     fn finish_file(&mut self, file: ArchivedFile) {
         self.list.files.push(file);
-        (self.pieces, self.is_next_verified) = (Vec::new(), false);
+        (self.pieces, self.hash, self.verified_hash) = Default::default();
     }
 }

@@ -3,6 +3,8 @@
 mod harness;
 
 use super::LocalData;
+use super::files::FileUpload;
+use crate::archive::names::SnapshotName;
 use crate::archive::objects::ObjectStore;
 use crate::types::{NodeId, Payload};
 use crate::wal::Disk;
@@ -213,6 +215,30 @@ fn a_damaged_file_of_a_member_is_not_archived() {
     group.run_ms(45_000);
     assert_ne!(group.catalog().snapshots[0].node, NodeId(0));
     assert_eq!((group.restore(last), group.members[0].snapshots.progress().error), (Ok(()), None));
+}
+
+#[test]
+fn damage_after_the_verification_of_a_file_ends_its_upload() {
+    let mut group = Group::new();
+    let index = group.write(20);
+    let (folder, name) =
+        (group.folder(), SnapshotName { index, time: group.time, node: NodeId(0) });
+    let data = &mut group.members[0].data;
+    data.take_snapshot();
+    let pinned = data.pin(index).unwrap();
+    for (at, file) in pinned.files().iter().enumerate() {
+        let mut upload = FileUpload::new(data.pin(index).unwrap(), name);
+        let mut send = |len_max| {
+            upload
+                .read_next([&[], &[]], len_max)
+                .and_then(|piece| upload.put(&folder, piece.unwrap()))
+        };
+        (0..at).for_each(|_| assert!(send(usize::MAX).unwrap().is_some()));
+        assert!(send(1).unwrap().is_none());
+        data.disk.flip_bit(&file.name, 80);
+        assert!(send(usize::MAX).is_err_and(|error| error.to_string().contains(&file.name)));
+        data.disk.flip_bit(&file.name, 80);
+    }
 }
 
 #[test]
