@@ -224,7 +224,8 @@ fn edits_that_reach_unknown_damage_without_a_good_copy_fail_and_all_nodes_go_on(
         }
         cluster.nodes[0].kill();
         cluster.nodes[0].start();
-        cluster.wait_until_ready();
+        // Any leader will do. Blocked members refuse handovers, and each refusal delays the next.
+        cluster.nodes[0].wait_until_ready();
         for node in &cluster.nodes {
             assert_eq!(insist(&mut node.resp(), "EXISTS n other"), Reply::Integer(1));
             assert_eq!(insist(&mut node.resp(), "LLEN a"), Reply::Integer(100));
