@@ -191,13 +191,14 @@ fn patch(collection: &mut Collection, mut diff: Diff) {
 fn lost_pages_are_found_in_a_version_whose_entries_have_moved() {
     for kind in Kind::ALL {
         let (mut storage, plain) = (Storage::new(), filled(kind, 3_000));
-        let (mut damaged, mut other) = (storage.cold_copy(&plain), plain.clone());
+        let (mut damaged, mut other) = (storage.cold_copy(&plain), filled(kind, 3_000));
         // Each kind but the stream gets this entry before the end, so the later ones move.
         add(&mut other, 3_001, u64::from(kind == Kind::List));
         let (other, mut blocks) = (Storage::new().cold_copy(&other), Vec::new());
         damaged.as_ref().cold_blocks(&mut |block| blocks.push(block.clone()));
         let longest = blocks.iter().max_by_key(|block| block.address.len).unwrap();
-        for block in [&blocks[1], longest, &blocks[blocks.len() - 2]] {
+        let lost = [&blocks[1], longest, &blocks[blocks.len() - 2]];
+        for block in blocks.iter().filter(|block| lost.contains(block)) {
             let (page, _) = damaged.as_ref().lost_page(&|it| it == block).unwrap();
             let (peer, mut steps) = (other.as_ref(), 1..=other.as_ref().last_search_step());
             let found = steps.find_map(|step| peer.find_page(&page, step));

@@ -11,7 +11,7 @@ use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::{Cluster, Node};
 use crate::common::groups::Groups;
 use crate::common::tool::run;
-use crate::common::{SOON, eventually, is_forced_cold, shared};
+use crate::common::{SOON, eventually, shared};
 use crate::key_files::{await_level, back_up};
 
 /// Stops the nodes once their logs rely on snapshots of all that was written.
@@ -236,6 +236,8 @@ fn edits_that_reach_unknown_damage_without_a_good_copy_fail_and_all_nodes_go_on(
 /// Leaves a stopped node whose log has a void increment of `n` by 10, between two by 1. After real
 /// damage a snapshot soon covers such an entry, so this function writes the decision itself.
 fn log_a_void_entry(node: &mut Node) {
+    // In a suite that is forced cold, a snapshot would cover the entry too.
+    node.env.push(("NODESYNC_TIERING", String::new()));
     node.start();
     node.wait_until_ready();
     await_level(node, 9);
@@ -256,9 +258,6 @@ fn log_a_void_entry(node: &mut Node) {
 
 #[test]
 fn neither_recover_nor_a_new_member_runs_a_void_entry() {
-    if is_forced_cold() {
-        return eprintln!("skipped: a snapshot would cover the entry");
-    }
     let _shared = shared();
     for (size, recovers) in [(1, true), (2, false)] {
         let mut cluster = Cluster::growing(size, &["--request-timeout", "60000"]);
