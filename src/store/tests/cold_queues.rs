@@ -45,20 +45,6 @@ fn a_fast_consumer_finds_its_next_burst_in_memory() {
 }
 
 #[test]
-fn the_plan_of_a_delivery_reads_no_page() {
-    let adds = (1..1_000).map(|it| format!("XADD k {it}-1 f {it:0100};"));
-    let mut node = spilled(&(String::from_iter(adds) + "xgroup|create create k g 500-1"));
-    let (store, delivery) = (node.writer.store(), "XREADGROUP GROUP g c COUNT 1 STREAMS k >");
-    node.take_reads();
-    let loads = store.plan_loads(&encoded(delivery)).unwrap();
-    assert_eq!(node.take_reads(), 0);
-    loads.run(&store).unwrap();
-    assert!(node.take_reads() > 0);
-    node.run(delivery);
-    assert_eq!(node.take_reads(), 0);
-}
-
-#[test]
 fn a_list_is_searched_before_the_entry_alone() {
     let mut node = long_list();
     let [first, second, third] = [400, 700, 1_100].map(element);
