@@ -85,25 +85,28 @@ impl Cuckoo {
         })
     }
 
-    /// The slots that hold this byte in an item's buckets, from the last of `filters` to the first.
-    fn find(&self, byte: u8, probe: Probe, filters: &[SubFilter]) -> impl Iterator<Item = usize> {
-        let buckets = filters.iter().rev().flat_map(move |filter| probe.buckets(*filter));
-        buckets.flat_map(move |bucket| self.slots_with(byte, bucket))
+    /// The first slot with this byte in an item's buckets, from the last of `filters` to the first.
+    fn find(&self, byte: u8, probe: Probe, filters: &[SubFilter]) -> Option<usize> {
+        filters.iter().rev().find_map(|filter| {
+            probe.buckets(*filter).into_iter().find_map(|bucket| self.table.find(byte, bucket))
+        })
     }
 
-    fn copies(&self, item: &[u8]) -> impl Iterator<Item = usize> {
+    fn first_copy(&self, item: &[u8]) -> Option<usize> {
         let probe = Probe::of(item);
         self.find(probe.fingerprint, probe, &self.layout.filters)
     }
 
     /// False if the item is certainly not there.
     pub fn contains(&self, item: &[u8]) -> bool {
-        self.copies(item).next().is_some()
+        self.first_copy(item).is_some()
     }
 
     /// How often the item is there, or more.
     pub fn occurrences(&self, item: &[u8]) -> usize {
-        self.copies(item).count()
+        let probe = Probe::of(item);
+        let buckets = self.layout.filters.iter().flat_map(|filter| probe.buckets(*filter));
+        buckets.map(|bucket| self.slots_with(probe.fingerprint, bucket).count()).sum()
     }
 
     /// Adds an item, also if it is there already. False if the filter is full and cannot grow: then
@@ -124,7 +127,7 @@ impl Cuckoo {
     /// Puts a fingerprint into one of the first `filter_count` sub-filters, if it finds room.
     fn place(&mut self, probe: Probe, filter_count: usize) -> bool {
         let filters = &self.layout.filters[..filter_count];
-        let (free, last) = (self.find(FREE, probe, filters).next(), filters[filter_count - 1]);
+        let (free, last) = (self.find(FREE, probe, filters), filters[filter_count - 1]);
         // The earlier sub-filters were full once, so only the last one is worth a search.
         let slot = free.or_else(|| self.make_room(probe, last));
         slot.inspect(|slot| self.table.set(*slot, &[probe.fingerprint])).is_some()
@@ -177,7 +180,7 @@ impl Cuckoo {
     pub fn delete(&mut self, item: &[u8]) -> bool {
         // The largest sub-filter comes first. If the fingerprint there is another item's, then that
         // item collides with this one in the smaller sub-filters too, and keeps this one's copy.
-        let Some(slot) = self.copies(item).next() else { return false };
+        let Some(slot) = self.first_copy(item) else { return false };
         self.table.set(slot, &[FREE]);
         self.layout.items = self.layout.items.saturating_sub(1);
         self.layout.deleted = self.layout.deleted.saturating_add(1);

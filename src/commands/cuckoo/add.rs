@@ -129,8 +129,8 @@ impl<'a> CfAdd<'a> {
 
     /// Reports the added items. The others have changed nothing.
     fn propagate(&self, answers: &[Outcome], propagation: &mut Propagation<'_>) {
-        if !propagation.has_reader() && answers.contains(&Outcome::Integer(1)) {
-            return propagation.command("cf.add", "CF.INSERT", &self.items);
+        if !answers.iter().any(|answer| matches!(answer, Outcome::Integer(1))) {
+            return;
         }
         let added = self.items.iter().zip(answers).filter(|(_, it)| **it == Outcome::Integer(1));
         let added: Vec<_> = added.map(|(item, _)| *item).collect();

@@ -39,11 +39,6 @@ impl<'p> Propagation<'p> {
         self.event
     }
 
-    /// True if CHANGES has a reader. Otherwise the arguments of a command need not be prepared.
-    pub fn has_reader(&self) -> bool {
-        self.commands.is_some()
-    }
-
     /// Reports a change with this event. The command `name`, with the key and these arguments, must
     /// do the same to an equal value. The iterator runs only if CHANGES has a reader.
     pub fn command(
