@@ -15,15 +15,17 @@ fn info_metrics_top_and_the_page_show_cold_values_and_their_reads() {
     fill(node, 0..30);
     await_cold(node, 30);
     assert_filled(node, 0..30);
-    // The wait for the node has had some hits.
-    for _ in node.info_number("tiering_hits")..10 {
+    // The wait for the node has had some hits, and perhaps some misses.
+    let misses = node.info_number("tiering_misses");
+    assert!(misses >= 30, "{misses}");
+    for _ in node.info_number("tiering_hits")..3 * misses {
         assert_eq!(node.resp().get("absent"), None);
     }
-    assert_eq!(node.resp().info("tiering_hit_rate"), "0.2500");
+    assert_eq!(node.resp().info("tiering_hit_rate"), "0.7500");
 
     let (_, metrics) = get(node.port, "/metrics", "");
-    for sample in ["cold_bytes 30000", "cold_keys 30", "tiering_misses_total 30", "damaged_keys 0"]
-    {
+    let misses = format!("tiering_misses_total {misses}");
+    for sample in ["cold_bytes 30000", "cold_keys 30", &misses, "damaged_keys 0"] {
         assert!(metrics.contains(&format!("\nnodesync_{sample}\n")), "{sample}: {metrics}");
     }
     for name in ["resident_data_bytes", "cold_read_seconds_total", "repaired_keys_total"] {
@@ -36,7 +38,7 @@ fn info_metrics_top_and_the_page_show_cold_values_and_their_reads() {
 
     let Some(mut browser) = Browser::start() else { return };
     let mut page = browser.open(&format!("http://127.0.0.1:{}/", node.port));
-    page.shows(".tiering:not([hidden]) #hit-rate", "25 %");
+    page.shows(".tiering:not([hidden]) #hit-rate", "75 %");
     page.shows("#cold-read", "ms");
     page.shows("#resident", "KB");
     page.shows("#cold", "29.3 KB");

@@ -15,6 +15,7 @@ fn a_cold_get_takes_one_read_and_metadata_takes_none() {
     for io in ["poll", "threads"] {
         let cluster = cold_cluster(1, &["--io", io]);
         let node = &cluster.nodes[0];
+        send_all(node, ["DEL ready".into()]);
         fill(node, 0..KEYS);
         await_cold(node, KEYS);
         let counts = || ["cold_reads", "tiering_misses"].map(|it| node.info_number(it));
