@@ -61,7 +61,8 @@ impl CollectionRef<'_> {
 impl Collection {
     /// Replaces the cold page in this block by packed entries, if they match its summary.
     pub fn mend_page(&mut self, block: &BlockRef, packed: &[u8]) -> bool {
-        self.entries.mend(block, packed)
-            || self.members.as_mut().is_some_and(|members| members.mend(block, packed))
+        // Both trees of a sorted set share the block of a long member.
+        let has_mended_names = self.members.as_mut().is_some_and(|it| it.mend(block, packed));
+        self.entries.mend(block, packed) || has_mended_names
     }
 }

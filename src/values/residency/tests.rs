@@ -194,8 +194,12 @@ fn lost_pages_are_found_in_a_version_whose_entries_have_moved() {
         let (mut damaged, mut other) = (storage.cold_copy(&plain), filled(kind, 3_000));
         // Each kind but the stream gets this entry before the end, so the later ones move.
         add(&mut other, 3_001, u64::from(kind == Kind::List));
-        let (other, mut blocks) = (Storage::new().cold_copy(&other), Vec::new());
-        damaged.as_ref().cold_blocks(&mut |block| blocks.push(block.clone()));
+        let (other, mut blocks) = (Storage::new().cold_copy(&other), Vec::<BlockRef>::new());
+        damaged.as_ref().cold_blocks(&mut |block| {
+            if !blocks.contains(block) {
+                blocks.push(block.clone());
+            }
+        });
         let longest = blocks.iter().max_by_key(|block| block.address.len).unwrap();
         let lost = [&blocks[1], longest, &blocks[blocks.len() - 2]];
         for block in blocks.iter().filter(|block| lost.contains(block)) {
