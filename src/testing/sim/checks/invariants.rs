@@ -304,7 +304,10 @@ impl World {
         // What waited for a disk that did not answer is written at once.
         let waiting = settings.unwritten_bytes_max as u64;
         // No snapshot covers entries that are not committed, and each node may have proposed some.
-        let uncommitted = (settings.pending_bytes_max.min(1 << 15) * self.nodes.len()) as u64;
+        // Writes that have waited for eviction enter the log together.
+        self.oracle.pending_bytes_max = self.oracle.pending_bytes_max.max(queues.pending.1);
+        let proposed = settings.pending_bytes_max.min(self.oracle.pending_bytes_max.max(1 << 15));
+        let uncommitted = (proposed * self.nodes.len()) as u64;
         let meanwhile =
             ENTRY * self.oracle.behind_snapshot_max + 16 * self.oracle.retained_bytes_max;
         let disk_max = snapshots + segments + log + hard_states + waiting + uncommitted + meanwhile;

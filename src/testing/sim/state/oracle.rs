@@ -66,6 +66,8 @@ pub struct Oracle {
     pub behind_snapshot_max: u64,
     /// The most bytes of entries that a log has retained before its snapshot.
     pub retained_bytes_max: u64,
+    /// The most bytes of proposals that one node has had pending.
+    pub pending_bytes_max: usize,
     /// For each key of a cache: the version of each write, by its index.
     pub cached: BTreeMap<Key, BTreeMap<Index, Version>>,
 }
@@ -94,6 +96,7 @@ impl Oracle {
             waiting_snapshots_max: 0,
             behind_snapshot_max: 0,
             retained_bytes_max: 0,
+            pending_bytes_max: 0,
             cached: BTreeMap::new(),
         }
     }
