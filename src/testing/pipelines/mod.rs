@@ -317,6 +317,10 @@ impl Pipelines {
             {
                 return Ok(End::Refused);
             }
+            // Only its GET has failed. The feature level may have risen before its script.
+            (Kind::MultiScript, Err(error)) if error.contains("inside a transaction until") => {
+                return Ok(End::Unknown);
+            }
             (_, Err(error)) => return end_after(error).ok_or_else(|| self.misfit(id, reply)),
             (_, Ok(Seen::Nil)) if kind.is_transaction() => {
                 let watch = pipeline.watch.as_ref().ok_or_else(|| self.misfit(id, reply))?;
