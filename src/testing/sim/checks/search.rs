@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::clock::Now;
-use crate::commands::unless_expired;
-use crate::store::Store;
+use crate::commands::{Event, unless_expired};
 use crate::store::slot::slot_number;
+use crate::store::{Store, Writer};
 use crate::testing::sim::features::Feature;
 use crate::testing::sim::state::search::{
     Answer, Document, Filter, HeldKey, INDEXES, KEYS, QueryKind, Searchable, key,
@@ -40,7 +40,7 @@ impl World {
             return;
         }
         self.searchers.applied = index;
-        let (state, history) = (searchable(&process.writer.store()), &mut self.searchers.history);
+        let (state, history) = (searchable(&process.writer), &mut self.searchers.history);
         if history.last().is_none_or(|(_, last)| *last != state) {
             history.push((self.now, state));
             self.searchers.entries.push(index);
@@ -112,13 +112,16 @@ fn document(store: &Store, key: &[u8]) -> Option<Document> {
     Some(Document { number, tag: field(b"t") })
 }
 
-fn searchable(store: &Store) -> Searchable {
+fn searchable(writer: &Writer) -> Searchable {
+    let store = writer.store();
     let (layout, catalog) = (store.layout(), store.catalog());
     let held = |number| {
         let key = key(number).into_bytes();
         let prepared = store.hold_locks().prepared_for(|locked| locked == key).first().copied();
         let is_held = layout.as_ref().is_none_or(|layout| layout.holds(slot_number(&key)));
-        is_held.then(|| HeldKey { document: document(store, &key), prepared })
+        let was_deleted =
+            writer.changes().iter().any(|it| it.event == Event::Delete && it.key[..] == key[..]);
+        is_held.then(|| HeldKey { document: document(&store, &key), prepared, was_deleted })
     };
     let keeps_metadata = layout.as_ref().is_none_or(|layout| layout.keeps_metadata());
     let indexes = INDEXES.map(|(name, _)| catalog.get(name.as_bytes()).is_some());
@@ -148,7 +151,7 @@ pub fn misfit(answer: &Answer, histories: &[History<'_>]) -> Option<String> {
         let has_lasted = |number: usize| {
             let mut held = states().filter_map(|state| state.keys[number].as_ref());
             let first = held.next().and_then(|held| held.document.as_ref());
-            first.is_some() && held.all(|held| held.document.as_ref() == first)
+            first.is_some() && held.all(|held| held.document.as_ref() == first && !held.was_deleted)
         };
         let number = (0..KEYS).find(|it| is_covered(answer, *it) && has_lasted(*it))?;
         return Some(format!("{answer:?}: key {number} has stayed"));

@@ -51,6 +51,8 @@ pub struct HeldKey {
     pub document: Option<Document>,
     /// The transaction across groups that has prepared it.
     pub prepared: Option<TransactionId>,
+    /// True if the entry has deleted it, also if a later command has written it again.
+    pub was_deleted: bool,
 }
 
 /// What a query may find after an entry.
