@@ -97,7 +97,9 @@ fn log_refusal(shared: &Shared, address: IpAddr, node: Option<NodeId>, error: &i
     };
     let line = format!("{end} was turned away: {reason}");
     // A node listens before it serves, so after a slow start it finds calls that were given up.
-    if error.kind() == ErrorKind::UnexpectedEof {
+    // A caller that closes before it has read the answer resets the connection.
+    let kinds = [ErrorKind::UnexpectedEof, ErrorKind::ConnectionReset, ErrorKind::BrokenPipe];
+    if kinds.contains(&error.kind()) {
         shared.log_limiter.warn_routine(&line);
     } else {
         shared.log_limiter.warn(&line);
