@@ -638,7 +638,7 @@ impl<'a> Batch<'a> {
     }
 
     /// Passes a modification to the hook, and counts it.
-    #[inline]
+    #[inline(always)]
     pub fn notify(&mut self, modification: Modification<'_>) {
         self.writes += u64::from(matches!(modification, Modification::Write { .. }));
         let Some(changes) = &mut self.changes else { return };

@@ -247,8 +247,8 @@ impl Changes {
         if is_relayed { Outcome::Integer(listeners as i64) } else { Outcome::Done }
     }
 
-    /// The hook.
-    #[inline]
+    /// The hook. Each caller knows its kind of modification, so most tests fold away there.
+    #[inline(always)]
     pub fn notify(&mut self, modification: Modification<'_>) {
         if self.want_filled {
             self.note_filled(modification);
@@ -281,6 +281,7 @@ impl Changes {
         }
     }
 
+    #[inline(never)]
     fn note_for_indexes(&mut self, modification: Modification<'_>) {
         match modification {
             Modification::Write { record, former, .. } => self.indexes.note_write(record, former),

@@ -96,7 +96,37 @@ impl Batch<'_> {
     }
 
     /// Changes the elements of a key's collection, at the time of the log.
+    #[inline]
     pub(super) fn apply_edit(
+        &mut self,
+        key: &[u8],
+        collection: &mut Collection,
+        edit: &Edit<'_>,
+    ) -> Result<Edited, Failure> {
+        let wants_subkeys = self.changes.as_ref().is_some_and(|it| it.subkeys.are_wanted);
+        if wants_subkeys && edit.properties().kind == Kind::Hash {
+            self.change_noting_subkeys(key, collection, edit)
+        } else {
+            self.change_elements(key, collection, edit)
+        }
+    }
+
+    #[inline(never)]
+    fn change_noting_subkeys(
+        &mut self,
+        key: &[u8],
+        hash: &mut Collection,
+        edit: &Edit<'_>,
+    ) -> Result<Edited, Failure> {
+        let fields = subkeys::candidates(edit, hash.as_ref());
+        let edited = self.change_elements(key, hash, edit)?;
+        if let Some(changes) = self.changes.as_mut().filter(|_| edited.event.is_some()) {
+            changes.subkeys.note_edit(key, &fields, &edited.outcome);
+        }
+        Ok(edited)
+    }
+
+    fn change_elements(
         &mut self,
         key: &[u8],
         collection: &mut Collection,
@@ -105,19 +135,11 @@ impl Batch<'_> {
         let (now, time_of_fields) = (self.now(), self.time_of_fields());
         let wants_outcome = self.want_outcomes;
         let count_before = self.stage.is_some().then(|| collection.as_ref().count());
-        let wants_subkeys = self.changes.as_ref().is_some_and(|it| it.subkeys.are_wanted);
-        let fields = (wants_subkeys && edit.properties().kind == Kind::Hash)
-            .then(|| subkeys::candidates(edit, collection.as_ref()));
         let (memory, moved) = (&**self.store.working_memory(), self.moved.as_ref());
         let propagated = self.changes.as_deref_mut().and_then(Changes::propagated);
         let context =
             EditContext { key, now, time_of_fields, wants_outcome, memory, moved, propagated };
         let result = edit.apply(collection, context);
-        if let (Some(fields), Ok(edited), Some(changes)) = (fields, &result, &mut self.changes)
-            && edited.event.is_some()
-        {
-            changes.subkeys.note_edit(key, &fields, &edited.outcome);
-        }
         // Small collections count too: the same elements may fill one page on this replica, and
         // two on another.
         if let (Some(before), Ok(edited)) = (count_before, &result) {

@@ -516,7 +516,10 @@ impl Writer {
             while group.len() < prefetch::GROUP && !rest.is_empty() {
                 group.push(Command::decode(&mut rest)?);
             }
-            self.store.prefetch_keys_of(group.iter());
+            // The most frequent entries have a single key, whose waits overlap with nothing.
+            if !matches!(group[..], [Command::Set(_) | Command::EditCollection(_)]) {
+                self.store.prefetch_keys_of(group.iter());
+            }
             for command in &group {
                 if let Some(outcome) = batch.run(command)? {
                     batch.outcomes.push(outcome);
