@@ -77,4 +77,23 @@ mod tests {
         });
         assert_eq!(overdue, [false, false, true, true, false]);
     }
+
+    #[test]
+    fn a_load_passes_after_half_of_the_timeout_although_others_have_overtaken_it() {
+        let (store, timeout) = (Writer::default().store(), Duration::from_secs(10));
+        let (memory, mut gate) = (store.working_memory(), LoadGate::default());
+        let at = |seconds| Now(0) + Duration::from_secs(seconds);
+        memory.set_max(8 << 20);
+        memory.set_gauge(Box::new(|| FreeMemory::exactly(1 << 30)));
+        let passes = [1, 4, 5].map(|seconds| {
+            let _other = gate.admit(&store, 4 << 20, at(seconds), timeout).expect("memory is free");
+            assert!(
+                gate.admit(&store, 6 << 20, at(seconds), timeout).is_none(),
+                "a new load waits"
+            );
+            gate.count_wait_from(at(0));
+            gate.admit(&store, 6 << 20, at(seconds), timeout).is_some()
+        });
+        assert_eq!(passes, [false, false, true]);
+    }
 }

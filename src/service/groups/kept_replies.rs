@@ -59,8 +59,6 @@ struct KeptReply {
     unreserved: Option<usize>,
     /// The time at which it has first asked for that memory.
     waiting_since: Option<Now>,
-    /// The time since which the present call for a window waits for it.
-    called_at: Option<Now>,
     /// The window that a reader writes, with its memory.
     loading: Option<(Pending<LoadedWindow>, Reserved)>,
     /// The number of bytes in all windows so far.
@@ -71,6 +69,7 @@ struct KeptReply {
     reserved: Reserved,
     /// The long values that it shares with the store, until the store replaces them.
     stored: Vec<Value>,
+    /// The time of its latest window, which may be an empty one.
     read_at: Now,
     renewed_at: Now,
 }
@@ -104,8 +103,10 @@ impl KeptReply {
     /// An empty window for a call that has waited for memory. Its caller asks again, and so
     /// outlasts a wait that is longer than its own `--request-timeout`.
     fn keep_alive(&mut self, now: Now) -> Option<Body> {
-        self.called_at.get_or_insert(now);
-        self.called_at.take_if(|at| now.since(*at) >= SWEEP_INTERVAL / 2)?;
+        if now.since(self.read_at) < SWEEP_INTERVAL / 2 {
+            return None;
+        }
+        self.read_at = now;
         Some(Body::Window { bytes: Bytes::new(), is_last: false })
     }
 
@@ -211,7 +212,6 @@ impl KeptReplies {
             is_long,
             unreserved,
             waiting_since: None,
-            called_at: None,
             loading: None,
             written: 0,
             unconfirmed: None,
@@ -236,9 +236,9 @@ impl KeptReplies {
         let Some((kept, streaming)) = self.replies.get_mut(&id).zip(cx.settings.streaming) else {
             return gone();
         };
-        (kept.read_at, kept.renewed_at) = (cx.node.now(), cx.node.now());
+        let (now, timeout) = (cx.node.now(), cx.settings.request_timeout);
+        kept.renewed_at = now;
         if let Some(bytes) = kept.unreserved {
-            let (now, timeout) = (cx.node.now(), cx.settings.request_timeout);
             // Each reply that finds room ends the gate's wait, which must not starve this one.
             match kept.waiting_since {
                 Some(since) => self.gate.count_wait_from(since),
@@ -250,6 +250,7 @@ impl KeptReplies {
             kept.reserved.merge(reserved);
             kept.unreserved = None;
         }
+        kept.read_at = now;
         if offset == kept.written {
             kept.write_window(cx, streaming, protocol);
         }
