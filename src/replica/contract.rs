@@ -184,15 +184,14 @@ pub enum Input {
         copy_reserve: u64,
         /// The part of the data that is in memory, if the node has `--maxdisk`.
         tier: Option<crate::types::TierMemory>,
+        /// Whether eviction can free a part of `data`. Each change brings a measurement.
+        evictable: crate::types::Evictable,
         /// The last index that it has applied.
         applied: Index,
     },
     /// Since the last such report, writes have done this much work beyond their own length: see
     /// `commands::Cost`. Reported at each heartbeat if there was any.
     StoreWorked(u64),
-    /// Whether eviction can free memory in the store. Reported when it changes, after a
-    /// measurement.
-    Evictable(crate::types::Evictable),
     /// Data may take this many bytes of memory from now on; 0 for no bound.
     MemoryBound(u64),
     /// `maxdisk` has changed to this. A measurement follows.

@@ -373,6 +373,8 @@ impl Replica {
             Input::ServesQueries(serves) => self.serves_queries = serves,
             Input::RequestTicket(ticket) => self.request_ticket = ticket,
             Input::DiskFull(full) => self.disk_changed(now, full, effects),
+            // Several threads measure the store, and one may overtake another.
+            Input::StoreMeasured { applied, .. } if applied < self.measured_index() => {}
             Input::StoreMeasured {
                 bytes,
                 data,
@@ -380,8 +382,10 @@ impl Replica {
                 tombstones,
                 copy_reserve,
                 tier,
+                evictable,
                 applied,
             } => {
+                self.eviction.evictable = evictable;
                 self.tier_measured(tier, data);
                 self.memory.copy_reserve = copy_reserve;
                 self.tombstones_measured(tombstones);
@@ -389,7 +393,6 @@ impl Replica {
                 self.store_measured(bytes, data, indexes, applied, effects);
             }
             Input::StoreWorked(bytes) => self.store_worked(bytes, effects),
-            Input::Evictable(evictable) => self.eviction.evictable = evictable,
             Input::DiskBound(bytes) => self.tier.bound = Some(bytes),
             Input::MemoryBound(bytes) => self.bound_memory(now, bytes, effects),
             Input::Alarm(Alarm::Drain) => self.drain_alarm(now, effects),

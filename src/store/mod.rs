@@ -216,7 +216,9 @@ use std::sync::{Arc, OnceLock, Weak};
 use parking_lot::RwLock;
 
 use crate::types::libraries::Libraries;
-use crate::types::{Database, Index, Record, SharedUsers, UnixTime, Value, Version, WorkingMemory};
+use crate::types::{
+    Database, Evictable, Index, Record, SharedUsers, UnixTime, Value, Version, WorkingMemory,
+};
 use access::Hints;
 use completions::Completions;
 use databases::{BySlot, Published};
@@ -402,6 +404,8 @@ pub struct StoreMemory {
     pub data: u64,
     /// The part that the indexes of search take once they have followed the records.
     pub indexes: u64,
+    /// Whether eviction can free a part of the data.
+    pub evictable: Evictable,
     /// It includes the entries up to this one.
     pub applied: Index,
 }
@@ -511,9 +515,19 @@ impl Store {
         // Read `applied` first: an entry that is applied in between then counts twice, and never
         // zero times.
         let applied = self.applied();
+        // Data without the keys that it has to evict would refuse writes. An entry may bring the
+        // first of these keys meanwhile, or evict the last.
+        let had_victims = self.evictable() == Evictable::Keys;
         let data = self.stats().memory() + self.reserved_bytes();
+        let evictable = if had_victims { Evictable::Keys } else { self.evictable() };
         let indexes = self.indexes.memory_for(data);
-        StoreMemory { bytes: data + indexes + self.memory_beside_data(), data, indexes, applied }
+        StoreMemory {
+            bytes: data + indexes + self.memory_beside_data(),
+            data,
+            indexes,
+            evictable,
+            applied,
+        }
     }
 
     /// The part of [`Store::memory`] that is neither in records nor derived from them.

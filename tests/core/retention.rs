@@ -7,7 +7,7 @@ use nodesync::replica::{
     Alarm, Append, AppendAck, DiskSpace, HardState, Heartbeat, Input, LogRead, Message, Pull,
     Recovered, Settings, Standing, TombstoneMemory,
 };
-use nodesync::types::{Entry, Index, NodeId, Payload, SnapshotMeta};
+use nodesync::types::{Entry, Evictable, Index, NodeId, Payload, SnapshotMeta};
 
 use crate::test_replica::{LEADER, PEER, TestReplica, VOTER};
 
@@ -37,6 +37,7 @@ fn measure(node: &mut TestReplica, data: u64, applied: Index) {
         indexes: 0,
         tombstones,
         copy_reserve: 0,
+        evictable: Evictable::Off,
         applied,
     });
 }

@@ -427,6 +427,10 @@ fn a_pipeline_that_outruns_eviction_waits_for_it() {
             scope.spawn(move || set_bits(node, &at.to_string()));
         }
     });
+    // A node that counts as full for a moment refuses only the writes of that moment.
+    for node in &cluster.nodes {
+        assert!(!node.log().contains("Memory is full"), "at {}", node.port);
+    }
     // Without keys to evict, only the commands that add data are refused.
     let keys: Vec<String> = (0..100).map(|at| format!("lasting-{at}")).collect();
     let mut requests: Vec<_> = keys.iter().map(|key| vec!["SETBIT", key, "4000000", "1"]).collect();

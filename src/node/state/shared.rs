@@ -308,12 +308,21 @@ impl Shared {
 
     /// Measures the memory of the store for the replica.
     pub fn measure_store(&self) -> Input {
-        let StoreMemory { bytes, data, indexes, applied } = self.store.measure();
+        let StoreMemory { bytes, data, indexes, evictable, applied } = self.store.measure();
         let bytes = bytes + self.feed.read().bytes() as u64;
         let tier = self.store.measure_tier(bytes - data);
         let tombstones = self.store.tombstone_memory();
         let copy_reserve = self.store.copy_reserve();
-        Input::StoreMeasured { bytes, data, indexes, tombstones, copy_reserve, tier, applied }
+        Input::StoreMeasured {
+            bytes,
+            data,
+            indexes,
+            tombstones,
+            copy_reserve,
+            tier,
+            evictable,
+            applied,
+        }
     }
 
     /// The present use of memory. `status` is the replica's.

@@ -269,7 +269,7 @@ impl Applier<'_> {
     fn note_evictable(&mut self) {
         let evictable = self.shared.store.evictable();
         if std::mem::replace(&mut self.evictable, evictable) != evictable {
-            self.shared.core.step([self.shared.measure_store(), Input::Evictable(evictable)]);
+            self.shared.core.step([self.shared.measure_store()]);
         }
     }
 

@@ -302,9 +302,19 @@ impl Cluster {
         let write_room = args.key("room", u64::MAX)?;
         let tier = TierMemory { disk_max, resident: fixed, fixed, write_room, arriving: 0 };
         let tier = (disk_max > 0).then_some(tier);
+        let evictable = self.process(id).writer.store().evictable();
         self.step(
             id,
-            Input::StoreMeasured { bytes, data, indexes, tombstones, copy_reserve, tier, applied },
+            Input::StoreMeasured {
+                bytes,
+                data,
+                indexes,
+                tombstones,
+                copy_reserve,
+                tier,
+                evictable,
+                applied,
+            },
         );
         Ok(())
     }

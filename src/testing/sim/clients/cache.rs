@@ -3,7 +3,6 @@
 //! changes a policy. The other clients use databases that never evict.
 
 use crate::commands::{Command, Get, Set, SetEvictionPolicy, When};
-use crate::replica::Input;
 use crate::service::Request;
 use crate::testing::sim::world::World;
 use crate::types::{Database, EvictionPolicy, Expiry, UnixTime, Version, Write};
@@ -21,8 +20,7 @@ impl World {
     /// Tells a node's replica whether its store can evict, as the apply thread does.
     pub fn note_evictable(&mut self, node: usize) {
         let Some(process) = &self.nodes[node].process else { return };
-        let inputs =
-            vec![process.measure_store(), Input::Evictable(process.writer.store().evictable())];
+        let inputs = vec![process.measure_store()];
         self.step(node, inputs);
     }
 

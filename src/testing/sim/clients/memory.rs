@@ -60,8 +60,6 @@ impl World {
         let store = process.writer.store();
         let knows_limits = process.shell.replica().committed_members().level() >= Level::BOUNDS;
         let mut inputs = vec![process.measure_store()];
-        inputs
-            .extend(self.plan.has(Feature::Eviction).then(|| Input::Evictable(store.evictable())));
         let is_following = self.plan.has(Feature::Replicaof);
         inputs
             .extend((self.calm || is_following).then(|| Input::MemoryBound(self.memory_max(node))));

@@ -245,12 +245,22 @@ impl Process {
 
     /// Measures the memory of its store for the replica.
     pub fn measure_store(&self) -> Input {
-        let StoreMemory { bytes, data, indexes, applied } = self.writer.store().measure();
+        let StoreMemory { bytes, data, indexes, evictable, applied } =
+            self.writer.store().measure();
         let mut tombstones = self.writer.store().tombstone_memory();
         tombstones.bytes *= self.tombstone_weight;
         let copy_reserve = self.writer.store().copy_reserve();
         let tier = self.writer.store().measure_tier(bytes - data);
-        Input::StoreMeasured { bytes, data, indexes, tombstones, copy_reserve, tier, applied }
+        Input::StoreMeasured {
+            bytes,
+            data,
+            indexes,
+            tombstones,
+            copy_reserve,
+            tier,
+            evictable,
+            applied,
+        }
     }
 
     /// The state whose change in a turn wakes [`Process::awaiting_progress`], if any client waits.
