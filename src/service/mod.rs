@@ -127,5 +127,5 @@ pub use speculation::{RUNS_BEFORE_SUSPENSION, Speculation};
 pub use subscriptions::{Heard, Listeners, Subscriptions};
 pub use sweeper::{SWEEP_PATIENCE, Sweep, Sweeper};
 pub use tracking::{ChangeSource, Stale, TrackedKeys, TrackingCounts, TrackingLimits, stale_after};
-pub use turns::{Contender, YIELD_MAX, other_proposer};
+pub use turns::{YIELD_MAX, other_proposer};
 pub use wait::{Wait, WaitingForReplicas, held_indexes};

@@ -329,9 +329,15 @@ impl<L> WaitingPops<L> {
         }
     }
 
-    /// For each client in a queue, the waiting clients of other nodes that come before it.
-    pub fn rivals_ahead(&self, queue: u32, is_in_queue: fn(Contender) -> bool) -> Vec<u64> {
-        self.turns.as_ref().map(|turns| turns.rivals_ahead(queue, is_in_queue)).unwrap_or_default()
+    /// For each node of another group in a queue of this key, the waiting clients of this group
+    /// that come before it.
+    pub fn rivals_of_callers(&self, key: &Key, queue: u32) -> Vec<u64> {
+        let mut clients = self.queues.by_key().get(key).into_iter().flatten();
+        let own_waits = clients.any(|((_, id), awaited)| {
+            let client = &self.clients[id];
+            client.request.is_none() && !client.pop.only_reads() && awaited.queue(key) == queue
+        });
+        self.turns.as_ref().map(|it| it.rivals_of_callers(queue, own_waits)).unwrap_or_default()
     }
 
     /// True if the table needs no report of what the store applies.
@@ -1235,5 +1241,27 @@ mod tests {
             );
         }
         assert_eq!(served, [1_000, 1_000, 500]);
+    }
+
+    #[test]
+    fn a_waiting_client_has_its_turn_before_other_groups_without_a_missed_pop() {
+        use crate::store::Found;
+
+        let (mut node, key) = (Node::default(), Key::from(&b"jobs"[..]));
+        let queue = Awaited::Elements(Kind::List).queue(&key);
+        let ahead_after_pop_of = |node: &mut Node, caller| {
+            node.pops.note_pops(
+                node.now,
+                None,
+                &[PopAttempt { queue, caller, found: Found::Here }],
+            );
+            node.pops.rivals_of_callers(&key, queue)[0]
+        };
+        let (own, other) = (None, Some((2, NodeId(2))));
+        node.pops.follow_turns();
+        assert_eq!(ahead_after_pop_of(&mut node, other), 0, "no client waits here");
+        node.wait("worker", "jobs");
+        let ahead = [other, own, other, other].map(|it| ahead_after_pop_of(&mut node, it));
+        assert_eq!(ahead, [1, 0, 1, 1]);
     }
 }

@@ -128,6 +128,23 @@ impl Turns {
         }
         gaps
     }
+
+    /// The [rivals ahead](Turns::rivals_ahead) of the nodes of other groups. `own_waits` is true if
+    /// a client of this node waits in the queue.
+    ///
+    /// The log need not show that client: a node that looks at the key only after a caller's pop
+    /// proposes nothing. It would never miss, and so never get a turn.
+    pub fn rivals_of_callers(&self, queue: u32, own_waits: bool) -> Vec<u64> {
+        let is_caller = |contender| matches!(contender, Contender::Caller(..));
+        let mut gaps = self.rivals_ahead(queue, is_caller);
+        let own_seat = self.seats(queue).enumerate().find(|(_, seat)| seat.of == Contender::Own);
+        if own_waits && !gaps.is_empty() && own_seat.is_none_or(|(_, seat)| !seat.is_waiting) {
+            // Without a seat this node pops at once, so it comes first.
+            let earlier = self.seats(queue).take(own_seat.map_or(0, |(position, _)| position));
+            gaps[earlier.filter(|seat| is_caller(seat.of)).count()] += 1;
+        }
+        gaps
+    }
 }
 
 impl Seats {

@@ -24,7 +24,7 @@ use super::registry::ConnectedClient;
 use crate::clock::{Clock, Now};
 use crate::protocol::BlockingPop;
 use crate::service::{
-    Answer, BlockedId, Contender, Counts, Inbox, PopState, PopWork, Served, Ticket, WaitingPops,
+    Answer, BlockedId, Counts, Inbox, PopState, PopWork, Served, Ticket, WaitingPops,
 };
 use crate::store::{Store, Writer};
 use crate::types::{Key, NodeId, UnixTime};
@@ -134,9 +134,9 @@ impl Pops {
         self.with(WaitingPops::follow_turns);
     }
 
-    /// See [`WaitingPops::rivals_ahead`].
-    pub fn rivals_ahead(&self, queue: u32, is_in_queue: fn(Contender) -> bool) -> Vec<u64> {
-        self.table.lock().rivals_ahead(queue, is_in_queue)
+    /// See [`WaitingPops::rivals_of_callers`].
+    pub fn rivals_of_callers(&self, key: &Key, queue: u32) -> Vec<u64> {
+        self.table.lock().rivals_of_callers(key, queue)
     }
 
     /// Reports that a reader thread has done its job for a key.

@@ -39,8 +39,8 @@ use crate::service::groups::{
     Way,
 };
 use crate::service::{
-    Answer, Contender, Counts, Feed, Inbox, ReplyTo, Request, RequestHandle, SearchJob,
-    Speculation, SubscribersQuery, Ticket,
+    Answer, Counts, Feed, Inbox, ReplyTo, Request, RequestHandle, SearchJob, Speculation,
+    SubscribersQuery, Ticket,
 };
 use crate::store::{ReaderJob, Resolution, Snapshot, Store};
 use crate::types::groups::SlotRange;
@@ -212,8 +212,8 @@ impl GroupNode for Node<'_> {
         self.shared.core.pops.follow_turns();
     }
 
-    fn rivals_ahead(&self, queue: u32, is_in_queue: fn(Contender) -> bool) -> Vec<u64> {
-        self.shared.core.pops.rivals_ahead(queue, is_in_queue)
+    fn rivals_of_callers(&self, key: &Key, queue: u32) -> Vec<u64> {
+        self.shared.core.pops.rivals_of_callers(key, queue)
     }
 
     fn report_elements(&mut self, reports: Vec<(Key, Counts)>) {

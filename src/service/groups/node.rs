@@ -12,8 +12,7 @@ use crate::clock::Now;
 use crate::protocol::{EventClasses, Job, ServerInfo};
 use crate::replica::Replica;
 use crate::service::{
-    Answer, Contender, Counts, Feed, Request, RequestHandle, SearchJob, Speculation,
-    SubscribersQuery, Ticket,
+    Answer, Counts, Feed, Request, RequestHandle, SearchJob, Speculation, SubscribersQuery, Ticket,
 };
 use crate::store::{ReaderJob, Resolution, Snapshot, Store};
 use crate::types::groups::{Group, SlotRange};
@@ -231,8 +230,8 @@ pub trait GroupNode {
     /// turns of those who pop.
     fn watch_filled(&mut self);
 
-    /// See [`WaitingPops::rivals_ahead`](crate::service::WaitingPops::rivals_ahead).
-    fn rivals_ahead(&self, queue: u32, is_in_queue: fn(Contender) -> bool) -> Vec<u64>;
+    /// See [`WaitingPops::rivals_of_callers`](crate::service::WaitingPops::rivals_of_callers).
+    fn rivals_of_callers(&self, key: &Key, queue: u32) -> Vec<u64>;
 
     /// See [`WaitingPops::report_elements`](crate::service::WaitingPops::report_elements).
     fn report_elements(&mut self, reports: Vec<(Key, Counts)>);

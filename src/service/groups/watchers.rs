@@ -12,7 +12,7 @@ use crate::clock::Now;
 use crate::commands::Command;
 use crate::service::pops::Counts;
 use crate::service::pops::cold_counts::{self, ColdCount};
-use crate::service::turns::{Contender, YIELD_MAX};
+use crate::service::turns::YIELD_MAX;
 use crate::service::wait_queues::{Demand, WaitQueues, available};
 use crate::types::{Awaited, Key, Rejected, Version};
 use crate::values::cold;
@@ -216,8 +216,7 @@ impl Watchers {
                 Awaited::Elements(_) => available(key, awaited, &read),
                 _ => entries.get(awaited).copied(),
             };
-            let is_caller = |contender| matches!(contender, Contender::Caller(..));
-            let rivals_ahead = |queue| node.rivals_ahead(queue, is_caller);
+            let rivals_ahead = |queue| node.rivals_of_callers(key, queue);
             self.queues.hand_out(key, node.now(), count, rivals_ahead, |position, awaited| {
                 // Another thread may have applied a pop meanwhile.
                 let report = (awaited.clone(), count(awaited).unwrap_or(0).max(1));

@@ -19,7 +19,7 @@ use crate::service::groups::{
     BackupId, Facts, GroupInput, GroupNode, GroupSettings, SnapshotBytes, Way,
 };
 use crate::service::{
-    Answer, Contender, Counts, Feed, ReplyTo, Request, RequestHandle, Scripts, Shell, Speculation,
+    Answer, Counts, Feed, ReplyTo, Request, RequestHandle, Scripts, Shell, Speculation,
     SubscribersQuery, Ticket, WaitingPops,
 };
 use crate::store::{Change, ReaderJob, Resolution, Snapshot, Store, Writer};
@@ -160,8 +160,8 @@ impl GroupNode for Turn<'_> {
         self.pops.follow_turns();
     }
 
-    fn rivals_ahead(&self, queue: u32, is_in_queue: fn(Contender) -> bool) -> Vec<u64> {
-        self.pops.rivals_ahead(queue, is_in_queue)
+    fn rivals_of_callers(&self, key: &Key, queue: u32) -> Vec<u64> {
+        self.pops.rivals_of_callers(key, queue)
     }
 
     fn report_elements(&mut self, reports: Vec<(Key, Counts)>) {
