@@ -22,7 +22,9 @@ fn plan() -> (Plan, Duration) {
 #[test]
 fn a_leader_killed_three_times_costs_the_others_clients_a_pause_and_no_error() {
     let _busy = busy();
-    let mut cluster = Cluster::start(3, &[]);
+    // A survivor that stalls for an election timeout is a second failure, and then CLUSTERDOWN is
+    // the right reply. A killed node is noticed by its closed port, without that timeout.
+    let mut cluster = Cluster::start(3, &["--election-timeout", "2000"]);
     let leader = cluster.nodes[2].port;
     let (plan, stretch) = plan();
     let load = Load::start(&cluster, plan, |node| match node {
@@ -32,6 +34,8 @@ fn a_leader_killed_three_times_costs_the_others_clients_a_pause_and_no_error() {
     for _ in 0..3 {
         load.run_for(stretch);
         cluster.nodes[2].kill();
+        // The survivors must elect a leader before the killed one returns.
+        cluster.nodes[0].resp().set("failover", "done");
         load.run_for(stretch);
         cluster.nodes[2].start();
         cluster.wait_until_led_by(leader);
