@@ -268,6 +268,7 @@ impl<'a> Batch<'a> {
             }
             // The commands of a transaction were judged with it.
             _ if self.stage.is_none() && !self.admits(command) => self.memory_refusal(command),
+            Command::Del(del) if self.layout.is_some() => self.delete_among_groups(command, del),
             command => {
                 let outcome = self.write(command);
                 return Ok(self.want_outcomes.then(|| self.keep_outcome(outcome)));

@@ -53,7 +53,7 @@ impl Store {
             return None;
         }
         let mut planner = Planner::new(self, self.time(), false);
-        planner.has_damage = self.has_damage.load(Ordering::Relaxed);
+        planner.has_damage = self.has_damage();
         if self.tiering.disk_max() > 0 {
             planner.entry_bytes_max = planner.bytes_max / ENTRY_PART;
         }
@@ -84,6 +84,11 @@ impl Store {
     /// Says whether repair knows of a damaged key.
     pub fn set_damaged(&self, has_damage: bool) {
         self.has_damage.store(has_damage, Ordering::Relaxed);
+    }
+
+    /// True if some block is known to be damaged.
+    pub fn has_damage(&self) -> bool {
+        self.has_damage.load(Ordering::Relaxed)
     }
 
     /// Names one unreadable page of each damaged collection.

@@ -15,8 +15,7 @@ impl Record {
 
     /// Its key and its database, for a message.
     pub fn shown_key(&self) -> String {
-        let (database, key) = Database::split(self.key());
-        format!("'{}' in database {database}", key[..key.len().min(128)].escape_ascii())
+        Database::shown_key(self.key())
     }
 
     /// True unless a cold block of its value is damaged. It reads them all.
@@ -26,5 +25,13 @@ impl Record {
             self.cold_blocks(&mut |block| is_readable = is_readable && block.check().is_ok());
         }
         is_readable
+    }
+}
+
+impl Database {
+    /// The key and the database of a stored name, for a message.
+    pub fn shown_key(stored: &[u8]) -> String {
+        let (database, key) = Database::split(stored);
+        format!("'{}' in database {database}", key[..key.len().min(128)].escape_ascii())
     }
 }

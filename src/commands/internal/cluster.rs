@@ -180,6 +180,9 @@ impl<'a> Operation<'a> for Group {
             GroupStep::Transaction(ref step) if matches!(step.action, Action::Stage { .. }) => {
                 Level::STAGED_VALUES
             }
+            GroupStep::Transaction(ref step) if matches!(step.action, Action::Stall { .. }) => {
+                Level::TIERING
+            }
             GroupStep::Transaction(_) => Level::TRANSACTIONS,
             _ => Level::GROUPS,
         };

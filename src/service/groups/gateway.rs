@@ -369,6 +369,13 @@ impl Gateway {
             return self.ask(cx, origin, Request::Read, Then::Leave(removal));
         }
         let then = Then::Outcomes(withheld, renderings);
+        if cx.node.store().has_damage()
+            && self.level >= Level::TIERING
+            && decoded.iter().any(|command| participant::finishing_step(command).is_some())
+        {
+            self.work_on_store(cx, origin, StoreWork::TryFinish(request.into()), then);
+            return None;
+        }
         // A transaction has loaded its values when it was executed, and may hold locks by now.
         if decoded.iter().any(|command| matches!(command, Command::Group(_))) {
             return self.ask(cx, origin, Request::Write(request.into()), then);

@@ -70,6 +70,8 @@ pub(super) struct Prepared {
     pub time: UnixTime,
     /// True once this group has told a peer that it has not committed. The peer may abort for that.
     pub is_fenced: bool,
+    /// The keys whose results depend on a damaged value (`stalled.rs`). Sorted.
+    pub lost_keys: Vec<Key>,
 }
 
 /// A transaction that holds locks or waits for them, as recovery and operators see it.
@@ -90,7 +92,67 @@ pub struct OpenTransaction {
 }
 
 byte_form!(struct Holder { decider, position, keys, renewals, prepared, deferred });
-byte_form!(struct Prepared { peers, effects, version, time, is_fenced });
+
+impl Prepared {
+    const IS_FENCED: u8 = 1;
+    /// A program below feature level 9 reads the flags as a boolean.
+    const HAS_LOST_KEYS: u8 = 2;
+
+    /// These keys, and all that its writes connect with them.
+    pub fn connected_keys<'k>(&'k self, mut keys: BTreeSet<&'k [u8]>) -> BTreeSet<&'k [u8]> {
+        let mut known = 0;
+        while keys.len() > known {
+            known = keys.len();
+            for write in Command::decode_all(&self.effects).flatten() {
+                if may_use(&write, &keys) {
+                    write.for_each_key(&mut |key| _ = keys.insert(key));
+                }
+            }
+        }
+        keys
+    }
+
+    /// True if it has lost all these keys, and none of its other keys depends on them.
+    fn may_give_up<'k>(&'k self, keys: &BTreeSet<&'k [u8]>) -> bool {
+        keys.iter().all(|key| self.lost_keys.binary_search_by(|it| it[..].cmp(key)).is_ok())
+            && self.connected_keys(keys.clone()) == *keys
+    }
+}
+
+/// True if a write may read or change one of these keys.
+pub(super) fn may_use(write: &Command<'_>, keys: &BTreeSet<&[u8]>) -> bool {
+    let mut is_used = matches!(write, Command::Sort(sort) if sort.has_patterns()
+        && keys.iter().any(|key| slot_number(key) == slot_number(sort.key)));
+    write.for_each_key(&mut |key| is_used |= keys.contains(key));
+    is_used
+}
+
+impl ByteForm for Prepared {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.peers.put(out);
+        ByteForm::put(&self.effects, out);
+        (self.version, self.time).put(out);
+        let flags = if self.is_fenced { Prepared::IS_FENCED } else { 0 };
+        if self.lost_keys.is_empty() {
+            out.push(flags);
+        } else {
+            out.push(flags | Prepared::HAS_LOST_KEYS);
+            self.lost_keys.put(out);
+        }
+    }
+
+    fn take(reader: &mut Reader<'_>) -> Result<Prepared, Malformed> {
+        let ((peers, effects), (version, time)) = ByteForm::take(reader)?;
+        let flags = reader.u8("flags of a prepared transaction")?;
+        let lost_keys = match flags & !Prepared::IS_FENCED {
+            0 => Vec::new(),
+            Prepared::HAS_LOST_KEYS => ByteForm::take(reader)?,
+            _ => return Err(Malformed("flags of a prepared transaction")),
+        };
+        let is_fenced = flags & Prepared::IS_FENCED != 0;
+        Ok(Prepared { peers, effects, version, time, is_fenced, lost_keys })
+    }
+}
 
 impl ByteForm for Record {
     fn put(&self, out: &mut Vec<u8>) {
@@ -249,7 +311,28 @@ impl Locks {
         }
         let mut is_blocked = command.concerns_all_keys() || self.block_patterns(command);
         command.for_each_key(&mut |key| is_blocked |= self.queues.contains_key(key));
-        is_blocked
+        is_blocked && !matches!(command, Command::Del(del) if self.may_delete(&del.keys))
+    }
+
+    /// True if a DEL of these keys passes their locks (`stalled.rs`).
+    fn may_delete(&self, keys: &[&[u8]]) -> bool {
+        self.by_holder(keys).iter().all(|(id, keys)| {
+            self.holders[id].prepared.as_ref().is_some_and(|it| it.may_give_up(keys))
+        })
+    }
+
+    /// The locked ones of these keys, by the first transaction in their queues.
+    pub(super) fn by_holder<'k>(
+        &self,
+        keys: &[&'k [u8]],
+    ) -> BTreeMap<TransactionId, BTreeSet<&'k [u8]>> {
+        let mut held = BTreeMap::<_, BTreeSet<_>>::new();
+        for key in keys {
+            if let Some(id) = self.queue(key).first() {
+                held.entry(*id).or_default().insert(*key);
+            }
+        }
+        held
     }
 
     /// True if one of these encoded commands may use a locked key.

@@ -12,6 +12,7 @@
 //! | `foreign` | the requests of other groups, each done once |
 //! | `locks` | the keys that transactions have locked, and their decisions |
 //! | `staged` | the long values that transactions bring in parts |
+//! | `stalled` | a committed transaction whose writes need a damaged value |
 //! | `read_guard` | checks that no thread takes a read lock twice |
 //! | `transactions` | applies the steps of transactions across groups |
 //!
@@ -27,6 +28,7 @@ mod foreign;
 mod locks;
 mod read_guard;
 mod staged;
+mod stalled;
 mod steps;
 #[cfg(test)]
 mod tests;

@@ -89,6 +89,7 @@ impl Batch<'_> {
                 self.unlock(name, *id);
                 Outcome::Done
             }
+            Action::Stall { damaged } => self.stall(*id, damaged),
             Action::Forget => {
                 locks.change(|locks| match floor {
                     // The coordinator may still ask, if it has lost the outcome of `commit`.
@@ -241,6 +242,7 @@ impl Batch<'_> {
             version,
             time,
             is_fenced: false,
+            lost_keys: Vec::new(),
         };
         let keys = branch.read_set.iter().map(|(key, _)| key);
         // A staged value stays in memory beside the value that it will replace.

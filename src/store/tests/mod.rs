@@ -30,6 +30,7 @@ mod page_copies;
 mod repeats;
 mod snapshot;
 mod staged;
+mod stalled;
 mod stress;
 pub(super) mod stubs;
 mod threads;

@@ -14,23 +14,23 @@ use crate::types::{
 };
 
 const LEN: u64 = 600_000;
-const DECIDER: Participant = Participant { group: GroupId(2), log: 2 };
+pub(super) const DECIDER: Participant = Participant { group: GroupId(2), log: 2 };
 
 fn content() -> Vec<u8> {
     (0..LEN / 8).flat_map(u64::to_le_bytes).collect()
 }
 
-fn destination() -> Writer {
+pub(super) fn destination() -> Writer {
     let mut writer = Writer::new();
     step(&mut writer, GroupStep::Admit { own: group(1), newcomer: group(2) });
     writer
 }
 
-fn id(seq: u64) -> TransactionId {
+pub(super) fn id(seq: u64) -> TransactionId {
     TransactionId { log: 2, request: RequestId { node: NodeId(2), boot: 1, seq } }
 }
 
-fn step_of(id: TransactionId, action: Action) -> GroupStep {
+pub(super) fn step_of(id: TransactionId, action: Action) -> GroupStep {
     GroupStep::Transaction(Box::new(TransactionStep { id, floor: 0, action }))
 }
 
@@ -91,7 +91,7 @@ fn prepared() -> Writer {
 }
 
 /// The state of a node that starts from the file of this snapshot.
-fn restored(snapshot: Snapshot) -> Writer {
+pub(super) fn restored(snapshot: Snapshot) -> Writer {
     let (mut bytes, mut writer) = (Vec::new(), Writer::new());
     snapshot.write(&mut bytes).unwrap();
     drop(writer.restore(Snapshot::read(&mut &bytes[..]).unwrap()));

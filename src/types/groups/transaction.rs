@@ -100,6 +100,9 @@ pub enum Action {
     /// transaction ends. It locks no key. The first part → `Integer`, the bytes that are left for
     /// the value below the soft limit. From level 9 on
     Stage { decider: Participant, number: u64, part: ValuePart, allows_oom: bool },
+    /// → `Nil`. Stands for a `Finish` whose writes cannot run, because the values of these keys are
+    /// damaged. A DEL of them may pass the locks from now on. From level 9 on
+    Stall { damaged: Vec<Key> },
 }
 
 byte_form!(struct TransactionId { log, request });
@@ -118,4 +121,5 @@ byte_form!(enum Action {
     6 Forget,
     7 Salvage,
     8 Stage { decider, number, part, allows_oom },
+    9 Stall { damaged },
 });

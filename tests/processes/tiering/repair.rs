@@ -3,6 +3,8 @@
 use std::ops::Range;
 use std::{fs, thread};
 
+use rustix::process::Signal;
+
 use super::helpers::{
     VALUE_LEN, assert_filled, await_cold, await_info, cold_cluster, files, fill, force_cold, key,
     send_all, value,
@@ -274,6 +276,75 @@ fn a_void_call_and_a_transaction_across_groups_fail_whole_and_leave_no_lock() {
     for (line, number) in [("LLEN b", 100), ("EXISTS {a}n {b}n", 0), ("DEL b {a}n", 1)] {
         assert_eq!(insist(client, line), Reply::Integer(number), "{line}");
     }
+}
+
+/// Two groups, of which the second has committed a transaction. The first is down, and has only
+/// prepared these writes. `None` if a time-out has aborted the transaction.
+fn with_unfinished_writes(fill: &[String], writes: &[&str]) -> Option<Groups> {
+    let mut groups = Groups::new([1, 2], &["--scrub-every", "0", "--election-timeout", "2000"]);
+    force_cold(&mut groups.first.nodes[0]);
+    groups.start_all();
+    groups.wait_until_ready();
+    groups.nodes().for_each(|node| await_level(node, 9));
+    // The tag `a` goes to group 2, and `b` stays.
+    groups.move_slots(UPPER, 2);
+    send_all(groups.node(1), ["DEL ready".into()].into_iter().chain(fill.to_vec()));
+    await_cold(groups.node(1), fill.len());
+    let [follower, leader] = &groups.second.nodes[..] else { panic!("two nodes") };
+    let mut client = leader.resp();
+    insist(&mut client, "MSET a old {b}x 1");
+    insist(&mut client, "GET {b}x");
+    follower.signal(Signal::STOP);
+    for line in [&["MULTI", "SET a new"][..], writes, &["EXEC"]].concat() {
+        client.send(&Vec::from_iter(line.split(' '))).unwrap();
+    }
+    await_info(groups.node(1), "locked_keys", 1);
+    // A replay of `prepare` would need the values. The first write brings a snapshot, and the
+    // second one follows its record in the log.
+    let prepared = groups.node(1).info_number("raft_commit_index");
+    send_all(groups.node(1), [format!("SET {{b}}x {}", value(2))]);
+    await_info(groups.node(1), "snapshot_index", prepared);
+    send_all(groups.node(1), ["DEL {b}x".into()]);
+    groups.first.nodes[0].kill();
+    follower.signal(Signal::CONT);
+    // This write follows `commit` in the log.
+    insist(&mut leader.resp(), "SET {a}later 1");
+    let is_committed = insist(&mut leader.resp(), "GET a") == *"new";
+    is_committed.then_some(groups)
+}
+
+#[test]
+fn a_committed_transaction_finishes_once_its_damaged_keys_are_deleted() {
+    let _shared = shared();
+    let fill = [format!("SET b {}", value(0)), format!("RPUSH {{b}}from {}", value(1))];
+    let writes = ["INCR {b}n", "APPEND b !", "LMOVE {b}from {b}to LEFT LEFT", "RPUSH {b}to x"];
+    let mut groups = (0..5).find_map(|_| with_unfinished_writes(&fill, &writes)).expect("a commit");
+    damage(groups.node(1), "values", 0..2);
+    groups.first.nodes[0].flags.push("--request-timeout=3000".into());
+    groups.start_all();
+    let advice = "DEL: 'b' in database 0, '{b}from' in database 0, '{b}to' in database 0\n";
+    eventually("the log names the keys", SOON, || {
+        groups.node(1).log().contains(advice).then_some(())
+    });
+    assert_eq!(insist(&mut groups.node(2).resp(), "DEL b"), Reply::Integer(1));
+    // Neither a sound key nor one half of the move passes the locks.
+    let waiting = ["{b}n", "{b}from"].map(|key| {
+        let mut client = groups.node(1).resp();
+        client.send(&["DEL", key]).unwrap();
+        client
+    });
+    for mut client in waiting {
+        assert_error(&client.receive().unwrap(), &["TRYAGAIN"]);
+    }
+    let client = &mut groups.node(1).resp();
+    assert_eq!(insist(client, "DEL {b}from {b}to"), Reply::Integer(1));
+    assert_eq!(insist(client, "GET {b}n"), *"1");
+    assert_eq!(insist(client, "EXISTS b {b}from {b}to"), Reply::Integer(0));
+    assert_eq!(groups.node(1).info_number("locked_keys"), 0);
+    await_no_damaged_keys(groups.node(1));
+    groups.first.nodes[0].kill();
+    groups.start_all();
+    assert_eq!(insist(&mut groups.node(2).resp(), "EXISTS b {b}to {b}n"), Reply::Integer(1));
 }
 
 /// Leaves a stopped node whose log has a void increment of `n` by 10, between two by 1. After real

@@ -32,6 +32,9 @@ pub(super) enum StoreWork {
     Execute(Execute),
     /// Loads the values of an encoded write that is not proposed yet.
     Preload(Bytes),
+    /// Tries the prepared writes that an encoded request finishes. In the log, each attempt at a
+    /// damaged value would stop the group for a ballot.
+    TryFinish(Bytes),
     /// Loads the cold outcomes of a response. True if those are of writes.
     Respond(Body, bool),
 }
@@ -67,7 +70,7 @@ impl StoreWork {
             StoreWork::Preload(request) => {
                 store.plan_loads(request).is_none().then_some(Body::Done(true))
             }
-            StoreWork::Respond(..) => None,
+            StoreWork::TryFinish(_) | StoreWork::Respond(..) => None,
         }
     }
 
@@ -83,6 +86,13 @@ impl StoreWork {
                 }
                 Body::Done(true)
             }
+            StoreWork::TryFinish(request) => {
+                let reduced = with_stalls(store, &request);
+                if reduced != request {
+                    return Worked::Reduced(reduced);
+                }
+                Body::Done(true)
+            }
             StoreWork::Respond(body, are_writes) => loaded(store, body, are_writes),
         })
     }
@@ -95,7 +105,7 @@ impl StoreWork {
                 Command::decode_all(commands).flatten().any(|it| it.may_take_long())
             }
             StoreWork::Respond(body, _) => body.outcomes().any(is_long),
-            StoreWork::Preload(_) => false,
+            StoreWork::Preload(_) | StoreWork::TryFinish(_) => false,
         };
         cx.node.load(job);
         pending
@@ -183,7 +193,7 @@ impl Gateway {
             (StoreWork::Respond(_, are_writes), _, body) => {
                 return send_response(cx, origin, body, !are_writes);
             }
-            (StoreWork::Preload(request), then, _) => {
+            (StoreWork::Preload(request) | StoreWork::TryFinish(request), then, _) => {
                 self.ask(cx, origin, Request::Write(request), then);
                 return;
             }
@@ -200,15 +210,30 @@ impl Gateway {
 /// The same request, in which the commands with these numbers fail. Their error must come from the
 /// log: another member may propose or answer another copy of the call, and the first copy counts.
 fn without_commands(request: &[u8], damaged: Vec<Range<usize>>) -> Bytes {
-    let Some((Command::Foreign(Foreign { id, commands }), _)) = with_bytes(request).next() else {
-        unreachable!("the gateway has encoded it")
-    };
+    let Foreign { id, commands } = decode_request(request);
     let (failure, mut reduced) = (GroupStep::Unreadable.command(), Vec::<u8>::new());
     for (command, bytes, is_damaged) in with_damage(commands, damaged) {
         let fails = is_damaged && command.has_outcome();
         reduced.extend_from_slice(if fails { &failure[..] } else { bytes });
     }
     Command::Foreign(Foreign { id, commands: &reduced }).to_vec().into()
+}
+
+/// Puts `stall` in the place of each `finish` of a request that needs a damaged value.
+fn with_stalls(store: &Arc<Store>, request: &[u8]) -> Bytes {
+    let (Foreign { id, commands }, mut reduced) = (decode_request(request), Vec::<u8>::new());
+    for (command, bytes) in with_bytes(commands) {
+        reduced
+            .extend_from_slice(participant::stall_for(store, &command).as_deref().unwrap_or(bytes));
+    }
+    Command::Foreign(Foreign { id, commands: &reduced }).to_vec().into()
+}
+
+fn decode_request(request: &[u8]) -> Foreign<'_> {
+    let Some((Command::Foreign(foreign), _)) = with_bytes(request).next() else {
+        unreachable!("the gateway has encoded it")
+    };
+    foreign
 }
 
 /// The report on a branch that no lock holds up.

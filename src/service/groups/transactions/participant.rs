@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::commands::{COMMAND_WORK_MAX, Command, Dump, Estimate, Event, Put, Ttl};
+use crate::commands::{COMMAND_WORK_MAX, Command, Dump, Estimate, Event, Put, Scope, Ttl};
 use crate::service::forwarded::with_bytes;
 use crate::service::groups::message::{Execute, Setback};
 use crate::service::speculation::{BranchStage, Executed, StageError};
 use crate::store::{AppliedSizes, Store};
-use crate::types::groups::TransactionId;
+use crate::types::groups::{Action, GroupStep, TransactionId, TransactionStep};
 use crate::types::{Failure, Key, KeyState, Outcome, UnixTime};
 
 /// The transactions that must end before a branch can run.
@@ -60,6 +60,37 @@ pub(in crate::service::groups) fn execute(
     })?;
     let (read_set, copies) = (stage.read_set().to_vec(), copy(store, &copies.0, copies.1));
     Ok(Executed { time, results, read_set, copies })
+}
+
+/// The step of a command that does the prepared writes of a transaction.
+pub(in crate::service::groups) fn finishing_step<'c>(
+    command: &'c Command<'_>,
+) -> Option<&'c TransactionStep> {
+    let Command::Group(group) = command else { return None };
+    let GroupStep::Transaction(step) = &*group.step else { return None };
+    matches!(step.action, Action::Finish { is_committed: true } | Action::Salvage)
+        .then_some(&**step)
+}
+
+/// The encoded `stall` for a `finish` whose writes meet a damaged block. It reads the disk.
+pub(in crate::service::groups) fn stall_for(
+    store: &Arc<Store>,
+    command: &Command<'_>,
+) -> Option<Bytes> {
+    let &TransactionStep { id, floor, .. } = finishing_step(command)?;
+    let (effects, time) = store.hold_locks().prepared_effects(id)?;
+    // A stage refuses messages.
+    let on_keys = with_bytes(&effects).filter(|(it, _)| matches!(it.scope(), Scope::NamedKeys));
+    let commands = Vec::from_iter(on_keys.map(|(_, bytes)| bytes)).concat().into();
+    let writes = Execute { holder: id, commands, time: Some(time), copies: Default::default() };
+    // A plan of loads would also stall the writes that only come near the damage.
+    if !matches!(execute(store, time, &writes), Err(Setback::Failed(Failure::Unreadable))) {
+        return None;
+    }
+    let known = store.lost_keys(id);
+    let damaged = if known.is_empty() { store.unreadable_keys_of(id) } else { known };
+    let step = TransactionStep { id, floor, action: Action::Stall { damaged } };
+    Some(GroupStep::Transaction(Box::new(step)).command())
 }
 
 /// The encoded commands that rebuild these keys, as far as they fit into `bytes_max`.

@@ -7,9 +7,10 @@ use std::time::Duration;
 use super::steps::Steps;
 use crate::clock::Now;
 use crate::service::groups::calls::Context;
+use crate::service::groups::node::GroupNode;
 use crate::store::OpenTransaction;
 use crate::types::groups::{Action, Layout, Participant, TransactionId};
-use crate::types::{Index, Outcome, Unserved};
+use crate::types::{Database, Index, Key, Outcome, Unserved};
 
 /// The silence after which a leader acts. A coordinator gives three signs of life in this time.
 const SILENCE: Duration = Duration::from_millis(400);
@@ -27,6 +28,8 @@ pub(super) struct Recovery {
     /// Every member keeps it, so that a new leader need not wait anew.
     seen: BTreeMap<TransactionId, (Option<u64>, Now)>,
     inquiries: BTreeMap<TransactionId, Inquiry>,
+    /// The lost keys of stalled transactions, as this node has logged them.
+    reported: BTreeMap<TransactionId, Vec<Key>>,
     look_at: Option<Now>,
     /// The last index that the store had applied at the latest look.
     applied: Index,
@@ -71,6 +74,7 @@ impl Recovery {
         self.look_at = (!self.seen.is_empty()).then_some(now + INTERVAL);
         let applied = store.applied();
         let has_paused = std::mem::replace(&mut self.applied, applied) == applied;
+        self.report_stalled(cx.node, &open);
         if !cx.node.is_leader() {
             return;
         }
@@ -105,6 +109,21 @@ impl Recovery {
         }
         let unasked = self.inquiries.iter().filter(|(_, it)| it.open == 0).map(|(id, _)| *id);
         unasked.collect::<Vec<_>>().into_iter().for_each(|id| self.conclude(cx, steps, id));
+    }
+
+    /// Tells the operator once which keys hold up a committed transaction.
+    fn report_stalled(&mut self, node: &mut dyn GroupNode, open: &[OpenTransaction]) {
+        let lost = open.iter().map(|it| (it.id, node.store().lost_keys(it.id)));
+        let stalled: BTreeMap<_, _> = lost.filter(|(_, keys)| !keys.is_empty()).collect();
+        for (id, keys) in stalled.iter().filter(|(id, keys)| self.reported.get(id) != Some(keys)) {
+            let (origin, seq) = (id.request.node, id.request.seq);
+            let keys = Vec::from_iter(keys.iter().map(|key| Database::shown_key(key))).join(", ");
+            node.log(format!(
+                "Transaction {seq} of node {origin} needs a damaged value, and keeps its locks. \
+                 If no member has a good copy, delete these keys with one DEL: {keys}"
+            ));
+        }
+        self.reported = stalled;
     }
 
     fn ask(
