@@ -75,7 +75,7 @@ use super::write_loads::{Loading, WriteLoads};
 use crate::clock::Now;
 use crate::protocol::{Listening, MoveNotice, Output, Profile, Push, Session, Work};
 use crate::store::Store;
-use crate::types::{Rejected, Reserved, Value};
+use crate::types::{Index, Rejected, Reserved, Value};
 
 /// The most runs of local reads in one call. Each of them may walk the whole store.
 const LOCAL_READS_MAX: usize = 16;
@@ -320,6 +320,9 @@ impl SessionDriver {
     /// Gives an answer to the wait, unless some of its commands must be sent again first.
     #[inline]
     fn take(&mut self, view: &impl NodeView, mut answer: ClientAnswer<'_>) -> Polled {
+        if self.cx.session.profile().redirect.is_some() {
+            self.invalidate_before(view, &answer);
+        }
         if let RunWait::Compound(sent) = &self.waiting {
             return compound::take(&mut self.cx, &mut self.pipeline, view, sent, answer);
         }
@@ -366,6 +369,27 @@ impl SessionDriver {
             (self.retry, answer) = (None, whole);
         }
         self.waiting.take(&mut self.cx, view, answer)
+    }
+
+    /// Tells a client that tracks keys of the changes before an answer. A follower may have applied
+    /// them only during the wait, although their writers had their replies before it.
+    #[cold]
+    fn invalidate_before(&mut self, view: &impl NodeView, answer: &ClientAnswer<'_>) {
+        // No message may precede the confirmation of its subscription, or enter a file.
+        if matches!(self.waiting, RunWait::Exchange(_) | RunWait::Rdb(_)) {
+            return;
+        }
+        // As in Redis, only the reply to the write itself may precede its invalidation.
+        let end = match answer {
+            ClientAnswer::Outcomes(_, entry) if self.cx.session.owes_one_reply() => *entry,
+            ClientAnswer::Outcomes(_, entry) => entry.saturating_add(1),
+            ClientAnswer::Stamped { .. } if self.cx.session.owes_one_reply() => return,
+            _ => Index::MAX,
+        };
+        let reads_anew =
+            matches!((&self.waiting, answer), (RunWait::Read(_), ClientAnswer::MayRead))
+                && self.cx.cold_reads.is_none();
+        self.cx.invalidate_before(view, end, reads_anew);
     }
 
     /// True if the oldest run waits for a write that only the session can send again.

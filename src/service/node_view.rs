@@ -254,6 +254,14 @@ pub trait KeyTracking {
 
     /// Tells the clients that track these keys that they have changed.
     fn invalidate(&self, keys: &[Key]);
+
+    /// The length of the invalidations and other messages that wait for the client.
+    fn pushed_bytes(&self) -> usize {
+        0
+    }
+
+    /// Passes those messages to a function, in order, until it refuses one.
+    fn take_pushes(&self, _: &mut dyn FnMut(&Push) -> bool) {}
 }
 
 /// Statistics, MONITOR and HOTKEYS.

@@ -188,7 +188,10 @@ impl Resp {
                 }
                 Err(_) => Reply::Nil,
             },
-            b'*' => match number()? {
+            b'%' => {
+                Reply::Array((0..2 * number()?).map(|_| self.receive()).collect::<Result<_, _>>()?)
+            }
+            b'*' | b'>' => match number()? {
                 -1 => Reply::Nil,
                 count => {
                     Reply::Array((0..count).map(|_| self.receive()).collect::<Result<_, _>>()?)

@@ -1,6 +1,6 @@
 //! Client-side caching on real clusters: a change is heard at every node, whatever it came through.
 
-use crate::common::client::{Reply, Resp};
+use crate::common::client::{Reply, Resp, ask, request};
 use crate::common::cluster::{Cluster, Node};
 use crate::common::{SOON, eventually, shared};
 
@@ -171,4 +171,61 @@ fn a_prefix_that_a_pipeline_has_replaced_is_gone_with_the_replies() {
     cache.reader.set("new:2", "1");
     let next = cache.listener.receive().unwrap();
     assert_eq!(next.items()[2], Reply::Array(vec![Reply::Bulk("new:2".into())]));
+}
+
+/// Sends requests together in RESP3. Returns the number of invalidations before the last reply.
+fn invalidations_during(client: &mut Resp, requests: &str) -> usize {
+    let encode = |line: &str| request(&Vec::from_iter(line.split(' ')));
+    client.send_bytes(&Vec::from_iter(requests.split("; ").flat_map(encode))).unwrap();
+    let mut count = 0;
+    for _ in requests.split("; ") {
+        while matches!(client.receive().unwrap(), Reply::Array(it) if it[0] == *"invalidate") {
+            count += 1;
+        }
+    }
+    count
+}
+
+#[test]
+fn no_reply_to_a_later_command_overtakes_an_invalidation() {
+    let _shared = shared();
+    let cluster = Cluster::start(3, &[]);
+    let mut writers = [0, 2].map(|at| cluster.nodes[at].resp());
+    ask(&mut writers[0], "MSET cached 0 other 0");
+    for mode in ["ON", "ON BCAST PREFIX cached"] {
+        for (writer, later) in [
+            (None, "INCR cached; PING"),
+            (None, "INCR cached; GET other"),
+            (None, "INCR cached; CLIENT GETREDIR"),
+            (Some(0), "PING"),
+            (Some(0), "WITH eventual GET other"),
+            (Some(1), "GET other"),
+            (Some(1), "INCR count"),
+            (Some(1), "EVAL return(redis.call('GET',KEYS[1])) 1 other"),
+        ] {
+            for _ in 0..10 {
+                let reader = &mut cluster.nodes[0].resp();
+                invalidations_during(
+                    reader,
+                    &format!("HELLO 3; CLIENT TRACKING {mode}; GET cached"),
+                );
+                if let Some(at) = writer {
+                    ask(&mut writers[at], "INCR cached");
+                }
+                assert!(invalidations_during(reader, later) > 0, "{mode}: {later}");
+            }
+        }
+    }
+}
+
+#[test]
+fn an_invalidation_that_leaves_early_also_follows_the_old_value() {
+    let _shared = shared();
+    let cluster = Cluster::start(1, &[]);
+    let client = &mut cluster.nodes[0].resp();
+    invalidations_during(client, "SET k old; HELLO 3; CLIENT TRACKING ON");
+    client.send_bytes(&[request(&["GET", "k"]), request(&["DEL", "k"])].concat()).unwrap();
+    while client.receive().unwrap() != *"old" {}
+    let rest = [client.receive().unwrap(), client.receive().unwrap()];
+    assert!(rest.iter().any(|it| matches!(it, Reply::Array(_))), "{rest:?}");
 }

@@ -16,8 +16,9 @@
 //! 3. A write: `src/store/changes.rs:notify` lists the changed keys, and
 //!    `src/node/workers/apply.rs:publish_changes` hands them to `src/service/tracking.rs:changed`.
 //!    For eventual writes `src/node/state/core.rs:tell_caches` does so.
-//! 4. The message leaves like a published one (`state/pubsub.rs`), and never before a reply that
-//!    may hold the old value (`src/protocol/session/deferred.rs:push`).
+//! 4. The message leaves like a published one (`state/pubsub.rs`), after each reply that may
+//!    hold the old value (`src/protocol/session/deferred.rs:push`), and before the replies to
+//!    later commands (`src/service/driver/context.rs:invalidate_before`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -29,7 +30,7 @@ use super::pushes::Said;
 use super::registry::ConnectedClient;
 use crate::protocol::{Push, Reply, RunKeys, Tracking};
 use crate::service::{ChangeSource, Stale, TrackedKeys, TrackingCounts, TrackingLimits};
-use crate::types::Key;
+use crate::types::{Index, Key};
 
 /// The most memory of the table of tracked keys. A million short keys need half of it.
 const BYTES_MAX: usize = 256 << 20;
@@ -37,6 +38,9 @@ const BYTES_MAX: usize = 256 << 20;
 /// The table may also take at most `--max-client-memory` divided by this. It does not count for
 /// `--maxmemory`: otherwise clients that only read could cause the writes of others to be refused.
 const CLIENTS_PART: usize = 2;
+
+/// The entry of an invalidation that the log has not caused.
+const NO_ENTRY: Index = 0;
 
 /// The caches of a node's clients.
 pub struct Caches {
@@ -143,27 +147,28 @@ impl Caches {
         };
         let bytes_max = BYTES_MAX.min(self.memory.max() / CLIENTS_PART);
         let limits = TrackingLimits { keys_max, bytes_max };
-        table.make_room(limits, |stale, ways| self.tell(stale, ways));
+        table.make_room(limits, |stale, ways| self.tell(stale, NO_ENTRY, ways));
     }
 
     /// Ends the writes of a client, which has their outcomes: see [`TrackedKeys::end_writes`].
     pub fn end_writes(&self, client: &ConnectedClient, run: u64, own: &[ChangeSource]) {
-        let tell = |stale, ways| self.tell(stale, ways);
+        let tell = |stale, ways| self.tell(stale, NO_ENTRY, ways);
         self.table.lock().end_writes(client.id, run, own, tell);
     }
 
     /// Reports that the store has changed or deleted these keys.
     pub fn changed(&self, keys: &[Key], source: ChangeSource) {
-        self.table.lock().changed(keys, source, |stale, ways| self.tell(stale, ways));
+        let entry = if let ChangeSource::Entry(index) = source { index } else { NO_ENTRY };
+        self.table.lock().changed(keys, source, |stale, ways| self.tell(stale, entry, ways));
     }
 
-    /// Reports that the whole state of the store was replaced.
-    pub fn all_changed(&self) {
-        self.table.lock().all_changed(|stale, ways| self.tell(stale, ways));
+    /// Reports that this log entry has replaced the whole state of the store.
+    pub fn all_changed(&self, entry: Index) {
+        self.table.lock().all_changed(|stale, ways| self.tell(stale, entry, ways));
     }
 
-    fn tell(&self, stale: Stale, ways: Vec<Way>) {
-        let said = Said::new(Push::invalidation(stale), &self.memory);
+    fn tell(&self, stale: Stale, entry: Index, ways: Vec<Way>) {
+        let said = Said::new(Push::invalidation(stale).of_entry(entry), &self.memory);
         for Way { client, redirect } in ways {
             let is_open = match redirect {
                 None => client.tell(&said, self.push_bytes_max),

@@ -271,6 +271,15 @@ impl KeyTracking for ClientView<'_> {
     fn invalidate(&self, keys: &[Key]) {
         self.shared.core.caches.changed(keys, ChangeSource::Other);
     }
+
+    #[inline]
+    fn pushed_bytes(&self) -> usize {
+        self.client.pushes.bytes()
+    }
+
+    fn take_pushes(&self, say: &mut dyn FnMut(&Push) -> bool) {
+        self.client.pushes.take(say);
+    }
 }
 
 impl Monitoring for ClientView<'_> {

@@ -316,7 +316,7 @@ impl Applier<'_> {
         let (caches, pops) = (&self.shared.core.caches, &self.shared.core.pops);
         if caches.are_used() {
             match stale_after(writer.changes(), writer.hidden()).filter(|_| wanted.caches) {
-                None => caches.all_changed(),
+                None => caches.all_changed(index),
                 Some(keys) if keys.is_empty() => {}
                 Some(keys) => caches.changed(&keys, ChangeSource::Entry(index)),
             }

@@ -8,7 +8,7 @@ use crate::protocol::framing::Protocol;
 use crate::protocol::framing::line;
 use crate::protocol::framing::output::Output;
 use crate::protocol::framing::resp;
-use crate::types::{Key, Value};
+use crate::types::{Index, Key, Value};
 
 /// The channel on which a RESP2 client gets messages about changed keys.
 pub const CHANNEL: &str = "__redis__:invalidate";
@@ -20,6 +20,8 @@ pub struct Push {
     reply: Reply,
     /// The message in RESP2, if that differs: there it comes on a channel.
     in_resp2: Option<Reply>,
+    /// For an invalidation: the log entry of its change, or 0 for a change beside the log.
+    pub(in crate::protocol) entry: Option<Index>,
     len: usize,
     /// The bytes in RESP2, in RESP3 and on a line.
     encodings: [OnceLock<Value>; 3],
@@ -29,7 +31,7 @@ impl Push {
     /// A message with `reply`, which is a [`Reply::Push`] or anything else that the client expects.
     pub fn new(reply: Reply) -> Push {
         let encodings = [const { OnceLock::new() }; 3];
-        Push { len: len(&reply), reply, in_resp2: None, encodings }
+        Push { len: len(&reply), reply, in_resp2: None, entry: None, encodings }
     }
 
     /// Tells a client that these keys have changed, or all keys.
@@ -39,6 +41,16 @@ impl Push {
         let words = [Reply::text("message"), Reply::text(CHANNEL)];
         let in_resp2 = Some(Reply::Push(words.into_iter().chain([keys.clone()]).collect()));
         Push { in_resp2, ..Push::new(Reply::Push(vec![Reply::text("invalidate"), keys])) }
+    }
+
+    /// Names the log entry whose change this invalidation reports.
+    pub fn of_entry(self, entry: Index) -> Push {
+        Push { entry: Some(entry), ..self }
+    }
+
+    /// True if it reports a change of this log entry, or of a later one.
+    pub fn is_since(&self, entry: Index) -> bool {
+        self.entry >= Some(entry)
     }
 
     /// Tells a client that its tracking is broken: the client `redirect`, which should get the

@@ -9,7 +9,7 @@ use crate::commands::table::{Args, Reply, ReplyShape, Span};
 use crate::protocol::command::{CommandSpec, Handler, Question, Response, TABLE};
 use crate::protocol::framing::push::Push;
 use crate::protocol::session::exec_reply::ExecReply;
-use crate::types::Outcome;
+use crate::types::{Index, Outcome};
 
 /// A request or a message that waits for its turn.
 #[derive(Debug)]
@@ -163,6 +163,49 @@ impl Session {
         }
         self.put_push(push);
         true
+    }
+
+    /// True if further requests wait, and a message may precede their replies.
+    #[cold]
+    pub fn is_before_requests(&self) -> bool {
+        // A transaction that has subscribed confirms that before the first message.
+        let is_between = self.question.is_none() && self.asking.is_none() && !self.conn.closing;
+        is_between && (self.input_len() > 0 || self.owes_replies())
+    }
+
+    /// Like [`Session::push`]. If the message waits for a long reply, further requests wait too.
+    pub fn push_before_requests(&mut self, push: &Push) -> bool {
+        let is_taken = self.push(push);
+        self.owes_flush |= !is_taken && self.has_waiting_replies();
+        is_taken
+    }
+
+    /// True if the oldest run has one command, and the session has taken no request after it.
+    pub fn owes_one_reply(&self) -> bool {
+        self.commands_under_way() <= 1
+            && self.others.is_empty()
+            && self.run.deferred.iter().all(|(_, it)| matches!(it.action, Action::Push(_)))
+    }
+
+    /// Writes the deferred invalidations of the entries before `end` now. Each is repeated in its
+    /// turn, because it has ended the tracking of a key that its run may return. The oldest run
+    /// needs no repetition if it `reads_anew`.
+    pub fn put_deferred_invalidations(&mut self, end: Index, reads_anew: bool) {
+        if !self.parts.is_empty() {
+            return;
+        }
+        for at in 0..=self.later_runs() {
+            let mut deferred = std::mem::take(&mut self.run_at_mut(at).deferred);
+            deferred.retain_mut(|(_, it)| {
+                let Action::Push(push) = &mut it.action else { return true };
+                let is_due = push.entry.take_if(|entry| *entry < end).is_some();
+                if is_due {
+                    self.put_push(push);
+                }
+                !(is_due && at == 0 && reads_anew)
+            });
+            self.run_at_mut(at).deferred = deferred;
+        }
     }
 
     fn put_push(&mut self, push: &Push) {

@@ -119,7 +119,7 @@ pub(super) struct Run {
     /// The watched keys, if the steps are one transaction. That is the only command then.
     pub(super) job_watches: Option<Vec<(Key, KeyState)>>,
     /// The requests between the commands, each with the number of commands before it.
-    deferred: VecDeque<(usize, Deferred)>,
+    pub(super) deferred: VecDeque<(usize, Deferred)>,
     /// The reply to each EXEC among the unanswered commands.
     pub(super) transactions: VecDeque<ExecReply>,
     /// Each WATCH among the commands.

@@ -15,7 +15,7 @@ use crate::service::tracking::ChangeSource;
 use crate::service::write_loads::RepairWait;
 use crate::store::Store;
 use crate::types::groups::SlotSet;
-use crate::types::{Consistency, Key, Level, Rejected, Unserved};
+use crate::types::{Consistency, Index, Key, Level, Rejected, Unserved};
 
 /// The reply to a command whose wait CLIENT UNBLOCK has ended with an error.
 pub(super) const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
@@ -127,6 +127,10 @@ impl RunContext {
     /// Lets the session take requests, by the present state of the node.
     #[inline]
     pub fn parse<T>(&mut self, view: &impl NodeView, take: impl FnOnce(&mut Session) -> T) -> T {
+        // As in Redis, a message that waits already precedes the replies to further requests.
+        if view.pushed_bytes() > 0 && self.session.is_before_requests() {
+            self.take_pushes(view, Index::MAX);
+        }
         self.session.set_growth_refusal(view.growth_refusal());
         // In this order: a wait that has just ended must not be paired with the level before it.
         let is_awaited = is_level_awaited(view);
@@ -244,6 +248,25 @@ impl RunContext {
             let run = self.session.run_keys().number;
             view.end_tracked_writes(run, &self.own_changes.take().unwrap_or_default());
         }
+    }
+
+    /// Writes the invalidations of the entries before `end`, because the next replies may show a
+    /// later state. `reads_anew`: the oldest run has yet to track and read its keys.
+    pub fn invalidate_before(&mut self, view: &impl NodeView, end: Index, reads_anew: bool) {
+        self.take_pushes(view, end);
+        self.session.put_deferred_invalidations(end, reads_anew);
+    }
+
+    /// Gives the waiting messages to the session, up to the first one of the entry `end` or later.
+    #[cold]
+    fn take_pushes(&mut self, view: &impl NodeView, end: Index) {
+        // Leave those that come meanwhile, or busy publishers could hold this thread for ever.
+        let mut left = view.pushed_bytes();
+        view.take_pushes(&mut |push| {
+            let is_due = left > 0 && !push.is_since(end);
+            left = left.saturating_sub(push.len());
+            is_due && self.session.push_before_requests(push)
+        });
     }
 
     /// Notes that the client must not cache the keys that the run reads.

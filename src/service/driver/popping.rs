@@ -17,7 +17,7 @@ use crate::service::pops::{BlockedId, PopState, Popped};
 use crate::service::shell::Request;
 use crate::store::slot::slot_number;
 use crate::store::{ColdRead, Store};
-use crate::types::{Awaited, Failure, Key, Outcome, Reserved};
+use crate::types::{Awaited, Failure, Index, Key, Outcome, Reserved};
 use crate::values::cold;
 
 /// A client whose time is over while a pop for it is under way waits for that outcome, but no
@@ -241,6 +241,10 @@ impl PopWait {
 
 /// Ends the wait with what the node has popped.
 fn end_with(cx: &mut RunContext, view: &impl NodeView, popped: Popped) -> Polled {
+    // The element may announce a change of keys that the client caches.
+    if cx.session.profile().redirect.is_some() {
+        cx.invalidate_before(view, Index::MAX, false);
+    }
     cx.session.finish_pop(popped);
     count_wait(cx, view)
 }
