@@ -76,6 +76,7 @@ fn a_browser_shows_and_changes_the_data() {
     visit.asks_before_a_flush();
     visit.has_the_rights_of_its_user();
     visit.needs_no_right_to_scan();
+    visit.keeps_a_ttl_that_it_cannot_read();
     visit.logs_in_once(&address);
     let Page { errors, addresses, .. } = visit.page;
     assert!(errors.is_empty(), "{errors:?}");
@@ -588,6 +589,19 @@ impl Visit {
         self.page.choose("#tree > div");
         self.page.shows("#value", "field\tvalue\t?");
         set_user(&mut self.client, &["reader", "+scan"]);
+    }
+
+    fn keeps_a_ttl_that_it_cannot_read(&mut self) {
+        set_user(&mut self.client, &["reader", "+@write", "+@transaction", "-hpexpiretime"]);
+        self.call(&["HEXPIRE", "app:hash", "900", "FIELDS", "1", "field"]);
+        self.button("Edit 0");
+        self.submit("changed");
+        self.page.shows("dialog", "hpexpiretime");
+        self.page.press("Escape");
+        assert_ne!(
+            self.call(&["HTTL", "app:hash", "FIELDS", "1", "field"]).items(),
+            [Reply::Integer(-1)]
+        );
     }
 
     /// The password that the browser knows for the page also logs in the session.

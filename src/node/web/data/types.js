@@ -44,11 +44,19 @@ const TYPES = new Map(Object.entries({
     fields: [{ title: "Field" }, longField("Value")],
     add: (key, field, value) => mustDo("The hash has this field already.", "HSETNX", key, field, value),
     editor: ([field, value]) => [{ title: "Field", value: field, isFixed: true }, longField("Value", value)],
-    async edit(key, [field, old], _, value) {
-      // HSET removes the TTL of a field.
-      const [deadline] = await session.maybe("HPEXPIRETIME", key, "FIELDS", 1, field) ?? [];
-      const again = deadline > 0 ? [["HPEXPIREAT", key, deadline, "FIELDS", 1, field]] : [];
-      await transact(key, ["HGET", key, field], old, [["HSET", key, field, value], ...again]);
+    edit(key, [field, old], _, value) {
+      const commands = [["HSET", key, field, value]];
+      return transactIf(key, async own => {
+        // HSET removes the TTL of a field. Read it under the watch, since another client may change it.
+        const [expiry] = await own.call("HPEXPIRETIME", key, "FIELDS", 1, field).catch(error => {
+          // Below the feature level of that command, no field has a TTL.
+          if (error.message.includes("until all nodes are upgraded")) return [];
+          throw error;
+        });
+        commands.length = 1;
+        if (expiry > 0) commands.push(["HPEXPIREAT", key, expiry, "FIELDS", 1, field]);
+        return await own.call("HGET", key, field) === old;
+      }, commands);
     },
     remove: (key, [field]) => session.call("HDEL", key, field),
   },
