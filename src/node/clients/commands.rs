@@ -49,6 +49,7 @@ impl ConnectedClient {
             (profile.redirect.is_some(), 't'),
             (self.has_lost_redirect.load(Ordering::Relaxed), 'R'),
             (profile.broadcasts, 'B'),
+            (profile.is_readonly, 'r'),
             (profile.is_kept, 'e'),
             (profile.no_touch, 'T'),
         ];

@@ -57,13 +57,13 @@ pub fn consistency(args: Args<'_>, conn: &mut ConnState) -> Handled {
 /// `READONLY`
 pub fn readonly(_: Args<'_>, conn: &mut ConnState) -> Handled {
     // Redis ignores it at a master, so some clients send it everywhere and expect the latest data.
-    conn.readonly = conn.server_info.config.get("ignore-readonly") != "yes";
+    conn.set_readonly(conn.server_info.config.get("ignore-readonly") != "yes");
     now(Reply::OK)
 }
 
 /// `READWRITE`
 pub fn readwrite(_: Args<'_>, conn: &mut ConnState) -> Handled {
-    conn.readonly = false;
+    conn.set_readonly(false);
     now(Reply::OK)
 }
 
@@ -98,7 +98,7 @@ pub fn reset(_: Args<'_>, conn: &mut ConnState) -> Handled {
     conn.log_out();
     conn.is_reset = true;
     conn.set_consistency(conn.server_info.consistency);
-    conn.readonly = false;
+    conn.set_readonly(false);
     (conn.has_lost_database, conn.replies) = (false, Replies::On);
     conn.select(Database::ZERO);
     conn.profile.name.clear();

@@ -66,7 +66,7 @@ fn call(args: Args<'_>, conn: &mut ConnState, table: &'static [CommandSpec]) -> 
             readable = readable_patterns(user.rights(), spec, database);
         }
     }
-    let is_eventual = conn.readonly || conn.profile.consistency == Consistency::Eventual;
+    let is_eventual = conn.profile.is_readonly || conn.profile.consistency == Consistency::Eventual;
     let mut words = if deletes {
         drop_documents_words(args.at(1))
     } else {

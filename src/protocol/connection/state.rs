@@ -61,6 +61,8 @@ pub struct Profile {
     pub is_kept: bool,
     /// CLIENT NO-TOUCH: the reads that this node serves beside the log count as no access.
     pub no_touch: bool,
+    /// True from READONLY to READWRITE.
+    pub is_readonly: bool,
     /// CLIENT CAPA redirect.
     pub follows_redirects: bool,
     /// The latest command, in lower case, such as `client|list`; empty at first.
@@ -194,8 +196,6 @@ pub struct ConnState {
     pub calls: Calls,
     /// The time for which the client must wait: see DEBUG SLEEP.
     pub pause: Option<Duration>,
-    /// True from READONLY to READWRITE.
-    pub readonly: bool,
     /// True after `REPLCONF rdb-only 1`: the client expects no commands after the file of SYNC.
     pub wants_rdb_only: bool,
     /// True after `REPLCONF rdb-filter-only functions`.
@@ -267,7 +267,6 @@ impl ConnState {
             replies: Replies::On,
             calls: Calls::default(),
             pause: None,
-            readonly: false,
             wants_rdb_only: false,
             wants_functions_only: false,
             topics: Topics::default(),
@@ -349,7 +348,7 @@ impl ConnState {
         // READONLY (Redis Cluster) allows stale reads, and does not change writes. WATCH is never
         // stale, because a stale state would only make the transaction fail.
         let may_be_stale = !command.is_write() && !matches!(command, Command::Watch(_));
-        let eventual_read = self.readonly && may_be_stale;
+        let eventual_read = self.profile.is_readonly && may_be_stale;
         if eventual_read { Consistency::Eventual } else { self.profile.consistency }
     }
 
@@ -424,6 +423,12 @@ impl ConnState {
             tracking.as_ref().is_some_and(|tracking| tracking.prefixes.is_some());
         self.profile.revision += 1;
         (self.caching, self.ending_tracking) = (Caching::new(tracking), None);
+    }
+
+    /// Sets whether READONLY is in effect.
+    pub fn set_readonly(&mut self, is_readonly: bool) {
+        self.profile.is_readonly = is_readonly;
+        self.profile.revision += 1;
     }
 
     /// True while the client listens to channels in RESP2, where a message looks like a reply.

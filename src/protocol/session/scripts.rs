@@ -25,7 +25,7 @@ impl Session {
             Err(reply) => return self.reply_now(len, Some(spec), Err(reply)),
         };
         let may_be_stale =
-            self.conn.readonly || self.conn.profile.consistency == Consistency::Eventual;
+            self.conn.profile.is_readonly || self.conn.profile.consistency == Consistency::Eventual;
         let (route, piggybacked) = match &step {
             _ if !may_be_stale || !step.is_read_only() => (self.log_route(), None),
             Step::Run(call) if self.may_piggyback(len) => (self.log_route(), Some(call.clone())),
