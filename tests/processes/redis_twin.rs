@@ -7,6 +7,7 @@
 //! `commands.txt` says which commands need a later one. A failure names the commands before it.
 //! `modules.rs` has the test of JSON, filters and sketches, and `queries.rs` that of queries.
 //! `options.rs` has rare cases, and `coverage.rs` compares the lists of commands.
+//! `server.rs` has the commands on the server and its clients, and notifications.
 //!
 //! After a change of `commands.txt`, record anew:
 //!
@@ -24,6 +25,7 @@ mod recorder;
 mod recording;
 mod replay;
 mod reply;
+mod server;
 pub mod twins;
 
 use std::fmt::Write as _;

@@ -33,6 +33,8 @@ pub enum Manner {
     /// `DUMP from to` with an option restores the payload of one key as another key. Each server
     /// has payloads of its own, so the reply is that of RESTORE.
     Copy,
+    /// Each reply comes in an array, followed by the notifications that its command has caused.
+    Notified,
 }
 
 /// A connection whose replies are read as they come.
@@ -66,6 +68,7 @@ impl Connection {
             Manner::Scripts => self.pipeline(&commands.iter().map(in_script).collect::<Vec<_>>()),
             Manner::Walk => commands.iter().map(|command| self.walk(command)).collect(),
             Manner::Copy => commands.iter().map(|command| self.copy(command)).collect(),
+            Manner::Notified => commands.iter().map(|command| self.notified(command)).collect(),
         }
     }
 
@@ -94,6 +97,18 @@ impl Connection {
             command[1 + usize::from(has_key)].clone_from(cursor);
         }
         panic!("this walk does not end: {}", shown(&command));
+    }
+
+    fn notified(&mut self, command: &Words) -> Reply {
+        let mut listener = Connection::to(self.0.get_ref().peer_addr().unwrap().port()).unwrap();
+        listener.ask(&words("PSUBSCRIBE __*key*"));
+        let mut replies = vec![self.ask(command)];
+        let mut next = listener.ask(&words("PING"));
+        while let [_, _, channel, message] = next.items() {
+            replies.extend([channel.clone(), message.clone()]);
+            next = Reply::read(&mut listener.0);
+        }
+        Reply::Many('*', replies)
     }
 
     fn copy(&mut self, command: &Words) -> Reply {

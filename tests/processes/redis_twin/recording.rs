@@ -21,13 +21,14 @@ use super::language::Words;
 use super::recorder::Exchange;
 use super::reply::Reply;
 
-const MANNERS: [(Manner, &str); 6] = [
+const MANNERS: [(Manner, &str); 7] = [
     (Manner::Pipeline, "pipeline"),
     (Manner::Scripts, "pipeline of scripts"),
     (Manner::Inspection, "inspection"),
     (Manner::Draw, "draw"),
     (Manner::Walk, "walk"),
     (Manner::Copy, "copy"),
+    (Manner::Notified, "notified"),
 ];
 
 /// The fewest successive numbers, and the fewest equal bytes, that are abbreviated.

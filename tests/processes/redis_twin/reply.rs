@@ -132,6 +132,40 @@ pub fn are_alike(command: &Words, own: &Reply, redis: &Reply, age: i64) -> bool 
         || name(command).starts_with("TS.") && differ_in_rounding(command, own, redis)
         || name(command) == "FT.PROFILE" && without_times(own) == without_times(redis)
         || differ_in_name_of_limit(own, redis)
+        || name(command) == "XREADGROUP" && with_idle_hours(own) == with_idle_hours(redis)
+        || name(command) == "COMMANDLOG" && without_origins(own) == without_origins(redis)
+        || name(command) == "CLIENT" && clients(own).is_some() && clients(own) == clients(redis)
+}
+
+/// The reply to XREADGROUP CLAIM with its idle times in whole hours, up to a day.
+fn with_idle_hours(reply: &Reply) -> Reply {
+    let Reply::Many(kind, items) = reply else { return reply.clone() };
+    let mut items: Vec<Reply> = items.iter().map(with_idle_hours).collect();
+    if let [_, _, Reply::One(':', idle), Reply::One(':', _)] = &mut items[..] {
+        let millis: i64 = str::from_utf8(idle).unwrap().parse().unwrap();
+        *idle = millis.div_euclid(3_600_000).min(24).to_string().into();
+    }
+    Reply::Many(*kind, items)
+}
+
+/// The reply to COMMANDLOG GET with only the types of its times and addresses.
+fn without_origins(reply: &Reply) -> Reply {
+    let Reply::Many(kind, items) = reply else { return reply.clone() };
+    let mut items: Vec<Reply> = items.iter().map(without_origins).collect();
+    if let [_, time, _, Reply::Many(..), address, _] = &mut items[..] {
+        (*time, *address) = (time.form(), address.form());
+    }
+    Reply::Many(*kind, items)
+}
+
+/// The type of a reply to CLIENT LIST, and the fields that its clients have chosen themselves.
+fn clients(reply: &Reply) -> Option<(char, Vec<&str>)> {
+    const COMPARED: [&str; 7] = ["name=", "flags=", "db=", "user=", "resp=", "lib-", "capa=r"];
+    let Reply::One(kind @ ('$' | '='), text) = reply else { return None };
+    let mut fields: Vec<&str> = str::from_utf8(text).ok()?.split_whitespace().collect();
+    fields.retain(|field| COMPARED.iter().any(|start| field.starts_with(start)));
+    fields.sort_unstable();
+    (!fields.is_empty()).then_some((*kind, fields))
 }
 
 /// The reply to TS.INFO with only the form of the figures that depend on the layout in memory.
