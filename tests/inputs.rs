@@ -24,6 +24,11 @@
 //! Left out: coverage guidance, which chooses inputs by the code that they reach, as libFuzzer
 //! does.
 
+#[path = "inputs/commands.rs"]
+mod commands;
+#[expect(dead_code, reason = "the tests of the protocols use all of it")]
+#[path = "protocol/driven.rs"]
+mod driven;
 #[path = "inputs/entries.rs"]
 mod entries;
 #[path = "inputs/handshake.rs"]
@@ -46,6 +51,8 @@ mod rdb;
 mod reference;
 #[path = "inputs/runner.rs"]
 mod runner;
+#[path = "protocol/scripted.rs"]
+mod scripted;
 #[path = "inputs/search.rs"]
 mod search;
 #[path = "inputs/session.rs"]
@@ -89,7 +96,8 @@ struct Case<'a> {
     origin: Option<&'a [u8]>,
 }
 
-const TARGETS: [Target; 14] = [
+const TARGETS: [Target; 15] = [
+    Target { name: "commands", seeds: commands::seeds, repair: None, run: commands::run },
     Target { name: "session", seeds: session::seeds, repair: None, run: session::run },
     Target { name: "wire", seeds: wire::seeds, repair: Some(wire::repair), run: wire::run },
     Target { name: "handshake", seeds: handshake::seeds, repair: None, run: handshake::run },
