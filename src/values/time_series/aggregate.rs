@@ -69,13 +69,24 @@ impl Aggregator {
     }
 }
 
-/// How much of an [`Accumulator`] must be right. Each variant includes the earlier ones.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// How much of an [`Accumulator`] must be right, beside its counts and its first and last sample.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Detail {
-    /// The counts, and the lowest, highest, first and last value.
     Extremes,
     Sum,
+    SumAndExtremes,
     All,
+}
+
+impl Detail {
+    /// The least detail that includes both.
+    pub fn union(self, other: Detail) -> Detail {
+        match (self, other) {
+            _ if self == other => self,
+            (Detail::All, _) | (_, Detail::All) => Detail::All,
+            _ => Detail::SumAndExtremes,
+        }
+    }
 }
 
 /// The borders of a bucket, and the nearest samples outside of it that are not NaN. `twa` needs
@@ -126,6 +137,17 @@ impl Accumulator {
             (self.first, self.last) = (*first, *first);
             (self.min, self.max) = (first.value, first.value);
         }
+        if detail == Detail::Sum
+            && let Some(&last) = samples.last()
+        {
+            let sum = samples.iter().fold(self.sum, |sum, sample| sum + sample.value);
+            // A finite sum proves that no value is NaN, and that nothing has overflowed.
+            if sum.is_finite() {
+                (self.sum, self.shrunk_sum, self.last) = (sum, sum * SHRINK, last);
+                self.count = self.count.saturating_add(samples.len() as u64);
+                return;
+            }
+        }
         // A copy stays in registers.
         let (mut next, mut nan_count) = (*self, 0);
         for &sample in samples {
@@ -152,7 +174,7 @@ impl Accumulator {
     pub(super) fn add_summary(&mut self, chunk: &ChunkSummary, detail: Detail) -> bool {
         let is_exact = match detail {
             Detail::Extremes => !chunk.min.is_nan(),
-            Detail::Sum => {
+            Detail::Sum | Detail::SumAndExtremes => {
                 !chunk.sum.is_nan() && self.sum.abs() < EXACT_SUM_END && self.sum.fract() == 0.0
             }
             Detail::All => false,

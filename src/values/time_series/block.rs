@@ -124,11 +124,24 @@ pub fn take_all(mut input: &[u8], first: Sample, mut samples: &mut [Sample]) -> 
             }
             continue;
         }
-        let scale = Scale::of_tag(tag)?;
-        column::take(&mut input, gaps)?;
+        let (scale, interval) = (Scale::of_tag(tag)?, column::take_constant(&mut input));
+        if interval.is_none() {
+            column::take(&mut input, gaps)?;
+        }
         column::take(&mut input, changes)?;
-        let (mut integer, kept) =
-            (scale.integer(previous.value), if head & ABSOLUTE == 0 { !0 } else { 0 });
+        if let Some(interval) = interval {
+            if let (1.., 0, Scale::Decimal(factor)) = (interval, head & ABSOLUTE, scale)
+                && let (Some(block), Some(changes)) =
+                    (block.first_chunk_mut(), changes.first_chunk())
+            {
+                fill_regular(block, previous, interval, changes, factor)?;
+                (previous, rises) = (block[BLOCK_SAMPLES - 1], rises + count);
+                continue;
+            }
+            gaps.fill(interval);
+        }
+        let mut integer = scale.integer(previous.value);
+        let kept = if head & ABSOLUTE == 0 { !0 } else { 0 };
         for (at, sample) in block.iter_mut().enumerate() {
             let timestamp = previous.timestamp.wrapping_add_signed(gaps[at]);
             rises += usize::from(previous.timestamp < timestamp);
@@ -139,4 +152,24 @@ pub fn take_all(mut input: &[u8], first: Sample, mut samples: &mut [Sample]) -> 
     }
     // The first sample follows itself.
     (rises + 1 == total).then_some(())
+}
+
+/// Fills the usual block: decimals at one positive interval. `None` if a timestamp overflows.
+#[inline]
+fn fill_regular(
+    block: &mut [Sample; BLOCK_SAMPLES],
+    previous: Sample,
+    interval: i64,
+    changes: &[i64; BLOCK_SAMPLES],
+    factor: f64,
+) -> Option<()> {
+    let scale = Scale::Decimal(factor);
+    let (mut timestamp, mut integer) = (previous.timestamp, scale.integer(previous.value));
+    timestamp.checked_add_signed(interval.checked_mul(BLOCK_SAMPLES as i64)?)?;
+    for (sample, change) in block.iter_mut().zip(changes) {
+        (timestamp, integer) =
+            (timestamp + interval.cast_unsigned(), integer.wrapping_add(*change));
+        *sample = Sample { timestamp, value: scale.value(integer) };
+    }
+    Some(())
 }

@@ -20,6 +20,20 @@ const SPARSE_BITS: u32 = 48;
 /// The base of wide integers is rounded down, so that only this many bits of their width remain.
 const BASE_BITS: u32 = 7;
 
+/// The most bytes of packed integers, with room for a wide load of the last one.
+const PADDED_LEN: usize = 8 * COUNT_MAX + size_of::<u128>();
+
+type UnpackFull = fn(&[u8; PADDED_LEN], i64, &mut [i64; COUNT_MAX]);
+
+/// The unpackers for the widths from 1 on. The changes of most measurements are this narrow.
+#[rustfmt::skip]
+const UNPACK_FULL: [UnpackFull; 16] = [
+    unpack_full::<1>, unpack_full::<2>, unpack_full::<3>, unpack_full::<4>,
+    unpack_full::<5>, unpack_full::<6>, unpack_full::<7>, unpack_full::<8>,
+    unpack_full::<9>, unpack_full::<10>, unpack_full::<11>, unpack_full::<12>,
+    unpack_full::<13>, unpack_full::<14>, unpack_full::<15>, unpack_full::<16>,
+];
+
 /// Appends a column.
 pub fn put(out: &mut Vec<u8>, numbers: &[i64]) {
     let usual = majority(numbers);
@@ -39,6 +53,15 @@ pub fn put(out: &mut Vec<u8>, numbers: &[i64]) {
         out.push(dense.width as u8);
         dense.put(out);
     }
+}
+
+/// Takes the column at the front of `input` if all its integers are equal, and returns that one.
+#[inline]
+pub fn take_constant(input: &mut &[u8]) -> Option<i64> {
+    let mut rest = input.strip_prefix(&[0])?;
+    let number = take_varint(&mut rest)?;
+    *input = rest;
+    Some(number)
 }
 
 /// Fills `numbers` from the column at the front of `input`. `None` if there is no such column.
@@ -108,7 +131,6 @@ impl Frame<'_> {
 }
 
 fn unpack(input: &mut &[u8], width: u8, numbers: &mut [i64]) -> Option<()> {
-    const PADDED_LEN: usize = 8 * COUNT_MAX + size_of::<u128>();
     let base = take_varint(input)?.checked_shl(u32::from(width).saturating_sub(BASE_BITS))?;
     if width == 0 {
         numbers.fill(base);
@@ -126,6 +148,11 @@ fn unpack(input: &mut &[u8], width: u8, numbers: &mut [i64]) -> Option<()> {
         copy[..packed.len()].copy_from_slice(packed);
         &copy
     };
+    if let (Some(unpack_full), Some(full)) = (UNPACK_FULL.get(width - 1), numbers.first_chunk_mut())
+    {
+        unpack_full(padded, base, full);
+        return Some(());
+    }
     for (at, number) in numbers.iter_mut().enumerate() {
         let (bytes, shift) = (&padded[at * width / 8 % (8 * COUNT_MAX)..], at * width % 8);
         let word = if width <= 56 {
@@ -136,6 +163,21 @@ fn unpack(input: &mut &[u8], width: u8, numbers: &mut [i64]) -> Option<()> {
         *number = base.wrapping_add_unsigned(word & mask);
     }
     Some(())
+}
+
+/// Unpacks a full column. Eight integers take `WIDTH` whole bytes, so each shift is a constant.
+fn unpack_full<const WIDTH: usize>(
+    packed: &[u8; PADDED_LEN],
+    base: i64,
+    numbers: &mut [i64; COUNT_MAX],
+) {
+    for (group, eight) in numbers.as_chunks_mut::<8>().0.iter_mut().enumerate() {
+        let bytes = packed[group * WIDTH..].first_chunk().expect("the column is padded");
+        let word = u128::from_le_bytes(*bytes);
+        for (at, number) in eight.iter_mut().enumerate() {
+            *number = base.wrapping_add((word >> (at * WIDTH)) as i64 & ((1 << WIDTH) - 1));
+        }
+    }
 }
 
 /// Appends seven bits a byte. The sign is the lowest bit, so a small negative number is short too.

@@ -67,6 +67,8 @@ pub struct Cursor<'a> {
     window: Option<Window<'a>>,
     /// The latest even row and the latest odd one: a bucket often spans two chunks.
     visited: [Visited; 2],
+    /// The positions of the latest bucket in its chunk. They only predict those of the next one.
+    bucket: Range<usize>,
     work: u64,
 }
 
@@ -87,6 +89,7 @@ impl<'a> Cursor<'a> {
             row: None,
             window: None,
             visited: Default::default(),
+            bucket: 0..0,
             work: 0,
         }
     }
@@ -97,7 +100,12 @@ impl<'a> Cursor<'a> {
     }
 
     /// The first sample in a range, or the last one.
+    #[inline]
     pub fn find(&mut self, range: RangeInclusive<u64>, is_reversed: bool) -> Option<Sample> {
+        if !is_reversed && let Some(all) = self.samples_around(*range.start()..=*range.start()) {
+            let next = all[rank_near(all, *range.start(), self.bucket.end)];
+            return (next.timestamp <= *range.end()).then_some(next);
+        }
         self.find_where(range, is_reversed, |_| true)
     }
 
@@ -132,6 +140,14 @@ impl<'a> Cursor<'a> {
         detail: Detail,
     ) -> Accumulator {
         let mut accumulator = Accumulator::default();
+        // Most short buckets follow the previous one in its chunk, and have as many samples.
+        if let Some(all) = self.samples_around(range.clone()) {
+            let start = rank_near(all, *range.start(), self.bucket.end);
+            let end = rank_near(all, *range.end() + 1, start + self.bucket.len());
+            accumulator.add_all(&all[start..end], detail);
+            self.bucket = start..end;
+            return accumulator;
+        }
         self.walk(range, false, &mut |cursor, row, range| {
             let chunk = cursor.visit(row).summary;
             let is_whole = range.contains(&chunk.first.timestamp)
@@ -143,6 +159,16 @@ impl<'a> Cursor<'a> {
             true
         });
         accumulator
+    }
+
+    /// The samples of the current row, if they are decompressed and enclose this visible range.
+    #[inline]
+    fn samples_around(&self, range: RangeInclusive<u64>) -> Option<&[Sample]> {
+        let Visited { samples, is_decompressed, .. } = &self.visited[self.row? % 2];
+        let lowest = samples.first()?.timestamp.max(*self.visible.start());
+        let (from, to) = range.into_inner();
+        let encloses = lowest <= from && from <= to && to <= samples.last()?.timestamp;
+        (*is_decompressed && encloses).then_some(samples)
     }
 
     /// The samples in a range.
@@ -252,6 +278,17 @@ impl<'a> Cursor<'a> {
             self.window = table.windows(rows, is_reversed).next();
         }
         SeriesRef(self.window.as_ref().map_or(table, Window::collection)).chunk(row)
+    }
+}
+
+/// The [`rank`] of a timestamp, which costs two comparisons if it is the `expected` one.
+#[inline]
+fn rank_near(all: &[Sample], timestamp: u64, expected: usize) -> usize {
+    match all.get(expected.saturating_sub(1)..=expected) {
+        Some([before, next]) if before.timestamp < timestamp && timestamp <= next.timestamp => {
+            expected
+        }
+        _ => rank(all, timestamp),
     }
 }
 

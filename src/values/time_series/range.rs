@@ -196,8 +196,8 @@ impl<'a> Buckets<'a> {
             rest = ends.map(|(first, last)| first.max(query.from)..=last.min(query.to));
         }
         let details = aggregation.aggregators.iter().map(|it| it.detail());
-        let (detail, rest) =
-            (details.fold(Detail::Extremes, Ord::max), rest.filter(|it| !it.is_empty()));
+        let detail = details.reduce(Detail::union).unwrap_or(Detail::All);
+        let rest = rest.filter(|it| !it.is_empty());
         Buckets { cursor, query, aggregation, detail, rest, gap: None }
     }
 

@@ -232,3 +232,23 @@ fn the_text_of_a_value_means_that_value() {
         }
     }
 }
+
+#[test]
+fn regular_samples_of_each_width_come_back_and_fill_their_buckets() {
+    let mut rng = Rng::new(3);
+    for width in 0..20 {
+        let pairs =
+            Vec::from_iter((0..300).map(|at| (at * 7, rng.below(1 << width) as f64 / 10.0)));
+        let rows = series_of(Options::default(), pairs.iter().copied());
+        let series = rows.as_ref().series().unwrap();
+        let samples = Vec::from_iter(series.samples(0..=TIMESTAMP_MAX));
+        assert!(samples.iter().map(|it| (it.timestamp, it.value)).eq(pairs), "{width}");
+
+        let aggregators = vec![Aggregator::Avg];
+        let aggregation =
+            Some(Aggregation { aggregators, bucket_ms: 60 + width, ..Default::default() });
+        let query = RangeQuery { to: 3_000, aggregation, ..RangeQuery::default() };
+        let model = Model { samples, ..Model::default() };
+        assert_eq!(Vec::from_iter(series.range(&query, None)), model.range(&query), "{width}");
+    }
+}
