@@ -1,10 +1,9 @@
 //! The changes of samples.
 
-use std::mem;
-use std::ops::{Range, RangeInclusive};
+use std::ops::RangeInclusive;
 
 use super::block::BLOCK_SAMPLES;
-use super::chunk::{Chunk, ChunkRef, chunk_key};
+use super::chunk::{Chunk, chunk_key};
 use super::head::{HEAD_LEN_MAX, Head};
 use super::options::{DuplicatePolicy, Options, Refused};
 use super::sample::{Float, Sample, TIMESTAMP_MAX};
@@ -159,17 +158,19 @@ impl SeriesMut<'_> {
         // Any other last row counts as an empty chunk. A search might meet a cold page.
         let last = self.rows.as_ref().count().saturating_sub(1);
         let mut chunk = self.as_ref().chunk(last).to_chunk();
-        for (number, block) in samples.chunks(BLOCK_SAMPLES).enumerate() {
+        let mut added = 0;
+        for block in samples.chunks(BLOCK_SAMPLES) {
             while !chunk.push(block, is_compressed, chunk_size) {
-                let full = mem::take(&mut chunk);
                 // Otherwise its row is unchanged, and no snapshot must write it again.
-                if number > 0 {
-                    self.put_chunk(head, &full);
+                if added > 0 {
+                    self.put_chunk(head, &chunk, added);
                 }
+                self.begin_span_if_due(head, block[0].timestamp);
+                (chunk, added) = (Chunk::default(), 0);
             }
+            added += block.len();
         }
-        self.put_chunk(head, &chunk);
-        head.sealed_count = head.sealed_count.saturating_add(samples.len() as u64);
+        self.put_chunk(head, &chunk, added);
     }
 
     fn drop_chunks_before(&mut self, head: &mut Head, timestamp: u64) {
@@ -201,11 +202,15 @@ impl SeriesMut<'_> {
             && let Some(first) = self.as_ref().chunk_row_at(*range.start())
             && let Some(last) = self.as_ref().chunk_row_at(*range.end())
         {
-            // From the end, because a change renumbers the later rows.
+            // From the end, because a change renumbers the later chunks. The rows of spans stand
+            // before all chunks, and may go too.
+            let earlier_chunks = first - self.as_ref().chunk_rows().start;
+            let first_row = |it: &Self| it.as_ref().chunk_rows().start + earlier_chunks;
             count += self.cut_chunk(head, last, &range);
             if first < last {
-                count += self.remove_chunks(head, first + 1..last);
-                count += self.cut_chunk(head, first, &range);
+                let between = first_row(self) + 1..first_row(self) + (last - first);
+                count += self.remove_chunks(head, between);
+                count += self.cut_chunk(head, first_row(self), &range);
             }
         }
         count
@@ -227,33 +232,16 @@ impl SeriesMut<'_> {
         samples
     }
 
-    /// Removes whole chunks, and returns the number of their samples.
-    fn remove_chunks(&mut self, head: &mut Head, rows: Range<usize>) -> u64 {
-        if rows.is_empty() {
-            return 0;
-        }
-        // A short range stays loaded, so the writer finds what a rehearsal has read.
-        self.rows.as_ref().load(rows.clone());
-        let mut count = 0;
-        for window in self.rows.as_ref().windows(rows.clone(), false) {
-            window.entries().for_each(|row| count += ChunkRef::of(row).summary.count as u64);
-        }
-        self.rows.remove_rows(rows);
-        head.sealed_count = head.sealed_count.saturating_sub(count);
-        count
-    }
-
     fn replace_chunk(&mut self, head: &mut Head, row: usize, samples: &[Sample]) {
         let old = self.as_ref().chunk(row).summary;
         // A row that keeps its key is replaced in its page, and needs no cold neighbour.
         if samples.first().is_none_or(|first| first.timestamp != old.first.timestamp) {
             self.rows.remove_rows(row..row + 1);
         }
-        let others = head.sealed_count.saturating_sub(old.count as u64);
-        head.sealed_count = others.saturating_add(samples.len() as u64);
         if !samples.is_empty() {
             self.put_halving(head, samples);
         }
+        self.count_samples(head, old.first.timestamp, -(old.count as i64));
     }
 
     /// Stores samples as one chunk, or else each half of them. To fill the first chunk instead
@@ -264,16 +252,19 @@ impl SeriesMut<'_> {
         if samples.len() <= REWRITTEN_SAMPLES_MAX
             && samples.chunks(BLOCK_SAMPLES).all(|it| chunk.push(it, is_compressed, chunk_size))
         {
-            return self.put_chunk(head, &chunk);
+            return self.put_chunk(head, &chunk, samples.len());
         }
         let (older, newer) = samples.split_at(samples.len() / 2);
         self.put_halving(head, older);
         self.put_halving(head, newer);
     }
 
-    fn put_chunk(&mut self, head: &mut Head, chunk: &Chunk) {
+    /// Stores a chunk, of whose samples `added` are not counted yet.
+    fn put_chunk(&mut self, head: &mut Head, chunk: &Chunk, added: usize) {
+        let start = chunk.summary.first.timestamp;
         head.oldest_end = head.oldest_end.min(chunk.summary.last.timestamp);
-        self.rows.put_row(&chunk_key(chunk.summary.first.timestamp), &chunk.to_row());
+        self.rows.put_row(&chunk_key(start), &chunk.to_row());
+        self.count_samples(head, start, added as i64);
     }
 }
 

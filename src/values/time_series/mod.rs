@@ -7,6 +7,7 @@
 //! | 1 | the labels, if there are any |
 //! | 2 | the source, if it is a compaction |
 //! | 3 | the rules with their open buckets, if there are any |
+//! | 4, timestamp | in a long series: the number of the samples in a *span* of chunks |
 //! | 0xf0, first timestamp | a *chunk*: a summary, and compressed *blocks* of up to 32 samples |
 //!
 //! An append changes only the head. A full tail becomes a block at the end of the last chunk. The
@@ -22,7 +23,7 @@
 //! | `sample`, `options` | a sample and the text of its value; the options of a series |
 //! | `column`, `block`, `chunk` | the compression of integers; of samples; the row of a chunk |
 //! | `head` | the first rows, and the reads that need no chunk |
-//! | `edit` | the changes of samples |
+//! | `edit`, `spans` | the changes of samples; their counts |
 //! | `cursor` | searches and scans among the chunks |
 //! | `parts` | the commands and the parts that build a series elsewhere |
 //! | `aggregate` | the aggregators |
@@ -42,6 +43,7 @@ mod parts;
 mod range;
 mod rules;
 mod sample;
+mod spans;
 #[cfg(test)]
 mod tests;
 
@@ -62,6 +64,8 @@ use super::{Collection, CollectionRef, Kind};
 /// The first bytes of the keys of rows.
 const LABELS: u8 = 1;
 const SOURCE: u8 = 2;
+const RULES: u8 = 3;
+const SPAN: u8 = 4;
 
 /// A series for reading.
 #[derive(Clone, Copy, Debug)]

@@ -8,12 +8,9 @@ use std::ops::RangeInclusive;
 use super::aggregate::{Accumulator, Aggregator, Neighbours};
 use super::range::Aggregation;
 use super::sample::Sample;
-use super::{SOURCE, SeriesMut, SeriesRef};
+use super::{RULES, SOURCE, SeriesMut, SeriesRef};
 use crate::codec::{ByteForm, byte_form};
 use crate::values::{Collection, CollectionRef};
-
-/// The key of the row with all rules.
-const RULES: u8 = SOURCE + 1;
 
 /// The most rules of one source.
 pub const RULES_MAX: usize = 64;

@@ -252,3 +252,32 @@ fn regular_samples_of_each_width_come_back_and_fill_their_buckets() {
         assert_eq!(Vec::from_iter(series.range(&query, None)), model.range(&query), "{width}");
     }
 }
+
+#[test]
+fn spans_count_the_samples_after_any_change() {
+    const END: u64 = 10 * spans::SPAN_SAMPLES;
+    let long = series_of(Options::default(), (0..END / 2).map(|at| (2 * at, 1.0)));
+    assert_eq!(long.as_ref().series().unwrap().chunk_rows().start, 5, "the head and four spans");
+    for seed in 0..6 {
+        let (mut rng, mut rows) = (Rng::new(seed), long.clone());
+        let mut model = Vec::from_iter((0..END).step_by(2));
+        for _ in 0..5 {
+            // Late samples fall into the gaps of deletions too, so chunks cross their spans' ends.
+            for _ in 0..6 {
+                let timestamp = rng.below(END);
+                if let Err(at) = model.binary_search(&timestamp) {
+                    model.insert(at, timestamp);
+                    rows.series_mut().add(Sample { timestamp, value: 2.0 }, None).unwrap();
+                }
+            }
+            let from = rng.below(END);
+            let to = from + pick(&mut rng, &[99, END / 9, END / 2]);
+            let [start, end] = [from, to + 1].map(|time| model.partition_point(|it| *it < time));
+            assert_eq!(rows.series_mut().delete(from..=to), (end - start) as u64, "{seed}");
+            model.drain(start..end);
+            assert_eq!(rows.as_ref().series().unwrap().sample_count(), model.len() as u64);
+        }
+        assert_eq!(rows.series_mut().delete(0..=END), model.len() as u64, "{seed}");
+        assert_eq!(rows.as_ref().count(), 1, "{seed}: only the head is left");
+    }
+}

@@ -82,6 +82,29 @@ fn appends_and_recent_reads_need_no_old_chunk_and_a_snapshot_writes_none() {
 }
 
 #[test]
+fn a_long_removal_reads_only_the_chunks_at_its_ends() {
+    const LONG: u64 = 600_000;
+    let _shared = shared();
+    let mut cluster = Cluster::start(1, &["--maxmemory=256mb", "--maxdisk=1gb", PATIENT]);
+    await_level(&cluster.nodes[0], 9);
+    send_all(&cluster.nodes[0], ["TS.CREATE a ENCODING UNCOMPRESSED".into()]);
+    append(&cluster.nodes[0], 0..LONG);
+    send_all(&cluster.nodes[0], ["COPY a b".into()]);
+    stop_with_snapshots(&mut cluster.nodes);
+    cluster.start_all();
+    cluster.wait_until_ready();
+    let (node, mut client) = (&cluster.nodes[0], cluster.nodes[0].resp());
+    for (key, removal) in [("a", "TS.DEL a 0 5989990"), ("b", "TS.ALTER b RETENTION 9990")] {
+        let before = node.info_number("cold_read_bytes");
+        assert_eq!(ask(&mut client, removal).error(), None);
+        let read = node.info_number("cold_read_bytes") - before;
+        assert!((1..6 * LONG).contains(&read), "{removal} has read {read} bytes");
+        assert_eq!(ask(&mut client, &format!("TS.INFO {key}")).items()[1].number(), Some(1_000));
+    }
+    assert_no_blocking_reads(node);
+}
+
+#[test]
 fn one_command_appends_to_more_series_than_it_may_load() {
     let _shared = shared();
     let cluster = Cluster::start(1, &["--maxmemory=64mb", "--maxdisk=1gb", PATIENT]);
