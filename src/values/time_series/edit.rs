@@ -42,10 +42,11 @@ impl SeriesMut<'_> {
         sample: Sample,
         policy: Option<DuplicatePolicy>,
     ) -> Result<Added, Refused> {
-        if self.append(sample) {
+        let (row, timestamp) = (self.as_ref().head_row(), sample.timestamp);
+        if let Some(longer) = row.with_appended(sample, &mut [0; HEAD_LEN_MAX]) {
+            self.rows.put_row(&[HEAD], longer);
             return Ok(Added::Appended);
         }
-        let (row, timestamp) = (self.as_ref().head_row(), sample.timestamp);
         let options = &row.head.options;
         let policy = policy.or(options.duplicate_policy).unwrap_or(DuplicatePolicy::Block);
         if let Some(last) = row.last() {
@@ -60,23 +61,15 @@ impl SeriesMut<'_> {
                 return Ok(Added::Ignored(last.timestamp));
             }
         }
-        self.upsert(sample, policy)
+        let (head, tail) = (row.head, row.tail());
+        self.upsert(head, tail, sample, policy)
     }
 
     /// Adds a sample that only lengthens the tail, whatever the policy. False for any other one.
     pub fn append(&mut self, sample: Sample) -> bool {
-        let (row, timestamp) = (self.as_ref().head_row(), sample.timestamp);
-        let follows = |last: Sample| {
-            (last.timestamp + 1..=TIMESTAMP_MAX).contains(&timestamp)
-                && !row.head.options.ignores(last, sample)
-        };
-        if !row.last().is_some_and(follows) || !row.absorbs(1, timestamp..=timestamp) {
-            return false;
-        }
-        let (mut longer, len) = ([0; HEAD_LEN_MAX], row.bytes.len());
-        longer[..len].copy_from_slice(row.bytes);
-        longer[len..len + Sample::LEN].copy_from_slice(&sample.pack());
-        self.rows.put_row(&[HEAD], &longer[..len + Sample::LEN]);
+        let (row, buffer) = (self.as_ref().head_row(), &mut [0; HEAD_LEN_MAX]);
+        let Some(longer) = row.with_appended(sample, buffer) else { return false };
+        self.rows.put_row(&[HEAD], longer);
         true
     }
 
@@ -115,8 +108,13 @@ impl SeriesMut<'_> {
         count
     }
 
-    fn upsert(&mut self, sample: Sample, policy: DuplicatePolicy) -> Result<Added, Refused> {
-        let (mut head, mut tail) = self.open();
+    fn upsert(
+        &mut self,
+        mut head: Head,
+        mut tail: Vec<Sample>,
+        sample: Sample,
+        policy: DuplicatePolicy,
+    ) -> Result<Added, Refused> {
         let is_newest = tail.last().is_none_or(|last| last.timestamp < sample.timestamp);
         let added = if tail.first().is_some_and(|first| sample.timestamp < first.timestamp)
             && let Some(row) = self.as_ref().chunk_row_at(sample.timestamp)

@@ -53,7 +53,7 @@ impl Head {
 pub struct HeadRow<'a> {
     pub head: Head,
     /// The whole value.
-    pub bytes: &'a [u8],
+    bytes: &'a [u8],
     tail: &'a [[u8; Sample::LEN]],
 }
 
@@ -79,6 +79,24 @@ impl HeadRow<'_> {
             tail.clear();
         }
         tail
+    }
+
+    /// The value of the row with one more sample, if that only lengthens the tail.
+    #[inline]
+    pub fn with_appended<'b>(
+        &self,
+        sample: Sample,
+        buffer: &'b mut [u8; HEAD_LEN_MAX],
+    ) -> Option<&'b [u8]> {
+        let (last, timestamp, len) = (self.last()?, sample.timestamp, self.bytes.len());
+        let follows = (last.timestamp + 1..=TIMESTAMP_MAX).contains(&timestamp)
+            && !self.head.options.ignores(last, sample);
+        if !follows || !self.absorbs(1, timestamp..=timestamp) {
+            return None;
+        }
+        buffer[..len].copy_from_slice(self.bytes);
+        buffer[len..len + Sample::LEN].copy_from_slice(&sample.pack());
+        Some(&buffer[..len + Sample::LEN])
     }
 
     /// True if the tail has room for `count` samples in this range, and no chunk expires by them.
