@@ -42,12 +42,14 @@ impl Batch<'_> {
     }
 
     fn takes_appends(&self, held: &Record, packed: &[u8]) -> bool {
-        let first = packed.first_chunk().map(|it| Sample::unpack(it).timestamp);
+        let timestamps = packed.as_chunks().0.iter().map(|it| Sample::unpack(it).timestamp);
         held.is_live_at(self.now(), self.time_of_fields())
             && held.block().is_none()
             && !held.is_cold()
             && held.collection().and_then(CollectionRef::series).is_some_and(|series| {
-                series.last().map(|last| last.timestamp) <= first && series.rules().is_empty()
+                // A late sample would rewrite a chunk while readers wait.
+                let newest = series.last().map(|last| last.timestamp);
+                newest.into_iter().chain(timestamps).is_sorted() && series.rules().is_empty()
             })
     }
 

@@ -230,6 +230,8 @@ fn draw_write(family: &mut Family, rng: &mut Rng) -> (String, Expected) {
             let from = time.saturating_sub(rng.below(30));
             format!("TS.DEL {} {from} {time}", family.names[0][side])
         }
+        // Only if all its keys exist, the store tries to append in place.
+        3 => format!("TS.MADD {source} {time} {value}"),
         // Unlike TS.ADD, it creates no series at the unused name.
         _ => format!("TS.MADD {source} {time} {value} {renamed} {time} {value}"),
     };
