@@ -311,6 +311,16 @@ fn a_series_of_the_copy_arrives_in_parts_and_its_rules_go_on() {
 }
 
 #[test]
+fn a_refused_sample_among_others_stops_the_link() {
+    let mut log = Log::following();
+    let mut follower = log.streaming();
+    assert_ne!(log.stream(&mut follower, &["TS.CREATE a", "TS.MADD a 4 1 a 5 1"]), Need::End);
+    assert_eq!(log.stream(&mut follower, &["TS.MADD a 6 1 a 5 2"]), Need::End);
+    let reason = log.source().status.reason().unwrap();
+    assert!(reason.contains("'a' in database 0") && reason.contains("BLOCK"), "{reason}");
+}
+
+#[test]
 fn a_document_of_the_copy_takes_the_commands_of_the_stream() {
     let mut log = Log::following();
     let mut follower = log.copying();

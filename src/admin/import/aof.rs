@@ -41,7 +41,7 @@ pub fn import(files: &[Input], target: &mut Target, found: &mut Found) -> Result
         }
         _ => None,
     };
-    let mut store = LocalStore::new(found.began);
+    let (mut store, mut untimed) = (LocalStore::new(found.began), HashSet::new());
     for (number, file) in files.iter().enumerate() {
         let mut reader = file.reader();
         if matches!(file.kind, Kind::Rdb | Kind::AofBase | Kind::AofWithPreamble) {
@@ -65,7 +65,16 @@ pub fn import(files: &[Input], target: &mut Target, found: &mut Found) -> Result
             }
         }
         let is_last = number + 1 == files.len();
-        let mut execute = |command| execute(&command, &mut store, found);
+        let mut execute = |command: Command| {
+            if lacks_timestamp(&command) && untimed.insert(excerpt(&command)) {
+                found.leave_out(format_args!(
+                    "the timestamps of {}, which the file lacks: its samples become one sample at \
+                     the time of the import. Run BGREWRITEAOF first",
+                    excerpt(&command)
+                ));
+            }
+            execute(&command, &mut store, found);
+        };
         if let cut @ 1.. = read_commands(&mut reader, &file.name, is_last, &mut execute)? {
             let what = "are an incomplete command or transaction";
             found.leave_out(format_args!("the last {cut} bytes of {}, which {what}", file.name));
@@ -136,6 +145,13 @@ fn read_commands(
             Err(error) => return Err(Failure::io(format!("{name}: {error}"))),
         }
     }
+}
+
+/// True for a TS.INCRBY or TS.DECRBY that Redis has logged without the time that it had chosen.
+fn lacks_timestamp(command: &Command) -> bool {
+    let is_timestamp = |at| command.is(at, "timestamp") && !command.is(at + 1, "*");
+    (command.is(0, "ts.incrby") || command.is(0, "ts.decrby"))
+        && !(3..command.words.len()).any(is_timestamp)
 }
 
 /// Executes a command of the file, or names it as left out.

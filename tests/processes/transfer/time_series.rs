@@ -113,6 +113,23 @@ fn the_commands_of_an_aof_reach_destinations_that_they_do_not_name() {
 }
 
 #[test]
+fn an_aof_names_its_refused_samples_and_those_without_a_time() {
+    let _shared = shared();
+    let (cluster, port, _) = start(&[]);
+    let file = cluster.scratch.path().join("appendonly.aof");
+    for (line, code, said) in [
+        ("TS.INCRBY a 1 TIMESTAMP 6", 0, "imported 1 of 1 key"),
+        ("TS.MADD a 6 1 a 5 2", 1, "TS.MADD a: ERR TSDB: Error at upsert"),
+        ("TS.INCRBY a 1", 1, "the timestamps of TS.INCRBY a"),
+        ("TS.DECRBY a 1 TIMESTAMP *", 1, "the timestamps of TS.DECRBY a"),
+    ] {
+        let lines = ["SELECT 0", "TS.ADD a 5 1", line];
+        fs::write(&file, lines.map(|it| request(&Vec::from_iter(it.split(' ')))).concat()).unwrap();
+        assert_ends(&format!("import --node {port} {}", file.display()), code, &[said]);
+    }
+}
+
+#[test]
 fn a_long_series_arrives_in_parts_with_its_settings_and_its_rule() {
     const COUNT: u64 = 17_000;
     let _shared = shared();

@@ -57,7 +57,14 @@ impl LocalStore {
         if encoded.is_empty() {
             return Ok(());
         }
-        match self.apply(encoded).pop().map(Reply::of) {
+        let outcome = match self.apply(encoded).pop() {
+            // It reports a refused sample among the others.
+            Some(Outcome::All(each)) if command.is(0, "ts.madd") => {
+                each.into_iter().find(|it| !matches!(it, Outcome::Integer(_)))
+            }
+            outcome => outcome,
+        };
+        match outcome.map(Reply::of) {
             Some(Reply::Error(text)) => Err(text.into_owned()),
             Some(Reply::Unserved(unserved)) => Err(unserved.to_string()),
             _ => Ok(()),

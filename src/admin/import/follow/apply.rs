@@ -7,6 +7,7 @@
 use crate::admin::Failure;
 use crate::admin::import::destination::{Destination, PATIENCE, Refusal, is_not_done_yet};
 use crate::admin::import::found::excerpt;
+use crate::admin::reply::items;
 use crate::client::{Connection, Error, Reply, encode};
 use crate::psync::{Command, without_arguments};
 use crate::search::Catalog;
@@ -100,7 +101,10 @@ fn outcome(unit: &Unit, replies: &[Reply]) -> Result<(), Refusal> {
     // Another master of a Redis Cluster has sent the same FUNCTION DELETE, or the same change of an
     // index. And the copy has named the indexes that it has left out.
     let is_harmless = |text: &&str| *text == "ERR Library not found" || Catalog::is_moot(text);
-    let mut errors = replies.iter().chain(executed).filter_map(Reply::error);
+    // TS.MADD reports a refused sample among the others. A master passes on only accepted ones.
+    let adds_samples = unit.iter().any(|command| command.is(0, "ts.madd"));
+    let of_samples = replies.iter().chain(executed).filter(|_| adds_samples).flat_map(items);
+    let mut errors = replies.iter().chain(executed).chain(of_samples).filter_map(Reply::error);
     let Some(error) = errors.find(|text| !is_harmless(text)) else { return Ok(()) };
     let kind = if is_transaction { "the transaction with " } else { "" };
     let error = without_arguments(error);
@@ -150,6 +154,16 @@ mod tests {
             let result = Applier::new(&destination).apply(&b"abc".map(increment));
             (result.map_err(|failure| failure.text), node.join().unwrap())
         })
+    }
+
+    #[test]
+    fn a_refused_sample_is_a_failure_also_within_a_transaction() {
+        let madd = || Command::new(0, "TS.MADD a 1 1 a 1 2".split(' ').map(Vec::from).collect());
+        let refused = || Reply::Array(vec![Reply::Integer(1), Reply::Error("ERR TSDB".into())]);
+        let executed = Reply::Array(vec![refused(), refused()]);
+        for (unit, reply) in [(vec![madd()], refused()), (vec![madd(), madd()], executed)] {
+            assert!(matches!(outcome(&unit, &[reply]), Err(Refusal::ForGood(_))));
+        }
     }
 
     #[test]
