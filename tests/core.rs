@@ -21,6 +21,8 @@ mod restart;
 #[path = "core/retention.rs"]
 mod retention;
 mod scripts;
+#[path = "core/series_budgets.rs"]
+mod series_budgets;
 #[path = "core/simulation_findings.rs"]
 mod simulation_findings;
 #[path = "core/test_replica.rs"]

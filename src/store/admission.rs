@@ -306,8 +306,9 @@ impl Batch<'_> {
         } else {
             !self.limit.is_set() || self.fits_by_estimate(commands, flags)
         };
-        let needs_dry_run =
-            !certainly_fits || flags.takes_long && self.may_pass_budgets(commands, has_budget);
+        let needs_dry_run = !certainly_fits
+            || flags.takes_long && self.may_pass_budgets(commands, has_budget)
+            || flags.recomputes && has_budget && self.may_recompute_long(commands);
         if needs_dry_run { self.dry_run(decoded, has_budget).map(drop) } else { Ok(()) }
     }
 

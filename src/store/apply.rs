@@ -112,7 +112,7 @@ pub(super) struct Batch<'a> {
     /// False where the steps on linked keys are commands of their own: on the stage of a script or
     /// a branch, and in their effects.
     pub follows_links: bool,
-    /// The work of the single commands that have followed links.
+    /// The work of the commands that have followed links.
     pub linked_work: u64,
     /// Called before each write while no slot is locked: see [`Writer::apply_throttled`].
     ///
@@ -325,7 +325,17 @@ impl<'a> Batch<'a> {
             None => self.send_back(command),
             Some(false) => Outcome::Nil,
             Some(true) if self.has_loaded_its_share() => self.send_back(command),
+            Some(true) if self.has_compacted_its_share() && command.cost_flags().recomputes => {
+                self.send_back(command)
+            }
             Some(true) => match self.transaction(exec.commands)? {
+                // Its dry run has done more work than the share of an entry.
+                refusal @ Outcome::Failed(Failure::TooMuchWork)
+                    if command.cost_flags().recomputes =>
+                {
+                    self.linked_work = u64::MAX;
+                    refusal
+                }
                 Outcome::Failed(Failure::OUT_OF_MEMORY) => self.memory_refusal(command),
                 outcome => outcome,
             },

@@ -1,6 +1,8 @@
 //! Commands that follow the links of their keys to keys that they do not name.
 //! `commands/compactions` has the idea; this file runs them in the writer, and beside it.
 
+use std::collections::BTreeMap;
+
 use super::Store;
 use super::apply::Batch;
 use super::ledger::Ledger;
@@ -8,16 +10,50 @@ use super::slot::slot_number;
 use super::stage::Stage;
 use super::view::View;
 use crate::commands::{
-    COMMAND_WORK_MAX, Command, Keyspace, Ran, Records, SMALL_LEN_MAX, may_have_links,
+    Appends, COMMAND_WORK_MAX, Command, Edit, Keyspace, Need, Ran, Records, SMALL_LEN_MAX,
+    may_have_links,
 };
 use crate::types::groups::{Layout, SlotSet};
 use crate::types::{Failure, Outcome, Record};
 
-/// After this much work of single commands, an entry sends its further samples back. No estimate
+/// After this much work on linked keys, an entry sends its further samples back. No estimate
 /// before the log knows the buckets that late samples recompute.
 const ENTRY_WORK_MAX: u64 = COMMAND_WORK_MAX / 8;
 
+/// This many samples stay within the budget of a transaction, even if each rewrites a full chunk.
+const SAFE_SAMPLES_MAX: usize = 32 << 10;
+
 impl Batch<'_> {
+    /// True if the samples of a transaction may spend its budget of work, which only a dry run can
+    /// tell. Most transactions only append, and need none.
+    pub(super) fn may_recompute_long(&self, commands: &[u8]) -> bool {
+        let (mut appends, mut samples) = (BTreeMap::<Vec<u8>, Appends>::new(), 0);
+        Command::decode_all(commands).map_while(Result::ok).any(|command| {
+            // After these, a key may have other rules than it has now.
+            let mut is_unbounded = command.imports_links(true)
+                || matches!(
+                    command,
+                    Command::TsCreateRule(_) | Command::Move(_) | Command::SwapDb(_)
+                );
+            command.needs(&mut |key, need| {
+                let Need::Edit(Edit::SeriesEdit(edit)) = need else { return };
+                let record = self.live(key).filter(may_have_links).map(|it| self.resident(it));
+                let held = record.as_ref().and_then(|it| it.collection());
+                let rules = held.and_then(|it| it.series()).map_or(0, |it| it.rules().len());
+                // Each rule may pass a sample on to its destination.
+                samples += edit.change.samples().count() * (1 + rules);
+                if let Some(held) = held.filter(|_| rules > 0) {
+                    let earlier = appends.entry(key.to_vec()).or_default();
+                    match edit.appends(held, self.now(), *earlier) {
+                        Some(all) => *earlier = all,
+                        None => is_unbounded = true,
+                    }
+                }
+            });
+            is_unbounded || samples > SAFE_SAMPLES_MAX
+        })
+    }
+
     /// True if a further write of samples must wait for another entry.
     pub(super) fn has_compacted_its_share(&self) -> bool {
         self.stage.is_none() && self.linked_work >= ENTRY_WORK_MAX
@@ -39,16 +75,17 @@ impl Batch<'_> {
             return command.write(self);
         }
         // Most appends stay in their bucket, and change their series in place.
-        if self.stage.is_some() || command.may_be_one_step() && self.linked_keys(command).is_empty()
+        if self.stage.is_none() && command.may_be_one_step() && self.linked_keys(command).is_empty()
         {
             return command.follow_links(&mut |step| self.run_step(step));
         }
         let before = self.work.get();
         let outcome = match command {
+            _ if self.stage.is_some() => command.follow_links(&mut |step| self.run_step(step)),
             Command::TsMAdd(madd) if let Some(outcome) = self.append_in_place(madd) => outcome,
             _ => self.atomically(|batch| command.follow_links(&mut |it| batch.run_step(it))),
         };
-        self.linked_work += self.work.get() - before;
+        self.linked_work = self.linked_work.saturating_add(self.work.get() - before);
         outcome
     }
 

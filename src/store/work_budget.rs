@@ -26,21 +26,23 @@ impl WorkBudget {
     /// It may take long, and the budget is spent.
     pub fn admit(self, command: &Command<'_>) -> Result<(), Failure> {
         let spent = if command.is_write() { self.writes } else { self.reads };
-        let is_refused = spent >= COMMAND_WORK_MAX && is_counted(command);
+        let is_refused = spent >= COMMAND_WORK_MAX && Self::counts(command);
         if is_refused { Err(Failure::TooMuchWork) } else { Ok(()) }
     }
 
     /// Counts the work that a command has done.
     pub fn spend(&mut self, command: &Command<'_>, work: u64) {
         // The limit on a transaction's length bounds the work of the other commands.
-        if work > 0 && is_counted(command) {
+        if work > 0 && Self::counts(command) {
             let spent = if command.is_write() { &mut self.writes } else { &mut self.reads };
             *spent = spent.saturating_add(work);
         }
     }
-}
 
-/// A late sample takes long only if the rules of its key have large buckets, which no flag shows.
-fn is_counted(command: &Command<'_>) -> bool {
-    command.may_take_long() || matches!(command, Command::TsWrite(_) | Command::TsMAdd(_))
+    /// True if the work of this command counts.
+    #[inline]
+    pub fn counts(command: &Command<'_>) -> bool {
+        let flags = command.cost_flags();
+        flags.takes_long || flags.recomputes
+    }
 }

@@ -331,7 +331,7 @@ impl<'a> Operation<'a> for LinkStep<'a> {
     }
 
     fn properties(&self) -> Properties {
-        Properties::new(LEVEL, self.edit.properties().flags)
+        Properties::new(LEVEL, self.edit.properties().flags | RECOMPUTES)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {

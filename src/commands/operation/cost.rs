@@ -67,10 +67,14 @@ pub struct CostFlags {
     pub amplifies: bool,
     /// Its work may far exceed its own length and that of its reply, as that of BITCOUNT does.
     pub takes_long: bool,
+    /// It is mostly short, but may recompute chunks and buckets of a series. No estimate knows
+    /// their sizes, so only the work that it really does counts.
+    pub recomputes: bool,
 }
 
 /// No flag: its own length and its reply account for its cost, and it adds no data.
-pub const CHEAP: CostFlags = CostFlags { grows: false, amplifies: false, takes_long: false };
+pub const CHEAP: CostFlags =
+    CostFlags { grows: false, amplifies: false, takes_long: false, recomputes: false };
 
 /// Only [`CostFlags::grows`].
 pub const GROWS: CostFlags = CostFlags { grows: true, ..CHEAP };
@@ -81,8 +85,11 @@ pub const AMPLIFIES: CostFlags = CostFlags { amplifies: true, ..CHEAP };
 /// Only [`CostFlags::takes_long`].
 pub const LONG: CostFlags = CostFlags { takes_long: true, ..CHEAP };
 
-/// All flags: it computes a new value from stored ones.
-pub const STORES: CostFlags = CostFlags { grows: true, amplifies: true, takes_long: true };
+/// Only [`CostFlags::recomputes`].
+pub const RECOMPUTES: CostFlags = CostFlags { recomputes: true, ..CHEAP };
+
+/// It computes a new value from stored ones.
+pub const STORES: CostFlags = CostFlags { grows: true, amplifies: true, takes_long: true, ..CHEAP };
 
 impl BitOr for CostFlags {
     type Output = CostFlags;
@@ -92,6 +99,7 @@ impl BitOr for CostFlags {
             grows: self.grows || other.grows,
             amplifies: self.amplifies || other.amplifies,
             takes_long: self.takes_long || other.takes_long,
+            recomputes: self.recomputes || other.recomputes,
         }
     }
 }

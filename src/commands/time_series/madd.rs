@@ -119,7 +119,7 @@ impl<'a> Operation<'a> for TsMAdd<'a> {
 
     fn properties(&self) -> Properties {
         let is_long = self.samples.len() > BULK_MIN * Sample::LEN;
-        Properties::new(LEVEL, if is_long { GROWS | LONG } else { GROWS })
+        Properties::new(LEVEL, GROWS | RECOMPUTES | if is_long { LONG } else { CHEAP })
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {

@@ -43,7 +43,7 @@ impl<'a> Operation<'a> for TsWrite<'a> {
 
     fn properties(&self) -> Properties {
         let EditProperties { level, flags, .. } = self.edit.properties();
-        Properties::new(level, flags)
+        Properties::new(level, flags | RECOMPUTES)
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {

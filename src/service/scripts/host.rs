@@ -431,7 +431,7 @@ impl Workspace {
 
     #[inline]
     fn run_step(&mut self, command: Command<'_>) -> Result<Outcome, Interrupted> {
-        if !command.may_take_long() {
+        if !WorkBudget::counts(&command) {
             return self.run_admitted(command);
         }
         if let Err(failure) = self.budget_before_step.admit(&command) {
