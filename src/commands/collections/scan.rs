@@ -82,6 +82,12 @@ pub struct ScanOptions<'a> {
     pub omits_values: bool,
 }
 
+/// The options that leave out the values, each with its type and the error for any other type.
+const OMISSIONS: [(&str, Kind, &str); 2] = [
+    ("novalues", Kind::Hash, "ERR NOVALUES option can only be used in HSCAN"),
+    ("noscores", Kind::SortedSet, "ERR NOSCORES option can only be used in ZSCAN"),
+];
+
 impl<'a> ScanOptions<'a> {
     /// Reads the words from `from` on. `of` is the type of the collection, and `None` for SCAN.
     pub fn read(args: Args<'a>, from: usize, of: Option<Kind>) -> Result<Self, &'static str> {
@@ -89,9 +95,10 @@ impl<'a> ScanOptions<'a> {
             ScanOptions { pattern: None, count: SCAN_COUNT, only: None, omits_values: false };
         let mut places = from..args.count();
         while let Some(index) = places.next() {
-            if of == Some(Kind::Hash) && args.is(index, "novalues")
-                || of == Some(Kind::SortedSet) && args.is(index, "noscores")
-            {
+            if let Some((_, kind, error)) = OMISSIONS.iter().find(|it| args.is(index, it.0)) {
+                if of != Some(*kind) {
+                    return Err(*error);
+                }
                 options.omits_values = true;
                 continue;
             }

@@ -325,6 +325,8 @@ impl<'a> FieldEdit<'a> {
     fn event(&self, fate: Fate) -> &'static str {
         match (&*self.action, fate) {
             (FieldAction::Sweep, _) => "hexpired",
+            // As in Redis, listeners hear of both steps. CHANGES shows only the result.
+            (FieldAction::Set { .. }, Fate::Deleted) => "(hdel) hset hdel",
             (_, Fate::Deleted) => "hdel",
             // Notifications publish it as two events.
             (FieldAction::Set { .. }, Fate::Expires(_)) => "hset hexpire",

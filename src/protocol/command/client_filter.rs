@@ -66,7 +66,7 @@ impl ClientFilter {
                 continue;
             }
             let test = if option == "id" || option == "not-id" {
-                let ids = parse_ids(args, at - 1, kills)?;
+                let ids = parse_ids(args, at - 1, !kills && option == "id")?;
                 at += ids.len() - 1;
                 ClientTest::Id(ids)
             } else {
@@ -89,14 +89,17 @@ impl ClientFilter {
     }
 }
 
-/// The numbers from word `first` on, of which there must be one.
-fn parse_ids(args: Args<'_>, first: usize, kills: bool) -> Result<Vec<u64>, Reply> {
+/// The numbers from word `first` on, of which there must be one. `is_list_id`: the errors are
+/// those of Redis for `CLIENT LIST ID`, which also takes 0.
+fn parse_ids(args: Args<'_>, first: usize, is_list_id: bool) -> Result<Vec<u64>, Reply> {
     let mut ids: Vec<u64> = args.rest(first).map_while(parse_u64).collect();
     ids.sort_unstable();
     match ids.first() {
-        None | Some(0) if kills => Err(Reply::error("ERR client-id should be greater than 0")),
+        None | Some(0) if !is_list_id => {
+            Err(Reply::error("ERR client-id should be greater than 0"))
+        }
         // A single word after the numbers can be no filter.
-        lowest if lowest.is_none() || !kills && first + ids.len() + 1 == args.count() => {
+        lowest if lowest.is_none() || is_list_id && first + ids.len() + 1 == args.count() => {
             Err(Reply::error("ERR Invalid client ID"))
         }
         _ => Ok(ids),
