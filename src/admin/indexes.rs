@@ -90,9 +90,13 @@ pub fn synonym_commands(index: &[u8], mut members: Vec<(Vec<u8>, Vec<u8>)>) -> V
     members.sort();
     members.dedup();
     let mut commands = Vec::new();
-    for group in members.chunk_by(|a, b| a.0 == b.0) {
+    for group in members.chunk_by_mut(|a, b| a.0 == b.0) {
         let mut command = vec![b"FT.SYNUPDATE".to_vec(), index.to_vec(), group[0].0.clone()];
-        // The first term must not be taken for the option.
+        // The first term must not be taken for the option. The option itself is harmless only for
+        // a group of one term.
+        if group[0].1 == b"skipinitialscan" {
+            group.rotate_left(1);
+        }
         if group[0].1 == b"skipinitialscan" {
             command.push(b"SKIPINITIALSCAN".to_vec());
         }

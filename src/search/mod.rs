@@ -13,6 +13,7 @@
 //! | `cache_file` | the checksummed frames in which an index is saved |
 //! | `text`, `phonetic` | the tokenizer; the sound of a word |
 //! | `word_pairs` | the synonyms of an index, or a dictionary |
+//! | `cutoffs` | the versions that tell older documents from newer ones in each group |
 //! | `document` | the values of a hash or a JSON document |
 //! | `index` | the index, the evaluation of a query, and scores |
 //! | `labels` | the index of the labels of time series, and its filters |
@@ -27,6 +28,7 @@ pub mod aggregate;
 mod budget;
 mod cache_file;
 mod catalog;
+mod cutoffs;
 pub mod document;
 mod error;
 pub mod expression;
@@ -46,6 +48,7 @@ pub mod words;
 pub use aggregate::Cursors;
 pub use budget::{Budget, MemoryRefusal};
 pub use catalog::{Catalog, Lease};
+pub use cutoffs::Cutoffs;
 pub use error::{Error, IndexFailure};
 pub use index::{Index, KeyScope};
 pub use profile::{Profile, ProfileEntry, ProfileMark};

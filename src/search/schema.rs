@@ -15,6 +15,7 @@ pub(crate) mod tests;
 mod vector;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -27,7 +28,7 @@ pub use vector::{EF_MAX, algorithm_name, clamp_graph_options};
 use super::expression::Expression;
 use super::text::fold;
 use super::words::{Words, is_keyword, keyword, quoted, unsupported};
-use super::{Error, WordPairs};
+use super::{Cutoffs, Error, WordPairs};
 use crate::codec::{BorrowedForm, ByteForm, Malformed, Reader};
 use crate::types::{Level, Version};
 use crate::values::json::Path;
@@ -68,9 +69,12 @@ const DEFAULT_STOP_WORD_LEN_MAX: usize = {
 /// The hash fields to which FT.ADD writes the score, the language and the payload.
 pub const OWN_FIELDS: [&str; 3] = ["__score", "__language", "__payload"];
 
-/// The byte form of a definition with synonyms begins with them and this word. Without synonyms
-/// its second word is ON.
-const SYNONYMS: &[u8] = b"SYNONYMS";
+/// The byte form of a definition with synonyms or SKIPINITIALSCAN begins with these parts and this
+/// word. Otherwise its second word is ON.
+const EXTENDED: &[u8] = b"EXTENDED";
+
+/// For each `FT.SYNUPDATE … SKIPINITIALSCAN` its new pairs, and the documents that they leave out.
+pub type LateSynonyms = Arc<Vec<(WordPairs, Cutoffs)>>;
 
 /// The position of a field in [`Definition::fields`].
 pub type FieldId = usize;
@@ -126,6 +130,8 @@ pub struct Definition {
     /// Each synonym in lower case, with a group. Only queries use them, so the definition that an
     /// index was built by may have older ones.
     pub synonyms: WordPairs,
+    /// The synonyms that do not apply to older documents.
+    pub late_synonyms: LateSynonyms,
 }
 
 /// The parser admits no NaN.
@@ -153,7 +159,7 @@ impl Definition {
         if definition.no_fields && definition.max_text_fields {
             return Err(Error::new("MAXTEXTFIELDS cannot be used with NOFIELDS"));
         }
-        // FT.ALTER and moves of slots add the skipped documents, which a drop would then delete.
+        // FT.ALTER and an import add the skipped documents, which a drop would then delete.
         if definition.idle_time.is_some() && definition.skipped_up_to.is_some() {
             return Err(Error::new("TEMPORARY cannot be used with SKIPINITIALSCAN"));
         }
@@ -178,8 +184,30 @@ impl Definition {
         if !words.accept("ADD") {
             return Err(Error::new("Unknown action passed to ALTER SCHEMA"));
         }
-        // As in Redis, the new scan finds the documents that FT.CREATE has skipped.
-        Definition { skipped_up_to: None, ..self.clone() }.with_fields(words)
+        let mut altered = self.clone();
+        altered.include_skipped();
+        altered.with_fields(words)
+    }
+
+    /// Ends every SKIPINITIALSCAN. Call it for the commands after which Redis scans all keys again.
+    pub fn include_skipped(&mut self) {
+        (self.skipped_up_to, self.late_synonyms) = (None, Arc::default());
+    }
+
+    /// A copy with the versions of the current change, if that has SKIPINITIALSCAN for this index.
+    pub fn stamped(&self, version: Version, cutoffs: &Cutoffs) -> Option<Definition> {
+        if self.skips_up_to_now() {
+            return Some(Definition { skipped_up_to: Some(version), ..self.clone() });
+        }
+        let (_, own) = self.late_synonyms.last()?;
+        let mut stamped = own.0.is_empty().then(|| self.clone())?;
+        Arc::make_mut(&mut stamped.late_synonyms).last_mut()?.1 = cutoffs.clone();
+        Some(stamped)
+    }
+
+    /// A copy without the parts that only queries use.
+    pub fn without_synonyms(&self) -> Definition {
+        Definition { synonyms: WordPairs::default(), late_synonyms: Arc::default(), ..self.clone() }
     }
 
     /// The feature level from which a log may hold it.
@@ -192,8 +220,7 @@ impl Definition {
 
     /// True if both make the same index of the same documents.
     pub fn indexes_like(&self, other: &Definition) -> bool {
-        Definition { synonyms: WordPairs::default(), ..self.clone() }
-            == Definition { synonyms: WordPairs::default(), ..other.clone() }
+        self.without_synonyms() == other.without_synonyms()
     }
 
     /// True if [`Definition::adopt`] would change it.
@@ -218,7 +245,8 @@ impl Definition {
         check_len(self.words().iter().map(Vec::len).sum())
     }
 
-    /// The words after FT.CREATE that make this definition, but for its synonyms.
+    /// The words after FT.CREATE that make this definition, but for its synonyms and
+    /// SKIPINITIALSCAN. A version of this log would mean nothing to another cluster.
     pub fn words(&self) -> Vec<Vec<u8>> {
         let mut words = vec![self.name.to_vec(), "ON".into(), self.source.name().into()];
         words.extend(["PREFIX".into(), self.prefixes.len().to_string().into()]);
@@ -244,18 +272,16 @@ impl Definition {
         if let Some(idle_time) = self.idle_time {
             words.extend(["TEMPORARY".into(), idle_time.as_secs().to_string().into()]);
         }
-        if let Some(version) = self.skipped_up_to {
-            words.extend(["_SKIPUPTO".into(), version.0.to_string().into()]);
-        }
         words.extend(self.flags().into_iter().map(Vec::from));
         words.push("SCHEMA".into());
         self.fields.iter().for_each(|field| field.put_words(&mut words));
         words
     }
 
-    /// A hash of its words.
+    /// A hash of all that decides the contents of its index.
     pub fn digest(&self) -> u64 {
-        self.words().iter().fold(0, |digest, word| xxh3_64_with_seed(word, digest))
+        let seed = self.skipped_up_to.unwrap_or_default().0;
+        self.words().iter().fold(seed, |digest, word| xxh3_64_with_seed(word, digest))
     }
 
     /// The options without an argument that are set, in the order of FT.INFO.
@@ -348,11 +374,6 @@ impl Definition {
             "MAXTEXTFIELDS" => self.max_text_fields = true,
             "TEMPORARY" => self.idle_time = Some(Duration::from_secs(words.unsigned(&option)?)),
             "SKIPINITIALSCAN" => self.skipped_up_to = Some(NOW),
-            "_SKIPUPTO" => {
-                let digits = str::from_utf8(words.value(&option)?).unwrap_or_default();
-                let version = digits.parse().map_err(|_| Error::new("Invalid version"))?;
-                self.skipped_up_to = Some(Version(version));
-            }
             "INDEXALL" | "ASYNC" => return Err(unsupported(&option)),
             _ => return Err(Error::new(format!("Unknown argument `{}`", quoted(word)))),
         }
@@ -397,9 +418,12 @@ impl Definition {
 impl ByteForm for Definition {
     fn put(&self, out: &mut Vec<u8>) {
         let own = self.words();
-        let mut words = Vec::new();
-        if !self.synonyms.is_empty() {
-            words.extend([self.synonyms.packed(), SYNONYMS]);
+        let (mut extension, mut words) = (Vec::new(), Vec::new());
+        if !self.synonyms.is_empty() || self.skipped_up_to.is_some() {
+            self.synonyms.put(&mut extension);
+            self.late_synonyms.put(&mut extension);
+            self.skipped_up_to.put(&mut extension);
+            words.extend([&extension[..], EXTENDED]);
         }
         words.extend(own.iter().map(Vec::as_slice));
         words.encode(out);
@@ -407,12 +431,12 @@ impl ByteForm for Definition {
 
     fn take(reader: &mut Reader<'_>) -> Result<Definition, Malformed> {
         let words = Vec::<&[u8]>::decode(reader)?;
-        let (synonyms, words) = match &words[..] {
-            [packed, SYNONYMS, words @ ..] => (WordPairs::unpack(packed)?, words),
-            words => (WordPairs::default(), words),
+        let (((synonyms, late), skipped_up_to), words) = match &words[..] {
+            [extension, EXTENDED, words @ ..] => (ByteForm::from_bytes(extension)?, words),
+            words => (((WordPairs::default(), Vec::new()), None), words),
         };
         let parsed = Definition::parse(words).map_err(|_| Malformed("definition of an index"))?;
-        Ok(Definition { synonyms, ..parsed })
+        Ok(Definition { synonyms, late_synonyms: Arc::new(late), skipped_up_to, ..parsed })
     }
 }
 

@@ -59,6 +59,11 @@ impl WordPairs {
         self.at(0)
     }
 
+    /// True if it has this pair.
+    pub fn contains(&self, pair: WordPair<'_>) -> bool {
+        self.at(self.offset_of(pair)).next() == Some(pair)
+    }
+
     /// The second words of the pairs with this first word.
     pub fn seconds_of<'a>(&'a self, first: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
         let pairs = self.at(self.offset_of((first, &[])));

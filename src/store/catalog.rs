@@ -12,20 +12,22 @@ use std::sync::Arc;
 use super::Store;
 use super::apply::Batch;
 use crate::commands::{ChangeCatalog, Command, error};
-use crate::search::{Catalog, Error};
-use crate::types::{Database, Level, Metadata, Outcome, Replicated, UnixTime, Version};
+use crate::search::{Catalog, Cutoffs, Error};
+use crate::types::groups::Layout;
+use crate::types::{Database, Level, Metadata, Outcome, Replicated};
 
 const FLUSH_KEEPS_INDEXES: &str =
     "ERR another group keeps the indexes: flush outside of MULTI and scripts";
-
-/// The clock of another group may lag by this much. Its documents that are written after the drop
-/// of a temporary index must not look older than the drop.
-const CLOCK_LAG_MS_MAX: u64 = 500;
 
 impl Store {
     /// The definitions of indexes as of the last applied entry, or a later one.
     pub fn catalog(&self) -> Arc<Catalog> {
         self.metadata.catalog.get()
+    }
+
+    /// The id of this log in [`Cutoffs`]. It is 0 until the cluster gets a second group.
+    pub fn log_id(&self) -> u64 {
+        self.layout().and_then(|layout| layout.id_of(layout.own)).unwrap_or(0)
     }
 
     /// The error for a transaction with these encoded commands, if it would flush the documents of
@@ -48,8 +50,7 @@ impl Batch<'_> {
     /// Changes the catalog.
     pub(super) fn change_catalog(&mut self, change: &ChangeCatalog<'_>) -> Outcome {
         // A transaction runs where its keys are, and that group may have only a copy.
-        let has_other_groups = self.layout.as_ref().is_some_and(|it| it.remaining().ne([it.own]));
-        if self.stage.is_some() && has_other_groups {
+        if self.stage.is_some() && self.layout.as_deref().is_some_and(has_other_groups) {
             return error("ERR with several groups, indexes cannot be changed inside MULTI");
         }
         // The last release logs any FT.ALTER, and refuses newer kinds of fields only here.
@@ -59,7 +60,7 @@ impl Batch<'_> {
         let former = self.catalog();
         let mut catalog = Catalog::clone(&former);
         if let Err(refusal) =
-            change.apply_to(&mut catalog).and_then(|()| self.stamp(&mut catalog, has_other_groups))
+            change.apply_to(&mut catalog).and_then(|()| self.stamp(&mut catalog, change))
         {
             return error(&refusal.0);
         }
@@ -69,22 +70,37 @@ impl Batch<'_> {
     }
 
     /// Gives a changed catalog the version of its change.
-    fn stamp(&mut self, catalog: &mut Catalog, has_other_groups: bool) -> Result<(), Error> {
-        let version = self.ledger.version;
-        let mut cutoff = version;
-        if has_other_groups {
-            // No version tells the earlier writes of another log from the later ones.
-            if catalog.definitions().any(|it| it.skips_up_to_now()) {
-                return Err(Error::new("SKIPINITIALSCAN is not supported with several groups"));
-            }
-            cutoff = Version::at(UnixTime(version.time().0.saturating_sub(CLOCK_LAG_MS_MAX)));
+    fn stamp(&mut self, catalog: &mut Catalog, change: &ChangeCatalog<'_>) -> Result<(), Error> {
+        // An index has one version up to which it skips documents, and that fits only one log.
+        if self.layout.as_deref().is_some_and(has_other_groups)
+            && catalog.definitions().any(|it| it.skips_up_to_now())
+        {
+            return Err(Error::new("SKIPINITIALSCAN is not supported with several groups"));
         }
+        let (version, digest) = (self.ledger.version, catalog.digest());
+        let mut cutoffs = change.cutoffs.as_deref().map_or_else(Cutoffs::default, Cutoffs::clone);
+        cutoffs.0.push((self.store.log_id(), version));
         // A source sends a DEL for each document.
-        let cutoff = (!self.store.is_following()).then_some(cutoff);
-        if catalog.stamp(&self.catalog(), version, cutoff)? {
+        if !self.store.is_following() {
+            catalog.hide_dropped(&self.catalog(), version, &cutoffs)?;
+        }
+        catalog.stamp(version, &cutoffs)?;
+        // The catalog has taken the version, so later writes of this entry need a higher one.
+        if catalog.digest() != digest {
             self.ledger.rise_above(version);
         }
         Ok(())
+    }
+
+    /// Ends the SKIPINITIALSCAN of FT.CREATE when the cluster gets a second group. If the clock of
+    /// that group lags, its new documents would be skipped too.
+    pub(super) fn adapt_catalog(&mut self, next: &Layout) {
+        if next.keeps_metadata() && has_other_groups(next) {
+            let mut catalog = Catalog::clone(&self.catalog());
+            if catalog.include_skipped_documents() {
+                self.put_catalog(catalog);
+            }
+        }
     }
 
     /// Drops all indexes and dictionaries if the flush of a database, or of all, removes documents.
@@ -108,4 +124,8 @@ impl Batch<'_> {
             None => self.store.metadata.catalog.set(Arc::new(catalog)),
         }
     }
+}
+
+fn has_other_groups(layout: &Layout) -> bool {
+    layout.remaining().ne([layout.own])
 }

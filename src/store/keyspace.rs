@@ -109,6 +109,10 @@ impl Records for Batch<'_> {
 }
 
 impl Keyspace for Batch<'_> {
+    fn log_id(&self) -> u64 {
+        self.store.log_id()
+    }
+
     fn version(&self) -> Version {
         self.ledger.version
     }

@@ -28,6 +28,7 @@ pub fn caller(is_resp3: bool) -> SearchCaller<'static> {
 /// A complete index at a node without cursors.
 pub fn shard<'a>(index: &'a Index, scope: &'a KeyScope<'a>) -> IndexShard<'a> {
     IndexShard {
+        latest: Default::default(),
         index,
         scope,
         progress: 1.0,

@@ -137,7 +137,7 @@ fn partial(
     index: &Index,
     is_own: &dyn Fn(&[u8]) -> bool,
 ) -> Result<Bytes, Error> {
-    let scope = KeyScope { may_read: Some(is_own), slots: None };
+    let scope = KeyScope { may_read: Some(is_own), ..KeyScope::default() };
     request.run_encoded(&shard(index, &scope), &mut budget())
 }
 

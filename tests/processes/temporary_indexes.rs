@@ -60,6 +60,27 @@ fn skipped_and_later_documents_outlast_a_restart_and_a_drop() {
 }
 
 #[test]
+fn late_synonyms_reach_an_older_document_by_its_next_write_or_a_new_scan() {
+    let _shared = shared();
+    let mut cluster = Cluster::start(1, &[]);
+    let client = &mut cluster.nodes[0].resp();
+    expect(client, "FT.CREATE docs PREFIX 1 doc: SCHEMA n NUMERIC t TEXT", "+OK");
+    let update = "FT.SYNUPDATE docs g SKIPINITIALSCAN boy child";
+    let [first, second, third] = [0, 1, 2].map(|n| format!("HSET doc:{n} n {n} t boy"));
+    transaction(client, &[&first, &second, update, &third, update]);
+    assert_eq!(found(client, "child"), ["doc:2"]);
+    expect(client, "SAVE", "+OK");
+    cluster.nodes[0].kill();
+    cluster.start_all();
+    cluster.wait_until_ready();
+    let client = &mut cluster.nodes[0].resp();
+    expect(client, "HSET doc:1 other x", ":1");
+    assert_eq!(found(client, "child"), ["doc:1", "doc:2"]);
+    expect(client, "FT.SYNUPDATE docs h cat kitten", "+OK");
+    assert_eq!(found(client, "child"), ["doc:0", "doc:1", "doc:2"]);
+}
+
+#[test]
 fn a_temporary_index_needs_level_9_and_the_right_to_delete() {
     let _shared = shared();
     let cluster = Cluster::start(1, &["--feature-level=8"]);

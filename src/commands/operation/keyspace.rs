@@ -133,6 +133,9 @@ pub trait Keyspace: Records {
     /// The version of new records.
     fn version(&self) -> Version;
 
+    /// The id of the log that gives these versions.
+    fn log_id(&self) -> u64;
+
     /// Puts a record. Returns the old one, which may be a stub, if the key existed.
     fn put(&mut self, event: Event, record: Record) -> Option<Record>;
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::{CatalogChange, each_catalog_change};
 use crate::codec::ByteForm;
 use crate::commands::prelude::*;
-use crate::search::{Catalog, Definition, Error};
+use crate::search::{Catalog, Cutoffs, Definition, Error};
 
 /// The tag of the operations of search.
 pub const SEARCH: u8 = FAMILY_TAG_MIN + 9;
@@ -98,35 +98,50 @@ pub struct ChangeCatalog<'a> {
     pub change: CatalogChange<'a>,
     /// The prefixes of the keys to which its user has the right. `None` for all keys. Only the log
     /// knows which index a name stands for when the change takes effect.
-    pub allowed: Option<Vec<Bytes>>,
+    pub allowed: Option<Box<[Bytes]>>,
+    /// The cutoffs of the other groups, if the change treats older documents differently.
+    pub cutoffs: Option<Box<Cutoffs>>,
 }
 
 scope!(ChangeCatalog<'a> = Scope::Metadata);
-opcodes!(ChangeCatalog<'a> = opcode(SEARCH, 0), opcode(SEARCH, 1));
+opcodes!(
+    ChangeCatalog<'a> = opcode(SEARCH, 0), opcode(SEARCH, 1), opcode(SEARCH, 2), opcode(SEARCH, 3)
+);
 bindings!(ChangeCatalog<'_> {});
 
 impl<'a> BorrowedForm<'a> for ChangeCatalog<'a> {
     fn encode(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&[SEARCH, u8::from(self.allowed.is_some())]);
+        let subtag = u8::from(self.allowed.is_some()) | (u8::from(self.cutoffs.is_some()) << 1);
+        out.extend_from_slice(&[SEARCH, subtag]);
         self.change.encode(out);
         if let Some(allowed) = &self.allowed {
-            ByteForm::put(allowed, out);
+            ByteForm::put(&allowed.to_vec(), out);
+        }
+        if let Some(cutoffs) = &self.cutoffs {
+            ByteForm::put(cutoffs, out);
         }
     }
 
     fn decode(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
         reader.u8("tag")?;
-        let is_limited = reader.u8("subtag")? == 1;
+        let subtag = reader.u8("subtag")?;
         let change = CatalogChange::decode(reader)?;
-        let allowed = if is_limited { Some(ByteForm::take(reader)?) } else { None };
-        Ok(ChangeCatalog { change, allowed })
+        let allowed =
+            (subtag & 1 != 0).then(|| <Vec<Bytes> as ByteForm>::take(reader)).transpose()?;
+        let cutoffs = (subtag & 2 != 0).then(|| ByteForm::take(reader)).transpose()?;
+        Ok(ChangeCatalog { cutoffs, ..ChangeCatalog::within(change, allowed) })
     }
 }
 
 impl<'a> ChangeCatalog<'a> {
     /// The operation with this command.
     pub fn new(change: impl Into<CatalogChange<'a>>) -> ChangeCatalog<'a> {
-        ChangeCatalog { change: change.into(), allowed: None }
+        ChangeCatalog::within(change.into(), None)
+    }
+
+    /// The operation of a user who has the right to the `allowed` prefixes.
+    pub fn within(change: CatalogChange<'a>, allowed: Option<Vec<Bytes>>) -> ChangeCatalog<'a> {
+        ChangeCatalog { change, allowed: allowed.map(Vec::into), cutoffs: None }
     }
 
     /// Makes the change, if its user has the right to it.
@@ -148,6 +163,8 @@ impl<'a> Operation<'a> for ChangeCatalog<'a> {
     fn properties(&self) -> Properties {
         let level = self.change.level();
         let level = if self.allowed.is_some() { level.max(Level::TENANTS) } else { level };
+        let level =
+            if self.cutoffs.is_some() { level.max(Level::TEMPORARY_INDEXES) } else { level };
         Properties::new(level, self.cost_flags())
     }
 
@@ -161,6 +178,7 @@ impl<'a> Operation<'a> for ChangeCatalog<'a> {
 
     /// The asked node has checked the rights too, against its own copy of the catalog.
     fn downgrade(&self, log: Level) -> Option<Command<'a>> {
-        (log < Level::TENANTS).then(|| ChangeCatalog::new(self.change.clone()).into())
+        (log < Level::TENANTS && self.cutoffs.is_none())
+            .then(|| ChangeCatalog::new(self.change.clone()).into())
     }
 }

@@ -161,7 +161,7 @@ fn parse_query(mut words: Words<'_>, target: SearchTarget<'_>) -> ParsedRequest 
 fn may_read_all(shard: &IndexShard<'_>, budget: &mut Budget<'_>) -> Result<bool, Error> {
     let Some(may_read) = shard.scope.may_read else { return Ok(true) };
     let is_forbidden = |key: &[u8]| !may_read(key);
-    let forbidden = KeyScope { slots: None, may_read: Some(&is_forbidden) };
+    let forbidden = KeyScope { may_read: Some(&is_forbidden), ..KeyScope::default() };
     Ok(shard.index.find(&Query::All, &Options::default(), &forbidden, budget)?.count() == 0)
 }
 

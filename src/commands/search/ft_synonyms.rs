@@ -31,7 +31,7 @@ fn update(args: Args<'_>) -> Parsed<'_> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FtSynUpdate<'a> {
     pub index: &'a [u8],
-    /// The terms, and then the group. A further field would enlarge every `Command`.
+    /// The option, the terms, and then the group. A further field would enlarge every `Command`.
     pub words: Vec<&'a [u8]>,
 }
 
@@ -39,13 +39,14 @@ encoding!(FtSynUpdate<'a> = 6 { index, words });
 
 impl<'a> FtSynUpdate<'a> {
     /// The command with these words after the group.
-    pub fn new(index: &'a [u8], group: &'a [u8], mut terms: Vec<&'a [u8]>) -> FtSynUpdate<'a> {
-        // In Redis the option postpones the effect on older documents until they are indexed again.
-        if terms.first().is_some_and(|word| word.eq_ignore_ascii_case(b"skipinitialscan")) {
-            terms.remove(0);
-        }
-        terms.push(group);
-        FtSynUpdate { index, words: terms }
+    pub fn new(index: &'a [u8], group: &'a [u8], mut words: Vec<&'a [u8]>) -> FtSynUpdate<'a> {
+        words.push(group);
+        FtSynUpdate { index, words }
+    }
+
+    /// SKIPINITIALSCAN: the new terms apply to an older document only from its next write on.
+    pub fn skips_older(&self) -> bool {
+        matches!(self.words[..], [first, _, ..] if first.eq_ignore_ascii_case(b"skipinitialscan"))
     }
 }
 
@@ -64,7 +65,8 @@ impl CatalogEdit for FtSynUpdate<'_> {
 
     fn apply(&self, catalog: &mut Catalog) -> Result<(), Error> {
         let (group, terms) = self.words.split_last().ok_or(Error::new("ERR syntax error"))?;
-        catalog.add_synonyms(self.index, group, terms)
+        let skips_older = self.skips_older();
+        catalog.add_synonyms(self.index, group, &terms[usize::from(skips_older)..], skips_older)
     }
 }
 

@@ -16,6 +16,7 @@
 //! rows in `ROWS`, and its name in [`CatalogChange`].
 
 mod change;
+mod cutoffs;
 mod excerpts;
 mod ft_add;
 mod ft_aggregate;
@@ -45,6 +46,7 @@ mod temporary;
 mod tests;
 
 pub use change::ChangeCatalog;
+pub use cutoffs::{CUTOFFS_ROW, cutoffs_in, cutoffs_words, needs_no_cutoffs};
 pub use ft_add::{FtAdd, FtAdoptFields, INDEX_CHECK_ROW, index_check_words};
 pub use ft_alias::{FtAliasAdd, FtAliasDel, FtAliasUpdate};
 pub use ft_alter::FtAlter;
@@ -113,8 +115,11 @@ operations! {
 
 /// The row with this name in upper or lower case, among the commands that stay out of the log.
 pub fn search_row(name: &[u8]) -> Result<&'static SearchRow, Error> {
-    let internal =
-        DROP_DOCUMENTS_ROWS.iter().chain([ft_cursor::BATCH_ROW, ft_spellcheck::SIMILAR_WORDS_ROW]);
+    let internal = DROP_DOCUMENTS_ROWS.iter().chain([
+        CUTOFFS_ROW,
+        ft_cursor::BATCH_ROW,
+        ft_spellcheck::SIMILAR_WORDS_ROW,
+    ]);
     let mut rows = SEARCH_ROWS.iter().copied().flatten().chain(internal);
     // A group with a newer program may send a query that this one does not know.
     rows.find(|row| name.eq_ignore_ascii_case(row.name.as_bytes()))

@@ -17,6 +17,7 @@ use crate::commands::table::{NO_KEY, Reply, Spec, spec};
 use crate::search::aggregate::CursorOwner;
 use crate::search::words::Words;
 use crate::search::{Budget, Catalog, Cursors, Definition, Error, Index, IndexFailure, KeyScope};
+use crate::types::Version;
 
 /// The row of a command of search that stays out of the log.
 pub type SearchRow = Spec<SearchHandler>;
@@ -116,6 +117,8 @@ pub struct IndexShard<'a> {
     pub index: &'a Index,
     /// The documents that the query may find.
     pub scope: &'a KeyScope<'a>,
+    /// The latest version that the group's log has held.
+    pub latest: Version,
     /// The progress of the index's build, from 0 to 1.
     pub progress: f64,
     /// Why the index is not whole, if it has failed.

@@ -2,7 +2,7 @@
 
 use super::change::*;
 use crate::commands::prelude::*;
-use crate::search::{Catalog, Error, Lease};
+use crate::search::{Catalog, Cutoffs, Error, Lease};
 use crate::types::Version;
 
 /// Renews the lease of an index before a query.
@@ -56,23 +56,24 @@ impl CatalogEdit for ExpireIndex<'_> {
     }
 
     fn apply(&self, catalog: &mut Catalog) -> Result<(), Error> {
-        if catalog.lease(self.index) != Some(Lease::Renewed(self.renewed)) {
+        if catalog.lease(self.index) != Some(&Lease::Renewed(self.renewed)) {
             return Err(Error::new("ERR the index was used meanwhile"));
         }
         catalog.drop_index(self.index)
     }
 }
 
-/// Deletes a document of a dropped temporary index, unless it was written after the version
-/// `cutoff` → `Integer`. So a late proposal of a former leader does no harm.
+/// Deletes a document of a dropped temporary index, unless it was written after its group's cutoff
+/// → `Integer`. So a late proposal of a former leader does no harm.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeleteDropped<'a> {
     pub key: &'a [u8],
-    pub cutoff: Version,
+    pub cutoffs: Cutoffs,
 }
 
+owned_form!(Cutoffs);
 scope!(DeleteDropped<'a> = keys { key });
-encoding!(DeleteDropped<'a> = SEARCH {} 20 { key, cutoff });
+encoding!(DeleteDropped<'a> = SEARCH {} 20 { key, cutoffs });
 bindings!(DeleteDropped<'_> {});
 
 impl<'a> Operation<'a> for DeleteDropped<'a> {
@@ -88,8 +89,9 @@ impl<'a> Operation<'a> for DeleteDropped<'a> {
     }
 
     fn write(&self, keys: &mut impl Keyspace) -> Ran {
+        let cutoff = self.cutoffs.of(keys.log_id());
         let version = keys.see_stored(self.key, |held| held.map(Record::version));
-        let is_old = version.is_some_and(|version| version <= self.cutoff);
+        let is_old = version.is_some() && version <= cutoff;
         Ok(Outcome::Integer(if is_old { keys.delete(&[self.key]) } else { 0 }))
     }
 

@@ -245,7 +245,7 @@ fn any_split_into_groups_has_the_result_of_one_group() {
             let is_own = |key: &[u8]| {
                 key.iter().fold(salt, |sum, byte| sum.wrapping_mul(7) ^ byte) % 3 == group
             };
-            let scope = KeyScope { may_read: Some(&is_own), slots: None };
+            let scope = KeyScope { may_read: Some(&is_own), ..KeyScope::default() };
             let shard = shard(&index, &scope);
             request.run_encoded(&shard, &mut Budget::unlimited()).unwrap()
         });

@@ -250,7 +250,7 @@ pub fn read<'a>(
                     command::check_patterns(user, (spec, args), database, &sort.options)?;
                 }
                 Command::ChangeCatalog(change) if log >= Level::TENANTS => {
-                    change.allowed = command::changeable_prefixes(user, spec);
+                    change.allowed = command::changeable_prefixes(user, spec).map(Vec::into);
                 }
                 _ => {}
             }

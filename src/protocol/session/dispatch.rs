@@ -170,7 +170,7 @@ impl Session {
         };
         match parsed {
             Ok(mut parsed) => {
-                if let Err(reply) = check_level(&parsed.command, &self.conn) {
+                if let Err(reply) = self.prepare(&mut parsed.command) {
                     return self.reply_now(len, Some(spec), Err(reply));
                 }
                 let consistency = mode.unwrap_or_else(|| self.conn.consistency_of(&parsed.command));
@@ -210,6 +210,15 @@ impl Session {
             }
             Err(reply) => self.reply_now(len, Some(spec), Err(reply)),
         }
+    }
+
+    /// Gives a command the result of its index check, and checks the feature level of both.
+    #[inline]
+    fn prepare(&self, command: &mut Command<'_>) -> Result<(), Reply> {
+        if let Some(check) = &self.index_check {
+            check.add_cutoffs(command, &self.conn);
+        }
+        check_level(command, &self.conn)
     }
 
     /// Executes a request that is neither a store command nor a script.

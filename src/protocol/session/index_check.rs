@@ -1,7 +1,8 @@
 //! The check before some writes of search. The request stays in the input meanwhile.
 //!
 //! FT.ADD and FT.DEL need their index, which only the metadata group knows for sure. A newer kind
-//! of definition needs all groups upgraded, or the old ones could not answer its queries.
+//! of definition needs all groups upgraded, or the old ones could not answer its queries. A change
+//! that treats older documents differently needs the cutoffs of all groups.
 
 use std::sync::Arc;
 
@@ -9,7 +10,10 @@ use bytes::Bytes;
 
 use super::{InProgress, Session, Taken};
 use crate::commands::table::{Args, Reply};
-use crate::commands::{INDEX_CHECK_ROW, index_check_words};
+use crate::commands::{
+    CUTOFFS_ROW, CatalogChange, Command, INDEX_CHECK_ROW, cutoffs_in, cutoffs_words,
+    index_check_words,
+};
 use crate::protocol::command::{CommandSpec, Handler, Question, SearchCall, changeable_prefixes};
 use crate::protocol::connection::state::ConnState;
 use crate::types::{Database, Level};
@@ -45,6 +49,13 @@ pub(super) fn due_check(
             return Some(Err(Reply::error(text)));
         }
         Some(words) => words,
+        // A transaction can change the catalog only if there is no other group.
+        None if conn.has_groups
+            && conn.profile.queued.is_none()
+            && let Some(words) = cutoffs_query(&command) =>
+        {
+            words
+        }
         None if conn.has_groups && command.level() > Level::SEARCH => {
             vec![INDEX_CHECK_ROW.name.into()]
         }
@@ -58,8 +69,32 @@ pub(super) fn due_check(
     }
     match check.answer.as_ref().filter(|_| conn.profile.commands == check.commands) {
         None => Some(Ok(words)),
-        Some(Reply::Boolean(true) | Reply::Simple(_)) => None,
+        Some(Reply::Boolean(true) | Reply::Simple(_) | Reply::Bulk(_)) => None,
         Some(error) => Some(Err(error.clone())),
+    }
+}
+
+/// The words of the query for the cutoffs that a command may need.
+fn cutoffs_query(command: &Command<'_>) -> Option<Vec<Bytes>> {
+    let Command::ChangeCatalog(it) = command else { return None };
+    match &it.change {
+        CatalogChange::FtDropIndex(drop) => Some(cutoffs_words(drop.index, true)),
+        CatalogChange::FtSynUpdate(update) if update.skips_older() => {
+            Some(cutoffs_words(update.index, false))
+        }
+        _ => None,
+    }
+}
+
+impl IndexCheck {
+    /// Gives the current request the cutoffs that its check has read, if any.
+    #[cold]
+    pub fn add_cutoffs(&self, command: &mut Command<'_>, conn: &ConnState) {
+        if let Command::ChangeCatalog(change) = command
+            && self.commands == conn.profile.commands
+        {
+            change.cutoffs = self.answer.as_ref().and_then(cutoffs_in);
+        }
     }
 }
 
@@ -87,11 +122,12 @@ impl Session {
             answer: None,
         }));
         self.in_progress = InProgress::Check;
+        let row = if words[0] == CUTOFFS_ROW.name { CUTOFFS_ROW } else { INDEX_CHECK_ROW };
         let user = self.conn.profile.user.clone();
         Taken::Ask(Question::Search(Arc::new(SearchCall {
             deletable: changeable_prefixes(user.rights(), spec).filter(|_| self.conn.is_limited),
             user,
-            ..SearchCall::of_node(INDEX_CHECK_ROW, words)
+            ..SearchCall::of_node(row, words)
         })))
     }
 }

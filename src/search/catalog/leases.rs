@@ -8,21 +8,21 @@ use bytes::Bytes;
 
 use super::{Catalog, Contribution};
 use crate::codec::{ByteForm, Malformed, Reader, byte_form};
-use crate::search::{Definition, Error};
+use crate::search::{Cutoffs, Definition, Error};
 use crate::types::Version;
 
 const LEASE_SEED: u64 = 20;
 
 /// The state of a temporary index.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Lease {
     /// The change with this version has created, changed or renewed it last.
     Renewed(Version),
-    /// It is dropped, and its documents up to this version are being deleted.
-    Ended(Version),
+    /// It is dropped, and its documents up to these versions are being deleted.
+    Ended(Cutoffs),
 }
 
-byte_form!(enum Lease { 0 Renewed(version), 1 Ended(version) });
+byte_form!(enum Lease { 0 Renewed(version), 1 Ended(cutoffs) });
 
 impl Lease {
     /// The lease of the current change, until [`Catalog::stamp`].
@@ -36,8 +36,8 @@ impl Catalog {
     }
 
     /// The lease of the index with this name.
-    pub fn lease(&self, name: &[u8]) -> Option<Lease> {
-        self.lease_position(name).ok().map(|at| self.leases[at].1)
+    pub fn lease(&self, name: &[u8]) -> Option<&Lease> {
+        self.lease_position(name).ok().map(|at| &self.leases[at].1)
     }
 
     /// True for the hidden name of a dropped index.
@@ -52,40 +52,38 @@ impl Catalog {
         }
     }
 
-    /// Ends a change of the `former` catalog that has this version. The documents of a temporary
-    /// index that it has dropped go up to the version `cutoff`, if there is one. Returns true if
-    /// the catalog has taken the version, so that later writes need a higher one.
+    /// Ends a change that has this version, and these cutoffs in all groups.
     ///
     /// # Errors
     /// The catalog is full.
-    pub fn stamp(
-        &mut self,
-        former: &Catalog,
-        version: Version,
-        cutoff: Option<Version>,
-    ) -> Result<bool, Error> {
-        let digest = self.digest;
-        for (name, lease) in &former.leases {
-            if let (Lease::Renewed(_), None, Some(cutoff)) = (lease, self.lease(name), cutoff) {
-                let hidden = Bytes::from(format!("__dropped__:{}", version.0));
-                let definition = Definition::clone(&former.definitions[name]);
-                self.create(Definition {
-                    name: hidden.clone(),
-                    synonyms: Default::default(),
-                    ..definition
-                })?;
-                self.set_lease(&hidden, Some(Lease::Ended(cutoff)));
-            }
-        }
+    pub fn stamp(&mut self, version: Version, cutoffs: &Cutoffs) -> Result<(), Error> {
         for (name, _) in self.leases.clone().iter().filter(|it| it.1 == Lease::UNSTAMPED) {
             self.set_lease(name, Some(Lease::Renewed(version)));
         }
-        let skipping = self.definitions().find(|it| it.skips_up_to_now()).cloned();
-        if let Some(definition) = skipping {
-            let definition = Definition::clone(&definition);
-            self.put_definition(Definition { skipped_up_to: Some(version), ..definition })?;
+        let stamped = self.definitions().find_map(|it| it.stamped(version, cutoffs));
+        stamped.map_or(Ok(()), |definition| self.put_definition(definition))
+    }
+
+    /// Gives a hidden name to the temporary index that a change of the `former` catalog has
+    /// dropped, if there is one.
+    ///
+    /// # Errors
+    /// The catalog is full.
+    pub fn hide_dropped(
+        &mut self,
+        former: &Catalog,
+        version: Version,
+        cutoffs: &Cutoffs,
+    ) -> Result<(), Error> {
+        for (name, lease) in &former.leases {
+            if matches!(lease, Lease::Renewed(_)) && self.lease(name).is_none() {
+                let hidden = Bytes::from(format!("__dropped__:{}", version.0));
+                let definition = former.definitions[name].without_synonyms();
+                self.create(Definition { name: hidden.clone(), ..definition })?;
+                self.set_lease(&hidden, Some(Lease::Ended(cutoffs.clone())));
+            }
         }
-        Ok(self.digest != digest)
+        Ok(())
     }
 
     pub(super) fn set_lease(&mut self, name: &Bytes, lease: Option<Lease>) {

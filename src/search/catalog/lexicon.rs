@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::{Catalog, Contribution, NOT_TO_ALTER, check_name, check_room};
 use crate::codec::{ByteForm, Malformed, Reader};
 use crate::search::text::fold;
-use crate::search::{Definition, Error, WordPairs};
+use crate::search::{Cutoffs, Definition, Error, WordPairs};
 use crate::types::Level;
 
 const DICTIONARY_SEED: u64 = 3;
@@ -33,7 +33,7 @@ impl Catalog {
         self.put_definition(definition)
     }
 
-    /// FT.SYNUPDATE.
+    /// FT.SYNUPDATE. `skips_older` stands for SKIPINITIALSCAN.
     ///
     /// # Errors
     /// There is no such index, or the terms exceed a limit.
@@ -42,12 +42,34 @@ impl Catalog {
         index: &[u8],
         group: &[u8],
         terms: &[&[u8]],
+        skips_older: bool,
     ) -> Result<(), Error> {
         let folded: Vec<_> = terms.iter().map(|term| fold(term)).collect();
         let terms: Vec<&[u8]> = folded.iter().map(|term| &term[..]).collect();
-        self.edit(index, &|it| {
-            it.synonyms.changed(&terms, group, true).map(|new| it.synonyms = new)
+        self.edit(index, &|definition| {
+            let mut added = terms.clone();
+            added.retain(|term| !term.is_empty() && !definition.synonyms.contains((term, group)));
+            definition.synonyms = definition.synonyms.changed(&added, group, true)?;
+            if !skips_older {
+                definition.include_skipped();
+            } else if !added.is_empty() {
+                // `Catalog::stamp` fills in the cutoffs.
+                let late = (WordPairs::default().changed(&added, group, true)?, Cutoffs::default());
+                Arc::make_mut(&mut definition.late_synonyms).push(late);
+            }
+            Ok(())
         })
+    }
+
+    /// Ends the SKIPINITIALSCAN of each FT.CREATE. Returns false if there was none.
+    pub fn include_skipped_documents(&mut self) -> bool {
+        let skipping = self.definitions().filter(|it| it.skipped_up_to.is_some());
+        let skipping: Vec<_> = skipping.cloned().collect();
+        for definition in &skipping {
+            let whole = Definition { skipped_up_to: None, ..Definition::clone(definition) };
+            self.put_definition(whole).expect(FITS);
+        }
+        !skipping.is_empty()
     }
 
     /// All dictionaries, in the order of their names. Their terms are the first words of the pairs.
@@ -105,7 +127,7 @@ impl Catalog {
         if let Some(name) = words.first()
             && let Some(index) = self.get(name)
         {
-            part.put_definition(Definition::clone(index)).expect(FITS);
+            part.create(Definition::clone(index)).expect(FITS);
             if index.name != *name {
                 part.add_alias(name, &index.name).expect(FITS);
             }

@@ -87,6 +87,8 @@ pub struct TermCursor<'a> {
     pub idfs: Vec<f64>,
     /// For a group of synonyms, the number of documents with any of them. It weighs each term.
     pub group_count: Option<usize>,
+    /// For each term of such a group, the documents that SKIPINITIALSCAN leaves out.
+    pub skipped: Vec<RoaringBitmap>,
     postings: Vec<Posting<'a>>,
     next: usize,
 }
@@ -143,6 +145,8 @@ impl<'a> TermCursor<'a> {
         self.postings.clear();
         self.next = 0;
         for (term, source) in (0..).zip(&self.terms) {
+            let newer = self.skipped.get(term as usize).map(|skipped| within - skipped);
+            let within = newer.as_ref().unwrap_or(within);
             let held = self.postings.capacity();
             let mut lacks_block = false;
             let mut see = |id, occurrences| {

@@ -12,6 +12,7 @@ use super::literals::has_literal;
 use super::options::Options;
 use super::patterns::expand;
 use super::profiling::describe;
+use super::table::RECORD_WORK;
 use super::words::{self, occurs_in};
 use crate::search::query::{ExpandedWord, Literal, Pattern, Query, TextFields, VectorRange};
 use crate::search::schema::{FieldId, FieldKind};
@@ -33,6 +34,8 @@ const LAST: usize = usize::MAX;
 pub struct Evaluation<'a, 'q, 'b> {
     pub index: &'a Index,
     pub options: &'q Options,
+    /// The id of the log that has written the documents.
+    pub log: u64,
     pub budget: &'q mut Budget<'b>,
     /// The vector ranges that yield their distances.
     pub yielding: Vec<Yielding<'q>>,
@@ -349,20 +352,40 @@ impl<'a, 'q> Evaluation<'a, 'q, '_> {
         let (mut union, node) = self.any_term(terms, within)?;
         let mut nodes = vec![node];
         for group in expanded.groups() {
-            self.budget.spend(index.documents.len() as u64 / 512)?;
-            let mut terms = Vec::new();
-            for member in expanded.members(group, self.budget)? {
-                terms.extend(self.words(fields, &Pattern::Word(member.to_vec().into()), false)?);
-            }
-            // A score must not depend on the candidates.
-            let (set, mut node) = self.any_term(terms, None)?;
-            if let Node::Terms(cursor) = &mut node {
-                cursor.group_count = Some((set.len() as usize).max(1));
-            }
+            let (set, node) = self.synonym_group(fields, expanded, group)?;
             union |= if let Some(within) = within { set & within } else { set };
             nodes.push(node);
         }
         Ok((union, Node::Any(nodes)))
+    }
+
+    /// All documents of a group of synonyms: a score must not depend on the candidates.
+    fn synonym_group(
+        &mut self,
+        fields: TextFields,
+        expanded: &ExpandedWord,
+        group: &[u8],
+    ) -> Result<Found<'a>, Error> {
+        let (index, mut all, mut cursor) =
+            (self.index, RoaringBitmap::new(), TermCursor::default());
+        for member in expanded.members(group, self.budget)? {
+            let word = Pattern::Word(member.to_vec().into());
+            let Some(term) = self.words(fields, &word, false)?.pop() else { continue };
+            self.budget
+                .spend((index.documents.len() / 512 + expanded.late_synonyms.len()) as u64)?;
+            let (mut set, _) = self.any_term(vec![term], None)?;
+            let mut skipped = RoaringBitmap::new();
+            if let Some(cutoff) = expanded.cutoff(member, group, self.log) {
+                self.budget.spend(RECORD_WORK * set.len())?;
+                skipped.extend(set.iter().filter(|id| index.table.record(*id).version() <= cutoff));
+                set -= &skipped;
+            }
+            all |= set;
+            cursor.terms.push(term);
+            cursor.skipped.push(self.kept(&skipped)?);
+        }
+        cursor.group_count = Some((all.len() as usize).max(1));
+        Ok((all, Node::Terms(cursor)))
     }
 
     fn tags(&mut self, field: FieldId, patterns: &[Pattern]) -> Result<Vec<Term<'a>>, Error> {

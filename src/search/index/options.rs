@@ -16,6 +16,8 @@ pub struct KeyScope<'a> {
     pub slots: Option<&'a SlotSet>,
     /// Only the keys for which this is true.
     pub may_read: Option<MayRead<'a>>,
+    /// The id of the log that has written the keys, for [`Cutoffs`](crate::search::Cutoffs).
+    pub log: u64,
 }
 
 /// The options of a query that decide its matches and their scores.

@@ -107,7 +107,8 @@ impl Index {
             named = Some(if let Some(named) = named { named & existing } else { existing });
         }
         let mark = budget.mark();
-        let mut evaluation = Evaluation { index: self, options, budget, yielding: Vec::new() };
+        let mut evaluation =
+            Evaluation { index: self, options, log: scope.log, budget, yielding: Vec::new() };
         let (set, mut root) = evaluation.evaluate(filter, named.as_ref())?;
         let set = self.in_scope(set, scope, evaluation.budget)?;
         let mut matches = Matches {

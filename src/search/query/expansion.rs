@@ -1,5 +1,7 @@
 //! The synonyms and the sound of a query's word.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use super::tree::{ExpandedWord, Pattern, Query, TextFields};
@@ -45,7 +47,8 @@ impl Expander {
             return Pattern::Word(word);
         }
         let synonyms = if has_synonyms { index.synonyms.clone() } else { WordPairs::default() };
-        Pattern::Expanded(Box::new(ExpandedWord { word, sound, synonyms }))
+        let late_synonyms = Arc::clone(&index.late_synonyms);
+        Pattern::Expanded(Box::new(ExpandedWord { word, sound, synonyms, late_synonyms }))
     }
 }
 

@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 
-use crate::search::schema::{Definition, FieldId};
+use crate::search::schema::{Definition, FieldId, LateSynonyms};
 use crate::search::shape::Relation;
 use crate::search::{Budget, Error, WordPairs};
+use crate::types::Version;
 use crate::values::geo::{Point, Unit};
 
 /// A condition on documents.
@@ -98,12 +99,19 @@ pub struct ExpandedWord {
     pub sound: Option<Vec<u8>>,
     /// All synonyms of the index, or none.
     pub synonyms: WordPairs,
+    /// Those of them that do not apply to older documents.
+    pub late_synonyms: LateSynonyms,
 }
 
 impl ExpandedWord {
     /// Its groups of synonyms.
     pub fn groups(&self) -> impl Iterator<Item = &[u8]> {
         self.synonyms.seconds_of(&self.word)
+    }
+
+    /// The version of this log up to which a word does not put its documents into a group.
+    pub fn cutoff(&self, word: &[u8], group: &[u8], log: u64) -> Option<Version> {
+        self.late_synonyms.iter().find(|(pairs, _)| pairs.contains((word, group)))?.1.of(log)
     }
 
     /// The words of a group. The budget holds the memory for a term of each.

@@ -115,7 +115,7 @@ impl SearchWait {
             }
             SearchStage::Adopting => {
                 let change = FtAdoptFields::after_check(&self.call.query.words).into();
-                let adopt = ChangeCatalog { change, allowed: self.call.deletable.clone() };
+                let adopt = ChangeCatalog::within(change, self.call.deletable.clone());
                 Polled::Ask(Request::Write(Command::from(adopt).to_vec().into()), 1)
             }
             SearchStage::Renewing(index, _) => {
@@ -124,7 +124,7 @@ impl SearchWait {
             }
             SearchStage::Dropping(index) => {
                 let (change, allowed) = (FtDropIndex { index }.into(), self.call.deletable.clone());
-                let mut drop = Command::from(ChangeCatalog { change, allowed });
+                let mut drop = Command::from(ChangeCatalog::within(change, allowed));
                 drop.downgrade(view.level());
                 Polled::Ask(Request::Write(drop.to_vec().into()), 1)
             }

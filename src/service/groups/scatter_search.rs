@@ -22,7 +22,9 @@ use super::message::{Body, Call};
 use super::query_cut::QueryCut;
 use crate::clock::Now;
 use crate::codec::ByteForm;
-use crate::commands::{SearchHandler, decode_query_part, downgrade_query};
+use crate::commands::{
+    CUTOFFS_ROW, SearchHandler, decode_query_part, downgrade_query, needs_no_cutoffs,
+};
 use crate::protocol::{Reply, SearchCall, SearchQuery};
 use crate::search::Definition;
 use crate::service::search::{Share, admit_partial, query_time};
@@ -203,6 +205,9 @@ impl ScatterSearch {
         if self.call.query.is_by_labels() {
             return level.is_some_and(|it| it < Level::TIME_SERIES);
         }
+        if self.call.row == CUTOFFS_ROW {
+            return level.is_some_and(|it| it < Level::TEMPORARY_INDEXES);
+        }
         if matches!(self.call.row.name, "ft.hybrid" | "ft.profile") {
             return level.is_some_and(|it| it < Level::HYBRID_SEARCH);
         }
@@ -227,6 +232,12 @@ impl ScatterSearch {
                 if matches!(handler, SearchHandler::Position | SearchHandler::Catalog(_)) =>
             {
                 return Some(Answer::Shares(found));
+            }
+            Ok(Body::Definitions(found))
+                if self.call.row == CUTOFFS_ROW
+                    && needs_no_cutoffs(&self.call.query.words, found.first()) =>
+            {
+                return Some(reply(Reply::OK));
             }
             Ok(Body::Definitions(found))
                 if found.is_empty()

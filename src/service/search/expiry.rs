@@ -13,11 +13,11 @@ use bytes::Bytes;
 use super::job::{SearchContext, SearchEnd, SearchJob, SearchProgress, renewal_interval};
 use crate::clock::Now;
 use crate::commands::{
-    ChangeCatalog, Command, DROP_DOCUMENTS_ROWS, DeleteDropped, ExpireIndex, FtDropIndex,
-    drop_documents_words,
+    CUTOFFS_ROW, ChangeCatalog, Command, DROP_DOCUMENTS_ROWS, DeleteDropped, ExpireIndex,
+    FtDropIndex, cutoffs_in, cutoffs_words, drop_documents_words,
 };
 use crate::protocol::SearchCall;
-use crate::search::{Catalog, Lease};
+use crate::search::{Catalog, Cutoffs, Lease};
 use crate::service::completion::Answer;
 use crate::service::forwarded::{ForwardedRequest, RoutedCommand};
 use crate::service::shell::Request;
@@ -32,16 +32,36 @@ const DELETED_MAX: usize = 1_000;
 pub struct IndexExpiry {
     /// By name: each lease, with the time at which this leader first saw it.
     seen: Vec<(Bytes, Lease, Now)>,
+    /// The idle index for which it has asked the groups for their cutoffs.
+    expiring: Option<IdleIndex>,
     deletion: Option<Deletion>,
     /// The number of deletions so far. Indexes take turns, because one may fail again and again.
     turns: usize,
+}
+
+/// An index whose time is over, with the version in its lease.
+#[derive(Debug)]
+struct IdleIndex {
+    name: Bytes,
+    renewed: Version,
+}
+
+impl IdleIndex {
+    fn cutoffs_query(&self) -> Arc<SearchCall> {
+        Arc::new(SearchCall::of_node(CUTOFFS_ROW, cutoffs_words(&self.name, true)))
+    }
+
+    fn proposal(&self, cutoffs: Option<Box<Cutoffs>>) -> Request {
+        let change = ChangeCatalog::new(ExpireIndex { index: &self.name, renewed: self.renewed });
+        Request::Write(Command::from(ChangeCatalog { cutoffs, ..change }).to_vec().into())
+    }
 }
 
 /// The deletion of a dropped index's documents.
 #[derive(Debug)]
 struct Deletion {
     index: Bytes,
-    cutoff: Version,
+    cutoffs: Cutoffs,
     keys: Vec<Bytes>,
     /// The query for the next page of keys.
     query: Option<Arc<SearchCall>>,
@@ -60,23 +80,34 @@ impl IndexExpiry {
 
     /// The next request. `answer` is that to the result of the previous call.
     pub fn next(&mut self, cx: &SearchContext<'_>, answer: Option<Answer>) -> Option<Request> {
+        if let Some(idle) = self.expiring.take() {
+            let SearchEnd::Reply(reply) = finish(cx, idle.cutoffs_query(), answer?)? else {
+                return None;
+            };
+            return Some(idle.proposal(Some(cutoffs_in(&reply)?)));
+        }
         if answer.is_some_and(|answer| !self.take(cx, answer)) {
             // Each step may be repeated, so a later deletion starts over.
             self.deletion = None;
             return None;
         }
-        let catalog = cx.store.catalog();
-        if let Some(request) = self.expire((cx.now)(), &catalog) {
-            return Some(request);
+        let (catalog, has_groups) = (cx.store.catalog(), cx.store.layout_revision() > 0);
+        if let Some(idle) = self.find_idle((cx.now)(), &catalog) {
+            if !has_groups {
+                return Some(idle.proposal(None));
+            }
+            let query = self.expiring.insert(idle).cutoffs_query();
+            return Some(Request::Forwarded(ForwardedRequest::Search(query)));
         }
         if self.deletion.is_none() {
             self.deletion = self.next_deletion(&catalog);
         }
-        let (deletion, has_groups) = (self.deletion.as_mut()?, cx.store.layout_revision() > 0);
+        let deletion = self.deletion.as_mut()?;
         if !deletion.keys.is_empty() {
             let mut commands = Vec::new();
             for key in &deletion.keys.split_off(deletion.keys.len().saturating_sub(DELETED_MAX)) {
-                Command::from(DeleteDropped { key, cutoff: deletion.cutoff }).encode(&mut commands);
+                let cutoffs = deletion.cutoffs.clone();
+                Command::from(DeleteDropped { key, cutoffs }).encode(&mut commands);
             }
             let commands = Bytes::from(commands);
             return Some(if has_groups {
@@ -95,12 +126,12 @@ impl IndexExpiry {
         })
     }
 
-    /// The proposal that drops an idle index, if there is one.
-    fn expire(&mut self, now: Now, catalog: &Catalog) -> Option<Request> {
+    /// Notes the changed leases, and returns an index whose time is over.
+    fn find_idle(&mut self, now: Now, catalog: &Catalog) -> Option<IdleIndex> {
         let with_time = |(name, lease): &(Bytes, Lease)| {
             let known = self.seen.binary_search_by(|it| it.0.cmp(name)).ok();
             let unchanged = known.map(|at| &self.seen[at]).filter(|it| it.1 == *lease);
-            (name.clone(), *lease, unchanged.map_or(now, |it| it.2))
+            (name.clone(), lease.clone(), unchanged.map_or(now, |it| it.2))
         };
         self.seen = catalog.leases().iter().map(with_time).collect();
         self.seen.iter_mut().find_map(|(index, lease, since)| {
@@ -111,40 +142,49 @@ impl IndexExpiry {
             }
             // If the proposal fails, the other indexes have their turns first.
             *since += renewal_interval(idle);
-            let change = ChangeCatalog::new(ExpireIndex { index, renewed });
-            Some(Request::Write(Command::from(change).to_vec().into()))
+            Some(IdleIndex { name: index.clone(), renewed })
         })
     }
 
     fn next_deletion(&mut self, catalog: &Catalog) -> Option<Deletion> {
         let mut ended = catalog.leases().iter().filter_map(|(index, lease)| match lease {
-            Lease::Ended(cutoff) => Some((index, *cutoff)),
+            Lease::Ended(cutoffs) => Some((index, cutoffs)),
             Lease::Renewed(_) => None,
         });
         let position = self.turns.checked_rem(ended.clone().count())?;
-        let (index, cutoff) = ended.nth(position)?;
+        let (index, cutoffs) = ended.nth(position)?;
         self.turns += 1;
         let call = SearchCall::of_node(&DROP_DOCUMENTS_ROWS[0], drop_documents_words(index));
-        Some(Deletion { index: index.clone(), cutoff, keys: Vec::new(), query: Some(call.into()) })
+        Some(Deletion {
+            index: index.clone(),
+            cutoffs: cutoffs.clone(),
+            keys: Vec::new(),
+            query: Some(call.into()),
+        })
     }
 
     /// Takes an answer. False if its request has failed.
     fn take(&mut self, cx: &SearchContext<'_>, answer: Answer) -> bool {
-        let call = self.deletion.as_ref().and_then(|deletion| deletion.query.clone());
-        let mut job = match (answer, call) {
-            (Answer::Outcomes(outcomes, _), _) => {
-                return outcomes.iter().all(|it| matches!(it, Outcome::Done | Outcome::Integer(_)));
-            }
-            (Answer::MayRead, Some(call)) => SearchJob::whole((cx.now)(), call),
-            (Answer::Shares(parts), Some(call)) => SearchJob::merge((cx.now)(), call, parts),
-            _ => return false,
-        };
-        let (SearchProgress::Done(SearchEnd::Keys(keys, _, next)), Some(deletion)) =
-            (job.run(cx), &mut self.deletion)
-        else {
-            return false;
-        };
+        if let Answer::Outcomes(outcomes, _) = &answer {
+            return outcomes.iter().all(|it| matches!(it, Outcome::Done | Outcome::Integer(_)));
+        }
+        let Some(deletion) = &mut self.deletion else { return false };
+        let end = deletion.query.clone().and_then(|call| finish(cx, call, answer));
+        let Some(SearchEnd::Keys(keys, _, next)) = end else { return false };
         (deletion.keys, deletion.query) = (keys, next);
         true
+    }
+}
+
+/// Runs the job of a query whose request has this answer. `None` if it must be asked again.
+fn finish(cx: &SearchContext<'_>, call: Arc<SearchCall>, answer: Answer) -> Option<SearchEnd> {
+    let mut job = match answer {
+        Answer::MayRead => SearchJob::whole((cx.now)(), call),
+        Answer::Shares(parts) => SearchJob::merge((cx.now)(), call, parts),
+        _ => return None,
+    };
+    match job.run(cx) {
+        SearchProgress::Done(end) => Some(end),
+        SearchProgress::Later(_) => None,
     }
 }

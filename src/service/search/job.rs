@@ -404,6 +404,7 @@ impl Run<'_, '_> {
         let may_read = filter.as_ref().map(|filter| |key: &[u8]| filter.allows(key));
         let scope = KeyScope {
             slots: is_part.then_some(&slots),
+            log: store.log_id(),
             may_read: may_read.as_ref().map(|it| it as &dyn Fn(&[u8]) -> bool),
         };
         let (progress, failure) = match &lag {
@@ -413,8 +414,14 @@ impl Run<'_, '_> {
             Some(Lag::Behind | Lag::OutOfMemory) => (0.0, None),
         };
         let (cx, index) = (self.cx, &*version.index);
-        let shard =
-            IndexShard { index, scope: &scope, progress, failure, cursors: &|| (cx.cursors)() };
+        let shard = IndexShard {
+            index,
+            scope: &scope,
+            latest: store.latest(),
+            progress,
+            failure,
+            cursors: &|| (cx.cursors)(),
+        };
         let partial = self.limited(request.time_limit_ms(), |budget| run(&shard, budget))?;
         // Only now is the size of the result known.
         self.reserve(self.memory.reserved())?;

@@ -189,6 +189,7 @@ impl Batch<'_> {
             GroupStep::Transaction(_) => unreachable!("it changes no layout, and was taken above"),
         };
         if self.layout.as_deref() != Some(&layout) {
+            self.adapt_catalog(&layout);
             self.change_layout(layout);
         }
         Ok(outcome.unwrap_or(Outcome::Nil))

@@ -197,3 +197,16 @@ fn a_phonetic_field_that_the_last_release_has_logged_fails_again() {
     apply(&mut writer, ChangeMembers { members: members.unwrap() }.into());
     assert!(matches!(apply(&mut writer, add_phonetic_field("a")), Outcome::Error(_)));
 }
+
+#[test]
+fn a_skipping_version_reaches_neither_an_export_nor_another_group() {
+    let mut writer = Writer::new();
+    let words = "a SKIPINITIALSCAN SCHEMA f TAG".split(' ').map(str::as_bytes).collect();
+    apply(&mut writer, ChangeCatalog::new(FtCreate { words }).into());
+    let definition = |writer: &Writer| Arc::clone(writer.store().catalog().get(b"a").unwrap());
+    let plain = definition(&writer_with(&["a"]));
+    assert_ne!(definition(&writer), plain);
+    assert_eq!(definition(&writer).words(), plain.words());
+    step(&mut writer, GroupStep::Admit { own: group(1), newcomer: group(2) });
+    assert_eq!(definition(&writer), plain);
+}

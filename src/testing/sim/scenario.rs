@@ -54,6 +54,8 @@ pub enum Scenario {
     Tenants,
     /// Synonyms and dictionaries wait for the upgrade of all groups, and then hold at each at once.
     Lexicon,
+    /// TEMPORARY and SKIPINITIALSCAN tell older documents from newer ones whatever the clocks say.
+    Cutoffs,
     /// Locks end soon after the death of the coordinator or of a leader.
     Deaths,
     /// Other keys are served while the decider has no majority, and the locked one waits.

@@ -32,7 +32,7 @@ fn ask(index: &Index, line: &str) -> String {
     if let Ok(request) = request(index, &line, false) {
         let partials = [2, 0, 1].map(|group| {
             let is_own = |key: &[u8]| key[key.len() - 1] % 3 == group;
-            let scope = KeyScope { may_read: Some(&is_own), slots: None };
+            let scope = KeyScope { may_read: Some(&is_own), ..KeyScope::default() };
             request.run_encoded(&shard(index, &scope), &mut Budget::unlimited()).unwrap()
         });
         let merged = request.merge_encoded(&partials, &caller(false), &mut Budget::unlimited());
@@ -186,7 +186,7 @@ fn a_profile_shows_no_word_of_a_document_that_the_user_may_not_read() {
     let request = request(&index, "FT.PROFILE i SEARCH QUERY bl* NOCONTENT", false).unwrap();
     for (forbidden, shows_word) in [(b"d", false), (b"z", true)] {
         let may_read = |key: &[u8]| key != forbidden;
-        let scope = KeyScope { may_read: Some(&may_read), slots: None };
+        let scope = KeyScope { may_read: Some(&may_read), ..KeyScope::default() };
         let partials = [request.run_encoded(&shard(&index, &scope), budget).unwrap()];
         for announces_redis_8 in [false, true] {
             let caller = SearchCaller { announces_redis_8, ..caller(true) };

@@ -54,7 +54,12 @@ pub fn check_against_scan<'a>(
     let check = |_| {
         let slots = rng.chance(1, 8).then(|| SlotSet::of(SlotRange { first: 4_000, last: 12_000 }));
         let may_read: Option<MayRead<'_>> = rng.chance(1, 8).then_some(&|key| key.len() % 2 == 1);
-        check_query([index, &twin], &scan, &KeyScope { slots: slots.as_ref(), may_read }, rng)
+        check_query(
+            [index, &twin],
+            &scan,
+            &KeyScope { slots: slots.as_ref(), may_read, log: 0 },
+            rng,
+        )
     };
     (0..query_count).map(check).sum()
 }

@@ -128,13 +128,13 @@ impl World {
             {
                 user.step = TemporaryStep::Create;
             }
-            // Versions of several groups compare only as well as their clocks, which may jump.
+            // A document that moves to another group after the drop counts as written.
             (TemporaryStep::AwaitDeletion, [Ok(Seen::Integer(1..)), _])
                 if has_groups && self.now > user.used_at + 4 * IDLE_TIME =>
             {
                 user.step = TemporaryStep::Create;
             }
-            (TemporaryStep::AwaitDeletion, [_, Ok(Seen::Integer(0))]) if !has_groups => {
+            (TemporaryStep::AwaitDeletion, [_, Ok(Seen::Integer(0))]) => {
                 self.fail("a document that is newer than the drop stays", how);
             }
             (TemporaryStep::AwaitDeletion, [Ok(Seen::Integer(0)), _]) => {

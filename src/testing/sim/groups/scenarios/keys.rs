@@ -18,7 +18,7 @@ const DOUBT: Duration = Duration::from_secs(2);
 /// A part of that time, in which the leader of B does all its regular work.
 const WHILE: Duration = Duration::from_millis(700);
 
-const HOUR_MS: i64 = 3_600_000;
+pub(super) const HOUR_MS: i64 = 3_600_000;
 
 impl Federation {
     pub(super) fn move_in_doubt(&mut self) {
@@ -71,7 +71,7 @@ impl Federation {
     }
 
     /// Sets all clocks of B ahead, or back.
-    fn shift_clocks(&mut self, millis: i64) {
+    pub(super) fn shift_clocks(&mut self, millis: i64) {
         self.worlds[B].nodes.iter_mut().for_each(|node| node.skew_micros += millis * 1_000);
         self.pass(WHILE / 2);
     }

@@ -6,6 +6,7 @@
 //! | `stage` | the groups A, B and C, and the means of the scripts |
 //! | `keys` | what happens to keys while their transaction is in doubt |
 //! | `failures` | deaths, outages, lost replies and restores |
+//! | `cutoffs` | older and newer documents at groups whose clocks differ |
 //! | `lexicon` | synonyms, dictionaries and FT.ADD at groups that lag |
 //! | `pipelines` | messages and eventual commands between writes |
 //! | `removals` | groups that leave |
@@ -16,6 +17,7 @@
 
 #[cfg(test)]
 mod costs;
+mod cutoffs;
 mod failures;
 mod keys;
 mod lexicon;
@@ -56,6 +58,7 @@ impl Federation {
             Scenario::OlderCommands => self.call_older_group(),
             Scenario::SearchAfterUpgrade => self.search_after_upgrade(),
             Scenario::SearchAmidRenames => self.search_amid_renames(),
+            Scenario::Cutoffs => self.cut_off_with_skewed_clocks(),
             Scenario::Lexicon => self.share_the_lexicon(),
             Scenario::Tenants => self.keep_tenants_apart(),
             Scenario::Deaths => self.kill_at_each_step(),
