@@ -14,7 +14,7 @@ use super::apply::Batch;
 use crate::commands::{ChangeCatalog, Command, error};
 use crate::search::{Catalog, Cutoffs, Error};
 use crate::types::groups::Layout;
-use crate::types::{Database, Level, Metadata, Outcome, Replicated};
+use crate::types::{Database, Metadata, Outcome, Replicated};
 
 const FLUSH_KEEPS_INDEXES: &str =
     "ERR another group keeps the indexes: flush outside of MULTI and scripts";
@@ -52,10 +52,6 @@ impl Batch<'_> {
         // A transaction runs where its keys are, and that group may have only a copy.
         if self.stage.is_some() && self.layout.as_deref().is_some_and(has_other_groups) {
             return error("ERR with several groups, indexes cannot be changed inside MULTI");
-        }
-        // The last release logs any FT.ALTER, and refuses newer kinds of fields only here.
-        if self.level == Level::SEARCH && change.change.level() > self.level {
-            return error("ERR Command not allowed until all nodes are upgraded");
         }
         let former = self.catalog();
         let mut catalog = Catalog::clone(&former);

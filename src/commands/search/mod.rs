@@ -49,7 +49,7 @@ pub use change::ChangeCatalog;
 pub use cutoffs::{CUTOFFS_ROW, cutoffs_in, cutoffs_words, needs_no_cutoffs};
 pub use ft_add::{FtAdd, FtAdoptFields, INDEX_CHECK_ROW, index_check_words};
 pub use ft_alias::{FtAliasAdd, FtAliasDel, FtAliasUpdate};
-pub use ft_alter::FtAlter;
+pub use ft_alter::{FtAlter, FtAlterNewer};
 pub use ft_create::FtCreate;
 pub use ft_cursor::{delete_cursor_words, retry_in_batches};
 pub use ft_dict::FtDictChange;
@@ -105,6 +105,7 @@ operations! {
     FtAliasDel(FtAliasDel<'a>),
     FtAliasUpdate(FtAliasUpdate<'a>),
     FtAlter(FtAlter<'a>),
+    FtAlterNewer(FtAlterNewer<'a>),
     FtCreate(FtCreate<'a>),
     FtDictChange(FtDictChange<'a>),
     FtDropIndex(FtDropIndex<'a>),

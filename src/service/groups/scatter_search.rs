@@ -23,7 +23,8 @@ use super::query_cut::QueryCut;
 use crate::clock::Now;
 use crate::codec::ByteForm;
 use crate::commands::{
-    CUTOFFS_ROW, SearchHandler, decode_query_part, downgrade_query, needs_no_cutoffs,
+    CUTOFFS_ROW, INDEX_CHECK_ROW, SearchHandler, decode_query_part, downgrade_query,
+    needs_no_cutoffs,
 };
 use crate::protocol::{Reply, SearchCall, SearchQuery};
 use crate::search::Definition;
@@ -188,6 +189,12 @@ impl ScatterSearch {
         let is_old = |group| cx.hints.level(group).is_some_and(|level| level < Level::LEXICON);
         if is_old(group) || cx.hints.owners().runs().any(|(_, owner)| is_old(owner.group)) {
             return Some(reply(Reply::of_failure(Failure::OwnerNotUpgraded)));
+        }
+        // A node that has just started knows no levels. A check of them alone waits for the gossip.
+        let checks_levels = self.call.row == INDEX_CHECK_ROW && query.words.len() == 1;
+        let is_unheard = |group| cx.hints.level(group).is_none();
+        if checks_levels && cx.hints.owners().runs().any(|(_, owner)| is_unheard(owner.group)) {
+            return self.end_round(cx);
         }
         if group == cx.hints.own() && !query.is_strong {
             let found = catalog_part(cx.node.store(), &query.words[1..]);

@@ -168,16 +168,16 @@ fn a_group_that_enters_twice_keeps_its_indexes_from_that_level_on() {
     }
 }
 
-fn add_phonetic_field(index: &str) -> Command<'_> {
-    let words = "SCHEMA ADD name TEXT PHONETIC dm:en".split(' ').map(str::as_bytes).collect();
-    ChangeCatalog::new(FtAlter { index: index.as_bytes(), words }).into()
+fn phonetic_field() -> Vec<&'static [u8]> {
+    "SCHEMA ADD name TEXT PHONETIC dm:en".split(' ').map(str::as_bytes).collect()
 }
 
 #[test]
 fn a_group_of_the_last_release_gets_no_newer_part_of_the_catalog() {
     let [mut first, mut second] = two_groups(&["a", "b", "c"], Level::SEARCH);
     let terms = || vec![&b"term"[..]];
-    apply(&mut first, add_phonetic_field("a"));
+    let alter = FtAlterNewer { index: b"a", words: phonetic_field() };
+    apply(&mut first, ChangeCatalog::new(alter).into());
     apply(&mut first, ChangeCatalog::new(FtSynUpdate::new(b"b", b"g", terms())).into());
     let add = FtDictChange { name: b"d", adds: true, terms: terms() };
     assert_eq!(apply(&mut first, ChangeCatalog::new(add).into()), Outcome::Integer(1));
@@ -191,11 +191,14 @@ fn a_group_of_the_last_release_gets_no_newer_part_of_the_catalog() {
 }
 
 #[test]
-fn a_phonetic_field_that_the_last_release_has_logged_fails_again() {
-    let mut writer = writer_with(&["a"]);
-    let members = Members::founders(&[NodeId(1)]).after(&MemberChange::Raise(Level::SEARCH));
-    apply(&mut writer, ChangeMembers { members: members.unwrap() }.into());
-    assert!(matches!(apply(&mut writer, add_phonetic_field("a")), Outcome::Error(_)));
+fn a_phonetic_field_from_a_node_of_the_last_release_fails_also_in_an_upgraded_group() {
+    for level in [Level::SEARCH, Level::NEWEST] {
+        let mut writer = writer_with(&["a"]);
+        let members = Members::founders(&[NodeId(1)]).after(&MemberChange::Raise(level));
+        apply(&mut writer, ChangeMembers { members: members.unwrap() }.into());
+        let alter = ChangeCatalog::new(FtAlter { index: b"a", words: phonetic_field() });
+        assert!(matches!(apply(&mut writer, alter.into()), Outcome::Error(_)));
+    }
 }
 
 #[test]
