@@ -5,6 +5,10 @@ use super::Error;
 /// The most bytes of an argument that an error quotes.
 const QUOTED_LEN_MAX: usize = 128;
 
+/// The options by which a node adds its settings to a query. Older releases ignore the odd case. It
+/// tells them from the client's own words, by which an error counts its position.
+pub const DEFAULT_OPTIONS: [&str; 2] = ["dIALECT", "tIMEOUT"];
+
 /// The arguments that a parser has not read yet.
 #[derive(Clone, Copy, Debug)]
 pub struct Words<'a> {

@@ -232,6 +232,7 @@ fn a_setting_of_search_works_or_is_refused() {
         FT.CONFIG SET TIMEOUT 59000
         FT.SEARCH i ismissing(@n) NOCONTENT => [1 KEY]
         FT.SEARCH i ismissing(@n) NOCONTENT DIALECT 1 => Syntax error…
+        FT.SEARCH i * NOCONTENT wrong => Unknown argument `wrong` at position 2 for <main>
         CONFIG GET search-default-* => [search-default-dialect 2]
         FT.CONFIG GET timeout => [[TIMEOUT 59000]]
         FT.CONFIG SET DEFAULT_DIALECT 5 => ERR …between 1 and 4…

@@ -6,7 +6,7 @@ use super::request::IndexShard;
 use crate::search::index::{Matches, Normalization, Options, Scorer};
 use crate::search::query::{Expander, Query, Syntax, TextFields, geo_filter, numeric_filter};
 use crate::search::schema::{Definition, FIELDS_MAX, Language};
-use crate::search::words::{Words, is_keyword, keyword, quoted, unsupported};
+use crate::search::words::{DEFAULT_OPTIONS, Words, is_keyword, keyword, quoted, unsupported};
 use crate::search::{Budget, Error};
 
 /// The default and the greatest BM25STD_TANH_FACTOR.
@@ -28,7 +28,7 @@ pub struct Selection {
 /// A selection while its options are read. The query is parsed last, because it depends on them.
 pub struct SelectionWords<'a> {
     text: &'a [u8],
-    /// The number of words after the query.
+    /// The number of the client's words after the query.
     word_count: usize,
     syntax: Syntax<'a>,
     options: Options,
@@ -107,6 +107,9 @@ impl<'a> SelectionWords<'a> {
         }
         let position = self.word_count - words.rest().len() + 1;
         let word = words.next().unwrap_or_default();
+        if position == 1 && DEFAULT_OPTIONS.iter().any(|option| option.as_bytes() == word) {
+            self.word_count = self.word_count.saturating_sub(2);
+        }
         match keyword(word).as_str() {
             "VERBATIM" => self.options.is_verbatim = true,
             "EXPANDER" => self.syntax.expander = Expander::named(words.value("EXPANDER")?)?,

@@ -9,6 +9,7 @@ use crate::protocol::command::spec::Handled;
 use crate::protocol::connection::state::ConnState;
 use crate::protocol::framing::Protocol;
 use crate::protocol::server::parameters::Parameters;
+use crate::search::words::DEFAULT_OPTIONS;
 
 /// The options of FT.CONFIG, each with its name in CONFIG.
 const OPTIONS: [(&str, &str); 18] = [
@@ -94,9 +95,8 @@ pub(super) fn add_defaults(name: &str, words: &mut Vec<Bytes>, config: &Paramete
     let (dialect, timeout) = (config.get("search-default-dialect"), config.get("search-timeout"));
     let has_dialect = !is_hybrid && !matches!(&*dialect, "" | "1");
     let has_timeout = name != "ft.spellcheck" && has_own_timeout(&timeout, config);
-    for (is_set, option, value) in
-        [(has_dialect, "DIALECT", dialect), (has_timeout, "TIMEOUT", timeout)]
-    {
+    let settings = [(has_dialect, dialect), (has_timeout, timeout)];
+    for (option, (is_set, value)) in DEFAULT_OPTIONS.into_iter().zip(settings) {
         if is_set && at <= words.len() {
             words.insert(at, Bytes::from(value));
             words.insert(at, Bytes::from(option));

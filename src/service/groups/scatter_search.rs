@@ -318,8 +318,9 @@ fn prefixes(call: &SearchCall, definition: &[u8]) -> Vec<Bytes> {
 /// The time that TIMEOUT gives a query, without parsing it. A parameter of that name may mislead,
 /// but no group's own limit depends on this.
 fn time_limit(query: &SearchQuery) -> Option<Duration> {
-    let mut pairs = query.words.windows(2).filter(|it| it[0].eq_ignore_ascii_case(b"timeout"));
-    pairs.find_map(|pair| u64::try_from(parse_integer(&pair[1])?).ok()).map(query_time)
+    let pairs = query.words.windows(2).filter(|it| it[0].eq_ignore_ascii_case(b"timeout"));
+    // The client's option follows the node's default, and replaces it.
+    pairs.rev().find_map(|pair| u64::try_from(parse_integer(&pair[1])?).ok()).map(query_time)
 }
 
 fn reply(reply: Reply) -> Answer {
