@@ -2,9 +2,8 @@
 //! that is replicated. Every replica makes the same changes, so its limits and its errors are
 //! frozen for feature level 8.
 
-mod lexicon;
-
 mod leases;
+mod lexicon;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -58,7 +57,9 @@ impl Contribution {
     }
 
     fn of_definition(definition: &Definition) -> Contribution {
-        Contribution::of(&definition.to_bytes(), DEFINITION_SEED)
+        let own = Contribution::of(&definition.to_bytes(), DEFINITION_SEED);
+        // A temporary index must be able to expire in a full catalog.
+        Contribution { bytes: own.bytes + definition.reserved_len(), ..own }
     }
 
     fn of_alias(alias: &Bytes, index: &Bytes) -> Contribution {

@@ -47,7 +47,7 @@ pub const DEFINITION_LEN_MAX: usize = 256 << 10;
 /// Stands for the version of FT.CREATE, until the log has applied it.
 const NOW: Version = Version(u64::MAX);
 
-/// The room for the hidden name that a temporary index gets at its end.
+/// The longest hidden name that a temporary index gets at its end.
 const HIDDEN_NAME_LEN: usize = 32;
 
 /// The stop words of an index that names none, in ascending order. Redis documents this list.
@@ -306,6 +306,11 @@ impl Definition {
         Err(Error::new("NOPERM No permissions to access a key"))
     }
 
+    /// The most bytes by which it grows when it is dropped, and gets a hidden name.
+    pub fn reserved_len(&self) -> usize {
+        self.idle_time.map_or(0, |_| HIDDEN_NAME_LEN.saturating_sub(self.name.len()))
+    }
+
     /// True if `key` has one of the prefixes.
     pub fn covers(&self, key: &[u8]) -> bool {
         self.prefixes.iter().any(|prefix| key.starts_with(prefix))
@@ -402,8 +407,7 @@ impl Definition {
             self.fields.push(field);
         }
         // The log holds these words, which spell out the defaults. They must parse again.
-        let room = self.idle_time.map_or(0, |_| HIDDEN_NAME_LEN.saturating_sub(self.name.len()));
-        check_len(room + self.words().iter().map(Vec::len).sum::<usize>())?;
+        check_len(self.reserved_len() + self.words().iter().map(Vec::len).sum::<usize>())?;
         Ok(self)
     }
 

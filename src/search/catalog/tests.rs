@@ -2,6 +2,8 @@
 
 use super::*;
 use crate::rng::Rng;
+use crate::search::Cutoffs;
+use crate::types::Version;
 
 fn definition(name: &str, prefix: &str) -> Definition {
     let words = [name, "PREFIX", "1", prefix, "SCHEMA", "f", "TAG"].map(str::as_bytes);
@@ -117,4 +119,25 @@ fn a_copy_shares_only_the_unchanged_definitions() {
     let copy = Arc::new(copy).share_with(&former);
     let is_shared = |name: &[u8]| Arc::ptr_eq(copy.get(name).unwrap(), former.get(name).unwrap());
     assert!(is_shared(b"a") && !is_shared(b"b"));
+}
+
+fn with_temporary_index() -> Catalog {
+    let (mut catalog, idle_time) = (Catalog::default(), Some(Default::default()));
+    catalog.create(Definition { idle_time, ..definition("a", "p") }).unwrap();
+    catalog
+}
+
+#[test]
+fn the_drop_of_a_temporary_index_needs_no_free_bytes() {
+    let former = with_temporary_index();
+    let mut catalog = former.clone();
+    catalog.drop_index(b"a").unwrap();
+    catalog.hide_dropped(&former, Version(u64::MAX), &Cutoffs::default()).unwrap();
+    assert_eq!(catalog.memory(), former.memory());
+}
+
+#[test]
+fn another_group_can_read_the_part_with_a_temporary_index() {
+    let part = with_temporary_index().part_named(&["a".into()]);
+    assert_eq!(Catalog::from_bytes(&part.to_bytes()).unwrap(), part);
 }
