@@ -1,6 +1,8 @@
 //! The primary code of Double Metaphone (Lawrence Philips, 2000), by which PHONETIC fields match.
 //!
-//! The crate `rphonetic` has it too, but would add `regex`, `nom` and `serde` to the first build.
+//! The crate `rphonetic` 4.0 has it too, but panics on words such as "café", and would add `regex`
+//! and `nom` to the first build.
+//!
 //! As in Redis, a code has at most four sounds, and letters beyond ASCII are silent.
 
 /// A shorter word of a document gets no code (Redis: `MIN_PHONETIC_TERM_LEN`).
