@@ -11,7 +11,7 @@ use super::fields::{FieldIndex, SetKind};
 use super::save::fingerprint;
 use super::table::{Norms, next_expiry};
 use crate::search::cache_file::{Frame, ItemReader, MALFORMED, ReadAt, Section, require};
-use crate::search::document::Document;
+use crate::search::document::{Document, Values};
 use crate::search::shared::DocumentId;
 use crate::search::vector::VectorIndex;
 use crate::search::{Budget, Definition, Error};
@@ -120,9 +120,9 @@ impl IndexLoader {
                 Section::Head => parts.head(item, budget)?,
                 Section::Records => parts.record(item, source, budget)?,
                 Section::Keys => parts.key(item)?,
-                Section::Codes => parts.vectors(at)?.load_code(item)?,
+                Section::Codes => parts.code(at, item)?,
                 Section::Documents => parts.document(item, budget)?,
-                Section::Links => parts.vectors(at)?.load_links(item, budget)?,
+                Section::Links => vectors(&mut parts.index, at)?.load_links(item, budget)?,
                 Section::Terms => {
                     parts.index.words.load_block(at, item, |id| parts.kept.contains(id), budget)?;
                 }
@@ -141,10 +141,6 @@ impl IndexLoader {
 impl LoadedParts {
     fn field(&mut self, at: usize) -> Result<&mut FieldIndex, Error> {
         self.index.fields.get_mut(at).ok_or(MALFORMED)
-    }
-
-    fn vectors(&mut self, at: usize) -> Result<&mut VectorIndex, Error> {
-        self.field(at)?.vectors.as_deref_mut().ok_or(MALFORMED)
     }
 
     fn head(&mut self, item: &mut ItemReader<'_>, budget: &mut Budget<'_>) -> Result<(), Error> {
@@ -191,6 +187,10 @@ impl LoadedParts {
         require(self.index.table.push_by_key(&ids[..len]))
     }
 
+    fn code(&mut self, at: usize, item: &mut ItemReader<'_>) -> Result<(), Error> {
+        vectors(&mut self.index, at)?.load_code(item, |id| self.kept.contains(id))
+    }
+
     fn document(
         &mut self,
         item: &mut ItemReader<'_>,
@@ -220,9 +220,9 @@ impl LoadedParts {
         let Index { table, definition, fields, .. } = &mut self.index;
         let document = Document::of(table.record(id), table.expiry(id), definition);
         let all = document.ok_or(MALFORMED)?.values(budget)?.map_err(|_| MALFORMED)?;
-        for (field, values) in fields.iter_mut().zip(&all) {
-            if let Some(vectors) = &mut field.vectors {
-                values.vectors().iter().for_each(|vector| vectors.insert(id, vector));
+        for (field, values) in fields.iter_mut().zip(all) {
+            if let (Some(index), Values::Vectors(vectors)) = (&mut field.vectors, values) {
+                index.load_vectors(id, vectors);
             }
         }
         let held = budget.held();
@@ -260,4 +260,8 @@ impl LoadedParts {
         require(self.next_id == self.id_count && self.index.table.is_whole())?;
         require(graphs.all(|vectors| vectors.is_whole()))
     }
+}
+
+fn vectors(index: &mut Index, at: usize) -> Result<&mut VectorIndex, Error> {
+    index.fields.get_mut(at).and_then(|field| field.vectors.as_deref_mut()).ok_or(MALFORMED)
 }

@@ -5,9 +5,9 @@
 //! | `Head` | | the stamp, and the count of document numbers |
 //! | `Records` | record, by slot | number, key, fingerprint |
 //! | `Keys` | record, by key | number |
-//! | `Codes` | node of a graph | the hash of its vector, and its code |
+//! | `Codes` | node of a graph | its document, the hash of its vector, and its code |
 //! | `Documents` | number | whether it is a document, and its norms |
-//! | `Links` | node of a graph | its level, and its links to earlier nodes |
+//! | `Links` | node of a graph | its level, and its links |
 //! | `Terms` | block of postings | term, block |
 //! | `Sets` | part of a set | which set of the field, tag, numbers |
 //! | `Numbers` | numeric value | the distance from the previous value, number |
@@ -28,7 +28,7 @@ use crate::types::{Record, UnixTime};
 
 /// Raise it when the file changes, and **whenever a document gets other terms, tags, numbers or
 /// codes than before**: by the tokenizer, a stemmer, a JSON path, a FILTER or a limit.
-pub(super) const FORMAT: u8 = 1;
+pub(super) const FORMAT: u8 = 2;
 
 /// The most documents in one item of a set.
 const SET_ITEM_LEN: usize = 4096;

@@ -12,8 +12,8 @@ use super::options::HnswOptions;
 use super::rows::RowId;
 use super::table::VectorTable;
 use super::walk::{Beam, GraphWalk, Measure, Near};
-use crate::rng::Rng;
-use crate::search::cache_file::{ItemReader, ItemWriter, require};
+use crate::rng::{Rng, mix};
+use crate::search::cache_file::{ItemReader, ItemWriter, MALFORMED, require};
 use crate::search::{Budget, Error};
 
 /// No graph of 2^32 nodes needs more layers.
@@ -27,6 +27,8 @@ pub struct HnswGraph {
     /// The node at which searches start. It is in the highest layer.
     entry: RowId,
     rng: Rng,
+    /// The sum of the hashes of the links that a load has seen at only one end.
+    unpaired_links: u64,
 }
 
 impl HnswGraph {
@@ -36,7 +38,13 @@ impl HnswGraph {
         // A narrower search could find nothing but full nodes.
         let ef_construction = options.ef_construction.max(2 * m);
         let options = HnswOptions { m, ef_construction, ..*options };
-        HnswGraph { options, links: Adjacency::new(m), entry: 0, rng: Rng::new(0) }
+        HnswGraph {
+            options,
+            links: Adjacency::new(m),
+            entry: 0,
+            rng: Rng::new(0),
+            unpaired_links: 0,
+        }
     }
 
     pub fn options(&self) -> &HnswOptions {
@@ -106,14 +114,15 @@ impl HnswGraph {
         }
     }
 
-    /// Writes a node. Every link goes both ways, so those to earlier nodes suffice.
+    /// Writes a node. The file has each link at both ends: otherwise a load would visit the other
+    /// end, which is a cache miss.
     pub fn save_node(&self, node: RowId, out: &mut ItemWriter<'_>) {
         out.number((node == self.entry).into());
         out.number(self.links.level(node) as u64);
         for layer in 0..=self.links.level(node) {
-            let earlier = self.links.neighbours(node, layer).iter().filter(|it| **it < node);
-            out.number(earlier.clone().count() as u64);
-            earlier.for_each(|other| out.number((*other).into()));
+            let neighbours = self.links.neighbours(node, layer);
+            out.number(neighbours.len() as u64);
+            neighbours.iter().for_each(|other| out.number((*other).into()));
         }
     }
 
@@ -124,12 +133,14 @@ impl HnswGraph {
         require(level <= LEVEL_MAX)?;
         links.push(level);
         for layer in 0..=level {
-            for _ in 0..item.small()? {
-                let other = item.small()?;
-                require(other < node && (layer == 0 || layer <= links.level(other)))?;
-                let is_full = links.is_full(node, layer) || links.is_full(other, layer);
-                require(!is_full && !links.are_linked(node, other, layer))?;
-                links.connect(node, other, layer);
+            let seed = mix(1 + layer as u64);
+            let hash = |from: RowId, to: RowId| mix(seed ^ (u64::from(from) << 32 | u64::from(to)));
+            for other in links.resize(node, layer, item.small()?).ok_or(MALFORMED)? {
+                *other = item.small()?;
+                require(*other != node)?;
+                // The other end adds the opposite.
+                let difference = hash(node, *other).wrapping_sub(hash(*other, node));
+                self.unpaired_links = self.unpaired_links.wrapping_add(difference);
             }
         }
         if is_entry {
@@ -138,6 +149,11 @@ impl HnswGraph {
         // Otherwise the new nodes would get the same levels after each start.
         self.rng = Rng::new(node.into());
         Ok(())
+    }
+
+    /// True if each loaded link goes both ways, and so leads to a node of its layer.
+    pub fn is_symmetric(&self) -> bool {
+        self.unpaired_links == 0
     }
 
     /// The nodes near a row, nearest first, in each layer from the lowest up to `level`.
@@ -181,5 +197,28 @@ impl HnswGraph {
         equally_near
             .filter(|&other| table.vector(other) == vector && !self.links.is_full(other, 0))
             .min_by_key(|&other| self.links.degree(other, 0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_load_notices_a_link_without_its_other_end() {
+        // An item is the mark of the entry, the level, and a counted list for each layer.
+        let first = [1, 0, 1, 1];
+        for (second, is_symmetric) in [
+            (&[0, 0, 1, 0][..], true),
+            (&[0, 0, 0], false),
+            (&[0, 0, 2, 0, 0], false),
+            (&[0, 0, 2, 0, 7], false),
+            (&[0, 1, 0, 1, 0], false),
+        ] {
+            let mut graph = HnswGraph::new(&HnswOptions::default());
+            graph.load_node(&mut ItemReader(&first)).unwrap();
+            graph.load_node(&mut ItemReader(second)).unwrap();
+            assert_eq!(graph.is_symmetric(), is_symmetric, "{second:?}");
+        }
     }
 }

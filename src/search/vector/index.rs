@@ -167,8 +167,10 @@ impl VectorIndex {
     }
 }
 
-/// The graph in a file. A load adds all nodes as removed ones, then inserts the vectors of the
-/// documents, which claim their nodes, and then adds the links.
+/// The graph in a file. A load adds the codes, then the vectors of the documents, then the links.
+///
+/// The only node of an unchanged document stays with it. Any other node counts as removed until an
+/// equal vector claims it, which takes a hash and a search.
 impl VectorIndex {
     pub(in crate::search) fn save_codes(
         &self,
@@ -177,6 +179,9 @@ impl VectorIndex {
     ) -> io::Result<()> {
         for row in 0..self.linked() {
             out.item(Section::Codes, at)?;
+            let document = self.table.document(row);
+            let is_only_row = self.table.rows_of(document).nth(1).is_none();
+            out.number(if is_only_row { document } else { REMOVED }.into());
             out.hash(xxh3_64(self.table.vector(row).bytes()));
             out.bytes(self.table.code(row))?;
         }
@@ -196,13 +201,32 @@ impl VectorIndex {
         Ok(())
     }
 
-    pub(in crate::search) fn load_code(&mut self, item: &mut ItemReader<'_>) -> Result<(), Error> {
-        let (hash, code, row) = (item.hash()?, item.bytes()?, self.table.len());
+    pub(in crate::search) fn load_code(
+        &mut self,
+        item: &mut ItemReader<'_>,
+        is_kept: impl Fn(DocumentId) -> bool,
+    ) -> Result<(), Error> {
+        let (mut document, hash, code) = (item.small()?, item.hash()?, item.bytes()?);
         require(self.graph.is_some() && code.len() == code_len(self.table.options()))?;
-        self.table.push_with_code(REMOVED, &Vector::default(), code);
-        let key = u128::from(hash) << 64 | u128::from(row);
-        self.unclaimed.insert(key.to_be_bytes()[..].into(), row);
+        if !is_kept(document) {
+            let row = self.table.len();
+            let key = u128::from(hash) << 64 | u128::from(row);
+            self.unclaimed.insert(key.to_be_bytes()[..].into(), row);
+            document = REMOVED;
+        }
+        self.table.push_with_code(document, &Vector::default(), code);
         Ok(())
+    }
+
+    /// Adds all vectors of an unchanged document.
+    pub(in crate::search) fn load_vectors(&mut self, document: DocumentId, vectors: Vec<Vector>) {
+        let mut own_row = self.table.latest_row(document);
+        for vector in vectors {
+            match own_row.take() {
+                Some(row) => self.table.set_vector(row, vector),
+                None => self.insert(document, &vector),
+            }
+        }
     }
 
     pub(in crate::search) fn load_links(
@@ -216,14 +240,15 @@ impl VectorIndex {
         if self.table.document(node) == REMOVED {
             let vector = approximate(self.table.options(), self.table.code(node))?;
             budget.spend(vector.bytes().len() as u64)?;
-            self.table.transfer(node, REMOVED, vector);
+            self.table.set_vector(node, vector);
         }
         self.graph.as_mut().ok_or(MALFORMED)?.load_node(item)
     }
 
-    /// True if a load has given each row a vector.
+    /// True if a load has given each row a vector, and each link both ends.
     pub(in crate::search) fn is_whole(&self) -> bool {
-        self.table.rows_of(REMOVED).all(|row| row < self.linked())
+        (0..self.table.len()).all(|row| !self.table.vector(row).bytes().is_empty())
+            && self.graph.as_ref().is_none_or(HnswGraph::is_symmetric)
     }
 
     /// Takes the loaded node of a vector, if there is one.

@@ -57,7 +57,11 @@ impl Adjacency {
     }
 
     pub fn is_full(&self, node: RowId, layer: usize) -> bool {
-        self.degree(node, layer) == if layer == 0 { 2 * self.m } else { self.m }
+        self.degree(node, layer) == self.degree_max(layer)
+    }
+
+    fn degree_max(&self, layer: usize) -> usize {
+        if layer == 0 { 2 * self.m } else { self.m }
     }
 
     pub fn are_linked(&self, a: RowId, b: RowId, layer: usize) -> bool {
@@ -88,6 +92,17 @@ impl Adjacency {
         self.lowest.push()[0] = 0;
         self.upper.push((level > 0).then(|| vec![0; level * (1 + self.m)].into()));
         self.upper_bytes += self.upper_bytes_of(self.len() - 1);
+    }
+
+    /// Gives a node `len` links, which the caller fills in and adds at their other ends too. `None`
+    /// if the layer allows fewer.
+    pub fn resize(&mut self, node: RowId, layer: usize, len: u32) -> Option<&mut [RowId]> {
+        if len as usize > self.degree_max(layer) {
+            return None;
+        }
+        let list = self.list_mut(node, layer);
+        list[0] = len;
+        Some(&mut list[1..][..len as usize])
     }
 
     /// Drops a node that has no links. The last node takes its number.

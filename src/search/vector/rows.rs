@@ -55,7 +55,7 @@ impl<T: Copy + Default> Rows<T> {
         if page == self.pages.len() {
             // The first page grows by doubling, so that a small index stays small.
             let len = if page == 0 { self.row_len } else { page_len };
-            self.pages.push(vec![T::default(); len].into());
+            self.pages.push(std::iter::repeat_n(T::default(), len).collect());
         } else if start == self.pages[page].len() {
             let mut grown = self.pages[page].to_vec();
             grown.resize(page_len.min(2 * start), T::default());

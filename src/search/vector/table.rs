@@ -154,10 +154,15 @@ impl VectorTable {
 
     /// Gives a row to another document, or to [`REMOVED`]. `vector` has the elements of its code.
     pub fn transfer(&mut self, row: RowId, document: DocumentId, vector: Vector) {
-        self.vector_bytes = self.vector_bytes + vector.memory() - self.vector(row).memory();
-        self.vectors[row as usize] = vector;
+        self.set_vector(row, vector);
         self.detach(row);
         self.attach(row, document);
+    }
+
+    /// Replaces the vector of a row by one for which its code holds.
+    pub fn set_vector(&mut self, row: RowId, vector: Vector) {
+        self.vector_bytes = self.vector_bytes + vector.memory() - self.vector(row).memory();
+        self.vectors[row as usize] = vector;
     }
 
     /// Overwrites the row `to` with the vector and the owner of the row `from`.

@@ -98,6 +98,26 @@ fn a_graph_keeps_the_nodes_of_all_vectors_that_still_exist() {
 }
 
 #[test]
+fn a_loaded_graph_equals_the_saved_one_also_with_several_vectors_in_a_document() {
+    let schema = "i ON JSON SCHEMA $[*] VECTOR HNSW 8 TYPE INT8 DIM 2 DISTANCE_METRIC L2 M 2";
+    let (mut former, mut records, time) = (index(schema, [""; 0]), Records::new(), UnixTime(1));
+    for n in 0..60 {
+        let vectors: Vec<_> = (0..n % 4).map(|at| [n, at]).collect();
+        let record = super::cases::document(Source::Json, &n.to_string(), &format!("{vectors:?}"));
+        former.put(record.clone(), time);
+        records.insert(record.key().to_vec(), record);
+    }
+    // A file may be written between two vectors of one document.
+    while former.has_work() {
+        former.work();
+        let (loaded, _) = restored(&former, &records, time);
+        assert_eq!(loaded.fields[0].vectors.as_ref().unwrap().len(), 90);
+        assert!(saved_index(&loaded) == saved_index(&former));
+    }
+    assert_eq!(former.node_count(), 90);
+}
+
+#[test]
 fn other_terms_need_another_format() {
     let schema = "i LANGUAGE_FIELD l SCHEMA t TEXT WEIGHT 2 PHONETIC dm:en g TAG n NUMERIC p GEO \
                   s GEOSHAPE v VECTOR HNSW 6 TYPE INT8 DIM 2 DISTANCE_METRIC COSINE";
@@ -112,7 +132,7 @@ fn other_terms_need_another_format() {
     }
     let advice = "a node would load the terms of an older program: raise FORMAT";
     let hash = xxh3_64(&saved_index(&index));
-    assert_eq!((FORMAT, hash), (1, 11_377_566_432_720_354_069), "{advice}");
+    assert_eq!((FORMAT, hash), (2, 3_583_901_631_419_954_751), "{advice}");
     let stemmers = r#"frostem = { version = "=3.20261223.1""#;
     assert!(include_str!("../../../../Cargo.toml").contains(stemmers), "{advice}");
 }
