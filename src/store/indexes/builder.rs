@@ -191,8 +191,12 @@ impl Builder {
 
     /// The work of a build without the cache, in the bytes of a turn.
     pub fn whole_work(&self) -> u64 {
-        let records = self.index.document_bytes() + self.index.record_count() * RECORD_BYTES;
-        (records + self.index.node_count() * GRAPH_STEP_BYTES) as u64
+        self.document_work() + (self.index.node_count() * GRAPH_STEP_BYTES) as u64
+    }
+
+    /// The part of that work that reads documents. The time of a load is proportional to it.
+    pub fn document_work(&self) -> u64 {
+        (self.index.document_bytes() + self.index.record_count() * RECORD_BYTES) as u64
     }
 
     /// True until it has read the existing keys.

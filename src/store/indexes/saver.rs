@@ -15,8 +15,8 @@ use crate::store::Store;
 /// Less work, about 40 ms of it, is not worth a file. It counts as the turns of a builder do.
 const WORK_MIN: u64 = 1 << 20;
 
-/// A file is written anew once it lacks this part of its index. To index that part takes about as
-/// long as to load the rest.
+/// A load takes about this part of the time to index the documents, also with a graph. A file is
+/// written anew once the work that it lacks would take longer.
 const STALE_PART: u64 = 32;
 
 /// Smaller changes are saved at this interval, so that the words of deleted documents do not stay.
@@ -119,7 +119,7 @@ fn survey(store: &Store, cache: &IndexCache, refreshes: bool) -> Vec<Due> {
                 builder.unsaved_work = builder.unsaved_work.max(whole);
             }
             let (unsaved, memory) = (builder.unsaved_work, builder.memory() as u64);
-            if unsaved >= work_min.max(whole / STALE_PART) {
+            if unsaved >= work_min.max(builder.document_work() / STALE_PART) {
                 due.push(Due { derived: Arc::clone(&derived), unsaved, memory });
             }
         }

@@ -363,6 +363,21 @@ fn a_file_is_written_rarely_and_gives_way() {
 }
 
 #[test]
+fn a_file_lacks_a_smaller_part_of_a_graph_than_of_other_indexes() {
+    let (disk, saver) = (Arc::<MemoryDisk>::default(), &mut CacheSaver::default());
+    let mut writer = writer_with_cache(&disk, false);
+    let store = writer.store();
+    store.indexes().shorten_turns();
+    run(&mut writer, "FT.CREATE graph SCHEMA v VECTOR HNSW 6 TYPE INT8 DIM 3 DISTANCE_METRIC L2");
+    for (second, keys) in [(0, 100..300), (1, 300..302)] {
+        for key in keys {
+            run(&mut writer, &format!("HSET {key} v {key}"));
+        }
+        assert!(saves(saver, &store, second, u64::MAX), "{second}");
+    }
+}
+
+#[test]
 fn a_file_serves_after_the_replay_and_after_a_snapshot_but_not_in_a_crash_loop() {
     let disk = Arc::<MemoryDisk>::default();
     for (is_suspect, reused) in [(false, 0), (false, 2_500), (true, 0)] {
