@@ -239,7 +239,7 @@ def restart(run: Run, server: Server, row: str, count: int) -> None:
     server.wait_until(lambda: server.client.call("EXISTS", count - 1))
     run.add(f"{row}: until a key is served", "{:.2f} s", server.name, time.monotonic() - began)
     # Redis answers from a part of the index meanwhile, so the count decides.
-    server.wait_for_index(server.client)
+    server.wait_for_index(server.client, pause=0.01)
     everything = ("FT.SEARCH", "index", "*", "LIMIT", 0, 0, *QUERY_OPTIONS)
     server.wait_until(lambda: server.client.call(*everything) == [count], pause=0.1)
     run.add(f"{row}: until a query finds all", "{:.2f} s", server.name, time.monotonic() - began)

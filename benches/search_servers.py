@@ -101,12 +101,12 @@ class Server:
 
         self.wait_until(is_idle, patience=WORK_PATIENCE)
 
-    def wait_for_index(self, client: Client) -> None:
+    def wait_for_index(self, client: Client, pause: float = 0.1) -> None:
         def is_built() -> bool:
             info = client.call("FT.INFO", "index")
             return int(info[info.index(b"indexing") + 1]) == 0
 
-        self.wait_until(is_built, pause=0.1, patience=WORK_PATIENCE)
+        self.wait_until(is_built, pause=pause, patience=WORK_PATIENCE)
 
     def create_index(self, schema: str) -> None:
         """Returns once the index is whole. No reply shows that of a graph, so the server must be idle too."""
