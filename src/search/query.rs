@@ -24,7 +24,7 @@ mod tree;
 
 use std::collections::BTreeMap;
 
-pub use attributes::vector_field;
+pub use attributes::{FilterPolicy, vector_field};
 pub use expansion::Expander;
 pub use filters::{geo_filter, numeric_filter};
 pub use tree::{

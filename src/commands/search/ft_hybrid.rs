@@ -10,7 +10,7 @@ use super::selection::{ScorerWords, read_timeout};
 use crate::commands::table::Reply;
 use crate::search::aggregate::{Clauses, Fusion, FusionMethod, FusionOptions, PartialFusion};
 use crate::search::index::{Normalization, Options, Scorer};
-use crate::search::query::{Knn, Query, Syntax, VectorRange, vector_field};
+use crate::search::query::{FilterPolicy, Knn, Query, Syntax, VectorRange, vector_field};
 use crate::search::schema::EF_MAX;
 use crate::search::words::{Words, bad_arguments, is_keyword, keyword, quoted, unsupported};
 use crate::search::{Budget, Definition, Error};
@@ -58,6 +58,7 @@ struct VsimWords<'a> {
     filter: Option<&'a [u8]>,
     /// POLICY ADHOC.
     is_exact: Option<bool>,
+    batch_size: Option<usize>,
     alias: Option<&'a [u8]>,
 }
 
@@ -112,11 +113,11 @@ impl IndexQuery for FtHybrid {
             let range = Query::VectorRange(Box::new(range));
             if filter == Query::All { range } else { Query::And(vec![filter, range]) }
         } else {
-            // A beam as wide as any index makes the search a scan.
-            let ef_runtime =
-                if vsim.is_exact == Some(true) { Some(EF_MAX) } else { vsim.ef_runtime };
-            let k = options.vector_count;
-            Query::Knn(Box::new(Knn { filter, k, field, vector, ef_runtime, distance_name }))
+            let (k, ef_runtime) = (options.vector_count, vsim.ef_runtime);
+            let mut knn = Knn { filter, k, field, vector, ef_runtime, distance_name };
+            let is_exact = vsim.is_exact == Some(true);
+            FilterPolicy { is_exact, batch_size: vsim.batch_size }.apply_to(&mut knn, definition);
+            Query::Knn(Box::new(knn))
         };
         let text = subquery(text, "SEARCH", definition, &syntax)?;
         let index = definition.name.clone();
@@ -216,6 +217,7 @@ impl<'a> VsimWords<'a> {
             "KNN" if self.k.is_none() => Err(bad_arguments(method, "Expected K")),
             "RANGE" if self.radius.is_none() => Err(bad_arguments(method, "Expected RADIUS")),
             "RANGE" if self.is_exact.is_some() => Err(unknown(b"POLICY", method)),
+            "RANGE" if self.batch_size.is_some() => Err(unknown(b"BATCH_SIZE", method)),
             _ => Ok(()),
         }
     }
@@ -245,10 +247,9 @@ impl<'a> VsimWords<'a> {
             }
             once(&mut self.is_exact, is_exact, "POLICY")?;
         } else if words.accept("BATCH_SIZE") {
-            // Our walk of a graph behind a filter has no batches.
-            positive(words, "BATCH_SIZE", usize::MAX)?;
+            once(&mut self.batch_size, positive(words, "BATCH_SIZE", usize::MAX)?, "BATCH_SIZE")?;
         } else if words.accept("SHARD_K_RATIO") {
-            // It allows a group to send fewer than K neighbours. Ours send all, and so miss none.
+            // It has no effect in a Redis of one shard, whose result all groups together give.
             number(words, "SHARD_K_RATIO", f64::MIN_POSITIVE..=1.0)?;
         } else {
             return Ok(false);

@@ -154,6 +154,7 @@ impl<'a> Parser<'a> {
             attributes.push(Attribute { name, value: self.scanner.argument()? });
         }
         attributes.extend(self.attributes()?);
+        let mut policy = FilterPolicy::default();
         for attribute in attributes {
             match keyword(attribute.name).as_str() {
                 "YIELD_DISTANCE_AS" => knn.distance_name = unescape(attribute.value).into(),
@@ -161,20 +162,19 @@ impl<'a> Parser<'a> {
                     self.check_is_graph(field)?;
                     knn.ef_runtime = Some(attribute.integer(1, EF_MAX as i64)? as usize);
                 }
-                // A beam as wide as any index makes the search a scan.
                 "HYBRID_POLICY" if is_keyword(attribute.value, "ADHOC_BF") => {
-                    knn.ef_runtime = Some(EF_MAX)
+                    policy.is_exact = true
                 }
-                // These only tune Redis's walk of a graph behind a filter. Ours has no batches.
                 "HYBRID_POLICY" if is_keyword(attribute.value, "BATCHES") => {}
                 "HYBRID_POLICY" => return Err(attribute.invalid()),
-                "BATCH_SIZE" => _ = attribute.integer(1, i64::MAX)?,
+                "BATCH_SIZE" => policy.batch_size = Some(attribute.integer(1, i64::MAX)? as usize),
                 option @ ("SHARD_K_RATIO" | "WEIGHT") => {
                     return Err(unsupported(&format!("{option} of KNN")));
                 }
                 _ => return Err(invalid_option()),
             }
         }
+        policy.apply_to(&mut knn, self.definition);
         Ok(Query::Knn(Box::new(knn)))
     }
 
@@ -225,6 +225,30 @@ impl<'a> Parser<'a> {
             return Err(Error::new(format!("Property `{}` {complaint}", quoted(name))));
         }
         Ok(())
+    }
+}
+
+/// The options that tune Redis's search of a graph behind a filter. Here they widen the beam.
+#[derive(Default)]
+pub struct FilterPolicy {
+    /// True for the policy ADHOC_BF.
+    pub is_exact: bool,
+    /// BATCH_SIZE. Redis takes this many neighbours at once, so a large batch misses fewer.
+    pub batch_size: Option<usize>,
+}
+
+impl FilterPolicy {
+    /// Raises the EF_RUNTIME of a query as far as the options need.
+    pub fn apply_to(&self, knn: &mut Knn, definition: &Definition) {
+        // A beam as wide as any index makes the search a scan.
+        let width_min = if self.is_exact { Some(EF_MAX) } else { self.batch_size };
+        if let Some(width_min) = width_min
+            && let Some(options) = definition.fields[knn.field].vector()
+            && let Algorithm::Hnsw(graph) = options.algorithm
+        {
+            let width = knn.ef_runtime.unwrap_or(graph.ef_runtime);
+            knn.ef_runtime = Some(width.max(width_min).min(EF_MAX));
+        }
     }
 }
 

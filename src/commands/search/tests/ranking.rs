@@ -58,10 +58,34 @@ fn a_hybrid_query_fuses_the_ranks_of_all_groups() {
         ("COMBINE RRF 2 CONSTANT 0 GROUPBY 0 REDUCE MAX 1 @__score AS m", "1 m=1.25"),
         ("LOAD 0 APPLY matched_terms() AS m", "4 m=red m=red m=red m=nil"),
         ("LOAD * NOSORT LIMIT 3 9", "4 t=blue g=y number=4 v=1"),
+        ("KNN 4 K 4 SHARD_K_RATIO 0.1 LOAD 3 @vector_distance AS d", "4 d=9 d=4 d=1 d=0"),
         ("LIMIT 0 0", "4"),
     ] {
         let line = format!("FT.HYBRID i SEARCH red SCORER DISMAX VSIM @v $v {arguments}");
         assert_eq!(ask(&index, &line), expected, "{arguments}");
+    }
+}
+
+#[test]
+fn a_large_batch_finds_the_neighbours_that_a_narrow_beam_misses() {
+    let blob = |n: u64| format!("{:016x}", crate::rng::mix(n + 1));
+    let schema = "i SCHEMA v VECTOR HNSW 10 TYPE INT8 DIM 16 DISTANCE_METRIC L2 M 2 EF_RUNTIME 1";
+    let mut index = index(schema, (0..500).map(|n| format!("key{n}. v {}", blob(n))));
+    while index.has_work() {
+        index.work();
+    }
+    let hybrid = "FT.HYBRID i SEARCH nothing VSIM @v $v KNN 2 K 1 FILTER *";
+    for (query, finds_all) in [
+        (hybrid, false),
+        (&*format!("{hybrid} BATCH_SIZE 500"), true),
+        ("FT.SEARCH i *=>[KNN␣1␣@v␣$v␣BATCH_SIZE␣500]", true),
+        ("FT.SEARCH i *=>[KNN␣1␣@v␣$v␣HYBRID_POLICY␣ADHOC_BF␣EF_RUNTIME␣1]", true),
+    ] {
+        let finds = |n: &u64| {
+            let line = format!("{query} PARAMS 2 v {} DIALECT 2", blob(*n));
+            shown(respond(&index, &line, &mut Budget::unlimited())).contains(&format!("key{n}."))
+        };
+        assert_eq!((0..50).filter(finds).count() == 50, finds_all, "{query}");
     }
 }
 
