@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use super::{ask, assert_error, expect};
 use crate::common::client::{Reply, Resp};
 use crate::common::cluster::{Cluster, Node, contents};
-use crate::common::groups::{Groups, UPPER, extension_of, rows};
+use crate::common::groups::{Groups, LOWER, UPPER, extension_of, key_in, rows};
 use crate::common::{SOON, eventually, shared};
 use crate::search::{CREATE, fill, found};
 
@@ -73,6 +73,51 @@ fn hybrid_replies(client: &mut Resp) -> Vec<Reply> {
         replies.push(page);
     }
     replies
+}
+
+#[test]
+fn shapes_are_found_in_all_groups_and_after_a_move() {
+    let _shared = shared();
+    let groups = Groups::halved([1, 1], &[]);
+    let clients = &mut [1, 2].map(|group| groups.node(group).resp());
+    let create = "FT.CREATE zones SCHEMA s AS flat GEOSHAPE FLAT s AS globe GEOSHAPE";
+    expect(&mut clients[1], create, "+OK");
+    let keys_of = |name: &str| [LOWER, UPPER].map(|slots| key_in(slots, name));
+    for (name, shape) in [
+        ("inside", "POINT(3 3)"),
+        ("around", "POLYGON((0 0, 9 0, 9 9, 0 9, 0 0))"),
+        ("across", "POLYGON((3 3, 8 3, 8 8, 3 3))"),
+        ("frame", "POLYGON((0 0, 9 0, 9 9, 0 9, 0 0), (1 1, 6 1, 6 6, 1 6, 1 1))"),
+        ("far", "POINT(50 50)"),
+        ("wrong", "POINT(3)"),
+    ] {
+        for key in keys_of(name) {
+            assert_eq!(clients[0].call(&["HSET", &key, "s", shape]).unwrap().number(), Some(1));
+        }
+    }
+    let check = |client: &mut Resp| {
+        for (relation, names) in [
+            ("WITHIN", "inside"),
+            ("CONTAINS", "around"),
+            ("INTERSECTS", "inside around across"),
+            ("DISJOINT", "frame far"),
+        ] {
+            let mut wanted: Vec<String> = names.split(' ').flat_map(keys_of).collect();
+            wanted.sort();
+            for field in ["flat", "globe"] {
+                let query = format!("@{field}:[{relation}\t$s] NOCONTENT DIALECT 2");
+                let square = "POLYGON((2\t2,4\t2,4\t4,2\t4,2\t2))";
+                let reply = ask(client, &format!("FT.SEARCH zones {query} PARAMS 2 s {square}"));
+                let keys: Vec<String> = reply.items().iter().skip(1).map(Reply::text).collect();
+                assert_eq!(keys, wanted, "{query}: {reply:?}");
+            }
+        }
+        let wrong = ask(client, "FT.SEARCH zones @flat:[WITHIN\t$s] PARAMS 2 s POINT(3) DIALECT 2");
+        assert_error(&wrong, &["Expected a number"]);
+    };
+    clients.iter_mut().for_each(check);
+    groups.move_slots(UPPER, 1);
+    clients.iter_mut().for_each(check);
 }
 
 #[test]
