@@ -9,7 +9,9 @@
 //! | `wkt` | their text |
 //!
 //! The crate `robust` has the exact arithmetic. It is the kernel of the crate `geo`, whose own
-//! relations do not serve here: they know no sphere, and no time-out can interrupt them.
+//! relations do not serve here. Their time can grow with the product of the shapes' edges, and no
+//! time-out can interrupt them. They also know no sphere, and a projection into their plane rounds
+//! a point on a meridian off the border that follows this meridian.
 
 mod bounds;
 mod point;
