@@ -229,3 +229,18 @@ fn an_invalidation_that_leaves_early_also_follows_the_old_value() {
     let rest = [client.receive().unwrap(), client.receive().unwrap()];
     assert!(rest.iter().any(|it| matches!(it, Reply::Array(_))), "{rest:?}");
 }
+
+#[test]
+fn a_blocked_pop_follows_the_invalidations_before_its_element() {
+    let _shared = shared();
+    let cluster = Cluster::start(1, &[]);
+    let (reader, writer) = (&mut cluster.nodes[0].resp(), &mut cluster.nodes[0].resp());
+    let pairs: String = (0..5_000).map(|number| format!(" {number:0100} v")).collect();
+    invalidations_during(reader, &format!("HELLO 3; CLIENT TRACKING ON; EXISTS{pairs}"));
+    std::thread::scope(|scope| {
+        let popping = scope.spawn(|| invalidations_during(reader, "BLPOP queue 0"));
+        eventually("it waits", SOON, || (writer.info("blocked_clients") == "1").then_some(()));
+        invalidations_during(writer, &format!("MSET{pairs}; LPUSH queue job"));
+        assert_eq!(popping.join().unwrap(), 5_000);
+    });
+}
