@@ -340,6 +340,11 @@ impl<L> WaitingPops<L> {
         self.turns.as_ref().map(|it| it.rivals_of_callers(queue, own_waits)).unwrap_or_default()
     }
 
+    /// True if this group's own nodes pop from a queue, and leave no turn to another group.
+    pub fn overlooks_callers(&self, queue: u32) -> bool {
+        self.turns.as_ref().is_some_and(|turns| turns.overlooks_callers(queue))
+    }
+
     /// True if the table needs no report of what the store applies.
     pub fn is_unused(&self) -> bool {
         self.is_empty() && self.turns.is_none()

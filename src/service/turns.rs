@@ -145,6 +145,13 @@ impl Turns {
         }
         gaps
     }
+
+    /// True if this group's own nodes pop from a queue, and leave no turn to another group.
+    pub fn overlooks_callers(&self, queue: u32) -> bool {
+        let is_caller = |seat: &Seat| matches!(seat.of, Contender::Caller(..));
+        self.seats(queue).last().is_some_and(|seat| !is_caller(seat))
+            && !self.seats(queue).any(|seat| is_caller(seat) && seat.is_waiting)
+    }
 }
 
 impl Seats {
@@ -226,6 +233,18 @@ mod tests {
                 assert!((90..=110).contains(&(share / count)), "{clients:?}: {shares:?}");
             }
         }
+    }
+
+    #[test]
+    fn another_group_is_overlooked_until_it_has_missed() {
+        let (mut turns, other) = (Turns::default(), Some((2, NodeId(2))));
+        let (hit, miss) = (Found::Here, Found::Nothing);
+        let pops = [(other, hit), (None, hit), (other, miss), (None, hit)];
+        let overlooked = pops.map(|(caller, found)| {
+            turns.note(Contender::Own, &[PopAttempt { queue: 7, caller, found }]);
+            turns.overlooks_callers(7)
+        });
+        assert_eq!(overlooked, [false, true, false, true]);
     }
 
     #[test]

@@ -139,6 +139,11 @@ impl Pops {
         self.table.lock().rivals_of_callers(key, queue)
     }
 
+    /// See [`WaitingPops::overlooks_callers`].
+    pub fn overlooks_callers(&self, queue: u32) -> bool {
+        self.table.lock().overlooks_callers(queue)
+    }
+
     /// Reports that a reader thread has done its job for a key.
     pub fn loaded(&self, key: Option<&Key>) {
         self.with(|table| table.changed(key));

@@ -216,6 +216,10 @@ impl GroupNode for Node<'_> {
         self.shared.core.pops.rivals_of_callers(key, queue)
     }
 
+    fn overlooks_callers(&self, queue: u32) -> bool {
+        self.shared.core.pops.overlooks_callers(queue)
+    }
+
     fn report_elements(&mut self, reports: Vec<(Key, Counts)>) {
         self.shared.core.pops.report_elements(reports);
     }

@@ -263,7 +263,7 @@ impl Groups {
                 // The tick of its owner finds the result.
                 GroupInput::Loaded => {}
                 GroupInput::Speculated(ticket, it) => coordinator.speculated(ticket, it),
-                GroupInput::Filled(keys) => gateway.watchers.look_at(cx.node, &keys),
+                GroupInput::Filled(keys) => gateway.watchers.look_at_filled(cx.node, &keys),
                 GroupInput::Cleared => gateway.watchers.look_at_all(cx.node),
                 GroupInput::Wants(changes) => waits.change(cx, changes),
                 GroupInput::Changed(index, it) => gateway.listeners.changed(index, &it),

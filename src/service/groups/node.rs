@@ -233,6 +233,9 @@ pub trait GroupNode {
     /// See [`WaitingPops::rivals_of_callers`](crate::service::WaitingPops::rivals_of_callers).
     fn rivals_of_callers(&self, key: &Key, queue: u32) -> Vec<u64>;
 
+    /// See [`WaitingPops::overlooks_callers`](crate::service::WaitingPops::overlooks_callers).
+    fn overlooks_callers(&self, queue: u32) -> bool;
+
     /// See [`WaitingPops::report_elements`](crate::service::WaitingPops::report_elements).
     fn report_elements(&mut self, reports: Vec<(Key, Counts)>);
 

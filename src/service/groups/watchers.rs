@@ -236,19 +236,42 @@ impl Watchers {
             self.reservations.insert(key.clone(), Reservation { version, callers, until });
         }
         for (caller, counts) in reports {
-            self.unwatch(caller, key);
-            self.watcher(caller).reports.push_back((key.clone(), counts));
-            if self.watcher(caller).held.is_some() {
-                self.schedule(caller, Now(0));
-            }
+            self.report(caller, key, counts);
         }
         if is_reserved || has_reports && self.queues.by_key().contains_key(key) {
             self.rechecks.push_back((until, key.clone()));
         }
     }
 
+    fn report(&mut self, caller: Caller, key: &Key, counts: Counts) {
+        self.unwatch(caller, key);
+        self.watcher(caller).reports.push_back((key.clone(), counts));
+        if self.watcher(caller).held.is_some() {
+            self.schedule(caller, Now(0));
+        }
+    }
+
+    /// Looks at keys that the log has filled.
+    pub fn look_at_filled(&mut self, node: &mut dyn GroupNode, keys: &[Key]) {
+        for key in keys {
+            self.look(node, key);
+            let queue = self.queues.by_key().get(key);
+            let read = |command: &Command<'_>| node.store().read(command);
+            // This group's clients may take each element before the look. Only a missed pop gives
+            // another group its turn, so the first caller hears of the element all the same.
+            if let Some((position, awaited)) = queue.and_then(BTreeMap::first_key_value)
+                && !matches!(awaited, Awaited::Behind(_))
+                && node.overlooks_callers(awaited.queue(key))
+                && cold::without_reads(|| available(key, awaited, &read)).flatten() == Some(0)
+            {
+                let (caller, counts) = (self.callers[position], vec![(awaited.clone(), 1)]);
+                self.report(caller, key, counts);
+            }
+        }
+    }
+
     /// Looks at keys that may have got elements.
-    pub fn look_at(&mut self, node: &mut dyn GroupNode, keys: &[Key]) {
+    fn look_at(&mut self, node: &mut dyn GroupNode, keys: &[Key]) {
         keys.iter().for_each(|key| self.look(node, key));
     }
 

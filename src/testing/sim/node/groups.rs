@@ -164,6 +164,10 @@ impl GroupNode for Turn<'_> {
         self.pops.rivals_of_callers(key, queue)
     }
 
+    fn overlooks_callers(&self, queue: u32) -> bool {
+        self.pops.overlooks_callers(queue)
+    }
+
     fn report_elements(&mut self, reports: Vec<(Key, Counts)>) {
         self.pops.report_elements(reports);
     }
