@@ -43,10 +43,11 @@ fn group_bytes(groups: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u
     for line in groups.lines() {
         let mut fields = line.splitn(3, ':').skip(1);
         let (Some(controllers), Some(path)) = (fields.next(), fields.next()) else { continue };
-        let (root, file) = if controllers.is_empty() {
-            ("/sys/fs/cgroup", "memory.max")
+        let (root, files): (_, &[&str]) = if controllers.is_empty() {
+            // Above `memory.high` the kernel throttles the process, which then misses heartbeats.
+            ("/sys/fs/cgroup", &["memory.max", "memory.high"])
         } else if controllers.split(',').any(|controller| controller == "memory") {
-            ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")
+            ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"])
         } else {
             continue;
         };
@@ -54,10 +55,10 @@ fn group_bytes(groups: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u
         // only the host sees; then the root has the container's limit.
         let group = Path::new(root).join(path.trim_start_matches('/'));
         for place in group.ancestors().take_while(|place| place.starts_with(root)) {
-            let text = read(&place.join(file));
+            let texts = files.iter().filter_map(|file| read(&place.join(file)));
             // The text is "max" or a number.
-            let limit = text.and_then(|text| text.trim().parse::<u64>().ok());
-            least = [least, limit].into_iter().flatten().min();
+            let limits = texts.filter_map(|text| text.trim().parse::<u64>().ok());
+            least = limits.chain(least).min();
         }
     }
     least
@@ -89,5 +90,17 @@ mod tests {
         assert_eq!(group_bytes("0::/\n", files), None);
         assert_eq!(group_bytes("3:cpu,memory:/docker/x\n2:pids:/y\n", files), Some(200 * MIB));
         assert_eq!(group_bytes("", files), None);
+    }
+
+    #[test]
+    fn the_threshold_of_throttling_is_a_limit_too() {
+        for (max, high, limit) in [("max", "100", 100), ("300", "100", 100), ("50", "max", 50)] {
+            let files = |path: &Path| match path.to_str()? {
+                "/sys/fs/cgroup/a/b/memory.max" => Some(format!("{max}\n")),
+                "/sys/fs/cgroup/a/memory.high" => Some(format!("{high}\n")),
+                _ => None,
+            };
+            assert_eq!(group_bytes("0::/a/b\n", files), Some(limit), "{max} {high}");
+        }
     }
 }
