@@ -50,6 +50,7 @@ const COMMAND_ORDER: [&str; 24] = [
 ];
 
 const AFTER_HELP: &str = "\
+Each setting of CONFIG SET is also a flag, such as --notify-keyspace-events.
 Each flag is also a variable, NODESYNC_<FLAG>, and a key in the file of --config.
 -h shows the first flags, --help all, and `nodesync help COMMAND` those of a command.";
 

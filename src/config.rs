@@ -13,6 +13,7 @@ mod file;
 mod heading;
 mod mistakes;
 mod names;
+mod parameters;
 mod place;
 mod source;
 mod tls;
@@ -38,8 +39,11 @@ pub use connection::{ConnectionArgs, ConnectionInfo, NodeList};
 pub use denial::{CallError, Denial};
 pub use environment::{KEPT_SETTINGS, unknown_variables, without_empty_variables};
 pub(crate) use environment::{MARK_ROUTINE, ROUTINE_MARK};
+pub(crate) use file::is_overruled;
 pub use file::{Completed, complete, name as setting_name, settings};
 pub use mistakes::explained;
+pub use parameters::ParameterArgs;
+pub(crate) use parameters::redis_log_level;
 pub use place::{Place, is_list, values as setting_values};
 pub use source::{SourceArgs, SourceLogin};
 pub use tls::{TlsArgs, TlsConfig, TlsFileArgs};
@@ -339,6 +343,10 @@ pub struct NodeArgs {
     #[arg(help_heading = heading::CLIENTS)]
     pub io_loops: usize,
 
+    /// The other settings of CONFIG SET
+    #[command(flatten)]
+    pub parameters: ParameterArgs,
+
     /// error, warn, info, debug or trace
     #[arg(long, env = "NODESYNC_LOG_LEVEL", default_value = "info", value_parser = log_level)]
     #[arg(value_name = "LEVEL", help_heading = heading::LOGGING)]
@@ -467,6 +475,8 @@ pub struct Config {
     pub feed_bytes_max: usize,
     /// Longest time to remember a deletion while a member may hold older eventual writes.
     pub tombstone_horizon: Duration,
+    /// The settings of CONFIG SET that have no field of their own.
+    pub parameters: Vec<(&'static str, String)>,
     /// The front end that serves clients.
     pub io: Io,
     /// Number of loops of the front end `poll`; 0 for one for every two cores, at most 4.
@@ -556,6 +566,7 @@ impl Config {
             backlog_bytes_max: args.max_backlog.0,
             feed_bytes_max: args.feed_memory.0,
             tombstone_horizon: Duration::from_secs(args.tombstone_horizon),
+            parameters: args.parameters.0,
             io: args.io,
             io_loops: args.io_loops,
         })

@@ -63,7 +63,7 @@
 //! platform               ←  wal  node  tools
 //! types                  ←  health   ←  node  tools
 //! tls                    ←  client
-//! types tls client       ←  config
+//! types tls client protocol ←  config
 //! replica protocol store ←  service
 //! store wal values       ←  storage  ←  archive  admin  repair
 //! store wal tls commands ←  archive  ←  admin

@@ -54,7 +54,7 @@ fn main() -> ExitCode {
         has_colours,
         node: args.id.unwrap_or(args.place.port.into()),
     };
-    let log = match Log::start(args.log_level, style) {
+    let log = match Log::start(args.parameters.log_level().unwrap_or(args.log_level), style) {
         Ok(log) => log,
         Err(error) => {
             eprintln!("nodesync: cannot start a thread: {error}");

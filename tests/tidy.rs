@@ -37,7 +37,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("client", "tls"),
     ("values", "codec rng"),
     ("types", "codec clock rng values"),
-    ("config", "types client tls"),
+    ("config", "types client tls protocol"),
     ("health", "types"),
     ("rdb", "types codec values"),
     ("search", "types codec rng values"),

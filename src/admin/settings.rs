@@ -17,8 +17,8 @@ use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches, Subcommand};
 use super::Failure;
 use crate::archive::objects;
 use crate::config::{
-    Completed, Config, NodeArgs, complete, explained, is_list, setting_name, setting_values,
-    settings, unknown_variables, without_empty_variables, without_secrets,
+    Completed, Config, NodeArgs, complete, explained, is_list, is_overruled, setting_name,
+    setting_values, settings, unknown_variables, without_empty_variables, without_secrets,
 };
 use crate::node::MemoryLimits;
 use crate::wal::{DataDir, FileDisk};
@@ -109,7 +109,11 @@ fn check_location(flag: &str, location: &Path) -> Result<(), Failure> {
 fn page(command: &clap::Command, matches: &ArgMatches, completed: &Completed) -> String {
     let mut page = String::new();
     for arg in settings(command) {
-        let (name, found) = (setting_name(arg), setting_values(matches, arg));
+        let name = setting_name(arg);
+        // In a file, the default of `log-level` would contradict a given `loglevel`.
+        let found = setting_values(matches, arg).filter(|(source, _)| {
+            *source != ValueSource::DefaultValue || !is_overruled(command, matches, arg)
+        });
         let line = match &found {
             Some((_, texts)) => format!("{name} = {}", value(arg, texts)),
             None => format!("# {name} ="),

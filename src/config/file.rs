@@ -158,7 +158,7 @@ fn texts(value: &Value) -> Option<Vec<String>> {
 }
 
 /// True if the command line or the environment has this setting, or one that excludes it.
-fn is_overruled(command: &Command, typed: &ArgMatches, arg: &Arg) -> bool {
+pub(crate) fn is_overruled(command: &Command, typed: &ArgMatches, arg: &Arg) -> bool {
     let is_set = |arg: &Arg| {
         let source = typed.value_source(arg.get_id().as_str());
         matches!(source, Some(ValueSource::CommandLine | ValueSource::EnvVariable))

@@ -6,6 +6,7 @@ use std::fs;
 
 use clap::{Arg, CommandFactory};
 use nodesync::config::{NodeArgs, complete, settings};
+use nodesync::protocol::Parameters;
 
 use crate::assert_none;
 use crate::command_line::whole;
@@ -47,7 +48,8 @@ fn differences(
 #[test]
 fn every_flag_has_its_row_and_its_default() {
     let node = NodeArgs::command();
-    let flags = node.get_arguments().filter(|arg| !arg.is_positional());
+    // The hidden flags are settings of CONFIG SET, which have their own table.
+    let flags = node.get_arguments().filter(|arg| !arg.is_positional() && !arg.is_hide_set());
     let expected = flags.map(|arg| (self::flags(arg), default(arg))).collect();
     let rows = Page::read(PAGE).rows("flag").into_iter();
     let rows = rows.map(|row| (row.line, row.cells[0].clone(), row.cells[1].clone()));
@@ -56,15 +58,9 @@ fn every_flag_has_its_row_and_its_default() {
 
 #[test]
 fn every_setting_at_run_time_has_its_row_and_its_default() {
-    // Those that have an effect stand in front of the others.
-    let source = fs::read_to_string(root().join("src/protocol/server/parameters.rs")).unwrap();
-    let (_, rows) =
-        source.split_once("// Settings that the node or its sessions apply.\n").unwrap();
-    let (rows, _) = rows.split_once("// Settings without an effect.\n").unwrap();
-    let rows = rows.lines().filter(|line| line.trim_start().starts_with('('));
-    let expected = rows.map(|row| {
-        let texts: Vec<&str> = row.split('"').collect();
-        let (name, value) = (texts[1], texts[texts.len() - 2]);
+    let defaults = Parameters::new(Vec::new());
+    let expected = Parameters::applied().map(|name| {
+        let value = defaults.get(name);
         let value = match name {
             "keep-flushed" | "maxclients" | "maxdisk" | "maxmemory" | "maxmemory-clients" => {
                 "as started".into()
@@ -114,6 +110,8 @@ fn every_variable_that_is_named_is_read() {
     let mut source: String =
         names.map(|name| fs::read_to_string(root().join(name)).unwrap()).collect();
     source += &fs::read_to_string(root().join("build.rs")).unwrap();
+    // The names of some variables are made from those of their flags.
+    source += &format!("{:?}", variables_of(&NodeArgs::command()));
     let unknown = |page: &Page| -> Vec<String> {
         let named = variables(&page.text).into_iter();
         let unknown = named.filter(|(_, name)| !source.contains(&format!("\"{name}\"")));

@@ -6,6 +6,7 @@ use std::io::{BufRead, BufReader};
 
 use clap::{Arg, CommandFactory};
 use nodesync::config::NodeArgs;
+use nodesync::protocol::Parameters;
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 
 use crate::common::client::Resp;
@@ -224,7 +225,10 @@ fn the_help_groups_all_flags_under_headings_and_stays_short() {
     let _shared = shared();
     let (_, help, _) = run("--help");
     let (before, grouped) = help.split_once("\nCluster:\n").unwrap();
-    for flag in NodeArgs::command().get_arguments().filter_map(Arg::get_long) {
+    let node = NodeArgs::command();
+    let (hidden, shown): (Vec<_>, Vec<_>) = node.get_arguments().partition(|it| it.is_hide_set());
+    assert!(hidden.iter().all(|arg| Parameters::applied().any(|name| arg.get_id() == name)));
+    for flag in shown.into_iter().filter_map(Arg::get_long) {
         let part = if flag == "config" { before } else { grouped };
         assert!(part.contains(&format!("--{flag} <")), "{flag}: {help}");
     }

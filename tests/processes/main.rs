@@ -50,6 +50,7 @@ mod node_flag;
 mod overlap;
 mod page_data;
 mod page_socket;
+mod permanent_settings;
 mod platform;
 mod pubsub;
 mod queues;

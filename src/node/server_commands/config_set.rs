@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use crate::config::redis_log_level;
 use crate::node::process::tiering::set_limits;
 use crate::node::state::queues::SnapshotWork;
 use crate::node::state::shared::Shared;
@@ -12,7 +13,8 @@ use crate::replica::Input;
 /// Redis's name of a log level; `None` for one that Redis does not have.
 pub fn level_name(level: log::LevelFilter) -> Option<&'static str> {
     match level {
-        log::LevelFilter::Off | log::LevelFilter::Error => None,
+        log::LevelFilter::Off => Some("nothing"),
+        log::LevelFilter::Error => None,
         log::LevelFilter::Warn => Some("warning"),
         log::LevelFilter::Info => Some("notice"),
         log::LevelFilter::Debug => Some("verbose"),
@@ -30,8 +32,10 @@ fn client_bytes(value: &str, maxmemory: &str) -> usize {
     if bytes == 0 { usize::MAX } else { bytes }
 }
 
-/// Repeats the changes from before a restart that the node has made by itself.
+/// Applies the settings of the configuration. Then repeats the changes from before a restart that
+/// the node has made by itself.
 pub fn restore_settings(shared: &Shared) {
+    apply(shared, &shared.config.parameters);
     for (name, value) in shared.stop.settings.list() {
         // The restart may have loaded another version of the program.
         let change = shared.server_info.config.parse(name.as_bytes(), value.as_bytes());
@@ -76,8 +80,6 @@ fn change_limits(shared: &Shared, changes: &Changes) -> Option<Reply> {
 
 /// Applies all `changes`, or none of them.
 pub fn configure(shared: &Shared, changes: &Changes) -> Reply {
-    let parameters = &shared.server_info.config;
-    let number = |value: &str| value.parse::<usize>().unwrap_or(usize::MAX);
     let clients = changes.iter().find(|(name, _)| *name == "maxclients");
     // Each client needs a descriptor, and the node has reserved those that it needs itself.
     if clients.is_some_and(|(_, value)| number(value) > shared.room.clients) {
@@ -92,6 +94,19 @@ pub fn configure(shared: &Shared, changes: &Changes) -> Reply {
     }
     for (name, value) in changes {
         shared.stop.settings.set(name, value);
+    }
+    apply(shared, changes);
+    Reply::OK
+}
+
+fn number(value: &str) -> usize {
+    value.parse().unwrap_or(usize::MAX)
+}
+
+/// Passes accepted changes on to the parts of the node that they concern.
+fn apply(shared: &Shared, changes: &Changes) {
+    let parameters = &shared.server_info.config;
+    for (name, value) in changes {
         match *name {
             "maxclients" => shared.maxclients.store(number(value), Ordering::Relaxed),
             "maxmemory-clients" => {
@@ -104,16 +119,10 @@ pub fn configure(shared: &Shared, changes: &Changes) -> Reply {
             }
             "tracking-table-max-keys" => shared.core.caches.set_keys_max(number(value)),
             "notify-keyspace-events" => shared.pubsub.set_events(value),
-            "loglevel" => log::set_max_level(match &**value {
-                "warning" => log::LevelFilter::Warn,
-                "notice" => log::LevelFilter::Info,
-                "verbose" => log::LevelFilter::Debug,
-                _ => log::LevelFilter::Trace,
-            }),
+            "loglevel" => log::set_max_level(redis_log_level(value)),
             _ => {}
         }
     }
     parameters.change(changes.iter().cloned());
     shared.statistics.configure(parameters);
-    Reply::OK
 }

@@ -40,11 +40,11 @@ use Kind::{Bytes, BytesOrPercent, Events, Number, OneOf, Percentiles, Text, YesN
 
 const COUNT: Kind = Number(0, i64::MAX);
 
-/// The settings that CONFIG SET may change, with their initial values. For `maxclients`,
-/// `maxmemory`, `maxmemory-clients` and `loglevel`, the node has its own initial values.
+/// The settings that the node or its sessions apply, with their initial values. Each is also a flag
+/// (`config/parameters.rs`). For `maxclients`, `maxmemory`, `maxmemory-clients` and `loglevel`, the
+/// node has its own initial values.
 #[rustfmt::skip]
-static CHANGEABLE: &[(&str, Kind, &str)] = &[
-    // Settings that the node or its sessions apply.
+static APPLIED: &[(&str, Kind, &str)] = &[
     ("commandlog-large-reply-max-len", Number(0, 1_000_000), "128"),
     ("commandlog-large-request-max-len", Number(0, 1_000_000), "128"),
     // Valkey has 1 MB. Here a session measures its commands only on request.
@@ -55,7 +55,7 @@ static CHANGEABLE: &[(&str, Kind, &str)] = &[
     ("latency-monitor-threshold", COUNT, "0"),
     ("latency-tracking", YesNo, "yes"),
     ("latency-tracking-info-percentiles", Percentiles, "50 99 99.9"),
-    ("loglevel", OneOf(&["debug", "verbose", "notice", "warning"]), "notice"),
+    ("loglevel", OneOf(&["debug", "verbose", "notice", "warning", "nothing"]), "notice"),
     ("masterauth", Text, ""),
     ("masteruser", Text, ""),
     ("maxclients", Number(1, u32::MAX as i64), "10000"),
@@ -73,7 +73,11 @@ static CHANGEABLE: &[(&str, Kind, &str)] = &[
     ("timeout", Number(0, i32::MAX as i64), "0"),
     ("tls-replication", YesNo, "no"),
     ("tracking-table-max-keys", COUNT, "1000000"),
-    // Settings without an effect.
+];
+
+/// The settings that CONFIG SET accepts, and that have no effect.
+#[rustfmt::skip]
+static WITHOUT_EFFECT: &[(&str, Kind, &str)] = &[
     ("active-expire-effort", Number(1, 10), "1"),
     ("activedefrag", OneOf(&["no"]), "no"),
     ("activerehashing", YesNo, "yes"),
@@ -127,6 +131,10 @@ static CHANGEABLE: &[(&str, Kind, &str)] = &[
     ("zset-max-ziplist-entries", COUNT, "128"),
     ("zset-max-ziplist-value", COUNT, "64"),
 ];
+
+fn changeable() -> impl Iterator<Item = &'static (&'static str, Kind, &'static str)> {
+    APPLIED.iter().chain(WITHOUT_EFFECT)
+}
 
 /// Settings of Redis that are fixed here. CONFIG SET accepts only the value that they have.
 const FIXED: &[(&str, &str)] = &[
@@ -221,9 +229,20 @@ impl Parameters {
     pub fn new(started: Vec<(&'static str, String)>) -> Parameters {
         let parameters = Parameters::default();
         parameters.change(FIXED.iter().map(|(name, value)| (*name, String::from(*value))));
-        parameters.change(CHANGEABLE.iter().map(|(name, _, value)| (*name, String::from(*value))));
+        parameters.change(changeable().map(|(name, _, value)| (*name, String::from(*value))));
         parameters.change(started);
         parameters
+    }
+
+    /// The names of the settings that CONFIG SET changes with an effect on this node.
+    pub fn applied() -> impl Iterator<Item = &'static str> {
+        APPLIED.iter().map(|(name, ..)| *name)
+    }
+
+    /// The canonical form of a value for one of the [applied](Parameters::applied) settings.
+    pub(crate) fn canonical(name: &str, value: &str) -> Result<String, String> {
+        let (_, kind, _) = APPLIED.iter().find(|row| row.0 == name).ok_or("unknown setting")?;
+        kind.parse(value)
     }
 
     /// The same settings, with the eviction policies of a store.
@@ -331,7 +350,7 @@ impl Parameters {
             format!("CONFIG SET failed (possibly related to argument '{name}') - {why}")
         };
         let own = ALIASES.iter().find(|(alias, _)| *alias == name).map_or(&*name, |(_, own)| *own);
-        if let Some((name, kind, _)) = CHANGEABLE.iter().find(|(known, ..)| *known == own) {
+        if let Some((name, kind, _)) = changeable().find(|(known, ..)| *known == own) {
             return kind.parse(&value).map(|value| (*name, value)).map_err(failed);
         }
         let values = self.0.values.lock();
