@@ -15,6 +15,7 @@ mod mistakes;
 mod names;
 mod parameters;
 mod place;
+mod process;
 mod source;
 mod tls;
 mod values;
@@ -37,17 +38,20 @@ pub use archive::{ArchiveFlags, ArchivePlan};
 pub use connection::{ConnectionArgs, ConnectionInfo, NodeList};
 #[doc(hidden)]
 pub use denial::{CallError, Denial};
+pub(crate) use environment::{IS_DAEMON, MARK_ROUTINE, ROUTINE_MARK};
 pub use environment::{KEPT_SETTINGS, unknown_variables, without_empty_variables};
-pub(crate) use environment::{MARK_ROUTINE, ROUTINE_MARK};
 pub(crate) use file::is_overruled;
 pub use file::{Completed, complete, name as setting_name, settings};
 pub use mistakes::explained;
 pub use parameters::ParameterArgs;
 pub(crate) use parameters::redis_log_level;
 pub use place::{Place, is_list, values as setting_values};
+pub use process::ProcessArgs;
 pub use source::{SourceArgs, SourceLogin};
 pub use tls::{TlsArgs, TlsConfig, TlsFileArgs};
-pub use values::{BackupPlan, ByteSize, ConsistencyArg, Http, Io, LogFormat, Span, Switch};
+pub use values::{
+    BackupPlan, BindAddress, ByteSize, ConsistencyArg, Http, Io, LogFormat, Span, Switch,
+};
 use values::{listen_address, log_level, master_name, millis, seconds};
 
 /// The command line of a node. An environment variable `NODESYNC_<FLAG>` can stand for each flag;
@@ -83,6 +87,11 @@ pub struct NodeArgs {
     #[arg(long, env = "NODESYNC_BIND", default_value = "127.0.0.1", value_parser = listen_address)]
     #[arg(value_name = "IP", help_heading = heading::NETWORK)]
     pub bind: IpAddr,
+
+    /// Further addresses; -IP may be missing
+    #[arg(long, env = "NODESYNC_BIND_ALSO", value_delimiter = ',', allow_hyphen_values = true)]
+    #[arg(value_name = "IP,…", help_heading = heading::NETWORK)]
+    pub bind_also: Vec<BindAddress>,
 
     /// Address announced to clients [default: the one that peers use]
     #[arg(long, env = "NODESYNC_ADVERTISE", value_name = "HOST[:PORT]")]
@@ -352,6 +361,10 @@ pub struct NodeArgs {
     #[arg(value_name = "LEVEL", help_heading = heading::LOGGING)]
     pub log_level: log::LevelFilter,
 
+    /// The process around the node
+    #[command(flatten)]
+    pub process: ProcessArgs,
+
     /// `tagged` lines, or `json`
     #[arg(long, env = "NODESYNC_LOG_FORMAT", value_enum, default_value = "tagged")]
     #[arg(value_name = "FORMAT", help_heading = heading::LOGGING)]
@@ -370,6 +383,8 @@ pub struct Config {
     pub id: NodeId,
     /// The address to listen on.
     pub bind: IpAddr,
+    /// Further addresses to listen on, with the same port.
+    pub bind_also: Vec<BindAddress>,
     /// The address that other nodes and clients are told, if it differs from `bind` and `port`.
     pub advertise: Option<AdvertisedAddress>,
     /// The addresses of all nodes for clients that are asked to reconnect elsewhere.
@@ -477,6 +492,8 @@ pub struct Config {
     pub tombstone_horizon: Duration,
     /// The settings of CONFIG SET that have no field of their own.
     pub parameters: Vec<(&'static str, String)>,
+    /// The process around the node. The node itself only reports these settings.
+    pub process: ProcessArgs,
     /// The front end that serves clients.
     pub io: Io,
     /// Number of loops of the front end `poll`; 0 for one for every two cores, at most 4.
@@ -510,7 +527,7 @@ impl Config {
         }
         let password = read_password(args.requirepass, args.requirepass_file)?;
         if args.protected_mode == Switch::Yes && password.is_none() {
-            check_only_loopback(args.bind, args.http)?;
+            check_only_loopback(args.bind, &args.bind_also, args.http)?;
         }
         Ok(Config {
             peer_secrets: args.peer_secrets.read(password.as_deref())?,
@@ -519,6 +536,7 @@ impl Config {
             tls: args.tls.read()?,
             id,
             bind: args.bind,
+            bind_also: args.bind_also,
             advertise: args.advertise,
             port,
             endpoints: endpoints(id, &args.advertise_internal, &args.advertise_external)?,
@@ -567,6 +585,7 @@ impl Config {
             feed_bytes_max: args.feed_memory.0,
             tombstone_horizon: Duration::from_secs(args.tombstone_horizon),
             parameters: args.parameters.0,
+            process: args.process,
             io: args.io,
             io_loops: args.io_loops,
         })
@@ -612,10 +631,14 @@ impl Config {
             ("backup-dir", backups.map_or(String::new(), |plan| plan.dir.display().to_string())),
             ("backup-every", backups.map_or(0, |plan| plan.every.as_secs()).to_string()),
             ("backup-keep", backups.map_or(0, |plan| plan.keep).to_string()),
-            ("bind", self.bind.to_string()),
+            (
+                "bind",
+                self.bind_also.iter().fold(self.bind.to_string(), |all, it| format!("{all} {it}")),
+            ),
             ("cluster", self.cluster.clone()),
             ("cluster-enabled", switch(self.cluster_enabled)),
             ("consistency", self.consistency.as_str().into()),
+            ("daemonize", switch(self.process.daemonizes())),
             ("databases", self.databases.to_string()),
             ("dir", self.dir.display().to_string()),
             ("disk-timeout", millis(self.disk_timeout)),
@@ -630,6 +653,7 @@ impl Config {
             ("io-loops", self.io_loops.to_string()),
             ("keep-flushed", self.keep_flushed.as_secs().to_string()),
             ("lab", switch(self.is_lab)),
+            ("logfile", path(&self.process.logfile().map(PathBuf::from))),
             ("masteruser", self.source_login.user.clone().unwrap_or_default()),
             ("max-backlog", self.backlog_bytes_max.to_string()),
             ("max-client-memory", number(self.client_memory_max)),
@@ -645,6 +669,7 @@ impl Config {
             ("maxmemory-clients", number(self.client_memory_max)),
             // CONFIG GET puts in the policy of its client's database.
             ("maxmemory-policy", "noeviction".into()),
+            ("pidfile", path(&self.process.pidfile().map(PathBuf::from))),
             ("port", self.port.to_string()),
             ("proto-max-bulk-len", self.value_bytes_max.to_string()),
             ("redis-version", self.redis_version.to_string()),
@@ -675,12 +700,13 @@ impl Config {
 const IO_LOOPS_MAX: usize = 64;
 
 /// Protected mode, as in Redis: without a password only this machine may connect.
-fn check_only_loopback(bind: IpAddr, http: Http) -> Result<(), String> {
+fn check_only_loopback(bind: IpAddr, also: &[BindAddress], http: Http) -> Result<(), String> {
     let own_http = match http {
         Http::At(address) => Some(address.ip()),
         Http::On | Http::Off => None,
     };
-    match [Some(bind), own_http].into_iter().flatten().find(|address| !address.is_loopback()) {
+    let mut addresses = [bind].into_iter().chain(also.iter().map(|it| it.ip)).chain(own_http);
+    match addresses.find(|address| !address.is_loopback()) {
         Some(address) => Err(format!(
             "refusing to listen on {address} without a password: set --requirepass-file, or \
              --protected-mode no if only trusted hosts reach the network"
@@ -739,6 +765,10 @@ fn check_numbers(args: &NodeArgs) -> Result<(), String> {
     if args.max_backlog.0 > 1 << 30 {
         return Err("--max-backlog is at most 1gb".into());
     }
+    // Each address takes a thread. Redis has the same limit.
+    if args.bind_also.len() > 15 {
+        return Err("a node listens on at most 16 addresses".into());
+    }
     if args.io_loops > IO_LOOPS_MAX {
         return Err(format!("--io-loops is at most {IO_LOOPS_MAX}"));
     }
@@ -794,6 +824,7 @@ mod tests {
             ("5000 10.0.0.2:5000", "this node's id, 5000"),
             ("5000 a:5001 b:5001", "same id, 5001"),
             ("5000 --bind 0.0.0.0", "without a password"),
+            ("5000 --bind-also ::1,-10.0.0.9", "10.0.0.9 without a password"),
             ("5000 --election-timeout 100", "three --heartbeat-interval"),
             ("5000 --snapshot-log 1tb", "unknown unit"),
             ("5000 --http 9100", "on, off or IP:PORT"),

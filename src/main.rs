@@ -15,7 +15,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use anstream::{AutoStream, ColorChoice};
 use command_line::{Command, Wish};
 use nix::sys::signal::{SigSet, Signal};
+use nodesync::admin::preload;
 use nodesync::config::{Config, KEPT_SETTINGS, NodeArgs, Switch, unknown_variables};
+use nodesync::node::daemon::{self, PidFile};
 use nodesync::node::{Fatal, Log, LogStyle, Node, Stop, address_limit, heap, serve_if_interpreter};
 use nodesync::platform::own_process::is_ignored;
 
@@ -43,11 +45,18 @@ fn main() -> ExitCode {
             return ExitCode::from(78);
         }
     };
+    if args.process.daemonizes() && !daemon::is_child() {
+        return ExitCode::from(daemon::spawn(own_command()).unwrap_or_else(|error| {
+            eprintln!("nodesync: cannot start in the background: {error}");
+            74
+        }));
+    }
     if let Err(error) = keep_ignored_signals() {
         eprintln!("nodesync: cannot block signals: {error}");
         return ExitCode::from(74);
     }
-    let has_colours = AutoStream::choice(&std::io::stderr()) != ColorChoice::Never;
+    let has_colours = args.process.logfile().is_none()
+        && AutoStream::choice(&std::io::stderr()) != ColorChoice::Never;
     let style = LogStyle {
         format: args.log_format,
         has_date: args.log_date == Switch::Yes,
@@ -63,7 +72,7 @@ fn main() -> ExitCode {
     };
     let stop = Arc::new(Stop::restartable());
     stop.settings.inherit(&std::env::var(KEPT_SETTINGS).unwrap_or_default());
-    match run(args, Arc::clone(&stop)) {
+    match run(args, &log, Arc::clone(&stop)) {
         Ok(()) => {
             log.end(None);
             ExitCode::SUCCESS
@@ -106,12 +115,18 @@ fn restart_if_addresses_are_limited() {
 
 /// Replaces this process by the same command with further variables. Returns only if that fails.
 fn restart(variables: &[(&str, &str)]) -> std::io::Error {
+    own_command().envs(variables.iter().copied()).exec()
+}
+
+/// The command that has started this process.
+fn own_command() -> std::process::Command {
     let mut words = std::env::args_os();
     let name = words.next().unwrap_or_default();
     // After an upgrade has replaced the file, Linux reports a path that ends in " (deleted)".
     let own_file = std::env::current_exe().ok().filter(|path| path.exists());
     let mut command = std::process::Command::new(own_file.unwrap_or_else(|| name.clone().into()));
-    command.arg0(name).args(words).envs(variables.iter().copied()).exec()
+    command.arg0(name).args(words);
+    command
 }
 
 /// Runs another command than a node; its exit code.
@@ -156,11 +171,20 @@ fn keep_ignored_signals() -> nix::Result<()> {
     blocked.thread_block()
 }
 
-fn run(args: NodeArgs, stop: Arc<Stop>) -> Result<(), Fatal> {
+fn run(args: NodeArgs, log: &Log, stop: Arc<Stop>) -> Result<(), Fatal> {
+    if let Some(file) = args.process.logfile() {
+        let failed = |error| Fatal::Config(format!("--logfile {}: {error}", file.display()));
+        log.redirect(file).map_err(failed)?;
+    }
     for sentence in unknown_variables(std::env::vars_os()) {
         log::warn!(target: "NodeSync", "{sentence}");
     }
     let config = Config::new(args).map_err(Fatal::Config)?;
+    // The port comes first. A Redis that still has it would outdate its files after the load, and
+    // needs its pidfile.
+    let listener = Node::listen(&config)?;
+    let _pid_file = config.process.pidfile().and_then(PidFile::write);
+    preload(&config)?;
     // Before the node takes its first write: from then on a signal must stop it in an orderly way.
     let stop_of_signal = Arc::clone(&stop);
     ctrlc::set_handler(move || {
@@ -172,5 +196,9 @@ fn run(args: NodeArgs, stop: Arc<Stop>) -> Result<(), Fatal> {
         stop_of_signal.ask();
     })
     .map_err(|error| Fatal::Io(format!("cannot handle signals: {error}")))?;
-    Node::start(config, stop)?.run_until_stopped()
+    let node = Node::start_on(listener, config, stop)?;
+    if daemon::is_child() {
+        daemon::detach();
+    }
+    node.run_until_stopped()
 }

@@ -253,6 +253,8 @@ const EXCEPTIONS: &[Exception] = &[
         "std::thread::sleep",
         "the caller's own thread pauses between two attempts",
     ),
+    except("files", "src/node/process/daemon.rs", "std::fs", "the pidfile holds no state"),
+    except("files", "src/node/process/logging.rs", "std::fs::File", "--logfile holds no state"),
     except("sockets", "src/config.rs", "std::net::IpAddr", "an address is a value, not a socket"),
     except("sockets", "src/config/values.rs", "std::net", "an address is a value"),
     except("sockets", "src/config/address.rs", "std::net::IpAddr", "an address is a value"),

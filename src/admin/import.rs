@@ -31,7 +31,7 @@ mod rdb_keys;
 mod source;
 mod target;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 
@@ -39,7 +39,7 @@ use super::failure::{Failure, named_nodes};
 use super::progress::Progress;
 use super::servers::{Servers, SourceLoginArgs};
 use crate::client::Options;
-use crate::config::{ConnectionArgs, server_address};
+use crate::config::{ConnectionArgs, ConnectionInfo, server_address};
 use crate::types::{counted, counted_keys};
 use destination::Destination;
 use expiries::Held;
@@ -111,6 +111,18 @@ pub fn run(args: &ImportArgs) -> Result<(), Failure> {
         (None, None) => return follow::release::run(&destination, Held::Fields),
     }
     finish(target, found, &destination, doubt)
+}
+
+/// Imports a file into a node that has no other client. With `flushes`, it first deletes all data.
+pub fn fill(node: ConnectionInfo, path: &Path, flushes: bool) -> Result<(), Failure> {
+    let destination = Destination::new(node);
+    if flushes {
+        let request = |line: &str| line.split(' ').map(Vec::from).collect::<Vec<Vec<u8>>>();
+        destination.ask_all(&mut None, 0, &["FLUSHALL", "FUNCTION FLUSH"].map(request))?;
+    }
+    let (mut target, mut found) = (Target::connect(destination.clone(), false)?, Found::new());
+    file::import(path, &mut target, &mut found)?;
+    finish(target, found, &destination, None)
 }
 
 /// Copies the server at `address`, or all masters of its cluster. Returns the reason why keys may

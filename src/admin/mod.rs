@@ -10,6 +10,7 @@
 //! | `check` | reads a stopped node's directory |
 //! | `recover` | a directory that founds a new cluster from a survivor's |
 //! | `export`, `import` | all keys out of a cluster and into one, as text or in Redis's files |
+//! | `preload` | the files of a Redis as the first data of a new node |
 //! | `migrate` | follows a Redis, fences it and takes over |
 //! | `transfer` | the forms of the text |
 //! | `compare` | whether two running servers hold equal data |
@@ -50,6 +51,7 @@ mod log_listing;
 mod migrate;
 mod output;
 mod past;
+mod preload;
 mod progress;
 mod recover;
 mod reply;
@@ -65,6 +67,7 @@ mod transfer;
 use clap::Subcommand;
 
 pub use failure::Failure;
+pub use preload::preload;
 pub use restore::fill_omitted_file;
 
 /// The commands.

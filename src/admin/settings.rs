@@ -14,7 +14,7 @@ use std::path::Path;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches, Subcommand};
 
-use super::Failure;
+use super::{Failure, preload};
 use crate::archive::objects;
 use crate::config::{
     Completed, Config, NodeArgs, complete, explained, is_list, is_overruled, setting_name,
@@ -86,13 +86,15 @@ fn check(args: NodeArgs) -> Result<String, Failure> {
     if let Some(plan) = &config.archive {
         check_location("--archive", &plan.location)?;
     }
+    let source = preload::pending(&config).map_err(Failure::config)?;
+    let load = source.map(|it| format!(" It first loads {}.", it.display())).unwrap_or_default();
     let Config { id, peers, join, dir, .. } = config;
     let node = if chooses_id { "A node".into() } else { format!("Node {id}") };
     let role = match join {
         Some(member) => format!("{node} can join the cluster of {}", member.address()),
         None => format!("{node} of {} can start", peers.len() + 1),
     };
-    Ok(format!("{role}; its data is in {}.", dir.display()))
+    Ok(format!("{role}; its data is in {}.{load}", dir.display()))
 }
 
 /// Checks that a directory takes files, or that the settings for S3 are complete.

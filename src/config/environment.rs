@@ -22,11 +22,15 @@ pub const ROUTINE_MARK: &[u8] = b"<routine>";
 /// A node that restarts itself passes its values of CONFIG SET on in this variable.
 pub const KEPT_SETTINGS: &str = "NODESYNC_KEPT_SETTINGS";
 
+/// `--daemonize` sets this variable for the process in the background.
+pub const IS_DAEMON: &str = "NODESYNC_IS_DAEMON";
+
 /// With the value `always`, a node keeps no value in memory that its disk has.
 const TIERING: &str = "NODESYNC_TIERING";
 
 /// Variables that are not settings of a node, but may be in its environment.
 const OTHERS: &[&str] = &[
+    IS_DAEMON,
     KEPT_SETTINGS,
     // Of tools.
     MARK_ROUTINE,

@@ -10,7 +10,7 @@ pub const TLS: &str = "TLS";
 pub const LIMITS: &str = "Limits";
 pub const TIMEOUTS: &str = "Timeouts";
 pub const EVENTUAL: &str = "Eventual consistency";
-pub const LOGGING: &str = "Logging";
+pub const LOGGING: &str = "Log and process";
 
 /// The flags by which a tool connects to a node.
 pub const CONNECTION: &str = "Connection";

@@ -170,5 +170,7 @@ pub fn values(matches: &ArgMatches, arg: &Arg) -> Option<(ValueSource, Vec<Strin
 
 /// True if a setting has a list of values.
 pub fn is_list(arg: &Arg) -> bool {
-    [PEERS, "advertise_internal", "advertise_external"].iter().any(|list| arg.get_id() == list)
+    [PEERS, "bind_also", "advertise_internal", "advertise_external"]
+        .iter()
+        .any(|list| arg.get_id() == list)
 }

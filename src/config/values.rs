@@ -1,7 +1,7 @@
 //! The values of flags: sizes, times and choices, as people write them.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
@@ -105,9 +105,35 @@ pub fn listen_address(text: &str) -> Result<IpAddr, String> {
     match text.trim() {
         "localhost" => Ok(Ipv4Addr::LOCALHOST.into()),
         "*" => Ok(Ipv4Addr::UNSPECIFIED.into()),
+        "::*" => Ok(Ipv6Addr::UNSPECIFIED.into()),
         text => text.trim_matches(['[', ']']).parse().map_err(|_| {
             "expected an address of this machine, such as 127.0.0.1, or 0.0.0.0 for all".into()
         }),
+    }
+}
+
+/// A further address to listen on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BindAddress {
+    /// The address.
+    pub ip: IpAddr,
+    /// True if the node also starts on a machine that lacks it. Redis writes a `-` in front.
+    pub is_optional: bool,
+}
+
+impl FromStr for BindAddress {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<BindAddress, String> {
+        let optional = text.strip_prefix('-');
+        let ip = listen_address(optional.unwrap_or(text))?;
+        Ok(BindAddress { ip, is_optional: optional.is_some() })
+    }
+}
+
+impl fmt::Display for BindAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", if self.is_optional { "-" } else { "" }, self.ip)
     }
 }
 

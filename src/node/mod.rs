@@ -145,6 +145,8 @@ use lifecycle::{maintenance, recovery, startup};
 use links::contacts::Sign;
 #[doc(hidden)] // For the program of this crate.
 pub use process::address_space::limit as address_limit;
+#[doc(hidden)] // For the program of this crate.
+pub use process::daemon;
 pub use process::heap;
 #[doc(hidden)] // For the program of this crate.
 pub use process::interpreter::serve_if_interpreter;
@@ -173,6 +175,8 @@ pub struct Node {
     signs: Sender<Sign>,
     /// Wakes the heartbeat thread, to end it.
     heartbeat: Sender<()>,
+    /// The addresses of `--bind-also` that the machine has.
+    further_addresses: Vec<SocketAddr>,
 }
 
 impl Node {
@@ -183,27 +187,46 @@ impl Node {
     /// [`Fatal`], and nothing has been written, if the port is taken or the directory belongs to
     /// another node or cluster, is in use, or holds data that cannot be trusted.
     pub fn start(config: Config, stop: Arc<Stop>) -> Result<Node, Fatal> {
-        let listener = startup::listen_on(SocketAddr::new(config.bind, config.port))?;
-        Node::start_on(listener, config, stop)
+        Node::start_on(Node::listen(&config)?, config, stop)
+    }
+
+    /// Takes the address in `config`, for [`Node::start_on`].
+    ///
+    /// # Errors
+    /// The address is in use, or belongs to another machine.
+    pub fn listen(config: &Config) -> Result<TcpListener, Fatal> {
+        startup::listen_on(config, SocketAddr::new(config.bind, config.port))
     }
 
     /// Starts a node on a socket that is bound and listening.
     ///
     /// # Errors
     /// See [`Node::start`].
-    pub fn start_on(
-        listener: TcpListener,
-        mut config: Config,
-        stop: Arc<Stop>,
-    ) -> Result<Node, Fatal> {
+    pub fn start_on(listener: TcpListener, config: Config, stop: Arc<Stop>) -> Result<Node, Fatal> {
+        let node = Node::launch(listener, config, stop)?;
+        node.shared.supervisor.tell("READY=1");
+        Ok(node)
+    }
+
+    /// Runs a node while `work` uses its port. The service manager hears of neither start nor stop.
+    pub(crate) fn run_private(
+        config: Config,
+        work: impl FnOnce(u16) -> Result<(), Fatal>,
+    ) -> Result<(), Fatal> {
+        let node = Node::launch(Node::listen(&config)?, config, Arc::default())?;
+        let done = work(node.port());
+        node.shared.stop.ask();
+        node.finish();
+        node.end().and(done)
+    }
+
+    fn launch(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> Result<Node, Fatal> {
         if config.chooses_id() {
             let address = listener.local_addr().map_err(|error| Fatal::Io(error.to_string()))?;
             config.id = recovery::choose_id(&config, address.port());
             logging::set_chosen_id(config.id);
         }
-        let node = startup::start_on(listener, config, stop)?;
-        node.shared.supervisor.tell("READY=1");
-        Ok(node)
+        startup::start_on(listener, config, stop)
     }
 
     /// The port that the node listens on.
@@ -280,7 +303,7 @@ impl Node {
 
     /// Ends all threads, in an order in which none still gets work from another one.
     fn end(self) -> Result<(), Fatal> {
-        let Node { shared, threads, signs, heartbeat } = self;
+        let Node { shared, threads, signs, heartbeat, further_addresses } = self;
         // Shut down the sockets first, so that no thread stays in a read or a write. Then answer
         // all waiting requests, so that no thread of the pool waits for an answer.
         shared.stop.set();
@@ -290,7 +313,7 @@ impl Node {
         shared.loops.wake();
         shared.groups.poke();
         shared.pool.join();
-        wake_listeners(&shared);
+        wake_listeners(&shared, further_addresses);
         let _ = signs.send(Sign::Stop);
         let _ = heartbeat.try_send(());
         shared.core.stop_links();
@@ -339,14 +362,14 @@ fn is_stuck_in_archive(thread: &JoinHandle<()>) -> bool {
 
 /// Wakes the threads that accept connections, by connecting to them. If a socket listens on all
 /// addresses, loopback reaches it.
-fn wake_listeners(shared: &Shared) {
+fn wake_listeners(shared: &Shared, further: Vec<SocketAddr>) {
     let own = match shared.config.http {
         Http::At(address) => Some(address),
         Http::On | Http::Off => None,
     };
     let at = |port| SocketAddr::new(shared.config.bind, port);
     let addresses = [Some(at(shared.port)), shared.config.sentinel_port.map(at), own];
-    for mut address in addresses.into_iter().flatten() {
+    for mut address in addresses.into_iter().flatten().chain(further) {
         match address.ip() {
             IpAddr::V4(ip) if ip.is_unspecified() => address.set_ip(Ipv4Addr::LOCALHOST.into()),
             IpAddr::V6(ip) if ip.is_unspecified() => address.set_ip(Ipv6Addr::LOCALHOST.into()),

@@ -4,7 +4,7 @@
 //! belongs to; `identity.rs` has its text. It is replaced as a whole: written under another name,
 //! synced, renamed, and the directory synced. `lock` is locked by the running node, and so is the
 //! directory itself: somebody may remove the file, but a directory with files in it stays the same
-//! directory. A third file exists only while the node starts (`start_trace.rs`).
+//! directory. Two more exist only while the node starts (`start_trace.rs`, `preload_mark.rs`).
 //!
 //! Only the node's own user may look inside: the directory has mode 0700, each file 0600.
 //!
@@ -12,11 +12,13 @@
 
 mod file_watch;
 mod lock;
+mod preload_mark;
 mod start_trace;
 mod survey;
 
 pub use file_watch::FileWatch;
 use lock::{Lock, create};
+pub use preload_mark::PreloadMark;
 use start_trace::STARTING;
 pub use start_trace::{Crashes, StartTrace};
 pub use survey::Survey;

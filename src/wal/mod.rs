@@ -68,7 +68,9 @@ mod spare;
 #[cfg(test)]
 mod tests;
 
-pub use data_dir::{Crashes, DataDir, DataDirError, FileWatch, LOCK, StartTrace, Survey};
+pub use data_dir::{
+    Crashes, DataDir, DataDirError, FileWatch, LOCK, PreloadMark, StartTrace, Survey,
+};
 pub use disk::{Disk, FileDisk, UnlinkedFile, keep_whole};
 pub use error::{WalError, naming};
 pub use identity::Identity;

@@ -53,6 +53,7 @@ impl Room {
     /// A sentence for the operator, if there is no room for even one client.
     pub fn make(config: &Config, loops: usize, taken: u64) -> Result<Room, String> {
         let own = own_descriptors(&config.peers, loops) + tiering::open_files(config).unwrap_or(0);
+        let own = own + config.bind_also.len();
         let needed = taken + (own + config.maxclients) as u64;
         let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
         if current.is_some_and(|current| current < needed) {

@@ -26,13 +26,16 @@ const BACKLOG: i32 = 4096;
 const KEEPALIVE: Duration = Duration::from_secs(300);
 
 /// Binds and listens, but does not accept yet. It also works while connections of an earlier
-/// process still linger on the address.
+/// process still linger on the address. Unless `is_one_of_several`, `::` includes IPv4.
 ///
 /// # Errors
 /// The errors of the system, such as an address in use.
-pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
+pub fn bind(address: SocketAddr, is_one_of_several: bool) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;
+    if is_one_of_several && address.is_ipv6() {
+        socket.set_only_v6(true)?;
+    }
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;
     Ok(socket.into())

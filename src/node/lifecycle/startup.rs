@@ -1,5 +1,6 @@
 //! Startup: recovers a node, builds the state that its threads share, and spawns them.
 
+use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::os::fd::AsRawFd;
 use std::sync::Arc;
@@ -81,7 +82,9 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
         means(&mut config, &listener)?;
     let archive = Archive::open(&config, &stop)?;
     let sentinel_address = config.sentinel_port.map(|port| SocketAddr::new(config.bind, port));
-    let sentinel_listener = sentinel_address.map(listen_on).transpose()?;
+    let sentinel_listener = sentinel_address.map(|it| listen_on(&config, it)).transpose()?;
+    let further_listeners = further_listeners(&config, port)?;
+    let further_addresses = further_listeners.iter().flat_map(TcpListener::local_addr).collect();
     // Clients that connect from now on wait in the listener's backlog until the recovery is done.
     let mut recovery = Recovery::open(&config, memory.data)?;
     let ((queues, queue_ends), (loops, idle_loops)) = (queues(), loops(&config)?);
@@ -154,6 +157,7 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
         listener,
         sentinel_listener,
         idle_loops,
+        further_listeners,
         groups_poll,
         heartbeat_stop,
         sign_queue,
@@ -163,7 +167,13 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
         log,
         writer,
     };
-    Ok(Node { threads: spawn_all(&shared, owned, last)?, shared, signs, heartbeat })
+    Ok(Node {
+        threads: spawn_all(&shared, owned, last)?,
+        shared,
+        signs,
+        heartbeat,
+        further_addresses,
+    })
 }
 
 /// What the settings and the system give a node, before it looks at its directory.
@@ -240,6 +250,7 @@ struct Owned {
     listener: TcpListener,
     sentinel_listener: Option<TcpListener>,
     idle_loops: Vec<PollLoop>,
+    further_listeners: Vec<TcpListener>,
     groups_poll: Poll,
     heartbeat_stop: Receiver<()>,
     sign_queue: Receiver<Sign>,
@@ -307,7 +318,9 @@ fn spawn_all(
     if shared.core.latest_members().ids().eq([shared.id]) {
         shared.core.step_with_clock([Input::Alarm(Alarm::Heartbeat)]);
     }
-    threads.spawn("listener", move |shared| listener::run(shared, &listener, hand_over))?;
+    for listener in [listener].into_iter().chain(owned.further_listeners) {
+        threads.spawn("listener", move |shared| listener::run(shared, &listener, hand_over))?;
+    }
     if let Some(sentinel) = owned.sentinel_listener {
         threads.spawn("sentinel", move |shared| listener::run(shared, &sentinel, hand_over))?;
     }
@@ -355,16 +368,37 @@ fn spawn_all(
 /// The socket of `--http`, if it has an address of its own.
 fn web_listener(config: &Config) -> Result<Option<TcpListener>, Fatal> {
     let Http::At(address) = config.http else { return Ok(None) };
-    listen_on(address).map(Some)
+    listen_on(config, address).map(Some)
 }
 
 /// Binds and listens.
 ///
 /// # Errors
 /// The address is in use, or belongs to another machine.
-pub fn listen_on(address: SocketAddr) -> Result<TcpListener, Fatal> {
-    listener::bind(address)
-        .map_err(|error| Fatal::Io(format!("cannot listen on {address}: {error}")))
+pub fn listen_on(config: &Config, address: SocketAddr) -> Result<TcpListener, Fatal> {
+    listener::bind(address, !config.bind_also.is_empty())
+        .map_err(|error| cannot_listen(address, &error))
+}
+
+fn cannot_listen(address: SocketAddr, error: &io::Error) -> Fatal {
+    Fatal::Io(format!("cannot listen on {address}: {error}"))
+}
+
+/// The sockets of `--bind-also`.
+fn further_listeners(config: &Config, port: u16) -> Result<Vec<TcpListener>, Fatal> {
+    let mut listeners = Vec::new();
+    for also in &config.bind_also {
+        let address = SocketAddr::new(also.ip, port);
+        match listener::bind(address, true) {
+            Ok(listener) => listeners.push(listener),
+            // If the address is in use, its clients would reach another server.
+            Err(error) if also.is_optional && error.kind() != io::ErrorKind::AddrInUse => {
+                log::info!(target: "NodeSync", "Not listening on {address}: {error}");
+            }
+            Err(error) => return Err(cannot_listen(address, &error)),
+        }
+    }
+    Ok(listeners)
 }
 
 /// Spawns threads and collects their handles. A thread that panics stops the node.

@@ -1,5 +1,5 @@
 //! The log of the process: lines go through a bounded queue to one thread, which writes them to
-//! standard error.
+//! standard error, or to `--logfile`.
 //!
 //! Standard error may be a pipe that is not read. Its 64 KB fill up, and then a write waits for
 //! ever. So no other thread of the node writes there, not even the panic hook: a thread that logs
@@ -12,8 +12,10 @@
 //! `eprintln!` is still used by the tools and before the start: there is no node to block.
 
 use std::collections::VecDeque;
+use std::fs::File;
 use std::io::{self, ErrorKind, Write};
 use std::panic::PanicHookInfo;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread;
@@ -61,6 +63,14 @@ pub(in crate::node) fn flush() {
     }
 }
 
+/// The file that gets the lines instead of standard error.
+static FILE: OnceLock<PathBuf> = OnceLock::new();
+
+/// Stops writing to standard error, which has no reader any more.
+pub(in crate::node) fn discard_unless_in_file() {
+    let _ = FILE.set("/dev/null".into());
+}
+
 /// The log of a process.
 pub struct Log {
     queue: Arc<LineQueue>,
@@ -74,7 +84,7 @@ impl Log {
     pub fn start(level: log::LevelFilter, style: LogStyle) -> io::Result<Log> {
         let queue = Arc::new(LineQueue { style, ..LineQueue::default() });
         let written = Arc::clone(&queue);
-        thread::Builder::new().name("log".into()).spawn(move || written.write_out(to_stderr))?;
+        thread::Builder::new().name("log".into()).spawn(move || written.write_out(write_line))?;
         let marks_routine = std::env::var_os(MARK_ROUTINE).is_some();
         env_logger::Builder::new()
             // CONFIG SET loglevel changes the level of the crate `log`, so this one lets all lines
@@ -96,12 +106,26 @@ impl Log {
         Ok(Log { queue })
     }
 
+    /// Appends all further lines to a file. Call it once in a process.
+    ///
+    /// # Errors
+    /// The file cannot be opened.
+    pub fn redirect(&self, file: &Path) -> io::Result<()> {
+        open(file)?;
+        let _ = FILE.set(file.to_owned());
+        Ok(())
+    }
+
     /// Writes all queued lines, and then `last`. Gives up after a second if standard error is not
     /// read.
     pub fn end(self, last: Option<&str>) {
         // `last` is the cause of the end. It is never dropped, even if the queue is full.
         last.into_iter().for_each(|text| self.queue.put(self.queue.style.last_line(text)));
         self.queue.wait_until_written(FLUSH_MAX);
+        // Whoever has started the node sees the cause without a look into the file.
+        if let Some(text) = last.filter(|_| FILE.get().is_some()) {
+            let _ = to_stderr(&self.queue.style.last_line(text));
+        }
     }
 }
 
@@ -227,6 +251,18 @@ fn log_panic(panic: &PanicHookInfo<'_>) {
     // A panic of the main thread ends the process, so wait until the log is written.
     if name == "main" {
         flush();
+    }
+}
+
+fn open(file: &Path) -> io::Result<File> {
+    File::options().append(true).create(true).open(file)
+}
+
+fn write_line(line: &[u8]) -> io::Result<()> {
+    match FILE.get() {
+        // Redis opens its file for each line too, so its rules for logrotate send no signal.
+        Some(file) => open(file)?.write_all(line),
+        None => to_stderr(line),
     }
 }
 

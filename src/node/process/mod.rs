@@ -11,9 +11,11 @@
 //! | `log_limiter` | logs a repeated warning once, and later the number of repetitions |
 //! | `interpreter` | the child process for scripts that may have ended a leader |
 //! | `tiering` | passes `maxmemory` and `maxdisk` on to the store and its files |
+//! | `daemon` | runs in the background, and writes the pidfile |
 //! | `supervisor` | reports to systemd |
 
 pub mod address_space;
+pub mod daemon;
 pub mod files;
 pub mod gauge;
 pub mod heap;

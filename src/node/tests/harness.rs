@@ -31,7 +31,7 @@ pub fn config(dir: &Path, words: &[&str]) -> Config {
 /// Starts a node on a free port.
 pub fn start_as(config: Config) -> Node {
     // The standard library queues only 128 connections, and tests connect by the hundreds.
-    let listener = listener::bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let listener = listener::bind(([127, 0, 0, 1], 0).into(), false).unwrap();
     Node::start_on(listener, config, Arc::default()).unwrap()
 }
 

@@ -357,7 +357,9 @@ impl Parameters {
         match values.get_key_value(&*name) {
             // Accept a value that holds anyway, such as appendonly yes, because tools set it.
             Some((name, own)) if *own == value => Ok((name, own.clone())),
-            Some((name, own)) if FIXED.contains(&(*name, value.to_ascii_lowercase().as_str())) => {
+            Some((name, own))
+                if FIXED.contains(&(*name, own.as_str())) && own.eq_ignore_ascii_case(&value) =>
+            {
                 Ok((name, own.clone()))
             }
             Some(_) if name == "port" => Err(failed(

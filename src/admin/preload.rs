@@ -1,0 +1,126 @@
+//! `--preload`: fills the directory of a new node with the data of a Redis, before the node starts.
+//!
+//! A private node runs in the directory, with a free port and a random password, and the code of
+//! `nodesync import` writes to it. So no client sees a part of the data. The directory has a mark
+//! until the data is whole, and a start that finds the mark loads all of it again.
+
+use std::path::Path;
+use std::time::Duration;
+
+use clap::builder::Resettable;
+use clap::{CommandFactory, FromArgMatches};
+use log::LevelFilter;
+
+use super::{Failure, import};
+use crate::client::Options;
+use crate::config::{Config, ConnectionInfo, NodeArgs};
+use crate::node::{Fatal, Node, process_bytes};
+use crate::wal::{DataDir, PreloadMark};
+
+/// The file that a start with these settings loads, or the reason why the node must not start.
+pub fn pending(config: &Config) -> Result<Option<&Path>, String> {
+    let mark = PreloadMark(&config.dir).path();
+    let source = match config.process.preload() {
+        None if mark.exists() => {
+            return Err(format!(
+                "{} has only a part of the data of Redis: name that data by --preload, or remove \
+                 {} to start with this part",
+                config.dir.display(),
+                mark.display()
+            ));
+        }
+        Some(source) if mark.exists() || !DataDir::exists(&config.dir) => source,
+        _ => return Ok(None),
+    };
+    let name = source.display();
+    // The other members would not have these keys.
+    if !config.peers.is_empty() || config.join.is_some() || config.extend.is_some() {
+        return Err(format!(
+            "only a single node can load {name}: start one node alone and add the others by \
+             --join, or add --preload \"\" and run `nodesync import` once the cluster is up"
+        ));
+    }
+    source.metadata().map_err(|error| format!("--preload {name}: {error}"))?;
+    Ok(Some(source))
+}
+
+/// Loads the data of `--preload`, unless the directory has its data already.
+///
+/// # Errors
+/// The data cannot be loaded whole. The node must not start.
+pub fn preload(config: &Config) -> Result<(), Fatal> {
+    let Some(source) = pending(config).map_err(Fatal::Config)? else {
+        if let Some(source) = config.process.preload().filter(|source| source.exists()) {
+            let (source, dir) = (source.display(), config.dir.display());
+            log::warn!(
+                target: "NodeSync",
+                "{source} is not loaded, because {dir} has data already: move the file away, or \
+                 add its keys by `nodesync import`"
+            );
+        }
+        return Ok(());
+    };
+    log::info!(target: "NodeSync", "Loading {}", source.display());
+    // The lines of the private node would announce a port that no client can use.
+    let level = log::max_level();
+    log::set_max_level(level.min(LevelFilter::Error));
+    let loaded = load(config, source);
+    log::set_max_level(level);
+    loaded
+}
+
+fn load(config: &Config, source: &Path) -> Result<(), Fatal> {
+    let failed = |error| Fatal::Io(format!("{}: {error}", config.dir.display()));
+    let mark = PreloadMark(&config.dir);
+    let is_repeated = DataDir::exists(&config.dir);
+    if !is_repeated {
+        mark.set().map_err(failed)?;
+    }
+    let private = private_config(config)?;
+    let options = Options { password: private.password.clone(), ..Options::default() };
+    Node::run_private(private, |port| {
+        // The directory is locked only from here on, and another process may have completed it.
+        if !mark.path().exists() {
+            return Ok(());
+        }
+        let addresses = vec![format!("127.0.0.1:{port}")];
+        let node = ConnectionInfo { addresses, options, database: 0, is_default: false };
+        import::fill(node, source, is_repeated).map_err(|Failure { text, .. }| {
+            Fatal::Data(format!(
+                "cannot load all of {}: {text}. The next start tries again; remove {} to start \
+                 with the keys that are loaded",
+                source.display(),
+                mark.path().display()
+            ))
+        })?;
+        mark.remove().map_err(failed)
+    })
+}
+
+/// The identity and the limits of `config`, without its listeners, users and eviction.
+fn private_config(config: &Config) -> Result<Config, Fatal> {
+    let random = || getrandom::u64().map_err(|error| Fatal::Io(error.to_string()));
+    let password = format!("--requirepass={:016x}{:016x}", random()?, random()?);
+    let command = NodeArgs::command().mut_args(|arg| arg.env(Resettable::Reset));
+    let matches = command.try_get_matches_from(["nodesync", "0", "--http=off", &password]);
+    let args = matches.and_then(|matches| NodeArgs::from_arg_matches(&matches));
+    let defaults = Config::new(args.expect("these flags are valid")).map_err(Fatal::Config)?;
+    // Like Redis, load a full cache beyond a low `maxmemory`. The real node then evicts.
+    let is_low = |bytes: usize| (1..process_bytes() / 2).contains(&(bytes as u64));
+    Ok(Config {
+        id: config.id,
+        cluster: config.cluster.clone(),
+        dir: config.dir.clone(),
+        level_max: config.level_max,
+        request_timeout: config.request_timeout.max(defaults.request_timeout),
+        snapshot_log_bytes: config.snapshot_log_bytes,
+        segment_bytes: config.segment_bytes,
+        keep_flushed: Duration::ZERO,
+        databases: config.databases,
+        key_bytes_max: config.key_bytes_max,
+        value_bytes_max: config.value_bytes_max,
+        memory_max: config.memory_max.filter(|bytes| config.disk_max > 0 || !is_low(*bytes)),
+        disk_max: config.disk_max,
+        ..defaults
+    })
+}
