@@ -13,9 +13,13 @@ use std::{
 use clap::builder::Resettable;
 use clap::{Arg, CommandFactory, FromArgMatches, Subcommand};
 use nodesync::admin::{AdminCommand, fill_omitted_file};
-use nodesync::config::{NodeArgs, complete, explained, without_empty_variables, without_secrets};
+use nodesync::config::{
+    NodeArgs, complete, complete_redis, explained, is_redis_server, without_empty_variables,
+    without_secrets,
+};
 #[cfg(feature = "console")]
 use nodesync::tools::Tool;
+use nodesync::types::{RedisVersion, full_version};
 
 /// The flags that `-h` shows; `--help` shows all.
 const FIRST_FLAGS: [&str; 8] =
@@ -50,7 +54,7 @@ const COMMAND_ORDER: [&str; 24] = [
 ];
 
 const AFTER_HELP: &str = "\
-Each setting of CONFIG SET is also a flag, such as --notify-keyspace-events.
+A node also takes each setting of CONFIG SET as a flag, Redis's flags, and a redis.conf first.
 Each flag is also a variable, NODESYNC_<FLAG>, and a key in the file of --config.
 -h shows the first flags, --help all, and `nodesync help COMMAND` those of a command.";
 
@@ -61,8 +65,8 @@ const LEFT_OUT: [&str; 8] =
 
 /// The wish of a command line.
 pub enum Wish {
-    /// To run a node.
-    Node(Box<NodeArgs>),
+    /// To run a node, which first logs these warnings about its settings.
+    Node(Box<NodeArgs>, Vec<String>),
     /// Another command.
     Command(Box<Command>),
 }
@@ -101,8 +105,14 @@ pub enum Command {
 /// with the exit codes of clap.
 ///
 /// # Errors
-/// The file that `--config` names is no good: a sentence for the operator.
+/// A file with settings or a flag of Redis is no good: a message for the operator.
 pub fn read(mut words: Vec<OsString>) -> Result<Wish, String> {
+    let is_redis = words.first().is_some_and(|program| is_redis_server(program));
+    if is_redis && words.get(1).is_some_and(|word| word == "-v" || word == "--version") {
+        // Test fixtures read the version from this form.
+        println!("Redis server v={} is nodesync {}", RedisVersion::DEFAULT, full_version());
+        std::process::exit(0);
+    }
     // Clap's own short help would make `--help` spread each flag over several lines.
     let is_brief = words.len() <= 1 || words[1] == "-h";
     let line = if is_brief { with_first_flags_only(whole()) } else { whole() };
@@ -114,20 +124,25 @@ pub fn read(mut words: Vec<OsString>) -> Result<Wish, String> {
         let text = format!("this quick build has no `{name}`: `cargo install --path .` adds it\n");
         clap::Error::raw(clap::error::ErrorKind::InvalidSubcommand, text).exit();
     }
-    if name.is_some_and(|name| is_name(&name)) {
+    if !is_redis && name.is_some_and(|name| is_name(&name)) {
         // Neither a port nor a flag. Without the place of a port, clap suggests a command.
         let commands = Command::augment_subcommands(clap::Command::new("nodesync"));
         commands.subcommand_required(true).get_matches_from(&words);
     }
-    let mut note = None;
+    let (mut note, mut warnings) = (None, Vec::new());
     let is_node = named.get_arguments().any(|arg| arg.get_id() == "config");
     if is_node {
-        let completed = complete(named, &words[at.min(words.len())..])?;
-        note = completed.note();
+        let rest = &words[at.min(words.len())..];
+        let completed =
+            if at == 1 { complete_redis(named, rest, is_redis)? } else { complete(named, rest)? };
+        (note, warnings) = (completed.note(), completed.notes);
         words.truncate(at);
         words.extend(completed.words);
     }
-    let read = parse(&line, &words);
+    let read = parse(&line, &words).map(|wish| match wish {
+        Wish::Node(args, _) => Wish::Node(args, warnings),
+        command => command,
+    });
     read.or_else(|error| {
         if let Some(note) = note.filter(|_| error.use_stderr()) {
             eprintln!("nodesync: {note}");
@@ -153,7 +168,7 @@ pub fn parse(line: &clap::Command, words: &[OsString]) -> Result<Wish, clap::Err
     let matches = whole.try_get_matches_from(words)?;
     Ok(match matches.subcommand_name() {
         Some(_) => Wish::Command(Box::new(Command::from_arg_matches(&matches)?)),
-        None => Wish::Node(Box::new(NodeArgs::from_arg_matches(&matches)?)),
+        None => Wish::Node(Box::new(NodeArgs::from_arg_matches(&matches)?), Vec::new()),
     })
 }
 

@@ -8,6 +8,7 @@ mod address;
 mod archive;
 mod connection;
 mod denial;
+mod directives;
 mod environment;
 mod file;
 mod heading;
@@ -16,6 +17,7 @@ mod names;
 mod parameters;
 mod place;
 mod process;
+mod redis;
 mod source;
 mod tls;
 mod values;
@@ -26,6 +28,7 @@ use std::time::Duration;
 
 use clap::Parser;
 
+pub use self::redis::{complete_redis, is_redis_server, translate_redis_conf};
 use crate::types::{
     Consistency, Database, Endpoints, Level, NodeId, PolicyChange, RedisVersion, TieringMode,
     full_version,
@@ -552,7 +555,7 @@ impl Config {
             sentinel_port: args.sentinel_port,
             sentinel_advertise_port: args.sentinel_advertise_port,
             is_sentinel_on_main_port: args.sentinel_on_main_port == Switch::Yes,
-            dir: args.dir.unwrap_or_else(|| PathBuf::from("nodesync-data").join(port.to_string())),
+            dir: args.dir.unwrap_or_else(|| PathBuf::from(DATA_DIRS).join(port.to_string())),
             password,
             backups: BackupPlan::new(args.backup_every, args.backup_keep, args.backup_dir),
             archive: args.archive.plan(),
@@ -695,6 +698,9 @@ impl Config {
         ]
     }
 }
+
+/// The parent of the default data directories.
+const DATA_DIRS: &str = "nodesync-data";
 
 /// Most loops; more loops than cores gain nothing.
 const IO_LOOPS_MAX: usize = 64;

@@ -75,10 +75,11 @@
 //!
 //! Only `node` and `tools` name threads, channels and sockets (and [`client`] with `tls`, which are
 //! a socket). Only the disk and the data directory of `wal`, `admin` and `tools` name files; beside
-//! them, `config` reads the files of passwords, and `tls` those of certificates. Only `platform`
-//! differs between operating systems, and it may name sockets and files. Only `clock` reads a real
-//! clock for the rooms below `node`. `replica` and `service` depend on nothing but their inputs, so
-//! that the simulator runs the very code of the server. `tests/tidy.rs` checks all of this.
+//! them, `config` reads the files of settings and passwords, `tls` those of certificates, and
+//! `node` writes its log file and its pidfile. Only `platform` differs between operating systems,
+//! and it may name sockets and files. Only `clock` reads a real clock for the rooms below `node`.
+//! `replica` and `service` depend on nothing but their inputs, so that the simulator runs the very
+//! code of the server. `tests/tidy.rs` checks all of this.
 //! The object stores in `archive::objects` name files and sockets behind a trait that is simulated.
 //!
 //! # Where things live

@@ -7,6 +7,7 @@
 
 mod command_line;
 
+use std::io::Write;
 use std::os::unix::process::CommandExt;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -16,7 +17,9 @@ use anstream::{AutoStream, ColorChoice};
 use command_line::{Command, Wish};
 use nix::sys::signal::{SigSet, Signal};
 use nodesync::admin::preload;
-use nodesync::config::{Config, KEPT_SETTINGS, NodeArgs, Switch, unknown_variables};
+use nodesync::config::{
+    Config, KEPT_SETTINGS, NodeArgs, Switch, is_redis_server, unknown_variables,
+};
 use nodesync::node::daemon::{self, PidFile};
 use nodesync::node::{Fatal, Log, LogStyle, Node, Stop, address_limit, heap, serve_if_interpreter};
 use nodesync::platform::own_process::is_ignored;
@@ -37,8 +40,8 @@ fn main() -> ExitCode {
     }
     restart_if_addresses_are_limited();
     heap::prepare();
-    let args = match command_line::read(std::env::args_os().collect()) {
-        Ok(Wish::Node(args)) => *args,
+    let (args, warnings) = match command_line::read(std::env::args_os().collect()) {
+        Ok(Wish::Node(args, warnings)) => (*args, warnings),
         Ok(Wish::Command(command)) => return ExitCode::from(run_command(*command)),
         Err(error) => {
             eprintln!("nodesync: {error}");
@@ -72,7 +75,7 @@ fn main() -> ExitCode {
     };
     let stop = Arc::new(Stop::restartable());
     stop.settings.inherit(&std::env::var(KEPT_SETTINGS).unwrap_or_default());
-    match run(args, &log, Arc::clone(&stop)) {
+    match run(args, &warnings, &log, Arc::clone(&stop)) {
         Ok(()) => {
             log.end(None);
             ExitCode::SUCCESS
@@ -171,12 +174,12 @@ fn keep_ignored_signals() -> nix::Result<()> {
     blocked.thread_block()
 }
 
-fn run(args: NodeArgs, log: &Log, stop: Arc<Stop>) -> Result<(), Fatal> {
+fn run(args: NodeArgs, warnings: &[String], log: &Log, stop: Arc<Stop>) -> Result<(), Fatal> {
     if let Some(file) = args.process.logfile() {
         let failed = |error| Fatal::Config(format!("--logfile {}: {error}", file.display()));
         log.redirect(file).map_err(failed)?;
     }
-    for sentence in unknown_variables(std::env::vars_os()) {
+    for sentence in warnings.iter().chain(&unknown_variables(std::env::vars_os())) {
         log::warn!(target: "NodeSync", "{sentence}");
     }
     let config = Config::new(args).map_err(Fatal::Config)?;
@@ -197,6 +200,10 @@ fn run(args: NodeArgs, log: &Log, stop: Arc<Stop>) -> Result<(), Fatal> {
     })
     .map_err(|error| Fatal::Io(format!("cannot handle signals: {error}")))?;
     let node = Node::start_on(listener, config, stop)?;
+    if std::env::args_os().next().is_some_and(|program| is_redis_server(&program)) {
+        // Test fixtures wait for these words on standard output.
+        let _ = writeln!(std::io::stdout(), "Ready to accept connections");
+    }
     if daemon::is_child() {
         daemon::detach();
     }

@@ -47,6 +47,8 @@ mod limits;
 mod mutate;
 #[path = "inputs/rdb.rs"]
 mod rdb;
+#[path = "inputs/redis_conf.rs"]
+mod redis_conf;
 #[path = "inputs/reference.rs"]
 mod reference;
 #[path = "inputs/runner.rs"]
@@ -96,7 +98,7 @@ struct Case<'a> {
     origin: Option<&'a [u8]>,
 }
 
-const TARGETS: [Target; 15] = [
+const TARGETS: [Target; 16] = [
     Target { name: "commands", seeds: commands::seeds, repair: None, run: commands::run },
     Target { name: "session", seeds: session::seeds, repair: None, run: session::run },
     Target { name: "wire", seeds: wire::seeds, repair: Some(wire::repair), run: wire::run },
@@ -113,6 +115,7 @@ const TARGETS: [Target; 15] = [
     Target { name: "search", seeds: search::seeds, repair: None, run: search::run },
     Target { name: "shapes", seeds: shapes::seeds, repair: None, run: shapes::run },
     Target { name: "rdb", seeds: rdb::seeds, repair: Some(rdb::repair), run: rdb::run },
+    Target { name: "redis-conf", seeds: redis_conf::seeds, repair: None, run: redis_conf::run },
     Target { name: "time-series", seeds: time_series::seeds, repair: None, run: time_series::run },
     Target { name: "wal", seeds: wal::seeds, repair: Some(wal::repair), run: wal::run },
     Target {

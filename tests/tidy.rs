@@ -74,7 +74,7 @@ const LAYERS: &[(&str, &str)] = &[
         "types codec clock replica store values wal config client node commands protocol psync \
          rdb script search storage archive",
     ),
-    ("command_line", "admin config tools"),
+    ("command_line", "admin config tools types"),
     ("main", "admin config node tools command_line platform"),
     ("lib", ""),
 ];
@@ -255,6 +255,7 @@ const EXCEPTIONS: &[Exception] = &[
     ),
     except("files", "src/node/process/daemon.rs", "std::fs", "the pidfile holds no state"),
     except("files", "src/node/process/logging.rs", "std::fs::File", "--logfile holds no state"),
+    except("files", "src/config/redis/includes.rs", "std::fs", "read before there is a node"),
     except("sockets", "src/config.rs", "std::net::IpAddr", "an address is a value, not a socket"),
     except("sockets", "src/config/values.rs", "std::net", "an address is a value"),
     except("sockets", "src/config/address.rs", "std::net::IpAddr", "an address is a value"),

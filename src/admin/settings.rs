@@ -17,7 +17,7 @@ use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches, Subcommand};
 use super::{Failure, preload};
 use crate::archive::objects;
 use crate::config::{
-    Completed, Config, NodeArgs, complete, explained, is_list, is_overruled, setting_name,
+    Completed, Config, NodeArgs, complete_redis, explained, is_list, is_overruled, setting_name,
     setting_values, settings, unknown_variables, without_empty_variables, without_secrets,
 };
 use crate::node::MemoryLimits;
@@ -48,7 +48,7 @@ pub fn run(action: Action) -> Result<(), Failure> {
     };
     let command = NodeArgs::command().bin_name(name).no_binary_name(true);
     let mut command = without_empty_variables(command);
-    let completed = complete(&command, words).map_err(Failure::config)?;
+    let completed = complete_redis(&command, words, false).map_err(Failure::config)?;
     let read = command.clone().try_get_matches_from(&completed.words);
     let read = read.and_then(|matches| Ok((NodeArgs::from_arg_matches(&matches)?, matches)));
     let (args, matches) = read.unwrap_or_else(|error| {
@@ -57,7 +57,9 @@ pub fn run(action: Action) -> Result<(), Failure> {
         }
         explained(without_secrets(error, &completed.words), &mut command, true).exit()
     });
-    unknown_variables(std::env::vars_os()).iter().for_each(|text| eprintln!("nodesync: {text}"));
+    for text in completed.notes.iter().chain(&unknown_variables(std::env::vars_os())) {
+        eprintln!("nodesync: {text}");
+    }
     match action {
         Action::Check(_) => println!("{}", check(args)?),
         Action::Show(_) => {
@@ -137,6 +139,9 @@ fn value(arg: &Arg, texts: &[String]) -> String {
 }
 
 fn origin(arg: &Arg, source: Option<ValueSource>, completed: &Completed) -> String {
+    if let Some(origin) = completed.origins.get(setting_name(arg)) {
+        return origin.clone();
+    }
     match (source, &completed.file) {
         (Some(ValueSource::CommandLine), Some(file))
             if completed.from_file.contains(setting_name(arg)) =>

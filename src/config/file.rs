@@ -10,7 +10,7 @@
 //! The settings become words of a command line, so that one parser checks all values and reports
 //! all mistakes. The command line wins over the environment, and both win over the file.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
@@ -27,7 +27,7 @@ use crate::tls::as_utf8;
 const FLAG: &str = "config";
 
 /// A command line together with the settings of its file.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Completed {
     /// The words, without the program's name.
     pub words: Vec<OsString>,
@@ -35,6 +35,10 @@ pub struct Completed {
     pub file: Option<PathBuf>,
     /// The settings that come from the file.
     pub from_file: BTreeSet<String>,
+    /// The origin of each setting that comes from a redis.conf, or from Redis's defaults.
+    pub origins: BTreeMap<String, String>,
+    /// Warnings for the operator, such as directives that have no effect.
+    pub notes: Vec<String>,
 }
 
 impl Completed {
@@ -51,7 +55,7 @@ impl Completed {
 /// # Errors
 /// A sentence for the operator, with the file's name.
 pub fn complete(command: &Command, words: &[OsString]) -> Result<Completed, String> {
-    let mut completed = Completed { words: words.to_vec(), file: None, from_file: BTreeSet::new() };
+    let mut completed = Completed { words: words.to_vec(), ..Completed::default() };
     // Ignore mistakes here: the parser of the complete command line reports them. `--help` counts
     // as an error too.
     let lenient = command.clone().ignore_errors(true).no_binary_name(true);
@@ -103,7 +107,9 @@ fn read(file: &Path) -> Result<Table, String> {
         let line = text[..begin].matches('\n').count();
         let hint = text.lines().nth(line).and_then(remedy);
         let why = hint.unwrap_or_else(|| error.message().to_owned());
-        format!("{name}, line {}: {why}", line + 1)
+        let is_conf = file.extension().is_some_and(|extension| extension == "conf");
+        let other = if is_conf { "; a redis.conf comes first, without --config" } else { "" };
+        format!("{name}, line {}: {why}{other}", line + 1)
     })
 }
 

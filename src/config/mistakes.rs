@@ -19,15 +19,18 @@ pub fn explained(error: clap::Error, command: &mut Command, is_node: bool) -> cl
     {
         return command.error(error.kind(), format!("there is no flag '{flag}': {instead}"));
     }
-    let cause = error.source().and_then(|source| source.downcast_ref::<ParseIntError>());
-    let (Some(cause), Some(arg), Some(value)) = (cause, arg, error.get(ContextKind::InvalidValue))
-    else {
+    let value = error.get(ContextKind::InvalidValue);
+    let (Some(expected), Some(arg), Some(value)) = (number_mistake(&error), arg, value) else {
         // An error of our own parsers has no usage text yet.
         return error.format(command);
     };
-    let expected = match cause.kind() {
+    command.error(error.kind(), format!("invalid value '{value}' for '{arg}': {expected}"))
+}
+
+/// The remedy, if the error is about a value that should be a whole number.
+pub fn number_mistake(error: &clap::Error) -> Option<&'static str> {
+    Some(match error.source()?.downcast_ref::<ParseIntError>()?.kind() {
         IntErrorKind::PosOverflow | IntErrorKind::NegOverflow => "the number is too large",
         _ => "expected a whole number",
-    };
-    command.error(error.kind(), format!("invalid value '{value}' for '{arg}': {expected}"))
+    })
 }

@@ -50,7 +50,7 @@ impl FromStr for FirstWord {
                 Err(format!("{text} is not in 0..=65535"))
             }
             Err(_) if is_file(text) => {
-                Err("a configuration file is named by --config, and is written in TOML".into())
+                Err("a TOML file is named by --config; a redis.conf comes first".into())
             }
             Err(_) if text.contains(':') => text.parse().map(FirstWord::Peer),
             Err(_) => Err("expected a whole number".into()),
@@ -59,7 +59,7 @@ impl FromStr for FirstWord {
 }
 
 /// True if a word looks like the name of a file with settings.
-fn is_file(text: &str) -> bool {
+pub(super) fn is_file(text: &str) -> bool {
     text.contains('/') || [".conf", ".toml", ".cfg", ".ini"].iter().any(|end| text.ends_with(end))
 }
 

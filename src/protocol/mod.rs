@@ -129,6 +129,7 @@ pub use scripting::values::result_bytes;
 pub use server::access::{Access, Reason};
 pub use server::event_classes::EventClasses;
 pub use server::info::{Awaited, Limits, Password, REDIS_VERSION, ServerInfo};
+pub(crate) use server::parameters::parse_bytes;
 pub use server::parameters::{BesidePolicy, Changes, Parameters};
 pub use server::sentinel::{SentinelQuestion, SentinelSettings, SentinelView};
 pub use server::shard::{Condition, Shard, ShardNode, ShardQuestion, Topology};

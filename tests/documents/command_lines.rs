@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use std::fs;
 
 use clap::error::ErrorKind;
+use nodesync::config::complete_redis;
 
 use crate::assert_none;
 use crate::command_line::{parse, whole};
@@ -20,7 +21,15 @@ fn is_placeholder(word: &str) -> bool {
 fn refusal(line: &clap::Command, typed: &Typed) -> Option<String> {
     let words = typed.words.iter().take_while(|word| !is_placeholder(word));
     let words: Vec<OsString> = words.map(Into::into).collect();
-    let error = parse(line, &words).err()?;
+    let mut error = parse(line, &words).err()?;
+    if words.get(1).is_some_and(|word| line.find_subcommand(word).is_none()) {
+        // The reader's redis.conf is not here, and the name `redis-server` has the same defaults.
+        let has_file = typed.words[1].ends_with(".conf");
+        let flags = &words[1 + usize::from(has_file)..];
+        if let Ok(completed) = complete_redis(line, flags, has_file) {
+            error = parse(line, &[&words[..1], &completed.words[..]].concat()).err()?;
+        }
+    }
     let may_be_short = typed.is_mention || typed.words.iter().any(|word| word == "--config");
     let is_right = match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => true,

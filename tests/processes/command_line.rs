@@ -147,15 +147,11 @@ fn port_and_peers_have_flags_and_variables_like_all_settings() {
 }
 
 #[test]
-fn what_redis_server_takes_is_answered_with_what_to_write_here() {
+fn what_another_server_takes_is_answered_with_what_to_write_here() {
     let _shared = shared();
     for (words, answer) in [
-        ("--port 6379 --daemonize yes", "a service manager"),
-        ("--appendonly yes", "every write is in the log"),
-        ("--save 900", "--backup-every 1h"),
-        ("5000 --replicaof 10.0.0.1", "--join HOST:PORT"),
-        ("redis.conf", "named by --config"),
-        ("/etc/redis/redis.conf", "named by --config"),
+        ("5000 --password x", "--requirepass-file"),
+        ("node.toml", "named by --config"),
         ("5000 --maxmemory 1tb", "use b, kb, mb or gb"),
         ("5000 --bind node1", "0.0.0.0 for all"),
         ("5000 --log-level loud", "expected error, warn"),

@@ -58,6 +58,7 @@ mod rdb;
 mod real_redis;
 mod recover_before;
 mod redis_client;
+mod redis_conf;
 mod redis_twin;
 mod released;
 mod replicaof;

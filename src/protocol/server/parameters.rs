@@ -245,6 +245,21 @@ impl Parameters {
         kind.parse(value)
     }
 
+    /// True if CONFIG SET accepts this setting of Redis, and ignores it.
+    pub(crate) fn has_no_effect(name: &str) -> bool {
+        WITHOUT_EFFECT.iter().any(|row| row.0 == name)
+    }
+
+    /// The value of a setting of Redis that is fixed here.
+    pub(crate) fn fixed(name: &str) -> Option<&'static str> {
+        FIXED.iter().find(|(known, _)| *known == name).map(|(_, value)| *value)
+    }
+
+    /// Redis's name for a setting of Valkey.
+    pub(crate) fn alias(name: &str) -> Option<&'static str> {
+        ALIASES.iter().find(|(alias, _)| *alias == name).map(|(_, own)| *own)
+    }
+
     /// The same settings, with the eviction policies of a store.
     pub fn with_policies(self, policies: &SharedPolicies) -> Parameters {
         self.0.policies.get_or_init(|| policies.clone());
@@ -349,7 +364,7 @@ impl Parameters {
         let failed = |why: String| {
             format!("CONFIG SET failed (possibly related to argument '{name}') - {why}")
         };
-        let own = ALIASES.iter().find(|(alias, _)| *alias == name).map_or(&*name, |(_, own)| *own);
+        let own = Parameters::alias(&name).unwrap_or(&name);
         if let Some((name, kind, _)) = changeable().find(|(known, ..)| *known == own) {
             return kind.parse(&value).map(|value| (*name, value)).map_err(failed);
         }
@@ -430,7 +445,7 @@ impl Kind {
 }
 
 /// A number of bytes, with Redis's units: `k` is 1000 and `kb` 1024.
-fn parse_bytes(value: &str) -> Option<u64> {
+pub(crate) fn parse_bytes(value: &str) -> Option<u64> {
     let digits = value.trim_end_matches(|char: char| char.is_ascii_alphabetic());
     let unit: u64 = match value[digits.len()..].to_ascii_lowercase().as_str() {
         "" | "b" => 1,

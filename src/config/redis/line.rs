@@ -1,0 +1,171 @@
+//! Joins the translated directives with the node's other sources of settings.
+
+use std::ffi::OsString;
+use std::path::Path;
+
+use clap::{Command, FromArgMatches};
+
+use super::defaults;
+use super::syntax::Origin;
+use super::translation::{Setting, Translation};
+use crate::config::file::{self, Completed, complete, is_overruled, settings};
+use crate::config::{Config, NodeArgs};
+
+/// The origin of a setting that no directive names.
+const DEFAULT: &str = "as in Redis";
+
+/// The most problems in one message. A file with more is not a configuration.
+const PROBLEMS_MAX: usize = 100;
+
+/// A setting as words of a command line.
+pub fn words(name: &str, values: &[String]) -> Vec<String> {
+    values.iter().map(|value| format!("--{name}={value}")).collect()
+}
+
+/// A node's command line while it grows. The sources are added in the order of their precedence.
+pub struct Line<'a> {
+    command: &'a Command,
+    completed: Completed,
+    problems: Vec<String>,
+}
+
+impl<'a> Line<'a> {
+    /// Joins the node's `own` words, the directives and the file of `--config`.
+    pub fn new(
+        command: &'a Command,
+        mut own: Vec<OsString>,
+        translation: &Translation<'_>,
+    ) -> Result<Line<'a>, String> {
+        // Like Redis, stay in the foreground under systemd.
+        let is_supervised = std::env::var_os("NOTIFY_SOCKET").is_some()
+            && ["auto", "systemd"].iter().any(|mode| translation.is("supervised", mode));
+        let mut from_files = Vec::new();
+        for (name, Setting { values, origin }) in &translation.settings {
+            match origin {
+                _ if name == "daemonize" && is_supervised => {}
+                Origin::CommandLine => {
+                    own.extend(words(name, values).into_iter().map(OsString::from))
+                }
+                Origin::File(..) => from_files.push((&**name, values.clone(), origin.to_string())),
+            }
+        }
+        let completed = Completed { notes: translation.notes(), ..complete(command, &own)? };
+        let mut line = Line { command, completed, problems: translation.problems.clone() };
+        let overruled = line.add(from_files);
+        line.completed.notes.extend(overruled);
+        Ok(line)
+    }
+
+    /// Adds the settings, each with its values and its origin, that no earlier source overrules.
+    /// Returns a sentence for each of the others.
+    fn add(&mut self, added: Vec<(&str, Vec<String>, String)>) -> Vec<String> {
+        let lenient = self.command.clone().ignore_errors(true).no_binary_name(true);
+        let Ok(given) = lenient.try_get_matches_from(&self.completed.words) else {
+            return Vec::new();
+        };
+        let is_set = |name: &str| {
+            let mut args = settings(self.command).filter(|arg| file::name(arg) == name);
+            args.any(|arg| is_overruled(self.command, &given, arg))
+        };
+        let mut overruled = Vec::new();
+        for (name, values, origin) in added {
+            // Another `bind` replaces all addresses.
+            if is_set(name) || name == "bind-also" && is_set("bind") {
+                overruled.push(format!("{origin}: a flag, variable or TOML key overrides {name}"));
+                continue;
+            }
+            self.completed.words.splice(0..0, words(name, &values).into_iter().map(OsString::from));
+            self.completed.origins.insert(name.into(), origin);
+        }
+        overruled
+    }
+
+    fn add_unless_set(&mut self, flags: &[(&str, &str)]) {
+        let added = flags.iter().map(|&(name, value)| (name, vec![value.into()], DEFAULT.into()));
+        self.add(added.collect());
+    }
+
+    /// The settings so far. `None` after a mistake, which the parser of the whole line reports.
+    fn args(&self) -> Option<NodeArgs> {
+        let command = self.command.clone().no_binary_name(true);
+        NodeArgs::from_arg_matches(&command.try_get_matches_from(&self.completed.words).ok()?).ok()
+    }
+
+    /// Adds Redis's port and addresses, and a data directory inside of its working directory.
+    pub fn add_defaults(&mut self, translation: &Translation<'_>) {
+        self.add_unless_set(&defaults::FLAGS);
+        let Some(args) = self.args() else { return };
+        if defaults::serves_others(&args) {
+            self.add_unless_set(&defaults::ALL_ADDRESSES);
+        }
+        let dir = defaults::data_dir(&translation.dir, args.place.port);
+        let text = dir.to_string_lossy().into_owned();
+        match translation.directive("dir").map(|directive| &directive.origin) {
+            Some(Origin::CommandLine) => self.completed.words.push(format!("--dir={text}").into()),
+            Some(origin) => {
+                let overruled = self.add(vec![("dir", vec![text], origin.to_string())]);
+                self.completed.notes.extend(overruled);
+            }
+            None => {}
+        }
+        if args.dir.is_none() {
+            self.completed.notes.extend(defaults::other_ports(&dir));
+        }
+    }
+
+    /// Names the data that Redis would load.
+    pub fn add_data(&mut self, translation: &Translation<'_>, stands_in: bool) {
+        // A volume that Redis has used often becomes the node's directory.
+        let own = self.args().and_then(|args| args.dir);
+        let working = (stands_in || own.is_none()).then_some(&*translation.dir);
+        let dirs: Vec<&Path> = own.as_deref().into_iter().chain(working).collect();
+        match defaults::redis_data(translation, &dirs) {
+            Ok(Some(file)) => self.add_unless_set(&[("preload", &file.to_string_lossy())]),
+            Ok(None) => {}
+            Err(warning) => self.completed.notes.push(warning),
+        }
+    }
+
+    /// Finds the problems that no single directive shows.
+    pub fn check(&mut self, translation: &Translation<'_>) {
+        let args = self.args();
+        let log_dir = args.as_ref().and_then(|args| args.process.logfile()?.parent());
+        // A missing directory may be a volume that is not mounted, so Redis creates none either.
+        for (name, dir) in [("dir", Some(&*translation.dir)), ("logfile", log_dir)] {
+            if let (Some(directive), Some(dir)) = (translation.directive(name), dir)
+                && let Err(error) = dir.join(".").metadata()
+            {
+                let text = format!("{}: {error}; create it, or name another one", dir.display());
+                self.problems.push(directive.problem(&text));
+            }
+        }
+        let Some(args) = args else { return };
+        let has_secret =
+            defaults::has_password(&args) || args.peer_secrets.peer_secret_file.is_some();
+        let is_local =
+            args.bind.is_loopback() && args.bind_also.iter().all(|it| it.ip.is_loopback());
+        let users = ["acl-user", "aclfile"].iter().find_map(|it| translation.settings.get(*it));
+        if let Some(Setting { origin, .. }) = users.filter(|_| !has_secret && !is_local) {
+            self.problems.push(format!(
+                "{origin}: users restrict only clients, and any host could connect as a peer: add \
+                 `requirepass` or `peer-secret-file`"
+            ));
+        }
+        // The start would find this problem only after the others are mended.
+        if !self.problems.is_empty() {
+            self.problems.extend(Config::new(args).err());
+        }
+    }
+
+    /// The whole line, or all problems.
+    pub fn finish(self) -> Result<Completed, String> {
+        match &self.problems[..] {
+            [] => Ok(self.completed),
+            [problem] => Err(problem.clone()),
+            problems => {
+                let shown = problems[..problems.len().min(PROBLEMS_MAX)].join("\n  ");
+                Err(format!("the settings have {} problems:\n  {shown}", problems.len()))
+            }
+        }
+    }
+}

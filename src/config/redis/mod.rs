@@ -1,0 +1,140 @@
+//! A node that is started like Redis: with its flags, with a redis.conf, or by its name.
+//!
+//! | file | content |
+//! |---|---|
+//! | `syntax` | lines and flags to directives |
+//! | `includes` | the files |
+//! | `translation` | directives to the flags of a node, by the table in `../directives.rs` |
+//! | `defaults` | Redis's port, addresses and data |
+//! | `line` | all sources of settings as one command line |
+//!
+//! With the file or the name, the node *stands in* for Redis: all flags are directives, and Redis's
+//! defaults hold. Otherwise the node's own flags keep their meaning, so that an added
+//! `--appendonly yes` neither moves the data nor opens the port.
+
+mod defaults;
+mod includes;
+mod line;
+mod syntax;
+#[cfg(test)]
+mod tests;
+mod translation;
+
+use std::ffi::{OsStr, OsString};
+use std::path::Path;
+
+use clap::Command;
+
+use super::directives::rule;
+use super::file::{self, Completed, complete, settings};
+use super::place::is_file;
+use super::values::BindAddress;
+use includes::Reader;
+use line::Line;
+use syntax::{Directive, flag, flag_name, flags, lines};
+use translation::Translation;
+
+/// True if the program has been called by the name of Redis or Valkey.
+pub fn is_redis_server(program: &OsStr) -> bool {
+    let name = Path::new(program).file_name().unwrap_or_default();
+    name == "redis-server" || name == "valkey-server"
+}
+
+/// Like [`complete`], for a command line that may also have Redis's flags and name a redis.conf.
+///
+/// # Errors
+/// All problems, one on each line.
+pub fn complete_redis(
+    command: &Command,
+    words: &[OsString],
+    is_redis_server: bool,
+) -> Result<Completed, String> {
+    let first = words.first().map(|word| word.to_string_lossy()).unwrap_or_default();
+    // The tools start nodes by their own program, whatever its name, and with the port first.
+    let is_redis_server = is_redis_server && first.parse::<u16>().is_err();
+    let has_file = names_file(&first, is_redis_server);
+    let stands_in = is_redis_server || has_file;
+    if stands_in && [words.first(), words.last()].contains(&Some(&OsString::from("-"))) {
+        return Err("a node reads no settings from standard input: name a file".into());
+    }
+    let (theirs, own) = split(command, &words[usize::from(has_file)..], stands_in);
+    if theirs.is_empty() && !stands_in {
+        return complete(command, &own);
+    }
+    let mut reader = Reader::default();
+    if has_file {
+        reader.read(Path::new(&words[0]))?;
+    }
+    theirs.into_iter().for_each(|words| reader.add(flag(words)));
+    let mut translation = Translation::new(command, &reader.directives);
+    translation.problems.splice(0..0, reader.problems);
+    let mut line = Line::new(command, own, &translation)?;
+    if stands_in {
+        line.add_defaults(&translation);
+    }
+    line.add_data(&translation, stands_in);
+    line.check(&translation);
+    line.finish()
+}
+
+/// For the fuzzer: the flags for the text of one redis.conf, without its includes.
+///
+/// # Errors
+/// The problems.
+#[doc(hidden)]
+pub fn translate_redis_conf(command: &Command, text: &[u8]) -> Result<Vec<String>, Vec<String>> {
+    let (mut directives, mut problems) = (Vec::new(), Vec::new());
+    for line in lines(Path::new("redis.conf"), text.to_vec()) {
+        match line {
+            Ok(directive) => directives.push(directive),
+            Err(problem) => problems.push(problem),
+        }
+    }
+    let mut translation = Translation::new(command, &directives);
+    problems.append(&mut translation.problems);
+    let flags = translation.settings.iter().flat_map(|(name, it)| line::words(name, &it.values));
+    if problems.is_empty() { Ok(flags.collect()) } else { Err(problems) }
+}
+
+/// True if the first word of a command line names a redis.conf.
+fn names_file(word: &str, is_redis_server: bool) -> bool {
+    // A URL may hold a password, which the message about a missing file would quote.
+    let is_address = word.contains([':', '@']) && !Path::new(word).exists();
+    let is_other = word.is_empty() || word.starts_with('-') || word.ends_with(".toml");
+    (is_redis_server || is_file(word)) && !is_address && !is_other
+}
+
+/// The flags that are directives, and all other words.
+fn split<'a>(
+    command: &Command,
+    words: &'a [OsString],
+    stands_in: bool,
+) -> (Vec<&'a [OsString]>, Vec<OsString>) {
+    let is_own = |name: &str| settings(command).any(|arg| file::name(arg) == name);
+    let names: Vec<String> = flags(words).filter_map(flag_name).collect();
+    let has_theirs = names.iter().any(|name| !is_own(name) && rule(name).is_some());
+    let is_address = |word: &OsString| word.to_string_lossy().parse::<BindAddress>().is_ok();
+    let is_directive = |flag: &&[OsString]| match flag_name(flag).as_deref() {
+        None | Some("" | "config" | "help" | "version") => false,
+        Some(_) if stands_in => true,
+        Some("bind") if flag.get(2).is_some_and(is_address) => true,
+        Some("port") if names.iter().any(|name| name == "tls-port") => true,
+        Some(name) if is_own(name) => false,
+        // An unknown name among Redis's flags is reported together with their problems.
+        Some(_) => has_theirs,
+    };
+    let (theirs, own): (Vec<_>, Vec<_>) = flags(words).partition(is_directive);
+    (theirs, own.into_iter().flat_map(with_separate_value).collect())
+}
+
+/// Spells "--maxmemory 1gb" in one word, which Redis takes, as clap needs it.
+fn with_separate_value(words: &[OsString]) -> Vec<OsString> {
+    let is_flag = flag_name(words).is_some_and(|name| name.starts_with(char::is_alphabetic));
+    let is_joined = is_flag && words[0].as_encoded_bytes().contains(&b' ');
+    match flag(words) {
+        Ok(Directive { name, values, .. }) if is_joined && words.len() == 1 => {
+            vec![format!("--{name}={}", values.join(" ")).into()]
+        }
+        _ => words.to_vec(),
+    }
+}

@@ -1,0 +1,172 @@
+//! Files and command lines, up to the checked settings. No node starts.
+
+use std::fs;
+
+use clap::{CommandFactory, FromArgMatches};
+
+use super::*;
+use crate::config::{Config, NodeArgs, directives};
+
+fn configured(words: &[&str], is_redis_server: bool) -> Result<(Config, Vec<String>), String> {
+    let command = NodeArgs::command().no_binary_name(true);
+    let words: Vec<OsString> = words.iter().map(OsString::from).collect();
+    let completed = complete_redis(&command, &words, is_redis_server)?;
+    let matches = command.try_get_matches_from(completed.words).map_err(|it| it.to_string())?;
+    Ok((Config::new(NodeArgs::from_arg_matches(&matches).unwrap())?, completed.notes))
+}
+
+fn from_file(text: impl AsRef<[u8]>, flags: &[&str]) -> Result<Config, String> {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, text).unwrap();
+    Ok(configured(&[&[file.path().to_str().unwrap()], flags].concat(), false)?.0)
+}
+
+fn get(config: &Config, name: &str) -> String {
+    let mut all = config.parameters.iter().cloned().chain(config.describe());
+    all.find(|(known, _)| *known == name).unwrap().1
+}
+
+#[test]
+fn directives_become_settings() {
+    for (text, name, value) in [
+        ("", "port", "6379"),
+        ("", "cluster-enabled", "no"),
+        ("port 1\n  PORT\t2  ", "port", "2"),
+        ("maxmemory 1g", "maxmemory", "1000000000"),
+        ("maxmemory 1GB", "maxmemory", "1073741824"),
+        ("proto-max-bulk-len 1mb", "max-value-size", "1048576"),
+        ("cluster-enabled YES", "cluster-enabled", "yes"),
+        ("primaryuser \"A\\x42 \\\"#\"", "masteruser", "AB \"#"),
+        ("masteruser a\nprimaryuser ''", "masteruser", ""),
+        ("commandlog-execution-slower-than -1", "slowlog-log-slower-than", "-1"),
+        ("latency-tracking-info-percentiles 1 2", "latency-tracking-info-percentiles", "1 2"),
+        ("logfile a.log\ndir /", "logfile", "/a.log"),
+        ("dir /\nport 7", "dir", "/nodesync-data/7"),
+        ("cluster-announce-port 7\ncluster-announce-ip ::1", "advertise", "[::1]:7"),
+        ("election-timeout 1s", "election-timeout", "1000"),
+        ("", "bind", "127.0.0.1"),
+        ("requirepass \"\"", "bind", "127.0.0.1"),
+        ("requirepass x", "bind", "0.0.0.0 -::"),
+        ("protected-mode no", "bind", "0.0.0.0 -::"),
+        ("requirepass x\nbind 127.0.0.1", "bind", "127.0.0.1"),
+        ("requirepass x\nbind -::1 127.0.0.1 10.0.0.9", "bind", "10.0.0.9 127.0.0.1 -::1"),
+    ] {
+        assert_eq!(get(&from_file(text, &[]).unwrap(), name), value, "{text}");
+    }
+    let tls = translate_redis_conf(&NodeArgs::command(), b"tls-port 7\nport 0");
+    assert_eq!(tls.unwrap(), ["--port=7", "--tls-only=yes"]);
+}
+
+#[test]
+fn flags_after_the_file_win() {
+    let file = "port 1\nbind 127.0.0.1 ::1\nreplicaof a 1\nmaxclients 5";
+    let flags = ["--port 2", "--bind", "127.0.0.2", "--replicaof", "no", "one", "--peers=h:3"];
+    let config = from_file(file, &flags).unwrap();
+    assert_eq!(["port", "bind", "maxclients"].map(|it| get(&config, it)), ["2", "127.0.0.2", "5"]);
+    assert_eq!(config.peers.len(), 1);
+}
+
+#[test]
+fn only_the_name_or_a_file_changes_the_meaning_of_the_nodes_own_flags() {
+    let words = ["--port", "7", "--save", "", "--maxmemory 1g", "--dir", "/", "--requirepass=a b"];
+    for (is_redis_server, expected) in [
+        (false, ["1073741824", "/", "127.0.0.1"]),
+        (true, ["1000000000", "/nodesync-data/7", "0.0.0.0 -::"]),
+    ] {
+        let (config, notes) = configured(&words, is_redis_server).unwrap();
+        assert_eq!(["maxmemory", "dir", "bind"].map(|name| get(&config, name)), expected);
+        assert_eq!(config.password.as_deref(), Some("a b"));
+        assert!(notes[0].ends_with("restart: save"), "{notes:?}");
+    }
+    assert_eq!(configured(&[], true).unwrap().0.port, 6379);
+    assert!(configured(&["-"], true).unwrap_err().contains("standard input"));
+    let error = configured(&["7", "--save", "", "h:8"], false).unwrap_err();
+    assert!(error.contains("the peers before the flags"), "{error}");
+}
+
+#[test]
+fn all_problems_are_reported_at_once_and_without_secrets() {
+    let cases = [
+        ("masterauth \"hunter2", "a quote is not closed"),
+        ("requirepass hunter2 # mine", "requirepass: it takes one value"),
+        ("hunter2", "there is no such directive"),
+        ("maxmemroy 1gb", "there is no such directive: did you mean `maxmemory`?"),
+        ("maxclients many", "maxclients: expected a whole number"),
+        ("daemonize maybe", "daemonize: expected yes or no"),
+        ("appendonly ja", "appendonly: expected yes or no"),
+        ("rename-command CONFIG hunter2", "rename-command: remove it: deny"),
+        ("replicaof 10.0.0.1 7000", "replicaof: remove it"),
+        ("min-replicas-to-write 1", "min-replicas-to-write: remove it"),
+        ("tls-protocols TLSv1.3", "tls-protocols: remove it"),
+        ("tls-key-file-pass hunter2", "tls-key-file-pass: remove it"),
+        ("loadmodule /auth.so", "loadmodule: a node takes no other"),
+        ("ts-retention-policy 5", "ts-retention-policy: remove it"),
+        ("user a >hunter2 '~a +@all'", "user: the name and each rule"),
+        ("port 0", "port: a node always listens"),
+        ("bind ::*", "bind: by itself"),
+        ("include /no/such.conf", "include: cannot read /no/such.conf"),
+        ("dir /no/such", "dir: /no/such: "),
+    ];
+    let text = cases.map(|(line, _)| line).join("\n") + "\ndatabases 1000";
+    let error = from_file(text, &[]).unwrap_err();
+    for (number, (_, problem)) in (1..).zip(cases) {
+        assert!(error.contains(&format!("line {number}: {problem}")), "{problem}: {error}");
+    }
+    assert!(error.contains("--databases must") && !error.contains("hunter"), "{error}");
+    for (text, problem) in [
+        ("tls-port 7", "a node has one port"),
+        ("bind 127.0.0.1 -10.0.0.9", "without a password"),
+        ("protected-mode no\nuser default on >x", "as a peer"),
+    ] {
+        assert!(from_file(text, &[]).unwrap_err().contains(problem), "{text}");
+    }
+}
+
+#[test]
+fn no_encoding_changes_or_hides_a_password() {
+    for text in [&b"# caf\xE9\nrequirepass x"[..], b"# a\rrequirepass x\r"] {
+        assert_eq!(from_file(text, &[]).unwrap().password.as_deref(), Some("x"));
+    }
+    for text in [&b"requirepass caf\xE9"[..], b"requirepass \"\\xE9\"", b"#\0 \0"] {
+        assert!(from_file(text, &[]).unwrap_err().contains("not UTF-8"));
+    }
+}
+
+#[test]
+fn included_files_count_in_their_place_and_within_limits() {
+    let dir = tempfile::tempdir().unwrap();
+    for (name, text) in [
+        ("b.conf", "port 3".into()),
+        ("a.conf", "port 2\nmaxclients 2".into()),
+        (".hidden.conf", "wrong".into()),
+        ("circle", "include circle".into()),
+        ("many", "include b.conf\n".repeat(300)),
+        ("large", "#".repeat(5 << 20)),
+    ] {
+        fs::write::<_, String>(dir.path().join(name), text).unwrap();
+    }
+    let including = |name: &str| {
+        from_file(format!("port 1\ndir {:?}\ninclude {name}\nmaxclients 4", dir.path()), &[])
+    };
+    let config = including("*.conf").unwrap();
+    assert_eq!((config.port, config.maxclients), (3, 4));
+    for (name, problem) in [
+        ("circle", "includes itself"),
+        ("many", "256 files"),
+        ("large", "4 MB"),
+        (".", "not a regular file"),
+        ("*/a.conf", "wildcards"),
+    ] {
+        assert!(including(name).unwrap_err().contains(problem), "{name}");
+    }
+}
+
+#[test]
+fn each_directive_has_one_rule_and_its_flag_exists() {
+    let node = NodeArgs::command();
+    for name in directives::names() {
+        assert_eq!(directives::names().filter(|other| *other == name).count(), 1, "{name}");
+        let problems = translate_redis_conf(&node, format!("{name} 1").as_bytes()).err();
+        assert!(problems.iter().flatten().all(|problem| problem.contains(name)), "{problems:?}");
+    }
+}

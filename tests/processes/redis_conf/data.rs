@@ -1,0 +1,78 @@
+//! The RDB file or the AOF that a Redis has left in its directory.
+
+use std::fs;
+
+use super::{by_file, outcome, start};
+use crate::common::client::ask;
+use crate::common::cluster::Cluster;
+use crate::common::shared;
+use crate::real_redis::{Program, Redis};
+
+fn dir_of(redis: &Redis) -> String {
+    format!("dir {:?}\n", redis.dir.path())
+}
+
+#[test]
+fn a_new_node_loads_the_file_that_redis_would_load_and_only_once() {
+    let _shared = shared();
+    for program in Program::all() {
+        let options = ["--appendonly", "yes", "--appendfsync", "always", "--dbfilename", "my.rdb"];
+        let redis = program.start(&options);
+        for line in ["SET key rdb", "SAVE", "SET key aof"] {
+            redis.call(line);
+        }
+        // Both hold their ports, which name their directories.
+        let mut clusters = [Cluster::new(1, &[]), Cluster::new(1, &[])];
+        let cases = [("dbfilename my.rdb", "rdb"), ("dbfilename my.rdb\nappendonly yes", "aof")];
+        for (cluster, (lines, loaded)) in clusters.iter_mut().zip(cases) {
+            for expected in [loaded, "newer"] {
+                let mut client = start(cluster, &(dir_of(&redis) + lines));
+                assert_eq!(client.get("key").as_deref(), Some(expected));
+                client.set("key", "newer");
+                cluster.nodes[0].stop();
+            }
+            assert_eq!(cluster.nodes[0].log().matches("is not loaded").count(), 1);
+        }
+        assert!(clusters[1].nodes[0].log().contains("the data of another port"));
+    }
+}
+
+#[test]
+fn no_node_serves_a_part_of_the_data() {
+    let _shared = shared();
+    let Some(redis) = Redis::start(&[]) else { return };
+    redis.call(&format!("MSET short 1 long {}", "x".repeat(100)));
+    redis.call("SAVE");
+    let mut cluster = Cluster::new(1, &[]);
+    let (code, said) = outcome(by_file(&cluster, dir_of(&redis) + "max-value-size 50"));
+    assert!(code == Some(65) && said.contains("cannot load all of"), "{said}");
+
+    fs::remove_file(redis.dir.path().join("dump.rdb")).unwrap();
+    let (code, said) = outcome(by_file(&cluster, dir_of(&redis)));
+    assert!(code == Some(78) && said.contains("only a part"), "{said}");
+
+    // Redis has served again meanwhile, so nothing of the first attempt may stay.
+    redis.call("DEL short");
+    redis.call("SAVE");
+    let keys = ask(&mut start(&mut cluster, &dir_of(&redis)), "KEYS *");
+    assert_eq!(keys, redis.call("KEYS *"));
+}
+
+#[test]
+fn only_a_single_node_loads_data_and_members_that_join_get_it() {
+    let _shared = shared();
+    let Some(redis) = Redis::start(&[]) else { return };
+    redis.call("SET key theirs");
+    redis.call("SAVE");
+    let mut cluster = Cluster::new(2, &[]);
+    let peers = format!("peers 127.0.0.1:{}", cluster.nodes[1].port);
+    let (code, said) = outcome(by_file(&cluster, dir_of(&redis) + &peers));
+    assert!(code == Some(78) && said.contains("only a single node"), "{said}");
+
+    start(&mut cluster, &dir_of(&redis));
+    let first = cluster.nodes[0].port;
+    cluster.nodes[1].join(first);
+    cluster.nodes[1].start();
+    cluster.wait_until_ready();
+    assert_eq!(cluster.nodes[1].resp().get("key").as_deref(), Some("theirs"));
+}

@@ -1,0 +1,126 @@
+//! A node in Redis's place: started by its flags, its files and its name.
+//!
+//! Each start names a port. `src/config/redis/tests.rs` checks the default without a node.
+
+mod data;
+mod stock;
+
+use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::common::client::{Resp, ask};
+use crate::common::cluster::{Cluster, KillOnDrop};
+use crate::common::tool::{command, output_of, result_of};
+use crate::common::{SOON, eventually, shared};
+
+/// The command `nodesync redis.conf` for the first node, in the cluster's scratch directory.
+fn by_file(cluster: &Cluster, text: impl AsRef<[u8]>) -> Command {
+    fs::write(cluster.scratch.path().join("redis.conf"), text).unwrap();
+    let mut command = command(&format!("redis.conf --port {}", cluster.nodes[0].port));
+    command.current_dir(cluster.scratch.path());
+    command
+}
+
+fn start(cluster: &mut Cluster, text: &str) -> Resp {
+    let command = by_file(cluster, text);
+    cluster.nodes[0].start_by(command);
+    cluster.nodes[0].wait_until_ready();
+    cluster.nodes[0].resp()
+}
+
+/// The exit code and the standard error of a command.
+fn outcome(mut command: Command) -> (Option<i32>, String) {
+    let (code, _, said) = result_of(output_of(command.spawn().unwrap()));
+    (code, said)
+}
+
+#[test]
+fn the_flags_of_a_compose_file_start_a_cluster_and_are_reported_once() {
+    let _shared = shared();
+    let flags = ["--appendonly", "yes", "--save", "", "--save", "60", "1", "--loglevel", "warning"];
+    let cluster = Cluster::start(2, &flags);
+    let log = cluster.nodes[0].log();
+    assert_eq!(log.matches("Unnecessary").count(), 1, "{log}");
+    assert!(log.contains(": appendonly, save\n") && !log.contains("listening on"), "{log}");
+}
+
+#[test]
+fn by_the_name_of_redis_it_says_what_test_fixtures_wait_for() {
+    let _shared = shared();
+    let cluster = Cluster::new(1, &[]);
+    let spawn = |words: &str| {
+        let mut command = command(words);
+        command.arg0("/usr/bin/redis-server").current_dir(cluster.scratch.path()).spawn().unwrap()
+    };
+    assert!(result_of(output_of(spawn("--version"))).1.starts_with("Redis server v=7."));
+    let mut node = KillOnDrop(spawn(&format!("--port {} --save", cluster.nodes[0].port)));
+    let line = BufReader::new(node.0.stdout.take().unwrap()).lines().next();
+    assert_eq!(line.unwrap().unwrap(), "Ready to accept connections");
+    let mut client = cluster.nodes[0].resp();
+    client.set("key", "value");
+    assert_eq!(client.info("cluster_enabled"), "0");
+}
+
+#[test]
+fn a_node_listens_on_each_address_of_bind_and_on_no_other() {
+    let _shared = shared();
+    let mut cluster = Cluster::new(1, &[]);
+    let port = cluster.nodes[0].port;
+    start(&mut cluster, "bind 127.0.0.1 127.0.0.2 -::1");
+    let mut second = TcpStream::connect(("127.0.0.2", port)).unwrap();
+    second.write_all(b"*1\r\n$4\r\nPING\r\n").unwrap();
+    assert_eq!(BufReader::new(second).lines().next().unwrap().unwrap(), "+PONG");
+    assert!(TcpStream::connect(("127.0.0.3", port)).is_err());
+    let (code, said) = outcome(by_file(&cluster, "bind 127.0.0.3 -127.0.0.2"));
+    assert!(code == Some(74) && said.contains("cannot listen on 127.0.0.2"), "{said}");
+    cluster.nodes[0].stop();
+}
+
+#[test]
+fn the_users_of_the_file_restrict_clients() {
+    let _shared = shared();
+    let mut cluster = Cluster::new(1, &[]);
+    let users = "user default off\nuser app on \">two words\" ~app:* +set (~* +get)";
+    let mut client = start(&mut cluster, users);
+    assert!(ask(&mut client, "GET other").error().unwrap().starts_with("NOAUTH"));
+    assert!(client.call(&["AUTH", "app", "two words"]).unwrap().is_ok());
+    client.set("app:1", "x");
+    assert_eq!(client.get("other"), None);
+    assert!(ask(&mut client, "SET other x").error().unwrap().starts_with("NOPERM"));
+}
+
+/// A node in the background, which is asked to stop when this value ends.
+struct Daemon(Pid);
+
+impl Drop for Daemon {
+    fn drop(&mut self) {
+        let _ = kill_process(self.0, Signal::TERM);
+    }
+}
+
+#[test]
+fn a_daemon_serves_once_its_command_has_returned_and_follows_a_rotated_log() {
+    let _shared = shared();
+    let cluster = Cluster::new(1, &[]);
+    let [pidfile, log, rotated] = ["pid", "log", "old"].map(|it| cluster.scratch.path().join(it));
+    let run = || outcome(by_file(&cluster, "daemonize yes\npidfile pid\nlogfile log"));
+    assert_eq!(run(), (Some(0), String::new()));
+    let pid = fs::read_to_string(&pidfile).unwrap();
+    let daemon = Daemon(Pid::from_raw(pid.trim().parse().unwrap()).unwrap());
+    assert_eq!(cluster.nodes[0].resp().info("process_id"), pid.trim());
+
+    let (code, said) = run();
+    assert!(code == Some(74) && said.contains("cannot listen"), "{said}");
+    assert_eq!(fs::read_to_string(&pidfile).unwrap(), pid);
+
+    fs::rename(&log, &rotated).unwrap();
+    drop(daemon);
+    let has_stopped = || fs::read_to_string(&log).is_ok_and(|log| log.contains("Stopped"));
+    eventually("the daemon stops", SOON, || (has_stopped() && !pidfile.exists()).then_some(()));
+    assert!(fs::read_to_string(&rotated).unwrap().contains("listening on"));
+}
