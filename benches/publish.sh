@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Measures every figure that README.md and docs/performance.md show, in one run, and writes them between
+# Measures every figure that README.md and docs/reference/performance.md show, in one run, and writes them between
 # the marks <!-- NAME --> and <!-- /NAME --> of both documents. Draws docs/charts/ as well.
 #
 #   benches/publish.sh              on a machine with nothing else to do: over an hour after the builds
@@ -40,7 +40,7 @@ die() {
     exit 1
 }
 
-marks=(README.md:headline docs/performance.md:measured "${tables[@]/#/docs/performance.md:}")
+marks=(README.md:headline docs/reference/performance.md:measured "${tables[@]/#/docs/reference/performance.md:}")
 for mark in "${marks[@]}"; do
     [ "$(grep -cE "^<!-- /?${mark#*:} -->$" "${mark%:*}")" = 2 ] || die "${mark%:*} has not both marks of ${mark#*:}"
 done
@@ -232,16 +232,16 @@ declare -A left_out=(
 )
 
 [ -e "$out/${tables[-1]}.done" ] || die "$out lacks some results"
-mkdir -p "$out/documents/docs"
+mkdir -p "$out/documents/docs/reference"
 cp README.md "$out/documents/"
-cp docs/performance.md "$out/documents/docs/"
+cp docs/reference/performance.md "$out/documents/docs/reference/"
 headline >"$out/headline.md"
 place README.md headline <"$out/headline.md"
-{ tr '\n' ' ' <"$out/measured.md" && echo; } | fold -s -w 120 | sed 's/ *$//' | place docs/performance.md measured
+{ tr '\n' ' ' <"$out/measured.md" && echo; } | fold -s -w 120 | sed 's/ *$//' | place docs/reference/performance.md measured
 for name in "${tables[@]}"; do
     # Not every script separates thousands.
     grep -Ev "${left_out[$name]:-^$}" "$out/$name.md" | sed -E ':again; s/( [0-9]+)([0-9]{3}[ ,])/\1,\2/; t again' |
-        place docs/performance.md "$name"
+        place docs/reference/performance.md "$name"
 done
 if [ -n "$quick" ]; then
     echo "the documents would be those in $out/documents" >&2

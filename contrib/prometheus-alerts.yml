@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. docs/monitoring.md explains the figures. The job is `nodesync`. Several
+# Alert rules for Prometheus. docs/reference/metrics.md explains the figures. The job is `nodesync`. Several
 # clusters need a label `cluster` each, on their targets; with one cluster it may be missing.
 # In a cluster of several groups, alerts about one group have its number in the label `raft_group`.
 groups:

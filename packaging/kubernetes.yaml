@@ -117,7 +117,7 @@ spec:
           readinessProbe:
             httpGet: { path: /readyz, port: nodesync }
             periodSeconds: 2
-          # The node takes its bounds from the limit: see "Memory" in docs/sizing.md.
+          # The node takes its bounds from the limit: see "Memory" in docs/guides/sizing.md.
           resources:
             requests: { cpu: 500m, memory: 1Gi }
             limits: { memory: 1Gi }

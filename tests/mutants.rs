@@ -4,7 +4,7 @@
 //!
 //! The first test checks that each file still fits the source. The second takes some minutes: it
 //! builds a copy of the simulator with all mistakes in it, and runs the seeds of
-//! docs/internals/testing.md.
+//! tests/mutant_seeds.md.
 //!
 //! ```sh
 //! cargo test --test mutants -- --ignored
@@ -108,7 +108,7 @@ fn each_planted_mistake_fits_the_source_and_has_its_row() {
     }
     let names: Vec<&str> = mutants.iter().map(|mutant| mutant.name.as_str()).collect();
     let listed: Vec<&str> = rows.iter().map(|row| row.name.as_str()).collect();
-    assert_eq!(names, listed, "the rows of docs/internals/testing.md");
+    assert_eq!(names, listed, "the rows of tests/mutant_seeds.md");
 }
 
 /// Copies a folder with all that is in it.

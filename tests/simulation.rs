@@ -8,7 +8,7 @@
 //!
 //! A failing seed prints the command that replays it. For longer runs `NODESYNC_SEEDS=1000..4999`
 //! chooses further seeds, and `NODESYNC_SIM_SECONDS=3600` the time for fresh ones. The table in
-//! `docs/internals/testing.md` says which seed catches which mutant; `UPDATE_GOLDENFILES=1`
+//! `tests/mutant_seeds.md` says which seed catches which mutant; `UPDATE_GOLDENFILES=1`
 //! finds new seeds for it.
 
 #[path = "common/mutant_table.rs"]
@@ -629,6 +629,6 @@ fn every_mutant_is_found() {
     let table = MutantTable::read("mutants");
     let names: Vec<_> = Mutant::value_variants().iter().copied().map(name_of).collect();
     let listed: Vec<_> = table.rows.iter().map(|row| row.name.clone()).collect();
-    assert_eq!(names, listed, "the rows of docs/internals/testing.md");
+    assert_eq!(names, listed, "the rows of tests/mutant_seeds.md");
     table.check(broken_by);
 }

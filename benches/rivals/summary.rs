@@ -1,4 +1,4 @@
-//! The comparison, load by load: the tables of docs/performance.md, and a chart.
+//! The comparison, load by load: the tables of docs/reference/performance.md, and a chart.
 
 use nodesync::tools::chart::{Bar, BarChart, Figure, Panel, grouped};
 

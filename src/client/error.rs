@@ -78,7 +78,8 @@ impl ClientError {
         }
     }
 
-    /// The meaning of an error reply. Its first word is a contract: see `docs/troubleshooting.md`.
+    /// The meaning of an error reply. Its first word is a contract: see
+    /// `docs/reference/troubleshooting.md`.
     pub(super) fn from_reply(text: &str) -> ClientError {
         let (kind, rest) = text.split_once(' ').unwrap_or((text, ""));
         if rest == "max number of clients reached" {

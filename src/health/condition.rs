@@ -1,4 +1,4 @@
-//! A condition, and the table of its kinds. docs/monitoring.md lists them.
+//! A condition, and the table of its kinds. docs/reference/metrics.md lists them.
 
 use std::fmt;
 

@@ -80,7 +80,7 @@ fn a_node_is_unready_only_while_a_peer_serves_better() {
 fn the_manual_lists_each_kind_with_its_severity() {
     for kind in ConditionKind::ALL {
         let row = format!("| `{}` | {} |", kind.as_str(), kind.severity().as_str());
-        assert!(include_str!("../../docs/monitoring.md").contains(&row), "{row}");
+        assert!(include_str!("../../docs/reference/metrics.md").contains(&row), "{row}");
     }
 }
 

@@ -268,7 +268,7 @@ mod tests {
         };
         assert!((1..=100_000).all(|number| is_suspected(number, number - 1)));
         assert!(!is_suspected(99_000, 99_000), "it was deleted before the watch");
-        // docs/commands.md states these shares.
+        // docs/reference/commands.md states these shares.
         for (during_watch, of_10_000) in [(10_000, 0..1), (20_000, 0..10), (50_000, 1_400..2_000)] {
             let others = (200_000..210_000).filter(|it| is_suspected(*it, 100_000 - during_watch));
             let count = others.count();

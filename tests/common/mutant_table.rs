@@ -1,4 +1,4 @@
-//! The tables of mutants in docs/internals/testing.md: for each mutant the run that catches it,
+//! The tables of mutants in tests/mutant_seeds.md: for each mutant the run that catches it,
 //! and the invariant that it breaks there. Two test binaries have one each.
 
 use std::fmt::Write as _;
@@ -36,7 +36,7 @@ impl MutantTable {
     /// # Panics
     /// If it is not there, or has another form.
     pub fn read(marker: &str) -> MutantTable {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/internals/testing.md");
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/mutant_seeds.md");
         let document = fs::read_to_string(&path).unwrap();
         let begin = format!("<!-- {marker} -->\n{HEAD}");
         let (before, rest) = document.split_once(&begin).expect("a marker and the table's head");

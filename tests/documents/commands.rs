@@ -46,7 +46,8 @@ fn is_command(word: &str) -> bool {
 fn the_manual_names_every_command_and_no_other() {
     let table = table();
     let (mut named, mut wrong) = (BTreeSet::new(), Vec::new());
-    let (of_redis, own) = (Page::read("docs/commands.md"), Page::read("docs/own-commands.md"));
+    let (of_redis, own) =
+        (Page::read("docs/reference/commands.md"), Page::read("docs/reference/own-commands.md"));
     let own_list = Page::new(&own.name, own.text.split("\n## ").next().unwrap());
     for page in [of_redis.section("## Commands"), own_list] {
         let lines: Vec<&str> = page.text.lines().collect();
@@ -61,7 +62,7 @@ fn the_manual_names_every_command_and_no_other() {
         }
     }
     let missing = table.difference(&named).filter(|name| !name.contains('|'));
-    wrong.extend(missing.map(|name| format!("docs/commands.md:1: does not name {name}")));
+    wrong.extend(missing.map(|name| format!("docs/reference/commands.md:1: does not name {name}")));
     assert_none("the list of commands is wrong", &wrong);
 }
 
@@ -84,7 +85,7 @@ fn every_part_of_a_command_exists() {
     let table = table();
     let mut pages = Page::all();
     // Another test checks that a node lacks the parts on this page.
-    pages.retain(|page| page.name != "docs/missing.md");
+    pages.retain(|page| page.name != "docs/reference/missing.md");
     let wrong: Vec<String> = pages.iter().flat_map(|page| wrong_parts(page, &table)).collect();
     assert_none("a command has no such part", &wrong);
     let page = Page::new("a", "`CONFIG GET x` `SET KEY` `CONFIG GOT x`");

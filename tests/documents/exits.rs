@@ -1,4 +1,5 @@
-//! The exit codes: docs/troubleshooting.md has those of the program, and no document another one.
+//! The exit codes: docs/reference/troubleshooting.md has those of the program, and no document
+//! another one.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -30,7 +31,7 @@ fn named(text: &str) -> Vec<u8> {
 #[test]
 fn exit_codes_are_those_of_the_program() {
     let codes = codes();
-    let page = Page::read("docs/troubleshooting.md");
+    let page = Page::read("docs/reference/troubleshooting.md");
     let rows = page.section("## Exit codes").rows("code");
     let numbers = rows.iter().flat_map(|row| row.cells[0].split(", "));
     let listed: BTreeSet<u8> = numbers.map(|code| code.parse().unwrap()).collect();

@@ -7,6 +7,9 @@ use std::fs;
 use crate::assert_none;
 use crate::page::{Page, files_below, root};
 
+/// The table of contents. mdBook builds only the pages that it lists.
+const SUMMARY: &str = "docs/SUMMARY.md";
+
 /// The targets of a page's links, of its pictures and of its references.
 fn targets(page: &Page) -> Vec<(usize, String)> {
     let mut targets = Vec::new();
@@ -108,12 +111,21 @@ fn dead_links(page: &Page, linked: &mut BTreeSet<String>) -> Vec<String> {
 
 #[test]
 fn every_link_leads_somewhere_and_every_page_has_one() {
-    let mut linked = BTreeSet::new();
+    let mut linked = BTreeSet::from([SUMMARY, "docs/book.toml"].map(str::to_owned));
     let mut wrong: Vec<String> =
         Page::all().iter().flat_map(|page| dead_links(page, &mut linked)).collect();
     let alone = files_below("docs").into_iter().filter(|name| !linked.contains(name));
     wrong.extend(alone.map(|name| format!("{name}:1: no document links to it")));
     assert_none("a link is wrong", &wrong);
+}
+
+#[test]
+fn the_table_of_contents_has_every_page() {
+    let mut listed = BTreeSet::from([SUMMARY.to_owned()]);
+    assert_none("a link is wrong", &dead_links(&Page::read(SUMMARY), &mut listed));
+    let mut missing = files_below("docs");
+    missing.retain(|name| name.ends_with(".md") && !listed.contains(name));
+    assert_none("docs/SUMMARY.md lacks a page", &missing);
 }
 
 #[test]

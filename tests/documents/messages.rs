@@ -1,4 +1,5 @@
-//! The messages that docs/troubleshooting.md quotes: the program has them, and no other error code.
+//! The messages that docs/reference/troubleshooting.md quotes: the program has them, and no other
+//! error code.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -62,7 +63,7 @@ fn unknown(source: &str, page: &Page) -> Vec<String> {
 #[test]
 fn messages_are_those_of_the_program() {
     let source = source();
-    let page = Page::read("docs/troubleshooting.md");
+    let page = Page::read("docs/reference/troubleshooting.md");
     assert!(page.spans().len() > 80, "it quotes few messages");
     assert_none("the program has no such message", &unknown(&source, &page));
     let text = "`TRYAGAIN node is shutting down` `TRYAGAIN node is shut down` `Memory is fool`";
@@ -95,7 +96,7 @@ fn every_error_code_is_explained() {
     let quoted = reply.split('"').skip(1).step_by(2);
     codes.extend(quoted.filter(|it| it.len() > 2 && it.chars().all(|c| c.is_ascii_uppercase())));
     assert!(["CROSSSLOT", "NOPERM", "NOSCRIPT"].iter().all(|it| codes.contains(it)), "{codes:?}");
-    let spans = Page::read("docs/troubleshooting.md").section("## Error replies").spans();
+    let spans = Page::read("docs/reference/troubleshooting.md").section("## Error replies").spans();
     codes.retain(|code| !spans.iter().any(|(_, span)| span.split(' ').next() == Some(code)));
-    assert!(codes.is_empty(), "docs/troubleshooting.md lacks {codes:?}");
+    assert!(codes.is_empty(), "docs/reference/troubleshooting.md lacks {codes:?}");
 }

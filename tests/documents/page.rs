@@ -5,7 +5,7 @@ use std::path::Path;
 
 /// A document, or a section of one.
 pub struct Page {
-    /// From the project's root, such as `docs/commands.md`.
+    /// From the project's root, such as `docs/reference/commands.md`.
     pub name: String,
     /// The line of the document on which `text` begins.
     pub first: usize,

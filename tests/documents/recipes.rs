@@ -26,20 +26,7 @@ use crate::page::{Page, files_below, root};
 pub const SCENARIOS: &str = "tests/documents/recipes";
 
 /// The blocks that no scenario runs: page, first words and reason.
-const NOT_RUN: &[(&str, &str, &str)] = &[
-    ("README", "./run_cluster.sh  ", "tests/processes/cluster_script.rs runs the script"),
-    ("by-hand", "> SET", "tests/processes/line_protocol.rs runs it"),
-    ("clients", "sentinel = ", "tests/processes/sentinel/clients.rs runs redis-py in this way"),
-    ("command-line", "nodesync status --node", "tests/processes/node_flag.rs runs these forms"),
-    ("internals/testing", "nodesync sim --seeds", "takes hours; .ci/nightly runs fewer seeds"),
-    ("internals/testing", "nodesync verify --spawn 3 --s", ".ci/nightly runs a longer soak"),
-    ("install", "cargo install --path", "a release build takes minutes"),
-    ("install", "RUSTFLAGS=", "a release build takes minutes"),
-    ("install", "cargo install cargo-deb", "needs apt; packaging/test_deb.sh installs the package"),
-    ("install", "docker build", "needs a Docker engine"),
-    ("install", "export NODESYNC_PASSWORD", "needs a Docker engine"),
-    ("install", "kubectl create", "needs a Kubernetes cluster"),
-];
+const NOT_RUN: &str = "tests/documents/not_run.txt";
 
 /// `tests/processes/sim_command.rs` runs the blocks of this page, and compares their diagrams.
 const LESSONS: &str = "docs/internals/lessons.md";
@@ -88,8 +75,12 @@ impl Manual {
         Manual { root: root.into(), scripts: scripts_in(&root.join(SCENARIOS)) }
     }
 
+    /// Finds a page by its name. The manuals of the releases keep their pages directly in `docs`.
     pub fn page(&self, name: &str) -> Page {
-        let name = format!("{}{name}.md", if name == "README" { "" } else { "docs/" });
+        let paths = ["", "docs/", "docs/guides/", "docs/reference/"]
+            .map(|folder| format!("{folder}{name}.md"));
+        // From the end: a file system that ignores case would take SECURITY.md for the guide.
+        let name = paths.into_iter().rfind(|path| self.root.join(path).exists()).expect(name);
         Page::new(&name, &fs::read_to_string(self.root.join(&name)).expect(&name))
     }
 
@@ -118,7 +109,7 @@ impl Manual {
             assert!(is_new, "{page}: {first_words} is run, although: {reason}");
         }
         let missing: Vec<_> = pages.iter().flat_map(|page| unknown_blocks(page, &known)).collect();
-        assert_none("a block is in no scenario and not in NOT_RUN", &missing);
+        assert_none("a block is in no scenario and not in not_run.txt", &missing);
     }
 }
 
@@ -264,6 +255,21 @@ fn a_first_time_series() {
 }
 
 #[test]
+fn the_examples_of_commands() {
+    run_on_loopback("examples.sh");
+}
+
+#[test]
+fn finding_a_slow_command() {
+    run_on_loopback("slow.sh");
+}
+
+#[test]
+fn eviction_and_tiering() {
+    run_on_loopback("memory.sh");
+}
+
+#[test]
 fn a_first_search() {
     run_on_loopback("search.sh");
 }
@@ -373,7 +379,13 @@ fn every_block_is_run_or_has_a_reason() {
     let mut covered = Page::all();
     covered
         .retain(|it| it.name == "README.md" || it.name.starts_with("docs/") && it.name != LESSONS);
-    Manual::at(root()).assert_covers(&covered, NOT_RUN);
+    let not_run = fs::read_to_string(root().join(NOT_RUN)).unwrap();
+    let not_run = not_run.lines().filter(|line| !line.starts_with('#')).map(|line| {
+        let cells: Vec<&str> = line.split(" | ").collect();
+        let [page, first_words, reason] = cells[..] else { panic!("{NOT_RUN}: {line}") };
+        (page, first_words, reason)
+    });
+    Manual::at(root()).assert_covers(&covered, &not_run.collect::<Vec<_>>());
 }
 
 #[test]

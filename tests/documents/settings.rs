@@ -1,5 +1,5 @@
-//! The settings of a node: docs/configuration.md has all of them with their defaults, and no
-//! document names another one.
+//! The settings of a node: docs/reference/configuration.md has all of them with their defaults, and
+//! no document names another one.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,7 +12,7 @@ use crate::assert_none;
 use crate::command_line::whole;
 use crate::page::{Page, files_below, quoted, root};
 
-const PAGE: &str = "docs/configuration.md";
+const PAGE: &str = "docs/reference/configuration.md";
 
 /// The flags of an argument, as the page writes them.
 fn flags(arg: &Arg) -> String {
@@ -138,7 +138,7 @@ fn every_variable_of_the_tools_is_in_the_manual() {
     let rows = page.rows("variable");
     let is_listed = |name: &str| rows.iter().any(|row| quoted(&row.cells[0]).contains(&name));
     let missing: Vec<String> = tools.filter(|name| !is_listed(name)).collect();
-    assert_none("docs/configuration.md: variables are missing", &missing);
+    assert_none("docs/reference/configuration.md: variables are missing", &missing);
 }
 
 /// The files with settings that documents show are files that a node takes.

@@ -38,7 +38,7 @@ const NOISE: Counts = Counts { steps: 500, allocated: 12 << 10, held: 12 << 10 }
 const THREADS: usize = 3;
 
 /// The section of the manual with the exceptions.
-const MANUAL: (&str, &str) = ("docs/commands.md", "\n### How commands grow\n");
+const MANUAL: (&str, &str) = ("docs/reference/limits.md", "\n## How commands grow\n");
 
 /// How a count grows with the size.
 #[derive(Clone, Copy, Debug)]

@@ -1,5 +1,5 @@
-//! The figures of a node: docs/monitoring.md names each metric, each field of `INFO` and each field
-//! of `/api/status`, and no other.
+//! The figures of a node: docs/reference/metrics.md names each metric, each field of `INFO` and
+//! each field of `/api/status`, and no other.
 
 use std::collections::BTreeSet;
 
@@ -99,7 +99,7 @@ fn the_manual_has_every_figure_and_no_other() {
     }
     info.insert(SELDOM.into());
 
-    let page = Page::read("docs/monitoring.md").section("## Figures");
+    let page = Page::read("docs/reference/metrics.md").section("## Figures");
     let others = page.section("### Other fields").spans();
     let others: BTreeSet<&str> = others.iter().map(|(_, name)| &**name).collect();
     let rows = page.rows("metric");

@@ -82,7 +82,7 @@ fn redis_cli_pipes_a_long_file_of_plain_commands() {
 
 #[test]
 fn the_session_of_the_manual_has_these_replies() {
-    let page = include_str!("../../docs/by-hand.md");
+    let page = include_str!("../../docs/guides/by-hand.md");
     let session = page.split("```console\n").nth(1).unwrap().split("```").next().unwrap();
     let lines: Vec<&str> = session.lines().collect();
     assert!(lines.len() > 10, "{session}");

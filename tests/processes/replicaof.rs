@@ -1,5 +1,6 @@
 //! REPLICAOF with real servers of Redis and Valkey as the source. `switch` moves an application by
-//! hand, `migrate` with the tool of docs/coming-from-redis.md, and `failovers` beside Sentinels.
+//! hand, `migrate` with the tool of docs/guides/coming-from-redis.md, and `failovers` beside
+//! Sentinels.
 
 mod failovers;
 mod migrate;

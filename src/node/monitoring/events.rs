@@ -188,7 +188,7 @@ fn json(name: &str, facts: &[(&str, Value)]) -> String {
     Value::Object(object).to_string()
 }
 
-/// The name of an event, and its numbers. docs/monitoring.md lists them.
+/// The name of an event, and its numbers. docs/reference/metrics.md lists them.
 fn facts(event: &Event) -> (&'static str, Vec<(&'static str, Value)>) {
     let id = |node: &NodeId| Value::from(node.0);
     let ids = |nodes: &[NodeId]| vec![("members", nodes.iter().map(id).collect::<Value>())];

@@ -1,5 +1,5 @@
-//! `/metrics`: figures for Prometheus, in its text format (version 0.0.4). docs/monitoring.md
-//! lists them.
+//! `/metrics`: figures for Prometheus, in its text format (version 0.0.4).
+//! docs/reference/metrics.md lists them.
 //!
 //! Most figures are lines of INFO under the names that Prometheus expects. So there is one place
 //! that computes them, and both always agree.

@@ -63,7 +63,11 @@ pub fn partition(stage: &Stage) -> Result<(), ToolError> {
          with the newest version, on every node alike. The other write (red) is gone, although its \
          client was told OK. That is the price of writing on both sides.",
     )?;
-    stage.read_on(&["src/replica/eventual/mod.rs", "src/store/overlay.rs", "docs/consistency.md"]);
+    stage.read_on(&[
+        "src/replica/eventual/mod.rs",
+        "src/store/overlay.rs",
+        "docs/reference/consistency.md",
+    ]);
     Ok(())
 }
 
@@ -112,6 +116,6 @@ pub fn survivor(stage: &Stage) -> Result<(), ToolError> {
          eventual, such as SET and DEL. INCR always needs the majority. Choose this mode where an \
          answer now is worth more than the newest one.",
     )?;
-    stage.read_on(&["src/replica/eventual/mod.rs", "docs/consistency.md"]);
+    stage.read_on(&["src/replica/eventual/mod.rs", "docs/reference/consistency.md"]);
     Ok(())
 }

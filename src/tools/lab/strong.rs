@@ -159,7 +159,7 @@ pub fn kill_the_leader(stage: &Stage) -> Result<(), ToolError> {
     stage.read_on(&[
         "src/replica/raft/election.rs",
         "src/replica/pending.rs",
-        "docs/consistency.md",
+        "docs/reference/consistency.md",
     ]);
     Ok(())
 }
@@ -212,7 +212,11 @@ pub fn lose_the_majority(stage: &Stage) -> Result<(), ToolError> {
          later. Two of three nodes are a majority again. Three nodes survive the loss of one, five \
          nodes that of two.",
     )?;
-    stage.read_on(&["src/replica/quorum.rs", "src/replica/raft/read.rs", "docs/consistency.md"]);
+    stage.read_on(&[
+        "src/replica/quorum.rs",
+        "src/replica/raft/read.rs",
+        "docs/reference/consistency.md",
+    ]);
     Ok(())
 }
 
@@ -244,7 +248,7 @@ pub fn wipe_a_disk(stage: &Stage) -> Result<(), ToolError> {
          disks is lost, no node can know what was committed, and the cluster waits instead of \
          guessing.",
     )?;
-    stage.read_on(&["src/replica/joining.rs", "docs/recovery.md"]);
+    stage.read_on(&["src/replica/joining.rs", "docs/guides/recovery.md"]);
     Ok(())
 }
 

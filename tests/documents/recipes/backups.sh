@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Backups in docs/recovery.md: making one, taking keys from it, restoring it.
+# Backups in docs/guides/recovery.md: making one, taking keys from it, restoring it.
 # shellcheck source=tests/documents/recipes/common.sh
 source "$RECIPES/common.sh"
 

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Restoring the backup of one group to two, as in docs/sharding.md.
+# Restoring the backup of one group to two, as in docs/guides/sharding.md.
 # shellcheck source=tests/documents/recipes/common.sh
 source "$RECIPES/common.sh"
 

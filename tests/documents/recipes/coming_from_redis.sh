@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# From Redis to a cluster and back, as in docs/coming-from-redis.md.
+# From Redis to a cluster and back, as in docs/guides/coming-from-redis.md.
 # shellcheck source=tests/documents/recipes/common.sh
 source "$RECIPES/common.sh"
 needs redis-server redis-cli

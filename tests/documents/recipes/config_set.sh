@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# What docs/configuration.md says about CONFIG SET.
+# What docs/reference/configuration.md says about CONFIG SET.
 # shellcheck source=tests/documents/recipes/common.sh
 source "$RECIPES/common.sh"
 

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The procedures of docs/recovery.md for one lost directory and for a lost majority.
+# The procedures of docs/guides/recovery.md for one lost directory and for a lost majority.
 # shellcheck source=tests/documents/recipes/common.sh
 source "$RECIPES/common.sh"
 

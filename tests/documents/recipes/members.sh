@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Starting, adding, removing and moving nodes, as in docs/operations.md.
+# Starting, adding, removing and moving nodes, as in docs/guides/operations.md.
 # shellcheck source=tests/documents/recipes/common.sh
 source "$RECIPES/common.sh"
 

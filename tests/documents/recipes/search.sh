@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The sessions of docs/search.md and docs/ranking.md with their replies, and the queries in their text.
+# The sessions of docs/guides/search.md and docs/guides/ranking.md with their replies, and the queries in their text.
 # shellcheck source=tests/documents/recipes/common.sh
 source "$RECIPES/common.sh"
 needs redis-cli

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Moving slots and adding a group, as in docs/sharding.md.
+# Moving slots and adding a group, as in docs/guides/sharding.md.
 # shellcheck source=tests/documents/recipes/common.sh
 source "$RECIPES/common.sh"
 

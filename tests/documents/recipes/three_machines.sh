@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# docs/three-machines.md from top to bottom, then a restore with the settings of the service.
+# docs/guides/three-machines.md from top to bottom, then a restore with the settings of the service.
 # shellcheck source=tests/documents/recipes/common.sh
 source "$RECIPES/common.sh"
 needs openssl redis-cli

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The sessions of docs/time-series.md with their replies.
+# The sessions of docs/guides/time-series.md with their replies.
 # shellcheck source=tests/documents/recipes/common.sh
 source "$RECIPES/common.sh"
 needs redis-cli

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The TLS command of docs/security.md, and renewing its certificate.
+# The TLS command of docs/guides/security.md, and renewing its certificate.
 # shellcheck source=tests/documents/recipes/common.sh
 source "$RECIPES/common.sh"
 needs openssl

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The tools of docs/command-line.md, docs/by-hand.md and docs/performance.md.
+# The tools of docs/reference/command-line.md, docs/guides/by-hand.md and docs/reference/performance.md.
 # shellcheck source=tests/documents/recipes/common.sh
 source "$RECIPES/common.sh"
 needs redis-cli

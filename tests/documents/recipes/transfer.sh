@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Moving data from and to Redis, as in docs/operations.md.
+# Moving data from and to Redis, as in docs/guides/operations.md.
 # shellcheck source=tests/documents/recipes/common.sh
 source "$RECIPES/common.sh"
 

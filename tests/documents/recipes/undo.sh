@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# docs/undo.md: after load, a killed leader, FLUSHALL and more writes, every key comes back exactly.
+# docs/guides/undo.md: after load, a killed leader, FLUSHALL and more writes, every key comes back exactly.
 # shellcheck source=tests/documents/recipes/common.sh
 source "$RECIPES/common.sh"
 

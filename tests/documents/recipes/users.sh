@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The users and passwords of docs/security.md.
+# The users and passwords of docs/guides/security.md.
 # shellcheck source=tests/documents/recipes/common.sh
 source "$RECIPES/common.sh"
 

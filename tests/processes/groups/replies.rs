@@ -19,8 +19,8 @@ const SEEDS_LONG: u64 = 12;
 /// The parts of the language with commands on the keys of each type, and on any key.
 const KINDS: [&str; 6] = ["strings", "lists", "hashes", "sets", "sorted-sets", "keys"];
 
-/// The exceptions in `docs/sharding.md`: any command may come in a MULTI or a script. The walks and
-/// inspections of a conversation still use SCAN and KEYS.
+/// The exceptions in `docs/guides/sharding.md`: any command may come in a MULTI or a script. The
+/// walks and inspections of a conversation still use SCAN and KEYS.
 const ON_ALL_KEYS: [&str; 5] = ["SWAPDB", "FLUSHDB", "DBSIZE", "KEYS", "SCAN <whole-walk>"];
 
 /// Requests of the line protocol.

@@ -1,5 +1,5 @@
 //! A node has every command of Redis, its modules and Valkey, with every option in `COMMAND DOCS`,
-//! or `docs/missing.md` says why not. It also has the tips of Redis.
+//! or `docs/reference/missing.md` says why not. It also has the tips of Redis.
 //!
 //! To record the list of a server anew, set its variable in [`SERVERS`]:
 //!
@@ -16,7 +16,7 @@ use crate::common::shared;
 use crate::real_redis::Program;
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/processes/redis_twin");
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/missing.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/missing.md");
 
 /// The name of each list, and the variable with the program to record it from.
 const SERVERS: [(&str, &str); 3] =

@@ -70,7 +70,7 @@ impl Source {
             Some(url) if !disabled.eq_ignore_ascii_case("true") => url.map(Source::Instance),
             _ => {
                 Err("no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or another \
-                      source of docs/s3.md"
+                      source of docs/reference/s3.md"
                     .into())
             }
         }

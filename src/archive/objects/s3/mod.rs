@@ -1,4 +1,4 @@
-//! An object store under a prefix in a bucket of S3. `docs/s3.md` describes its settings.
+//! An object store under a prefix in a bucket of S3. `docs/reference/s3.md` describes its settings.
 //!
 //! rusty-s3 addresses and signs the requests, and ureq speaks HTTP.
 
