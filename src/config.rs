@@ -16,6 +16,7 @@ mod mistakes;
 mod names;
 mod parameters;
 mod place;
+mod placement;
 mod process;
 mod redis;
 mod source;
@@ -49,6 +50,8 @@ pub use mistakes::explained;
 pub use parameters::ParameterArgs;
 pub(crate) use parameters::redis_log_level;
 pub use place::{Place, is_list, values as setting_values};
+pub use placement::PlacementArgs;
+pub(crate) use placement::zone_name;
 pub use process::ProcessArgs;
 pub use source::{SourceArgs, SourceLogin};
 pub use tls::{TlsArgs, TlsConfig, TlsFileArgs};
@@ -77,6 +80,10 @@ pub struct NodeArgs {
     #[arg(long, env = "NODESYNC_JOIN", value_name = "HOST:PORT")]
     #[arg(conflicts_with_all = Place::PEERS, help_heading = heading::CLUSTER)]
     pub join: Option<PeerAddress>,
+
+    /// The node's zone, and its role.
+    #[command(flatten)]
+    pub placement: PlacementArgs,
 
     /// Add a new Raft group (shard), without slots, to this node's cluster, or find that cluster
     #[arg(long, env = "NODESYNC_EXTEND", value_name = "HOST:PORT", help_heading = heading::CLUSTER)]
@@ -398,6 +405,10 @@ pub struct Config {
     pub peers: Vec<PeerAddress>,
     /// A member that adds this node to its cluster, if its directory is new.
     pub join: Option<PeerAddress>,
+    /// True if it joins as a standby.
+    pub joins_as_standby: bool,
+    /// Its availability zone.
+    pub zone: Option<String>,
     /// A node of the cluster that this node's group becomes a part of, unless it is one.
     pub extend: Option<PeerAddress>,
     /// The cluster's name.
@@ -521,13 +532,11 @@ impl Config {
     pub fn new(args: NodeArgs) -> Result<Config, String> {
         check_numbers(&args)?;
         check_sentinel_port(&args)?;
+        check_join(&args)?;
         let Place { port, mut peers } = args.place;
         let id = NodeId(args.id.unwrap_or(port.into()));
         peers.sort_by_key(|peer| peer.id);
         check_members(id, port, args.bind, &peers)?;
-        if args.join.is_some() && !peers.is_empty() {
-            return Err("--join replaces the list of peers: leave one of them out".into());
-        }
         let password = read_password(args.requirepass, args.requirepass_file)?;
         if args.protected_mode == Switch::Yes && password.is_none() {
             check_only_loopback(args.bind, &args.bind_also, args.http)?;
@@ -545,6 +554,8 @@ impl Config {
             endpoints: endpoints(id, &args.advertise_internal, &args.advertise_external)?,
             peers,
             join: args.join,
+            joins_as_standby: args.placement.standby == Switch::Yes,
+            zone: args.placement.availability_zone.filter(|zone| !zone.is_empty()),
             extend: args.extend,
             cluster: args.cluster,
             cluster_enabled: args.cluster_enabled == Switch::Yes,
@@ -631,6 +642,7 @@ impl Config {
                 "archive-snapshot-every",
                 archive.map_or(0, |it| it.snapshot_every.as_secs()).to_string(),
             ),
+            ("availability-zone", self.zone.clone().unwrap_or_default()),
             ("backup-dir", backups.map_or(String::new(), |plan| plan.dir.display().to_string())),
             ("backup-every", backups.map_or(0, |plan| plan.every.as_secs()).to_string()),
             ("backup-keep", backups.map_or(0, |plan| plan.keep).to_string()),
@@ -687,6 +699,7 @@ impl Config {
             ("sentinel-open-discovery", switch(self.has_open_discovery)),
             ("sentinel-port", number(self.sentinel_port.map(usize::from))),
             ("snapshot-log", self.snapshot_log_bytes.to_string()),
+            ("standby", switch(self.joins_as_standby)),
             ("tls-auth-clients", self.tls.asks.to_string()),
             ("tls-ca-cert-file", path(&self.tls.files.authorities)),
             ("tls-cert-file", path(&self.tls.files.certificate)),
@@ -718,6 +731,18 @@ fn check_only_loopback(bind: IpAddr, also: &[BindAddress], http: Http) -> Result
              --protected-mode no if only trusted hosts reach the network"
         )),
         None => Ok(()),
+    }
+}
+
+fn check_join(args: &NodeArgs) -> Result<(), &'static str> {
+    match args.join {
+        Some(_) if !args.place.peers.is_empty() => {
+            Err("--join replaces the list of peers: leave one of them out")
+        }
+        None if args.placement.standby == Switch::Yes => {
+            Err("--standby needs --join; `nodesync member demote` makes a member a standby")
+        }
+        _ => Ok(()),
     }
 }
 

@@ -240,6 +240,11 @@ fn pipelines_keep_their_order_while_their_requests_overlap() {
 }
 
 #[test]
+fn voters_depend_on_no_standby_and_leadership_avoids_maintenance() {
+    take_paths("standbys,maintenance", &[]);
+}
+
+#[test]
 fn deletions_recover_from_full_disks() {
     take_paths("full-disks", &[]);
 }

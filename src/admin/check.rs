@@ -100,7 +100,11 @@ fn describe(dir: &Path, has_damaged_keys: &mut bool) -> Result<Option<Survivor>,
     let older = recovered.stored.as_ref().map_or(&[][..], |it| it.member_changes.as_slice());
     let members = members_by(members_by(listed, older), &recovered.entries);
     let node = survivor.survey.node;
-    let standing = if members.get(node).is_some() { standing } else { "removed from the cluster" };
+    let standing = match members.role(node) {
+        None => "removed from the cluster",
+        Some(role) if role.is_demoted() && survivor.is_voter() => "standby",
+        Some(_) => standing,
+    };
     let members: Vec<String> = members.ids().map(|id| id.to_string()).collect();
     let members = members.join(" ");
     let crashes = Crashes::read(dir);

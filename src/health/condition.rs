@@ -96,6 +96,8 @@ kinds! {
     StateDamaged: "state_damaged", Degraded;
     /// A member lags by over a second.
     Lagging: "lagging", Degraded;
+    /// A standby has too little memory for the data.
+    StandbyFull: "standby_full", Degraded;
     /// A member rebuilds its indexes after its start.
     IndexesLoading: "indexes_loading", Degraded;
     /// A member's disk has no space for the log, or for the leader's snapshot.
@@ -130,6 +132,8 @@ kinds! {
     CertificateExpiring: "certificate_expiring", Warning;
     /// A running member builds an index.
     IndexesBuilding: "indexes_building", Warning;
+    /// An operator has taken a member out of leadership.
+    Maintenance: "maintenance", Warning;
     /// A new cluster has not agreed on its feature level yet.
     LevelPending: "level_pending", Warning;
 }

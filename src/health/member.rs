@@ -1,7 +1,7 @@
 //! The conditions of one member.
 
 use super::condition::{Condition, ConditionKind as Kind, ReadyCheck};
-use super::report::Report;
+use super::report::{PeerReport, Report};
 use crate::types::{UnixTime, counted, date, size};
 
 /// A member further behind the leader than this needs care.
@@ -39,6 +39,7 @@ pub fn of_itself(report: &Report, may_catch_up: bool) -> Vec<Condition> {
     let rules = [
         crash_loop,
         removal,
+        maintenance,
         level,
         disk,
         snapshot,
@@ -65,8 +66,11 @@ pub(super) fn of_peers(report: &Report) -> Vec<Condition> {
         if peer.has_full_disk {
             found.push(full_disk(peer.id));
         }
+        if peer.is_in_maintenance {
+            found.push(in_maintenance(peer.id));
+        }
         // A cache is full as a rule, and evicts.
-        if peer.has_full_memory && report.is("maxmemory_reached", "yes") {
+        if peer.has_full_memory && !peer.is_standby && report.is("maxmemory_reached", "yes") {
             found.push(
                 at_maxdisk(peer.id, report)
                     .unwrap_or_else(|| full_memory(peer.id, "its memory is full", FREE_MEMORY)),
@@ -82,7 +86,7 @@ pub fn down(id: u32, predicate: &str) -> Condition {
 }
 
 fn replication(id: u32, report: &Report, may_catch_up: bool) -> Option<Condition> {
-    if report.is("raft_voter", "no") {
+    if report.is("raft_voter", "no") && !report.is_standby() {
         let joining = |text: &str, remedy| Condition::at(id, Kind::Joining, text, remedy);
         let found = match report.text("raft_waits_for") {
             "-" | "none" if may_catch_up => joining("is catching up, and does not vote yet", WAIT),
@@ -119,6 +123,15 @@ fn removal(id: u32, report: &Report) -> Option<Condition> {
     })
 }
 
+fn in_maintenance(id: u32) -> Condition {
+    let remedy = "end it with `nodesync member maintenance ID off`";
+    Condition::at(id, Kind::Maintenance, "is in maintenance", remedy)
+}
+
+fn maintenance(id: u32, report: &Report) -> Option<Condition> {
+    report.is("raft_maintenance", "yes").then(|| in_maintenance(id))
+}
+
 fn level(id: u32, report: &Report) -> Option<Condition> {
     report.is("feature_level_pending", "yes").then(|| {
         let text = "does not know its feature level yet";
@@ -144,11 +157,16 @@ pub(super) fn space_remedy(report: &Report) -> &'static str {
     }
 }
 
+/// The live peers to which a load balancer can send clients instead. A standby may be elsewhere.
+fn live_voters(report: &Report) -> impl Iterator<Item = &PeerReport> {
+    report.live_peers().filter(|peer| !peer.is_standby)
+}
+
 fn disk(id: u32, report: &Report) -> Option<Condition> {
     if report.is("aof_last_write_status", "err") {
         // Reads still work, and must reach some node.
-        let is_excused = report.live_peers().next().is_some()
-            && report.live_peers().all(|peer| peer.has_full_disk);
+        let is_excused = live_voters(report).next().is_some()
+            && live_voters(report).all(|peer| peer.has_full_disk);
         return Some(Condition { is_excused, ..full_disk(id).failing(ReadyCheck::DISK) });
     }
     let headroom = report.number("disk_headroom_bytes")?;
@@ -210,7 +228,20 @@ fn at_maxdisk(id: u32, report: &Report) -> Option<Condition> {
     report.is("maxdisk_reached", "yes").then(|| Condition::at(id, Kind::MemoryFull, text, remedy))
 }
 
+fn full_standby(id: u32, predicate: &str) -> Condition {
+    Condition::at(
+        id,
+        Kind::StandbyFull,
+        predicate,
+        "give it the maxmemory and maxdisk of the voters",
+    )
+}
+
 fn memory(id: u32, report: &Report) -> Option<Condition> {
+    if report.is("raft_standby_outgrown", "yes") {
+        let text = "has stopped following the log: the data exceed its memory";
+        return Some(full_standby(id, text).failing(ReadyCheck::CAUGHT_UP));
+    }
     if !report.is("maxmemory_reached", "yes") {
         // Near the limit each snapshot frees the log, so a single look may miss the refusals.
         let ago = report.number("last_oom_seconds_ago").filter(|ago| *ago < OOM_WARNING_SECONDS)?;
@@ -222,6 +253,8 @@ fn memory(id: u32, report: &Report) -> Option<Condition> {
         return Some(Condition::at(id, Kind::MemoryWasFull, &text, remedy));
     }
     match report.text("maxmemory_reached_here") {
+        // It stops no write at any other member.
+        "yes" if report.is_standby() => Some(full_standby(id, "is a standby, and is full")),
         "yes" if let Some(condition) = at_maxdisk(id, report) => Some(condition),
         "yes" => Some(full_memory(
             id,
@@ -270,7 +303,7 @@ fn index_builds(id: u32, report: &Report) -> Option<Condition> {
         let text = format!("is rebuilding {indexes} after its start");
         let found = Condition::at(id, Kind::IndexesLoading, &text, WAIT);
         // A peer with a full disk leaves its clients to this node.
-        let is_excused = !report.live_peers().any(|it| it.serves_queries && !it.has_full_disk);
+        let is_excused = !live_voters(report).any(|it| it.serves_queries && !it.has_full_disk);
         return Some(Condition { is_excused, ..found.failing(ReadyCheck::INDEXES) });
     }
     // All members build a new index at the same time, so they stay ready.

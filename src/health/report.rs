@@ -30,6 +30,12 @@ pub struct PeerReport {
     pub is_alive: bool,
     /// True if it may vote.
     pub is_voter: bool,
+    /// True if it is a standby.
+    pub is_standby: bool,
+    /// True while it is in maintenance.
+    pub is_in_maintenance: bool,
+    /// Its availability zone.
+    pub zone: Option<String>,
     /// The end of its durable log.
     pub matched: u64,
     /// The time since the node has heard it last, in milliseconds.
@@ -95,6 +101,16 @@ impl Report {
         self.fields.keys().map(String::as_str).filter(move |name| name.starts_with(prefix))
     }
 
+    /// True if the node is a standby that has caught up.
+    pub fn is_standby(&self) -> bool {
+        self.is("raft_role", "standby")
+    }
+
+    /// The node's availability zone.
+    pub fn zone(&self) -> Option<String> {
+        self.fields.get("availability_zone").filter(|zone| !zone.is_empty()).cloned()
+    }
+
     /// The node's own id.
     pub fn id(&self) -> Option<u32> {
         self.text("node_id").parse().ok()
@@ -116,6 +132,9 @@ impl PeerReport {
             address: fields.get("addr")?.to_string(),
             is_alive: is("alive"),
             is_voter: is("voter"),
+            is_standby: is("standby"),
+            is_in_maintenance: is("maintenance"),
+            zone: fields.get("zone").map(ToString::to_string),
             matched: number("match"),
             heard_ms: number("heard_ms"),
             has_full_disk: is("disk_full"),

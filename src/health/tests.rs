@@ -15,6 +15,8 @@ fn fields_raise_their_conditions_and_only_some_block_readiness() {
         ("raft_quorum_alive:no", "no_majority", false),
         ("raft_leader_id:none", "no_leader", false),
         ("raft_voter:no raft_caught_up:no", "joining", false),
+        ("raft_maintenance:yes", "maintenance", true),
+        ("raft_role:standby raft_voter:no raft_standby_outgrown:yes", "standby_full", false),
         ("users_known:no", "catching_up", false),
         ("crash_loop_starts:0 crash_loop_entry:0", "", true),
         ("crash_loop_starts:2 crash_loop_entry:0", "crash_loop", true),

@@ -180,8 +180,10 @@ impl Replica {
         // A follower that has no space for the latest snapshot may have it for a smaller one.
         let needs_smaller =
             |peer: &Heartbeat| peer.disk_full && peer.commit < self.log.base_index();
+        let live = self.peers.iter().filter(|(id, _)| self.peer_is_alive(**id));
+        let mut heartbeats = live.filter_map(|(_, peer)| peer.heartbeat.as_ref());
         let is_worthwhile = gain > headroom && gain >= gain_min
-            || deleted >= gain_min && self.is_leader() && self.live_heartbeats().any(needs_smaller);
+            || deleted >= gain_min && self.is_leader() && heartbeats.any(needs_smaller);
         if is_worthwhile && !self.disk_meter.is_outdated {
             self.take_snapshot(effects);
         }

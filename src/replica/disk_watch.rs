@@ -61,6 +61,7 @@ impl Replica {
         disk_lags && watch.unwritten_bytes > self.settings.unwritten_bytes_max
             || watch.is_bypassed && self.is_full_of_log()
             || self.is_full_of_held_entries()
+            || self.is_outgrown()
     }
 
     /// True while the disk takes nothing.
@@ -109,7 +110,8 @@ impl Replica {
         self.resume_transfers(now);
         self.count_full_disks();
         self.watch_bypass(now, effects);
-        let (commit, lags) = (self.commit, self.disk_lags(now) || self.disk_watch.is_bypassed);
+        let (commit, is_outgrown) = (self.commit, self.is_outgrown());
+        let lags = self.disk_lags(now) || self.disk_watch.is_bypassed || is_outgrown;
         let moved = commit != std::mem::replace(&mut self.disk_watch.commit, commit);
         // Without a leader's heartbeat the verdict stays: no new entry has come either.
         let is_behind = self.leader_heartbeat().map(|heartbeat| heartbeat.commit > commit);
@@ -127,7 +129,13 @@ impl Replica {
             .behind_since
             .is_some_and(|since| now.since(since) >= self.settings.election_timeout);
         if is_cut_off && watch.cut_off.is_none() {
-            let reason = if lacks_space { Rejected::DiskFull } else { Rejected::DiskStalled };
+            let reason = if is_outgrown {
+                Rejected::OutOfMemory
+            } else if lacks_space {
+                Rejected::DiskFull
+            } else {
+                Rejected::DiskStalled
+            };
             watch.cut_off = Some(reason);
             effects.events.push(Event::CutOff(reason));
             // All pending requests wait for entries that will not come.
@@ -198,9 +206,8 @@ impl Replica {
 
     pub(super) fn count_full_disks(&mut self) {
         let is_any_full = self
-            .peers
-            .values()
-            .any(|peer| peer.heartbeat.as_ref().is_some_and(|heartbeat| heartbeat.disk_full));
+            .counted_peers()
+            .any(|(_, peer)| peer.heartbeat.as_ref().is_some_and(|heartbeat| heartbeat.disk_full));
         // Only a full disk is a reason to refuse writes at once: for dead nodes the leader waits.
         self.disk_watch.majority_is_full = is_any_full && !self.has_majority_with_space();
     }

@@ -284,7 +284,8 @@ impl Replica {
             let id = self.settings.id;
             effects.unusable.get_or_insert(Unusable::Stray { id, theirs });
         }
-        if !self.peers.contains_key(&peer) || ours.id == theirs.id {
+        // Standbys that were recovered as a new cluster must not outvote the voters.
+        if !self.peers.contains_key(&peer) || self.is_standby(peer) || ours.id == theirs.id {
             return;
         }
         self.foreign.insert(peer, theirs.id);

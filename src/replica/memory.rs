@@ -135,7 +135,7 @@ impl Replica {
     }
 
     /// The part of the measured data that cannot leave the memory.
-    fn fixed_data(&self) -> u64 {
+    pub(super) fn fixed_data(&self) -> u64 {
         self.tier.memory.map_or(self.memory.data, |tier| tier.fixed)
     }
 
@@ -297,10 +297,10 @@ impl Replica {
         self.live_heartbeats().any(|heartbeat| heartbeat.memory_full) || self.own_memory_is_full()
     }
 
-    /// The latest heartbeat of each live peer.
+    /// The latest heartbeat of each live peer whose limits count: those of a standby do not.
     pub(super) fn live_heartbeats(&self) -> impl Iterator<Item = &Heartbeat> {
         let live = self.peers.values().filter(|peer| peer.liveness == Liveness::Alive);
-        live.filter_map(|peer| peer.heartbeat.as_ref())
+        live.filter(|peer| !peer.is_standby).filter_map(|peer| peer.heartbeat.as_ref())
     }
 
     /// The refusal of a proposal that there is no memory for.

@@ -10,6 +10,7 @@
 //! | [`raft`] | elections, replication, reads, transfer: the essay on Raft as it is done here |
 //! | [`greeting`] | foreign and rolled-back directories, and who notices them |
 //! | [`joining`] | the rights of a node with an empty directory |
+//! | `standby` | members that never vote, and on which the voters do not depend |
 //! | `restart` | the entries that a started node must apply before it serves clients |
 //! | [`pending`] | the proposals of this node's own clients, until they are committed |
 //! | [`eventual`] | writes that are answered first and enter the log later |
@@ -65,6 +66,7 @@ mod restart;
 mod retention;
 mod settings;
 mod snapshot_backoff;
+mod standby;
 mod state_fetch;
 mod status;
 mod stored;
@@ -125,12 +127,20 @@ pub(crate) struct PeerState {
     heard_at: Now,
     /// The value of [`Log::bytes_taken`] at which its disk has no headroom.
     log_limit: u64,
+    /// True if it is a standby by the latest list that has it.
+    is_standby: bool,
 }
 
 impl PeerState {
     /// A peer that has not been heard yet.
     fn new(now: Now) -> PeerState {
-        PeerState { liveness: Liveness::Alive, heartbeat: None, heard_at: now, log_limit: u64::MAX }
+        PeerState {
+            liveness: Liveness::Alive,
+            heartbeat: None,
+            heard_at: now,
+            log_limit: u64::MAX,
+            is_standby: false,
+        }
     }
 }
 
@@ -155,6 +165,8 @@ pub struct Replica {
     follower_reads: FollowerReads,
     tick: Option<Tick>,
     membership: Membership,
+    /// The value of [`Replica::stamps_from`].
+    stamps_from: Index,
     next_read: u64,
     joining: Joining,
     restart: Restart,
@@ -236,9 +248,9 @@ impl Replica {
         let mut membership =
             Membership::new(settings.members.clone(), settings.heard_members.clone());
         let log = recover_log(snapshot, stored, entries, &mut eventual, &mut membership);
-        let memory = MemoryMeter::new(log.last_index());
         let mut replica = Replica {
             durable_standing: greeting::DurableStanding::of(settings.id, &hard),
+            memory: MemoryMeter::new(log.last_index()),
             durable: log.last_index(),
             retention: LogRetention::new(log.base_index(), snapshot.index, log.cache_base()),
             commit: snapshot.index,
@@ -248,6 +260,7 @@ impl Replica {
             eventual,
             follower_reads: FollowerReads::new(settings.boot << 20),
             membership,
+            stamps_from: 0,
             classifier,
             rng,
             hard,
@@ -280,7 +293,6 @@ impl Replica {
             disk_meter: DiskMeter::new(),
             serves_queries: false,
             request_ticket: None,
-            memory,
             tier: TierMeter::default(),
             eviction: Eviction::default(),
             disk_watch: DiskWatch::default(),

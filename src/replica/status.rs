@@ -18,6 +18,8 @@ pub enum RoleName {
     Candidate,
     /// Its directory was empty, and it is not a full member yet.
     Joining,
+    /// It is a standby, or is becoming one.
+    Standby,
 }
 
 /// A replica at one moment.
@@ -27,6 +29,10 @@ pub struct Status {
     pub id: NodeId,
     /// Its role.
     pub role: RoleName,
+    /// True while it is in maintenance.
+    pub is_in_maintenance: bool,
+    /// True if it is a standby that takes no more entries, because it has too little memory.
+    pub is_outgrown: bool,
     /// The node that it follows (itself, if it leads).
     pub leader: Option<NodeId>,
     /// See [`Replica::live_leader`].
@@ -133,6 +139,10 @@ pub struct PeerStatus {
     pub alive: bool,
     /// True if it may vote, as its latest heartbeat says.
     pub voter: bool,
+    /// True if it is a standby, or is becoming one. Then `voter` says that it has caught up.
+    pub is_standby: bool,
+    /// True while it is in maintenance.
+    pub is_in_maintenance: bool,
     /// True if its disk has no room for the log, as that heartbeat says.
     pub disk_full: bool,
     /// True if it has no memory for more data, as that heartbeat says.
@@ -151,6 +161,13 @@ pub struct PeerStatus {
     pub progress: Option<(Index, &'static str)>,
 }
 
+impl PeerStatus {
+    /// True if it has caught up, and is neither a standby nor in maintenance.
+    pub fn should_lead(&self) -> bool {
+        self.voter && !self.is_standby && !self.is_in_maintenance
+    }
+}
+
 impl RoleName {
     /// The name in lower case.
     pub fn as_str(self) -> &'static str {
@@ -159,6 +176,7 @@ impl RoleName {
             RoleName::Follower => "follower",
             RoleName::Candidate => "candidate",
             RoleName::Joining => "joining",
+            RoleName::Standby => "standby",
         }
     }
 }
@@ -202,30 +220,16 @@ impl Replica {
         let role = match &self.role {
             _ if !self.is_voter() => RoleName::Joining,
             Role::Leader(_) => RoleName::Leader,
+            _ if self.members().is_demoted(self.settings.id) => RoleName::Standby,
             Role::Follower(_) => RoleName::Follower,
             Role::PreCandidate(_) | Role::Candidate(_) => RoleName::Candidate,
         };
-        let peers = self.peers.iter().map(|(id, peer)| PeerStatus {
-            id: *id,
-            alive: peer.liveness == Liveness::Alive,
-            voter: peer.heartbeat.as_ref().is_some_and(|heartbeat| heartbeat.voter),
-            disk_full: peer.heartbeat.as_ref().is_some_and(|it| it.disk_full),
-            memory_full: peer.heartbeat.as_ref().is_some_and(|it| it.memory_full),
-            serves_queries: peer.heartbeat.as_ref().is_some_and(|it| it.serves_queries),
-            request_ticket: peer.heartbeat.as_ref().and_then(|it| it.request_ticket),
-            last: peer.heartbeat.as_ref().map(|heartbeat| heartbeat.last),
-            matched: self.known_match(*id),
-            progress: match &self.role {
-                Role::Leader(leader) => {
-                    leader.progress.get(id).map(|p| (p.matched, p.state_name()))
-                }
-                _ => None,
-            },
-        });
         let QueueSizes { pending, backlog, unwritten } = self.queue_sizes();
         Status {
             id: self.settings.id,
             role,
+            is_in_maintenance: self.members().is_in_maintenance(self.settings.id),
+            is_outgrown: self.is_outgrown(),
             leader: self.leader(),
             live_leader: self.live_leader(),
             term: self.hard.term,
@@ -264,8 +268,30 @@ impl Replica {
             unwritten,
             last_election_cause: self.last_cause,
             holders_min: self.members().voters() / 2,
-            peers: peers.collect(),
+            peers: self.peer_statuses().collect(),
         }
+    }
+
+    fn peer_statuses(&self) -> impl Iterator<Item = PeerStatus> + '_ {
+        self.peers.iter().map(|(id, peer)| PeerStatus {
+            id: *id,
+            alive: peer.liveness == Liveness::Alive,
+            voter: peer.heartbeat.as_ref().is_some_and(|heartbeat| heartbeat.voter),
+            is_standby: peer.is_standby || self.members().is_demoted(*id),
+            is_in_maintenance: self.members().is_in_maintenance(*id),
+            disk_full: peer.heartbeat.as_ref().is_some_and(|it| it.disk_full),
+            memory_full: peer.heartbeat.as_ref().is_some_and(|it| it.memory_full),
+            serves_queries: peer.heartbeat.as_ref().is_some_and(|it| it.serves_queries),
+            request_ticket: peer.heartbeat.as_ref().and_then(|it| it.request_ticket),
+            last: peer.heartbeat.as_ref().map(|heartbeat| heartbeat.last),
+            matched: self.known_match(*id),
+            progress: match &self.role {
+                Role::Leader(leader) => {
+                    leader.progress.get(id).map(|p| (p.matched, p.state_name()))
+                }
+                _ => None,
+            },
+        })
     }
 
     /// The most bytes by which the pending requests may exceed their bound, and the number of the

@@ -114,6 +114,9 @@ pub trait NodeState {
     /// The cluster's feature level.
     fn level(&self) -> Level;
 
+    /// True if the node takes no eventual writes, so that they must go through the log.
+    fn is_standby(&self) -> bool;
+
     /// True while a new cluster waits for its first feature level.
     fn awaits_level(&self) -> bool;
 

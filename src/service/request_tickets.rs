@@ -1,13 +1,16 @@
 //! Connects a node's queue of long requests to the tickets in the heartbeats of its group.
 
 use crate::protocol::Limits;
-use crate::replica::Status;
+use crate::replica::{RoleName, Status};
 
 /// Gives the peers' tickets to the queue, at each heartbeat. Returns the ticket to announce.
 pub fn exchange_request_tickets(status: &Status, limits: &Limits) -> Option<u64> {
     // A dead member would keep its turn for ever.
     let live = status.peers.iter().filter(|peer| peer.alive);
+    // A standby takes part only for its own clients, and never makes the voters wait for its log.
+    let live = live.filter(|peer| !peer.is_standby || peer.request_ticket.is_some());
     let peers: Vec<_> = live.map(|peer| (peer.request_ticket, peer.id)).collect();
-    let is_behind = status.is_freeing_log(limits.working_memory.max());
+    let is_behind =
+        status.role != RoleName::Standby && status.is_freeing_log(limits.working_memory.max());
     limits.long_requests.exchange_tickets(status.id, &peers, is_behind)
 }

@@ -210,6 +210,14 @@ impl Shell {
         &self.replica
     }
 
+    /// True from this node's demotion until its store has applied a promotion. Meanwhile it takes
+    /// no eventual writes.
+    #[inline]
+    pub fn is_standby(&self) -> bool {
+        let from = self.replica.stamps_from();
+        from > 0 && self.store.applied() < from
+    }
+
     /// See [`Replica::memory_pressure`].
     pub fn memory_pressure(&mut self) -> Option<MemoryPressure> {
         self.replica.memory_pressure()
@@ -238,6 +246,13 @@ impl Shell {
                     Request::Forwarded(ForwardedRequest::Stamp(writes)),
                     reply_to,
                 );
+            }
+            // The session has chosen its route just before the demotion.
+            Request::Stamp(_) if self.is_standby() => {
+                let id = self.replica.next_stamp(self.store.latest());
+                self.waiting.insert(RequestHandle::Stamp(id), reply_to);
+                self.effects.refuse_stamps.push((id, Rejected::Busy.into()));
+                return RequestHandle::Stamp(id);
             }
             Request::Stamp(writes) => {
                 let id = self.replica.next_stamp(self.store.latest());

@@ -1,4 +1,4 @@
-//! `nodesync member`: shows who belongs to a cluster, and removes, replaces or moves members. A
+//! `nodesync member`: shows who belongs to a cluster, and changes its members and their roles. A
 //! newcomer joins by itself: `nodesync PORT --join HOST:PORT`.
 
 use std::thread;
@@ -25,6 +25,8 @@ const PAUSE: Duration = Duration::from_millis(200);
   nodesync member list                         asks 127.0.0.1:5000
   nodesync 5003 --join 127.0.0.1:5001          starts a new member
   nodesync member promote 5003                 waits until it is a voter
+  nodesync member demote 5003                  makes it a standby
+  nodesync member maintenance 5002 on          lets another member lead
   nodesync member remove 5003 --node 5001
 
 A change concerns the group of the asked node.
@@ -44,10 +46,23 @@ enum Action {
     List,
     /// Explains how to add a member
     Add,
-    /// Waits until a learner has caught up and is a voter
+    /// Makes a standby or a learner a voter, and waits until it has caught up
     Promote {
         /// The member's id
         id: u32,
+    },
+    /// Makes a member a standby, which serves reads and does not vote
+    Demote {
+        /// The member's id
+        id: u32,
+    },
+    /// Takes a member out of leadership, or lets it lead again; it keeps its vote
+    Maintenance {
+        /// The member's id
+        id: u32,
+        /// Whether the maintenance begins or ends
+        #[arg(value_parser = ["on", "off"])]
+        state: String,
     },
     /// Removes a member that has lost its disk, and explains how to add it again
     Replace {
@@ -74,17 +89,17 @@ pub fn run(args: &MemberArgs) -> Result<u8, ToolError> {
     Ok(0)
 }
 
-fn act(args: &MemberArgs) -> Result<String, ToolError> {
-    let info = args.connection.resolve(&[]).map_err(|error| (USAGE, error))?;
-    let (address, options) = (info.first_reachable(), &info.options);
+/// The words after MEMBER for the node at this address, if it is asked, and the text for a success.
+fn request(action: &Action, address: &str) -> (Vec<String>, String) {
     let word = |id: &u32| id.to_string();
-    let (words, done) = match &args.action {
-        Action::Add => {
-            return Ok(format!(
+    match action {
+        Action::Add => (
+            Vec::new(),
+            format!(
                 "A new node joins by itself. Start it with an empty data directory:\n\n  \
                  nodesync PORT --join {address}\n"
-            ));
-        }
+            ),
+        ),
         Action::List => (vec!["LIST".into()], String::new()),
         Action::Promote { id } => (vec!["PROMOTE".into(), word(id)], format!("{id} is a voter\n")),
         Action::Replace { id } => (
@@ -101,10 +116,29 @@ fn act(args: &MemberArgs) -> Result<String, ToolError> {
         Action::Move { id, address } => {
             (vec!["MOVE".into(), word(id), address.clone()], format!("{id} is at {address} now\n"))
         }
-    };
+        Action::Demote { id } => (vec!["DEMOTE".into(), word(id)], format!("{id} is a standby\n")),
+        Action::Maintenance { id, state } => {
+            let result = if state == "on" { "is in maintenance" } else { "is out of maintenance" };
+            (vec!["MAINTENANCE".into(), word(id), state.clone()], format!("{id} {result}\n"))
+        }
+    }
+}
+
+fn act(args: &MemberArgs) -> Result<String, ToolError> {
+    let info = args.connection.resolve(&[]).map_err(|error| (USAGE, error))?;
+    let (address, options) = (info.first_reachable(), &info.options);
+    let (words, done) = request(&args.action, address);
+    if words.is_empty() {
+        return Ok(done);
+    }
     let failed = |error| (IO, format!("{address}: {}", CallError::from(error)));
     let mut node = Connection::connect(address, options).map_err(failed)?;
-    if let Action::Replace { id } | Action::Remove { id } | Action::Move { id, .. } = &args.action {
+    if let Action::Replace { id }
+    | Action::Remove { id }
+    | Action::Move { id, .. }
+    | Action::Demote { id }
+    | Action::Maintenance { id, .. } = &args.action
+    {
         // The cluster takes an order that it has followed already, for clients that repeat it.
         let members = node.call(&["MEMBER", "LIST"]).map_err(failed)?;
         let own = Reply::Integer((*id).into());
@@ -183,7 +217,12 @@ fn table_of_groups(address: &str, options: &Options) -> Result<String, ToolError
     let width = view.members.iter().map(|it| it.address.len()).fold("ADDRESS".len(), usize::max);
     let mut text = format!("{:<7} {:<9}{:<width$}  GROUP\n", "ID", "ROLE", "ADDRESS");
     for member in &view.members {
-        let role = member.vote().map_or("unknown", |votes| if votes { "voter" } else { "learner" });
+        let role = match member.vote() {
+            None => "unknown",
+            Some(true) => "voter",
+            Some(false) if member.is_standby => "standby",
+            Some(false) => "learner",
+        };
         let (id, address, group) = (member.id, &member.address, member.group.unwrap_or_default());
         text.push_str(&format!("{id:<7} {role:<9}{address:<width$}  {group}\n"));
     }

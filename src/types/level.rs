@@ -32,6 +32,7 @@
 //! | | time series; GEOSHAPE fields; temporary indexes; FT.HYBRID across groups |
 //! | | catch-up by digests; good copies of damaged keys |
 //! | | incremental snapshots; mass deletions name their users |
+//! | | standbys; maintenance |
 //! | | a FLUSHDB from before level 6 spares the other databases |
 //!
 //! **Levels up to [`Level::RELEASED`] are frozen:** their bytes and the results of their entries
@@ -176,6 +177,9 @@ impl Level {
 
     /// GEOSHAPE fields.
     pub const SHAPES: Level = Level(9);
+
+    /// A member may be a standby, or in maintenance. Groups ask each other for their rosters.
+    pub const STANDBY: Level = Level(9);
 
     /// The newest level of the last release.
     pub const RELEASED: Level = Level(8);

@@ -1,10 +1,45 @@
 //! The members of a cluster: who votes, who only learns, and where they are. The list changes by
 //! entries of the log, one member at a time (`replica/raft/membership.rs`).
 
+use std::fmt;
+
 use bytes::BufMut;
 
 use super::{Level, NodeId, Version};
-use crate::codec::{ByteForm, Malformed, Reader, byte_form};
+use crate::codec::{ByteForm, Malformed, Reader};
+
+/// The bit in the byte of a member's role that marks maintenance.
+const MAINTENANCE_BIT: u8 = 0x80;
+
+/// A member's part in its group. Every member stores the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MemberRole {
+    /// It gets its vote once it has caught up.
+    Learner = 0,
+    /// It votes, and may lead.
+    Voter = 1,
+    /// It becomes a standby once its eventual writes are in the log, and takes no new ones.
+    Draining = 2,
+    /// It does not vote, and holds no eventual writes (`replica/standby.rs`).
+    Standby = 3,
+}
+
+impl MemberRole {
+    /// The name in lower case.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            MemberRole::Learner => "learner",
+            MemberRole::Voter => "voter",
+            MemberRole::Draining => "draining",
+            MemberRole::Standby => "standby",
+        }
+    }
+
+    /// True for a standby, and for a member that is becoming one.
+    pub fn is_demoted(self) -> bool {
+        matches!(self, MemberRole::Draining | MemberRole::Standby)
+    }
+}
 
 /// One member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,14 +52,56 @@ pub struct Member {
     /// The random number that its data directory was created with; 0 for a founder, whose directory
     /// the other founders know.
     pub directory: u64,
-    /// False while it only learns: it stores the log, and counts for nothing.
-    pub is_voter: bool,
+    /// Its part in the group.
+    pub role: MemberRole,
     /// `HOST:PORT` for peers and clients; empty for a founder whose address each node was started
     /// with.
     pub address: String,
+    /// True while it leads only if no other voter can.
+    pub is_in_maintenance: bool,
 }
 
-byte_form!(struct Member { id, origin, directory, is_voter, address });
+impl Member {
+    /// True if it has a vote.
+    pub fn is_voter(&self) -> bool {
+        self.role == MemberRole::Voter
+    }
+}
+
+/// Its id, and in brackets whatever tells it from an ordinary voter.
+impl fmt::Display for Member {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.id)?;
+        if !self.is_voter() {
+            write!(f, " ({})", self.role.as_str())?;
+        }
+        f.write_str(if self.is_in_maintenance { " (in maintenance)" } else { "" })
+    }
+}
+
+impl ByteForm for Member {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.id.put(out);
+        out.put_u8(self.origin);
+        out.put_u64_le(self.directory);
+        out.put_u8(self.role as u8 | if self.is_in_maintenance { MAINTENANCE_BIT } else { 0 });
+        self.address.put(out);
+    }
+
+    fn take(reader: &mut Reader<'_>) -> Result<Member, Malformed> {
+        let (id, origin) = (NodeId::take(reader)?, reader.u8("origin")?);
+        let (directory, byte) = (reader.u64("directory")?, reader.u8("role")?);
+        let role = match byte & !MAINTENANCE_BIT {
+            0 => MemberRole::Learner,
+            1 => MemberRole::Voter,
+            2 => MemberRole::Draining,
+            3 => MemberRole::Standby,
+            _ => return Err(Malformed("role")),
+        };
+        let (address, is_in_maintenance) = (String::take(reader)?, byte & MAINTENANCE_BIT != 0);
+        Ok(Member { id, origin, directory, role, address, is_in_maintenance })
+    }
+}
 
 /// The members after a number of changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -50,9 +127,24 @@ pub enum MemberChange {
         directory: u64,
         /// Its address.
         address: String,
+        /// True if it joins as a standby.
+        is_standby: bool,
     },
     /// A learner gets its vote.
     Promote(NodeId),
+    /// A voter or a learner begins to drain.
+    Demote(NodeId),
+    /// A member has drained, and is a standby. Only that member can know this.
+    Drained(NodeId),
+    /// A demoted member is a learner again.
+    EndStandby(NodeId),
+    /// A member's maintenance begins or ends.
+    Maintenance {
+        /// The member.
+        id: NodeId,
+        /// True if it begins.
+        is_on: bool,
+    },
     /// A member leaves for good.
     Remove(NodeId),
     /// A member has moved.
@@ -96,6 +188,18 @@ pub enum Unchangeable {
          started with --feature-level"
     )]
     Disagrees(NodeId, Level),
+    /// Some member may not understand standbys and maintenance.
+    #[error(
+        "standbys and maintenance need feature level {0}: upgrade and start all members, and \
+         remove --feature-level"
+    )]
+    NeedsLevel(Level),
+    /// The change needs the member's own help.
+    #[error("{0} is not reachable: start it first, or remove it")]
+    Unreachable(NodeId),
+    /// The member would have to lead during its maintenance.
+    #[error("no voter outside of maintenance could lead in place of {0}")]
+    NoSuccessor(NodeId),
     /// All origins have been given away.
     #[error("this cluster has had as many members as it can have")]
     NoOrigin,
@@ -110,7 +214,8 @@ impl Members {
             id,
             origin: u8::try_from(place).unwrap_or(Version::LOG - 1),
             directory: 0,
-            is_voter: true,
+            role: MemberRole::Voter,
+            is_in_maintenance: false,
             address: String::new(),
         };
         let list: Vec<Member> = ids.into_iter().enumerate().map(member).collect();
@@ -146,17 +251,42 @@ impl Members {
 
     /// True if `id` is a member with a vote.
     pub fn is_voter(&self, id: NodeId) -> bool {
-        self.get(id).is_some_and(|member| member.is_voter)
+        self.get(id).is_some_and(Member::is_voter)
+    }
+
+    /// The role of `id`, if it is a member.
+    pub fn role(&self, id: NodeId) -> Option<MemberRole> {
+        self.get(id).map(|member| member.role)
+    }
+
+    /// True if `id` is a standby, or is becoming one.
+    pub fn is_demoted(&self, id: NodeId) -> bool {
+        self.role(id).is_some_and(MemberRole::is_demoted)
+    }
+
+    /// True if `id` is a member in maintenance.
+    pub fn is_in_maintenance(&self, id: NodeId) -> bool {
+        self.get(id).is_some_and(|member| member.is_in_maintenance)
+    }
+
+    /// True if `id` is a voter outside of maintenance.
+    pub fn should_lead(&self, id: NodeId) -> bool {
+        self.is_voter(id) && !self.is_in_maintenance(id)
+    }
+
+    /// True if no member is demoted or in maintenance.
+    pub fn is_plain(&self) -> bool {
+        !self.list.iter().any(|member| member.role.is_demoted() || member.is_in_maintenance)
     }
 
     /// The ids of the voters, ascending.
     pub fn voter_ids(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.list.iter().filter(|member| member.is_voter).map(|member| member.id)
+        self.list.iter().filter(|member| member.is_voter()).map(|member| member.id)
     }
 
     /// The number of voters.
     pub fn voters(&self) -> usize {
-        self.list.iter().filter(|member| member.is_voter).count()
+        self.list.iter().filter(|member| member.is_voter()).count()
     }
 
     /// The member that stamps versions with `origin`.
@@ -173,8 +303,9 @@ impl Members {
         let level = self.level.max(Level::MEMBERS);
         let mut members = Members { epoch: self.epoch + 1, level, ..self.clone() };
         let place_of = |id: &NodeId| self.list.binary_search_by_key(id, |member| member.id);
+        let find = |id: &NodeId| place_of(id).map_err(|_| Unchangeable::NoMember(*id));
         match change {
-            MemberChange::Add { id, directory, address } => {
+            MemberChange::Add { id, directory, address, is_standby } => {
                 let Err(place) = place_of(id) else { return Err(Unchangeable::IsMember(*id)) };
                 if self.next_origin == Version::LOG {
                     return Err(Unchangeable::NoOrigin);
@@ -186,27 +317,34 @@ impl Members {
                         id: *id,
                         origin: self.next_origin,
                         directory: *directory,
-                        is_voter: false,
+                        role: if *is_standby { MemberRole::Standby } else { MemberRole::Learner },
+                        is_in_maintenance: false,
                         address: address.clone(),
                     },
                 );
             }
-            MemberChange::Promote(id) => {
-                let place = place_of(id).map_err(|_| Unchangeable::NoMember(*id))?;
-                members.list[place].is_voter = true;
-            }
-            MemberChange::Remove(id) => {
-                let place = place_of(id).map_err(|_| Unchangeable::NoMember(*id))?;
-                let removed = members.list.remove(place);
-                if removed.is_voter && members.voters() == 0 {
-                    return Err(Unchangeable::LastVoter(*id));
+            MemberChange::Promote(id) => members.list[find(id)?].role = MemberRole::Voter,
+            MemberChange::Demote(id) => members.list[find(id)?].role = MemberRole::Draining,
+            MemberChange::Drained(id) => members.list[find(id)?].role = MemberRole::Standby,
+            MemberChange::EndStandby(id) if self.is_voter(*id) => {}
+            MemberChange::EndStandby(id) => members.list[find(id)?].role = MemberRole::Learner,
+            MemberChange::Maintenance { id, is_on } => {
+                members.list[find(id)?].is_in_maintenance = *is_on;
+                if *is_on && !members.ids().any(|other| members.should_lead(other)) {
+                    return Err(Unchangeable::NoSuccessor(*id));
                 }
             }
+            MemberChange::Remove(id) => _ = members.list.remove(find(id)?),
             MemberChange::Move { id, address } => {
-                let place = place_of(id).map_err(|_| Unchangeable::NoMember(*id))?;
-                members.list[place].address.clone_from(address);
+                members.list[find(id)?].address.clone_from(address)
             }
             MemberChange::Raise(level) => members.level = members.level.max(*level),
+        }
+        if let Some(last) = self.voter_ids().next().filter(|_| members.voters() == 0) {
+            return Err(Unchangeable::LastVoter(last));
+        }
+        if members.level < Level::STANDBY && !members.is_plain() {
+            return Err(Unchangeable::NeedsLevel(Level::STANDBY));
         }
         Ok(members)
     }
@@ -221,13 +359,13 @@ impl Members {
     /// True if these are the members after one change of `before`. Then any majority of the voters
     /// before it and any majority after it have a voter in common (Raft thesis §4.1).
     pub fn follow(&self, before: &Members) -> bool {
-        let comes = self.list.iter().filter(|m| m.is_voter && !before.is_voter(m.id)).count();
-        let leaves = before.list.iter().filter(|m| m.is_voter && !self.is_voter(m.id)).count();
+        let comes = self.list.iter().filter(|m| m.is_voter() && !before.is_voter(m.id)).count();
+        let leaves = before.list.iter().filter(|m| m.is_voter() && !self.is_voter(m.id)).count();
         self.epoch == before.epoch + 1 && comes + leaves <= 1
     }
 
     /// Appends the byte form: epoch u64, level u8, next origin u8, count u8; then for each member
-    /// its id u32, origin u8, directory u64, voter u8, and its address behind its length u32.
+    /// its id u32, origin u8, directory u64, role u8, and its address behind its length u32.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_u64_le(self.epoch);
         out.put_u8(self.level.0);
@@ -252,6 +390,10 @@ impl Members {
             }
             list.push(member);
         }
-        Ok(Members { epoch, level, next_origin, list })
+        let members = Members { epoch, level, next_origin, list };
+        if level < Level::STANDBY && !members.is_plain() {
+            return Err(Malformed("role"));
+        }
+        Ok(members)
     }
 }

@@ -57,7 +57,7 @@ pub use free_memory::FreeMemory;
 pub use integer::{INTEGER_LEN_MAX, parse_integer};
 pub use key_state::{KeyState, WatchId};
 pub use level::Level;
-pub use members::{Member, MemberChange, Members, Unchangeable};
+pub use members::{Member, MemberChange, MemberRole, Members, Unchangeable};
 pub use memory_limit::MemoryLimit;
 pub use metadata::{Metadata, Replicated};
 pub use outcome::{

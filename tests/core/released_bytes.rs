@@ -63,6 +63,7 @@ const UNRELEASED: &[&str] = &[
     "Unreadable",          // src/service/groups/gateway.rs
     "Crossed",             // src/service/groups/query_cut.rs
     "Pause",               // src/service/groups/query_cut.rs
+    "Roster",              // src/service/groups/roster_poll.rs
     "WrittenBy",           // src/service/scripts/launch.rs
     "Content",             // src/store/optimistic/prediction.rs
     "Pending WatchId",     // src/protocol/session/transaction.rs

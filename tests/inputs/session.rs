@@ -124,6 +124,10 @@ impl NodeState for FakeNode<'_> {
         self.status.clone()
     }
 
+    fn is_standby(&self) -> bool {
+        false
+    }
+
     fn level(&self) -> Level {
         self.setting.level
     }

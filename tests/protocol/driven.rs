@@ -184,6 +184,8 @@ impl FakeNode {
             condition,
             offset: 12,
             heard_ms: 1_700_000_000_000,
+            zone: None,
+            should_lead: true,
         };
         let conditions = [Condition::Online, Condition::Fail, Condition::Online];
         let shards = vec![Shard {
@@ -305,6 +307,10 @@ impl NodeState for FakeNode {
 
     fn status(&self) -> Status {
         self.status.clone()
+    }
+
+    fn is_standby(&self) -> bool {
+        false
     }
 
     fn level(&self) -> Level {

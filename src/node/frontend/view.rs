@@ -77,6 +77,10 @@ impl NodeState for ClientView<'_> {
         self.shared.core.status()
     }
 
+    fn is_standby(&self) -> bool {
+        self.shared.core.is_standby()
+    }
+
     fn level(&self) -> Level {
         self.shared.core.level()
     }

@@ -78,6 +78,7 @@ pub fn run(shared: &Arc<Shared>, poll: Poll) {
         extends: shared.config.extend.as_ref().map(|at| at.address()),
         // Distant nodes have longer heartbeats, and need longer for a hold and its release.
         hold_lease: shared.config.heartbeat_interval.max(Duration::from_millis(50)) * 8 / 5,
+        roster_interval: Some(Duration::from_secs(2)),
         ..GroupSettings::new(shared.id, shared.boot)
     });
     if let Err(error) = serve(shared, poll, &mut groups) {
@@ -123,10 +124,11 @@ fn serve(shared: &Arc<Shared>, mut poll: Poll, groups: &mut Groups) -> io::Resul
     Ok(())
 }
 
-/// This node's group, with the addresses of all members.
+/// This node's group, with the addresses and zones of all members.
 pub fn facts(shared: &Shared) -> Facts {
     let mut facts = shared.core.facts();
     for (id, address) in facts.group.iter_mut().flat_map(|group| &mut group.members) {
+        facts.roster.zones.extend(shared.zone_of(*id).map(|zone| (*id, zone)));
         if address.is_empty() {
             *address = shared.known_address(*id).unwrap_or_default();
         }
@@ -150,6 +152,10 @@ impl GroupNode for Node<'_> {
 
     fn store(&self) -> &Arc<Store> {
         &self.shared.store
+    }
+
+    fn is_standby(&self) -> bool {
+        self.shared.core.is_standby()
     }
 
     fn is_leader(&self) -> bool {

@@ -28,7 +28,7 @@ use crate::codec::Reader;
 use crate::config::{Config, PeerAddress};
 use crate::node::threading::stop::Fatal;
 use crate::tls::Demand;
-use crate::types::{Members, NodeId, join_host_port};
+use crate::types::{Level, Members, NodeId, Unchangeable, join_host_port};
 
 /// Within this time, a connected node learns of a change of the members.
 const NEWS_PATIENCE: Duration = Duration::from_secs(2);
@@ -74,7 +74,8 @@ pub fn join(config: &Config, at: &PeerAddress, directory: u64) -> Result<Members
     let (id, directory) = (config.id.to_string(), directory.to_string());
     let address = own_address(config, at)?;
     log::info!(target: "NodeSync", "Asking {} to let this node in as {address}", at.address());
-    let reply = ask(config, at, &["MEMBER", "JOIN", &id, &directory, &address])?;
+    let verb = if config.joins_as_standby { "JOINSTANDBY" } else { "JOIN" };
+    let reply = ask(config, at, &["MEMBER", verb, &id, &directory, &address])?;
     let Reply::Bulk(bytes) = &reply else { return Err(unexpected(at, &reply)) };
     Members::decode(&mut Reader::new(bytes)).map_err(|_| unexpected(at, &reply))
 }
@@ -93,6 +94,11 @@ fn ask(config: &Config, at: &PeerAddress, words: &[&str]) -> Result<Reply, Fatal
                 if text.contains("is a member already") && begun.elapsed() < NEWS_PATIENCE =>
             {
                 text
+            }
+            // An older release does not know JOINSTANDBY.
+            Ok(Reply::Error(text)) if text.starts_with("ERR unknown subcommand") => {
+                let reason = Unchangeable::NeedsLevel(Level::STANDBY);
+                return Err(Fatal::Config(format!("{} refuses: {reason}", at.address())));
             }
             Ok(Reply::Error(text)) if text.starts_with("ERR ") || text.starts_with("NOAUTH") => {
                 let text = text.trim_start_matches("ERR ");

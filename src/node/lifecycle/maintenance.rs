@@ -68,7 +68,7 @@ pub fn say(shared: &Shared) {
 fn other_nodes(shared: &Shared) -> Vec<NodeId> {
     let status = shared.core.status();
     let alive = status.peers.iter().filter(|peer| peer.alive);
-    let mut nodes: Vec<NodeId> = alive.filter(|peer| peer.voter).map(|peer| peer.id).collect();
-    nodes.sort_by_key(|id| std::cmp::Reverse((status.leader == Some(*id), *id)));
-    nodes
+    let mut peers: Vec<_> = alive.filter(|peer| peer.voter).collect();
+    peers.sort_by_key(|it| (status.leader == Some(it.id), it.should_lead(), !it.is_standby, it.id));
+    peers.iter().rev().map(|peer| peer.id).collect()
 }

@@ -38,6 +38,7 @@ struct Contact {
 struct Advertised {
     address: Option<PeerAddress>,
     sentinel_ports: SentinelPorts,
+    zone: Option<String>,
 }
 
 /// The time at which each peer was last heard, written by readers and read by the detector.
@@ -108,7 +109,7 @@ impl Contacts {
     pub fn advertises(&self, peer: NodeId, address: Option<PeerAddress>) {
         // The peer may have restarted without its flags, and then sends no note.
         let sentinel_ports = SentinelPorts::default();
-        self.advertised.lock().insert(peer, Advertised { address, sentinel_ports });
+        self.advertised.lock().insert(peer, Advertised { address, sentinel_ports, zone: None });
     }
 
     /// The address that the peer advertises.
@@ -126,6 +127,18 @@ impl Contacts {
     /// The ports on which the peer is a Sentinel.
     pub fn sentinel_ports(&self, peer: NodeId) -> SentinelPorts {
         self.advertised.lock().get(&peer).map(|it| it.sentinel_ports).unwrap_or_default()
+    }
+
+    /// Records the peer's availability zone.
+    pub fn set_zone(&self, peer: NodeId, zone: String) {
+        if let Some(advertised) = self.advertised.lock().get_mut(&peer) {
+            advertised.zone = Some(zone);
+        }
+    }
+
+    /// The availability zone that the peer has last announced.
+    pub fn zone(&self, peer: NodeId) -> Option<String> {
+        self.advertised.lock().get(&peer)?.zone.clone()
     }
 
     /// Sends a sign to the detector.

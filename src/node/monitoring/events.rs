@@ -275,11 +275,7 @@ fn stepped_down(cause: Cause) -> Line {
 }
 
 fn members(members: &Members) -> Line {
-    let name = |member: &Member| match member.is_voter {
-        true => member.id.to_string(),
-        false => format!("{} (learner)", member.id),
-    };
-    let names: Vec<String> = members.iter().map(name).collect();
+    let names: Vec<String> = members.iter().map(Member::to_string).collect();
     let (names, level) = (names.join(", "), members.level());
     info(format!("The members are {names}, at feature level {level}")).routine()
 }

@@ -18,7 +18,7 @@ use crate::config::PeerAddress;
 use crate::node::links::link::{LinkNote, PeerLink};
 use crate::node::links::output::LinkOutput;
 use crate::node::process::files::{FileLogReader, OutgoingSnapshot};
-use crate::node::state::pubsub::sentinel_ports_note;
+use crate::node::state::pubsub::first_notes;
 use crate::node::state::shared::Shared;
 use crate::replica::{Input, Pull, StoredAppend};
 use crate::tls::{Tls, Wire};
@@ -191,7 +191,7 @@ impl ServingLink<'_> {
         let core = &self.shared.core;
         let _registered = self.shared.stop.register(stream);
         self.link.connected(stream, tls);
-        if let Some(note) = sentinel_ports_note(self.shared) {
+        for note in first_notes(self.shared) {
             self.link.relay(&note);
         }
         core.step([Input::LinkUp(self.peer)]);

@@ -132,6 +132,7 @@ fn own_map(shared: &Shared, status: &Status) -> Reply {
 fn peer_map(shared: &Shared, status: &Status, peer: &PeerStatus) -> Reply {
     let role = match (status.leader == Some(peer.id), peer.alive) {
         (true, _) => "leader",
+        (false, true) if peer.is_standby => "standby",
         (false, true) => "follower",
         (false, false) => "unknown",
     };
@@ -257,6 +258,7 @@ fn server(shared: &Shared, status: &Status, mode: &str, port: u16, out: &mut Str
     line(out, "users_known", yes_or_no(shared.store.users().are_known()));
     line(out, "tls_certificate_expiry_time", shared.certificate_expiry().unwrap_or(-1));
     line(out, "tcp_port", port);
+    line(out, "availability_zone", shared.config.zone.as_deref().unwrap_or_default());
     line(out, "uptime_in_seconds", shared.started.elapsed().as_secs());
     line(out, "uptime_in_days", shared.started.elapsed().as_secs() / 86_400);
     line(out, "server_time_usec", wall_micros());
@@ -555,7 +557,15 @@ fn raft(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "raft_applied_index", applied);
     line(out, "raft_lag_entries", status.leader_last.saturating_sub(applied));
     line(out, "raft_lag_ms", shared.lag(status).as_millis());
-    line(out, "raft_voter", if status.role == RoleName::Joining { "no" } else { "yes" });
+    line(
+        out,
+        "raft_voter",
+        yes_or_no(!matches!(status.role, RoleName::Joining | RoleName::Standby)),
+    );
+    line(out, "raft_maintenance", yes_or_no(status.is_in_maintenance));
+    if status.role == RoleName::Standby {
+        line(out, "raft_standby_outgrown", yes_or_no(status.is_outgrown));
+    }
     let awaited = shared.server_info.awaited.ids();
     line(out, "raft_waits_for", awaited.as_deref().unwrap_or("none"));
     let has_caught_up = yes_or_no(shared.has_caught_up(status));
@@ -573,11 +583,14 @@ fn raft(shared: &Shared, status: &Status, out: &mut String) {
         let matched = peer.matched.unwrap_or(0);
         let [disk, memory, queries] =
             [peer.disk_full, peer.memory_full, peer.serves_queries].map(yes_or_no);
-        let (alive, voter) = (yes_or_no(peer.alive), yes_or_no(peer.voter));
-        let value = format!(
+        let (alive, voter) = (yes_or_no(peer.alive), yes_or_no(peer.voter && !peer.is_standby));
+        let mut value = format!(
             "addr={address},alive={alive},voter={voter},state={state},match={matched},\
              heard_ms={heard_ms},disk_full={disk},memory_full={memory},serves_queries={queries}"
         );
+        value.extend(peer.is_standby.then_some(",standby=yes"));
+        value.extend(peer.is_in_maintenance.then_some(",maintenance=yes"));
+        value.extend(shared.zone_of(peer.id).map(|zone| format!(",zone={zone}")));
         line(out, &format!("raft_node{}", peer.id), value);
     }
 }

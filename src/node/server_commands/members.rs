@@ -2,16 +2,26 @@
 
 use crate::node::state::shared::Shared;
 use crate::protocol::Reply;
-use crate::types::{Member, MemberChange, NodeId, Value};
+use crate::types::{Member, MemberChange, MemberRole, NodeId, Unchangeable, Value};
 
 /// Works on a change of the members. Returns the reply once the change is made, or cannot be made.
 pub fn change_members(shared: &Shared, change: &MemberChange) -> Option<Reply> {
-    match shared.plan_change(change) {
+    // A standby becomes a learner first.
+    let step = match *change {
+        MemberChange::Promote(id) if shared.core.members().is_demoted(id) => {
+            &MemberChange::EndStandby(id)
+        }
+        _ => change,
+    };
+    // Read this first: the level may come between the two looks.
+    let awaits_level = shared.core.awaits_level();
+    match shared.plan_change(step) {
+        Err(Unchangeable::NeedsLevel(_)) if awaits_level => None,
         Err(reason) => Some(Reply::error(format!("ERR {reason}"))),
         // The leader promotes a learner by itself, once it has caught up.
-        Ok(Some(_)) if matches!(change, MemberChange::Promote(_)) => None,
+        Ok(Some(_)) if matches!(step, MemberChange::Promote(_)) => None,
         Ok(Some(_)) => {
-            shared.request_change(change);
+            shared.request_change(step);
             None
         }
         // A new node needs the list to find its peers.
@@ -20,14 +30,31 @@ pub fn change_members(shared: &Shared, change: &MemberChange) -> Option<Reply> {
             shared.core.members().encode(&mut members);
             Some(Reply::Bulk(Value::from(&members[..])))
         }
-        Ok(None) => Some(Reply::OK),
+        Ok(None) => has_taken_effect(shared, change).then_some(Reply::OK),
     }
 }
 
-/// The peers on the command line, if they differ from the members in the log. The log counts.
+/// True once the members have done their part of a committed change.
+fn has_taken_effect(shared: &Shared, change: &MemberChange) -> bool {
+    match *change {
+        MemberChange::Promote(id) => shared.core.members().is_voter(id),
+        MemberChange::Demote(id) => shared.core.members().role(id) == Some(MemberRole::Standby),
+        MemberChange::Maintenance { id, is_on: true } => {
+            shared.core.leader().is_some_and(|leader| leader != id)
+        }
+        _ => true,
+    }
+}
+
+/// A warning if the peers or the role on the command line differ from the log. The log counts.
 pub fn differing_peers(shared: &Shared) -> Option<String> {
-    let asked = shared.config.members();
-    let members: Vec<NodeId> = shared.core.latest_members().ids().collect();
+    let (asked, logged) = (shared.config.members(), shared.core.latest_members());
+    if shared.config.joins_as_standby && logged.is_voter(shared.id) && !shared.core.is_standby() {
+        return Some("Started with --standby, but is a voter: see `nodesync member demote`".into());
+    }
+    // The voters need not name a standby.
+    let is_expected = |id: &NodeId| asked.contains(id) || !logged.is_demoted(*id);
+    let members: Vec<NodeId> = logged.ids().filter(is_expected).collect();
     if shared.config.peers.is_empty() || asked == members {
         return None;
     }
@@ -44,7 +71,7 @@ pub fn differing_peers(shared: &Shared) -> Option<String> {
 pub fn list(shared: &Shared, address: impl Fn(NodeId) -> String) -> Reply {
     let members = shared.core.members();
     let row = |member: &Member| {
-        let role = if member.is_voter { "voter" } else { "learner" };
+        let role = member.role.as_str();
         let id = Reply::Integer(member.id.0.into());
         Reply::Array(vec![id, Reply::text(role), Reply::text(address(member.id))])
     };

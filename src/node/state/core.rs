@@ -89,6 +89,8 @@ pub struct Core {
     disks_refuse_data: AtomicBool,
     /// The cluster's feature level, as of the latest turn.
     level: AtomicU8,
+    /// True while this node takes no eventual writes.
+    is_standby: AtomicBool,
     /// True while a new cluster waits for its first feature level.
     awaits_level: AtomicBool,
     /// The index that the store must reach before this node serves; 0 once it has.
@@ -172,6 +174,7 @@ impl Core {
             is_at_maxdisk: AtomicBool::new(false),
             disks_refuse_data: AtomicBool::new(false),
             level: AtomicU8::new(Level::FIRST.0),
+            is_standby: AtomicBool::new(false),
             awaits_level: AtomicBool::new(false),
             awaited: AtomicU64::new(Index::MAX),
             clock_correction: AtomicI64::new(0),
@@ -262,6 +265,10 @@ impl Core {
         if self.level.load(Ordering::Relaxed) != level.0 {
             self.level.store(level.0, Ordering::Relaxed);
             has_progress = true;
+        }
+        let is_standby = shell.is_standby();
+        if self.is_standby.load(Ordering::Relaxed) != is_standby {
+            self.is_standby.store(is_standby, Ordering::Relaxed);
         }
         let awaits_level = shell.replica().awaits_level();
         if self.awaits_level.load(Ordering::Relaxed) != awaits_level {
@@ -528,6 +535,11 @@ impl Core {
     /// The cluster's feature level.
     pub fn level(&self) -> Level {
         Level(self.level.load(Ordering::Relaxed))
+    }
+
+    /// True if this node took no eventual writes at the latest turn.
+    pub fn is_standby(&self) -> bool {
+        self.is_standby.load(Ordering::Relaxed)
     }
 
     /// True while a new cluster is about to get its first feature level.

@@ -33,6 +33,7 @@ use parking_lot::RwLock;
 use super::shared::Shared;
 use super::subscriptions::{ClientListeners, ClientSubscriptions};
 use crate::clock::wall_micros;
+use crate::config::zone_name;
 use crate::node::clients::pushes::Said;
 use crate::protocol::{EventClasses, MonitorLine, Push, Question, Reply};
 use crate::service::groups::GroupInput;
@@ -108,18 +109,21 @@ pub fn note_sentinel_host(shared: &Shared, host: IpAddr, term: Term) {
     }
 }
 
-/// The first publication on each new stream to a peer: the ports on which this node is a Sentinel.
-/// `None` for the default, which the peer assumes after each handshake.
-pub fn sentinel_ports_note(shared: &Shared) -> Option<Arc<Relayed>> {
+/// The first publications on each new stream to a peer: the ports on which this node is a Sentinel,
+/// and its zone. A default needs no note, because the peer assumes it after each handshake.
+pub fn first_notes(shared: &Shared) -> Vec<Arc<Relayed>> {
     let config = &shared.config;
     let ports = SentinelPorts {
         second: config.sentinel_advertise_port.or(config.sentinel_port),
         is_main_off: !config.is_sentinel_on_main_port,
     };
+    let ports = (ports != SentinelPorts::default()).then(|| ports.note());
+    let zone = config.zone.as_ref().map(|zone| format!("zone {zone}"));
     // Older releases ignore a note on this channel that is no address.
-    let publication = SentinelChannel::Host.message(ports.note());
-    let relayed = Relayed { boot: shared.boot, number: 0, publication };
-    (ports != SentinelPorts::default()).then(|| Arc::new(relayed))
+    let notes = [ports, zone].into_iter().flatten().map(|it| SentinelChannel::Host.message(it));
+    notes
+        .map(|publication| Arc::new(Relayed { boot: shared.boot, number: 0, publication }))
+        .collect()
 }
 
 /// Delivers an event of Sentinel to the listeners on this node, authenticated or not.
@@ -148,6 +152,8 @@ pub fn relayed(shared: &Shared, from: NodeId, relayed: &Relayed) {
             shared.pubsub.sentinel_hosts.lock().heard(host, shared.clock.now());
         } else if let Some(ports) = SentinelPorts::from_note(&note) {
             shared.contacts.set_sentinel_ports(from, ports);
+        } else if let Some(Ok(zone)) = note.strip_prefix("zone ").map(zone_name) {
+            shared.contacts.set_zone(from, zone);
         }
         return;
     }

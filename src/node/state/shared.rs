@@ -278,6 +278,11 @@ impl Shared {
         self.sweep.wake();
     }
 
+    /// The availability zone of a member, if this node knows of one.
+    pub fn zone_of(&self, id: NodeId) -> Option<String> {
+        if id == self.id { self.config.zone.clone() } else { self.contacts.zone(id) }
+    }
+
     /// The address of a member in the list of members. If it has none there, the one on the command
     /// line.
     pub fn address_of(&self, id: NodeId) -> Option<PeerAddress> {

@@ -114,8 +114,8 @@ impl Page {
         let labels = format!("version=\"{VERSION}\",commit=\"{COMMIT}\"");
         self.sample("build_info", &labels, 1);
         self.head("role", GAUGE, "1 for the role that the node has.");
-        use RoleName::{Candidate, Follower, Joining, Leader};
-        for role in [Leader, Follower, Candidate, Joining] {
+        use RoleName::{Candidate, Follower, Joining, Leader, Standby};
+        for role in [Leader, Follower, Candidate, Joining, Standby] {
             let labels = format!("role=\"{}\"", role.as_str());
             self.sample("role", &labels, u8::from(status.role == role));
         }

@@ -268,6 +268,11 @@ fn hello_reply(conn: &ConnState) -> Reply {
     } else {
         fields.push(("role", Reply::text("master")));
         fields.push(("modules", modules::described(conn)));
+        // As in Valkey, a node without a zone has no such field.
+        let zone = conn.server_info.config.get("availability-zone");
+        if !zone.is_empty() && conn.profile.is_authenticated {
+            fields.push(("availability_zone", Reply::text(zone)));
+        }
     }
     Reply::fields(fields)
 }

@@ -1,6 +1,6 @@
 //! MEMBER: lists and changes the members of the cluster.
 
-use crate::commands::table::{Args, Reply, parse_u64};
+use crate::commands::table::{Args, Reply, parse_u64, syntax_error};
 use crate::protocol::command::connection::ask;
 use crate::protocol::command::question::Question;
 use crate::protocol::command::spec::Handled;
@@ -37,15 +37,16 @@ pub fn founders(_: Args<'_>, _: &mut ConnState) -> Handled {
     ask(Question::Founders)
 }
 
-/// `MEMBER JOIN id directory address`: a new node asks to become a member. `directory` is the
-/// random number of its data directory.
+/// `MEMBER JOIN|JOINSTANDBY id directory address`: a new node asks to become a member. `directory`
+/// is the random number of its data directory.
 pub fn join(args: Args<'_>, _: &mut ConnState) -> Handled {
     // This can be any number of 64 bits, and `parse_u64` takes only 63.
     let directory = std::str::from_utf8(args.at(3)).ok().and_then(|text| text.parse().ok());
     let directory = directory.filter(|number| *number != 0);
     let directory = directory.ok_or_else(|| Reply::error("ERR invalid number of a directory"))?;
     let (id, address) = (parse_id(args.at(2))?, parse_address(args.at(4))?);
-    ask(Question::ChangeMembers(MemberChange::Add { id, directory, address }))
+    let is_standby = args.at(1).eq_ignore_ascii_case(b"joinstandby");
+    ask(Question::ChangeMembers(MemberChange::Add { id, directory, address, is_standby }))
 }
 
 /// `MEMBER ADD …`: always an error that explains how to add a node. Only a running node can join.
@@ -55,9 +56,23 @@ pub fn add(_: Args<'_>, _: &mut ConnState) -> Handled {
     ))
 }
 
-/// `MEMBER PROMOTE id`: waits until the learner has its vote.
+/// `MEMBER PROMOTE id`: waits until the learner or standby has its vote.
 pub fn promote(args: Args<'_>, _: &mut ConnState) -> Handled {
     ask(Question::ChangeMembers(MemberChange::Promote(parse_id(args.at(2))?)))
+}
+
+/// `MEMBER DEMOTE id`: waits until the member is a standby.
+pub fn demote(args: Args<'_>, _: &mut ConnState) -> Handled {
+    ask(Question::ChangeMembers(MemberChange::Demote(parse_id(args.at(2))?)))
+}
+
+/// `MEMBER MAINTENANCE id ON|OFF`: `ON` waits until another member leads.
+pub fn maintenance(args: Args<'_>, _: &mut ConnState) -> Handled {
+    let (id, is_on) = (parse_id(args.at(2))?, args.at(3).eq_ignore_ascii_case(b"on"));
+    if !is_on && !args.at(3).eq_ignore_ascii_case(b"off") {
+        return Err(syntax_error());
+    }
+    ask(Question::ChangeMembers(MemberChange::Maintenance { id, is_on }))
 }
 
 /// `MEMBER REMOVE id`

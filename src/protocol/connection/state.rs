@@ -212,6 +212,8 @@ pub struct ConnState {
     pub refused_for_memory: u64,
     /// True if this node knows that the cluster follows a source.
     pub is_following: bool,
+    /// True if this node is a standby.
+    pub is_at_standby: bool,
     /// True if the cluster has several groups.
     pub has_groups: bool,
     /// The slots of other groups, if the client is slot-aware or eventual.
@@ -274,6 +276,7 @@ impl ConnState {
             is_monitored: false,
             growth_refusal: None,
             is_following: false,
+            is_at_standby: false,
             has_groups: false,
             foreign_slots: None,
             level: Level::NEWEST,

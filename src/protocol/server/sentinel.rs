@@ -236,7 +236,8 @@ impl SentinelView<'_> {
             ("master-link-status", link.into()),
             ("master-host", master.host.clone()),
             ("master-port", master.port.to_string()),
-            ("slave-priority", "100".into()),
+            // In Redis, 0 marks a replica that is never promoted.
+            ("slave-priority", if node.should_lead { "100" } else { "0" }.into()),
             ("slave-repl-offset", self.detail(node.offset)),
             ("replica-announced", "1".into()),
         ];

@@ -60,6 +60,17 @@ pub struct ShardNode {
     pub offset: u64,
     /// The time at which the answering node last heard from it, in milliseconds since 1970.
     pub heard_ms: u64,
+    /// Its availability zone.
+    pub zone: Option<String>,
+    /// False if it is known to be a standby, or in maintenance.
+    pub should_lead: bool,
+}
+
+impl ShardNode {
+    /// Valkey's field in CLUSTER SLOTS and CLUSTER SHARDS, which only a node with a zone has.
+    fn zone_field(&self) -> Option<(&'static str, Reply)> {
+        Some(("availability-zone", Reply::text(self.zone.clone()?)))
+    }
 }
 
 /// A group, as one node knows it.
@@ -203,8 +214,7 @@ impl Topology {
                 Reply::text(node.host.clone()),
                 Reply::Integer(node.port.into()),
                 Reply::text(self.name(shard.group, Some(node.id))),
-                // Redis has further names of the node here. There are none.
-                Reply::Map(Vec::new()),
+                Reply::fields(node.zone_field()),
             ])
         });
         nodes.collect()
@@ -220,7 +230,7 @@ impl Topology {
                 Condition::Fail => "fail",
             };
             let offset = i64::try_from(node.offset).unwrap_or(i64::MAX);
-            Reply::fields([
+            let fields = [
                 ("id", Reply::text(self.name(shard.group, Some(node.id)))),
                 ("port", Reply::Integer(node.port.into())),
                 ("ip", Reply::text(node.host.clone())),
@@ -228,7 +238,8 @@ impl Topology {
                 ("role", Reply::text(role)),
                 ("replication-offset", Reply::Integer(offset)),
                 ("health", Reply::text(health)),
-            ])
+            ];
+            Reply::fields(fields.into_iter().chain(node.zone_field()))
         });
         Reply::fields([
             ("slots", Reply::Array(shard.slots.ranges().flat_map(ends).collect())),
@@ -264,6 +275,8 @@ mod tests {
             condition,
             offset: 9,
             heard_ms: 1234,
+            zone: None,
+            should_lead: true,
         };
         let shards = vec![Shard {
             group: GroupId::FIRST,

@@ -69,6 +69,8 @@ impl Session {
         match Route::of(command, mode) {
             // The log refuses the write, unless REPLICAOF NO ONE has come before it.
             Route::Stamp if self.conn.is_following => Route::Update,
+            // A standby holds no eventual writes.
+            Route::Stamp if self.conn.is_at_standby => Route::Update,
             route => route,
         }
     }

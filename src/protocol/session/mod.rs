@@ -482,6 +482,11 @@ impl Session {
         self.conn.is_following = is_following;
     }
 
+    /// Sets whether the node is a standby.
+    pub fn set_is_at_standby(&mut self, is_at_standby: bool) {
+        self.conn.is_at_standby = is_at_standby;
+    }
+
     /// Sets whether the cluster has several groups.
     pub fn set_has_groups(&mut self, has_groups: bool) {
         self.conn.has_groups = has_groups;

@@ -148,9 +148,10 @@ impl Replica {
             return;
         }
         let leader = self.leader();
-        // The larger side is right; of two halves, the leader's.
+        // The larger side is right; of two halves, the leader's. Standbys only break a tie.
         let weight = |members: &Vec<NodeId>| {
-            (members.len(), leader.is_some_and(|leader| members.contains(&leader)))
+            let counted = members.iter().filter(|id| !self.is_standby(**id)).count();
+            (counted, members.len(), leader.is_some_and(|leader| members.contains(&leader)))
         };
         let own = weight(&by_digest[&digest]);
         if by_digest.values().any(|others| weight(others) > own) {

@@ -183,7 +183,7 @@ impl Replica {
     fn clocks_of_peers(&self, now: Now, wall: u64) -> Clocks {
         let offset_max = self.settings.clock_offset_max.as_micros() as u64;
         let mut clocks = Clocks::default();
-        for peer in self.peers.values().filter(|peer| peer.liveness == Liveness::Alive) {
+        for (_, peer) in self.counted_peers().filter(|(_, peer)| peer.liveness == Liveness::Alive) {
             let count = match &peer.heartbeat {
                 None => &mut clocks.unheard,
                 Some(heartbeat) => {

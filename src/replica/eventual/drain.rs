@@ -125,6 +125,10 @@ impl Replica {
         if self.leader().is_some_and(|leader| leader != peer) || self.is_leader() {
             return None;
         }
+        // A leader is no standby, even if this node's log does not say so yet.
+        if self.leader().is_none() && self.members().is_demoted(peer) {
+            return None;
+        }
         let mut spread = self.eventual.spread.get(&peer).copied().unwrap_or(0);
         let writes = self.take_next(now, &mut spread);
         self.eventual.spread.insert(peer, spread);

@@ -158,12 +158,12 @@ impl Replica {
             return Version::default();
         }
         let own = self.claim_drained(now);
-        let alive = self.peers.iter().filter(|(_, peer)| peer.liveness == Liveness::Alive);
+        let alive = self.counted_peers().filter(|(_, peer)| peer.liveness == Liveness::Alive);
         let claims = alive.filter_map(|(id, peer)| Some((*id, peer.heartbeat.as_ref()?.drained)));
         let claims: BTreeMap<NodeId, Version> = claims.chain([(self.settings.id, own)]).collect();
         // A member that is down may come back with any undrained write. Counting the claims is not
         // enough: a node that is being removed is still a peer.
-        let all_claimed = self.members().ids().all(|id| claims.contains_key(&id));
+        let all_claimed = self.possible_holders().all(|id| claims.contains_key(&id));
         let drained = claims.into_values().min().filter(|_| all_claimed).unwrap_or_default();
         // The horizon bounds the number of tombstones while a member stays away.
         let horizon = self.settings.tombstone_horizon.as_micros() as u64;
@@ -174,7 +174,7 @@ impl Replica {
     /// The version up to which no live member holds an undrained write.
     pub(in crate::replica) fn drained_by_live(&mut self) -> Version {
         let own = self.recent_claim();
-        let live = self.peers.iter().filter(|(id, _)| !self.is_absent(**id));
+        let live = self.counted_peers().filter(|(id, _)| !self.is_absent(**id));
         let claims = live.map(|(_, peer)| peer.heartbeat.as_ref().map(|it| it.drained));
         claims.map(Option::unwrap_or_default).fold(own, Version::min)
     }
@@ -186,8 +186,15 @@ impl Replica {
             || self.eventual.floor.stuck.get(&peer).is_some_and(|time| *time > patience)
     }
 
+    /// The members that may hold eventual writes.
+    fn possible_holders(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.members().ids().filter(|id| !self.is_standby(*id))
+    }
+
     fn absent_members(&self) -> Vec<NodeId> {
-        self.members().ids().filter(|id| *id != self.settings.id && self.is_absent(*id)).collect()
+        self.possible_holders()
+            .filter(|id| *id != self.settings.id && self.is_absent(*id))
+            .collect()
     }
 
     /// At each heartbeat: notes the peers that have a full disk or need a snapshot, and the absent

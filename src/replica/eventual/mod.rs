@@ -228,6 +228,11 @@ impl Eventual {
         self.outbox.is_empty() && self.requests.is_empty() && self.forwarded.is_empty()
     }
 
+    /// True if it is idle, and a restart would find no write either.
+    pub fn holds_nothing(&self) -> bool {
+        self.is_idle() && self.disk.bytes == 0 && self.disk.jobs.is_empty()
+    }
+
     /// Raises the clock above the versions of an entry of the log.
     pub fn observe(&mut self, payload: &Payload) {
         self.restored(payload.latest());

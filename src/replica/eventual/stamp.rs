@@ -73,7 +73,7 @@ impl Replica {
                 .iter()
                 .filter(|(id, peer)| is_alive(id) && peer.heartbeat.as_ref().is_some_and(is_voter));
             let own = self.is_voter().then_some(self.settings.id);
-            voters.map(|(id, _)| *id).chain(own).max()
+            voters.map(|(id, _)| *id).chain(own).filter(|id| !self.members().is_demoted(*id)).max()
         })
     }
 
@@ -262,6 +262,8 @@ impl Replica {
                     self.receive_stamped(now, from, id, decision, effects);
                 }
             }
+            // The sender keeps these writes until they are in the log.
+            Message::Spread(_) if self.is_demoted() => {}
             Message::Spread(writes) => self.receive_spread(now, from, &writes, effects),
             _ => {}
         }
@@ -277,6 +279,9 @@ impl Replica {
         seen: Version,
         effects: &mut Effects,
     ) -> Option<Rejected> {
+        if self.is_demoted() {
+            return Some(Rejected::Busy);
+        }
         let clock = &mut self.eventual.clock;
         if self.stopping {
             return Some(Rejected::Stopping);

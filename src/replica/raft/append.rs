@@ -204,6 +204,11 @@ impl Replica {
         peer: NodeId,
         bytes_max: usize,
     ) -> Option<Pull> {
+        // A voter gets its demotion only once that is committed. Otherwise it could end up with the
+        // only copy: it would neither campaign nor vote for the shorter logs that need its vote.
+        if self.membership.is_demoting(peer) {
+            return None;
+        }
         let (last, commit, window) = (self.log.last_index(), self.commit, self.settings.window);
         let progress = self.leader_state()?.progress.get_mut(&peer)?;
         if !progress.may_send(window) {
@@ -243,7 +248,7 @@ impl Replica {
     /// The latest snapshot, unless the peer would drop it.
     fn pull_snapshot(&mut self, now: Now, peer: NodeId) -> Option<Pull> {
         let heartbeat = self.peers.get(&peer).and_then(|known| known.heartbeat.as_ref());
-        if heartbeat.is_some_and(Heartbeat::drops_snapshots) {
+        if heartbeat.is_some_and(Heartbeat::drops_snapshots) || self.has_outgrown(peer) {
             return None;
         }
         if let Some(request) = self.pull_fetch_request(now, peer) {

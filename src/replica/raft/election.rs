@@ -27,14 +27,15 @@ impl Replica {
     /// The number of nodes that should campaign before this one.
     fn rank(&self, now: Now) -> u32 {
         // An unfit node comes last, but it does campaign: a poor leader is better than none.
-        if !self.is_fit(now) {
+        // So does a node in maintenance, which may have the only complete log.
+        if !self.is_fit(now) || self.members().is_in_maintenance(self.settings.id) {
             return self.members().voters() as u32;
         }
         // The present leader does not count: patience is about the election after its loss.
         let lost = self.leader();
         let better = self.peers.iter().filter(|(id, peer)| {
             **id > self.settings.id
-                && self.members().is_voter(**id)
+                && self.members().should_lead(**id)
                 && Some(**id) != lost
                 && peer.liveness == Liveness::Alive
                 && peer.heartbeat.as_ref().is_some_and(|heartbeat| heartbeat.fit)

@@ -24,7 +24,7 @@
 //! A node that has been replaced by an older program since is stopped by the first entry that it
 //! cannot read; upgrading it again is all that it needs.
 //!
-//! **A leader does not remove itself.** It hands over, and its successor removes it.
+//! **A leader neither removes nor demotes itself.** It hands over, and its successor does that.
 //!
 //! **Who talks to whom.** A node that was away may not know the leader: its log ends before the
 //! list that has it. Nodes therefore tell each other their committed lists when they meet
@@ -45,8 +45,8 @@ use crate::replica::detector::Liveness;
 use crate::replica::progress::Progress;
 use crate::replica::{Effects, PeerState, Replica, quorum};
 use crate::types::{
-    Entry, Index, Level, MemberChange, Members, NodeId, Payload, Proposal, Rejected, Unchangeable,
-    control,
+    Entry, Index, Level, MemberChange, MemberRole, Members, NodeId, Payload, Proposal, Rejected,
+    Unchangeable, control,
 };
 
 /// The members by a replica's own log.
@@ -80,6 +80,20 @@ impl Membership {
     /// The newest committed list that this node knows, from its log or from a peer.
     pub fn newest_committed(&self) -> &Members {
         if self.heard.epoch() > self.committed.epoch() { &self.heard } else { &self.committed }
+    }
+
+    /// All lists that may count: those of the log from the latest one back to the committed one,
+    /// and then a newer one that a peer has told of.
+    pub fn lists(&self) -> impl Iterator<Item = &Members> {
+        let heard = Some(&self.heard).filter(|heard| heard.epoch() > self.committed.epoch());
+        self.later.iter().rev().map(|(_, members)| members).chain([&self.committed]).chain(heard)
+    }
+
+    /// True if the latest list demotes this voter, and is not known to be committed.
+    pub fn is_demoting(&self, id: NodeId) -> bool {
+        let Some(((_, latest), earlier)) = self.later.split_last() else { return false };
+        let before = earlier.last().map_or(&self.committed, |(_, members)| members);
+        latest.is_demoted(id) && before.is_voter(id)
     }
 
     /// A peer agrees to feature levels up to this one.
@@ -209,30 +223,48 @@ impl Replica {
                 members.get(*id).is_some_and(|member| member.directory == *directory)
             }
             MemberChange::Promote(id) => members.is_voter(*id),
+            MemberChange::Demote(id) => members.is_demoted(*id),
+            MemberChange::Drained(id) => members.role(*id) == Some(MemberRole::Standby),
+            MemberChange::EndStandby(id) => !members.is_demoted(*id),
+            MemberChange::Maintenance { id, is_on } => {
+                members.get(*id).is_some_and(|member| member.is_in_maintenance == *is_on)
+            }
             MemberChange::Remove(id) => members.get(*id).is_none(),
             MemberChange::Move { id, address } => {
                 members.get(*id).is_some_and(|member| member.address == *address)
             }
             MemberChange::Raise(level) => members.level() >= *level,
         };
-        if let MemberChange::Remove(id) = change
-            && !is_made
+        if is_made {
+            return Ok(None);
+        }
+        if *change == MemberChange::Remove(own) {
+            return Err(Unchangeable::Own(own));
+        }
+        // A member that stays half-way would hold up tombstones and moves.
+        if let MemberChange::Demote(id) | MemberChange::EndStandby(id) = change
+            && self.peers.get(id).is_some_and(|peer| peer.liveness != Liveness::Alive)
         {
-            if *id == own {
-                return Err(Unchangeable::Own(own));
-            }
+            return Err(Unchangeable::Unreachable(*id));
+        }
+        if let MemberChange::Remove(id) | MemberChange::Demote(id) = change
+            && members.voters() > 1
+        {
             let rest = || members.voter_ids().filter(|voter| voter != id);
             let alive = rest().filter(|voter| *voter == own || self.is_live_voter(*voter)).count();
             if members.is_voter(*id) && alive < quorum::majority(rest().count()) {
                 return Err(Unchangeable::NoMajority(*id));
             }
         }
-        if is_made { Ok(None) } else { self.propose_change(change, address_of).map(Some) }
+        self.propose_change(change, address_of).map(Some)
     }
 
-    /// The change that a leader makes by itself, if it is time for one: a higher feature level for
-    /// the cluster, or the vote of a learner that has caught up.
+    /// The change that this node makes by itself, if it is time for one. A leader raises the
+    /// feature level and promotes learners. A demoted member reports that it has drained.
     pub fn propose_own_change(&self, now: Now) -> Option<Bytes> {
+        if self.has_finished_draining() {
+            return self.propose_change(&MemberChange::Drained(self.settings.id), &|_| None).ok();
+        }
         let Role::Leader(leader) = &self.role else { return None };
         if self.commit < leader.term_start {
             return None;
@@ -245,8 +277,10 @@ impl Replica {
             let since = leader.progress.get(id).and_then(|progress| progress.ready_since);
             since.is_some_and(|since| now.since(since) >= self.settings.takeover_delay)
         };
-        let mut learners = self.members().iter().filter(|member| !member.is_voter);
-        let learner = learners.find(|member| is_ready(&member.id))?.id;
+        let mut learners = self.members().iter().filter(|it| it.role == MemberRole::Learner);
+        // The next list is made from the committed one, in which it may still be a standby.
+        let is_learner = |id| !self.committed_members().is_demoted(id);
+        let learner = learners.find(|member| is_ready(&member.id) && is_learner(member.id))?.id;
         self.propose_change(&MemberChange::Promote(learner), &|_| None).ok()
     }
 
@@ -309,7 +343,7 @@ impl Replica {
 
     /// True if the voters of which `holds` is true are a majority.
     pub(in crate::replica) fn is_majority(&self, holds: impl Fn(NodeId) -> bool) -> bool {
-        let voters = self.members().iter().filter(|member| member.is_voter);
+        let voters = self.members().iter().filter(|member| member.is_voter());
         let holding = voters.filter(|member| holds(member.id)).count();
         holding >= quorum::majority(self.members().voters())
     }
@@ -319,7 +353,7 @@ impl Replica {
         &self,
         position: impl Fn(NodeId) -> Index,
     ) -> Index {
-        let voters = self.members().iter().filter(|member| member.is_voter);
+        let voters = self.members().iter().filter(|member| member.is_voter());
         let mut positions: Vec<Index> = voters.map(|member| position(member.id)).collect();
         quorum::reached_by_majority(&mut positions)
     }
@@ -376,17 +410,15 @@ impl Replica {
     /// its own log, and to those by the newest committed list. A leader replicates to the former.
     pub(in crate::replica) fn meet_members(&mut self, now: Now) {
         let own = self.settings.id;
-        let Membership { committed, later, heard, .. } = &self.membership;
         // Members of the committed list stay peers too. One that a later list removes must hear of
         // the commit, and is a member again if the next leader lacks that list.
-        let lists = later.iter().map(|(_, members)| members).chain([committed]);
-        let newest = if heard.epoch() > committed.epoch() { Some(heard) } else { None };
-        let ids = lists.chain(newest).flat_map(Members::ids).filter(|id| *id != own);
+        let ids = self.membership.lists().flat_map(Members::ids).filter(|id| *id != own);
         let new = PeerState::new(now);
         let peers: BTreeMap<NodeId, PeerState> =
             ids.map(|id| (id, self.peers.get(&id).unwrap_or(&new).clone())).collect();
         self.membership.revision += 1;
         self.peers = peers;
+        self.follow_roles();
         let last = self.log.last_index();
         let members = self.membership.latest().clone();
         if let Role::Leader(leader) = &mut self.role {

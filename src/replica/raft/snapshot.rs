@@ -172,6 +172,8 @@ impl Replica {
         let live = leader.progress.iter().filter(|(peer, progress)| {
             (self.peer_is_alive(**peer) || progress.loads_until.is_some()) && !is_given_up(peer)
         });
+        // Entries in memory count against `maxmemory`, so a slow standby gets them from the disk.
+        let live = live.filter(|(peer, _)| !self.is_standby(**peer));
         // A follower that is installing a snapshot will need the entries after that snapshot.
         live.map(|(_, progress)| progress.snapshot_index().unwrap_or(progress.matched)).min()
     }

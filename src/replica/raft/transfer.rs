@@ -1,6 +1,6 @@
 //! Leadership transfer (thesis §3.10). The leader hands over to the highest node once that node has
 //! caught up, and to any fit node when the leader is stopping, its disk is full or its clock is
-//! wrong.
+//! wrong. A node in maintenance ranks below all others.
 //!
 //! During a transfer the leader appends nothing, so that the target can reach the end of its log.
 //! Requests wait meanwhile; they do not fail. If the target does not take over within an election
@@ -63,7 +63,8 @@ impl Replica {
         let fit = leader.progress.iter().filter(|(peer, _)| may_lead(**peer));
         let best = fit.max_by_key(|(peer, progress)| {
             let is_near = has_nearly_caught_up(progress, last);
-            (is_near, if is_near { peer.0.into() } else { progress.matched })
+            let should_lead = self.members().should_lead(**peer);
+            (is_near, should_lead, if is_near { peer.0.into() } else { progress.matched })
         });
         if let Some((&to, _)) = best {
             self.start_transfer(now, to, effects);
@@ -92,11 +93,13 @@ impl Replica {
     pub(super) fn drive_transfer(&mut self, now: Now, effects: &mut Effects) {
         self.update_readiness(now);
         let (timeout, delay) = (self.settings.election_timeout, self.settings.takeover_delay);
-        let (stopping, id) = (self.stopping, self.settings.id);
+        let (stopping, id, members) = (self.stopping, self.settings.id, self.members());
         let has_bad_disk =
             self.disk_full || self.disk_watch.is_bypassed || self.state_fetch.needs_state;
         let clock_is_doubted = self.eventual.doubts_clock();
-        let voters: Vec<NodeId> = self.members().voter_ids().collect();
+        let ranks_higher = |peer: &NodeId| *peer > id || members.is_in_maintenance(id);
+        let eligible = members.ids().filter(|peer| members.should_lead(*peer));
+        let better: Vec<NodeId> = eligible.filter(ranks_higher).collect();
         if clock_is_doubted {
             // A clock at the edge of the tolerance must not make the leadership flap.
             self.unfit_until = now + timeout * UNFIT_TIMEOUTS;
@@ -126,9 +129,8 @@ impl Replica {
                     progress.ready_since.is_some_and(|since| now.since(since) >= delay)
                 };
                 let mut peers = leader.progress.iter().rev();
-                let best = peers.find(|(peer, progress)| {
-                    **peer > id && voters.contains(peer) && is_ready(progress)
-                });
+                let best =
+                    peers.find(|(peer, progress)| better.contains(peer) && is_ready(progress));
                 if let Some((&to, _)) = best {
                     self.start_transfer(now, to, effects);
                 }

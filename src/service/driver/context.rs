@@ -143,6 +143,7 @@ impl RunContext {
         let has_groups = layout_revision(view) > 0;
         self.session.set_has_groups(has_groups);
         self.session.set_is_following(view.store().is_some_and(Store::is_following));
+        self.session.set_is_at_standby(view.is_standby());
         self.session.set_clock(view.clock());
         self.session.set_is_monitored(view.is_monitored());
         self.session.set_counts_keys(view.counts_keys());

@@ -64,6 +64,7 @@ pub(super) enum Purpose {
     Renewal,
     Move(u64),
     MoveProgress(GroupId),
+    Roster(GroupId),
     Gossip(Talk),
     Wait(GroupId, u64),
     Scripts(u64),

@@ -265,6 +265,7 @@ impl Gateway {
                 self.backups.serve(cx, origin, ticket, id, step)
             }
             Call::MoveProgress => Some(Body::MoveProgress(cx.hints.meter.progress(cx.node.now()))),
+            Call::Roster => Some(Body::Roster(Box::new(cx.node.facts().roster))),
             Call::Drain { freeze, slots } => Some(Body::Done(cx.node.drain(freeze, slots))),
             call => self.serve_coordinator(cx, origin, call),
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::message::{Description, MoveProgress};
+use super::message::{Description, MoveProgress, Roster};
 use super::move_meter::MoveMeter;
 use super::pauses::Pauses;
 use crate::clock::Now;
@@ -30,6 +30,8 @@ pub struct Picture {
     pub waits_for: String,
     /// The moves whose leaders have reported a rate, by their sources.
     pub moves: BTreeMap<GroupId, MoveProgress>,
+    /// The latest roster of each other group.
+    pub rosters: BTreeMap<GroupId, Roster>,
 }
 
 /// The node's layout, and what other nodes have told it.
@@ -45,6 +47,9 @@ pub(super) struct Hints {
     suggested: BTreeMap<GroupId, Vec<String>>,
     waits_for: String,
     moves: BTreeMap<GroupId, MoveProgress>,
+    rosters: BTreeMap<GroupId, Roster>,
+    /// True if this node is a standby.
+    pub is_standby: bool,
     /// The move that this node leads.
     pub meter: MoveMeter,
     /// The pauses that queries have asked of this node.
@@ -64,6 +69,7 @@ impl Hints {
             if let Some(layout) = &self.layout {
                 self.heard.retain(|group, _| !layout.is_removed(*group));
                 self.suggested.retain(|group, _| !layout.is_removed(*group));
+                self.rosters.retain(|group, _| !layout.is_removed(*group));
             }
             self.gather();
         }
@@ -114,6 +120,11 @@ impl Hints {
 
     /// The group to ask for a slot.
     pub fn owner(&self, slot: u16) -> GroupId {
+        // A standby may hear of a move before its log has it. A write must then pass through that
+        // log, or the session's next eventual read would find the old value here.
+        if self.is_standby && self.layout.as_ref().is_some_and(|layout| layout.serves(slot)) {
+            return self.own();
+        }
         self.owners.as_ref().map_or(GroupId::FIRST, |owners| owners.get(slot).group)
     }
 
@@ -234,11 +245,12 @@ impl Hints {
         let heard = self.heard(group).map(|(_, heard)| heard);
         let logged = || self.layout.as_ref()?.groups.get(&group);
         let known = heard.map(|heard| &heard.report.group).or_else(logged)?;
-        // The leader saves a hop.
+        // The leader saves a hop, and a standby may be far away.
         let rank = |(id, address): &&(NodeId, String)| {
             let is_shunned = self.shunned.get(address).is_some_and(|until| *until > now);
             let is_away = heard.is_some_and(|heard| heard.away.contains(id));
-            (is_shunned, is_away, heard.and_then(|heard| heard.leader) != Some(*id))
+            let is_standby = self.rosters.get(&group).is_some_and(|it| it.standbys.contains(id));
+            (is_shunned, is_away, heard.and_then(|heard| heard.leader) != Some(*id), is_standby)
         };
         let mut members: Vec<_> = known.members.iter().filter(|it| !it.1.is_empty()).collect();
         members.sort_by_key(rank);
@@ -283,6 +295,12 @@ impl Hints {
         self.has_news |= before != progress;
     }
 
+    /// Notes the roster of another group.
+    pub fn set_roster(&mut self, group: GroupId, roster: Roster) {
+        self.has_news |= self.rosters.get(&group) != Some(&roster);
+        self.rosters.insert(group, roster);
+    }
+
     /// Forgets the reports of all groups but these sources.
     pub fn keep_moves(&mut self, is_source: impl Fn(GroupId) -> bool) {
         self.has_news |= self.moves.extract_if(.., |group, _| !is_source(*group)).count() > 0;
@@ -292,7 +310,13 @@ impl Hints {
     pub fn take_picture(&mut self) -> Option<Picture> {
         let owners = self.owners.as_ref().filter(|_| std::mem::take(&mut self.has_news))?.clone();
         let (others, moves) = (self.heard.clone(), self.moves.clone());
-        Some(Picture { owners, others, waits_for: self.waits_for.clone(), moves })
+        Some(Picture {
+            owners,
+            others,
+            waits_for: self.waits_for.clone(),
+            moves,
+            rosters: self.rosters.clone(),
+        })
     }
 }
 

@@ -1,5 +1,7 @@
 //! Calls between nodes of any groups, and their responses. Each call may come several times.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
 use super::listen_calls::{ListenCall, ListenReply};
@@ -144,6 +146,8 @@ pub enum Call {
     /// → `Done`. Such replies with their numbers of received bytes. The member drops those that
     /// have no number. From level 9 on
     RenewReplies(Vec<(ReplyId, Option<u64>)>),
+    /// → `Roster`. From level 9 on
+    Roster,
 }
 
 /// What the clients of a node wait for at a key from now on.
@@ -255,6 +259,7 @@ pub enum Body {
         total: u64,
         bytes: Bytes,
     },
+    Roster(Box<Roster>),
     Listened(ListenReply),
     Backup(BackupReply),
     /// `None` while no copy is under way.
@@ -264,6 +269,15 @@ pub enum Body {
         cluster: u64,
         groups: Vec<(GroupId, Vec<String>)>,
     },
+}
+
+/// The facts about a group's members that a [`Description`] lacks.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Roster {
+    /// The standbys.
+    pub standbys: Vec<NodeId>,
+    /// The availability zone of each member that is known to have one.
+    pub zones: BTreeMap<NodeId, String>,
 }
 
 /// The speed of a group's move.
@@ -391,6 +405,7 @@ byte_form!(enum Call {
     133 RenderedRead { commands, is_past_locks, renderings },
     134 Window { id, offset, protocol },
     135 RenewReplies(received),
+    140 Roster,
 });
 byte_form!(struct WantsChange { key, wants });
 byte_form!(struct Execute { holder, commands, time, copies });
@@ -421,7 +436,9 @@ byte_form!(enum Body {
     130 Offered { len, fallback },
     131 Fetched { total, bytes },
     132 Window { bytes, is_last },
+    140 Roster(roster),
 });
+byte_form!(struct Roster { standbys, zones });
 byte_form!(struct MoveProgress { bytes_per_second, seconds_left });
 byte_form!(struct BackupId { log, request });
 byte_form!(enum BackupStep {

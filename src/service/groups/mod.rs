@@ -37,6 +37,7 @@
 //! | `watchers` | the keys of this group that other groups' clients wait for |
 //! | `gossip` | groups describe themselves to each other; a new group enters |
 //! | `mover` | a leader works on its group's order |
+//! | `roster_poll` | the standbys and zones of the other groups |
 //! | `move_meter`, `move_poll` | rate and time left of a move, at its leader and elsewhere |
 //! | `backup` | a backup of all groups at one instant |
 //! | `discovery` | finds groups at new addresses |
@@ -75,6 +76,7 @@ mod reads;
 mod relay;
 mod remote_replies;
 mod remote_waits;
+mod roster_poll;
 mod router;
 mod scatter_read;
 mod scatter_search;
@@ -98,7 +100,7 @@ pub use self::listen_calls::{GroupPage, ListenCall, ListenReply};
 use self::listening::ClusterListeners;
 pub use self::long_calls::{LongCall, LongCalls};
 pub use self::message::{
-    Addressed, BackupId, Body, Call, Description, Execute, MoveProgress, Response, Setback,
+    Addressed, BackupId, Body, Call, Description, Execute, MoveProgress, Response, Roster, Setback,
 };
 use self::move_poll::MovePoll;
 use self::mover::Mover;
@@ -110,6 +112,7 @@ use self::offers::Offers;
 use self::relay::Relay;
 use self::remote_replies::RemoteReplies;
 use self::remote_waits::RemoteWaits;
+use self::roster_poll::RosterPoll;
 use self::router::Router;
 use self::scatter_search::ScatterSearches;
 use self::transactions::Coordinator;
@@ -183,6 +186,7 @@ pub struct Groups {
     gossip: Gossip,
     mover: Mover,
     move_poll: MovePoll,
+    roster_poll: RosterPoll,
     relay: Relay,
     listeners: ClusterListeners,
     searches: ScatterSearches,
@@ -209,6 +213,7 @@ impl Groups {
             gossip,
             mover,
             move_poll: MovePoll::default(),
+            roster_poll: RosterPoll::default(),
             relay,
             listeners: ClusterListeners::default(),
             searches: ScatterSearches::default(),
@@ -233,6 +238,7 @@ impl Groups {
         let mut answers = Answers::default();
         let cx = &mut Context { node, settings, calls, offers, hints, answers: &mut answers };
         cx.hints.follow(cx.node.store());
+        cx.hints.is_standby = cx.node.is_standby();
         if cx.hints.layout().is_some() && cx.hints.own_level < Level::NEWEST {
             cx.hints.own_level = cx.node.facts().level;
         }
@@ -290,6 +296,7 @@ impl Groups {
                     Purpose::Search(number) => searches.ended(cx, number, result),
                     Purpose::Move(round) => mover.ended(cx, round, result),
                     Purpose::MoveProgress(group) => move_poll::ended(cx, group, result),
+                    Purpose::Roster(group) => roster_poll::ended(cx, group, result),
                     Purpose::Gossip(talk) => gossip.ended(cx, talk, result),
                     Purpose::Transaction(call) => coordinator.ended(cx, call, result),
                     Purpose::Listen(purpose) => listeners.ended(cx, purpose, result),
@@ -305,6 +312,7 @@ impl Groups {
             coordinator.tick(cx);
             mover.tick(cx);
             self.move_poll.tick(cx);
+            self.roster_poll.tick(cx);
             gossip.tick(cx);
             relay.tick(cx);
             listeners.tick(cx);

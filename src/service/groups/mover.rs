@@ -17,6 +17,7 @@ use super::calls::{Context, Ended, OWN, Purpose};
 use super::chunk_loader::ChunkLoader;
 use super::message::{Addressed, Body, Call, Description};
 use super::move_meter::MoveMeter;
+use super::node::Facts;
 use super::pauses::PauseWait;
 use crate::clock::Now;
 use crate::store::{CopyError, CopyStream, Store};
@@ -165,7 +166,8 @@ impl Mover {
                 self.propose(cx, Work::Decide, GroupStep::Keep(leaving.attempt))
             }
             (_, None, Some(order)) if layout.ownership == Ownership::Valid => {
-                if let Some(away) = cx.node.facts().away.first() {
+                let Facts { away, roster, .. } = cx.node.facts();
+                if let Some(away) = away.iter().find(|id| !roster.standbys.contains(id)) {
                     return self
                         .give_up(cx, &format!("member {away}, which may hold eventual writes"));
                 }
@@ -301,9 +303,11 @@ impl Mover {
         cx.write(to.group, commands, purpose, cx.deadline());
     }
 
-    /// Calls each member of this group.
+    /// Calls each member of this group that may hold eventual writes.
     fn ask_members(&mut self, cx: &mut Context<'_>, attempt: Box<Attempt>, call: Call) {
-        let members = cx.node.facts().group.map(|group| group.members).unwrap_or_default();
+        let Facts { group, roster, .. } = cx.node.facts();
+        let mut members = group.map(|group| group.members).unwrap_or_default();
+        members.retain(|(id, _)| !roster.standbys.contains(id));
         let purpose = self.next_round(Work::Attempt(attempt), members.len());
         for (id, address) in members {
             let addresses = match id == cx.settings.id {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::message::BackupId;
+use super::message::{BackupId, Roster};
 use crate::clock::Now;
 use crate::protocol::{EventClasses, Job, ServerInfo};
 use crate::replica::Replica;
@@ -16,7 +16,9 @@ use crate::service::{
 };
 use crate::store::{ReaderJob, Resolution, Snapshot, Store};
 use crate::types::groups::{Group, SlotRange};
-use crate::types::{Index, Key, Level, NodeId, Publication, Rejected, UnixTime, Value, Version};
+use crate::types::{
+    Index, Key, Level, MemberRole, NodeId, Publication, Rejected, UnixTime, Value, Version,
+};
 
 /// Names the link by which a call has come.
 pub type Way = u64;
@@ -58,6 +60,8 @@ pub struct GroupSettings {
     pub short_value_bytes: usize,
     /// The longest time for which a backup holds back the writes of a group.
     pub hold_lease: Duration,
+    /// The time between two questions for the roster of another group. With `None` none is asked.
+    pub roster_interval: Option<Duration>,
 }
 
 /// The sizes of streamed replies.
@@ -87,6 +91,7 @@ impl GroupSettings {
             chunk_bytes: 240 << 10,
             short_value_bytes: 1 << 20,
             hold_lease: Duration::from_millis(80),
+            roster_interval: None,
         }
     }
 }
@@ -100,6 +105,8 @@ pub struct Facts {
     pub leader: Option<NodeId>,
     /// The members that this node does not hear.
     pub away: Vec<NodeId>,
+    /// Its standbys and zones.
+    pub roster: Roster,
     /// Its feature level.
     pub level: Level,
     /// The bytes of memory that it has left for data.
@@ -115,7 +122,7 @@ pub struct Facts {
 }
 
 impl Facts {
-    /// What a replica knows. The addresses of founders may be empty: the caller fills them in.
+    /// What a replica knows. The caller fills in the zones, and the addresses of founders.
     pub fn of(replica: &Replica) -> Facts {
         let (members, status) = (replica.members(), replica.status());
         let group = replica.greeting().founding.map(|founding| Group {
@@ -125,10 +132,13 @@ impl Facts {
         });
         let away = status.peers.iter().filter(|peer| !peer.alive).map(|peer| peer.id).collect();
         let (level, room) = (replica.committed_members().level(), replica.memory_left());
+        let standbys = members.iter().filter(|member| member.role == MemberRole::Standby);
+        let standbys = standbys.map(|member| member.id).collect();
         Facts {
             group,
             leader: status.leader,
             away,
+            roster: Roster { standbys, ..Roster::default() },
             level,
             room,
             write_bytes_max: replica.write_bytes_max(),
@@ -184,6 +194,9 @@ pub trait GroupNode {
 
     /// True if this node leads its group.
     fn is_leader(&self) -> bool;
+
+    /// True if slots may have left the group without this node's consent.
+    fn is_standby(&self) -> bool;
 
     /// The node's group. It may cost a lock.
     fn facts(&self) -> Facts;

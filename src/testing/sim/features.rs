@@ -119,6 +119,10 @@ pub enum Feature {
     Suggestions,
     /// Clients write time series with compaction rules, rename them, and compare both ends.
     TimeSeries,
+    /// Operators add, demote and promote standbys. In the end one is full, and then dead.
+    Standbys,
+    /// Operators take members out of leadership, and in the end the highest one.
+    Maintenance,
 }
 
 /// The pairs that no run has, each with its reason. A seed that draws both keeps the first.
@@ -166,6 +170,7 @@ impl Feature {
             ValueFiles | Suggestions => 3,
             Archive | KeptFlushes => 3,
             Tiering | Repair => 3,
+            Standbys | Maintenance => 8,
             // Many requests are refused in these runs, which leaves less for the other checks.
             Maxmemory | Bursts | UpgradeFrom6 | Replicaof => 8,
         }

@@ -56,6 +56,8 @@ pub enum Mutant {
     WildcardTakesFirst,
     /// A node keeps no disk space for deletions and a snapshot.
     NoDiskReserve,
+    /// A demoted voter is a standby at once, although it may hold eventual writes.
+    DemotedWithoutDraining,
     /// A source that hears nothing of its destination serves the given slots again.
     ServedByTimeOut,
     /// A destination serves as soon as its copy is complete.
@@ -111,6 +113,7 @@ impl Mutant {
             Mutant::OffsetIgnored => Some(Feature::Replicaof),
             Mutant::WildcardTakesFirst => Some(Feature::Json),
             Mutant::NoDiskReserve => Some(Feature::FullDisks),
+            Mutant::DemotedWithoutDraining => Some(Feature::Standbys),
             Mutant::AwaitedReadUnchecked => Some(Feature::SuspendedScripts),
             Mutant::ArrivalNotAwaited => Some(Feature::ClusterFeed),
             _ => None,

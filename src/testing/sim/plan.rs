@@ -202,6 +202,11 @@ impl Plan {
         self.features.has(feature)
     }
 
+    /// True if operators change the roles of members.
+    pub fn changes_roles(&self) -> bool {
+        self.has(Feature::Standbys) || self.has(Feature::Maintenance)
+    }
+
     /// True if clients query documents or time series.
     pub fn has_searchers(&self) -> bool {
         self.has_documents() || self.has(Feature::Labels)

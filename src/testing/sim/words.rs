@@ -14,8 +14,8 @@ use crate::testing::linearizability::Seen;
 use crate::testing::sim::state::documents::{self, is_document};
 use crate::testing::sim::state::{Death, RequestState, Sent, SimRequest};
 use crate::types::{
-    Database, Entry, Member, MemberChange, Members, NodeId, Payload, Proposal, RequestId,
-    SnapshotMeta, Version, Write, Writes,
+    Database, Entry, Member, MemberChange, MemberRole, Members, NodeId, Payload, Proposal,
+    RequestId, SnapshotMeta, Version, Write, Writes,
 };
 
 /// `7002: heartbeat of 7003, last 4, commit 4`; the other end comes first.
@@ -186,8 +186,14 @@ fn name(value: &impl std::fmt::Debug) -> String {
 /// A change of the members.
 pub fn change(change: &MemberChange) -> String {
     match change {
+        MemberChange::Add { id, is_standby: true, .. } => format!("add {id} as a standby"),
         MemberChange::Add { id, .. } => format!("add {id}"),
         MemberChange::Promote(id) => format!("promote {id}"),
+        MemberChange::Demote(id) => format!("demote {id}"),
+        MemberChange::Drained(id) => format!("make {id} a standby"),
+        MemberChange::EndStandby(id) => format!("make {id} a learner"),
+        MemberChange::Maintenance { id, is_on: true } => format!("begin the maintenance of {id}"),
+        MemberChange::Maintenance { id, is_on: false } => format!("end the maintenance of {id}"),
         MemberChange::Remove(id) => format!("remove {id}"),
         MemberChange::Move { id, .. } => format!("move {id}"),
         MemberChange::Raise(level) => format!("raise the feature level to {level}"),
@@ -196,9 +202,9 @@ pub fn change(change: &MemberChange) -> String {
 
 /// A list of members: learners in brackets.
 pub fn members(members: &Members) -> String {
-    let name = |member: &Member| match member.is_voter {
-        true => member.id.to_string(),
-        false => format!("({})", member.id),
+    let name = |member: &Member| match member.role {
+        MemberRole::Learner => format!("({})", member.id),
+        _ => member.to_string(),
     };
     let names: Vec<String> = members.iter().map(name).collect();
     format!("members {}: {}", members.epoch(), names.join(" "))

@@ -68,6 +68,8 @@ pub struct SimNode {
     pub started_at: Now,
     /// No member, and without a process.
     pub is_out: bool,
+    /// The role that operators give it in calm.
+    pub duty: Duty,
     /// The members by its replica, at its latest step.
     pub members: Members,
     /// The node has been a full member.
@@ -85,6 +87,17 @@ pub struct SimNode {
     pub tier: TierSettings,
     /// The bytes that the simulator has spilled for it, which a server would have kept in memory.
     pub spilled_bytes: u64,
+}
+
+/// The part that a node plays in a scene of the calm.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Duty {
+    #[default]
+    Voter,
+    Maintenance,
+    Standby,
+    /// A standby with a bound on memory of one byte.
+    FullStandby,
 }
 
 impl SimNode {

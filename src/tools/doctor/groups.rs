@@ -27,13 +27,15 @@ pub fn findings(view: &ClusterView) -> Vec<Finding> {
 fn group(view: &ClusterView, group: &GroupReport) -> Finding {
     let members = view.members.iter().filter(|member| member.group == Some(group.number));
     let all = members.clone().count();
-    let alive = members.filter(|member| member.report.is_some() || member.is_heard).count();
+    let mut absent = members.filter(|member| member.report.is_none() && !member.is_heard);
+    let alive = all - absent.clone().count();
+    let stops_moves = absent.any(|member| !member.is_standby);
     let (state, slots) = (&group.state, group.slots.len());
     let text = format!("{state}, {slots} slots, {alive} of {all} members answer");
     let remedy = match outage_advice(group) {
         Some((effect, remedy)) => format!("{effect}; {remedy}"),
         None if alive == 0 => "the other groups reach it, but this machine does not".into(),
-        None if alive < all => "it gives no slots away until all are back".into(),
+        None if stops_moves => "it gives no slots away until all are back".into(),
         None => String::new(),
     };
     finding(remedy.is_empty(), format!("group {}", group.number), text, &remedy)

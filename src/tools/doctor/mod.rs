@@ -9,6 +9,7 @@ mod advice;
 mod groups;
 mod machine;
 mod network;
+mod zones;
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
@@ -78,8 +79,11 @@ pub fn run(args: &DoctorArgs) -> Result<u8, ToolError> {
     let group_of = |visit: &Visit| visit.found.as_ref().ok().map(|(report, _)| report.group());
     let asked_group = members.iter().find_map(group_of);
     members.retain(|visit| group_of(visit) == asked_group);
+    // Nor does the way to a standby, which takes no part in them.
+    members.retain(|visit| !visit.found.as_ref().is_ok_and(|(report, _)| report.is_standby()));
     findings.extend(advice::time_outs(&members, &syncs));
     findings.extend(groups::findings(&view));
+    findings.extend(zones::findings(&view));
     findings.extend(view.conditions.iter().filter_map(advice::condition));
     print!("{}", paint::verdicts(&page(&findings)));
     written.map(|()| exit_code(&findings))

@@ -36,8 +36,16 @@ pub fn page(view: &ClusterView, width: Option<usize>) -> String {
         let health = if view.is_denied { "access denied" } else { view.health.as_str() };
         return format!("{health}\n{}", view.concern_lines(width));
     }
-    let rows: Vec<Vec<String>> = view.members.iter().map(row).collect();
-    let members = member_table(view, &COLUMNS, rows, &LEAST, width);
+    let mut rows: Vec<Vec<String>> = view.members.iter().map(row).collect();
+    let mut columns = COLUMNS.to_vec();
+    // The zone comes last, so that scripts find the other columns in their places.
+    if view.members.iter().any(|member| member.zone.is_some()) {
+        columns.push(Column::Left("zone"));
+        for (row, member) in rows.iter_mut().zip(&view.members) {
+            row.push(member.zone.clone().unwrap_or("-".into()));
+        }
+    }
+    let members = member_table(view, &columns, rows, &LEAST, width);
     let gap = if view.conditions.is_empty() { "" } else { "\n" };
     let source = view.source().map(|source| source.line() + "\n").unwrap_or_default();
     format!("{}\n{source}\n{members}{gap}{}", view.headline(), view.concern_lines(width))
@@ -153,6 +161,8 @@ fn json_member(member: &Member) -> String {
         field("feature_level", "feature_level"),
         field("uptime_s", "uptime_in_seconds"),
         number("heard_ms", member.heard_ms),
+        format!("\"standby\": {}", member.is_standby),
+        format!("\"zone\": {}", member.zone.as_deref().map_or("null".into(), quoted)),
     ];
     let group = member.group.map_or(String::new(), |group| format!(", \"group\": {group}"));
     format!("{{{}{group}}}", fields.join(", "))

@@ -59,6 +59,10 @@ pub struct Member {
     pub report: Option<Report>,
     /// True if it may vote.
     pub is_voter: bool,
+    /// True if it is a standby.
+    pub is_standby: bool,
+    /// Its availability zone.
+    pub zone: Option<String>,
     /// True if another member hears it.
     pub is_heard: bool,
     /// The time since another member has heard it last, in milliseconds.
@@ -115,8 +119,9 @@ impl ClusterView {
         let (leader, has_quorum) = leadership(&members);
         let can_elect = leader.is_some() || has_electorate(&members);
         // Without an electorate the nodes report no quorum, although a majority may run.
-        let runs = members.iter().filter(|member| member.report.is_some()).count();
-        let lacks_directories = !can_elect && (has_quorum || 2 * runs > members.len());
+        let voters = members.iter().filter(|member| !member.is_standby);
+        let runs = voters.clone().filter(|member| member.report.is_some()).count();
+        let lacks_directories = !can_elect && (has_quorum || 2 * runs > voters.count());
         if lacks_directories {
             conditions.push(health::group::lost_directories());
         } else {
@@ -206,7 +211,8 @@ fn has_electorate(members: &[Member]) -> bool {
     let joins = |member: &&Member| {
         member.report.as_ref().is_some_and(|report| report.text("raft_role") == "joining")
     };
-    2 * members.iter().filter(joins).count() < members.len()
+    let voters = members.iter().filter(|member| !member.is_standby);
+    2 * voters.clone().filter(joins).count() < voters.count()
 }
 
 /// The view if no node has answered.
@@ -235,6 +241,9 @@ fn add(members: &mut BTreeMap<u32, Member>, address: &str, report: &Report) {
     let own = members.entry(id).or_insert_with(|| Member::new(id, address));
     own.report = Some(report.clone());
     own.is_voter = report.text("raft_voter") == "yes";
+    // The others know that a newcomer is a standby before it does.
+    own.is_standby = !own.is_voter && (own.is_standby || report.is_standby());
+    own.zone = report.zone();
     own.lag = report.number("raft_lag_entries");
     let leads = report.text("raft_role") == "leader";
     let last = report.number("raft_last_index").unwrap_or(0);
@@ -244,8 +253,10 @@ fn add(members: &mut BTreeMap<u32, Member>, address: &str, report: &Report) {
         other.address.clone_from(&peer.address);
         other.is_heard |= peer.is_alive;
         other.heard_ms = Some(other.heard_ms.unwrap_or(u64::MAX).min(peer.heard_ms));
+        other.is_standby |= peer.is_standby && !other.is_voter;
         if other.report.is_none() {
             other.is_voter |= peer.is_voter;
+            other.zone = other.zone.take().or_else(|| peer.zone.clone());
             if leads {
                 other.lag = Some(last.saturating_sub(peer.matched));
             }
@@ -262,6 +273,8 @@ impl Member {
             address: address.into(),
             report: None,
             is_voter: false,
+            is_standby: false,
+            zone: None,
             is_heard: false,
             heard_ms: None,
             lag: None,

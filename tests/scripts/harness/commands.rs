@@ -19,6 +19,8 @@
 //! | `stall 1`, `unstall 1` | node 1's disk jobs wait for `persist`, or do no longer |
 //! | `propose 1 x=1 …`, `read 1 x` | node 1's clients set x, and read it |
 //! | `propose 1 x=1 repeat=900` | sets x to 900 copies of this value |
+//! | `member 1 demote 2` | node 1 proposes that; also `end-standby`, `maintain` and `resume` |
+//! | `own-change 1` | node 1 proposes the change of members that it makes by itself, if any |
 //! | `cancel 1 2` | node 1's client cancels its request n1#2 |
 //! | `crash 1`, `restart 1` | ends node 1's process; starts the next one from the disk |
 //! | `crash 1 keep=true` | messages on their way to node 1 reach its next process |
@@ -92,6 +94,8 @@ impl goldenscript::Runner for Cluster {
             "stamp" | "cancel-stamp" | "get" | "skew" | "corrupt" | "stores" | "outbox" => {
                 self.eventual(&command.name, &mut args)?;
             }
+            "member" => self.change_member(&mut args)?,
+            "own-change" => self.make_own_change(args.node()?),
             "status" => self.show_status(args.maybe()?.map(NodeId)),
             "waiting" => self.show_waiting(),
             "cut" | "isolate" | "heal" => self.links(&command.name, &mut args)?,
@@ -258,6 +262,30 @@ impl Cluster {
             }
         }
         Ok(())
+    }
+
+    fn change_member(&mut self, args: &mut Args<'_>) -> Outcome {
+        let (asked, verb, id) = (args.node()?, args.take::<String>()?, args.node()?);
+        let change = match verb.as_str() {
+            "demote" => MemberChange::Demote(id),
+            "end-standby" => MemberChange::EndStandby(id),
+            "maintain" => MemberChange::Maintenance { id, is_on: true },
+            "resume" => MemberChange::Maintenance { id, is_on: false },
+            _ => return Err(format!("there is no change {verb}").into()),
+        };
+        match self.replica(asked).plan_change(&change, &|_| None) {
+            Ok(Some(commands)) => self.ask(asked, Request::Write(commands), ""),
+            Ok(None) => self.say(asked, "changes nothing"),
+            Err(reason) => self.say(asked, format!("refuses: {reason}")),
+        }
+        Ok(())
+    }
+
+    fn make_own_change(&mut self, id: NodeId) {
+        match self.replica(id).propose_own_change(self.now) {
+            Some(commands) => self.ask(id, Request::Write(commands), ""),
+            None => self.say(id, "changes nothing"),
+        }
     }
 
     fn links(&mut self, name: &str, args: &mut Args<'_>) -> Outcome {

@@ -9,8 +9,8 @@ use nodesync::replica::{
 };
 use nodesync::service::RequestHandle;
 use nodesync::types::{
-    Entry, Member, Payload, Proposal, Record, Rejected, RequestId, SnapshotMeta, Unserved, Version,
-    Write,
+    Entry, Members, Payload, Proposal, Record, Rejected, RequestId, SnapshotMeta, Unserved,
+    Version, Write,
 };
 
 use super::cluster::WALL_START;
@@ -122,10 +122,16 @@ pub fn entry(entry: &Entry) -> String {
     format!("{}@{} {payload}", entry.index, entry.term)
 }
 
+fn members(members: &Members) -> String {
+    let names: Vec<String> = members.iter().map(|member| format!("n{member}")).collect();
+    format!("members {}", names.join(" "))
+}
+
 pub fn proposal(proposal: &Proposal) -> String {
     let commands = Command::decode_all(&proposal.commands).map(|command| match command {
         Ok(Command::Set(Set { key, value, .. })) => format!("{}={}", text(key), text(value)),
-        other => panic!("scripts propose SET alone, not {other:?}"),
+        Ok(Command::ChangeMembers(change)) => members(&change.members),
+        other => panic!("scripts propose SET and members alone, not {other:?}"),
     });
     format!("{} {}", request(&proposal.id), commands.collect::<Vec<_>>().join(" "))
 }
@@ -231,14 +237,7 @@ pub fn event(event: &Event) -> String {
         Event::CatchingUp => "must catch up".to_owned(),
         Event::CaughtUp => "has caught up".to_owned(),
         Event::LetIn => "is let in".to_owned(),
-        Event::Members(members) => {
-            let name = |member: &Member| match member.is_voter {
-                true => format!("n{}", member.id),
-                false => format!("(n{})", member.id),
-            };
-            let names: Vec<String> = members.iter().map(name).collect();
-            format!("knows the members {}", names.join(" "))
-        }
+        Event::Members(list) => format!("knows the {}", members(list)),
         Event::Memory { is_full: true, used } => format!("has no memory, {used} bytes are used"),
         Event::Memory { is_full: false, .. } => "has memory again".to_owned(),
         Event::MaxdiskReached { data } => format!("is at maxdisk with {data} bytes"),

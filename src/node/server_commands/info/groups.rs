@@ -8,7 +8,7 @@ use crate::node::groups::facts;
 use crate::node::state::shared::Shared;
 use crate::protocol::Reply;
 use crate::replica::Status;
-use crate::service::groups::MoveProgress;
+use crate::service::groups::{MoveProgress, Roster};
 use crate::types::groups::{Group, Layout, Ownership, SlotRange, SlotSet};
 use crate::types::{GroupId, Index, NodeId, UnixTime};
 
@@ -38,6 +38,7 @@ pub struct GroupView {
     pub members: Vec<(NodeId, String)>,
     /// The members that the others do not hear.
     pub away: Vec<NodeId>,
+    pub roster: Roster,
     /// The slots that it has yet to give away, and their destination.
     pub moving: Option<(SlotSet, GroupId)>,
     /// The rate of that move and its time left, while its copy is under way.
@@ -58,6 +59,7 @@ pub fn groups(shared: &Shared) -> Vec<GroupView> {
         leader: facts.leader,
         members: facts.group.map(|group| group.members).unwrap_or_default(),
         away: facts.away,
+        roster: facts.roster,
         applied: shared.store.applied(),
         ..GroupView::default()
     };
@@ -73,7 +75,9 @@ pub fn groups(shared: &Shared) -> Vec<GroupView> {
     own.follow(&layout, picture.as_ref().map_or("", |picture| &picture.waits_for));
     let other = |number: GroupId, group: &Group| {
         let members = group.members.clone();
-        let mut view = GroupView { state: "silent", members, ..GroupView::default() };
+        let roster = picture.as_ref().and_then(|it| it.rosters.get(&number)).cloned();
+        let roster = roster.unwrap_or_default();
+        let mut view = GroupView { state: "silent", members, roster, ..GroupView::default() };
         if let Some((at, heard)) = picture.as_ref().and_then(|it| it.others.get(&number)) {
             (view.keys, view.applied, view.leader) =
                 (heard.keys, heard.report.applied, heard.leader);

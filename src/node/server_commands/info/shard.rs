@@ -64,18 +64,24 @@ fn master(shared: &Shared, status: &Status, nodes: &[ShardNode], groups: &[Group
     // During an election this node holds requests for the next leader, and eventual writes need no
     // majority. In each case it is a better master than the last leader, which is gone.
     if status.quorum || shared.config.consistency == Consistency::Eventual || hears_serving_group {
-        return leader(shared).filter(serves).unwrap_or(shared.id);
+        // Clients would stay with a standby, which may be far away.
+        let next = nodes.iter().rfind(|node| node.should_lead && serves(&node.id));
+        let next = next.filter(|_| status.role == RoleName::Standby).map(|node| node.id);
+        return leader(shared).filter(serves).or(next).unwrap_or(shared.id);
     }
     // This node would answer CLUSTERDOWN. If there is a majority elsewhere, the nodes that this one
     // hears are hardly a part of it, and its voter with the highest id leads.
     let leader = status.leader.filter(serves);
-    let rank = |peer: &&PeerStatus| (leader == Some(peer.id), !peer.alive, peer.voter, peer.id);
+    let rank = |peer: &&PeerStatus| {
+        (leader == Some(peer.id), !peer.is_standby, !peer.alive, peer.should_lead(), peer.id)
+    };
     status.peers.iter().max_by_key(rank).map_or(shared.id, |peer| peer.id)
 }
 
 /// Another group, by its latest description. `silent` is the condition of a node that is not heard.
 fn other_shard(group: &GroupView, silent: Condition) -> Shard {
     let is_alive = |id: &NodeId| group.state != "silent" && !group.away.contains(id);
+    let should_lead = |id: &NodeId| !group.roster.standbys.contains(id);
     let silence_ms = |silence: Duration| u64::try_from(silence.as_millis()).unwrap_or(u64::MAX);
     let heard_ms = group.silence.map_or(0, |silence| now_ms().saturating_sub(silence_ms(silence)));
     let node = |(id, address): &(NodeId, String)| {
@@ -83,10 +89,19 @@ fn other_shard(group: &GroupView, silent: Condition) -> Shard {
         let (host, port) = (host.trim_matches(['[', ']']).into(), port.parse().unwrap_or(0));
         let condition = if is_alive(id) { Condition::Online } else { silent };
         // A description has one index for the whole group.
-        ShardNode { id: *id, host, port, condition, offset: group.applied, heard_ms }
+        ShardNode {
+            id: *id,
+            host,
+            port,
+            condition,
+            offset: group.applied,
+            heard_ms,
+            zone: group.roster.zones.get(id).cloned(),
+            should_lead: should_lead(id),
+        }
     };
     // Each range needs a master. Without a leader, the live member with the highest id is the next.
-    let rank = |id: &NodeId| (is_alive(id), group.leader == Some(*id), *id);
+    let rank = |id: &NodeId| (is_alive(id), group.leader == Some(*id), should_lead(id), *id);
     let master = group.members.iter().map(|(id, _)| *id).max_by_key(rank);
     Shard {
         group: group.number,
@@ -102,7 +117,16 @@ fn own_node(shared: &Shared, status: &Status) -> ShardNode {
     let (host, port) = address(shared, shared.id);
     let is_loading = status.role == RoleName::Joining || shared.core.awaited().is_some();
     let condition = if is_loading { Condition::Loading } else { Condition::Online };
-    ShardNode { id: shared.id, host, port, condition, offset: status.last, heard_ms: now_ms() }
+    ShardNode {
+        id: shared.id,
+        host,
+        port,
+        condition,
+        offset: status.last,
+        heard_ms: now_ms(),
+        zone: shared.zone_of(shared.id),
+        should_lead: status.role != RoleName::Standby && !status.is_in_maintenance,
+    }
 }
 
 fn peer_node(shared: &Shared, peer: &PeerStatus, silent: Condition) -> ShardNode {
@@ -114,7 +138,16 @@ fn peer_node(shared: &Shared, peer: &PeerStatus, silent: Condition) -> ShardNode
     };
     let silence_ms = u64::try_from(shared.silence(peer.id).as_millis()).unwrap_or(u64::MAX);
     let heard_ms = now_ms().saturating_sub(silence_ms);
-    ShardNode { id: peer.id, host, port, condition, offset: peer.last.unwrap_or(0), heard_ms }
+    ShardNode {
+        id: peer.id,
+        host,
+        port,
+        condition,
+        offset: peer.last.unwrap_or(0),
+        heard_ms,
+        zone: shared.zone_of(peer.id),
+        should_lead: !peer.is_standby && !peer.is_in_maintenance,
+    }
 }
 
 fn now_ms() -> u64 {

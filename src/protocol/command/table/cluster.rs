@@ -45,6 +45,8 @@ pub static FAMILY: &[CommandSpec] = &[
 pub static MEMBER: &[CommandSpec] = &[
     spec("member|add", -2, ABOUT, NO_KEY, Session(member::add), "cluster",
         "Returns an error that says how a new node joins."),
+    spec("member|demote", 3, ADMIN, NO_KEY, Session(member::demote), "cluster",
+        "Makes a member a standby, which serves reads and does not vote.").syntax("id"),
     spec("member|founders", 2, ABOUT, NO_KEY, Session(member::founders), "cluster",
         "Returns the cluster's name and the ids of its founders."),
     spec("member|help", 2, ABOUT, NO_KEY, Catalog(cat::help), "cluster",
@@ -52,12 +54,17 @@ pub static MEMBER: &[CommandSpec] = &[
     spec("member|join", 5, ADMIN, NO_KEY, Session(member::join), "cluster",
         "Adds a new node. A node that starts with --join sends it.")
         .syntax("id directory address"),
+    spec("member|joinstandby", 5, ADMIN, NO_KEY, Session(member::join), "cluster",
+        "Adds a new standby. A node that starts with --join and --standby sends it.")
+        .syntax("id directory address"),
     spec("member|list", 2, ABOUT, NO_KEY, Session(member::list), "cluster",
         "Returns id, role and address of each member."),
+    spec("member|maintenance", 4, ADMIN, NO_KEY, Session(member::maintenance), "cluster",
+        "Takes a member out of leadership, or lets it lead again.").syntax("id <ON|OFF>"),
     spec("member|move", 4, ADMIN, NO_KEY, Session(member::relocate), "cluster",
         "Gives a member another address.").syntax("id address"),
     spec("member|promote", 3, ADMIN, NO_KEY, Session(member::promote), "cluster",
-        "Waits until a learner has its vote. The leader gives it once the learner has caught up.")
+        "Makes a standby or a learner a voter, and waits until it has caught up.")
         .syntax("id"),
     spec("member|remove", 3, ADMIN, NO_KEY, Session(member::remove), "cluster",
         "Removes a member for good.").syntax("id"),

@@ -44,6 +44,7 @@ impl World {
             self.look_at_queues();
             self.fill_cache();
             self.work_beside_a_dead_member();
+            self.serve_in_other_roles();
         }
         self.serve_with_one_full_disk();
         // A snapshot that found no room is sent again when the leader doubts it.
@@ -165,7 +166,7 @@ impl World {
     pub fn all_serve_under_the_highest(&self) -> bool {
         // The alive node with the highest id leads, and here all nodes are alive.
         let highest = self.nodes.last().map(|node| node.id);
-        if self.oracle.members.voters() < self.nodes.len() {
+        if self.oracle.members.voters() < self.nodes.len() || !self.has_plain_roles() {
             return false;
         }
         self.nodes.iter().all(|node| {

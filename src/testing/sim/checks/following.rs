@@ -169,6 +169,7 @@ impl World {
         self.wait("the highest node leads, and follows the source", RECOVERY_MAX, |world| {
             world.all_serve_under_the_highest() && world.source.iter().all(|it| it.is_followed)
         });
+        self.serve_in_other_roles();
         self.source.iter_mut().for_each(|source| source.is_quiet = true);
         self.wait("all nodes catch up with the source", RECOVERY_MAX, |world| {
             world.all_have_caught_up() && world.all_drained()

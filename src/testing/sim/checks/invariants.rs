@@ -261,6 +261,9 @@ impl World {
             self.fail(failure.0, failure.1);
         }
         self.check_bounds(node, last, queues);
+        if self.plan.changes_roles() {
+            self.check_role(node);
+        }
         self.note_untold(node, term);
         if leads {
             self.note_founding_state(node);

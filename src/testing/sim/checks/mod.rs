@@ -21,6 +21,7 @@ mod long_requests;
 mod lost_values;
 mod overlap;
 mod retention;
+mod roles;
 pub mod search;
 mod stuck_logs;
 mod tombstones;

@@ -10,7 +10,7 @@ use crate::service::{ReplyTo, Request, SWEEP_PATIENCE};
 use crate::store::Store;
 use crate::testing::sim::features::Feature;
 use crate::testing::sim::state::TAGS;
-use crate::testing::sim::world::World;
+use crate::testing::sim::world::{Duty, World};
 use crate::types::libraries::LibraryEffects;
 use crate::types::{Entry, Level, Metadata, Payload};
 
@@ -44,6 +44,9 @@ pub fn logical_memory(store: &Store) -> u64 {
 impl World {
     /// The bound of a node: each has a tenth more than the one before. Operators lift it in calm.
     pub fn memory_max(&self, node: usize) -> u64 {
+        if self.nodes[node].duty == Duty::FullStandby {
+            return 1;
+        }
         // A source has little data, so the bound falls below it in every third second.
         let is_squeezed = self.source.is_some() && (self.age_micros() / 1_000_000) % 3 == 2;
         if is_squeezed && self.plan.has(Feature::Maxmemory) && !self.calm {

@@ -26,7 +26,7 @@ const ENTRY: Duration = Duration::from_secs(2);
 const OUTAGE: Duration = Duration::from_secs(3_600);
 
 /// An operator repeats an order or a backup, and a client a look at a queue, at most this often.
-const ATTEMPTS: usize = 5;
+pub(super) const ATTEMPTS: usize = 5;
 
 impl Federation {
     /// The whole run. A broken promise is in the `failure` of a world afterwards.
@@ -48,6 +48,7 @@ impl Federation {
             Self::remove_in_calm,
             Self::hold_contest,
             Self::move_in_calm,
+            Self::move_beside_dead_standbys,
             Self::look_at_queues,
             Self::back_up_in_calm,
             Self::close_bank,

@@ -28,6 +28,7 @@
 //! | `bursts` | pipelines and transactions that meet the memory limits |
 //! | `expiry` | reads of a key that has just expired |
 //! | `working_memory` | readers of a value that is long for the budget |
+//! | `standbys` | a move while the standbys are dead |
 //! | `scenarios/` | scripted runs for the rare cases |
 //! | `ending` | calm and judgement |
 //!
@@ -93,6 +94,7 @@ mod plan;
 mod removals;
 mod scenarios;
 mod search;
+mod standbys;
 mod state;
 mod strikes;
 mod tellers;

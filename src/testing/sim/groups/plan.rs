@@ -109,6 +109,7 @@ impl ClusterPlan {
             portion_records: self.portion_records,
             chunk_bytes: if stages { self.chunk_bytes.min(60) } else { self.chunk_bytes },
             short_value_bytes: if stages { 0 } else { usual.short_value_bytes },
+            roster_interval: plan.has(Feature::Standbys).then_some(Duration::from_secs(2)),
             ..usual
         }
     }

@@ -4,6 +4,7 @@
 mod damage;
 mod directories;
 mod operators;
+mod roles;
 pub mod seeding;
 mod strikes;
 mod upgrades;

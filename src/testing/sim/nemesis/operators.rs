@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::service::{ReplyTo, Request};
+use crate::testing::sim::features::Feature;
 use crate::testing::sim::node::sweeps::Nobody;
 use crate::testing::sim::state::{Death, SimDisk, SimEvent};
 use crate::testing::sim::words;
@@ -45,6 +46,9 @@ impl World {
         if every > 0 && self.rng.chance(1, every) {
             self.change_members();
         }
+        if self.plan.changes_roles() {
+            self.change_roles();
+        }
     }
 
     /// True if the committed list of members lacks this node, which may not know that.
@@ -52,21 +56,26 @@ impl World {
         self.oracle.members.get(self.nodes[node].id).is_none()
     }
 
-    /// Asks a node for a change of the members.
+    /// Asks any node to add or remove a member.
     fn change_members(&mut self) {
         let asked = self.rng.below(self.nodes.len() as u64) as usize;
         let Some(change) = self.draw_change() else { return };
+        self.ask_for_change(asked, &change);
+    }
+
+    /// Asks a node for a change of the members.
+    pub(super) fn ask_for_change(&mut self, asked: usize, change: &MemberChange) {
         let now = self.local(asked);
         let commands = self.nodes[asked].process.as_ref().and_then(|process| {
             let replica = process.shell.replica();
-            replica.propose_change(&change, &|_| None).ok()
+            replica.propose_change(change, &|_| None).ok()
         });
         let Some(commands) = commands else { return };
         // A leader may append it until its client gives up, and a little later.
         self.asked.retain(|(until, _)| *until > self.now);
         self.asked
             .extend(control::members_in(&commands).map(|list| (self.now + 2 * PATIENCE, list)));
-        self.note(asked, [34, 0, 0], || format!("is asked to {}", words::change(&change)));
+        self.note(asked, [34, 0, 0], || format!("is asked to {}", words::change(change)));
         let deadline = now + PATIENCE;
         let reply_to = ReplyTo { inbox: Arc::new(Nobody), ticket: 0, deadline };
         self.turn(asked, |process, now| {
@@ -83,15 +92,20 @@ impl World {
         if let Some((id, directory)) = newcomer
             && (self.calm || self.rng.chance(1, 2))
         {
-            return Some(MemberChange::Add { id, directory, address: String::new() });
+            let is_standby = self.plan.has(Feature::Standbys) && self.rng.chance(1, 2);
+            return Some(MemberChange::Add { id, directory, address: String::new(), is_standby });
         }
         let size = self.oracle.members.ids().count() as u64;
         let chosen = self.oracle.members.ids().nth(self.rng.below(size.max(1)) as usize)?;
-        let may_leave = !self.calm
+        self.may_lose_voter().then_some(MemberChange::Remove(chosen))
+    }
+
+    /// True if the cluster survives the faults with one voter less.
+    pub(super) fn may_lose_voter(&self) -> bool {
+        !self.calm
             && self.seed_has_spread()
             && self.all_are_sound()
-            && self.oracle.members.voters() > 1;
-        may_leave.then_some(MemberChange::Remove(chosen))
+            && self.oracle.members.voters() > 1
     }
 
     /// True if no voter of any list has lost anything.
@@ -143,7 +157,9 @@ impl World {
         if members.level() > Level::FIRST {
             self.oracle.raised_at.get_or_insert(self.now);
         }
-        if members.epoch() != self.nodes[node].members.epoch() {
+        // With frequent changes, another list of the same epoch may replace an uncommitted one.
+        let is_replaced = self.plan.changes_roles() && *members != self.nodes[node].members;
+        if is_replaced || members.epoch() != self.nodes[node].members.epoch() {
             self.nodes[node].members = members.clone();
         }
     }

@@ -187,7 +187,7 @@ impl World {
         };
         let may_lose = |list: &Members| {
             // A learner may get its vote at any moment, before anybody knows of its loss.
-            let votes = |member: &&Member| member.is_voter || member.id == self.nodes[node].id;
+            let votes = |member: &&Member| member.is_voter() || member.id == self.nodes[node].id;
             let voters = || list.iter().filter(votes).map(|member| self.position(member.id));
             let losing = voters().map(|at| (at, &self.nodes[at])).filter(loses).count();
             voters().all(|at| self.nodes[at].founded) && losing <= (voters().count() - 1) / 2

@@ -92,6 +92,10 @@ impl GroupNode for Turn<'_> {
         self.store
     }
 
+    fn is_standby(&self) -> bool {
+        self.shell.is_standby()
+    }
+
     fn is_leader(&self) -> bool {
         self.shell.replica().is_leader()
     }

@@ -103,6 +103,10 @@ impl NodeState for RecordingView<'_> {
         self.process.shell.replica().status()
     }
 
+    fn is_standby(&self) -> bool {
+        self.process.shell.is_standby()
+    }
+
     fn level(&self) -> Level {
         self.process.shell.replica().committed_members().level()
     }

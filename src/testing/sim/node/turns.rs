@@ -77,6 +77,7 @@ impl World {
         for event in std::mem::take(&mut after.events) {
             self.note(node, [3, 0, 0], || format!("-- {}", words::event(&event)));
             self.note_absentees(&event);
+            self.check_successor(node, &event);
         }
         // Before any message of this turn leaves: the versions that have left earlier are a lower
         // bound for the new ones, and this turn's messages carry the new ones.

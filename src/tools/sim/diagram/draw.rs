@@ -333,7 +333,9 @@ fn term_styles() -> String {
 fn line_of(role: Option<RoleName>) -> &'static str {
     match role {
         Some(RoleName::Leader) => "stroke=\"currentColor\" stroke-width=\"9\"",
-        Some(RoleName::Follower) => "stroke=\"currentColor\" stroke-width=\"3\"",
+        Some(RoleName::Follower | RoleName::Standby) => {
+            "stroke=\"currentColor\" stroke-width=\"3\""
+        }
         Some(RoleName::Candidate) => {
             "stroke=\"currentColor\" stroke-width=\"7\" stroke-dasharray=\"3 2\""
         }

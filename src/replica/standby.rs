@@ -1,0 +1,99 @@
+//! Standbys: members that store the log and serve reads, and on which the voters do not depend.
+//!
+//! ```text
+//!           demote            the member itself          promote         the leader
+//!   voter ─────────▶ draining ─────────────────▶ standby ────────▶ learner ────────▶ voter
+//! ```
+//!
+//! The floor of the tombstones and the moves of slots wait for each member that may hold eventual
+//! writes. A standby holds none: its sessions send theirs through the log. A demoted member may
+//! have stamped writes before it heard of its demotion, so it counts until it reports that it has
+//! drained. A promoted one counts before it takes the first write.
+//!
+//! | the voters ignore a standby for | they need it for |
+//! |---|---|
+//! | commits, read rounds, elections | a higher feature level: it must read the log |
+//! | tombstones, eviction, moves of slots | a void entry: it may have applied that entry |
+//! | limits of memory and disk, entries in memory | the return of an empty directory |
+//! | verdicts on clocks, digests and cluster ids | |
+//!
+//! A standby still answers requests for votes: it may have been promoted without knowing it.
+
+use super::{PeerState, Replica};
+use crate::types::{Index, MemberRole, MemoryLimit, NodeId};
+
+impl Replica {
+    /// The index that the store must have applied before this node takes eventual writes.
+    /// `Index::MAX` while it is demoted.
+    pub fn stamps_from(&self) -> Index {
+        self.stamps_from
+    }
+
+    /// True if this node is a standby, or is becoming one, by any list that may count.
+    pub(super) fn is_demoted(&self) -> bool {
+        self.stamps_from == Index::MAX
+    }
+
+    /// Takes in the roles after a change of a list of members.
+    pub(super) fn follow_roles(&mut self) {
+        for (id, peer) in &mut self.peers {
+            let role = self.membership.lists().find_map(|list| list.role(*id));
+            peer.is_standby = role == Some(MemberRole::Standby);
+        }
+        if self.membership.lists().any(|list| list.is_demoted(self.settings.id)) {
+            self.stamps_from = Index::MAX;
+        } else if self.is_demoted() {
+            // Slots may have left without this node's consent. Its store must learn that first.
+            self.stamps_from = self.commit;
+        }
+    }
+
+    /// The peers without the standbys.
+    pub(super) fn counted_peers(&self) -> impl Iterator<Item = (&NodeId, &PeerState)> {
+        self.peers.iter().filter(|(_, peer)| !peer.is_standby)
+    }
+
+    /// True if this member, which may be this node, is a standby.
+    pub(super) fn is_standby(&self, id: NodeId) -> bool {
+        match self.peers.get(&id) {
+            Some(peer) => peer.is_standby,
+            None => self.members().role(id) == Some(MemberRole::Standby),
+        }
+    }
+
+    /// True if this node is draining, and can report that it has finished.
+    pub(super) fn has_finished_draining(&self) -> bool {
+        let is_draining = self.members().role(self.settings.id) == Some(MemberRole::Draining);
+        // A restart must find the demotion, or the node would stamp again.
+        let demoted_by = self.state_fetch.members_changed_at.max(self.log.snapshot().index);
+        is_draining
+            && self.membership.lists().count() == 1
+            && self.durable >= demoted_by.min(self.log.last_index())
+            && self.eventual.holds_nothing()
+            // A proposal that is refused at once would be repeated without a pause.
+            && self.is_voter()
+            && self.live_leader().is_some()
+            && self.cut_off().is_none()
+            && !self.disk_watch.majority_is_full
+            && !self.stopping
+    }
+
+    /// True if this standby takes no more entries, because the data have outgrown its memory.
+    pub(super) fn is_outgrown(&self) -> bool {
+        let max = self.settings.memory_max;
+        if !self.is_demoted() || max == 0 || !self.is_standby(self.settings.id) {
+            return false;
+        }
+        let hard = max.saturating_add(MemoryLimit::reserve(max, self.settings.memory_reserve_min));
+        // Voters that have no more memory either will only delete, and this node must follow that.
+        self.fixed_data() > hard
+            && self.live_heartbeats().all(|it| it.memory_limit.soft > self.measured_data())
+    }
+
+    /// True if this peer is a full standby that has no memory for this leader's state.
+    pub(super) fn has_outgrown(&self, peer: NodeId) -> bool {
+        let standby = self.peers.get(&peer).filter(|peer| peer.is_standby);
+        let heartbeat = standby.and_then(|peer| peer.heartbeat.as_ref());
+        heartbeat.is_some_and(|it| it.memory_full && it.memory_limit.hard < self.measured_data())
+    }
+}

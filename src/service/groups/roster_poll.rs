@@ -1,0 +1,37 @@
+//! Every node asks the other groups for their standbys and zones. Gossip cannot carry them: older
+//! programs must still read a description.
+
+use super::calls::{Context, Ended, Purpose};
+use super::message::{Body, Call};
+use crate::clock::Now;
+use crate::types::{GroupId, Level};
+
+/// This node's questions for rosters. Gossip's timer brings the node here often enough.
+#[derive(Debug, Default)]
+pub(super) struct RosterPoll {
+    ask_at: Now,
+}
+
+impl RosterPoll {
+    /// Asks each other group, if that is due.
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        let now = cx.node.now();
+        let Some(interval) = cx.settings.roster_interval.filter(|_| now >= self.ask_at) else {
+            return;
+        };
+        let Some(layout) = cx.hints.layout().cloned() else { return };
+        self.ask_at = now + interval;
+        for group in layout.remaining().filter(|group| *group != layout.own) {
+            if cx.hints.level(group) >= Some(Level::STANDBY) && !cx.hints.seems_down(now, group) {
+                cx.call(group, Call::Roster, Purpose::Roster(group), now + interval);
+            }
+        }
+    }
+}
+
+/// Takes the end of a call.
+pub(super) fn ended(cx: &mut Context<'_>, group: GroupId, ended: Ended) {
+    if let Ok(Body::Roster(roster)) = ended {
+        cx.hints.set_roster(group, *roster);
+    }
+}
