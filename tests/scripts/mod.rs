@@ -2,9 +2,9 @@
 //! its name is the sentence that it proves. `UPDATE_GOLDENFILES=1 cargo test --test core
 //! scripts` writes the transcripts anew. Accept a change only when its cause is understood.
 //!
-//! `raft/`, `joining/` and `eventual/` drive whole clusters of replicas: a command delivers each
-//! message and completes each disk job (see `harness/commands.rs`). `log/` and `progress/` drive
-//! those two types alone.
+//! `raft/`, `joining/`, `roles/` and `eventual/` drive whole clusters of replicas: a command
+//! delivers each message and completes each disk job (see `harness/commands.rs`). `log/` and
+//! `progress/` drive those two types alone.
 
 mod harness;
 
@@ -51,6 +51,11 @@ fn joining() {
 #[test]
 fn eventual() {
     run_folder::<harness::Cluster>("eventual");
+}
+
+#[test]
+fn roles() {
+    run_folder::<harness::Cluster>("roles");
 }
 
 #[test]
