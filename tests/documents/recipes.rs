@@ -351,6 +351,17 @@ fn export_and_import() {
 }
 
 #[test]
+fn zones_maintenance_and_the_recovery_from_a_standby() {
+    run_on_loopback("standby.sh");
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn the_recovery_of_two_groups_from_their_standbys() {
+    run_on_loopback("standby_groups.sh");
+}
+
+#[test]
 fn undoing_a_flush() {
     run_on_loopback("undo.sh");
 }
