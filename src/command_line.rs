@@ -26,7 +26,7 @@ const FIRST_FLAGS: [&str; 8] =
     ["PORT", "PEER", "config", "join", "dir", "bind", "advertise", "requirepass_file"];
 
 /// The commands in the order of the help: everyday use, then data, then tests.
-const COMMAND_ORDER: [&str; 24] = [
+const COMMAND_ORDER: [&str; 25] = [
     "up",
     "cli",
     "status",
@@ -45,6 +45,7 @@ const COMMAND_ORDER: [&str; 24] = [
     "import",
     "migrate",
     "compare",
+    "fixture",
     "bench",
     "verify",
     "sim",
@@ -60,8 +61,8 @@ Each flag is also a variable, NODESYNC_<FLAG>, and a key in the file of --config
 
 /// The commands that only the feature `tools` has.
 #[cfg(not(feature = "tools"))]
-const LEFT_OUT: [&str; 8] =
-    ["archive", "bench", "completions", "lab", "man", "migrate", "sim", "verify"];
+const LEFT_OUT: [&str; 9] =
+    ["archive", "bench", "completions", "fixture", "lab", "man", "migrate", "sim", "verify"];
 
 /// The wish of a command line.
 pub enum Wish {

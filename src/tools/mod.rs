@@ -1,5 +1,5 @@
 //! The tools beside a node: `nodesync up` runs a cluster; `status`, `member` and `cluster` look
-//! after one; `sim`, `verify` and `bench` test and measure; `lab` teaches.
+//! after one; `fixture`, `sim`, `verify` and `bench` test and measure; `lab` teaches.
 //!
 //! `nodesync PORT PEERS…` starts a node (see [`crate::config`]); each tool is a command with flags
 //! and exit codes of its own. A tool knows nodes only as processes and as servers that answer
@@ -35,6 +35,8 @@ pub mod bench;
 #[cfg(feature = "tools")]
 pub mod chart;
 #[cfg(feature = "tools")]
+pub mod fixture;
+#[cfg(feature = "tools")]
 pub mod lab;
 #[cfg(feature = "tools")]
 pub mod machine;
@@ -69,6 +71,9 @@ pub enum Tool {
     Top(top::TopArgs),
     /// Lists, kills, stops and pauses the nodes of a cluster on this machine
     Cluster(cluster::ClusterArgs),
+    /// Runs a temporary cluster on free ports, for the tests of an application
+    #[cfg(feature = "tools")]
+    Fixture(fixture::FixtureArgs),
     /// Teaches Raft and the eventual mode in eight lessons, on a cluster of its own
     #[cfg(feature = "tools")]
     Lab(lab::LabArgs),
@@ -98,6 +103,8 @@ impl Tool {
             Tool::Doctor(args) => ("doctor", doctor::run(&args)),
             Tool::Top(args) => ("top", top::run(&args)),
             Tool::Cluster(args) => ("cluster", cluster::run(&args)),
+            #[cfg(feature = "tools")]
+            Tool::Fixture(args) => ("fixture", fixture::run(&args)),
             #[cfg(feature = "tools")]
             Tool::Lab(args) => ("lab", lab::run(&args)),
             #[cfg(feature = "tools")]
