@@ -6,6 +6,8 @@
 //!
 //! Only a change of the source builds the program again; a commit does not. So the program names
 //! the commit that was checked out when it was compiled.
+//!
+//! It also gives Luau the flags of `.cargo/config.toml` where Cargo does not read that file.
 
 use std::env;
 use std::fs;
@@ -19,6 +21,8 @@ const SOURCES: [&str; 4] = ["src", "build.rs", "Cargo.toml", "Cargo.lock"];
 const CHANGED: &str = "-changed";
 
 fn main() {
+    #[cfg(feature = "server")]
+    optimize_luau();
     println!("cargo::rerun-if-changed=build.rs");
     let is_debug = env::var("PROFILE").is_ok_and(|profile| profile == "debug");
     let found = if is_debug { None } else { from_repository().or_else(from_package) };
@@ -28,6 +32,36 @@ fn main() {
     {
         println!("cargo::rerun-if-env-changed={from}");
         println!("cargo::rustc-env=NODESYNC_{name}={}", env::var(from).unwrap_or(found));
+    }
+}
+
+/// Compiles Luau again without its assertions, if mlua-sys has compiled it with them.
+///
+/// `cargo install` from Git or from a registry ignores `.cargo/config.toml`, and a manifest cannot
+/// set a variable for a dependency. The linker meets this copy first, and so leaves out the other.
+#[cfg(feature = "server")]
+fn optimize_luau() {
+    const FLAGS: &str = "LUAU_CXXFLAGS";
+    const COMPILE: &str = "compile-luau";
+
+    if env::args().nth(1).as_deref() == Some(COMPILE) {
+        // The same stack size as mlua-sys sets.
+        let luau = luau0_src::Build::new().set_max_cstack_size(1_000_000).build();
+        println!("cargo::rustc-link-search=native={}", luau.lib_dir().display());
+        for library in luau.libs() {
+            println!("cargo::rustc-link-lib=static:+whole-archive={library}");
+        }
+        std::process::exit(0);
+    }
+    println!("cargo::rerun-if-env-changed={FLAGS}");
+    let is_release = env::var("PROFILE").is_ok_and(|profile| profile == "release");
+    // A program that depends on this crate may have chosen other features of Luau.
+    let is_primary = option_env!("CARGO_PRIMARY_PACKAGE").is_some();
+    if is_release && is_primary && env::var_os(FLAGS).is_none() {
+        // luau0-src takes flags only from the environment, and changing our own needs `unsafe`.
+        let script = env::current_exe().expect("a build script has a path");
+        let status = Command::new(script).arg(COMPILE).env(FLAGS, "-DNDEBUG").status();
+        assert!(status.is_ok_and(|status| status.success()), "cannot compile Luau");
     }
 }
 

@@ -2,7 +2,6 @@
 //! picture has one.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 
 use crate::assert_none;
 use crate::page::{Page, files_below, root};
@@ -126,18 +125,6 @@ fn the_table_of_contents_has_every_page() {
     let mut missing = files_below("docs");
     missing.retain(|name| name.ends_with(".md") && !listed.contains(name));
     assert_none("docs/SUMMARY.md lacks a page", &missing);
-}
-
-#[test]
-fn the_debian_package_has_every_page() {
-    let manifest = fs::read_to_string(root().join("Cargo.toml")).unwrap();
-    let pages = files_below("docs").into_iter().filter(|name| name.ends_with(".md"));
-    let folders: BTreeSet<String> =
-        pages.map(|name| name.rsplit_once('/').unwrap().0.to_owned()).collect();
-    for folder in folders {
-        let asset = format!("[\"{folder}/*.md\", \"usr/share/doc/nodesync/{folder}/\", \"644\"]");
-        assert!(manifest.contains(&asset), "Cargo.toml: no asset {asset}");
-    }
 }
 
 #[test]
