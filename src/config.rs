@@ -21,6 +21,7 @@ mod process;
 mod redis;
 mod source;
 mod tls;
+mod unix_socket;
 mod values;
 
 use std::net::IpAddr;
@@ -58,6 +59,7 @@ pub use tls::{TlsArgs, TlsConfig, TlsFileArgs};
 pub use values::{
     BackupPlan, BindAddress, ByteSize, ConsistencyArg, Http, Io, LogFormat, Span, Switch,
 };
+pub use unix_socket::UnixSocketArgs;
 use values::{listen_address, log_level, master_name, millis, seconds};
 
 /// The command line of a node. An environment variable `NODESYNC_<FLAG>` can stand for each flag;
@@ -102,6 +104,10 @@ pub struct NodeArgs {
     #[arg(long, env = "NODESYNC_BIND_ALSO", value_delimiter = ',', allow_hyphen_values = true)]
     #[arg(value_name = "IP,…", help_heading = heading::NETWORK)]
     pub bind_also: Vec<BindAddress>,
+
+    /// The Unix socket
+    #[command(flatten)]
+    pub unix_socket: UnixSocketArgs,
 
     /// Address announced to clients [default: the one that peers use]
     #[arg(long, env = "NODESYNC_ADVERTISE", value_name = "HOST[:PORT]")]
@@ -401,6 +407,8 @@ pub struct Config {
     pub endpoints: Endpoints,
     /// The port to listen on. Port 0 takes a free one, for tests.
     pub port: u16,
+    /// The Unix socket to listen on as well.
+    pub unix_socket: UnixSocketArgs,
     /// The other members, in ascending order of id.
     pub peers: Vec<PeerAddress>,
     /// A member that adds this node to its cluster, if its directory is new.
@@ -549,6 +557,7 @@ impl Config {
             id,
             bind: args.bind,
             bind_also: args.bind_also,
+            unix_socket: args.unix_socket,
             advertise: args.advertise,
             port,
             endpoints: endpoints(id, &args.advertise_internal, &args.advertise_external)?,
@@ -708,6 +717,8 @@ impl Config {
             ("tls-peers", self.tls.peers.to_string()),
             ("tls-replication", switch(self.tls.replication)),
             ("tombstone-horizon", self.tombstone_horizon.as_secs().to_string()),
+            ("unixsocket", path(&self.unix_socket.unixsocket)),
+            ("unixsocketperm", format!("{:o}", self.unix_socket.unixsocketperm)),
         ]
     }
 }

@@ -275,6 +275,7 @@ const EXCEPTIONS: &[Exception] = &[
         "std::fs::read",
         "--config is read before there is a node",
     ),
+    except("files", "src/node/frontend/unix_socket.rs", "std::fs", "the socket is a file"),
 ];
 
 /// Signs of unfinished work; in pieces, so that this file passes.

@@ -30,6 +30,7 @@
 //! | `listener` | a connection | gives it to a front end | `frontend/listener.rs` |
 //! | `http` | a connection | the same for `--http ADDRESS` | `frontend/listener.rs` |
 //! | `sentinel` | a connection | the same for `--sentinel-port` | `frontend/listener.rs` |
+//! | `unixsocket` | a connection | the same for `--unixsocket` | `frontend/listener.rs` |
 //! | `poll-i` | clients, answers | serves many (`--io poll`), subscribers | `frontend/loops.rs` |
 //! | `client-i` | its client, its answer | serves one (`--io threads`) | `frontend/threads.rs` |
 //! | `client-i` | a browser, a scraper | speaks HTTP, or relays a session | `web/mod.rs` |

@@ -49,6 +49,7 @@ impl ConnectedClient {
             (profile.redirect.is_some(), 't'),
             (self.has_lost_redirect.load(Ordering::Relaxed), 'R'),
             (profile.broadcasts, 'B'),
+            (self.unix_path().is_some(), 'U'),
             (profile.is_readonly, 'r'),
             (profile.is_kept, 'e'),
             (profile.no_touch, 'T'),
@@ -79,9 +80,9 @@ impl ConnectedClient {
 
     fn field(&self, name: &str, profile: &Profile) -> String {
         match name {
-            "addr" => self.address.to_string(),
+            "addr" => self.peer_address(),
             "laddr" => self.local_address(),
-            "ip" => self.address.ip().to_string(),
+            "ip" => self.unix_path().map_or_else(|| self.address.ip().to_string(), String::from),
             "name" => profile.name.clone(),
             "lib-name" => profile.library.clone(),
             "lib-ver" => profile.library_version.clone(),

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, Shutdown, SocketAddr, TcpStream};
 use std::os::fd::{AsFd, AsRawFd};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::thread::{self, Thread};
@@ -23,6 +24,9 @@ use super::traffic::{NetBytes, Traffic};
 use crate::protocol::{JobEnd, Profile, Reply, Unblocked};
 use crate::service::{Inbox, SearchEnd};
 use crate::store::Store;
+
+/// Stands for the address of a client of `--unixsocket`. No client of TCP has port 0.
+pub const UNIX_PEER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
 /// The clients of a node, and its counters for INFO.
 pub struct Clients {
@@ -191,7 +195,7 @@ pub struct ConnectedClient {
     /// True if the client that should get its messages about changed keys has left.
     pub has_lost_redirect: AtomicBool,
     /// The local address and the number of its socket.
-    local: OnceLock<(SocketAddr, i32)>,
+    local: OnceLock<(String, i32)>,
 }
 
 impl ConnectedClient {
@@ -277,8 +281,14 @@ impl ConnectedClient {
     }
 
     /// Records the local address and the number of its socket.
-    pub fn note_socket(&self, socket: &(impl AsFd + AsRawFd)) {
-        let local = rustix::net::getsockname(socket).ok().and_then(|any| any.try_into().ok());
+    pub fn note_socket(&self, socket: &(impl AsFd + AsRawFd), unix_socket: Option<&Path>) {
+        let local = match unix_socket.filter(|_| self.address == UNIX_PEER) {
+            Some(path) => Some(format!("{}:0", path.display())),
+            None => {
+                let any = rustix::net::getsockname(socket).ok();
+                any.and_then(|any| SocketAddr::try_from(any).ok()).map(|it| it.to_string())
+            }
+        };
         if let Some(local) = local {
             // A client has one socket, so a second call would set the same.
             let _ = self.local.set((local, socket.as_raw_fd()));
@@ -287,7 +297,17 @@ impl ConnectedClient {
 
     /// The local address of its connection as text. Empty if unknown.
     pub fn local_address(&self) -> String {
-        self.local.get().map(|(address, _)| address.to_string()).unwrap_or_default()
+        self.local.get().map(|(address, _)| address.clone()).unwrap_or_default()
+    }
+
+    /// The path of the Unix socket, if the client has connected to that.
+    pub fn unix_path(&self) -> Option<&str> {
+        self.local.get().filter(|_| self.address == UNIX_PEER)?.0.strip_suffix(":0")
+    }
+
+    /// Its address as text: `IP:PORT`, or as in Redis `PATH:0`.
+    pub fn peer_address(&self) -> String {
+        if self.unix_path().is_some() { self.local_address() } else { self.address.to_string() }
     }
 
     /// The number of its socket. -1 if unknown.

@@ -10,7 +10,7 @@ use super::view::{ClientView, TurnTime};
 use crate::config::Http;
 use crate::node::clients::lingering::close_gently;
 use crate::node::clients::mailbox::NewConnection;
-use crate::node::clients::registry::ConnectedClient;
+use crate::node::clients::registry::{ConnectedClient, UNIX_PEER};
 use crate::node::clients::strangers::Place;
 use crate::node::peers::receiver;
 use crate::node::state::admission::is_at_sentinel_port;
@@ -210,6 +210,7 @@ pub fn caller<'a, S: Peek + AsFd>(
     shared: &Shared,
     socket: &'a S,
     tls: &'a mut Option<Tls>,
+    address: SocketAddr,
 ) -> io::Result<Option<Caller>>
 where
     for<'b> &'b S: Read + Write,
@@ -221,6 +222,8 @@ where
     let len = look::<S>(shared, socket, tls, &mut first)?;
     let caller = match first[0] {
         _ if len == 0 => return Ok(None),
+        // As in Redis, it serves only commands, and needs no TLS: no byte leaves the machine.
+        _ if address == UNIX_PEER => return Ok(Some(Caller::Client)),
         // A firewall may open this port to hosts that must reach neither peers nor the page.
         _ if is_at_sentinel_port(shared, socket.as_fd()) => Caller::Client,
         handshake::MAGIC_BYTE => Caller::Peer,

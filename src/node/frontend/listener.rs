@@ -20,7 +20,7 @@ use crate::node::state::shared::Shared;
 /// The number of connections that the system queues for `accept`: the most that Linux allows by
 /// default (`net.core.somaxconn`). After a failover all clients connect at once. Beyond the queue
 /// they wait a second for the next SYN, or get a SYN cookie, which may end in a reset.
-const BACKLOG: i32 = 4096;
+pub const BACKLOG: i32 = 4096;
 
 /// After this time without traffic, the system probes whether the other end still exists.
 const KEEPALIVE: Duration = Duration::from_secs(300);
@@ -44,13 +44,26 @@ pub fn bind(address: SocketAddr, is_one_of_several: bool) -> io::Result<TcpListe
 /// Gives a new connection to its front end.
 pub type Hand = fn(&Arc<Shared>, TcpStream, SocketAddr) -> io::Result<()>;
 
+/// A listening socket.
+pub trait Listener {
+    /// Waits for a connection. It may give up with `WouldBlock`.
+    fn accept(&self) -> io::Result<(TcpStream, SocketAddr)>;
+}
+
+impl Listener for TcpListener {
+    fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
+        TcpListener::accept(self)
+    }
+}
+
 /// Accepts until the node ends.
-pub fn run(shared: &Arc<Shared>, listener: &TcpListener, hand: Hand) {
+pub fn run(shared: &Arc<Shared>, listener: &dyn Listener, hand: Hand) {
     while !shared.stop.is_set() {
         match listener.accept() {
             // This connection only wakes the thread, or it came too late.
             Ok((stream, _)) if shared.stop.is_set() => drop(stream),
             Ok((stream, address)) => admit(shared, stream, address, hand),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {}
             Err(error) if is_about_one_connection(error.kind()) => {}
             Err(error) => {
                 // Most likely there is no free descriptor. The connection stays in the backlog, so

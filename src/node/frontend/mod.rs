@@ -6,6 +6,7 @@
 //! | file | idea |
 //! |---|---|
 //! | `listener` | accepts, counts, gives each connection to a front end |
+//! | `unix_socket` | the socket of `--unixsocket`, and its file |
 //! | `connection` | rules for a new connection; the first bytes tell its kind |
 //! | `loops` | `--io poll`: a few loops, each serves many clients through readiness |
 //! | `conn` | one connection of a loop, and what it waits for |
@@ -22,5 +23,6 @@ pub mod loops;
 #[cfg(test)]
 mod tests;
 mod threads;
+pub mod unix_socket;
 mod view;
 mod watched;

@@ -59,7 +59,7 @@ pub fn serve(shared: &Shared, stream: TcpStream, mut tls: Option<Tls>, address: 
     let mut stranger = is_strange(shared).then(|| take_in(speaks_first(shared)));
     // A handshake must end in time, also on a node without a password.
     let limit = || stranger.is_none().then(|| take_in(false));
-    let Some(caller) = greet(shared, stream, &mut tls, limit) else { return };
+    let Some(caller) = greet(shared, stream, &mut tls, address, limit) else { return };
     match caller {
         Caller::Client => {}
         Caller::Peer => {
@@ -119,10 +119,11 @@ fn greet<L>(
     shared: &Shared,
     mut stream: &TcpStream,
     tls: &mut Option<Tls>,
+    address: SocketAddr,
     limit: impl FnOnce() -> L,
 ) -> Option<Caller> {
     let shaken = shake_hands(shared, stream, tls, limit);
-    match shaken.and_then(|()| caller::<TcpStream>(shared, stream, tls)) {
+    match shaken.and_then(|()| caller::<TcpStream>(shared, stream, tls, address)) {
         Ok(Some(caller)) => return Some(caller),
         Ok(None) => {
             Wire::new(stream, tls).end();

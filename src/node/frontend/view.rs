@@ -312,14 +312,16 @@ impl Monitoring for ClientView<'_> {
         answered: &Answered,
         awaited: Option<AwaitedEntry>,
     ) {
-        let address = self.client.address;
         self.shared.statistics.record(answered);
         if !answered.slow.is_empty() {
             let stops = awaited.and_then(|awaited| self.shared.core.timeline.stops(awaited));
-            self.shared.executions.log_calls(&answered.slow, address, &profile.name, stops);
+            let address = self.client.peer_address();
+            self.shared.executions.log_calls(&answered.slow, &address, &profile.name, stops);
         }
         if !answered.shown.is_empty() {
-            pubsub::show(self.shared, address, &answered.shown);
+            let path = self.client.unix_path().map(|path| format!("unix:{path}"));
+            let address = path.unwrap_or_else(|| self.client.peer_address());
+            pubsub::show(self.shared, Some(&address), &answered.shown);
         }
     }
 

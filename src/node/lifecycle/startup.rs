@@ -24,6 +24,7 @@ use crate::node::clients::registry::Clients;
 use crate::node::clients::strangers::Strangers;
 use crate::node::frontend::listener::{self, hand_over, hand_to_web};
 use crate::node::frontend::loops::PollLoop;
+use crate::node::frontend::unix_socket::UnixSocket;
 use crate::node::groups;
 use crate::node::links::contacts::{Contacts, Sign};
 use crate::node::links::cuts::Cuts;
@@ -85,6 +86,7 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
     let sentinel_listener = sentinel_address.map(|it| listen_on(&config, it)).transpose()?;
     let further_listeners = further_listeners(&config, port)?;
     let further_addresses = further_listeners.iter().flat_map(TcpListener::local_addr).collect();
+    let unix_socket = UnixSocket::open(&config.unix_socket)?;
     // Clients that connect from now on wait in the listener's backlog until the recovery is done.
     let mut recovery = Recovery::open(&config, memory.data)?;
     let ((queues, queue_ends), (loops, idle_loops)) = (queues(), loops(&config)?);
@@ -156,6 +158,7 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
     let owned = Owned {
         listener,
         sentinel_listener,
+        unix_socket,
         idle_loops,
         further_listeners,
         groups_poll,
@@ -249,6 +252,7 @@ struct QueueEnds {
 struct Owned {
     listener: TcpListener,
     sentinel_listener: Option<TcpListener>,
+    unix_socket: Option<UnixSocket>,
     idle_loops: Vec<PollLoop>,
     further_listeners: Vec<TcpListener>,
     groups_poll: Poll,
@@ -323,6 +327,9 @@ fn spawn_all(
     }
     if let Some(sentinel) = owned.sentinel_listener {
         threads.spawn("sentinel", move |shared| listener::run(shared, &sentinel, hand_over))?;
+    }
+    if let Some(socket) = owned.unix_socket {
+        threads.spawn("unixsocket", move |shared| listener::run(shared, &socket, hand_over))?;
     }
     if let Some(web) = web {
         threads.spawn("http", move |shared| listener::run(shared, &web, hand_to_web))?;
@@ -565,6 +572,9 @@ fn announce(shared: &Shared, last: Index, maxclients_asked: usize) {
     if let Some(port) = config.sentinel_port {
         let address = SocketAddr::new(config.bind, port);
         log::info!(target: "NodeSync", routine = true; "Sentinel listening on {address}");
+    }
+    if let Some(path) = &config.unix_socket.unixsocket {
+        log::info!(target: "NodeSync", routine = true; "Listening on {}", path.display());
     }
     if let Some(differing) = differing_peers(shared) {
         log::warn!(target: "NodeSync", "{differing}");

@@ -6,7 +6,6 @@
 //! over the time and replaces the entry.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -131,13 +130,7 @@ impl Executions {
     }
 
     /// Logs the slow calls of the client with this address and name.
-    pub fn log_calls(
-        &self,
-        calls: &[SlowCall],
-        address: SocketAddr,
-        name: &str,
-        stops: Option<Stops>,
-    ) {
+    pub fn log_calls(&self, calls: &[SlowCall], address: &str, name: &str, stops: Option<Stops>) {
         calls.iter().for_each(|call| self.log_if_large(call, address, name));
         let Some(len_max) = self.parameters.keeps_slow(Duration::MAX) else { return };
         let (now, mut queued) = (self.clock.now(), Duration::ZERO);
@@ -169,7 +162,7 @@ impl Executions {
         }
     }
 
-    fn log_if_large(&self, call: &SlowCall, address: SocketAddr, name: &str) {
+    fn log_if_large(&self, call: &SlowCall, address: &str, name: &str) {
         let Some((part, _)) = call.large else { return };
         let len_max = self.parameters.get(match part {
             LargePart::Request => "commandlog-large-request-max-len",

@@ -31,9 +31,9 @@ pub fn is_crowded(shared: &Shared) -> bool {
 /// True if a connection has come to `--sentinel-port`.
 pub fn is_at_sentinel_port(shared: &Shared, socket: BorrowedFd<'_>) -> bool {
     let Some(port) = shared.config.sentinel_port else { return false };
-    let local = SockRef::from(&socket).local_addr().ok().and_then(|local| local.as_socket());
+    let local = SockRef::from(&socket).local_addr().ok();
     // In doubt, serve no data.
-    local.is_none_or(|local| local.port() == port)
+    local.is_none_or(|local| local.as_socket().is_some_and(|local| local.port() == port))
 }
 
 /// Registers the client of `socket` and returns its driver. If there are too many clients, tells it
@@ -63,7 +63,7 @@ pub fn admit(
         let _ = stream.write(TOO_MANY_CLIENTS);
     }
     client.map(|client| {
-        client.note_socket(&socket);
+        client.note_socket(&socket, shared.config.unix_socket.unixsocket.as_deref());
         let driver = new_driver(shared, &client, is_at_sentinel_port(shared, socket));
         (client, driver)
     })

@@ -23,7 +23,7 @@
 //!    between two replies. `src/protocol/framing/push.rs:encoded` makes its bytes once for each
 //!    protocol.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -43,13 +43,12 @@ use crate::types::{NodeId, Publication, Relayed, SentinelChannel, Term};
 
 /// Sends commands to the clients that use MONITOR: those of the client at `address`, if it is
 /// this node's, and those of its scripts.
-pub fn show(shared: &Shared, address: impl Into<Option<SocketAddr>>, lines: &[MonitorLine]) {
-    let (address, micros) = (address.into(), wall_micros());
+pub fn show(shared: &Shared, address: Option<&str>, lines: &[MonitorLine]) {
+    let micros = wall_micros();
     let (seconds, micros) = (micros / 1_000_000, micros % 1_000_000);
     tell(shared, &shared.pubsub.subscriptions, |subscriptions, tell| {
         for MonitorLine { database, is_of_script, words } in lines {
-            let address = address.filter(|_| !is_of_script);
-            let caller = address.map_or("lua".to_owned(), |address| address.to_string());
+            let caller = address.filter(|_| !is_of_script).unwrap_or("lua");
             let line = format!("{seconds}.{micros:06} [{database} {caller}] {words}");
             tell(Push::new(Reply::Status(line)), subscriptions.monitors());
         }

@@ -87,24 +87,25 @@ impl ServingLoop<'_> {
     /// kind to a thread of the pool.
     pub(super) fn identify(&mut self, registry: &Registry, key: usize) {
         let Some(conn) = self.conns.get_mut(key) else { return };
-        let caller = match caller::<TcpStream>(self.shared, &conn.stream, &mut conn.tls) {
-            Ok(Some(caller)) => caller,
-            Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                conn.is_readable = false;
-                // A handshake must end in time, also on a node without a password.
-                match conn.tls.as_ref().map(Tls::is_handshaking) {
-                    Some(true) if conn.stranger.is_none() => {
-                        let ip = conn.address.ip();
-                        conn.stranger = Some(stranger(self.shared, self.mailbox, key, ip));
+        let caller =
+            match caller::<TcpStream>(self.shared, &conn.stream, &mut conn.tls, conn.address) {
+                Ok(Some(caller)) => caller,
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    conn.is_readable = false;
+                    // A handshake must end in time, also on a node without a password.
+                    match conn.tls.as_ref().map(Tls::is_handshaking) {
+                        Some(true) if conn.stranger.is_none() => {
+                            let ip = conn.address.ip();
+                            conn.stranger = Some(stranger(self.shared, self.mailbox, key, ip));
+                        }
+                        Some(false) if !is_strange(self.shared) => conn.stranger = None,
+                        _ => {}
                     }
-                    Some(false) if !is_strange(self.shared) => conn.stranger = None,
-                    _ => {}
+                    return;
                 }
-                return;
-            }
-            Ok(None) => return self.linger(key),
-            Err(_) => return self.remove(key),
-        };
+                Ok(None) => return self.linger(key),
+                Err(_) => return self.remove(key),
+            };
         if caller != Caller::Client {
             let conn = self.conns.remove(key);
             let address = conn.address.ip();

@@ -23,7 +23,7 @@ pub fn client_line(client: &ConnectedClient, asking: &ConnectedClient) -> String
          omem=0 tot-mem={} events=r cmd={} user={} redir={} resp={resp} lib-name={} lib-ver={} \
          tot-cmds={}{capa}\n",
         client.id,
-        client.address,
+        client.peer_address(),
         client.local_address(),
         client.descriptor(),
         profile.name,
