@@ -710,6 +710,7 @@ impl Config {
             ("snapshot-log", self.snapshot_log_bytes.to_string()),
             ("standby", switch(self.joins_as_standby)),
             ("tls-auth-clients", self.tls.asks.to_string()),
+            ("tls-auth-clients-user", self.tls.user_field.as_str().into()),
             ("tls-ca-cert-file", path(&self.tls.files.authorities)),
             ("tls-cert-file", path(&self.tls.files.certificate)),
             ("tls-key-file", path(&self.tls.files.key)),

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use crate::client::Options;
 use crate::config::heading;
 use crate::config::values::Switch;
-use crate::tls::{Certificates, Demand, Files, Unfit};
+use crate::tls::{Certificates, Demand, Files, Unfit, UserField};
 
 /// The files of one end.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -80,6 +80,11 @@ pub struct TlsArgs {
     #[arg(value_name = "MODE", help_heading = heading::TLS)]
     tls_auth_clients: Demand,
 
+    /// Certificate field that logs a user in: CN or URI
+    #[arg(long, env = "NODESYNC_TLS_AUTH_CLIENTS_USER", default_value = "off")]
+    #[arg(value_name = "FIELD", help_heading = heading::TLS)]
+    tls_auth_clients_user: UserField,
+
     /// Refuse connections without TLS
     #[arg(long, env = "NODESYNC_TLS_ONLY", default_value = "no")]
     #[arg(value_name = "yes|no", help_heading = heading::TLS)]
@@ -103,6 +108,8 @@ pub struct TlsConfig {
     pub files: Files,
     /// Whether clients are asked for a certificate. Peers always are.
     pub asks: Demand,
+    /// The field of a client's certificate that logs it in.
+    pub user_field: UserField,
     /// True if the node refuses clear text.
     pub only: bool,
     /// How peers talk to each other: whether they use TLS and demand it.
@@ -154,11 +161,16 @@ impl TlsArgs {
                     .into(),
             );
         }
+        let user_field = self.tls_auth_clients_user;
+        if user_field != UserField::Off && (!has_own || self.tls_auth_clients == Demand::No) {
+            let needed = "--tls-cert-file, and --tls-auth-clients yes or optional";
+            return Err(format!("--tls-auth-clients-user needs {needed}"));
+        }
         let asks = match self.tls_auth_clients {
             Demand::No if peers != Demand::No => Demand::Optional,
             asks => asks,
         };
         let files = Files { is_for_peers: peers != Demand::No, ..files };
-        Ok(TlsConfig { files, asks, only, peers, replication })
+        Ok(TlsConfig { files, asks, user_field, only, peers, replication })
     }
 }

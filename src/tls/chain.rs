@@ -25,8 +25,10 @@ pub struct Fields<'a> {
     pub is_v1: bool,
     issuer: &'a [u8],
     validity: &'a [u8],
-    subject: &'a [u8],
+    pub subject: &'a [u8],
     public_key: &'a [u8],
+    /// The optional fields, such as the extensions.
+    pub rest: &'a [u8],
 }
 
 impl<'a> Fields<'a> {
@@ -43,7 +45,7 @@ impl<'a> Fields<'a> {
         let (validity, _) = element(&mut fields)?;
         let (_, subject) = element(&mut fields)?;
         let (_, public_key) = element(&mut fields)?;
-        Some(Fields { is_v1, issuer, validity, subject, public_key })
+        Some(Fields { is_v1, issuer, validity, subject, public_key, rest: fields })
     }
 
     /// RFC 5280 §4.1.2.5: `YYMMDDHHMMSSZ` for the years 1950 to 2049, else `YYYYMMDDHHMMSSZ`.

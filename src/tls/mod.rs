@@ -14,6 +14,7 @@ mod pem;
 #[cfg(test)]
 pub(crate) mod tests;
 mod text;
+mod user_field;
 
 use std::io::{self, BufRead, ErrorKind, IoSlice, Read, Write};
 use std::net::TcpStream;
@@ -24,6 +25,7 @@ pub use chain::NotAfter;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
 pub use text::as_utf8;
+pub use user_field::UserField;
 
 /// The first byte of a TLS connection: the record type of a handshake (RFC 8446 §5.1). No
 /// clear-text request begins with it.
@@ -58,6 +60,15 @@ impl Tls {
     /// connection.
     pub fn has_certificate(&self) -> bool {
         self.0.peer_certificates().is_some()
+    }
+
+    /// The names in a field of the other end's certificate, if it has one and the field is set.
+    pub fn certified_names(&self, field: UserField) -> Option<Vec<String>> {
+        // Only the end of the handshake proves that the other end has the certificate's key.
+        if field == UserField::Off || self.is_handshaking() {
+            return None;
+        }
+        Some(field.names(self.0.peer_certificates()?.first()?))
     }
 
     /// True until the handshake is complete. Before that, no data can be sent.

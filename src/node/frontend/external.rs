@@ -45,7 +45,7 @@ impl ExternalClient {
         address: SocketAddr,
     ) -> Option<ExternalClient> {
         let client = shared.clients.enter(address, shared.places())?;
-        let driver = new_driver(shared, &client, false);
+        let driver = new_driver(shared, &client, false, None);
         Some(ExternalClient { shared: Arc::clone(shared), client, driver, ticket: 0, open: None })
     }
 

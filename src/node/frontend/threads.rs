@@ -30,7 +30,7 @@ use crate::node::clients::mailbox::{MovedClient, NewConnection};
 use crate::node::clients::registry::ConnectedClient;
 use crate::node::clients::strangers::{Place, Stranger, TOO_MANY_CLIENTS};
 use crate::node::peers::receiver;
-use crate::node::state::admission::{admit, is_crowded, is_strange};
+use crate::node::state::admission::{admit, certified_names, is_certified, is_crowded, is_strange};
 use crate::node::state::shared::Shared;
 use crate::node::threading::waiter::Waiter;
 use crate::node::web;
@@ -59,7 +59,11 @@ pub fn serve(shared: &Shared, stream: TcpStream, mut tls: Option<Tls>, address: 
     let mut stranger = is_strange(shared).then(|| take_in(speaks_first(shared)));
     // A handshake must end in time, also on a node without a password.
     let limit = || stranger.is_none().then(|| take_in(false));
-    let Some(caller) = greet(shared, stream, &mut tls, address, limit) else { return };
+    let shaken = shake_hands(shared, stream, &mut tls, limit);
+    if is_certified(shared, tls.as_ref()) {
+        stranger = None;
+    }
+    let Some(caller) = greet(shared, stream, &mut tls, address, shaken) else { return };
     match caller {
         Caller::Client => {}
         Caller::Peer => {
@@ -71,8 +75,9 @@ pub fn serve(shared: &Shared, stream: TcpStream, mut tls: Option<Tls>, address: 
             return web::serve(shared, &socket, tls, address);
         }
     }
+    let names = certified_names(shared, tls.as_ref());
     let mut wire = Wire::new(&*socket, &mut tls);
-    let Some((client, driver)) = admit(shared, stream.as_fd(), &mut wire, address) else {
+    let Some((client, driver)) = admit(shared, stream.as_fd(), &mut wire, address, names) else {
         wire.end();
         let _ = close_gently(&socket);
         return;
@@ -114,15 +119,14 @@ pub fn serve(shared: &Shared, stream: TcpStream, mut tls: Option<Tls>, address: 
 }
 
 /// Waits for the first bytes, and detects by them the kind of the connection. `None` if the
-/// connection has ended. `limit` is for [`shake_hands`].
-fn greet<L>(
+/// connection has ended. `shaken` is the result of [`shake_hands`].
+fn greet(
     shared: &Shared,
     mut stream: &TcpStream,
     tls: &mut Option<Tls>,
     address: SocketAddr,
-    limit: impl FnOnce() -> L,
+    shaken: io::Result<()>,
 ) -> Option<Caller> {
-    let shaken = shake_hands(shared, stream, tls, limit);
     match shaken.and_then(|()| caller::<TcpStream>(shared, stream, tls, address)) {
         Ok(Some(caller)) => return Some(caller),
         Ok(None) => {

@@ -443,6 +443,7 @@ fn stats(shared: &Shared, _: &Status, out: &mut String) {
         ("acl_access_denied_key", Reason::Key),
         ("acl_access_denied_channel", Reason::Channel),
         ("acl_access_denied_db", Reason::Database),
+        ("acl_access_denied_tls_cert", Reason::Certificate),
     ] {
         line(out, name, shared.server_info.access.refused(reason));
     }

@@ -16,10 +16,22 @@ use crate::node::clients::strangers::TOO_MANY_CLIENTS;
 use crate::protocol::Session;
 use crate::service::SessionDriver;
 use crate::store::ServedSizes;
+use crate::tls::Tls;
 
 /// True if a new connection counts as a stranger until it has authenticated.
 pub fn is_strange(shared: &Shared) -> bool {
     shared.needs_login() || is_crowded(shared)
+}
+
+/// The names by which the certificate of a connection may log it in.
+pub fn certified_names(shared: &Shared, tls: Option<&Tls>) -> Option<Vec<String>> {
+    tls?.certified_names(shared.config.tls.user_field)
+}
+
+/// True if its certificate will log a connection in, so that it may stay silent like any client.
+pub fn is_certified(shared: &Shared, tls: Option<&Tls>) -> bool {
+    let Some(names) = certified_names(shared, tls) else { return false };
+    shared.store.users().get().first_enabled(&names).is_some() && !is_crowded(shared)
 }
 
 /// True if a new connection must send its first byte soon. Beyond `--maxclients`, the remaining
@@ -43,6 +55,7 @@ pub fn admit(
     socket: BorrowedFd<'_>,
     stream: &mut impl Write,
     address: SocketAddr,
+    certified_names: Option<Vec<String>>,
 ) -> Option<(Arc<ConnectedClient>, SessionDriver)> {
     let max = shared.places();
     // Places beyond `max` are for peers, which have up to two connections each. Strangers and
@@ -64,7 +77,8 @@ pub fn admit(
     }
     client.map(|client| {
         client.note_socket(&socket, shared.config.unix_socket.unixsocket.as_deref());
-        let driver = new_driver(shared, &client, is_at_sentinel_port(shared, socket));
+        let driver =
+            new_driver(shared, &client, is_at_sentinel_port(shared, socket), certified_names);
         (client, driver)
     })
 }
@@ -74,12 +88,17 @@ pub fn new_driver(
     shared: &Shared,
     client: &ConnectedClient,
     is_at_sentinel_port: bool,
+    certified_names: Option<Vec<String>>,
 ) -> SessionDriver {
     let mut session = Session::new(client.id, Arc::clone(&shared.server_info));
     let store = Arc::clone(&shared.store);
     session.set_sizes(Arc::new(move |key: &[u8]| ServedSizes(Some(&store)).size(key)));
     if is_at_sentinel_port {
         session.serve_only_sentinel();
+    }
+    if let Some(names) = certified_names {
+        session.set_clock(shared.core.time());
+        session.log_in_by_certificate(names);
     }
     SessionDriver::new(session, shared.config.request_timeout)
 }

@@ -38,7 +38,8 @@ impl Relayed {
         stream.set_nonblocking(true)?;
         far.set_nonblocking(true)?;
         let _counted = shared.clients.connect();
-        let Some((client, driver)) = admit(shared, socket.as_fd(), &mut far, address) else {
+        // A browser presents its certificate on behalf of any site, so that is no login here.
+        let Some((client, driver)) = admit(shared, socket.as_fd(), &mut far, address, None) else {
             return Ok(Relayed { stream, client: None, began_open: false, _counted });
         };
         let began_open = driver.is_authenticated();

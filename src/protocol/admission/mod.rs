@@ -79,6 +79,10 @@ pub fn admit_as<'a>(
     if !conn.profile.is_authenticated && !spec.needs_no_auth() {
         // Open discovery does not depend on the rights of `default`, who may be disabled.
         if !command::is_open_for_discovery(conn, spec) {
+            // Such a client may turn out to need no password, and should try again.
+            if !conn.knows_users && conn.certified_names.is_some() {
+                return Err(users_are_unknown().into());
+            }
             return Err(Reply::error("NOAUTH Authentication required.").into());
         }
         command::check_port(conn, spec, args)?;

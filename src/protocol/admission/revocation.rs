@@ -27,7 +27,8 @@ impl ConnState {
             // The client has logged in with the node's own password, which may be wrong for the
             // user.
             self.closing |= self.profile.is_authenticated && self.server_info.password.is_some();
-            return self.log_out();
+            self.log_out();
+            return self.log_in_by_certificate();
         }
         let (users, name) = (users.get(), self.profile.user.name());
         if self.profile.is_ended_by(&users) {

@@ -45,7 +45,7 @@ impl Denied<'_> {
             Reason::Database => "No permissions to access database".into(),
             Reason::Key => "No permissions to access a key".into(),
             Reason::Channel => "No permissions to access a channel".into(),
-            Reason::Auth | Reason::Command => {
+            Reason::Auth | Reason::Certificate | Reason::Command => {
                 format!("User {user} has no permissions to run the '{object}' command")
             }
         }

@@ -171,6 +171,8 @@ pub struct ConnState {
     pub knows_users: bool,
     /// The number of changes of users that the connection has seen.
     pub users_revision: u64,
+    /// The names in the client's certificate, if that can log it in.
+    pub certified_names: Option<Vec<String>>,
     /// The number of wrong passwords since the last right one.
     pub wrong_passwords: u32,
     /// True if the latest command was a wrong password and the client must still wait for it.
@@ -243,8 +245,11 @@ pub enum Standing {
 
 impl ConnState {
     pub fn new(id: u64, server_info: Arc<ServerInfo>) -> ConnState {
+        // The users may become known between the next two steps. That must count as a change.
+        let revision = server_info.access.users.revision();
         let mut conn = ConnState::without_user(id, server_info);
         conn.log_out();
+        conn.users_revision = revision;
         conn
     }
 
@@ -257,6 +262,7 @@ impl ConnState {
             is_limited: true,
             knows_users,
             users_revision: 0,
+            certified_names: None,
             wrong_passwords: 0,
             owes_delay: false,
             closing: false,
@@ -323,6 +329,19 @@ impl ConnState {
         let default = users.get(Users::DEFAULT).unwrap_or_default();
         let is_open = !users.need_login(self.server_info.password.is_some());
         self.act_as(Account::new(Users::DEFAULT, default), is_open);
+    }
+
+    /// Changes to the user that the client's certificate names, if the node knows its users.
+    pub fn log_in_by_certificate(&mut self) {
+        let (Some(names), true) = (&self.certified_names, self.knows_users) else { return };
+        let found = self.server_info.access.users.get().first_enabled(names);
+        if let Some((name, user)) = found {
+            let account = Account::new(name, user);
+            return self.act_as(account, true);
+        }
+        // As in Redis, the connection stays that of `default`, and may still send AUTH.
+        let name = names.first().map_or("", String::as_str);
+        self.note_refusal(Reason::Certificate, b"", name.as_bytes());
     }
 
     /// Changes to a user and its rights. `is_authenticated`: no further authentication is needed.

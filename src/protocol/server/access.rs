@@ -31,7 +31,7 @@ struct Refusals {
     /// The latest first.
     list: VecDeque<Entry>,
     next_id: i64,
-    counts: [u64; 5],
+    counts: [u64; 6],
 }
 
 /// The reason for a refusal, in the order of the checks.
@@ -47,6 +47,8 @@ pub enum Reason {
     Key,
     /// The user may not use a channel.
     Channel,
+    /// The client's certificate names no enabled user.
+    Certificate,
 }
 
 /// One refusal.
@@ -97,7 +99,7 @@ impl Entry {
 impl Reason {
     /// In Redis's words.
     fn as_str(self) -> &'static str {
-        ["auth", "database", "command", "key", "channel"][self as usize]
+        ["auth", "database", "command", "key", "channel", "tls-cert"][self as usize]
     }
 }
 

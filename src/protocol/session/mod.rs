@@ -527,6 +527,12 @@ impl Session {
         &self.conn.profile
     }
 
+    /// Logs a new session in by the names in its client's verified certificate.
+    pub fn log_in_by_certificate(&mut self, names: Vec<String>) {
+        self.conn.certified_names = Some(names);
+        self.conn.log_in_by_certificate();
+    }
+
     /// True if the client has authenticated, or needs no password.
     pub fn is_authenticated(&self) -> bool {
         self.conn.profile.is_authenticated

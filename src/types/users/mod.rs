@@ -225,6 +225,11 @@ impl Users {
         self.list.get(name).cloned().or_else(initial)
     }
 
+    /// The first enabled user among those with these names.
+    pub fn first_enabled<'n>(&self, names: &'n [String]) -> Option<(&'n str, Arc<User>)> {
+        names.iter().find_map(|name| Some((&**name, self.get(name).filter(|user| user.is_on)?)))
+    }
+
     /// True if a client must log in before it may do anything.
     pub fn need_login(&self, has_node_password: bool) -> bool {
         let default = self.get(Users::DEFAULT);

@@ -14,7 +14,7 @@ use crate::node::clients::mailbox::{LoopMailbox, MovedClient, NewConnection};
 use crate::node::clients::strangers::{Place, Stranger};
 use crate::node::frontend::conn::{Conn, ConnClient, Stage};
 use crate::node::frontend::connection::{Caller, FIRST_BYTE_TIMEOUT, caller, leave};
-use crate::node::state::admission::{admit, is_crowded, is_strange};
+use crate::node::state::admission::{admit, certified_names, is_certified, is_crowded, is_strange};
 use crate::node::state::shared::Shared;
 use crate::tls::{Tls, Wire};
 
@@ -98,7 +98,12 @@ impl ServingLoop<'_> {
                             let ip = conn.address.ip();
                             conn.stranger = Some(stranger(self.shared, self.mailbox, key, ip));
                         }
-                        Some(false) if !is_strange(self.shared) => conn.stranger = None,
+                        Some(false)
+                            if !is_strange(self.shared)
+                                || is_certified(self.shared, conn.tls.as_ref()) =>
+                        {
+                            conn.stranger = None
+                        }
                         _ => {}
                     }
                     return;
@@ -114,8 +119,9 @@ impl ServingLoop<'_> {
             }
             return;
         }
+        let names = certified_names(self.shared, conn.tls.as_ref());
         let mut wire = Wire::new(&conn.stream, &mut conn.tls);
-        match admit(self.shared, conn.stream.as_fd(), &mut wire, conn.address) {
+        match admit(self.shared, conn.stream.as_fd(), &mut wire, conn.address, names) {
             Some((client, driver)) => {
                 client.set_place(self.mailbox, key);
                 match &conn.stranger {
