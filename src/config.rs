@@ -386,6 +386,10 @@ pub struct NodeArgs {
     #[arg(value_name = "FORMAT", help_heading = heading::LOGGING)]
     pub log_format: LogFormat,
 
+    /// File for security events; - for standard output
+    #[arg(long, env = "NODESYNC_AUDIT_LOG", value_name = "FILE", help_heading = heading::LOGGING)]
+    pub audit_log: Option<PathBuf>,
+
     /// Add the date and milliseconds to tagged lines
     #[arg(long, env = "NODESYNC_LOG_DATE", default_value = "no")]
     #[arg(value_name = "yes|no", help_heading = heading::LOGGING)]
@@ -454,6 +458,8 @@ pub struct Config {
     pub source_login: SourceLogin,
     /// Certificates, and who must use TLS.
     pub tls: TlsConfig,
+    /// The file of the audit log; `-` for standard output.
+    pub audit_log: Option<PathBuf>,
     /// Most client connections.
     pub maxclients: usize,
     /// True if clients may cut links between nodes.
@@ -554,6 +560,7 @@ impl Config {
             peer_secret_file: args.peer_secrets.peer_secret_file,
             source_login: args.source.read()?,
             tls: args.tls.read()?,
+            audit_log: args.audit_log,
             id,
             bind: args.bind,
             bind_also: args.bind_also,
@@ -652,6 +659,7 @@ impl Config {
                 archive.map_or(0, |it| it.snapshot_every.as_secs()).to_string(),
             ),
             ("availability-zone", self.zone.clone().unwrap_or_default()),
+            ("audit-log", path(&self.audit_log)),
             ("backup-dir", backups.map_or(String::new(), |plan| plan.dir.display().to_string())),
             ("backup-every", backups.map_or(0, |plan| plan.every.as_secs()).to_string()),
             ("backup-keep", backups.map_or(0, |plan| plan.keep).to_string()),

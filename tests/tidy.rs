@@ -276,6 +276,7 @@ const EXCEPTIONS: &[Exception] = &[
         "--config is read before there is a node",
     ),
     except("files", "src/node/frontend/unix_socket.rs", "std::fs", "the socket is a file"),
+    except("files", "src/node/workers/audit.rs", "std::fs", "the audit log is outside of the data"),
 ];
 
 /// Signs of unfinished work; in pieces, so that this file passes.

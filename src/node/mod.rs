@@ -49,6 +49,7 @@
 //! | `backup` | `--backup-every` | writes backups to a directory | `workers/backups.rs` |
 //! | `archive-log` | each second | uploads committed entries | `workers/archive.rs` |
 //! | `archive-files` | its schedule | uploads snapshots, deletes old ones | `workers/archive.rs` |
+//! | `audit` | its next batch | appends to `--audit-log` | `workers/audit.rs` |
 //! | `sweep` | the next deadline of a key | removes expired keys, evicts | `workers/sweep.rs` |
 //! | `follow` | the source of REPLICAOF | proposes its writes | `workers/follow.rs` |
 //! | `index-expiry` | an answer | drops idle temporary indexes | `workers/index_expiry.rs` |
@@ -111,7 +112,7 @@
 //! waiting thread; the client sees the answer only if its connection is still open. Then all
 //! threads end, in this order: clients and readers, the listener and the loops, the timers and the
 //! detector, the links, and finally `apply`, `wal` and `snapshot`. Each is joined, except a thread
-//! whose call to the archive hangs.
+//! whose call to the archive or to the audit log hangs.
 
 mod clients;
 mod frontend;
@@ -178,6 +179,7 @@ pub struct Node {
     heartbeat: Sender<()>,
     /// The addresses of `--bind-also` that the machine has.
     further_addresses: Vec<SocketAddr>,
+    audit: Option<workers::audit::AuditThread>,
 }
 
 impl Node {
@@ -305,6 +307,7 @@ impl Node {
     /// Ends all threads, in an order in which none still gets work from another one.
     fn end(self) -> Result<(), Fatal> {
         let Node { shared, threads, signs, heartbeat, further_addresses } = self;
+        let Node { shared, threads, signs, heartbeat, audit } = self;
         // Shut down the sockets first, so that no thread stays in a read or a write. Then answer
         // all waiting requests, so that no thread of the pool waits for an answer.
         shared.stop.set();
@@ -336,6 +339,9 @@ impl Node {
             } else if thread.join().is_err() {
                 shared.stop.fail(Fatal::Bug("a thread has panicked".into()));
             }
+        }
+        if let Some(audit) = audit {
+            audit.finish();
         }
         match shared.stop.take_cause() {
             Some(cause) => Err(cause),

@@ -127,6 +127,7 @@ pub use scripting::forward::{DelegatedJob, ForwardedEnd, ReplyShapes};
 pub use scripting::job::{Job, JobAfter, JobEnd, JobHandle, ReadConsistency};
 pub use scripting::values::result_bytes;
 pub use server::access::{Access, Reason};
+pub use server::audit::{AuditEvent, AuditKind, AuditLog, AuditedClient};
 pub use server::event_classes::EventClasses;
 pub use server::info::{Awaited, Limits, Password, REDIS_VERSION, ServerInfo};
 pub(crate) use server::parameters::parse_bytes;

@@ -180,6 +180,8 @@ impl Level {
 
     /// A member may be a standby, or in maintenance. Groups ask each other for their rosters.
     pub const STANDBY: Level = Level(9);
+    /// A script that runs on another node carries its client's address for the audit log.
+    pub const AUDIT: Level = Level(9);
 
     /// The newest level of the last release.
     pub const RELEASED: Level = Level(8);

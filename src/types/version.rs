@@ -37,6 +37,14 @@ pub struct Version(pub u64);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct UnixTime(pub u64);
 
+impl UnixTime {
+    /// The time in UTC, such as `2026-12-23T09:30:00.250Z`.
+    pub fn rfc3339(self) -> String {
+        let text = self.to_string();
+        format!("{}T{}.{:03}Z", &text[..10], &text[11..19], self.0 % 1000)
+    }
+}
+
 impl fmt::Display for UnixTime {
     /// "2026-11-26 09:05:00 UTC"
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -203,7 +203,7 @@ impl NodeCommands for FakeNode<'_> {
             }
         }
         let (rest, read, shown) = Default::default();
-        Some(JobEnd::Done { replies, outcomes, rest, read, shown })
+        Some(JobEnd::Done { replies, outcomes, rest, read, shown, audited: Vec::new() })
     }
 
     fn search(&self, _: SearchJob) {}

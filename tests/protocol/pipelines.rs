@@ -334,7 +334,14 @@ impl Model {
                 step => panic!("{step:?}"),
             }
         }
-        JobEnd::Done { replies, outcomes, rest, read: Vec::new(), shown: Vec::new() }
+        JobEnd::Done {
+            replies,
+            outcomes,
+            rest,
+            read: Vec::new(),
+            shown: Vec::new(),
+            audited: Vec::new(),
+        }
     }
 }
 

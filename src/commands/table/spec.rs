@@ -105,6 +105,8 @@ pub struct Spec<H: 'static> {
     pub flags: &'static str,
     /// True if they include `noscript`. Each `redis.call` asks for it.
     pub is_noscript: bool,
+    /// Only such a command can be audited or need a check of its index. One test spares both.
+    pub is_keyless_or_noscript: bool,
     /// Where its keys are, and how it uses them. The keys of SPUBLISH and its relatives are
     /// channels.
     pub keys: &'static [KeySpec],
@@ -173,6 +175,7 @@ pub const fn spec<H>(
         arity,
         flags,
         is_noscript: has_word(flags, "noscript"),
+        is_keyless_or_noscript: keys.is_empty() || has_word(flags, "noscript"),
         keys,
         handler,
         group,

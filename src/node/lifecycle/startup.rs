@@ -55,7 +55,7 @@ use crate::node::threading::pool::Pool;
 use crate::node::threading::stop::{Fatal, Stop};
 use crate::node::web::WAITING_MAX;
 use crate::node::workers::{
-    apply, archive, backups, pop, repair, script, snapshot, sweep, timers, wal,
+    apply, archive, audit, backups, pop, repair, script, snapshot, sweep, timers, wal,
 };
 use crate::protocol::{
     Access, Awaited, Limits, Parameters, Password, SentinelSettings, ServerInfo,
@@ -81,6 +81,7 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
     config.disk_max = kept_maxdisk(&stop).unwrap_or(config.disk_max);
     let Means { certificates, port, room, maxclients_asked, memory } =
         means(&mut config, &listener)?;
+    let audit_log = audit::prepare(&config)?;
     let archive = Archive::open(&config, &stop)?;
     let sentinel_address = config.sentinel_port.map(|port| SocketAddr::new(config.bind, port));
     let sentinel_listener = sentinel_address.map(|it| listen_on(&config, it)).transpose()?;
@@ -97,7 +98,8 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
     let Recovery { founders, data_dir, log, snapshots, writer, last, took, trace, .. } = recovery;
     let ((signs, sign_queue), (snapshot_work, snapshot_queue)) = (unbounded(), unbounded());
     let ((sweep, sweep_sooner), (heartbeat, heartbeat_stop)) = (bounded(1), bounded(1));
-    let server_info = server_info(&config, port, &memory, &writer);
+    let mut server_info = server_info(&config, port, &memory, &writer);
+    server_info.access.audit = audit_log;
     let clients = Clients::new(memory.clients_max(), writer.store());
     let (caches, cursor_seed) = (caches(&clients, &server_info), random()?.bits());
     let shared = Arc::new_cyclic(|itself| Shared {
@@ -177,6 +179,8 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
         heartbeat,
         further_addresses,
     })
+    let threads = spawn_all(&shared, owned, last)?;
+    Ok(Node { threads, audit: audit::AuditThread::start(&shared)?, shared, signs, heartbeat })
 }
 
 /// What the settings and the system give a node, before it looks at its directory.

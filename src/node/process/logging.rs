@@ -158,10 +158,7 @@ impl LogStyle {
         // YYYY-MM-DD HH:MM:SS, and the time zone.
         let (time, millis) = (UnixTime(now_ms).to_string(), now_ms % 1000);
         let mut line = match self.format {
-            LogFormat::Json => {
-                let (date, time) = (&time[..10], &time[11..19]);
-                self.object(record, tag, format!("{date}T{time}.{millis:03}Z"))
-            }
+            LogFormat::Json => self.object(record, tag, UnixTime(now_ms).rfc3339()),
             LogFormat::Tagged => {
                 let (on, off) = if self.has_colours { paint_of(tag) } else { ("", "") };
                 let time = match self.has_date {

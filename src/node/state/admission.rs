@@ -93,6 +93,7 @@ pub fn new_driver(
     let mut session = Session::new(client.id, Arc::clone(&shared.server_info));
     let store = Arc::clone(&shared.store);
     session.set_sizes(Arc::new(move |key: &[u8]| ServedSizes(Some(&store)).size(key)));
+    session.audit_as(|| client.peer_address());
     if is_at_sentinel_port {
         session.serve_only_sentinel();
     }

@@ -94,7 +94,7 @@ pub fn waiting(shared: &Shared, socket: &Arc<TcpStream>, address: IpAddr) -> Str
 
 /// Serves a connection until either side ends it.
 pub fn serve(shared: &Shared, socket: &Arc<TcpStream>, mut tls: Option<Tls>, address: SocketAddr) {
-    let (timed, address) = (Timed::new(socket), address.ip());
+    let timed = Timed::new(socket);
     let wire = Wire::new(&timed, &mut tls);
     let is_known = !shared.needs_login();
     let (waiting, connection) = (None, None);
@@ -111,7 +111,7 @@ struct Visitor<'a> {
     shared: &'a Shared,
     wire: Wire<'a, Timed<'a>>,
     socket: &'a Arc<TcpStream>,
-    address: IpAddr,
+    address: SocketAddr,
     /// True if it has shown a password, or needs none.
     is_known: bool,
     /// Set while it waits for a request.
@@ -124,7 +124,7 @@ impl Visitor<'_> {
     fn run(&mut self) -> io::Result<()> {
         let mut requests = Requests::default();
         while !self.shared.stop.is_set() {
-            self.waiting = Some(waiting(self.shared, self.socket, self.address));
+            self.waiting = Some(waiting(self.shared, self.socket, self.address.ip()));
             match requests.next(&mut self.wire)? {
                 Arrival::End => return Ok(()),
                 Arrival::Bad(Refusal { status, reason }) => {
@@ -146,7 +146,7 @@ impl Visitor<'_> {
     /// again.
     fn end(&mut self) -> io::Result<()> {
         self.connection = None;
-        let take_in = || waiting(self.shared, self.socket, self.address);
+        let take_in = || waiting(self.shared, self.socket, self.address.ip());
         self.waiting.get_or_insert_with(take_in);
         self.wire.end();
         close_gently(self.socket)
@@ -190,7 +190,8 @@ impl Visitor<'_> {
         let command = if path.starts_with("/lab/") { "shutdown" } else { "info" };
         let login = request.login.as_ref().map(|(name, password)| (&name[..], &password[..]));
         let now = UnixTime(wall_micros() / 1000);
-        match Visit::judge(&self.shared.server_info, login, command, now) {
+        match Visit::judge(&self.shared.server_info, login, command, now, &self.address.to_string())
+        {
             Visit::Welcome => {
                 self.is_known = true;
                 return None;
@@ -203,7 +204,7 @@ impl Visitor<'_> {
             Visit::Unknown => {}
             // Delay the response after a wrong password, as AUTH does: it slows down guessing.
             Visit::WrongPassword => {
-                self.shared.note_wrong_password(self.address);
+                self.shared.note_wrong_password(self.address.ip());
                 self.shared.stop.wait_for(wrong_password_delay(1));
             }
         }

@@ -42,7 +42,7 @@ pub fn serve(visitor: &mut Visitor<'_>, request: &Request) -> io::Result<()> {
          Sec-WebSocket-Accept: {accept}\r\n\r\n"
     );
     // Until its login, a session has the time and the place of a visitor that waits.
-    let stranger = (!session.began_open).then(|| waiting(shared, socket, visitor.address));
+    let stranger = (!session.began_open).then(|| waiting(shared, socket, visitor.address.ip()));
     visitor.wire.write_all(head.as_bytes())?;
     visitor.wire.flush()?;
     socket.set_nonblocking(true)?;

@@ -12,6 +12,7 @@
 //! | `flushes` | for `apply` and `snapshot`: logs flushes, and keeps the states before them |
 //! | `backups` | writes backups into another directory now and then |
 //! | `archive` | uploads entries and snapshots to the archive |
+//! | `audit` | appends to the audit log |
 //! | `sweep` | on the leader: time for the log, and removal of expired keys |
 //! | `follow` | on the leader, during REPLICAOF: the link to the source |
 //! | `index_expiry` | on the leader, started by `sweep`: drops idle temporary indexes |
@@ -21,6 +22,7 @@
 
 pub mod apply;
 pub mod archive;
+pub mod audit;
 pub mod backups;
 mod flushes;
 mod follow;

@@ -43,9 +43,12 @@ impl Visit {
         login: Option<(&[u8], &[u8])>,
         command: &'static str,
         now: UnixTime,
+        address: &str,
     ) -> Visit {
         let mut conn = ConnState::new(0, Arc::clone(server_info));
         conn.clock = now;
+        conn.audited = server_info.access.audited(|| address.into());
+        conn.profile.name = "http".into();
         if !conn.knows_users {
             return Visit::Loading;
         }
@@ -80,7 +83,7 @@ mod tests {
         let mut server_info = ServerInfo::new(NodeId(1), "1");
         let judge = |server_info: &ServerInfo, login: Option<(&str, &str)>| {
             let login = login.map(|(name, password)| (name.as_bytes(), password.as_bytes()));
-            Visit::judge(&Arc::new(server_info.clone()), login, "info", UnixTime(1))
+            Visit::judge(&Arc::new(server_info.clone()), login, "info", UnixTime(1), "")
         };
         assert_eq!(judge(&server_info, None), Visit::Welcome);
         server_info.password = Some(Password::new(b"secret"));

@@ -36,7 +36,7 @@ pub struct Call<'a> {
 /// Why a client may not call a command.
 pub enum Refused<'a> {
     /// Its user lacks the right.
-    Denied(Denied<'a>),
+    Denied(&'static CommandSpec, Denied<'a>),
     /// Anything else.
     Other(Reply),
 }
@@ -46,10 +46,13 @@ impl Refused<'_> {
     /// request will be checked again.
     pub fn reply(self, conn: &ConnState, is_final: bool) -> Reply {
         match self {
-            Refused::Denied(denied) => {
+            Refused::Denied(spec, denied) => {
                 let user = conn.profile.user.name();
                 if is_final {
                     conn.note_refusal(denied.reason, denied.object, user.as_bytes());
+                    if let Some(event) = command::denial_event(conn, spec, denied) {
+                        event.record();
+                    }
                 }
                 Reply::error(format!("NOPERM {}", denied.text(user, false)))
             }
@@ -138,7 +141,7 @@ pub fn check_rights<'a>(
     let user = conn.profile.user.rights();
     command::check(user, spec, args, conn.next_database())
         .and_then(|()| command::check_indexes(user, spec, args, &conn.server_info.access.catalog))
-        .map_err(Refused::Denied)
+        .map_err(|denied| Refused::Denied(spec, denied))
 }
 
 /// The row of the table that the first word names.

@@ -174,7 +174,10 @@ pub fn authenticate(name: &[u8], password: &[u8], conn: &mut ConnState) -> Resul
     let node = node.map(Password::digest);
     let is_right =
         |(_, user): &(&str, Arc<User>)| user.is_on && user.accepts(&guess.digest(), node.as_ref());
+    // An unknown name may be a password in the wrong place.
+    let known_name = user.as_ref().map_or("", |(name, _)| *name);
     let Some((name, user)) = user.filter(is_right) else {
+        conn.audit_login("auth", known_name, "WRONGPASS");
         // Without passwords there is nothing to guess.
         if !users.is_default() || !is_open(conn) {
             conn.note_wrong_password();
@@ -195,6 +198,7 @@ fn authenticate_by_node(name: &[u8], password: &[u8], conn: &mut ConnState) -> R
     let first = Users::default().get(Users::DEFAULT).unwrap_or_default();
     let guess = Password::new(password).digest();
     if name != Users::DEFAULT.as_bytes() || !first.accepts(&guess, node.as_ref()) {
+        conn.audit_login("auth", "", "LOADING");
         return Err(users_are_unknown());
     }
     conn.act_as(Account::new(Users::DEFAULT, first), true);

@@ -12,6 +12,7 @@
 
 mod acl;
 mod admin;
+mod audit;
 mod blocking_pop;
 mod catalog;
 mod client;
@@ -45,6 +46,7 @@ mod table;
 mod tips;
 mod tracking;
 
+pub(super) use audit::{call_event, denial_event};
 pub use blocking_pop::BlockingPop;
 pub use client_filter::{ClientFilter, ClientKind, ClientTest};
 pub(super) use connection::{authenticate, parse_consistency};

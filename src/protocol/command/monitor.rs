@@ -8,7 +8,7 @@ use crate::protocol::command::spec::without_mode;
 use crate::protocol::command::table::find;
 
 /// Shown in place of a password.
-const REDACTED: &str = "(redacted)";
+pub const REDACTED: &str = "(redacted)";
 
 /// The words of a request in quotes, separated by blanks. `None` for the commands of operators,
 /// which Redis hides too: CONFIG SET may contain a secret.

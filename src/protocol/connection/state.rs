@@ -15,6 +15,7 @@ use crate::protocol::framing::Protocol;
 use crate::protocol::framing::push::CHANNEL;
 use crate::protocol::framing::resp::Bounds;
 use crate::protocol::server::access::{Access, Reason, Refusal};
+use crate::protocol::server::audit::{AuditEvent, AuditKind, AuditedClient};
 use crate::protocol::server::info::ServerInfo;
 use crate::types::groups::SlotSet;
 use crate::types::{
@@ -173,6 +174,8 @@ pub struct ConnState {
     pub users_revision: u64,
     /// The names in the client's certificate, if that can log it in.
     pub certified_names: Option<Vec<String>>,
+    /// Set if the node has an audit log.
+    pub audited: Option<Arc<AuditedClient>>,
     /// The number of wrong passwords since the last right one.
     pub wrong_passwords: u32,
     /// True if the latest command was a wrong password and the client must still wait for it.
@@ -263,6 +266,7 @@ impl ConnState {
             knows_users,
             users_revision: 0,
             certified_names: None,
+            audited: None,
             wrong_passwords: 0,
             owes_delay: false,
             closing: false,
@@ -342,6 +346,7 @@ impl ConnState {
         // As in Redis, the connection stays that of `default`, and may still send AUTH.
         let name = names.first().map_or("", String::as_str);
         self.note_refusal(Reason::Certificate, b"", name.as_bytes());
+        self.audit_login("", name, "NOUSER");
     }
 
     /// Changes to a user and its rights. `is_authenticated`: no further authentication is needed.
@@ -472,13 +477,42 @@ impl ConnState {
         self.calls.begin(name);
     }
 
-    /// Records in ACL LOG that `user` was refused `object`.
-    pub fn note_refusal(&self, reason: Reason, object: &[u8], user: &[u8]) {
-        let context = match self.profile.queued {
+    /// The place of the current command, in the words of ACL LOG.
+    fn context(&self) -> &'static str {
+        match self.profile.queued {
             _ if self.is_script => "lua",
             Some(_) => "multi",
             None => "toplevel",
-        };
+        }
+    }
+
+    /// An event of this connection that has no result yet. `None` without an audit log.
+    pub fn audit_event(&self, kind: AuditKind, command: &'static str) -> Option<AuditEvent> {
+        Some(AuditEvent {
+            client: self.audited.clone()?,
+            client_name: excerpt(self.profile.name.as_bytes()).into_owned(),
+            user: excerpt(self.profile.user.name().as_bytes()).into_owned(),
+            at: self.clock,
+            kind,
+            context: self.context(),
+            command,
+            args: Vec::new(),
+            result: AuditEvent::UNKNOWN.into(),
+            count: 1,
+        })
+    }
+
+    /// Records a failed login in the audit log. A login by certificate has no command.
+    pub fn audit_login(&self, command: &'static str, user: &str, result: &'static str) {
+        if let Some(event) = self.audit_event(AuditKind::Login, command) {
+            let user = excerpt(user.as_bytes()).into_owned();
+            AuditEvent { user, result: result.into(), ..event }.record();
+        }
+    }
+
+    /// Records in ACL LOG that `user` was refused `object`.
+    pub fn note_refusal(&self, reason: Reason, object: &[u8], user: &[u8]) {
+        let context = self.context();
         let client = format!("id={} name={}", self.id, self.profile.name);
         // Unauthenticated clients choose these texts, so they are cut.
         let (object, user) = (excerpt(object).into_owned(), excerpt(user).into_owned());

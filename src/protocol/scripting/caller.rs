@@ -10,6 +10,7 @@ use crate::protocol::command::{self, CommandSpec, Handler, Question, Response, T
 use crate::protocol::connection::calls::MonitorLine;
 use crate::protocol::connection::state::{Account, ConnState};
 use crate::protocol::framing::Protocol;
+use crate::protocol::server::audit::{AuditEvent, AuditLog, AuditedClient};
 use crate::protocol::server::info::{Limits, ServerInfo};
 use crate::script::{CallWords, Stopped};
 use crate::types::{Database, Level, Outcome, Rejected, UnixTime};
@@ -58,6 +59,9 @@ pub struct Caller {
     pub growth_refusal: Option<Rejected>,
     /// True if the messages of its scripts take the path of PUBLISH, to stay in order with those.
     pub relays_messages: bool,
+    audited: Option<Arc<AuditedClient>>,
+    /// True if the job goes to a group that could not read its address.
+    pub(in crate::protocol) omits_address: bool,
 }
 
 /// The connection by which one script calls commands.
@@ -67,6 +71,8 @@ pub struct ScriptConn {
     spans: Vec<Span>,
     /// True unless the current call was refused before it ran.
     is_admitted: bool,
+    /// Its event for the audit log, if it was denied.
+    denial: Option<AuditEvent>,
     /// True once a command may have changed the state of the connection.
     has_run_session_command: bool,
     /// The refusal of a command that adds data, if the script may not.
@@ -90,12 +96,27 @@ impl Caller {
             draws,
             growth_refusal,
             relays_messages: conn.relays_messages,
+            audited: conn.audited.clone(),
+            omits_address: false,
         }
     }
 
     /// What another node needs to act for the client: its user, its id and its draws.
     pub(in crate::protocol) fn identity(&self) -> (String, (u64, u64)) {
         (self.user.name().to_owned(), (self.id, self.draws))
+    }
+
+    /// The address that another node needs for the audit log.
+    pub fn audited_address(&self) -> Option<&str> {
+        self.audited.as_ref().filter(|_| !self.omits_address).map(|client| &*client.address)
+    }
+
+    /// Gathers the events of another node's client, which has this address.
+    pub(in crate::protocol) fn audit_as(&mut self, address: String) {
+        // Even a leader without an audit log must notice an event, to return the job to its node.
+        let unread = || Arc::new(AuditLog::new(self.server_info.node));
+        let log = self.server_info.access.audit.clone().unwrap_or_else(unread);
+        self.audited = Some(Arc::new(AuditedClient { log, address }));
     }
 
     /// The rules of its user; none if the user may do everything.
@@ -128,6 +149,8 @@ impl Caller {
             draws,
             growth_refusal,
             relays_messages: false,
+            audited: None,
+            omits_address: false,
         })
     }
 
@@ -169,6 +192,7 @@ impl Caller {
                 conn,
                 spans,
                 is_admitted: false,
+                denial: None,
                 has_run_session_command: false,
                 oom_reason: Rejected::OutOfMemory,
             })
@@ -178,6 +202,7 @@ impl Caller {
         self.draws = self.draws.wrapping_add(1 << 20);
         (conn.profile.protocol, conn.profile.commands) = (Protocol::Resp2, self.draws);
         conn.select(database);
+        conn.audited.clone_from(&self.audited);
         (conn.id, conn.level, conn.clock) = (self.id, self.level, self.clock);
         script_conn
     }
@@ -205,7 +230,7 @@ impl ScriptConn {
         conn.has_lost_database = false;
         conn.growth_refusal = (!permits.may_grow).then_some(self.oom_reason);
         conn.profile.commands = conn.profile.commands.wrapping_add(1);
-        let admitted = admit_to_script(conn, args, permits);
+        let admitted = admit_to_script(conn, args, permits, &mut self.denial);
         self.is_admitted = admitted.is_ok();
         let spec = match admitted {
             Ok(spec) => spec,
@@ -250,6 +275,27 @@ impl ScriptConn {
         Some(MonitorLine { database: self.conn.profile.database, is_of_script: true, words })
     }
 
+    /// Adds the event of the latest call, if it has one. A script may run several times, so only
+    /// the events of the run that counts are recorded.
+    #[inline]
+    pub fn audit(&mut self, words: &CallWords, reply: &Reply, events: &mut Vec<AuditEvent>) {
+        if self.conn.audited.is_some()
+            && let Some(event) = self.audit_event(words, reply)
+        {
+            event.gather(events);
+        }
+    }
+
+    #[cold]
+    fn audit_event(&mut self, words: &CallWords, reply: &Reply) -> Option<AuditEvent> {
+        if !self.is_admitted {
+            return self.denial.take();
+        }
+        let args = Args::new(&words.bytes, &self.spans);
+        let spec = command::find(args.at(0))?.named(args);
+        Some(command::call_event(&self.conn, spec, args)?.answered(reply))
+    }
+
     /// True if the client's user may call the command in `words`.
     ///
     /// # Errors
@@ -278,6 +324,7 @@ fn admit_to_script(
     conn: &ConnState,
     args: Args<'_>,
     permits: Permits,
+    denial: &mut Option<AuditEvent>,
 ) -> Result<&'static CommandSpec, Reply> {
     let Some(spec) = command::find(args.at(0)).map(|spec| spec.named(args)) else {
         return Err(Reply::error("ERR Unknown Redis command called from script"));
@@ -294,7 +341,8 @@ fn admit_to_script(
     // `admit` finds the error for a subcommand that does not exist.
     match if spec.family.is_empty() { admit_as(conn, spec, args) } else { admit(conn, args) } {
         Ok(Call { spec, .. }) => Ok(spec),
-        Err(Refused::Denied(denied)) => {
+        Err(Refused::Denied(spec, denied)) => {
+            *denial = command::denial_event(conn, spec, denied);
             let user = conn.profile.user.name();
             conn.note_refusal(denied.reason, denied.object, user.as_bytes());
             Err(Reply::error(format!("ERR ACL failure in script: {}", denied.text(user, false))))

@@ -75,6 +75,8 @@ enum ForwardedStep {
     // The position of `Job::publish_barrier`. Only a bundle has one, so its reader is at level 9.
     PublishBarrier,
     Guard(Guard),
+    // After the last step: the client's address, if its node has an audit log.
+    Address(String),
 }
 
 /// The words of a call, in the byte form of a list. A job queue's call has some thirty, so they get
@@ -97,6 +99,7 @@ byte_form!(enum ForwardedStep {
     52 PublishBarrier,
     60 Guard(guard),
     70 Show(name),
+    71 Address(address),
 });
 
 impl Job {
@@ -157,6 +160,7 @@ impl Job {
 
     /// Gives the commands beside its scripts the forms of an older group's feature level.
     pub fn downgrade(&mut self, level: Level) {
+        self.caller.omits_address = level < Level::AUDIT;
         for step in &mut self.steps {
             if let Step::Store(queued) = step
                 && queued.command().level() > level
@@ -229,6 +233,9 @@ impl Job {
         if let Some(at) = self.barrier_in_bundle().filter(|at| *at < steps.len()) {
             steps.insert(at, ForwardedStep::PublishBarrier);
         }
+        if let Some(address) = self.caller.audited_address() {
+            steps.push(ForwardedStep::Address(address.into()));
+        }
         let job = ForwardedJob {
             steps,
             is_transaction: self.is_transaction,
@@ -249,13 +256,18 @@ impl Job {
     ) -> Option<Job> {
         let ForwardedJob { mut steps, is_transaction, watched, consistency, caller } =
             ForwardedJob::from_bytes(bytes).ok()?;
+        let mut caller = Caller::of_identity(caller, server_info, state)?;
+        if let Some(ForwardedStep::Address(address)) = steps.last_mut() {
+            caller.audit_as(std::mem::take(address));
+            steps.pop();
+        }
         let publish_barrier =
             steps.iter().position(|it| matches!(it, ForwardedStep::PublishBarrier));
         if let Some(at) = publish_barrier {
             steps.remove(at);
         }
         let step = |step| match step {
-            ForwardedStep::PublishBarrier => None,
+            ForwardedStep::PublishBarrier | ForwardedStep::Address(_) => None,
             ForwardedStep::Run { words, keys, database, is_by_sha, is_read_only } => {
                 let (request, spans) = words.join().filter(|(_, spans)| spans.len() > 2)?;
                 let args = Args::new(&request, &spans);
@@ -292,7 +304,7 @@ impl Job {
             has_searched: true,
             request_bytes: 0,
             suspended: None,
-            caller: Caller::of_identity(caller, server_info, state)?,
+            caller,
             forwarded: Some(id),
             after: None,
             earlier_commands: Vec::new(),

@@ -12,6 +12,7 @@ use crate::commands::table::{Reply, ReplyShape};
 use crate::protocol::command::{Queued, Step};
 use crate::protocol::connection::calls::MonitorLine;
 use crate::protocol::scripting::caller::Caller;
+use crate::protocol::server::audit::AuditEvent;
 use crate::types::groups::ForeignId;
 use crate::types::{Failure, Key, KeyState, Outcome, Predecessor, Unserved};
 
@@ -172,6 +173,8 @@ pub enum JobEnd {
         read: Vec<(Key, KeyState)>,
         /// While a client uses MONITOR: the commands that its scripts have called.
         shown: Vec<MonitorLine>,
+        /// Of a transaction across groups: the events of its scripts for the audit log.
+        audited: Vec<AuditEvent>,
     },
     /// Nothing is done: the request before it is incomplete, or its first step has to go as an
     /// ordinary write, or has met the publish barrier. All its steps are like a `rest`.
@@ -193,13 +196,14 @@ pub enum JobEnd {
 impl JobEnd {
     /// The end of steps that have these replies, and have read these keys.
     pub fn of_replies(replies: Vec<Reply>, read: Vec<(Key, KeyState)>) -> JobEnd {
-        JobEnd::Done { replies, outcomes: Vec::new(), rest: Vec::new(), read, shown: Vec::new() }
+        let (outcomes, rest, shown, audited) = Default::default();
+        JobEnd::Done { replies, outcomes, rest, read, shown, audited }
     }
 
     /// The end of one [`Step::Logged`].
     pub fn of_outcome(outcome: Outcome) -> JobEnd {
-        let (replies, rest, read, shown) = Default::default();
-        JobEnd::Done { replies, outcomes: vec![outcome], rest, read, shown }
+        let (replies, rest, read, shown, audited) = Default::default();
+        JobEnd::Done { replies, outcomes: vec![outcome], rest, read, shown, audited }
     }
 
     /// Adds the results of the next steps of a pipeline.

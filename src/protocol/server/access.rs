@@ -7,6 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::commands::table::Reply;
+use crate::protocol::server::audit::{AuditLog, AuditedClient};
 use crate::search::Catalog;
 use crate::types::{Replicated, SharedUsers, UnixTime};
 
@@ -23,6 +24,8 @@ pub struct Access {
     pub users: SharedUsers,
     /// The definitions of indexes, whose prefixes decide who may change them.
     pub catalog: Arc<Replicated<Catalog>>,
+    /// Set with `--audit-log`.
+    pub audit: Option<Arc<AuditLog>>,
     refusals: Arc<Mutex<Refusals>>,
 }
 
@@ -98,7 +101,7 @@ impl Entry {
 
 impl Reason {
     /// In Redis's words.
-    fn as_str(self) -> &'static str {
+    pub(in crate::protocol) fn as_str(self) -> &'static str {
         ["auth", "database", "command", "key", "channel", "tls-cert"][self as usize]
     }
 }
@@ -106,7 +109,12 @@ impl Reason {
 impl Access {
     /// Access for the users and the indexes in the store.
     pub fn new(users: SharedUsers, catalog: Arc<Replicated<Catalog>>) -> Access {
-        Access { users, catalog, refusals: Arc::default() }
+        Access { users, catalog, ..Access::default() }
+    }
+
+    /// The client at an address, if the node has an audit log.
+    pub fn audited(&self, address: impl FnOnce() -> String) -> Option<Arc<AuditedClient>> {
+        Some(Arc::new(AuditedClient { log: self.audit.clone()?, address: address() }))
     }
 
     /// The number of refusals for this reason since the process started.

@@ -5,11 +5,13 @@
 //! | `info` | identity, password and limits |
 //! | `long_requests`, `group_turn` | the order in which long requests get working memory |
 //! | `access` | the users, and the log of refused requests |
+//! | `audit` | the events of the audit log, and the limit on their rate |
 //! | `parameters`, `event_classes` | the settings of CONFIG GET and CONFIG SET |
 //! | `shard` | the cluster as CLUSTER shows it |
 //! | `sentinel` | the group as SENTINEL shows it |
 
 pub mod access;
+pub mod audit;
 pub mod event_classes;
 mod group_turn;
 pub mod info;

@@ -17,6 +17,7 @@ use crate::protocol::scripting::bundle::{
 };
 use crate::protocol::scripting::caller::Caller;
 use crate::protocol::scripting::job::{Job, JobEnd, ReadConsistency};
+use crate::protocol::server::audit::AuditEvent;
 use crate::types::{Failure, Key, KeyState, Outcome, Unknown, Unserved, Value};
 
 /// A compound can conflict, and may take two commits. So it must replace at least this many.
@@ -250,7 +251,10 @@ impl Session {
     pub fn divide_compound(&mut self, compound: &Compound, end: JobEnd) -> Vec<JobEnd> {
         let commands = &compound.0[..];
         let (replies, outcomes, unknown) = match end {
-            JobEnd::Done { replies, outcomes, .. } if replies.first() == Some(&Guard::PASSED) => {
+            JobEnd::Done { replies, outcomes, audited, .. }
+                if replies.first() == Some(&Guard::PASSED) =>
+            {
+                audited.into_iter().for_each(AuditEvent::record);
                 (replies, outcomes, None)
             }
             JobEnd::Unserved(why @ Unserved::Unknown(_)) => (Vec::new(), Vec::new(), Some(why)),
@@ -303,7 +307,14 @@ impl Session {
             }
         }
         let rest = rest.split_off(replies.len());
-        JobEnd::Done { replies, outcomes, rest, read: Vec::new(), shown: Vec::new() }
+        JobEnd::Done {
+            replies,
+            outcomes,
+            rest,
+            read: Vec::new(),
+            shown: Vec::new(),
+            audited: Vec::new(),
+        }
     }
 }
 

@@ -136,7 +136,10 @@ impl Session {
     /// Writes a reply, or keeps the question whose answer it needs.
     pub(super) fn respond(&mut self, response: Response) {
         match response {
-            Response::Now(reply, shape) => self.put(shape, reply),
+            Response::Now(reply, shape) => {
+                self.audited.finish(&reply);
+                self.put(shape, reply);
+            }
             Response::Ask(question, shape) => self.question = Some((question, shape)),
         }
     }

@@ -52,12 +52,29 @@ fn queue(
     }
 }
 
+/// Notes the keys that a command of the run watches, or that its client caches.
+#[inline(always)]
+fn note_keys(
+    run: &mut Run,
+    conn: &mut ConnState,
+    transaction: &Transaction,
+    command: &Command<'_>,
+) {
+    if matches!(command, Command::Watch(_)) {
+        run.note_watch(command, transaction.epoch(), conn);
+    }
+    if conn.caching.tracking.is_some() {
+        conn.caching.note(command);
+        run.take_keys(conn);
+    }
+}
+
 /// True if the requests before a refused one may remove the reason: a deletion frees memory, and
 /// the rights to an index depend on its definition.
 fn may_be_lifted(refused: &Refused<'_>, words: Args<'_>) -> bool {
     match refused {
         Refused::Other(reply) => matches!(reply, Reply::Unserved(_)),
-        Refused::Denied(_) => {
+        Refused::Denied(..) => {
             words.at(0).get(..3).is_some_and(|it| it.eq_ignore_ascii_case(b"ft."))
         }
     }
@@ -150,10 +167,16 @@ impl Session {
             Err(it) if self.owes_replies() && may_be_lifted(&it, words) => return Taken::NotYet,
             Err(refused) => return self.refuse_request(len, refused.reply(&self.conn, true)),
         };
-        if spec.is_noscript
-            && let Some(due) = due_check(&mut self.index_check, &self.conn, spec, args, len)
-        {
-            return self.check_index(len, spec, due);
+        if spec.is_keyless_or_noscript {
+            let owes = self.owes_replies();
+            let Session { conn, audited, transaction, index_check, .. } = self;
+            if conn.audited.is_some() && !audited.begin(conn, transaction, spec, args, owes) {
+                return Taken::NotYet;
+            }
+            let due = spec.is_noscript.then(|| due_check(index_check, conn, spec, args, len));
+            if let Some(due) = due.flatten() {
+                return self.check_index(len, spec, due);
+            }
         }
         if self.transaction.is_open() && !spec.runs_at_once() {
             self.long.is_possible = true;
@@ -201,13 +224,7 @@ impl Session {
                 if piggybacks {
                     self.run.note_piggybacked_command(&parsed.command, own, &self.conn);
                 }
-                if matches!(parsed.command, Command::Watch(_)) {
-                    self.run.note_watch(&parsed.command, self.transaction.epoch(), &self.conn);
-                }
-                if self.conn.caching.tracking.is_some() {
-                    self.conn.caching.note(&parsed.command);
-                    self.run.take_keys(&mut self.conn);
-                }
+                note_keys(&mut self.run, &mut self.conn, &self.transaction, &parsed.command);
                 self.joined(len, spec)
             }
             Err(reply) => self.reply_now(len, Some(spec), Err(reply)),
@@ -313,7 +330,10 @@ impl Session {
             {
                 self.put(ReplyShape::Plain, reply);
             }
-            Ok(Response::Now(reply, shape)) => self.put(shape, reply),
+            Ok(Response::Now(reply, shape)) => {
+                self.audited.finish(&reply);
+                self.put(shape, reply);
+            }
             Err(reply) => self.put(ReplyShape::Plain, reply),
             Ok(Response::Ask(question, shape)) => {
                 self.in_progress = InProgress::Ask(shape);

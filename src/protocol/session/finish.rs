@@ -114,6 +114,7 @@ impl Session {
         };
         self.in_progress = InProgress::Nothing;
         let Some(mut reply) = self.asking.take() else {
+            self.audited.finish(&answer);
             return self.put(shape, answer);
         };
         reply.answer(answer);

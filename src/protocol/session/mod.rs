@@ -36,6 +36,7 @@
 //!   the output is written.
 
 mod ahead;
+mod audit;
 mod compound;
 mod counting;
 mod deferred;
@@ -123,6 +124,7 @@ pub struct Session {
     transaction: Transaction,
     guesses: Guesses,
     index_check: Option<Box<index_check::IndexCheck>>,
+    audited: audit::AuditedRequest,
     in_progress: InProgress,
     /// The results of writes whose replies wait for room in the output, or for `question`.
     unreplied: Option<WriteResults>,
@@ -230,6 +232,7 @@ impl Session {
             transaction: Transaction::default(),
             guesses: Guesses::default(),
             index_check: None,
+            audited: audit::AuditedRequest::default(),
             in_progress: InProgress::Nothing,
             unreplied: None,
             question: None,
@@ -743,9 +746,16 @@ impl Session {
 
     /// Writes the reply to the next call, and counts it.
     fn put(&mut self, shape: ReplyShape, reply: Reply) {
-        // The most frequent replies need no look for an error.
-        let is_value = matches!(reply, Reply::Bulk(_) | Reply::Integer(_) | Reply::Array(_));
-        self.conn.calls.answer(if is_value { None } else { reply.error_code() });
+        let error = match reply {
+            // The most frequent replies need no look. An audited request gets one of these only for
+            // a question or a transaction, and those callers have finished it.
+            Reply::Bulk(_) | Reply::Integer(_) | Reply::Array(_) | Reply::Null => None,
+            _ => {
+                self.audited.finish(&reply);
+                reply.error_code()
+            }
+        };
+        self.conn.calls.answer(error);
         let len = self.write_reply(shape, reply);
         self.conn.calls.note_reply(len);
     }

@@ -6,6 +6,7 @@ use crate::commands::table::Reply;
 use crate::protocol::command::{CommandSpec, ScriptCall, Step};
 use crate::protocol::scripting::caller::Caller;
 use crate::protocol::scripting::job::{Job, JobEnd};
+use crate::protocol::server::audit::AuditEvent;
 use crate::protocol::session::run::{Phase, Route};
 use crate::types::{Consistency, KeyState, Outcome};
 
@@ -102,7 +103,8 @@ impl Session {
     pub fn finish_job(&mut self, end: JobEnd) {
         debug_assert_eq!(self.in_progress, InProgress::Run);
         let (mut outcomes, mut replies) = match end {
-            JobEnd::Done { replies, outcomes, rest, shown, .. } => {
+            JobEnd::Done { replies, outcomes, rest, shown, audited, .. } => {
+                audited.into_iter().for_each(AuditEvent::record);
                 if self.conn.is_monitored {
                     let calls = &mut self.conn.calls.run;
                     let later = calls.shown.split_off(calls.script_at.min(calls.shown.len()));

@@ -29,6 +29,7 @@ use crate::commands::{Command, Exec, Watch};
 use crate::protocol::admission::databases::{RequestContext, direct};
 use crate::protocol::command::{CommandSpec, Queued, Step, TransactionStep, database_named};
 use crate::protocol::connection::state::{ConnState, Standing};
+use crate::protocol::server::audit::AuditEvent;
 use crate::protocol::server::info::Limits;
 use crate::protocol::session::exec_reply::{ExecReply, Item};
 use crate::protocol::session::late_reads::LateReads;
@@ -62,6 +63,8 @@ struct Queue {
     /// The rights with which the commands were checked.
     user: Arc<User>,
     late_reads: LateReads,
+    /// The events for the audit log, with the positions of their items.
+    audited: Vec<(usize, AuditEvent)>,
     /// True if one of the commands is a barrier in a pipeline.
     is_barrier: bool,
 }
@@ -99,6 +102,27 @@ impl Transaction {
     /// The commands since MULTI.
     pub fn items(&self) -> &[Item] {
         self.queue.as_ref().map_or(&[], |queue| &queue.items)
+    }
+
+    /// Keeps the event of the command that is queued next, until EXEC.
+    pub fn audit_next(&mut self, event: AuditEvent) {
+        // A request that had to wait comes here again.
+        if let Some(queue) = &mut self.queue
+            && queue.audited.last().is_none_or(|(position, _)| *position < queue.items.len())
+        {
+            queue.words_len += event.own_bytes();
+            queue.audited.push((queue.items.len(), event));
+        }
+    }
+
+    /// True if it keeps such events.
+    pub fn is_audited(&self) -> bool {
+        self.queue.as_ref().is_some_and(|queue| !queue.audited.is_empty())
+    }
+
+    /// Takes these events.
+    pub fn take_audited(&mut self) -> Vec<(usize, AuditEvent)> {
+        self.queue.as_mut().map(|queue| std::mem::take(&mut queue.audited)).unwrap_or_default()
     }
 
     /// True if EXEC makes a job.

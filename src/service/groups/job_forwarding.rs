@@ -188,7 +188,9 @@ impl JobForwarding {
                     self.job.failed_elsewhere(Failure::OwnerNotUpgraded),
                 )));
             }
-            None if needed > Level::GROUPS => return Err(Unsent::LevelIsUnknown),
+            None if needed > Level::GROUPS || self.job.caller.audited_address().is_some() => {
+                return Err(Unsent::LevelIsUnknown);
+            }
             _ => {}
         }
         let is_own = self.asked == cx.hints.own();

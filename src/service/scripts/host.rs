@@ -10,7 +10,8 @@ use super::memory::{RoundMemory, SMALL_BYTES};
 use crate::clock::Now;
 use crate::commands::{Command, Scripted};
 use crate::protocol::{
-    MonitorLine, Permits, Question, Reply, ScriptCall, ScriptConn, Step, Target, result_bytes,
+    AuditEvent, MonitorLine, Permits, Question, Reply, ScriptCall, ScriptConn, Step, Target,
+    result_bytes,
 };
 use crate::script::{CallReply, CallWords, Host, Isolated, Resp, Stopped};
 use crate::service::completion::Ticket;
@@ -243,6 +244,8 @@ pub(super) struct Workspace {
     pub shown: Vec<MonitorLine>,
     /// … and the bytes that further ones may take.
     shown_bytes_left: usize,
+    /// The events of the job for the audit log.
+    pub audited: Vec<AuditEvent>,
     /// The reply to TIME, which stands still during a script, as in Redis.
     time: Option<Reply>,
     /// True once the script has called a command that writes, with or without an effect.
@@ -304,6 +307,7 @@ impl Workspace {
             read,
             shown: Vec::new(),
             shown_bytes_left: 0,
+            audited: Vec::new(),
             time,
             has_called_write: false,
             interrupted,
@@ -326,6 +330,7 @@ impl Workspace {
         }
         self.read = tracks_keys.then(BTreeSet::new);
         self.shown.clear();
+        self.audited.clear();
         self.shown_bytes_left = if self.node.is_monitored() { SHOWN_BYTES_MAX } else { 0 };
     }
 
@@ -802,6 +807,7 @@ impl Host for ScriptHost {
         permits.may_grow |= workspace.has_called_write;
         let reply = conn.call(words, *permits, workspace)?;
         workspace.show(conn, words);
+        conn.audit(words, &reply, &mut workspace.audited);
         Ok(reply.for_script())
     }
 

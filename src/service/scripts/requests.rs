@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::lane::LaneId;
 use crate::clock::Now;
-use crate::protocol::{JobEnd, MonitorLine, ReplyShapes, Suspicion};
+use crate::protocol::{AuditEvent, JobEnd, MonitorLine, ReplyShapes, Suspicion};
 use crate::service::commit_delay::{DELAY_MAX, SIBLINGS_MIN};
 use crate::service::completion::{Answer, Ticket};
 use crate::service::shell::{Request, RequestHandle};
@@ -62,6 +62,8 @@ pub(super) struct LaunchedUnit {
     pub read_set: usize,
     /// The commands that its scripts have called, while a client uses MONITOR.
     pub shown: Vec<MonitorLine>,
+    /// Their events for the audit log.
+    pub audited: Vec<AuditEvent>,
     /// True if the leader runs it.
     pub is_delegated: bool,
 }

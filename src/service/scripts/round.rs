@@ -27,8 +27,8 @@ use crate::clock::Now;
 use crate::codec::ByteForm;
 use crate::commands::{Command, Scripted};
 use crate::protocol::{
-    Caller, ForwardedEnd, Guard, Job, JobEnd, MonitorLine, Permits, ReadConsistency, Reply,
-    ScriptCall, Step,
+    AuditEvent, Caller, ForwardedEnd, Guard, Job, JobEnd, MonitorLine, Permits, ReadConsistency,
+    Reply, ScriptCall, Step,
 };
 use crate::script::{self, Aborted, Engine, Host, Resp};
 use crate::store::{OptimisticTransaction, ReadWriteSet, Savepoint, StagedWrites};
@@ -148,13 +148,13 @@ impl Round {
 
     /// Describes the unit that has just ended.
     pub fn launched(&mut self, lane: LaneId, outcome: usize, result: Tentative) -> LaunchedUnit {
-        let shown = self.take_shown();
+        let (shown, audited) = (self.take_shown(), self.take_audited());
         let (result_bytes, read_set) = self.with(|it| {
             it.result_bytes += shown.iter().map(|line| line.words.len()).sum::<usize>();
             (it.result_bytes, it.transaction.read_set().len())
         });
         let bytes = result_bytes - std::mem::replace(&mut self.launched_bytes, result_bytes);
-        LaunchedUnit { lane, outcome, result, bytes, read_set, shown, is_delegated: false }
+        LaunchedUnit { lane, outcome, result, bytes, read_set, shown, audited, is_delegated: false }
     }
 
     fn save(&mut self) {
@@ -225,6 +225,7 @@ impl Round {
         }
         if end.as_ref().is_err_and(|why| !matches!(why, Interrupted::Suspended(_))) {
             self.with(|it| it.shown.clear());
+            self.with(|it| it.audited.clear());
         }
         end
     }
@@ -232,6 +233,11 @@ impl Round {
     /// Takes the commands of the latest job for MONITOR.
     pub fn take_shown(&self) -> Vec<MonitorLine> {
         self.with(|it| std::mem::take(&mut it.shown))
+    }
+
+    /// Takes the events of the latest job for the audit log.
+    pub fn take_audited(&self) -> Vec<AuditEvent> {
+        self.with(|it| std::mem::take(&mut it.audited))
     }
 
     /// Ends another node's job that has found this slot elsewhere.

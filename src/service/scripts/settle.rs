@@ -9,7 +9,7 @@ use super::contention::ClaimKind;
 use super::lane::{Lane, LaneId};
 use super::requests::{LaunchedUnit, Purpose, ReadOnlyRound, Tentative, UnderWay, lanes_of};
 use crate::clock::Now;
-use crate::protocol::{JobEnd, ReadConsistency};
+use crate::protocol::{AuditEvent, JobEnd, ReadConsistency};
 use crate::service::completion::{Answer, Ticket};
 use crate::store::Store;
 use crate::types::{Key, KeyState, Level, Metadata, Outcome, Rejected, Unknown, Unserved};
@@ -23,10 +23,10 @@ impl<L> Scripts<L> {
         // A read that was cancelled may still get an answer.
         let Some(request) = self.requests.find(ticket) else { return };
         request.answer = Some(answer);
-        while let Some((request, answer)) = self.requests.take_answered() {
+        while let Some((mut request, answer)) = self.requests.take_answered() {
             self.lanes.resume(&request.behind);
             match answer {
-                Answer::Unserved(unserved) => self.take_refusal(&request, unserved),
+                Answer::Unserved(unserved) => self.take_refusal(&mut request, unserved),
                 Answer::Outcomes(all, _) => self.take_result(now, store, request, Some(all)),
                 _ => self.take_result(now, store, request, None),
             }
@@ -82,7 +82,15 @@ impl<L> Scripts<L> {
     }
 
     /// Takes a request that was not served.
-    fn take_refusal(&mut self, request: &UnderWay, unserved: Unserved) {
+    fn take_refusal(&mut self, request: &mut UnderWay, unserved: Unserved) {
+        if matches!(unserved, Unserved::Unknown(_)) {
+            // The later rounds of its lanes are forgotten below, and may be done as well.
+            let lanes = lanes_of(&request.ran);
+            let later = self.requests.all.iter_mut().flat_map(|later| &mut later.ran);
+            for unit in request.ran.iter_mut().chain(later).filter(|it| lanes.contains(&it.lane)) {
+                unit.audited.drain(..).for_each(AuditEvent::record_as_unknown);
+            }
+        }
         // The leader may have the claim, or may have refused its end with the script's effects.
         if request.has_long_claim {
             self.claim = Some(ClaimKind::Abandoned);
@@ -216,7 +224,8 @@ impl<L> Scripts<L> {
 
     /// Lets these units count.
     pub(super) fn settle_all(&mut self, now: Now, ran: Vec<LaunchedUnit>) {
-        for LaunchedUnit { lane, result, bytes, shown: mut lines, .. } in ran {
+        for LaunchedUnit { lane, result, bytes, shown: mut lines, audited, .. } in ran {
+            audited.into_iter().for_each(AuditEvent::record);
             match result {
                 Tentative::Check => self.lanes[lane].settle_check(),
                 Tentative::Staged(mut end) => {

@@ -104,6 +104,7 @@ impl ProposalDraft {
             bytes: 0,
             read_set: 0,
             shown,
+            audited: Vec::new(),
             is_delegated: true,
         });
         self.scripts += sent.scripts.len();

@@ -80,6 +80,10 @@ impl DelegatedRound {
                 }
                 DelegatedUnit::Job(Some(job)) => {
                     let end = round.run(engine, job, 0, (false, false), node.now())?;
+                    // Only the client's node learns which run counts.
+                    if !round.take_audited().is_empty() {
+                        return Err(Interrupted::Returned);
+                    }
                     (round.await_segment(), Tentative::Staged(end))
                 }
                 DelegatedUnit::Job(None) => return Err(Interrupted::Returned),

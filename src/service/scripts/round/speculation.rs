@@ -113,8 +113,9 @@ impl SpeculativeRun {
         let caller = mem::replace(&mut job.caller, initial);
         match end {
             Ok(mut end) => {
-                if let JobEnd::Done { shown, .. } = &mut end {
+                if let JobEnd::Done { shown, audited, .. } = &mut end {
                     *shown = self.round.take_shown();
+                    *audited = self.round.take_audited();
                 }
                 return Some(end);
             }

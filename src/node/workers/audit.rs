@@ -1,0 +1,119 @@
+//! The thread `audit` appends the lines of `--audit-log` to their file.
+//!
+//! It opens the file anew for each batch, so a rotation needs no signal. It does not use the node's
+//! log: `CONFIG SET loglevel` could silence that, and other lines could fill its queue.
+
+use std::fs::File;
+use std::io::{self, ErrorKind, Write};
+use std::os::fd::AsFd;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
+
+use crate::config::Config;
+use crate::node::state::shared::{Shared, spawn};
+use crate::node::threading::stop::Fatal;
+use crate::protocol::AuditLog;
+
+/// The time between two batches.
+const INTERVAL: Duration = Duration::from_millis(50);
+
+/// The period of the quotas.
+const PERIOD: Duration = Duration::from_secs(10);
+
+/// The longest time that a stop waits for the last lines. A pipe may have no reader.
+const FINISH_MAX: Duration = Duration::from_secs(2);
+
+/// The audit log of a node with these settings.
+///
+/// # Errors
+/// Its file cannot be written.
+pub fn prepare(config: &Config) -> Result<Option<Arc<AuditLog>>, Fatal> {
+    let Some(path) = &config.audit_log else { return Ok(None) };
+    let name = path.display();
+    open(path).map_err(|it| Fatal::Config(format!("cannot write the audit log {name}: {it}")))?;
+    Ok(Some(Arc::new(AuditLog::new(config.id))))
+}
+
+fn open(path: &Path) -> io::Result<File> {
+    if path == Path::new("-") {
+        return Ok(io::stdout().as_fd().try_clone_to_owned()?.into());
+    }
+    File::options().append(true).create(true).mode(0o640).open(path)
+}
+
+/// The running thread. It ends after all others, whose last sessions may still record events.
+pub struct AuditThread {
+    thread: thread::JoinHandle<()>,
+    stop: Sender<()>,
+    /// Gets a note once all lines are written.
+    written: Receiver<()>,
+}
+
+impl AuditThread {
+    /// Starts the thread, if the node has an audit log.
+    ///
+    /// # Errors
+    /// The system has no thread for it.
+    pub fn start(shared: &Arc<Shared>) -> Result<Option<AuditThread>, Fatal> {
+        let log = shared.server_info.access.audit.clone();
+        let Some((log, path)) = log.zip(shared.config.audit_log.clone()) else { return Ok(None) };
+        let ((stop, stopped), (confirm, written)) = (bounded(1), bounded(1));
+        let thread = spawn(shared, "audit", move |shared| {
+            if run(shared, &log, &path, &stopped).is_ok() {
+                let _ = confirm.send(());
+            }
+        })?;
+        Ok(Some(AuditThread { thread, stop, written }))
+    }
+
+    /// Writes the last lines, and ends the thread.
+    pub fn finish(self) {
+        let _ = self.stop.send(());
+        if self.written.recv_timeout(FINISH_MAX).is_ok() {
+            let _ = self.thread.join();
+        } else {
+            log::error!(target: "FAILURE", "Stopping before the audit log has its last lines");
+        }
+    }
+}
+
+fn run(shared: &Shared, log: &AuditLog, path: &Path, stopped: &Receiver<()>) -> io::Result<()> {
+    let (mut unwritten, mut period_start) = (Vec::new(), Instant::now());
+    loop {
+        let is_last = match stopped.recv_timeout(INTERVAL) {
+            // A node keeps running when a program drops its handle.
+            Err(RecvTimeoutError::Disconnected) => {
+                thread::sleep(INTERVAL);
+                shared.stop.is_set()
+            }
+            note => note.is_ok(),
+        };
+        // While the file takes nothing, the used quotas bound the waiting lines.
+        if is_last || unwritten.is_empty() && period_start.elapsed() >= PERIOD {
+            log.end_period(shared.core.time());
+            period_start = Instant::now();
+        }
+        unwritten.extend_from_slice(log.take_lines().as_bytes());
+        match append(path, &mut unwritten) {
+            result if is_last => return result,
+            Ok(()) => unwritten.shrink_to_fit(),
+            Err(error) => shared.log_limiter.warn(&format!("Cannot write the audit log: {error}")),
+        }
+    }
+}
+
+/// Moves bytes to the file. After an error the rest stays, so that no line is torn or repeated.
+fn append(path: &Path, bytes: &mut Vec<u8>) -> io::Result<()> {
+    while !bytes.is_empty() {
+        match open(path)?.write(bytes)? {
+            0 => return Err(ErrorKind::WriteZero.into()),
+            len => drop(bytes.drain(..len)),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,95 @@
+//! The commands that the audit log records, and their arguments without secrets.
+//!
+//! A mistyped command can have its password in any place. So the commands that take passwords show
+//! only the words that are valid as something else.
+
+use crate::commands::table::{Args, excerpt};
+use crate::protocol::command::monitor::REDACTED;
+use crate::protocol::command::rights::Denied;
+use crate::protocol::command::spec::CommandSpec;
+use crate::protocol::connection::state::ConnState;
+use crate::protocol::server::audit::{AuditEvent, AuditKind};
+use crate::protocol::server::parameters::{POLICY, Parameters};
+use crate::types::{PolicyChange, User};
+
+/// The most arguments of an event.
+const ARGS_MAX: usize = 32;
+
+/// A longer word is hidden without a check.
+const CHECKED_BYTES_MAX: usize = 1 << 10;
+
+fn kind_of(spec: &CommandSpec, args: Args<'_>) -> Option<AuditKind> {
+    Some(match spec.name {
+        "flushall" | "flushdb" | "function|flush" | "script|flush" => AuditKind::Flush,
+        "config|set" if args.is(2, "requirepass") => AuditKind::Users,
+        "config|set" | "config|rewrite" | "replicaof" | "slaveof" => AuditKind::Settings,
+        "ft.config" if args.is(1, "set") => AuditKind::Settings,
+        "acl|setuser" | "acl|deluser" | "acl|load" | "acl|save" => AuditKind::Users,
+        "slots|accept" | "slots|cancel" | "slots|move" | "slots|remove" => AuditKind::Members,
+        "sentinel|failover" => AuditKind::Members,
+        name if name.starts_with("member|") && spec.is_for_operators() => AuditKind::Members,
+        "ft.create" | "ft.alter" | "ft.drop" | "ft.dropindex" | "ft.synupdate" | "ft.aliasadd"
+        | "ft.aliasdel" | "ft.aliasupdate" => AuditKind::Indexes,
+        _ => return None,
+    })
+}
+
+/// The event of an admitted call, if the audit log records it.
+pub fn call_event(conn: &ConnState, spec: &CommandSpec, args: Args<'_>) -> Option<AuditEvent> {
+    let mut event = conn.audit_event(kind_of(spec, args)?, spec.name)?;
+    let args = args.behind(spec.name.split('|').count());
+    for (at, word) in args.rest(0).enumerate().take(ARGS_MAX) {
+        let is_public = match spec.name {
+            "config|set" | "acl|setuser" if word.len() > CHECKED_BYTES_MAX => false,
+            "config|set" if at % 2 == 0 => is_setting(&conn.server_info.config, word),
+            "config|set" => is_public_value(&conn.server_info.config, args.at(at - 1), word),
+            "acl|setuser" | "acl|deluser" if matches!(word, [b'>' | b'<' | b'#' | b'!', ..]) => {
+                false
+            }
+            "acl|setuser" => at == 0 || is_rule(word),
+            // A URL in the place of the host may have a password.
+            "replicaof" | "slaveof" => !word.contains(&b'@') && !word.contains(&b'/'),
+            _ => true,
+        };
+        event.args.push(if is_public { shortened(word) } else { REDACTED.into() });
+    }
+    if args.count() > ARGS_MAX {
+        event.args.push(format!("... ({} more arguments)", args.count() - ARGS_MAX));
+    }
+    Some(event)
+}
+
+/// The event of a call that lacks a right. It has none of the values in the call.
+pub fn denial_event(
+    conn: &ConnState,
+    spec: &CommandSpec,
+    denied: Denied<'_>,
+) -> Option<AuditEvent> {
+    let event = conn.audit_event(AuditKind::Denied, spec.name)?;
+    let args = vec![denied.reason.as_str().into(), shortened(denied.object)];
+    Some(AuditEvent { args, result: "NOPERM".into(), ..event })
+}
+
+fn shortened(word: &[u8]) -> String {
+    let start = excerpt(word);
+    if start.len() < word.len() { format!("{start}...") } else { start.into_owned() }
+}
+
+fn is_setting(config: &Parameters, name: &[u8]) -> bool {
+    let is_named = |known: &str| name.eq_ignore_ascii_case(known.as_bytes());
+    is_named("requirepass") || !config.list(is_named).is_empty()
+}
+
+fn is_public_value(config: &Parameters, name: &[u8], value: &[u8]) -> bool {
+    if name.eq_ignore_ascii_case(POLICY.as_bytes()) {
+        return String::from_utf8_lossy(value).parse::<PolicyChange>().is_ok();
+    }
+    config.parse(name, value).is_ok_and(|(name, _)| !["masterauth", "requirepass"].contains(&name))
+}
+
+/// True for a rule without a password, also as the first or the last word of a selector.
+fn is_rule(word: &[u8]) -> bool {
+    let bare = word.strip_prefix(b"(").or(word.strip_suffix(b")")).unwrap_or(word);
+    let mut user = User::new();
+    (user.change(word).is_ok() || user.change(bare).is_ok()) && user.passwords.is_empty()
+}

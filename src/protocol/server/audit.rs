@@ -1,0 +1,232 @@
+//! The events of `--audit-log` as lines of JSON, and the limit on their rate.
+//!
+//! Each kind of event has one quota for failures and one for all other results. So failed logins
+//! cannot displace a flush, and neither can flushes that are refused. Events beyond a quota are
+//! counted. Only the thread that writes the lines renews the quotas, so they also bound the memory
+//! while its disk hangs.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::mem;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use serde_json::Value;
+
+use crate::commands::table::Reply;
+use crate::types::{NodeId, UnixTime};
+
+/// The most lines in one period for the failures of one kind, …
+const FAILURES_MAX: usize = 100;
+
+/// … and for its other events.
+const CHANGES_MAX: usize = 1000;
+
+/// The most sources whose events beyond one quota are counted apart.
+const SOURCES_MAX: usize = 32;
+
+/// From this many events of one script on, like ones are only counted.
+const SCRIPT_EVENTS_MAX: usize = 32;
+
+/// The kinds of events.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum AuditKind {
+    /// A failed login.
+    Login,
+    /// A command whose user lacks a right.
+    Denied,
+    /// A flush.
+    Flush,
+    /// A change of settings.
+    Settings,
+    /// A change of users.
+    Users,
+    /// A change of members or groups.
+    Members,
+    /// A change of indexes.
+    Indexes,
+}
+
+impl AuditKind {
+    fn as_str(self) -> &'static str {
+        ["login", "denied", "flush", "settings", "users", "members", "indexes"][self as usize]
+    }
+}
+
+/// A connection whose events are recorded.
+#[derive(Debug)]
+pub struct AuditedClient {
+    /// The log that gets them.
+    pub log: Arc<AuditLog>,
+    /// Its address, as in CLIENT LIST.
+    pub address: String,
+}
+
+/// An event that is not recorded yet.
+#[derive(Debug)]
+pub struct AuditEvent {
+    /// Its cause.
+    pub client: Arc<AuditedClient>,
+    /// The client's name; may be empty.
+    pub client_name: String,
+    /// Empty if it is not known.
+    pub user: String,
+    /// The time of the request.
+    pub at: UnixTime,
+    /// Its kind.
+    pub kind: AuditKind,
+    /// As in ACL LOG, or `start` for an event of the node itself.
+    pub context: &'static str,
+    /// The name of the command, such as `config|set`.
+    pub command: &'static str,
+    /// The arguments without secrets, or the object of a denial.
+    pub args: Vec<String>,
+    /// `OK`, or the code of an error. Its text might quote a secret.
+    pub result: Cow<'static, str>,
+    /// The number of events that this one stands for.
+    pub count: u64,
+}
+
+impl AuditEvent {
+    /// The result of a command that is done.
+    pub const OK: &str = "OK";
+
+    /// The result of a command that may be done.
+    pub const UNKNOWN: &str = "UNKNOWN";
+
+    /// Takes the result from the reply to its command, or from that to a failed EXEC.
+    pub fn answered(self, reply: &Reply) -> AuditEvent {
+        let plain = if matches!(reply, Reply::NullArray) { "EXECABORT" } else { AuditEvent::OK };
+        AuditEvent { result: reply.error_code().unwrap_or(plain.into()), ..self }
+    }
+
+    /// Adds it to the events of a script, which may call commands in a loop.
+    pub fn gather(self, events: &mut Vec<AuditEvent>) {
+        let is_like = |it: &AuditEvent| it.command == self.command && it.result == self.result;
+        match events.iter().rposition(is_like).filter(|_| events.len() >= SCRIPT_EVENTS_MAX) {
+            Some(at) => events[at].count += 1,
+            None => events.push(self),
+        }
+    }
+
+    /// About its memory.
+    pub fn own_bytes(&self) -> usize {
+        let texts = self.args.iter().chain([&self.user, &self.client_name]);
+        size_of::<Self>() + texts.map(|text| size_of::<String>() + text.len()).sum::<usize>()
+    }
+
+    /// Records the event of a script whose effects may be lost.
+    pub fn record_as_unknown(mut self) {
+        if self.result == AuditEvent::OK {
+            self.result = AuditEvent::UNKNOWN.into();
+        }
+        self.record();
+    }
+
+    /// Gives it to the log. Never waits for the disk.
+    pub fn record(self) {
+        let AuditedClient { log, address } = &*self.client;
+        let has_failed = ![AuditEvent::OK, AuditEvent::UNKNOWN].contains(&&*self.result);
+        let mut state = log.state.lock();
+        let quota = state.quotas.entry((self.kind, has_failed)).or_default();
+        if quota.used >= if has_failed { FAILURES_MAX } else { CHANGES_MAX } {
+            return quota.suppress(&self);
+        }
+        quota.used += 1;
+        let fields = [
+            ("user", or_null(&self.user)),
+            ("address", or_null(address)),
+            ("client", or_null(&self.client_name)),
+            ("context", self.context.into()),
+            ("command", or_null(self.command)),
+            ("args", self.args.into()),
+            ("result", self.result.into()),
+            ("count", self.count.into()),
+        ];
+        state.lines.push_str(&log.line(self.at, self.kind, &fields));
+    }
+}
+
+/// The lines that wait for their file.
+#[derive(Debug)]
+pub struct AuditLog {
+    node: NodeId,
+    state: Mutex<LogState>,
+}
+
+#[derive(Debug, Default)]
+struct LogState {
+    lines: String,
+    /// By kind, and by whether the events have failed.
+    quotas: BTreeMap<(AuditKind, bool), Quota>,
+}
+
+#[derive(Debug, Default)]
+struct Quota {
+    used: usize,
+    /// The number of further events by user, host and result.
+    suppressed: BTreeMap<[String; 3], u64>,
+}
+
+impl Quota {
+    fn suppress(&mut self, event: &AuditEvent) {
+        // Each connection of a flood has another port.
+        let host = event.client.address.rsplit_once(':').map_or("", |(host, _)| host);
+        let mut source = [&*event.user, host, &*event.result].map(String::from);
+        if self.suppressed.len() >= SOURCES_MAX && !self.suppressed.contains_key(&source) {
+            source = ["", "", &*event.result].map(String::from);
+        }
+        *self.suppressed.entry(source).or_default() += event.count;
+    }
+}
+
+impl AuditLog {
+    /// The empty log of a node.
+    pub fn new(node: NodeId) -> AuditLog {
+        AuditLog { node, state: Mutex::default() }
+    }
+
+    /// Takes the waiting lines.
+    pub fn take_lines(&self) -> String {
+        mem::take(&mut self.state.lock().lines)
+    }
+
+    /// Adds lines with the numbers of suppressed events, and renews the quotas.
+    pub fn end_period(&self, now: UnixTime) {
+        let mut state = self.state.lock();
+        for ((kind, _), quota) in mem::take(&mut state.quotas) {
+            for ([user, host, result], count) in quota.suppressed {
+                let fields = [
+                    ("user", or_null(&user)),
+                    ("address", or_null(&host)),
+                    ("result", result.into()),
+                    ("count", count.into()),
+                    ("suppressed", true.into()),
+                ];
+                state.lines.push_str(&self.line(now, kind, &fields));
+            }
+        }
+    }
+
+    fn line(&self, at: UnixTime, kind: AuditKind, fields: &[(&str, Value)]) -> String {
+        let (time, node, kind) = (at.rfc3339(), self.node, kind.as_str());
+        let mut line = format!(r#"{{"time":"{time}","node":{node},"event":"{kind}""#);
+        for (name, value) in fields {
+            // Writing into a string cannot fail.
+            let _ = write!(line, r#","{name}":"#);
+            // JSON allows characters that steer a terminal, reverse a text or begin a line.
+            for unit in value.to_string().encode_utf16() {
+                match u8::try_from(unit) {
+                    Ok(byte @ b' '..=b'~') => line.push(byte.into()),
+                    _ => _ = write!(line, "\\u{unit:04x}"),
+                }
+            }
+        }
+        line + "}\n"
+    }
+}
+
+fn or_null(text: &str) -> Value {
+    if text.is_empty() { Value::Null } else { text.into() }
+}
