@@ -22,6 +22,7 @@ mod redis;
 mod source;
 mod tls;
 mod unix_socket;
+mod users;
 mod values;
 
 use std::net::IpAddr;
@@ -60,6 +61,7 @@ pub use values::{
     BackupPlan, BindAddress, ByteSize, ConsistencyArg, Http, Io, LogFormat, Span, Switch,
 };
 pub use unix_socket::UnixSocketArgs;
+pub use users::UserArgs;
 use values::{listen_address, log_level, master_name, millis, seconds};
 
 /// The command line of a node. An environment variable `NODESYNC_<FLAG>` can stand for each flag;
@@ -183,6 +185,10 @@ pub struct NodeArgs {
     #[arg(long, env = "NODESYNC_REQUIREPASS_FILE", conflicts_with = "requirepass")]
     #[arg(value_name = "FILE", help_heading = heading::SECURITY)]
     pub requirepass_file: Option<PathBuf>,
+
+    /// The declared users
+    #[command(flatten)]
+    pub users: UserArgs,
 
     /// The secrets of the nodes
     #[command(flatten)]
@@ -450,6 +456,8 @@ pub struct Config {
     pub archive: Option<ArchivePlan>,
     /// The password of clients.
     pub password: Option<String>,
+    /// The users that the node brings to its cluster.
+    pub users: UserArgs,
     /// The secrets of the nodes, this node's own first. An empty one if there is no password.
     pub peer_secrets: Vec<String>,
     /// The file of these secrets, which the node reads again while it runs.
@@ -543,6 +551,7 @@ impl Config {
     ///
     /// # Errors
     /// A sentence for the operator.
+    #[expect(clippy::too_many_lines, reason = "a flat list of fields")]
     pub fn new(args: NodeArgs) -> Result<Config, String> {
         check_numbers(&args)?;
         check_sentinel_port(&args)?;
@@ -561,6 +570,7 @@ impl Config {
             source_login: args.source.read()?,
             tls: args.tls.read()?,
             audit_log: args.audit_log,
+            users: args.users,
             id,
             bind: args.bind,
             bind_also: args.bind_also,
@@ -647,6 +657,7 @@ impl Config {
         // For memory limits that are not set, the node itself adds the shares that it has computed.
         let number = |it: Option<usize>| it.map(|it| it.to_string()).unwrap_or_default();
         vec![
+            ("aclfile", path(&self.users.aclfile)),
             ("advertise", self.advertise.as_ref().map_or(String::new(), ToString::to_string)),
             ("advertise-external", self.endpoints.listed(true)),
             ("advertise-internal", self.endpoints.listed(false)),

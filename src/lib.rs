@@ -80,6 +80,7 @@
 //! and it may name sockets and files. Only `clock` reads a real clock for the rooms below `node`.
 //! `replica` and `service` depend on nothing but their inputs, so that the simulator runs the very
 //! code of the server. `tests/tidy.rs` checks all of this.
+//! `node` also names the files of `--aclfile`, `--audit-log` and `--unixsocket`.
 //! The object stores in `archive::objects` name files and sockets behind a trait that is simulated.
 //!
 //! # Where things live

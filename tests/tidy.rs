@@ -277,6 +277,12 @@ const EXCEPTIONS: &[Exception] = &[
     ),
     except("files", "src/node/frontend/unix_socket.rs", "std::fs", "the socket is a file"),
     except("files", "src/node/workers/audit.rs", "std::fs", "the audit log is outside of the data"),
+    except(
+        "files",
+        "src/node/server_commands/acl_file.rs",
+        "std::fs",
+        "the ACL file is outside of the data",
+    ),
 ];
 
 /// Signs of unfinished work; in pieces, so that this file passes.

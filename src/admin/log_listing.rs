@@ -79,6 +79,10 @@ impl LogListing {
             Command::Foreign(request) => return self.commands(request.commands),
             Command::Group(group) => return self.group_step(&group.step),
             Command::Merge(merge) => return self.lines.push(eventual(&merge.write)),
+            Command::LoadUsers(_) => {
+                self.hazards.insert(Hazard::Users);
+                return self.lines.push("LoadUsers".into());
+            }
             Command::ChangeUser(change) => {
                 self.hazards.insert(Hazard::Users);
                 return self.lines.push(format!("ChangeUser {}", quoted(change.name)));

@@ -159,8 +159,12 @@ pub fn without_secrets(mut error: clap::Error, words: &[OsString]) -> clap::Erro
 
 /// The text to show instead of `text`, if that may hold a secret.
 fn hidden(text: &str, words: &[OsString]) -> Option<String> {
-    // The content of a key file in place of its name.
-    if text.contains("-----BEGIN") || text.contains('\n') {
+    // The content of a key file in place of its name, or a password among the rules of a user.
+    if text.contains("-----BEGIN")
+        || text.starts_with('>')
+        || text.contains(" >")
+        || text.contains('\n')
+    {
         return Some("…".into());
     }
     // USER:PASSWORD@HOST. Some libraries take the password in a query, `?password=`.

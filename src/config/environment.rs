@@ -68,7 +68,7 @@ pub fn forces_cold() -> bool {
 pub fn without_empty_variables(command: Command) -> Command {
     let protects = |arg: &Arg| {
         let name = arg.get_id().as_str();
-        ["requirepass", "peer_secret", "tls_"].iter().any(|begin| name.starts_with(begin))
+        ["requirepass", "peer_secret", "tls_", "acl"].iter().any(|begin| name.starts_with(begin))
     };
     let is_empty = |arg: &Arg| {
         let value = arg.get_env().and_then(std::env::var_os);

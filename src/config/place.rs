@@ -170,7 +170,7 @@ pub fn values(matches: &ArgMatches, arg: &Arg) -> Option<(ValueSource, Vec<Strin
 
 /// True if a setting has a list of values.
 pub fn is_list(arg: &Arg) -> bool {
-    [PEERS, "bind_also", "advertise_internal", "advertise_external"]
+    [PEERS, "bind_also", "advertise_internal", "advertise_external", "acl_user"]
         .iter()
         .any(|list| arg.get_id() == list)
 }

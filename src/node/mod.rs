@@ -61,6 +61,7 @@
 //! | `index` | backlogs of indexes | builds indexes, and updates them | `search/indexer.rs` |
 //! | `index-cache` | changes of indexes | saves them; starts with `index` | `search/cache.rs` |
 //! | `load` | the disk | merges the key files at a start, ends | `lifecycle/recovery.rs` |
+//! | `users` | the log | presents `--aclfile` to it, ends | `lifecycle/declared_users.rs` |
 //! | `start` | the node to catch up | forgets earlier crashes, ends | `lifecycle/crash_loop.rs` |
 //! | `log` | lines of the log | writes them to standard error | `process/logging.rs` |
 //!

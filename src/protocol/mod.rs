@@ -104,9 +104,9 @@ pub use crate::commands::table::{PortableShape, Reply};
 pub use admission::http::Visit;
 pub use command::Migration;
 pub use command::{
-    BlockingPop, ClientFilter, ClientKind, ClientTest, ClusterPosition, Guard, HotKeysOptions,
-    HotKeysQuestion, LibraryStep, MODULES, Position, Question, Queued, Reach, ScriptCall,
-    SearchCall, SearchQuery, Step, Suspicion, Unblocked,
+    ACL_FILE_BYTES_MAX, BlockingPop, ClientFilter, ClientKind, ClientTest, ClusterPosition, Guard,
+    HotKeysOptions, HotKeysQuestion, LibraryStep, MODULES, Position, Question, Queued, Reach,
+    ScriptCall, SearchCall, SearchQuery, Step, Suspicion, Unblocked, parse_acl_file,
 };
 pub use connection::calls::{Answered, CallCount, KeyUse, MonitorLine};
 pub use connection::slow_call::{InMulti, LargePart, SlowCall};

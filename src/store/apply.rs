@@ -23,7 +23,8 @@ use super::throttle::{Throttle, WaitFor};
 use super::work_budget::WorkBudget;
 use crate::codec::Malformed;
 use crate::commands::{
-    CLEAR_WORK, ChangeUser, Command, Event, Exec, Foreign, Headroom, Keyspace, Records, Scripted,
+    CLEAR_WORK, ChangeUser, Command, Event, Exec, Foreign, Headroom, Keyspace, LoadUsers, Records,
+    Scripted,
 };
 use crate::types::groups::Layout;
 use crate::types::{
@@ -307,6 +308,7 @@ impl<'a> Batch<'a> {
             Command::ChangeCatalog(it) => self.change_catalog(it),
             // A list of members counts only in a batch of its own: see `Writer::apply`.
             Command::ChangeMembers(_) => Outcome::Nil,
+            Command::LoadUsers(load) => self.load_users(load),
             Command::ChangeUser(ChangeUser { name, rules, .. }) => {
                 self.change_user(name, rules.as_deref())
             }
@@ -586,6 +588,15 @@ impl<'a> Batch<'a> {
                 Err((_, error)) => Outcome::Failed(Failure::Rule(error)),
             },
         })
+    }
+
+    #[cold]
+    fn load_users(&self, LoadUsers { node, usage, file }: &LoadUsers) -> Outcome {
+        match self.store.metadata.users.change(|users| users.take_file(*node, file, *usage)) {
+            Ok(true) => Outcome::Done,
+            Ok(false) => Outcome::Nil,
+            Err(error) => Outcome::Failed(Failure::Rule(error)),
+        }
     }
 
     /// True if there is nothing that FLUSHALL could remove, so that it need not visit every slot.

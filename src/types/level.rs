@@ -33,6 +33,7 @@
 //! | | catch-up by digests; good copies of damaged keys |
 //! | | incremental snapshots; mass deletions name their users |
 //! | | standbys; maintenance |
+//! | | ACL files; scripts carry their clients' addresses for the audit log |
 //! | | a FLUSHDB from before level 6 spares the other databases |
 //!
 //! **Levels up to [`Level::RELEASED`] are frozen:** their bytes and the results of their entries
@@ -182,6 +183,9 @@ impl Level {
     pub const STANDBY: Level = Level(9);
     /// A script that runs on another node carries its client's address for the audit log.
     pub const AUDIT: Level = Level(9);
+
+    /// The log loads ACL files, and the users remember the file of each node.
+    pub const ACL_FILES: Level = Level(9);
 
     /// The newest level of the last release.
     pub const RELEASED: Level = Level(8);

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::transaction::decoded;
 use crate::commands::prelude::*;
 use crate::types::groups::{Action, ForeignId, GroupStep, TransactionStep};
-use crate::types::{Members, control, rule_level};
+use crate::types::{AclFile, AclFileUse, Members, control, rule_level};
 
 /// Changes the members → `Done`, or `Nil` if another change was faster. It is alone in its batch,
 /// and a replica goes by it as soon as it is in its log.
@@ -80,6 +80,36 @@ impl<'a> Operation<'a> for ChangeUser<'a> {
     fn properties(&self) -> Properties {
         let level = self.rules.iter().flatten().map(|rule| rule_level(rule)).max();
         Properties::new(level.unwrap_or(Level::USERS), CHEAP)
+    }
+
+    fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
+        Cost::BY_LENGTH
+    }
+}
+
+/// Presents the ACL file of a node → `Done`, `Nil` if it does not count as loaded, or `Failed` and
+/// nothing is done.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LoadUsers {
+    /// The incarnation of the node's data directory.
+    pub node: u64,
+    pub usage: AclFileUse,
+    pub file: AclFile,
+}
+
+const ACL_FILE: u8 = FAMILY_TAG_MIN + 13;
+
+owned_form!(AclFile, AclFileUse);
+scope!(LoadUsers = Scope::Metadata);
+encoding!(LoadUsers = ACL_FILE {} 0 { node, usage, file });
+bindings!(LoadUsers {});
+
+impl<'a> Operation<'a> for LoadUsers {
+    access!(Write by store);
+    needs!(nothing);
+
+    fn properties(&self) -> Properties {
+        Properties::new(Level::ACL_FILES, CHEAP)
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -227,10 +257,11 @@ impl Command<'_> {
     /// another command.
     pub fn changes_users(commands: &[u8]) -> bool {
         match commands {
-            [SETUSER | DELUSER, ..] => true,
-            [FOREIGN, rest @ ..] => Reader::new(rest)
-                .bytes("commands")
-                .is_ok_and(|inner| decoded(inner).any(|it| matches!(it, Command::ChangeUser(_)))),
+            [SETUSER | DELUSER | ACL_FILE, ..] => true,
+            [FOREIGN, rest @ ..] => Reader::new(rest).bytes("commands").is_ok_and(|inner| {
+                decoded(inner)
+                    .any(|it| matches!(it, Command::ChangeUser(_) | Command::LoadUsers(_)))
+            }),
             _ => false,
         }
     }

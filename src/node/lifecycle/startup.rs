@@ -13,7 +13,7 @@ use mio::Poll;
 use parking_lot::{Mutex, RwLock};
 
 use super::recovery::Recovery;
-use super::{crash_loop, join};
+use super::{crash_loop, declared_users, join};
 use crate::clock::Clock;
 use crate::config::{Config, Http, Io, PeerAddress};
 use crate::node::Node;
@@ -66,7 +66,7 @@ use crate::rng::Rng;
 use crate::service::{CommandClassifier, Feed, Shell};
 use crate::store::Writer;
 use crate::tls::Certificates;
-use crate::types::{Index, Members};
+use crate::types::{AclFile, Index, Members};
 
 /// With less data, a lagging follower gets the whole snapshot: it takes fewer round trips.
 const FETCH_BYTES_MIN: u64 = 4 << 20;
@@ -81,6 +81,7 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
     config.disk_max = kept_maxdisk(&stop).unwrap_or(config.disk_max);
     let Means { certificates, port, room, maxclients_asked, memory } =
         means(&mut config, &listener)?;
+    let acl_file = declared_users::read(&config).map_err(Fatal::Config)?;
     let audit_log = audit::prepare(&config)?;
     let archive = Archive::open(&config, &stop)?;
     let sentinel_address = config.sentinel_port.map(|port| SocketAddr::new(config.bind, port));
@@ -100,6 +101,9 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
     let ((sweep, sweep_sooner), (heartbeat, heartbeat_stop)) = (bounded(1), bounded(1));
     let mut server_info = server_info(&config, port, &memory, &writer);
     server_info.access.audit = audit_log;
+    if acl_file.is_some() {
+        declared_users::hold_back_clients(&mut server_info.access);
+    }
     let clients = Clients::new(memory.clients_max(), writer.store());
     let (caches, cursor_seed) = (caches(&clients, &server_info), random()?.bits());
     let shared = Arc::new_cyclic(|itself| Shared {
@@ -161,6 +165,7 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
         listener,
         sentinel_listener,
         unix_socket,
+        acl_file,
         idle_loops,
         further_listeners,
         groups_poll,
@@ -257,6 +262,7 @@ struct Owned {
     listener: TcpListener,
     sentinel_listener: Option<TcpListener>,
     unix_socket: Option<UnixSocket>,
+    acl_file: Option<AclFile>,
     idle_loops: Vec<PollLoop>,
     further_listeners: Vec<TcpListener>,
     groups_poll: Poll,
@@ -359,6 +365,9 @@ fn spawn_all(
     threads.spawn("groups", move |shared| groups::run(shared, groups_poll))?;
     if let Some(plan) = shared.config.backups.clone() {
         threads.spawn("backup", move |shared| backups::run(shared, &plan))?;
+    }
+    if let Some(file) = owned.acl_file {
+        threads.spawn("users", move |shared| declared_users::run(shared, &file))?;
     }
     if shared.start_trace.is_active() {
         threads.spawn("start", move |shared| crash_loop::run(shared, last))?;

@@ -11,8 +11,10 @@
 //! | `backup` | BACKUP |
 //! | `backup_writer` | the thread that encodes the file of BACKUP or SYNC |
 //! | `sync` | SYNC, for `redis-cli --rdb` |
+//! | `acl_file` | ACL LOAD, ACL SAVE |
 //! | `users` | ACL GENPASS, and what follows on this node when users change |
 
+pub mod acl_file;
 pub mod backup;
 pub mod backup_writer;
 pub mod config_set;
@@ -132,6 +134,7 @@ pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &Questio
             Reply::OK
         }
         Question::TrackingInfo { is_called } => shared.core.caches.describe(client, *is_called),
+        Question::AclFile { saves } => acl_file::answer(shared, *saves),
         Question::NewPassword { digits } => new_password(*digits),
         Question::Links { peer, are_cut } => cut_links(shared, *peer, *are_cut),
         Question::Members => members::list(shared, |id| host_and_port(shared, id)),

@@ -135,10 +135,10 @@ impl UserWatch {
         let users = shared.store.users();
         let status = shared.core.status();
         // A node that has lost its directory now gets the state of a cluster that has users.
-        if users.are_known() && status.role == RoleName::Joining && status.last > 0 {
+        if users.are_current() && status.role == RoleName::Joining && status.last > 0 {
             users.wait_for(Index::MAX);
         }
-        if !users.are_known() {
+        if !users.are_current() {
             learn(users, &status, shared.store.applied());
         }
         let revision = users.revision();

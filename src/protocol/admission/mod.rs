@@ -83,7 +83,8 @@ pub fn admit_as<'a>(
         // Open discovery does not depend on the rights of `default`, who may be disabled.
         if !command::is_open_for_discovery(conn, spec) {
             // Such a client may turn out to need no password, and should try again.
-            if !conn.knows_users && conn.certified_names.is_some() {
+            let has_declared_users = conn.server_info.access.has_declared_users;
+            if !conn.knows_users && (conn.certified_names.is_some() || has_declared_users) {
                 return Err(users_are_unknown().into());
             }
             return Err(Reply::error("NOAUTH Authentication required.").into());
@@ -135,7 +136,7 @@ pub fn check_rights<'a>(
     args: Args<'a>,
 ) -> Result<(), Refused<'a>> {
     command::check_port(conn, spec, args)?;
-    if !conn.knows_users && !spec.is_for_health() {
+    if !conn.knows_users && (!spec.is_for_health() || conn.server_info.access.has_declared_users) {
         return Err(users_are_unknown().into());
     }
     let user = conn.profile.user.rights();

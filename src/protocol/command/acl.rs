@@ -216,7 +216,7 @@ fn merge_selectors(args: Args<'_>) -> Result<Vec<Vec<u8>>, Reply> {
 }
 
 /// True if all commands and categories in a rule exist.
-fn names_are_known(rule: &[u8], table: Table) -> bool {
+pub fn names_are_known(rule: &[u8], table: Table) -> bool {
     match rule {
         [b'(', inner @ .., b')'] => split_rules(inner).all(|rule| names_are_known(rule, table)),
         [b'+' | b'-', b'@', ..] => {
@@ -284,7 +284,11 @@ pub fn log(args: Args<'_>, conn: &mut ConnState, _: Table) -> Handled {
     now(access.log(count, conn.clock))
 }
 
-/// `ACL SAVE`, `ACL LOAD`: there is no file, because the log keeps the users.
-pub fn no_file(_: Args<'_>, _: &mut ConnState, _: Table) -> Handled {
-    Err(Reply::error("ERR there is no ACL file: the users are in the replicated log"))
+/// `ACL LOAD`, `ACL SAVE`
+pub fn use_file(args: Args<'_>, conn: &mut ConnState, _: Table) -> Handled {
+    if conn.server_info.config.get("aclfile").is_empty() {
+        return Err(Reply::error("ERR there is no ACL file: the users are in the replicated log"));
+    }
+    // The feature level needs no check: such a node serves only after the log has taken its file.
+    ask(Question::AclFile { saves: args.is(1, "save") })
 }

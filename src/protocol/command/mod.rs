@@ -11,6 +11,7 @@
 //! `catalog` and `acl` need the finished table; they get it as an argument.
 
 mod acl;
+mod acl_file;
 mod admin;
 mod audit;
 mod blocking_pop;
@@ -46,6 +47,7 @@ mod table;
 mod tips;
 mod tracking;
 
+pub use acl_file::{ACL_FILE_BYTES_MAX, parse_acl_file};
 pub(super) use audit::{call_event, denial_event};
 pub use blocking_pop::BlockingPop;
 pub use client_filter::{ClientFilter, ClientKind, ClientTest};

@@ -101,6 +101,12 @@ pub enum Question {
     /// ACL SETUSER and DELUSER: encoded [`Command`](crate::commands::Command)s for the log. The
     /// answer is `OK`, an error, or the `Integer` sum of their outcomes.
     ChangeUsers(Bytes),
+    /// ACL LOAD and ACL SAVE. The node answers with an error, or with the `Bulk` of an encoded
+    /// [`LoadUsers`](crate::commands::LoadUsers), which the driver proposes.
+    AclFile {
+        /// True for ACL SAVE.
+        saves: bool,
+    },
     /// REPLICAOF: an encoded [`Follow`](crate::commands::Follow) for the log. The answer is `OK` or
     /// an error.
     Follow(Bytes),

@@ -331,7 +331,8 @@ impl ConnState {
         self.users_revision = users.revision();
         let users = users.get();
         let default = users.get(Users::DEFAULT).unwrap_or_default();
-        let is_open = !users.need_login(self.server_info.password.is_some());
+        let is_open = !users.need_login(self.server_info.password.is_some())
+            && (self.knows_users || !self.server_info.access.has_declared_users);
         self.act_as(Account::new(Users::DEFAULT, default), is_open);
     }
 

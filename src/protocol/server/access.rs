@@ -24,6 +24,9 @@ pub struct Access {
     pub users: SharedUsers,
     /// The definitions of indexes, whose prefixes decide who may change them.
     pub catalog: Arc<Replicated<Catalog>>,
+    /// True if the node's settings declare users. These may forbid even the health checks that
+    /// other nodes serve before they know their users.
+    pub has_declared_users: bool,
     /// Set with `--audit-log`.
     pub audit: Option<Arc<AuditLog>>,
     refusals: Arc<Mutex<Refusals>>,

@@ -1,20 +1,27 @@
 //! The waits that consist of one request and its answer.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
 use super::context::{OTHER_RIGHTS, Polled, RunContext};
 use crate::commands::Command;
-use crate::protocol::{BesidePolicy, Changes, Question, Reply};
+use crate::protocol::{BesidePolicy, Changes, Question, Reply, Work};
 use crate::service::completion::ClientAnswer;
 use crate::service::forwarded::{ForwardedRequest, ListenRequest};
 use crate::service::node_view::NodeView;
 use crate::service::shell::Request;
 use crate::types::{Outcome, Rejected, Unserved};
 
+/// The pause before ACL SAVE writes its file again.
+const SAVE_PAUSE: Duration = Duration::from_millis(50);
+
 /// The purpose of such a request.
 pub(super) enum Exchange {
     /// Changes of users, of the source, or of an order to move slots go through logs.
     Administer,
+    /// The log checks that the file of ACL SAVE has the latest users.
+    SaveUsers,
     /// The eviction policy of a CONFIG SET goes through the log.
     ChangePolicy(Box<BesidePolicy>),
     /// PUBSUB, SUBSCRIBE or CONFIG SET waits for the other groups.
@@ -41,7 +48,15 @@ impl Exchange {
             }
             // The client would take an error for a part of the reply.
             (Exchange::Window, _) => return Polled::Disconnect,
-            (Exchange::Administer, answer) => reply_of(answer),
+            // This node's users have lagged, perhaps behind the client's own ACL DELUSER.
+            (Exchange::SaveUsers, ClientAnswer::Outcomes(all, _)) if all == [Outcome::Nil] => {
+                if view.now() < cx.launched + cx.request_timeout {
+                    let again = Work::Ask(Question::AclFile { saves: true });
+                    return Polled::hold(again, view.now() + SAVE_PAUSE);
+                }
+                Reply::error("TRYAGAIN the saved file lacks the latest changes of users")
+            }
+            (Exchange::Administer | Exchange::SaveUsers, answer) => reply_of(answer),
             (Exchange::ChangePolicy(others), answer) => {
                 end_policy_change(cx, view, others, reply_of(answer))
             }

@@ -193,6 +193,13 @@ impl RunWait {
             Question::ChangeUsers(commands) | Question::Follow(commands) => {
                 return self.exchange(Exchange::Administer, propose(commands));
             }
+            Question::AclFile { saves } => {
+                let purpose = if saves { Exchange::SaveUsers } else { Exchange::Administer };
+                return match view.answer(cx.session.profile(), &question) {
+                    Reply::Bulk(it) => self.exchange(purpose, propose(it.to_vec().into())),
+                    error => cx.reply(view, error),
+                };
+            }
             Question::ChangePolicy { command, others } => {
                 configure(cx, view, &others.before);
                 return self.exchange(Exchange::ChangePolicy(others), propose(command));

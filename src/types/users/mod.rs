@@ -10,11 +10,12 @@
 //! A cluster begins without users but `default`, who may do everything and whose password is that
 //! of the node (`--requirepass`). Only SHA-256 digests of passwords get here.
 
+mod file;
 mod rules;
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
 
 use bytes::BufMut;
@@ -24,6 +25,8 @@ use super::patterns::Patterns;
 use super::{Database, Index, Level, Metadata, Replicated};
 use crate::codec::{ByteForm, Malformed, Reader, put_bytes};
 
+use file::FileRecord;
+pub use file::{AclFile, AclFileUse};
 pub use rules::{
     RuleError, hashed_rule, is_removal_at_node, is_user_name, removal_at_node, rule_level,
     split_rules,
@@ -34,6 +37,9 @@ const USERS_MAX: usize = 10_000;
 
 /// The most bytes that the rules of one user take.
 const USER_BYTES_MAX: usize = 64 << 10;
+
+/// Set in the encoded number of lives if records of files follow the users.
+const HAS_FILES: u64 = 1 << 62;
 
 /// One user.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -213,6 +219,8 @@ pub struct Users {
     list: BTreeMap<Arc<str>, Arc<User>>,
     /// The lives that users have had.
     lives: u64,
+    /// The ACL files that nodes have presented, the latest last.
+    files: Vec<FileRecord>,
 }
 
 impl Users {
@@ -290,10 +298,12 @@ impl Users {
     /// The users for a group at this feature level, if it could not read these. A selector that is
     /// kept to databases allows nothing there: without its rule it would allow all databases.
     pub fn downgraded(&self, level: Level) -> Option<Users> {
-        if level >= Level::TENANTS || !self.list.values().any(|user| user.has_database_rules()) {
+        let has_rules = || self.list.values().any(|user| user.has_database_rules());
+        if level >= Level::TENANTS || self.files.is_empty() && !has_rules() {
             return None;
         }
         let mut users = self.clone();
+        users.files.clear();
         for user in users.list.values_mut().filter(|user| user.has_database_rules()) {
             for grants in &mut Arc::make_mut(user).grants {
                 if grants.databases.is_some() {
@@ -310,12 +320,20 @@ impl Users {
     }
 }
 
+/// The events that a node waits for before it trusts its users.
+#[derive(Debug, Default)]
+pub struct AwaitedUsers {
+    /// The index of [`Replicated::wait_for`]; 0 once that is applied.
+    index: AtomicU64,
+    /// True until the cluster has taken the node's ACL file.
+    file: AtomicBool,
+}
+
 impl Metadata for Users {
     const LEVEL: Level = Level::USERS;
     const TRIGGERS_GOSSIP: bool = true;
 
-    /// The index of [`Replicated::wait_for`]; 0 if the users are known.
-    type Local = AtomicU64;
+    type Local = AwaitedUsers;
 
     fn digest(&self) -> u64 {
         xxh3_64(&self.to_bytes())
@@ -329,20 +347,24 @@ impl Metadata for Users {
 
 impl ByteForm for Users {
     /// Appends the byte form: number of lives u64, count u32; then for each user its life u64, its
-    /// name and its rules, both behind their lengths u32.
+    /// name and its rules, both behind their lengths u32; then the records of files, if any.
     fn put(&self, out: &mut Vec<u8>) {
-        out.put_u64_le(self.lives);
+        out.put_u64_le(self.lives | if self.files.is_empty() { 0 } else { HAS_FILES });
         out.put_u32_le(self.list.len() as u32);
         for (name, user) in &self.list {
             out.put_u64_le(user.life);
             put_bytes(out, name.as_bytes());
             put_bytes(out, &user.rules());
         }
+        if !self.files.is_empty() {
+            self.files.put(out);
+        }
     }
 
     fn take(reader: &mut Reader<'_>) -> Result<Users, Malformed> {
         let mut list = BTreeMap::<Arc<str>, Arc<User>>::new();
         let lives = reader.u64("lives of users")?;
+        let (has_files, lives) = (lives & HAS_FILES != 0, lives & !HAS_FILES);
         for _ in 0..reader.count(16, "users")? {
             let life = reader.u64("life of a user")?;
             let name = std::str::from_utf8(reader.bytes("name of a user")?);
@@ -359,8 +381,12 @@ impl ByteForm for Users {
             }
             list.insert(name.into(), Arc::new(user));
         }
+        let files: Vec<FileRecord> = if has_files { ByteForm::take(reader)? } else { Vec::new() };
+        if has_files && files.is_empty() {
+            return Err(Malformed("files of users"));
+        }
         // Without users there is nothing to be written.
-        let users = Users { list, lives };
+        let users = Users { list, lives, files };
         if users.is_default() { Err(Malformed("users")) } else { Ok(users) }
     }
 }
@@ -372,30 +398,42 @@ impl Replicated<Users> {
     /// The users are not known before the log is applied up to `index`, because it may hold a later
     /// change; with `Index::MAX` not before somebody knows that index.
     pub fn wait_for(&self, index: Index) {
-        self.local.store(index, Ordering::Relaxed);
+        self.local.index.store(index, Ordering::Relaxed);
         self.advance_revision();
     }
 
     /// True while nobody knows up to which index the log must be applied.
     pub fn waits_for_all(&self) -> bool {
-        self.local.load(Ordering::Relaxed) == Index::MAX
+        self.local.index.load(Ordering::Relaxed) == Index::MAX
     }
 
     /// True unless the users may be older than those that the node has had before.
+    pub fn are_current(&self) -> bool {
+        self.local.index.load(Ordering::Relaxed) == 0
+    }
+
+    /// Sets whether the cluster has yet to take the node's ACL file.
+    pub fn set_awaits_file(&self, awaits_file: bool) {
+        // Pairs with the load in `are_known`: a session that passes there gets the file's users.
+        self.local.file.store(awaits_file, Ordering::Release);
+        self.advance_revision();
+    }
+
+    /// True if sessions may go by these users.
     pub fn are_known(&self) -> bool {
-        self.local.load(Ordering::Relaxed) == 0
+        !self.local.file.load(Ordering::Acquire) && self.are_current()
     }
 
     /// The log is applied up to `index`.
     pub fn applied(&self, index: Index) {
-        if !self.are_known() && index >= self.local.load(Ordering::Relaxed) {
+        if !self.are_current() && index >= self.local.index.load(Ordering::Relaxed) {
             self.complete();
         }
     }
 
     /// This node has all that the cluster knew when the node joined it.
     pub fn complete(&self) {
-        self.local.store(0, Ordering::Relaxed);
+        self.local.index.store(0, Ordering::Relaxed);
         // Sessions look again.
         self.advance_revision();
     }

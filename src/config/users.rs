@@ -1,0 +1,27 @@
+//! The flags that declare users.
+
+use std::fmt;
+use std::path::PathBuf;
+
+use crate::config::heading;
+
+/// The users that a node brings to its cluster.
+#[derive(Clone, Default, clap::Args)]
+#[non_exhaustive]
+pub struct UserArgs {
+    /// File with the users, as in Redis
+    #[arg(long, env = "NODESYNC_ACLFILE", value_name = "FILE", help_heading = heading::SECURITY)]
+    pub aclfile: Option<PathBuf>,
+
+    /// Instead of that file: "NAME RULE…" of each user
+    #[arg(long, env = "NODESYNC_ACL_USER", hide_env_values = true, conflicts_with = "aclfile")]
+    #[arg(value_name = "USER", help_heading = heading::SECURITY)]
+    pub acl_user: Vec<String>,
+}
+
+/// Shows no rules: they may have passwords.
+impl fmt::Debug for UserArgs {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("UserArgs").field("aclfile", &self.aclfile).finish_non_exhaustive()
+    }
+}

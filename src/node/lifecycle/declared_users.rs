@@ -1,0 +1,118 @@
+//! The users of `--aclfile` or `--acl-user` at a start. The node refuses all commands until its own
+//! state shows that the cluster has taken them. `types/users/file.rs` decides their effect.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+
+use crate::commands::{Command, LoadUsers};
+use crate::config::Config;
+use crate::node::server_commands::acl_file;
+use crate::node::state::shared::Shared;
+use crate::protocol::{Access, AuditEvent, AuditKind, parse_acl_file};
+use crate::service::{Answer, Request};
+use crate::types::{AclFile, AclFileUse, Index, Level, Outcome};
+
+/// The time between two looks at the state.
+const PAUSE: Duration = Duration::from_millis(5);
+
+/// The time between two proposals. A repeated one changes nothing.
+const RETRY_AFTER: Duration = Duration::from_millis(500);
+
+/// The time between two warnings that the node still waits.
+const WARN_AFTER: Duration = Duration::from_secs(2);
+
+/// The users that these settings declare.
+///
+/// # Errors
+/// A sentence for the operator, which names all wrong lines.
+pub fn read(config: &Config) -> Result<Option<AclFile>, String> {
+    let file = match (&config.users.aclfile, &config.users.acl_user[..]) {
+        (Some(path), _) => acl_file::read(path)?,
+        (None, []) => return Ok(None),
+        (None, users) => {
+            let text = format!("user {}", users.join("\nuser "));
+            parse_acl_file(text.as_bytes()).map_err(|it| format!("among the `user` lines: {it}"))?
+        }
+    };
+    if config.level_max < Level::ACL_FILES {
+        return Err(format!("--aclfile and --acl-user need feature level {}", Level::ACL_FILES));
+    }
+    Ok(Some(file))
+}
+
+/// Makes all sessions refuse commands until [`run`] ends. Call it before the first connection.
+pub fn hold_back_clients(access: &mut Access) {
+    access.has_declared_users = true;
+    access.users.set_awaits_file(true);
+    // The replay of the log passes through the node's earlier files, and one may equal this one.
+    access.users.wait_for(Index::MAX);
+}
+
+/// Presents the file to the cluster, unless it is the node's previous one. Then lets clients in.
+pub fn run(shared: &Shared, file: &AclFile) {
+    let (users, node) = (shared.store.users(), shared.data_dir.lock().incarnation());
+    let load = LoadUsers { node, usage: AclFileUse::Start, file: file.clone() };
+    let (command, digest) = (Bytes::from(Command::from(load).to_vec()), file.digest());
+    let (mut propose_at, mut warned_at) = (Instant::now(), Instant::now());
+    let mut obstacle = String::new();
+    while !users.are_current() || users.get().file_of(node) != Some(digest) {
+        if !users.are_current() || shared.is_outside() || shared.core.awaits_level() {
+            obstacle = "this node has not caught up with its cluster".into();
+        } else if shared.core.level() < Level::ACL_FILES {
+            obstacle = format!("all nodes must be at feature level {}", Level::ACL_FILES);
+        } else if Instant::now() >= propose_at {
+            obstacle = propose(shared, command.clone());
+            propose_at = Instant::now() + RETRY_AFTER;
+        }
+        if shared.stop.wait_for(PAUSE) {
+            return;
+        }
+        if warned_at.elapsed() >= WARN_AFTER {
+            warned_at = Instant::now();
+            shared.log_limiter.warn(&format!("Clients wait for the declared users: {obstacle}"));
+        }
+    }
+    if users.get().differ_from(file) {
+        log::warn!(
+            target: "NodeSync",
+            "The cluster's users have changed since those that this node declares were loaded, and \
+             stay as they are: see ACL LIST"
+        );
+    }
+    users.set_awaits_file(false);
+}
+
+/// Proposes the file. Returns the reason why the node's state may still lack it.
+fn propose(shared: &Shared, command: Bytes) -> String {
+    let deadline = shared.clock.now() + shared.config.request_timeout;
+    match shared.core.ask_and_wait(Request::Write(command), &Arc::default(), deadline) {
+        Answer::Unserved(unserved) => return unserved.to_string(),
+        Answer::Outcomes(outcomes, _) => match &outcomes[..] {
+            [Outcome::Failed(failure)] => return failure.to_string(),
+            [Outcome::Done] => report_load(shared),
+            _ => {}
+        },
+        _ => {}
+    }
+    "they have not reached this group yet".into()
+}
+
+fn report_load(shared: &Shared) {
+    log::info!(target: "NodeSync", "The cluster has loaded the users that this node declares");
+    let Some(client) = shared.server_info.access.audited(String::new) else { return };
+    let event = AuditEvent {
+        client,
+        client_name: String::new(),
+        user: String::new(),
+        at: shared.core.time(),
+        kind: AuditKind::Users,
+        context: "start",
+        command: "acl|load",
+        args: Vec::new(),
+        result: AuditEvent::OK.into(),
+        count: 1,
+    };
+    event.record();
+}

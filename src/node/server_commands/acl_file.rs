@@ -1,0 +1,73 @@
+//! ACL LOAD and ACL SAVE: reads and writes the file of `--aclfile`.
+
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use parking_lot::Mutex;
+
+use crate::commands::{Command, LoadUsers};
+use crate::node::state::shared::Shared;
+use crate::protocol::{ACL_FILE_BYTES_MAX, Reply, parse_acl_file};
+use crate::tls::as_utf8;
+use crate::types::{AclFile, AclFileUse};
+
+/// Reads the users in a file.
+///
+/// # Errors
+/// A sentence for the operator, which names all wrong lines.
+pub fn read(path: &Path) -> Result<AclFile, String> {
+    let (name, mut bytes) = (path.display(), Vec::new());
+    File::open(path)
+        .and_then(|file| file.take(ACL_FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes))
+        .map_err(|error| format!("cannot read {name}: {error}"))?;
+    // Decoding could shrink a file that was cut at the limit, so that its beginning would pass.
+    let text = if bytes.len() > ACL_FILE_BYTES_MAX { bytes } else { as_utf8(bytes) };
+    parse_acl_file(&text).map_err(|error| format!("{name}: {error}"))
+}
+
+/// Answers [`Question::AclFile`](crate::protocol::Question::AclFile).
+pub fn answer(shared: &Shared, saves: bool) -> Reply {
+    let path = shared.config.users.aclfile.as_ref().expect("the session has checked the setting");
+    let (usage, file) = if saves {
+        (AclFileUse::Save, save(shared, path))
+    } else {
+        (AclFileUse::Load, read(path).map_err(|error| error + ". No user has changed"))
+    };
+    let node = shared.data_dir.lock().incarnation();
+    match file {
+        Ok(file) => Reply::bulk(&Command::from(LoadUsers { node, usage, file }).to_vec()),
+        Err(error) => Reply::error(format!("ERR {error}")),
+    }
+}
+
+fn save(shared: &Shared, path: &Path) -> Result<AclFile, String> {
+    // Otherwise two clients would share the temporary file, or the older users could win.
+    static SAVING: Mutex<()> = Mutex::new(());
+    let _one_at_a_time = SAVING.lock();
+    let text = shared.store.users().get().to_file_text();
+    let file = parse_acl_file(&text).map_err(|it| format!("a start could not load it: {it}"))?;
+    replace(path, &text).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+    Ok(file)
+}
+
+/// Replaces a file atomically. It keeps its permissions, and a symbolic link keeps its target.
+fn replace(path: &Path, text: &[u8]) -> io::Result<()> {
+    let path = fs::canonicalize(path).or_else(|_| std::path::absolute(path))?;
+    // The nodes of one machine may share the file.
+    let temporary = path.with_added_extension(format!("tmp-{}", std::process::id()));
+    let _ = fs::remove_file(&temporary);
+    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
+    let mut write = || {
+        if let Ok(former) = fs::metadata(&path) {
+            file.set_permissions(former.permissions())?;
+        }
+        file.write_all(text)?;
+        file.sync_all()?;
+        fs::rename(&temporary, &path)
+    };
+    write().inspect_err(|_| _ = fs::remove_file(&temporary))?;
+    // If a power loss brought the old file back, the next start would take it for a rollback.
+    File::open(path.parent().unwrap_or(&path))?.sync_all()
+}

@@ -1,0 +1,89 @@
+//! The text of an ACL file: one line `user NAME RULE …` for each user, as ACL LIST shows them.
+//!
+//! An error quotes no word of the file, because a mistyped rule may be a password.
+
+use crate::protocol::command::acl::names_are_known;
+use crate::protocol::command::table::TABLE;
+use crate::types::{
+    AclFile, RuleError, Users, hashed_rule, is_removal_at_node, is_user_name, split_rules,
+};
+
+/// The longest file. All its users travel in one entry of the log.
+pub const ACL_FILE_BYTES_MAX: usize = 4 << 20;
+
+/// The longest line: twice the rules that a user may have in the end.
+const LINE_BYTES_MAX: usize = 128 << 10;
+
+/// The most lines that an error names.
+const ERRORS_MAX: usize = 20;
+
+/// Commands of Redis that do not exist here, but are usual in the files of its replicas, sentinels
+/// and clusters. Their rules decide nothing. Any other unknown name may be a mistyped restriction.
+const ABSENT_COMMANDS: &str = "psync failover restore-asking script|debug latency|graph \
+    cluster|addslots cluster|addslotsrange cluster|bumpepoch cluster|count-failure-reports \
+    cluster|delslots cluster|delslotsrange cluster|failover cluster|flushslots cluster|forget \
+    cluster|links cluster|meet cluster|replicas cluster|replicate cluster|reset \
+    cluster|saveconfig cluster|set-config-epoch cluster|setslot cluster|slaves cluster|slot-stats";
+
+/// Reads the users of a file.
+///
+/// # Errors
+/// One line of text with the number and the mistake of each wrong line.
+pub fn parse_acl_file(text: &[u8]) -> Result<AclFile, String> {
+    if text.len() > ACL_FILE_BYTES_MAX {
+        return Err(format!("the users take more than {} MB", ACL_FILE_BYTES_MAX >> 20));
+    }
+    let (mut file, mut users, mut errors) = (AclFile::default(), Users::default(), Vec::new());
+    for (at, line) in text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).enumerate() {
+        if line.is_empty() || line.starts_with(b"#") {
+            continue;
+        }
+        if let Err(error) = add_user(line, &mut users, &mut file) {
+            if errors.len() == ERRORS_MAX {
+                errors.push("and more".into());
+                break;
+            }
+            errors.push(format!("line {}: {error}", at + 1));
+        }
+    }
+    if errors.is_empty() { Ok(file) } else { Err(errors.join("; ")) }
+}
+
+/// Adds the user of a line to `file`. `users` checks the limits of a cluster.
+fn add_user(line: &[u8], users: &mut Users, file: &mut AclFile) -> Result<(), String> {
+    if line.len() > LINE_BYTES_MAX {
+        return Err(RuleError::TooMuch.to_string());
+    }
+    let rest = line.strip_prefix(b"user ").ok_or("expected `user NAME RULE ...`")?;
+    let mut parts = rest.trim_ascii_start().splitn(2, |byte| *byte == b' ');
+    let name = parts.next().and_then(|name| str::from_utf8(name).ok());
+    let name = name.filter(|name| is_user_name(name)).ok_or("the name is not valid")?;
+    if file.rules.contains_key(name) {
+        return Err("an earlier line has the same user".into());
+    }
+    // `default` begins without rights too. It also lets the rules of the line count from 1.
+    let words = [&b"reset"[..]].into_iter().chain(parts.flat_map(split_rules));
+    let rules: Vec<_> = words.map(hashed_rule).collect();
+    // Only nodes themselves make such rules.
+    if let Some(at) = rules.iter().position(|rule| is_removal_at_node(rule)) {
+        return Err(format!("rule {at}: {}", RuleError::Digest));
+    }
+    users.change(name, rules.iter().map(|rule| &**rule)).map_err(|(at, error)| match error {
+        RuleError::TooMuch => error.to_string(),
+        _ => format!("rule {at}: {error}"),
+    })?;
+    if let Some(at) = rules.iter().position(|rule| !is_known(rule)) {
+        return Err(format!("rule {at}: Unknown command or category name in ACL"));
+    }
+    file.rules.insert(name.into(), users.get(name).unwrap_or_default().rules().into());
+    Ok(())
+}
+
+fn is_known(rule: &[u8]) -> bool {
+    let mut absent = ABSENT_COMMANDS.split(' ').map(str::as_bytes);
+    match rule {
+        [b'(', inner @ .., b')'] => split_rules(inner).all(is_known),
+        [b'+' | b'-', name @ ..] if absent.any(|it| it.eq_ignore_ascii_case(name)) => true,
+        _ => names_are_known(rule, TABLE),
+    }
+}
