@@ -24,6 +24,10 @@
 //! Left out: coverage guidance, which chooses inputs by the code that they reach, as libFuzzer
 //! does.
 
+#[path = "inputs/acl_file.rs"]
+mod acl_file;
+#[path = "inputs/certificate.rs"]
+mod certificate;
 #[path = "inputs/commands.rs"]
 mod commands;
 #[expect(dead_code, reason = "the tests of the protocols use all of it")]
@@ -98,7 +102,7 @@ struct Case<'a> {
     origin: Option<&'a [u8]>,
 }
 
-const TARGETS: [Target; 16] = [
+const TARGETS: [Target; 18] = [
     Target { name: "commands", seeds: commands::seeds, repair: None, run: commands::run },
     Target { name: "session", seeds: session::seeds, repair: None, run: session::run },
     Target { name: "wire", seeds: wire::seeds, repair: Some(wire::repair), run: wire::run },
@@ -111,6 +115,8 @@ const TARGETS: [Target; 16] = [
         run: index_cache::run,
     },
     Target { name: "json", seeds: json::seeds, repair: None, run: json::run },
+    Target { name: "acl-file", seeds: acl_file::seeds, repair: None, run: acl_file::run },
+    Target { name: "certificate", seeds: certificate::seeds, repair: None, run: certificate::run },
     Target { name: "labels", seeds: labels::seeds, repair: None, run: labels::run },
     Target { name: "search", seeds: search::seeds, repair: None, run: search::run },
     Target { name: "shapes", seeds: shapes::seeds, repair: None, run: shapes::run },

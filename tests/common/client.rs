@@ -130,6 +130,13 @@ impl Resp {
         Ok(Resp { stream: BufReader::new(dial(port)?) })
     }
 
+    /// Connects to a Unix socket.
+    pub fn connect_unix(path: &std::path::Path) -> io::Result<Resp> {
+        let stream = std::os::unix::net::UnixStream::connect(path)?;
+        stream.set_read_timeout(Some(WAIT_LIMIT))?;
+        Ok(Resp { stream: BufReader::new(std::os::fd::OwnedFd::from(stream).into()) })
+    }
+
     /// Connects, and authenticates if there is a password.
     pub fn connect_as(port: u16, password: Option<&str>) -> io::Result<Resp> {
         let mut client = Resp::connect(port)?;

@@ -93,6 +93,7 @@ mod tool_memory;
 mod tools;
 mod transfer;
 mod undo;
+mod unix_socket;
 mod verify;
 mod waiting;
 mod web;

@@ -32,7 +32,7 @@ pub fn open_over<S: Read + Write>(
     }
 }
 
-fn open(port: u16, headers: &[(&'static str, &str)]) -> Result<Session<TcpStream>, u16> {
+pub fn open(port: u16, headers: &[(&'static str, &str)]) -> Result<Session<TcpStream>, u16> {
     eventually("the node knows its users", SOON, || {
         let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
         stream.set_read_timeout(Some(SOON)).unwrap();
@@ -40,7 +40,7 @@ fn open(port: u16, headers: &[(&'static str, &str)]) -> Result<Session<TcpStream
     })
 }
 
-const OWN: (&str, &str) = ("origin", "http://127.0.0.1");
+pub const OWN: (&str, &str) = ("origin", "http://127.0.0.1");
 
 impl<S: Read + Write> Session<S> {
     pub fn send(&mut self, words: &[&str]) {

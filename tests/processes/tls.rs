@@ -48,6 +48,11 @@ impl Authority {
         let names = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
         let mut params = CertificateParams::new(names).unwrap();
         params.not_after = rcgen::date_time_ymd(end.year as i32, end.month as u8, end.day as u8);
+        self.sign(dir, name, &params)
+    }
+
+    /// Signs any certificate, and writes it in the same way.
+    pub fn sign(&self, dir: &Path, name: &str, params: &CertificateParams) -> Files {
         let key = KeyPair::generate().unwrap();
         let certificate = params.signed_by(&key, &self.issuer).unwrap();
         let [crt, pem] = ["crt", "key"].map(|kind| dir.join(format!("{name}.{kind}")));
@@ -69,7 +74,7 @@ pub fn flags(files: &Files) -> Vec<String> {
     given.flat_map(|(flag, file)| [flag.to_owned(), file.display().to_string()]).collect()
 }
 
-fn options(files: &Files) -> Options {
+pub fn options(files: &Files) -> Options {
     let certificates = Certificates::load(files.clone(), Demand::No).unwrap();
     Options { tls: certificates.client(), ..Options::default() }
 }

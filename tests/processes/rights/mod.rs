@@ -1,5 +1,8 @@
 //! Applications that share a cluster, each with a user of its own.
 
+mod acl_file;
+mod audit;
+mod certificates;
 mod databases;
 mod indexes;
 mod keyless;
