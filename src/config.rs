@@ -57,11 +57,11 @@ pub(crate) use placement::zone_name;
 pub use process::ProcessArgs;
 pub use source::{SourceArgs, SourceLogin};
 pub use tls::{TlsArgs, TlsConfig, TlsFileArgs};
+pub use unix_socket::UnixSocketArgs;
+pub use users::UserArgs;
 pub use values::{
     BackupPlan, BindAddress, ByteSize, ConsistencyArg, Http, Io, LogFormat, Span, Switch,
 };
-pub use unix_socket::UnixSocketArgs;
-pub use users::UserArgs;
 use values::{listen_address, log_level, master_name, millis, seconds};
 
 /// The command line of a node. An environment variable `NODESYNC_<FLAG>` can stand for each flag;

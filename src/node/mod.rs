@@ -307,8 +307,7 @@ impl Node {
 
     /// Ends all threads, in an order in which none still gets work from another one.
     fn end(self) -> Result<(), Fatal> {
-        let Node { shared, threads, signs, heartbeat, further_addresses } = self;
-        let Node { shared, threads, signs, heartbeat, audit } = self;
+        let Node { shared, threads, signs, heartbeat, further_addresses, audit } = self;
         // Shut down the sockets first, so that no thread stays in a read or a write. Then answer
         // all waiting requests, so that no thread of the pool waits for an answer.
         shared.stop.set();

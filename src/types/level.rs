@@ -181,6 +181,7 @@ impl Level {
 
     /// A member may be a standby, or in maintenance. Groups ask each other for their rosters.
     pub const STANDBY: Level = Level(9);
+
     /// A script that runs on another node carries its client's address for the audit log.
     pub const AUDIT: Level = Level(9);
 

@@ -177,15 +177,9 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
         log,
         writer,
     };
-    Ok(Node {
-        threads: spawn_all(&shared, owned, last)?,
-        shared,
-        signs,
-        heartbeat,
-        further_addresses,
-    })
     let threads = spawn_all(&shared, owned, last)?;
-    Ok(Node { threads, audit: audit::AuditThread::start(&shared)?, shared, signs, heartbeat })
+    let audit = audit::AuditThread::start(&shared)?;
+    Ok(Node { threads, shared, signs, heartbeat, further_addresses, audit })
 }
 
 /// What the settings and the system give a node, before it looks at its directory.
