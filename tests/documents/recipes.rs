@@ -310,6 +310,11 @@ fn the_tls_command() {
 }
 
 #[test]
+fn starting_in_the_place_of_redis() {
+    run_on_loopback("redis_conf.sh");
+}
+
+#[test]
 fn config_set() {
     run_on_loopback("config_set.sh");
 }
