@@ -224,11 +224,12 @@ fn the_help_groups_all_flags_under_headings_and_stays_short() {
     let node = NodeArgs::command();
     let (hidden, shown): (Vec<_>, Vec<_>) = node.get_arguments().partition(|it| it.is_hide_set());
     assert!(hidden.iter().all(|arg| Parameters::applied().any(|name| arg.get_id() == name)));
-    for flag in shown.into_iter().filter_map(Arg::get_long) {
+    for flag in shown.iter().filter_map(|arg| arg.get_long()) {
         let part = if flag == "config" { before } else { grouped };
         assert!(part.contains(&format!("--{flag} <")), "{flag}: {help}");
     }
-    assert!(help.lines().count() < 160, "{help}");
+    // Each flag has one line. Commands, headings and wrapped texts share the rest.
+    assert!(help.lines().count() < shown.len() + 95, "{help}");
     let (_, brief, _) = run("-h");
     assert!(brief.contains("--join") && !brief.contains("--maxmemory"), "{brief}");
 }
