@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `file`, `input` | imports a file or a directory; recognises its kind |
 //! | `rdb_keys`, `aof` | the keys of RDB data; the state that an AOF makes |
+//! | `documents` | ordinary JSON objects as documents |
 //! | `source` | copies the keys of one running server |
 //! | `follow` | copies running servers as their replica, and repeats their writes |
 //! | `expiries` | holds expiries back while commands are repeated |
@@ -19,6 +20,7 @@
 
 mod aof;
 mod destination;
+mod documents;
 mod expiries;
 mod file;
 mod follow;
@@ -42,6 +44,7 @@ use crate::client::Options;
 use crate::config::{ConnectionArgs, ConnectionInfo, server_address};
 use crate::types::{counted, counted_keys};
 use destination::Destination;
+use documents::KeyRule;
 use expiries::Held;
 use found::Found;
 use source::Copying;
@@ -52,14 +55,24 @@ use target::Target;
 #[command(mut_arg("node", |arg| arg.alias("to")))]
 #[command(after_help = "Examples:
   nodesync import --node 5000 all.jsonl
+  nodesync import --node 5000 --key-prefix book: --key-field id books.jsonl
   nodesync import --node 5000 /var/lib/redis/dump.rdb
   nodesync import --node 5000 /var/lib/redis/appendonlydir
   nodesync import --node 5000 --from-redis 10.0.0.9:6379 --follow")]
 pub struct ImportArgs {
-    /// An export, an RDB file, or an AOF file or directory; `-` for standard input
+    /// An export, JSON lines, an RDB file, or an AOF file or directory; `-` for standard input
     #[arg(required_unless_present_any = ["from_redis", "release_ttls"])]
     #[arg(conflicts_with = "from_redis")]
     file: Option<PathBuf>,
+
+    /// Store each JSON object of the file as a document, named by this field: `id`, `user.id`
+    #[arg(long, value_name = "FIELD", conflicts_with_all = ["from_redis", "release_ttls"])]
+    key_field: Option<String>,
+
+    /// Put this text before the key of each document, such as `book:`
+    #[arg(long, value_name = "TEXT", requires = "key_field")]
+    #[arg(conflicts_with_all = ["from_redis", "release_ttls"])]
+    key_prefix: Option<String>,
 
     /// Copy from this running Redis or Valkey server, or its whole cluster, instead of a file
     #[arg(long, value_name = "HOST:PORT", value_parser = server_address)]
@@ -90,11 +103,16 @@ pub struct ImportArgs {
 
 /// Runs the command.
 pub fn run(args: &ImportArgs) -> Result<(), Failure> {
-    let info = named_nodes(&args.connection)?;
+    let mut info = named_nodes(&args.connection)?;
+    let prefix = args.key_prefix.as_deref().unwrap_or_default();
+    let rule = args.key_field.as_deref().map(|field| KeyRule { prefix, field });
+    // Only documents have no database of their own.
+    let database = if rule.is_some() { std::mem::take(&mut info.database) } else { 0 };
     let info = info.without_database("each key is imported into the database that it comes from");
     let destination = Destination::new(info.map_err(Failure::usage)?);
     let mut target =
         Target::connect(destination.clone(), args.keep).map_err(Failure::with_remedy)?;
+    target.select(database)?;
     let (mut found, mut doubt) = (Found::new(), None);
     match (&args.from_redis, &args.file) {
         (Some(address), _) => {
@@ -107,7 +125,7 @@ pub fn run(args: &ImportArgs) -> Result<(), Failure> {
             doubt =
                 copy(address, login, args.from_db, &mut target, &mut found).map_err(with_remedy)?;
         }
-        (None, Some(path)) => file::import(path, &mut target, &mut found)?,
+        (None, Some(path)) => file::import(path, rule, &mut target, &mut found)?,
         (None, None) => return follow::release::run(&destination, Held::Fields),
     }
     finish(target, found, &destination, doubt)
@@ -121,7 +139,7 @@ pub fn fill(node: ConnectionInfo, path: &Path, flushes: bool) -> Result<(), Fail
         destination.ask_all(&mut None, 0, &["FLUSHALL", "FUNCTION FLUSH"].map(request))?;
     }
     let (mut target, mut found) = (Target::connect(destination.clone(), false)?, Found::new());
-    file::import(path, &mut target, &mut found)?;
+    file::import(path, None, &mut target, &mut found)?;
     finish(target, found, &destination, None)
 }
 

@@ -20,7 +20,6 @@ pub fn create_in(dir: &Path) -> io::Result<File> {
 }
 
 /// For `map_err`: a file in `$TMPDIR` cannot be written.
-#[cfg(feature = "tools")]
 pub fn failed(error: io::Error) -> io::Error {
     let dir = std::env::temp_dir();
     io::Error::other(format!("{}: {error}; TMPDIR chooses another directory", dir.display()))

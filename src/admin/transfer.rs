@@ -51,7 +51,7 @@ use crate::values::{
 pub use catalog::{add as add_to_catalog, commands as catalog_commands};
 pub use fields::expire;
 use fields::expiring;
-pub use read::Items;
+pub use read::{Items, skip_byte_order_mark};
 pub use streams::Steps;
 
 /// A line or a command holds about this many bytes of a collection.

@@ -8,6 +8,7 @@ mod documents;
 mod files;
 mod following;
 mod indexes;
+mod json_lines;
 mod long_values;
 mod module_proxy;
 mod sample;

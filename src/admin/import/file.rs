@@ -3,6 +3,7 @@
 use std::io::BufRead;
 use std::path::Path;
 
+use super::documents::{self, KeyRule};
 use super::found::Found;
 use super::input::{Input, Kind};
 use super::target::Target;
@@ -11,11 +12,18 @@ use crate::admin::Failure;
 use crate::admin::transfer::Items;
 use crate::types::counted;
 
-/// Imports all that can be read. After an error the keys before it are imported.
-pub fn import(path: &Path, target: &mut Target, found: &mut Found) -> Result<(), Failure> {
-    let imported = match path.is_dir() {
-        true => aof::import(&aof::manifest::open_directory(path)?, target, found),
-        false => import_file(path, target, found),
+/// Imports all that can be read. After an error the keys before it are imported. With a
+/// `rule`, the file holds ordinary JSON objects.
+pub fn import(
+    path: &Path,
+    rule: Option<KeyRule<'_>>,
+    target: &mut Target,
+    found: &mut Found,
+) -> Result<(), Failure> {
+    let imported = match rule {
+        Some(rule) => documents::import(&Input::open(path)?, rule, target, found),
+        None if path.is_dir() => aof::import(&aof::manifest::open_directory(path)?, target, found),
+        None => import_file(path, target, found),
     };
     match imported {
         Err(failure) if failure.is_of_data() => {

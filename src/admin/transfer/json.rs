@@ -241,7 +241,11 @@ pub fn item_of(object: &Map<String, Value>) -> Result<Item, String> {
                      milliseconds since 1970"
                 )
             }
-            _ => format!("there is no field `{name}`: the fields are {}", FIELDS.join(", ")),
+            _ => format!(
+                "there is no field `{name}`: the fields are {}. To import ordinary JSON objects \
+                 as documents, add --key-field",
+                FIELDS.join(", ")
+            ),
         });
     }
     let deadline = match object.get("expires_at_ms") {

@@ -27,6 +27,20 @@ const NO_ITEM: &str =
 /// The most words of a command, as in Redis.
 const WORDS_MAX: usize = 1 << 20;
 
+/// Skips the byte order mark of UTF-8. Fails at the marks of UTF-16 and gzip.
+pub fn skip_byte_order_mark(input: &mut impl BufRead) -> io::Result<()> {
+    let text = match input.fill_buf()? {
+        [0xef, 0xbb, 0xbf, ..] => {
+            input.consume(3);
+            return Ok(());
+        }
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => "this file is in UTF-16: save it in UTF-8",
+        [0x1f, 0x8b, ..] => "this file is compressed: `zcat FILE | nodesync import … -`",
+        _ => return Ok(()),
+    };
+    Err(invalid(text))
+}
+
 /// Reads items in either form, which the first byte of each item shows. It also accepts what other
 /// programs write: blank lines between items, objects over many lines, and a JSON list of objects.
 pub struct Items<R> {
@@ -198,17 +212,11 @@ impl<R: BufRead> Items<R> {
 
     /// Skips the byte order mark of UTF-8. Reports known file formats that cannot be imported.
     fn begin(&mut self) -> io::Result<()> {
-        let text = match self.input.fill_buf()? {
-            [0xef, 0xbb, 0xbf, ..] => {
-                self.input.consume(3);
-                return Ok(());
-            }
-            [b'N', ..] => "this is a backup: `nodesync export --backup FILE` makes an export of it",
-            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => "this file is in UTF-16: save it in UTF-8",
-            [0x1f, 0x8b, ..] => "this file is compressed: `zcat FILE | nodesync import … -`",
-            _ => return Ok(()),
-        };
-        Err(invalid(text))
+        if self.input.fill_buf()?.starts_with(b"N") {
+            let text = "this is a backup: `nodesync export --backup FILE` makes an export of it";
+            return Err(invalid(text));
+        }
+        skip_byte_order_mark(&mut self.input)
     }
 
     /// The first byte of the next item, without taking it.
