@@ -284,3 +284,26 @@ fn a_browser_shows_elections() {
     shows(&format!("{cut} is down"));
     assert!(page.errors.is_empty(), "{:?}", page.errors);
 }
+
+#[test]
+fn a_browser_shows_limits_and_the_events_from_before_it_came() {
+    let _shared = shared();
+    let Some(mut browser) = Browser::start() else { return };
+    let mut cluster = Cluster::start(3, &["--maxmemory", "64mb"]);
+    let ports: Vec<u16> = cluster.nodes.iter().map(|node| node.port).collect();
+    cluster.nodes[2].kill();
+    eventually("another node leads", SOON, || {
+        (status(ports[0])["leader"] == ports[1]).then_some(())
+    });
+    let mut page = browser.open(&format!("http://127.0.0.1:{}/", ports[0]));
+    page.shows("#news", &format!("{} leads in term", ports[2]));
+    page.shows("#news", &format!("{} is gone", ports[2]));
+    // Only the other survivor knows this event.
+    page.shows("#news", &format!("{} campaigns for term", ports[1]));
+    page.shows("#capacity", "of 64 MB");
+    for (name, value, shown) in [("maxmemory", "0", "no limit"), ("maxdisk", "3gb", "of 3 GB")] {
+        assert!(cluster.nodes[1].resp().call(&["CONFIG", "SET", name, value]).unwrap().is_ok());
+        page.shows("#capacity", shown);
+    }
+    assert!(page.errors.is_empty(), "{:?}", page.errors);
+}

@@ -1,7 +1,7 @@
 //! Events as text: each [`Event`] of the replica becomes a line of the log and a message for
 //! watchers. Each [`Failure`] becomes the [`Fatal`] that ends the process.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use log::Level;
@@ -15,6 +15,9 @@ use crate::node::threading::stop::Fatal;
 use crate::replica::{Cause, Envelope, Event, Message, Unusable};
 use crate::service::Failure;
 use crate::types::{Member, Members, NodeId, Term};
+
+/// The number of events that a node keeps for a page that opens later.
+const RECENT_EVENTS_MAX: usize = 200;
 
 /// The error that ends the node after this failure of its replica.
 pub fn fatal(failure: &Failure) -> Fatal {
@@ -96,6 +99,8 @@ pub struct Journal {
     pub watchers: Watchers,
     /// The number of elections that this node has begun, by cause.
     campaigns: Mutex<BTreeMap<&'static str, u64>>,
+    /// The latest events, oldest first.
+    recent: Mutex<VecDeque<Value>>,
     is_stopping: AtomicBool,
 }
 
@@ -114,7 +119,7 @@ impl Journal {
             }
             let (name, facts) = facts(event);
             let facts: Vec<_> = [("term", term.into())].into_iter().chain(facts).collect();
-            self.tell(|| json(name, &facts));
+            self.record(json(name, &facts));
             let is_expected = matches!(event, Event::QuorumLost { .. })
                 && self.is_stopping.load(Ordering::Relaxed);
             if !is_expected {
@@ -126,14 +131,15 @@ impl Journal {
     /// Reports votes to the watchers when their messages leave this node.
     pub fn post(&self, envelope: &Envelope) {
         if let Message::Vote(_) | Message::VoteReply(_) = &envelope.message {
-            self.tell(|| vote(envelope));
+            // Votes are not kept: those of a node that is cut off would displace all other events.
+            self.tell(|| vote(envelope).to_string());
         }
     }
 
     /// Reports that the failure detector now sees a peer differently.
     pub fn peer(&self, level: Level, name: &str, peer: NodeId, text: &str) {
         let facts = [("peer", Value::from(peer.0))];
-        self.tell(|| json(name, &facts));
+        self.record(json(name, &facts));
         let tag = if level == Level::Warn { "FAILURE" } else { "RECOVERED" };
         log(&line(level, tag, text).routine(), name, &facts);
     }
@@ -141,6 +147,21 @@ impl Journal {
     /// The number of elections that this node has begun, by cause.
     pub fn campaigns(&self) -> BTreeMap<&'static str, u64> {
         self.campaigns.lock().clone()
+    }
+
+    /// The latest events, oldest first.
+    pub fn recent(&self) -> Vec<Value> {
+        self.recent.lock().iter().cloned().collect()
+    }
+
+    fn record(&self, event: Value) {
+        // Under the lock, so that a new watcher finds each event in its queue or in `recent`.
+        let mut recent = self.recent.lock();
+        self.tell(|| event.to_string());
+        if recent.len() == RECENT_EVENTS_MAX {
+            recent.pop_front();
+        }
+        recent.push_back(event);
     }
 
     fn tell(&self, event: impl FnOnce() -> String) {
@@ -165,7 +186,7 @@ fn log(line: &Line, name: &str, facts: &[(&str, Value)]) {
 }
 
 /// A vote, or the request for one, as JSON.
-fn vote(envelope: &Envelope) -> String {
+fn vote(envelope: &Envelope) -> Value {
     let (name, is_pre, granted) = match &envelope.message {
         Message::VoteReply(reply) => ("vote", reply.pre, Some(reply.granted)),
         Message::Vote(request) => ("vote_asked", request.pre, None),
@@ -178,14 +199,14 @@ fn vote(envelope: &Envelope) -> String {
 }
 
 /// An event as JSON, for watchers.
-fn json(name: &str, facts: &[(&str, Value)]) -> String {
+fn json(name: &str, facts: &[(&str, Value)]) -> Value {
     let mut object = Map::new();
     for (key, value) in facts {
         object.insert((*key).to_owned(), value.clone());
     }
     object.insert("event".into(), name.into());
     object.insert("at_ms".into(), (wall_micros() / 1000).into());
-    Value::Object(object).to_string()
+    Value::Object(object)
 }
 
 /// The name of an event, and its numbers. docs/reference/metrics.md lists them.

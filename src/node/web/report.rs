@@ -14,6 +14,7 @@ use crate::health::Condition;
 use crate::node::server_commands::info::groups::{GroupView, doubts, groups};
 use crate::node::server_commands::info::{archive, host_and_port, tiering};
 use crate::node::state::shared::Shared;
+use crate::replica::Status;
 use crate::types::groups::SlotSet;
 use crate::types::{NodeId, VERSION};
 
@@ -23,7 +24,7 @@ pub fn status(shared: &Shared, request: &Request) -> Response {
 }
 
 /// The node's last `seconds`, for the charts of a live page that was just opened. Each moment has
-/// those fields of [`view`] that a chart shows.
+/// those fields of [`view`] that a chart shows. The latest events come too, whatever their age.
 pub fn history(shared: &Shared, seconds: u64) -> Value {
     let (now, now_ms) = (Instant::now(), wall_micros() / 1000);
     let moments = shared.samples.history.latest(now, Duration::from_secs(seconds));
@@ -39,7 +40,8 @@ pub fn history(shared: &Shared, seconds: u64) -> Value {
             "leader": moment.leader.map(|leader| leader.0),
         })
     });
-    json!({"at_ms": now_ms, "views": moments.collect::<Vec<_>>()})
+    let events = shared.core.journal.recent();
+    json!({"at_ms": now_ms, "views": moments.collect::<Vec<_>>(), "events": events})
 }
 
 fn sum((count, micros): (u64, u64)) -> Value {
@@ -71,11 +73,8 @@ fn group(group: GroupView) -> Value {
     })
 }
 
-/// This node's view.
-pub fn view(shared: &Shared, request: &Request) -> Value {
-    let status = shared.core.status();
-    let stats = shared.store.stats();
-    let peers: Vec<Value> = status
+fn peers(shared: &Shared, status: &Status) -> Value {
+    status
         .peers
         .iter()
         .map(|peer| {
@@ -91,7 +90,21 @@ pub fn view(shared: &Shared, request: &Request) -> Value {
                 "cut": shared.cuts.has(peer.id),
             })
         })
-        .collect();
+        .collect()
+}
+
+/// The bounds of memory and disk. `maxdisk` is among the figures of tiering.
+fn limits(shared: &Shared, status: &Status) -> Value {
+    json!({
+        "maxmemory": shared.server_info.config.get("maxmemory").parse::<u64>().unwrap_or(0),
+        "disk_headroom_bytes": status.disk_headroom,
+    })
+}
+
+/// This node's view.
+pub fn view(shared: &Shared, request: &Request) -> Value {
+    let status = shared.core.status();
+    let stats = shared.store.stats();
     let usage = shared.statistics.total();
     let stages = shared.core.stages.all();
     let stages = stages.map(|(name, times)| (name.to_owned(), sum(times.totals())));
@@ -99,7 +112,7 @@ pub fn view(shared: &Shared, request: &Request) -> Value {
     let tiering = tiering.map(|(name, value)| (name.to_owned(), Value::from(value)));
     let founding = shared.core.greeting().founding;
     let archive_lag = shared.archive.as_ref().map(|it| archive::lag(shared, &it.progress.lock()));
-    json!({
+    let mut view = json!({
         "at_ms": wall_micros() / 1000,
         "id": shared.id.0,
         "address": host_and_port(shared, shared.id),
@@ -134,12 +147,15 @@ pub fn view(shared: &Shared, request: &Request) -> Value {
         "stages": serde_json::Map::from_iter(stages),
         "tiering": serde_json::Map::from_iter(tiering),
         "lab": lab::token(shared, request),
-        "peers": peers,
         "conditions": health::conditions(shared).iter().map(Condition::json).collect::<Value>(),
         "transactions": shared.statistics.transactions.sums().across_groups,
         "locked_keys": shared.store.locked_keys(),
         "transactions_in_doubt": doubts(shared).len(),
         "restored_empty": ranges(shared.store.restored_empty()),
-        "groups": groups(shared).into_iter().map(group).collect::<Vec<_>>(),
-    })
+    });
+    // With more fields, `json!` would exceed the compiler's recursion limit.
+    view["limits"] = limits(shared, &status);
+    view["peers"] = peers(shared, &status);
+    view["groups"] = groups(shared).into_iter().map(group).collect();
+    view
 }
