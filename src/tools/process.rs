@@ -104,6 +104,11 @@ impl NodeProcess {
         std::mem::replace(&mut self.peers, vec![format!("--join=127.0.0.1:{port}")])
     }
 
+    /// Adds flags to its command line.
+    pub fn add_flags(&mut self, flags: &[String]) {
+        self.flags.extend_from_slice(flags);
+    }
+
     /// Sets the peers on its command line.
     pub fn set_peers(&mut self, peers: Vec<String>) {
         self.peers = peers;

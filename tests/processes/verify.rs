@@ -70,6 +70,18 @@ fn cold_values_are_proven_linearizable_under_faults() {
 }
 
 #[test]
+#[ignore = "long: .ci/nightly"]
+fn queries_evictions_the_archive_and_resources_are_judged_together() {
+    let _busy = busy();
+    let features = "--search --eviction --archive --resources";
+    let (code, verdict, lines) = run(&format!("--spawn 3 {features} --seconds 40 --seed 5"));
+    assert_eq!(code, Some(0), "{verdict}\n{lines}");
+    for part in ["\nqueries ", "\nevictions ", "\narchived keys ", "\ndescriptors "] {
+        assert!(verdict.contains(part), "{part}: {verdict}");
+    }
+}
+
+#[test]
 fn a_live_cluster_is_judged_and_left_as_it_was() {
     let _busy = busy();
     let cluster = Cluster::start(3, &[]);
@@ -145,6 +157,7 @@ fn mistakes_on_the_command_line_are_named() {
         ("--node nowhere", "HOST:PORT"),
         ("--node 127.0.0.1:5000 --faults kill", "cannot be used with"),
         ("--node 127.0.0.1:1 --tiering", "cannot be used with"),
+        ("--node 127.0.0.1:1 --eviction", "cannot be used with"),
         ("--spawn 3 --faults fire", "fire"),
         ("--spawn 2 --faults wipe", "wipe needs more nodes"),
         ("--spawn 3 --faults none,kill", "stands alone"),

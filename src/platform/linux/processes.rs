@@ -43,6 +43,11 @@ pub fn open_files(id: u32) -> Vec<PathBuf> {
     descriptors(id).map(|(_, file)| file).collect()
 }
 
+/// The number of threads of a process. 0 if the system does not report it.
+pub fn thread_count(id: u32) -> usize {
+    fs::read_dir(format!("/proc/{id}/task")).map_or(0, Iterator::count)
+}
+
 /// True if a process has this file open for writing.
 pub fn is_writing(id: u32, path: &Path) -> bool {
     // proc(5): the permissions of a descriptor's link are the mode in which the file is open.

@@ -45,6 +45,11 @@ pub fn open_files(id: u32) -> Vec<PathBuf> {
     descriptors(id).into_iter().map(|descriptor| descriptor.path).collect()
 }
 
+/// Always 0, for unknown: `ps` has no portable way to list threads.
+pub fn thread_count(_id: u32) -> usize {
+    0
+}
+
 /// True if a process has this file open for writing.
 pub fn is_writing(id: u32, path: &Path) -> bool {
     descriptors(id).iter().any(|descriptor| descriptor.path == path && descriptor.is_for_writing)

@@ -7,6 +7,7 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use rustix::process::Signal;
@@ -22,9 +23,14 @@ const FLAGS: [&str; 6] =
     ["--segment-size", "64kb", "--snapshot-log", "256kb", "--request-timeout", "3000"];
 
 impl NodeProcess {
-    /// Moves its directory away, as the node's own message advises after damage.
-    pub fn set_aside(&self, number: usize) -> io::Result<()> {
-        fs::rename(&self.dir, self.dir.with_extension(format!("damaged-{number}")))
+    /// Moves its directory away, as the node's own message advises after damage. Only the latest
+    /// such directory stays, or a long run would fill the disk.
+    pub fn set_aside(&self) -> io::Result<()> {
+        let aside = self.dir.with_extension("damaged");
+        if aside.exists() {
+            fs::remove_dir_all(&aside)?;
+        }
+        fs::rename(&self.dir, aside)
     }
 
     /// Flips a bit of a sealed segment or of a snapshot. Returns the place, or `None` if there is
@@ -52,13 +58,31 @@ impl NodeProcess {
     }
 }
 
-/// Copies a directory of files.
+/// Runs this program with these words. Returns its standard output.
+pub fn run_tool(words: &[impl AsRef<OsStr>], password: Option<&str>) -> io::Result<String> {
+    let mut command = Command::new(std::env::current_exe()?);
+    command.args(words).env_remove("NODESYNC_REQUIREPASS_FILE");
+    if let Some(password) = password {
+        command.env("NODESYNC_REQUIREPASS", password);
+    }
+    let output = command.output()?;
+    if output.status.success() {
+        return String::from_utf8(output.stdout).map_err(io::Error::other);
+    }
+    let text = String::from_utf8_lossy(&output.stderr);
+    Err(io::Error::other(format!("{}: {text}", words[0].as_ref().display())))
+}
+
+/// Copies a directory with all its content.
 pub fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {
-        let path = entry?.path();
-        if let Some(name) = path.file_name() {
-            fs::copy(&path, to.join(name))?;
+        let entry = entry?;
+        let (path, copy) = (entry.path(), to.join(entry.file_name()));
+        if path.is_dir() {
+            copy_dir(&path, &copy)?;
+        } else {
+            fs::copy(&path, copy)?;
         }
     }
     Ok(())

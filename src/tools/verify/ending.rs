@@ -112,15 +112,21 @@ pub fn cold_reads(board: &Board) -> Result<u64, String> {
 }
 
 /// The value of a field in a section of a node's INFO.
-fn info(board: &Board, node: usize, section: &str, field: &str) -> Result<String, String> {
+pub fn info(board: &Board, node: usize, section: &str, field: &str) -> Result<String, String> {
     let trouble = |cause: String| format!("{}: {cause}", board.addresses[node]);
     let reply = connect(board, node).and_then(|mut client| client.call(&["INFO", section]));
     let info = match reply.map_err(|error| trouble(error.to_string()))? {
         Reply::Bulk(info) => String::from_utf8_lossy(&info).into_owned(),
         _ => String::new(),
     };
-    let value = info.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
-    value.map(str::to_string).ok_or_else(|| trouble(format!("INFO has no {field}")))
+    field_of(&info, field)
+        .map(str::to_string)
+        .ok_or_else(|| trouble(format!("INFO has no {field}")))
+}
+
+/// The value of a field in a reply to INFO.
+pub fn field_of<'a>(info: &'a str, field: &str) -> Option<&'a str> {
+    info.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'))
 }
 
 /// Reads these keys at one node in a strong session.

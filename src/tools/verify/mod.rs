@@ -9,7 +9,8 @@
 //! keeps many requests of all kinds in flight (`pipeliner`).
 //!
 //! With `--groups` the temporary cluster has several groups, and moves of slots are among its
-//! faults (`groups`). Links between groups have no proxies of their own.
+//! faults (`groups`). Links between groups have no proxies of their own. Further flags add
+//! checks of `search`, `eviction`, the `archive` and the nodes' `resources` (`features`).
 //!
 //! The simulator (`nodesync sim`) covers far more schedules and can repeat each; this command
 //! covers real sockets, files, processes and the kernel. A pass proves that this run was correct,
@@ -21,9 +22,12 @@
 //!
 //! Left out: machines that lose power (the simulator does that), clocks that jump, full disks.
 
+mod archive;
 mod bank;
 mod cluster;
 mod ending;
+mod eviction;
+mod features;
 mod groups;
 mod history;
 mod judge;
@@ -31,6 +35,9 @@ mod nemesis;
 mod pipeliner;
 mod proxy;
 mod requests;
+mod resources;
+mod rover;
+mod search;
 mod verdict;
 mod workload;
 
@@ -41,7 +48,7 @@ use std::time::Duration;
 
 use crate::client::Options;
 use crate::config::ConnectionArgs;
-use crate::rng::Rng;
+use crate::rng::{Rng, mix};
 use crate::testing::linearizability::{Action, Seen};
 use crate::testing::name_of;
 use crate::tools::exit::{INCONCLUSIVE, IO, ToolError, USAGE, VIOLATION};
@@ -50,6 +57,7 @@ use crate::tools::status::ping;
 use crate::tools::watch::Watch;
 use bank::Teller;
 use cluster::Cluster;
+use features::{FeatureArgs, Features};
 use history::{History, StrongRecord};
 use judge::{Ends, Judgement};
 use nemesis::{Backup, EndCause, FaultKind, Nemesis};
@@ -86,9 +94,8 @@ pub struct VerifyArgs {
     #[arg(value_name = "N", value_parser = clap::value_parser!(u8).range(1..=4))]
     groups: u8,
 
-    /// Move each value to the disk at once; one of three or more nodes keeps its values in memory
-    #[arg(long, conflicts_with = "node")]
-    tiering: bool,
+    #[command(flatten)]
+    features: FeatureArgs,
 
     /// Seconds of load
     #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=86_400))]
@@ -160,8 +167,8 @@ impl VerifyPlan {
             Some(nodes) => again += &format!(" --spawn {nodes}"),
             None => again += &format!(" --node {}", addresses.join(",")),
         }
-        if args.tiering {
-            again += " --tiering";
+        for flag in args.features.given() {
+            again += &format!(" {flag}");
         }
         let random = getrandom::u64().map_err(|error| error.to_string())?;
         let seed = args.seed.unwrap_or(random >> 40);
@@ -203,8 +210,8 @@ fn nodes_and_login(args: &VerifyArgs) -> Result<(Vec<String>, Options), String> 
     if args.groups > 1 || !args.faults.is_empty() || args.dir.is_some() || args.keep {
         return Err("--groups, --faults, --dir and --keep need --spawn".into());
     }
-    if args.tiering {
-        return Err("--tiering needs --spawn".into());
+    if let Some(flag) = args.features.given().next() {
+        return Err(format!("{flag} needs --spawn"));
     }
     let info = info.without_database("verify uses database 0")?;
     Ok((info.addresses, info.options))
@@ -238,7 +245,11 @@ fn live(plan: &VerifyPlan, mut watch: Watch) -> Result<VerdictPage, ToolError> {
     board.groups = groups::count(&board).map_err(|error| (IO, error))?;
     board.has_transactions = groups::have_transactions(&board).map_err(|error| (IO, error))?;
     let pipeliners = &Pipeliners::new(&board);
-    let (verdict, keys) = VerifyRun { plan, board: &board, pipeliners }.run(&mut watch, None)?;
+    let (verdict, keys) = VerifyRun { plan, board: &board, pipeliners }.run(
+        &mut watch,
+        None,
+        &mut Features::default(),
+    )?;
     let keys: BTreeSet<&str> = keys.iter().map(String::as_str).collect();
     let delete = || ending::delete(&board, &keys, pipeliners.keys());
     if let Err(error) = ending::within(&watch, STOP_LIMIT, delete) {
@@ -258,23 +269,22 @@ fn spawned(
     let kept = dir.display().to_string();
     let (groups, password) = (usize::from(args.groups), plan.options.password.as_deref());
     let mut cluster = Cluster::new(nodes, groups, dir, password).map_err(io(&kept))?;
-    if args.tiering {
-        cluster.force_cold();
-    }
+    args.features.configure(&mut cluster, plan.time).map_err(io(&kept))?;
     cluster.start_all().map_err(io("cannot start a node"))?;
     let addresses = cluster.nodes.iter().map(|node| format!("127.0.0.1:{}", node.port)).collect();
     let mut board = plan.board(addresses, SPAWNED_TIMEOUT);
     (board.impatient, board.groups) = (true, groups);
+    let rng = Rng::new(mix(plan.seed));
+    let mut features = Features::new(args.features, &board, &cluster, plan.time, rng);
     ending::within(&watch, ending::RECOVERY, || ending::all_well(&board))
         .and_then(|()| groups::spread(&board, &watch))
+        .and_then(|()| features.prepare(&board, &watch))
         .map_err(|error| (VIOLATION, format!("no working cluster: {error}; logs: {kept}")))?;
     let run = VerifyRun { plan, board: &board, pipeliners: &Pipeliners::new(&board) };
-    let (mut verdict, _) = run.run(&mut watch, Some(&mut cluster))?;
-    if args.tiering {
-        match ending::cold_reads(&board) {
-            Ok(reads) => verdict.cold_reads = Some(reads),
-            Err(finding) => verdict.judgement.violations.push(finding),
-        }
+    let (mut verdict, _) = run.run(&mut watch, Some(&mut cluster), &mut features)?;
+    features.judge(&board, &watch, &mut verdict);
+    if watch.must_abort() {
+        return Err((INCONCLUSIVE, "stopped before a verdict".into()));
     }
     let complaints = cluster.stop(STOP_LIMIT).map_err(io("stopping the nodes"))?;
     if verdict.judgement.violations.is_empty() {
@@ -301,12 +311,13 @@ impl VerifyRun<'_> {
         &self,
         watch: &mut Watch,
         cluster: Option<&mut Cluster>,
+        features: &mut Features<'_>,
     ) -> Result<(VerdictPage, BTreeSet<String>), ToolError> {
         let VerifyRun { plan, board, pipeliners } = self;
         let before = ending::within(watch, ending::RECOVERY, || ending::boots(board))
             .map_err(|error| (IO, error))?;
         watch.begin(plan.time);
-        let (mut history, struck, end) = self.load(watch, cluster);
+        let (mut history, struck, end) = self.load(watch, cluster, features);
         let time = watch.elapsed();
         let mut violations = std::mem::take(&mut *board.findings.lock());
         let cut_short = match end {
@@ -356,6 +367,9 @@ impl VerifyRun<'_> {
             struck,
             judgement,
             cold_reads: None,
+            evidence: Vec::new(),
+            usage: None,
+            lacks_samples: false,
             cut_short,
             again: plan.again.clone(),
             kept: None,
@@ -381,7 +395,12 @@ impl VerifyRun<'_> {
     }
 
     /// Runs the clients and, on a temporary cluster, the nemesis.
-    fn load(&self, watch: &Watch, cluster: Option<&mut Cluster>) -> Load {
+    fn load(
+        &self,
+        watch: &Watch,
+        cluster: Option<&mut Cluster>,
+        features: &mut Features<'_>,
+    ) -> Load {
         let VerifyRun { plan, board, pipeliners } = self;
         let mut rng = Rng::new(plan.seed);
         let strikes = rng.fork();
@@ -393,6 +412,7 @@ impl VerifyRun<'_> {
                 .map(|client| (client, rng.fork()))
                 .map(|(client, rng)| scope.spawn(move || workload::run(board, client, rng)))
                 .collect();
+            features.spawn(board, scope);
             let mut senders = Vec::new();
             for node in 0..board.addresses.len() {
                 let rng = rng.fork();

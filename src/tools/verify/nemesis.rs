@@ -142,8 +142,6 @@ pub struct Nemesis<'a> {
     deck: Vec<FaultKind>,
     time: Duration,
     activity: String,
-    /// Number of directories set aside after damage.
-    damaged: usize,
     /// The directories of another cluster with the same members, once it was founded.
     foreign: Option<PathBuf>,
     /// The node that may end by itself, because its data is damaged or another's.
@@ -168,7 +166,7 @@ impl<'a> Nemesis<'a> {
     ) -> Nemesis<'a> {
         let (deck, struck) = (Vec::new(), BTreeMap::new());
         let activity = "all well".into();
-        let (damaged, foreign, may_end) = (0, None, None);
+        let (foreign, may_end) = (None, None);
         Nemesis {
             cluster,
             board,
@@ -178,7 +176,6 @@ impl<'a> Nemesis<'a> {
             deck,
             time,
             activity,
-            damaged,
             foreign,
             may_end,
             backups_taken: 0,

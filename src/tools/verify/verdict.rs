@@ -9,10 +9,20 @@ use crate::testing::name_of;
 use crate::tools::verify::history::FateCounts;
 use crate::tools::verify::judge::Judgement;
 use crate::tools::verify::nemesis::FaultKind;
+use crate::tools::verify::resources::Usage;
 use crate::types::counted;
 
 /// Most undecided keys that the page names.
 const NAMED_MAX: usize = 5;
+
+/// The number of cases that an optional check has seen. Without any, it has proved nothing.
+#[derive(Debug)]
+pub struct Evidence {
+    /// The cases, as a noun in the plural.
+    pub name: &'static str,
+    pub count: u64,
+    pub meaning: &'static str,
+}
 
 /// The content of the page.
 #[derive(Debug)]
@@ -37,6 +47,12 @@ pub struct VerdictPage {
     pub judgement: Judgement,
     /// With `--tiering`, the reads of values from the disk.
     pub cold_reads: Option<u64>,
+    /// The counts of `--search`, `--eviction` and `--archive`.
+    pub evidence: Vec<Evidence>,
+    /// The measurements of `--resources`.
+    pub usage: Option<Usage>,
+    /// True if `--resources` has too few measurements for a judgement.
+    pub lacks_samples: bool,
     /// The cause of an early end, if any.
     pub cut_short: Option<&'static str>,
     /// The command that repeats the run.
@@ -70,6 +86,12 @@ impl VerdictPage {
         }
         if self.fates.strong_writes == 0 {
             return Some("no strong write was acknowledged".into());
+        }
+        if let Some(evidence) = self.evidence.iter().find(|evidence| evidence.count == 0) {
+            return Some(format!("the run had no {}", evidence.name));
+        }
+        if self.lacks_samples {
+            return Some("too few measurements for --resources: raise --seconds".into());
         }
         (self.cold_reads == Some(0)).then(|| "no value was read from the disk".into())
     }
@@ -109,6 +131,12 @@ impl Display for VerdictPage {
         writeln!(f, "pipelines      {pipelined:>10}   further requests checked for their order")?;
         if let Some(reads) = self.cold_reads {
             writeln!(f, "cold reads     {reads:>10}   since the latest start of each node")?;
+        }
+        for Evidence { name, count, meaning } in &self.evidence {
+            writeln!(f, "{name:<15}{count:>10}   {meaning}")?;
+        }
+        if let Some(usage) = &self.usage {
+            write!(f, "{usage}")?;
         }
         if let Some(why) = self.cut_short {
             writeln!(f, "ended early                {why}")?;
@@ -159,6 +187,9 @@ mod tests {
             struck: Some(BTreeMap::from([(FaultKind::Kill, 2), (FaultKind::Cut, 1)])),
             judgement: Judgement { keys: 5, ..Judgement::default() },
             cold_reads: None,
+            evidence: Vec::new(),
+            usage: None,
+            lacks_samples: false,
             cut_short: None,
             again: "nodesync verify --spawn 3 --seed 7".into(),
             kept: None,
@@ -198,6 +229,9 @@ mod tests {
         assert_eq!(nothing.exit_code(), 3);
         assert!(nothing.to_string().contains("INCONCLUSIVE: no strong write"));
         assert_eq!(VerdictPage { cold_reads: Some(0), ..verdict() }.exit_code(), 3);
+        let evidence = vec![Evidence { name: "queries", count: 0, meaning: "" }];
+        assert_eq!(VerdictPage { evidence, ..verdict() }.exit_code(), 3);
+        assert_eq!(VerdictPage { lacks_samples: true, ..verdict() }.exit_code(), 3);
         let mut hard = verdict();
         hard.judgement.undecided.push("1.3".into());
         assert_eq!(hard.exit_code(), 3);

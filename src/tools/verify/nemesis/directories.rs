@@ -68,9 +68,8 @@ impl Nemesis<'_> {
             self.watch.print(&format!(
                 "         node {port} refuses its data; it rejoins with an empty directory"
             ));
-            self.damaged += 1;
             let node = &mut self.cluster.nodes[victim];
-            node.set_aside(self.damaged)?;
+            node.set_aside()?;
             node.start()?;
         }
         self.until_all_well("after a file was damaged")

@@ -3,9 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io;
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use super::{EndCause, FaultKind, Nemesis};
@@ -14,8 +12,9 @@ use crate::store::Snapshot;
 use crate::store::slot::SLOTS;
 use crate::tools::Port;
 use crate::tools::process::{self, NodeProcess};
+use crate::tools::verify::cluster::run_tool;
 use crate::tools::verify::groups;
-use crate::types::Record;
+use crate::types::{Database, Record};
 
 /// The exit code of a node that was removed.
 const REMOVED: i32 = 77;
@@ -129,7 +128,7 @@ impl Nemesis<'_> {
         self.backups_taken += 1;
         let file = self.cluster.dir.join(format!("{}.backup", self.backups_taken));
         let began = self.board.tickets.draw();
-        let state = self.read_backup(&self.board.addresses[source], &file)?;
+        let mut state = self.read_backup(&self.board.addresses[source], &file)?;
         let tickets = [began, self.board.tickets.draw()];
         self.note(
             FaultKind::Backup,
@@ -143,7 +142,7 @@ impl Nemesis<'_> {
         let mut restored = NodeProcess::new(port, &self.cluster.dir, Vec::new(), &[], password);
         let (number, dir) = (restored.port.to_string(), restored.dir.clone());
         let words = [Path::new("restore"), &file, Path::new(&number), Path::new("--dir"), &dir];
-        self.tool(&words)?;
+        run_tool(&words, password)?;
         restored.start()?;
         self.until("a restored node serves", |nemesis| {
             let mut client = Connection::connect(&address, &nemesis.board.options)
@@ -160,13 +159,17 @@ impl Nemesis<'_> {
             let text = format!("a cluster restored from {} has another state", file.display());
             return Err(EndCause::Violation(text));
         }
+        // Each backup holds the whole cache of `--eviction`, which belongs to no history.
+        state.values.retain(|key, _| Database::split(key).0 == Database::ZERO);
+        std::fs::remove_file(file.with_extension("again"))?;
         self.backups.push(Backup { tickets, values: state.values });
         Ok(())
     }
 
     /// Takes a backup with the program's own command, and reads it.
     fn read_backup(&self, address: &str, file: &Path) -> Result<State, EndCause> {
-        self.tool(&[Path::new("backup"), Path::new("--node"), Path::new(address), file])?;
+        let words = [Path::new("backup"), Path::new("--node"), Path::new(address), file];
+        run_tool(&words, self.board.options.password.as_deref())?;
         let mut state = State::default();
         let read = Snapshot::visit(&mut File::open(file)?, &mut |record| {
             state.add(record);
@@ -174,21 +177,6 @@ impl Nemesis<'_> {
         });
         read.map_err(|error| EndCause::Violation(format!("{}: {error}", file.display())))?;
         Ok(state)
-    }
-
-    /// Runs this program with these words.
-    fn tool(&self, words: &[&Path]) -> Result<(), EndCause> {
-        let mut command = Command::new(std::env::current_exe()?);
-        command.args(words).env_remove("NODESYNC_REQUIREPASS_FILE");
-        if let Some(password) = &self.board.options.password {
-            command.env("NODESYNC_REQUIREPASS", password);
-        }
-        let output = command.output()?;
-        if output.status.success() {
-            return Ok(());
-        }
-        let text = String::from_utf8_lossy(&output.stderr).into_owned();
-        Err(EndCause::Io(io::Error::other(format!("{}: {text}", words[0].display()))))
     }
 }
 
