@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Backups in docs/guides/recovery.md: making one, taking keys from it, restoring it.
+# Backups in docs/guides/backups.md: making one, taking keys from it, restoring it.
 # shellcheck source=tests/documents/recipes/common.sh
 source "$RECIPES/common.sh"
 
@@ -7,15 +7,15 @@ up 1
 first=$!
 put deleted old
 put overwritten old
-recipe recovery 'nodesync backup --node'
+recipe backups 'nodesync backup --node'
 
 nodesync cli DEL deleted
 put overwritten new
-recipe recovery 'nodesync export --backup'
+recipe backups 'nodesync export --backup'
 has deleted old
 has overwritten new
 
-recipe recovery 'nodesync backup inspect' >restored
+recipe backups 'nodesync backup inspect' >restored
 prints sound cat restored
 wait $first || true
 up 1

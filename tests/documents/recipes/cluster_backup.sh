@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Restoring the backup of one group to two, as in docs/guides/sharding.md.
+# Restoring the backup of one group to two, as in docs/guides/backups.md.
 # shellcheck source=tests/documents/recipes/common.sh
 source "$RECIPES/common.sh"
 
@@ -12,7 +12,7 @@ kill $first
 wait $first || true
 rm -r nodesync-data
 
-recipe sharding 'nodesync restore monday.backup --groups'
+recipe backups 'nodesync restore monday.backup --groups'
 nodesync 5000 127.0.0.1:5001 127.0.0.1:5002 &
 nodesync 5001 127.0.0.1:5000 127.0.0.1:5002 &
 nodesync 5002 127.0.0.1:5000 127.0.0.1:5001 &

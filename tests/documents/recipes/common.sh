@@ -19,6 +19,14 @@ needs() {
     done
 }
 
+needs_redis_py() {
+    python3 -c 'import importlib.util as u; exit(not u.find_spec("redis"))' ||
+        { echo "SKIPPED: $0 needs redis-py" && exit 0; }
+}
+
+# python source FILE: runs the program.
+python() { python3 "$2"; }
+
 # prints PATTERN COMMAND...: succeeds if a line of the output matches, whatever the exit code.
 prints() {
     local output
@@ -33,7 +41,7 @@ session() (
     # shellcheck disable=SC2317  # The lines call it.
     redis-cli() { command redis-cli --no-raw "$@"; }
     without_ids='s/process [0-9]+/process N/'
-    output=$(set -e && eval "$(sed -n 's/^\$ //p' "$2")" 2>&1)
+    output=$(set -e && eval "$(sed -n 's/^\$ //p' "$2")" 2>&1 | tr -d '\r')
     diff <(sed -E "/^\\$ /d; $without_ids" "$2") <(sed -E "$without_ids" <<<"$output")
 )
 

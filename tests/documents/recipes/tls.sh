@@ -1,11 +1,11 @@
 # shellcheck shell=bash
-# The TLS command of docs/guides/security.md, and renewing its certificate.
+# The TLS command of docs/guides/tls.md, and renewing its certificate.
 # shellcheck source=tests/documents/recipes/common.sh
 source "$RECIPES/common.sh"
 needs openssl
 
 recipe three-machines 'umask 077'
-recipe security 'nodesync 5000 2=' 2>node1.log &
+recipe tls 'nodesync 5000 2=' 2>node1.log &
 export NODESYNC_NODE=10.0.0.1:5000 NODESYNC_REQUIREPASS_FILE=password NODESYNC_TLS_CA_CERT_FILE=ca.crt
 for id in 2 3; do
     other=$((5 - id))

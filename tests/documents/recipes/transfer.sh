@@ -1,7 +1,7 @@
 # shellcheck shell=bash
-# Moving data from and to Redis, as in docs/guides/operations.md.
+# Moving data from and to Redis, as in docs/guides/moving-data.md.
 # shellcheck source=tests/documents/recipes/common.sh
 source "$RECIPES/common.sh"
 
-exchanges_keys recipe operations 'nodesync import --node'
+exchanges_keys recipe moving-data 'nodesync import --node'
 prints theirs cat all.jsonl
