@@ -305,6 +305,11 @@ fn users_and_passwords() {
 }
 
 #[test]
+fn an_audit_log_and_an_acl_file() {
+    run_on_loopback("access.sh");
+}
+
+#[test]
 fn the_tls_command() {
     run_on_loopback("tls.sh");
 }
