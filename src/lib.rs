@@ -112,7 +112,7 @@
 //! # Where to begin
 //!
 //! Read `types`, then `replica` with its essay `replica::raft`, then `node` with the map of its
-//! threads. `docs/internals/architecture.md` follows requests from function to function.
+//! threads. `docs/internals/code-paths.md` follows requests from function to function.
 //! `CONTRIBUTING.md` says how to build, test and change the code.
 
 #![warn(clippy::unwrap_used)]

@@ -83,6 +83,16 @@ fn every_setting_at_run_time_has_its_row_and_its_default() {
 }
 
 #[test]
+fn the_settings_without_an_effect_are_listed() {
+    let source = fs::read_to_string(root().join("src/protocol/server/parameters.rs")).unwrap();
+    let table = source.split_once("static WITHOUT_EFFECT").unwrap().1.split_once("\n];").unwrap().0;
+    let expected: Vec<&str> = table.lines().filter_map(|row| row.split('"').nth(1)).collect();
+    let spans = Page::read(PAGE).section("### Settings without an effect").spans();
+    let names = spans.iter().map(|(_, name)| name.as_str()).filter(|name| *name != "CONFIG SET");
+    assert_eq!(names.collect::<Vec<_>>(), expected);
+}
+
+#[test]
 fn differences_are_found() {
     let expected = [("a", "1"), ("b", "2"), ("c", "3")];
     let expected = expected.map(|(name, value)| (name.into(), value.into()));
