@@ -1,0 +1,70 @@
+# shellcheck shell=sh
+# Runs before Helm changes any object, and stops the change if it fails. It checks the nodes' flags,
+# which are its arguments. Then it takes the groups and members whose pods will go out of the
+# cluster. Each step can be repeated.
+
+# Sets `numbers` to the cluster's numbers of the groups in `leaving`. Groups are numbered in the
+# order in which they arrived, so only the addresses of their members identify them.
+find_numbers() {
+    report=$(nodesync cli INFO) || return
+    echo "$report" | grep -q '^group1:state=serving' || return
+    numbers=$(for name in $leaving; do
+        echo "$report" | sed -n "s/^group\([0-9]*\):.*@$name-[0-9]*\.${name}[.:].*/\1/p"
+    done)
+}
+
+# has_leader ADDRESS
+has_leader() {
+    info "$1" raft_leader_id | grep -q '^[1-9]'
+}
+
+# remove_members GROUP
+remove_members() {
+    # The Service leads to a ready node. One that still catches up may know only the founders.
+    list=$(nodesync cli --node "$1-clients:5000" MEMBER LIST) || return
+    ids=$(echo "$list" | sed -n "s/^$1-\([0-9]*\)\.$1[.:].*/\1/p" | sort -n)
+    [ -n "$ids" ] || return
+    [ "$(echo "$ids" | tail -n 1)" -gt "$MEMBERS" ] || return 0
+    # A member that is down may hold the only copy of eventual writes, or be needed for the majority.
+    for id in $ids; do
+        if ! has_leader "$(address "$1" "$id")"; then
+            echo "$1-$id is down. Repair it, or give it up by \`nodesync member remove $id\`." >&2
+            return 1
+        fi
+    done
+    for id in $ids; do
+        [ "$id" -le "$MEMBERS" ] || nodesync member remove "$id" --node "$(address "$1" 1)" || return
+    done
+}
+
+# claims GROUP FIRST_ID
+claims() {
+    for id in $(seq "$2" "$DEPLOYED_MEMBERS"); do printf ' data-%s-%s' "$1" "$id"; done
+}
+
+nodesync config show "$@" >/dev/null
+echo "The settings are valid."
+
+leaving='' shrinking='' unused=''
+for group in ${DEPLOYED_GROUP_NAMES:-}; do
+    case " $GROUP_NAMES " in
+        *" $group "*) [ "$MEMBERS" -ge "$DEPLOYED_MEMBERS" ] || shrinking="$shrinking $group" ;;
+        *) leaving="$leaving $group" unused=$unused$(claims "$group" 1) ;;
+    esac
+done
+
+if [ -n "$leaving" ]; then
+    retry 10 find_numbers
+    # shellcheck disable=SC2086 # Each number is an argument.
+    [ -z "$numbers" ] || retry 10 nodesync slots drain --yes ${RATE:+--rate "$RATE"} $numbers
+    for number in $numbers; do retry 10 nodesync slots remove "$number"; done
+fi
+for group in $shrinking; do
+    retry 10 remove_members "$group"
+    unused=$unused$(claims "$group" $((MEMBERS + 1)))
+done
+
+if [ -n "$unused" ]; then
+    echo "The cluster no longer needs these volumes. Delete them before it grows again:"
+    echo "kubectl delete pvc --namespace $POD_NAMESPACE$unused"
+fi
