@@ -4,6 +4,7 @@
 # What `.ci/install` has installed.
 export PATH=$PWD/target/python/bin:$PWD/target/node/node_modules/.bin:$PATH:$PWD/target/validators/bin
 export PATH=$PWD/target/minio-server/bin:$PWD/target/mdbook/bin:$PATH
+export PATH=$PWD/target/helm/bin:$PWD/target/kubernetes/bin:$PATH
 export NODE_PATH=$PWD/target/node/node_modules${NODE_PATH:+:$NODE_PATH}
 
 # A flag for Cargo where nothing is linked: it saves the build of Luau's C++.

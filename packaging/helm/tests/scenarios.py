@@ -1,0 +1,278 @@
+"""The tasks of docs/guides/kubernetes.md. cluster.sh starts this program in its own namespaces."""
+
+import base64
+import http.client
+import json
+import os
+import re
+import socket
+import sys
+import threading
+import traceback
+from collections import Counter
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from control_plane import ControlPlane, eventually, run
+from machines import BRIDGE_ADDRESS, ZONE_LABEL, ZONES, Machines
+from release import CHART, Release, refused
+
+TLS = "tls.mode=only,tls.issuerRef.name=ca"
+
+
+def delete_unused_volumes(release: Release, count: int) -> None:
+    """Runs the command that the Job has printed."""
+    command = release.pod("prepare").log.read_text().splitlines()[-1].split()
+    assert command[:3] == ["kubectl", "delete", "pvc"], command
+    assert run(*command, "--timeout=5m").count("deleted") == count
+
+
+def members(release: Release) -> None:
+    """Zones, the disruption budget, settings, and a group that grows and shrinks."""
+    release.install("members=5,spread.zones=required,settings.maxmemory=300000000,podLabels.team=shop")
+    release.write(100)
+    assert release.info("5")["maxmemory"] == "300000000"
+    zones = [release.pod(member).metadata["labels"][ZONE_LABEL] for member in "12345"]
+    assert sorted(Counter(zones).values()) == [1, 2, 2] and set(zones) == set(ZONES), zones
+    assert [release.info(member)["availability_zone"] for member in "12345"] == zones
+
+    with refused("nodesync-prepare"):
+        release.upgrade("settings.maxmemroy=1gb")
+    assert "maxmemroy" in release.pod("prepare").log.read_text()
+
+    def evict(name: str) -> str:
+        eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}}
+        path = f"/api/v1/namespaces/{release.namespace}/pods/{name}/eviction"
+        return release.kubectl("create", f"--raw={path}", "--filename=-", stdin=json.dumps(eviction))
+
+    # The quota keeps the evicted member down, but admits the small pod of a Job.
+    quota = {"hard": {"requests.cpu": "400m"}}
+    release.kubectl("create", "quota", "full", "--hard=requests.cpu=400m")
+    status = {"status": quota | {"used": {"requests.cpu": "0"}}}
+    release.api.call("PATCH", f"/api/v1/namespaces/{release.namespace}/resourcequotas/full/status", status)
+    eventually("the budget allows an eviction", lambda: evict("nodesync-5"))
+    with refused("disruption budget"):
+        evict("nodesync-4")
+    eventually("the member has stopped", lambda: len(release.members()) == 4)
+    with refused("nodesync-prepare"):
+        release.upgrade("members=3")
+    assert "nodesync-5 is down" in release.pod("prepare").log.read_text()
+    release.expect_voters(5)
+    release.kubectl("delete", "quota", "full")
+    # A change makes the controller try again at once.
+    release.kubectl("annotate", "statefulset/nodesync", "quota=deleted")
+    release.wait()
+
+    with release.writing():
+        release.upgrade("members=3")
+        release.expect_voters(3)
+        # The operator forgets to delete the volumes of the removed members.
+        release.helm("upgrade", CHART, "--reuse-values", "--set=members=5")
+        eventually("they stay out", lambda: sum(77 in pod.exit_codes for pod in release.members()) == 2)
+        release.replace_volumes("4", "5")
+        release.wait()
+        release.expect_voters(5)
+        release.helm("rollback")
+        release.wait()
+        release.expect_voters(3)
+        delete_unused_volumes(release, 2)
+
+
+def groups(release: Release) -> None:
+    """Groups come and go under TLS, while a client writes."""
+    release.install(f"{TLS},auth.peerSecretKey=peers,slots.rate=10mb")
+    release.write(300)
+    with release.writing():
+        release.upgrade("groups=3")
+        assert all(int(release.info(member)["slots_owned"]) > 0 for member in ("1", "b-1", "c-1"))
+        release.upgrade("groups=1")
+        assert release.info("1")["slots_owned"] == "16384"
+        eventually("the groups have stopped", lambda: len(release.members()) == 3)
+
+        with refused("nodesync-balance"):
+            release.upgrade("groups=2")
+        assert "volumes of a removed group" in release.pod("balance").log.read_text()
+        release.replace_volumes("b-1", "b-2", "b-3")
+        release.upgrade("groups=2,members=5")
+        release.expect_voters(10)
+        # Numbers are never reused, so the Job cannot derive this one from the name.
+        assert release.info("b-1")["group_id"] == "4" and release.info("b-1")["slots_owned"] != "0"
+        release.upgrade("groups=1,members=3")
+        release.expect_voters(3)
+        delete_unused_volumes(release, 7)
+
+
+def scrape(release: Release, login: dict[str, str]) -> None:
+    """Asks each member for its metrics, as the PodMonitor describes it."""
+    monitor = release.get("podmonitor/nodesync")["spec"]
+    [endpoint], [selector] = monitor["podMetricsEndpoints"], monitor["selector"]["matchExpressions"]
+    assert endpoint["scheme"] == "https"
+    pair = ":".join(login[endpoint["basicAuth"][field]["key"]] for field in ("username", "password"))
+    headers = {"Authorization": f"Basic {base64.b64encode(pair.encode()).decode()}"}
+    for pod in release.members():
+        assert pod.metadata["labels"][selector["key"]] in selector["values"]
+        [port] = [it["containerPort"] for it in pod.spec["containers"][0]["ports"] if it["name"] == endpoint["port"]]
+        connection = http.client.HTTPConnection(pod.ip, port)
+        plain = socket.create_connection((pod.ip, port), timeout=60)
+        connection.sock = release.api.tls.wrap_socket(plain, server_hostname=endpoint["tlsConfig"]["serverName"])
+        connection.request("GET", endpoint["path"], headers=headers)
+        assert b"\nnodesync_ready " in connection.getresponse().read()
+        connection.close()
+
+
+def provide_storage(release: Release) -> None:
+    """Makes the bucket "backups" with the Secret "s3", and the claim "shared"."""
+    folder, address = release.api.scratch / "s3", f"{BRIDGE_ADDRESS}:9000"
+    (folder / "backups").mkdir(parents=True)
+    env = {"MINIO_ROOT_USER": "tester", "MINIO_ROOT_PASSWORD": "a-password", "MINIO_UPDATE": "off"}
+    release.api.start("minio", "server", f"--address={address}", f"--certs-dir={folder}-certs", str(folder), env=env)
+    login = {"AWS_ACCESS_KEY_ID": "tester", "AWS_SECRET_ACCESS_KEY": "a-password"}
+    release.secret("s3", login | {"AWS_ENDPOINT_URL": f"http://{address}"})
+    spec = {"accessModes": ["ReadWriteMany"], "resources": {"requests": {"storage": "1Gi"}}}
+    claims = f"/api/v1/namespaces/{release.namespace}/persistentvolumeclaims"
+    release.api.call("POST", claims, {"metadata": {"name": "shared"}, "spec": spec})
+
+
+def restore(release: Release) -> None:
+    """A monitored, archived cluster is flushed. New ones start from its archive and from its backup."""
+    provide_storage(release)
+    archive = "s3://backups/nodesync"
+    values = f"{TLS},groups=2,s3.secret=s3,archive.location={archive},storage.sharedClaim=shared"
+    files = "metrics.rules=contrib/prometheus-alerts.yml,metrics.dashboard=contrib/grafana-dashboard.json"
+    release.install(f"{values},metrics.secret=metrics", f"--set-file={files}")
+    release.nodesync("cli", "ACL", "SETUSER", "prometheus", "on", ">scraper", "+info")
+    release.write(100)
+    users = ["nodesync", "cli", "ACL", "USERS"]
+    eventually("all know the user", lambda: all("prometheus" in it.execute(*users) for it in release.members()))
+    scrape(release, {"username": "prometheus", "password": "scraper"})
+    assert "{{ $labels.instance }}" in json.dumps(release.get("prometheusrule/nodesync")["spec"]["groups"])
+    dashboard = release.get("configmap/nodesync-dashboard")["data"]["nodesync.json"]
+    assert dashboard == Path("contrib/grafana-dashboard.json").read_text()
+
+    eventually("an archive", lambda: all(release.info(it)["archive_restorable"] == "yes" for it in ("1", "b-1")))
+    release.nodesync("backup", "--node", "nodesync-clients:5000", "/shared/monday.backup")
+    release.nodesync("cli", "FLUSHALL")
+    eventually("the flush is archived", lambda: release.nodesync("archive", "log", archive).count("FLUSHALL") == 2)
+    log = release.nodesync("archive", "log", archive)
+    flush = re.search(r"Cluster (\w+), group 1,.*?(\d+) +default +FLUSHALL", log, re.DOTALL)
+    assert flush, log
+    state = f"restore.archive={archive},restore.before=1:{flush[2]}"
+    cluster = f"--set-string=restore.fromCluster={flush[1]}"
+    release.uninstall()
+    with refused("a restore needs new volumes"):
+        release.install(f"{values},{state}", cluster)
+
+    undone = Release(release.machines, release.namespace, "undone")
+    undone.keys = list(release.keys)
+    undone.install(f"{values},{state}", cluster)
+    undone.check_keys()
+    with refused("remove the values of restore"):
+        undone.upgrade("groups=3")
+    undone.uninstall()
+
+    monday = Release(release.machines, release.namespace, "monday")
+    monday.keys = list(release.keys)
+    shared = "storage.sharedClaim=shared,archive.location=/shared,settings.archive-keep=30d"
+    monday.install(f"{shared},restore.backup=/shared/monday.backup")
+    monday.write(10)
+    monday.replace_volumes("1")
+    monday.wait()
+    assert "nothing is restored" in monday.pod("1").log.read_text()
+    with monday.writing():
+        monday.upgrade("restore.backup=")
+    monday.uninstall()
+    monday.install("members=3")
+    monday.check_keys()
+
+
+def released(release: Release) -> None:
+    """The released manifests and their recipes lead to today's manifests, and those to the chart."""
+
+    def apply(folder: Path) -> None:
+        group = run("bash", folder / "kubernetes-group.sh", "nodesync-b")
+        release.kubectl("apply", f"--filename={folder}/kubernetes.yaml", "--filename=-", stdin=group)
+        release.wait()
+
+    for name in ("kubernetes.yaml", "kubernetes-group.sh"):
+        (release.api.scratch / name).write_text(run("git", "show", f"57783fee:packaging/{name}"))
+    apply(release.api.scratch)
+    release.nodesync("slots", "move", "0-8191", "--to", "2")
+    with release.writing():
+        apply(Path("packaging"))
+        release.kubectl("scale", "statefulset/nodesync", "--replicas=4")
+        release.wait()
+        release.expect_voters(7)
+        adopt = ["install", CHART, "--take-ownership", "--server-side=false"]
+        with refused("nodesync runs 4 pods"):
+            release.helm(*adopt, "--set=groups=2")
+        release.nodesync("member", "remove", "4")
+        release.kubectl("scale", "statefulset/nodesync", "--replicas=3")
+        release.wait()
+        with refused("nodesync-b runs 3 pods"):
+            release.helm(*adopt)
+        before = release.members()
+        release.helm(*adopt, "--set=groups=2")
+        release.wait()
+        assert release.members() == before
+        release.kubectl("delete", "pvc", "data-nodesync-4")
+        release.upgrade("groups=1,members=5")
+        release.expect_voters(5)
+
+
+def tls(release: Release) -> None:
+    """A running cluster changes from plaintext to TLS."""
+    release.install("tls.mode=disabled")
+    with refused("by one step"):
+        release.upgrade(TLS)
+    with release.writing():
+        for mode in ("accept", "prefer", "only"):
+            release.upgrade(f"tls.mode={mode},tls.issuerRef.name=ca")
+    with refused("TLS"):
+        release.pod("1").execute("env", "-i", "/usr/bin/nodesync", "cli", "PING")
+
+
+def play(machines: Machines, scenario: Callable[[Release], None]) -> bool:
+    """Runs a scenario in a namespace that admits only restricted pods. True if it passes."""
+    name = scenario.__name__
+    metadata = {"name": name, "labels": {"pod-security.kubernetes.io/enforce": "restricted"}}
+    machines.api.call("POST", "/api/v1/namespaces", {"metadata": metadata})
+    release = Release(machines, name)
+    try:
+        scenario(release)
+        print(f"ok       {name}", flush=True)
+        return True
+    except Exception:
+        report = [f"FAILED   {name}", traceback.format_exc(), release.kubectl("get", "pods,pvc")]
+        for pod in {it.name: it for it in list(machines.pods.values()) if it.namespace == name}.values():
+            report += [f"--- {pod.name}", *pod.log.read_text().splitlines()[-8:]]
+        print("\n".join(report), flush=True)
+        return False
+    finally:
+        release.kubectl("delete", "statefulsets,jobs", "--all")
+
+
+def abort(failure: threading.ExceptHookArgs) -> None:
+    """Ends the run if a thread fails: the scenarios would only wait for it."""
+    traceback.print_exception(failure.exc_value)
+    os._exit(1)
+
+
+def main() -> None:
+    scenarios = {it.__name__: it for it in (restore, groups, members, released, tls)}
+    names = sys.argv[2:] or list(scenarios)
+    if os.getpid() != 1 or not set(names) <= set(scenarios):
+        sys.exit(f"usage: packaging/helm/tests/cluster.sh [{' | '.join(scenarios)}]...")
+    threading.excepthook = abort
+    os.umask(0o022)
+    run("ip", "link", "set", "lo", "up")
+    machines = Machines(ControlPlane(Path(sys.argv[1])))
+    machines.start()
+    # The scenarios mostly wait for rollouts.
+    with ThreadPoolExecutor(3) as pool:
+        results = list(pool.map(lambda name: play(machines, scenarios[name]), names))
+    sys.exit(0 if all(results) else 1)
+
+
+if __name__ == "__main__":
+    main()
