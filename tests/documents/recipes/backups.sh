@@ -7,7 +7,7 @@ up 1
 first=$!
 put deleted old
 put overwritten old
-recipe backups 'nodesync backup --node'
+recipe backups 'nodesync backup --node 5000'
 
 nodesync cli DEL deleted
 put overwritten new

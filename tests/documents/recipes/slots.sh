@@ -19,7 +19,7 @@ nodesync 5012 127.0.0.1:5010 127.0.0.1:5011 --extend 127.0.0.1:5000 &
 has a 3 5010
 healthy 9
 
-recipe backups 'nodesync backup --node' >restored
+recipe backups 'nodesync backup --node 5003' >restored
 prints 'takes the place of group 2' cat restored
 put a 5
 nodesync 5003 127.0.0.1:5004 127.0.0.1:5005 --extend 127.0.0.1:5000 &
