@@ -200,11 +200,12 @@ fn run(args: NodeArgs, warnings: &[String], log: &Log, stop: Arc<Stop>) -> Resul
     })
     .map_err(|error| Fatal::Io(format!("cannot handle signals: {error}")))?;
     let node = Node::start_on(listener, config, stop)?;
-    if std::env::args_os().next().is_some_and(|program| is_redis_server(&program)) {
+    let is_redis = std::env::args_os().next().is_some_and(|program| is_redis_server(&program));
+    if is_redis && node.wait_until_loaded() {
         // Test fixtures wait for these words on standard output.
         let _ = writeln!(std::io::stdout(), "Ready to accept connections");
     }
-    if daemon::is_child() {
+    if daemon::is_child() && node.wait_until_loaded() {
         daemon::detach();
     }
     node.run_until_stopped()

@@ -170,6 +170,9 @@ const FINISH_MAX: Duration = Duration::from_millis(600);
 /// archive's threads to end.
 const ARCHIVE_WAIT_MAX: Duration = Duration::from_secs(2);
 
+/// The longest wait for a single node to serve. It may depend on a full disk, or on another group.
+const LOADING_WAIT_MAX: Duration = Duration::from_secs(60);
+
 /// A running node. It keeps running if this handle is dropped.
 pub struct Node {
     shared: Arc<Shared>,
@@ -236,6 +239,22 @@ impl Node {
     /// The port that the node listens on.
     pub fn port(&self) -> u16 {
         self.shared.port
+    }
+
+    /// Waits while the only member of a cluster answers `LOADING`. A node with peers does not wait,
+    /// because they may be started after it. False if the node stops meanwhile.
+    #[doc(hidden)] // For the program of this crate.
+    pub fn wait_until_loaded(&self) -> bool {
+        let Shared { id, core, store, stop, .. } = &*self.shared;
+        let is_alone = core.latest_members().ids().eq([*id]);
+        let is_loading = || core.awaited().is_some() || !store.users().are_known();
+        let deadline = Instant::now() + LOADING_WAIT_MAX;
+        while is_alone && is_loading() && Instant::now() < deadline {
+            if stop.wait_for(Duration::from_millis(2)) {
+                return false;
+            }
+        }
+        true
     }
 
     /// A client of a front end outside of this crate. `None` if there are too many clients.

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::{by_file, outcome, start};
+use super::{Daemon, by_file, outcome, start};
 use crate::common::client::ask;
 use crate::common::cluster::Cluster;
 use crate::common::shared;
@@ -35,6 +35,19 @@ fn a_new_node_loads_the_file_that_redis_would_load_and_only_once() {
         }
         assert!(clusters[1].nodes[0].log().contains("the data of another port"));
     }
+}
+
+#[test]
+fn a_daemon_has_all_keys_once_its_command_has_returned() {
+    let _shared = shared();
+    let Some(redis) = Redis::start(&["--enable-debug-command", "yes"]) else { return };
+    redis.call("DEBUG POPULATE 50000");
+    redis.call("SAVE");
+    let cluster = Cluster::new(1, &[]);
+    let (code, said) = outcome(by_file(&cluster, dir_of(&redis) + "daemonize yes\npidfile pid"));
+    assert_eq!(code, Some(0), "{said}");
+    let _daemon = Daemon::of(&redis.dir.path().join("pid"));
+    assert_eq!(ask(&mut cluster.nodes[0].resp(), "DBSIZE").number(), Some(50_000));
 }
 
 #[test]

@@ -9,6 +9,7 @@ use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::Command;
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -97,6 +98,13 @@ fn the_users_of_the_file_restrict_clients() {
 /// A node in the background, which is asked to stop when this value ends.
 struct Daemon(Pid);
 
+impl Daemon {
+    fn of(pidfile: &Path) -> Daemon {
+        let pid = fs::read_to_string(pidfile).unwrap();
+        Daemon(Pid::from_raw(pid.trim().parse().unwrap()).unwrap())
+    }
+}
+
 impl Drop for Daemon {
     fn drop(&mut self) {
         let _ = kill_process(self.0, Signal::TERM);
@@ -111,7 +119,7 @@ fn a_daemon_serves_once_its_command_has_returned_and_follows_a_rotated_log() {
     let run = || outcome(by_file(&cluster, "daemonize yes\npidfile pid\nlogfile log"));
     assert_eq!(run(), (Some(0), String::new()));
     let pid = fs::read_to_string(&pidfile).unwrap();
-    let daemon = Daemon(Pid::from_raw(pid.trim().parse().unwrap()).unwrap());
+    let daemon = Daemon::of(&pidfile);
     assert_eq!(cluster.nodes[0].resp().info("process_id"), pid.trim());
 
     let (code, said) = run();
