@@ -20,7 +20,7 @@ use crate::config::{
     Completed, Config, NodeArgs, complete_redis, explained, is_list, is_overruled, setting_name,
     setting_values, settings, unknown_variables, without_empty_variables, without_secrets,
 };
-use crate::node::MemoryLimits;
+use crate::node::{MemoryLimits, read_declared_users};
 use crate::wal::{DataDir, FileDisk};
 
 /// What to do with the settings.
@@ -77,6 +77,7 @@ pub fn run(action: Action) -> Result<(), Failure> {
 fn check(args: NodeArgs) -> Result<String, Failure> {
     let config = Config::new(args).map_err(Failure::config)?;
     config.tls.load().map_err(|error| Failure::config(error.to_string()))?;
+    read_declared_users(&config).map_err(Failure::config)?;
     MemoryLimits::new(&config).map_err(Failure::config)?;
     let chooses_id = config.chooses_id();
     if !chooses_id {

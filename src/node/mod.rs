@@ -144,6 +144,7 @@ use crate::config::{Config, Http};
 use crate::replica::Input;
 #[doc(hidden)] // For front ends outside of this crate, such as the one of a benchmark.
 pub use frontend::external::{ExternalClient, ExternalNext};
+pub(crate) use lifecycle::declared_users::read as read_declared_users;
 use lifecycle::{maintenance, recovery, startup};
 use links::contacts::Sign;
 #[doc(hidden)] // For the program of this crate.

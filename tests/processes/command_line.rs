@@ -120,7 +120,8 @@ fn port_and_peers_have_flags_and_variables_like_all_settings() {
     // A compose file leaves variables empty. A forgotten secret must not open the node.
     let node = NodeArgs::command();
     for name in node.get_arguments().filter_map(Arg::get_env).filter_map(OsStr::to_str) {
-        let protects = ["REQUIREPASS", "PEER_SECRET", "TLS_"].iter().any(|it| name.contains(it));
+        let protects =
+            ["REQUIREPASS", "PEER_SECRET", "TLS_", "_ACL"].iter().any(|it| name.contains(it));
         let (code, said, lines) = check("6000", &[(name, "")]);
         assert_eq!(code == Some(0), !protects, "{name}: {said}{lines}");
     }
@@ -193,6 +194,7 @@ fn a_check_reads_the_files_that_a_start_reads() {
         (tls("none.crt", "good.key"), "none.crt"),
         (tls("good.crt", "old.key"), "old.key"),
         (tls("old.crt", "old.key"), "old.crt"),
+        (check(&format!("--aclfile {}", path("none.acl"))), "none.acl"),
         (backups("none"), "none"),
         (backups("good.crt"), "good.crt"),
     ] {

@@ -10,7 +10,7 @@
 //! | `maintenance` | tells clients to connect to another node |
 
 mod crash_loop;
-mod declared_users;
+pub mod declared_users;
 mod join;
 pub mod maintenance;
 pub mod recovery;
