@@ -300,6 +300,9 @@ fn a_browser_shows_limits_and_the_events_from_before_it_came() {
     page.shows("#news", &format!("{} is gone", ports[2]));
     // Only the other survivor knows this event.
     page.shows("#news", &format!("{} campaigns for term", ports[1]));
+    // An event may arrive before the view that names its node.
+    page.run("receiveEvent(newNode(null, ''), { event: 'caught_up', at_ms: Date.now() })");
+    assert_eq!(page.run("groups.some(it => it.lines.some(line => line.by.has(null)))"), false);
     page.shows("#capacity", "of 64 MB");
     for (name, value, shown) in [("maxmemory", "0", "no limit"), ("maxdisk", "3gb", "of 3 GB")] {
         assert!(cluster.nodes[1].resp().call(&["CONFIG", "SET", name, value]).unwrap().is_ok());
