@@ -113,5 +113,9 @@ pub fn import(
             )));
         }
     }
+    // A failed download or an earlier command of a pipe leaves an empty input.
+    if found.keys == 0 && found.left_out == 0 {
+        return Err(Failure::refused(format!("{}: there is no document in it", input.name)));
+    }
     Ok(())
 }

@@ -68,6 +68,7 @@ fn bad_lines_are_named_and_the_others_are_imported() {
     import(&cluster, "--key-field id", format!("[{FIRST},"), 65, &["cut off", "1 key before"]);
     import(&cluster, "--key-field id", b"\xff\xfe{\0", 65, &["UTF-16"]);
     import(&cluster, "--key-field id", "{}\n".repeat(500), 1, &["stopped at line 100"]);
+    import(&cluster, "--key-field id", "", 1, &["no document"]);
     import(&cluster, "--keep", SECOND, 65, &["--key-field"]);
     import(&cluster, "--key-prefix b:", SECOND, 2, &["--key-field"]);
 }
