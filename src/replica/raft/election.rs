@@ -107,6 +107,12 @@ impl Replica {
             self.election_at = heard_at + self.patience(now);
             return;
         }
+        // A voter forgets a silent leader by campaigning. A standby must not name it for ever.
+        if self.is_demoted()
+            && let Role::Follower(follower) = &mut self.role
+        {
+            follower.leader = None;
+        }
         // A node that catches up may have forgotten votes (joining.rs); a stalled disk cannot make
         // the own vote durable.
         let may_campaign = self.has_vote()
