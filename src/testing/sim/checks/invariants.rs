@@ -415,6 +415,9 @@ impl World {
         self.check_source(node);
         self.count_expiring_fields(node);
         self.note_pops(node, entry);
+        if self.plan.has(Feature::Standbys) {
+            self.note_logged_deletions(node, entry);
+        }
         self.publish_changes(node);
         self.compare_changes(node, entry.index);
         self.note_filled(node);

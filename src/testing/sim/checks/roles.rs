@@ -3,12 +3,13 @@
 
 use super::ending::RECOVERY_MAX;
 use super::fresh::set;
+use crate::commands::Command;
 use crate::replica::{Event, Input};
 use crate::testing::sim::faults::Fault;
 use crate::testing::sim::features::Feature;
-use crate::testing::sim::state::{Death, SimEvent};
+use crate::testing::sim::state::{Death, SimEvent, raise};
 use crate::testing::sim::world::{Duty, World};
-use crate::types::{Database, MemberRole};
+use crate::types::{Database, Entry, MemberRole, Payload, Write};
 
 /// The floor passes a deletion within this many checkpoints.
 const CHECKPOINTS_MAX: u32 = 30;
@@ -32,6 +33,19 @@ impl World {
             self.fail("a standby holds no eventual write", format!("#{node} holds {held}"));
         } else if replica.is_leader() {
             self.fail("a standby never leads", format!("#{node}"));
+        }
+    }
+
+    /// Notes the deletions of an applied batch: at a standby, eventual ones go through the log.
+    pub(super) fn note_logged_deletions(&mut self, node: usize, entry: &Entry) {
+        let Payload::Batch { proposal, .. } = &entry.payload else { return };
+        let Some(process) = &self.nodes[node].process else { return };
+        let store = process.writer.store();
+        for command in Command::decode_all(&proposal.commands).map_while(Result::ok) {
+            let Command::Del(del) = command else { continue };
+            for key in del.keys {
+                raise(&mut self.promises.deletions, &[Write::new(store.version(key), key, None)]);
+            }
         }
     }
 
