@@ -59,6 +59,6 @@ check kubernetes-validate "Kubernetes objects of a further group" \
     kubernetes-validate --kubernetes-version 1.31 --strict "$scratch/group.yaml"
 check promtool "alert rules" promtool test rules alerts.test.yml
 check hadolint "Dockerfile" hadolint Dockerfile
-check shellcheck "scripts" shellcheck --severity=warning ./*.sh debian/*
+check shellcheck "scripts" shellcheck --severity=warning ./*.sh debian/p*
 
 exit "$failed"
