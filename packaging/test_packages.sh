@@ -37,7 +37,7 @@ failover() {
 
 # Each assertion of Luau holds the path of its source file.
 check_luau_is_optimized() {
-    if grep -qF src/lvmexecute.cpp "$1"; then fail "$1 has Luau's assertions"; fi
+    if grep -qF /src/lvmexecute.cpp "$1"; then fail "$1 has Luau's assertions"; fi
 }
 
 # guide LANGUAGE: prints the examples of the manual in this language.
