@@ -97,7 +97,7 @@ fn metrics_are_what_prometheus_reads() {
         assert_eq!((number("quorum_alive"), number("keys")), (1.0, 51.0));
         assert_eq!(number("leader_id"), f64::from(cluster.nodes[2].port));
         assert_eq!(named("peer_lag_entries").len(), 2);
-        assert_eq!(named("role").len(), 4);
+        assert_eq!(named("role").len(), 5);
         for stage in named("stage_duration_seconds") {
             let prometheus_parse::Value::Histogram(buckets) = &stage.value else { panic!() };
             assert!(buckets.is_sorted_by(|a, b| a.less_than < b.less_than && a.count <= b.count));
