@@ -91,8 +91,11 @@ fn tombstones_wait_for_a_dead_member_while_they_have_memory() {
     let client = &mut cluster.nodes[2].resp();
     run_jobs(client, "job-", 0..2_000);
     let before = client.info("mark_digest");
-    client.set("last", "write");
-    eventually("a checkpoint", SOON, || (client.info("mark_digest") != before).then_some(()));
+    eventually("a checkpoint", SOON, || {
+        // The leadership may still move, and a new leader's idle log gets no checkpoint.
+        client.set("last", "write");
+        (client.info("mark_digest") != before).then_some(())
+    });
     assert_eq!(number(client, "tombstones"), 2_000);
     drain_stranded(&mut cluster);
     assert_eq!(client.get("job-7"), None);

@@ -52,7 +52,8 @@ fn a_leader_that_is_asked_to_stop_hands_over_and_ends_within_a_second() {
 #[test]
 fn a_follower_that_is_asked_to_stop_disturbs_no_other_client() {
     let _shared = shared();
-    let mut cluster = Cluster::start(3, &[]);
+    // A survivor that stalls for an election timeout would be a second failure.
+    let mut cluster = Cluster::start(3, &["--election-timeout", "2000"]);
     let leader = cluster.nodes[2].port;
     let plan = Plan { clients_per_node: 4, rest: Duration::from_millis(2) };
     let load = Load::start(&cluster, plan, |node| match node {
