@@ -22,7 +22,8 @@ const SECONDS: &str = "4";
 fn run(runtime: &str, library: &str, program: &str) {
     let _shared = shared();
     if can_load(runtime, library, program) {
-        let cluster = Cluster::start(3, &[]);
+        // A survivor that stalls for an election timeout would be a second failure.
+        let cluster = Cluster::start(3, &["--election-timeout", "2000"]);
         let served = |client: &mut Resp| client.info("total_commands_processed").parse().unwrap();
         survive(&[runtime, program], &cluster.addresses()[..2], cluster, served);
     }

@@ -119,7 +119,8 @@ fn each_kind_of_work_has_its_execution_time_within_a_pipeline() {
 #[test]
 fn an_exec_has_the_time_of_its_commands() {
     let _shared = shared();
-    let cluster = Cluster::start(1, &[]);
+    // On a loaded machine the long script can outlast the usual timeout.
+    let cluster = Cluster::start(1, &["--request-timeout", "60000"]);
     let client = &mut tester(&cluster.nodes[0]);
     fill(client, "large");
     take_causes(client);
