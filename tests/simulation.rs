@@ -381,8 +381,12 @@ fn exercise_pairs(groups: usize, has_transferred: fn(&Report) -> bool) -> Vec<Re
     let mut seeds: BTreeMap<_, _> =
         PAIR_SEEDS.map(|it| (it, pairs_of(options.features_of(it)))).collect();
     let mut reports = Vec::new();
-    while !missing.is_empty() {
-        assert!(reports.len() < PAIR_RUNS_MAX, "never exercised in one run: {missing:#?}");
+    let exercised = |report: &Report| {
+        let mut pairs = pairs_of(report.coverage.exercised());
+        pairs.retain(|pair| pair.iter().count() == 2 || has_transferred(report));
+        pairs
+    };
+    while !missing.is_empty() && reports.len() < PAIR_RUNS_MAX {
         // The last pairs are rare ones, and further features would only take their turns.
         let company = |len: usize| if missing.len() <= LAST_PAIRS { usize::MAX - len } else { len };
         let rank =
@@ -390,10 +394,16 @@ fn exercise_pairs(groups: usize, has_transferred: fn(&Report) -> bool) -> Vec<Re
         let seed = *seeds.iter().max_by_key(|(_, drawn)| rank(drawn)).unwrap().0;
         seeds.remove(&seed);
         let report = run_seed(seed, &options);
-        let mut exercised = pairs_of(report.coverage.exercised());
-        exercised.retain(|pair| pair.iter().count() == 2 || has_transferred(&report));
-        missing = &missing - &exercised;
+        missing = &missing - &exercised(&report);
         reports.push(report);
+    }
+    assert!(missing.len() <= LAST_PAIRS, "never exercised in a mixed run: {missing:#?}");
+    // The rarest pairs get runs of their own.
+    for pair in missing {
+        let alone = Options { features: Some(pair), ..options.clone() };
+        let mut runs = PAIR_SEEDS.take(PAIR_RUNS_MAX).map(|seed| run_seed(seed, &alone));
+        let report = runs.find(|report| exercised(report).contains(&pair));
+        reports.push(report.unwrap_or_else(|| panic!("never exercised in one run: {pair}")));
     }
     println!("all pairs of features in {} runs", reports.len());
     reports
