@@ -554,6 +554,9 @@ impl Config {
     #[expect(clippy::too_many_lines, reason = "a flat list of fields")]
     pub fn new(args: NodeArgs) -> Result<Config, String> {
         check_numbers(&args)?;
+        if args.process.daemonizes() && args.audit_log == Some(PathBuf::from("-")) {
+            return Err("a daemon has no standard output: give --audit-log a file".into());
+        }
         check_sentinel_port(&args)?;
         check_join(&args)?;
         let Place { port, mut peers } = args.place;
@@ -885,6 +888,7 @@ mod tests {
             ("5000 --advertise-external h:5001,h:5002", "--advertise-external: h:5001 is listed"),
             ("5000 10.0.0.2:5000", "this node's id, 5000"),
             ("5000 a:5001 b:5001", "same id, 5001"),
+            ("5000 --daemonize yes --audit-log -", "no standard output"),
             ("5000 --bind 0.0.0.0", "without a password"),
             ("5000 --bind-also ::1,-10.0.0.9", "10.0.0.9 without a password"),
             ("5000 --election-timeout 100", "three --heartbeat-interval"),
