@@ -338,6 +338,7 @@ impl<H: Copy> Spec<H> {
 
     /// This command, or its subcommand in `args`. An error is the reply to an unknown subcommand or
     /// a wrong number of arguments.
+    #[inline(always)]
     pub fn resolve(&'static self, args: Args<'_>) -> Result<&'static Spec<H>, Reply> {
         let spec = if self.family.is_empty() || args.count() == 1 {
             self
@@ -354,6 +355,7 @@ impl<H: Copy> Spec<H> {
         name.and_then(|name| self.subcommand(name)).unwrap_or(self)
     }
 
+    #[inline(never)] // keeps `resolve` short, which every request passes
     pub fn subcommand(&self, name: &[u8]) -> Option<&'static Spec<H>> {
         let own = self.name.len() + "|".len();
         self.family.iter().find(|spec| name.eq_ignore_ascii_case(&spec.name.as_bytes()[own..]))

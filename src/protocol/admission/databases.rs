@@ -20,7 +20,7 @@ pub struct RequestContext<'a> {
 
 /// Directs a command that was read from `args` to its database. `names` is an empty buffer for the
 /// stored names, and for a value that RESTORE decodes. An error is the reply.
-#[inline]
+#[inline(always)]
 pub fn direct<'a>(
     command: &mut Command<'a>,
     request: (&CommandSpec, Args<'_>),
@@ -38,6 +38,7 @@ pub fn direct<'a>(
     }
 }
 
+#[inline(never)] // or GET and SET would pay for its stack frame
 fn direct_any<'a>(
     command: &mut Command<'a>,
     (spec, args): (&CommandSpec, Args<'_>),

@@ -146,12 +146,18 @@ pub fn check_rights<'a>(
 }
 
 /// The row of the table that the first word names.
+#[inline(always)]
 fn find(conn: &ConnState, args: Args<'_>) -> Result<&'static CommandSpec, Reply> {
-    command::find(args.at(0)).ok_or_else(|| match conn.profile.protocol {
+    command::find(args.at(0)).ok_or_else(|| reply_to_unknown(conn, args))
+}
+
+#[cold]
+fn reply_to_unknown(conn: &ConnState, args: Args<'_>) -> Reply {
+    match conn.profile.protocol {
         Protocol::Line if args.is(0, "help") => command::help(args.rest(1).next()),
         Protocol::Line => Reply::error("ERR Invalid command"),
         _ => unknown_command(args),
-    })
+    }
 }
 
 fn check_keys(call: &Call<'_>, limits: &Limits) -> Result<(), Reply> {
@@ -292,9 +298,9 @@ impl NodeSettings for ConnState {
     }
 }
 
-/// The same for any client: the command with the stored names of its keys. `names` is an empty
-/// buffer for these, which database 0 does not need.
-#[inline]
+/// Reads a store command without regard to a client, and gives its keys their stored names. `names`
+/// is an empty buffer for these, which database 0 does not need.
+#[inline(always)]
 pub fn read_in<'a>(
     spec: &CommandSpec,
     args: Args<'a>,

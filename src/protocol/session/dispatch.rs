@@ -84,10 +84,9 @@ impl Session {
     /// The route of a command on data in this mode.
     fn route(&self, command: &Command<'_>, mode: Consistency) -> Route {
         match Route::of(command, mode) {
-            // The log refuses the write, unless REPLICAOF NO ONE has come before it.
-            Route::Stamp if self.conn.is_following => Route::Update,
-            // A standby holds no eventual writes.
-            Route::Stamp if self.conn.is_at_standby => Route::Update,
+            // A standby holds no eventual writes. In a replica of Redis the log must refuse the
+            // write, unless REPLICAOF NO ONE has come before it.
+            Route::Stamp if self.conn.is_at_standby || self.conn.is_following => Route::Update,
             route => route,
         }
     }

@@ -730,6 +730,7 @@ impl Session {
     }
 
     /// Removes the first request from the input.
+    #[inline(always)]
     fn consume(&mut self, len: usize) {
         match self.conn.profile.protocol {
             Protocol::Undecided => {}
