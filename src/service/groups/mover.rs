@@ -24,8 +24,12 @@ use crate::store::{CopyError, CopyStream, Store};
 use crate::types::groups::{GroupStep, Layout, Leaving, Order, Ownership, SlotRange, Stage};
 use crate::types::{Index, Level, Outcome, Rejected, UnixTime};
 
-/// While slots are frozen, the attempt ends after this long without progress.
+/// While slots are frozen, the attempt ends after this long without progress. Each such timeout
+/// doubles the time for the rest of the order, or a slow member would fail every attempt.
 const FROZEN_PATIENCE: Duration = Duration::from_secs(1);
+
+/// The longest patience stays below the default timeout of the requests that wait for the slots.
+const PATIENCE_DOUBLINGS_MAX: u32 = 3;
 
 /// The pause between two questions to members that have not drained, and between two looks at the
 /// pauses of queries.
@@ -68,6 +72,8 @@ pub(super) struct Mover {
     rate: Option<u64>,
     /// Failed attempts in a row.
     failures: u32,
+    /// The attempts of this order that have timed out while their slots were frozen.
+    frozen_timeouts: u32,
     /// The queries that the next portion waits for.
     pause: Option<PauseWait>,
     next_at: Option<Now>,
@@ -150,9 +156,17 @@ impl Mover {
         self.next_at = resume_at.into_iter().chain(self.patience_ends()).min();
     }
 
+    fn patience_factor(&self) -> u32 {
+        1 << self.frozen_timeouts.min(PATIENCE_DOUBLINGS_MAX)
+    }
+
+    fn patience(&self) -> Duration {
+        FROZEN_PATIENCE * self.patience_factor()
+    }
+
     fn patience_ends(&self) -> Option<Now> {
         let Work::Attempt(attempt) = &self.work else { return None };
-        attempt.frozen_at.map(|at| at + FROZEN_PATIENCE)
+        attempt.frozen_at.map(|at| at + self.patience())
     }
 
     fn step(&mut self, cx: &mut Context<'_>, layout: &Layout) {
@@ -208,7 +222,12 @@ impl Mover {
             cx.node.log(format!("The move of slots waits for {waits_for}"));
         }
         cx.hints.meter = MoveMeter::default();
-        let pause = (PAUSE_MIN * 2u32.pow(self.failures.min(10))).min(PAUSE_MAX);
+        let mut pause = (PAUSE_MIN * 2u32.pow(self.failures.min(10))).min(PAUSE_MAX);
+        if self.patience_ends().is_some_and(|at| at <= cx.node.now()) {
+            // The pause grows with the freeze, so that clients keep their share of the time.
+            pause *= self.patience_factor();
+            self.frozen_timeouts += 1;
+        }
         (self.resume_at, self.failures) = (cx.node.now() + pause, self.failures + 1);
         match std::mem::take(&mut self.work) {
             Work::Attempt(attempt) => self.propose(cx, Work::Decide, GroupStep::Keep(attempt.name)),
@@ -315,7 +334,7 @@ impl Mover {
                 false => Some(address).into_iter().filter(|it| it != OWN).collect(),
             };
             let call = Addressed { to: cx.own_log(), call: call.clone() };
-            cx.call_at(addresses, call, purpose, cx.node.now() + FROZEN_PATIENCE);
+            cx.call_at(addresses, call, purpose, cx.node.now() + self.patience());
         }
     }
 
@@ -374,7 +393,7 @@ impl Mover {
                 self.cancel_for_disk_space(cx);
             }
             // But a long value that clients keep changing fills the log in every attempt. The wait
-            // is no progress, so it ends after `FROZEN_PATIENCE`.
+            // is no progress, so it ends with the patience for frozen slots.
             (Work::Attempt(attempt), ..) if is_full && attempt.stream.is_in_long_record() => {
                 attempt.stream.rewind();
                 self.resume_at = cx.node.now() + PAUSE_MIN;

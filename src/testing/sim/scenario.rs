@@ -82,4 +82,6 @@ pub enum Scenario {
     PipelinedMessages,
     /// Eventual commands between writes are served past locks, and while either group is down.
     PipelinedEventual,
+    /// A slot moves although a member needs seconds to drain, and no freeze lasts for long.
+    SlowMember,
 }

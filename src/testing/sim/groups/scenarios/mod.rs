@@ -8,6 +8,7 @@
 //! | `failures` | deaths, outages, lost replies and restores |
 //! | `cutoffs` | older and newer documents at groups whose clocks differ |
 //! | `lexicon` | synonyms, dictionaries and FT.ADD at groups that lag |
+//! | `moves` | slots that leave a group with a slow member |
 //! | `pipelines` | messages and eventual commands between writes |
 //! | `removals` | groups that leave |
 //! | `search` | queries during an upgrade, and amid transactions |
@@ -21,6 +22,7 @@ mod cutoffs;
 mod failures;
 mod keys;
 mod lexicon;
+mod moves;
 mod pipelines;
 mod removals;
 mod search;
@@ -74,6 +76,7 @@ impl Federation {
             Scenario::Publication => self.publish_past_dead_leader(),
             Scenario::PipelinedMessages => self.publish_between_writes(),
             Scenario::PipelinedEventual => self.spare_eventual_commands(),
+            Scenario::SlowMember => self.move_beside_slow_member(),
         }
         self.calm_down();
         self.close_bank();
