@@ -57,7 +57,8 @@ pub(super) struct Holder {
     pub keys: Vec<Key>,
     pub renewals: u64,
     pub prepared: Option<Prepared>,
-    /// The newest eventual write to each of its keys that the log has brought meanwhile.
+    /// The newest eventual write to each of its keys that the log has brought meanwhile, or the
+    /// deletion of a lost key.
     pub deferred: BTreeMap<Key, Record>,
 }
 
@@ -112,10 +113,8 @@ impl Prepared {
         keys
     }
 
-    /// True if it has lost all these keys, and none of its other keys depends on them.
-    fn may_give_up<'k>(&'k self, keys: &BTreeSet<&'k [u8]>) -> bool {
-        keys.iter().all(|key| self.lost_keys.binary_search_by(|it| it[..].cmp(key)).is_ok())
-            && self.connected_keys(keys.clone()) == *keys
+    fn has_lost(&self, key: &[u8]) -> bool {
+        self.lost_keys.binary_search_by(|it| it[..].cmp(key)).is_ok()
     }
 }
 
@@ -316,23 +315,10 @@ impl Locks {
 
     /// True if a DEL of these keys passes their locks (`stalled.rs`).
     fn may_delete(&self, keys: &[&[u8]]) -> bool {
-        self.by_holder(keys).iter().all(|(id, keys)| {
-            self.holders[id].prepared.as_ref().is_some_and(|it| it.may_give_up(keys))
+        keys.iter().all(|key| {
+            let holder = self.queue(key).first().map(|id| &self.holders[id]);
+            holder.is_none_or(|it| it.prepared.as_ref().is_some_and(|it| it.has_lost(key)))
         })
-    }
-
-    /// The locked ones of these keys, by the first transaction in their queues.
-    pub(super) fn by_holder<'k>(
-        &self,
-        keys: &[&'k [u8]],
-    ) -> BTreeMap<TransactionId, BTreeSet<&'k [u8]>> {
-        let mut held = BTreeMap::<_, BTreeSet<_>>::new();
-        for key in keys {
-            if let Some(id) = self.queue(key).first() {
-                held.entry(*id).or_default().insert(*key);
-            }
-        }
-        held
     }
 
     /// True if one of these encoded commands may use a locked key.

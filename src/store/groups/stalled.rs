@@ -1,18 +1,22 @@
 //! A committed transaction whose writes need a damaged value.
 //!
 //! It can neither abort nor finish, so it keeps its locks until the value is repaired or deleted.
-//! A DEL of that key passes the lock, and takes the key's writes out of the transaction. The other
-//! writes then finish, with the same state as if the DEL had followed the whole transaction.
+//! A write such as LMOVE or COPY connects its keys: without it none of them has its result. So they
+//! are *lost* together.
 //!
-//! A write such as LMOVE connects its keys: without it none of them has its result. So they are
-//! lost together, and the DEL must name them all.
+//! A DEL of a lost key passes the lock. Like an eventual write, it is deferred to the end of the
+//! transaction, because connected keys in other databases need further DELs. Once all connected
+//! keys have a deferred write, the transaction drops its own writes to them. Its other writes then
+//! finish, with the same state as if the DELs had followed the whole transaction.
 
-use super::locks::may_use;
-use crate::commands::{Command, Del};
+use std::collections::BTreeSet;
+
+use super::locks::{Holder, Locks, may_use};
+use crate::commands::{Command, Del, Keyspace, Records};
 use crate::store::Store;
 use crate::store::apply::Batch;
 use crate::types::groups::TransactionId;
-use crate::types::{Key, Outcome};
+use crate::types::{Key, Outcome, Record};
 
 impl Store {
     /// The keys whose deletion lets a stalled transaction finish. Empty for any other one.
@@ -33,13 +37,12 @@ impl Store {
 impl Batch<'_> {
     /// Notes that a prepared transaction is committed, and cannot read these keys.
     pub(super) fn stall(&self, id: TransactionId, damaged: &[Key]) -> Outcome {
-        // A DEL may have overtaken this step.
-        let exists = |key: &&[u8]| self.raw(key).is_some_and(|record| record.has_value());
-        let damaged = Vec::from_iter(damaged.iter().map(|key| &key[..]).filter(exists));
         self.store.groups.locks.change(|locks| {
             if let Some(prepared) = locks.holders.get_mut(&id).and_then(|it| it.prepared.as_mut()) {
-                let lost = prepared.connected_keys(damaged.into_iter().collect());
+                let lost = prepared.connected_keys(damaged.iter().map(|key| &key[..]).collect());
                 prepared.lost_keys = lost.into_iter().map(Key::from).collect();
+                // A DEL may have overtaken this step.
+                locks.drop_overwritten_writes(id);
             }
         });
         Outcome::Nil
@@ -52,25 +55,55 @@ impl Batch<'_> {
         del: &Del<'_>,
     ) -> Outcome {
         // On a stage, the only locks on its keys are those of its own transaction.
-        if self.stage.is_none() {
-            self.drop_prepared_writes(&del.keys);
+        if self.stage.is_some() || !del.keys.iter().any(|key| self.store.is_locked(key)) {
+            return self.write(command);
         }
-        self.write(command)
+        let (lost, keys): (Vec<&[u8]>, _) =
+            del.keys.iter().copied().partition(|key| self.store.is_locked(key));
+        match self.write(&Del { keys, by: del.by.clone() }.into()) {
+            Outcome::Integer(deleted) => Outcome::Integer(deleted + self.delete_lost(&lost)),
+            failure => failure,
+        }
     }
 
-    /// Drops the prepared writes to the keys of a DEL that has passed their locks.
-    fn drop_prepared_writes(&self, deleted: &[&[u8]]) {
-        let locks = &self.store.groups.locks;
-        let held = locks.if_any().map(|locks| locks.by_holder(deleted));
-        for (id, keys) in held.into_iter().flatten() {
-            let mut holder = locks.read().holders[&id].clone();
-            let prepared = holder.prepared.as_mut().expect("any other lock has refused the DEL");
-            let writes = Command::decode_all(&prepared.effects).flatten();
-            let kept = writes.filter(|write| !may_use(write, &keys));
-            prepared.effects = kept.flat_map(|write| write.to_vec()).collect();
-            // If another value is damaged too, the next `finish` stalls again.
-            prepared.lost_keys.clear();
-            locks.change(|locks| locks.insert(id, holder));
+    /// Defers the deletion of lost keys. Returns the number of those that existed.
+    fn delete_lost(&mut self, keys: &[&[u8]]) -> i64 {
+        let (mut deleted, mut holders) = (0, BTreeSet::new());
+        for &key in keys {
+            let id = self.store.hold_locks().queue(key)[0];
+            let deferred = self.store.hold_locks().holders[&id].deferred.get(key).cloned();
+            deleted += i64::from(deferred.map_or_else(|| self.exists(key), |it| it.has_value()));
+            self.defer(Record::new(self.version(), key, None));
+            holders.insert(id);
         }
+        for id in holders {
+            self.store.groups.locks.change(|locks| locks.drop_overwritten_writes(id));
+        }
+        deleted
+    }
+}
+
+impl Locks {
+    /// Drops the prepared writes to lost keys whose results deferred writes will all replace.
+    fn drop_overwritten_writes(&mut self, id: TransactionId) {
+        let holder = &self.holders[&id];
+        let prepared = holder.prepared.as_ref().expect("only a prepared transaction stalls");
+        let lost = prepared.lost_keys.iter().map(|key| &key[..]);
+        let stays = |key: &&[u8]| {
+            holder.deferred.get(*key).is_none_or(|it| it.version() <= prepared.version)
+        };
+        let needed = prepared.connected_keys(lost.clone().filter(stays).collect());
+        let unneeded: BTreeSet<&[u8]> = lost.filter(|key| !needed.contains(key)).collect();
+        // A SORT may read an unneeded key by a pattern, and store a needed one.
+        if unneeded.is_empty() || prepared.connected_keys(unneeded.clone()) != unneeded {
+            return;
+        }
+        let writes = Command::decode_all(&prepared.effects).flatten();
+        let kept = writes.filter(|write| !may_use(write, &unneeded));
+        let mut reduced = prepared.clone();
+        reduced.effects = kept.flat_map(|write| write.to_vec()).collect();
+        reduced.lost_keys.retain(|key| !unneeded.contains(&key[..]));
+        let holder = Holder { prepared: Some(reduced), ..holder.clone() };
+        self.insert(id, holder);
     }
 }

@@ -317,27 +317,39 @@ fn with_unfinished_writes(fill: &[String], writes: &[&str]) -> Option<Groups> {
 fn a_committed_transaction_finishes_once_its_damaged_keys_are_deleted() {
     let _shared = shared();
     let fill = [format!("SET b {}", value(0)), format!("RPUSH {{b}}from {}", value(1))];
-    let writes = ["INCR {b}n", "APPEND b !", "LMOVE {b}from {b}to LEFT LEFT", "RPUSH {b}to x"];
+    let writes = [
+        "INCR {b}n",
+        "APPEND b !",
+        "LMOVE {b}from {b}to LEFT LEFT",
+        "RPUSH {b}to x",
+        "COPY b b DB 1",
+    ];
     let mut groups = (0..5).find_map(|_| with_unfinished_writes(&fill, &writes)).expect("a commit");
     damage(groups.node(1), "values", 0..2);
     groups.first.nodes[0].flags.push("--request-timeout=3000".into());
     groups.start_all();
-    let advice = "DEL: 'b' in database 0, '{b}from' in database 0, '{b}to' in database 0\n";
+    let advice = "'b' in database 0, '{b}from' in database 0, '{b}to' in database 0";
     eventually("the log names the keys", SOON, || {
-        groups.node(1).log().contains(advice).then_some(())
+        let log = groups.node(1).log();
+        (log.contains(advice) && log.contains("'b' in database 1")).then_some(())
     });
+    assert!(!groups.node(1).log().contains("'{b}n'"));
     assert_eq!(insist(&mut groups.node(2).resp(), "DEL b"), Reply::Integer(1));
-    // Neither a sound key nor one half of the move passes the locks.
-    let waiting = ["{b}n", "{b}from"].map(|key| {
+    let client = &mut groups.node(1).resp();
+    assert_eq!(insist(client, "DEL {b}from {b}to"), Reply::Integer(1));
+    // The copy in database 1 still needs the damaged value, so all locks stay.
+    let waiting = [["DEL", "{b}n"], ["GET", "b"]].map(|words| {
         let mut client = groups.node(1).resp();
-        client.send(&["DEL", key]).unwrap();
+        client.send(&words).unwrap();
         client
     });
     for mut client in waiting {
         assert_error(&client.receive().unwrap(), &["TRYAGAIN"]);
     }
-    let client = &mut groups.node(1).resp();
-    assert_eq!(insist(client, "DEL {b}from {b}to"), Reply::Integer(1));
+    let other_database = &mut groups.node(2).resp();
+    insist(other_database, "SELECT 1");
+    assert_eq!(insist(other_database, "DEL b"), Reply::Integer(0));
+    assert_eq!(insist(other_database, "EXISTS b"), Reply::Integer(0));
     assert_eq!(insist(client, "GET {b}n"), *"1");
     assert_eq!(insist(client, "EXISTS b {b}from {b}to"), Reply::Integer(0));
     assert_eq!(groups.node(1).info_number("locked_keys"), 0);

@@ -120,7 +120,7 @@ impl Recovery {
             let keys = Vec::from_iter(keys.iter().map(|key| Database::shown_key(key))).join(", ");
             node.log(format!(
                 "Transaction {seq} of node {origin} needs a damaged value, and keeps its locks. \
-                 If no member has a good copy, delete these keys with one DEL: {keys}"
+                 If no member has a good copy, delete these keys with DEL: {keys}"
             ));
         }
         self.reported = stalled;
