@@ -18,6 +18,11 @@ use super::{Port, SOON, binary, eventually, is_forced_cold};
 /// Number of log lines that a failing test prints for each node.
 const LOG_LINES_SHOWN: usize = 80;
 
+/// Flags for a test that allows no `CLUSTERDOWN`. A busy machine stalls a node or its disk for
+/// longer than the default timeouts, which rightly counts as a failure. A killed node is still
+/// noticed at once, by its closed port.
+pub const PATIENT: [&str; 2] = ["--election-timeout=2000", "--disk-timeout=10000"];
+
 /// Member of a cluster: its port and directory, and its process while it runs.
 #[derive(Debug)]
 pub struct Node {

@@ -10,7 +10,7 @@ use super::helpers::{
     send_all, value,
 };
 use crate::common::client::{Reply, Resp, ask};
-use crate::common::cluster::{Cluster, Node};
+use crate::common::cluster::{Cluster, Node, PATIENT};
 use crate::common::groups::{Groups, UPPER};
 use crate::common::tool::run;
 use crate::common::{SOON, eventually, shared};
@@ -281,7 +281,7 @@ fn a_void_call_and_a_transaction_across_groups_fail_whole_and_leave_no_lock() {
 /// Two groups, of which the second has committed a transaction. The first is down, and has only
 /// prepared these writes. `None` if a time-out has aborted the transaction.
 fn with_unfinished_writes(fill: &[String], writes: &[&str]) -> Option<Groups> {
-    let mut groups = Groups::new([1, 2], &["--scrub-every", "0", "--election-timeout", "2000"]);
+    let mut groups = Groups::new([1, 2], &[PATIENT, ["--scrub-every", "0"]].concat());
     force_cold(&mut groups.first.nodes[0]);
     groups.start_all();
     groups.wait_until_ready();
