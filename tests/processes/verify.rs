@@ -76,8 +76,8 @@ fn queries_evictions_the_archive_and_resources_are_judged_together() {
     let features = "--search --eviction --archive --resources";
     let (code, verdict, lines) = run(&format!("--spawn 3 {features} --seconds 40 --seed 5"));
     assert_eq!(code, Some(0), "{verdict}\n{lines}");
-    for part in ["\nqueries ", "\nevictions ", "\narchived keys ", "\ndescriptors "] {
-        assert!(verdict.contains(part), "{part}: {verdict}");
+    for part in ["queries", "scripts", "evictions", "cache hits", "archived keys", "descriptors"] {
+        assert!(verdict.contains(&format!("\n{part} ")), "{part}: {verdict}");
     }
 }
 

@@ -74,6 +74,8 @@ pub struct CacheClient<'a> {
     versions: u64,
     /// The evictions that reads have shown since the cache was filled.
     pub evictions: u64,
+    /// The values that reads have found during the load. An empty cache breaks no other check.
+    pub hits: u64,
 }
 
 impl<'a> CacheClient<'a> {
@@ -82,7 +84,7 @@ impl<'a> CacheClient<'a> {
         let capacity = board.groups * limit_bytes / VALUE_BYTES;
         let keys = vec![CachedKey::default(); capacity + capacity / 4];
         let rover = Rover::new(board, DATABASE, rng);
-        CacheClient { rover, keys, capacity, versions: 0, evictions: 0 }
+        CacheClient { rover, keys, capacity, versions: 0, evictions: 0, hits: 0 }
     }
 
     /// Writes all keys, so that the load meets full nodes from its beginning.
@@ -97,7 +99,9 @@ impl<'a> CacheClient<'a> {
     pub fn run(&mut self) {
         while !self.rover.board.stopped() {
             let key = self.rover.rng.below(self.keys.len() as u64) as usize;
-            let is_miss = self.read(key..key + 1).is_ok() && self.keys[key].latest.is_none();
+            let is_read = self.read(key..key + 1).is_ok();
+            let is_miss = is_read && self.keys[key].latest.is_none();
+            self.hits += u64::from(is_read && !is_miss);
             if is_miss || self.rover.rng.chance(1, 8) {
                 // A fault may leave a request without a result.
                 let _ = self.write(key..key + 1).and_then(|()| self.read(key..key + 1));

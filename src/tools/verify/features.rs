@@ -141,10 +141,13 @@ impl<'a> Features<'a> {
             let queries: u64 = self.searchers.iter().map(|searcher| searcher.queries).sum();
             let result = self.searchers.iter_mut().try_for_each(|searcher| searcher.finish(watch));
             note("queries", "checked against the acknowledged writes", result.map(|()| queries));
+            let scripts = self.searchers.iter().map(|searcher| searcher.scripts).sum();
+            note("scripts", "have written two documents each", Ok(scripts));
         }
         if let Some(cache) = &mut self.cache {
             let result = cache.read_all(watch).map(|()| cache.evictions);
             note("evictions", "seen by the client of the cache", result);
+            note("cache hits", "checked against the latest write", Ok(cache.hits));
         }
         if self.args.tiering {
             match ending::cold_reads(board) {

@@ -73,6 +73,8 @@ pub struct Searcher<'a> {
     counter: u64,
     /// The checked queries that have found documents.
     pub queries: u64,
+    /// The acknowledged scripts.
+    pub scripts: u64,
 }
 
 impl<'a> Searcher<'a> {
@@ -80,7 +82,7 @@ impl<'a> Searcher<'a> {
     pub fn new(board: &'a Board, number: u64, rng: Rng) -> Searcher<'a> {
         let pairs = (0..PAIRS).map(|at| Pair { id: at * SEARCHERS + number, version: None });
         let (rover, counter) = (Rover::new(board, 0, rng), PAIRS * SEARCHERS + number);
-        Searcher { rover, pairs: pairs.collect(), counter, queries: 0 }
+        Searcher { rover, pairs: pairs.collect(), counter, queries: 0, scripts: 0 }
     }
 
     /// Works until the board says stop.
@@ -134,7 +136,7 @@ impl<'a> Searcher<'a> {
             let line = format!("version {version} tag {name} word {name} number {colour} point");
             [words(&line), vec![point(colour)]].concat()
         });
-        let is_script = self.rover.rng.chance(1, 2);
+        let is_script = self.rover.rng.chance(1, 2) && fields.is_some();
         let answer = self.rover.ask(|client| match fields {
             Some(fields) if is_script => {
                 let head = ["EVAL", SCRIPT, "2", &keys[0], &keys[1]].map(Vec::<u8>::from);
@@ -147,6 +149,7 @@ impl<'a> Searcher<'a> {
             None => transact(client, keys.map(|key| words(&format!("DEL {key}")))),
         });
         let fate = answer.map_or(Fate::Refused, |answer| Fate::of(answer, |_| Some(())));
+        self.scripts += u64::from(is_script && fate == Fate::Done(()));
         if let Fate::Unexpected(text) = &fate {
             self.rover.report(&format!("a write of the documents of pair {id}: {text}"));
         }
