@@ -72,12 +72,14 @@ impl Record {
         if let Some(pair) = self.overtaken.iter().find(|[write, _]| self.is_done(*write)) {
             return Err((MESSAGE_AFTER_WRITE, self.describe(pair)));
         }
+        // A search of all later messages would be quadratic in the length of the run.
+        let by_connection: BTreeSet<(Id, usize)> =
+            self.messages.iter().map(|id| self.requests[*id].connection).zip(0..).collect();
         for &(id, before) in self.remote_messages.iter().filter(|(id, _)| self.is_done(*id)) {
             let connection = self.requests[id].connection;
-            let precedes = |it: Id| it < id && self.requests[it].connection == connection;
-            if let Some(&late) =
-                self.messages[before..].iter().find(|it| precedes(**it) && self.is_done(**it))
-            {
+            let later = by_connection.range((connection, before)..(connection + 1, 0));
+            let mut later = later.map(|(_, at)| self.messages[*at]);
+            if let Some(late) = later.find(|it| *it < id && self.is_done(*it)) {
                 return Err((MESSAGES_IN_ORDER, self.describe(&[id, late])));
             }
         }

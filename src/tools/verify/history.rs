@@ -10,6 +10,7 @@
 //! connection or a time-out it may take effect at any later moment. Any other error is itself a
 //! finding.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::client::{Error, Reply};
@@ -160,6 +161,14 @@ impl FateCounts {
 }
 
 impl History {
+    /// The keys of the strong operations.
+    pub fn strong_keys(&self) -> BTreeSet<&str> {
+        let mut keys = BTreeSet::new();
+        // `collect` would first sort millions of repeats.
+        keys.extend(self.records.iter().map(|record| record.key.as_str()));
+        keys
+    }
+
     /// Adds the operations of another history.
     pub fn add(&mut self, other: History) {
         self.records.extend(other.records);

@@ -440,8 +440,8 @@ impl VerifyRun<'_> {
                 history.pipelined +=
                     sender.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
             }
-            let found = backups.iter().flat_map(|backup| self.reads_of(backup, &history)).collect();
-            history.records.extend::<Vec<StrongRecord>>(found);
+            let found = self.reads_of(&backups, &history);
+            history.records.extend(found);
             for Backup { values, .. } in &backups {
                 let audit = board.bank.lock().audit_copy(|key| values.get(key.as_bytes()).cloned());
                 let finding = audit.map_err(|how| format!("a backup has half a transfer: {how}"));
@@ -451,13 +451,11 @@ impl VerifyRun<'_> {
         })
     }
 
-    /// A backup as reads of all keys, made while it was taken: what it holds must fit into the
+    /// Each backup as reads of all keys, made while it was taken: what it holds must fit into the
     /// history. Keys with a TTL and collections are left out.
-    fn reads_of(&self, backup: &Backup, history: &History) -> Vec<StrongRecord> {
-        let keys: BTreeSet<&str> =
-            history.records.iter().map(|record| record.key.as_str()).collect();
-        let value = |name: String| backup.values.get(name.as_bytes()).cloned();
-        let read = |key: &str| {
+    fn reads_of(&self, backups: &[Backup], history: &History) -> Vec<StrongRecord> {
+        let read = |backup: &Backup, key: &str| {
+            let value = |name: String| backup.values.get(name.as_bytes()).cloned();
             let values: Vec<_> =
                 requests::names(self.board.full(key)).into_iter().map(value).collect();
             // Half of a transaction is a value that nobody has written.
@@ -473,8 +471,9 @@ impl VerifyRun<'_> {
                 seen: Some(value.map_or(Seen::Nil, Seen::Value)),
             }
         };
-        let is_compared = |key: &&str| !workload::may_expire(key) && !requests::is_collection(key);
-        keys.into_iter().filter(is_compared).map(read).collect()
+        let mut keys = history.strong_keys();
+        keys.retain(|key| !workload::may_expire(key) && !requests::is_collection(key));
+        backups.iter().flat_map(|backup| keys.iter().map(move |key| read(backup, key))).collect()
     }
 
     /// Waits while the clients of a live cluster work.
@@ -500,8 +499,7 @@ impl VerifyRun<'_> {
             violations.push(format!("not recovered {} s after healing: {error}", limit.as_secs()));
             return Ends::new();
         }
-        let keys: BTreeSet<String> =
-            history.records.iter().map(|record| record.key.clone()).collect();
+        let keys: Vec<String> = history.strong_keys().into_iter().map(String::from).collect();
         let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
         for node in 0..board.addresses.len() {
             match ending::within(watch, limit, || ending::read_strong(board, node, &keys)) {

@@ -26,7 +26,7 @@ const STOP_LIMIT: Duration = Duration::from_secs(30);
 pub struct Backup {
     /// Drawn before the backup began, and when it was there.
     pub tickets: [u64; 2],
-    /// The values of all keys; of collections their digests.
+    /// The values of the keys that are judged; of collections their digests.
     pub values: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
@@ -159,8 +159,13 @@ impl Nemesis<'_> {
             let text = format!("a cluster restored from {} has another state", file.display());
             return Err(EndCause::Violation(text));
         }
-        // Each backup holds the whole cache of `--eviction`, which belongs to no history.
-        state.values.retain(|key, _| Database::split(key).0 == Database::ZERO);
+        // An hour has about a hundred backups, so keep only the values that will be judged. The
+        // cache of `--eviction`, the pipelines and the eventual sessions have most of the data.
+        let unjudged = ["pipe", "own"].map(|name| self.board.full(name).into_bytes());
+        state.values.retain(|key, _| {
+            Database::of(key) == Database::ZERO && !unjudged.iter().any(|it| key.starts_with(it))
+        });
+        std::fs::remove_file(&file)?;
         std::fs::remove_file(file.with_extension("again"))?;
         self.backups.push(Backup { tickets, values: state.values });
         Ok(())
