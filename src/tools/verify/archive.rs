@@ -21,7 +21,7 @@ pub fn check(board: &Board, watch: &Watch, archive: &Path) -> Result<u64, String
         run_tool(words, board.options.password.as_deref()).map_err(|error| error.to_string())
     };
     let archive = &*archive.to_string_lossy();
-    ending::within(watch, ending::RECOVERY, || groups::all_settled(board))?;
+    groups::settle(board, watch)?;
     // A node with a foreign directory may have added a folder for its own cluster.
     let id = ending::info(board, 0, "server", "cluster_id")?;
     // The archive is a moment behind, and the last keys with a TTL are still expiring.

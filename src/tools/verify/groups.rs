@@ -49,17 +49,46 @@ pub fn order(board: &Board, node: usize, slots: SlotRange, to: usize) -> Result<
     }
 }
 
-/// Checks that no node knows of a move that has not ended.
-pub fn all_settled(board: &Board) -> Result<(), String> {
-    let is_moving = |field: &[Reply]| {
-        matches!(field, [Reply::Bulk(name), Reply::Array(slots)]
-            if name == b"moving" && !slots.is_empty())
-    };
-    for node in 0..board.addresses.len() {
-        let has_move = |row: &Reply| matches!(row, Reply::Array(it) if it.chunks(2).any(is_moving));
-        if rows(board, node)?.iter().any(has_move) {
-            return Err(format!("{}: slots are still moving", board.addresses[node]));
+/// The value of a field in a row of SLOTS LIST.
+fn field<'a>(row: &'a Reply, name: &str) -> Option<&'a Reply> {
+    let Reply::Array(fields) = row else { return None };
+    let is_named = |pair: &&[Reply]| matches!(&pair[0], Reply::Bulk(it) if it == name.as_bytes());
+    fields.chunks(2).find(is_named)?.get(1)
+}
+
+fn text(reply: &Reply) -> Option<&str> {
+    let Reply::Bulk(bytes) = reply else { return None };
+    str::from_utf8(bytes).ok()
+}
+
+/// The number of slots that the group of a row must still give away.
+fn slots_left(row: &Reply) -> Option<usize> {
+    let Reply::Array(ranges) = field(row, "moving")? else { return None };
+    ranges.iter().map(|range| Some(text(range)?.parse::<SlotRange>().ok()?.slots().len())).sum()
+}
+
+/// Checks that each node knows of fewer than `bound` slots that must still move. Returns the
+/// highest number.
+pub fn slots_left_below(board: &Board, bound: usize) -> Result<usize, String> {
+    let mut most = 0;
+    for (node, address) in board.addresses.iter().enumerate() {
+        let rows = rows(board, node)?;
+        let left: Option<usize> = rows.iter().map(slots_left).sum();
+        let left = left.ok_or_else(|| format!("{address}: SLOTS LIST: {rows:?}"))?;
+        if left >= bound {
+            let notes = Vec::from_iter(rows.iter().filter_map(|row| text(field(row, "note")?)));
+            return Err(format!("{address}: {left} slots are left; the groups note {notes:?}"));
         }
+        most = most.max(left);
+    }
+    Ok(most)
+}
+
+/// Waits until no node knows of a move. Fails if the moves stand still for long.
+pub fn settle(board: &Board, watch: &Watch) -> Result<(), String> {
+    let mut left = usize::MAX;
+    while left > 0 {
+        left = ending::within(watch, ending::RECOVERY, || slots_left_below(board, left))?;
     }
     Ok(())
 }
@@ -70,7 +99,7 @@ pub fn spread(board: &Board, watch: &Watch) -> Result<(), String> {
     for before in 1..board.groups {
         let slots = share(board, before * (SLOTS / board.groups));
         ending::within(watch, ending::RECOVERY, || order(board, 0, slots, before + 1))?;
-        ending::within(watch, ending::RECOVERY, || all_settled(board))?;
+        settle(board, watch)?;
     }
     Ok(())
 }

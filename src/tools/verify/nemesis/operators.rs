@@ -94,8 +94,22 @@ impl Nemesis<'_> {
     /// Moves slots while all nodes serve. The move must end, and so must each earlier one.
     pub(super) fn move_slots(&mut self) -> Result<(), EndCause> {
         self.until_all_well("before slots move")?;
-        self.until("a move is ordered", Self::order_move)?;
-        self.until("all moves end", |nemesis| groups::all_settled(nemesis.board))
+        if self.order_move().is_err() {
+            // An earlier move may have refused the order.
+            self.until_moves_end()?;
+            self.until("a move is ordered", Self::order_move)?;
+        }
+        self.until_moves_end()
+    }
+
+    /// The time of a whole move depends on the data and the machine, so each portion has a limit.
+    fn until_moves_end(&mut self) -> Result<(), EndCause> {
+        let mut left = usize::MAX;
+        while left > 0 {
+            left =
+                self.until("further slots move", |it| groups::slots_left_below(it.board, left))?;
+        }
+        Ok(())
     }
 
     /// Orders that a random range of slots moves to a random group.
