@@ -75,7 +75,10 @@ test_packages() {
 
 # test_cargo_install ARGUMENT...: outside of the checkout, Cargo reads none of our configuration.
 test_cargo_install() {
-    env -u LUAU_CXXFLAGS cargo install --quiet --locked --root installed "$@"
+    local common=(--quiet --locked --target-dir "$root/target/installed")
+    # Only the libraries are reused. A crate's files have fixed times, so an old build would look fresh.
+    cargo clean "${common[@]}" --release --package nodesync --manifest-path "$root/Cargo.toml"
+    env -u LUAU_CXXFLAGS cargo install "${common[@]}" --root installed "$@"
     check_luau_is_optimized installed/bin/nodesync
     failover installed/bin/nodesync
 }
