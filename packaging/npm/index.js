@@ -6,7 +6,7 @@ const { createInterface } = require('node:readline');
 
 const HOST = '127.0.0.1';
 
-/** @typedef {{ports: number[], running: number[], leader: number | null, dir: string}} State */
+/** @typedef {{ports: number[], running: number[], leader: number | null, dir: string, node?: number}} State */
 
 /** The process of `nodesync fixture`, which answers each request with a line of JSON. */
 class Fixture {
@@ -80,14 +80,13 @@ async function startCluster(options = {}) {
 
     /**
      * @param {string} request
-     * @returns {Promise<number[]>} the ports that ran before it
+     * @returns {Promise<number>} the port of the node that was killed or started
      */
     async function change(request) {
         fixture.send(request);
-        const after = await fixture.receive();
-        const before = cluster.running;
+        const { node, ...after } = await fixture.receive();
         Object.assign(cluster, after);
-        return [...before];
+        return Number(node);
     }
 
     /** @type {import('./types').Cluster} */
@@ -97,9 +96,7 @@ async function startCluster(options = {}) {
         port: state.ports[0],
         url: urls[0],
         urls,
-        async killLeader() {
-            return Math.max(...(await change('kill leader')));
-        },
+        killLeader: () => change('kill leader'),
         async kill(port) {
             await change(`kill ${Number(port)}`);
         },

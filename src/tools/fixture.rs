@@ -83,8 +83,7 @@ pub fn run(args: &FixtureArgs) -> Result<u8, ToolError> {
         if request == STOP {
             return Ok(0);
         }
-        let state = fixture.execute(&request).and_then(|()| fixture.state());
-        reply = state.unwrap_or_else(|text| json!({ "error": text }));
+        reply = fixture.execute(&request).unwrap_or_else(|text| json!({ "error": text }));
     }
 }
 
@@ -118,7 +117,8 @@ impl Fixture {
         Ok(fixture)
     }
 
-    fn execute(&mut self, request: &str) -> Result<(), String> {
+    /// Kills or starts a node. Returns the new state, with that node's port in `node`.
+    fn execute(&mut self, request: &str) -> Result<Value, String> {
         let (verb, port) = match request.split_once(' ') {
             Some(("kill", "leader")) => {
                 let leader = self.wait_for_leader()?.ok_or("no majority runs, so no node leads")?;
@@ -129,15 +129,19 @@ impl Fixture {
         };
         let node = self.nodes.iter_mut().find(|node| node.port.to_string() == port);
         let node = node.ok_or_else(|| format!("no node has the port {port}"))?;
+        let port = node.port;
         let failed = |error: io::Error| format!("cannot {verb} node {port}: {error}");
         // The test may have ended the node itself, with SHUTDOWN.
         node.take_exit_status().map_err(failed)?;
         match verb {
-            "kill" if node.is_running() => node.kill().map_err(failed),
-            "kill" => Err(format!("node {port} does not run")),
-            _ if node.is_running() => Err(format!("node {port} runs already")),
-            _ => node.start().map_err(failed),
+            "kill" if node.is_running() => node.kill().map_err(failed)?,
+            "kill" => return Err(format!("node {port} does not run")),
+            _ if node.is_running() => return Err(format!("node {port} runs already")),
+            _ => node.start().map_err(failed)?,
         }
+        let mut state = self.state()?;
+        state["node"] = json!(port);
+        Ok(state)
     }
 
     /// Waits until the cluster serves, and describes it.

@@ -47,6 +47,15 @@ def test_data_survives_the_loss_and_return_of_the_majority(nodesync_cluster: Clu
     assert [redis.Redis.from_url(url).get("order") for url in cluster.urls] == [b"paid"] * 3
 
 
+def test_kill_leader_names_the_successor_of_a_leader_that_has_ended() -> None:
+    with Cluster(3) as cluster:
+        leader = redis.Redis.from_url(cluster.urls[-1])
+        os.kill(leader.info("server")["process_id"], signal.SIGKILL)
+        with pytest.raises(ClusterError, match=f"node {cluster.ports[-1]} has ended"):
+            cluster.kill_leader()
+        assert cluster.kill_leader() == cluster.ports[1]
+
+
 def test_nodes_take_flags_and_a_password_but_no_variables(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("NODESYNC_DATABASES", "2")
     with Cluster(3, flags=["--maxmemory", "64mb"], password="-p@ss/ wörd%41") as cluster:

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from importlib import metadata
 from pathlib import Path
+from typing import Any
 from urllib.parse import quote
 
 __all__ = ["Cluster", "ClusterError"]
@@ -77,10 +78,7 @@ class Cluster:
 
     def kill_leader(self) -> int:
         """Kills the leader with SIGKILL, and returns its port."""
-        with self._lock:
-            before = self.running
-            self._request("kill leader")
-            return before[-1]
+        return self._request("kill leader")
 
     def kill(self, port: int) -> None:
         """Kills a node with SIGKILL."""
@@ -103,14 +101,15 @@ class Cluster:
     def __exit__(self, *_: object) -> None:
         self.stop()
 
-    def _request(self, line: str) -> None:
+    def _request(self, line: str) -> int:
+        """Returns the port of the node that was killed or started."""
         with self._lock:
             if self._process.poll() is not None:
                 raise ClusterError("the cluster has stopped")
             print(line, file=self._process.stdin, flush=True)
-            self._receive()
+            return int(self._receive()["node"])
 
-    def _receive(self) -> None:
+    def _receive(self) -> dict[str, Any]:
         assert self._process.stdout and self._process.stderr
         try:
             line = self._process.stdout.readline()
@@ -120,8 +119,9 @@ class Cluster:
             # After an interrupted wait, the next request would get the reply to this one.
             self.stop()
             raise
-        reply = json.loads(line)
+        reply: dict[str, Any] = json.loads(line)
         if "error" in reply:
             raise ClusterError(reply["error"])
         self.ports, self.running, self.leader = reply["ports"], reply["running"], reply["leader"]
         self.dir = Path(reply["dir"])
+        return reply
