@@ -164,8 +164,11 @@ def tar_gz(files: Files, timestamp: int) -> bytes:
 def build_tarball(contents: Contents) -> Files:
     name = f"nodesync-{VERSION}-linux-{MACHINE}"
     files = {"bin/nodesync": contents.program.read_bytes()} | contents.share
-    for file in ["nodesync.service", "nodesync.toml"]:
-        files[f"share/nodesync/{file}"] = (PACKAGING / file).read_bytes()
+    # The tarball goes into /usr/local, where zsh searches another folder than in Debian's /usr.
+    files["share/zsh/site-functions/_nodesync"] = files.pop("share/zsh/vendor-completions/_nodesync")
+    unit = (PACKAGING / "nodesync.service").read_bytes()
+    files["share/nodesync/nodesync.service"] = unit.replace(b"=/usr/bin/", b"=/usr/local/bin/")
+    files["share/nodesync/nodesync.toml"] = (PACKAGING / "nodesync.toml").read_bytes()
     return {f"{name}.tar.gz": tar_gz(below(name, files), contents.timestamp)}
 
 

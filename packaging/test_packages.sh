@@ -49,6 +49,8 @@ test_packages() {
     (cd packages && sha256sum --check --quiet SHA256SUMS)
     mkdir tarball
     tar --extract --file packages/*.tar.gz --directory tarball --strip-components 1
+    grep -q '^ExecStart=/usr/local/bin/nodesync ' tarball/share/nodesync/nodesync.service ||
+        fail "the tarball's unit starts another program"
     dpkg-deb --extract packages/*.deb deb
     for prefix in tarball deb/usr; do
         diff --recursive "$root/docs" "$prefix/share/doc/nodesync/docs"
