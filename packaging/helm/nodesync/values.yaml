@@ -24,6 +24,8 @@ slots:
 spread:
   machines: required
   zones: preferred
+  # Refuse fewer members unless the remaining ones are known to be spread evenly over the zones.
+  checkShrink: true
 
 auth:
   # A Secret with the key "password". Default: the name of the release.

@@ -25,6 +25,8 @@ class Machines(threading.Thread):
         self.api = api
         self.pods: dict[str, Pod] = {}
         self.claims: set[str] = set()
+        # Binds the next volume of a claim, by its namespace and name, to a zone.
+        self.volume_zones: dict[tuple[str, str], str] = {}
         self.certificates: dict[str, list[str]] = {}
         run(*"ip link add name pods up type bridge".split())
         run(*f"ip address add {BRIDGE_ADDRESS}/16 dev pods".split())
@@ -67,6 +69,9 @@ class Machines(threading.Thread):
                     "claimRef": {key: claim["metadata"][key] for key in ("namespace", "name", "uid")},
                     "hostPath": {"path": str(self.api.scratch / uid)},
                 }
+                if zone := self.volume_zones.pop((claim["metadata"]["namespace"], claim["metadata"]["name"]), None):
+                    term = {"matchExpressions": [{"key": ZONE_LABEL, "operator": "In", "values": [zone]}]}
+                    spec["nodeAffinity"] = {"required": {"nodeSelectorTerms": [term]}}
                 self.api.call("POST", "/api/v1/persistentvolumes", {"metadata": {"name": uid}, "spec": spec})
 
     def _issue_certificates(self) -> None:

@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from control_plane import ControlPlane, eventually, run
-from machines import BRIDGE_ADDRESS, ZONE_LABEL, ZONES, Machines
+from machines import BRIDGE_ADDRESS, ZONE_LABEL, Machines
 from release import CHART, Release, refused
 
 TLS = "tls.mode=only,tls.issuerRef.name=ca"
@@ -28,14 +28,22 @@ def delete_unused_volumes(release: Release, count: int) -> None:
     assert run(*command, "--timeout=5m").count("deleted") == count
 
 
+def expect_spread(release: Release, counts: list[int]) -> None:
+    """Checks the number of members in each zone, and that each member reports the zone of its pod."""
+    ids = [str(number + 1) for number in range(sum(counts))]
+    zones = [release.pod(member).metadata["labels"][ZONE_LABEL] for member in ids]
+    assert sorted(Counter(zones).values()) == counts, zones
+    assert [release.info(member)["availability_zone"] for member in ids] == zones
+
+
 def members(release: Release) -> None:
     """Zones, the disruption budget, settings, and a group that grows and shrinks."""
+    # The scheduler may place five pods like this, which leaves two of the first three in one zone.
+    for member, zone in enumerate(["eu-1a", "eu-1a", "eu-1b", "eu-1b", "eu-1c"], start=1):
+        release.machines.volume_zones[release.namespace, f"data-nodesync-{member}"] = zone
     release.install("members=5,spread.zones=required,settings.maxmemory=300000000,podLabels.team=shop")
     release.write(100)
     assert release.info("5")["maxmemory"] == "300000000"
-    zones = [release.pod(member).metadata["labels"][ZONE_LABEL] for member in "12345"]
-    assert sorted(Counter(zones).values()) == [1, 2, 2] and set(zones) == set(ZONES), zones
-    assert [release.info(member)["availability_zone"] for member in "12345"] == zones
 
     with refused("nodesync-prepare"):
         release.upgrade("settings.maxmemroy=1gb")
@@ -65,14 +73,22 @@ def members(release: Release) -> None:
     release.wait()
 
     with release.writing():
-        release.upgrade("members=3")
+        with refused("nodesync-prepare"):
+            release.upgrade("members=3")
+        assert "nodesync-1=eu-1a nodesync-2=eu-1a nodesync-3=eu-1b." in release.pod("prepare").log.read_text()
+        release.expect_voters(5)
+        release.upgrade("members=3,spread.checkShrink=false")
+        release.replace_volumes("2")
+        release.upgrade("spread.checkShrink=true")
         release.expect_voters(3)
+        expect_spread(release, [1, 1, 1])
         # The operator forgets to delete the volumes of the removed members.
         release.helm("upgrade", CHART, "--reuse-values", "--set=members=5")
         eventually("they stay out", lambda: sum(77 in pod.exit_codes for pod in release.members()) == 2)
         release.replace_volumes("4", "5")
         release.wait()
         release.expect_voters(5)
+        expect_spread(release, [1, 2, 2])
         release.helm("rollback")
         release.wait()
         release.expect_voters(3)

@@ -18,20 +18,47 @@ has_leader() {
     info "$1" raft_leader_id | grep -q '^[1-9]'
 }
 
-# remove_members GROUP
-remove_members() {
+# find_members GROUP: sets `ids` to the group's members, or to nothing if none of them has to go.
+find_members() {
     # The Service leads to a ready node. One that still catches up may know only the founders.
     list=$(nodesync cli --node "$1-clients:5000" MEMBER LIST) || return
     ids=$(echo "$list" | sed -n "s/^$1-\([0-9]*\)\.$1[.:].*/\1/p" | sort -n)
     [ -n "$ids" ] || return
-    [ "$(echo "$ids" | tail -n 1)" -gt "$MEMBERS" ] || return 0
+    [ "$(echo "$ids" | tail -n 1)" -gt "$MEMBERS" ] || ids=''
     # A member that is down may hold the only copy of eventual writes, or be needed for the majority.
     for id in $ids; do
         if ! has_leader "$(address "$1" "$id")"; then
-            echo "$1-$id is down. Repair it, or give it up by \`nodesync member remove $id\`." >&2
+            echo "$1-$id is down. Repair it." >&2
+            [ "$id" -le "$MEMBERS" ] || echo "Or give it up by \`nodesync member remove $id\`." >&2
             return 1
         fi
     done
+}
+
+# check_zones GROUP: the members that stay must be spread evenly over the zones of all `ids`.
+# A StatefulSet drops its last pods wherever they run, and volumes bind the others to their zones.
+check_zones() {
+    advice='To shrink anyway, set spread.checkShrink=false: see "Growing and shrinking" in the manual.'
+    zones='' staying=''
+    for id in $ids; do
+        zone=$(info "$(address "$1" "$id")" availability_zone)
+        [ -n "$zone" ] || fail "$1-$id reports no zone, so one zone might keep a majority. $advice"
+        zones="$zones $zone"
+        [ "$id" -gt "$MEMBERS" ] || staying="$staying $1-$id=$zone"
+    done
+    fewest=$MEMBERS most=0
+    for zone in $zones; do
+        count=0
+        for pod in $staying; do [ "${pod#*=}" != "$zone" ] || count=$((count + 1)); done
+        [ "$count" -ge "$fewest" ] || fewest=$count
+        [ "$count" -le "$most" ] || most=$count
+    done
+    [ $((most - fewest)) -le 1 ] || fail "The remaining pods would be spread unevenly:$staying. $advice"
+}
+
+# remove_members GROUP
+remove_members() {
+    find_members "$1" || return
     for id in $ids; do
         [ "$id" -le "$MEMBERS" ] || nodesync member remove "$id" --node "$(address "$1" 1)" || return
     done
@@ -51,6 +78,12 @@ for group in ${DEPLOYED_GROUP_NAMES:-}; do
         *" $group "*) [ "$MEMBERS" -ge "$DEPLOYED_MEMBERS" ] || shrinking="$shrinking $group" ;;
         *) leaving="$leaving $group" unused=$unused$(claims "$group" 1) ;;
     esac
+done
+
+# All groups are checked first, so that a refusal changes none of them.
+for group in $shrinking; do
+    retry 10 find_members "$group"
+    if "$CHECK_ZONES"; then check_zones "$group"; fi
 done
 
 if [ -n "$leaving" ]; then

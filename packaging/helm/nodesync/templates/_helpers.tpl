@@ -195,6 +195,7 @@ spec:
             - { name: NODESYNC_NODE, value: "{{ $root.Release.Name }}-clients:5000" }
             - { name: GROUP_NAMES, value: {{ include "nodesync.groups" $root }} }
             - { name: MEMBERS, value: {{ quote $root.Values.members }} }
+            - { name: CHECK_ZONES, value: {{ quote $root.Values.spread.checkShrink }} }
             - { name: RATE, value: {{ quote $root.Values.slots.rate }} }
           envFrom:
             - { prefix: DEPLOYED_, configMapRef: { name: {{ $root.Release.Name }}-deployed, optional: true } }
