@@ -239,11 +239,15 @@ def released(release: Release) -> None:
 def tls(release: Release) -> None:
     """A running cluster changes from plaintext to TLS."""
     release.install("tls.mode=disabled")
-    with refused("by one step"):
+    with refused("nodesync-prepare"):
         release.upgrade(TLS)
+    assert "tls.mode is disabled. Change it by one step" in release.pod("prepare").log.read_text()
     with release.writing():
         for mode in ("accept", "prefer", "only"):
             release.upgrade(f"tls.mode={mode},tls.issuerRef.name=ca")
+    with refused("nodesync-prepare"):
+        release.helm("rollback", "1")
+    assert "tls.mode is only. Change it by one step" in release.pod("prepare").log.read_text()
     with refused("TLS"):
         release.pod("1").execute("env", "-i", "/usr/bin/nodesync", "cli", "PING")
 

@@ -70,6 +70,12 @@ claims() {
 }
 
 nodesync config show "$@" >/dev/null
+# Old and new pods must still understand each other. A template cannot check this for a rollback.
+case ${DEPLOYED_TLS_MODE:-}:$TLS_MODE in
+    disabled:prefer | disabled:only | accept:only | prefer:disabled | only:disabled | only:accept)
+        fail "tls.mode is $DEPLOYED_TLS_MODE. Change it by one step: disabled, accept, prefer, only."
+        ;;
+esac
 echo "The settings are valid."
 
 leaving='' shrinking='' unused=''

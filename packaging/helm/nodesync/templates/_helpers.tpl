@@ -196,6 +196,7 @@ spec:
             - { name: GROUP_NAMES, value: {{ include "nodesync.groups" $root }} }
             - { name: MEMBERS, value: {{ quote $root.Values.members }} }
             - { name: CHECK_ZONES, value: {{ quote $root.Values.spread.checkShrink }} }
+            - { name: TLS_MODE, value: {{ $root.Values.tls.mode }} }
             - { name: RATE, value: {{ quote $root.Values.slots.rate }} }
           envFrom:
             - { prefix: DEPLOYED_, configMapRef: { name: {{ $root.Release.Name }}-deployed, optional: true } }

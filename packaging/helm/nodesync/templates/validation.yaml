@@ -70,8 +70,8 @@
     {{- end }}
     {{- $distance := sub (get $steps $tls.mode) (get $steps ($deployed.TLS_MODE | default $tls.mode)) }}
     {{- $isRolling := ne (toString .status.currentRevision) (toString .status.updateRevision) }}
-    {{- if or (gt $distance 1) (lt $distance -1) (and (eq $distance 1) $isRolling) }}
-      {{- fail "change tls.mode by one step (disabled, accept, prefer, only), and let each rollout finish" }}
+    {{- if and (gt $distance 0) $isRolling }}
+      {{- fail "let the rollout finish before the next step of tls.mode" }}
     {{- end }}
   {{- end }}
   {{- if and $restores (ne (toJson $restore) ($deployed.RESTORE | default "")) }}
