@@ -95,3 +95,22 @@ fn keeps_tracking(user: &User, former: &User) -> bool {
             old.keys.iter().all(|(pattern, access)| !access.reads || is_kept(old, pattern))
         })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::ServerInfo;
+    use crate::types::NodeId;
+
+    /// A new connection and RESET both log out some time after their look at the users.
+    #[test]
+    fn a_connection_notices_users_that_become_known_just_before_it_logs_out() {
+        let info = Arc::new(ServerInfo::new(NodeId(1), "1"));
+        info.access.users.wait_for(5);
+        let mut conn = ConnState::without_user(1, Arc::clone(&info));
+        info.access.users.applied(5);
+        conn.log_out();
+        conn.follow_users();
+        assert!(conn.knows_users && !conn.is_limited && !conn.closing);
+    }
+}

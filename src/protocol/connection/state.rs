@@ -14,7 +14,7 @@ use crate::protocol::connection::tracking::{Caching, Tracking};
 use crate::protocol::framing::Protocol;
 use crate::protocol::framing::push::CHANNEL;
 use crate::protocol::framing::resp::Bounds;
-use crate::protocol::server::access::{Access, Reason, Refusal};
+use crate::protocol::server::access::{Reason, Refusal};
 use crate::protocol::server::audit::{AuditEvent, AuditKind, AuditedClient};
 use crate::protocol::server::info::ServerInfo;
 use crate::types::groups::SlotSet;
@@ -248,23 +248,22 @@ pub enum Standing {
 
 impl ConnState {
     pub fn new(id: u64, server_info: Arc<ServerInfo>) -> ConnState {
-        // The users may become known between the next two steps. That must count as a change.
-        let revision = server_info.access.users.revision();
         let mut conn = ConnState::without_user(id, server_info);
         conn.log_out();
-        conn.users_revision = revision;
         conn
     }
 
     /// A connection that has no rights until [`ConnState::act_as`].
     pub fn without_user(id: u64, server_info: Arc<ServerInfo>) -> ConnState {
+        // The revision first: if the users become known after it, that counts as a change.
+        let users_revision = server_info.access.users.revision();
         let knows_users = server_info.access.users.are_known();
         ConnState {
             id,
             profile: Profile { consistency: server_info.consistency, ..Profile::default() },
             is_limited: true,
             knows_users,
-            users_revision: 0,
+            users_revision,
             certified_names: None,
             audited: None,
             wrong_passwords: 0,
@@ -327,9 +326,8 @@ impl ConnState {
 
     /// Changes back to the user `default`, who may have to authenticate first.
     pub fn log_out(&mut self) {
-        let Access { users, .. } = &self.server_info.access;
-        self.users_revision = users.revision();
-        let users = users.get();
+        // `users_revision` stays: a newer one would hide that `knows_users` is out of date.
+        let users = self.server_info.access.users.get();
         let default = users.get(Users::DEFAULT).unwrap_or_default();
         let is_open = !users.need_login(self.server_info.password.is_some())
             && (self.knows_users || !self.server_info.access.has_declared_users);
