@@ -10,7 +10,7 @@ use crate::protocol::command::spec::CommandSpec;
 use crate::protocol::connection::state::ConnState;
 use crate::protocol::server::audit::{AuditEvent, AuditKind};
 use crate::protocol::server::parameters::{POLICY, Parameters};
-use crate::types::{PolicyChange, User};
+use crate::types::{PolicyChange, User, is_user_name};
 
 /// The most arguments of an event.
 const ARGS_MAX: usize = 32;
@@ -46,7 +46,9 @@ pub fn call_event(conn: &ConnState, spec: &CommandSpec, args: Args<'_>) -> Optio
             "acl|setuser" | "acl|deluser" if matches!(word, [b'>' | b'<' | b'#' | b'!', ..]) => {
                 false
             }
-            "acl|setuser" => at == 0 || is_rule(word),
+            "acl|setuser" if at > 0 => is_rule(word),
+            // Misplaced quotes make one word of a name and its rules.
+            "acl|setuser" | "acl|deluser" => str::from_utf8(word).is_ok_and(is_user_name),
             // A URL in the place of the host may have a password.
             "replicaof" | "slaveof" => !word.contains(&b'@') && !word.contains(&b'/'),
             _ => true,

@@ -201,3 +201,13 @@ fn a_flush_is_recorded_although_its_client_gets_no_reply() {
     let events = stop_and_read(&mut cluster);
     assert_eq!(events_of(&events, &client), ["flush default toplevel UNKNOWN flushall"]);
 }
+
+#[test]
+fn a_password_within_the_name_of_a_user_is_hidden() {
+    let _shared = shared();
+    let mut cluster = start(1);
+    let mut client = cluster.nodes[0].resp();
+    client.call(&["ACL", "SETUSER", "app on >hunter2"]).unwrap();
+    let events = stop_and_read(&mut cluster);
+    assert_eq!(events_of(&events, &client), ["users default toplevel ERR acl|setuser (redacted)"]);
+}
