@@ -58,7 +58,7 @@ use crate::node::workers::{
     apply, archive, audit, backups, pop, repair, script, snapshot, sweep, timers, wal,
 };
 use crate::protocol::{
-    Access, Awaited, Limits, Parameters, Password, SentinelSettings, ServerInfo,
+    Access, AuditLog, Awaited, Limits, Parameters, Password, SentinelSettings, ServerInfo,
 };
 use crate::replica::detector::FailureDetector;
 use crate::replica::{Alarm, Input, RepairInput, Replica, RoleName, Settings, Standing};
@@ -82,7 +82,7 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
     let Means { certificates, port, room, maxclients_asked, memory } =
         means(&mut config, &listener)?;
     let acl_file = declared_users::read(&config).map_err(Fatal::Config)?;
-    let audit_log = audit::prepare(&config)?;
+    let audit_file = audit::AuditFile::open(&config)?;
     let archive = Archive::open(&config, &stop)?;
     let sentinel_address = config.sentinel_port.map(|port| SocketAddr::new(config.bind, port));
     let sentinel_listener = sentinel_address.map(|it| listen_on(&config, it)).transpose()?;
@@ -100,7 +100,7 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
     let ((signs, sign_queue), (snapshot_work, snapshot_queue)) = (unbounded(), unbounded());
     let ((sweep, sweep_sooner), (heartbeat, heartbeat_stop)) = (bounded(1), bounded(1));
     let mut server_info = server_info(&config, port, &memory, &writer);
-    server_info.access.audit = audit_log;
+    server_info.access.audit = audit_file.is_some().then(|| Arc::new(AuditLog::new(config.id)));
     if acl_file.is_some() {
         declared_users::hold_back_clients(&mut server_info.access);
     }
@@ -178,7 +178,7 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
         writer,
     };
     let threads = spawn_all(&shared, owned, last)?;
-    let audit = audit::AuditThread::start(&shared)?;
+    let audit = audit::AuditThread::start(&shared, audit_file)?;
     Ok(Node { threads, shared, signs, heartbeat, further_addresses, audit })
 }
 

@@ -1,13 +1,14 @@
 //! The thread `audit` appends the lines of `--audit-log` to their file.
 //!
-//! It opens the file anew for each batch, so a rotation needs no signal. It does not use the node's
-//! log: `CONFIG SET loglevel` could silence that, and other lines could fill its queue.
+//! The file stays open, because the reader of a named pipe takes a close for the end. It is opened
+//! anew once its path names another file, so a rotation needs no signal. The thread does not use
+//! the node's log: `CONFIG SET loglevel` could silence that, and other lines could fill its queue.
 
-use std::fs::File;
+use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Write};
 use std::os::fd::AsFd;
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -28,15 +29,43 @@ const PERIOD: Duration = Duration::from_secs(10);
 /// The longest time that a stop waits for the last lines. A pipe may have no reader.
 const FINISH_MAX: Duration = Duration::from_secs(2);
 
-/// The audit log of a node with these settings.
-///
-/// # Errors
-/// Its file cannot be written.
-pub fn prepare(config: &Config) -> Result<Option<Arc<AuditLog>>, Fatal> {
-    let Some(path) = &config.audit_log else { return Ok(None) };
-    let name = path.display();
-    open(path).map_err(|it| Fatal::Config(format!("cannot write the audit log {name}: {it}")))?;
-    Ok(Some(Arc::new(AuditLog::new(config.id))))
+/// The open file of `--audit-log`.
+pub struct AuditFile {
+    path: PathBuf,
+    file: File,
+}
+
+impl AuditFile {
+    /// Opens the file, if the node has an audit log.
+    ///
+    /// # Errors
+    /// It cannot be written.
+    pub fn open(config: &Config) -> Result<Option<AuditFile>, Fatal> {
+        let Some(path) = &config.audit_log else { return Ok(None) };
+        let name = path.display();
+        let failed = |error| Fatal::Config(format!("cannot write the audit log {name}: {error}"));
+        Ok(Some(AuditFile { path: path.clone(), file: open(path).map_err(failed)? }))
+    }
+
+    /// Moves bytes to the file. After an error the rest stays, so that no line is torn or repeated.
+    fn append(&mut self, bytes: &mut Vec<u8>) -> io::Result<()> {
+        if !bytes.is_empty() && self.is_rotated() {
+            self.file = open(&self.path)?;
+        }
+        while !bytes.is_empty() {
+            match self.file.write(bytes)? {
+                0 => return Err(ErrorKind::WriteZero.into()),
+                len => drop(bytes.drain(..len)),
+            }
+        }
+        Ok(())
+    }
+
+    fn is_rotated(&self) -> bool {
+        let identity = |found: io::Result<Metadata>| found.ok().map(|it| (it.dev(), it.ino()));
+        self.path != Path::new("-")
+            && identity(fs::metadata(&self.path)) != identity(self.file.metadata())
+    }
 }
 
 fn open(path: &Path) -> io::Result<File> {
@@ -59,12 +88,15 @@ impl AuditThread {
     ///
     /// # Errors
     /// The system has no thread for it.
-    pub fn start(shared: &Arc<Shared>) -> Result<Option<AuditThread>, Fatal> {
+    pub fn start(
+        shared: &Arc<Shared>,
+        file: Option<AuditFile>,
+    ) -> Result<Option<AuditThread>, Fatal> {
         let log = shared.server_info.access.audit.clone();
-        let Some((log, path)) = log.zip(shared.config.audit_log.clone()) else { return Ok(None) };
+        let Some((log, file)) = log.zip(file) else { return Ok(None) };
         let ((stop, stopped), (confirm, written)) = (bounded(1), bounded(1));
         let thread = spawn(shared, "audit", move |shared| {
-            if run(shared, &log, &path, &stopped).is_ok() {
+            if run(shared, &log, file, &stopped).is_ok() {
                 let _ = confirm.send(());
             }
         })?;
@@ -82,7 +114,12 @@ impl AuditThread {
     }
 }
 
-fn run(shared: &Shared, log: &AuditLog, path: &Path, stopped: &Receiver<()>) -> io::Result<()> {
+fn run(
+    shared: &Shared,
+    log: &AuditLog,
+    mut file: AuditFile,
+    stopped: &Receiver<()>,
+) -> io::Result<()> {
     let (mut unwritten, mut period_start) = (Vec::new(), Instant::now());
     loop {
         let is_last = match stopped.recv_timeout(INTERVAL) {
@@ -99,21 +136,10 @@ fn run(shared: &Shared, log: &AuditLog, path: &Path, stopped: &Receiver<()>) -> 
             period_start = Instant::now();
         }
         unwritten.extend_from_slice(log.take_lines().as_bytes());
-        match append(path, &mut unwritten) {
+        match file.append(&mut unwritten) {
             result if is_last => return result,
             Ok(()) => unwritten.shrink_to_fit(),
             Err(error) => shared.log_limiter.warn(&format!("Cannot write the audit log: {error}")),
         }
     }
-}
-
-/// Moves bytes to the file. After an error the rest stays, so that no line is torn or repeated.
-fn append(path: &Path, bytes: &mut Vec<u8>) -> io::Result<()> {
-    while !bytes.is_empty() {
-        match open(path)?.write(bytes)? {
-            0 => return Err(ErrorKind::WriteZero.into()),
-            len => drop(bytes.drain(..len)),
-        }
-    }
-    Ok(())
 }

@@ -1,6 +1,7 @@
 //! `--audit-log`.
 
-use std::fs;
+use std::process::Command;
+use std::{fs, thread};
 
 use serde_json::Value;
 
@@ -210,4 +211,19 @@ fn a_password_within_the_name_of_a_user_is_hidden() {
     client.call(&["ACL", "SETUSER", "app on >hunter2"]).unwrap();
     let events = stop_and_read(&mut cluster);
     assert_eq!(events_of(&events, &client), ["users default toplevel ERR acl|setuser (redacted)"]);
+}
+
+#[test]
+fn the_reader_of_a_named_pipe_gets_all_lines() {
+    let _shared = shared();
+    let mut cluster = Cluster::new(1, &[]);
+    enable(&mut cluster);
+    let path = cluster.nodes[0].dir.with_extension("audit");
+    assert!(Command::new("mkfifo").arg(&path).status().unwrap().success());
+    let reader = thread::spawn(move || fs::read_to_string(path).unwrap());
+    cluster.start_all();
+    cluster.wait_until_ready();
+    allowed(&mut cluster.nodes[0].resp(), "FLUSHALL; FLUSHDB");
+    cluster.nodes[0].stop();
+    assert_eq!(reader.join().unwrap().lines().count(), 2);
 }
