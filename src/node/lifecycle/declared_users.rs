@@ -102,17 +102,6 @@ fn propose(shared: &Shared, command: Bytes) -> String {
 fn report_load(shared: &Shared) {
     log::info!(target: "NodeSync", "The cluster has loaded the users that this node declares");
     let Some(client) = shared.server_info.access.audited(String::new) else { return };
-    let event = AuditEvent {
-        client,
-        client_name: String::new(),
-        user: String::new(),
-        at: shared.core.time(),
-        kind: AuditKind::Users,
-        context: "start",
-        command: "acl|load",
-        args: Vec::new(),
-        result: AuditEvent::OK.into(),
-        count: 1,
-    };
-    event.record();
+    let event = AuditEvent::new(client, shared.core.time(), AuditKind::Users, "start");
+    AuditEvent { command: "acl|load", result: AuditEvent::OK.into(), ..event }.record();
 }

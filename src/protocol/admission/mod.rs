@@ -20,6 +20,7 @@ use crate::protocol::command::{self, BlockingPop, CommandSpec, Denied, Handler};
 use crate::protocol::connection::state::{ConnState, Standing};
 use crate::protocol::framing::Protocol;
 use crate::protocol::framing::resp::TooLong;
+use crate::protocol::server::access::Reason;
 use crate::protocol::server::info::Limits;
 use crate::protocol::server::parameters::POLICY;
 use crate::types::{Consistency, Database, Failure, Level, RedisVersion};
@@ -37,6 +38,8 @@ pub struct Call<'a> {
 pub enum Refused<'a> {
     /// Its user lacks the right.
     Denied(&'static CommandSpec, Denied<'a>),
+    /// The client has not logged in.
+    Unauthenticated(&'static CommandSpec),
     /// Anything else.
     Other(Reply),
 }
@@ -50,11 +53,16 @@ impl Refused<'_> {
                 let user = conn.profile.user.name();
                 if is_final {
                     conn.note_refusal(denied.reason, denied.object, user.as_bytes());
-                    if let Some(event) = command::denial_event(conn, spec, denied) {
-                        event.record();
-                    }
+                    command::audit_denial(conn, spec, denied);
                 }
                 Reply::error(format!("NOPERM {}", denied.text(user, false)))
+            }
+            Refused::Unauthenticated(spec) => {
+                // Health checks and the greetings of libraries come without a login all day.
+                if is_final && conn.audited.is_some() && !spec.is_for_health() {
+                    conn.audit_login(spec.name, "", "NOAUTH");
+                }
+                Reply::error("NOAUTH Authentication required.")
             }
             Refused::Other(reply) => reply,
         }
@@ -87,7 +95,7 @@ pub fn admit_as<'a>(
             if !conn.knows_users && (conn.certified_names.is_some() || has_declared_users) {
                 return Err(users_are_unknown().into());
             }
-            return Err(Reply::error("NOAUTH Authentication required.").into());
+            return Err(Refused::Unauthenticated(spec));
         }
         command::check_port(conn, spec, args)?;
     } else if conn.is_limited {
@@ -261,7 +269,10 @@ pub fn read<'a>(
             let user = conn.profile.user.rights();
             match &mut parsed.command {
                 Command::Sort(sort) => {
-                    command::check_patterns(user, (spec, args), database, &sort.options)?;
+                    // As in Redis, ACL LOG does not show this denial.
+                    let denied = Denied { reason: Reason::Key, object: b"*" };
+                    command::check_patterns(user, (spec, args), database, &sort.options)
+                        .inspect_err(|_| command::audit_denial(conn, spec, denied))?;
                 }
                 Command::ChangeCatalog(change) if log >= Level::TENANTS => {
                     change.allowed = command::changeable_prefixes(user, spec).map(Vec::into);

@@ -21,6 +21,7 @@ const CHECKED_BYTES_MAX: usize = 1 << 10;
 fn kind_of(spec: &CommandSpec, args: Args<'_>) -> Option<AuditKind> {
     Some(match spec.name {
         "flushall" | "flushdb" | "function|flush" | "script|flush" => AuditKind::Flush,
+        "function|restore" if args.count() > 3 && args.is(3, "flush") => AuditKind::Flush,
         "config|set" if args.is(2, "requirepass") => AuditKind::Users,
         "config|set" | "config|rewrite" | "replicaof" | "slaveof" => AuditKind::Settings,
         "ft.config" if args.is(1, "set") => AuditKind::Settings,
@@ -29,7 +30,7 @@ fn kind_of(spec: &CommandSpec, args: Args<'_>) -> Option<AuditKind> {
         "sentinel|failover" => AuditKind::Members,
         name if name.starts_with("member|") && spec.is_for_operators() => AuditKind::Members,
         "ft.create" | "ft.alter" | "ft.drop" | "ft.dropindex" | "ft.synupdate" | "ft.aliasadd"
-        | "ft.aliasdel" | "ft.aliasupdate" => AuditKind::Indexes,
+        | "ft.aliasdel" | "ft.aliasupdate" | "ft.dictadd" | "ft.dictdel" => AuditKind::Indexes,
         _ => return None,
     })
 }
@@ -51,6 +52,8 @@ pub fn call_event(conn: &ConnState, spec: &CommandSpec, args: Args<'_>) -> Optio
             "acl|setuser" | "acl|deluser" => str::from_utf8(word).is_ok_and(is_user_name),
             // A URL in the place of the host may have a password.
             "replicaof" | "slaveof" => !word.contains(&b'@') && !word.contains(&b'/'),
+            // The payload has the text of libraries.
+            "function|restore" => at > 0,
             _ => true,
         };
         event.args.push(if is_public { shortened(word) } else { REDACTED.into() });
@@ -61,15 +64,18 @@ pub fn call_event(conn: &ConnState, spec: &CommandSpec, args: Args<'_>) -> Optio
     Some(event)
 }
 
-/// The event of a call that lacks a right. It has none of the values in the call.
-pub fn denial_event(
-    conn: &ConnState,
-    spec: &CommandSpec,
-    denied: Denied<'_>,
-) -> Option<AuditEvent> {
-    let event = conn.audit_event(AuditKind::Denied, spec.name)?;
+/// Records a call that lacks a right, without any of its values.
+#[cold]
+pub fn audit_denial(conn: &ConnState, spec: &CommandSpec, denied: Denied<'_>) {
+    let Some(event) = conn.audit_event(AuditKind::Denied, spec.name) else { return };
     let args = vec![denied.reason.as_str().into(), shortened(denied.object)];
-    Some(AuditEvent { args, result: "NOPERM".into(), ..event })
+    let event = AuditEvent { args, result: "NOPERM".into(), ..event };
+    if conn.is_script {
+        // The script may run again, so its events wait for the run that counts.
+        *conn.script_denial.lock() = Some(Box::new(event));
+    } else {
+        event.record();
+    }
 }
 
 fn shortened(word: &[u8]) -> String {

@@ -48,7 +48,7 @@ mod tips;
 mod tracking;
 
 pub use acl_file::{ACL_FILE_BYTES_MAX, parse_acl_file};
-pub(super) use audit::{call_event, denial_event};
+pub(super) use audit::{audit_denial, call_event};
 pub use blocking_pop::BlockingPop;
 pub use client_filter::{ClientFilter, ClientKind, ClientTest};
 pub(super) use connection::{authenticate, parse_consistency};

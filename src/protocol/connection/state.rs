@@ -6,6 +6,8 @@ use std::ops::Range;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use parking_lot::Mutex;
+
 use crate::commands::Command;
 use crate::commands::table::excerpt;
 use crate::protocol::connection::calls::Calls;
@@ -176,6 +178,9 @@ pub struct ConnState {
     pub certified_names: Option<Vec<String>>,
     /// Set if the node has an audit log.
     pub audited: Option<Arc<AuditedClient>>,
+    /// The event of a script's current call, if that was denied. Admission only borrows the
+    /// connection, hence the lock.
+    pub script_denial: Mutex<Option<Box<AuditEvent>>>,
     /// The number of wrong passwords since the last right one.
     pub wrong_passwords: u32,
     /// True if the latest command was a wrong password and the client must still wait for it.
@@ -266,6 +271,7 @@ impl ConnState {
             users_revision,
             certified_names: None,
             audited: None,
+            script_denial: Mutex::default(),
             wrong_passwords: 0,
             owes_delay: false,
             closing: false,
@@ -487,17 +493,12 @@ impl ConnState {
 
     /// An event of this connection that has no result yet. `None` without an audit log.
     pub fn audit_event(&self, kind: AuditKind, command: &'static str) -> Option<AuditEvent> {
+        let event = AuditEvent::new(self.audited.clone()?, self.clock, kind, self.context());
         Some(AuditEvent {
-            client: self.audited.clone()?,
             client_name: excerpt(self.profile.name.as_bytes()).into_owned(),
             user: excerpt(self.profile.user.name().as_bytes()).into_owned(),
-            at: self.clock,
-            kind,
-            context: self.context(),
             command,
-            args: Vec::new(),
-            result: AuditEvent::UNKNOWN.into(),
-            count: 1,
+            ..event
         })
     }
 

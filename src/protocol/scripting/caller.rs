@@ -71,8 +71,6 @@ pub struct ScriptConn {
     spans: Vec<Span>,
     /// True unless the current call was refused before it ran.
     is_admitted: bool,
-    /// Its event for the audit log, if it was denied.
-    denial: Option<AuditEvent>,
     /// True once a command may have changed the state of the connection.
     has_run_session_command: bool,
     /// The refusal of a command that adds data, if the script may not.
@@ -139,6 +137,8 @@ impl Caller {
     ) -> Option<Caller> {
         let users = Some(&server_info.access.users).filter(|users| users.are_known())?;
         let (user, knows_users) = (Account::new(&name, users.get().get(&name)?), true);
+        // No address comes from a node without an audit log, nor below `Level::AUDIT`.
+        let audited = server_info.access.audited(String::new);
         Some(Caller {
             id,
             server_info,
@@ -149,7 +149,7 @@ impl Caller {
             draws,
             growth_refusal,
             relays_messages: false,
-            audited: None,
+            audited,
             omits_address: false,
         })
     }
@@ -192,7 +192,6 @@ impl Caller {
                 conn,
                 spans,
                 is_admitted: false,
-                denial: None,
                 has_run_session_command: false,
                 oom_reason: Rejected::OutOfMemory,
             })
@@ -230,7 +229,7 @@ impl ScriptConn {
         conn.has_lost_database = false;
         conn.growth_refusal = (!permits.may_grow).then_some(self.oom_reason);
         conn.profile.commands = conn.profile.commands.wrapping_add(1);
-        let admitted = admit_to_script(conn, args, permits, &mut self.denial);
+        let admitted = admit_to_script(conn, args, permits);
         self.is_admitted = admitted.is_ok();
         let spec = match admitted {
             Ok(spec) => spec,
@@ -288,8 +287,9 @@ impl ScriptConn {
 
     #[cold]
     fn audit_event(&mut self, words: &CallWords, reply: &Reply) -> Option<AuditEvent> {
-        if !self.is_admitted {
-            return self.denial.take();
+        let denial = self.conn.script_denial.get_mut().take();
+        if denial.is_some() || !self.is_admitted {
+            return denial.map(|event| *event);
         }
         let args = Args::new(&words.bytes, &self.spans);
         let spec = command::find(args.at(0))?.named(args);
@@ -324,7 +324,6 @@ fn admit_to_script(
     conn: &ConnState,
     args: Args<'_>,
     permits: Permits,
-    denial: &mut Option<AuditEvent>,
 ) -> Result<&'static CommandSpec, Reply> {
     let Some(spec) = command::find(args.at(0)).map(|spec| spec.named(args)) else {
         return Err(Reply::error("ERR Unknown Redis command called from script"));
@@ -342,12 +341,12 @@ fn admit_to_script(
     match if spec.family.is_empty() { admit_as(conn, spec, args) } else { admit(conn, args) } {
         Ok(Call { spec, .. }) => Ok(spec),
         Err(Refused::Denied(spec, denied)) => {
-            *denial = command::denial_event(conn, spec, denied);
+            command::audit_denial(conn, spec, denied);
             let user = conn.profile.user.name();
             conn.note_refusal(denied.reason, denied.object, user.as_bytes());
             Err(Reply::error(format!("ERR ACL failure in script: {}", denied.text(user, false))))
         }
-        Err(Refused::Other(reply)) => Err(reply),
+        Err(refused) => Err(refused.reply(conn, false)),
     }
 }
 

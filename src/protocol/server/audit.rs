@@ -59,7 +59,7 @@ impl AuditKind {
 pub struct AuditedClient {
     /// The log that gets them.
     pub log: Arc<AuditLog>,
-    /// Its address, as in CLIENT LIST.
+    /// Its address, as in CLIENT LIST. Empty if it is not known.
     pub address: String,
 }
 
@@ -76,7 +76,7 @@ pub struct AuditEvent {
     pub at: UnixTime,
     /// Its kind.
     pub kind: AuditKind,
-    /// As in ACL LOG, or `start` for an event of the node itself.
+    /// As in ACL LOG; `tls` or `peer` for a handshake; `start` for an event of the node itself.
     pub context: &'static str,
     /// The name of the command, such as `config|set`.
     pub command: &'static str,
@@ -94,6 +94,27 @@ impl AuditEvent {
 
     /// The result of a command that may be done.
     pub const UNKNOWN: &str = "UNKNOWN";
+
+    /// An event that has no user, no command and no result yet.
+    pub fn new(
+        client: Arc<AuditedClient>,
+        at: UnixTime,
+        kind: AuditKind,
+        context: &'static str,
+    ) -> AuditEvent {
+        AuditEvent {
+            client,
+            client_name: String::new(),
+            user: String::new(),
+            at,
+            kind,
+            context,
+            command: "",
+            args: Vec::new(),
+            result: AuditEvent::UNKNOWN.into(),
+            count: 1,
+        }
+    }
 
     /// Takes the result from the reply to its command, or from that to a failed EXEC.
     pub fn answered(self, reply: &Reply) -> AuditEvent {

@@ -69,18 +69,22 @@ fn note_keys(
     }
 }
 
-/// True if the requests before a refused one may remove the reason: a deletion frees memory, and
-/// the rights to an index depend on its definition.
-fn may_be_lifted(refused: &Refused<'_>, words: Args<'_>) -> bool {
-    match refused {
-        Refused::Other(reply) => matches!(reply, Reply::Unserved(_)),
-        Refused::Denied(..) => {
-            words.at(0).get(..3).is_some_and(|it| it.eq_ignore_ascii_case(b"ft."))
+impl Session {
+    /// True if the requests before a refused one may remove the reason: a deletion frees memory,
+    /// and the rights to an index depend on its definition.
+    fn may_be_lifted(&self, refused: &Refused<'_>, words: Args<'_>) -> bool {
+        match refused {
+            _ if !self.owes_replies() => false,
+            Refused::Other(reply) => matches!(reply, Reply::Unserved(_)),
+            Refused::Unauthenticated(_) => false,
+            // A rewind may change the database, but cannot take back a line of the audit log.
+            Refused::Denied(..) if self.conn.audited.is_some() => true,
+            Refused::Denied(..) => {
+                words.at(0).get(..3).is_some_and(|it| it.eq_ignore_ascii_case(b"ft."))
+            }
         }
     }
-}
 
-impl Session {
     /// The route of a command on data in this mode.
     fn route(&self, command: &Command<'_>, mode: Consistency) -> Route {
         match Route::of(command, mode) {
@@ -163,7 +167,7 @@ impl Session {
                 return if self.owes_replies() { Taken::NotYet } else { Taken::AwaitLevel };
             }
             Ok(call) => call,
-            Err(it) if self.owes_replies() && may_be_lifted(&it, words) => return Taken::NotYet,
+            Err(refused) if self.may_be_lifted(&refused, words) => return Taken::NotYet,
             Err(refused) => return self.refuse_request(len, refused.reply(&self.conn, true)),
         };
         if spec.is_keyless_or_noscript {

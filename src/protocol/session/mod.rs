@@ -750,7 +750,11 @@ impl Session {
         let error = match reply {
             // The most frequent replies need no look. An audited request gets one of these only for
             // a question or a transaction, and those callers have finished it.
-            Reply::Bulk(_) | Reply::Integer(_) | Reply::Array(_) | Reply::Null => None,
+            Reply::Bulk(_) | Reply::Array(_) | Reply::Null => None,
+            Reply::Integer(_) => {
+                self.audited.finish(&reply);
+                None
+            }
             _ => {
                 self.audited.finish(&reply);
                 reply.error_code()

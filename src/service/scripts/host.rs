@@ -141,6 +141,11 @@ pub trait ScriptNode {
 
     /// Takes a message of `redis.log`.
     fn log(&self, _level: u8, _message: &[u8]) {}
+
+    /// Takes a denial in a script that was aborted, and that this node does not run again.
+    fn audit(&self, denial: AuditEvent) {
+        denial.record();
+    }
 }
 
 /// Why a job must run again, or be resumed.
@@ -244,8 +249,10 @@ pub(super) struct Workspace {
     pub shown: Vec<MonitorLine>,
     /// … and the bytes that further ones may take.
     shown_bytes_left: usize,
-    /// The events of the job for the audit log.
+    /// The events of the job for the audit log, …
     pub audited: Vec<AuditEvent>,
+    /// … and the number of those from before its current step.
+    pub audited_before_step: usize,
     /// The reply to TIME, which stands still during a script, as in Redis.
     time: Option<Reply>,
     /// True once the script has called a command that writes, with or without an effect.
@@ -308,6 +315,7 @@ impl Workspace {
             shown: Vec::new(),
             shown_bytes_left: 0,
             audited: Vec::new(),
+            audited_before_step: 0,
             time,
             has_called_write: false,
             interrupted,
@@ -331,6 +339,7 @@ impl Workspace {
         self.read = tracks_keys.then(BTreeSet::new);
         self.shown.clear();
         self.audited.clear();
+        self.audited_before_step = 0;
         self.shown_bytes_left = if self.node.is_monitored() { SHOWN_BYTES_MAX } else { 0 };
     }
 

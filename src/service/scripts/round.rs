@@ -27,8 +27,8 @@ use crate::clock::Now;
 use crate::codec::ByteForm;
 use crate::commands::{Command, Scripted};
 use crate::protocol::{
-    AuditEvent, Caller, ForwardedEnd, Guard, Job, JobEnd, MonitorLine, Permits, ReadConsistency,
-    Reply, ScriptCall, Step,
+    AuditEvent, AuditKind, Caller, ForwardedEnd, Guard, Job, JobEnd, MonitorLine, Permits,
+    ReadConsistency, Reply, ScriptCall, Step,
 };
 use crate::script::{self, Aborted, Engine, Host, Resp};
 use crate::store::{OptimisticTransaction, ReadWriteSet, Savepoint, StagedWrites};
@@ -348,6 +348,7 @@ impl Round {
                 Err(Interrupted::Suspended(_)) => return Err(Interrupted::Suspended(replies)),
                 Err(interrupted) => return Err(interrupted),
             }
+            self.with(|it| it.audited_before_step = it.audited.len());
         }
         let read = self.with(Workspace::take_read);
         Ok(JobEnd::of_replies(replies, read))
@@ -361,6 +362,10 @@ impl Round {
         // A MULTI that is too much work does nothing, like one without scripts.
         let failed = if self.with(|it| it.is_over_budget) { job.unit_at(at) } else { at..at + 1 };
         job.steps[failed].fill_with(|| Step::Failed(error.clone()));
+        // These steps never run again. Their flushes are undone, but their denials have happened.
+        let earlier = self.with(|it| if it.is_over_budget { 0 } else { it.audited_before_step });
+        let events = self.take_audited().into_iter().skip(earlier);
+        events.filter(|it| it.kind == AuditKind::Denied).for_each(|it| self.node.audit(it));
     }
 
     /// True if a step concerns the scripts of other groups: see `groups/script_cache.rs`.

@@ -11,6 +11,7 @@ use crate::common::client::{Resp, ask};
 use crate::common::cluster::Cluster;
 use crate::common::groups::{Groups, LOWER, UPPER, key_in};
 use crate::common::{SOON, eventually, shared};
+use crate::groups::assert_error;
 use crate::page_socket::{OWN, open};
 
 pub fn enable(cluster: &mut Cluster) {
@@ -93,6 +94,15 @@ const CASES: &[(&str, &str)] = &[
         "indexes default toplevel OK ft.create i SCHEMA t TAG; \
          indexes default toplevel OK ft.dropindex i DD",
     ),
+    (
+        "FT.DICTADD d word; FT.DICTDEL d word",
+        "indexes default toplevel OK ft.dictadd d word; \
+         indexes default toplevel OK ft.dictdel d word",
+    ),
+    (
+        "FUNCTION RESTORE x; FUNCTION RESTORE hunter2 FLUSH",
+        "flush default toplevel ERR function|restore (redacted) FLUSH",
+    ),
     ("AUTH hunter2 app", "login - toplevel WRONGPASS auth"),
     (
         "AUTH app any; SET \"\n\u{1b}\u{202E} hunter2; EVAL redis.call('flushall') 0",
@@ -100,6 +110,15 @@ const CASES: &[(&str, &str)] = &[
          denied app lua NOPERM flushall command flushall",
     ),
     ("MULTI; GET a; EXEC", "denied app multi NOPERM get key a"),
+    (
+        "SORT own BY w*; MULTI; SORT own GET w*; EXEC; EVAL redis.call('sort','own','by','w*') 0",
+        "denied app toplevel NOPERM sort key *; denied app multi NOPERM sort key *; \
+         denied app lua NOPERM sort key *",
+    ),
+    (
+        "WATCH own; SET own 1; MULTI; SELECT 1; INCR own; EXEC; GET b",
+        "denied app toplevel NOPERM get key b",
+    ),
 ];
 
 #[test]
@@ -226,4 +245,52 @@ fn the_reader_of_a_named_pipe_gets_all_lines() {
     allowed(&mut cluster.nodes[0].resp(), "FLUSHALL; FLUSHDB");
     cluster.nodes[0].stop();
     assert_eq!(reader.join().unwrap().lines().count(), 2);
+}
+
+#[test]
+fn an_aborted_script_leaves_its_denials_and_no_flush() {
+    let _shared = shared();
+    let mut cluster = start(2);
+    let endless = "redis.pcall('get','b')redis.call('flushdb')repeat\tuntil(false)";
+    let clients = Vec::from_iter(cluster.nodes.iter().map(|node| {
+        allowed(&mut node.resp(), "CONFIG SET script-time-limit 1000");
+        let mut client = tenant(node, "~own +@all");
+        assert_error(&client.call(&["EVAL", endless, "0"]).unwrap(), &["script-time-limit"]);
+        send(&mut client, &format!("MULTI; EVAL redis.pcall('get','a') 0; EVAL {endless} 0; EXEC"));
+        client
+    }));
+    let events = stop_and_read(&mut cluster);
+    let expected = ["b", "b", "a"].map(|key| format!("denied app lua NOPERM get key {key}"));
+    for client in &clients {
+        assert_eq!(events_of(&events, client), expected);
+    }
+}
+
+#[test]
+fn a_group_at_an_older_level_records_a_script_without_its_address() {
+    let _shared = shared();
+    let mut groups = Groups::new([1, 1], &["--feature-level=8"]);
+    enable(&mut groups.first);
+    enable(&mut groups.second);
+    groups.start_all();
+    groups.wait_until_ready();
+    groups.move_slots(UPPER, 2);
+    let mut client = tenant(groups.node(1), "~own:* +@all");
+    log_in(groups.node(2), "app", "any");
+    let script = "redis.call('incr',KEYS[1])redis.pcall('get','other')";
+    assert_eq!(client.call(&["EVAL", script, "1", &key_in(UPPER, "own")]).unwrap().error(), None);
+    let mut events = stop_and_read(&mut groups.second);
+    events.retain(|event| event["event"] == "denied");
+    assert!(matches!(&events[..], [it] if it["user"] == "app"), "{events:?}");
+}
+
+#[test]
+fn a_command_without_a_login_is_recorded_unless_it_is_a_health_check() {
+    let _shared = shared();
+    let mut cluster = start(1);
+    allowed(&mut cluster.nodes[0].resp(), "CONFIG SET requirepass hunter2");
+    let mut client = Resp::connect(cluster.nodes[0].port).unwrap();
+    send(&mut client, "PING; INFO; SET a hunter2");
+    let events = stop_and_read(&mut cluster);
+    assert_eq!(events_of(&events, &client), ["login - toplevel NOAUTH set"]);
 }

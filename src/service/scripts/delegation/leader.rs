@@ -10,7 +10,9 @@ use super::{DelegatedCalls, EncodedUnit, Followed, LeaderReport, UnitResult};
 use crate::clock::Now;
 use crate::codec::ByteForm;
 use crate::commands::{Command, Scripted};
-use crate::protocol::{Job, JobEnd, Question, ReadConsistency, Reply, ServerInfo, Step};
+use crate::protocol::{
+    AuditEvent, Job, JobEnd, Question, ReadConsistency, Reply, ServerInfo, Step,
+};
 use crate::replica::delegation::DELEGATION_TIMEOUT;
 use crate::script::Engine;
 use crate::service::completion::Ticket;
@@ -160,6 +162,9 @@ impl ScriptNode for RestrictedNode {
     fn log(&self, _: u8, _: &[u8]) {
         self.was_asked.set(true);
     }
+
+    /// The client's node runs an aborted script again, and records its denials.
+    fn audit(&self, _: AuditEvent) {}
 }
 
 impl<L> Scripts<L> {
