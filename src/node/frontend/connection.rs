@@ -13,7 +13,7 @@ use crate::node::clients::mailbox::NewConnection;
 use crate::node::clients::registry::{ConnectedClient, UNIX_PEER};
 use crate::node::clients::strangers::Place;
 use crate::node::peers::receiver;
-use crate::node::state::admission::is_at_sentinel_port;
+use crate::node::state::admission::{audit_handshake, is_at_sentinel_port};
 use crate::node::state::shared::{PanicWatch, Shared};
 use crate::node::web::{self, Timed};
 use crate::service::SessionDriver;
@@ -120,7 +120,7 @@ pub fn serve_own_web(
     let _registered = shared.stop.register(&stream);
     let waiting = web::waiting(shared, &stream, address.ip());
     // The first byte and the TLS handshake must come in time.
-    match look::<Timed<'_>>(shared, &Timed::new(&stream), &mut tls, &mut [0]) {
+    match look::<Timed<'_>>(shared, &Timed::new(&stream), &mut tls, address, &mut [0]) {
         Ok(0) | Err(_) => {}
         Ok(_) if shared.config.tls.only && tls.is_none() => {
             let _ = (&*stream).write(&tls_only()).and_then(|_| close_gently(&stream));
@@ -152,6 +152,7 @@ fn look<'a, S: Peek>(
     shared: &Shared,
     socket: &'a S,
     tls: &'a mut Option<Tls>,
+    address: SocketAddr,
     first: &mut [u8],
 ) -> io::Result<usize>
 where
@@ -163,14 +164,15 @@ where
                 *tls = Some(shared.begin_tls()?);
             }
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            seen => return seen.inspect_err(|error| note_refusal(shared, error)),
+            seen => return seen.inspect_err(|error| note_refusal(shared, address, error)),
         }
     }
 }
 
-fn note_refusal(shared: &Shared, error: &io::Error) {
+fn note_refusal(shared: &Shared, address: SocketAddr, error: &io::Error) {
     if error.kind() == ErrorKind::InvalidData {
         shared.log_limiter.warn(&format!("A connection by TLS was turned away: {error}"));
+        audit_handshake(shared, "tls", address, error);
     }
 }
 
@@ -183,6 +185,7 @@ pub fn shake_hands<L>(
     shared: &Shared,
     socket: &TcpStream,
     tls: &mut Option<Tls>,
+    address: SocketAddr,
     limit: impl FnOnce() -> L,
 ) -> io::Result<()> {
     let mut first = [0];
@@ -197,7 +200,7 @@ pub fn shake_hands<L>(
     *tls = Some(shared.begin_tls()?);
     let _limited = limit();
     let shaken = Wire::new(socket, tls).shake();
-    shaken.inspect_err(|error| note_refusal(shared, error))
+    shaken.inspect_err(|error| note_refusal(shared, address, error))
 }
 
 /// Detects by the first bytes which kind of client has connected. `None` if the other end has
@@ -219,7 +222,7 @@ where
     // pieces, or is longer than this, counts as a command. If it is HTTP after all, the session
     // closes the connection.
     let mut first = [0; 1024];
-    let len = look::<S>(shared, socket, tls, &mut first)?;
+    let len = look::<S>(shared, socket, tls, address, &mut first)?;
     let caller = match first[0] {
         _ if len == 0 => return Ok(None),
         // As in Redis, it serves only commands, and needs no TLS: no byte leaves the machine.

@@ -59,7 +59,7 @@ pub fn serve(shared: &Shared, stream: TcpStream, mut tls: Option<Tls>, address: 
     let mut stranger = is_strange(shared).then(|| take_in(speaks_first(shared)));
     // A handshake must end in time, also on a node without a password.
     let limit = || stranger.is_none().then(|| take_in(false));
-    let shaken = shake_hands(shared, stream, &mut tls, limit);
+    let shaken = shake_hands(shared, stream, &mut tls, address, limit);
     if is_certified(shared, tls.as_ref()) {
         stranger = None;
     }

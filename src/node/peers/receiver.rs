@@ -5,7 +5,7 @@
 //! process is gone, and the election need not wait for the detector's time-out.
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use super::dial::{HANDSHAKE_TIMEOUT, gone, nonce, read_message, refuse};
@@ -14,6 +14,7 @@ use crate::client::dial;
 use crate::node::clients::strangers::Stranger;
 use crate::node::links::link::LinkNote;
 use crate::node::process::files::IncomingSnapshot;
+use crate::node::state::admission::audit_handshake;
 use crate::node::state::pubsub;
 use crate::node::state::queues::SnapshotWork;
 use crate::node::state::shared::Shared;
@@ -49,7 +50,7 @@ pub fn serve(
         Ok(Some(peer)) => peer,
         // Without a descriptor the stream closes, and its caller asks another member.
         Ok(None) => return drop(group_handshake::hand_over(shared, stream, tls)),
-        Err(error) => return log_refusal(shared, address.ip(), claimed, &error),
+        Err(error) => return log_refusal(shared, address, claimed, &error),
     };
     drop(stranger);
     // The peer is alive. So this node's own link to it need not wait for its back-off, and is
@@ -85,7 +86,13 @@ impl Drop for ThreadName {
 
 /// Logs why a connection is refused, and the id that it claims. A member with a wrong setting
 /// connects again and again, each time from another port.
-fn log_refusal(shared: &Shared, address: IpAddr, node: Option<NodeId>, error: &io::Error) {
+fn log_refusal(shared: &Shared, address: SocketAddr, node: Option<NodeId>, error: &io::Error) {
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<HandshakeError>());
+    // The other causes concern versions and directories, and are no failed logins.
+    if matches!(cause, Some(HandshakeError::Refused(_) | HandshakeError::Unsuitable(_))) {
+        audit_handshake(shared, "peer", address, error);
+    }
+    let address = address.ip();
     let end = match node {
         Some(node) => format!("Node {node} at {address}"),
         None => format!("A connection of a peer from {address}"),

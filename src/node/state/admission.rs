@@ -1,6 +1,6 @@
 //! Admission: whether the node has a place for a new client.
 
-use std::io::Write;
+use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
@@ -10,10 +10,11 @@ use socket2::SockRef;
 
 use super::shared::Shared;
 use crate::commands::Sizes;
+use crate::commands::table::excerpt;
 use crate::node::clients::descriptors::RESERVED;
 use crate::node::clients::registry::ConnectedClient;
 use crate::node::clients::strangers::TOO_MANY_CLIENTS;
-use crate::protocol::Session;
+use crate::protocol::{AuditEvent, AuditKind, Session};
 use crate::service::SessionDriver;
 use crate::store::ServedSizes;
 use crate::tls::Tls;
@@ -32,6 +33,19 @@ pub fn certified_names(shared: &Shared, tls: Option<&Tls>) -> Option<Vec<String>
 pub fn is_certified(shared: &Shared, tls: Option<&Tls>) -> bool {
     let Some(names) = certified_names(shared, tls) else { return false };
     shared.store.users().get().first_enabled(&names).is_some() && !is_crowded(shared)
+}
+
+/// Records a failed handshake in the audit log. `context` names its protocol.
+pub fn audit_handshake(
+    shared: &Shared,
+    context: &'static str,
+    address: SocketAddr,
+    error: &io::Error,
+) {
+    let Some(client) = shared.server_info.access.audited(|| address.to_string()) else { return };
+    let event = AuditEvent::new(client, shared.core.time(), AuditKind::Login, context);
+    let args = vec![excerpt(error.to_string().as_bytes()).into_owned()];
+    AuditEvent { args, result: "HANDSHAKE".into(), ..event }.record();
 }
 
 /// True if a new connection must send its first byte soon. Beyond `--maxclients`, the remaining

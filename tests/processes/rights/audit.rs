@@ -294,3 +294,23 @@ fn a_command_without_a_login_is_recorded_unless_it_is_a_health_check() {
     let events = stop_and_read(&mut cluster);
     assert_eq!(events_of(&events, &client), ["login - toplevel NOAUTH set"]);
 }
+
+#[test]
+fn a_peer_with_another_secret_is_a_failed_login() {
+    let _shared = shared();
+    let mut cluster = Cluster::new(2, &[]);
+    enable(&mut cluster);
+    for node in &mut cluster.nodes {
+        node.password = Some(format!("hunter2-{}", node.port));
+        node.start();
+    }
+    eventually("both record it", SOON, || {
+        let mut paths = cluster.nodes.iter().map(|node| node.dir.with_extension("audit"));
+        paths.all(|path| fs::metadata(path).is_ok_and(|it| it.len() > 0)).then_some(())
+    });
+    let events = stop_and_read(&mut cluster);
+    assert!(
+        events.iter().all(|it| it["event"] == "login" && it["context"] == "peer"),
+        "{events:?}"
+    );
+}

@@ -51,7 +51,14 @@ fn a_certificate_logs_in_only_as_the_enabled_user_that_it_names() {
         assert!(app.call(&["PING"]).is_err());
         refused(&mut connect("app"), "NOAUTH");
         assert_eq!(admin.info("acl_access_denied_tls_cert"), "3");
+
+        let mut foreign = Authority::new(dir, "other").issue(dir, "foreign");
+        foreign.authorities = Some(dir.join("ca.pem"));
+        let connected = Connection::connect(&address, &options(&foreign));
+        assert!(!connected.is_ok_and(|mut client| client.call(&["PING"]).is_ok()));
         let events = audit::stop_and_read(&mut cluster);
+        let handshakes = Vec::from_iter(events.iter().filter(|it| it["context"] == "tls"));
+        assert!(matches!(handshakes[..], [it] if it["address"].is_string()), "{events:?}");
         assert_eq!(events.iter().filter(|it| it["result"] == "NOUSER").count(), 3);
     }
 }
