@@ -30,26 +30,32 @@ pub fn read(path: &Path) -> Result<AclFile, String> {
 /// Answers [`Question::AclFile`](crate::protocol::Question::AclFile).
 pub fn answer(shared: &Shared, saves: bool) -> Reply {
     let path = shared.config.users.aclfile.as_ref().expect("the session has checked the setting");
-    let (usage, file) = if saves {
-        (AclFileUse::Save, save(shared, path))
-    } else {
-        (AclFileUse::Load, read(path).map_err(|error| error + ". No user has changed"))
-    };
     let node = shared.data_dir.lock().incarnation();
-    match file {
-        Ok(file) => Reply::bulk(&Command::from(LoadUsers { node, usage, file }).to_vec()),
+    let command = if saves {
+        save(shared, node, path)
+    } else {
+        let load = |file| LoadUsers { node, usage: AclFileUse::Load, file };
+        read(path).map(load).map_err(|error| error + ". No user has changed")
+    };
+    match command {
+        Ok(command) => Reply::bulk(&Command::from(command).to_vec()),
         Err(error) => Reply::error(format!("ERR {error}")),
     }
 }
 
-fn save(shared: &Shared, path: &Path) -> Result<AclFile, String> {
+/// Takes the next step of ACL SAVE. The driver asks again until the log confirms a written file.
+fn save(shared: &Shared, node: u64, path: &Path) -> Result<LoadUsers, String> {
     // Otherwise two clients would share the temporary file, or the older users could win.
     static SAVING: Mutex<()> = Mutex::new(());
     let _one_at_a_time = SAVING.lock();
-    let text = shared.store.users().get().to_file_text();
+    let users = shared.store.users().get();
+    let text = users.to_file_text();
     let file = parse_acl_file(&text).map_err(|it| format!("a start could not load it: {it}"))?;
+    if users.is_news(node, file.digest()) {
+        return Ok(LoadUsers { node, usage: AclFileUse::Announce, file });
+    }
     replace(path, &text).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
-    Ok(file)
+    Ok(LoadUsers { node, usage: AclFileUse::Save, file })
 }
 
 /// Replaces a file atomically. It keeps its permissions, and a symbolic link keeps its target.

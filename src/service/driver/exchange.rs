@@ -13,7 +13,7 @@ use crate::service::node_view::NodeView;
 use crate::service::shell::Request;
 use crate::types::{Outcome, Rejected, Unserved};
 
-/// The pause before ACL SAVE writes its file again.
+/// The pause before the next step of ACL SAVE.
 const SAVE_PAUSE: Duration = Duration::from_millis(50);
 
 /// The purpose of such a request.
@@ -48,13 +48,14 @@ impl Exchange {
             }
             // The client would take an error for a part of the reply.
             (Exchange::Window, _) => return Polled::Disconnect,
-            // This node's users have lagged, perhaps behind the client's own ACL DELUSER.
+            // The file was only announced. Or this node's users have lagged, perhaps behind the
+            // client's own ACL DELUSER.
             (Exchange::SaveUsers, ClientAnswer::Outcomes(all, _)) if all == [Outcome::Nil] => {
                 if view.now() < cx.launched + cx.request_timeout {
                     let again = Work::Ask(Question::AclFile { saves: true });
                     return Polled::hold(again, view.now() + SAVE_PAUSE);
                 }
-                Reply::error("TRYAGAIN the saved file lacks the latest changes of users")
+                Reply::error("TRYAGAIN the ACL file lacks the latest changes of users")
             }
             (Exchange::Administer | Exchange::SaveUsers, answer) => reply_of(answer),
             (Exchange::ChangePolicy(others), answer) => {

@@ -15,6 +15,9 @@ use crate::codec::{ByteForm, byte_form};
 /// The most records of files that a cluster keeps.
 const RECORDS_MAX: usize = 4096;
 
+/// The node in the record of an announced file, which is on no disk yet.
+const NO_NODE: u64 = 0;
+
 /// The users that a file declares.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AclFile {
@@ -31,6 +34,9 @@ pub enum AclFileUse {
     Load,
     /// ACL SAVE has written the file. It changes no user, and counts as loaded unless it is stale.
     Save,
+    /// ACL SAVE is about to write the file, which is no news from now on. Otherwise a lost `Save`
+    /// would leave a file that looks edited, and the next start would undo all later changes.
+    Announce,
 }
 
 /// A node has presented a file.
@@ -43,7 +49,7 @@ pub(super) struct FileRecord {
 }
 
 byte_form!(struct AclFile { rules });
-byte_form!(enum AclFileUse { 0 Start, 1 Load, 2 Save });
+byte_form!(enum AclFileUse { 0 Start, 1 Load, 2 Save, 3 Announce });
 byte_form!(struct FileRecord { node, digest, was_loaded });
 
 impl AclFile {
@@ -57,6 +63,15 @@ impl Users {
     /// The digest of the latest file that this node has presented.
     pub fn file_of(&self, node: u64) -> Option<u64> {
         self.files.iter().rfind(|it| it.node == node).map(|it| it.digest)
+    }
+
+    /// True if a start of this node would load the file with this digest.
+    pub fn is_news(&self, node: u64, digest: u64) -> bool {
+        // If the file was loaded since this node's last one, the node only follows the others. An
+        // earlier load does not count: then the operator has gone back to that file.
+        let mut since = self.files.iter().rev().take_while(|it| it.node != node);
+        let follows = since.any(|it| it.was_loaded && it.digest == digest);
+        !follows && self.file_of(node) != Some(digest)
     }
 
     /// True if loading this file would change a user.
@@ -88,14 +103,16 @@ impl Users {
         if usage == AclFileUse::Start && self.file_of(node) == Some(digest) {
             return Ok(false);
         }
-        // If the file was loaded since this node's last one, the node only follows the others. An
-        // earlier load does not count: then the operator has gone back to that file.
-        let mut since = self.files.iter().rev().take_while(|it| it.node != node);
-        let is_news = !since.any(|it| it.was_loaded && it.digest == digest);
         let was_loaded = match usage {
-            AclFileUse::Start => is_news,
+            AclFileUse::Start => self.is_news(node, digest),
             AclFileUse::Load => true,
             AclFileUse::Save => !self.differ_from(file),
+            AclFileUse::Announce => {
+                if !self.differ_from(file) {
+                    self.remember(FileRecord { node: NO_NODE, digest, was_loaded: true });
+                }
+                return Ok(false);
+            }
         };
         if was_loaded && usage != AclFileUse::Save {
             *self = self.replaced_by(file)?;

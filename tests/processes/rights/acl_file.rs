@@ -146,3 +146,30 @@ fn a_wrong_file_stops_the_start_with_all_its_mistakes_and_no_secret() {
         assert!(!errors.contains("hunter2") && !node.dir.exists(), "{errors}");
     }
 }
+
+#[test]
+fn a_failed_save_brings_no_deleted_user_back() {
+    let _shared = shared();
+    let mut cluster = Cluster::new(3, &[]);
+    cluster.nodes.iter_mut().for_each(|node| declare(node, "one"));
+    cluster.start_all();
+    let nodes = &mut cluster.nodes;
+    wait_for_users(nodes, "one");
+    nodes.iter().for_each(Node::wait_until_ready);
+    let mut client = admin(&nodes[0]);
+    allowed(&mut client, "ACL SETUSER saved; MULTI; ACL SAVE");
+    assert!(ask(&mut client, "EXEC").items()[0].is_ok());
+    allowed(&mut client, "ACL SETUSER typed");
+    wait_for_users(nodes, "one saved typed");
+    nodes[1..].iter_mut().for_each(Node::kill);
+    assert!(ask(&mut client, "ACL SAVE").error().is_some());
+    nodes[0].kill();
+
+    nodes[1..].iter_mut().for_each(Node::start);
+    let mut client = admin(&nodes[2]);
+    eventually("the others delete the users", SOON, || {
+        ask(&mut client, "ACL DELUSER saved typed").error().is_none().then_some(())
+    });
+    nodes[0].start();
+    wait_for_users(nodes, "one");
+}
