@@ -52,6 +52,8 @@ pub enum Scenario {
     SearchAmidRenames,
     /// A user gets no further rights at a group that is older, or whose catalog is stale.
     Tenants,
+    /// Amid failovers, a start loads an edited ACL file and never a stale one.
+    AclFiles,
     /// Synonyms and dictionaries wait for the upgrade of all groups, and then hold at each at once.
     Lexicon,
     /// TEMPORARY and SKIPINITIALSCAN tell older documents from newer ones whatever the clocks say.

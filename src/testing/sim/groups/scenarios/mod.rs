@@ -6,6 +6,7 @@
 //! | `stage` | the groups A, B and C, and the means of the scripts |
 //! | `keys` | what happens to keys while their transaction is in doubt |
 //! | `failures` | deaths, outages, lost replies and restores |
+//! | `acl_files` | nodes that start with differing ACL files |
 //! | `cutoffs` | older and newer documents at groups whose clocks differ |
 //! | `lexicon` | synonyms, dictionaries and FT.ADD at groups that lag |
 //! | `moves` | slots that leave a group with a slow member |
@@ -16,6 +17,7 @@
 //! | `waits` | clients that wait for elements |
 //! | `costs` | a test that counts the commits of pipelines |
 
+mod acl_files;
 #[cfg(test)]
 mod costs;
 mod cutoffs;
@@ -63,6 +65,7 @@ impl Federation {
             Scenario::Cutoffs => self.cut_off_with_skewed_clocks(),
             Scenario::Lexicon => self.share_the_lexicon(),
             Scenario::Tenants => self.keep_tenants_apart(),
+            Scenario::AclFiles => self.start_with_acl_files(),
             Scenario::Deaths => self.kill_at_each_step(),
             Scenario::DeciderDown => self.take_quorum_of_decider(),
             Scenario::HotKey => self.compete_for_hot_key(),
