@@ -50,7 +50,6 @@ pub(crate) use file::is_overruled;
 pub use file::{Completed, complete, name as setting_name, settings};
 pub use mistakes::explained;
 pub use parameters::ParameterArgs;
-pub(crate) use parameters::redis_log_level;
 pub use place::{Place, is_list, values as setting_values};
 pub use placement::PlacementArgs;
 pub(crate) use placement::zone_name;
@@ -59,6 +58,7 @@ pub use source::{SourceArgs, SourceLogin};
 pub use tls::{TlsArgs, TlsConfig, TlsFileArgs};
 pub use unix_socket::UnixSocketArgs;
 pub use users::UserArgs;
+pub(crate) use values::redis_log_level;
 pub use values::{
     BackupPlan, BindAddress, ByteSize, ConsistencyArg, Http, Io, LogFormat, Span, Switch,
 };

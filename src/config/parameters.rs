@@ -8,6 +8,7 @@ use std::sync::LazyLock;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 use log::LevelFilter;
 
+use super::values::redis_log_level;
 use crate::protocol::{Changes, Parameters};
 
 /// The start needs these settings before there is a node, so each has a field in `Config`.
@@ -41,17 +42,6 @@ impl ParameterArgs {
     pub fn log_level(&self) -> Option<LevelFilter> {
         let (_, level) = self.0.iter().find(|(name, _)| *name == "loglevel")?;
         Some(redis_log_level(level))
-    }
-}
-
-/// The level for a checked value of `loglevel`.
-pub(crate) fn redis_log_level(name: &str) -> LevelFilter {
-    match name {
-        "nothing" => LevelFilter::Off,
-        "warning" => LevelFilter::Warn,
-        "notice" => LevelFilter::Info,
-        "verbose" => LevelFilter::Debug,
-        _ => LevelFilter::Trace,
     }
 }
 

@@ -148,6 +148,12 @@ pub fn log_level(text: &str) -> Result<LevelFilter, String> {
     }
 }
 
+/// The level for a checked value of `loglevel`.
+pub(crate) fn redis_log_level(name: &str) -> LevelFilter {
+    // Redis's `debug` is its most detailed level. Ours is Redis's `verbose`.
+    log_level(if name == "debug" { "trace" } else { name }).expect("each of Redis's names is known")
+}
+
 /// The name of Sentinel's master. Clients split `+switch-master` at blanks.
 pub fn master_name(text: &str) -> Result<String, String> {
     let is_name = (1..=128).contains(&text.len()) && text.bytes().all(|it| it.is_ascii_graphic());
