@@ -12,7 +12,7 @@ use std::{
 
 use clap::builder::Resettable;
 use clap::{Arg, CommandFactory, FromArgMatches, Subcommand};
-use nodesync::admin::{AdminCommand, fill_omitted_file};
+use nodesync::admin::{AdminCommand, check_all, fill_omitted_file};
 use nodesync::config::{
     NodeArgs, complete, complete_redis, explained, is_redis_server, without_empty_variables,
     without_secrets,
@@ -134,8 +134,11 @@ pub fn read(mut words: Vec<OsString>) -> Result<Wish, String> {
     let is_node = named.get_arguments().any(|arg| arg.get_id() == "config");
     if is_node {
         let rest = &words[at.min(words.len())..];
-        let completed =
-            if at == 1 { complete_redis(named, rest, is_redis)? } else { complete(named, rest)? };
+        let completed = if at == 1 {
+            complete_redis(named, rest, is_redis, check_all)?
+        } else {
+            complete(named, rest)?
+        };
         (note, warnings) = (completed.note(), completed.notes);
         words.truncate(at);
         words.extend(completed.words);

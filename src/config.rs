@@ -6,6 +6,7 @@
 mod access;
 mod address;
 mod archive;
+mod checks;
 mod connection;
 mod denial;
 mod directives;
@@ -17,6 +18,7 @@ mod names;
 mod parameters;
 mod place;
 mod placement;
+mod problems;
 mod process;
 mod redis;
 mod source;
@@ -33,12 +35,11 @@ use clap::Parser;
 
 pub use self::redis::{complete_redis, is_redis_server, translate_redis_conf};
 use crate::types::{
-    Consistency, Database, Endpoints, Level, NodeId, PolicyChange, RedisVersion, TieringMode,
-    full_version,
+    Consistency, Endpoints, Level, NodeId, PolicyChange, RedisVersion, TieringMode, full_version,
 };
 pub use access::{AccessArgs, PeerSecretArgs, read_password, read_peer_secrets, without_secrets};
+use address::endpoints;
 pub use address::{AdvertisedAddress, PeerAddress, PeerList, server_address};
-use address::{check_members, endpoints};
 pub use archive::{ArchiveFlags, ArchivePlan};
 #[doc(hidden)]
 pub use connection::{ConnectionArgs, ConnectionInfo, NodeList};
@@ -53,6 +54,8 @@ pub use parameters::ParameterArgs;
 pub use place::{Place, is_list, values as setting_values};
 pub use placement::PlacementArgs;
 pub(crate) use placement::zone_name;
+#[doc(hidden)]
+pub use problems::Problems;
 pub use process::ProcessArgs;
 pub use source::{SourceArgs, SourceLogin};
 pub use tls::{TlsArgs, TlsConfig, TlsFileArgs};
@@ -402,6 +405,13 @@ pub struct NodeArgs {
     pub log_date: Switch,
 }
 
+impl NodeArgs {
+    /// True if the node has a password, which also authenticates its peers.
+    fn has_password(&self) -> bool {
+        self.requirepass.is_some() || self.requirepass_file.is_some()
+    }
+}
+
 /// The checked settings of a node.
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -550,28 +560,31 @@ impl Config {
     /// Checks the command line.
     ///
     /// # Errors
-    /// A sentence for the operator.
-    #[expect(clippy::too_many_lines, reason = "a flat list of fields")]
+    /// A message for the operator, with all problems.
     pub fn new(args: NodeArgs) -> Result<Config, String> {
-        check_numbers(&args)?;
-        if args.process.daemonizes() && args.audit_log == Some(PathBuf::from("-")) {
-            return Err("a daemon has no standard output: give --audit-log a file".into());
-        }
-        check_sentinel_port(&args)?;
-        check_join(&args)?;
-        let Place { port, mut peers } = args.place;
-        let id = NodeId(args.id.unwrap_or(port.into()));
-        peers.sort_by_key(|peer| peer.id);
-        check_members(id, port, args.bind, &peers)?;
-        let password = read_password(args.requirepass, args.requirepass_file)?;
-        if args.protected_mode == Switch::Yes && password.is_none() {
-            check_only_loopback(args.bind, &args.bind_also, args.http)?;
-        }
-        Ok(Config {
-            peer_secrets: args.peer_secrets.read(password.as_deref())?,
+        let mut problems = Problems::default();
+        let config = Config::draft(args, &mut problems);
+        problems.into_result(config)
+    }
+
+    /// Checks the command line. After a problem, the result is good only for further checks: it may
+    /// lack its password or TLS.
+    pub(crate) fn draft(mut args: NodeArgs, problems: &mut Problems) -> Config {
+        let id = NodeId(args.id.unwrap_or(args.place.port.into()));
+        args.place.peers.sort_by_key(|peer| peer.id);
+        checks::check_flags(&args, id, problems);
+        Config::from_flags(args, id, problems)
+    }
+
+    fn from_flags(args: NodeArgs, id: NodeId, problems: &mut Problems) -> Config {
+        let Place { port, peers } = args.place;
+        let password = problems.check(read_password(args.requirepass, args.requirepass_file));
+        let endpoints = endpoints(id, &args.advertise_internal, &args.advertise_external);
+        Config {
+            peer_secrets: problems.check(args.peer_secrets.read(password.as_deref())),
             peer_secret_file: args.peer_secrets.peer_secret_file,
-            source_login: args.source.read()?,
-            tls: args.tls.read()?,
+            source_login: problems.check(args.source.read()),
+            tls: problems.check(args.tls.read()),
             audit_log: args.audit_log,
             users: args.users,
             id,
@@ -580,7 +593,7 @@ impl Config {
             unix_socket: args.unix_socket,
             advertise: args.advertise,
             port,
-            endpoints: endpoints(id, &args.advertise_internal, &args.advertise_external)?,
+            endpoints: problems.check(endpoints),
             peers,
             join: args.join,
             joins_as_standby: args.placement.standby == Switch::Yes,
@@ -631,7 +644,7 @@ impl Config {
             process: args.process,
             io: args.io,
             io_loops: args.io_loops,
-        })
+        }
     }
 
     /// True if the node has neither a fixed port nor an id. Then it takes the id of its directory,
@@ -748,100 +761,6 @@ impl Config {
 
 /// The parent of the default data directories.
 const DATA_DIRS: &str = "nodesync-data";
-
-/// Most loops; more loops than cores gain nothing.
-const IO_LOOPS_MAX: usize = 64;
-
-/// Protected mode, as in Redis: without a password only this machine may connect.
-fn check_only_loopback(bind: IpAddr, also: &[BindAddress], http: Http) -> Result<(), String> {
-    let own_http = match http {
-        Http::At(address) => Some(address.ip()),
-        Http::On | Http::Off => None,
-    };
-    let mut addresses = [bind].into_iter().chain(also.iter().map(|it| it.ip)).chain(own_http);
-    match addresses.find(|address| !address.is_loopback()) {
-        Some(address) => Err(format!(
-            "refusing to listen on {address} without a password: set --requirepass-file, or \
-             --protected-mode no if only trusted hosts reach the network"
-        )),
-        None => Ok(()),
-    }
-}
-
-fn check_join(args: &NodeArgs) -> Result<(), &'static str> {
-    match args.join {
-        Some(_) if !args.place.peers.is_empty() => {
-            Err("--join replaces the list of peers: leave one of them out")
-        }
-        None if args.placement.standby == Switch::Yes => {
-            Err("--standby needs --join; `nodesync member demote` makes a member a standby")
-        }
-        _ => Ok(()),
-    }
-}
-
-fn check_sentinel_port(args: &NodeArgs) -> Result<(), &'static str> {
-    let is_http = |port| matches!(args.http, Http::At(address) if address.port() == port);
-    match (args.sentinel_port, args.sentinel_advertise_port) {
-        (Some(0), _) | (_, Some(0)) => {
-            Err("--sentinel-port and --sentinel-advertise-port must not be 0")
-        }
-        (None, Some(_)) => Err("--sentinel-advertise-port needs --sentinel-port"),
-        // The number of its port alone decides how a connection is served.
-        (Some(port), _) if port == args.place.port || is_http(port) => {
-            Err("--sentinel-port must differ from the main port and from that of --http")
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Checks the numbers that do not depend on another setting.
-fn check_numbers(args: &NodeArgs) -> Result<(), String> {
-    let level_max = args.feature_level.map_or(Level::NEWEST, Level);
-    if !(Level::FIRST..=Level::NEWEST).contains(&level_max) {
-        let (first, newest) = (Level::FIRST, Level::NEWEST);
-        return Err(format!("--feature-level: this program knows levels {first} to {newest}"));
-    }
-    // Otherwise the loss of two heartbeats would look like a failed leader.
-    if args.heartbeat_interval == 0 || args.election_timeout < 3 * args.heartbeat_interval {
-        return Err("--election-timeout must be at least three --heartbeat-interval".into());
-    }
-    if !(1..=Database::COUNT_MAX).contains(&args.databases) {
-        return Err(format!("--databases must lie between 1 and {}", Database::COUNT_MAX));
-    }
-    if let Some(policy) = &args.maxmemory_policy {
-        policy
-            .check_databases(args.databases)
-            .map_err(|why| format!("--maxmemory-policy: {why}"))?;
-    }
-    if args.segment_size.0 < 64 << 10 || args.segment_size.0 > 1 << 30 {
-        return Err("--segment-size must lie between 64kb and 1gb".into());
-    }
-    if args.max_value_size.0 > 512 << 20 || args.max_key_size.0 > 64 << 10 {
-        return Err("--max-value-size is at most 512mb, --max-key-size at most 64kb".into());
-    }
-    // INCR writes a value of up to 20 bytes, which must always fit.
-    if args.max_value_size.0 < 20 {
-        return Err("--max-value-size is at least 20".into());
-    }
-    if args.max_key_size.0 == 0 || args.maxclients == 0 || args.request_timeout == 0 {
-        return Err("--max-key-size, --maxclients and --request-timeout must not be 0".into());
-    }
-    if args.max_backlog.0 > 1 << 30 {
-        return Err("--max-backlog is at most 1gb".into());
-    }
-    // Each address takes a thread. Redis has the same limit.
-    if args.bind_also.len() > 15 {
-        return Err("a node listens on at most 16 addresses".into());
-    }
-    if args.io_loops > IO_LOOPS_MAX {
-        return Err(format!("--io-loops is at most {IO_LOOPS_MAX}"));
-    }
-    if args.max_clock_offset == 0 || args.tombstone_horizon == 0 {
-        return Err("--max-clock-offset and --tombstone-horizon must not be 0".into());
-    }
-    Ok(())
-}
 
 #[cfg(test)]
 mod tests {

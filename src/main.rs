@@ -16,10 +16,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use anstream::{AutoStream, ColorChoice};
 use command_line::{Command, Wish};
 use nix::sys::signal::{SigSet, Signal};
-use nodesync::admin::preload;
-use nodesync::config::{
-    Config, KEPT_SETTINGS, NodeArgs, Switch, is_redis_server, unknown_variables,
-};
+use nodesync::admin::{checked_config, preload};
+use nodesync::config::{KEPT_SETTINGS, NodeArgs, Switch, is_redis_server, unknown_variables};
 use nodesync::node::daemon::{self, PidFile};
 use nodesync::node::{Fatal, Log, LogStyle, Node, Stop, address_limit, heap, serve_if_interpreter};
 use nodesync::platform::own_process::is_ignored;
@@ -182,7 +180,7 @@ fn run(args: NodeArgs, warnings: &[String], log: &Log, stop: Arc<Stop>) -> Resul
     for sentence in warnings.iter().chain(&unknown_variables(std::env::vars_os())) {
         log::warn!(target: "NodeSync", "{sentence}");
     }
-    let config = Config::new(args).map_err(Fatal::Config)?;
+    let config = checked_config(args).map_err(Fatal::Config)?;
     // The port comes first. A Redis that still has it would outdate its files after the load, and
     // needs its pidfile.
     let listener = Node::listen(&config)?;

@@ -69,6 +69,7 @@ use clap::Subcommand;
 pub use failure::Failure;
 pub use preload::preload;
 pub use restore::fill_omitted_file;
+pub use settings::{check_all, checked_config};
 
 /// The commands.
 #[derive(Debug, Subcommand)]

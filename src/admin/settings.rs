@@ -9,6 +9,7 @@
 use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::io::Write as _;
+use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
 use clap::parser::ValueSource;
@@ -17,8 +18,9 @@ use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches, Subcommand};
 use super::{Failure, preload};
 use crate::archive::objects;
 use crate::config::{
-    Completed, Config, NodeArgs, complete_redis, explained, is_list, is_overruled, setting_name,
-    setting_values, settings, unknown_variables, without_empty_variables, without_secrets,
+    Completed, Config, NodeArgs, Problems, complete_redis, explained, is_list, is_overruled,
+    setting_name, setting_values, settings, unknown_variables, without_empty_variables,
+    without_secrets,
 };
 use crate::node::{MemoryLimits, read_declared_users};
 use crate::wal::{DataDir, FileDisk};
@@ -48,7 +50,7 @@ pub fn run(action: Action) -> Result<(), Failure> {
     };
     let command = NodeArgs::command().bin_name(name).no_binary_name(true);
     let mut command = without_empty_variables(command);
-    let completed = complete_redis(&command, words, false).map_err(Failure::config)?;
+    let completed = complete_redis(&command, words, false, check_all).map_err(Failure::config)?;
     let read = command.clone().try_get_matches_from(&completed.words);
     let read = read.and_then(|matches| Ok((NodeArgs::from_arg_matches(&matches)?, matches)));
     let (args, matches) = read.unwrap_or_else(|error| {
@@ -72,23 +74,53 @@ pub fn run(action: Action) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Runs all checks of a start that need neither the port nor the data directory, with the code of
-/// the start. Returns a description of the node.
-fn check(args: NodeArgs) -> Result<String, Failure> {
-    let config = Config::new(args).map_err(Failure::config)?;
-    config.tls.load().map_err(|error| Failure::config(error.to_string()))?;
-    read_declared_users(&config).map_err(Failure::config)?;
-    MemoryLimits::new(&config).map_err(Failure::config)?;
-    let chooses_id = config.chooses_id();
-    if !chooses_id {
-        DataDir::check_id(&config.dir, config.id)?;
+/// The settings of a node that is about to start.
+///
+/// # Errors
+/// A message with all problems that the start would find one by one.
+pub fn checked_config(args: NodeArgs) -> Result<Config, String> {
+    let mut problems = Problems::default();
+    let config = Config::draft(args, &mut problems);
+    let tls = &config.tls.files;
+    let files = [&config.users.aclfile, &tls.certificate, &tls.key, &tls.authorities];
+    // After a check, the start would find a pipe empty, and an empty ACL file restricts nobody.
+    let is_pipe = |file: &Path| file.metadata().is_ok_and(|it| it.file_type().is_fifo());
+    if !files.into_iter().flatten().any(|file| is_pipe(file)) {
+        check_start(&config, &mut problems);
     }
+    problems.into_result(config)
+}
+
+/// Runs all checks of `nodesync config check`. No node may start with the result after a problem.
+pub fn check_all(args: NodeArgs, problems: &mut Problems) -> Config {
+    let config = Config::draft(args, problems);
+    check_start(&config, problems);
     if let Some(plan) = &config.backups {
-        check_location("--backup-dir", &plan.dir)?;
+        problems.check(check_location("--backup-dir", &plan.dir));
     }
     if let Some(plan) = &config.archive {
-        check_location("--archive", &plan.location)?;
+        problems.check(check_location("--archive", &plan.location));
     }
+    config
+}
+
+/// Runs the checks of a start that take neither the port nor the lock, with the code of the start.
+fn check_start(config: &Config, problems: &mut Problems) {
+    problems.check(config.tls.load().map(drop));
+    problems.check(read_declared_users(config).map(drop));
+    problems.check(MemoryLimits::new(config).map(drop));
+    if !config.chooses_id() {
+        problems.check(DataDir::check_id(&config.dir, config.id));
+    }
+    problems.check(preload::pending(config).map(drop));
+}
+
+/// Returns a description of the node, if it can start.
+fn check(args: NodeArgs) -> Result<String, Failure> {
+    let mut problems = Problems::default();
+    let config = check_all(args, &mut problems);
+    let config = problems.into_result(config).map_err(Failure::config)?;
+    let chooses_id = config.chooses_id();
     let source = preload::pending(&config).map_err(Failure::config)?;
     let load = source.map(|it| format!(" It first loads {}.", it.display())).unwrap_or_default();
     let Config { id, peers, join, dir, .. } = config;
@@ -101,12 +133,12 @@ fn check(args: NodeArgs) -> Result<String, Failure> {
 }
 
 /// Checks that a directory takes files, or that the settings for S3 are complete.
-fn check_location(flag: &str, location: &Path) -> Result<(), Failure> {
+fn check_location(flag: &str, location: &Path) -> Result<(), String> {
     if objects::is_s3(location) {
         let opened = objects::open(location, None);
-        return opened.map(drop).map_err(|error| Failure::config(format!("{flag} {error}")));
+        return opened.map(drop).map_err(|error| format!("{flag} {error}"));
     }
-    let at = |error| Failure::config(format!("{flag} {}: {error}", location.display()));
+    let at = |error| format!("{flag} {}: {error}", location.display());
     FileDisk::new(location).check().map_err(at)
 }
 

@@ -118,6 +118,20 @@ pub struct TlsConfig {
     pub replication: bool,
 }
 
+/// No TLS.
+impl Default for TlsConfig {
+    fn default() -> TlsConfig {
+        TlsConfig {
+            files: Files::default(),
+            asks: Demand::Yes,
+            user_field: UserField::Off,
+            only: false,
+            peers: Demand::No,
+            replication: false,
+        }
+    }
+}
+
 impl TlsConfig {
     /// Reads the files.
     ///

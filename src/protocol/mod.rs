@@ -106,7 +106,8 @@ pub use command::Migration;
 pub use command::{
     ACL_FILE_BYTES_MAX, BlockingPop, ClientFilter, ClientKind, ClientTest, ClusterPosition, Guard,
     HotKeysOptions, HotKeysQuestion, LibraryStep, MODULES, Position, Question, Queued, Reach,
-    ScriptCall, SearchCall, SearchQuery, Step, Suspicion, Unblocked, parse_acl_file,
+    ScriptCall, SearchCall, SearchQuery, Step, Suspicion, Unblocked, check_acl_line,
+    parse_acl_file,
 };
 pub use connection::calls::{Answered, CallCount, KeyUse, MonitorLine};
 pub use connection::slow_call::{InMulti, LargePart, SlowCall};

@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use std::fs;
 
 use clap::error::ErrorKind;
+use nodesync::admin::check_all;
 use nodesync::config::complete_redis;
 
 use crate::assert_none;
@@ -26,7 +27,7 @@ fn refusal(line: &clap::Command, typed: &Typed) -> Option<String> {
         // The reader's redis.conf is not here, and the name `redis-server` has the same defaults.
         let has_file = typed.words[1].ends_with(".conf");
         let flags = &words[1 + usize::from(has_file)..];
-        if let Ok(completed) = complete_redis(line, flags, has_file) {
+        if let Ok(completed) = complete_redis(line, flags, has_file, check_all) {
             error = parse(line, &[&words[..1], &completed.words[..]].concat()).err()?;
         }
     }

@@ -15,12 +15,7 @@ pub const ALL_ADDRESSES: [(&str, &str); 2] = [("bind", "0.0.0.0"), ("bind-also",
 
 /// True if Redis would serve other machines. Its protected mode refuses them without a password.
 pub fn serves_others(args: &NodeArgs) -> bool {
-    has_password(args) || args.protected_mode == Switch::No
-}
-
-/// True if the node has a password, which also authenticates its peers.
-pub fn has_password(args: &NodeArgs) -> bool {
-    args.requirepass.is_some() || args.requirepass_file.is_some()
+    args.has_password() || args.protected_mode == Switch::No
 }
 
 /// The node's directory inside of Redis's working directory, which several servers may share.

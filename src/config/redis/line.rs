@@ -1,32 +1,46 @@
 //! Joins the translated directives with the node's other sources of settings.
 
 use std::ffi::OsString;
+use std::ops::Range;
 use std::path::Path;
 
+use clap::error::{ContextKind, ErrorKind};
 use clap::{Command, FromArgMatches};
 
 use super::defaults;
 use super::syntax::Origin;
 use super::translation::{Setting, Translation};
+use crate::config::access::without_secrets;
 use crate::config::file::{self, Completed, complete, is_overruled, settings};
+use crate::config::mistakes::explained;
+use crate::config::problems::Problems;
 use crate::config::{Config, NodeArgs};
 
 /// The origin of a setting that no directive names.
 const DEFAULT: &str = "as in Redis";
 
-/// The most problems in one message. A file with more is not a configuration.
-const PROBLEMS_MAX: usize = 100;
+/// The checks that a start makes of the complete settings.
+pub type StartCheck = fn(NodeArgs, &mut Problems) -> Config;
 
 /// A setting as words of a command line.
 pub fn words(name: &str, values: &[String]) -> Vec<String> {
     values.iter().map(|value| format!("--{name}={value}")).collect()
 }
 
+/// The words of the first flag with this name, and of its value.
+fn find_flag(words: &[OsString], name: &str) -> Option<Range<usize>> {
+    let flag = format!("--{name}");
+    let at = words.iter().position(|it| it.to_string_lossy().split('=').next() == Some(&*flag))?;
+    let value_follows = words[at] == *flag
+        && words.get(at + 1).is_some_and(|next| !next.as_encoded_bytes().starts_with(b"--"));
+    Some(at..at + 1 + usize::from(value_follows))
+}
+
 /// A node's command line while it grows. The sources are added in the order of their precedence.
 pub struct Line<'a> {
     command: &'a Command,
     completed: Completed,
-    problems: Vec<String>,
+    problems: Problems,
 }
 
 impl<'a> Line<'a> {
@@ -50,10 +64,44 @@ impl<'a> Line<'a> {
             }
         }
         let completed = Completed { notes: translation.notes(), ..complete(command, &own)? };
-        let mut line = Line { command, completed, problems: translation.problems.clone() };
+        let mut line =
+            Line { command, completed, problems: Problems(translation.problems.clone()) };
+        line.drop_refused_flags();
         let overruled = line.add(from_files);
         line.completed.notes.extend(overruled);
+        line.drop_refused_flags();
         Ok(line)
+    }
+
+    /// Reports and removes each flag that is wrong or contradicts another one. The parser stops at
+    /// its first mistake, which would hide all further problems.
+    fn drop_refused_flags(&mut self) {
+        while let Err(error) = self.parse(self.command.clone())
+            && error.kind() != ErrorKind::MissingRequiredArgument
+            && let Some(usage) = error.get(ContextKind::InvalidArg).map(ToString::to_string)
+            && let Some(name) = usage.split(' ').next().and_then(|flag| flag.strip_prefix("--"))
+            // Without its port, no line can be checked.
+            && name != "port"
+            && let Some(range) = find_flag(&self.completed.words, name)
+        {
+            let origin = self.completed.origins.get(name).map(|origin| format!("{origin}: "));
+            let problem = origin.unwrap_or_default() + &self.describe(error);
+            self.problems.add(problem);
+            self.completed.words.drain(range);
+        }
+    }
+
+    fn parse(&self, command: Command) -> Result<NodeArgs, clap::Error> {
+        let command = command.no_binary_name(true).arg_required_else_help(false);
+        NodeArgs::from_arg_matches(&command.try_get_matches_from(&self.completed.words)?)
+    }
+
+    /// The parser's message on one line, without its usage text.
+    fn describe(&self, error: clap::Error) -> String {
+        let error = without_secrets(error, &self.completed.words);
+        let text = explained(error, &mut self.command.clone(), true).to_string();
+        let lines = text.trim_start_matches("error: ").lines().map(str::trim);
+        lines.take_while(|line| !line.is_empty()).collect::<Vec<_>>().join(" ")
     }
 
     /// Adds the settings, each with its values and its origin, that no earlier source overrules.
@@ -85,10 +133,15 @@ impl<'a> Line<'a> {
         self.add(added.collect());
     }
 
-    /// The settings so far. `None` after a mistake, which the parser of the whole line reports.
+    /// The settings so far. `None` after a mistake, which [`Line::check`] reports.
     fn args(&self) -> Option<NodeArgs> {
-        let command = self.command.clone().no_binary_name(true);
-        NodeArgs::from_arg_matches(&command.try_get_matches_from(&self.completed.words).ok()?).ok()
+        match self.parse(self.command.clone()) {
+            // The parser has read all words before it misses a flag.
+            Err(error) if error.kind() == ErrorKind::MissingRequiredArgument => {
+                self.parse(self.command.clone().ignore_errors(true)).ok()
+            }
+            parsed => parsed.ok(),
+        }
     }
 
     /// Adds Redis's port and addresses, and a data directory inside of its working directory.
@@ -127,7 +180,13 @@ impl<'a> Line<'a> {
     }
 
     /// Finds the problems that no single directive shows.
-    pub fn check(&mut self, translation: &Translation<'_>) {
+    pub fn check(&mut self, translation: &Translation<'_>, check_start: StartCheck) {
+        // `--help` is an error of the parser too.
+        if let Some(error) = self.parse(self.command.clone()).err().filter(clap::Error::use_stderr)
+        {
+            let problem = self.describe(error);
+            self.problems.add(problem);
+        }
         let args = self.args();
         let log_dir = args.as_ref().and_then(|args| args.process.logfile()?.parent());
         // A missing directory may be a volume that is not mounted, so Redis creates none either.
@@ -136,36 +195,28 @@ impl<'a> Line<'a> {
                 && let Err(error) = dir.join(".").metadata()
             {
                 let text = format!("{}: {error}; create it, or name another one", dir.display());
-                self.problems.push(directive.problem(&text));
+                self.problems.add(directive.problem(&text));
             }
         }
         let Some(args) = args else { return };
-        let has_secret =
-            defaults::has_password(&args) || args.peer_secrets.peer_secret_file.is_some();
+        let has_secret = args.has_password() || args.peer_secrets.peer_secret_file.is_some();
         let is_local =
             args.bind.is_loopback() && args.bind_also.iter().all(|it| it.ip.is_loopback());
         let users = ["acl-user", "aclfile"].iter().find_map(|it| translation.settings.get(*it));
         if let Some(Setting { origin, .. }) = users.filter(|_| !has_secret && !is_local) {
-            self.problems.push(format!(
+            self.problems.add(format!(
                 "{origin}: users restrict only clients, and any host could connect as a peer: add \
                  `requirepass` or `peer-secret-file`"
             ));
         }
-        // The start would find this problem only after the others are mended.
-        if !self.problems.is_empty() {
-            self.problems.extend(Config::new(args).err());
+        // The start would find its problems only after the others are mended.
+        if !self.problems.0.is_empty() {
+            check_start(args, &mut self.problems);
         }
     }
 
     /// The whole line, or all problems.
     pub fn finish(self) -> Result<Completed, String> {
-        match &self.problems[..] {
-            [] => Ok(self.completed),
-            [problem] => Err(problem.clone()),
-            problems => {
-                let shown = problems[..problems.len().min(PROBLEMS_MAX)].join("\n  ");
-                Err(format!("the settings have {} problems:\n  {shown}", problems.len()))
-            }
-        }
+        self.problems.into_result(self.completed)
     }
 }

@@ -30,7 +30,7 @@ use super::file::{self, Completed, complete, settings};
 use super::place::is_file;
 use super::values::BindAddress;
 use includes::Reader;
-use line::Line;
+use line::{Line, StartCheck};
 use syntax::{Directive, flag, flag_name, flags, lines};
 use translation::Translation;
 
@@ -43,11 +43,13 @@ pub fn is_redis_server(program: &OsStr) -> bool {
 /// Like [`complete`], for a command line that may also have Redis's flags and name a redis.conf.
 ///
 /// # Errors
-/// All problems, one on each line.
+/// All problems, one on each line. If there is one, `check_start` adds those of a start.
+#[doc(hidden)]
 pub fn complete_redis(
     command: &Command,
     words: &[OsString],
     is_redis_server: bool,
+    check_start: StartCheck,
 ) -> Result<Completed, String> {
     let first = words.first().map(|word| word.to_string_lossy()).unwrap_or_default();
     // The tools start nodes by their own program, whatever its name, and with the port first.
@@ -73,7 +75,7 @@ pub fn complete_redis(
         line.add_defaults(&translation);
     }
     line.add_data(&translation, stands_in);
-    line.check(&translation);
+    line.check(&translation, check_start);
     line.finish()
 }
 

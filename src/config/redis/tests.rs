@@ -10,7 +10,7 @@ use crate::config::{Config, NodeArgs, directives};
 fn configured(words: &[&str], is_redis_server: bool) -> Result<(Config, Vec<String>), String> {
     let command = NodeArgs::command().no_binary_name(true);
     let words: Vec<OsString> = words.iter().map(OsString::from).collect();
-    let completed = complete_redis(&command, &words, is_redis_server)?;
+    let completed = complete_redis(&command, &words, is_redis_server, Config::draft)?;
     let matches = command.try_get_matches_from(completed.words).map_err(|it| it.to_string())?;
     Ok((Config::new(NodeArgs::from_arg_matches(&matches).unwrap())?, completed.notes))
 }
@@ -102,6 +102,7 @@ fn all_problems_are_reported_at_once_and_without_secrets() {
         ("loadmodule /auth.so", "loadmodule: a node takes no other"),
         ("ts-retention-policy 5", "ts-retention-policy: remove it"),
         ("user a >hunter2 '~a +@all'", "user: the name and each rule"),
+        ("user b on hunter2", "user: rule 2: Syntax error"),
         ("port 0", "port: a node always listens"),
         ("bind ::*", "bind: by itself"),
         ("include /no/such.conf", "include: cannot read /no/such.conf"),

@@ -12,7 +12,7 @@ use crate::config::file::{self, settings};
 use crate::config::mistakes::number_mistake;
 use crate::config::names::{foreign, nearest};
 use crate::config::values::BindAddress;
-use crate::protocol::parse_bytes;
+use crate::protocol::{check_acl_line, parse_bytes};
 use crate::types::{hashed_rule, join_host_port};
 
 /// Each line with one of these directives counts. Of the others only the last line does.
@@ -305,7 +305,9 @@ fn user(words: &[String]) -> Result<String, String> {
     if name.is_empty() || words.iter().any(is_several) {
         return Err("the name and each rule must be one word".into());
     }
-    Ok(words.join(" "))
+    let user = words.join(" ");
+    check_acl_line(format!("user {user}").as_bytes())?;
+    Ok(user)
 }
 
 /// The message for an unknown name. It quotes no line of a file, which may be just a password.

@@ -49,6 +49,14 @@ pub fn parse_acl_file(text: &[u8]) -> Result<AclFile, String> {
     if errors.is_empty() { Ok(file) } else { Err(errors.join("; ")) }
 }
 
+/// Checks one line by itself, for a caller that knows its place in another file.
+///
+/// # Errors
+/// The mistake.
+pub fn check_acl_line(line: &[u8]) -> Result<(), String> {
+    add_user(line, &mut Users::default(), &mut AclFile::default())
+}
+
 /// Adds the user of a line to `file`. `users` checks the limits of a cluster.
 fn add_user(line: &[u8], users: &mut Users, file: &mut AclFile) -> Result<(), String> {
     if line.len() > LINE_BYTES_MAX {

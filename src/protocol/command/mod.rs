@@ -47,7 +47,7 @@ mod table;
 mod tips;
 mod tracking;
 
-pub use acl_file::{ACL_FILE_BYTES_MAX, parse_acl_file};
+pub use acl_file::{ACL_FILE_BYTES_MAX, check_acl_line, parse_acl_file};
 pub(super) use audit::{audit_denial, call_event};
 pub use blocking_pop::BlockingPop;
 pub use client_filter::{ClientFilter, ClientKind, ClientTest};

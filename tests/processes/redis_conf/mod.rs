@@ -15,7 +15,7 @@ use std::process::Command;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::common::client::{Resp, ask};
-use crate::common::cluster::{Cluster, KillOnDrop};
+use crate::common::cluster::{Cluster, KillOnDrop, run_to_end};
 use crate::common::tool::{command, output_of, result_of};
 use crate::common::{SOON, eventually, shared};
 
@@ -131,4 +131,33 @@ fn a_daemon_serves_once_its_command_has_returned_and_follows_a_rotated_log() {
     let has_stopped = || fs::read_to_string(&log).is_ok_and(|log| log.contains("Stopped"));
     eventually("the daemon stops", SOON, || (has_stopped() && !pidfile.exists()).then_some(()));
     assert!(fs::read_to_string(&rotated).unwrap().contains("listening on"));
+}
+
+#[test]
+fn one_attempt_names_the_problems_of_lines_flags_and_files() {
+    let _shared = shared();
+    let cluster = Cluster::new(1, &[]);
+    let cases = [
+        ("maxmemroy 1gb", "there is no such directive"),
+        ("user app on +nosuch", "user: rule 2: Unknown command"),
+        ("loglevel warning\nlog-level info", "--log-level"),
+        ("backup-every 1h", "--backup-dir"),
+        ("databases 1000", "--databases must"),
+        ("io-threads 100", "io-threads"),
+        ("requirepass-file /no/password", "/no/password"),
+        ("aclfile none.acl", "none.acl"),
+        ("tls-cert-file no.pem\ntls-key-file no.pem\ntls-auth-clients no", "no.pem"),
+        ("preload none.rdb", "none.rdb"),
+    ];
+    // Whichever kind of problem comes first, it hides none of the others.
+    for cases in (0..cases.len() - 1).map(|first| &cases[first..]) {
+        let lines: Vec<&str> = cases.iter().map(|(line, _)| *line).collect();
+        let (code, said) = outcome(by_file(&cluster, lines.join("\n")));
+        assert!(code == Some(78) && said.contains(&format!("{} problems", cases.len())), "{said}");
+        assert!(cases.iter().all(|(_, problem)| said.contains(problem)), "{said}");
+    }
+    let mut by_flags = cluster.nodes[0].command();
+    by_flags.args("--save 1 1 --loglevel loud --maxclients=x --nosuch --databases 0".split(' '));
+    let (code, said) = run_to_end(by_flags, SOON);
+    assert!(code == Some(78) && said.contains("4 problems"), "{said}");
 }
