@@ -116,10 +116,15 @@ fn split<'a>(
     let names: Vec<String> = flags(words).filter_map(flag_name).collect();
     let has_theirs = names.iter().any(|name| !is_own(name) && rule(name).is_some());
     let is_address = |word: &OsString| word.to_string_lossy().parse::<BindAddress>().is_ok();
+    let is_list = |word: &OsString| word.to_string_lossy().trim().contains(' ');
     let is_directive = |flag: &&[OsString]| match flag_name(flag).as_deref() {
         None | Some("" | "config" | "help" | "version") => false,
         Some(_) if stands_in => true,
         Some("bind") if flag.get(2).is_some_and(is_address) => true,
+        Some("bind") if flag.get(1).is_some_and(is_list) => true,
+        Some("latency-tracking-info-percentiles") if has_theirs => true,
+        // "--requirepass a --save 1 1" in one word must not become a long password.
+        Some(_) if syntax::flag(&flag[..1]).is_ok_and(|it| it.values.len() > 1) => true,
         Some("port") if names.iter().any(|name| name == "tls-port") => true,
         Some(name) if is_own(name) => false,
         // An unknown name among Redis's flags is reported together with their problems.

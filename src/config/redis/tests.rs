@@ -124,6 +124,28 @@ fn all_problems_are_reported_at_once_and_without_secrets() {
 }
 
 #[test]
+fn no_directive_swallows_the_next_one() {
+    for flags in [
+        &["--save 60 1 --requirepass hunter2"][..],
+        &["--save", "", "-requirepass", "hunter2", "--save", ""],
+        &["--hz", "10 --requirepass hunter2"],
+        &["--hz", "10", "requirepass", "hunter2"],
+        &["--requirepass hunter2 --appendonly yes"],
+    ] {
+        let error = configured(&[&["7"], flags].concat(), false).unwrap_err();
+        assert!(error.starts_with("the command line: ") && !error.contains("hunter"), "{error}");
+    }
+}
+
+#[test]
+fn the_nodes_own_flags_take_lists_as_redis_spells_them() {
+    let name = "--latency-tracking-info-percentiles";
+    let words = ["7", "--save", "\"\"", "--bind", "127.0.0.1 -::1", name, "1", "2"];
+    let (config, _) = configured(&words, false).unwrap();
+    assert_eq!(["bind", &name[2..]].map(|it| get(&config, it)), ["127.0.0.1 -::1", "1 2"]);
+}
+
+#[test]
 fn no_encoding_changes_or_hides_a_password() {
     for text in [&b"# caf\xE9\nrequirepass x"[..], b"# a\rrequirepass x\r"] {
         assert_eq!(from_file(text, &[]).unwrap().password.as_deref(), Some("x"));

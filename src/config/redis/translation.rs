@@ -18,6 +18,16 @@ use crate::types::{hashed_rule, join_host_port};
 /// Each line with one of these directives counts. Of the others only the last line does.
 const REPEATED: [&str; 4] = ["dir", "loadmodule", "rename-command", "user"];
 
+/// The unnecessary directives that take several values, beside `save`.
+const LISTS: [&str; 6] = [
+    "client-output-buffer-limit",
+    "ignore-warnings",
+    "oom-score-adj-values",
+    "rdma-bind",
+    "shutdown-on-sigint",
+    "shutdown-on-sigterm",
+];
+
 /// The files of the modules whose commands a node has.
 const BUILT_IN: [&str; 7] = [
     "libjson.so",
@@ -64,7 +74,9 @@ impl<'a> Translation<'a> {
         for directive in directives {
             let name = &*directive.name;
             let arg = translation.arg(name);
-            let is_repeated = REPEATED.contains(&name) || arg.is_some_and(is_repeatable);
+            let is_repeated = REPEATED.contains(&name)
+                || arg.is_some_and(is_repeatable)
+                || matches!(rule(name), Some(Rule::Unnecessary(_)));
             if !is_repeated && !std::ptr::eq(translation.last[name], directive) {
                 continue;
             }
@@ -282,6 +294,19 @@ fn check_unnecessary(directive: &Directive) -> Result<(), String> {
     // Without its peers, the node would found a cluster of its own.
     if directive.values.iter().skip(1).any(|value| value.contains(':')) {
         return Err("it takes no address: write the peers before the flags".into());
+    }
+    // If two lines or flags have run together, the second one may be `requirepass`.
+    let mut words = directive.values.iter().flat_map(|value| value.split_whitespace());
+    if words.clone().any(|word| word.starts_with("--")) {
+        return Err("its value holds a flag: give each flag a word of its own".into());
+    }
+    if directive.name == "save" {
+        // Without a shell, the quotes of `--save ""` arrive too.
+        if !words.all(|word| word.chars().all(|it| matches!(it, '0'..='9' | '"' | '\''))) {
+            return Err("expected numbers, or \"\"".into());
+        }
+    } else if !LISTS.contains(&&*directive.name) {
+        directive.value()?;
     }
     // This directive chooses the data to load.
     if directive.name == "appendonly" {
