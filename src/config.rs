@@ -56,6 +56,7 @@ pub use placement::PlacementArgs;
 pub(crate) use placement::zone_name;
 #[doc(hidden)]
 pub use problems::Problems;
+pub(crate) use process::PreloadPhase;
 pub use process::ProcessArgs;
 pub use source::{SourceArgs, SourceLogin};
 pub use tls::{TlsArgs, TlsConfig, TlsFileArgs};
@@ -760,7 +761,7 @@ impl Config {
 }
 
 /// The parent of the default data directories.
-const DATA_DIRS: &str = "nodesync-data";
+pub(crate) const DATA_DIRS: &str = "nodesync-data";
 
 #[cfg(test)]
 mod tests {

@@ -180,12 +180,12 @@ fn run(args: NodeArgs, warnings: &[String], log: &Log, stop: Arc<Stop>) -> Resul
     for sentence in warnings.iter().chain(&unknown_variables(std::env::vars_os())) {
         log::warn!(target: "NodeSync", "{sentence}");
     }
-    let config = checked_config(args).map_err(Fatal::Config)?;
+    let mut config = checked_config(args).map_err(Fatal::Config)?;
     // The port comes first. A Redis that still has it would outdate its files after the load, and
     // needs its pidfile.
     let listener = Node::listen(&config)?;
     let _pid_file = config.process.pidfile().and_then(PidFile::write);
-    preload(&config)?;
+    preload(&mut config)?;
     // Before the node takes its first write: from then on a signal must stop it in an orderly way.
     let stop_of_signal = Arc::clone(&stop);
     ctrlc::set_handler(move || {

@@ -2,7 +2,8 @@
 //!
 //! A private node runs in the directory, with a free port and a random password, and the code of
 //! `nodesync import` writes to it. So no client sees a part of the data. The directory has a mark
-//! until the data is whole, and a start that finds the mark loads all of it again.
+//! until the real node is about to serve, and a start that finds the mark loads all data again:
+//! after a failed start, Redis may have taken further writes.
 
 use std::path::Path;
 use std::time::Duration;
@@ -13,23 +14,17 @@ use log::LevelFilter;
 
 use super::{Failure, import};
 use crate::client::Options;
-use crate::config::{Config, ConnectionInfo, NodeArgs};
-use crate::node::{Fatal, Node, process_bytes};
+use crate::config::{Config, ConnectionInfo, DATA_DIRS, NodeArgs, PreloadPhase};
+use crate::node::{Fatal, Node, data_dir_error, process_bytes};
 use crate::wal::{DataDir, PreloadMark};
 
 /// The file that a start with these settings loads, or the reason why the node must not start.
 pub fn pending(config: &Config) -> Result<Option<&Path>, String> {
-    let mark = PreloadMark(&config.dir).path();
+    let mark = PreloadMark(&config.dir);
+    let is_marked = mark.path().exists();
     let source = match config.process.preload() {
-        None if mark.exists() => {
-            return Err(format!(
-                "{} has only a part of the data of Redis: name that data by --preload, or remove \
-                 {} to start with this part",
-                config.dir.display(),
-                mark.display()
-            ));
-        }
-        Some(source) if mark.exists() || !DataDir::exists(&config.dir) => source,
+        None if is_marked => return Err(mark.refusal()),
+        Some(source) if is_marked || !DataDir::exists(&config.dir) => source,
         _ => return Ok(None),
     };
     let name = source.display();
@@ -40,16 +35,37 @@ pub fn pending(config: &Config) -> Result<Option<&Path>, String> {
              --join, or add --preload \"\" and run `nodesync import` once the cluster is up"
         ));
     }
-    source.metadata().map_err(|error| format!("--preload {name}: {error}"))?;
+    if let Some(used) = other_layout(config) {
+        return Err(format!("{name} may be outdated, because {used}"));
+    }
+    let file = source.metadata().map_err(|error| format!("--preload {name}: {error}"))?;
+    // An AOF may be empty. After an empty RDB file, no start would load a good copy of it.
+    if file.is_file() && file.len() == 0 && source.extension().is_some_and(|it| it == "rdb") {
+        return Err(format!("{name} is empty: copy it again, or remove it"));
+    }
     Ok(Some(source))
+}
+
+/// A sentence if the node is new only because `dir` has changed its meaning. It is the data
+/// directory among the node's own flags, and holds `nodesync-data/PORT` in Redis's place.
+fn other_layout(config: &Config) -> Option<String> {
+    let (dir, inner) = (&config.dir, Path::new(DATA_DIRS).join(config.port.to_string()));
+    let other =
+        if dir.ends_with(&inner) { dir.ancestors().nth(2)?.join(".") } else { dir.join(inner) };
+    let is_missed = !DataDir::exists(dir) && DataDir::exists(&other);
+    let (dir, other) = (dir.display(), other.display());
+    is_missed.then(|| format!("{other} has the data of a node: move that data into {dir}"))
 }
 
 /// Loads the data of `--preload`, unless the directory has its data already.
 ///
 /// # Errors
 /// The data cannot be loaded whole. The node must not start.
-pub fn preload(config: &Config) -> Result<(), Fatal> {
+pub fn preload(config: &mut Config) -> Result<(), Fatal> {
     let Some(source) = pending(config).map_err(Fatal::Config)? else {
+        if let Some(used) = other_layout(config) {
+            log::warn!(target: "NodeSync", "This node starts empty, although {used}");
+        }
         if let Some(source) = config.process.preload().filter(|source| source.exists()) {
             let (source, dir) = (source.display(), config.dir.display());
             log::warn!(
@@ -66,17 +82,17 @@ pub fn preload(config: &Config) -> Result<(), Fatal> {
     log::set_max_level(level.min(LevelFilter::Error));
     let loaded = load(config, source);
     log::set_max_level(level);
-    loaded
+    loaded?;
+    config.process.preload_phase = Some(PreloadPhase::Loaded);
+    Ok(())
 }
 
 fn load(config: &Config, source: &Path) -> Result<(), Fatal> {
-    let failed = |error| Fatal::Io(format!("{}: {error}", config.dir.display()));
     let mark = PreloadMark(&config.dir);
     let is_repeated = DataDir::exists(&config.dir);
-    if !is_repeated {
-        mark.set().map_err(failed)?;
-    }
-    let private = private_config(config)?;
+    mark.set_if_new().map_err(|error| data_dir_error(&error))?;
+    let mut private = private_config(config)?;
+    private.process.preload_phase = Some(PreloadPhase::Loading);
     let options = Options { password: private.password.clone(), ..Options::default() };
     Node::run_private(private, |port| {
         // The directory is locked only from here on, and another process may have completed it.
@@ -92,8 +108,7 @@ fn load(config: &Config, source: &Path) -> Result<(), Fatal> {
                 source.display(),
                 mark.path().display()
             ))
-        })?;
-        mark.remove().map_err(failed)
+        })
     })
 }
 

@@ -25,6 +25,18 @@ pub struct ProcessArgs {
     /// RDB file or AOF that a new single node loads first
     #[arg(long, env = "NODESYNC_PRELOAD", value_name = "FILE", help_heading = heading::STORAGE)]
     preload: Option<OsString>,
+
+    #[arg(skip)]
+    pub(crate) preload_phase: Option<PreloadPhase>,
+}
+
+/// How far this process has got with `--preload`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum PreloadPhase {
+    /// The node is the private one that loads the data.
+    Loading,
+    /// The directory has all of the data.
+    Loaded,
 }
 
 impl ProcessArgs {

@@ -145,6 +145,7 @@ use crate::replica::Input;
 #[doc(hidden)] // For front ends outside of this crate, such as the one of a benchmark.
 pub use frontend::external::{ExternalClient, ExternalNext};
 pub(crate) use lifecycle::declared_users::read as read_declared_users;
+pub(crate) use lifecycle::recovery::data_dir_error;
 use lifecycle::{maintenance, recovery, startup};
 use links::contacts::Sign;
 #[doc(hidden)] // For the program of this crate.

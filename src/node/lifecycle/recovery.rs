@@ -255,7 +255,7 @@ fn incarnation(data_dir: &DataDir, log: &mut FileWal) -> Result<u64, WalError> {
 }
 
 /// The error for a data directory that cannot be used.
-fn data_dir_error(error: &DataDirError) -> Fatal {
+pub fn data_dir_error(error: &DataDirError) -> Fatal {
     match error {
         DataDirError::Io { .. } => Fatal::Io(error.to_string()),
         DataDirError::Corrupt { .. }

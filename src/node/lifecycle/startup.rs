@@ -15,7 +15,7 @@ use parking_lot::{Mutex, RwLock};
 use super::recovery::Recovery;
 use super::{crash_loop, declared_users, join};
 use crate::clock::Clock;
-use crate::config::{Config, Http, Io, PeerAddress};
+use crate::config::{Config, Http, Io, PeerAddress, PreloadPhase};
 use crate::node::Node;
 use crate::node::clients::caches::Caches;
 use crate::node::clients::descriptors::Room;
@@ -67,6 +67,7 @@ use crate::service::{CommandClassifier, Feed, Shell};
 use crate::store::Writer;
 use crate::tls::Certificates;
 use crate::types::{AclFile, Index, Members};
+use crate::wal::PreloadMark;
 
 /// With less data, a lagging follower gets the whole snapshot: it takes fewer round trips.
 const FETCH_BYTES_MIN: u64 = 4 << 20;
@@ -158,12 +159,15 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
         supervisor: Supervisor::of_environment(),
         config,
     });
+    let web_listener = web_listener(&shared.config)?;
+    end_preload(&shared.config)?;
     announce(&shared, last, maxclients_asked);
     restore_settings(&shared);
     crash_loop::prepare(&shared);
     let owned = Owned {
         listener,
         sentinel_listener,
+        web_listener,
         unix_socket,
         acl_file,
         idle_loops,
@@ -180,6 +184,21 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
     let threads = spawn_all(&shared, owned, last)?;
     let audit = audit::AuditThread::start(&shared, audit_file)?;
     Ok(Node { threads, shared, signs, heartbeat, further_addresses, audit })
+}
+
+/// Removes the mark of `--preload`, with which the next start would flush the writes of clients.
+/// Call it under the directory's lock, when no wrong setting can fail the start any more.
+fn end_preload(config: &Config) -> Result<(), Fatal> {
+    let mark = PreloadMark(&config.dir);
+    let failed = |error| Fatal::Io(format!("{}: {error}", mark.path().display()));
+    if !mark.path().try_exists().map_err(failed)? {
+        return Ok(());
+    }
+    match config.process.preload_phase {
+        Some(PreloadPhase::Loading) => Ok(()),
+        Some(PreloadPhase::Loaded) => mark.remove().map_err(failed),
+        None => Err(Fatal::Config(mark.refusal())),
+    }
 }
 
 /// What the settings and the system give a node, before it looks at its directory.
@@ -255,6 +274,7 @@ struct QueueEnds {
 struct Owned {
     listener: TcpListener,
     sentinel_listener: Option<TcpListener>,
+    web_listener: Option<TcpListener>,
     unix_socket: Option<UnixSocket>,
     acl_file: Option<AclFile>,
     idle_loops: Vec<PollLoop>,
@@ -308,7 +328,6 @@ fn spawn_all(
 ) -> Result<Vec<JoinHandle<()>>, Fatal> {
     let Owned { listener, idle_loops, heartbeat_stop, sign_queue, snapshot_queue, .. } = owned;
     let Owned { groups_poll, sweep_sooner, queue_ends, log, writer, .. } = owned;
-    let web = web_listener(&shared.config)?;
     let mut threads = Spawner { shared, handles: Vec::new() };
     // Otherwise the first heartbeat would advertise the limit of a node without tiering.
     if shared.store.tiering.disk_max() > 0 {
@@ -335,7 +354,7 @@ fn spawn_all(
     if let Some(socket) = owned.unix_socket {
         threads.spawn("unixsocket", move |shared| listener::run(shared, &socket, hand_over))?;
     }
-    if let Some(web) = web {
+    if let Some(web) = owned.web_listener {
         threads.spawn("http", move |shared| listener::run(shared, &web, hand_to_web))?;
     }
     for (number, poll_loop) in idle_loops.into_iter().enumerate() {

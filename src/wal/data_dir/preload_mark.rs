@@ -1,10 +1,10 @@
-//! The file `preloading`: it marks a directory that has only a part of the data of `--preload`.
+//! The file `preloading`: it marks a directory that `--preload` fills, and no client has used.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use super::lock::create;
-use super::make_dir;
+use super::lock::{Lock, create};
+use super::{DataDir, DataDirError, check_unclaimed, failed, make_dir};
 use crate::wal::disk::sync_dir;
 
 /// The mark of this data directory.
@@ -17,14 +17,31 @@ impl PreloadMark<'_> {
         self.0.join("preloading")
     }
 
-    /// Sets the mark durably, and creates the directory if it is missing.
+    /// Creates the directory and marks it durably, unless a node has used it.
     ///
     /// # Errors
-    /// Those of the system.
-    pub fn set(&self) -> io::Result<()> {
-        make_dir(self.0)?;
-        create(&self.path())?.sync_all()?;
-        sync_dir(self.0)
+    /// The directory is locked, has data of an unknown node, or cannot be written.
+    pub fn set_if_new(&self) -> Result<(), DataDirError> {
+        let dir = self.0;
+        make_dir(dir).map_err(failed(dir))?;
+        // The mark lets a later start flush all data, so it must never join acknowledged writes.
+        let _lock = Lock::take(dir)?;
+        if DataDir::exists(dir) {
+            return Ok(());
+        }
+        check_unclaimed(dir)?;
+        create(&self.path()).and_then(|file| file.sync_all()).map_err(failed(dir))?;
+        sync_dir(dir).map_err(failed(dir))
+    }
+
+    /// The reason why a start without `--preload` cannot use a directory with the mark.
+    pub fn refusal(&self) -> String {
+        format!(
+            "{} may have only a part of the data of Redis: name that data by --preload, or remove \
+             {} to start with this part",
+            self.0.display(),
+            self.path().display()
+        )
     }
 
     /// Removes the mark durably. If it came back, a start would replace acknowledged writes.

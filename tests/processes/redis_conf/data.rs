@@ -1,15 +1,21 @@
 //! The RDB file or the AOF that a Redis has left in its directory.
 
 use std::fs;
+use std::net::TcpListener;
+use std::path::PathBuf;
 
 use super::{Daemon, by_file, outcome, start};
 use crate::common::client::ask;
 use crate::common::cluster::Cluster;
-use crate::common::shared;
+use crate::common::{SOON, eventually, shared};
 use crate::real_redis::{Program, Redis};
 
 fn dir_of(redis: &Redis) -> String {
     format!("dir {:?}\n", redis.dir.path())
+}
+
+fn data_dir(redis: &Redis, cluster: &Cluster) -> PathBuf {
+    redis.dir.path().join(format!("nodesync-data/{}", cluster.nodes[0].port))
 }
 
 #[test]
@@ -88,4 +94,77 @@ fn only_a_single_node_loads_data_and_members_that_join_get_it() {
     cluster.nodes[1].start();
     cluster.wait_until_ready();
     assert_eq!(cluster.nodes[1].resp().get("key").as_deref(), Some("theirs"));
+}
+
+#[test]
+fn kills_during_and_after_the_load_neither_lose_nor_repeat_it() {
+    let _shared = shared();
+    let Some(redis) = Redis::start(&["--enable-debug-command", "yes"]) else { return };
+    for line in ["DEBUG POPULATE 30000", "RPUSH list a b", "SAVE"] {
+        redis.call(line);
+    }
+    let text = dir_of(&redis) + "segment-size 64kb\nsnapshot-log 64kb";
+    // The first file of each kind shows a step of the load. A late kill must do no harm either.
+    for step in ["preloading", "identity", "wal-", "snapshot-"] {
+        let mut cluster = Cluster::new(1, &[]);
+        let (dir, command) = (data_dir(&redis, &cluster), by_file(&cluster, &text));
+        cluster.nodes[0].start_by(command);
+        eventually(step, 6 * SOON, || {
+            let mut names = fs::read_dir(&dir).ok()?.flatten().map(|file| file.file_name());
+            names.find(|name| {
+                [step, "snapshot-"].iter().any(|it| name.to_string_lossy().starts_with(it))
+            })
+        });
+        for len in [3, 4] {
+            cluster.nodes[0].kill();
+            let mut client = start(&mut cluster, &text);
+            assert_eq!(ask(&mut client, "DBSIZE").number(), Some(30_001), "{step}");
+            assert_eq!(ask(&mut client, "RPUSH list c").number(), Some(len), "{step}");
+        }
+        cluster.nodes[0].kill();
+        fs::remove_dir_all(dir).unwrap();
+    }
+}
+
+#[test]
+fn the_writes_that_redis_takes_after_a_failed_start_are_loaded() {
+    let _shared = shared();
+    let Some(redis) = Redis::start(&[]) else { return };
+    let mut cluster = Cluster::new(1, &[]);
+    fs::write(redis.dir.path().join("dump.rdb"), "").unwrap();
+    let (code, said) = outcome(by_file(&cluster, dir_of(&redis)));
+    assert!(code == Some(78) && said.contains("dump.rdb is empty"), "{said}");
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    for mistake in ["unixsocket no/such".into(), format!("http {}", taken.local_addr().unwrap())] {
+        redis.call("SAVE");
+        let (code, said) = outcome(by_file(&cluster, dir_of(&redis) + &mistake));
+        assert!(code != Some(0) && said.contains("imported"), "{said}");
+        redis.call("INCR attempts");
+    }
+    redis.call("SAVE");
+    assert_eq!(start(&mut cluster, &dir_of(&redis)).get("attempts").as_deref(), Some("2"));
+}
+
+#[test]
+fn no_load_replaces_data_that_a_start_has_overlooked() {
+    let _shared = shared();
+    let Some(redis) = Redis::start(&[]) else { return };
+    redis.call("SAVE");
+    let mut cluster = Cluster::new(1, &[]);
+    start(&mut cluster, &dir_of(&redis)).set("key", "ours");
+    cluster.nodes[0].stop();
+
+    let mut in_outer_dir = by_file(&cluster, "");
+    in_outer_dir.env("NODESYNC_DIR", redis.dir.path());
+    let (code, said) = outcome(in_outer_dir);
+    assert!(code == Some(78) && said.contains("has the data of a node"), "{said}");
+
+    // As in a copy of the directory that is not complete yet.
+    let (identity, aside) =
+        (data_dir(&redis, &cluster).join("identity"), redis.dir.path().join("a"));
+    fs::rename(&identity, &aside).unwrap();
+    let (code, said) = outcome(by_file(&cluster, dir_of(&redis)));
+    assert!(code == Some(65) && said.contains("without an identity"), "{said}");
+    fs::rename(aside, identity).unwrap();
+    assert_eq!(start(&mut cluster, &dir_of(&redis)).get("key").as_deref(), Some("ours"));
 }
