@@ -72,3 +72,16 @@ fn bad_lines_are_named_and_the_others_are_imported() {
     import(&cluster, "--keep", SECOND, 65, &["--key-field"]);
     import(&cluster, "--key-prefix b:", SECOND, 2, &["--key-field"]);
 }
+
+#[test]
+fn a_nested_object_at_the_start_of_a_line_is_no_document() {
+    let _shared = shared();
+    let cluster = empty_cluster(1, &[]);
+    for nested in ["\n{\"id\":2}", "[{},\r\n{\"id\":2}]"] {
+        let content = format!("{{\"a\":{nested},\"id\":1}}");
+        import(&cluster, "--key-field id", content, 0, &["imported 1 of 1"]);
+    }
+    assert_eq!(ask(&mut cluster.nodes[0].resp(), "EXISTS 2").number(), Some(0));
+    let cut = "{\"a\":[],\n\n{\"id\":3}";
+    import(&cluster, "--key-field id", cut, 1, &["line 1: the object has no end", "imported 1 of"]);
+}

@@ -61,6 +61,7 @@ impl<R: BufRead> Objects<R> {
     fn object(&mut self) -> io::Result<ObjectText> {
         let (first_line, mut text, mut depth) = (self.line, Vec::new(), 0_usize);
         let (mut is_in_string, mut is_escaped, mut is_one_line) = (false, false, true);
+        let mut open_lists = 0_isize;
         while let Some(byte) = self.take()? {
             if text.len() == TEXT_BYTES_MAX {
                 return Err(invalid(first_line, "the object is longer than 128 MB, or has no end"));
@@ -68,16 +69,24 @@ impl<R: BufRead> Objects<R> {
             text.push(byte);
             match byte {
                 b'\n' if is_one_line => {
-                    // The next line begins another object, unless this one has just opened a list.
-                    let opens_list = text.trim_ascii_end().ends_with(b"[");
-                    if is_in_string || (self.peek()? == Some(b'{') && !opens_list) {
+                    // Where JSON allows a value, the next line's object may be a nested one. As a
+                    // document, it would replace the key of its own `id`.
+                    let expects_value = || match text.trim_ascii_end() {
+                        [.., b':' | b'['] => true,
+                        [.., b','] => open_lists > 0,
+                        _ => false,
+                    };
+                    let next = self.peek()?;
+                    if is_in_string || (next == Some(b'{') && !expects_value()) {
                         return Ok(Err("the object has no end"));
                     }
-                    is_one_line = false;
+                    is_one_line = matches!(next, Some(b'\n' | b'\r'));
                 }
                 _ if is_escaped => is_escaped = false,
                 b'"' => is_in_string = !is_in_string,
                 _ if is_in_string => is_escaped = byte == b'\\',
+                b'[' => open_lists += 1,
+                b']' => open_lists -= 1,
                 b'{' => depth += 1,
                 b'}' if depth == 1 => return Ok(Ok(text)),
                 b'}' => depth -= 1,
