@@ -61,5 +61,5 @@ fn any_member_shows_all_and_a_silent_one_holds_nothing_up() {
     cluster.nodes[0].kill();
     let nobody = page(low, 74);
     let refused = format!("unreachable\n- 127.0.0.1:{low}: Connection refused");
-    assert!(nobody.starts_with(&refused), "{nobody}");
+    assert!(nobody.starts_with(&refused) && nobody.contains("--node"), "{nobody}");
 }

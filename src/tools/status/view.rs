@@ -220,7 +220,8 @@ fn unreachable(answers: &[Answer]) -> ClusterView {
     let reasons = answers.iter().filter_map(|(address, answer)| {
         let CallError { text, denial } = answer.as_ref().err()?;
         let cause = format!("{address}: {}", text.trim_end_matches('.'));
-        let remedy = denial.map_or("check the address, and that the node runs", |it| it.remedy());
+        let remedy =
+            denial.map_or("start the node, or name another one by --node", |it| it.remedy());
         Some(Condition::new(ConditionKind::Unreachable, cause, remedy))
     });
     ClusterView {
