@@ -152,14 +152,22 @@ impl Carry<'_> {
     }
 
     fn create(&mut self, missing: Vec<Missing>) -> Result<Vec<String>, Failure> {
-        let mut lines = Vec::new();
+        let (mut lines, mut reported) = (Vec::new(), String::new());
         for item in missing {
             let Ok(command) = &item.creation else {
                 lines.push(item.into_line());
                 continue;
             };
             let reply = self.target.call(command).map_err(Failure::connection(TARGET))?;
-            lines.extend(reply.error().map(|error| format!("{}: {error}", item.description)));
+            match reply.error() {
+                Some(error) => lines.push(format!("{}: {error}", item.description)),
+                // Each group of synonyms has the same description.
+                None if item.description == reported => {}
+                None => {
+                    eprintln!("copied: {}", item.description);
+                    reported = item.description;
+                }
+            }
         }
         lines.dedup();
         Ok(lines)

@@ -32,9 +32,10 @@ fn users_keep_their_passwords_and_rights_and_replace_no_user() {
         ];
         assert_ends(&migrate, 0, &named);
         let copy = format!("{migrate} --users");
-        for _ in 0..2 {
+        for expected in [&["copied: the user app"][..], &[]] {
             let said = assert_ends(&copy, 0, &["stays behind: the user default"]);
-            assert!(!said.contains("the user app"), "{said}");
+            let lines: Vec<&str> = said.lines().filter(|it| it.contains("the user app")).collect();
+            assert_eq!(lines, expected, "{said}");
         }
         let app = &mut node.resp();
         say(app, "KEYS *, AUTH app secret, STRLEN app:1, GET all:1");
