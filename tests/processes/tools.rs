@@ -90,6 +90,12 @@ fn a_slow_write_tells_where_it_has_waited() {
             let sum: u64 = stages.iter().filter_map(Reply::number).sum();
             assert_eq!(Some(sum), set[1].number(), "the stages are all of its time: {set:?}");
             assert_eq!(get[3], Reply::Array(vec![]), "a read has no entry");
+
+            client.call(&["EVAL_RO", "for i = 1, 2e6 do end", "0"]).unwrap();
+            let calls = ask(&mut client, "SLOWLOG STAGES 1");
+            let stages = calls.items()[0].items()[3].items();
+            let times: Vec<u64> = stages.iter().filter_map(Reply::number).collect();
+            assert!(matches!(times[..], [_, 0, 0, apply] if apply >= 1000), "{calls:?}");
         }
     });
 }

@@ -135,9 +135,12 @@ impl SlowEntry {
     }
 
     /// For SLOWLOG STAGES: id, microseconds, arguments, and those microseconds by stage. A command
-    /// that did not wait for a log entry has no stages.
+    /// that did not wait for a log entry has stages only if it has executed for long.
     pub fn with_stages(&self) -> Reply {
-        let stages = self.stops.map_or(Reply::Map(vec![]), |Stops { queue, log, quorum }| {
+        let (queue, none) = (self.call.took.saturating_sub(self.execution), Duration::ZERO);
+        let without_entry = self.is_cause.then_some(Stops { queue, log: none, quorum: none });
+        let stops = self.stops.or(without_entry);
+        let stages = stops.map_or(Reply::Map(vec![]), |Stops { queue, log, quorum }| {
             let apply = self.call.took.saturating_sub(queue + log + quorum);
             let stages = [("queue", queue), ("log", log), ("quorum", quorum), ("apply", apply)];
             Reply::fields(stages.map(|(name, time)| (name, micros(time))))
