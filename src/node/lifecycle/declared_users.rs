@@ -39,6 +39,12 @@ pub fn read(config: &Config) -> Result<Option<AclFile>, String> {
     if config.level_max < Level::ACL_FILES {
         return Err(format!("--aclfile and --acl-user need feature level {}", Level::ACL_FILES));
     }
+    // Redis saves such a line. Protected mode would trust a password that no client needs.
+    if config.password.is_some() && file.opens_default() {
+        return Err("the declared user `default` has `nopass`, so no client would need the \
+                    password of --requirepass: remove that user's line, or the password"
+            .into());
+    }
     Ok(Some(file))
 }
 

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{RuleError, Users, is_user_name, split_rules};
+use super::{RuleError, User, Users, is_user_name, split_rules};
 use crate::codec::{ByteForm, byte_form};
 
 /// The most records of files that a cluster keeps.
@@ -56,6 +56,15 @@ impl AclFile {
     /// Identifies the users, whatever the comments and the order of their lines are.
     pub fn digest(&self) -> u64 {
         xxh3_64(&self.to_bytes())
+    }
+
+    /// True if `default` needs no password and has `+@all`. An open user with a list of commands is
+    /// deliberate, as for health checks.
+    pub fn opens_default(&self) -> bool {
+        let default = self.rules.get(Users::DEFAULT).and_then(|rules| User::from_rules(rules));
+        default.is_some_and(|user| {
+            user.is_on && user.needs_no_password && user.grants.iter().any(|it| it.all_commands)
+        })
     }
 }
 

@@ -135,10 +135,12 @@ fn a_wrong_file_stops_the_start_with_all_its_mistakes_and_no_secret() {
     let mut cluster = Cluster::new(1, &[]);
     let node = &mut cluster.nodes[0];
     declare(node, "one");
+    node.password = Some("hunter2".into());
     let wrong = "hunter2\nuser a on\nuser a off\nuser b -flushal\nuser c (>hunter2\n";
     for (text, parts) in [
         (wrong.to_owned(), &["line 1:", "line 3:", "line 4: rule 1: Unknown", "line 5:"][..]),
         (format!("\u{FEFF}{}", "\n".repeat(5 << 20)), &["more than 4 MB"]),
+        ("user default on nopass ~* &* +@all".to_owned(), &["`nopass`", "--requirepass"]),
     ] {
         fs::write(node.dir.with_extension("acl"), text).unwrap();
         let (code, errors) = run_to_end(node.command(), SOON);
