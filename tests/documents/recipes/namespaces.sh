@@ -31,7 +31,7 @@ boot() {
 
 sudo() {
     if [[ $1 == -u ]]; then
-        setpriv --reuid "$2" --regid "$2" --clear-groups "${@:3}"
+        setpriv --reuid "$2" --regid "$2" --clear-groups --reset-env "${@:3}"
     else
         "$@"
     fi
