@@ -145,14 +145,14 @@ pub fn loss(config: &Config, snapshot: &Snapshot, is_alone: bool) -> String {
 /// The next steps: how the new cluster starts, or the `group` if it is one of several.
 pub fn next_steps(config: &Config, founding: Founding, group: Option<GroupId>) -> String {
     let peers: Vec<String> = config.peers.iter().map(|peer| peer.address()).collect();
-    let (dir, port) = (Path::display(&config.dir), config.port);
+    let (dir, id) = (Path::display(&config.dir), config.id);
     // The directory does not keep this flag.
     let how = if config.extend.is_some() { "with the same --extend" } else { "as usual" };
     let founded = match group {
         Some(group) => format!("group {group}, with the id {founding}"),
         None => format!("cluster {founding}"),
     };
-    let start = format!("{dir} now founds {founded}.\nNext: start node {port} {how}.");
+    let start = format!("{dir} now founds {founded}.\nNext: start node {id} {how}.");
     if peers.is_empty() {
         return start;
     }
