@@ -18,6 +18,8 @@
 //! a later time meanwhile, so the script's entry may get the time of the claim: then nothing that
 //! the script has seen has expired. Its client has sent it before that time.
 //!
+//! **A standby gets no claim.** It may be far away, and all writers would wait for its round trip.
+//!
 //! A claim decides nothing: the states in the script's entry do. So a claim may end at any time,
 //! and a new leader knows none.
 
@@ -103,6 +105,11 @@ impl Claims {
     /// The time at which the next claim runs out.
     pub fn deadline(&self) -> Now {
         self.granted.iter().map(|claim| claim.until).fold(Now(u64::MAX), Now::min)
+    }
+
+    /// The nodes that have a claim.
+    pub fn holders(&self) -> Vec<NodeId> {
+        self.granted.iter().map(|claim| claim.holder.node).collect()
     }
 
     fn holds_everything(&self) -> bool {
@@ -207,7 +214,12 @@ impl Claims {
 impl Replica {
     /// Takes a proposal that [concerns](Claims::concern) claims.
     pub(super) fn offer_to_claims(&mut self, now: Now, proposal: Proposal, effects: &mut Effects) {
+        let node = proposal.id.node;
         self.change_claims(now, effects, |claims, ready| claims.offer(now, proposal, ready));
+        // A claim from before the demotion ends at the latest when its node has drained.
+        if self.members().is_demoted(node) {
+            self.void_claims(now, node, effects);
+        }
     }
 
     /// Appends the proposals whose wait for a claim is over.
@@ -215,7 +227,7 @@ impl Replica {
         self.change_claims(now, effects, |claims, ready| claims.release(now, ready));
     }
 
-    /// Appends the proposals that wait for the claims of a peer that is suspected.
+    /// Appends the proposals that wait for the claims of a suspected or demoted peer.
     pub(super) fn void_claims(&mut self, now: Now, of: NodeId, effects: &mut Effects) {
         self.change_claims(now, effects, |claims, ready| claims.forget(now, of, ready));
     }

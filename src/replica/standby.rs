@@ -16,6 +16,7 @@
 //! | tombstones, eviction, moves of slots | a void entry: it may have applied that entry |
 //! | limits of memory and disk, entries in memory | the return of an empty directory |
 //! | verdicts on clocks, digests and cluster ids | |
+//! | claims of keys | |
 //!
 //! A standby still answers requests for votes: it may have been promoted without knowing it.
 

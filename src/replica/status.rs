@@ -294,6 +294,11 @@ impl Replica {
         })
     }
 
+    /// The nodes for whose claims this leader holds back writes.
+    pub fn claim_holders(&self) -> Vec<NodeId> {
+        if let Role::Leader(leader) = &self.role { leader.claims.holders() } else { Vec::new() }
+    }
+
     /// The most bytes by which the pending requests may exceed their bound, and the number of the
     /// requests that begin or end a claim.
     pub fn exempt_pending(&self) -> (usize, usize) {

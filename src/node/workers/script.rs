@@ -150,6 +150,10 @@ impl ScriptNode for Node {
         self.0.core.leader().is_some_and(|leader| leader != self.0.id)
     }
 
+    fn is_standby(&self) -> bool {
+        self.0.core.is_standby()
+    }
+
     fn can_isolate(&self) -> bool {
         interpreter::is_available()
     }

@@ -370,6 +370,8 @@ impl DelegatedJob {
         let state = (level, clock, None);
         let mut job = Job::of_forwarded(&self.job, None, Arc::clone(server_info), state)?;
         job.forwarded = None;
+        // A standby also delegates the jobs of eventual sessions.
+        job.consistency = ReadConsistency::Strong;
         if let (false, [Step::Store(queued)]) = (job.is_transaction, &mut job.steps[..]) {
             job.steps = vec![Step::Logged(std::mem::take(&mut queued.encoded))];
         }

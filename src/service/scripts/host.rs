@@ -84,6 +84,11 @@ pub trait ScriptNode {
         false
     }
 
+    /// True if it is a standby, whose claims the leader ignores.
+    fn is_standby(&self) -> bool {
+        false
+    }
+
     /// True if it has an isolated interpreter. Otherwise it delegates no script.
     fn can_isolate(&self) -> bool {
         false

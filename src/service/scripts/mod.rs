@@ -31,6 +31,7 @@
 //! run the scripts on it (`delegation.rs`). The leader [claims](crate::replica::claims) the key
 //! against plain writes, and so does a follower for a script that has to stay. A job that keeps
 //! losing gets a long claim and a round of its own: first of its keys, and then of everything.
+//! At a standby it gets none, and keeps trying until its deadline.
 //!
 //! ```text
 //!             ┌───────── conflict, or the awaited answer ─────────┐
@@ -92,7 +93,7 @@ use std::time::Duration;
 use self::contention::{ClaimKind, Contention, claim, long_claim};
 use self::delegation::{DelegatedRound, Delegator};
 use self::host::{MEMORY_IS_HELD, MEMORY_LIMIT_MIN};
-use self::lane::{Lane, LaneId, Lanes};
+use self::lane::{Lane, LaneId, LaneWait, Lanes};
 use self::linger::Linger;
 use self::requests::{Purpose, Requests, UnderWay};
 use self::speculator::Speculator;
@@ -367,6 +368,12 @@ impl<L> Scripts<L> {
         }
         self.end_claim(now, shell);
         let keys = self.lanes[id].attempts.long_claim.take().unwrap_or_default();
+        // The leader would ignore the claim. The job tries again after the others, and may still
+        // be delegated.
+        if node.is_standby() {
+            self.lanes[id].attempts.is_slow = false;
+            return self.lanes.set(id, LaneWait::Turn);
+        }
         let claim = long_claim(&keys, node.time_limit().saturating_add(CLAIM_MARGIN));
         let request = self.requests.ask(now, shell, Request::Write(claim.into()), Purpose::Claim);
         (request.waiting, request.has_long_claim) = (vec![id], true);

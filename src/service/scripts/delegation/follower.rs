@@ -211,15 +211,22 @@ impl<L> Scripts<L> {
         let (lane, store) = (&self.lanes[id], node.store());
         let (job, at) = lane.next();
         let steps = &job.steps[job.unit_at(at)];
+        let needs_overlay = match job.consistency {
+            ReadConsistency::Strong => false,
+            // Only a member that is still draining has eventual writes.
+            ReadConsistency::Update => !node.is_standby() || store.overlaid() > 0,
+            ReadConsistency::Local => true,
+        };
         // These need this node's eventual writes, its versions, or the keys and calls of the run.
-        let needs_node = job.consistency != ReadConsistency::Strong
+        let needs_node = needs_overlay
             || job.forwarded.is_some()
             || !job.watched.is_empty()
             || job.tracks_keys
             || node.is_monitored();
+        // A standby gets no claim, so on a busy key only the leader can run its script.
         let has_had_trouble = lane.attempts.was_declined
             || lane.is_single()
-            || lane.attempts.failed_delegations >= FAILURES_MAX;
+            || lane.attempts.failed_delegations >= FAILURES_MAX && !node.is_standby();
         job.caller.level >= Level::PIPELINES
             && !needs_node
             && !has_had_trouble

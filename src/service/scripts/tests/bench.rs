@@ -34,6 +34,7 @@ pub struct Node {
     pub script_time: Cell<Duration>,
     pub is_leader: Cell<bool>,
     pub is_follower: Cell<bool>,
+    pub is_standby: Cell<bool>,
     pub isolated: Rc<CountingInterpreter>,
     reads: RefCell<Vec<ReaderJob>>,
 }
@@ -77,6 +78,10 @@ impl ScriptNode for Node {
 
     fn is_follower(&self) -> bool {
         self.is_follower.get()
+    }
+
+    fn is_standby(&self) -> bool {
+        self.is_standby.get()
     }
 
     fn can_isolate(&self) -> bool {
@@ -147,10 +152,19 @@ impl Bench {
     pub fn new(level: Level) -> Bench {
         let mut writer = Writer::new();
         raise_level(&mut writer, level);
-        let (now, script_time, is_leader, is_follower, isolated, reads) = Default::default();
+        let (now, script_time, is_leader, is_follower, is_standby, isolated, reads) =
+            Default::default();
         let store = writer.store();
-        let node =
-            Rc::new(Node { store, now, script_time, is_leader, is_follower, isolated, reads });
+        let node = Rc::new(Node {
+            store,
+            now,
+            script_time,
+            is_leader,
+            is_follower,
+            is_standby,
+            isolated,
+            reads,
+        });
         let scripts = Scripts::new(Duration::from_secs(60));
         Bench { scripts, node, log: Log::default(), writer, level }
     }

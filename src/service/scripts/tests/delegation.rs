@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use super::bench::{Bench, id};
 use crate::clock::Now;
-use crate::protocol::{JobAfter, Question, Reply, ServerInfo};
+use crate::protocol::{JobAfter, Question, ReadConsistency, Reply, ServerInfo};
 use crate::replica::ReadId;
 use crate::service::completion::{Answer, Ticket};
 use crate::service::scripts::{ScriptNode, ScriptShell, Scripts};
@@ -192,6 +192,31 @@ fn a_script_on_a_busy_key_takes_one_commit_from_level_9_on() {
         pair.expect(round_trips, "6 | 6 | 7");
         assert_eq!(pair.sent.len(), sent);
     }
+}
+
+#[test]
+fn only_a_standby_delegates_the_script_of_an_eventual_session() {
+    for is_standby in [false, true] {
+        let mut pair = Pair::new();
+        pair.follower.node.is_standby.set(is_standby);
+        pair.follower.submit_with("!INCR a", &|job| job.consistency = ReadConsistency::Update);
+        assert_eq!(pair.finish().1, "1");
+        assert_eq!(pair.sent.len(), usize::from(is_standby));
+    }
+}
+
+#[test]
+fn a_standby_keeps_delegating_a_script_that_keeps_losing() {
+    let mut pair = Pair::new();
+    pair.follower.node.is_standby.set(true);
+    pair.follower.send("!INCR a");
+    for attempt in 1..=8 {
+        pair.work();
+        assert_eq!(pair.sent.len(), attempt);
+        pair.follower.write("SET a 5");
+        pair.commit();
+    }
+    pair.expect(1, "6");
 }
 
 #[test]

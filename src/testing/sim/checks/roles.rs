@@ -15,18 +15,22 @@ use crate::types::{Database, Entry, MemberRole, Payload, Write};
 const CHECKPOINTS_MAX: u32 = 30;
 
 impl World {
-    /// After each step: a standby neither holds an eventual write nor leads.
+    /// After each step: a standby holds neither an eventual write nor a claim, and does not lead.
     pub(super) fn check_role(&mut self, node: usize) {
         let machine = &self.nodes[node];
         let Some(process) = &machine.process else { return };
         if self.oracle.members.is_in_maintenance(machine.id) {
             self.coverage.exercise(Feature::Maintenance);
         }
+        let replica = process.shell.replica();
+        let is_standby = |id: &_| replica.members().role(*id) == Some(MemberRole::Standby);
+        if let Some(holder) = replica.claim_holders().into_iter().find(is_standby) {
+            return self.fail("no write waits for a standby", format!("{holder} has a claim"));
+        }
         if self.oracle.members.role(machine.id) != Some(MemberRole::Standby) {
             return;
         }
         self.coverage.exercise(Feature::Standbys);
-        let replica = process.shell.replica();
         let (held, _) = replica.queue_sizes().backlog;
         // An older copy of its directory may be that of a voter.
         if held > 0 && self.coverage.rolled_back == 0 {

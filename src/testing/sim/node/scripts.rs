@@ -46,6 +46,7 @@ struct Moment {
     suspends_early: bool,
     is_leader: bool,
     has_leader: bool,
+    is_standby: bool,
     interpreter: Rc<Interpreter>,
 }
 
@@ -90,6 +91,10 @@ impl ScriptNode for Moment {
 
     fn is_follower(&self) -> bool {
         self.has_leader && !self.is_leader
+    }
+
+    fn is_standby(&self) -> bool {
+        self.is_standby
     }
 
     fn can_isolate(&self) -> bool {
@@ -201,6 +206,7 @@ fn take_turn(
         suspends_early,
         is_leader,
         has_leader,
+        is_standby: shell.is_standby(),
         interpreter: Rc::default(),
     });
     let (node, inbox) = (Rc::clone(&moment) as Rc<dyn ScriptNode>, Arc::clone(script_inbox) as _);
