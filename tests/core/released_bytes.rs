@@ -63,6 +63,8 @@ const UNRELEASED: &[&str] = &[
     "Unreadable",          // src/service/groups/gateway.rs
     "Crossed",             // src/service/groups/query_cut.rs
     "Pause",               // src/service/groups/query_cut.rs
+    "Cut",                 // src/service/groups/backup/coordinator.rs
+    "NoCut",               // src/service/groups/backup/coordinator.rs
     "Roster",              // src/service/groups/roster_poll.rs
     "WrittenBy",           // src/service/scripts/launch.rs
     "Content",             // src/store/optimistic/prediction.rs

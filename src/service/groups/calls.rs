@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use super::hints::Hints;
 use super::listen_calls::ListenCall;
-use super::message::{Addressed, Body, Call, Response};
+use super::message::{Addressed, BackupStep, Body, Call, Response};
 use super::node::{GroupNode, GroupSettings};
 use super::offers::Offers;
 use crate::clock::Now;
@@ -307,6 +307,7 @@ impl Calls {
             Call::AwaitElements { .. }
                 | Call::Fetch { .. }
                 | Call::Dismiss(_)
+                | Call::Backup(_, BackupStep::Cut)
                 | Call::Pause { .. }
                 | Call::RenewReplies(_)
         );

@@ -20,7 +20,7 @@ use super::levels::is_allowed;
 use super::library_repeats::LibraryRepeats;
 use super::listen_calls::ListenCall;
 use super::listen_source::ListenSource;
-use super::message::{Addressed, Body, Call, Description, Execute, Response, Setback};
+use super::message::{Addressed, BackupStep, Body, Call, Description, Execute, Response, Setback};
 use super::node::Origin;
 use super::parked_calls::ParkedCalls;
 use super::reads::Reading;
@@ -68,6 +68,8 @@ pub(super) struct Gateway {
     /// The calls for a window or a part that a reader prepares.
     streaming: Vec<(Origin, Call)>,
     pub backups: Member,
+    /// The standbys that have asked this node to hold all groups for their backups.
+    pub wanted_cuts: Vec<Origin>,
     exports: Exports,
     pub listeners: ListenSource,
     library_repeats: LibraryRepeats,
@@ -260,10 +262,6 @@ impl Gateway {
                 publications.iter().for_each(|publication| cx.node.deliver(publication));
                 Some(Body::Done(true))
             }
-            Call::Backup(id, step) => {
-                let ticket = self.next_ticket();
-                self.backups.serve(cx, origin, ticket, id, step)
-            }
             Call::MoveProgress => Some(Body::MoveProgress(cx.hints.meter.progress(cx.node.now()))),
             Call::Roster => Some(Body::Roster(Box::new(cx.node.facts().roster))),
             Call::Drain { freeze, slots } => Some(Body::Done(cx.node.drain(freeze, slots))),
@@ -271,7 +269,7 @@ impl Gateway {
         }
     }
 
-    /// Begins to serve a call of the coordinator of a transaction or a query.
+    /// Begins to serve a call of the coordinator of a transaction, a query or a backup.
     fn serve_coordinator(
         &mut self,
         cx: &mut Context<'_>,
@@ -299,6 +297,14 @@ impl Gateway {
                 let lease = Duration::from_millis(millis).min(cx.settings.request_timeout);
                 cx.hints.pauses.set(cx.node.now(), id, prefixes, lease);
                 Some(Body::Done(true))
+            }
+            Call::Backup(_, BackupStep::Cut) => {
+                self.wanted_cuts.push(origin);
+                None
+            }
+            Call::Backup(id, step) => {
+                let ticket = self.next_ticket();
+                self.backups.serve(cx, origin, ticket, id, step)
             }
             Call::ReadPart { .. } => self.stream(cx, origin, call),
             Call::EndExport(id) => Some(self.exports.end(id)),
@@ -788,7 +794,7 @@ fn refusal_for_lock(cx: &Context<'_>) -> Rejected {
     if is_known_to_all { Rejected::Locked } else { Rejected::Busy }
 }
 
-fn respond(cx: &mut Context<'_>, origin: Origin, body: Body) {
+pub(super) fn respond(cx: &mut Context<'_>, origin: Origin, body: Body) {
     send_response(cx, origin, body, true);
 }
 

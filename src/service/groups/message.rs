@@ -313,6 +313,8 @@ pub enum BackupStep {
     Read(u64),
     /// → `Released`. The member releases its group, and drops the snapshot
     End,
+    /// → `Cut`, or `NoCut`. For a standby, its leader holds and releases all groups
+    Cut,
 }
 
 /// The response to a [`BackupStep`].
@@ -328,6 +330,10 @@ pub enum BackupReply {
     Piece(Bytes),
     /// The member knows nothing of the attempt, or the step comes out of turn.
     Unknown,
+    /// All groups are released. These members keep their snapshots under this id.
+    Cut(BackupId, Vec<Held>),
+    /// The attempt has failed for this reason.
+    NoCut(String),
 }
 
 /// The state in which a group is held.
@@ -442,11 +448,11 @@ byte_form!(struct Roster { standbys, zones });
 byte_form!(struct MoveProgress { bytes_per_second, seconds_left });
 byte_form!(struct BackupId { log, request });
 byte_form!(enum BackupStep {
-    0 Hold, 1 Release, 2 Write(resolution), 3 Renew, 4 Read(offset), 5 End,
+    0 Hold, 1 Release, 2 Write(resolution), 3 Renew, 4 Read(offset), 5 End, 6 Cut,
 });
 byte_form!(enum BackupReply {
     0 Held(held), 1 Busy, 2 Released, 3 Lapsed, 4 Writing, 5 Written(len), 6 Piece(bytes),
-    7 Unknown,
+    7 Unknown, 8 Cut(id, held), 9 NoCut(reason),
 });
 byte_form!(struct Held { node, index, layout, committed });
 byte_form!(struct Description {

@@ -92,7 +92,7 @@ pub use self::backup::{BackupReader, Delivery, SnapshotBytes};
 use self::calls::{Calls, Context, OWN, Purpose};
 use self::discovery::Discovery;
 use self::fetches::Fetches;
-use self::gateway::Gateway;
+use self::gateway::{Gateway, respond};
 use self::gossip::Gossip;
 use self::hints::Hints;
 pub use self::hints::Picture;
@@ -280,6 +280,7 @@ impl Groups {
             }
         }
         gateway.tick(cx);
+        gateway.wanted_cuts.drain(..).for_each(|origin| backups.begin_cut(cx, origin));
         backups.begin_turn();
         // A call to this node itself may end at once, and its end may begin the next one.
         loop {
@@ -317,7 +318,9 @@ impl Groups {
             relay.tick(cx);
             listeners.tick(cx);
             searches.tick(cx);
-            backups.tick(cx);
+            for (standby, body) in backups.tick(cx) {
+                respond(cx, standby, body);
+            }
             discovery.tick(cx);
             for (address, number, bytes) in mem::take(&mut cx.calls.outbox) {
                 match address.as_str() {

@@ -2,7 +2,7 @@
 
 use super::zones::fields;
 use crate::common::client::ask;
-use crate::common::cluster::{Cluster, Node, run_to_end};
+use crate::common::cluster::{Cluster, Node, PATIENT, run_to_end};
 use crate::common::counting::{Counter, Counting};
 use crate::common::groups::{Groups, UPPER, key_in};
 use crate::common::{SOON, eventually, shared, tool};
@@ -115,6 +115,20 @@ fn slots_move_while_a_standby_is_down() {
     groups.first.nodes[0].start();
     groups.first.nodes[0].wait_until_ready();
     assert_eq!(ask(&mut groups.first.nodes[0].resp(), &format!("WITH eventual GET {key}")), *"new");
+}
+
+#[test]
+fn a_standby_backs_up_all_groups_although_it_gets_no_claim() {
+    let _shared = shared();
+    let groups = Groups::start([2, 1], &PATIENT);
+    let [standby, voter] = &groups.first.nodes[..] else { panic!("two nodes") };
+    change("demote", standby, voter);
+    // Without a hold, some write would come between the two entries of each attempt.
+    let counting = Counting::start(voter, 4, &[Counter::STRING]);
+    let file = groups.first.scratch.path().join("all.backup");
+    let (code, _, err) = tool::run(&format!("backup --node {} {}", standby.port, file.display()));
+    assert!(code == Some(0) && err.contains("of 2 groups at one instant"), "{err}");
+    counting.finish(voter);
 }
 
 #[test]

@@ -16,9 +16,10 @@ use crate::service::groups::calls::{Context, Ended, OWN, Purpose};
 use crate::service::groups::message::{
     Addressed, BackupId, BackupReply, BackupStep, Body, Call, Held,
 };
+use crate::service::groups::node::Origin;
 use crate::store::Manifest;
 use crate::types::groups::Ownership;
-use crate::types::{GroupId, Level, RequestId};
+use crate::types::{GroupId, Level, NodeId, RequestId};
 
 /// A backup fails after this many attempts.
 const ATTEMPTS_MAX: u32 = 20;
@@ -61,14 +62,15 @@ pub enum Delivery {
 /// The backups that this node coordinates.
 #[derive(Debug, Default)]
 pub(in crate::service::groups) struct BackupCoordinator {
-    backups: BTreeMap<u64, Backup>,
+    backups: BTreeMap<u64, (Backup, Arc<dyn BackupReader>)>,
+    /// The attempts that this node makes for standbys, up to their release.
+    cuts: BTreeMap<u64, (Backup, Origin)>,
     /// Backups and attempts take their numbers from here.
     last_number: u64,
 }
 
 #[derive(Debug)]
 struct Backup {
-    reader: Arc<dyn BackupReader>,
     number: u64,
     /// Names the current attempt.
     id: BackupId,
@@ -122,62 +124,75 @@ enum Trouble {
 impl BackupCoordinator {
     /// Begins a backup.
     pub fn begin(&mut self, cx: &Context<'_>, reader: Arc<dyn BackupReader>) {
+        let backup = self.next_backup(cx, Round::Pause);
+        self.backups.insert(backup.number, (backup, reader));
+    }
+
+    /// Begins one attempt for a standby, which has probed the groups.
+    pub fn begin_cut(&mut self, cx: &Context<'_>, standby: Origin) {
+        let backup = self.next_backup(cx, Round::Probe);
+        self.cuts.insert(backup.number, (backup, standby));
+    }
+
+    fn next_backup(&mut self, cx: &Context<'_>, round: Round) -> Backup {
         self.last_number += 1;
         let number = self.last_number;
-        let request = RequestId { node: cx.settings.id, boot: cx.settings.boot, seq: number };
-        let (id, round) = (BackupId { log: cx.own_log(), request }, Round::Pause);
+        let id = attempt_id(cx, number);
         let (attempts, calls, trouble, resume_at, has_read, members) = Default::default();
-        let backup = Backup {
-            reader,
-            number,
-            id,
-            attempts,
-            round,
-            calls,
-            trouble,
-            resume_at,
-            has_read,
-            members,
-        };
-        self.backups.insert(number, backup);
+        Backup { number, id, attempts, round, calls, trouble, resume_at, has_read, members }
     }
 
     /// Allows each backup one more piece. This node's own member answers at once, and all of its
     /// snapshot in one turn would hold up the forwarded commands.
     pub fn begin_turn(&mut self) {
-        self.backups.values_mut().for_each(|backup| backup.has_read = false);
+        self.backups.values_mut().for_each(|(backup, _)| backup.has_read = false);
     }
 
-    /// Begins the rounds that are due.
-    pub fn tick(&mut self, cx: &mut Context<'_>) {
-        let last_number = &mut self.last_number;
-        self.backups.retain(|_, backup| backup.calls > 0 || backup.tick(cx, last_number));
+    /// Begins the rounds that are due. Returns the responses for standbys.
+    pub fn tick(&mut self, cx: &mut Context<'_>) -> Vec<(Origin, Body)> {
+        let (last_number, mut responses) = (&mut self.last_number, Vec::new());
+        self.backups.retain(|_, (backup, reader)| {
+            backup.calls > 0 || backup.tick(cx, &**reader, last_number)
+        });
+        self.cuts.retain(|_, (backup, standby)| {
+            let Some(reply) = backup.tick_for_standby(cx) else { return true };
+            responses.push((*standby, Body::Backup(reply)));
+            false
+        });
+        responses
     }
 
     /// Takes the end of a call to a group.
     pub fn ended(&mut self, cx: &Context<'_>, number: u64, group: GroupId, ended: Ended) {
-        let Some(backup) = self.backups.get_mut(&number) else { return };
+        let own = self.backups.get_mut(&number).map(|(backup, reader)| (backup, Some(&**reader)));
+        let cut = self.cuts.get_mut(&number).map(|(backup, _)| (backup, None));
+        let Some((backup, reader)) = own.or(cut) else { return };
         backup.calls -= 1;
-        if let Err(trouble) = backup.take(cx, group, ended) {
+        if let Err(trouble) = backup.take(cx, reader, group, ended) {
             backup.trouble.get_or_insert(trouble);
         }
     }
 
     /// The time at which [`BackupCoordinator::tick`] has work.
     pub fn next_at(&self) -> Option<Now> {
-        let idle = self.backups.values().filter(|backup| backup.calls == 0);
-        idle.map(|backup| if backup.has_read { Now(0) } else { backup.resume_at }).min()
+        let idle = self.backups.values().filter(|(backup, _)| backup.calls == 0);
+        idle.map(|(backup, _)| if backup.has_read { Now(0) } else { backup.resume_at }).min()
     }
 }
 
 impl Backup {
     /// Begins the next round, if it is due. False once the backup is over.
-    fn tick(&mut self, cx: &mut Context<'_>, last_number: &mut u64) -> bool {
-        if self.reader.has_left() {
+    fn tick(
+        &mut self,
+        cx: &mut Context<'_>,
+        reader: &dyn BackupReader,
+        last_number: &mut u64,
+    ) -> bool {
+        if reader.has_left() {
             self.end_attempt(cx);
             return false;
         }
-        let trouble = match self.trouble.take().map_or_else(|| self.next_round(cx), Err) {
+        let trouble = match self.trouble.take().map_or_else(|| self.next_round(cx, reader), Err) {
             Ok(()) => return true,
             Err(trouble) => trouble,
         };
@@ -192,7 +207,7 @@ impl Backup {
             }
             Trouble::Passing(_) => {
                 *last_number += 1;
-                self.id.request.seq = *last_number;
+                self.id = attempt_id(cx, *last_number);
                 // Clients get most of the time, and two coordinators do not meet again and again.
                 let (now, lease) = (cx.node.now(), cx.settings.hold_lease);
                 let mut rng = Rng::new(now.0 ^ self.id.log ^ u64::from(cx.settings.id.0));
@@ -201,14 +216,67 @@ impl Backup {
                 return true;
             }
         };
-        self.reader.put(last);
+        reader.put(last);
         false
     }
 
-    fn next_round(&mut self, cx: &mut Context<'_>) -> Result<(), Trouble> {
+    /// Begins the next round of an attempt for a standby. Returns the reply once it is over.
+    fn tick_for_standby(&mut self, cx: &mut Context<'_>) -> Option<BackupReply> {
+        if self.calls > 0 {
+            return None;
+        }
+        let trouble = match (self.trouble.take(), &self.round) {
+            (Some(trouble), _) => trouble,
+            (None, Round::Probe) => self.hold(cx).err()?,
+            (None, Round::Hold) => {
+                self.release(cx);
+                return None;
+            }
+            (None, _) => {
+                let held = self.members.values().map(|member| member.held.clone()).collect();
+                return Some(BackupReply::Cut(self.id, held));
+            }
+        };
+        self.end_attempt(cx);
+        Some(BackupReply::NoCut(match trouble {
+            Trouble::Passing(reason) | Trouble::Final(Delivery::Failed(reason)) => reason,
+            Trouble::Final(_) => "the leader cannot hold all groups".into(),
+        }))
+    }
+
+    fn hold(&mut self, cx: &mut Context<'_>) -> Result<(), Trouble> {
+        check_levels(cx)?;
+        let until = cx.node.now() + cx.settings.hold_lease * HOLD_PATIENCE_LEASES;
+        self.call_groups(cx, Round::Hold, &Call::Backup(self.id, BackupStep::Hold), until);
+        Ok(())
+    }
+
+    fn release(&mut self, cx: &mut Context<'_>) {
+        self.round = Round::Release;
+        self.call_members(cx, |_| BackupStep::Release);
+    }
+
+    /// Lets this standby's leader do the hold and the release.
+    fn ask_leader(&mut self, cx: &mut Context<'_>) -> Result<(), Trouble> {
+        check_levels(cx)?;
+        let own = cx.hints.own();
+        let leader = cx.node.facts().leader.and_then(|leader| address(cx, own, leader));
+        let leader =
+            leader.ok_or_else(|| Trouble::Passing(format!("group {own} has no leader")))?;
+        (self.round, self.calls) = (Round::Release, 1);
+        let call = Addressed { to: cx.own_log(), call: Call::Backup(self.id, BackupStep::Cut) };
+        cx.call_at(vec![leader], call, Purpose::Backup(self.number, own), cx.deadline());
+        Ok(())
+    }
+
+    fn next_round(
+        &mut self,
+        cx: &mut Context<'_>,
+        reader: &dyn BackupReader,
+    ) -> Result<(), Trouble> {
         let now = cx.node.now();
         match &self.round {
-            Round::Read { .. } => return self.read(cx),
+            Round::Read { .. } => return self.read(cx, reader),
             _ if now < self.resume_at => {}
             Round::Pause => {
                 // No client should wait for a group that has left, or was replaced.
@@ -223,15 +291,9 @@ impl Backup {
                 let call = Call::Read { commands: Bytes::new(), is_eventual: false };
                 self.call_groups(cx, Round::Probe, &call, cx.deadline());
             }
-            Round::Probe => {
-                check_levels(cx)?;
-                let until = now + cx.settings.hold_lease * HOLD_PATIENCE_LEASES;
-                self.call_groups(cx, Round::Hold, &Call::Backup(self.id, BackupStep::Hold), until);
-            }
-            Round::Hold => {
-                self.round = Round::Release;
-                self.call_members(cx, |_| BackupStep::Release);
-            }
+            Round::Probe if cx.hints.is_standby && !cx.node.is_leader() => self.ask_leader(cx)?,
+            Round::Probe => self.hold(cx)?,
+            Round::Hold => self.release(cx),
             Round::Release => {
                 let all = self.members.iter().map(|(group, it)| (*group, &it.held)).collect();
                 let Cut { manifest, resolutions } = Cut::of(&all).map_err(Trouble::Passing)?;
@@ -250,18 +312,18 @@ impl Backup {
                 }
                 let head = manifest.head(origin(cx));
                 let snapshots: u64 = manifest.0.iter().map(|entry| entry.len).sum();
-                self.reader.put(Delivery::Ready(head.len() as u64 + snapshots));
-                self.reader.put(Delivery::Piece(head.into()));
+                reader.put(Delivery::Ready(head.len() as u64 + snapshots));
+                reader.put(Delivery::Piece(head.into()));
                 let rest = manifest.0.iter().rev().map(|entry| entry.group).collect();
                 self.round = Round::Read { rest, offset: 0, renew_at: now };
-                return self.read(cx);
+                return self.read(cx, reader);
             }
         }
         Ok(())
     }
 
     /// Asks for the next piece, if the reader has room for it.
-    fn read(&mut self, cx: &mut Context<'_>) -> Result<(), Trouble> {
+    fn read(&mut self, cx: &mut Context<'_>, reader: &dyn BackupReader) -> Result<(), Trouble> {
         let Round::Read { rest, offset, renew_at } = &mut self.round else { return Ok(()) };
         if rest.last().is_some_and(|group| self.members[group].len <= Some(*offset))
             && let Some(member) = rest.pop().and_then(|group| self.members.remove(&group))
@@ -275,7 +337,7 @@ impl Backup {
             *renew_at = now + cx.settings.request_timeout / 2;
             self.resume_at = *renew_at;
             self.call_members(cx, |_| BackupStep::Renew);
-        } else if self.reader.has_room() && !self.has_read {
+        } else if reader.has_room() && !self.has_read {
             (self.calls, self.has_read) = (1, true);
             self.members[group].call(cx, self.id, BackupStep::Read(*offset), self.number);
         }
@@ -306,8 +368,21 @@ impl Backup {
         }
     }
 
+    fn add_member(&mut self, cx: &Context<'_>, group: GroupId, held: Held) -> Result<(), Trouble> {
+        let changed = || Trouble::Passing(format!("group {group} has changed"));
+        let address = address(cx, group, held.node).ok_or_else(changed)?;
+        self.members.insert(group, HoldingMember { address, held, len: None });
+        Ok(())
+    }
+
     /// Takes the end of a call of this round.
-    fn take(&mut self, cx: &Context<'_>, group: GroupId, ended: Ended) -> Result<(), Trouble> {
+    fn take(
+        &mut self,
+        cx: &Context<'_>,
+        reader: Option<&dyn BackupReader>,
+        group: GroupId,
+        ended: Ended,
+    ) -> Result<(), Trouble> {
         let passing = |what: &str| Trouble::Passing(format!("group {group} {what}"));
         let failed = |what: String| Trouble::Final(Delivery::Failed(what));
         let reply = match (ended, &self.round) {
@@ -325,16 +400,18 @@ impl Backup {
             (Err(_), _) => return Err(passing("has ceased to answer")),
         };
         match (reply, &mut self.round) {
-            (BackupReply::Held(held), _) => {
-                let address = address(cx, group, &held).ok_or_else(|| passing("has changed"))?;
-                self.members.insert(group, HoldingMember { address, held: *held, len: None });
+            (BackupReply::Held(held), _) => self.add_member(cx, group, *held)?,
+            (BackupReply::Cut(id, all), _) => {
+                self.id = id;
+                all.into_iter().try_for_each(|held| self.add_member(cx, held.layout.own, held))?;
             }
+            (BackupReply::NoCut(reason), _) => return Err(Trouble::Passing(reason)),
             (BackupReply::Written(len), _) => {
                 self.members.entry(group).and_modify(|member| member.len = Some(len));
             }
             (BackupReply::Piece(piece), Round::Read { offset, .. }) if !piece.is_empty() => {
                 *offset += piece.len() as u64;
-                self.reader.put(Delivery::Piece(piece));
+                reader.expect("an attempt for a standby reads nothing").put(Delivery::Piece(piece));
             }
             (BackupReply::Released | BackupReply::Writing, _) => {}
             (BackupReply::Lapsed, _) => {
@@ -360,6 +437,11 @@ impl HoldingMember {
         let purpose = Purpose::Backup(number, layout.own);
         cx.call_at(vec![self.address.clone()], call, purpose, cx.deadline());
     }
+}
+
+fn attempt_id(cx: &Context<'_>, seq: u64) -> BackupId {
+    let request = RequestId { node: cx.settings.id, boot: cx.settings.boot, seq };
+    BackupId { log: cx.own_log(), request }
 }
 
 fn groups(cx: &Context<'_>) -> Vec<GroupId> {
@@ -394,12 +476,15 @@ fn check_levels(cx: &Context<'_>) -> Result<(), Trouble> {
     }
 }
 
-/// The address of the member that has held a group.
-fn address(cx: &Context<'_>, group: GroupId, held: &Held) -> Option<String> {
-    if group == cx.hints.own() {
+/// The address of a member of a group.
+fn address(cx: &Context<'_>, group: GroupId, node: NodeId) -> Option<String> {
+    let members = if group != cx.hints.own() {
+        cx.hints.heard(group)?.1.report.group.members.clone()
+    } else if node == cx.settings.id {
         return Some(OWN.to_owned());
-    }
-    let members = &cx.hints.heard(group)?.1.report.group.members;
-    let (_, address) = members.iter().find(|(id, address)| *id == held.node && address != OWN)?;
-    Some(address.clone())
+    } else {
+        cx.node.facts().group?.members
+    };
+    let (_, address) = members.into_iter().find(|(id, address)| *id == node && address != OWN)?;
+    Some(address)
 }

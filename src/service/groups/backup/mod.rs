@@ -10,6 +10,9 @@
 //! entry after its hold, all groups were in the states of their holds at one instant. That proof
 //! needs no clock: the lease only bounds the wait of clients if the coordinator dies.
 //!
+//! A standby may be far away, so its leader does the hold and the release. The standby goes on from
+//! there.
+//!
 //! | file | idea |
 //! |---|---|
 //! | `coordinator` | the node that was asked for the backup |
