@@ -142,6 +142,8 @@ pub struct Heartbeat {
     pub serves_queries: bool,
     /// The sender's place among the members with long requests. From [`Level::BUDGETS`] on.
     pub request_ticket: Option<u64>,
+    /// True if the data exceed the memory of a standby: of the sender, or of a leader's recipient.
+    pub standby_is_outgrown: bool,
 }
 
 impl Heartbeat {

@@ -20,7 +20,7 @@
 //!
 //! A standby still answers requests for votes: it may have been promoted without knowing it.
 
-use super::{PeerState, Replica};
+use super::{Heartbeat, PeerState, Replica};
 use crate::types::{Index, MemberRole, MemoryLimit, NodeId};
 
 impl Replica {
@@ -79,22 +79,64 @@ impl Replica {
             && !self.stopping
     }
 
-    /// True if this standby takes no more entries, because the data have outgrown its memory.
-    pub(super) fn is_outgrown(&self) -> bool {
-        let max = self.settings.memory_max;
-        if !self.is_demoted() || max == 0 || !self.is_standby(self.settings.id) {
-            return false;
-        }
-        let hard = max.saturating_add(MemoryLimit::reserve(max, self.settings.memory_reserve_min));
-        // Voters that have no more memory either will only delete, and this node must follow that.
-        self.fixed_data() > hard
-            && self.live_heartbeats().all(|it| it.memory_limit.soft > self.measured_data())
+    /// True if this node is a standby. A new one knows that from its peers, before its log says so.
+    fn is_committed_standby(&self) -> bool {
+        self.is_demoted()
+            && self.committed_members().role(self.settings.id) == Some(MemberRole::Standby)
     }
 
-    /// True if this peer is a full standby that has no memory for this leader's state.
+    /// The limit in this node's heartbeats. That of a standby bounds no write: it only tells the
+    /// leader whether its state would fit.
+    pub(super) fn announced_memory_limit(&self) -> MemoryLimit {
+        if self.is_committed_standby() { self.capacity() } else { self.own_memory_limit() }
+    }
+
+    /// The limit on a state that replaces this node's store and log.
+    fn capacity(&self) -> MemoryLimit {
+        self.tiered_limit().unwrap_or_else(|| match self.settings.memory_max {
+            0 => MemoryLimit::NONE,
+            max => MemoryLimit::new(max, self.hard_limit()),
+        })
+    }
+
+    /// True if this standby takes no more entries, because the data have outgrown its memory.
+    pub(super) fn is_outgrown(&self) -> bool {
+        if !self.is_committed_standby() {
+            return false;
+        }
+        let max = self.settings.memory_max;
+        let hard = max.saturating_add(MemoryLimit::reserve(max, self.settings.memory_reserve_min));
+        // Voters that have no more memory either will only delete, and this node must follow that.
+        let holds_too_much = max > 0
+            && self.fixed_data() > hard
+            && self.live_heartbeats().all(|it| it.memory_limit.soft > self.measured_data());
+        holds_too_much || self.leader_heartbeat().is_some_and(|it| it.standby_is_outgrown)
+    }
+
+    /// True if this member, which may be this node, is a standby that takes no more entries.
+    pub(super) fn reports_outgrown(&self, id: NodeId) -> bool {
+        if id == self.settings.id {
+            return self.is_outgrown();
+        }
+        self.standby_heartbeat(id).is_some_and(|it| it.standby_is_outgrown)
+    }
+
+    /// True if this peer is a standby that has no memory for this leader's state.
     pub(super) fn has_outgrown(&self, peer: NodeId) -> bool {
-        let standby = self.peers.get(&peer).filter(|peer| peer.is_standby);
-        let heartbeat = standby.and_then(|peer| peer.heartbeat.as_ref());
-        heartbeat.is_some_and(|it| it.memory_full && it.memory_limit.hard < self.measured_data())
+        let Some(limit) = self.standby_heartbeat(peer).map(|it| it.memory_limit) else {
+            return false;
+        };
+        let indexes = if limit.is_tiered() { 0 } else { self.measured_indexes() };
+        // A standby with the leader's own bound can hold whatever the leader holds.
+        limit.hard < self.measured_data() + indexes && limit.soft < self.capacity().soft
+    }
+
+    /// True if this peer is a standby that is not known to have memory for this leader's snapshot.
+    pub(super) fn may_lack_memory(&self, peer: NodeId) -> bool {
+        self.is_standby(peer) && (self.standby_heartbeat(peer).is_none() || self.has_outgrown(peer))
+    }
+
+    fn standby_heartbeat(&self, peer: NodeId) -> Option<&Heartbeat> {
+        self.peers.get(&peer).filter(|peer| peer.is_standby)?.heartbeat.as_ref()
     }
 }

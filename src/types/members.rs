@@ -197,6 +197,9 @@ pub enum Unchangeable {
     /// The change needs the member's own help.
     #[error("{0} is not reachable: start it first, or remove it")]
     Unreachable(NodeId),
+    /// The standby does not follow the log.
+    #[error("the data do not fit into {0}: raise its maxmemory or maxdisk first")]
+    Outgrown(NodeId),
     /// The member would have to lead during its maintenance.
     #[error("no voter outside of maintenance could lead in place of {0}")]
     NoSuccessor(NodeId),

@@ -232,7 +232,8 @@ fn put_heartbeat(out: &mut Vec<u8>, heartbeat: &Heartbeat) {
     );
     out.put_u64_le(heartbeat.incarnation);
     heartbeat.admitted.put(out);
-    heartbeat.voter.put(out);
+    // Only a group with a standby sets the second bit, so no older program meets it.
+    out.put_u8(u8::from(heartbeat.voter) | u8::from(heartbeat.standby_is_outgrown) << 1);
     // One byte, from its lowest bit on. A memory limit, a headroom and a ticket stand at the end.
     let has_limit = heartbeat.memory_limit.is_set();
     let flags = [
@@ -372,7 +373,7 @@ fn take_health(reader: &mut Reader<'_>) -> Result<u8, Malformed> {
 fn take_heartbeat(reader: &mut Reader<'_>) -> Result<Heartbeat, Malformed> {
     let leader = take_option(reader, "leader")?;
     let leader = leader.map(u32::try_from).transpose().map_err(|_| Malformed("leader"))?;
-    let health;
+    let (standing, health);
     Ok(Heartbeat {
         leader: leader.map(NodeId),
         commit: reader.u64("commit")?,
@@ -382,8 +383,16 @@ fn take_heartbeat(reader: &mut Reader<'_>) -> Result<Heartbeat, Malformed> {
         read_round_seen: reader.u64("read round seen")?,
         incarnation: reader.u64("incarnation")?,
         admitted: reader.bool("admitted")?,
-        voter: reader.bool("voter")?,
         // The fields are read in the order in which they stand here.
+        voter: {
+            standing = reader.u8("voter")?;
+            standing & 1 != 0
+        },
+        standby_is_outgrown: match standing >> 1 {
+            0 => false,
+            1 => true,
+            _ => return Err(Malformed("voter")),
+        },
         fit: {
             health = take_health(reader)?;
             health & 1 != 0

@@ -116,6 +116,7 @@ fn heartbeat() -> impl Strategy<Value = Heartbeat> {
                 disk_full,
                 disk_headroom,
                 serves_queries,
+                standby_is_outgrown: clock % 2 == 1,
                 request_ticket: answers.map(u64::reverse_bits),
                 founder,
                 answers,

@@ -564,7 +564,7 @@ fn raft(shared: &Shared, status: &Status, out: &mut String) {
         yes_or_no(!matches!(status.role, RoleName::Joining | RoleName::Standby)),
     );
     line(out, "raft_maintenance", yes_or_no(status.is_in_maintenance));
-    if status.role == RoleName::Standby {
+    if status.role == RoleName::Standby || status.is_outgrown {
         line(out, "raft_standby_outgrown", yes_or_no(status.is_outgrown));
     }
     let awaited = shared.server_info.awaited.ids();

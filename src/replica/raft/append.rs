@@ -248,7 +248,7 @@ impl Replica {
     /// The latest snapshot, unless the peer would drop it.
     fn pull_snapshot(&mut self, now: Now, peer: NodeId) -> Option<Pull> {
         let heartbeat = self.peers.get(&peer).and_then(|known| known.heartbeat.as_ref());
-        if heartbeat.is_some_and(Heartbeat::drops_snapshots) || self.has_outgrown(peer) {
+        if heartbeat.is_some_and(Heartbeat::drops_snapshots) || self.may_lack_memory(peer) {
             return None;
         }
         if let Some(request) = self.pull_fetch_request(now, peer) {

@@ -47,7 +47,12 @@ impl Replica {
             voter: self.is_voter(),
             fit: self.is_fit(now),
             memory_full: self.own_memory_is_full() && !self.disk_watch.is_bypassed,
-            memory_limit: self.own_memory_limit(),
+            memory_limit: self.announced_memory_limit(),
+            standby_is_outgrown: if self.is_leader() {
+                self.has_outgrown(to)
+            } else {
+                self.is_outgrown()
+            },
             disk_full: self.disk_full,
             disk_headroom: self.announced_headroom(),
             request_ticket: self

@@ -247,6 +247,12 @@ impl Replica {
         {
             return Err(Unchangeable::Unreachable(*id));
         }
+        // It would never get that entry, but the voters would count its memory and refuse writes.
+        if let MemberChange::EndStandby(id) = change
+            && self.reports_outgrown(*id)
+        {
+            return Err(Unchangeable::Outgrown(*id));
+        }
         if let MemberChange::Remove(id) | MemberChange::Demote(id) = change
             && members.voters() > 1
         {

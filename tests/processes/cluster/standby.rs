@@ -78,8 +78,35 @@ fn a_small_standby_stops_no_write_and_follows_again_with_more_memory() {
     near.set("last", "1");
     let (_, status, _) = tool::run(&format!("status --node {}", cluster.nodes[0].port));
     assert!(status.contains("the data exceed its memory"), "{status}");
+    let promoted = ask(&mut far, &format!("MEMBER PROMOTE {}", cluster.nodes[1].port));
+    assert!(promoted.error().is_some_and(|it| it.contains("do not fit")), "{promoted:?}");
     assert!(ask(&mut far, "CONFIG SET maxmemory 1gb").is_ok());
     eventually("it follows", SOON, || (ask(&mut far, "GET last") == *"1").then_some(()));
+}
+
+#[test]
+fn a_new_standby_gets_no_snapshot_that_exceeds_its_memory() {
+    let _shared = shared();
+    let mut cluster = Cluster::growing(2, &[]);
+    cluster.nodes[0].start();
+    cluster.nodes[0].wait_until_ready();
+    let mut near = cluster.nodes[0].resp();
+    (0..32).for_each(|number| near.set(&format!("key{number}"), &"x".repeat(1 << 20)));
+    assert!(ask(&mut near, "SAVE").is_ok());
+    cluster.nodes[1].flags.extend(["--standby=yes".into(), "--maxmemory=8mb".into()]);
+    cluster.nodes[1].start();
+    let status = format!("status --node {}", cluster.nodes[0].port);
+    eventually("it says so", SOON, || {
+        tool::run(&status).1.contains("the data exceed its memory").then_some(())
+    });
+    let standby = &mut cluster.nodes[1];
+    assert_eq!(standby.resp().info("raft_commit_index"), "0");
+    // Without the cluster's users it takes no CONFIG SET.
+    standby.stop();
+    standby.flags.pop();
+    standby.start();
+    standby.wait_until_ready();
+    assert_eq!(ask(&mut standby.resp(), "DBSIZE").number(), Some(32));
 }
 
 #[test]
