@@ -53,7 +53,6 @@ pub use mistakes::explained;
 pub use parameters::ParameterArgs;
 pub use place::{Place, is_list, values as setting_values};
 pub use placement::PlacementArgs;
-pub(crate) use placement::zone_name;
 #[doc(hidden)]
 pub use problems::Problems;
 pub(crate) use process::PreloadPhase;
@@ -436,7 +435,7 @@ pub struct Config {
     pub join: Option<PeerAddress>,
     /// True if it joins as a standby.
     pub joins_as_standby: bool,
-    /// Its availability zone.
+    /// Its availability zone at the start.
     pub zone: Option<String>,
     /// A node of the cluster that this node's group becomes a part of, unless it is one.
     pub extend: Option<PeerAddress>,

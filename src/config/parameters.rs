@@ -11,8 +11,9 @@ use log::LevelFilter;
 use super::values::redis_log_level;
 use crate::protocol::{Changes, Parameters};
 
-/// The start needs these settings before there is a node, so each has a field in `Config`.
-const WITH_OWN_FLAG: [&str; 7] = [
+/// Each of these has a field in `Config`: the start needs most of them before there is a node.
+const WITH_OWN_FLAG: [&str; 8] = [
+    "availability-zone",
     "keep-flushed",
     "masterauth",
     "masteruser",

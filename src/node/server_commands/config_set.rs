@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use crate::config::redis_log_level;
 use crate::node::process::tiering::set_limits;
+use crate::node::state::pubsub::announce_zone;
 use crate::node::state::queues::SnapshotWork;
 use crate::node::state::shared::Shared;
 use crate::node::threading::stop::Stop;
@@ -125,4 +126,7 @@ fn apply(shared: &Shared, changes: &Changes) {
     }
     parameters.change(changes.iter().cloned());
     shared.statistics.configure(parameters);
+    if changes.iter().any(|(name, _)| *name == "availability-zone") {
+        announce_zone(shared);
+    }
 }

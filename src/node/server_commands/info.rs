@@ -258,7 +258,7 @@ fn server(shared: &Shared, status: &Status, mode: &str, port: u16, out: &mut Str
     line(out, "users_known", yes_or_no(shared.store.users().are_known()));
     line(out, "tls_certificate_expiry_time", shared.certificate_expiry().unwrap_or(-1));
     line(out, "tcp_port", port);
-    line(out, "availability_zone", shared.config.zone.as_deref().unwrap_or_default());
+    line(out, "availability_zone", shared.zone_of(shared.id).unwrap_or_default());
     line(out, "uptime_in_seconds", shared.started.elapsed().as_secs());
     line(out, "uptime_in_days", shared.started.elapsed().as_secs() / 86_400);
     line(out, "server_time_usec", wall_micros());

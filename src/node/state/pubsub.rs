@@ -33,9 +33,8 @@ use parking_lot::RwLock;
 use super::shared::Shared;
 use super::subscriptions::{ClientListeners, ClientSubscriptions};
 use crate::clock::wall_micros;
-use crate::config::zone_name;
 use crate::node::clients::pushes::Said;
-use crate::protocol::{EventClasses, MonitorLine, Push, Question, Reply};
+use crate::protocol::{EventClasses, MonitorLine, Push, Question, Reply, zone_name};
 use crate::service::groups::GroupInput;
 use crate::service::{SentinelPorts, SubscribersQuery, notify};
 use crate::store::Writer;
@@ -108,6 +107,15 @@ pub fn note_sentinel_host(shared: &Shared, host: IpAddr, term: Term) {
     }
 }
 
+/// Tells the other members this node's zone after a change.
+pub fn announce_zone(shared: &Shared) {
+    // Of two concurrent changes, the later one must also be the later note.
+    let _in_order = shared.pubsub.latest.lock();
+    let note = format!("zone {}", shared.zone_of(shared.id).unwrap_or_default());
+    let publication = SentinelChannel::Host.message(note);
+    shared.core.relay(&Arc::new(Relayed { boot: shared.boot, number: 0, publication }));
+}
+
 /// The first publications on each new stream to a peer: the ports on which this node is a Sentinel,
 /// and its zone. A default needs no note, because the peer assumes it after each handshake.
 pub fn first_notes(shared: &Shared) -> Vec<Arc<Relayed>> {
@@ -117,7 +125,7 @@ pub fn first_notes(shared: &Shared) -> Vec<Arc<Relayed>> {
         is_main_off: !config.is_sentinel_on_main_port,
     };
     let ports = (ports != SentinelPorts::default()).then(|| ports.note());
-    let zone = config.zone.as_ref().map(|zone| format!("zone {zone}"));
+    let zone = shared.zone_of(shared.id).map(|zone| format!("zone {zone}"));
     // Older releases ignore a note on this channel that is no address.
     let notes = [ports, zone].into_iter().flatten().map(|it| SentinelChannel::Host.message(it));
     notes

@@ -280,7 +280,12 @@ impl Shared {
 
     /// The availability zone of a member, if this node knows of one.
     pub fn zone_of(&self, id: NodeId) -> Option<String> {
-        if id == self.id { self.config.zone.clone() } else { self.contacts.zone(id) }
+        let zone = if id == self.id {
+            self.server_info.config.get("availability-zone")
+        } else {
+            self.contacts.zone(id)?
+        };
+        Some(zone).filter(|zone| !zone.is_empty())
     }
 
     /// The address of a member in the list of members. If it has none there, the one on the command

@@ -122,7 +122,7 @@ pub fn view(shared: &Shared, request: &Request) -> Value {
         "feature_level": shared.core.level().0,
         "uptime_s": shared.started.elapsed().as_secs(),
         "role": status.role.as_str(),
-        "zone": shared.config.zone,
+        "zone": shared.zone_of(shared.id),
         "term": status.term,
         "leader": status.leader.map(|leader| leader.0),
         "quorum": status.quorum,

@@ -19,6 +19,9 @@ use crate::types::{Database, EvictionPolicy, SharedPolicies, parse_integer};
 /// The name of the eviction policy. CONFIG SET changes it through the log.
 pub(in crate::protocol) const POLICY: &str = "maxmemory-policy";
 
+/// The longest name of a zone, in bytes: that of a label's value in Kubernetes.
+const ZONE_BYTES_MAX: usize = 63;
+
 /// The values that a setting takes.
 enum Kind {
     YesNo,
@@ -33,10 +36,12 @@ enum Kind {
     Percentiles,
     /// Letters of `notify-keyspace-events`.
     Events,
+    /// The name of an availability zone, or nothing.
+    Zone,
     Text,
 }
 
-use Kind::{Bytes, BytesOrPercent, Events, Number, OneOf, Percentiles, Text, YesNo};
+use Kind::{Bytes, BytesOrPercent, Events, Number, OneOf, Percentiles, Text, YesNo, Zone};
 
 const COUNT: Kind = Number(0, i64::MAX);
 
@@ -45,6 +50,7 @@ const COUNT: Kind = Number(0, i64::MAX);
 /// node has its own initial values.
 #[rustfmt::skip]
 static APPLIED: &[(&str, Kind, &str)] = &[
+    ("availability-zone", Zone, ""),
     ("commandlog-large-reply-max-len", Number(0, 1_000_000), "128"),
     ("commandlog-large-request-max-len", Number(0, 1_000_000), "128"),
     // Valkey has 1 MB. Here a session measures its commands only on request.
@@ -439,9 +445,20 @@ impl Kind {
                     "Invalid event class character. Use 'Ag$lshzxeKEtmdnocaSTIV'.".into()
                 })
             }
+            Zone => zone_name(value),
             Text => Ok(value.to_owned()),
         }
     }
+}
+
+/// Checks the name of a zone. It becomes a part of lines of INFO, which clients split at `,`,
+/// `=` and `:`.
+pub(crate) fn zone_name(text: &str) -> Result<String, String> {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    if text.len() > ZONE_BYTES_MAX || !text.chars().all(is_plain) {
+        return Err(format!("expected at most {ZONE_BYTES_MAX} letters, digits, `-`, `_` and `.`"));
+    }
+    Ok(text.to_owned())
 }
 
 /// A number of bytes, with Redis's units: `k` is 1000 and `kb` 1024.

@@ -45,6 +45,23 @@ fn each_node_knows_the_zones_of_all_groups() {
 }
 
 #[test]
+fn config_set_changes_the_zone_at_the_node_and_at_its_peers() {
+    let _shared = shared();
+    let cluster = Cluster::start(2, &[]);
+    let (mut own, mut peer) = (cluster.nodes[0].resp(), cluster.nodes[1].resp());
+    for zones in [&["eu-1a"][..], &["eu-1b"], &[]] {
+        let zone = zones.concat();
+        assert!(own.call(&["CONFIG", "SET", "availability-zone", &zone]).unwrap().is_ok());
+        assert!(ask(&mut own, "CONFIG SET availability-zone a,voter=no").error().is_some());
+        assert_eq!(own.info("availability_zone"), zone);
+        assert_eq!(fields(&ask(&mut own, "HELLO"), "availability_zone"), zones);
+        eventually("the peer hears of it", SOON, || {
+            (fields(&ask(&mut peer, "CLUSTER SHARDS"), "availability-zone") == zones).then_some(())
+        });
+    }
+}
+
+#[test]
 fn a_node_without_a_zone_names_none_and_a_name_cannot_break_a_line_of_info() {
     let _shared = shared();
     let cluster = Cluster::start(1, &["--availability-zone="]);
