@@ -19,7 +19,7 @@ use crate::codec::ByteForm;
 use crate::service::Answers;
 use crate::types::groups::ForeignId;
 use crate::types::{
-    GroupId, Index, Outcome, Rejected, RemoteReply, ReplyId, RequestId, Unknown, Unserved,
+    GroupId, Index, Outcome, Rejected, RemoteReply, ReplyId, RequestId, UnixTime, Unknown, Unserved,
 };
 
 /// The address of this node itself.
@@ -190,6 +190,11 @@ impl Context<'_> {
     /// The id of this group's log; 0 before it has a layout.
     pub fn own_log(&self) -> u64 {
         self.hints.layout().and_then(|layout| layout.id_of(layout.own)).unwrap_or(0)
+    }
+
+    /// This node's wall clock, or the time of its log if that is ahead.
+    pub fn group_time(&self) -> UnixTime {
+        self.node.store().time().max(self.node.clock())
     }
 
     /// The time at which a call that begins now is overdue.

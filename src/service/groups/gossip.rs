@@ -121,7 +121,7 @@ pub(super) fn describe(cx: &Context<'_>, recipient: Recipient<'_>) -> Option<Des
         leader: facts.leader,
         away: facts.away,
         level: facts.level,
-        time: store.time().max(cx.node.clock()),
+        time: cx.group_time(),
         room: facts.room.saturating_add(store.evictable_bytes()),
         keys: store.stats().keys,
         metadata_digest: own_digest,

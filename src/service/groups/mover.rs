@@ -84,7 +84,7 @@ pub(super) struct Mover {
 enum Work {
     #[default]
     Nothing,
-    /// The destination describes itself. This node's clock showed this time before.
+    /// The destination describes itself. This group had this time before the call.
     Prove(UnixTime),
     /// The destination has reported this feature level. True for a long portion.
     Begin(Level, bool),
@@ -189,7 +189,7 @@ impl Mover {
                     self.resume_at = cx.node.now() + DRAIN_PAUSE;
                     return;
                 }
-                let purpose = self.next_round(Work::Prove(cx.node.clock()), 1);
+                let purpose = self.next_round(Work::Prove(cx.group_time()), 1);
                 cx.call(order.to, Call::Describe(None), purpose, cx.deadline());
             }
             _ => self.work = Work::Nothing,
@@ -443,7 +443,8 @@ impl Mover {
             * records.saturating_sub(own);
         cx.hints.meter.begin_portion(memory, later);
         let offset = cx.settings.clock_offset_max.as_millis() as u64;
-        let [before, after] = [before, cx.node.clock()].map(|time| time.max(store.time()).0);
+        // The destination has read its time between these two, however slow its answer was.
+        let (before, after) = (before.0, cx.group_time().0);
         let step = if theirs.room < needed {
             // A member of the destination may still hold the log or the copy of the last attempt.
             let is_under_way = layout.order_from > order.slots.first || self.failures > 0;

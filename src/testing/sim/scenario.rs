@@ -86,4 +86,6 @@ pub enum Scenario {
     PipelinedEventual,
     /// A slot moves although a member needs seconds to drain, and no freeze lasts for long.
     SlowMember,
+    /// A late answer of the destination does not count as a wrong clock, which would end the move.
+    SlowDestination,
 }

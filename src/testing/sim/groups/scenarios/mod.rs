@@ -9,7 +9,7 @@
 //! | `acl_files` | nodes that start with differing ACL files |
 //! | `cutoffs` | older and newer documents at groups whose clocks differ |
 //! | `lexicon` | synonyms, dictionaries and FT.ADD at groups that lag |
-//! | `moves` | slots that leave a group with a slow member |
+//! | `moves` | slots that move although nodes are slow |
 //! | `pipelines` | messages and eventual commands between writes |
 //! | `removals` | groups that leave |
 //! | `search` | queries during an upgrade, and amid transactions |
@@ -80,6 +80,7 @@ impl Federation {
             Scenario::PipelinedMessages => self.publish_between_writes(),
             Scenario::PipelinedEventual => self.spare_eventual_commands(),
             Scenario::SlowMember => self.move_beside_slow_member(),
+            Scenario::SlowDestination => self.move_to_slow_destination(),
         }
         self.calm_down();
         self.close_bank();

@@ -1,10 +1,11 @@
-//! A scenario in which a slot leaves a group with a slow member.
+//! Scenarios in which a slot moves although nodes are slow.
 
 use std::time::Duration;
 
 use super::stage::{A, B, C, HOLDS, OCCURS};
-use crate::testing::sim::checks::ending::RECOVERY_MAX;
+use crate::testing::sim::checks::ending::{RECOVERY_MAX, SERVICE_MAX};
 use crate::testing::sim::groups::federation::Federation;
+use crate::testing::sim::groups::state::links::Cut;
 
 /// The follower of B whose disk is slow. It has drained only after a sync.
 const SLOW_NODE: usize = 1;
@@ -18,6 +19,16 @@ const STALLED_SYNC: Duration = Duration::from_secs(12);
 const FREEZE_MAX: Duration = Duration::from_secs(9);
 
 impl Federation {
+    pub(super) fn move_to_slow_destination(&mut self) {
+        let until = self.now + Duration::from_millis(2_400);
+        self.links.cuts.push(Cut { from: C, nodes: u64::MAX, to: B, until });
+        self.order_tag(B, B, C);
+        // The time of B's log passes that in each answer by more than the clocks may differ.
+        self.pass(Duration::from_millis(2_300));
+        self.expect(B, "SET k{b} 1 EX 100", "OK");
+        self.wait("a slot migration completes", SERVICE_MAX, |it| it.serves_tag(C, B));
+    }
+
     pub(super) fn move_beside_slow_member(&mut self) {
         let is_frozen = |it: &Self| it.ownership.layout(B).is_some_and(|it| it.frozen().is_some());
         self.expect(B, "SET k{b} 1", "OK");
