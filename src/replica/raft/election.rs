@@ -23,6 +23,9 @@ use crate::types::{Entry, Founding, NodeId, Payload};
 /// The delay of each rank's campaign, and between campaigns, when the leader is known to be gone.
 const URGENT_STEP: Duration = Duration::from_millis(20);
 
+/// Split votes explain this many terms without a leader. In later ones a candidate waits longer.
+const QUICK_TERMS: u64 = 3;
+
 impl Replica {
     /// The number of nodes that should campaign before this one.
     fn rank(&self, now: Now) -> u32 {
@@ -135,7 +138,16 @@ impl Replica {
 
     /// The time after which a campaign without a winner is repeated.
     fn campaign_timeout(&mut self, now: Now) -> Duration {
-        let step = if self.urgent { URGENT_STEP } else { self.settings.election_timeout / 2 };
+        let timeout = self.settings.election_timeout;
+        let mut step = if self.urgent { URGENT_STEP } else { timeout / 2 };
+        // A vote takes two syncs and a round trip. A candidate that always gave up sooner would
+        // never win, and each granted vote keeps its voter from campaigning (Raft §5.6).
+        if matches!(self.role, Role::Candidate(_)) {
+            // Each leader begins its term with an entry.
+            let slow_terms = self.hard.term.saturating_sub(self.log.last_term() + QUICK_TERMS);
+            let factor = 2_u32.saturating_pow(u32::try_from(slow_terms).unwrap_or(u32::MAX));
+            step = step.saturating_mul(factor).min(timeout.max(step));
+        }
         step + step / 2 * self.rank(now)
             + Duration::from_micros(self.rng.below(step.as_micros() as u64))
     }
