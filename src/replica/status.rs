@@ -141,6 +141,8 @@ pub struct PeerStatus {
     pub voter: bool,
     /// True if it is a standby, or is becoming one. Then `voter` says that it has caught up.
     pub is_standby: bool,
+    /// True if it is a standby that takes no more entries, because it has too little memory.
+    pub is_outgrown: bool,
     /// True while it is in maintenance.
     pub is_in_maintenance: bool,
     /// True if its disk has no room for the log, as that heartbeat says.
@@ -278,6 +280,7 @@ impl Replica {
             alive: peer.liveness == Liveness::Alive,
             voter: peer.heartbeat.as_ref().is_some_and(|heartbeat| heartbeat.voter),
             is_standby: peer.is_standby || self.members().is_demoted(*id),
+            is_outgrown: self.reports_outgrown(*id),
             is_in_maintenance: self.members().is_in_maintenance(*id),
             disk_full: peer.heartbeat.as_ref().is_some_and(|it| it.disk_full),
             memory_full: peer.heartbeat.as_ref().is_some_and(|it| it.memory_full),

@@ -78,6 +78,9 @@ fn a_small_standby_stops_no_write_and_follows_again_with_more_memory() {
     near.set("last", "1");
     let (_, status, _) = tool::run(&format!("status --node {}", cluster.nodes[0].port));
     assert!(status.contains("the data exceed its memory"), "{status}");
+    eventually("clients avoid it", SOON, || {
+        (fields(&ask(&mut near, "CLUSTER SHARDS"), "health") == ["loading", "online"]).then_some(())
+    });
     let promoted = ask(&mut far, &format!("MEMBER PROMOTE {}", cluster.nodes[1].port));
     assert!(promoted.error().is_some_and(|it| it.contains("do not fit")), "{promoted:?}");
     assert!(ask(&mut far, "CONFIG SET maxmemory 1gb").is_ok());

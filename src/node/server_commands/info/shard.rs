@@ -115,7 +115,8 @@ fn other_shard(group: &GroupView, silent: Condition) -> Shard {
 
 fn own_node(shared: &Shared, status: &Status) -> ShardNode {
     let (host, port) = address(shared, shared.id);
-    let is_loading = status.role == RoleName::Joining || shared.core.awaited().is_some();
+    let is_loading =
+        status.role == RoleName::Joining || status.is_outgrown || shared.core.awaited().is_some();
     let condition = if is_loading { Condition::Loading } else { Condition::Online };
     ShardNode {
         id: shared.id,
@@ -131,7 +132,8 @@ fn own_node(shared: &Shared, status: &Status) -> ShardNode {
 
 fn peer_node(shared: &Shared, peer: &PeerStatus, silent: Condition) -> ShardNode {
     let (host, port) = address(shared, peer.id);
-    let condition = match (peer.alive, peer.voter) {
+    // Clients must not read from a standby whose data get older and older.
+    let condition = match (peer.alive, peer.voter && !peer.is_outgrown) {
         (false, _) => silent,
         (true, false) => Condition::Loading,
         (true, true) => Condition::Online,
