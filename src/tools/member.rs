@@ -127,7 +127,7 @@ fn request(action: &Action, address: &str) -> (Vec<String>, String) {
 fn act(args: &MemberArgs) -> Result<String, ToolError> {
     let info = args.connection.resolve(&[]).map_err(|error| (USAGE, error))?;
     let (address, options) = (info.first_reachable(), &info.options);
-    let (words, done) = request(&args.action, address);
+    let (words, mut done) = request(&args.action, address);
     if words.is_empty() {
         return Ok(done);
     }
@@ -147,6 +147,13 @@ fn act(args: &MemberArgs) -> Result<String, ToolError> {
             let hint = group_among_several(&mut node)
                 .map(|group| format!(" of group {group}: name a node of its group with --node"));
             return Err((VIOLATION, format!("{id} is no member{}", hint.unwrap_or_default())));
+        }
+        // Without the flag it would return as a voter, and might lead from afar.
+        if let (Action::Replace { .. }, Reply::Array(rows)) = (&args.action, &members)
+            && let Some(Reply::Array(cells)) = rows.iter().find(|row| is_it(row))
+            && matches!(cells.get(1), Some(Reply::Bulk(role)) if role == b"standby")
+        {
+            done = format!("{} --standby yes\n", done.trim_end());
         }
     }
     let words: Vec<&str> = ["MEMBER"].into_iter().chain(words.iter().map(String::as_str)).collect();

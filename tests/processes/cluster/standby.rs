@@ -46,6 +46,9 @@ fn a_standby_serves_its_clients_and_nothing_waits_for_it() {
         (near.info("tombstones") == "0").then_some(())
     });
     assert_eq!(fields(&ask(&mut near, "SENTINEL REPLICAS mymaster"), "slave-priority"), ["0"]);
+    let [voter, standby] = [0, 1].map(|at| cluster.nodes[at].port);
+    let (_, advice, _) = tool::run(&format!("member replace {standby} --node {voter}"));
+    assert!(advice.ends_with(" --standby yes\n"), "{advice}");
 }
 
 #[test]
