@@ -513,7 +513,16 @@ fn replica(
 /// With `--join`, asks the members to add this node. Returns the members.
 fn let_in(config: &Config, recovery: &Recovery) -> Result<Members, Fatal> {
     let is_new = recovery.recovered.hard.standing == Standing::Blank;
+    // A recovered directory is blank too, but it has a state, and this node as its only founder.
+    let is_seed = recovery.recovered.snapshot.index > 0 && recovery.founders == [config.id];
     match &config.join {
+        Some(_) if is_new && is_seed => {
+            log::warn!(
+                target: "NodeSync",
+                "Ignoring --join: this directory was recovered or restored, and founds a cluster"
+            );
+            Ok(Members::default())
+        }
         Some(at) if is_new => join::join(config, at, recovery.incarnation),
         _ => Ok(Members::default()),
     }

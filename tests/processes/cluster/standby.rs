@@ -67,6 +67,23 @@ fn without_voters_a_standby_serves_only_eventual_reads() {
 }
 
 #[test]
+fn a_recovered_standby_starts_with_its_usual_flags() {
+    let _shared = shared();
+    let mut cluster = voter_and_standby(&[]);
+    cluster.nodes[1].resp().set("key", "1");
+    cluster.nodes[0].kill();
+    let standby = &mut cluster.nodes[1];
+    standby.stop();
+    let (code, _, err) =
+        tool::run(&format!("recover --yes {} --dir {}", standby.port, standby.dir.display()));
+    assert_eq!(code, Some(0), "{err}");
+    standby.start();
+    standby.wait_until_ready();
+    assert_eq!(ask(&mut standby.resp(), "INCR key").number(), Some(2));
+    assert!(standby.log().contains("Ignoring --join"), "{}", standby.log());
+}
+
+#[test]
 fn a_small_standby_stops_no_write_and_follows_again_with_more_memory() {
     let _shared = shared();
     let cluster = voter_and_standby(&["--maxmemory=8mb"]);
