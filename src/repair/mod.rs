@@ -23,6 +23,8 @@ mod mend;
 mod message;
 mod source;
 mod survey;
+#[cfg(test)]
+mod tests;
 mod worker;
 
 pub use host::{FetchedState, Host, RepairCounters, RepairEvent};

@@ -44,6 +44,10 @@ const SHORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time for a response in a catch-up, beside that for reading the peer's data.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// A catch-up that the peer has opened survives a suspicion of this length. The next one would
+/// start from nothing, so a long one between busy nodes would never end.
+const SUSPICION_MAX: Duration = Duration::from_secs(3);
+
 /// The interval at which deleted and overwritten keys leave the list of damaged ones.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -99,6 +103,8 @@ struct Call {
     repeat_at: Now,
     pause: Duration,
     deadline: Now,
+    /// The latest step at which the peer counted as alive.
+    alive_at: Now,
 }
 
 impl<D: Disk + 'static> Repair<D> {
@@ -497,14 +503,24 @@ impl<D: Disk + 'static> Repair<D> {
         let (now, message) = (host.now(), RepairMessage::Request(self.call_id, request).to_bytes());
         self.send(host, peer, message.clone());
         let (pause, deadline) = (2 * PAUSE_MIN, now + timeout);
-        self.call = Some(Call { peer, message, repeat_at: now + pause, pause, deadline });
+        self.call =
+            Some(Call { peer, message, repeat_at: now + pause, pause, deadline, alive_at: now });
     }
 
     /// Repeats the call, or gives it up.
     fn watch_call(&mut self, host: &mut dyn Host<D>, status: &RepairStatus) {
         let now = host.now();
-        let Some(call) = self.call.as_mut().filter(|call| now >= call.repeat_at) else { return };
-        if now >= call.deadline || !status.peers.contains(&call.peer) {
+        let Some(call) = self.call.as_mut() else { return };
+        let is_alive = status.peers.contains(&call.peer);
+        if is_alive {
+            call.alive_at = now;
+        }
+        if now < call.repeat_at {
+            return;
+        }
+        let is_opened = matches!(&self.task, Task::Fetching(fetch, _) if fetch.peer_bytes > 0);
+        let may_answer = is_alive || is_opened && now.since(call.alive_at) < SUSPICION_MAX;
+        if now >= call.deadline || !may_answer {
             return self.take_response(host, Response::Refused("it does not answer".into()));
         }
         call.pause = (2 * call.pause).min(URGENT_PAUSE_MAX);
