@@ -36,6 +36,9 @@ await_leader() {
     done
 }
 
+# await_idle: waits until all servers of this script are idle.
+await_idle() { "$root/benches/idle.py" $$ || fail "the servers do not rest"; }
+
 # start PORT FLAGS: starts one node of the cluster.
 start() {
     local port=$1 others=() other

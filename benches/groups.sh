@@ -26,6 +26,7 @@ loopback_bytes() { awk '$1 == "lo:" { print $2 }' /proc/net/dev; }
 load() {
     local name=$1 port=$2 clients=$3 requests=$4 before figures
     shift 4
+    [ -e "$scratch/shuttle" ] || await_idle
     before="$(ticks "$owner") $(ticks "$forwarder") $(loopback_bytes)"
     figures=$(redis-benchmark -p "$port" -c "$clients" -n "$requests" -r "$keys" --csv "$@" |
         awk -F '","' 'END { print $2, $7, $8 + 0; exit !($2 > 0) }') || fail "$name: no answers"
@@ -51,6 +52,17 @@ shuttle() {
     done
 }
 
+# beside_moves ARGUMENT ...: runs `load` while the slots move.
+beside_moves() {
+    await_idle
+    touch "$scratch/shuttle"
+    shuttle &
+    local shuttle=$!
+    load "$@"
+    rm "$scratch/shuttle"
+    wait "$shuttle"
+}
+
 value=$(printf '%064d' 0)
 set=(set key:__rand_int__ "$value") get=(get key:__rand_int__)
 # The slot of this tag is 15495, which stays.
@@ -62,13 +74,8 @@ for _ in $(seq "$rounds"); do
     load "GET, forwarded" "$other" 64 100000 "${get[@]}"
     load "SET, 1 client" "$own" 1 2000 "${set[@]}"
     load "SET, 1 client, forwarded" "$other" 1 2000 "${set[@]}"
-    touch "$scratch/shuttle"
-    shuttle &
-    shuttle=$!
-    load "SET beside a move" "$own" 64 60000 "${staying[@]}"
-    load "SET of moving keys" "$own" 64 30000 "${set[@]}"
-    rm "$scratch/shuttle"
-    wait "$shuttle"
+    beside_moves "SET beside a move" "$own" 64 60000 "${staying[@]}"
+    beside_moves "SET of moving keys" "$own" 64 30000 "${set[@]}"
 done >"$scratch/rounds"
 
 row "strong, 64 clients" "a second" "p99, ms" "longest, ms" "µs of the owner's leader" "µs of the forwarder" "bytes"

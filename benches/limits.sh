@@ -87,6 +87,7 @@ freeze_part() {
     local pause run
     up
     for _ in $(seq "$(many 7 2)"); do
+        await_idle
         # Clients of the two followers, at which the pause is felt.
         bench --peers "${peers%,*}" --to all --keep --clients 16 --seconds 2.5 &
         run=$!
@@ -114,12 +115,14 @@ restart_part() {
     wait "$redis" || true
     node=${pids[0]} port=${ports[0]}
     for _ in $(seq "$(many 5 1)"); do
+        await_idle
         end "$node"
         at=$(date +%s%N)
         start "$port"
         node=${pids[-1]}
         await "$node" has_last_key "$port"
         own=$(($(date +%s%N) - at))
+        await_idle
         at=$(date +%s%N)
         redis_up --appendonly yes --auto-aof-rewrite-percentage 0
         echo "restart|$own|$(($(date +%s%N) - at))" >>"$scratch/times"
@@ -135,7 +138,10 @@ growth_part() {
     keys=$(many 10000000 1000000)
     up
     before=$(resident "$leader")
-    bench --peers "$peers" --keep --seed 1 --keys "$keys" --preload --ratio 1 --seconds "$(many 5 1)"
+    bench --peers "$peers" --keep --seed 1 --keys "$keys" --preload --ratio 1 --seconds 0.1
+    await_idle
+    bench --peers "$peers" --keep --seed 1 --keys "$keys" --ratio 1 --seconds "$(many 5 1)"
+    await_idle
     own=$((($(resident "$leader") - before) / keys)) reads=$(figure per_second)
     # Long enough for a snapshot or two.
     bench --peers "$peers" --keep --seed 1 --keys "$keys" --seconds "$(many 30 1)"
@@ -145,6 +151,7 @@ growth_part() {
     redis_up --appendonly no
     before=$(resident "$redis")
     bench_redis --keys "$keys" --preload --ratio 1 --seconds 0.5
+    await_idle
     row 'ten million keys: memory for each' "$own bytes" "$((($(resident "$redis") - before) / keys)) bytes"
     row 'ten million keys: strong GETs a second' "$(grouped "$reads")" ''
     row 'ten million keys: strong SETs a second' "$(grouped "$writes")" ''
@@ -207,6 +214,7 @@ weigh() {
     before=$(resident "$leader")
     bench --peers "$peers" --keep "$@"
     "$NODESYNC" backup --from "$peers" "$scratch/backup" >"$scratch/backup.log" 2>&1 || fail 'there is no snapshot'
+    await_idle
     sleep 1
     own=$((($(resident "$leader") - before) / count))
     down
@@ -215,6 +223,7 @@ weigh() {
     bench_redis --requests 20000 --keys 1
     before=$(resident "$redis")
     bench_redis "$@"
+    await_idle
     row "$name" "$own bytes" "$((($(resident "$redis") - before) / count)) bytes"
     down
 }
@@ -249,13 +258,13 @@ ask() { "$NODESYNC" cli -p "${ports[-1]}" "$@" 2>>"$scratch/cli.log" | tr -d '"'
 again() {
     ask zunionstore again 1 members || true
     await "$leader" has_members "$1"
-    sleep 1
 } >/dev/null
 has_members() { [ "$(ask zcard again)" = "$1" ]; }
 # beside NAME COMMAND: runs the command while clients read and write other keys, and notes their longest wait.
 beside() {
     local name=$1 run
     shift
+    await_idle
     bench --peers "$peers" --to all --clients 8 --rate 1000 --ratio 0.5 --seconds 3 &
     run=$!
     sleep 1.5
@@ -274,6 +283,7 @@ snapshot_part() {
     done
     for _ in $(seq "$(many 3 1)"); do
         for cluster in "${clusters[@]}"; do
+            await_idle
             bench --peers "${cluster#* }" --keep --seed 1 --keys 1000000 --seconds "$(many 6 1)"
             tail=$(figure p999_ms)
             echo "${cluster% *}|$tail" >>"$scratch/tails"
@@ -290,6 +300,7 @@ connections_part() {
     count=$(ulimit -Hn)
     count=$((count > 12000 ? 10000 : count / 2))
     up --maxclients 20000
+    await_idle
     before=$(resident "$leader")
     # Each connection has chosen its mode; then nearly all of them stay silent.
     "$NODESYNC" bench --peers "$peers" --to leader --consistency strong --clients "$count" --rate 1 \
@@ -308,7 +319,7 @@ idle_part() {
     seconds=$(many 10 1)
     up
     bench --peers "$peers" --seconds 0.5
-    sleep 2
+    await_idle
     before=$(ticks)
     sleep "$seconds"
     row 'an idle node: processor time' \
@@ -323,6 +334,7 @@ ticks() {
 
 # xadd SEED REQUESTS PIPELINE: appends to the one stream of this seed, and prints the rate.
 xadd() {
+    await_idle
     warmup=0 bench --peers "$peers" --keep --keys 1 --seed "$1" --requests "$2" --pipeline "$3" \
         --command 'XADD {key} * field {count}'
     figure per_second

@@ -14,9 +14,10 @@ rounds=${2:-21}
 up
 row "a page of 1,000 among $keys keys" 'median, ms' 'slowest, ms' 'slowest SET meanwhile, ms'
 echo '|---|---:|---:|---:|'
-python3 - "${ports[-1]}" "$keys" "$rounds" <<'PYTHON'
+PYTHONPATH=$root/benches python3 -B - "${ports[-1]}" "$keys" "$rounds" $$ <<'PYTHON'
 import io, socket, statistics, sys, threading, time
-port, keys, rounds = map(int, sys.argv[1:])
+from idle import wait_until_idle
+port, keys, rounds, script = map(int, sys.argv[1:])
 
 def connect():
     return socket.create_connection(("127.0.0.1", port)).makefile("rwb")
@@ -41,6 +42,7 @@ def timed(link, words):
     return read(io.BytesIO(replies)), took
 
 def measure(name, work):
+    wait_until_idle(script)
     is_over, sets = threading.Event(), []
     def write():
         link = connect()

@@ -32,6 +32,7 @@ from typing import Any
 import faiss
 import hnswlib
 import numpy
+from idle import wait_until_idle
 from search_servers import Client, Command, Server, running
 
 DIMENSIONS, K, QUERIES, RECALL = 384, 10, 500, 0.95
@@ -56,8 +57,8 @@ class Run:
         return running(self.settings.nodesync, self.settings.redis, self.settings.dir, nodes)
 
     def turns(self, servers: list[Server]) -> Iterator[Server]:
-        for _ in range(self.settings.rounds):
-            yield from servers
+        for number in range(self.settings.rounds):
+            yield from reversed(servers) if number % 2 else servers
 
     def add(self, row: str, form: str, system: str, figure: float) -> None:
         print(f"{row}: {system}: {form.format(figure)}", file=sys.stderr)
@@ -116,7 +117,7 @@ def index_vectors(run: Run, server: Server, vectors: Vectors, algorithm: str) ->
     """Stores and indexes the vectors, and adds their memory. Returns the processor seconds of the build."""
     empty = server.resident_bytes()
     server.send_all(vectors.writes())
-    server.wait_until_idle()
+    wait_until_idle()
     before = server.processor_time()
     server.create_index(f"vector VECTOR {algorithm} {VECTOR}")
     each = (server.resident_bytes() - empty) / len(vectors.stored)
@@ -170,6 +171,7 @@ def hnsw(run: Run) -> None:
         graph.add_items(vectors.stored)
         run.add(build_row, "{:,.0f} s", LIBRARY, time.process_time() - began)
         efs[LIBRARY] = smallest_ef(library_recall)
+        servers[0].wait_for_index_file()
         for server in run.turns(servers):
             run.add_rate(rate_row, server, vectors.searches(f" EF_RUNTIME {efs[server.name]}"))
             if server is servers[-1]:
@@ -227,12 +229,12 @@ def build_beside_client(run: Run, server: Server) -> None:
     run.add("documents: build of the index", "{:.1f} s", server.name, building.result())
     for name, seconds in longest.items():
         run.add(f"longest wait of a {name} meanwhile", "{:.0f} ms", server.name, seconds * 1000)
-    server.wait_until_idle()
+    wait_until_idle()
 
 
 def restart(run: Run, server: Server, row: str, count: int) -> None:
     """Kills the server once it has saved its index. Work that is left after the start shows as processor time."""
-    server.wait_until(lambda: b"search_cache_pending:1" not in server.client.call("INFO", "all"), pause=0.5)
+    server.wait_for_index_file()
     server.kill()
     began = time.monotonic()
     server.start()
@@ -243,7 +245,7 @@ def restart(run: Run, server: Server, row: str, count: int) -> None:
     everything = ("FT.SEARCH", "index", "*", "LIMIT", 0, 0, *QUERY_OPTIONS)
     server.wait_until(lambda: server.client.call(*everything) == [count], pause=0.1)
     run.add(f"{row}: until a query finds all", "{:.2f} s", server.name, time.monotonic() - began)
-    server.wait_until_idle()
+    wait_until_idle()
     run.add(f"{row}: processor time until idle", "{:.1f} s", server.name, server.processor_time())
 
 
@@ -253,7 +255,7 @@ def documents(run: Run) -> None:
         for server in servers:
             empty = server.resident_bytes()
             server.send_all(document_writes(count, seed=1))
-            server.wait_until_idle()
+            wait_until_idle()
             build_beside_client(run, server)
             each = (server.resident_bytes() - empty) / count
             run.add("documents: memory for each", "{:,.0f} bytes", server.name, each)
@@ -279,7 +281,7 @@ def writes(run: Run) -> None:
         with run.servers(nodes=3) as servers:
             for server in servers:
                 server.send_all(contents)
-                server.wait_until_idle()
+                wait_until_idle()
             for server in run.turns(servers):
                 for name, schema in {"no index": "", **schemas}.items():
                     if schema:

@@ -11,6 +11,7 @@ from itertools import cycle, islice
 from pathlib import Path
 from typing import Any
 
+from idle import wait_until_idle
 from redis import Connection, RedisError
 from redis.backoff import NoBackoff
 from redis.retry import Retry
@@ -19,9 +20,6 @@ Command = Sequence[bytes | str | int]
 
 # In seconds: for a reply or a start, and for background work. The graph of 100,000 vectors takes minutes.
 PATIENCE, WORK_PATIENCE = 300, 3600
-
-# A server has finished its background work if it uses less than this fraction of a core.
-IDLE_LOAD = 0.05
 
 # The commands that `send_all` sends before it reads their replies.
 BATCH = 500
@@ -93,14 +91,6 @@ class Server:
         pages = Path(f"/proc/{self.processes[-1].pid}/statm").read_text().split()[1]
         return int(pages) * os.sysconf("SC_PAGE_SIZE")
 
-    def wait_until_idle(self) -> None:
-        def is_idle() -> bool:
-            before = self.processor_time()
-            time.sleep(0.5)
-            return self.processor_time() - before < 0.5 * IDLE_LOAD
-
-        self.wait_until(is_idle, patience=WORK_PATIENCE)
-
     def wait_for_index(self, client: Client, pause: float = 0.1) -> None:
         def is_built() -> bool:
             info = client.call("FT.INFO", "index")
@@ -108,15 +98,20 @@ class Server:
 
         self.wait_until(is_built, pause=pause, patience=WORK_PATIENCE)
 
+    def wait_for_index_file(self) -> None:
+        """NodeSync pauses between two files of its indexes, and looks idle meanwhile."""
+        self.wait_until(lambda: b"search_cache_pending:1" not in self.client.call("INFO", "all"), pause=0.5)
+        wait_until_idle()
+
     def create_index(self, schema: str) -> None:
         """Returns once the index is whole. No reply shows that of a graph, so the server must be idle too."""
         self.client.call("FT.CREATE", "index", "SCHEMA", *schema.split())
         self.wait_for_index(self.client)
-        self.wait_until_idle()
+        wait_until_idle(quiet=1, patience=WORK_PATIENCE)
 
     def drop_index(self) -> None:
         self.client.call("FT.DROPINDEX", "index")
-        self.wait_until_idle()
+        wait_until_idle()
 
     def send_all(self, commands: Iterable[Command]) -> None:
         remaining = iter(commands)
@@ -134,6 +129,7 @@ class Server:
         connections = [Client(self.port) for _ in range(clients)]
         for client in connections:
             client.call("PING")
+        wait_until_idle()
         before, deadline, count = self.processor_time(), time.monotonic() + seconds, clients
         for client in connections:
             client.send(next(packed))
@@ -145,7 +141,7 @@ class Server:
         for client in connections:
             client.receive()
             client.close()
-        self.wait_until_idle()
+        wait_until_idle()
         return (self.processor_time() - before) / count
 
 

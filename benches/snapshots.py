@@ -23,6 +23,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
+from idle import wait_until_idle
 from search_servers import WORK_PATIENCE, Command, Server, free_ports
 
 MB = 10**6
@@ -31,9 +32,6 @@ PIPELINE = 256
 
 # The load rests after each 32 MB. Otherwise a slow machine would skip snapshots, and look better.
 PIPELINES_BETWEEN_RESTS = 32 * MB // (PIPELINE * VALUE_BYTES)
-
-# A server that writes less during a pause has no snapshot under way.
-QUIET_BYTES = 64 << 10
 
 SETS_A_SECOND = 8000
 
@@ -89,7 +87,7 @@ def running(contestant: Contestant, nodes: int, data_mb: int) -> Iterator[Server
 
         server.wait_until(is_ready)
         # A new cluster raises its feature level first.
-        rest(server, pause=3)
+        wait_until_idle(quiet=3)
         yield server
 
 
@@ -106,18 +104,6 @@ def written_bytes(server: Server) -> int:
 
 def files(server: Server) -> list[Path]:
     return [Path(folder, name) for folder, _, names in os.walk(server.log.parent) for name in names]
-
-
-def rest(server: Server, pause: float) -> None:
-    """Waits until no snapshot and no rewrite of an AOF is under way."""
-
-    def is_quiet() -> bool:
-        before = written_bytes(server)
-        time.sleep(pause)
-        has_unfinished_file = any(file.suffix == ".part" or "temp-rewrite" in file.name for file in files(server))
-        return written_bytes(server) - before < QUIET_BYTES and not has_unfinished_file
-
-    server.wait_until(is_quiet)
 
 
 class Values:
@@ -152,8 +138,8 @@ class Values:
             pipeline = numbers[start : start + PIPELINE]
             self.server.send_all(command for number in pipeline for command in self.write_commands(number))
             if count % PIPELINES_BETWEEN_RESTS == 0:
-                rest(self.server, pause=0.25)
-        rest(self.server, pause=1.5)
+                wait_until_idle()
+        wait_until_idle(quiet=1.5)
         ratio = (written_bytes(self.server) - before) / (len(numbers) * VALUE_BYTES)
         if ratio < 1:
             raise SystemExit(f"{self.server.name} writes in a way that `wchar` does not count")
@@ -173,6 +159,7 @@ class Values:
 
 def restart_seconds(server: Server) -> float:
     """Kills the server, drops its files from the page cache, and times its start up to the first read."""
+    wait_until_idle()
     server.kill()
     for path in files(server):
         with path.open("rb") as file:
@@ -214,8 +201,7 @@ def latency(contestant: Contestant, benchmark: str, data_mb: int, seconds: int) 
         line = [benchmark, "-h", "127.0.0.1", "-p", str(server.port), "-q", "-t", "set", "-d", "1000"]
         fill = [*line, "-n", str(keys), "-r", str(keys), "--sequential", "-P", "32", "-c", "8"]
         subprocess.run(fill, stdout=subprocess.DEVNULL, check=True, timeout=WORK_PATIENCE)
-        # The snapshots that the filling has caused must end first.
-        time.sleep(data_mb / 100)
+        wait_until_idle(quiet=1.5)
 
         began = time.monotonic()
         update = [*line, "-n", str(updates), "-r", str(keys // 100), "--rps", str(SETS_A_SECOND)]

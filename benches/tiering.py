@@ -27,8 +27,9 @@ from pathlib import Path
 from statistics import median
 from typing import Any, NamedTuple
 
+from idle import wait_until_idle
 from search_servers import PATIENCE, WORK_PATIENCE, Server, free_ports
-from snapshots import MB, find_program, positive, print_row, process_counter, rest, restart_seconds
+from snapshots import MB, find_program, positive, print_row, process_counter, restart_seconds
 
 VALUE_BYTES = 4096
 
@@ -55,7 +56,6 @@ class Load(NamedTuple):
     warm_up: int
     # Each round is cut into this many, so that a drifting machine slows all servers alike.
     parts: int = 1
-    has_writes: bool = False
 
 
 class Run(NamedTuple):
@@ -91,7 +91,7 @@ def nodes(name: str, flags: list[str], count: int = 1) -> Iterator[list[Server]]
             servers[-1].start()
         servers[-1].wait_until(lambda: b"raft_role:leader" in servers[-1].client.call("INFO", "raft"))
         # A new cluster raises its feature level first.
-        rest(servers[-1], pause=1)
+        wait_until_idle(quiet=1)
         yield servers
 
 
@@ -149,7 +149,7 @@ def fill(server: Server, keys: int, command: str = SET) -> float:
     began = time.monotonic()
     bench(server, f"--keys {keys} --size {VALUE_BYTES} --ratio 1 --requests 1", "--preload", command)
     seconds = time.monotonic() - began
-    rest(server, pause=1)
+    wait_until_idle(quiet=1)
     return seconds
 
 
@@ -166,8 +166,7 @@ def run_load(server: Server, load: Load, length: str) -> Run:
     before = server.processor_time()
     requests, seconds = bench(server, f"{load.flags} {length}", "--command", SET)
     # A snapshot or a compaction is this server's cost, and must not slow the next one.
-    if load.has_writes:
-        server.wait_until_idle()
+    wait_until_idle()
     return Run(requests, requests / seconds, server.processor_time() - before)
 
 
@@ -218,9 +217,8 @@ def print_strings(options: argparse.Namespace) -> None:
         reads_per_miss = (info(tiered, "cold_reads") - reads) / (info(tiered, "tiering_misses") - misses)
         hot, zipf = f"--keys {keys // 100} --ratio 1", f"--keys {keys} --ratio 0.9 --distribution zipfian"
         print_load(Load("GETs of 1 % of the keys", hot, warm_up=keys // 5, parts=10), servers, options)
-        print_load(Load("Zipf, 90 % reads", zipf, warm_up=keys, parts=2, has_writes=True), servers, options)
+        print_load(Load("Zipf, 90 % reads", zipf, warm_up=keys, parts=2), servers, options)
         print_row("peak resident memory", [peak_memory(server) for server in servers])
-        rest(tiered, pause=1)
         seconds, heap = restart(tiered, options.rounds)
         # The values in the replayed log are resident.
         heap -= (keys - info(tiered, "cold_keys")) * VALUE_BYTES
@@ -228,10 +226,15 @@ def print_strings(options: argparse.Namespace) -> None:
         empty = heap_bytes(short)
         fill(short, keys, "SET {key} short")
         short_seconds, short_heap = restart(short, options.rounds)
-    print(f"\nDisk reads for each cold GET: {reads_per_miss:.2f}")
-    print(f"Restart: {seconds:.2f} s; with as many short values: {short_seconds:.2f} s")
-    cold_key, short_key = (heap - empty) / keys, (short_heap - empty) / keys
-    print(f"Bytes for a cold key: {cold_key:.0f}; for a key with a short value, without tiering: {short_key:.0f}")
+    figures = {
+        "disk reads for a cold GET": f"{reads_per_miss:.2f}",
+        "restart": f"{seconds:.2f} s",
+        "… with short values, without tiering": f"{short_seconds:.2f} s",
+        "memory for a cold key": f"{(heap - empty) / keys:.0f} bytes",
+        "… with a short value, without tiering": f"{(short_heap - empty) / keys:.0f} bytes",
+    }
+    for label, figure in figures.items():
+        print_row(label, [figure] + [""] * (len(servers) - 1))
 
 
 def bulk(word: bytes) -> bytes:
@@ -309,7 +312,7 @@ def print_queues(options: argparse.Namespace) -> None:
                 rates = []
                 for phase in batches(values, data_mb * MB // (BATCH * VALUE_BYTES)):
                     rates.append(f"{data_mb / exchange(server, phase):,.0f} MB/s")
-                    rest(server, pause=1)
+                    wait_until_idle(quiet=1)
                 print_row(f"{kind}, {name}", [*rates, peak_memory(server)])
 
 

@@ -9,11 +9,11 @@ of the server, or of the leader with `--nodes 3`. It needs Linux and redis-py.
 import argparse
 import random
 import tempfile
-import time
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from pathlib import Path
 
+from idle import processor_seconds, wait_until_idle
 from search_servers import Command, Server, running
 
 START_MS, STEP_MS = 1_700_000_000_000, 1000
@@ -35,8 +35,7 @@ QUERIES = ["avg 60000", "avg 3600000", "max 86400000", "std.p 3600000", "twa 360
 
 
 def seconds_of(server: Server) -> float:
-    """The processor time so far, from the process's own clock: the ticks of /proc are too coarse for one query."""
-    return time.clock_gettime(~server.processes[-1].pid << 3 | 2)
+    return processor_seconds(server.processes[-1].pid)
 
 
 def madds(keys: list[str], first: int, rounds: int, walk: Walk) -> Iterator[Command]:
@@ -62,6 +61,7 @@ def pack(command: Command) -> bytes:
 
 def measure(servers: list[Server], commands: Iterable[Command], depth: int = PIPELINE) -> list[float]:
     """The processor seconds of each server. They take turns, so that other load on the machine hits them alike."""
+    wait_until_idle()
     before, remaining = [seconds_of(server) for server in servers], map(pack, commands)
     while batch := list(islice(remaining, depth)):
         for server in servers:
@@ -84,7 +84,7 @@ def fill(servers: list[Server], key: str, samples: int, walk: Walk) -> list[floa
 
 
 def compare(servers: list[Server], samples: int) -> None:
-    print("| measure | NodeSync | Redis | ratio |\n|---|---|---|---|")
+    print("| | NodeSync | Redis alone | ratio |\n|---|---:|---:|---:|")
     for name, walk in WALKS.items():
         count = samples if name == GAUGE else samples // 10
         seconds = fill(servers, name, count, walk)
@@ -97,7 +97,6 @@ def compare(servers: list[Server], samples: int) -> None:
         for server in servers:
             payload = server.client.call("DUMP", f"model:{length}")
             server.send_all(["RESTORE", key, 0, payload] for key in keys)
-            server.wait_until_idle()
         seconds = measure(servers, madds(keys, length, rounds, WALKS[GAUGE]))
         report(f"µs a sample: `TS.MADD` to 1,000 series of {length:,}", seconds, 1e6 / rounds / len(keys))
     for query in QUERIES:

@@ -55,6 +55,7 @@ ticks() { awk '{ print $14 + $15 }' "/proc/$1/stat"; }
 load() {
     local command=$1 pid=$2 port=$3 requests=100000 before rate
     shift 3
+    await_idle
     before=$(ticks "$pid")
     rate=$(redis-benchmark -p "$port" -c 50 -n "$requests" -d 100 -t "$command" --csv "$@" |
         awk -F '","' 'END { print $2; exit !($2 > 0) }')
@@ -74,6 +75,7 @@ compare() {
 
 # memory PORT PID clear|tls: KB that each of a thousand idle connections takes at a fresh node.
 memory() {
+    await_idle
     python3 - "$1" "$2" "$3" <<'PYTHON'
 import socket, ssl, sys
 port, pid, by_tls = int(sys.argv[1]), sys.argv[2], sys.argv[3] == "tls"

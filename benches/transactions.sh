@@ -55,6 +55,7 @@ requests() {
 timed() {
     # redis-benchmark takes no duration, so a short run finds the number of requests.
     local probe=$((20 + 4 * $1)) figures count
+    await_idle
     figures=$(requests "$1" "$probe" "${@:2}")
     count=$((${figures%%.*} * milliseconds / 1000 + $1))
     figures=$(requests "$1" "$count" "${@:2}")
@@ -91,6 +92,7 @@ bullmq() {
         groups[slot / 8192]=1
     done
     [[ $queue == "$near" || ${#groups[@]} == 2 ]] || fail "the keys of the queue are in one group"
+    await_idle
     figures=$(timeout 60 node "$root/benches/bullmq_jobs.js" "$port" "$queue" "$1" "$milliseconds") ||
         fail "BullMQ has failed"
     read -r rate latency _ <<<"$figures"

@@ -97,23 +97,30 @@ pub struct Generator {
     pub consistency: &'static str,
     /// Number of replicas that must have a write before it counts as answered.
     pub wait: Option<&'static str>,
+    /// Number of runs so far.
+    pub runs: u64,
 }
 
 impl Generator {
-    /// Runs a case for this time, or for its number of requests. With `preload` it writes the
-    /// case's data first.
-    pub fn run(&self, case: Case, time: Duration, preload: bool) -> Result<Sample, String> {
+    /// Writes each key of a load by this command.
+    pub fn preload(&self, work: Work, write: &str) -> Result<(), String> {
+        let (keys, _) = work.flags(0);
+        let mut command = Command::new(&self.binary);
+        command.arg("bench").args(keys).args(["--size", &work.size().to_string()]);
+        // `nodesync bench` always measures a load, so it gets one that changes nothing.
+        command.args(["--preload", write, "--command", "EXISTS {key}", "--requests", "1"]);
+        self.run_bench(command).map(drop)
+    }
+
+    /// Runs a case for this time, or for its number of requests.
+    pub fn run(&mut self, case: Case, time: Duration) -> Result<Sample, String> {
         if case.work == Work::Job {
             return self.run_jobs(case, time);
         }
+        self.runs += 1;
+        let (keys, requests) = case.work.flags(self.runs);
         let mut command = Command::new(&self.binary);
-        remove_settings(&mut command);
-        let peers: Vec<String> =
-            self.ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
-        command.args(["bench", "--json", "-", "--peers", &peers.join(",")]);
-        // A case finds the keys of an earlier one.
-        command.arg("--keep").args(case.work.flags());
-        command.args(["--to", self.to, "--consistency", self.consistency]);
+        command.arg("bench").args(keys).args(requests);
         let length = match case.work.requests() {
             Some(requests) => ("--requests", requests as f64),
             None => ("--seconds", time.as_secs_f64()),
@@ -123,7 +130,6 @@ impl Generator {
             ("--pipeline", case.pipeline as f64),
             ("--size", case.work.size() as f64),
             length,
-            ("--warmup", 0.0),
         ];
         for (flag, number) in numbers {
             command.args([flag, &number.to_string()]);
@@ -131,9 +137,17 @@ impl Generator {
         if let Some(replicas) = self.wait.filter(|_| !case.work.reads()) {
             command.args(["--wait", replicas]);
         }
-        if let Some(data) = case.work.preload().filter(|_| preload) {
-            command.args(["--preload", &data]);
-        }
+        self.run_bench(command)
+    }
+
+    /// Runs a command line of `nodesync bench` against the nodes.
+    fn run_bench(&self, mut command: Command) -> Result<Sample, String> {
+        remove_settings(&mut command);
+        let peers: Vec<String> =
+            self.ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
+        command.args(["--json", "-", "--warmup", "0", "--peers", &peers.join(",")]);
+        // A case finds the keys of an earlier one.
+        command.args(["--keep", "--to", self.to, "--consistency", self.consistency]);
         let output = command.stdin(Stdio::null()).output();
         let output = output.map_err(|error| format!("{}: {error}", self.binary.display()))?;
         let text = String::from_utf8_lossy(&output.stdout);

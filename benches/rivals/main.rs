@@ -1,11 +1,11 @@
 //! Comparison of NodeSync with the systems that users would choose instead, and with an earlier
 //! commit: on one machine, in one run, with the same load. `benches/rivals.sh` starts it.
 //!
-//! Each round starts all contestants (`running`), and measures one case after the other at each of
-//! them in turn. So the figures of a load lie seconds apart, and a drift of the machine's speed
-//! affects them alike. Redis and Valkey run alone, and with two replicas (`redis`). etcd and
-//! NodeSync run three nodes over loopback, with their own defaults, and clients connect to their
-//! leader. RedisRaft does, too, for those who have built it.
+//! All contestants run at once (`running`). Each round measures one case after the other at each of
+//! them in turn, once all are idle. So the figures of a load lie seconds apart, and a drift of the
+//! machine's speed affects them alike. Redis and Valkey run alone, and with two replicas (`redis`).
+//! etcd and NodeSync run three nodes over loopback, with their own defaults, and clients connect to
+//! their leader. RedisRaft does, too, for those who have built it.
 //!
 //! Load generators run on the same machine, with one thread each: `nodesync bench` for the systems
 //! that speak RESP (`load`), and a small gRPC client for etcd (`etcd`). Beside each throughput
@@ -23,6 +23,8 @@
 
 mod cost;
 mod etcd;
+#[path = "../idle.rs"]
+mod idle;
 mod load;
 mod processes;
 mod redis;
@@ -39,10 +41,11 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 
+use load::Case;
 use nodesync::tools::machine::Machine;
 use processes::asked_to_stop;
 use results::Results;
-use running::{Setup, make_dir};
+use running::{Running, Setup, make_dir};
 use systems::{Contestant, Program, System};
 use work::{SIZE, Suite};
 
@@ -51,7 +54,7 @@ const INSTALL: &str = "apt-get install redis-server etcd-server";
 /// Compares NodeSync with Redis, Valkey and etcd on this machine
 #[derive(Debug, Parser)]
 struct Args {
-    /// Rounds, in each of which every system is started and measured
+    /// Rounds, in each of which every system is measured
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
     /// Measured seconds of each case
@@ -75,6 +78,9 @@ struct Args {
     /// Systems to measure [default: all]
     #[arg(long, value_name = "SYSTEMS", value_delimiter = ',')]
     only: Vec<Family>,
+    /// Leave out the cases with one of these words, such as pipeline,RPOP
+    #[arg(long, value_name = "WORDS", value_delimiter = ',', conflicts_with = "streams")]
+    skip: Vec<String>,
     /// Programs of Redis and Valkey [default: redis-server, valkey-server]
     #[arg(long, env = "RIVAL_SERVERS", value_name = "FILES", value_delimiter = ',')]
     servers: Vec<PathBuf>,
@@ -198,16 +204,11 @@ fn run(args: &Args) -> Result<bool, String> {
         suite: args.suite(),
     };
     let load = first_words("/proc/loadavg", 3);
-    let (mut results, rounds) = (Results::default(), args.rounds);
-    for round in (0..rounds).take_while(|_| !asked_to_stop()) {
-        eprintln!("round {} of {rounds}", round + 1);
-        let mut order: Vec<_> = contestants.iter().collect();
-        // No contestant always follows the same one, whose snapshot may still be under way.
-        if round % 2 == 1 {
-            order.reverse();
-        }
-        run_round(&setup, &order, time, &mut results);
-    }
+    let cases = contestants.iter().flat_map(|contestant| contestant.system.cases(setup.suite));
+    let is_skipped = |case: &Case| args.skip.iter().any(|word| case.to_string().contains(word));
+    let cases = cases.filter(|case| !is_skipped(case)).collect();
+    let rounds = args.rounds;
+    let results = run_rounds(&setup, &contestants, &cases, rounds, time)?;
     if asked_to_stop() {
         return Err("asked to stop".into());
     }
@@ -238,33 +239,63 @@ fn run(args: &Args) -> Result<bool, String> {
     Ok(results.is_clean())
 }
 
-/// Starts all contestants, and measures each case at each of them. A problem is recorded, and does
-/// not keep the others from being measured.
-fn run_round(setup: &Setup, contestants: &[&Contestant], time: Duration, results: &mut Results) {
+/// Measures each case at each contestant, once in each round. A failed start or load is recorded,
+/// and does not keep the others from being measured. A failed preparation ends the run.
+fn run_rounds(
+    setup: &Setup,
+    contestants: &[Contestant],
+    cases: &BTreeSet<Case>,
+    rounds: u32,
+    time: Duration,
+) -> Result<Results, String> {
+    let (mut results, mut started) = (Results::default(), Vec::new());
+    for round in 1..=rounds {
+        eprintln!("round {round} of {rounds}");
+        if started.is_empty() {
+            started = start_all(setup, contestants, &mut results);
+        }
+        let mut order: Vec<_> = started.iter_mut().collect();
+        // A drift of the machine's speed must not always favour the same contestant.
+        if round % 2 == 0 {
+            order.reverse();
+        }
+        for &case in cases {
+            for (contestant, running) in &mut order {
+                if !contestant.system.cases(setup.suite).contains(&case) {
+                    continue;
+                }
+                running.prepare(case).map_err(|error| format!("{contestant}: {case}: {error}"))?;
+                match running.measure(case, time) {
+                    // An interrupted case has no result.
+                    _ if asked_to_stop() => return Ok(results),
+                    Ok(sample) => results.add(contestant, case, sample),
+                    Err(problem) => results.problem(contestant, &format!("{case}: {problem}")),
+                }
+            }
+        }
+        // A round uses up the entries of its stream. All other data serves the next round too.
+        if round == rounds || setup.suite == Suite::Streams {
+            for (contestant, running) in started.drain(..) {
+                running.incidents().iter().for_each(|line| results.note(contestant, line));
+            }
+        }
+    }
+    Ok(results)
+}
+
+fn start_all<'a>(
+    setup: &Setup,
+    contestants: &'a [Contestant],
+    results: &mut Results,
+) -> Vec<(&'a Contestant, Running)> {
     let mut started = Vec::new();
-    for &contestant in contestants {
+    for contestant in contestants {
         match setup.start(contestant) {
             Ok(running) => started.push((contestant, running)),
             Err(problem) => results.problem(contestant, &problem),
         }
     }
-    let all = contestants.iter().flat_map(|contestant| contestant.system.cases(setup.suite));
-    for case in all.collect::<BTreeSet<_>>() {
-        for (contestant, running) in &mut started {
-            if !contestant.system.cases(setup.suite).contains(&case) {
-                continue;
-            }
-            match running.measure(case, time) {
-                // An interrupted case has no result.
-                _ if asked_to_stop() => return,
-                Ok(sample) => results.add(contestant, case, sample),
-                Err(problem) => results.problem(contestant, &format!("{case}: {problem}")),
-            }
-        }
-    }
-    for (contestant, running) in &started {
-        running.incidents().iter().for_each(|line| results.note(contestant, line));
-    }
+    started
 }
 
 /// The selected contestants that are installed, and the names of their programs.

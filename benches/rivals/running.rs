@@ -13,6 +13,7 @@ use nodesync::tools::Port;
 use tempfile::TempDir;
 
 use crate::cost::Cost;
+use crate::idle::wait_until_idle;
 use crate::load::{Case, Generator, Sample};
 use crate::processes::{Process, until};
 use crate::systems::{Contestant, NODES, System};
@@ -61,17 +62,26 @@ enum Load {
 type Started = (Vec<Process>, usize, Load);
 
 impl Running {
-    /// Measures a case for this time, after a warm-up that also writes the case's data.
+    /// Writes the data of a case, unless an earlier case has written it. Then waits until the
+    /// servers of all contestants are idle.
+    pub fn prepare(&mut self, case: Case) -> Result<(), String> {
+        // etcd gets its keys when it starts.
+        if let (Some(command), Load::Resp(generator)) = (case.work.preload(), &self.load)
+            && self.data.insert((command.clone(), case.work.size()))
+        {
+            generator.preload(case.work, &command)?;
+        }
+        wait_until_idle()
+    }
+
+    /// Measures a prepared case for this time, after a warm-up.
     pub fn measure(&mut self, case: Case, time: Duration) -> Result<Sample, String> {
-        let data = case.work.preload().map(|command| (command, case.work.size()));
-        let lacks_data = data.is_some_and(|data| self.data.insert(data));
         // A warm-up would use up the requests of a case that has a number of them.
-        let warms_up = case.work.requests().is_none();
-        if warms_up {
-            self.load.run(case, WARM_UP, lacks_data)?;
+        if case.work.requests().is_none() {
+            self.load.run(case, WARM_UP)?;
         }
         let before = Cost::so_far(&self.servers, self.leader)?;
-        let sample = self.load.run(case, time, lacks_data && !warms_up)?;
+        let sample = self.load.run(case, time)?;
         let cost = Cost::so_far(&self.servers, self.leader)?.since(before, sample.operations);
         self.servers.iter_mut().try_for_each(Process::check)?;
         match (case.work, &self.load) {
@@ -94,9 +104,9 @@ impl Running {
 }
 
 impl Load {
-    fn run(&self, case: Case, time: Duration, preload: bool) -> Result<Sample, String> {
+    fn run(&mut self, case: Case, time: Duration) -> Result<Sample, String> {
         match self {
-            Load::Resp(generator) => generator.run(case, time, preload),
+            Load::Resp(generator) => generator.run(case, time),
             Load::Etcd(port) => match (etcd::measure(*port, case, time)?, etcd::leads(*port)?) {
                 (sample, true) => Ok(sample),
                 (_, false) => Err("the leader changed under load".into()),
@@ -177,7 +187,8 @@ impl Setup {
     }
 
     fn generator(&self, ports: Vec<u16>, consistency: &'static str) -> Generator {
-        Generator { binary: self.binary.clone(), ports, to: "leader", consistency, wait: None }
+        let binary = self.binary.clone();
+        Generator { binary, ports, to: "leader", consistency, wait: None, runs: 0 }
     }
 }
 

@@ -24,10 +24,11 @@ fn is_nodesync(contestant: &Contestant) -> bool {
     matches!(contestant.system, System::Strong | System::Eventual)
 }
 
-/// The loads of a suite, by their names.
-fn loads(suite: Suite) -> Vec<(String, Case)> {
+/// The measured loads of a suite, by their names.
+fn loads(suite: Suite, results: &Results) -> Vec<(String, Case)> {
     let named = |mode: &'static str, system: System| {
-        system.cases(suite).into_iter().map(move |case| match case.pipeline {
+        let is_measured = |case: &Case| results.scores().any(|it| it.case == *case);
+        system.cases(suite).into_iter().filter(is_measured).map(move |case| match case.pipeline {
             1 => (format!("{mode}{}", case.work), case),
             pipeline => (format!("{mode}{}, pipeline {pipeline}", case.work), case),
         })
@@ -78,7 +79,7 @@ pub fn table(suite: Suite, results: &Results) -> String {
     let heads: Vec<_> = columns.iter().map(|(head, _)| *head).collect();
     let mut table = head("operations a second (the leader's µs for each)", &heads);
     let scores = |case| columns.iter().map(move |column| best(results, *column, case));
-    for (name, case) in loads(suite) {
+    for (name, case) in loads(suite, results) {
         let cell = |it: Score<'_>| {
             format!("{} ({})", grouped(it.per_second.median, 0), micros(it.cost.leader()))
         };
@@ -98,7 +99,7 @@ pub fn costs(suite: Suite, results: &Results) -> String {
     let limit = format!("the most a second on {cores} cores");
     let heads = ["leader, user", "leader, kernel", "followers", "load", &limit];
     let mut table = head("µs for an operation", &heads);
-    for (name, case) in loads(suite) {
+    for (name, case) in loads(suite, results) {
         let Some(Score { cost, .. }) = best(results, OWN, case) else { continue };
         let times = [cost.user, cost.kernel, cost.followers, cost.load].map(micros);
         table += &row(&name, times.into_iter().chain([grouped(cost.limit(cores), 0)]).map(Some));
@@ -109,7 +110,7 @@ pub fn costs(suite: Suite, results: &Results) -> String {
 /// The time of NodeSync's leader for an operation, by its threads.
 pub fn profile(suite: Suite, results: &Results) -> String {
     let mut table = head("the leader's µs for an operation", &PARTS);
-    for (name, case) in loads(suite) {
+    for (name, case) in loads(suite, results) {
         let Some(Score { cost, .. }) = best(results, OWN, case) else { continue };
         table += &row(&name, cost.parts.map(|time| Some(format!("{:.1}", time.max(0.0)))));
     }
@@ -126,7 +127,7 @@ pub fn chart(suite: Suite, results: &Results, caption: String) -> String {
         let bars = [OWN, COPIES, ALONE, ETCD, RAFT].into_iter().filter_map(bar).collect();
         Panel::Bars(BarChart { title, unit: "a second".into(), bars })
     };
-    let panels = loads(suite).into_iter().map(panel).collect();
+    let panels = loads(suite, results).into_iter().map(panel).collect();
     let title = "NodeSync beside its rivals, on one machine".into();
     Figure { title, caption, columns: 2, panels }.svg()
 }

@@ -15,6 +15,9 @@ const ELEMENTS: usize = 2_000;
 /// Members of a sorted set.
 const MEMBERS: usize = 1_000;
 
+/// `nodesync bench` names its keys after its seed modulo this number.
+const KEY_PREFIXES: u64 = 36_u64.pow(4);
+
 /// Entries of the stream. Each is added, delivered and acknowledged once.
 pub const ENTRIES: u64 = 40_000;
 
@@ -144,9 +147,10 @@ impl Work {
         }
     }
 
-    /// Flags of `nodesync bench` for this command, its number of keys, and their seed, which is
-    /// that of all commands on the same type.
-    pub fn flags(self) -> Vec<String> {
+    /// Flags of `nodesync bench`: those for the keys, and those for this command. All commands on
+    /// the same type have the same keys. Each `run` draws other random numbers, because a repeated
+    /// ZADD would change nothing, and Redis would not sync it.
+    pub fn flags(self, run: u64) -> ([String; 4], [String; 2]) {
         let preload = self.preload().unwrap_or_default();
         let mset = "MSET".to_owned() + &" {key} {value}".repeat(10);
         let (seed, keys, flags) = match self {
@@ -164,7 +168,7 @@ impl Work {
                 (4, LONG_KEYS, ["--command", page])
             }
             Work::Limiter(keys) => (5, keys, ["--command", LIMITER_CALL]),
-            Work::Job => return Vec::new(),
+            Work::Job => unreachable!("BullMQ has a load generator of its own"),
             Work::SetLong(1) => (7, 20_000, ["--ratio", "0"]),
             Work::GetLong(1) => (7, 20_000, ["--ratio", "1"]),
             Work::SetLong(_) => (8, 2_000, ["--ratio", "0"]),
@@ -183,9 +187,8 @@ impl Work {
             }
             Work::Xack => (14, 1, ["--command", "XACK {key} g 1-{count}"]),
         };
-        let (seed, keys) = (seed.to_string(), keys.to_string());
-        let all = ["--seed", &seed, "--keys", &keys].into_iter().chain(flags);
-        all.map(String::from).collect()
+        let (seed, keys) = ((seed + run * KEY_PREFIXES).to_string(), keys.to_string());
+        (["--seed", &seed, "--keys", &keys].map(String::from), flags.map(String::from))
     }
 
     /// Command that writes the data of one key before the load, if the load needs any.

@@ -12,6 +12,8 @@
 
 #[path = "../../tests/common/mod.rs"]
 mod common;
+#[path = "../idle.rs"]
+mod idle;
 mod load;
 mod process;
 mod server;
@@ -96,6 +98,7 @@ fn main() -> ExitCode {
 fn compare(options: &Options) {
     raise_open_files();
     let servers = Front::ALL.map(Server::start);
+    idle::wait_until_idle().expect("the servers rest");
     let memory = [0, 1, 2].map(|at| servers[at].connection_kib(CONNECTIONS));
     servers.iter().for_each(Server::preload);
     let mut measured: Vec<Measured> = cells(options.quick)
@@ -107,6 +110,7 @@ fn compare(options: &Options) {
             // The first front end changes from round to round.
             for turn in 0..servers.len() {
                 let at = (round + turn) % servers.len();
+                idle::wait_until_idle().expect("the servers rest");
                 let figures = load::run(&servers[at], row.cell, options.seconds);
                 let (name, Figures { seen, cpu_micros, switches }) = (row.name(), figures);
                 eprintln!(

@@ -16,6 +16,7 @@ from collections import defaultdict
 from contextlib import ExitStack
 from pathlib import Path
 
+from idle import wait_until_idle
 from loads import ROWS, Load
 from zones import LEADER_ZONE, ZONES, Failure, Network, host, start_group, start_redis, start_two_groups
 
@@ -71,6 +72,7 @@ def measure(args: argparse.Namespace, network: Network, system: str, figures: Fi
         is_near = system in (AT_OWN_ZONE, TWO_GROUPS)
         addresses = [(host(zone if is_near else LEADER_ZONE, seen_from=zone), servers.port) for zone in ZONES]
         for row in args.rows:
+            wait_until_idle()
             figure = ROWS[row](Load(addresses, args.generator, args.seconds))
             print(f"{system}: {row}: {figure:.1f}", file=sys.stderr)
             figures[row, system].append(figure)
