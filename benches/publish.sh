@@ -2,29 +2,34 @@
 # Measures every figure that README.md and docs/reference/performance.md show, in one run, and writes them between
 # the marks <!-- NAME --> and <!-- /NAME --> of both documents. Draws docs/charts/ as well.
 #
-#   benches/publish.sh              on a machine with nothing else to do: over an hour after the builds
-#   benches/publish.sh --quick      shows in ten minutes that everything runs; leaves the documents alone
-#   benches/publish.sh --resume     goes on with the table at which the last whole run has failed
+#   benches/publish.sh              on a machine with nothing else to do: about an hour after the build
+#   benches/publish.sh --quick      shows that everything runs; leaves the documents alone
+#   benches/publish.sh --resume     measures the tables that the last whole run lacks, and writes all
 #   benches/publish.sh --write      writes the results of the last whole run again, without measuring
-#   benches/publish.sh [--quick] TABLE ...
-#                                   prints these tables alone, and leaves the documents as they are:
-#                                   collections memory json documents search applications streams ranges modes groups
-#                                   transactions tls fronts zones amplification latency
+#   benches/publish.sh [--quick] NAME ...
+#                                   prints these tables alone, and leaves the documents as they are;
+#                                   `costs` must follow `rivals`, and `profile` must follow `applications`
 #
-# The first failure ends the run, and both documents stay as they were. The results are in target/publish.
+# If a table fails, the others are still measured, but both documents stay as they were. The results are in
+# target/publish. NODESYNC, RIVALS_BENCH and FRONTS_BENCH name programs that are built already (benches/programs.sh).
+# FRONTS_BENCH contains a node, so it must be built from the same source and with the same profile as NODESYNC.
+#
 # Needs the BullMQ of `.ci/install --libraries`, redis-server, redis-cli, redis-benchmark, etcd, openssl and python3:
 # apt-get install redis-server redis-tools etcd-server openssl python3. RIVAL_SERVERS: see benches/rivals.sh.
 # JSON_SERVER is a program that starts a Redis with the JSON module, such as a script around redis-server --loadmodule.
-# SEARCH_SERVER and PYTHON: see benches/search.sh. The tables amplification and latency need valkey-server and
-# valkey-benchmark of Valkey 9, and 10 GB of memory.
+# SERIES_SERVER does so for time series. SEARCH_SERVER and PYTHON: see benches/search.sh. The tables amplification and
+# latency need valkey-server and valkey-benchmark of Valkey 9, and 10 GB of memory.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$root"
+# shellcheck source=benches/programs.sh
+source benches/programs.sh
+python=${PYTHON:-python3}
 out=$root/target/publish
 quick='' write='' resume='' some=''
 tables=(zones applications profile streams rivals costs failures modes groups transactions tls collections memory json
-    documents search ranges data amplification latency fronts)
+    documents search series ranges data amplification latency tiering fronts)
 usage() { sed -n '2,/^set/{/^#/s/^# \{0,1\}//p}' benches/publish.sh && exit 2; }
 case ${1:-} in
     --quick) quick=1 out+=-quick && shift ;;
@@ -32,7 +37,7 @@ case ${1:-} in
     --write) write=1 && shift ;;
 esac
 for name in "$@"; do
-    [[ -z $write$resume && $name =~ ^(collections|memory|json|documents|search|applications|streams|ranges|modes|groups|transactions|tls|fronts|zones|amplification|latency)$ ]] || usage
+    [[ -z $write$resume && " ${tables[*]} " == *" $name "* ]] || usage
 done
 if [ $# -gt 0 ]; then some=1 out+=-some tables=("$@"); fi
 die() {
@@ -52,10 +57,10 @@ part() {
     local name=$1 began=$SECONDS
     shift
     echo "== $name: $*" >&2
-    "$@" >"$out/$name.md" || die "$name failed; the documents are as they were"
+    "$@" >"$out/$name.md" || die "$name failed"
     # Behind the head every row has a figure in its first column.
     awk -F' *[|] *' 'NR > 2 && ($3 == "" || /nan|NaN|inf/) { bad = 1 } END { exit bad || NR < 3 }' "$out/$name.md" ||
-        die "$name lacks a figure: see $out/$name.md; the documents are as they were"
+        die "$name lacks a figure: see $out/$name.md"
     echo "== $name took $((SECONDS - began)) s" >&2
 }
 
@@ -64,24 +69,6 @@ failover() {
     "$NODESYNC" bench --spawn 3 --consistency strong --to follower --clients 64 --seconds 8 --kill-leader-at 3 \
         --return-leader-at 5 --json "$out/failover.json" --report "$out/failover" >&2 || die "the failover failed"
     cp "$out/failover/throughput.svg" "$out/failover.svg"
-}
-
-# modes: prints what one client waits in each mode.
-modes() {
-    "$NODESYNC" bench --spawn 3 --clients 1 --ratio 0.5 --preload --rounds ${quick:-5} --seconds ${quick:-3} \
-        --csv "$out/modes.csv" >&2 || return
-    awk -F, '
-        { median[$1, $2] = $6; p99[$1, $2] = $8 }
-        function line(name, figures, verb) {
-            printf "| %s, %s | %.3f | %.3f |\n", verb, name, figures["strong", verb], figures["eventual", verb]
-        }
-        END {
-            print "| ms | strong | eventual |\n|---|---:|---:|"
-            line("median", median, "SET")
-            line("p99", p99, "SET")
-            line("median", median, "GET")
-            line("p99", p99, "GET")
-        }' "$out/modes.csv"
 }
 
 # version SERVER: prints the name and the version of Redis or Valkey.
@@ -101,58 +88,75 @@ measured() {
         "Linux $(fact kernel), $(fact 'synced write of 176 bytes') for a synced write."
 }
 
-# measure TABLE: measures one table.
+# measure TABLE: measures one table. docs/reference/performance.md repeats these commands.
 measure() {
-    local rivals=(benches/rivals.sh --rounds "$ROUNDS" ${quick:+--quick})
+    local rivals=(benches/rivals.sh ${quick:+--quick} --report "$out/$1")
     case $1 in
         failures) part "$1" benches/limits.sh kill freeze restart ;;
-        modes) part "$1" modes ;;
-        groups) part "$1" benches/groups.sh "$ROUNDS" ;;
-        transactions) part "$1" benches/transactions.sh "$ROUNDS" ;;
-        tls) part "$1" benches/tls.sh "$ROUNDS" ;;
-        rivals) part "$1" benches/rivals.sh --rounds ${quick:-5} ${quick:+--quick} --report "$out/$1" ;;
-        profile) part "$1" cat "$out/applications/profile.md" ;;
-        costs) part "$1" cat "$out/rivals/costs.md" ;;
-        collections | streams) part "$1" "${rivals[@]}" "--$1" --report "$out/$1" ;;
-        applications) part "$1" benches/rivals.sh --rounds ${quick:-5} ${quick:+--quick} "--$1" --report "$out/$1" ;;
-        zones) part "$1" "${rivals[@]}" --zones ;;
-        json) part "$1" "${rivals[@]}" --json --servers "$JSON_SERVER" --report "$out/$1" ;;
+        modes | groups | transactions | tls) part "$1" "benches/$1.sh" "$ROUNDS" ;;
+        rivals) part "$1" "${rivals[@]}" --rounds "${quick:-5}" --seconds 1 ;;
+        profile) [ -e "$out/applications.done" ] && part "$1" cat "$out/applications/profile.md" ;;
+        costs) [ -e "$out/rivals.done" ] && part "$1" cat "$out/rivals/costs.md" ;;
+        applications | streams) part "$1" "${rivals[@]}" --rounds "$ROUNDS" "--$1" ;;
+        collections) part "$1" "${rivals[@]}" --rounds "$ROUNDS" --collections --skip pipeline,RPOP ;;
+        json) part "$1" "${rivals[@]}" --rounds "$ROUNDS" --json --skip pipeline --servers "$JSON_SERVER" ;;
+        zones) part "$1" benches/rivals.sh --zones --rounds "$ROUNDS" --seconds 2 ${quick:+--quick} ;;
         documents) part "$1" benches/limits.sh documents ;;
-        search) part "$1" benches/search.sh --rounds 1 ;; # It builds three graphs and two large indexes.
-        ranges) part "$1" benches/ranges.sh ;;
-        memory) part "$1" benches/limits.sh collections ;;
-        data) part "$1" benches/limits.sh growth stream snapshot connections idle ;;
-        amplification | latency)
-            part "$1" "${PYTHON:-python3}" -B benches/snapshots.py "$1" ${quick:+--data-mb 5 --seconds 2}
+        search) part "$1" benches/search.sh --vectors 50000 --documents 250000 --seconds 1.5 ;;
+        series)
+            part "$1" "$python" -B benches/time_series.py "$NODESYNC" "$SERIES_SERVER" --nodes 3 ${quick:+--samples 20000}
             ;;
-        fronts) part "$1" cargo bench -p nodesync-benches --bench threads_vs_async -- --quick --rounds "$ROUNDS" ;;
+        ranges) part "$1" benches/ranges.sh ${quick:+50000 3} ;;
+        memory) part "$1" benches/limits.sh collections ;;
+        data) part "$1" benches/limits.sh growth stream connections idle ;;
+        amplification) part "$1" "$python" -B benches/snapshots.py "$1" --data-mb 200 ${quick:+--data-mb 5} ;;
+        latency) part "$1" "$python" -B benches/snapshots.py "$1" --seconds 40 ${quick:+--data-mb 5 --seconds 2} ;;
+        tiering)
+            part "$1" "$python" -B benches/tiering.py strings --data-mb 2500 --memory-mb 256 --seconds 2 \
+                ${quick:+--data-mb 200 --memory-mb 64 --rounds 1 --seconds 1}
+            ;;
+        fronts) part "$1" "$FRONTS_BENCH" --bench --quick --rounds "$ROUNDS" ;;
     esac
 }
 
-# measures TABLE: true if this run measures the table.
-measures() { [[ " ${tables[*]} " == *" $1 "* ]]; }
+# measures TABLE ...: true if this run measures one of these tables.
+measures() {
+    local name
+    for name in "$@"; do [[ " ${tables[*]} " != *" $name "* ]] || return 0; done
+    return 1
+}
 
 if [ -z "$write" ]; then
-    programs=(redis-server redis-cli redis-benchmark python3) benches=(--bench rivals)
+    programs=(redis-server redis-cli redis-benchmark python3) built=(NODESYNC)
     if measures rivals; then programs+=(etcd); fi
-    if measures json || measures documents; then programs+=("${JSON_SERVER:-JSON_SERVER}"); fi
+    if measures json documents; then programs+=("${JSON_SERVER:-JSON_SERVER}"); fi
     if measures search; then programs+=("${SEARCH_SERVER:-SEARCH_SERVER}"); fi
-    if measures amplification || measures latency; then programs+=(valkey-server valkey-benchmark); fi
+    if measures amplification latency; then programs+=(valkey-server valkey-benchmark); fi
     if measures tls; then programs+=(openssl); fi
-    if measures fronts; then benches+=(--bench threads_vs_async); fi
+    if measures series; then programs+=("${SERIES_SERVER:-SERIES_SERVER}"); fi
+    if measures zones; then programs+=(cc); fi
+    if measures rivals applications streams collections json; then built+=(RIVALS_BENCH); fi
+    if measures fronts; then built+=(FRONTS_BENCH); fi
     for program in "${programs[@]}"; do
         command -v "$program" >/dev/null || die "$program is missing (see benches/publish.sh)"
     done
-    redis-benchmark --help 2>&1 | grep -q -- --tls || die "this redis-benchmark knows no --tls"
+    [[ $(redis-benchmark --help 2>&1) == *--tls* ]] || die "this redis-benchmark knows no --tls"
+    if measures search series amplification latency tiering; then "$python" -c 'import redis'; fi
+    if measures search; then "$python" -c 'import faiss, hnswlib'; fi
+    if measures zones applications transactions; then
+        NODE_PATH=$root/target/node/node_modules:${NODE_PATH:-} node -e 'require.resolve("bullmq")'
+    fi
+    build "${built[@]}"
+    for variable in "${built[@]}"; do
+        [ -x "${!variable}" ] || die "$variable names no program: ${!variable}"
+    done
 
     [ -n "$resume" ] || rm -rf "$out"
     # All data lie on one disk.
     export TMPDIR=$out/data
     rm -rf "$TMPDIR"
     mkdir -p "$TMPDIR"
-    cargo build --release
-    cargo bench -p nodesync-benches "${benches[@]}" --no-run
-    NODESYNC=$(cargo metadata --format-version 1 --no-deps | sed 's/.*"target_directory":"\([^"]*\)".*/\1/')/release/nodesync
+    NODESYNC=$(realpath "$NODESYNC")
     export NODESYNC QUICK=$quick ROUNDS=${quick:-3} BASELINE=none
     export RIVAL_SERVERS=${RIVAL_SERVERS:-redis-server$(command -v valkey-server | sed 's/^/,/' || true)}
     started=$SECONDS
@@ -165,13 +169,18 @@ if [ -z "$write" ]; then
         echo "$contestants" >"$out/contestants"
     fi
     for name in "${tables[@]}"; do
-        [ -e "$out/$name.done" ] || measure "$name"
+        # In a subshell, so that a failure costs only this table.
+        [ -e "$out/$name.done" ] || (measure "$name") || continue
         touch "$out/$name.done"
         if [ -n "$some" ]; then cat "$out/$name.md"; fi
     done
     rm -rf "$TMPDIR"
     echo "measured for $(((SECONDS - started + 59) / 60)) minutes; results: $out" >&2
 fi
+
+lacking=()
+for name in "${tables[@]}"; do [ -e "$out/$name.done" ] || lacking+=("$name"); done
+((${#lacking[@]} == 0)) || die "$out lacks these tables: ${lacking[*]}; the documents are as they were"
 
 # All figures of the documents are from one run.
 if [ -n "$some" ]; then exit; fi
@@ -219,11 +228,11 @@ headline() {
 # The rows that the manual leaves out, because it must stay short.
 declare -A left_out=(
     [costs]='eventual'
-    [collections]='pipeline|RPOP'
     [transactions]='transfer script, 1'
     [memory]='of 100 '
-    [json]='pipeline'
-    [search]='EF_RUNTIME|longest wait|10 % match|restart|HNSW: memory|build of the index|of a vector|tags and number'
+    [series]='constant|series of 1 |std.p|twa'
+    [tiering]='without tiering'
+    [search]='EF_RUNTIME|longest wait|10 % match|the restart|until idle|key is served|HNSW: memory|build of the index|of a vector|tags and number'
     [ranges]='reversed'
     [modes]='p99'
     [groups]='1 client'
@@ -231,7 +240,6 @@ declare -A left_out=(
     [profile]='SET, 1 KB|PX|MSET|LRANGE|HGETALL'
 )
 
-[ -e "$out/${tables[-1]}.done" ] || die "$out lacks some results"
 mkdir -p "$out/documents/docs/reference"
 cp README.md "$out/documents/"
 cp docs/reference/performance.md "$out/documents/docs/reference/"

@@ -17,4 +17,4 @@ if [ -n "${QUICK:-}" ]; then sizes=(--rounds 1 --vectors 2000 --documents 10000 
 # The libraries get one core, as a query does.
 OMP_NUM_THREADS=1 OPENBLAS_NUM_THREADS=1 "${PYTHON:-python3}" -B "$root/benches/search_parts.py" \
     --nodesync "$NODESYNC" --redis "${SEARCH_SERVER:?it names a Redis with the search module}" --dir "$scratch" \
-    "${sizes[@]}" "$@"
+    "$@" "${sizes[@]}"
