@@ -297,9 +297,7 @@ impl Acceptor {
     /// # Errors
     /// The dialer does not know the password.
     pub fn proof(&self, proof: &[u8]) -> Result<(), HandshakeError> {
-        let HandshakeMessage::Proof { proof } = HandshakeMessage::decode(proof, VERSION)? else {
-            return Err(Malformed("proof").into());
-        };
+        let proof = proof_in(proof)?;
         let mac = mac(self.credentials.own_secret(), DIALER, [&self.hello, &self.claims]);
         let verified = mac.verify_slice(&proof);
         let from = self.from;
@@ -378,6 +376,15 @@ pub fn refusal(error: &HandshakeError) -> Vec<u8> {
         _ => RefusalKind::Other,
     };
     HandshakeMessage::Refused { kind, reason }.encode(VERSION)
+}
+
+/// The proof in a dialer's second message. A dialer with another secret sends a refusal instead.
+fn proof_in(message: &[u8]) -> Result<ProofBytes, HandshakeError> {
+    match HandshakeMessage::decode(message, VERSION)? {
+        HandshakeMessage::Proof { proof } => Ok(proof),
+        HandshakeMessage::Refused { reason, .. } => Err(HandshakeError::Refused(reason)),
+        _ => Err(Malformed("proof").into()),
+    }
 }
 
 /// The claims of a welcome, which its proof covers.

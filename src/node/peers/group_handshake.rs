@@ -38,7 +38,8 @@ fn connect(shared: &Shared, address: &str) -> io::Result<Linked> {
     let hello = groups::hello(&own, nonce()?);
     wire.write_all(&hello)?;
     let welcome = read_message(&mut wire, HANDSHAKE_TIMEOUT)?;
-    wire.write_all(&groups::proof(&own, &hello, &welcome).map_err(refused)?)?;
+    let proof = groups::proof(&own, &hello, &welcome).or_else(|error| refuse(&mut wire, error))?;
+    wire.write_all(&proof)?;
     Dialer::finish(&read_message(&mut wire, HANDSHAKE_TIMEOUT)?).map_err(refused)?;
     Ok((stream.try_clone()?, tls))
 }

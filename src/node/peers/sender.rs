@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 
-use super::dial::{gone, nonce, read_message};
+use super::dial::{gone, nonce, read_message, refuse};
 use crate::client::dial;
 use crate::clock::Now;
 use crate::config::PeerAddress;
@@ -152,7 +152,8 @@ fn connect(shared: &Shared, peer: &PeerAddress, version: u8) -> io::Result<Conne
         Err(HandshakeError::OtherVersion(_)) if version > handshake::OLDEST_VERSION => {
             return connect(shared, peer, version - 1);
         }
-        welcome => welcome.map_err(refused)?,
+        // The dialer notices another secret first. A silent close would look like a time-out.
+        welcome => welcome.or_else(|error| refuse(&mut wire, error))?,
     };
     let objection = shared.core.meet(peer.id, &greeting);
     // Read the peer's verdict even if this node refuses the peer. Then the peer can report this

@@ -7,7 +7,7 @@ use hmac::Mac;
 use super::credentials::mac;
 use super::{
     ACCEPTOR, Credentials, DIALER, HandshakeError, HandshakeMessage, MAGIC_BYTE, Nonce, ProofBytes,
-    VERSION, framed, printable, tag,
+    VERSION, framed, printable, proof_in, tag,
 };
 use crate::codec::{ByteForm, Malformed, Reader, put_bytes};
 
@@ -75,9 +75,7 @@ pub fn check(
     nonce: Nonce,
     proof: &[u8],
 ) -> Result<(), HandshakeError> {
-    let HandshakeMessage::Proof { proof } = HandshakeMessage::decode(proof, VERSION)? else {
-        return Err(Malformed("proof").into());
-    };
+    let proof = proof_in(proof)?;
     mac(own.own_secret(), DIALER, [hello, &nonce]).verify_slice(&proof).map_err(|_| other_secret())
 }
 
