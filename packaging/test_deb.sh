@@ -7,6 +7,8 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 package=${1:-$(find target/debian -name 'nodesync_*.deb' -printf '%T@ %p\n' | sort -n | tail -1 | cut -d' ' -f2)}
 root=$(mktemp -d)
+# The user of the service must be able to enter it.
+chmod 755 "$root"
 trap 'umount "$root/proc" 2>/dev/null || true; rm -rf --one-file-system "$root"' EXIT
 
 fail() {
