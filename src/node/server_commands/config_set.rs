@@ -110,10 +110,6 @@ fn apply(shared: &Shared, changes: &Changes) {
     for (name, value) in changes {
         match *name {
             "maxclients" => shared.maxclients.store(number(value), Ordering::Relaxed),
-            "maxmemory-clients" => {
-                let bytes = client_bytes(value, &parameters.get("maxmemory"));
-                shared.clients.memory.set_max(bytes);
-            }
             "keep-flushed" => {
                 shared.kept_flushes.set_keep_seconds(number(value) as u64);
                 let _ = shared.snapshot_work.send(SnapshotWork::TrimFlushes);
@@ -126,6 +122,11 @@ fn apply(shared: &Shared, changes: &Changes) {
     }
     parameters.change(changes.iter().cloned());
     shared.statistics.configure(parameters);
+    // A percentage follows `maxmemory`, also if one command changes both.
+    if changes.iter().any(|(name, _)| matches!(*name, "maxmemory" | "maxmemory-clients")) {
+        let [clients, data] = ["maxmemory-clients", "maxmemory"].map(|name| parameters.get(name));
+        shared.clients.memory.set_max(client_bytes(&clients, &data));
+    }
     if changes.iter().any(|(name, _)| *name == "availability-zone") {
         announce_zone(shared);
     }
