@@ -73,12 +73,9 @@ impl AppliedRequests {
             *node = NodeRequests { boot: id.boot, ..NodeRequests::default() };
         }
         // At most once (§8): the first copy in the log is applied, any later one is dropped.
-        let was_applied = node.contains(id.seq);
-        if !was_applied {
-            node.insert(id.seq);
-        }
+        let is_fresh = node.insert(id.seq);
         node.raise_floor(floor);
-        if was_applied { Admission::Duplicate } else { Admission::Fresh }
+        if is_fresh { Admission::Fresh } else { Admission::Duplicate }
     }
 
     /// True if the proposal is known to be applied. Everything is known of a node's latest start,
@@ -148,8 +145,18 @@ impl NodeRequests {
             || self.ranges.range(..=seq).next_back().is_some_and(|(_, &last)| seq <= last)
     }
 
-    /// Adds a number that is not contained yet.
-    fn insert(&mut self, seq: u64) {
+    /// Adds a number. Returns false if it was contained already.
+    fn insert(&mut self, seq: u64) -> bool {
+        // Most proposals arrive in order, and need no search.
+        if let Some(mut range) = self.ranges.last_entry()
+            && range.get().checked_add(1) == Some(seq)
+        {
+            range.insert(seq);
+            return true;
+        }
+        if self.contains(seq) {
+            return false;
+        }
         let mut last = seq;
         if let Some(next) = seq.checked_add(1)
             && let Some(last_of_next) = self.ranges.remove(&next)
@@ -162,6 +169,7 @@ impl NodeRequests {
                 self.ranges.insert(seq, last);
             }
         }
+        true
     }
 
     fn raise_floor(&mut self, floor: u64) {
