@@ -37,6 +37,12 @@ impl Score {
         self.0
     }
 
+    /// The number, if it is an integer with fewer than 54 bits.
+    pub fn as_integer(self) -> Option<i64> {
+        let integer = self.0 as i64;
+        (self.0.abs() < SHORT_END && integer as f64 == self.0).then_some(integer)
+    }
+
     /// The score in a text, as C's `strtod` reads it. A number that is too large or too small for a
     /// float is none.
     pub fn parse(text: &[u8]) -> Option<Score> {
@@ -63,10 +69,9 @@ impl Score {
 
     /// Most scores are integers, and short: these take a byte or a few, any other takes eight.
     pub fn pack(self) -> PackedScore {
-        if self.0.trunc() != self.0 || self.0.abs() >= SHORT_END {
+        let Some(number) = self.as_integer() else {
             return PackedScore { bytes: self.0.to_le_bytes(), len: 8 };
-        }
-        let number = self.0 as i64;
+        };
         // The sign goes to the lowest bit, so that the highest bytes of every small number are
         // zeros.
         let folded = (number << 1 ^ number >> 63).cast_unsigned();
@@ -162,6 +167,16 @@ mod tests {
         }
         for text in ["", " 1", "1 ", "x", "nan", "1e400", "1e-400", "1,5", "--1"] {
             assert_eq!(Score::parse(text.as_bytes()), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn an_integer_has_the_text_of_its_score() {
+        for score in [0.0, -7.0, 1e15, SHORT_END - 1.0, 1.0 - SHORT_END].map(Score) {
+            assert_eq!(score.as_integer().unwrap().to_string(), score.to_string());
+        }
+        for score in [0.5, -1e-300, SHORT_END, -1e22, f64::INFINITY].map(Score) {
+            assert_eq!(score.as_integer(), None);
         }
     }
 

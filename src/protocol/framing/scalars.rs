@@ -7,10 +7,14 @@ use crate::values::Score;
 
 /// Appends a number with a fraction.
 pub(super) fn put_double(out: &mut Output, number: Score, resp3: bool) {
-    let text = number.to_string();
-    match resp3 {
-        true => put_line(out, b',', &text),
+    let mut put = |text: &str| match resp3 {
+        true => put_line(out, b',', text),
         false => put_bulk(out, text.as_bytes()),
+    };
+    // Most scores are integers, which need neither an allocation nor the printer of floats.
+    match number.as_integer() {
+        Some(integer) => put(itoa::Buffer::new().format(integer)),
+        None => put(&number.to_string()),
     }
 }
 
