@@ -101,7 +101,7 @@ pub struct Account {
 
 impl Default for Account {
     fn default() -> Account {
-        // Each run of a script begins with a connection of its own, which need not build a user.
+        // Scripts often need a new connection, which should not have to build a user.
         static NO_RIGHTS: LazyLock<Arc<User>> = LazyLock::new(Arc::default);
         Account { name: None, rights: Arc::clone(&NO_RIGHTS) }
     }

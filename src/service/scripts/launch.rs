@@ -75,11 +75,13 @@ impl<L> Scripts<L> {
             round.build_on(self.requests.staged());
         }
         round.reserve_like(self.latest_size);
+        round.reuse_conn(self.spare_conn.take());
         let mut triage = Triage::default();
         triage.ran.reserve(self.lanes.queued().len().min(PREFETCHED_LANES_MAX));
         self.prefetch(&**node);
         self.fill(node, &mut round, &mut triage);
         self.latest_size = round.size();
+        self.spare_conn = round.take_conn();
 
         let (begun, now, first) = (now, node.now(), self.requests.all.len());
         if self.lanes.front().is_none() {

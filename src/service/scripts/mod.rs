@@ -101,7 +101,7 @@ use super::completion::Ticket;
 use super::shell::Request;
 use super::speculation::Speculation;
 use crate::clock::Now;
-use crate::protocol::{Job, JobEnd, MonitorLine, ReadConsistency, Reply, Step};
+use crate::protocol::{Job, JobEnd, MonitorLine, ReadConsistency, Reply, ScriptConn, Step};
 use crate::script::Engine;
 use crate::store::Savepoint;
 use crate::types::{Outcome, Rejected, Unknown, WorkingMemory};
@@ -129,6 +129,8 @@ pub struct Scripts<L> {
     linger: Linger,
     /// The size of the latest round.
     latest_size: Savepoint,
+    /// The connection of the latest script, which saves the next round from building one.
+    spare_conn: Option<Box<ScriptConn>>,
     contention: Contention,
     delegator: Delegator,
     /// The rounds that followers have delegated to this node.
@@ -160,6 +162,7 @@ impl<L> Scripts<L> {
             requests: Requests::new(timeout),
             linger: Linger::default(),
             latest_size: Savepoint::default(),
+            spare_conn: None,
             contention: Contention::default(),
             delegator: Delegator::default(),
             delegated_rounds: VecDeque::new(),

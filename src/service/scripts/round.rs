@@ -28,7 +28,7 @@ use crate::codec::ByteForm;
 use crate::commands::{Command, Scripted};
 use crate::protocol::{
     AuditEvent, AuditKind, Caller, ForwardedEnd, Guard, Job, JobEnd, MonitorLine, Permits,
-    ReadConsistency, Reply, ScriptCall, Step,
+    ReadConsistency, Reply, ScriptCall, ScriptConn, Step,
 };
 use crate::script::{self, Aborted, Engine, Host, Resp};
 use crate::store::{OptimisticTransaction, ReadWriteSet, Savepoint, StagedWrites};
@@ -96,6 +96,16 @@ impl Round {
     /// Sizes its buffers by the [`Round::size`] of an earlier round.
     pub fn reserve_like(&mut self, size: Savepoint) {
         self.with(|it| it.transaction.reserve_like(size));
+    }
+
+    /// Lets its first script reuse the connection of an earlier round.
+    pub fn reuse_conn(&mut self, spare: Option<Box<ScriptConn>>) {
+        self.host.borrow_mut().spare_conn = spare;
+    }
+
+    /// Takes the connection of its latest script.
+    pub fn take_conn(&self) -> Option<Box<ScriptConn>> {
+        self.host.borrow_mut().spare_conn.take()
     }
 
     /// The keys and writes of the units that have ended.
@@ -532,7 +542,7 @@ impl Round {
         permits: Permits,
         run: impl FnOnce(u64, &Rc<RefCell<dyn Host>>) -> Result<T, Aborted>,
     ) -> Result<T, Interrupted> {
-        let conn = caller.connect(database, self.host.borrow_mut().spare_conn.take());
+        let conn = caller.connect(database, self.take_conn());
         let seed = conn.lot();
         self.host.borrow_mut().begin(task, conn, permits);
         self.end_task(run(seed, &(Rc::clone(&self.host) as Rc<RefCell<dyn Host>>)))
