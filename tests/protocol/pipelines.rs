@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use nodesync::commands::{Command, IncrBy, Size};
 use nodesync::protocol::{
-    Job, JobEnd, Limits, Push, Question, ReadConsistency, Reply, ServerInfo, Session, Step,
-    Tracking, Work,
+    AuditLog, Job, JobEnd, Limits, Push, Question, ReadConsistency, Reply, ServerInfo, Session,
+    Step, Tracking, Work,
 };
 use nodesync::rng::Rng;
 use nodesync::types::{KeyState, Level, NodeId, Outcome, Rejected, Unknown, Unserved};
@@ -496,6 +496,28 @@ fn a_rewind_loses_no_invalidation() {
     session.finish_write(Ok(vec![Outcome::Nil]), LEADER);
     assert_eq!([session.next(), session.next()], [Work::Rewind, Work::Read]);
     assert_eq!(output(&mut session), "_ >2 $10 invalidate _ ");
+}
+
+#[test]
+fn a_denial_is_audited_once_if_the_user_loses_rights_during_a_wrong_guess() {
+    let (mut info, log) = (ServerInfo::new(NodeId(1), "1"), Arc::new(AuditLog::new(NodeId(1))));
+    info.access.audit = Some(Arc::clone(&log));
+    let users = info.access.users.clone();
+    let mut session = Session::new(1, Arc::new(info));
+    session.audit_as(String::new);
+    session.set_clock(NOW);
+    session.set_leader(LEADER);
+    send(&mut session, "MULTI;SELECT 1;INCR a;EXEC");
+    assert!(matches!(session.next(), Work::Write { .. }));
+    session.output().take();
+
+    users.change(|users| users.change("default", ["resetkeys", "~a"].map(str::as_bytes))).unwrap();
+    send(&mut session, "SORT a BY w*");
+    session.next_ahead();
+    session.finish_write(Ok(vec![Outcome::Nil]), LEADER);
+    while session.next() == Work::Rewind {}
+    assert_eq!(output(&mut session).matches("SORT denied").count(), 1);
+    assert_eq!(log.take_lines().lines().count(), 1);
 }
 
 #[test]

@@ -77,7 +77,7 @@ impl Session {
             _ if !self.owes_replies() => false,
             Refused::Other(reply) => matches!(reply, Reply::Unserved(_)),
             Refused::Unauthenticated(_) => false,
-            // A rewind may change the database, but cannot take back a line of the audit log.
+            // The audit log gets the events of earlier scripts first.
             Refused::Denied(..) if self.conn.audited.is_some() => true,
             Refused::Denied(..) => {
                 words.at(0).get(..3).is_some_and(|it| it.eq_ignore_ascii_case(b"ft."))

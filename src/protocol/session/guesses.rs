@@ -76,6 +76,10 @@ impl Session {
     /// Takes a request after a guess, and keeps all that a rewind needs.
     #[cold]
     pub(super) fn take_on_guess(&mut self) -> Taken {
+        // The user has lost rights since the guess. A rewind could not take back a logged denial.
+        if self.conn.is_limited {
+            return Taken::NotYet;
+        }
         let (mut count, unread) = (self.guesses.open.len(), self.input_len());
         let answered = self.conn.calls.answered.calls.len();
         let is_first = self.guesses.open[count - 1].requests.is_empty();
