@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::browser::{Browser, Page};
 use crate::cluster::users::set_user;
 use crate::common::client::{Reply, Resp};
-use crate::common::cluster::Cluster;
+use crate::common::cluster::{Cluster, PATIENT};
 use crate::common::groups::key_in;
 use crate::common::{SOON, eventually, shared};
 
@@ -26,6 +26,16 @@ const SLOW_REPLIES: &str = "{
     let skew = 0;
     performance.now = () => now() + skew;
     WebSocket.prototype.send = function (data) { skew += 2000; send.call(this, data); };
+}";
+
+/// Drops the page's commands from its next look at the slow log on, until `resume()`.
+const NO_REPLIES: &str = "{
+    const { send } = WebSocket.prototype;
+    window.resume = () => { WebSocket.prototype.send = send; };
+    WebSocket.prototype.send = function (data) {
+        window.isWaiting ||= new TextDecoder().decode(data).includes('SLOWLOG');
+        if (!window.isWaiting) send.call(this, data);
+    };
 }";
 
 /// The elements that reach beyond the window, or hide a part of their width. Only the names in a
@@ -47,7 +57,7 @@ struct Visit {
 fn a_browser_shows_and_changes_the_data() {
     let _shared = shared();
     let Some(mut browser) = Browser::start() else { return };
-    let cluster = Cluster::start(2, &[]);
+    let cluster = Cluster::start(2, &[&PATIENT[..], &["--request-timeout=60000"]].concat());
     let address = format!("127.0.0.1:{}/", cluster.nodes[0].port);
     let mut page = browser.open(&format!("http://{address}"));
     page.shows("#health", &format!("{} leads", cluster.nodes[1].port));
@@ -433,11 +443,20 @@ impl Visit {
         self.page.shows("#hot-tools", "Stop");
         self.call(&["GET", "slow"]);
         self.page.shows("#hot", "slow");
-        // The view of the cluster needs no session.
+        // The view of the cluster needs no session, even if a panel still waits for its reply.
+        self.page.run(NO_REPLIES);
+        self.page.until("window.isWaiting");
+        let sessions = self.opened_sessions();
         self.go_to("");
+        self.page.run("resume()");
         eventually("only the console's session is left", SOON, || {
             (self.call(&["CLIENT", "LIST"]).text().matches("live-page").count() == 1).then_some(())
         });
+        assert_eq!(self.opened_sessions(), sessions);
+    }
+
+    fn opened_sessions(&self) -> usize {
+        self.page.addresses.iter().filter(|url| url.ends_with("/socket")).count()
     }
 
     #[track_caller]
@@ -494,8 +513,10 @@ impl Visit {
         self.page.until("document.querySelector('progress').checkVisibility()");
         self.page.choose("#scan-on");
         self.page.shows("#scan-on", "Scan more");
-        self.call(&["CLIENT", "UNPAUSE"]);
         self.page.choose("#scan-on");
+        // The next press would stop the scan, so the button says that at once.
+        assert_eq!(self.page.run("document.querySelector('#scan-on').innerText"), "Stop");
+        self.call(&["CLIENT", "UNPAUSE"]);
         self.page.shows("#tree", &needle);
     }
 
@@ -503,7 +524,7 @@ impl Visit {
         self.call(&["HSET", "many:77 & <b>", "field", "in the hash"]);
         self.page.reload();
         self.search("many:77");
-        self.page.shows("#found", "12 matches");
+        self.page.scans_to("12 matches");
         // The key with this very name stands above its folder.
         self.page.shows("#tree > :first-child", "many:77");
         self.page.focus("#type-filter");
@@ -521,7 +542,7 @@ impl Visit {
         self.page.run("history.back()");
         self.page.shows("#value", "Choose a key");
         self.page.run("history.go(-2)");
-        self.page.shows("#found", "12 matches");
+        self.page.scans_to("12 matches");
         self.page.until(&format!("{controls}.map(it => it.value) == '2,many:77,'"));
     }
 

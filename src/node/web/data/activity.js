@@ -15,6 +15,8 @@ async function slowEntries() {
       const entries = await session.call("SLOWLOG", "EXECUTION", ACTIVITY_ROWS);
       return entries.map(entry => names.map(name => entry.get(name)));
     } catch (error) {
+      // Leaving the view closes the session, and another command would open a new one.
+      if (!session.isReady) throw error;
       if (error.message.startsWith("NOPERM")) deniedPanels.add("execution");
     }
   }

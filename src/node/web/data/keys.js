@@ -96,6 +96,7 @@ async function nextPage(own) {
 async function scanOn(looksUpFirst = false) {
   const own = search, scan = own.scan = {}, isStopped = () => own.scan !== scan, known = own.names.size;
   const progress = setInterval(() => isStopped() || drawProgress(), PROGRESS_MS);
+  write(byId("scan-on"), "Stop");
   try {
     // A page that was opened at this view has not heard yet which groups serve.
     for (let waits = 0; !home.view && waits < 20; waits++) await new Promise(resolve => setTimeout(resolve, 50));
