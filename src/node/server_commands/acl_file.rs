@@ -19,6 +19,11 @@ use crate::types::{AclFile, AclFileUse};
 /// A sentence for the operator, which names all wrong lines.
 pub fn read(path: &Path) -> Result<AclFile, String> {
     let (name, mut bytes) = (path.display(), Vec::new());
+    // A daemon, a node that restarts itself and ACL LOAD would find a pipe or standard input empty,
+    // and an empty file restricts nobody.
+    if fs::metadata(path).is_ok_and(|it| !it.is_file()) {
+        return Err(format!("{name} is not a regular file"));
+    }
     File::open(path)
         .and_then(|file| file.take(ACL_FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes))
         .map_err(|error| format!("cannot read {name}: {error}"))?;

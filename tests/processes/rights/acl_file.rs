@@ -150,6 +150,14 @@ fn a_wrong_file_stops_the_start_with_all_its_mistakes_and_no_secret() {
 }
 
 #[test]
+fn the_empty_input_of_a_daemon_does_not_pass_for_a_file_without_users() {
+    let _shared = shared();
+    let cluster = Cluster::new(1, &["--aclfile", "/dev/stdin"]);
+    let (code, errors) = run_to_end(cluster.nodes[0].command(), SOON);
+    assert!(code == Some(78) && errors.contains("/dev/stdin is not a regular file"), "{errors}");
+}
+
+#[test]
 fn a_failed_save_brings_no_deleted_user_back() {
     let _shared = shared();
     let mut cluster = Cluster::new(3, &[]);
