@@ -180,7 +180,7 @@ fn run(args: NodeArgs, warnings: &[String], log: &Log, stop: Arc<Stop>) -> Resul
     for sentence in warnings.iter().chain(&unknown_variables(std::env::vars_os())) {
         log::warn!(target: "NodeSync", "{sentence}");
     }
-    let mut config = checked_config(args).map_err(Fatal::Config)?;
+    let (mut config, files) = checked_config(args).map_err(Fatal::Config)?;
     // The port comes first. A Redis that still has it would outdate its files after the load, and
     // needs its pidfile.
     let listener = Node::listen(&config)?;
@@ -197,7 +197,7 @@ fn run(args: NodeArgs, warnings: &[String], log: &Log, stop: Arc<Stop>) -> Resul
         stop_of_signal.ask();
     })
     .map_err(|error| Fatal::Io(format!("cannot handle signals: {error}")))?;
-    let node = Node::start_on(listener, config, stop)?;
+    let node = Node::start_with(listener, config, files, stop)?;
     let is_redis = std::env::args_os().next().is_some_and(|program| is_redis_server(&program));
     if is_redis && node.wait_until_loaded() {
         // Test fixtures wait for these words on standard output.

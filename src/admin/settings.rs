@@ -9,7 +9,6 @@
 use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::io::Write as _;
-use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
 use clap::parser::ValueSource;
@@ -22,7 +21,7 @@ use crate::config::{
     setting_name, setting_values, settings, unknown_variables, without_empty_variables,
     without_secrets,
 };
-use crate::node::{MemoryLimits, read_declared_users};
+use crate::node::{AccessFiles, MemoryLimits, read_declared_users};
 use crate::wal::{DataDir, FileDisk};
 
 /// What to do with the settings.
@@ -63,7 +62,11 @@ pub fn run(action: Action) -> Result<(), Failure> {
         eprintln!("nodesync: {text}");
     }
     match action {
-        Action::Check(_) => println!("{}", check(args)?),
+        Action::Check(_) => {
+            let mut problems = Problems::default();
+            let description = check_all(args, &mut problems);
+            println!("{}", problems.into_result(description).map_err(Failure::config)?);
+        }
         Action::Show(_) => {
             let page = page(&command, &matches, &completed);
             std::io::stdout()
@@ -74,62 +77,57 @@ pub fn run(action: Action) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The settings of a node that is about to start.
+/// The settings of a node that is about to start, and the content of their files.
 ///
 /// # Errors
 /// A message with all problems that the start would find one by one.
-pub fn checked_config(args: NodeArgs) -> Result<Config, String> {
+pub fn checked_config(args: NodeArgs) -> Result<(Config, AccessFiles), String> {
     let mut problems = Problems::default();
     let config = Config::draft(args, &mut problems);
-    let tls = &config.tls.files;
-    let files = [&config.users.aclfile, &tls.certificate, &tls.key, &tls.authorities];
-    // After a check, the start would find a pipe empty, and an empty ACL file restricts nobody.
-    let is_pipe = |file: &Path| file.metadata().is_ok_and(|it| it.file_type().is_fifo());
-    if !files.into_iter().flatten().any(|file| is_pipe(file)) {
-        check_start(&config, &mut problems);
-    }
-    problems.into_result(config)
+    let (files, _) = check_start(&config, &mut problems);
+    let files = problems.into_result(files)?.expect("no file had a problem");
+    Ok((config, files))
 }
 
-/// Runs all checks of `nodesync config check`. No node may start with the result after a problem.
-pub fn check_all(args: NodeArgs, problems: &mut Problems) -> Config {
+/// Runs all checks of `nodesync config check`. Returns its output for a node without problems.
+pub fn check_all(args: NodeArgs, problems: &mut Problems) -> String {
     let config = Config::draft(args, problems);
-    check_start(&config, problems);
+    let (_, source) = check_start(&config, problems);
     if let Some(plan) = &config.backups {
         problems.check(check_location("--backup-dir", &plan.dir));
     }
     if let Some(plan) = &config.archive {
         problems.check(check_location("--archive", &plan.location));
     }
-    config
+    describe(&config, source)
 }
 
 /// Runs the checks of a start that take neither the port nor the lock, with the code of the start.
-fn check_start(config: &Config, problems: &mut Problems) {
-    problems.check(config.tls.load().map(drop));
-    problems.check(read_declared_users(config).map(drop));
+/// Returns the files that it has read, and the file to preload.
+fn check_start<'a>(
+    config: &'a Config,
+    problems: &mut Problems,
+) -> (Option<AccessFiles>, Option<&'a Path>) {
+    let certificates = problems.check(config.tls.load().map(Some));
+    let acl_file = problems.check(read_declared_users(config));
     problems.check(MemoryLimits::new(config).map(drop));
     if !config.chooses_id() {
         problems.check(DataDir::check_id(&config.dir, config.id));
     }
-    problems.check(preload::pending(config).map(drop));
+    let source = problems.check(preload::pending(config));
+    (certificates.map(|certificates| AccessFiles { certificates, acl_file }), source)
 }
 
-/// Returns a description of the node, if it can start.
-fn check(args: NodeArgs) -> Result<String, Failure> {
-    let mut problems = Problems::default();
-    let config = check_all(args, &mut problems);
-    let config = problems.into_result(config).map_err(Failure::config)?;
-    let chooses_id = config.chooses_id();
-    let source = preload::pending(&config).map_err(Failure::config)?;
+/// Describes a node that can start, and that first loads `source`.
+fn describe(config: &Config, source: Option<&Path>) -> String {
     let load = source.map(|it| format!(" It first loads {}.", it.display())).unwrap_or_default();
     let Config { id, peers, join, dir, .. } = config;
-    let node = if chooses_id { "A node".into() } else { format!("Node {id}") };
+    let node = if config.chooses_id() { "A node".into() } else { format!("Node {id}") };
     let role = match join {
         Some(member) => format!("{node} can join the cluster of {}", member.address()),
         None => format!("{node} of {} can start", peers.len() + 1),
     };
-    Ok(format!("{role}; its data is in {}.{load}", dir.display()))
+    format!("{role}; its data is in {}.{load}", dir.display())
 }
 
 /// Checks that a directory takes files, or that the settings for S3 are complete.

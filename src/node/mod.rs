@@ -146,6 +146,8 @@ use crate::replica::Input;
 pub use frontend::external::{ExternalClient, ExternalNext};
 pub(crate) use lifecycle::declared_users::read as read_declared_users;
 pub(crate) use lifecycle::recovery::data_dir_error;
+#[doc(hidden)] // For the program of this crate.
+pub use lifecycle::startup::AccessFiles;
 use lifecycle::{maintenance, recovery, startup};
 use links::contacts::Sign;
 #[doc(hidden)] // For the program of this crate.
@@ -212,7 +214,22 @@ impl Node {
     /// # Errors
     /// See [`Node::start`].
     pub fn start_on(listener: TcpListener, config: Config, stop: Arc<Stop>) -> Result<Node, Fatal> {
-        let node = Node::launch(listener, config, stop)?;
+        let files = AccessFiles::read(&config)?;
+        Node::start_with(listener, config, files, stop)
+    }
+
+    /// Starts a node whose TLS and ACL files have been read already.
+    ///
+    /// # Errors
+    /// See [`Node::start`].
+    #[doc(hidden)] // For the program of this crate.
+    pub fn start_with(
+        listener: TcpListener,
+        config: Config,
+        files: AccessFiles,
+        stop: Arc<Stop>,
+    ) -> Result<Node, Fatal> {
+        let node = Node::launch(listener, config, files, stop)?;
         node.shared.supervisor.tell("READY=1");
         Ok(node)
     }
@@ -222,20 +239,26 @@ impl Node {
         config: Config,
         work: impl FnOnce(u16) -> Result<(), Fatal>,
     ) -> Result<(), Fatal> {
-        let node = Node::launch(Node::listen(&config)?, config, Arc::default())?;
+        let files = AccessFiles::read(&config)?;
+        let node = Node::launch(Node::listen(&config)?, config, files, Arc::default())?;
         let done = work(node.port());
         node.shared.stop.ask();
         node.finish();
         node.end().and(done)
     }
 
-    fn launch(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> Result<Node, Fatal> {
+    fn launch(
+        listener: TcpListener,
+        mut config: Config,
+        files: AccessFiles,
+        stop: Arc<Stop>,
+    ) -> Result<Node, Fatal> {
         if config.chooses_id() {
             let address = listener.local_addr().map_err(|error| Fatal::Io(error.to_string()))?;
             config.id = recovery::choose_id(&config, address.port());
             logging::set_chosen_id(config.id);
         }
-        startup::start_on(listener, config, stop)
+        startup::start_on(listener, config, files, stop)
     }
 
     /// The port that the node listens on.

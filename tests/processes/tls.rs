@@ -5,7 +5,7 @@ use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use nodesync::client::{Client, ClientError, Connection, Options, Reply};
@@ -13,9 +13,9 @@ use nodesync::tls::{Certificates, Demand, Files, Tls, Wire};
 use nodesync::types::Date;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 
-use crate::common::cluster::{Cluster, run_to_end};
+use crate::common::cluster::{Cluster, KillOnDrop, run_to_end};
 use crate::common::groups::{Groups, UPPER, key_in};
-use crate::common::tool::run;
+use crate::common::tool::{output_of, result_of, run};
 use crate::common::{Port, SOON, eventually, shared, skip};
 use crate::page_socket::open_over;
 
@@ -429,4 +429,34 @@ fn files_that_are_no_good_are_named_at_the_start() {
         assert!(matches!(code, Some(64 | 78 | 2)), "{code:?} {log}");
         assert!(log.contains(words), "no {words:?} in {log}");
     }
+}
+
+#[test]
+fn a_key_in_a_pipe_is_read_once_and_hides_no_problem() {
+    let _shared = shared();
+    let (mut founder, newcomer) = (Cluster::new(1, &[]), Cluster::new(1, &[]));
+    let dir = newcomer.scratch.path();
+    let files = Authority::new(dir, "ca").issue(dir, "node");
+    let mut command = founder.nodes[0].command();
+    command.args(flags(&files)).arg("--tls-peers=yes");
+    founder.nodes[0].start_by(command);
+    founder.nodes[0].wait_until_ready();
+    let spawn = |words: &[&str]| {
+        let (reader, mut writer) = std::io::pipe().unwrap();
+        writer.write_all(&fs::read(files.key.as_ref().unwrap()).unwrap()).unwrap();
+        drop(writer);
+        let mut command = newcomer.nodes[0].command();
+        command.args(flags(&Files { key: Some("/dev/stdin".into()), ..files.clone() }));
+        command.args(words).stdin(reader).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.spawn().unwrap()
+    };
+    let (code, _, said) = result_of(output_of(spawn(&["--databases=0", "--aclfile=/no/such"])));
+    assert!(code == Some(78) && said.contains("2 problems"), "{said}");
+
+    let _node = KillOnDrop(spawn(&["--tls-peers=yes", "--join", &address(founder.nodes[0].port)]));
+    eventually("the newcomer serves", SOON, || {
+        let client = Connection::connect(&address(newcomer.nodes[0].port), &options(&files));
+        let reply = client.ok()?.call(&["SET", "key", "value"]).ok()?;
+        reply.error().is_none().then_some(())
+    });
 }

@@ -10,17 +10,17 @@ use clap::{Command, FromArgMatches};
 use super::defaults;
 use super::syntax::Origin;
 use super::translation::{Setting, Translation};
+use crate::config::NodeArgs;
 use crate::config::access::without_secrets;
 use crate::config::file::{self, Completed, complete, is_overruled, settings};
 use crate::config::mistakes::explained;
 use crate::config::problems::Problems;
-use crate::config::{Config, NodeArgs};
 
 /// The origin of a setting that no directive names.
 const DEFAULT: &str = "as in Redis";
 
 /// The checks that a start makes of the complete settings.
-pub type StartCheck = fn(NodeArgs, &mut Problems) -> Config;
+pub type StartCheck<T> = fn(NodeArgs, &mut Problems) -> T;
 
 /// A setting as words of a command line.
 pub fn words(name: &str, values: &[String]) -> Vec<String> {
@@ -180,7 +180,7 @@ impl<'a> Line<'a> {
     }
 
     /// Finds the problems that no single directive shows.
-    pub fn check(&mut self, translation: &Translation<'_>, check_start: StartCheck) {
+    pub fn check<T>(&mut self, translation: &Translation<'_>, check_start: StartCheck<T>) {
         // `--help` is an error of the parser too.
         if let Some(error) = self.parse(self.command.clone()).err().filter(clap::Error::use_stderr)
         {

@@ -45,11 +45,11 @@ pub fn is_redis_server(program: &OsStr) -> bool {
 /// # Errors
 /// All problems, one on each line. If there is one, `check_start` adds those of a start.
 #[doc(hidden)]
-pub fn complete_redis(
+pub fn complete_redis<T>(
     command: &Command,
     words: &[OsString],
     is_redis_server: bool,
-    check_start: StartCheck,
+    check_start: StartCheck<T>,
 ) -> Result<Completed, String> {
     let first = words.first().map(|word| word.to_string_lossy()).unwrap_or_default();
     // The tools start nodes by their own program, whatever its name, and with the port first.

@@ -27,7 +27,7 @@ use crate::client::{Connection, Options, Reply};
 use crate::codec::Reader;
 use crate::config::{Config, PeerAddress};
 use crate::node::threading::stop::Fatal;
-use crate::tls::Demand;
+use crate::tls::{Certificates, Demand};
 use crate::types::{Level, Members, NodeId, Unchangeable, join_host_port};
 
 /// Within this time, a connected node learns of a change of the members.
@@ -43,8 +43,12 @@ const PAUSE: Duration = Duration::from_millis(300);
 ///
 /// # Errors
 /// [`Fatal`] if `at` does not answer, or belongs to a cluster with another name.
-pub fn founders(config: &Config, at: &PeerAddress) -> Result<Vec<NodeId>, Fatal> {
-    let reply = ask(config, at, &["MEMBER", "FOUNDERS"])?;
+pub fn founders(
+    config: &Config,
+    certificates: &Certificates,
+    at: &PeerAddress,
+) -> Result<Vec<NodeId>, Fatal> {
+    let reply = ask(config, certificates, at, &["MEMBER", "FOUNDERS"])?;
     let Reply::Array(items) = reply else { return Err(unexpected(at, &reply)) };
     let (mut cluster, mut founders) = (None, Vec::new());
     for item in items {
@@ -70,19 +74,29 @@ pub fn founders(config: &Config, at: &PeerAddress) -> Result<Vec<NodeId>, Fatal>
 ///
 /// # Errors
 /// [`Fatal`] if the cluster refuses, or does not answer.
-pub fn join(config: &Config, at: &PeerAddress, directory: u64) -> Result<Members, Fatal> {
+pub fn join(
+    config: &Config,
+    certificates: &Certificates,
+    at: &PeerAddress,
+    directory: u64,
+) -> Result<Members, Fatal> {
     let (id, directory) = (config.id.to_string(), directory.to_string());
     let address = own_address(config, at)?;
     log::info!(target: "NodeSync", "Asking {} to let this node in as {address}", at.address());
     let verb = if config.joins_as_standby { "JOINSTANDBY" } else { "JOIN" };
-    let reply = ask(config, at, &["MEMBER", verb, &id, &directory, &address])?;
+    let reply = ask(config, certificates, at, &["MEMBER", verb, &id, &directory, &address])?;
     let Reply::Bulk(bytes) = &reply else { return Err(unexpected(at, &reply)) };
     Members::decode(&mut Reader::new(bytes)).map_err(|_| unexpected(at, &reply))
 }
 
 /// Repeats a request until it has an answer. An error that will pass does not count as one.
-fn ask(config: &Config, at: &PeerAddress, words: &[&str]) -> Result<Reply, Fatal> {
-    let tls = if config.tls.peers == Demand::No { None } else { config.tls.load()?.client() };
+fn ask(
+    config: &Config,
+    certificates: &Certificates,
+    at: &PeerAddress,
+    words: &[&str],
+) -> Result<Reply, Fatal> {
+    let tls = if config.tls.peers == Demand::No { None } else { certificates.client() };
     let options = Options { password: config.password.clone(), tls, ..Options::default() };
     let begun = Instant::now();
     let deadline = begun + PATIENCE;

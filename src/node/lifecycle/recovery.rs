@@ -16,6 +16,7 @@ use crate::node::threading::stop::Fatal;
 use crate::replica::{HardState, Recovered, Settings, WalRecord};
 use crate::storage::{LoadError, Pieces, Salvaged, read_promises};
 use crate::store::{SnapshotError, Writer};
+use crate::tls::Certificates;
 use crate::types::{
     Entry, Index, Level, Members, MemoryLimit, Metadata, NodeId, Payload, Record, SnapshotMeta,
 };
@@ -62,11 +63,15 @@ impl Recovery {
     /// # Errors
     /// [`Fatal`], and nothing has been written, if the directory belongs to another node or
     /// cluster, is in use, or holds data that cannot be trusted.
-    pub fn open(config: &Config, memory_max: u64) -> Result<Recovery, Fatal> {
+    pub fn open(
+        config: &Config,
+        certificates: &Certificates,
+        memory_max: u64,
+    ) -> Result<Recovery, Fatal> {
         let started = Instant::now();
         let identity = Identity {
             cluster: config.cluster.clone(),
-            members: founders_of(config)?,
+            members: founders_of(config, certificates)?,
             node: config.id,
         };
         let opened = DataDir::open(&config.dir, &identity, wall_micros() / 1000);
@@ -218,9 +223,9 @@ pub fn choose_id(config: &Config, port: u16) -> NodeId {
 }
 
 /// The founders according to the command line. An existing directory knows them better.
-fn founders_of(config: &Config) -> Result<Vec<NodeId>, Fatal> {
+fn founders_of(config: &Config, certificates: &Certificates) -> Result<Vec<NodeId>, Fatal> {
     match &config.join {
-        Some(at) if !DataDir::exists(&config.dir) => join::founders(config, at),
+        Some(at) if !DataDir::exists(&config.dir) => join::founders(config, certificates, at),
         _ => Ok(config.members()),
     }
 }

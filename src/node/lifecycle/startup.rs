@@ -72,17 +72,35 @@ use crate::wal::PreloadMark;
 /// With less data, a lagging follower gets the whole snapshot: it takes fewer round trips.
 const FETCH_BYTES_MIN: u64 = 4 << 20;
 
+/// The content of a node's TLS and ACL files. A start reads them once: a key may come from a pipe.
+pub struct AccessFiles {
+    pub(crate) certificates: Certificates,
+    pub(crate) acl_file: Option<AclFile>,
+}
+
+impl AccessFiles {
+    pub(crate) fn read(config: &Config) -> Result<AccessFiles, Fatal> {
+        let certificates = config.tls.load()?;
+        let acl_file = declared_users::read(config).map_err(Fatal::Config)?;
+        Ok(AccessFiles { certificates, acl_file })
+    }
+}
+
 /// Starts a node on a socket that is bound and listening.
 ///
 /// # Errors
 /// See [`Node::start`].
 #[expect(clippy::too_many_lines, reason = "two flat lists of fields")]
-pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> Result<Node, Fatal> {
+pub fn start_on(
+    listener: TcpListener,
+    mut config: Config,
+    files: AccessFiles,
+    stop: Arc<Stop>,
+) -> Result<Node, Fatal> {
     let started = Instant::now();
     config.disk_max = kept_maxdisk(&stop).unwrap_or(config.disk_max);
-    let Means { certificates, port, room, maxclients_asked, memory } =
-        means(&mut config, &listener)?;
-    let acl_file = declared_users::read(&config).map_err(Fatal::Config)?;
+    let Means { port, room, maxclients_asked, memory } = means(&mut config, &listener)?;
+    let AccessFiles { certificates, acl_file } = files;
     let audit_file = audit::AuditFile::open(&config)?;
     let archive = Archive::open(&config, &stop)?;
     let sentinel_address = config.sentinel_port.map(|port| SocketAddr::new(config.bind, port));
@@ -91,10 +109,11 @@ pub fn start_on(listener: TcpListener, mut config: Config, stop: Arc<Stop>) -> R
     let further_addresses = further_listeners.iter().flat_map(TcpListener::local_addr).collect();
     let unix_socket = UnixSocket::open(&config.unix_socket)?;
     // Clients that connect from now on wait in the listener's backlog until the recovery is done.
-    let mut recovery = Recovery::open(&config, memory.data)?;
+    let mut recovery = Recovery::open(&config, &certificates, memory.data)?;
     let ((queues, queue_ends), (loops, idle_loops)) = (queues(), loops(&config)?);
     let clock = Clock::start();
-    let (mut shell, groups_poll, groups) = shell(&config, &memory, clock, &mut recovery)?;
+    let (mut shell, groups_poll, groups) =
+        shell(&config, &certificates, &memory, clock, &mut recovery)?;
     let scripts = ScriptThread::default();
     shell.set_delegate(Arc::clone(&scripts.mailbox) as _);
     let Recovery { founders, data_dir, log, snapshots, writer, last, took, trace, .. } = recovery;
@@ -203,7 +222,6 @@ fn end_preload(config: &Config) -> Result<(), Fatal> {
 
 /// What the settings and the system give a node, before it looks at its directory.
 struct Means {
-    certificates: Certificates,
     /// The port that it listens on.
     port: u16,
     /// The number of connections that the system allows.
@@ -213,9 +231,8 @@ struct Means {
     memory: MemoryLimits,
 }
 
-/// Reads the certificates and finds the limits. `config` gets the `maxclients` that is possible.
+/// Finds the limits. `config` gets the `maxclients` that is possible.
 fn means(config: &mut Config, listener: &TcpListener) -> Result<Means, Fatal> {
-    let certificates = config.tls.load()?;
     // The system always gives the lowest free number, so this is about the number of open
     // descriptors.
     let taken = listener.as_raw_fd() as u64 + 1;
@@ -223,17 +240,18 @@ fn means(config: &mut Config, listener: &TcpListener) -> Result<Means, Fatal> {
     let maxclients_asked = std::mem::replace(&mut config.maxclients, room.clients);
     let memory = MemoryLimits::new(config).map_err(Fatal::Config)?;
     let port = listener.local_addr().map_err(|e| Fatal::Io(e.to_string()))?.port();
-    Ok(Means { certificates, port, room, maxclients_asked, memory })
+    Ok(Means { port, room, maxclients_asked, memory })
 }
 
 /// The shell, and the two ends of the way by which forwarded requests reach the thread `groups`.
 fn shell(
     config: &Config,
+    certificates: &Certificates,
     memory: &MemoryLimits,
     clock: Clock,
     recovery: &mut Recovery,
 ) -> Result<(Shell, Poll, Arc<GroupsThread>), Fatal> {
-    let replica = replica(config, memory, clock, recovery)?;
+    let replica = replica(config, certificates, memory, clock, recovery)?;
     let (poll, thread) =
         groups::prepare().map_err(|e| Fatal::Io(format!("cannot wait for other groups: {e}")))?;
     let mut shell = Shell::new(replica, recovery.writer.store());
@@ -491,11 +509,12 @@ fn settings(config: &Config, memory: &MemoryLimits, recovery: &Recovery) -> Sett
 /// The replica, which continues from the recovered state.
 fn replica(
     config: &Config,
+    certificates: &Certificates,
     memory: &MemoryLimits,
     clock: Clock,
     recovery: &mut Recovery,
 ) -> Result<Replica, Fatal> {
-    let heard_members = let_in(config, recovery)?;
+    let heard_members = let_in(config, certificates, recovery)?;
     // Both of one moment: the replica counts the time from there.
     let now = clock.now();
     let wall_micros = clock.wall_at(now);
@@ -511,7 +530,11 @@ fn replica(
 }
 
 /// With `--join`, asks the members to add this node. Returns the members.
-fn let_in(config: &Config, recovery: &Recovery) -> Result<Members, Fatal> {
+fn let_in(
+    config: &Config,
+    certificates: &Certificates,
+    recovery: &Recovery,
+) -> Result<Members, Fatal> {
     let is_new = recovery.recovered.hard.standing == Standing::Blank;
     // A recovered directory is blank too, but it has a state, and this node as its only founder.
     let is_seed = recovery.recovered.snapshot.index > 0 && recovery.founders == [config.id];
@@ -523,7 +546,7 @@ fn let_in(config: &Config, recovery: &Recovery) -> Result<Members, Fatal> {
             );
             Ok(Members::default())
         }
-        Some(at) if is_new => join::join(config, at, recovery.incarnation),
+        Some(at) if is_new => join::join(config, certificates, at, recovery.incarnation),
         _ => Ok(Members::default()),
     }
 }
