@@ -21,6 +21,7 @@ use toml::{Table, Value};
 use super::NodeArgs;
 use super::names::{foreign, nearest};
 use super::place::has_words;
+use super::problems::Problems;
 use crate::tls::as_utf8;
 
 /// The flag that names the file. The file cannot name another one.
@@ -53,26 +54,32 @@ impl Completed {
 /// node. `words` are the command line after the program's name.
 ///
 /// # Errors
-/// A sentence for the operator, with the file's name.
+/// A message for the operator, with the file's name.
 pub fn complete(command: &Command, words: &[OsString]) -> Result<Completed, String> {
+    let mut problems = Problems::default();
+    let completed = add_file(command, words, &mut problems);
+    problems.into_result(completed)
+}
+
+/// Adds the good settings of the file to `words`, and each wrong one to `problems`.
+pub(super) fn add_file(
+    command: &Command,
+    words: &[OsString],
+    problems: &mut Problems,
+) -> Completed {
     let mut completed = Completed { words: words.to_vec(), ..Completed::default() };
     // Ignore mistakes here: the parser of the complete command line reports them. `--help` counts
     // as an error too.
     let lenient = command.clone().ignore_errors(true).no_binary_name(true);
-    let Ok(typed) = lenient.try_get_matches_from(words) else { return Ok(completed) };
-    let Some(file) = typed.get_one::<PathBuf>(FLAG) else { return Ok(completed) };
+    let Ok(typed) = lenient.try_get_matches_from(words) else { return completed };
+    let Some(file) = typed.get_one::<PathBuf>(FLAG) else { return completed };
     let mut node = NodeArgs::command();
     node.build();
-    let table = read(file)?;
+    let table = problems.check(read(file));
     let mut flags = Vec::new();
     for (name, value) in &table {
-        if value.is_table() {
-            let file = file.display();
-            return Err(format!("{file}: a file has no sections: write settings without [{name}]"));
-        }
-        let arg = setting(&node, name).map_err(|text| format!("{}: {text}", file.display()))?;
-        let texts = texts(value)
-            .ok_or_else(|| format!("{}: {name} takes a string or an integer", file.display()))?;
+        let entry = entry(&node, name, value).map_err(|text| format!("{}: {text}", file.display()));
+        let Some((arg, texts)) = problems.check(entry.map(Some)) else { continue };
         if is_overruled(command, &typed, arg) {
             continue;
         }
@@ -81,7 +88,7 @@ pub fn complete(command: &Command, words: &[OsString]) -> Result<Completed, Stri
     }
     completed.words.splice(0..0, flags);
     completed.file = Some(file.clone());
-    Ok(completed)
+    completed
 }
 
 /// The flags of a node that a file may set, in the order of `--help`.
@@ -134,6 +141,19 @@ fn remedy(line: &str) -> Option<String> {
     let is_complete = value.parse::<i64>().is_ok() || ["true", "false"].contains(&value);
     let is_bare = !value.is_empty() && !is_complete && !value.starts_with(['"', '\'', '[', '{']);
     (is_setting && is_bare).then(|| format!("a string needs quotes: `{name} = \"…\"`"))
+}
+
+/// The flag and the values for a key of the file.
+fn entry<'a>(
+    node: &'a Command,
+    name: &str,
+    value: &Value,
+) -> Result<(&'a Arg, Vec<String>), String> {
+    if value.is_table() {
+        return Err(format!("a file has no sections: write settings without [{name}]"));
+    }
+    let arg = setting(node, name)?;
+    Ok((arg, texts(value).ok_or_else(|| format!("{name} takes a string or an integer"))?))
 }
 
 /// The setting with this name.

@@ -5,7 +5,7 @@
 use std::num::IntErrorKind;
 use std::str::FromStr;
 
-use clap::error::ErrorKind;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, value_parser};
 
@@ -115,7 +115,9 @@ impl FromArgMatches for Place {
             let is_typed = matches.value_source(name) == Some(ValueSource::CommandLine);
             if is_typed && has_words(matches, name) {
                 let text = format!("--{name} repeats a positional argument: leave one out");
-                return Err(clap::Error::raw(ErrorKind::ArgumentConflict, text));
+                let mut error = clap::Error::raw(ErrorKind::ArgumentConflict, text);
+                error.insert(ContextKind::InvalidArg, ContextValue::String(format!("--{name}")));
+                return Err(error);
             }
         }
         let missing = || {

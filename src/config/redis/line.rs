@@ -1,23 +1,26 @@
 //! Joins the translated directives with the node's other sources of settings.
 
 use std::ffi::OsString;
-use std::ops::Range;
 use std::path::Path;
 
-use clap::error::{ContextKind, ErrorKind};
-use clap::{Command, FromArgMatches};
+use clap::builder::Resettable;
+use clap::error::ErrorKind;
+use clap::{Arg, Command, FromArgMatches};
 
-use super::defaults;
 use super::syntax::Origin;
 use super::translation::{Setting, Translation};
+use super::{defaults, refused};
 use crate::config::NodeArgs;
 use crate::config::access::without_secrets;
-use crate::config::file::{self, Completed, complete, is_overruled, settings};
+use crate::config::file::{self, Completed, add_file, is_overruled, settings};
 use crate::config::mistakes::explained;
 use crate::config::problems::Problems;
 
 /// The origin of a setting that no directive names.
 const DEFAULT: &str = "as in Redis";
+
+/// Replaces a missing port for the further checks. With port 0, a node accepts any directory's id.
+const ANY_PORT: &str = "0";
 
 /// The checks that a start makes of the complete settings.
 pub type StartCheck<T> = fn(NodeArgs, &mut Problems) -> T;
@@ -27,29 +30,19 @@ pub fn words(name: &str, values: &[String]) -> Vec<String> {
     values.iter().map(|value| format!("--{name}={value}")).collect()
 }
 
-/// The words of the first flag with this name, and of its value.
-fn find_flag(words: &[OsString], name: &str) -> Option<Range<usize>> {
-    let flag = format!("--{name}");
-    let at = words.iter().position(|it| it.to_string_lossy().split('=').next() == Some(&*flag))?;
-    let value_follows = words[at] == *flag
-        && words.get(at + 1).is_some_and(|next| !next.as_encoded_bytes().starts_with(b"--"));
-    Some(at..at + 1 + usize::from(value_follows))
-}
-
 /// A node's command line while it grows. The sources are added in the order of their precedence.
-pub struct Line<'a> {
-    command: &'a Command,
+pub struct Line {
+    /// The parser, without the variables that it has refused.
+    command: Command,
     completed: Completed,
     problems: Problems,
+    /// True if a reported problem may be the reason for a missing port.
+    may_have_lost_port: bool,
 }
 
-impl<'a> Line<'a> {
+impl Line {
     /// Joins the node's `own` words, the directives and the file of `--config`.
-    pub fn new(
-        command: &'a Command,
-        mut own: Vec<OsString>,
-        translation: &Translation<'_>,
-    ) -> Result<Line<'a>, String> {
+    pub fn new(command: &Command, mut own: Vec<OsString>, translation: &Translation<'_>) -> Line {
         // Like Redis, stay in the foreground under systemd.
         let is_supervised = std::env::var_os("NOTIFY_SOCKET").is_some()
             && ["auto", "systemd"].iter().any(|mode| translation.is("supervised", mode));
@@ -63,32 +56,66 @@ impl<'a> Line<'a> {
                 Origin::File(..) => from_files.push((&**name, values.clone(), origin.to_string())),
             }
         }
-        let completed = Completed { notes: translation.notes(), ..complete(command, &own)? };
-        let mut line =
-            Line { command, completed, problems: Problems(translation.problems.clone()) };
-        line.drop_refused_flags();
+        let mut line = Line {
+            command: command.clone(),
+            completed: Completed { words: own, ..Completed::default() },
+            problems: Problems(translation.problems.clone()),
+            may_have_lost_port: false,
+        };
+        line.drop_refused();
+        let known_problems = line.problems.0.len();
+        line.completed = add_file(&line.command, &line.completed.words, &mut line.problems);
+        line.may_have_lost_port |= line.problems.0.len() > known_problems;
+        line.drop_refused();
         let overruled = line.add(from_files);
-        line.completed.notes.extend(overruled);
-        line.drop_refused_flags();
-        Ok(line)
+        line.completed.notes = [translation.notes(), overruled].concat();
+        line.drop_refused();
+        line
     }
 
-    /// Reports and removes each flag that is wrong or contradicts another one. The parser stops at
-    /// its first mistake, which would hide all further problems.
-    fn drop_refused_flags(&mut self) {
+    /// Reports and removes each word or variable that is wrong or contradicts another one. The
+    /// parser stops at its first mistake, which would hide all further problems.
+    fn drop_refused(&mut self) {
         while let Err(error) = self.parse(self.command.clone())
             && error.kind() != ErrorKind::MissingRequiredArgument
-            && let Some(usage) = error.get(ContextKind::InvalidArg).map(ToString::to_string)
-            && let Some(name) = usage.split(' ').next().and_then(|flag| flag.strip_prefix("--"))
-            // Without its port, no line can be checked.
-            && name != "port"
-            && let Some(range) = find_flag(&self.completed.words, name)
+            && let Some(problem) = self.drop_cause(error)
         {
-            let origin = self.completed.origins.get(name).map(|origin| format!("{origin}: "));
-            let problem = origin.unwrap_or_default() + &self.describe(error);
-            self.problems.add(problem);
-            self.completed.words.drain(range);
+            // A repeated flag is refused again until the wrong one of its values is removed.
+            if self.problems.0.last() != Some(&problem) {
+                self.problems.add(problem);
+            }
         }
+    }
+
+    /// Removes the cause of an error and describes it. `None` if the error names no cause.
+    fn drop_cause(&mut self, error: clap::Error) -> Option<String> {
+        let Some(name) = refused::flag_name(&error) else {
+            let range = refused::find_stray(&self.completed.words, &error)?;
+            let problem = self.describe(error);
+            self.completed.words.drain(range);
+            self.may_have_lost_port = true;
+            return Some(problem);
+        };
+        self.may_have_lost_port |= name == "port";
+        let problem = self.describe(error);
+        if let Some(range) = refused::find_flag(&self.completed.words, &name) {
+            self.completed.words.drain(range);
+            let Completed { origins, file, from_file, .. } = &self.completed;
+            let file = file.as_ref().filter(|_| from_file.contains(&name));
+            let origin = origins.get(&name).cloned().or(file.map(|it| it.display().to_string()));
+            return Some(origin.map(|origin| origin + ": ").unwrap_or_default() + &problem);
+        }
+        let variable = settings(&self.command).find(|arg| file::name(arg) == name)?.get_env()?;
+        let problem = format!("{}: {problem}", variable.display());
+        self.command = self.with_flag(&name, |arg| arg.env(Resettable::Reset));
+        Some(problem)
+    }
+
+    /// The parser with a change of the flag with this name.
+    fn with_flag(&self, name: &str, change: fn(Arg) -> Arg) -> Command {
+        self.command
+            .clone()
+            .mut_args(|arg| if file::name(&arg) == name { change(arg) } else { arg })
     }
 
     fn parse(&self, command: Command) -> Result<NodeArgs, clap::Error> {
@@ -112,8 +139,8 @@ impl<'a> Line<'a> {
             return Vec::new();
         };
         let is_set = |name: &str| {
-            let mut args = settings(self.command).filter(|arg| file::name(arg) == name);
-            args.any(|arg| is_overruled(self.command, &given, arg))
+            let mut args = settings(&self.command).filter(|arg| file::name(arg) == name);
+            args.any(|arg| is_overruled(&self.command, &given, arg))
         };
         let mut overruled = Vec::new();
         for (name, values, origin) in added {
@@ -138,7 +165,8 @@ impl<'a> Line<'a> {
         match self.parse(self.command.clone()) {
             // The parser has read all words before it misses a flag.
             Err(error) if error.kind() == ErrorKind::MissingRequiredArgument => {
-                self.parse(self.command.clone().ignore_errors(true)).ok()
+                let command = self.with_flag("port", |arg| arg.default_value(ANY_PORT));
+                self.parse(command.ignore_errors(true)).ok()
             }
             parsed => parsed.ok(),
         }
@@ -181,6 +209,9 @@ impl<'a> Line<'a> {
 
     /// Finds the problems that no single directive shows.
     pub fn check<T>(&mut self, translation: &Translation<'_>, check_start: StartCheck<T>) {
+        if self.may_have_lost_port {
+            self.add_unless_set(&[("port", ANY_PORT)]);
+        }
         // `--help` is an error of the parser too.
         if let Some(error) = self.parse(self.command.clone()).err().filter(clap::Error::use_stderr)
         {

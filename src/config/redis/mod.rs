@@ -7,6 +7,7 @@
 //! | `translation` | directives to the flags of a node, by the table in `../directives.rs` |
 //! | `defaults` | Redis's port, addresses and data |
 //! | `line` | all sources of settings as one command line |
+//! | `refused` | the words of that line that the parser has refused |
 //!
 //! With the file or the name, the node *stands in* for Redis: all flags are directives, and Redis's
 //! defaults hold. Otherwise the node's own flags keep their meaning, so that an added
@@ -15,6 +16,7 @@
 mod defaults;
 mod includes;
 mod line;
+mod refused;
 mod syntax;
 #[cfg(test)]
 mod tests;
@@ -64,13 +66,13 @@ pub fn complete_redis<T>(
         return complete(command, &own);
     }
     let mut reader = Reader::default();
-    if has_file {
-        reader.read(Path::new(&words[0]))?;
+    if has_file && let Err(problem) = reader.read(Path::new(&words[0])) {
+        reader.problems.push(problem);
     }
     theirs.into_iter().for_each(|words| reader.add(flag(words)));
     let mut translation = Translation::new(command, &reader.directives);
     translation.problems.splice(0..0, reader.problems);
-    let mut line = Line::new(command, own, &translation)?;
+    let mut line = Line::new(command, own, &translation);
     if stands_in {
         line.add_defaults(&translation);
     }

@@ -123,6 +123,47 @@ fn all_problems_are_reported_at_once_and_without_secrets() {
     }
 }
 
+/// Asserts that `words` have exactly these problems, and hide none of three later ones.
+fn assert_hides_nothing(words: &[&str], problems: &[&str]) {
+    let later = ["--appendonly=ja", "--maxclients=many", "--databases=0"];
+    let error = configured(&[words, &later].concat(), false).unwrap_err();
+    let problems = [problems, &["appendonly: ", "maxclients", "--databases must"]].concat();
+    assert!(error.contains(&format!("have {} problems", problems.len())), "{words:?}: {error}");
+    assert!(problems.iter().all(|it| error.contains(it)) && !error.contains("hunter"), "{error}");
+}
+
+#[test]
+fn a_wrong_port_or_a_stray_word_hides_no_other_problem() {
+    for (line, problems) in [
+        ("", &["<PORT>"][..]),
+        ("--port x", &["'x'"]),
+        ("-p x", &["'x'"]),
+        ("70000 h:1 nowhere", &["'70000'", "'nowhere'"]),
+        ("7 --port 8", &["--port repeats"]),
+        ("7 h:1 --join h:2", &["--join"]),
+        ("7 --peers h:1 --peers nowhere", &["'nowhere'"]),
+        ("7 -a hunter2", &["'-a'"]),
+        ("7 --requirepass a hunter2 b:hunter2", &["'…'"]),
+        ("/no/redis.conf", &["cannot read"]),
+    ] {
+        assert_hides_nothing(&Vec::from_iter(line.split_whitespace()), problems);
+    }
+}
+
+#[test]
+fn a_wrong_toml_file_hides_no_other_problem() {
+    let file = tempfile::NamedTempFile::with_suffix(".toml").unwrap();
+    for (text, problems) in [
+        ("port 7", &["line 1"][..]),
+        ("port = 'x'", &[".toml: invalid value 'x'"]),
+        ("port = 7\ncolour = 1\nid = 1.5\nio-loops = 99", &["`colour`", "id takes", "--io-loops"]),
+    ] {
+        fs::write(&file, text).unwrap();
+        let words = ["--lab=maybe", "--config", file.path().to_str().unwrap()];
+        assert_hides_nothing(&words, &[problems, &["'maybe'"]].concat());
+    }
+}
+
 #[test]
 fn no_directive_swallows_the_next_one() {
     for flags in [

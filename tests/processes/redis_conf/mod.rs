@@ -161,3 +161,14 @@ fn one_attempt_names_the_problems_of_lines_flags_and_files() {
     let (code, said) = run_to_end(by_flags, SOON);
     assert!(code == Some(78) && said.contains("4 problems"), "{said}");
 }
+
+#[test]
+fn a_wrong_variable_is_named_and_hides_no_other_problem() {
+    let _shared = shared();
+    let cluster = Cluster::new(1, &[]);
+    let mut command = by_file(&cluster, "databases 0\naclfile none.acl");
+    command.envs([("NODESYNC_MAXCLIENTS", "many"), ("NODESYNC_LAB", "maybe")]);
+    let (code, said) = outcome(command);
+    let parts = ["4 problems", "NODESYNC_MAXCLIENTS: ", "NODESYNC_LAB: ", "databases", "none.acl"];
+    assert!(code == Some(78) && parts.iter().all(|part| said.contains(part)), "{said}");
+}
