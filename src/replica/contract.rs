@@ -508,6 +508,7 @@ pub struct Effects {
 
 /// The next transmission for a peer, see [`Replica::pull`](super::Replica::pull).
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "nearly all are messages, and a box would allocate")]
 pub enum Pull {
     /// Send this message.
     Message(Envelope),

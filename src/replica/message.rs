@@ -144,6 +144,8 @@ pub struct Heartbeat {
     pub request_ticket: Option<u64>,
     /// True if the data exceed the memory of a standby: of the sender, or of a leader's recipient.
     pub standby_is_outgrown: bool,
+    /// The `maxmemory` of a standby with tiering, whose `memory_limit` is its `maxdisk`.
+    pub standby_memory_max: Option<u64>,
 }
 
 impl Heartbeat {

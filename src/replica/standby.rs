@@ -47,6 +47,11 @@ impl Replica {
             // Slots may have left without this node's consent. Its store must learn that first.
             self.stamps_from = self.commit;
         }
+        // A new standby learns the feature level from its peers. A single heartbeat without its
+        // limits would bring it a snapshot.
+        if self.is_committed_standby() {
+            self.follow_tiering_level();
+        }
     }
 
     /// The peers without the standbys.
@@ -91,12 +96,27 @@ impl Replica {
         if self.is_committed_standby() { self.capacity() } else { self.own_memory_limit() }
     }
 
+    /// The `maxmemory` of a standby whose announced limit is its `maxdisk`.
+    pub(super) fn announced_memory_max(&self) -> Option<u64> {
+        let max = self.settings.memory_max;
+        (self.is_committed_standby() && self.tier.memory.is_some() && max > 0).then_some(max)
+    }
+
     /// The limit on a state that replaces this node's store and log.
     fn capacity(&self) -> MemoryLimit {
-        self.tiered_limit().unwrap_or_else(|| match self.settings.memory_max {
+        let limit = self.tiered_limit().unwrap_or_else(|| match self.settings.memory_max {
             0 => MemoryLimit::NONE,
             max => MemoryLimit::new(max, self.hard_limit()),
-        })
+        });
+        let Some(tier) = self.tier.memory else { return limit };
+        // The leader may count the arriving slots as data already.
+        let soft = tier.disk_max + tier.arriving;
+        // A voter's hard limit rises with data that have passed it. It would never stop a standby.
+        MemoryLimit { soft, hard: self.with_reserve(soft), is_disk: true, ..limit }
+    }
+
+    fn with_reserve(&self, bound: u64) -> u64 {
+        bound.saturating_add(MemoryLimit::reserve(bound, self.settings.memory_reserve_min))
     }
 
     /// True if this standby takes no more entries, because the data have outgrown its memory.
@@ -105,10 +125,9 @@ impl Replica {
             return false;
         }
         let max = self.settings.memory_max;
-        let hard = max.saturating_add(MemoryLimit::reserve(max, self.settings.memory_reserve_min));
         // Voters that have no more memory either will only delete, and this node must follow that.
         let holds_too_much = max > 0
-            && self.fixed_data() > hard
+            && self.fixed_data() > self.with_reserve(max)
             && self.live_heartbeats().all(|it| it.memory_limit.soft > self.measured_data());
         holds_too_much || self.leader_heartbeat().is_some_and(|it| it.standby_is_outgrown)
     }
@@ -123,12 +142,22 @@ impl Replica {
 
     /// True if this peer is a standby that has no memory for this leader's state.
     pub(super) fn has_outgrown(&self, peer: NodeId) -> bool {
-        let Some(limit) = self.standby_heartbeat(peer).map(|it| it.memory_limit) else {
-            return false;
-        };
+        let Some(heartbeat) = self.standby_heartbeat(peer) else { return false };
+        if heartbeat.standby_memory_max.is_some_and(|max| self.fixed_data_exceed(max)) {
+            return true;
+        }
+        let limit = heartbeat.memory_limit;
         let indexes = if limit.is_tiered() { 0 } else { self.measured_indexes() };
         // A standby with the leader's own bound can hold whatever the leader holds.
         limit.hard < self.measured_data() + indexes && limit.soft < self.capacity().soft
+    }
+
+    /// True if the data that cannot go to disk are too large for a `maxmemory` below this node's.
+    fn fixed_data_exceed(&self, memory_max: u64) -> bool {
+        // Only a store with tiering counts these data.
+        let Some(tier) = self.tier.memory else { return false };
+        let is_smaller = self.settings.memory_max == 0 || memory_max < self.settings.memory_max;
+        is_smaller && tier.fixed + self.measured_indexes() > self.with_reserve(memory_max)
     }
 
     /// True if this peer is a standby that is not known to have memory for this leader's snapshot.

@@ -232,8 +232,13 @@ fn put_heartbeat(out: &mut Vec<u8>, heartbeat: &Heartbeat) {
     );
     out.put_u64_le(heartbeat.incarnation);
     heartbeat.admitted.put(out);
-    // Only a group with a standby sets the second bit, so no older program meets it.
-    out.put_u8(u8::from(heartbeat.voter) | u8::from(heartbeat.standby_is_outgrown) << 1);
+    // Only a group with a standby sets the higher bits, so no older program meets them.
+    out.put_u8(
+        u8::from(heartbeat.voter)
+            | u8::from(heartbeat.standby_is_outgrown) << 1
+            | u8::from(heartbeat.standby_memory_max.is_some()) << 2,
+    );
+    put_u64s(out, heartbeat.standby_memory_max.as_slice());
     // One byte, from its lowest bit on. A memory limit, a headroom and a ticket stand at the end.
     let has_limit = heartbeat.memory_limit.is_set();
     let flags = [
@@ -388,9 +393,10 @@ fn take_heartbeat(reader: &mut Reader<'_>) -> Result<Heartbeat, Malformed> {
             standing = reader.u8("voter")?;
             standing & 1 != 0
         },
-        standby_is_outgrown: match standing >> 1 {
-            0 => false,
-            1 => true,
+        standby_is_outgrown: standing & 2 != 0,
+        standby_memory_max: match standing >> 2 {
+            0 => None,
+            1 => Some(reader.u64("maxmemory")?),
             _ => return Err(Malformed("voter")),
         },
         fit: {

@@ -117,6 +117,7 @@ fn heartbeat() -> impl Strategy<Value = Heartbeat> {
                 disk_headroom,
                 serves_queries,
                 standby_is_outgrown: clock % 2 == 1,
+                standby_memory_max: founder.map(u64::reverse_bits),
                 request_ticket: answers.map(u64::reverse_bits),
                 founder,
                 answers,

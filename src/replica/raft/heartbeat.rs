@@ -48,6 +48,7 @@ impl Replica {
             fit: self.is_fit(now),
             memory_full: self.own_memory_is_full() && !self.disk_watch.is_bypassed,
             memory_limit: self.announced_memory_limit(),
+            standby_memory_max: self.announced_memory_max(),
             standby_is_outgrown: if self.is_leader() {
                 self.has_outgrown(to)
             } else {

@@ -133,6 +133,36 @@ fn a_new_standby_gets_no_snapshot_that_exceeds_its_memory() {
 }
 
 #[test]
+fn a_new_standby_with_tiering_gets_a_snapshot_only_if_the_fixed_data_fit_its_memory() {
+    let _shared = shared();
+    let mut cluster = Cluster::growing(3, &["--maxdisk=1gb"]);
+    let [voter, early, late] = &mut cluster.nodes[..] else { panic!("three nodes") };
+    let flags = ["--standby=yes", "--maxmemory=8mb"].map(String::from);
+    voter.start();
+    voter.wait_until_ready();
+    let mut near = voter.resp();
+    (0..32).for_each(|number| near.set(&format!("key{number}"), &"x".repeat(1 << 20)));
+    assert!(ask(&mut near, "SAVE").is_ok());
+    early.flags.extend(flags.clone());
+    early.start();
+    early.wait_until_ready();
+    assert_eq!(ask(&mut early.resp(), "DBSIZE").number(), Some(32));
+
+    // The names of keys never leave the memory.
+    let name = "k".repeat(32 << 10);
+    (0..1_024).for_each(|number| near.set(&format!("{number}{name}"), "1"));
+    assert!(ask(&mut near, "SAVE").is_ok());
+    early.kill();
+    late.flags.extend(flags);
+    late.start();
+    let status = format!("status --node {}", voter.port);
+    eventually("it says so", SOON, || {
+        tool::run(&status).1.contains("the data exceed its memory").then_some(())
+    });
+    assert_eq!(late.resp().info("raft_commit_index"), "0");
+}
+
+#[test]
 fn a_leader_is_demoted_and_promoted_while_its_clients_write() {
     let _shared = shared();
     let cluster = Cluster::start(3, &[]);

@@ -41,7 +41,7 @@
 //! | `cancel-stamp 1 2` | node 1's client cancels its eventual request n1~2 |
 //! | `get 1 x` | an eventual read at node 1 |
 //! | `skew 1 3000` | node 1's wall clock is 3000 ms ahead from now on |
-//! | `store 1 900 maxdisk=2000 fixed=90 room=0` | node 1 measures a store with tiering |
+//! | `store 1 900 maxdisk=2000 fixed=90 room=0 arriving=5` | node 1 measures a store with tiering |
 //! | `corrupt 1 x=9` | changes x in node 1's store, as a memory error would |
 //! | `stores [1]` | shows the stores |
 //! | `outbox [1]` | shows the outboxes, their copies on disk, and the versions drained |
@@ -328,7 +328,8 @@ impl Cluster {
         let (data, indexes, copy_reserve) = (bytes, 0, args.key("reserve", 0)?);
         let (disk_max, fixed) = (args.key("maxdisk", 0)?, args.key("fixed", 0)?);
         let write_room = args.key("room", u64::MAX)?;
-        let tier = TierMemory { disk_max, resident: fixed, fixed, write_room, arriving: 0 };
+        let arriving = args.key("arriving", 0)?;
+        let tier = TierMemory { disk_max, resident: fixed, fixed, write_room, arriving };
         let tier = (disk_max > 0).then_some(tier);
         let evictable = self.process(id).writer.store().evictable();
         self.step(

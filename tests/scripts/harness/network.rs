@@ -9,6 +9,7 @@ use nodesync::types::NodeId;
 
 /// A message or a snapshot on its way.
 #[derive(Clone, Debug)]
+#[expect(clippy::large_enum_variant, reason = "nearly all are messages, and a box would allocate")]
 pub enum Freight {
     Message(Envelope),
     Snapshot(Box<Snapshot>),
