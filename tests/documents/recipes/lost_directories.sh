@@ -32,7 +32,7 @@ has key kept 5001
 recipe recovery 'nodesync cluster stop all'
 wait $first || true
 rm -r nodesync-data/5002
-recipe recovery 'nodesync check'
+recipe recovery 'nodesync check nodesync-data/5000 nodesync-data/5001'
 recipe recovery 'mv nodesync-data/5001 5001.lost'
 confirmed recipe recovery 'nodesync recover 5000 127'
 up 1
