@@ -153,11 +153,10 @@ impl Replica {
     }
 
     /// True if the data that cannot go to disk are too large for a `maxmemory` below this node's.
+    /// A store without tiering cannot tell which those are, so all its data count.
     fn fixed_data_exceed(&self, memory_max: u64) -> bool {
-        // Only a store with tiering counts these data.
-        let Some(tier) = self.tier.memory else { return false };
         let is_smaller = self.settings.memory_max == 0 || memory_max < self.settings.memory_max;
-        is_smaller && tier.fixed + self.measured_indexes() > self.with_reserve(memory_max)
+        is_smaller && self.fixed_data() + self.measured_indexes() > self.with_reserve(memory_max)
     }
 
     /// True if this peer is a standby that is not known to have memory for this leader's snapshot.

@@ -109,6 +109,15 @@ fn a_small_standby_stops_no_write_and_follows_again_with_more_memory() {
 
 #[test]
 fn a_new_standby_gets_no_snapshot_that_exceeds_its_memory() {
+    join_with_too_little_memory(None);
+}
+
+#[test]
+fn a_leader_without_tiering_counts_all_data_against_the_memory_of_a_standby() {
+    join_with_too_little_memory(Some("--maxdisk=1gb"));
+}
+
+fn join_with_too_little_memory(standby_flag: Option<&str>) {
     let _shared = shared();
     let mut cluster = Cluster::growing(2, &[]);
     cluster.nodes[0].start();
@@ -116,6 +125,7 @@ fn a_new_standby_gets_no_snapshot_that_exceeds_its_memory() {
     let mut near = cluster.nodes[0].resp();
     (0..32).for_each(|number| near.set(&format!("key{number}"), &"x".repeat(1 << 20)));
     assert!(ask(&mut near, "SAVE").is_ok());
+    cluster.nodes[1].flags.extend(standby_flag.map(String::from));
     cluster.nodes[1].flags.extend(["--standby=yes".into(), "--maxmemory=8mb".into()]);
     cluster.nodes[1].start();
     let status = format!("status --node {}", cluster.nodes[0].port);
