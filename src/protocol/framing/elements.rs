@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use crate::protocol::framing::Protocol;
 use crate::protocol::framing::entry_sink::{EntrySink, Position, Section};
-use crate::protocol::framing::number::put_i64;
+use crate::protocol::framing::number::put_decimal;
 use crate::protocol::framing::output::Output;
 use crate::protocol::framing::scalars::{put_double, put_header};
 use crate::types::{Elements, ReplyFormat};
@@ -162,10 +162,7 @@ fn put_samples(out: &mut Output, row: RangeRow<'_>, protocol: Protocol) {
     for value in row.values() {
         out.extend_from_slice(if resp3 { b"\r\n," } else { b"\r\n+" });
         if let Some((digits, decimals)) = value.as_short_decimal() {
-            put_i64(out, digits);
-            if decimals > 0 {
-                out.insert(out.len() - decimals, b'.');
-            }
+            put_decimal(out, digits, decimals);
         } else if (1.0..if resp3 { 1e4 } else { 1e11 }).contains(&value.0.abs()) {
             // Such a fraction has no exponent, and this printer is faster than Rust's.
             out.extend_from_slice(ryu::Buffer::new().format_finite(value.0).as_bytes());

@@ -21,6 +21,14 @@ pub fn put_i64(out: &mut Vec<u8>, number: i64) {
     out.extend_from_slice(&text[first..]);
 }
 
+/// Appends `digits`, with a point before the last `decimals` of them.
+pub fn put_decimal(out: &mut Vec<u8>, digits: i64, decimals: usize) {
+    put_i64(out, digits);
+    if decimals > 0 {
+        out.insert(out.len() - decimals, b'.');
+    }
+}
+
 /// Appends the digits of a length.
 pub fn put_len(out: &mut Vec<u8>, len: usize) {
     put_i64(out, i64::try_from(len).expect("no buffer is longer than isize::MAX"));

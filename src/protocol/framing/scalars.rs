@@ -1,21 +1,28 @@
 //! The pieces that replies are made of: the headers and strings of RESP, and the escaped and quoted
 //! strings of the line protocol.
 
-use crate::protocol::framing::number::put_len;
+use crate::protocol::framing::number::{put_decimal, put_len};
 use crate::protocol::framing::output::Output;
 use crate::values::Score;
+use crate::values::time_series::Float;
 
 /// Appends a number with a fraction.
 pub(super) fn put_double(out: &mut Output, number: Score, resp3: bool) {
-    let mut put = |text: &str| match resp3 {
-        true => put_line(out, b',', text),
-        false => put_bulk(out, text.as_bytes()),
+    // Most scores are short, and need neither an allocation nor the general printer.
+    let integer = number.as_integer().map(|integer| (integer, 0));
+    let Some((digits, decimals)) = integer.or_else(|| Float(number.get()).as_short_decimal())
+    else {
+        let text = number.to_string();
+        return if resp3 { put_line(out, b',', &text) } else { put_bulk(out, text.as_bytes()) };
     };
-    // Most scores are integers, which need neither an allocation nor the printer of floats.
-    match number.as_integer() {
-        Some(integer) => put(itoa::Buffer::new().format(integer)),
-        None => put(&number.to_string()),
+    if resp3 {
+        out.push(b',');
+    } else {
+        let digit_count = digits.unsigned_abs().max(1).ilog10() as usize + 1;
+        put_header(out, b'$', usize::from(digits < 0) + digit_count + usize::from(decimals > 0));
     }
+    put_decimal(out.own(), digits, decimals);
+    out.extend_from_slice(b"\r\n");
 }
 
 /// Appends the head of a reply that has a length.
@@ -89,5 +96,24 @@ pub(super) fn put_text(out: &mut Vec<u8>, bytes: &[u8], is_quoted: bool) {
             out.push(b'\\');
         }
         put_escaped(out, &[byte]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_double_has_the_text_of_its_score_on_each_path() {
+        let digits = [0.0, 1.0, -9.0, 10.0, 4_995.0, -100_001.0, 1e15 - 1.0, 1e16, f64::INFINITY];
+        let numbers =
+            digits.into_iter().flat_map(|it| [1.0, 3.0, 10.0, 1e4, 1e5].map(|by| it / by));
+        for score in numbers.filter_map(Score::new) {
+            let (text, mut out) = (score.to_string(), Output::default());
+            put_double(&mut out, score, false);
+            put_double(&mut out, score, true);
+            let expected = format!("${}\r\n{text}\r\n,{text}\r\n", text.len());
+            assert_eq!(String::from_utf8_lossy(out.own()), expected);
+        }
     }
 }
