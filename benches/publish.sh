@@ -2,7 +2,7 @@
 # Measures every figure that README.md and docs/reference/performance.md show, in one run, and writes them between
 # the marks <!-- NAME --> and <!-- /NAME --> of both documents. Draws docs/charts/ as well.
 #
-#   benches/publish.sh              on a machine with nothing else to do: about an hour after the build
+#   benches/publish.sh              on a machine with nothing else to do: about 70 minutes after the build
 #   benches/publish.sh --quick      shows that everything runs; leaves the documents alone
 #   benches/publish.sh --resume     measures the tables that the last whole run lacks, and writes all
 #   benches/publish.sh --write      writes the results of the last whole run again, without measuring
