@@ -247,7 +247,9 @@ fn a_node_with_a_full_disk_serves_its_clients() {
 #[test]
 fn a_node_whose_memory_is_full_as_well_refuses_at_once() {
     let _shared = shared();
-    let mut cluster = Cluster::new(3, &["--segment-size", "1mb", "--snapshot-log", "4mb"]);
+    // Beside the full node, a stall of another one would leave no majority with room.
+    let flags = ["--segment-size=1mb", "--snapshot-log=4mb", "--election-timeout=2000"];
+    let mut cluster = Cluster::new(3, &flags);
     if !may_mount(cluster.scratch.path()) {
         return skip(SMALL_DISK);
     }
