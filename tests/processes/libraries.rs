@@ -40,7 +40,7 @@ const QUEUES_AND_LOCKS: [Listed; 19] = [
     ("node", "require('ioredis')", "ioredis_streams.js"),
     (
         "node",
-        "require('ioredis'), require('socket.io-client'), require('@socket.io/redis-streams-adapter')",
+        "require('socket.io-client'), require('@socket.io/redis-streams-adapter')",
         "socket_io_streams.js",
     ),
     ("node", "require('ioredis'), require('rate-limiter-flexible')", "flexible_hits.js"),
