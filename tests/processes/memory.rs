@@ -128,13 +128,12 @@ fn a_worker_drains_its_queue_after_a_start_with_a_lower_bound() {
     assert!(ask(&mut client, "XGROUP CREATE jobs workers 0").is_ok());
     let node = &mut cluster.nodes[0];
     node.kill();
-    let mut command = node.command();
-    command.args(["--maxmemory", "2mb"]);
-    node.start_by(command);
+    // The first commands must not depend on the measurement that comes with a heartbeat.
+    let flags = ["--maxmemory=2mb", "--heartbeat-interval=20000", "--election-timeout=60000"];
+    node.flags.extend(flags.map(String::from));
+    node.start();
     node.wait_until_ready();
     let mut client = node.resp();
-    let is_measured = || node.log().contains("Memory is full").then_some(());
-    eventually("the node has measured its data", SOON, is_measured);
     assert!(is_oom(&ask(&mut client, "SET full 1")));
     assert_eq!(ask(&mut client, "XREADGROUP GROUP workers w STREAMS jobs >").items().len(), 1);
     assert!(ask(&mut client, "RENAME a renamed").is_ok());

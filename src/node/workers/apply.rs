@@ -414,8 +414,13 @@ impl Applier<'_> {
             self.load_ahead(entries);
             let (own, subscribers) = (own_request(entry, *id, *boot), self.subscribe());
             let users = UserChange::begin(self.shared, entry);
+            let awaited = self.shared.core.awaited();
+            // The node serves after this entry, and its memory limits depend on the replayed data.
+            if awaited == Some(entry.index) {
+                self.shared.core.step([self.shared.measure_store()]);
+            }
             // Listeners may have heard the messages of older entries before this node started.
-            let is_news = self.shared.core.awaited().is_none();
+            let is_news = awaited.is_none();
             self.snapshots.forget_ended();
             let throttle = |reason: WaitFor<'_>| self.snapshots.throttle(self.shared, &reason);
             // Outcomes cost memory, so collect them only for requests of this process.
