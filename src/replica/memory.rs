@@ -214,7 +214,12 @@ impl Replica {
         if self.settings.is_short_of_addresses && held < MemoryLimit::SMALL_BOUND {
             return held + self.settings.memory_reserve_min;
         }
-        held.saturating_add(MemoryLimit::reserve(held, self.settings.memory_reserve_min))
+        self.with_reserve(held)
+    }
+
+    /// A bound plus the reserve that commands may use above it.
+    pub(super) fn with_reserve(&self, bound: u64) -> u64 {
+        bound.saturating_add(MemoryLimit::reserve(bound, self.settings.memory_reserve_min))
     }
 
     /// The size of data that all live members have memory for.

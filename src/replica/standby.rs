@@ -115,10 +115,6 @@ impl Replica {
         MemoryLimit { soft, hard: self.with_reserve(soft), is_disk: true, ..limit }
     }
 
-    fn with_reserve(&self, bound: u64) -> u64 {
-        bound.saturating_add(MemoryLimit::reserve(bound, self.settings.memory_reserve_min))
-    }
-
     /// True if this standby takes no more entries, because the data have outgrown its memory.
     pub(super) fn is_outgrown(&self) -> bool {
         if !self.is_committed_standby() {

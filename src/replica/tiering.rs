@@ -60,8 +60,7 @@ impl Replica {
 
     fn hard_disk_limit(&self, tier: TierMemory) -> u64 {
         // A bound that is lowered below the data must still let workers drain their queues.
-        let held = tier.disk_max.max(self.tier.data_least);
-        held + MemoryLimit::reserve(held, self.settings.memory_reserve_min)
+        self.with_reserve(tier.disk_max.max(self.tier.data_least))
     }
 
     /// True if the leader has committed entries that this node lacks.
