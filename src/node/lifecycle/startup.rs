@@ -111,9 +111,10 @@ pub fn start_on(
     // Clients that connect from now on wait in the listener's backlog until the recovery is done.
     let mut recovery = Recovery::open(&config, &certificates, memory.data)?;
     let ((queues, queue_ends), (loops, idle_loops)) = (queues(), loops(&config)?);
+    let heard_members = let_in(&config, &certificates, &recovery)?;
     let clock = Clock::start();
     let (mut shell, groups_poll, groups) =
-        shell(&config, &certificates, &memory, clock, &mut recovery)?;
+        shell(&config, heard_members, &memory, clock, &mut recovery)?;
     let scripts = ScriptThread::default();
     shell.set_delegate(Arc::clone(&scripts.mailbox) as _);
     let Recovery { founders, data_dir, log, snapshots, writer, last, took, trace, .. } = recovery;
@@ -246,12 +247,12 @@ fn means(config: &mut Config, listener: &TcpListener) -> Result<Means, Fatal> {
 /// The shell, and the two ends of the way by which forwarded requests reach the thread `groups`.
 fn shell(
     config: &Config,
-    certificates: &Certificates,
+    heard_members: Members,
     memory: &MemoryLimits,
     clock: Clock,
     recovery: &mut Recovery,
 ) -> Result<(Shell, Poll, Arc<GroupsThread>), Fatal> {
-    let replica = replica(config, certificates, memory, clock, recovery)?;
+    let replica = replica(config, heard_members, memory, clock, recovery)?;
     let (poll, thread) =
         groups::prepare().map_err(|e| Fatal::Io(format!("cannot wait for other groups: {e}")))?;
     let mut shell = Shell::new(replica, recovery.writer.store());
@@ -509,12 +510,11 @@ fn settings(config: &Config, memory: &MemoryLimits, recovery: &Recovery) -> Sett
 /// The replica, which continues from the recovered state.
 fn replica(
     config: &Config,
-    certificates: &Certificates,
+    heard_members: Members,
     memory: &MemoryLimits,
     clock: Clock,
     recovery: &mut Recovery,
 ) -> Result<Replica, Fatal> {
-    let heard_members = let_in(config, certificates, recovery)?;
     // Both of one moment: the replica counts the time from there.
     let now = clock.now();
     let wall_micros = clock.wall_at(now);
