@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use common::client::{Reply, Resp, ask};
-use common::cluster::{Cluster, Node, PATIENT, run_to_end};
+use common::cluster::{Cluster, Node, run_to_end};
 use common::counting::{Counter, Counting};
 use common::groups::{Groups, LOWER, UPPER, key_in};
 use common::{SOON, binary, eventually, shared};
@@ -254,7 +254,7 @@ fn wait_for_level(cluster: &Cluster, level: Level) {
 fn upgrade_and_go_back(release: &Release, check: fn(&mut Resp, Level)) {
     let Some(old) = release.program() else { return };
     let _shared = shared();
-    let mut cluster = Cluster::new(3, &PATIENT);
+    let mut cluster = Cluster::new(3, &[]);
     cluster.nodes.iter_mut().for_each(|node| start(node, &old, &[]));
     cluster.wait_until_ready();
     wait_for_level(&cluster, release.level);
@@ -367,7 +367,7 @@ fn the_last_release_opens_a_retained_log_and_its_large_snapshot_is_converted() {
     let Some(old) = LAST_RELEASE.program() else { return };
     let _shared = shared();
     let small = ["--snapshot-log=256kb", "--segment-size=256kb"];
-    let mut cluster = Cluster::new(3, &[PATIENT, small].concat());
+    let mut cluster = Cluster::new(3, &small);
     restart_all(&mut cluster, &old, &[], 0);
     wait_for_level(&cluster, LAST_RELEASE.level);
     write_long_values(&cluster.nodes[2], 0..400);
@@ -425,7 +425,7 @@ fn check_backups(groups: &Groups, program: &Path) {
 fn upgrade_two_groups(release: &Release) {
     let Some(old) = release.program() else { return };
     let _shared = shared();
-    let mut groups = Groups::new([3, 3], &PATIENT);
+    let mut groups = Groups::new([3, 3], &[]);
     let nodes = groups.first.nodes.iter_mut().chain(&mut groups.second.nodes);
     nodes.for_each(|node| start(node, &old, &[]));
     groups.wait_until_ready();

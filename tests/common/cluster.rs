@@ -18,10 +18,13 @@ use super::{Port, SOON, binary, eventually, is_forced_cold};
 /// Number of log lines that a failing test prints for each node.
 const LOG_LINES_SHOWN: usize = 80;
 
-/// Flags for a test that allows no `CLUSTERDOWN`. A busy machine stalls a node or its disk for
-/// longer than the default timeouts, which rightly counts as a failure. A killed node is still
+/// The timeouts of a node whose flags name no others. A busy machine stalls a node or its disk for
+/// longer than the program's defaults, which rightly counts as a failure. A killed node is still
 /// noticed at once, by its closed port.
-pub const PATIENT: [&str; 2] = ["--election-timeout=2000", "--disk-timeout=10000"];
+const LONG_TIMEOUTS: [(&str, u32); 2] = [("--election-timeout", 2000), ("--disk-timeout", 10_000)];
+
+/// The program's own defaults, for a test that waits for these timeouts or must not reach them.
+pub const SHORT_TIMEOUTS: [&str; 2] = ["--election-timeout=300", "--disk-timeout=1000"];
 
 /// Member of a cluster: its port and directory, and its process while it runs.
 #[derive(Debug)]
@@ -51,6 +54,11 @@ impl Node {
         command.arg(self.port.to_string());
         command.args(self.peers.iter().map(|peer| format!("{}:{peer}", self.peer_host)));
         command.arg("--dir").arg(&self.dir).args(&self.flags).envs(self.env.clone());
+        for (name, millis) in LONG_TIMEOUTS {
+            if !self.flags.iter().any(|flag| flag.starts_with(name)) {
+                command.arg(format!("{name}={millis}"));
+            }
+        }
         if let Some(password) = &self.password {
             command.args(["--requirepass", password]);
         }
@@ -318,7 +326,8 @@ impl Cluster {
     pub fn wait_until_led_by(&self, leader: u16) {
         for node in self.nodes.iter().filter(|node| node.child.is_some()) {
             let what = format!("{} follows {leader}", node.port);
-            eventually(&what, SOON, || (node.leader() == Some(leader)).then_some(()));
+            // A failed transfer is repeated only after ten election timeouts.
+            eventually(&what, 2 * SOON, || (node.leader() == Some(leader)).then_some(()));
         }
     }
 }

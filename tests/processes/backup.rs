@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::common::client::{Reply, Resp};
-use crate::common::cluster::{Cluster, Node, PATIENT, contents};
+use crate::common::cluster::{Cluster, Node, contents};
 use crate::common::tool::{output_of, result_of, run};
 use crate::common::{SOON, binary, eventually, shared};
 
@@ -43,7 +43,7 @@ fn check(node: &Node, texts: &BTreeMap<String, String>) {
 #[test]
 fn a_backup_under_load_is_one_moment_and_founds_a_cluster_of_another_size() {
     let _shared = shared();
-    let cluster = Cluster::start(3, &PATIENT);
+    let cluster = Cluster::start(3, &[]);
     let texts = texts();
     write(&cluster.nodes[0], &texts);
     let (stop, acknowledged) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
@@ -78,7 +78,7 @@ fn a_backup_under_load_is_one_moment_and_founds_a_cluster_of_another_size() {
     assert_eq!(code, Some(0), "{lines}");
     assert!(page.contains(": sound\n") && page.contains("keys        403\n"), "{page}");
 
-    let mut restored = Cluster::new(5, &PATIENT);
+    let mut restored = Cluster::new(5, &[]);
     let (code, _, lines) = for_node(&["restore", file], &restored.nodes[1]);
     assert_eq!(code, Some(0), "{lines}");
     let before = contents(&restored.nodes[1].dir);
@@ -127,7 +127,7 @@ fn a_damaged_backup_is_refused_and_leaves_no_directory() {
 #[test]
 fn one_directory_of_three_is_enough_to_go_on() {
     let _shared = shared();
-    let mut cluster = Cluster::start(3, &PATIENT);
+    let mut cluster = Cluster::start(3, &[]);
     let texts = texts();
     let mut client = write(&cluster.nodes[2], &texts);
     // The survivor's log has all of it.
@@ -205,7 +205,7 @@ fn a_node_backs_itself_up_and_keeps_the_latest_ones() {
 #[test]
 fn all_keys_go_out_as_text_and_into_another_cluster() {
     let _shared = shared();
-    let source = Cluster::start(3, &PATIENT);
+    let source = Cluster::start(3, &[]);
     let texts = texts();
     let mut client = write(&source.nodes[2], &texts);
     assert!(client.call(&[&b"SET"[..], b"\xff", b"\x00", b"EX", b"9000"]).unwrap().is_ok());

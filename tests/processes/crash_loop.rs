@@ -88,13 +88,13 @@ fn a_fatal_entry_is_named_and_a_new_cluster_begins_before_it() {
     assert_says(&small.log(), &[&format!("`nodesync recover --before {entry}`")]);
 
     // With its memory back, the node lives and waits for its silent leader.
-    let mut patient = small.command();
-    patient.arg("--election-timeout=60000");
-    small.start_by(patient);
+    small.flags.push("--election-timeout=60000".into());
+    small.start();
     eventually("the node answers", SOON, || (!small.readiness().is_empty()).then_some(()));
     let found = get(small.port, "/api/status", "").1;
     assert_says(&found, &[&format!("in 3 starts, last at entry {entry}")]);
     small.kill();
+    small.flags.pop();
     large.kill();
 
     let page = recover_before(small, entry.parse().unwrap(), &["--yes"], 0);

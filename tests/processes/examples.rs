@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use crate::common::client::Resp;
-use crate::common::cluster::{Cluster, KillOnDrop, PATIENT};
+use crate::common::cluster::{Cluster, KillOnDrop};
 use crate::common::{SOON, binary, cache_python_modules, eventually, shared, skip};
 
 const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples");
@@ -22,7 +22,7 @@ const SECONDS: &str = "4";
 fn run(runtime: &str, library: &str, program: &str) {
     let _shared = shared();
     if can_load(runtime, library, program) {
-        let cluster = Cluster::start(3, &PATIENT);
+        let cluster = Cluster::start(3, &[]);
         let served = |client: &mut Resp| client.info("total_commands_processed").parse().unwrap();
         survive(&[runtime, program], &cluster.addresses()[..2], cluster, served);
     }

@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::browser::{Browser, Page};
 use crate::cluster::users::set_user;
 use crate::common::client::{Reply, Resp};
-use crate::common::cluster::{Cluster, PATIENT};
+use crate::common::cluster::Cluster;
 use crate::common::groups::key_in;
 use crate::common::{SOON, eventually, shared};
 
@@ -57,7 +57,7 @@ struct Visit {
 fn a_browser_shows_and_changes_the_data() {
     let _shared = shared();
     let Some(mut browser) = Browser::start() else { return };
-    let cluster = Cluster::start(2, &[&PATIENT[..], &["--request-timeout=60000"]].concat());
+    let cluster = Cluster::start(2, &["--request-timeout=60000"]);
     let address = format!("127.0.0.1:{}/", cluster.nodes[0].port);
     let mut page = browser.open(&format!("http://{address}"));
     page.shows("#health", &format!("{} leads", cluster.nodes[1].port));

@@ -4,7 +4,7 @@ use std::io::Read;
 use std::time::Duration;
 
 use crate::common::client::{Reply, Resp, request};
-use crate::common::cluster::{Cluster, Node, PATIENT};
+use crate::common::cluster::{Cluster, Node};
 use crate::common::{SOON, eventually, shared};
 
 /// Messages that each publisher sends.
@@ -48,7 +48,7 @@ fn wait_until_connected(cluster: &Cluster) {
 fn messages_reach_the_listeners_of_all_nodes_in_order() {
     let _shared = shared();
     for io in ["poll", "threads"] {
-        let cluster = Cluster::start(3, &[PATIENT, ["--io", io]].concat());
+        let cluster = Cluster::start(3, &["--io", io]);
         wait_until_connected(&cluster);
         let clients: Vec<redis::Client> = (cluster.nodes.iter())
             .map(|node| redis::Client::open(format!("redis://127.0.0.1:{}", node.port)).unwrap())

@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
 use crate::common::client::Reply;
-use crate::common::cluster::{Cluster, KillOnDrop, Node, PATIENT};
+use crate::common::cluster::{Cluster, KillOnDrop, Node};
 use crate::common::groups::Groups;
 use crate::common::{SOON, cache_python_modules, eventually, shared, skip};
 use crate::examples::can_load;
@@ -126,7 +126,7 @@ fn a_node_that_takes_eventual_writes_alone_stays_a_master() {
 #[test]
 fn a_node_without_a_majority_lists_all_members_of_other_groups() {
     let _shared = shared();
-    let mut groups = Groups::halved([2, 2], &PATIENT);
+    let mut groups = Groups::halved([2, 2], &[]);
     groups.second.nodes.iter_mut().for_each(Node::kill);
     let listed = |groups: &Groups| {
         let ranges = groups.first.nodes[0].resp().call(&["CLUSTER", "SLOTS"]).unwrap();

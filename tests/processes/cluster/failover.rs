@@ -5,7 +5,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use crate::common::client::{Reply, Resp};
-use crate::common::cluster::{Cluster, PATIENT};
+use crate::common::cluster::Cluster;
 use crate::common::load::{Load, Plan, Tolerance};
 use crate::common::{SOON, busy, eventually, long, shared};
 
@@ -22,7 +22,7 @@ fn plan() -> (Plan, Duration) {
 #[test]
 fn a_leader_killed_three_times_costs_the_others_clients_a_pause_and_no_error() {
     let _busy = busy();
-    let mut cluster = Cluster::start(3, &PATIENT);
+    let mut cluster = Cluster::start(3, &[]);
     let leader = cluster.nodes[2].port;
     let (plan, stretch) = plan();
     let load = Load::start(&cluster, plan, |node| match node {

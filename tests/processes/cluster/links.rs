@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::common::cluster::{Cluster, Node};
+use crate::common::cluster::{Cluster, Node, SHORT_TIMEOUTS};
 use crate::common::{SOON, eventually, shared};
 
 /// The longest time without service on a busy machine; about 0.3 s on a quiet one. Without new
@@ -80,7 +80,7 @@ fn command(node: &Node, nodes: &[u16], ways: &[Way]) -> Command {
 #[test]
 fn a_link_without_a_sign_of_life_is_dialled_anew() {
     let _shared = shared();
-    let mut cluster = Cluster::new(3, &[]);
+    let mut cluster = Cluster::new(3, &SHORT_TIMEOUTS);
     let ports: Vec<u16> = cluster.nodes.iter().map(|node| node.port).collect();
     let ways: Vec<Way> = ports.iter().map(|port| Way::to(*port)).collect();
     for node in &mut cluster.nodes {

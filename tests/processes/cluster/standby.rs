@@ -2,7 +2,7 @@
 
 use super::zones::fields;
 use crate::common::client::ask;
-use crate::common::cluster::{Cluster, Node, PATIENT, run_to_end};
+use crate::common::cluster::{Cluster, Node, run_to_end};
 use crate::common::counting::{Counter, Counting};
 use crate::common::groups::{Groups, UPPER, key_in};
 use crate::common::{SOON, eventually, shared, tool};
@@ -175,7 +175,8 @@ fn a_new_standby_with_tiering_gets_a_snapshot_only_if_the_fixed_data_fit_its_mem
 #[test]
 fn a_leader_is_demoted_and_promoted_while_its_clients_write() {
     let _shared = shared();
-    let cluster = Cluster::start(3, &[]);
+    // A leader that has declined its role is promoted only after 15 election timeouts.
+    let cluster = Cluster::start(3, &["--election-timeout=1000", "--request-timeout=60000"]);
     let [low, middle, high] = &cluster.nodes[..] else { panic!("three nodes") };
     let counting = Counting::start(high, 4, &[Counter::STRING]);
     assert!(ask(&mut high.resp(), "WITH eventual SET held 1").is_ok());
@@ -183,6 +184,8 @@ fn a_leader_is_demoted_and_promoted_while_its_clients_write() {
     assert_eq!(high.resp().info("raft_role"), "standby");
     cluster.wait_until_led_by(middle.port);
     assert_eq!(ask(&mut low.resp(), "GET held"), *"1");
+    assert_eq!(ask(&mut low.resp(), &format!("MEMBER PROMOTE {}", high.port)), *"OK");
+    // The tool would not have waited that long.
     change("promote", high, low);
     cluster.wait_until_led_by(high.port);
     counting.finish(high);
@@ -210,7 +213,7 @@ fn slots_move_while_a_standby_is_down() {
 #[test]
 fn a_standby_backs_up_all_groups_although_it_gets_no_claim() {
     let _shared = shared();
-    let groups = Groups::start([2, 1], &PATIENT);
+    let groups = Groups::start([2, 1], &[]);
     let [standby, voter] = &groups.first.nodes[..] else { panic!("two nodes") };
     change("demote", standby, voter);
     // Without a hold, some write would come between the two entries of each attempt.

@@ -7,7 +7,7 @@ use nodesync::client::{Connection, Options, Reply};
 use rustix::process::Signal;
 
 use crate::common::client::Resp;
-use crate::common::cluster::{Cluster, Node, PATIENT};
+use crate::common::cluster::{Cluster, Node};
 use crate::common::load::{Load, Plan, Tolerance};
 use crate::common::{SOON, busy, eventually, shared};
 
@@ -52,7 +52,7 @@ fn a_leader_that_is_asked_to_stop_hands_over_and_ends_within_a_second() {
 #[test]
 fn a_follower_that_is_asked_to_stop_disturbs_no_other_client() {
     let _shared = shared();
-    let mut cluster = Cluster::start(3, &PATIENT);
+    let mut cluster = Cluster::start(3, &[]);
     let leader = cluster.nodes[2].port;
     let plan = Plan { clients_per_node: 4, rest: Duration::from_millis(2) };
     let load = Load::start(&cluster, plan, |node| match node {

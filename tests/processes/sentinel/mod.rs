@@ -200,7 +200,7 @@ fn a_failover_and_a_return_are_announced_and_close_no_connection() {
 #[test]
 fn a_node_without_a_majority_names_no_master_and_sends_clients_of_sentinel_away() {
     let _shared = shared();
-    let cluster = Cluster::start(3, &["--lab=yes"]);
+    let cluster = Cluster::start(3, &["--lab=yes", "--election-timeout=1000"]);
     let (others, leader) = (&cluster.nodes[..2], &cluster.nodes[2]);
     let (middle, high) = (others[1].port, leader.port);
     let (mut events, mut client) = (listener(leader), leader.resp());

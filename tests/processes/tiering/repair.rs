@@ -10,7 +10,7 @@ use super::helpers::{
     send_all, value,
 };
 use crate::common::client::{Reply, Resp, ask};
-use crate::common::cluster::{Cluster, Node, PATIENT};
+use crate::common::cluster::{Cluster, Node};
 use crate::common::groups::{Groups, UPPER};
 use crate::common::tool::run;
 use crate::common::{SOON, eventually, shared};
@@ -281,7 +281,7 @@ fn a_void_call_and_a_transaction_across_groups_fail_whole_and_leave_no_lock() {
 /// Two groups, of which the second has committed a transaction. The first is down, and has only
 /// prepared these writes. `None` if a time-out has aborted the transaction.
 fn with_unfinished_writes(fill: &[String], writes: &[&str]) -> Option<Groups> {
-    let mut groups = Groups::new([1, 2], &[PATIENT, ["--scrub-every", "0"]].concat());
+    let mut groups = Groups::new([1, 2], &["--scrub-every", "0"]);
     force_cold(&mut groups.first.nodes[0]);
     groups.start_all();
     groups.wait_until_ready();
@@ -468,8 +468,7 @@ fn a_follower_fetches_only_what_differs_after_an_absence_and_after_damage_to_a_k
     const KEYS: usize = 5_000;
     const DATA_BYTES: u64 = (KEYS * VALUE_LEN) as u64;
     let _shared = shared();
-    // No election may make a second member send the same records.
-    let flags = ["--snapshot-log", "1mb", "--max-retained-log", "0", "--election-timeout", "1000"];
+    let flags = ["--snapshot-log", "1mb", "--max-retained-log", "0"];
     let mut cluster = Cluster::start(3, &flags);
     await_level(&cluster.nodes[2], 9);
     fill(&cluster.nodes[2], 0..KEYS);
