@@ -440,7 +440,8 @@ impl Builder {
             // Without `maxdisk`, a cold value counts against `maxmemory` already.
             let fits = limits.store.tiering.disk_max() == 0 || record.cold_bytes() <= bytes_max;
             let retry = match fits.then(|| limits.store.load_document(record)) {
-                Some(Ok(resident)) => return self.put(&resident, limits),
+                Some(Ok(Some(resident))) => return self.put(&resident, limits),
+                Some(Ok(None)) => Retry::AfterTurns(BLOCK_RETRY_TURNS),
                 Some(Err(_)) => Retry::AfterRepair(BLOCK_RETRY_TURNS),
                 None => Retry::AboveBytes(bytes_max),
             };

@@ -79,7 +79,7 @@ impl CacheLoad {
             let fits = record.cold_bytes() <= budget.bytes_max();
             budget.spend(READ_WORK + record.cold_bytes() as u64).ok()?;
             (fits && is_document_of(definition, record))
-                .then(|| store.load_document(record).ok())?
+                .then(|| store.load_document(record).ok().flatten())?
         };
         let read = |offset: u64, bytes: &mut [u8]| cache.files.read(self.file_id, offset, bytes);
         let source = LoadSource { read: &read, find: &find, time: records.time };

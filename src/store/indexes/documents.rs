@@ -4,9 +4,10 @@
 //! the writer then promotes those very records. So the store and all indexes share one copy.
 
 use std::mem;
+use std::sync::atomic::Ordering;
 
 use crate::search::schema::Source;
-use crate::search::{Definition, Index};
+use crate::search::{Budget, Definition, Index};
 use crate::store::Store;
 use crate::types::{Database, KeyType, Record};
 use crate::values::cold::{self, Unreadable};
@@ -33,21 +34,39 @@ impl Store {
             && self.catalog().definitions().any(|it| holds(it))
     }
 
-    /// The resident record of a cold document.
-    pub(super) fn load_document(&self, document: &Record) -> Result<Record, Unreadable> {
+    /// The resident record of a cold document. `None` if the process has no memory for it now.
+    pub(super) fn load_document(&self, document: &Record) -> Result<Option<Record>, Unreadable> {
         // Another builder may have loaded it, and a repair may have replaced its block.
         let (key, loaded) = (document.key(), self.indexes.loaded.lock());
         let mut known = [loaded.get(key).cloned(), self.stored(key)].into_iter().flatten();
         drop(loaded);
         let best = known.find(|it| it.is_same(document)).unwrap_or_else(|| document.clone());
         if !best.is_cold() {
-            return Ok(best);
+            return Ok(Some(best));
+        }
+        if !self.has_room_to_load(best.cold_bytes()) {
+            return Ok(None);
         }
         let resident = cold::catch(|| best.fully_loaded())?;
         if self.must_stay_resident(&resident) {
             self.indexes.loaded.lock().put(resident.clone());
         }
-        Ok(resident)
+        Ok(Some(resident))
+    }
+
+    /// True if the process can get these bytes. `maxmemory` does not tell: other threads may have
+    /// taken the memory that cold values have left. Small documents share one measurement.
+    fn has_room_to_load(&self, bytes: usize) -> bool {
+        let unmeasured = &self.indexes.unmeasured_bytes;
+        if unmeasured.fetch_add(bytes, Ordering::Relaxed) + bytes < Budget::MEASURED_STEP_BYTES {
+            return true;
+        }
+        // The allocator adds up to a quarter.
+        let fits = bytes + bytes / 4 <= self.working_memory().free_in_process();
+        if fits {
+            unmeasured.store(0, Ordering::Relaxed);
+        }
+        fits
     }
 
     /// Hands over the documents that builders have loaded. `promote` puts them into the store.

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::{mem, ptr};
 
@@ -48,6 +48,8 @@ pub struct Indexes {
     pub(super) cache: OnceLock<IndexCache>,
     /// The cold documents that builders have loaded. This lock comes before those of slots.
     pub(super) loaded: Mutex<Map>,
+    /// The size of the documents that builders have asked for since a measurement admitted one.
+    pub(super) unmeasured_bytes: AtomicUsize,
 }
 
 /// What the writer hands to the builders.

@@ -1,13 +1,14 @@
 //! Optimistic transactions, indexes and images on cold values.
 
 use std::io;
+use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::stubs::Node;
 use crate::commands::Command;
 use crate::store::{Abort, OptimisticTransaction, PrefetchedValues, Snapshot};
 use crate::testing::requests::encoded;
-use crate::types::{Outcome, UnixTime};
+use crate::types::{FreeMemory, Outcome, UnixTime};
 
 fn begin(node: &Node) -> OptimisticTransaction {
     let mut transaction = OptimisticTransaction::new(node.writer.store(), UnixTime(1), false);
@@ -81,6 +82,24 @@ fn an_index_does_not_count_a_cold_document_against_maxmemory_twice() {
     (0..99).for_each(|_| _ = store.work_on_indexes());
     assert!(store.indexes().failures().is_empty());
     assert!(store.indexes().document_bytes() > 300_000);
+}
+
+#[test]
+fn an_index_loads_cold_documents_only_while_the_process_has_memory() {
+    static FREE: AtomicUsize = AtomicUsize::new(0);
+    let write = |number| format!("HSET doc:{number} n 1 other {}", "x".repeat(300_000));
+    let mut node = Node::cold(&Vec::from_iter((0..10).map(write)).join(";"));
+    let store = node.writer.store();
+    node.writer.derive_indexes();
+    node.run("FT.CREATE index SCHEMA n NUMERIC");
+    store.working_memory().set_gauge(Box::new(|| FreeMemory::exactly(FREE.load(Relaxed))));
+    for (free, failures, loaded) in [(200_000, 1, 0..1 << 20), (1 << 30, 0, 3_000_000..u64::MAX)] {
+        FREE.store(free, Relaxed);
+        (0..99).for_each(|_| _ = store.work_on_indexes());
+        assert_eq!(store.indexes().failures().len(), failures);
+        let bytes = store.indexes().document_bytes();
+        assert!(loaded.contains(&bytes), "{bytes} bytes with {free} free");
+    }
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::thread;
 use super::paths::{CLIENTS, cap_mb, insist, is_shortage};
 use crate::common::client::{Reply, ask, request};
 use crate::common::cluster::{Node, patient_client};
-use crate::common::{SOON, eventually, long};
+use crate::common::{SOON, eventually, is_forced_cold, long};
 
 /// So many readers take their replies to the end, or all with `NODESYNC_LONG=1`. The others hang up
 /// after [`GLANCE_BYTES`]: the node has then taken its memory for them, and gigabytes are saved.
@@ -109,14 +109,19 @@ pub fn write(node: &Node) {
 /// Builds an index, which may not fit beside the data, and lets many clients ask for a document.
 pub fn search(node: &Node, definition: &str) {
     insist(node, &format!("FT.CREATE index {definition}"));
-    let mut client = patient_client(node);
-    eventually("the indexing has ended", 4 * SOON, || {
-        let info = ask(&mut client, "FT.INFO index");
-        let field = info.items().chunks(2).find(|pair| pair[0] == *"indexing").unwrap();
-        (field[1] == Reply::Integer(0)).then_some(())
-    });
+    // The threads of earlier cold reads may keep the addresses that the documents need.
+    let is_refused = || is_forced_cold() && node.info_number("search_indexes_failed") > 0;
+    let has_ended = || (is_indexed(node) || is_refused()).then_some(());
+    eventually("the indexing has ended", 4 * SOON, has_ended);
     together(|_| match read_in_turn(node, "FT.SEARCH index * LIMIT 0 1", GLANCE_BYTES) {
         Err(error) if !is_shortage(&error) => Err(error),
         _ => Ok(()),
     });
+}
+
+/// True if the index of [`search`] has all documents.
+pub fn is_indexed(node: &Node) -> bool {
+    let info = ask(&mut patient_client(node), "FT.INFO index");
+    let field = info.items().chunks(2).find(|pair| pair[0] == *"indexing").unwrap();
+    field[1] == Reply::Integer(0)
 }

@@ -22,7 +22,7 @@ use nodesync::values::{Kind, ObjectType};
 
 use crate::common::cluster::{Cluster, Node};
 use crate::common::groups::{Groups, extension_of};
-use crate::common::{SOON, busy, is_forced_cold};
+use crate::common::{SOON, busy, eventually, is_forced_cold};
 use fill::{KEY, Shape, fill, index_definition, whole_read};
 
 /// True if a name has one of the texts in this variable, or if that is not set.
@@ -88,7 +88,11 @@ impl Case {
         self.take("local writes", |it| crowd::write(it.node(1)));
         if let Some(definition) = index_definition(key_type) {
             self.take("index", |it| crowd::search(it.node(1), &definition));
-            self.take("restart with the index", |it| paths::restart(&mut it.first.nodes[0]));
+            self.take("restart with the index", |it| {
+                paths::restart(&mut it.first.nodes[0]);
+                let is_indexed = || crowd::is_indexed(it.node(1)).then_some(());
+                eventually("the index is complete", 4 * SOON, is_indexed);
+            });
         }
         for form in paths::forms(key_type) {
             self.take(&format!("export and import {form}"), |_| {
