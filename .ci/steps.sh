@@ -27,5 +27,5 @@ finish() {
 
 check_format() {
     # rustfmt does not find the files that the macro `value_types!` declares.
-    step cargo fmt --all --check -- src/values/*.rs
+    step cargo fmt --all --check -- src/base/values/*.rs
 }

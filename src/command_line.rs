@@ -17,9 +17,10 @@ use nodesync::config::{
     NodeArgs, complete, complete_redis, explained, is_redis_server, without_empty_variables,
     without_secrets,
 };
+use nodesync::node::full_version;
 #[cfg(feature = "console")]
 use nodesync::tools::Tool;
-use nodesync::types::{RedisVersion, full_version};
+use nodesync::types::RedisVersion;
 
 /// The flags that `-h` shows; `--help` shows all.
 const FIRST_FLAGS: [&str; 8] =
@@ -61,8 +62,7 @@ Each flag is also a variable, NODESYNC_<FLAG>, and a key in the file of --config
 
 /// The commands that only the feature `tools` has.
 #[cfg(not(feature = "tools"))]
-const LEFT_OUT: [&str; 9] =
-    ["archive", "bench", "completions", "fixture", "lab", "man", "migrate", "sim", "verify"];
+const LEFT_OUT: [&str; 7] = ["bench", "completions", "fixture", "lab", "man", "sim", "verify"];
 
 /// The wish of a command line.
 pub enum Wish {

@@ -116,87 +116,37 @@
 //! `CONTRIBUTING.md` says how to build, test and change the code.
 
 #![warn(clippy::unwrap_used)]
-// The guide above links to all rooms, and a client alone has two of them.
+// The guide above links to the node, which a client alone lacks.
 #![cfg_attr(not(feature = "server"), allow(rustdoc::broken_intra_doc_links))]
 
+#[doc(inline)]
+pub use nodesync_client as client;
+#[cfg(feature = "server")]
+#[doc(inline)]
+pub use nodesync_node::{self as node, config};
+
+// The rest is public for the program and for the project's own tests and benches alone.
 #[cfg(feature = "server")]
 #[cfg_attr(not(house), doc(hidden))]
 pub mod admin;
-pub mod client;
-#[cfg(feature = "server")]
-pub mod config;
-#[cfg(feature = "server")]
-pub mod node;
-
-// Public for the project's own tests and benches alone.
-#[cfg(feature = "server")]
-#[cfg_attr(not(house), doc(hidden))]
-pub mod archive;
-#[cfg(feature = "server")]
-#[cfg_attr(not(house), doc(hidden))]
-pub mod clock;
-#[cfg(feature = "server")]
-#[cfg_attr(not(house), doc(hidden))]
-pub mod codec;
-#[cfg(feature = "server")]
-#[cfg_attr(not(house), doc(hidden))]
-pub mod commands;
-#[cfg(feature = "server")]
-#[cfg_attr(not(house), doc(hidden))]
-pub mod health;
-#[cfg(feature = "server")]
-#[cfg_attr(not(house), doc(hidden))]
-pub mod platform;
-#[cfg(feature = "server")]
-#[cfg_attr(not(house), doc(hidden))]
-pub mod protocol;
-#[cfg(feature = "server")]
-#[cfg_attr(not(house), doc(hidden))]
-pub mod psync;
-#[cfg(feature = "server")]
-#[cfg_attr(not(house), doc(hidden))]
-pub mod rdb;
-#[cfg(feature = "server")]
-#[cfg_attr(not(house), doc(hidden))]
-pub mod repair;
-#[cfg(feature = "server")]
-#[cfg_attr(not(house), doc(hidden))]
-pub mod replica;
-#[cfg(feature = "server")]
-#[cfg_attr(not(house), doc(hidden))]
-pub mod rng;
-#[cfg(feature = "server")]
-#[cfg_attr(not(house), doc(hidden))]
-pub mod script;
-#[cfg(feature = "server")]
-#[cfg_attr(not(house), doc(hidden))]
-pub mod search;
-#[cfg(feature = "server")]
-#[cfg_attr(not(house), doc(hidden))]
-pub mod service;
-#[cfg(feature = "server")]
-#[cfg_attr(not(house), doc(hidden))]
-pub mod storage;
-#[cfg(feature = "server")]
-#[cfg_attr(not(house), doc(hidden))]
-pub mod store;
-#[cfg(any(feature = "tools", all(test, feature = "server")))]
-#[cfg_attr(not(house), doc(hidden))]
+#[cfg(feature = "tools")]
+#[doc(hidden)]
 pub mod testing;
-#[cfg_attr(not(house), doc(hidden))]
-pub mod tls;
 #[cfg(feature = "console")]
 #[cfg_attr(not(house), doc(hidden))]
 pub mod tools;
+
+#[doc(hidden)]
+pub use nodesync_client::tls;
 #[cfg(feature = "server")]
-#[cfg_attr(not(house), doc(hidden))]
-pub mod types;
-#[cfg(feature = "server")]
-#[cfg_attr(not(house), doc(hidden))]
-pub mod values;
-#[cfg(feature = "server")]
-#[cfg_attr(not(house), doc(hidden))]
-pub mod wal;
-#[cfg(feature = "server")]
-#[cfg_attr(not(house), doc(hidden))]
-pub mod wire;
+#[doc(hidden)]
+pub use {
+    nodesync_base::{clock, codec, platform, rng, types, values},
+    nodesync_commands::{self as commands, rdb},
+    nodesync_node::health,
+    nodesync_protocol::{self as protocol, psync},
+    nodesync_raft::{replica, wal, wire},
+    nodesync_script as script, nodesync_search as search, nodesync_service as service,
+    nodesync_storage::{self as storage, archive, repair},
+    nodesync_store as store,
+};

@@ -99,9 +99,9 @@ const RESERVED: &[Reserved] = &[
             "src/node/",
             "src/tools/",
             "src/client/",
-            "src/tls/",
-            "src/archive/objects/s3/transport.rs",
-            "src/platform/",
+            "src/client/tls/",
+            "src/storage/archive/objects/s3/transport.rs",
+            "src/base/platform/",
             "src/main.rs",
         ],
     },
@@ -109,15 +109,15 @@ const RESERVED: &[Reserved] = &[
         rule: "files",
         paths: &["std::fs", "rustix::fs"],
         places: &[
-            "src/wal/disk.rs",
-            "src/wal/disk/",
-            "src/wal/data_dir.rs",
-            "src/wal/data_dir/",
-            "src/archive/objects/",
-            "src/tls/certificates.rs",
+            "src/raft/wal/disk.rs",
+            "src/raft/wal/disk/",
+            "src/raft/wal/data_dir.rs",
+            "src/raft/wal/data_dir/",
+            "src/storage/archive/objects/",
+            "src/client/tls/certificates.rs",
             "src/admin/",
             "src/tools/",
-            "src/platform/",
+            "src/base/platform/",
         ],
     },
     Reserved {
@@ -159,41 +159,41 @@ const RESERVED: &[Reserved] = &[
             "src/store/entropy.rs",
             // These have fixed seeds, or never depend on the order.
             "src/commands/sets/sources.rs",
-            "src/replica/eventual/outbox.rs",
+            "src/raft/replica/eventual/outbox.rs",
             "src/search/aggregate/grouping.rs",
             "src/store/groups/locks.rs",
             "src/store/loaded_values.rs",
             "src/store/optimistic.rs",
             "src/store/optimistic_fields.rs",
             "src/store/undrained.rs",
-            "src/testing/linearizability/",
-            "src/testing/sim/state/oracle.rs",
+            "src/sim/linearizability/",
+            "src/sim/state/oracle.rs",
         ],
     },
     Reserved {
         rule: "the real clock",
         paths: &["std::time::Instant", "std::time::SystemTime"],
         places: &[
-            "src/clock.rs",
+            "src/base/clock.rs",
             "src/node/",
             "src/admin/",
             "src/tools/",
             "src/client/",
-            "src/tls/certificates.rs",
+            "src/client/tls/certificates.rs",
             "src/main.rs",
         ],
     },
 ];
 
 /// The only module that may differ between operating systems.
-const PLATFORM: &str = "src/platform/";
+const PLATFORM: &str = "src/base/platform/";
 
 /// Signs of code for one operating system that are no paths of Rust.
 const SYSTEM_SIGNS: &[&str] =
     &["target_os", "target_vendor", "feature = \"portable\"", "\"/proc", "`/proc", "\"/sys/"];
 
 /// Rooms whose results depend on their inputs alone.
-const PURE: &[&str] = &["src/replica/", "src/service/"];
+const PURE: &[&str] = &["src/raft/replica/", "src/service/"];
 
 /// Names that would let something else into a pure room.
 const IMPURE: &[&str] = &[
@@ -230,13 +230,13 @@ const fn except(
 const EXCEPTIONS: &[Exception] = &[
     except(
         PURITY,
-        "src/replica/eventual/outbox.rs",
+        "src/raft/replica/eventual/outbox.rs",
         "std::collections::HashMap",
         "seeded by the replica's own generator, which is an input",
     ),
     except(
         PURITY,
-        "src/replica/eventual/outbox.rs",
+        "src/raft/replica/eventual/outbox.rs",
         "foldhash::fast::FixedState",
         "the hash function of that table",
     ),
@@ -249,29 +249,34 @@ const EXCEPTIONS: &[Exception] = &[
     ),
     except(
         "threads and channels",
-        "src/archive/objects/s3/client.rs",
+        "src/storage/archive/objects/s3/client.rs",
         "std::thread::sleep",
         "the caller's own thread pauses between two attempts",
     ),
     except("files", "src/node/process/daemon.rs", "std::fs", "the pidfile holds no state"),
     except("files", "src/node/process/logging.rs", "std::fs::File", "--logfile holds no state"),
-    except("files", "src/config/redis/includes.rs", "std::fs", "read before there is a node"),
-    except("sockets", "src/config.rs", "std::net::IpAddr", "an address is a value, not a socket"),
-    except("sockets", "src/config/values.rs", "std::net", "an address is a value"),
-    except("sockets", "src/config/address.rs", "std::net::IpAddr", "an address is a value"),
-    except("sockets", "src/types/endpoints.rs", "std::net::IpAddr", "an address is a value"),
+    except("files", "src/node/config/redis/includes.rs", "std::fs", "read before there is a node"),
+    except(
+        "sockets",
+        "src/node/config.rs",
+        "std::net::IpAddr",
+        "an address is a value, not a socket",
+    ),
+    except("sockets", "src/node/config/values.rs", "std::net", "an address is a value"),
+    except("sockets", "src/node/config/address.rs", "std::net::IpAddr", "an address is a value"),
+    except("sockets", "src/base/types/endpoints.rs", "std::net::IpAddr", "an address is a value"),
     except("sockets", "src/service/sentinel.rs", "std::net::IpAddr", "an address is a value"),
-    except("sockets", "src/config/address.rs", "std::net::Ipv4Addr", "an address is a value"),
-    except("sockets", "src/config/address.rs", "std::net::Ipv6Addr", "an address is a value"),
+    except("sockets", "src/node/config/address.rs", "std::net::Ipv4Addr", "an address is a value"),
+    except("sockets", "src/node/config/address.rs", "std::net::Ipv6Addr", "an address is a value"),
     except(
         "files",
-        "src/config/access.rs",
+        "src/node/config/access.rs",
         "std::fs::read",
         "--requirepass-file is read before there is a node",
     ),
     except(
         "files",
-        "src/config/file.rs",
+        "src/node/config/file.rs",
         "std::fs::read",
         "--config is read before there is a node",
     ),
@@ -297,7 +302,7 @@ const LEFTOVERS: &[&str] = &[
 
 /// A source file.
 struct Source {
-    /// From the project's root, such as `src/wal/mod.rs`.
+    /// From the project's root, such as `src/raft/wal/mod.rs`.
     name: String,
     text: String,
     // Reading tokens takes most of the time, and most rules need only the text.
@@ -617,7 +622,7 @@ fn paths_are_seen_and_comments_literals_and_tests_are_not() {
                 fn f<'a>(x: &'a str) -> std::io::Result<()> { Vec::<u8>::new() }\n\
                 #[cfg(test)]\nmod tests { fn f() { std::thread::spawn(); } }\n\
                 use crate::wal::*; say!(std::env::args());\n";
-    let source = Source::new("src/store/mod.rs", text);
+    let source = Source::new("src/store/lib.rs", text);
     let found: Vec<_> = source.paths().iter().map(|(line, path)| (*line, &**path)).collect();
     let expected = [
         (1, "std::fs::File"),
@@ -630,9 +635,9 @@ fn paths_are_seen_and_comments_literals_and_tests_are_not() {
     ];
     assert_eq!(found, expected);
     let uses = wrong_uses(&source, &mut BTreeSet::new());
-    assert_eq!(uses, ["src/store/mod.rs:8: store may not use crate::wal::*"]);
+    assert_eq!(uses, ["src/store/lib.rs:8: store may not use crate::wal::*"]);
     let names = wrong_names(&source, &mut BTreeSet::new());
-    assert_eq!(names[0], "src/store/mod.rs:1: std::fs::File (files)");
+    assert_eq!(names[0], "src/store/lib.rs:1: std::fs::File (files)");
     assert_eq!(names.len(), 3, "{names:?}");
 }
 
@@ -641,14 +646,14 @@ fn the_rules_find_what_breaks_them() {
     let uses = |name: &str, text: &str| {
         !wrong_uses(&Source::new(name, text), &mut BTreeSet::new()).is_empty()
     };
-    assert!(uses("src/wal/frame.rs", "use crate::{types::Term, wire::Frame};"));
-    assert!(uses("src/wal/frame.rs", "use super::super::types::Term;"));
-    assert!(!uses("src/wal/frame.rs", "use super::store::Store; use crate::wal::DataDir;"));
-    assert!(uses("src/wal/mod.rs", "use super::store;"));
-    assert!(uses("src/wal/frame.rs", "use super::*;"));
+    assert!(uses("src/raft/wal/frame.rs", "use crate::{types::Term, wire::Frame};"));
+    assert!(uses("src/raft/wal/frame.rs", "use super::super::types::Term;"));
+    assert!(!uses("src/raft/wal/frame.rs", "use super::store::Store; use crate::wal::DataDir;"));
+    assert!(uses("src/raft/wal/mod.rs", "use super::store;"));
+    assert!(uses("src/raft/wal/frame.rs", "use super::*;"));
     assert!(uses("src/protocol/session/run.rs", "fn f(x: crate::replica::Replica) {}"));
     assert!(uses("src/protocol/session/run.rs", "use crate::clock::Now;"));
-    assert!(uses("src/testing/sim/mod.rs", "use crate::node;"));
+    assert!(uses("src/sim/lib.rs", "use crate::node;"));
     assert!(uses("src/node/state/core.rs", "use crate::testing::sim::Cluster;"));
     assert!(uses("src/service/shell.rs", "use crate::wal::Wal;"));
     assert!(uses("src/main.rs", "use nodesync::store::Store;"));
@@ -656,22 +661,22 @@ fn the_rules_find_what_breaks_them() {
     let names = |name: &str, text: &str| {
         !wrong_names(&Source::new(name, text), &mut BTreeSet::new()).is_empty()
     };
-    assert!(names("src/store/mod.rs", "use std::time::{Duration, Instant};"));
-    assert!(!names("src/store/mod.rs", "use std::time::Duration; use crate::clock::Instant;"));
-    assert!(names("src/store/mod.rs", "use std::time::*;"));
-    assert!(names("src/config.rs", "use std::net::{IpAddr, TcpStream};"));
-    assert!(!names("src/config.rs", "use std::net::IpAddr;"));
-    assert!(names("src/wal/mod.rs", "fn f() { crossbeam_channel::unbounded::<u8>(); }"));
-    assert!(names("src/replica/mod.rs", "use std::collections::HashMap;"));
+    assert!(names("src/store/lib.rs", "use std::time::{Duration, Instant};"));
+    assert!(!names("src/store/lib.rs", "use std::time::Duration; use crate::clock::Instant;"));
+    assert!(names("src/store/lib.rs", "use std::time::*;"));
+    assert!(names("src/node/config.rs", "use std::net::{IpAddr, TcpStream};"));
+    assert!(!names("src/node/config.rs", "use std::net::IpAddr;"));
+    assert!(names("src/raft/wal/mod.rs", "fn f() { crossbeam_channel::unbounded::<u8>(); }"));
+    assert!(names("src/raft/replica/mod.rs", "use std::collections::HashMap;"));
     assert!(names("src/service/shell.rs", "use std::sync::{Arc, Mutex};"));
     assert!(!names("src/service/shell.rs", "use std::sync::Arc;"));
     assert!(!names("src/node/state/core.rs", "use std::thread;"));
     assert!(names("src/nodes.rs", "use std::thread;"));
-    assert!(names("src/wal/disk.rs", "use rustix::fs::{access, fadvise};"));
-    assert!(names("src/platform/linux/files.rs", "use rustix::fs::fsync;"));
+    assert!(names("src/raft/wal/disk.rs", "use rustix::fs::{access, fadvise};"));
+    assert!(names("src/base/platform/linux/files.rs", "use rustix::fs::fsync;"));
     for text in ["#[cfg(target_os = \"linux\")] fn f() {}", "const P: &str = \"/proc/stat\";"] {
         assert_eq!(unportable(&Source::new("src/tools/top.rs", text)).len(), 1, "{text}");
-        assert_eq!(unportable(&Source::new("src/platform/mod.rs", text)), [""; 0]);
+        assert_eq!(unportable(&Source::new("src/base/platform/mod.rs", text)), [""; 0]);
     }
     let shape = |text: &str| shapeless(&Source::new("src/x.rs", text));
     assert_eq!(shape(&format!("//!\n// {}\n", "ä".repeat(COLUMNS_MAX - 3))), [""; 0]);
@@ -687,13 +692,14 @@ fn the_rules_find_what_breaks_them() {
 
 #[test]
 fn each_module_on_a_circle_is_named_with_the_imports_that_close_it() {
-    let wal = Source::new("src/wal/mod.rs", "");
-    let a = Source::new("src/wal/a.rs", "use super::b::B;");
-    let b = Source::new("src/wal/b.rs", "\nuse crate::wal::a::A;");
-    let (a_to_b, b_to_a) = ("src/wal/a.rs:1: super::b::B", "src/wal/b.rs:2: crate::wal::a::A");
+    let wal = Source::new("src/raft/wal/mod.rs", "");
+    let a = Source::new("src/raft/wal/a.rs", "use super::b::B;");
+    let b = Source::new("src/raft/wal/b.rs", "\nuse crate::wal::a::A;");
+    let (a_to_b, b_to_a) =
+        ("src/raft/wal/a.rs:1: super::b::B", "src/raft/wal/b.rs:2: crate::wal::a::A");
     let expected = [
-        format!("src/wal/a needs itself:\n  {a_to_b}\n  {b_to_a}"),
-        format!("src/wal/b needs itself:\n  {b_to_a}\n  {a_to_b}"),
+        format!("src/raft/wal/a needs itself:\n  {a_to_b}\n  {b_to_a}"),
+        format!("src/raft/wal/b needs itself:\n  {b_to_a}\n  {a_to_b}"),
     ];
     assert_eq!(wrong_circles(&[&wal, &a, &b]), expected);
 }

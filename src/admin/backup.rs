@@ -17,18 +17,18 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
+use nodesync_base::clock::wall_micros;
+use nodesync_base::types::error_replies::NO_CLUSTER_BACKUP;
+use nodesync_base::types::groups::{Layout, SlotSet, key_slot};
+use nodesync_base::types::{GroupId, Record, UnixTime, counted, counted_keys};
+use nodesync_client::{Connection, Options, Reply, encode};
+use nodesync_node::config::ConnectionArgs;
+use nodesync_store::{BackupFile, Summary};
 
 use super::failure::{Failure, named_nodes};
 use super::info::Info;
 use super::output::write_whole;
 use super::{input, spill};
-use crate::client::{Connection, Options, Reply, encode};
-use crate::clock::wall_micros;
-use crate::config::ConnectionArgs;
-use crate::store::{BackupFile, Summary};
-use crate::types::error_replies::NO_CLUSTER_BACKUP;
-use crate::types::groups::{Layout, SlotSet, key_slot};
-use crate::types::{GroupId, Record, UnixTime, counted, counted_keys};
 
 /// The number of pieces that are requested in advance.
 const PIECES_AHEAD: usize = 16;

@@ -14,14 +14,15 @@ mod rules;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use nodesync_base::types::{Users, counted};
+use nodesync_client::{Connection, Reply};
+use nodesync_protocol::psync::Command;
+
 use self::command_table::CommandTable;
 use super::Failure;
 use super::indexes::{self, UNSEEN};
 use super::info::Info;
 use super::reply::{bytes, items, strings, word};
-use crate::client::{Connection, Reply};
-use crate::psync::Command;
-use crate::types::{Users, counted};
 
 const SOURCE: &str = "the source";
 const TARGET: &str = "the cluster";

@@ -5,14 +5,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use nodesync_base::types::{Members, counted, counted_keys};
+use nodesync_raft::replica::{Standing, members_by};
+use nodesync_raft::wal::Crashes;
+use nodesync_storage::archive::{LogFolder, objects};
 
 use super::log_listing::LogListing;
 use super::survivor::Survivor;
 use super::{Failure, backup};
-use crate::archive::{LogFolder, objects};
-use crate::replica::{Standing, members_by};
-use crate::types::{Members, counted, counted_keys};
-use crate::wal::Crashes;
 
 /// The most writes of a fatal entry that are shown. `recover --before` lists all.
 const WRITES_SHOWN_MAX: usize = 10;

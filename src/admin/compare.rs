@@ -25,13 +25,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use nodesync_base::types::{counted, counted_keys};
+use nodesync_client::Reply;
+use nodesync_node::config::{ConnectionArgs, NodeList};
 
 use super::failure::{Failure, named_nodes};
 use super::indexes::UNSEEN;
 use super::servers::login;
-use crate::client::Reply;
-use crate::config::{ConnectionArgs, NodeList};
-use crate::types::{counted, counted_keys};
 use side::{Key, Pair, Request, Side};
 
 /// The comparison stops once it has named this many differences.

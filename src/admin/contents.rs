@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use nodesync_client::{Connection, Reply};
+
 use super::Failure;
 use super::info::Info;
 use super::reply::{bytes, field};
-use crate::client::{Connection, Reply};
 
 /// A proxy may accept SELECT with any number. No NodeSync cluster has more databases than this.
 const DATABASES_TRIED_MAX: u32 = 256;

@@ -17,6 +17,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use nodesync_base::types::glob::Glob;
+use nodesync_base::types::groups::{Ownership, SlotRange, SlotSet};
+use nodesync_base::types::{Database, Metadata, Record, counted, counted_keys};
+use nodesync_client::{Connection, Options};
+use nodesync_node::config::{ConnectionArgs, Switch};
+use nodesync_search::Catalog;
+use nodesync_store::MetadataSnapshot;
+use nodesync_store::slot::slot_number;
 
 use super::backup::{BackupScope, Contents, SnapshotStream};
 use super::failure::{Failure, named_nodes};
@@ -24,14 +32,6 @@ use super::info::{Info, ListedGroup};
 use super::input;
 use super::output::write_whole;
 use super::past::PastArgs;
-use crate::client::{Connection, Options};
-use crate::config::{ConnectionArgs, Switch};
-use crate::search::Catalog;
-use crate::store::MetadataSnapshot;
-use crate::store::slot::slot_number;
-use crate::types::glob::Glob;
-use crate::types::groups::{Ownership, SlotRange, SlotSet};
-use crate::types::{Database, Metadata, Record, counted, counted_keys};
 use writer::{Losses, OutputForm, RdbReader, Writer};
 
 /// The time that slots get to reach their next owner, before it is asked again.

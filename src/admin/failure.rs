@@ -4,11 +4,10 @@ use std::fmt::Display;
 use std::io;
 use std::path::Path;
 
-use crate::client;
-use crate::config::{CallError, ConnectionArgs, ConnectionInfo, Denial};
-use crate::storage::LoadError;
-use crate::store::SnapshotError;
-use crate::wal::{DataDirError, WalError};
+use nodesync_node::config::{CallError, ConnectionArgs, ConnectionInfo, Denial};
+use nodesync_raft::wal::{DataDirError, WalError};
+use nodesync_storage::LoadError;
+use nodesync_store::SnapshotError;
 
 /// The reason why a command has failed.
 #[derive(Debug)]
@@ -86,7 +85,7 @@ impl Failure {
     }
 
     /// For `map_err`: the connection to the server at `address` has failed.
-    pub fn connection(address: &str) -> impl Fn(client::Error) -> Failure + Copy {
+    pub fn connection(address: &str) -> impl Fn(nodesync_client::Error) -> Failure + Copy {
         move |error| Failure { text: format!("{address}: {error}"), ..error.into() }
     }
 
@@ -148,8 +147,8 @@ impl From<DataDirError> for Failure {
     }
 }
 
-impl From<client::Error> for Failure {
-    fn from(error: client::Error) -> Failure {
+impl From<nodesync_client::Error> for Failure {
+    fn from(error: nodesync_client::Error) -> Failure {
         Failure { denial: Denial::of(&error), ..Failure::io(error.to_string()) }
     }
 }

@@ -36,13 +36,13 @@ mod target;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use nodesync_base::types::{counted, counted_keys};
+use nodesync_client::Options;
+use nodesync_node::config::{ConnectionArgs, ConnectionInfo, server_address};
 
 use super::failure::{Failure, named_nodes};
 use super::progress::Progress;
 use super::servers::{Servers, SourceLoginArgs};
-use crate::client::Options;
-use crate::config::{ConnectionArgs, ConnectionInfo, server_address};
-use crate::types::{counted, counted_keys};
 use destination::Destination;
 use documents::KeyRule;
 use expiries::Held;

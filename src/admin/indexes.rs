@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use nodesync_client::{Connection, Reply};
+use nodesync_search::schema::FieldKind;
+use nodesync_search::text::{fold, is_separator};
+use nodesync_search::vector::HnswOptions;
+use nodesync_search::{Definition, Error};
+
 use super::Failure;
 use super::reply::{field, items, number, word};
-use crate::client::{Connection, Reply};
-use crate::search::schema::FieldKind;
-use crate::search::text::{fold, is_separator};
-use crate::search::vector::HnswOptions;
-use crate::search::{Definition, Error};
 
 /// What FT.INFO does not show, for a message.
 pub const UNSEEN: &str = "aliases, dictionaries, EF_RUNTIME, EPSILON or TEMPORARY";

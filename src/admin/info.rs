@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::client::{Connection, Error, Reply};
-use crate::types::GroupId;
-use crate::types::groups::SlotSet;
+use nodesync_base::types::GroupId;
+use nodesync_base::types::groups::SlotSet;
+use nodesync_client::{Connection, Error, Reply};
 
 /// The fields of INFO.
 #[derive(Debug, Default)]

@@ -4,9 +4,10 @@ use std::fs::File;
 use std::io::{self, BufReader, Read};
 use std::path::Path;
 
+use nodesync_storage::archive::objects;
+
 use super::Failure;
 use super::output::is_stream;
-use crate::archive::objects;
 
 /// Opens a path or an `s3://` URL. `-` stands for standard input.
 pub fn open(path: &Path) -> Result<Box<dyn Read + Send>, Failure> {

@@ -6,10 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-
-use crate::commands::{Command, EnvelopeKind, Scope, Scripted};
-use crate::types::groups::{Action, GroupStep, TransactionId, TransactionStep};
-use crate::types::{Database, Entry, Index, Payload, Write};
+use nodesync_base::types::groups::{Action, GroupStep, TransactionId, TransactionStep};
+use nodesync_base::types::{Database, Entry, Index, Payload, Write};
+use nodesync_commands::{Command, EnvelopeKind, Scope, Scripted};
 
 /// Longer keys are cut.
 const KEY_BYTES_MAX: usize = 256;

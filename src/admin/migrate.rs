@@ -23,6 +23,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
+use nodesync_base::types::Level;
+use nodesync_node::config::{ConnectionArgs, server_address};
 
 use self::fence::Fences;
 use self::source::Server;
@@ -31,8 +33,6 @@ use super::carry::Carry;
 use super::failure::{Failure, named_nodes};
 use super::info::Info;
 use super::servers::SourceLoginArgs;
-use crate::config::{ConnectionArgs, server_address};
-use crate::types::Level;
 
 /// The source is fenced only once the cluster lags less than this: writers wait for the rest.
 const LAG_MAX: Duration = Duration::from_millis(500);

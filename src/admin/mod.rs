@@ -32,10 +32,8 @@
 //! `export`, `import`, `migrate` and `compare` talk to a node. The other commands work on
 //! directories that no node uses.
 
-#[cfg(feature = "tools")]
 mod archive;
 mod backup;
-#[cfg(feature = "tools")]
 mod carry;
 mod check;
 mod compare;
@@ -47,7 +45,6 @@ mod indexes;
 mod info;
 mod input;
 mod log_listing;
-#[cfg(feature = "tools")]
 mod migrate;
 mod output;
 mod past;
@@ -79,7 +76,6 @@ pub enum AdminCommand {
     /// Restores a backup or a past state as the first node of a new cluster or group
     Restore(Box<restore::RestoreArgs>),
     /// Shows or verifies the history in an archive
-    #[cfg(feature = "tools")]
     Archive {
         /// What to do.
         #[command(subcommand)]
@@ -94,7 +90,6 @@ pub enum AdminCommand {
     /// Imports keys from an export, from Redis's RDB or AOF files, or from a running Redis
     Import(import::ImportArgs),
     /// Follows a running Redis, and takes over from it without losing a write
-    #[cfg(feature = "tools")]
     Migrate(migrate::MigrateArgs),
     /// Says whether two running servers hold equal data
     Compare(compare::CompareArgs),
@@ -112,13 +107,11 @@ impl AdminCommand {
         let done = match self {
             AdminCommand::Backup(args) => backup::run(args).map_err(Failure::with_remedy),
             AdminCommand::Restore(args) => restore::run(*args),
-            #[cfg(feature = "tools")]
             AdminCommand::Archive { action } => archive::run(&action),
             AdminCommand::Check(args) => check::run(&args),
             AdminCommand::Recover(args) => recover::run(*args),
             AdminCommand::Export(args) => export::run(&args).map_err(Failure::with_remedy),
             AdminCommand::Import(args) => import::run(&args),
-            #[cfg(feature = "tools")]
             AdminCommand::Migrate(args) => migrate::run(&args),
             AdminCommand::Compare(args) => compare::run(&args),
             AdminCommand::Config { action } => settings::run(action),

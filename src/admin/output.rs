@@ -5,8 +5,9 @@ use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use nodesync_storage::archive::objects;
+
 use super::Failure;
-use crate::archive::objects;
 
 /// True if the path stands for standard input or output.
 pub fn is_stream(path: &Path) -> bool {

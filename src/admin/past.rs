@@ -4,9 +4,9 @@ use std::io::Read;
 use std::path::Path;
 
 use clap::Args;
+use nodesync_base::types::GroupId;
 
 use super::Failure;
-use crate::types::GroupId;
 
 /// A point in the history of `--archive`.
 #[derive(Debug, Args)]
@@ -32,7 +32,6 @@ impl PastArgs {
 
     /// The chosen state in the form of a backup: that of one `group`, or of the whole cluster.
     /// Before the long work, `admit` gets the number of groups that the cluster has had.
-    #[cfg(feature = "tools")]
     pub fn open(
         &self,
         location: &Path,
@@ -43,15 +42,5 @@ impl PastArgs {
         let choice = source.choose(self.at.as_deref(), self.before.as_deref(), group)?;
         admit(choice.groups())?;
         choice.into_backup()
-    }
-
-    #[cfg(not(feature = "tools"))]
-    pub fn open(
-        &self,
-        _location: &Path,
-        _group: Option<GroupId>,
-        _admit: &dyn Fn(usize) -> Result<(), Failure>,
-    ) -> Result<Box<dyn Read + Send>, Failure> {
-        Err(Failure::usage("this quick build reads no archive: `cargo install --path .` adds that"))
     }
 }

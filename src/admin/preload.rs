@@ -11,12 +11,12 @@ use std::time::Duration;
 use clap::builder::Resettable;
 use clap::{CommandFactory, FromArgMatches};
 use log::LevelFilter;
+use nodesync_client::Options;
+use nodesync_node::config::{Config, ConnectionInfo, DATA_DIRS, NodeArgs, PreloadPhase};
+use nodesync_node::{Fatal, Node, data_dir_error, process_bytes};
+use nodesync_raft::wal::{DataDir, PreloadMark};
 
 use super::{Failure, import};
-use crate::client::Options;
-use crate::config::{Config, ConnectionInfo, DATA_DIRS, NodeArgs, PreloadPhase};
-use crate::node::{Fatal, Node, data_dir_error, process_bytes};
-use crate::wal::{DataDir, PreloadMark};
 
 /// The file that a start with these settings loads, or the reason why the node must not start.
 pub fn pending(config: &Config) -> Result<Option<&Path>, String> {

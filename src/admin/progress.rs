@@ -21,7 +21,6 @@ impl Progress {
     }
 
     /// A line with a fixed text.
-    #[cfg(feature = "tools")]
     pub fn with(text: &str) -> Option<Progress> {
         Progress::new().inspect(|_| eprint!("{text}{ERASE}\r"))
     }

@@ -15,13 +15,13 @@ use std::sync::Arc;
 use std::{fs, mem};
 
 use clap::Args;
+use nodesync_base::clock::wall_micros;
+use nodesync_base::types::{Entry, Index, Payload, Spill, counted_keys};
+use nodesync_node::config::{Config, NodeArgs};
+use nodesync_store::{ApplyError, ReplaySpill, Snapshot, Writer};
 
 use super::survivor::Survivor;
 use super::{Failure, seed, spill};
-use crate::clock::wall_micros;
-use crate::config::{Config, NodeArgs};
-use crate::store::{ApplyError, ReplaySpill, Snapshot, Writer};
-use crate::types::{Entry, Index, Payload, Spill, counted_keys};
 use cut::Cut;
 
 /// The command line of `nodesync recover`.

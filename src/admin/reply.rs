@@ -1,7 +1,7 @@
 //! Reads the parts of a server's reply in RESP2. A part of another type counts as missing.
 
-use crate::client::Reply;
-use crate::values::StreamId;
+use nodesync_base::values::StreamId;
+use nodesync_client::Reply;
 
 /// The items of an array.
 pub fn items(reply: &Reply) -> &[Reply] {

@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use clap::parser::ValueSource;
+use nodesync_base::types::groups::{GROUPS_MAX, Group, Layout};
+use nodesync_base::types::{GroupId, Level, counted_keys, join_host_port};
+use nodesync_node::config::{Config, NodeArgs};
+use nodesync_store::{BackupFile, Snapshot};
 
 use super::past::PastArgs;
 use super::{Failure, input, seed, spill};
-use crate::config::{Config, NodeArgs};
-use crate::store::{BackupFile, Snapshot};
-use crate::types::groups::{GROUPS_MAX, Group, Layout};
-use crate::types::{GroupId, Level, counted_keys, join_host_port};
 
 /// The flags that say what becomes of a backup of several groups.
 const CHOICES: &str = "For a new cluster add --groups 1, or --groups N --group NUMBER. To replace \

@@ -6,7 +6,6 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 /// A file in `$TMPDIR` without a name.
-#[cfg(feature = "tools")]
 pub fn create() -> io::Result<File> {
     create_in(&std::env::temp_dir()).map_err(failed)
 }

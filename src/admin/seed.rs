@@ -10,16 +10,17 @@ use std::path::Path;
 use std::sync::Arc;
 use std::{fs, io};
 
+use nodesync_base::clock::wall_micros;
+use nodesync_base::types::groups::Layout;
+use nodesync_base::types::{Founding, GroupId, Index, Level, counted};
+use nodesync_node::config::Config;
+use nodesync_raft::replica::{HardState, WalRecord};
+use nodesync_raft::wal::{DataDir, FileDisk, Identity, Wal, WalOptions};
+use nodesync_storage::Snapshots;
+use nodesync_store::{Resolution, Snapshot};
+
 use super::Failure;
 use super::backup::earlier_loss;
-use crate::clock::wall_micros;
-use crate::config::Config;
-use crate::replica::{HardState, WalRecord};
-use crate::storage::Snapshots;
-use crate::store::{Resolution, Snapshot};
-use crate::types::groups::Layout;
-use crate::types::{Founding, GroupId, Index, Level, counted};
-use crate::wal::{DataDir, FileDisk, Identity, Wal, WalOptions};
 
 /// The most entries per second. No cluster is faster.
 const ENTRIES_MAX: u64 = 1_000_000;

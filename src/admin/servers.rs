@@ -5,14 +5,14 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use nodesync_base::types::groups::{SlotRange, SlotSet};
+use nodesync_base::types::join_host_port;
+use nodesync_client::{Connection, Options, Reply};
+use nodesync_node::config::{TlsFileArgs, read_password};
 
 use super::Failure;
 use super::info::Info;
 use super::reply::strings;
-use crate::client::{Connection, Options, Reply};
-use crate::config::{TlsFileArgs, read_password};
-use crate::types::groups::{SlotRange, SlotSet};
-use crate::types::join_host_port;
 
 /// The servers of a source.
 pub struct Servers {

@@ -13,16 +13,16 @@ use std::path::Path;
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches, Subcommand};
-
-use super::{Failure, preload};
-use crate::archive::objects;
-use crate::config::{
+use nodesync_node::config::{
     Completed, Config, NodeArgs, Problems, complete_redis, explained, is_list, is_overruled,
     setting_name, setting_values, settings, unknown_variables, without_empty_variables,
     without_secrets,
 };
-use crate::node::{AccessFiles, MemoryLimits, read_declared_users};
-use crate::wal::{DataDir, FileDisk};
+use nodesync_node::{AccessFiles, MemoryLimits, read_declared_users};
+use nodesync_raft::wal::{DataDir, FileDisk};
+use nodesync_storage::archive::objects;
+
+use super::{Failure, preload};
 
 /// What to do with the settings.
 #[derive(Debug, Subcommand)]

@@ -9,13 +9,13 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use nodesync_base::types::{Record, Spill};
+use nodesync_base::values::cold::{Address, BlockReader, BlockRef, Unreadable, ValueFile};
+use nodesync_node::config::Config;
+use nodesync_node::{process_bytes, process_used_bytes};
 use parking_lot::Mutex;
 
 use super::scratch;
-use crate::config::Config;
-use crate::node::{process_bytes, process_used_bytes};
-use crate::types::{Record, Spill};
-use crate::values::cold::{Address, BlockReader, BlockRef, Unreadable, ValueFile};
 
 /// A tool that holds one value at a time may run beside a node, and takes at most this much.
 const STREAMING_BYTES_MAX: u64 = 256 << 20;
@@ -32,7 +32,6 @@ pub fn for_streaming() -> Arc<dyn Spill> {
 }
 
 /// For a tool that builds a whole state.
-#[cfg(feature = "tools")]
 pub fn for_state() -> Arc<dyn Spill> {
     spill_above(u64::MAX, std::env::temp_dir())
 }

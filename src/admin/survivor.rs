@@ -4,12 +4,13 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use nodesync_base::types::{Founding, Index, Record, Spill, Term, conflict};
+use nodesync_raft::replica::{Recovered, Standing};
+use nodesync_raft::wal::{FileDisk, OfflineLog, Survey, naming};
+use nodesync_storage::FileSource;
+use nodesync_store::{Promises, Snapshot, Summary};
+
 use super::{Failure, spill};
-use crate::replica::{Recovered, Standing};
-use crate::storage::{self, FileSource};
-use crate::store::{Promises, Snapshot, Summary};
-use crate::types::{Founding, Index, Record, Spill, Term, conflict};
-use crate::wal::{FileDisk, OfflineLog, Survey, naming};
 
 /// A directory whose log and snapshot are undamaged.
 #[derive(Debug)]
@@ -44,7 +45,7 @@ impl Survivor {
         }
         let founding = recovered.hard.founding.or(survey.founding);
         let last = recovered.last_index();
-        let promises = storage::read_promises(&FileDisk::new(dir));
+        let promises = nodesync_storage::read_promises(&FileDisk::new(dir));
         let void_entries = promises.map_err(|it| Failure::history(naming(dir, it)))?.decided();
         Ok(Some(Survivor { dir: dir.into(), survey, recovered, log, last, void_entries, founding }))
     }
@@ -59,7 +60,7 @@ impl Survivor {
     ) -> Result<Option<Snapshot>, Failure> {
         let (old, new) = (FileDisk::new(&self.dir), FileDisk::new(later_name));
         let (files, meta) = (Arc::new(RenamedDir { old, new }), self.recovered.snapshot);
-        let loaded = (meta.index > 0).then(|| storage::load_spilling(files, meta, spill));
+        let loaded = (meta.index > 0).then(|| nodesync_storage::load_spilling(files, meta, spill));
         loaded.transpose().map_err(Failure::stored(&self.dir))
     }
 
@@ -70,12 +71,14 @@ impl Survivor {
         if meta.index == 0 {
             return Ok(None);
         }
-        match storage::verify(disk.clone(), meta, spill::for_streaming()) {
+        match nodesync_storage::verify(disk.clone(), meta, spill::for_streaming()) {
             Ok(summary) => Ok(Some((summary, Vec::new()))),
-            Err(error) => match storage::find_unreadable(disk, meta, spill::for_streaming()) {
-                Ok(found) if !found.1.is_empty() => Ok(Some(found)),
-                _ => Err(Failure::stored(&self.dir)(error)),
-            },
+            Err(error) => {
+                match nodesync_storage::find_unreadable(disk, meta, spill::for_streaming()) {
+                    Ok(found) if !found.1.is_empty() => Ok(Some(found)),
+                    _ => Err(Failure::stored(&self.dir)(error)),
+                }
+            }
         }
     }
 

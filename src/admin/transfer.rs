@@ -15,7 +15,7 @@
 //! `fields` has the deadlines of the fields of a hash in both forms, `streams` streams, and
 //! `series` time series.
 //!
-//! A [`ValueType`](crate::values::ValueType) has its encoding as the `value` in JSON, and in RESP
+//! A [`ValueType`](nodesync_base::values::ValueType) has its encoding as the `value` in JSON, and in RESP
 //! its own commands after the `DEL`. A JSON document has its text instead of its encoding, as a
 //! string: most readers of JSON would reorder the members of an object, and round long integers.
 //!
@@ -38,15 +38,15 @@ mod streams;
 use std::io::{self, Write};
 use std::mem;
 
-use crate::client::{encode, write_long_request};
-use crate::codec::pieces;
-use crate::search::Catalog;
-use crate::types::dump::pack;
-use crate::types::{Database, Record, UnixTime, Value, Version};
-use crate::values::{
+use nodesync_base::codec::pieces;
+use nodesync_base::types::dump::pack;
+use nodesync_base::types::{Database, Record, UnixTime, Value, Version};
+use nodesync_base::values::{
     CHUNK_LEN, Collection, CollectionRef, Entry, Kind, Object, ObjectRef, ObjectType, Score,
     time_series,
 };
+use nodesync_client::{encode, write_long_request};
+use nodesync_search::Catalog;
 
 pub use catalog::{add as add_to_catalog, commands as catalog_commands};
 pub use fields::expire;

@@ -53,20 +53,23 @@ impl Addresses<One> for String {
 
 /// An address with login and database, as in `redis://USER:PASSWORD@HOST:PORT/0`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Url {
+pub struct Url {
     /// `HOST:PORT`.
-    pub(crate) address: String,
-    pub(crate) user: Option<String>,
-    pub(crate) password: Option<String>,
-    pub(crate) database: Option<u32>,
+    pub address: String,
+    /// The user of AUTH.
+    pub user: Option<String>,
+    /// The password of AUTH.
+    pub password: Option<String>,
+    /// The database of SELECT.
+    pub database: Option<u32>,
     /// True for `rediss://`.
-    pub(crate) is_tls: bool,
+    pub is_tls: bool,
 }
 
 #[cfg(feature = "server")]
 impl Url {
     /// A bare `HOST:PORT`.
-    pub(crate) fn without_login(address: String) -> Url {
+    pub fn without_login(address: String) -> Url {
         Url { address, user: None, password: None, database: None, is_tls: false }
     }
 }

@@ -38,7 +38,8 @@ pub struct Builder {
 impl Builder {
     /// Replaces all options of the connections.
     #[cfg(feature = "server")]
-    pub(crate) fn options(self, options: Options) -> Builder {
+    #[doc(hidden)] // For the node and its tools.
+    pub fn options(self, options: Options) -> Builder {
         Builder { options, ..self }
     }
 

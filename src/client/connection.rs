@@ -242,7 +242,8 @@ impl Connection {
     }
 
     /// Selects the database of a new connection.
-    pub(crate) fn select(mut self, database: u32) -> Result<Connection, Error> {
+    #[doc(hidden)] // For the node and its tools.
+    pub fn select(mut self, database: u32) -> Result<Connection, Error> {
         if database > 0 {
             self.greet(&["SELECT", &database.to_string()])?;
         }
@@ -387,7 +388,8 @@ impl Connection {
     /// Moves bytes that [`Connection::wait`] has received to `out`, for a protocol that is not
     /// RESP. Returns their number.
     #[cfg(feature = "server")]
-    pub(crate) fn take_received(&mut self, out: &mut [u8]) -> usize {
+    #[doc(hidden)] // For the node and its tools.
+    pub fn take_received(&mut self, out: &mut [u8]) -> usize {
         let len = out.len().min(self.buffer.len() - self.start);
         out[..len].copy_from_slice(&self.buffer[self.start..][..len]);
         self.start += len;
@@ -550,13 +552,13 @@ pub fn encode<W: AsRef<[u8]>>(words: &[W], out: &mut Vec<u8>) {
 }
 
 /// The host of `HOST:PORT` or `HOST`, without brackets.
-pub(crate) fn host_of(address: &str) -> &str {
+pub fn host_of(address: &str) -> &str {
     let host = address.rsplit_once(':').filter(|(_, port)| !port.contains(']'));
     host.map_or(address, |(host, _)| host).trim_matches(['[', ']'])
 }
 
 /// Connects to the first IP address of the host that accepts. Returns the last error if none does.
-pub(crate) fn dial(address: &str, timeout: Duration) -> io::Result<TcpStream> {
+pub fn dial(address: &str, timeout: Duration) -> io::Result<TcpStream> {
     let mut last = io::Error::new(ErrorKind::NotFound, "the name has no address");
     for address in address.to_socket_addrs()? {
         match TcpStream::connect_timeout(&address, timeout) {
@@ -588,7 +590,7 @@ fn handshake_error(error: io::Error) -> io::Error {
 /// The cause of an [`Error::NotSent`] that arose in the TLS handshake.
 #[derive(Debug, thiserror::Error)]
 #[error("TLS handshake failed: {0}")]
-pub(crate) struct HandshakeFailed(pub io::Error);
+pub struct HandshakeFailed(pub io::Error);
 
 fn invalid(reason: &'static str) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, reason)

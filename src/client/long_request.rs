@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 /// Writes a request in RESP: the words `before`, a word of `len` bytes that `write` writes, and the
 /// words `after`.
-pub(crate) fn write_long_request(
+pub fn write_long_request(
     before: &[&[u8]],
     len: usize,
     write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
@@ -15,7 +15,7 @@ pub(crate) fn write_long_request(
 }
 
 /// Writes a request around one word that `write` writes in RESP, with its length.
-pub(crate) fn write_request_around(
+pub fn write_request_around(
     before: &[&[u8]],
     write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     after: &[&[u8]],

@@ -350,7 +350,7 @@ fn reads_of_a_transaction_that_belong_to_two_moments_are_repeated() {
 #[test]
 fn a_connection_by_tls_ends_with_a_word() {
     let scratch = tempfile::tempdir().unwrap();
-    let (files, client) = crate::tls::tests::ends(scratch.path());
+    let (files, client) = crate::tls::testing::ends(scratch.path());
     let server = crate::tls::Certificates::load(files, crate::tls::Demand::No).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = format!("localhost:{}", listener.local_addr().unwrap().port());

@@ -1,9 +1,10 @@
 //! The methods of [`Command`]: each asks the operation in it.
 
+use nodesync_base::codec::{BorrowedForm, Malformed, Reader};
+use nodesync_base::types::{Database, Level, Outcome, UnixTime, Write};
+
 use super::operation::*;
 use super::{Command, Get, each_command};
-use crate::codec::{BorrowedForm, Malformed, Reader};
-use crate::types::{Database, Level, Outcome, UnixTime, Write};
 
 impl<'a> Command<'a> {
     /// Appends its bytes. Reads have some too, because a pipeline that mixes reads and writes

@@ -2,12 +2,13 @@
 //! BRPOP, BLMPOP, BZPOPMIN, BZPOPMAX and BZMPOP. The session lets these wait, except in a
 //! transaction or a script.
 
+use nodesync_base::types::{Awaited, Database};
+use nodesync_base::values::Score;
+
 use super::collections::*;
 use super::lists::Pop;
 use super::prelude::*;
 use super::sorted_sets::ZPop;
-use crate::types::{Awaited, Database};
-use crate::values::Score;
 
 pub(super) const ROWS: &[&[Row]] = &[POPS];
 

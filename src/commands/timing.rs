@@ -4,14 +4,14 @@
 //! its time does not travel with its outcome, which would cost every SET. The node joins an
 //! execution with a client's slow request later, by a fingerprint that both sides can compute.
 
+use nodesync_base::types::Database;
+use nodesync_base::values::Kind;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
     BULK_MIN, Command, Edit, End, EnvelopeKind, LengthLimits, MemberRange, NodeSettings, Query,
     ROWS, Scope, SetOperator,
 };
-use crate::types::Database;
-use crate::values::Kind;
 
 /// From this length on, the cheap commands of a transaction may add up to a noticeable time.
 pub const TIMED_TRANSACTION_BYTES: usize = 16 << 10;

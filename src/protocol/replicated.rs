@@ -4,16 +4,17 @@
 
 use std::sync::Arc;
 
-use crate::commands::table::{Args, ParsedCommand, Reply, ReplyShape};
-use crate::commands::{Command, Edit, EditCollection, Idmp, Scripted, StreamChange};
-use crate::protocol::admission::databases::RequestContext;
-use crate::protocol::admission::read_in;
-use crate::protocol::command::{self, Handler, LibraryStep, Step};
-use crate::protocol::connection::state::ConnState;
-use crate::protocol::server::info::{Limits, ServerInfo};
+use nodesync_base::types::{Database, Expiry, Level, UnixTime};
+use nodesync_base::values::STREAM_NAME_LEN_MAX;
+use nodesync_commands::table::{Args, ParsedCommand, Reply, ReplyShape};
+use nodesync_commands::{Command, Edit, EditCollection, Idmp, Scripted, StreamChange};
+
+use crate::admission::databases::RequestContext;
+use crate::admission::read_in;
+use crate::command::{self, Handler, LibraryStep, Step};
+use crate::connection::state::ConnState;
 use crate::psync;
-use crate::types::{Database, Expiry, Level, UnixTime};
-use crate::values::STREAM_NAME_LEN_MAX;
+use crate::server::info::{Limits, ServerInfo};
 
 /// What a command of a source has become.
 #[derive(Debug)]

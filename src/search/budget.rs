@@ -5,10 +5,10 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use nodesync_base::types::{Reserved, WorkingMemory};
 
 use super::Error;
 use super::profile::{Profile, ProfileEntry, ProfileMark, Profiler};
-use crate::types::{Reserved, WorkingMemory};
 
 /// The work between two looks at the clock. A unit is about ten nanoseconds.
 const WORK_PER_CHECK: u64 = 20_000;
@@ -261,8 +261,8 @@ impl<'a> Budget<'a> {
     /// gaps, which may all be too short.
     #[inline]
     pub fn allocate<T>(&mut self, list: &mut Vec<T>, additional: usize) -> Result<(), Error> {
-        #[cfg(test)]
-        if additional >= Budget::LONG_BLOCK_BYTES && !tests::take_long_block() {
+        #[cfg(any(test, feature = "test-support"))]
+        if additional >= Budget::LONG_BLOCK_BYTES && !long_blocks::take() {
             return self.refuse_block();
         }
         if list.try_reserve(additional).is_ok() { Ok(()) } else { self.refuse_block() }
@@ -454,11 +454,12 @@ impl<'a> Budget<'a> {
     }
 }
 
-#[cfg(test)]
-mod tests {
+/// Lets tests play an allocator that has no long blocks left.
+#[cfg(any(test, feature = "test-support"))]
+mod long_blocks {
     use std::cell::Cell;
 
-    use super::*;
+    use super::Budget;
 
     thread_local! {
         static LONG_BLOCKS_LEFT: Cell<usize> = const { Cell::new(usize::MAX) };
@@ -466,20 +467,25 @@ mod tests {
 
     impl Budget<'_> {
         /// Lets the budgets of this thread get only this many more long blocks.
-        pub(crate) fn limit_long_blocks(count: usize) {
+        pub fn limit_long_blocks(count: usize) {
             LONG_BLOCKS_LEFT.set(count);
         }
     }
 
-    pub fn take_long_block() -> bool {
+    pub fn take() -> bool {
         LONG_BLOCKS_LEFT.replace(LONG_BLOCKS_LEFT.get().saturating_sub(1)) > 0
     }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
 
     #[test]
     fn it_ends_before_the_memory_of_the_process_does() {
         let memory = Arc::<WorkingMemory>::default();
         memory.set_max(64 << 20);
-        memory.set_gauge(Box::new(|| crate::types::FreeMemory::exactly(4 << 20)));
+        memory.set_gauge(Box::new(|| nodesync_base::types::FreeMemory::exactly(4 << 20)));
         let fill = |budget: Budget<'_>| {
             let mut budget = budget.backed_by(&memory);
             while budget.hold(2 << 20).is_ok() {}

@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use nodesync_base::codec::{ByteForm, Malformed, Reader, put_count};
+use nodesync_base::types::{Level, Metadata};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub use self::leases::Lease;
 use super::{Definition, Error, WordPairs};
-use crate::codec::{ByteForm, Malformed, Reader, put_count};
-use crate::types::{Level, Metadata};
 
 /// The seeds that keep the digest of a definition apart from that of an alias.
 const DEFINITION_SEED: u64 = 1;

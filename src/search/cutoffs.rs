@@ -5,14 +5,15 @@
 //! every write after the change is above the cutoff, whatever the clocks do. A key that arrives
 //! from another group gets a new version, and so counts as written.
 
-use crate::codec::byte_form;
-use crate::types::Version;
+use nodesync_base::codec::{byte_form, owned_form};
+use nodesync_base::types::Version;
 
 /// The ids of some logs, each with a version that it has held.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cutoffs(pub Vec<(u64, Version)>);
 
 byte_form!(Cutoffs(Vec<(u64, Version)>));
+owned_form!(Cutoffs);
 
 impl Cutoffs {
     /// The cutoff of a log. A new or restored group has none, so all its documents count as later.

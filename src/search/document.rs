@@ -12,13 +12,14 @@ use bytes::Bytes;
 
 pub use values::{INDEXED_LEN_MAX, Misfit, Tags, Values, geohash_of};
 
+use nodesync_base::codec::pieces;
+use nodesync_base::types::{Record, UnixTime};
+use nodesync_base::values::json::{self, Json, JsonRef, Limit, Path, Scalar, Search};
+use nodesync_base::values::{CollectionRef, Content, Kind, Listed, Score};
+
 use super::expression::Datum;
 use super::schema::{Definition, Field, FieldId, FieldKind, Language, Source};
 use super::{Budget, Error, text};
-use crate::codec::pieces;
-use crate::types::{Record, UnixTime};
-use crate::values::json::{self, Json, JsonRef, Limit, Path, Scalar, Search};
-use crate::values::{CollectionRef, Content, Kind, Listed, Score};
 
 /// From this dialect on, a JSON path gives the array of all its matches instead of the first.
 pub const DIALECT_OF_ARRAYS: u8 = 3;

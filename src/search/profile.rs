@@ -1,6 +1,6 @@
 //! The figures of FT.PROFILE. A query reports them to its budget, which every loop has at hand.
 
-use crate::codec::byte_form;
+use nodesync_base::codec::byte_form;
 
 /// The counts and times of one half of a query.
 #[derive(Debug, Default)]

@@ -11,7 +11,7 @@
 mod field;
 mod language;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 mod vector;
 
 use std::collections::BTreeSet;
@@ -25,13 +25,14 @@ pub use field::{Field, FieldKind, TagOptions, TextOptions, WEIGHT_MAX};
 pub use language::Language;
 pub use vector::{EF_MAX, algorithm_name, clamp_graph_options};
 
+use nodesync_base::codec::{BorrowedForm, ByteForm, Malformed, Reader};
+use nodesync_base::types::{Level, Version};
+use nodesync_base::values::json::Path;
+
 use super::expression::Expression;
 use super::text::fold;
 use super::words::{Words, is_keyword, keyword, quoted, unsupported};
 use super::{Cutoffs, Error, WordPairs};
-use crate::codec::{BorrowedForm, ByteForm, Malformed, Reader};
-use crate::types::{Level, Version};
-use crate::values::json::Path;
 
 /// The most fields of an index, as in Redis.
 pub const FIELDS_MAX: usize = 1024;

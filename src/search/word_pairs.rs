@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 
+use nodesync_base::codec::{ByteForm, Malformed, Reader, put_bytes};
+
 use super::Error;
-use crate::codec::{ByteForm, Malformed, Reader, put_bytes};
 
 /// Two words.
 pub type WordPair<'a> = (&'a [u8], &'a [u8]);
@@ -145,8 +146,9 @@ impl ByteForm for WordPairs {
 mod tests {
     use std::collections::BTreeSet;
 
+    use nodesync_base::rng::Rng;
+
     use super::*;
-    use crate::rng::Rng;
 
     #[test]
     fn it_changes_like_a_set_and_reads_damaged_bytes_safely() {

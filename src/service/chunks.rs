@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::mem;
 
-use crate::types::{Unknown, Unserved, Write};
+use nodesync_base::types::{Unknown, Unserved, Write};
 
 /// The chunks of one request that remain, and the results of those that are done.
 #[derive(Debug)]

@@ -1,8 +1,8 @@
 //! Answers the replica's questions about a proposal by decoding its commands.
 
-use crate::commands::{Command, EnvelopeKind, Scope};
-use crate::replica::{Classifier, IsClaimed};
-use crate::types::groups::GroupStep;
+use nodesync_base::types::groups::GroupStep;
+use nodesync_commands::{Command, EnvelopeKind, Scope};
+use nodesync_raft::replica::{Classifier, IsClaimed};
 
 /// The [`Classifier`] for proposals of encoded [`Command`]s.
 #[derive(Debug)]
@@ -55,9 +55,10 @@ fn names_claimed_key(command: &Command<'_>, is_claimed: IsClaimed<'_>) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use nodesync_base::types::Version;
+    use nodesync_commands::{DbSize, DeleteExpired, Evict, FlushAll, Scripted};
+
     use super::*;
-    use crate::commands::{DbSize, DeleteExpired, Evict, FlushAll, Scripted};
-    use crate::types::Version;
 
     #[test]
     fn a_claim_holds_back_flushes_too_but_no_sweeps() {

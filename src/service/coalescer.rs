@@ -17,16 +17,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Level, Predecessor, Write};
+use nodesync_commands::{After, Boundary, Command};
+use nodesync_protocol::{LONG_BATCH_BYTES, Limits};
+use nodesync_store::Store;
 
 use super::commit_delay::{CommitDelay, DelayClass, SIBLINGS_MIN};
 use super::completion::{Answer, ClientAnswer, Inbox, ReplyTo, Ticket};
 use super::forwarded::ForwardedRequest;
 use super::shell::{Request, RequestHandle};
-use crate::clock::Now;
-use crate::commands::{After, Boundary, Command};
-use crate::protocol::{LONG_BATCH_BYTES, Limits};
-use crate::store::Store;
-use crate::types::{Level, Predecessor, Write};
 
 /// Lists of requesters that are kept for later requests.
 const SPARE_MAX: usize = 8;

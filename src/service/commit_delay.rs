@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use crate::clock::Now;
+use nodesync_base::clock::Now;
 
 /// A request waits only while at least this many clients are under way.
 pub(super) const SIBLINGS_MIN: usize = 16;
@@ -67,9 +67,10 @@ impl CommitDelay {
 mod tests {
     use std::sync::Arc;
 
+    use nodesync_protocol::{LONG_BATCH_BYTES, Limits};
+
     use super::*;
-    use crate::protocol::{LONG_BATCH_BYTES, Limits};
-    use crate::service::{Answer, Coalescer, Inbox, Request, RequestHandle, Requester, Ticket};
+    use crate::{Answer, Coalescer, Inbox, Request, RequestHandle, Requester, Ticket};
 
     struct Nowhere;
 

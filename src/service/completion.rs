@@ -4,7 +4,7 @@
 //!
 //! | table | holds, by request | answers the question |
 //! |---|---|---|
-//! | [`pending`](crate::replica::pending) | the encoded commands | what must the next leader get? |
+//! | [`pending`](nodesync_raft::replica::pending) | the encoded commands | what must the next leader get? |
 //! | [`Shell`](super::Shell) | a [`ReplyTo`] | which client gets the outcome of the store? |
 //! | [`Coalescer`](super::Coalescer) | its clients | how is an answer split among clients? |
 //!
@@ -32,13 +32,12 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-
-use crate::clock::Now;
-use crate::protocol::{JobEnd, Reply};
-use crate::store::{Applied, StateDigest};
-use crate::types::{
+use nodesync_base::clock::Now;
+use nodesync_base::types::{
     Entry, Index, NodeId, Outcome, Payload, Rejected, RequestId, Unknown, Unserved,
 };
+use nodesync_protocol::{JobEnd, Reply};
+use nodesync_store::{Applied, StateDigest};
 
 /// The result of a [`Request`](super::Request).
 #[derive(Debug)]
@@ -201,7 +200,7 @@ pub enum Consequence {
     /// The answer to a request of this process.
     Answer(RequestId, Answer),
     /// The digest of a checkpoint, which may take a while to compute. The replica gets it as
-    /// [`CheckpointApplied`](crate::replica::Input::CheckpointApplied), and does not wait for it.
+    /// [`CheckpointApplied`](nodesync_raft::replica::Input::CheckpointApplied), and does not wait for it.
     Digest(Index, StateDigest),
 }
 

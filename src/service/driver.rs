@@ -58,6 +58,10 @@ mod writing;
 use std::time::Duration;
 
 use bytes::Bytes;
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Index, Rejected, Reserved, Value};
+use nodesync_protocol::{Listening, MoveNotice, Output, Profile, Push, Session, Work};
+use nodesync_store::Store;
 
 use self::context::{Polled, RunContext, layout_revision};
 use self::lookahead::Lookahead;
@@ -72,10 +76,6 @@ use super::forwarded::ForwardedRequest;
 use super::node_view::NodeView;
 use super::shell::Request;
 use super::write_loads::{Loading, WriteLoads};
-use crate::clock::Now;
-use crate::protocol::{Listening, MoveNotice, Output, Profile, Push, Session, Work};
-use crate::store::Store;
-use crate::types::{Index, Rejected, Reserved, Value};
 
 /// The most runs of local reads in one call. Each of them may walk the whole store.
 const LOCAL_READS_MAX: usize = 16;

@@ -13,15 +13,16 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
 
-use super::sweeper::Sweep;
-use crate::commands::{Command, Evict, SetEvictionPolicy};
-use crate::replica::MemoryPressure;
-use crate::rng::Rng;
-use crate::store::{EvictingDatabase, Store};
-use crate::types::groups::SLOTS;
-use crate::types::{
+use nodesync_base::rng::Rng;
+use nodesync_base::types::groups::SLOTS;
+use nodesync_base::types::{
     Evictable, EvictionOrder, Index, Key, Level, Metadata, PolicyChange, Record, UnixTime, Version,
 };
+use nodesync_commands::{Command, Evict, SetEvictionPolicy};
+use nodesync_raft::replica::MemoryPressure;
+use nodesync_store::{EvictingDatabase, Store};
+
+use super::sweeper::Sweep;
 
 /// The pause while writes come and memory is nearly full.
 const INTERVAL: Duration = Duration::from_millis(5);

@@ -9,13 +9,14 @@ mod commands;
 
 use std::collections::VecDeque;
 
+use nodesync_base::clock::Now;
+use nodesync_base::types::glob::Glob;
+use nodesync_base::types::{Database, GroupId, Index};
+use nodesync_commands::Event;
+use nodesync_protocol::{Position, Reply};
+use nodesync_store::{Change, Handover};
+
 use super::subscriptions::matches;
-use crate::clock::Now;
-use crate::commands::Event;
-use crate::protocol::{Position, Reply};
-use crate::store::{Change, Handover};
-use crate::types::glob::Glob;
-use crate::types::{Database, GroupId, Index};
 use commands::Commands;
 
 /// The reply to CHANGES at a node without a feed.
@@ -290,11 +291,12 @@ fn reply(change: &Change, group: Option<GroupId>) -> Reply {
 
 #[cfg(test)]
 mod tests {
+    use nodesync_base::codec::BorrowedForm;
+    use nodesync_base::types::{Record, UnixTime, Value, Version};
+    use nodesync_base::values::{Collection, Entry, Kind};
+    use nodesync_commands::{Edit, End, Pop};
+
     use super::*;
-    use crate::codec::BorrowedForm;
-    use crate::commands::{Edit, End, Pop};
-    use crate::types::{Record, UnixTime, Value, Version};
-    use crate::values::{Collection, Entry, Kind};
 
     fn change(index: Index, key: &str) -> Change {
         let key = Value::from(key.as_bytes());

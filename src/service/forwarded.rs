@@ -6,16 +6,16 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use nodesync_base::clock::Now;
+use nodesync_base::codec::{Reader, byte_form};
+use nodesync_base::types::groups::{GroupStep, Layout, SlotRange, SlotSet};
+use nodesync_base::types::{Database, GroupId, Index, Outcome, ReplyId, TopicKind, Value, Write};
+use nodesync_commands::{AllKeysKind, Command, Scan, Scope};
+use nodesync_protocol::{ClusterPosition, Job, Protocol, Question, Rendering, Reply, SearchCall};
+use nodesync_store::slot::slot_number;
+use nodesync_store::{Verdict, slots_of_range, verdict};
 
 use super::completion::ReplyTo;
-use crate::clock::Now;
-use crate::codec::{Reader, byte_form};
-use crate::commands::{AllKeysKind, Command, Scan, Scope};
-use crate::protocol::{ClusterPosition, Job, Protocol, Question, Rendering, Reply, SearchCall};
-use crate::store::slot::slot_number;
-use crate::store::{Verdict, slots_of_range, verdict};
-use crate::types::groups::{GroupStep, Layout, SlotRange, SlotSet};
-use crate::types::{Database, GroupId, Index, Outcome, ReplyId, TopicKind, Value, Write};
 
 /// A client's request that its own group may not serve. It always gets an
 /// [`Answer`](super::Answer), so it cannot be cancelled.

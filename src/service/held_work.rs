@@ -1,10 +1,11 @@
-//! The work that the apply thread holds back while its writer is [blocked](crate::store::Blocked).
+//! The work that the apply thread holds back while its writer is [blocked](nodesync_store::Blocked).
 
 use std::collections::VecDeque;
 
+use nodesync_base::types::{Entry, SnapshotMeta};
+use nodesync_store::Writer;
+
 use super::outside::ApplyWork;
-use crate::store::Writer;
-use crate::types::{Entry, SnapshotMeta};
 
 /// Entries, and requests for snapshots, in the order of the log.
 #[derive(Default)]

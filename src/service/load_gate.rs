@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::clock::Now;
-use crate::store::Store;
-use crate::types::Reserved;
+use nodesync_base::clock::Now;
+use nodesync_base::types::Reserved;
+use nodesync_store::Store;
 
 /// The wait of one client's loads.
 #[derive(Debug, Default)]
@@ -59,9 +59,10 @@ impl LoadGate {
 
 #[cfg(test)]
 mod tests {
+    use nodesync_base::types::FreeMemory;
+    use nodesync_store::Writer;
+
     use super::*;
-    use crate::store::Writer;
-    use crate::types::FreeMemory;
 
     #[test]
     fn a_load_without_memory_is_overdue_after_the_timeout_and_a_later_one_waits_again() {

@@ -6,20 +6,23 @@
 use std::fmt;
 use std::sync::Arc;
 
+use nodesync_base::clock::Now;
+use nodesync_base::types::{
+    Index, Key, Level, MemberChange, NodeId, Outcome, Rejected, UnixTime, Version,
+};
+use nodesync_commands::Command;
+use nodesync_protocol::{
+    Answered, BlockingPop, Job, JobEnd, Listening, Migration, Profile, Push, Question, Reply,
+    RunKeys, Unblocked, Work,
+};
+use nodesync_raft::replica::Status;
+use nodesync_store::{ReaderJob, Store};
+
 use super::feed::{Compacted, Page};
 use super::pops::{BlockedId, PopState};
 use super::search::{SearchEnd, SearchJob};
 use super::tracking::ChangeSource;
 use super::wait::Wait;
-use crate::clock::Now;
-use crate::commands::Command;
-use crate::protocol::{
-    Answered, BlockingPop, Job, JobEnd, Listening, Migration, Profile, Push, Question, Reply,
-    RunKeys, Unblocked, Work,
-};
-use crate::replica::Status;
-use crate::store::{ReaderJob, Store};
-use crate::types::{Index, Key, Level, MemberChange, NodeId, Outcome, Rejected, UnixTime, Version};
 
 /// The entry of the log that a client has waited for.
 #[derive(Clone, Copy, Debug)]
@@ -121,7 +124,7 @@ pub trait NodeState {
     fn awaits_level(&self) -> bool;
 
     /// The index that the store must reach before this node knows the state of its cluster: see
-    /// [`Replica::awaited`](crate::replica::Replica::awaited). `None` once it has.
+    /// [`Replica::awaited`](nodesync_raft::replica::Replica::awaited). `None` once it has.
     fn awaited(&self) -> Option<Index>;
 
     /// Checks that undrained writes may enter the log: see

@@ -1,11 +1,11 @@
 //! Keyspace notifications: changes of keys as messages on channels, with the names and the order of
 //! Redis.
 
-use crate::codec::Reader;
-use crate::protocol::{EventClasses, Listening};
-use crate::store::Change;
-use crate::types::glob::Glob;
-use crate::types::{Database, Publication, TopicKind, Value};
+use nodesync_base::codec::Reader;
+use nodesync_base::types::glob::Glob;
+use nodesync_base::types::{Database, Publication, TopicKind, Value};
+use nodesync_protocol::{EventClasses, Listening};
+use nodesync_store::Change;
 
 /// The beginnings of all channels of notifications.
 const PREFIXES: [&[u8]; 2] = [b"__key", b"__subkey"];
@@ -103,8 +103,9 @@ fn notify_subkeys(
 
 #[cfg(test)]
 mod tests {
+    use nodesync_commands::Event;
+
     use super::*;
-    use crate::commands::Event;
 
     fn told(classes: &str, event: Event, is_new: bool) -> Vec<String> {
         let key = Value::from(*b"k");

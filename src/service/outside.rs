@@ -1,11 +1,12 @@
 //! The world outside of the [`Shell`](super::Shell), as a trait. A node implements it with queues
 //! to its threads, the simulator with events of virtual time.
 
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Entry, Index, NodeId, Proposal, Rejected, SnapshotMeta};
+use nodesync_raft::replica::{Alarm, Envelope, JobNo, StoredEntries, WalRecord};
+use nodesync_store::Snapshot;
+
 use super::completion::ReplyTo;
-use crate::clock::Now;
-use crate::replica::{Alarm, Envelope, JobNo, StoredEntries, WalRecord};
-use crate::store::Snapshot;
-use crate::types::{Entry, Index, NodeId, Proposal, Rejected, SnapshotMeta};
 
 /// Work for the owner of the store, to be done in order.
 #[derive(Debug)]
@@ -44,13 +45,13 @@ impl std::fmt::Debug for dyn Delegate {
 /// order.
 pub trait Outside {
     /// Appends `records` to the log and syncs it. Then sends `after`, and reports
-    /// [`Input::Persisted`](crate::replica::Input::Persisted) with `job`.
+    /// [`Input::Persisted`](nodesync_raft::replica::Input::Persisted) with `job`.
     fn persist(&mut self, records: Vec<WalRecord>, after: Vec<Envelope>, job: JobNo);
 
     /// Sends a message. The network may lose it.
     fn post(&mut self, envelope: Envelope);
 
-    /// Calls [`Replica::pull`](crate::replica::Replica::pull) for the link to `peer` until there is
+    /// Calls [`Replica::pull`](nodesync_raft::replica::Replica::pull) for the link to `peer` until there is
     /// no message left, whenever the link has room.
     fn pull(&mut self, peer: NodeId);
 

@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Index, Rejected};
+
 use super::completion::{Answer, Answers, ReplyTo};
-use crate::clock::Now;
-use crate::types::{Index, Rejected};
 
 /// Below this number of parked reads, overdue ones are not removed.
 const SWEEP_MIN: usize = 64;
@@ -76,7 +77,7 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
     use super::*;
-    use crate::service::{Inbox, Ticket};
+    use crate::{Inbox, Ticket};
 
     /// Counts the reads that may go ahead.
     #[derive(Default)]

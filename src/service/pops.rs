@@ -32,6 +32,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Awaited, Failure, Key, NodeId, Outcome, UnixTime, Unserved};
+use nodesync_base::values::cold;
+use nodesync_commands::Command;
+use nodesync_protocol::BlockingPop;
+use nodesync_store::slot::slot_number;
+use nodesync_store::{PopAttempt, ReaderJob, Store};
 
 use self::cold_counts::ColdCount;
 use self::remote_keys::RemoteKeys;
@@ -44,13 +51,6 @@ use super::shell::Request;
 use super::turns::{Contender, SHOWN_MAX, Turns};
 use super::wait_queues::{Demand, WaitQueues, available};
 use super::write_loads::{Loading, RepairWait, WriteLoads};
-use crate::clock::Now;
-use crate::commands::Command;
-use crate::protocol::BlockingPop;
-use crate::store::slot::slot_number;
-use crate::store::{PopAttempt, ReaderJob, Store};
-use crate::types::{Awaited, Failure, Key, NodeId, Outcome, UnixTime, Unserved};
-use crate::values::cold;
 
 /// The most clients that one request serves.
 const CLIENTS_MAX: usize = 1_000;
@@ -920,17 +920,18 @@ fn position(id: BlockedId, awaited: &Awaited) -> Position {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::commands::{
-        Edit, EditCollection, End, FlushAll, LMove, PopFirst, Push, Query, QueryCollection, Range,
-        ScoredWhen, ZAdd,
-    };
-    use crate::store::{Applied, Writer};
-    use crate::types::{
+    use nodesync_base::types::{
         Entry as LogEntry, NodeId, Payload, Proposal, Rejected, ReplyFormat, RequestId, Stamp,
         Unknown, Version,
     };
-    use crate::values::{Entry, Kind, Score};
+    use nodesync_base::values::{Entry, Kind, Score};
+    use nodesync_commands::{
+        Edit, EditCollection, End, FlushAll, LMove, PopFirst, Push, Query, QueryCollection, Range,
+        ScoredWhen, ZAdd,
+    };
+    use nodesync_store::{Applied, Writer};
+
+    use super::*;
 
     /// A node with its store, and the clients that wait there.
     #[derive(Default)]
@@ -1250,7 +1251,7 @@ mod tests {
 
     #[test]
     fn a_waiting_client_has_its_turn_before_other_groups_without_a_missed_pop() {
-        use crate::store::Found;
+        use nodesync_store::Found;
 
         let (mut node, key) = (Node::default(), Key::from(&b"jobs"[..]));
         let queue = Awaited::Elements(Kind::List).queue(&key);

@@ -1,7 +1,7 @@
 //! Connects a node's queue of long requests to the tickets in the heartbeats of its group.
 
-use crate::protocol::Limits;
-use crate::replica::{RoleName, Status};
+use nodesync_protocol::Limits;
+use nodesync_raft::replica::{RoleName, Status};
 
 /// Gives the peers' tickets to the queue, at each heartbeat. Returns the ticket to announce.
 pub fn exchange_request_tickets(status: &Status, limits: &Limits) -> Option<u64> {

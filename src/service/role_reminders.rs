@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use crate::clock::Now;
-use crate::types::Term;
+use nodesync_base::clock::Now;
+use nodesync_base::types::Term;
 
 /// The seconds from an election to each reminder. One is not enough: the client ignores it while
 /// it waits for a dead node, which takes its `connectTimeout`, by default 5 s.

@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::clock::Now;
-use crate::types::{NodeId, Term};
+use nodesync_base::clock::Now;
+use nodesync_base::types::{NodeId, Term};
 
 /// How long a question for the master waits for the end of an election. Without this wait,
 /// node-redis sleeps for a second, and Predis drops one sentinel after the other from its list.

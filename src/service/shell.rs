@@ -19,28 +19,28 @@ use std::mem;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use nodesync_base::clock::Now;
+use nodesync_base::types::groups::SlotRange;
+use nodesync_base::types::{
+    Index, NodeId, Outcome, Rejected, RequestId, SnapshotMeta, Stamp, Unknown, Version, Write,
+    Writes,
+};
+use nodesync_raft::replica::{
+    Alarm, Apply, DelegatedResult, Effects, Event, Input, MemoryPressure, Pull, ReadId, Replica,
+    Unusable,
+};
+use nodesync_store::slot::slot_number;
+use nodesync_store::{Snapshot, Store};
 
 use super::completion::{Answer, Answers, ReplyTo};
 use super::forwarded::{ForwardedRequest, Forwarder};
 use super::outside::{ApplyWork, Delegate, Outside};
-use crate::clock::Now;
-use crate::replica::{
-    Alarm, Apply, DelegatedResult, Effects, Event, Input, MemoryPressure, Pull, ReadId, Replica,
-    Unusable,
-};
-use crate::store::slot::slot_number;
-use crate::store::{Snapshot, Store};
-use crate::types::groups::SlotRange;
-use crate::types::{
-    Index, NodeId, Outcome, Rejected, RequestId, SnapshotMeta, Stamp, Unknown, Version, Write,
-    Writes,
-};
 
 /// A client's request to the replicated state.
 #[derive(Debug)]
 pub enum Request {
     /// Execute these encoded commands in order: [`Answer::Outcomes`]. A leader's own
-    /// [claim](crate::replica::claims) gets [`Answer::MayRead`], for its keys only.
+    /// [claim](nodesync_raft::replica::claims) gets [`Answer::MayRead`], for its keys only.
     Write(Bytes),
     /// Stamp eventual writes, here or on another node: [`Answer::Stamped`].
     Stamp(Vec<Write>),
@@ -581,13 +581,14 @@ impl Shell {
 
 #[cfg(test)]
 mod tests {
+    use nodesync_base::rng::Rng;
+    use nodesync_base::types::{Entry, Payload, Proposal};
+    use nodesync_commands::{Command, Merge};
+    use nodesync_raft::replica::{Envelope, JobNo, Recovered, Settings, WalRecord};
+    use nodesync_store::Writer;
+
     use super::*;
-    use crate::commands::{Command, Merge};
-    use crate::replica::{Envelope, JobNo, Recovered, Settings, WalRecord};
-    use crate::rng::Rng;
-    use crate::service::CommandClassifier;
-    use crate::store::Writer;
-    use crate::types::{Entry, Payload, Proposal};
+    use crate::CommandClassifier;
 
     /// Counts the effects that leave the shell.
     #[derive(Default)]
@@ -680,8 +681,8 @@ mod tests {
     #[derive(Default)]
     struct Told(std::sync::atomic::AtomicU64);
 
-    impl crate::service::Inbox for Told {
-        fn put(&self, _: crate::service::Ticket, answer: Answer) -> bool {
+    impl crate::Inbox for Told {
+        fn put(&self, _: crate::Ticket, answer: Answer) -> bool {
             assert!(matches!(answer, Answer::Unserved(_)), "{answer:?}");
             self.0.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
             false
@@ -700,7 +701,7 @@ mod tests {
         {
             let (mut left, mut after) = (Left::default(), AfterStep::default());
             shell.begin_turn();
-            let inbox = Arc::clone(&told) as Arc<dyn crate::service::Inbox>;
+            let inbox = Arc::clone(&told) as Arc<dyn crate::Inbox>;
             shell.ask(LONG, request, ReplyTo { inbox, ticket: ticket as u64, deadline: LONG });
             shell.route(&mut left, &mut after);
             after.complete(&Writer::new().store(), |_| {});

@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use crate::clock::Now;
-use crate::store::Store;
-use crate::types::groups::TransactionId;
+use nodesync_base::clock::Now;
+use nodesync_base::types::groups::TransactionId;
+use nodesync_store::Store;
 
 /// A backup is most wanted while another group is down, and that group decides nothing.
 const PATIENCE: Duration = Duration::from_secs(2);

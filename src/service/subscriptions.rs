@@ -8,11 +8,12 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
+use nodesync_base::types::glob::{Glob, Place};
+use nodesync_base::types::patterns::Patterns;
+use nodesync_base::types::{NodeId, Publication, Relayed, TopicKind, Value};
+use nodesync_protocol::{Listening, Push, Reply};
+
 use super::forwarded::SubscribersQuery;
-use crate::protocol::{Listening, Push, Reply};
-use crate::types::glob::{Glob, Place};
-use crate::types::patterns::Patterns;
-use crate::types::{NodeId, Publication, Relayed, TopicKind, Value};
 
 /// The most steps of matching one pattern with one channel. After that, the pattern does not match:
 /// a pattern with many stars would block all publishers. Usual patterns take less than a hundred

@@ -13,10 +13,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use crate::commands::{Command, DeleteExpired};
-use crate::store::Store;
-use crate::types::{Key, UnixTime};
+use nodesync_base::types::{Key, UnixTime};
+use nodesync_commands::{Command, DeleteExpired};
+use nodesync_store::Store;
 
 /// The pause if no key can expire soon, or if this node does not lead.
 const IDLE: Duration = Duration::from_millis(100);
@@ -152,12 +151,13 @@ impl Sweeper {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::commands::{Get, Set, When};
-    use crate::store::Writer;
-    use crate::types::{
+    use nodesync_base::types::{
         Entry, Expiry, NodeId, Outcome, Payload, Proposal, RequestId, Stamp, Version,
     };
+    use nodesync_commands::{Get, Set, When};
+    use nodesync_store::Writer;
+
+    use super::*;
 
     /// Applies commands as the next entry, at `time`.
     fn apply(writer: &mut Writer, time: u64, commands: Bytes) {

@@ -13,11 +13,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, ControlFlow};
 
-use crate::commands::Event;
-use crate::protocol::{RunKeys, Tracking};
-use crate::store::Change;
-use crate::types::patterns::for_each_prefix;
-use crate::types::{Database, Index, Key, Value};
+use nodesync_base::types::patterns::for_each_prefix;
+use nodesync_base::types::{Database, Index, Key, Value};
+use nodesync_commands::Event;
+use nodesync_protocol::{RunKeys, Tracking};
+use nodesync_store::Change;
 
 /// The memory of a tracked key besides its name, and of each client registered for it.
 const KEY_BYTES: usize = 96;

@@ -16,8 +16,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 use std::time::Duration;
 
-use crate::store::{Found, PopAttempt};
-use crate::types::{Entry, NodeId, Payload, RequestId};
+use nodesync_base::types::{Entry, NodeId, Payload, RequestId};
+use nodesync_store::{Found, PopAttempt};
 
 /// The longest time for which a node leaves an element to another one. That node's pop only has to
 /// reach the leader meanwhile.

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::clock::Now;
-use crate::replica::{RoleName, Status};
-use crate::types::{Index, Version};
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Index, Version};
+use nodesync_raft::replica::{RoleName, Status};
 
 /// A WAIT that has not been answered yet.
 #[derive(Clone, Copy, Debug)]
@@ -147,11 +147,12 @@ impl<L> WaitingForReplicas<L> {
 
 #[cfg(test)]
 mod tests {
+    use nodesync_base::rng::Rng;
+    use nodesync_base::types::NodeId;
+    use nodesync_raft::replica::{Recovered, Replica, Settings};
+
     use super::*;
-    use crate::replica::{Recovered, Replica, Settings};
-    use crate::rng::Rng;
-    use crate::service::CommandClassifier;
-    use crate::types::NodeId;
+    use crate::CommandClassifier;
 
     const SECOND: Duration = Duration::from_secs(1);
 

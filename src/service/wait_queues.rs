@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Awaited, Key, Outcome};
+use nodesync_commands::Command;
+
 use super::turns::YIELD_MAX;
-use crate::clock::Now;
-use crate::commands::Command;
-use crate::types::{Awaited, Key, Outcome};
 
 /// The blocked clients of each key. `P` is a client's position: the lowest is served first.
 #[derive(Debug, Default)]
@@ -143,13 +144,13 @@ impl<P: Copy + Ord> WaitQueues<P> {
 }
 
 /// The number of awaited elements at a key. `None` if the key has another type. The bits of a
-/// negative number stand for a time: see [`CountClaimable`](crate::commands::CountClaimable).
+/// negative number stand for a time: see [`CountClaimable`](nodesync_commands::CountClaimable).
 pub fn available(
     key: &[u8],
     awaited: &Awaited,
     read: &dyn Fn(&Command<'_>) -> Outcome,
 ) -> Option<u64> {
-    let Outcome::Integer(count) = read(&awaited.count(key)) else { return None };
+    let Outcome::Integer(count) = read(&Command::count_awaited(awaited, key)) else { return None };
     Some(count.cast_unsigned())
 }
 

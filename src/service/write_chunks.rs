@@ -16,15 +16,15 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use nodesync_base::clock::Now;
+use nodesync_base::codec::Reader;
+use nodesync_base::types::{Failure, Outcome, Rejected, ReplyBudget, Unserved, WorkingMemory};
+use nodesync_commands::{COMMAND_WORK_MAX, Command, Del, Estimate, Exec, Sizes};
 
 use super::chunks::Chunked;
 use super::forwarded::with_bytes;
 use super::node_view::WorkPermit;
 use super::write_loads::put_placeholder;
-use crate::clock::Now;
-use crate::codec::Reader;
-use crate::commands::{COMMAND_WORK_MAX, Command, Del, Estimate, Exec, Sizes};
-use crate::types::{Failure, Outcome, Rejected, ReplyBudget, Unserved, WorkingMemory};
 
 /// The most work without a pause, unless a single command is more. It takes a node some ten
 /// milliseconds.
@@ -314,12 +314,13 @@ impl WriteChunks {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::commands::{
+    use nodesync_base::types::{Database, Record, Unknown};
+    use nodesync_commands::{
         BitCount, BitOp, BitPos, BitSpan, Combine, FlushAll, GetBit, GetRange, Move, SetRange,
         Size, Sort, SwapDb,
     };
-    use crate::types::{Database, Record, Unknown};
+
+    use super::*;
 
     const MIB: u64 = 1 << 20;
 

@@ -7,12 +7,12 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Failure, KeyState, Outcome, Reserved, Version, WorkingMemory};
+use nodesync_commands::{Command, Exec};
+use nodesync_store::{Loads, Pending, ReaderJob, Store};
 
 use super::forwarded::with_bytes;
-use crate::clock::Now;
-use crate::commands::{Command, Exec};
-use crate::store::{Loads, Pending, ReaderJob, Store};
-use crate::types::{Failure, KeyState, Outcome, Reserved, Version, WorkingMemory};
 
 /// The most readers that share the commands of one request.
 const JOBS_MAX: usize = 8;

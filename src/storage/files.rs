@@ -3,9 +3,9 @@
 use std::io::{self, ErrorKind, Read, Write};
 use std::sync::Arc;
 
-use crate::store::SnapshotError;
-use crate::types::{COLD_LEN_MIN, SnapshotMeta};
-use crate::wal::{Disk, is_full, snapshot_name};
+use nodesync_base::types::{COLD_LEN_MIN, SnapshotMeta};
+use nodesync_raft::wal::{Disk, is_full, snapshot_name};
+use nodesync_store::SnapshotError;
 
 /// The sizes by which snapshots are cut into files. Tests and the simulator make them tiny.
 #[derive(Clone, Copy, Debug)]

@@ -5,15 +5,15 @@ use std::io::Read;
 use std::sync::Arc;
 
 use bytes::BufMut;
+use nodesync_base::codec::put_bytes;
+use nodesync_base::types::{Record, Version};
+use nodesync_store::Snapshot;
 
 use super::files::{FileStream, LoadError};
 use super::key_file::EntryKind;
 use super::manifest::Manifest;
 use super::merge::Merge;
 use super::value_files::{Directory, LoadMode, ValueReader, ValueStream};
-use crate::codec::put_bytes;
-use crate::store::Snapshot;
-use crate::types::{Record, Version};
 
 /// A piece ends once it is this long.
 const PIECE_LEN: usize = 128 << 10;

@@ -4,10 +4,11 @@
 use std::io;
 use std::sync::Arc;
 
+use nodesync_raft::wal::{Disk, UnlinkedFile, index_file_id, index_file_name};
+use nodesync_store::{CacheFiles, FillFile};
+
 use super::files::read_exact;
 use super::part::SnapshotWriter;
-use crate::store::{CacheFiles, FillFile};
-use crate::wal::{Disk, UnlinkedFile, index_file_id, index_file_name};
 
 /// The index cache on a disk.
 pub struct IndexFiles<D>(pub Arc<D>);

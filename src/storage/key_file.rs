@@ -17,12 +17,12 @@ use std::io;
 use std::mem;
 
 use bytes::{Buf, BufMut};
+use nodesync_base::codec::pieces;
+use nodesync_base::types::{Record, Version};
+use nodesync_raft::wal::KEY_FILE;
 
 use super::files::{FileSink, FileSource, LoadError, NewFile, read_exact};
 use super::manifest::{Extent, KeyFile};
-use crate::codec::pieces;
-use crate::types::{Record, Version};
-use crate::wal::KEY_FILE;
 
 /// The length of a block with its checksum. A reader holds one block of each file.
 const BLOCK_LEN: usize = 64 << 10;

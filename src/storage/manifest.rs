@@ -12,11 +12,11 @@ use std::io::Read;
 use std::ops::Range;
 
 use bytes::BufMut;
+use nodesync_base::codec::{ByteForm, Malformed, Reader, byte_form};
+use nodesync_raft::wal::is_data_file;
+use nodesync_store::{Snapshot, SnapshotError};
 
 use super::files::{FileStream, LoadError, StoredFile};
-use crate::codec::{ByteForm, Malformed, Reader, byte_form};
-use crate::store::{Snapshot, SnapshotError};
-use crate::wal::is_data_file;
 
 const MAGIC: [u8; 8] = Snapshot::MANIFEST_MAGIC;
 

@@ -9,11 +9,11 @@ use std::cell::Cell;
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
+use nodesync_base::types::Index;
+use nodesync_raft::wal::{Disk, UNFINISHED, data_file_name};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::files::{FileSink, NewFile, StoredFile};
-use crate::types::Index;
-use crate::wal::{Disk, UNFINISHED, data_file_name};
 
 /// Bytes of a snapshot between two syncs while it is written: the most that a sync of the log may
 /// have to wait for at the disk, a millisecond or so.

@@ -4,15 +4,15 @@ use std::fmt;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
+use nodesync_base::types::SnapshotMeta;
+use nodesync_raft::wal::{Disk, data_file_hash, snapshot_name};
+use nodesync_store::Snapshot;
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::files::{FileSource, FileStream, LoadError, StoredFile, read_exact};
 use super::manifest::Manifest;
 use super::value_files::Directory;
-use crate::store::Snapshot;
-use crate::types::SnapshotMeta;
-use crate::wal::{Disk, data_file_hash, snapshot_name};
 
 /// The bytes of one read, while a file is verified.
 const READ_LEN: usize = 256 << 10;

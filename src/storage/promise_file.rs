@@ -2,11 +2,12 @@
 
 use std::io::{self, ErrorKind, Write};
 
+use nodesync_base::codec::ByteForm;
+use nodesync_raft::wal::{Disk, PROMISE_FILE};
+use nodesync_store::Promises;
+
 use super::part::SnapshotWriter;
 use super::snapshots::Snapshots;
-use crate::codec::ByteForm;
-use crate::store::Promises;
-use crate::wal::{Disk, PROMISE_FILE};
 
 /// Reads the promises in a directory.
 ///

@@ -4,6 +4,11 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
 use bytes::Buf;
+use nodesync_base::codec::{Malformed, StreamReader, put_bytes};
+use nodesync_base::types::{Record, SnapshotMeta, Spill, Version};
+use nodesync_base::values::{Kind, cold};
+use nodesync_raft::wal::snapshot_name;
+use nodesync_store::{Snapshot, SnapshotBuilder, SnapshotError, Summary};
 
 use super::files::{FileSource, FileStream, LoadError};
 use super::key_file::{ApartBody, EntryKind, RECORD_HEAD_LEN};
@@ -11,11 +16,6 @@ use super::manifest::Manifest;
 use super::merge::Merge;
 use super::value_files::{Directory, LoadMode, ValueReader};
 use super::write::Previous;
-use crate::codec::{Malformed, StreamReader, put_bytes};
-use crate::store::{Snapshot, SnapshotBuilder, SnapshotError, Summary};
-use crate::types::{Record, SnapshotMeta, Spill, Version};
-use crate::values::{Kind, cold};
-use crate::wal::snapshot_name;
 
 /// A piece of merged entries ends once it is this long.
 const PIECE_LEN: usize = 128 << 10;

@@ -7,16 +7,17 @@ use std::io::ErrorKind;
 use std::mem;
 use std::sync::Arc;
 
+use nodesync_base::types::{Record, SnapshotMeta};
+use nodesync_base::values::cold;
+use nodesync_raft::wal::{Disk, is_data_file};
+use nodesync_store::{Snapshot, SnapshotBuilder, SnapshotError};
+
 use super::files::{FileSource, FileStream, LoadError};
 use super::key_file::KeyFileReader;
 use super::manifest::{KeyFile, Manifest};
 use super::read::read_records;
 use super::snapshots::Snapshots;
 use super::value_files::LoadMode;
-use crate::store::{Snapshot, SnapshotBuilder, SnapshotError};
-use crate::types::{Record, SnapshotMeta};
-use crate::values::cold;
-use crate::wal::{Disk, is_data_file};
 
 /// The rest of a damaged snapshot.
 #[derive(Debug)]

@@ -4,11 +4,11 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
+use nodesync_raft::wal::{Disk, data_file_hash, snapshot_name, snapshot_of};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::files::{LoadError, StoredFile, read_exact};
 use super::snapshots::Snapshots;
-use crate::wal::{Disk, data_file_hash, snapshot_name, snapshot_of};
 
 /// The bytes of one read.
 const READ_LEN: u64 = 256 << 10;

@@ -4,6 +4,13 @@ use std::io::{self, ErrorKind, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
+use nodesync_base::types::{Index, Level, NodeId, Record, SnapshotMeta};
+use nodesync_base::values::cold;
+use nodesync_raft::wal::{
+    Disk, FileDisk, PLACEHOLDER, UnlinkedFile, is_data_file, is_temporary, snapshot_name,
+    snapshot_of,
+};
+use nodesync_store::{Snapshot, SnapshotBuilder};
 use parking_lot::Mutex;
 
 use super::files::{Limits, LoadError};
@@ -12,13 +19,6 @@ use super::pin::Pinned;
 use super::read::{ReadAhead, read};
 use super::value_files::{Context, Directory, LoadMode, SpillFiles};
 use super::write::{Previous, data_bytes, write_records};
-use crate::store::{Snapshot, SnapshotBuilder};
-use crate::types::{Index, Level, NodeId, Record, SnapshotMeta};
-use crate::values::cold;
-use crate::wal::{
-    Disk, FileDisk, PLACEHOLDER, UnlinkedFile, is_data_file, is_temporary, snapshot_name,
-    snapshot_of,
-};
 
 /// The placeholder takes the volume divided by this, …
 const PLACEHOLDER_PART: u64 = 64;
@@ -97,7 +97,7 @@ impl<D: Disk + 'static> Snapshots<D> {
     }
 
     /// Loads the snapshot with which a node starts. The next one builds on its files, if the store
-    /// [notes its changes](crate::store::Writer::note_changed_keys).
+    /// [notes its changes](nodesync_store::Writer::note_changed_keys).
     ///
     /// With tiering all values stay on disk, or go there. Without it all are loaded.
     pub fn resume(&self, meta: SnapshotMeta, ahead: ReadAhead) -> Result<Snapshot, LoadError> {

@@ -4,14 +4,15 @@ use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use nodesync_base::types::{Record, SnapshotMeta, Spill};
+use nodesync_base::values::StoredPages;
+use nodesync_base::values::cold::Unreadable;
+use nodesync_raft::wal::Disk;
+
 use super::files::{FileStream, Tiering};
 use super::manifest::Manifest;
 use super::snapshots::Snapshots;
 use super::value_files::ReadCounters;
-use crate::types::{Record, SnapshotMeta, Spill};
-use crate::values::StoredPages;
-use crate::values::cold::Unreadable;
-use crate::wal::Disk;
 
 /// Deletions alone are worth a snapshot from the length of a file divided by this on.
 const GAIN_PART: u64 = 64;
@@ -75,7 +76,7 @@ impl<D: Disk + 'static> Snapshots<D> {
     }
 
     /// True if a snapshot would free or replace files, although the log may not need one. The state
-    /// has `data_bytes` of [logical memory](crate::store::Stats::memory). It never waits.
+    /// has `data_bytes` of [logical memory](nodesync_store::Stats::memory). It never waits.
     pub fn wants_snapshot(&self, data_bytes: u64) -> bool {
         let Some(previous) = self.previous.try_lock() else { return false };
         let Some(previous) = &*previous else { return false };

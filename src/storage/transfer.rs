@@ -5,17 +5,18 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::mem;
 use std::sync::Arc;
 
+use nodesync_base::types::{Level, NodeId, Record, SnapshotMeta, Term};
+use nodesync_base::values::cold;
+use nodesync_raft::replica::Chunk;
+use nodesync_raft::wal::{Disk, snapshot_name};
+use nodesync_store::{Snapshot, SnapshotError};
+
 use super::files::{FileStream, LoadError};
 use super::image::ImageStream;
 use super::manifest::Manifest;
 use super::part::{Pace, SnapshotWriter};
 use super::snapshots::Snapshots;
 use super::value_files::Directory;
-use crate::replica::Chunk;
-use crate::store::{Snapshot, SnapshotError};
-use crate::types::{Level, NodeId, Record, SnapshotMeta, Term};
-use crate::values::cold;
-use crate::wal::{Disk, snapshot_name};
 
 /// A snapshot on its way to a peer. It stays readable after newer ones have replaced it.
 pub struct OutgoingSnapshot<D: Disk> {

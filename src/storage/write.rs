@@ -7,13 +7,14 @@
 use std::io;
 use std::ops::Range;
 
+use nodesync_base::types::{Record, SnapshotMeta};
+use nodesync_store::slot::{SLOTS, slot_of};
+use nodesync_store::{ChangedKey, ChangedKeys, SlotRecords, Snapshot};
+
 use super::files::{FileSink, Limits, Tiering};
 use super::key_file::{ENTRY_HEAD_LEN, EntryKind, KeyFileWriter, RECORD_HEAD_LEN};
 use super::manifest::Manifest;
 use super::value_files::{AllRecords, Context, Placement, ValueFiles, ValueWriter};
-use crate::store::slot::{SLOTS, slot_of};
-use crate::store::{ChangedKey, ChangedKeys, SlotRecords, Snapshot};
-use crate::types::{Record, SnapshotMeta};
 
 /// The lap rewrites this many eighths of the bytes that were changed or deleted. So a write costs
 /// less than three times its length with the log, and the files hold up to 15/7 times the data.

@@ -10,14 +10,14 @@ use std::mem;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use nodesync_base::codec::{BorrowedForm, Reader};
+use nodesync_base::rng::Rng;
+use nodesync_base::types::{Database, EvictionOrder, Record, TieringMode, UnixTime};
+use nodesync_commands::{Command, EnvelopeKind, Scope};
 use parking_lot::Mutex;
 
 use super::Store;
 use super::slot::slot_of;
-use crate::codec::{BorrowedForm, Reader};
-use crate::commands::{Command, EnvelopeKind, Scope};
-use crate::rng::Rng;
-use crate::types::{Database, EvictionOrder, Record, TieringMode, UnixTime};
 
 /// A batch of hints is closed at this length. A heartbeat on the same link may wait for one batch.
 const BATCH_BYTES: usize = 64 << 10;

@@ -26,14 +26,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
+use nodesync_base::types::{CHUNKED_LEN_MIN, Failure, Level, MemoryLimit, Outcome, Rejected};
+use nodesync_commands::{
+    Command, CostFlags, Estimate, Headroom, Move, SMALL_LEN_MAX, Scope, Scripted, Size, Sizes,
+};
+
 use super::Store;
 use super::apply::{Batch, keep_ahead};
 use super::copy_account::CopyLimit;
 use super::work_budget::WorkBudget;
-use crate::commands::{
-    Command, CostFlags, Estimate, Headroom, Move, SMALL_LEN_MAX, Scope, Scripted, Size, Sizes,
-};
-use crate::types::{CHUNKED_LEN_MIN, Failure, Level, MemoryLimit, Outcome, Rejected};
 
 /// The most growth for each byte of a command that does not amplify. An HSET of 20 bytes may make a
 /// small hash of 64 kB a large one.

@@ -11,6 +11,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use nodesync_base::codec::Malformed;
+use nodesync_base::types::groups::Layout;
+use nodesync_base::types::{
+    Database, Expiry, Failure, KeyState, Level, MemoryLimit, Metadata, Outcome, Publication,
+    Record, ReplyBudget, RequestId, RuleError, UnixTime, Value, is_user_name,
+};
+use nodesync_commands::{
+    CLEAR_WORK, ChangeUser, Command, Event, Exec, Foreign, Headroom, Keyspace, LoadUsers, Records,
+    Scripted,
+};
+
 use super::Store;
 use super::base::Base;
 use super::changes::{Changes, Modification};
@@ -21,16 +32,6 @@ use super::slot::{LockOrder, Maps, Replaced, SLOTS, database_of, slot_of, slots_
 use super::stage::Stage;
 use super::throttle::{Throttle, WaitFor};
 use super::work_budget::WorkBudget;
-use crate::codec::Malformed;
-use crate::commands::{
-    CLEAR_WORK, ChangeUser, Command, Event, Exec, Foreign, Headroom, Keyspace, LoadUsers, Records,
-    Scripted,
-};
-use crate::types::groups::Layout;
-use crate::types::{
-    Database, Expiry, Failure, KeyState, Level, MemoryLimit, Metadata, Outcome, Publication,
-    Record, ReplyBudget, RequestId, RuleError, UnixTime, Value, is_user_name,
-};
 
 /// Effects up to this length are decoded only once, and may be installed (`install.rs`). Their
 /// admission depends on it, so a change needs a new feature level.
@@ -98,7 +99,7 @@ pub(super) struct Batch<'a> {
     pub spare: Option<Record>,
     /// The value of the latest stub, because a command looks its key up several times.
     pub last_loaded: Cell<Option<Arc<LoadedValue>>>,
-    /// See [`EditContext::moved`](crate::commands::EditContext::moved).
+    /// See [`EditContext::moved`](nodesync_commands::EditContext::moved).
     pub moved: Option<Value>,
     /// `None` in a cluster of one group, and in a script's run, which judges each key itself.
     pub layout: Option<Arc<Layout>>,

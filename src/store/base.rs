@@ -10,8 +10,9 @@
 //! Left out: removals in the delta. Only tombstones are ever removed, when a checkpoint makes them
 //! superfluous, and for that a shared map is copied.
 
+use nodesync_base::types::Record;
+
 use super::map::Map;
-use crate::types::Record;
 
 /// The records of one slot that the log has applied, copied on write. A clone shares them.
 #[derive(Clone, Debug, Default)]
@@ -156,10 +157,10 @@ impl From<Map> for Base {
 mod tests {
     use std::collections::BTreeMap;
 
+    use nodesync_base::types::Version;
     use proptest::prelude::*;
 
     use super::*;
-    use crate::types::Version;
 
     fn record(key: u8, version: u64) -> Record {
         Record::new(Version(version), &[key], Some(&[key; 3]))

@@ -1,6 +1,6 @@
 //! Measures how fast a queue is consumed, so that its read-ahead can keep pace.
 
-use crate::types::Version;
+use nodesync_base::types::Version;
 
 /// The latest run of pops or deliveries from one queue within one entry.
 #[derive(Debug, Default)]

@@ -9,12 +9,13 @@
 
 use std::sync::Arc;
 
+use nodesync_base::types::groups::Layout;
+use nodesync_base::types::{Database, Metadata, Outcome, Replicated};
+use nodesync_commands::{ChangeCatalog, Command, error};
+use nodesync_search::{Catalog, Cutoffs, Error};
+
 use super::Store;
 use super::apply::Batch;
-use crate::commands::{ChangeCatalog, Command, error};
-use crate::search::{Catalog, Cutoffs, Error};
-use crate::types::groups::Layout;
-use crate::types::{Database, Metadata, Outcome, Replicated};
 
 const FLUSH_KEEPS_INDEXES: &str =
     "ERR another group keeps the indexes: flush outside of MULTI and scripts";

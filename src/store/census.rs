@@ -2,10 +2,11 @@
 
 use std::fmt::Write;
 
+use nodesync_base::types::{Database, KeyType, Record, Value};
+use nodesync_base::values::{Kind, ObjectType};
+
 use super::slot::slots_of;
 use super::view::View;
-use crate::types::{Database, KeyType, Record, Value};
-use crate::values::{Kind, ObjectType};
 
 /// Redis's histograms, in its order.
 const HISTOGRAMS: [(KeyType, &str); 5] = [

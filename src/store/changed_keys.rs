@@ -3,9 +3,10 @@
 //! The ledger notes them where it updates the digest. So no write can miss this list and leave the
 //! digest right. The list holds names, because a clone of a record would end its edits in place.
 
+use nodesync_base::codec::{Reader, put_bytes};
+use nodesync_base::types::{Database, Record, SnapshotMeta, Version};
+
 use super::slot::slot_of;
-use crate::codec::{Reader, put_bytes};
-use crate::types::{Database, Record, SnapshotMeta, Version};
 
 /// The names may take the memory of the data divided by this, within the following bounds. As a
 /// rule they stay far below, because they are shorter than the log since the snapshot. So if they

@@ -20,6 +20,14 @@
 
 use std::sync::Arc;
 
+use nodesync_base::codec::{ByteForm, byte_form};
+use nodesync_base::types::groups::{Owner, SlotRange, SlotSet};
+use nodesync_base::types::{
+    Database, GroupId, Index, Key, KeyType, NodeId, Outcome, Publication, Record, UnixTime, Value,
+    Version, WorkingMemory,
+};
+use nodesync_base::values::{Collection, Kind, ObjectType, cold};
+use nodesync_commands::Event;
 use parking_lot::Mutex;
 
 use super::PopAttempt;
@@ -28,14 +36,6 @@ use super::indexes::{Feeder, LabelFeeder};
 use super::mass_deletion::{DeletionScope, MassDeletion};
 use super::reader_job::ReaderJob;
 use super::subkeys::Subkeys;
-use crate::codec::{ByteForm, byte_form};
-use crate::commands::Event;
-use crate::types::groups::{Owner, SlotRange, SlotSet};
-use crate::types::{
-    Database, GroupId, Index, Key, KeyType, NodeId, Outcome, Publication, Record, UnixTime, Value,
-    Version, WorkingMemory,
-};
-use crate::values::{Collection, Kind, ObjectType, cold};
 
 const STREAM: Option<KeyType> = Some(KeyType::Object(ObjectType::Collection(Kind::Stream)));
 
@@ -69,8 +69,8 @@ pub struct Change {
     /// The string that the key has now, or an object that is new as a whole. `None` if the key is
     /// gone, or if its object is the former one with other elements or another expiry.
     pub value: Option<Value>,
-    /// What was done to the elements of its object: encoded [`Edit`](crate::commands::Edit)s, or
-    /// for [`Event::Module`] the commands of a [`Propagation`](crate::commands::Propagation).
+    /// What was done to the elements of its object: encoded [`Edit`](nodesync_commands::Edit)s, or
+    /// for [`Event::Module`] the commands of a [`Propagation`](nodesync_commands::Propagation).
     /// For a move its [`Handover`], and for a flush of some slots their [`SlotSet`]. In a copy for
     /// notifications, the encoded names of the fields that it has touched.
     pub edits: Option<Value>,

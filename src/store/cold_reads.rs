@@ -5,16 +5,17 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
+use nodesync_base::codec::Reader;
+use nodesync_base::types::{Database, Outcome, Record, Reserved, Shortage, UnixTime, huge_loads};
+use nodesync_base::values::cold;
+use nodesync_commands::{Command, MGet, Records};
+
 use super::Store;
 use super::deferred_reads::needs_all_at_once;
 use super::map::Map;
 use super::reader_job::{Pending, ReaderJob};
 use super::slot::slot_of;
 use super::view::View;
-use crate::codec::Reader;
-use crate::commands::{Command, MGet, Records};
-use crate::types::{Database, Outcome, Record, Reserved, Shortage, UnixTime, huge_loads};
-use crate::values::cold;
 
 /// The most readers that share the keys of an MGET.
 const MGET_PARTS_MAX: usize = 16;

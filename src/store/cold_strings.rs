@@ -5,13 +5,13 @@ use std::mem;
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 
+use nodesync_base::types::{CapturedRead, DeferredRead, Failure, Outcome, Record, Rejected, Value};
+use nodesync_commands::{Command, Records};
 use parking_lot::Mutex;
 
 use super::Store;
 use super::map::Map;
 use super::view::View;
-use crate::commands::{Command, Records};
-use crate::types::{CapturedRead, DeferredRead, Failure, Outcome, Record, Rejected, Value};
 
 /// A window ends with the string that brings it to this many bytes.
 const WINDOW_BYTES: usize = 128 << 10;

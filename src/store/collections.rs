@@ -9,16 +9,17 @@
 //! An edit that may read the disk always works on a copy. No reader waits for the disk then, and a
 //! failed read leaves the stored record intact.
 
+use nodesync_base::types::{Failure, Outcome, Record};
+use nodesync_base::values::{Collection, CollectionRef, Kind, Listed, Object, QueueBurst, cold};
+use nodesync_commands::{
+    Edit, EditContext, EditProperties, Edited, Event, FieldAction, Held, Keyspace, Propagation,
+    Ran, Records, of_kind, typed,
+};
+
 use super::apply::Batch;
 use super::changes::{Changes, Modification};
 use super::slot::slot_of;
 use super::subkeys;
-use crate::commands::{
-    Edit, EditContext, EditProperties, Edited, Event, FieldAction, Held, Keyspace, Propagation,
-    Ran, Records, of_kind, typed,
-};
-use crate::types::{Failure, Outcome, Record};
-use crate::values::{Collection, CollectionRef, Kind, Listed, Object, QueueBurst, cold};
 
 /// Even the fastest consumer takes tens of milliseconds for this much of a queue.
 const BURST_READ_AHEAD_BYTES_MAX: u64 = 32 << 20;

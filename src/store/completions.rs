@@ -1,9 +1,9 @@
 //! The latest proposals of each node and how they have ended, so that a proposal can depend on one
 //! that is not committed yet.
 //!
-//! A [`Boundary`](crate::commands::Boundary) divides an entry into *parts*. A part is *complete* if
+//! A [`Boundary`](nodesync_commands::Boundary) divides an entry into *parts*. A part is *complete* if
 //! each of its commands has had its final outcome. A part that begins with
-//! [`After`](crate::commands::After) does nothing unless its predecessor is complete. That is
+//! [`After`](nodesync_commands::After) does nothing unless its predecessor is complete. That is
 //! go-back-N: the log buffers nothing, and the proposer sends the skipped commands again.
 //!
 //! The table also has the states that the latest WATCHes have found, for an EXEC that was proposed
@@ -14,9 +14,10 @@
 
 use std::collections::BTreeMap;
 
+use nodesync_base::codec::byte_form;
+use nodesync_base::types::{KeyState, NodeId, Predecessor, RequestId, Version, WatchId};
+
 use super::Store;
-use crate::codec::byte_form;
-use crate::types::{KeyState, NodeId, Predecessor, RequestId, Version, WatchId};
 
 /// The number of proposals that are kept of each node. It decides results, so it is a part of the
 /// log's format.

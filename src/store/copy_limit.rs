@@ -9,11 +9,12 @@
 //! - **An optimistic transaction** knows no limit of the log, and measures the process. Its copies
 //!   may take half of the free memory: the writer makes them again while the stage still exists.
 
+use nodesync_base::types::{Failure, Record};
+use nodesync_commands::{Edit, Headroom, Records, Removal};
+
 use super::admission::{COPIES_MIN, COPY_PER_EDIT};
 use super::apply::Batch;
 use super::copy_account::CopyLimit;
-use crate::commands::{Edit, Headroom, Records, Removal};
-use crate::types::{Failure, Record};
 
 /// A write may always copy this much. The process is measured once for as many bytes.
 const SMALL_COPY_BYTES: u64 = 2 << 20;

@@ -7,10 +7,11 @@ use std::ops::Index;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use nodesync_base::types::{Database, Version};
+
 use super::ledger::Ledger;
 use super::slot::SLOTS;
 use super::{Stats, Store};
-use crate::types::{Database, Version};
 
 /// One `T` for each slot of each database.
 pub(super) struct BySlot<T> {

@@ -3,18 +3,19 @@
 
 use std::sync::{Arc, Weak};
 
+use nodesync_base::codec::Reader;
+use nodesync_base::types::{
+    CapturedRead, DeferredRead, Failure, Outcome, Record, Rejected, UnixTime, Value,
+};
+use nodesync_base::values::cold;
+use nodesync_commands::{Command, Records, Sort};
+
 use super::Store;
 use super::apply::Batch;
 use super::cold_strings::{Form, capture};
 use super::ledger::Ledger;
 use super::map::Map;
 use super::stage::Stage;
-use crate::codec::Reader;
-use crate::commands::{Command, Records, Sort};
-use crate::types::{
-    CapturedRead, DeferredRead, Failure, Outcome, Record, Rejected, UnixTime, Value,
-};
-use crate::values::cold;
 
 /// A read of an entry may always load this many bytes. Unlike other reads it cannot wait for them.
 const LOAD_BYTES_MIN: usize = 8 << 20;

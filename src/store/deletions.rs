@@ -18,12 +18,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::BufMut;
+use nodesync_base::codec::{Malformed, Reader};
+use nodesync_base::types::{Database, KeyState, Version};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Store;
 use super::base::Base;
-use crate::codec::{Malformed, Reader};
-use crate::types::{Database, KeyState, Version};
 
 const BUCKETS: u16 = 4 << 10;
 

@@ -9,14 +9,14 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use nodesync_base::types::{Record, Spill, huge_loads};
+use nodesync_base::values::cold::BlockRef;
+use nodesync_base::values::{Collection, cold};
 
 use super::Store;
 use super::groups::SpillRule;
 use super::slot::{slot_of, slots_of};
 use super::writer::Writer;
-use crate::types::{Record, Spill, huge_loads};
-use crate::values::cold::BlockRef;
-use crate::values::{Collection, cold};
 
 /// A replay offers its values again once they have grown by this much, or by a quarter.
 const SPILL_STEP_BYTES: u64 = 16 << 20;

@@ -7,10 +7,11 @@
 
 use std::ops::Range;
 
+use nodesync_base::types::{Failure, Record, UnixTime};
+use nodesync_commands::{Find, Ran, Records, unless_expired};
+
 use super::slot::slot_of;
 use super::view::View;
-use crate::commands::{Find, Ran, Records, unless_expired};
-use crate::types::{Failure, Record, UnixTime};
 
 /// The most bytes of names in a short read, each with [`NAME_BYTES`] more: some thousand keys. The
 /// shares of all slots cost about as much as their check.

@@ -9,9 +9,8 @@
 //! the digest of the state reads it then: once for all edits since the last time, and on another
 //! thread than the writer's.
 
+use nodesync_base::types::{Database, Record, Version};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
-
-use crate::types::{Database, Record, Version};
 
 /// The digest of the floor of one database. It is added to those of the records.
 pub(super) fn floor_digest(database: Database, floor: Version) -> u64 {

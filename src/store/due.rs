@@ -12,10 +12,11 @@ use std::fmt;
 use std::mem;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
 
+use nodesync_base::types::{Key, Record, UnixTime};
+
 use super::Store;
 use super::databases::BySlot;
 use super::slot::{Maps, SLOTS, slot_of, slots_of};
-use crate::types::{Key, Record, UnixTime};
 
 /// No record has a deadline.
 const NEVER: u64 = u64::MAX;

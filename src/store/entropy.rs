@@ -10,8 +10,7 @@ use std::sync::LazyLock;
 
 use foldhash::SharedSeed;
 use foldhash::fast::{FoldHasher, SeedableRandomState};
-
-use crate::rng::Rng;
+use nodesync_base::rng::Rng;
 
 thread_local! {
     /// The latest draw of a thread that runs a simulation.

@@ -9,13 +9,14 @@
 
 use std::sync::atomic::Ordering;
 
+use nodesync_base::types::{
+    Database, Evictable, EvictionPolicy, Level, Metadata, Outcome, Record, SharedPolicies, Version,
+};
+use nodesync_commands::{Event, Evict, Keyspace, SetEvictionPolicy};
+
 use super::apply::Batch;
 use super::slot::{slot_number, slots_of};
 use super::{Stats, Store};
-use crate::commands::{Event, Evict, Keyspace, SetEvictionPolicy};
-use crate::types::{
-    Database, Evictable, EvictionPolicy, Level, Metadata, Outcome, Record, SharedPolicies, Version,
-};
 
 /// The most tombstones that one eviction forgets. Frozen for feature level 8.
 const PURGED_MAX: usize = 16 << 10;

@@ -2,17 +2,18 @@
 //!
 //! As for keys, the log's time decides. A field whose expiry has passed is gone for every command
 //! of that index, whether or not its entry is still there, and so is a hash that has no other
-//! fields ([`Record::is_live`](crate::types::Record::is_live)). A million fields may expire at one
+//! fields ([`Record::is_live`](nodesync_base::types::Record::is_live)). A million fields may expire at one
 //! moment, so no command removes them all: a write removes those that it names, and the leader's
 //! sweeper the others, some at a time. A removal leaves the key its version.
 
 use std::borrow::Cow;
 use std::sync::atomic::Ordering;
 
+use nodesync_base::types::{Expiry, Record};
+use nodesync_commands::{Edit, FieldAction, FieldEdit, Records};
+
 use super::apply::Batch;
 use super::slot::slot_number;
-use crate::commands::{Edit, FieldAction, FieldEdit, Records};
-use crate::types::{Expiry, Record};
 
 /// The most fields that one sweep removes, of all its keys together. The store needs some ten
 /// milliseconds for them.

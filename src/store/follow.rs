@@ -13,19 +13,19 @@ use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use nodesync_base::codec::Malformed;
+use nodesync_base::types::groups::GroupStep;
+use nodesync_base::types::libraries::Libraries;
+use nodesync_base::types::{Database, Level, LinkStatus, Outcome, Progress, Rejected, Source};
+use nodesync_commands::table::{Reply, excerpt};
+use nodesync_commands::{
+    Command, EnvelopeKind, FollowStep, Keyspace, Scope, Scripted, SourceBatch, error,
+};
+use nodesync_search::Catalog;
 use parking_lot::RwLock;
 
 use super::Store;
 use super::apply::Batch;
-use crate::codec::Malformed;
-use crate::commands::table::{Reply, excerpt};
-use crate::commands::{
-    Command, EnvelopeKind, FollowStep, Keyspace, Scope, Scripted, SourceBatch, error,
-};
-use crate::search::Catalog;
-use crate::types::groups::GroupStep;
-use crate::types::libraries::Libraries;
-use crate::types::{Database, Level, LinkStatus, Outcome, Progress, Rejected, Source};
 
 const HOLDS_DATA: &str = "ERR this cluster holds data, which the full copy would replace: send \
     FLUSHALL and FUNCTION FLUSH first, or keep the data and use nodesync import --follow";

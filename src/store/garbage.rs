@@ -5,9 +5,10 @@
 //! its pages, and that must not be the client's thread, which serves others too. So garbage keeps
 //! an object until nobody else does.
 
+use nodesync_base::types::Record;
+
 use super::Store;
 use super::base::Base;
-use crate::types::Record;
 
 /// Less garbage is not worth a measurement of the memory.
 const LARGE_BYTES_MIN: usize = 4 << 20;

@@ -7,9 +7,10 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
+use nodesync_base::types::{Content, Database, Record};
+use nodesync_base::values::HUGE_LEN_MIN;
+
 use super::Store;
-use crate::types::{Content, Database, Record};
-use crate::values::HUGE_LEN_MIN;
 
 /// For each such value, the part of a second block that its weight does not count already.
 #[derive(Default)]

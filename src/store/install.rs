@@ -13,13 +13,13 @@
 
 use std::sync::{Arc, Weak};
 
+use nodesync_base::types::{Key, Level, Record};
+use nodesync_commands::{Command, Edit, Event, Keyspace, Records, Scope};
 use parking_lot::Mutex;
 
 use super::apply::Batch;
 use super::entropy::key_hash;
 use super::stage::StagedRecord;
-use crate::commands::{Command, Edit, Event, Keyspace, Records, Scope};
-use crate::types::{Key, Level, Record};
 
 /// The event of a skipped edit. No list of changes is kept, so it has no reader.
 const UNSEEN_EVENT: Event = Event::Set;

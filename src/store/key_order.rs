@@ -15,13 +15,13 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
+use nodesync_base::types::{Database, Index, Record, UnixTime};
+use nodesync_search::shared::CompactBytes;
 use parking_lot::Mutex;
 
 use super::Store;
 use super::garbage::Garbage;
 use super::slot::{Replaced, SLOTS, Slot, slot_number};
-use crate::search::shared::CompactBytes;
-use crate::types::{Database, Index, Record, UnixTime};
 
 /// An order ends after this time without a page.
 const IDLE_MS_MAX: u64 = 600_000;

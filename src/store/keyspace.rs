@@ -6,6 +6,16 @@
 
 use std::sync::Arc;
 
+use nodesync_base::types::groups::SlotSet;
+use nodesync_base::types::{
+    Awaited, CHUNKED_LEN_MIN, Database, EvictionPolicy, Failure, Level, Outcome, Record, UnixTime,
+    Value, Version, WorkingMemory,
+};
+use nodesync_base::values::{Listed, cold};
+use nodesync_commands::{
+    Command, Edit, Event, Find, Headroom, Held, Keyspace, Propagation, Ran, Records, unless_expired,
+};
+
 use super::apply::Batch;
 use super::changes::Modification;
 use super::entropy::random;
@@ -14,15 +24,6 @@ use super::pop_attempts::PopAttempt;
 use super::slot::{Replaced, slot_of};
 use super::view::View;
 use super::walk::Walk;
-use crate::commands::{
-    Command, Edit, Event, Find, Headroom, Held, Keyspace, Propagation, Ran, Records, unless_expired,
-};
-use crate::types::groups::SlotSet;
-use crate::types::{
-    Awaited, CHUNKED_LEN_MIN, Database, EvictionPolicy, Failure, Level, Outcome, Record, UnixTime,
-    Value, Version, WorkingMemory,
-};
-use crate::values::{Listed, cold};
 
 /// The longest walk of KEYS or SCAN in a transaction: about a second, over some millions of names.
 const WALK_WORK_MAX: u64 = 4_000_000_000;

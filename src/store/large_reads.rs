@@ -5,11 +5,12 @@
 
 use std::sync::Arc;
 
+use nodesync_base::types::{Failure, Outcome, Reserved, Shortage, WorkingMemory};
+use nodesync_base::values::cold;
+use nodesync_commands::{Command, Headroom, Records};
+
 use super::Store;
 use super::view::View;
-use crate::commands::{Command, Headroom, Records};
-use crate::types::{Failure, Outcome, Reserved, Shortage, WorkingMemory};
-use crate::values::cold;
 
 /// Any read may keep this many bytes of cold pages in memory.
 const PINNED_BYTES_MIN: usize = 1 << 20;

@@ -4,6 +4,9 @@
 
 use std::collections::BTreeMap;
 
+use nodesync_base::types::{Database, Key, Record, Stamp, UnixTime, Version};
+use nodesync_base::values::HUGE_LEN_MIN;
+
 use super::changed_keys::ChangedKeys;
 use super::copy_account::CopyAccount;
 use super::digest::floor_digest;
@@ -12,8 +15,6 @@ use super::huge_values::HugeValues;
 use super::residency::ResidencyAccount;
 use super::tombstones::Tombstones;
 use super::totals::Totals;
-use crate::types::{Database, Key, Record, Stamp, UnixTime, Version};
-use crate::values::HUGE_LEN_MIN;
 
 /// What the totals of the whole state do not say about its databases. Empty as long as only
 /// database 0 is used, whose totals are the whole less those of the others.

@@ -3,18 +3,19 @@
 
 use std::collections::BTreeMap;
 
+use nodesync_base::types::groups::{Layout, SlotSet};
+use nodesync_base::types::{Failure, Outcome, Record};
+use nodesync_commands::{
+    Appends, COMMAND_WORK_MAX, Command, Edit, Keyspace, Need, Ran, Records, SMALL_LEN_MAX,
+    may_have_links,
+};
+
 use super::Store;
 use super::apply::Batch;
 use super::ledger::Ledger;
 use super::slot::slot_number;
 use super::stage::Stage;
 use super::view::View;
-use crate::commands::{
-    Appends, COMMAND_WORK_MAX, Command, Edit, Keyspace, Need, Ran, Records, SMALL_LEN_MAX,
-    may_have_links,
-};
-use crate::types::groups::{Layout, SlotSet};
-use crate::types::{Failure, Outcome, Record};
 
 /// After this much work on linked keys, an entry sends its further samples back. No estimate
 /// before the log knows the buckets that late samples recompute.

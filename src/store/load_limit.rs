@@ -10,12 +10,13 @@
 //! Residency differs between replicas, so every value counts as cold. These figures decide the
 //! results of entries, so each change of them needs a new feature level.
 
+use nodesync_base::types::{KeyType, MemoryLimit, Record};
+use nodesync_base::values::{Kind, ObjectType};
+use nodesync_commands::{Command, Need, Scope, SetOperator, may_have_links};
+
 use super::Store;
 use super::apply::Batch;
 use super::map::Map;
-use crate::commands::{Command, Need, Scope, SetOperator, may_have_links};
-use crate::types::{KeyType, MemoryLimit, Record};
-use crate::values::{Kind, ObjectType};
 
 /// The writes of an entry share the limit divided by this, beside its last one.
 pub(super) const ENTRY_PART: u64 = 8;

@@ -8,6 +8,15 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use nodesync_base::codec::Reader;
+use nodesync_base::types::groups::{Action, GroupStep};
+use nodesync_base::types::{Entry, Key, KeyState, Payload, Record, UnixTime};
+use nodesync_base::values::cold::{self, Address};
+use nodesync_base::values::{CollectionRef, Kind};
+use nodesync_commands::{
+    Appends, Command, Edit, End, EnvelopeKind, Need, Scope, Scripted, may_have_links,
+};
+
 use super::Store;
 use super::entropy::key_hash;
 use super::fields::fields_per_key;
@@ -16,14 +25,6 @@ use super::map::Map;
 use super::preload::{Load, Loads, Target};
 use super::slot::slot_of;
 use super::swap::may_swap;
-use crate::codec::Reader;
-use crate::commands::{
-    Appends, Command, Edit, End, EnvelopeKind, Need, Scope, Scripted, may_have_links,
-};
-use crate::types::groups::{Action, GroupStep};
-use crate::types::{Entry, Key, KeyState, Payload, Record, UnixTime};
-use crate::values::cold::{self, Address};
-use crate::values::{CollectionRef, Kind};
 
 /// While a key is damaged, a consumer of a queue needs this many readable bytes ahead. The requests
 /// in flight all see the same head of the queue, and one of them would reach the damage in the log.

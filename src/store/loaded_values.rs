@@ -11,11 +11,11 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
+use nodesync_base::types::Record;
+use nodesync_base::values::cold::{self, Unreadable};
 use parking_lot::Mutex;
 
 use super::Store;
-use crate::types::Record;
-use crate::values::cold::{self, Unreadable};
 
 /// The values by the addresses of their stubs. Nothing goes through them in order.
 #[derive(Default)]

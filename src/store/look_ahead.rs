@@ -3,11 +3,12 @@
 
 use std::collections::VecDeque;
 
+use nodesync_base::types::{Entry, Index};
+
 use super::Store;
 use super::apply::Batch;
 use super::preload::{Load, Loads};
 use super::reader_job::ReaderJob;
-use crate::types::{Entry, Index};
 
 /// The loads of one job. More would save wake-ups, but leave the disk's queue shorter.
 const LOADS_PER_JOB: usize = 4;

@@ -7,11 +7,11 @@ use std::hint::black_box;
 
 use hashbrown::hash_map::RawEntryMut;
 use hashbrown::{Equivalent, HashMap};
+use nodesync_base::types::Record;
+use nodesync_base::values::steps;
 use triomphe::Arc;
 
 use super::entropy::RandomHash;
-use crate::types::Record;
-use crate::values::steps;
 
 /// A table with room for fewer keys than this is not worth shrinking.
 const SHRINK_CAPACITY_MIN: usize = 64;
@@ -166,9 +166,10 @@ impl FromIterator<Record> for Map {
 mod tests {
     use std::collections::BTreeMap;
 
+    use nodesync_base::rng::Rng;
+    use nodesync_base::types::Version;
+
     use super::*;
-    use crate::rng::Rng;
-    use crate::types::Version;
 
     fn record(key: u64, version: u64) -> Record {
         Record::new(Version(version), &key.to_le_bytes(), None)

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::types::Database;
+use nodesync_base::types::Database;
 
 /// A flush, or a DEL that names its user.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,8 +9,9 @@ use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
+use nodesync_base::types::Database;
+
 use super::slot::{SLOTS, slots_of};
-use crate::types::Database;
 
 /// The slots of one word.
 const BITS: usize = u64::BITS as usize;

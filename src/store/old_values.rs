@@ -5,8 +5,9 @@
 //! or with one value again and again. Outcomes are no replicated state, so a node drops them before
 //! its memory runs out.
 
+use nodesync_base::types::{Outcome, Record, ReplyBudget};
+
 use super::apply::Batch;
-use crate::types::{Outcome, Record, ReplyBudget};
 
 /// Shorter values do not count, and outcomes that keep fewer bytes stay.
 const BYTES_MIN: usize = 256;

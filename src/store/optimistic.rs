@@ -40,6 +40,15 @@ pub use staged::StagedWrites;
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
+use nodesync_base::types::libraries::{Libraries, LibraryChange, LibraryEffects};
+use nodesync_base::types::{
+    Database, ExpireWhen, Expiry, Failure, Key, KeyState, Level, Metadata, Outcome, Record,
+    RequestId, UnixTime, Value, Version,
+};
+use nodesync_commands::{
+    Command, DbSize, Put, PutStaged, Restore, Scope, Scripted, Sort, Sorted, error, unless_expired,
+};
+
 use self::entry::EntryDraft;
 use super::Store;
 use super::admission::COPIES_MIN;
@@ -51,14 +60,6 @@ use super::optimistic_fields::TimedHashes;
 use super::prefetch::GROUP;
 use super::slot::slot_of;
 use super::stage::{Stage, StagedRecord};
-use crate::commands::{
-    Command, DbSize, Put, PutStaged, Restore, Scope, Scripted, Sort, Sorted, error, unless_expired,
-};
-use crate::types::libraries::{Libraries, LibraryChange, LibraryEffects};
-use crate::types::{
-    Database, ExpireWhen, Expiry, Failure, Key, KeyState, Level, Metadata, Outcome, Record,
-    RequestId, UnixTime, Value, Version,
-};
 
 /// About the memory of a touched key beside its name: its state and its place in the stage.
 const KEY_BYTES: usize = 200;

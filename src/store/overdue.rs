@@ -8,11 +8,12 @@
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
+use nodesync_base::types::{Database, Record, UnixTime};
+use nodesync_base::values::cold;
+use nodesync_commands::Command;
+
 use super::Store;
 use super::slot::{SLOTS, slot_of, slots_of};
-use crate::commands::Command;
-use crate::types::{Database, Record, UnixTime};
-use crate::values::cold;
 
 /// A look at many keys visits this many records at most. Then it assumes an overdue one.
 const RECORDS_MAX: usize = 2_000;

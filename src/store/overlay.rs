@@ -10,9 +10,10 @@
 
 use std::mem;
 
+use nodesync_base::types::{Record, Version};
+
 use super::base::Base;
 use super::map::Map;
-use crate::types::{Record, Version};
 
 /// The overlay of one slot. Empty most of the time, or one record for the moment between an answer
 /// and the log: neither takes memory of its own.

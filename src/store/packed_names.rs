@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use crate::types::{Elements, Outcome, Rejected, Reserved, Value, WorkingMemory};
-use crate::values::{Collection, Kind};
+use nodesync_base::types::{Elements, Outcome, Rejected, Reserved, Value, WorkingMemory};
+use nodesync_base::values::{Collection, Kind};
 
 /// About the memory of an item of a reply, beside its bytes.
 const ITEM_BYTES: usize = 64;

@@ -7,12 +7,13 @@
 
 use std::sync::atomic::Ordering;
 
+use nodesync_base::types::{CHUNKED_LEN_MIN, KeyType, Record};
+use nodesync_base::values::Kind;
+
 use super::Store;
 use super::apply::Batch;
 use super::slot::slot_of;
 use super::throttle::WaitFor;
-use crate::types::{CHUNKED_LEN_MIN, KeyType, Record};
-use crate::values::Kind;
 
 /// A copy of pages that exceeds the free memory of the process.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! The pops of an entry, also those that have found nothing. From them each node learns which other
 //! nodes have waiting clients: see `service/turns.rs`.
 
-use crate::types::{Awaited, NodeId, Outcome};
+use nodesync_base::types::{Awaited, NodeId, Outcome};
 
 /// What one pop has found at one of its keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,12 +7,13 @@ use std::array;
 use std::borrow::Borrow;
 use std::hint::black_box;
 
-use crate::commands::Command;
-use crate::store::Store;
-use crate::store::map::Map;
-use crate::store::slot::slot_of;
-use crate::types::{Record, Write};
-use crate::values::{self, Aim};
+use nodesync_base::types::{Record, Write};
+use nodesync_base::values::{self, Aim};
+use nodesync_commands::Command;
+
+use crate::Store;
+use crate::map::Map;
+use crate::slot::slot_of;
 
 /// The number of keys that take their steps together: more than a processor waits for at once.
 pub(super) const GROUP: usize = 16;

@@ -12,12 +12,13 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use nodesync_base::types::{Database, Key, Record, UnixTime};
+use nodesync_base::values::CollectionRef;
+use nodesync_base::values::cold::{self, Address, Unreadable};
+use nodesync_commands::{Command, Edit, Need};
+
 use super::Store;
 use super::loaded_values::LoadedValue;
-use crate::commands::{Command, Edit, Need};
-use crate::types::{Database, Key, Record, UnixTime};
-use crate::values::CollectionRef;
-use crate::values::cold::{self, Address, Unreadable};
 
 /// The values that wait for their entries take at most [`Store::load_max`] divided by this.
 const WAITING_PARTS: u64 = 4;

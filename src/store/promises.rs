@@ -5,10 +5,11 @@
 
 use std::io::{self, ErrorKind};
 
+use nodesync_base::codec::byte_form;
+use nodesync_base::types::{Entry, Index, Payload, Predecessor};
+use nodesync_commands::{After, Boundary, Command};
+
 use super::Store;
-use crate::codec::byte_form;
-use crate::commands::{After, Boundary, Command};
-use crate::types::{Entry, Index, Payload, Predecessor};
 
 /// Beyond this number, promises that a snapshot covers are forgotten.
 const PROMISES_MAX: usize = 1_000;

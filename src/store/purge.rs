@@ -4,11 +4,12 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
+use nodesync_base::types::{Database, Purge, Record, Version};
+use nodesync_raft::replica::TombstoneMemory;
+
 use super::Store;
 use super::ledger::Ledger;
 use super::slot::slot_of;
-use crate::replica::TombstoneMemory;
-use crate::types::{Database, Purge, Record, Version};
 
 impl Store {
     /// The tombstones as of the last applied entry.

@@ -9,16 +9,17 @@ use std::collections::BinaryHeap;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use nodesync_base::codec::{BorrowedForm, Reader};
+use nodesync_base::types::groups::{SlotRange, SlotSet, key_slot};
+use nodesync_base::types::{Database, Index, Outcome, Record, Value};
+use nodesync_commands::{KeyRange, NameBound};
+
 use super::Store;
 use super::cold_strings::{Form, capture};
 use super::key_order::{KeyOrder, Name};
 use super::map::Map;
 use super::slot::{SLOTS, slot_number, slots_of};
 use super::view::View;
-use crate::codec::{BorrowedForm, Reader};
-use crate::commands::{KeyRange, NameBound};
-use crate::types::groups::{SlotRange, SlotSet, key_slot};
-use crate::types::{Database, Index, Outcome, Record, Value};
 
 /// A page builds this many slots of an incomplete order. So a single page takes little longer than
 /// its scan, and paging soon needs none.

@@ -3,6 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use nodesync_base::types::{
+    Database, EvictionPolicy, Failure, KeyState, Outcome, Record, UnixTime, Version, WorkingMemory,
+    huge_loads,
+};
+use nodesync_base::values::cold;
+use nodesync_commands::{Command, Find, Headroom, Ran, Records};
 use parking_lot::RwLock;
 
 use super::Store;
@@ -11,12 +17,6 @@ use super::map::Map;
 use super::slot::{LockOrder, SLOTS, Slot, slot_of, slots_of};
 use super::view::View;
 use super::walk::Walk;
-use crate::commands::{Command, Find, Headroom, Ran, Records};
-use crate::types::{
-    Database, EvictionPolicy, Failure, KeyState, Outcome, Record, UnixTime, Version, WorkingMemory,
-    huge_loads,
-};
-use crate::values::cold;
 
 /// True for the record of an eventual write. No other write has its version.
 fn is_stamped(record: &Record) -> bool {

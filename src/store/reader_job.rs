@@ -3,10 +3,10 @@
 use std::fmt;
 use std::sync::Arc;
 
+use nodesync_base::values::cold;
 use parking_lot::Mutex;
 
 use super::Store;
-use crate::values::cold;
 
 /// A job for a reader thread of the node, or for an event of the simulator.
 pub struct ReaderJob {

@@ -4,15 +4,16 @@
 //! After a rehearsal the entry finds its pages in memory, or the writer has changed nothing. No
 //! result depends on it: it follows the refusals of the real run only to reach the same pages.
 
+use nodesync_base::types::groups::{Action, GroupStep};
+use nodesync_base::types::{Entry, Key, Level, Payload, UnixTime};
+use nodesync_base::values::cold;
+use nodesync_commands::{Command, EnvelopeKind, Headroom, Scope, Scripted};
+
 use super::Store;
 use super::apply::Batch;
 use super::ledger::Ledger;
 use super::load_plan::DEPTH_MAX;
 use super::throttle::Throttle;
-use crate::commands::{Command, EnvelopeKind, Headroom, Scope, Scripted};
-use crate::types::groups::{Action, GroupStep};
-use crate::types::{Entry, Key, Level, Payload, UnixTime};
-use crate::values::cold;
 
 /// Rehearses the next entry.
 ///

@@ -19,9 +19,8 @@
 use std::collections::BTreeMap;
 
 use bytes::BufMut;
-
-use crate::codec::{Malformed, Reader};
-use crate::types::{NodeId, RequestId};
+use nodesync_base::codec::{Malformed, Reader};
+use nodesync_base::types::{NodeId, RequestId};
 
 /// The table's decision about a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

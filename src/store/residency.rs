@@ -3,8 +3,9 @@
 use std::array;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use nodesync_base::types::{COLD_LEN_MIN, Database, Record};
+
 use super::Store;
-use crate::types::{COLD_LEN_MIN, Database, Record};
 
 /// Where the values of a store live. Bytes of values are their [weights](Record::value_weight).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -3,12 +3,16 @@
 
 use std::io;
 
+use nodesync_base::codec::byte_form;
+use nodesync_base::types::Stamp;
+use nodesync_base::types::groups::{
+    Action, GossipReport, GroupStep, TransactionId, TransactionStep,
+};
+use nodesync_base::values::cold;
+use nodesync_commands::GroupStepExt;
+
 use super::snapshot::Snapshot;
 use super::writer::Writer;
-use crate::codec::byte_form;
-use crate::types::Stamp;
-use crate::types::groups::{Action, GossipReport, GroupStep, TransactionId, TransactionStep};
-use crate::values::cold;
 
 /// What the other groups had decided at the instant of a backup.
 #[derive(Clone, Debug, Default)]

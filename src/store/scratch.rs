@@ -1,12 +1,13 @@
 //! A scratch keyspace: commands run on records that are in no store. The coordinator of a
 //! transaction computes with the values of several groups there.
 
+use nodesync_base::types::{Outcome, Record, UnixTime, Value, Version};
+use nodesync_commands::{Command, Event, Headroom};
+
 use super::Store;
 use super::apply::Batch;
 use super::ledger::Ledger;
 use super::stage::Stage;
-use crate::commands::{Command, Event, Headroom};
-use crate::types::{Outcome, Record, UnixTime, Value, Version};
 
 /// Guesses may compute values up to the working memory divided by this.
 const GUESS_PARTS: u64 = 8;

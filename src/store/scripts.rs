@@ -7,11 +7,11 @@
 use std::collections::VecDeque;
 
 use bytes::BufMut;
+use nodesync_base::codec::{Malformed, Reader, put_bytes};
+use nodesync_base::types::{Record, Value, Version};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::map::Map;
-use crate::codec::{Malformed, Reader, put_bytes};
-use crate::types::{Record, Value, Version};
 
 /// The most texts of `EVAL`, …
 const RECENT_MAX: usize = 500;

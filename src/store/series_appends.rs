@@ -6,13 +6,14 @@
 //! Replicas may choose different ways, because they differ in their cold values. So both ways must
 //! leave the same records, and count the same work.
 
+use nodesync_base::types::{Outcome, Record};
+use nodesync_base::values::time_series::Sample;
+use nodesync_base::values::{Collection, CollectionRef, Kind};
+use nodesync_commands::{Edit, Edited, Event, Keyspace, Records, TsMAdd};
+
 use super::apply::Batch;
 use super::changes::Modification;
 use super::slot::{LockOrder, Slot};
-use crate::commands::{Edit, Edited, Event, Keyspace, Records, TsMAdd};
-use crate::types::{Outcome, Record};
-use crate::values::time_series::Sample;
-use crate::values::{Collection, CollectionRef, Kind};
 
 /// Readers wait about two milliseconds for this many samples.
 const SAMPLES_MAX: usize = 4 << 10;

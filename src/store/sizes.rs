@@ -1,10 +1,11 @@
 //! The sizes of stored values, from which the cost of commands is estimated.
 
+use nodesync_base::types::Record;
+use nodesync_base::values::cold;
+use nodesync_commands::{Records, Size, Sizes};
+
 use super::Store;
 use super::apply::Batch;
-use crate::commands::{Records, Size, Sizes};
-use crate::types::Record;
-use crate::values::cold;
 
 /// The size that a value of another group is taken to have. So a pipeline of BITOPs goes there in
 /// short portions, and one BITOP takes up to 1,024 keys. The owner judges by the real sizes.

@@ -3,12 +3,13 @@
 
 use std::ops::Range;
 
+use nodesync_base::types::groups::{self, key_slot};
+use nodesync_base::types::{Database, Record, Version};
+use nodesync_base::values::steps;
+
 use super::base::{Base, key_count};
 use super::map::Map;
 use super::overlay::Overlay;
-use crate::types::groups::{self, key_slot};
-use crate::types::{Database, Record, Version};
-use crate::values::steps;
 
 /// The number of slots that a database is cut into.
 pub const SLOTS: usize = groups::SLOTS as usize;

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use hashbrown::HashTable;
+use nodesync_base::types::{Database, Record};
+use nodesync_base::values::steps;
+use nodesync_commands::Event;
+use nodesync_search::Catalog;
 
 use super::entropy::key_hash;
 use super::slot::slot_of;
-use crate::commands::Event;
-use crate::search::Catalog;
-use crate::types::{Database, Record};
-use crate::values::steps;
 
 /// A key on a stage.
 #[derive(Clone, Debug)]
@@ -216,9 +216,10 @@ fn in_order(mut all: Vec<(usize, Record)>) -> Vec<(usize, Record)> {
 mod tests {
     use std::collections::BTreeMap;
 
+    use nodesync_base::rng::Rng;
+    use nodesync_base::types::Version;
+
     use super::*;
-    use crate::rng::Rng;
-    use crate::types::Version;
 
     #[test]
     fn it_is_a_map_also_after_a_database_was_cleared() {

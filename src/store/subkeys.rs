@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::codec::put_bytes;
-use crate::commands::{Edit, FieldAction};
-use crate::types::{Expiry, Outcome, Record, Version};
-use crate::values::{CollectionRef, cold};
+use nodesync_base::codec::put_bytes;
+use nodesync_base::types::{Expiry, Outcome, Record, Version};
+use nodesync_base::values::{CollectionRef, cold};
+use nodesync_commands::{Edit, FieldAction};
 
 /// The most bytes of an entry's messages about single fields. Each repeats the name of its key.
 const MESSAGES_BYTES_MAX: usize = 8 << 20;

@@ -4,11 +4,12 @@
 
 use std::collections::BTreeMap;
 
+use nodesync_base::types::{Database, Failure, Outcome, Record, Rejected};
+use nodesync_commands::{Event, Keyspace, SMALL_LEN_MAX};
+
 use super::Stats;
 use super::apply::Batch;
 use super::load_limit::loads_whole;
-use crate::commands::{Event, Keyspace, SMALL_LEN_MAX};
-use crate::types::{Database, Failure, Outcome, Record, Rejected};
 
 /// The most keys of both databases. No other entry is applied for about a second.
 const KEYS_MAX: u64 = 250_000;

@@ -4,9 +4,9 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use crate::clock::Now;
-use crate::commands::{Command, Fingerprint};
-use crate::types::{Database, NodeId, Outcome};
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Database, NodeId, Outcome};
+use nodesync_commands::{Command, Fingerprint};
 
 /// A report costs some microseconds, so a shorter execution gets none.
 const REPORTED_MIN: Duration = Duration::from_micros(100);

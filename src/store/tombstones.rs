@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::types::{Database, Key, Record, Version};
+use nodesync_base::types::{Database, Key, Record, Version};
 
 /// About the memory of a tombstone beside its key: a record, and its place in the order of age.
 const OVERHEAD_BYTES: u64 = Record::OVERHEAD_BYTES + 48;

@@ -1,8 +1,9 @@
 //! The totals of all records.
 
+use nodesync_base::types::{Record, UnixTime, Version};
+
 use super::Stats;
 use super::digest::StateDigest;
-use crate::types::{Record, UnixTime, Version};
 
 /// The totals of all records of a state, its floor, its latest version and its time. Kept with
 /// every write; the same on all replicas at the same index.

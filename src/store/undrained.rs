@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::Ordering;
 
+use nodesync_base::types::{Database, Record, Rejected, Version, Write};
+use nodesync_base::values::cold;
+use nodesync_commands::{Command, Exec, KeyPattern, Merge};
+
 use super::Store;
 use super::slot::{slot_of, slots_of};
-use crate::commands::{Command, Exec, KeyPattern, Merge};
-use crate::types::{Database, Record, Rejected, Version, Write};
-use crate::values::cold;
 
 /// The most patterns of SORT with which the keys of the overlay are compared.
 const PATTERNS_MAX: usize = 64;

@@ -1,9 +1,10 @@
 //! Which records a reader beside the writer sees.
 
+use nodesync_base::types::{Database, Record, UnixTime};
+
 use super::Store;
 use super::slot::Slot;
 use super::stage::Stage;
-use crate::types::{Database, Record, UnixTime};
 
 /// The records that a reader beside the writer sees.
 #[derive(Clone, Copy)]

@@ -6,18 +6,19 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nodesync_base::types::glob::{Glob, Place};
+use nodesync_base::types::groups::SlotSet;
+use nodesync_base::types::{
+    Database, KeyType, Outcome, Record, Rejected, Reserved, UnixTime, Value, WorkingMemory,
+};
+use nodesync_commands::{Command, Keys, Scan};
+
 use super::Store;
 use super::map::Map;
 use super::packed_names::PackedNames;
 use super::ranges::Page;
 use super::slot::{SLOTS, Slot, database_of, slots_of};
 use super::view::View;
-use crate::commands::{Command, Keys, Scan};
-use crate::types::glob::{Glob, Place};
-use crate::types::groups::SlotSet;
-use crate::types::{
-    Database, KeyType, Outcome, Record, Rejected, Reserved, UnixTime, Value, WorkingMemory,
-};
 
 /// The work of one step of a glob's match.
 const STEP_WORK: u64 = 4;
@@ -182,7 +183,7 @@ impl SlotWalk {
 }
 
 impl Store {
-    /// Goes on with a walk for about this much [work](crate::commands::Cost::work). Returns the
+    /// Goes on with a walk for about this much [work](nodesync_commands::Cost::work). Returns the
     /// outcome of its command once it is over.
     pub fn walk(&self, walk: &mut Walk, work: u64) -> Option<Outcome> {
         walk.may_build = true;
@@ -305,9 +306,10 @@ impl View<'_> {
 mod tests {
     use std::sync::Arc;
 
+    use nodesync_base::types::{Entry, Payload, Proposal, RequestId, Stamp};
+
     use super::*;
-    use crate::store::Writer;
-    use crate::types::{Entry, Payload, Proposal, RequestId, Stamp};
+    use crate::Writer;
 
     /// A store with `keys`, each with a value.
     fn store(keys: &[Vec<u8>]) -> Arc<Store> {

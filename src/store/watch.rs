@@ -1,8 +1,9 @@
 //! WATCH in the log: the states that it finds, and their check at EXEC.
 
+use nodesync_base::types::{KeyState, Outcome};
+use nodesync_commands::{Command, Watch};
+
 use super::apply::Batch;
-use crate::commands::{Command, Watch};
-use crate::types::{KeyState, Outcome};
 
 impl Batch<'_> {
     /// The states of keys at this position of the entry.

@@ -8,8 +8,8 @@
 //! (`admission.rs`). The real run counts too: it refuses reads one by one, like any other error
 //! within EXEC. It refuses a write only if an estimate was wrong, and so keeps the bound even then.
 
-use crate::commands::{COMMAND_WORK_MAX, Command};
-use crate::types::Failure;
+use nodesync_base::types::Failure;
+use nodesync_commands::{COMMAND_WORK_MAX, Command};
 
 /// The work of a transaction's long commands so far.
 #[derive(Clone, Copy, Debug, Default)]

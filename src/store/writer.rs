@@ -7,6 +7,13 @@ use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use nodesync_base::codec::{Malformed, Reader};
+use nodesync_base::types::{
+    Entry, Founding, Index, Key, Level, Members, Metadata, Outcome, Payload, Publication, Purge,
+    ReplyBudget, RequestId, SnapshotMeta, Stamp, Unknown, Version, Write, control,
+};
+use nodesync_base::values::cold;
+use nodesync_commands::Command;
 use thiserror::Error;
 
 use super::Store;
@@ -27,13 +34,6 @@ use super::requests::{Admission, AppliedRequests};
 use super::slot::database_of;
 use super::snapshot::Snapshot;
 use super::throttle::Throttle;
-use crate::codec::{Malformed, Reader};
-use crate::commands::Command;
-use crate::types::{
-    Entry, Founding, Index, Key, Level, Members, Metadata, Outcome, Payload, Publication, Purge,
-    ReplyBudget, RequestId, SnapshotMeta, Stamp, Unknown, Version, Write, control,
-};
-use crate::values::cold;
 
 /// The right to change a store's base: one for each store.
 pub struct Writer {

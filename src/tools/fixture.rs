@@ -13,10 +13,10 @@ use std::time::{Duration, Instant};
 use std::{env, thread};
 
 use clap::value_parser;
+use nodesync_client::{Connection, Options, Reply};
+use nodesync_node::health::Report;
 use serde_json::{Value, json};
 
-use crate::client::{Connection, Options, Reply};
-use crate::health::Report;
 use crate::tools::Port;
 use crate::tools::exit::{IO, ToolError, VIOLATION};
 use crate::tools::process::NodeProcess;

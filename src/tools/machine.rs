@@ -3,11 +3,13 @@
 use std::fmt;
 use std::path::Path;
 
-use crate::clock::wall_micros;
-use crate::platform::machine::{kernel_name, kernel_release, processor};
+use nodesync_base::clock::wall_micros;
+use nodesync_base::platform::machine::{kernel_name, kernel_release, processor};
+use nodesync_base::types::date;
+use nodesync_node::full_version;
+
 use crate::tools::chart::Spread;
 use crate::tools::disk::{SYNC_BYTES, sync_times};
-use crate::types::{date, full_version};
 
 /// Number of synced writes that describe a disk.
 const SYNCS: usize = 100;

@@ -5,12 +5,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
+use nodesync_client::{Connection, Options, Reply};
+use nodesync_node::config::{CallError, ConnectionArgs};
+use nodesync_node::health::Report;
 
 use super::exit::{IO, ToolError, USAGE, VIOLATION};
 use super::status::{ClusterView, ask_all_groups};
-use crate::client::{Connection, Options, Reply};
-use crate::config::{CallError, ConnectionArgs};
-use crate::health::Report;
 
 /// The time in which a newcomer that is being started becomes a member.
 const NEWCOMER_MAX: Duration = Duration::from_secs(10);

@@ -1,7 +1,7 @@
 //! The tools beside a node: `nodesync up` runs a cluster; `status`, `member` and `cluster` look
 //! after one; `fixture`, `sim`, `verify` and `bench` test and measure; `lab` teaches.
 //!
-//! `nodesync PORT PEERS…` starts a node (see [`crate::config`]); each tool is a command with flags
+//! `nodesync PORT PEERS…` starts a node (see [`nodesync_node::config`]); each tool is a command with flags
 //! and exit codes of its own. A tool knows nodes only as processes and as servers that answer
 //! clients: `process` starts nodes, `port` reserves their ports, `watch` has progress bars and
 //! signals, `paint` colours, `table`, `json` and `chart` forms of output, `exit` the exit codes.

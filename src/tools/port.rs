@@ -3,9 +3,8 @@
 
 use std::io;
 
+use nodesync_base::platform::sockets::CAN_SHARE_BOUND_PORT;
 use socket2::{Domain, Socket, Type};
-
-use crate::platform::sockets::CAN_SHARE_BOUND_PORT;
 
 /// A reserved port of 127.0.0.1: bound, not listening. The system gives the port to no other
 /// socket, but a server that reuses addresses (SO_REUSEADDR), as ours does, can bind it and listen.

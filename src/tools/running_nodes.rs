@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use crate::platform::processes;
-use crate::wal::LOCK;
+use nodesync_base::platform::processes;
+use nodesync_raft::wal::LOCK;
 
 /// The nodes that use the data directories of these ports in `dir`: the port and the process of
 /// each.

@@ -87,8 +87,9 @@ pub fn span(ms: u64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use nodesync_base::types::size;
+
     use super::*;
-    use crate::types::size;
 
     #[test]
     fn times_and_sizes_have_fitting_units() {

@@ -1,5 +1,5 @@
 //! The Rust client as it was first released: a program that uses every public item of it. **Lines
-//! are added here and never changed**: `src/client/mod.rs` says what may grow.
+//! are added here and never changed**: `src/client/lib.rs` says what may grow.
 //!
 //! It compiles, and that is the test. Nothing is called, as no cluster is there.
 

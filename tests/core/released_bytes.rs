@@ -32,11 +32,11 @@ use nodesync::wire::{self, Frame, LongMessage};
 /// Variants outside of commands that came after the last release, each with the file that guards
 /// it: a node may write one only above [`Level::RELEASED`]. (A command states its level itself.)
 const UNRELEASED: &[&str] = &[
-    "FetchState",          // src/replica/state_fetch.rs
+    "FetchState",          // src/raft/replica/state_fetch.rs
     "Claimable",           // src/commands/streams/xread.rs
     "SubkeyEvents",        // src/service/groups/listening/notifications.rs
-    "FetchRefused",        // src/replica/state_fetch.rs
-    "Repair",              // src/replica/state_fetch.rs
+    "FetchRefused",        // src/raft/replica/state_fetch.rs
+    "Repair",              // src/raft/replica/state_fetch.rs
     "Export",              // src/service/groups/transactions/attempt/transfer.rs
     "ReadPart",            // src/service/groups/transactions/attempt/transfer.rs
     "EndExport",           // src/service/groups/transactions/attempt/transfer.rs
@@ -69,9 +69,9 @@ const UNRELEASED: &[&str] = &[
     "WrittenBy",           // src/service/scripts/launch.rs
     "Content",             // src/store/optimistic/prediction.rs
     "Pending WatchId",     // src/protocol/session/transaction.rs
-    "Checkpoint Bounded",  // src/replica/eventual/checkpoints.rs
-    "disk_headroom Some",  // src/replica/disk_space.rs
-    "request_ticket Some", // src/replica/raft/heartbeat.rs
+    "Checkpoint Bounded",  // src/raft/replica/eventual/checkpoints.rs
+    "disk_headroom Some",  // src/raft/replica/disk_space.rs
+    "request_ticket Some", // src/raft/replica/raft/heartbeat.rs
 ];
 
 /// Bytes of a frame's length and checksum.

@@ -62,9 +62,9 @@ fn versions_of_formats_are_those_of_the_program() {
         let [format, version, constant] = &row.cells[..] else { panic!("{:?}", row.cells) };
         let [file, name] = quoted(constant)[..] else { panic!("{constant}") };
         let found = match file {
-            "src/types/level.rs" => Some(Level::NEWEST.0.into()),
+            "src/base/types/level.rs" => Some(Level::NEWEST.0.into()),
             // It follows the level.
-            "src/wal/identity.rs" => Some(u64::from(Level::NEWEST.0) + 1),
+            "src/raft/wal/identity.rs" => Some(u64::from(Level::NEWEST.0) + 1),
             _ => value(file, name),
         };
         if found.is_none() || found != version.parse().ok() {
@@ -72,7 +72,7 @@ fn versions_of_formats_are_those_of_the_program() {
         }
     }
     assert_none("a version is wrong", &wrong);
-    assert_eq!(value("src/wire/handshake.rs", "NONE"), None);
+    assert_eq!(value("src/raft/wire/handshake.rs", "NONE"), None);
 }
 
 #[test]

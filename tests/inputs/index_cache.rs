@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use nodesync::search::index::Options;
+use nodesync::search::testing::{load_index, saved_index};
 use nodesync::search::{Budget, Definition, Index, KeyScope, Query};
-use nodesync::testing::search::{load_index, saved_index};
 use nodesync::types::{Record, UnixTime, Version};
 use nodesync::values::Listed;
 use nodesync::values::json::Json;

@@ -10,11 +10,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use nodesync::codec::ByteForm;
+use nodesync::commands::testing::{caller, shard};
 use nodesync::commands::{
     ParsedRequest, SearchHandler, SearchRequest, SearchResponse, SearchTarget, search_row,
 };
 use nodesync::search::{Budget, Catalog, Definition, Error, Index, KeyScope};
-use nodesync::testing::search::{caller, shard};
 use nodesync::types::{Record, UnixTime, Version};
 use nodesync::values::Listed;
 use nodesync::values::json::Json;

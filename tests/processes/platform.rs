@@ -1,4 +1,4 @@
-//! What both halves of `src/platform` promise, as far as the tests of the tools do not show it.
+//! What both halves of `src/base/platform` promise, as far as the tests of the tools do not show it.
 //! `.ci/macos` runs this with the fallbacks.
 
 use std::io::{ErrorKind, Read};

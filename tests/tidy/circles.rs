@@ -146,7 +146,7 @@ impl Modules {
 /// For each module of a folder, the siblings that it uses, each with one line that does so.
 type Uses = BTreeMap<String, BTreeMap<String, String>>;
 
-/// The uses between the modules of each folder, such as `src/wal/`.
+/// The uses between the modules of each folder, such as `src/raft/wal/`.
 fn uses_by_folder(program: &[&Source]) -> BTreeMap<String, Uses> {
     let modules = program.iter().map(|source| (module_of(source), Names::of(source)));
     let modules = Modules(modules.collect());
@@ -187,7 +187,7 @@ fn shortest_circle(uses: &Uses, module: &str) -> Option<Vec<String>> {
 
 /// A module that depends on itself through its siblings.
 pub struct Circle {
-    /// The folder of the module, such as `src/wal/`.
+    /// The folder of the module, such as `src/raft/wal/`.
     pub folder: String,
     pub module: String,
     /// The imports of a shortest circle, each with its file and line.

@@ -8,14 +8,15 @@ use std::os::unix::fs::FileExt;
 use std::sync::{Arc, LazyLock};
 use std::thread::{self, JoinHandle};
 
+use nodesync_base::types::{Founding, GroupId, Index, NodeId, SnapshotMeta, Spill, size};
+use nodesync_node::process_bytes;
+use nodesync_storage::FileSource;
+use nodesync_storage::archive::history::{EntryBatch, History, Limit, Outline, Replay};
+use nodesync_storage::archive::{Catalog, EntriesName, FileList, Head, LogFolder, LogIdentity};
+use nodesync_store::Snapshot;
+
 use crate::admin::progress::Progress;
 use crate::admin::{scratch, spill};
-use crate::archive::history::{EntryBatch, History, Limit, Outline, Replay};
-use crate::archive::{Catalog, EntriesName, FileList, Head, LogFolder, LogIdentity};
-use crate::node::process_bytes;
-use crate::storage::{self, FileSource};
-use crate::store::Snapshot;
-use crate::types::{Founding, GroupId, Index, NodeId, SnapshotMeta, Spill, size};
 
 /// The most requests at a time. Each may hold an object of 8 MB twice, and together they take about
 /// a quarter of the memory at most.
@@ -128,8 +129,8 @@ impl History for ArchivedLog {
         self.download = Some(Arc::clone(&download));
         let (meta, object) = (download.meta, folder.store.locate(&name.path(folder.log)));
         let _line = Progress::with(&format!("loading the snapshot at index {index}"));
-        let loaded =
-            storage::load_spilling(download, meta, spill::for_state()).map_err(io::Error::from);
+        let loaded = nodesync_storage::load_spilling(download, meta, spill::for_state())
+            .map_err(io::Error::from);
         loaded.map_err(|error| io::Error::new(error.kind(), format!("{object}: {error}")))
     }
 

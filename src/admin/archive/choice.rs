@@ -2,13 +2,16 @@
 
 use std::io::{self, Cursor, Read, Seek, Write};
 
+use nodesync_base::clock::wall_micros;
+use nodesync_base::types::{Record, UnixTime, counted_keys};
+use nodesync_storage::archive::history::{
+    CLOCK_SKEW_MS, Cut, History, RestorePoint, missing_group,
+};
+use nodesync_store::{Manifest, ManifestEntry, Snapshot};
+
 use super::time;
 use crate::admin::progress::{Metered, Progress};
 use crate::admin::{Failure, scratch};
-use crate::archive::history::{CLOCK_SKEW_MS, Cut, History, RestorePoint, missing_group};
-use crate::clock::wall_micros;
-use crate::store::{Manifest, ManifestEntry, Snapshot};
-use crate::types::{Record, UnixTime, counted_keys};
 
 /// A past state of one cluster.
 pub struct Choice {

@@ -12,23 +12,25 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use nodesync_base::types::groups::{GroupStep, Layout};
+use nodesync_base::types::{
+    Entry, Founding, GroupId, Index, SnapshotMeta, Spill, UnixTime, counted,
+};
+use nodesync_commands::Command;
+use nodesync_raft::wal::{
+    Disk, FileDisk, OfflineLog, Survey, WalOptions, keep_whole, naming, snapshot_name,
+};
+use nodesync_storage::archive::flushed::{FlushFile, copy_entries};
+use nodesync_storage::archive::history::{EntryBatch, EntryFile, History, Origin, Outline};
+use nodesync_storage::archive::upload::unless_lost;
+use nodesync_storage::archive::{LogIdentity, entry_time};
+use nodesync_storage::{FileSource, Snapshots};
+use nodesync_store::Snapshot;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::admin::log_listing::commands_of;
 use crate::admin::progress::Progress;
 use crate::admin::{Failure, scratch, spill};
-use crate::archive::flushed::{FlushFile, copy_entries};
-use crate::archive::history::{EntryBatch, EntryFile, History, Origin, Outline};
-use crate::archive::upload::unless_lost;
-use crate::archive::{LogIdentity, entry_time};
-use crate::commands::Command;
-use crate::storage::{self, FileSource, Snapshots};
-use crate::store::Snapshot;
-use crate::types::groups::{GroupStep, Layout};
-use crate::types::{Entry, Founding, GroupId, Index, SnapshotMeta, Spill, UnixTime, counted};
-use crate::wal::{
-    Disk, FileDisk, OfflineLog, Survey, WalOptions, keep_whole, naming, snapshot_name,
-};
 
 /// A running node may replace files during each attempt to read them.
 const ATTEMPTS_MAX: usize = 20;
@@ -103,7 +105,7 @@ impl History for DirectoryLog {
         let meta = self.capture.bases.iter().find(|meta| meta.index == index);
         let _line = Progress::with(&format!("loading the snapshot at index {index}"));
         let (files, meta) = (self.capture.files.clone(), *meta.expect("it is an origin"));
-        let loaded = storage::load_spilling(files, meta, spill::for_state());
+        let loaded = nodesync_storage::load_spilling(files, meta, spill::for_state());
         loaded.map_err(io::Error::from).map_err(|it| self.outline.error(it.kind(), &it.to_string()))
     }
 
@@ -162,7 +164,7 @@ impl Capture {
         stretches.sort_by_key(|stretch| stretch.last);
 
         let (last, uncertain) = (log.commit(), log.uncertain());
-        let promises = storage::read_promises(&FileDisk::new(dir))?;
+        let promises = nodesync_storage::read_promises(&FileDisk::new(dir))?;
         let (mut copy, mut time, mut entered) = (scratch::create()?, UnixTime(0), None);
         let mut read = |first| -> io::Result<Vec<Entry>> {
             let entries = promises.amend(log.read(first)?, last)?;
@@ -173,7 +175,11 @@ impl Capture {
             Ok(entries)
         };
         copy_entries(after, last, &mut read, &mut copy).map_err(|error| {
-            if crate::wal::is_full(&error) { scratch::failed(error) } else { naming(dir, error) }
+            if nodesync_raft::wal::is_full(&error) {
+                scratch::failed(error)
+            } else {
+                naming(dir, error)
+            }
         })?;
         stretches.push(Stretch {
             after,
@@ -204,7 +210,8 @@ impl Capture {
         let mut end = (0, UnixTime(founding.at_ms));
         for meta in &self.bases {
             let _line = Progress::with(&format!("reading the snapshot at index {}", meta.index));
-            let visit = || storage::verify(self.files.clone(), *meta, spill::for_streaming());
+            let visit =
+                || nodesync_storage::verify(self.files.clone(), *meta, spill::for_streaming());
             let time = match (meta.index > 0).then(visit) {
                 None => UnixTime(0),
                 Some(Ok(summary)) => {

@@ -1,10 +1,11 @@
 //! Finds the lines of `nodesync archive log` during a replay. The entries alone would not do: a
 //! logged command may be a second copy, be refused, or belong to a transaction that aborts.
 
+use nodesync_base::types::{Database, Index, UnixTime, counted_keys};
+use nodesync_commands::{Del, Event};
+use nodesync_store::{Change, DeletionScope, MassDeletion, Writer};
+
 use super::time;
-use crate::commands::{Del, Event};
-use crate::store::{Change, DeletionScope, MassDeletion, Writer};
-use crate::types::{Database, Index, UnixTime, counted_keys};
 
 /// Deletions are counted in intervals of this length.
 const INTERVAL_MS: u64 = 1_000;

@@ -9,15 +9,15 @@ use std::io::{self, ErrorKind, Write};
 use std::path::PathBuf;
 
 use clap::Args;
+use nodesync_base::types::{Database, GroupId, Index, UnixTime};
+use nodesync_storage::archive::entry_time;
+use nodesync_storage::archive::history::{History, Limit, Outline, Replay, missing_group};
 
 use super::events::{Finder, KeyHistory, Line, LogPoint, MassDeletions};
 use super::source::{Source, is_outage};
 use super::time;
 use crate::admin::Failure;
 use crate::admin::progress::Progress;
-use crate::archive::entry_time;
-use crate::archive::history::{History, Limit, Outline, Replay, missing_group};
-use crate::types::{Database, GroupId, Index, UnixTime};
 
 /// The command line of `nodesync archive log`.
 #[derive(Debug, Args)]

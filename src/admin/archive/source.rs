@@ -4,17 +4,18 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use nodesync_base::types::{Founding, GroupId, Index, Spill, UnixTime};
+use nodesync_raft::wal::DataDir;
+use nodesync_storage::archive::history::{EntryBatch, History, Outline, RestorePoint};
+use nodesync_storage::archive::{LogFolder, entry_time, objects};
+use nodesync_store::Snapshot;
+
 use super::archived::ArchivedLog;
 use super::choice::Choice;
 use super::directory::DirectoryLog;
 use super::time;
 use crate::admin::Failure;
 use crate::admin::progress::Progress;
-use crate::archive::history::{EntryBatch, History, Outline, RestorePoint};
-use crate::archive::{LogFolder, entry_time, objects};
-use crate::store::Snapshot;
-use crate::types::{Founding, GroupId, Index, Spill, UnixTime};
-use crate::wal::DataDir;
 
 /// The histories at a location.
 pub struct Source {

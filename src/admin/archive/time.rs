@@ -1,12 +1,12 @@
 //! The times on the command line.
 
 use jiff::Timestamp;
+use nodesync_base::clock::wall_micros;
+use nodesync_base::types::UnixTime;
+use nodesync_node::config::Span;
 
 use crate::admin::Failure;
-pub use crate::archive::history::exact_time as exact;
-use crate::clock::wall_micros;
-use crate::config::Span;
-use crate::types::UnixTime;
+pub use nodesync_storage::archive::history::exact_time as exact;
 
 /// Reads RFC 3339, a time as the tools print it, or a form such as `10m ago`.
 pub fn parse(text: &str) -> Result<UnixTime, Failure> {

@@ -7,13 +7,13 @@ use std::io;
 use std::path::PathBuf;
 
 use clap::Args;
+use nodesync_base::types::{Index, UnixTime, counted};
+use nodesync_storage::archive::history::{History, Limit, Outline, Replay, RestorePoint};
 
 use super::source::{Source, is_outage};
 use super::time;
 use crate::admin::Failure;
 use crate::admin::progress::Progress;
-use crate::archive::history::{History, Limit, Outline, Replay, RestorePoint};
-use crate::types::{Index, UnixTime, counted};
 
 /// The command line of `nodesync archive verify`.
 #[derive(Debug, Args)]

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use nodesync_client::Reply;
+
 use crate::admin::reply::{items, word};
-use crate::client::Reply;
 
 /// The places in the description of a command. Redis 6 ends before the subcommands.
 const FLAGS_AT: usize = 2;

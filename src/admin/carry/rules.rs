@@ -4,8 +4,9 @@
 //! Redis 8, and the modules of Redis Stack 7 are in no category. So each command that both servers
 //! have gets a rule of its own wherever the categories would decide differently.
 
+use nodesync_base::types::{User, split_rules};
+
 use super::command_table::{CommandInfo, CommandTable};
-use crate::types::{User, split_rules};
 
 /// The rules for `target`, from those of a user or a selector that `source` has listed.
 pub fn translate(listed: &[u8], source: &CommandTable, target: &CommandTable) -> Vec<Vec<u8>> {

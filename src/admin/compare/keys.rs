@@ -1,14 +1,15 @@
 //! Compares a page of keys in few round trips: one for their types and expiries, one for the first
 //! page of each value, and one for the expiries of fields. Only long values need more.
 
+use nodesync_base::clock::wall_micros;
+use nodesync_base::types::UnixTime;
+use nodesync_client::Reply;
+
 use super::side::{Key, Pair, Request};
 use super::values::{self, Fields, Paging};
 use super::{series, sketches, streams};
 use crate::admin::Failure;
 use crate::admin::reply::number;
-use crate::client::Reply;
-use crate::clock::wall_micros;
-use crate::types::UnixTime;
 
 /// The keys that differ, each with the difference in words.
 pub fn differences(pair: &mut Pair, keys: &[Key]) -> Result<Vec<(Key, String)>, Failure> {

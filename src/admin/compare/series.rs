@@ -3,12 +3,13 @@
 //! Not compared: chunks and memory, and the counts of TS.INFO, which in Redis include samples
 //! beyond the retention.
 
+use nodesync_base::values::time_series::Float;
+use nodesync_client::Reply;
+
 use super::side::{Pair, Request};
 use super::values::Paging;
 use crate::admin::Failure;
 use crate::admin::reply::{field, items, sample, word};
-use crate::client::Reply;
-use crate::values::time_series::Float;
 
 /// The samples of one reply.
 const PAGE_SAMPLES: usize = 10_000;

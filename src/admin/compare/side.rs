@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use nodesync_base::types::groups::{SlotSet, key_slot};
+use nodesync_client::{Connection, Options, Reply, encode};
+use nodesync_node::config::ConnectionInfo;
+
 use crate::admin::Failure;
 use crate::admin::contents::{self, Libraries, ask, refuses};
 use crate::admin::indexes::{self, Indexes};
 use crate::admin::reply::{is_wrong_type, page, strings};
 use crate::admin::servers::Servers;
-use crate::client::{Connection, Options, Reply, encode};
-use crate::config::ConnectionInfo;
-use crate::types::groups::{SlotSet, key_slot};
 
 /// The longest wait for the replies to one pipeline, which may hold a page of each of many values.
 const TIMEOUT: Duration = Duration::from_secs(120);

@@ -4,10 +4,11 @@
 //! bytes, and false positives change even a filter's count and size. Only the figures that no hash
 //! function affects can prove a difference, and nothing can prove equality.
 
+use nodesync_client::Reply;
+
 use super::side::{Pair, Request};
 use crate::admin::Failure;
 use crate::admin::reply::{field, number};
-use crate::client::Reply;
 
 /// Each type with the command that describes a value, and those figures in its reply.
 const FIGURES: [(&str, &str, &[&str]); 5] = [

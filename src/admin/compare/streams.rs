@@ -3,12 +3,13 @@
 //! Not compared: times, counts of deliveries, and `entries-read`. They differ even between a Redis
 //! and its replicas.
 
+use nodesync_base::values::StreamId;
+use nodesync_client::Reply;
+
 use super::side::{Pair, Request};
 use super::values::{FIRST_COUNT, Paging, next_count};
 use crate::admin::Failure;
 use crate::admin::reply::{bytes, field, id, items};
-use crate::client::Reply;
-use crate::values::StreamId;
 
 /// The fields of XINFO STREAM that are data. Redis 6 has only the first.
 const HEAD: [&str; 3] = ["last-generated-id", "entries-added", "max-deleted-entry-id"];

@@ -3,16 +3,17 @@
 //! Strings, lists and sorted sets have one order, so both sides return the same pages. Hashes and
 //! sets have none: the elements of each page of one side are looked up at the other.
 
+use nodesync_base::types::dump::unpack;
+use nodesync_base::values::hyperloglog::HyperLogLog;
+use nodesync_base::values::json::{Json, StepBudget};
+use nodesync_base::values::{Score, ValueType};
+use nodesync_client::Reply;
+use nodesync_commands::rdb::payload::restore;
+
 use super::side::{Key, Pair, Request};
 use crate::admin::Failure;
 use crate::admin::reply::{bytes, items, number, page, strings};
 use crate::admin::transfer::PART_BYTES;
-use crate::client::Reply;
-use crate::rdb::payload::restore;
-use crate::types::dump::unpack;
-use crate::values::hyperloglog::HyperLogLog;
-use crate::values::json::{Json, StepBudget};
-use crate::values::{Score, ValueType};
 
 /// The elements in the first page of a collection, whose size tells how many the next may have.
 pub const FIRST_COUNT: usize = 64;

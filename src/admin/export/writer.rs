@@ -3,14 +3,14 @@
 use std::io::{self, Write};
 
 use clap::ValueEnum;
+use nodesync_base::clock::wall_micros;
+use nodesync_base::types::{Database, Metadata, Record, UnixTime};
+use nodesync_base::values::cold;
+use nodesync_commands::rdb::{Encoder, Format, Reason};
+use nodesync_node::config::Switch;
+use nodesync_search::Catalog;
 
 use crate::admin::transfer::{self, Form};
-use crate::clock::wall_micros;
-use crate::config::Switch;
-use crate::rdb::{Encoder, Format, Reason};
-use crate::search::Catalog;
-use crate::types::{Database, Metadata, Record, UnixTime};
-use crate::values::cold;
 
 /// The values of `--form`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

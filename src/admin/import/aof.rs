@@ -16,6 +16,9 @@ pub mod manifest;
 use std::collections::HashSet;
 use std::io::{BufRead, ErrorKind};
 
+use nodesync_commands::rdb;
+use nodesync_protocol::psync::{Command, CommandStream};
+use nodesync_script::split_library;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::found::{Found, excerpt};
@@ -25,9 +28,6 @@ use super::target::Target;
 use crate::admin::Failure;
 use crate::admin::progress::Progress;
 use crate::admin::transfer::{Content, Item};
-use crate::psync::{Command, CommandStream};
-use crate::rdb;
-use crate::script::split_library;
 use local_store::LocalStore;
 
 /// The commands that reach keys without naming them.

@@ -2,9 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use nodesync_client::{Connection, Error, Reply};
+use nodesync_node::config::ConnectionInfo;
+
 use crate::admin::Failure;
-use crate::client::{Connection, Error, Reply};
-use crate::config::ConnectionInfo;
 
 /// A request fails if the cluster has not accepted it after this time.
 pub const PATIENCE: Duration = Duration::from_secs(60);

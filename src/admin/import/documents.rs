@@ -5,14 +5,15 @@ mod seen_keys;
 
 use std::io::ErrorKind;
 
+use nodesync_base::values::Object;
+use nodesync_base::values::json::{Json, JsonRef, JsonType, ParseError};
+
 use super::found::Found;
 use super::input::Input;
 use super::target::Target;
 use crate::admin::Failure;
 use crate::admin::progress::Progress;
 use crate::admin::transfer::{Content, Item};
-use crate::values::Object;
-use crate::values::json::{Json, JsonRef, JsonType, ParseError};
 use objects::Objects;
 use seen_keys::SeenKeys;
 

@@ -5,11 +5,12 @@
 //! clients goes by its own time. So each expiry is moved more than a thousand years into the future
 //! while the commands are repeated, and moved back at the end.
 
+use nodesync_base::types::{UnixTime, VALUE_LEN_MAX, parse_integer};
+use nodesync_base::values::{Collection, DEADLINE_MAX, Object};
+use nodesync_commands::rdb;
+use nodesync_protocol::psync::Command;
+
 use crate::admin::transfer::{Content, Item, payload};
-use crate::psync::Command;
-use crate::rdb;
-use crate::types::{UnixTime, VALUE_LEN_MAX, parse_integer};
-use crate::values::{Collection, DEADLINE_MAX, Object};
 
 /// Held expiries lie from this time on, up to twice as much: in the years 3079 to 4188.
 const SHIFT_MS: u64 = 35_000_000_000_000;

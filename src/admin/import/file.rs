@@ -3,6 +3,8 @@
 use std::io::BufRead;
 use std::path::Path;
 
+use nodesync_base::types::counted;
+
 use super::documents::{self, KeyRule};
 use super::found::Found;
 use super::input::{Input, Kind};
@@ -10,7 +12,6 @@ use super::target::Target;
 use super::{aof, rdb_keys};
 use crate::admin::Failure;
 use crate::admin::transfer::Items;
-use crate::types::counted;
 
 /// Imports all that can be read. After an error the keys before it are imported. With a
 /// `rule`, the file holds ordinary JSON objects.

@@ -22,14 +22,14 @@ use std::thread;
 use std::time::Duration;
 
 use crossbeam_channel::Receiver;
+use nodesync_base::types::{counted, counted_keys};
+use nodesync_client::{Options, Reply};
 
 use super::destination::Destination;
 use super::expiries::Held;
 use crate::admin::info::Info;
 use crate::admin::servers::Servers;
 use crate::admin::{Failure, contents};
-use crate::client::{Options, Reply};
-use crate::types::{counted, counted_keys};
 use shard::{Context, Shard};
 
 /// The time between two looks at the source.

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use nodesync_base::clock::wall_micros;
+use nodesync_base::types::UnixTime;
+use nodesync_protocol::psync::Command;
+use nodesync_search::Catalog;
+
 use super::target::Target;
 use crate::admin::Failure;
 use crate::admin::transfer::Item;
-use crate::clock::wall_micros;
-use crate::psync::Command;
-use crate::search::Catalog;
-use crate::types::UnixTime;
 
 /// The most bytes of a command's word in a message.
 const EXCERPT_BYTES: usize = 200;

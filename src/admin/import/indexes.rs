@@ -1,12 +1,13 @@
 //! Creates the indexes of an import, and their aliases. They come after the keys, so that each node
 //! builds them once, in the background.
 
+use nodesync_base::types::counted;
+use nodesync_client::Reply;
+
 use super::destination::{Destination, Refusal};
 use super::found::Found;
 use crate::admin::Failure;
 use crate::admin::transfer::catalog_commands;
-use crate::client::Reply;
-use crate::types::counted;
 
 /// Creates what the source has, and reports. An index or an alias that exists stays as it is: its
 /// replacement would take the index from its clients for the time of a build. Synonyms and the

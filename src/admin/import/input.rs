@@ -5,14 +5,14 @@ use std::io::{self, BufReader, Cursor, Read};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use nodesync_commands::rdb::is_rdb;
+use nodesync_storage::archive::objects::is_s3;
 use parking_lot::Mutex;
 
 use crate::admin::output::is_stream;
 use crate::admin::progress::Metered;
 use crate::admin::transfer::Items;
 use crate::admin::{Failure, input};
-use crate::archive::objects::is_s3;
-use crate::rdb::is_rdb;
 
 /// The first bytes that are examined. Redis's own fields at the head of an RDB file fit into them.
 const HEAD_BYTES: u64 = 1024;

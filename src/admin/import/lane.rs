@@ -6,9 +6,10 @@
 use std::mem;
 use std::time::Duration;
 
+use nodesync_client::{Connection, Reply};
+
 use super::destination::{Destination, Refusal, is_out_of_memory};
 use crate::admin::Failure;
-use crate::client::{Connection, Reply};
 
 /// These words are in a node's error for an argument above its limit. That error names the key.
 pub const TOO_LONG: &str = "--max-value-size allows";

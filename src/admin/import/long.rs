@@ -7,12 +7,13 @@
 
 use std::time::{Duration, Instant};
 
+use nodesync_base::clock::wall_micros;
+use nodesync_base::types::UnixTime;
+use nodesync_client::{Client, ClientError, Command, Transaction};
+use nodesync_store::slot::slot_number;
+
 use super::destination::{PATIENCE, PAUSE, is_not_done_yet, is_out_of_memory};
 use crate::admin::transfer::Content;
-use crate::client::{Client, ClientError, Command, Transaction};
-use crate::clock::wall_micros;
-use crate::store::slot::slot_number;
-use crate::types::UnixTime;
 
 /// What an interrupted import leaves behind is gone after this time.
 const LEFT_FOR: Duration = Duration::from_secs(24 * 60 * 60);

@@ -2,12 +2,13 @@
 
 use std::io::Read;
 
+use nodesync_base::values::Object;
+use nodesync_commands::rdb::{self, Decoder};
+
 use super::found::Found;
 use super::target::Target;
 use crate::admin::Failure;
 use crate::admin::transfer::{Content, Item, PART_BYTES};
-use crate::rdb::{self, Decoder};
-use crate::values::Object;
 
 /// A collection is held in memory up to this size, and goes in parts beyond it.
 const WHOLE_BYTES_MAX: usize = 16 << 20;

@@ -8,18 +8,19 @@ mod streams;
 
 use std::fmt;
 
+use nodesync_base::clock::wall_micros;
+use nodesync_base::types::dump::{Dumped, unpack};
+use nodesync_base::types::{UnixTime, VALUE_LEN_MAX};
+use nodesync_base::values::json::Json;
+use nodesync_base::values::{Collection, DEADLINE_MAX, Kind, Object, ObjectType, ValueType};
+use nodesync_client::{Connection, Reply};
+use nodesync_commands::rdb;
+
 use super::found::Found;
 use super::target::Target;
 use crate::admin::reply::is_wrong_type;
 use crate::admin::transfer::{Content, Item, PART_BYTES, add, add_to_catalog, expire};
 use crate::admin::{Failure, contents, indexes};
-use crate::client::{Connection, Reply};
-use crate::clock::wall_micros;
-use crate::rdb;
-use crate::types::dump::{Dumped, unpack};
-use crate::types::{UnixTime, VALUE_LEN_MAX};
-use crate::values::json::Json;
-use crate::values::{Collection, DEADLINE_MAX, Kind, Object, ObjectType, ValueType};
 
 /// A collection of up to this many elements is short. The server needs some milliseconds for it.
 const SHORT_MAX: i64 = 20_000;

@@ -1,14 +1,15 @@
 //! The cluster that an import writes to.
 
+use nodesync_base::types::{UnixTime, VALUE_LEN_MAX};
+use nodesync_client::{Client, ClientError, Connection, Reply};
+use nodesync_node::config::Denial;
+
 use super::destination::Destination;
 use super::lane::{Lane, TOO_LONG, Taken};
 use super::long::{Ending, LongValue};
 use crate::admin::Failure;
 use crate::admin::progress::Progress;
 use crate::admin::transfer::{Content, Item, loading};
-use crate::client::{Client, ClientError, Connection, Reply};
-use crate::config::Denial;
-use crate::types::{UnixTime, VALUE_LEN_MAX};
 
 /// The number of connections. While the node syncs the batch of one, it reads those of the others.
 const LANES: usize = 4;

@@ -1,10 +1,11 @@
 //! A fence makes a master answer all writes with NOREPLICAS: it demands more replicas than exist.
 //! Unlike CLIENT PAUSE, it never ends by itself, and holds no writes that would run afterwards.
 
+use nodesync_client::Options;
+
 use super::source::Server;
 use crate::admin::failure::Failure;
 use crate::admin::reply::{bytes, field};
-use crate::client::Options;
 
 const MIN_REPLICAS: &str = "min-replicas-to-write";
 const MAX_LAG: &str = "min-replicas-max-lag";

@@ -2,13 +2,14 @@
 
 use std::time::{Duration, Instant};
 
+use nodesync_base::types::join_host_port;
+use nodesync_client::{Connection, Options, Reply};
+use nodesync_protocol::psync::{self, Position, without_arguments};
+
 use crate::admin::failure::Failure;
 use crate::admin::info::Info;
 use crate::admin::reply::{items, number, strings};
 use crate::admin::servers::Servers;
-use crate::client::{Connection, Options, Reply};
-use crate::psync::{self, Position, without_arguments};
-use crate::types::join_host_port;
 
 /// Each Sentinel subscribes to this channel, and names its master there every two seconds.
 const HELLO_CHANNEL: &str = "__sentinel__:hello";

@@ -2,12 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use nodesync_base::types::{LinkStatus, join_host_port};
+use nodesync_client::{Connection, Reply, host_of};
+use nodesync_node::config::ConnectionInfo;
+use nodesync_protocol::psync::Position;
+
 use crate::admin::failure::Failure;
 use crate::admin::info::Info;
-use crate::client::{Connection, Reply, host_of};
-use crate::config::ConnectionInfo;
-use crate::psync::Position;
-use crate::types::{LinkStatus, join_host_port};
 
 /// The time between two requests while writers wait.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(10);

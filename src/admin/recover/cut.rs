@@ -6,12 +6,13 @@
 use std::collections::BTreeSet;
 use std::io::{self, BufWriter, Write};
 
+use nodesync_base::types::{Entry, Index, Payload, Record, Version, counted};
+use nodesync_commands::Command;
+use nodesync_raft::replica::Recovered;
+use nodesync_store::Snapshot;
+
 use crate::admin::Failure;
 use crate::admin::log_listing::{Hazard, LogListing, commands_of};
-use crate::commands::Command;
-use crate::replica::Recovered;
-use crate::store::Snapshot;
-use crate::types::{Entry, Index, Payload, Record, Version, counted};
 
 /// The dropped end of a log.
 pub struct Cut {

@@ -3,13 +3,13 @@
 
 use std::io::{self, Write};
 
+use nodesync_client::encode;
+use nodesync_commands::{CatalogChange, FtAliasAdd, FtCreate, FtDictChange, FtSynUpdate};
+use nodesync_search::Catalog;
 use serde_json::{Map, Value};
 
 use super::json_text::{bytes_of, field, name, text};
 use crate::admin::indexes::synonym_commands;
-use crate::client::encode;
-use crate::commands::{CatalogChange, FtAliasAdd, FtCreate, FtDictChange, FtSynUpdate};
-use crate::search::Catalog;
 
 /// The name of each command, with its field in JSON.
 const CREATE: (&str, &str) = ("FT.CREATE", "index");

@@ -3,9 +3,10 @@
 
 use std::mem;
 
+use nodesync_base::values::Content;
+use nodesync_base::values::json::{JsonRef, JsonType, print_string};
+
 use super::PART_BYTES;
-use crate::values::Content;
-use crate::values::json::{JsonRef, JsonType, print_string};
 
 /// The most commands of a part. Each counts as a copy of 32 KB against the hard limit.
 const PART_COMMANDS_MAX: usize = 256;

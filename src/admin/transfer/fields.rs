@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::values::{Collection, CollectionRef, DEADLINE_MAX, Entry};
+use nodesync_base::values::{Collection, CollectionRef, DEADLINE_MAX, Entry};
 
 /// The commands that give these entries of a hash their deadlines: one for each deadline.
 pub fn expiring<'e>(

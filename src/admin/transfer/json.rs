@@ -4,14 +4,16 @@ use std::io::{self, Write};
 
 use base64::prelude::BASE64_STANDARD;
 use base64::write::EncoderWriter;
+use nodesync_base::codec::pieces;
+use nodesync_base::types::{Database, UnixTime};
+use nodesync_base::values::json::print_string;
+use nodesync_base::values::{
+    self, Collection, CollectionRef, Entry, Kind, ObjectRef, ObjectType, Score,
+};
 use serde_json::{Map, Number, Value, json};
 
 use super::json_text::{bytes_of, field, name, text};
 use super::{Content, Item, PART_BYTES, Steps, add, expire, series};
-use crate::codec::pieces;
-use crate::types::{Database, UnixTime};
-use crate::values::json::print_string;
-use crate::values::{self, Collection, CollectionRef, Entry, Kind, ObjectRef, ObjectType, Score};
 
 /// Integers up to here are written without a fraction.
 const PLAIN_MAX: f64 = (1_u64 << 53) as f64;

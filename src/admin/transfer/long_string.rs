@@ -5,9 +5,8 @@ use std::io::{self, BufRead, ErrorKind, Read};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use nodesync_base::values::CHUNK_LEN;
 use serde_json::Value;
-
-use crate::values::CHUNK_LEN;
 
 /// The most bytes of one character in JSON: a pair of escaped surrogates.
 const CHARACTER_LEN_MAX: usize = 12;

@@ -2,20 +2,20 @@
 
 use std::io::{self, BufRead, ErrorKind, Read};
 
+use nodesync_base::codec::StreamReader;
+use nodesync_base::types::UnixTime;
+use nodesync_base::values::json::parse;
+use nodesync_base::values::{CHUNK_LEN, Collection, Kind, ObjectType};
+use nodesync_search::Catalog;
 use serde_json::{Deserializer, Map, Value};
 
 use super::long_string::ValueExtractor;
 use super::streams::step_of;
 use super::{Content, Item, PART_BYTES, Steps, add, catalog, fields, json, series};
-use crate::codec::StreamReader;
-use crate::search::Catalog;
-use crate::types::UnixTime;
-use crate::values::json::parse;
-use crate::values::{CHUNK_LEN, Collection, Kind, ObjectType};
 
 /// The longest key or value of any node, in bytes: see
-/// [`VALUE_LEN_MAX`](crate::types::VALUE_LEN_MAX).
-const WORD_BYTES_MAX: usize = crate::types::VALUE_LEN_MAX;
+/// [`VALUE_LEN_MAX`](nodesync_base::types::VALUE_LEN_MAX).
+const WORD_BYTES_MAX: usize = nodesync_base::types::VALUE_LEN_MAX;
 
 const NO_MORE: &str = "the value before has `more`, but its rest is missing: is the file cut off?";
 
@@ -551,9 +551,10 @@ fn invalid(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Er
 mod tests {
     use std::io::BufReader;
 
+    use nodesync_base::types::{Database, Record, Version};
+
     use super::*;
     use crate::admin::transfer::{Form, write};
-    use crate::types::{Database, Record, Version};
 
     /// Reads all items of a text, as a whole and in small pieces. Both must be the same.
     fn items(text: &[u8]) -> Result<Vec<Item>, String> {

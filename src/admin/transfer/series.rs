@@ -13,15 +13,15 @@
 //! The `state` is the open bucket, in base64. Of several lines, the first one has the options and
 //! the labels, and the last one the source and the rules.
 
+use nodesync_base::codec::ByteForm;
+use nodesync_base::types::parse_integer;
+use nodesync_base::values::Collection;
+use nodesync_base::values::time_series::{
+    Aggregator, DuplicatePolicy, Float, Links, Options, Rule, Sample, SeriesRef, TIMESTAMP_MAX,
+};
 use serde_json::{Map, Number, Value, json};
 
 use super::json_text::{bytes_of, text};
-use crate::codec::ByteForm;
-use crate::types::parse_integer;
-use crate::values::Collection;
-use crate::values::time_series::{
-    Aggregator, DuplicatePolicy, Float, Links, Options, Rule, Sample, SeriesRef, TIMESTAMP_MAX,
-};
 
 /// The value of a part, and true unless its texts are in base64.
 pub fn to_json(part: SeriesRef<'_>) -> (Value, bool) {

@@ -13,12 +13,12 @@
 
 use std::collections::BTreeMap;
 
+use nodesync_base::clock::wall_micros;
+use nodesync_base::values::{Collection, CollectionRef, Group, Kind, Pending, Step, StreamId};
 use serde_json::{Value, json};
 
 use super::PART_BYTES;
 use super::json_text::{bytes_of, text};
-use crate::clock::wall_micros;
-use crate::values::{Collection, CollectionRef, Group, Kind, Pending, Step, StreamId};
 
 /// Steps that own their words, as commands without a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,8 +1,9 @@
 //! GETBIT and SETBIT, and the offsets of bits.
 
-use crate::commands::prelude::*;
-use crate::commands::strings::{NewValue, Patch, edit_string};
-use crate::types::{Content, VALUE_LEN_MAX};
+use nodesync_base::types::{Content, VALUE_LEN_MAX};
+
+use crate::prelude::*;
+use crate::strings::{NewValue, Patch, edit_string};
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

@@ -1,10 +1,11 @@
 //! BITCOUNT and BITPOS.
 
+use nodesync_base::types::Content;
+use nodesync_base::values::steps;
+
 use super::bit::{bit_at, mask};
-use crate::commands::prelude::*;
-use crate::commands::strings::{clip, is_reversed, work_in_range};
-use crate::types::Content;
-use crate::values::steps;
+use crate::prelude::*;
+use crate::strings::{clip, is_reversed, work_in_range};
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

@@ -1,10 +1,11 @@
 //! BITFIELD and BITFIELD_RO.
 
+use nodesync_base::types::{CHUNKED_LEN_MIN, Content};
+
 use super::bit::bit_offset;
 use super::integers::{BitAction, BitOperation, Overflow, WINDOW_LEN};
-use crate::commands::prelude::*;
-use crate::commands::strings::{NewValue, edit_string};
-use crate::types::{CHUNKED_LEN_MIN, Content};
+use crate::prelude::*;
+use crate::strings::{NewValue, edit_string};
 
 /// Without one of these options, BITFIELD changes nothing.
 const BITFIELD_KEY: &[KeySpec] = &[key(1, "RW access update")

@@ -1,8 +1,9 @@
 //! BITOP.
 
-use crate::commands::prelude::*;
-use crate::types::{CHUNKED_LEN_MIN, Chunks, Content};
-use crate::values::steps;
+use nodesync_base::types::{CHUNKED_LEN_MIN, Chunks, Content};
+use nodesync_base::values::steps;
+
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

@@ -1,8 +1,9 @@
 //! The integers of a bit field: their encoding, their bits, and their overflow.
 
+use nodesync_base::types::Content;
+
 use super::bit::{bit_at, mask};
-use crate::commands::prelude::*;
-use crate::types::Content;
+use crate::prelude::*;
 
 /// The most bytes that an operation touches: 64 bits at any offset.
 pub const WINDOW_LEN: usize = 9;

@@ -1,11 +1,12 @@
 //! BF.ADD, BF.MADD and BF.INSERT.
 
+use nodesync_base::values::bloom::{Bloom, BloomLayout, BloomOptions, Full, HASHES_MAX};
+use nodesync_base::values::sketch::{Layout, Loadable, TABLE_LEN_MAX};
+use nodesync_base::values::{Score, ValueType};
+
 use super::filter::*;
-use crate::commands::collections::{BULK_MIN, in_parts};
-use crate::commands::prelude::*;
-use crate::values::bloom::{Bloom, BloomLayout, BloomOptions, Full, HASHES_MAX};
-use crate::values::sketch::{Layout, Loadable, TABLE_LEN_MAX};
-use crate::values::{Score, ValueType};
+use crate::collections::{BULK_MIN, in_parts};
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

@@ -2,9 +2,10 @@
 
 use std::marker::PhantomData;
 
+use nodesync_base::values::bloom::Bloom;
+
 use super::filter::*;
-use crate::commands::prelude::*;
-use crate::values::bloom::Bloom;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

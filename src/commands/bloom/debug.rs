@@ -1,8 +1,9 @@
 //! BF.DEBUG.
 
+use nodesync_base::values::bloom::{Bloom, SubFilterInfo};
+
 use super::filter::*;
-use crate::commands::prelude::*;
-use crate::values::bloom::{Bloom, SubFilterInfo};
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

@@ -1,9 +1,10 @@
 //! BF.EXISTS and BF.MEXISTS.
 
+use nodesync_base::values::bloom::Bloom;
+
 use super::filter::*;
-use crate::commands::collections::BULK_MIN;
-use crate::commands::prelude::*;
-use crate::values::bloom::Bloom;
+use crate::collections::BULK_MIN;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

@@ -1,16 +1,15 @@
 //! What the commands on Bloom filters share: their tag, rows, errors and measure of work.
 
-use crate::commands::prelude::*;
-pub use crate::commands::sketches::*;
-use crate::values::bloom::{Bloom, BloomOptions, HASHES_MAX};
-use crate::values::sketch::BadChunk;
+use nodesync_base::values::bloom::{Bloom, BloomOptions, HASHES_MAX};
+use nodesync_base::values::sketch::BadChunk;
+
+use crate::prelude::*;
+pub use crate::sketches::*;
 
 pub const BLOOM: u8 = FAMILY_TAG_MIN;
 
 /// The most bits that a look-up reads: those of the hash functions of all sub-filters.
 const PROBES_MAX: u64 = (HASHES_MAX * (HASHES_MAX + 1) / 2) as u64;
-
-owned_form!(BloomOptions);
 
 family_row!("bf", "@bloom");
 

@@ -1,9 +1,10 @@
 //! BF.INFO and BF.CARD.
 
+use nodesync_base::values::bloom::Bloom;
+use nodesync_base::values::sketch::Layout;
+
 use super::filter::*;
-use crate::commands::prelude::*;
-use crate::values::bloom::Bloom;
-use crate::values::sketch::Layout;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

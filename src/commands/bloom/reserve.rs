@@ -1,9 +1,10 @@
 //! BF.RESERVE.
 
+use nodesync_base::values::Score;
+use nodesync_base::values::bloom::{Bloom, BloomOptions};
+
 use super::filter::*;
-use crate::commands::prelude::*;
-use crate::values::Score;
-use crate::values::bloom::{Bloom, BloomOptions};
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

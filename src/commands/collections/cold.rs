@@ -6,11 +6,12 @@
 
 use std::ops::Range;
 
+use nodesync_base::types::WorkingMemory;
+use nodesync_base::values::{QueueBurst, ReadAhead, cold};
+
 use super::edit::{EditContext, Removal};
 use super::elements::{End, count_to_pop};
-use crate::commands::prelude::*;
-use crate::types::WorkingMemory;
-use crate::values::{QueueBurst, ReadAhead, cold};
+use crate::prelude::*;
 
 /// An estimate of fewer bytes is not worth a search that would make it exact.
 const ROUGH_BYTES_MAX: usize = 1 << 20;

@@ -2,9 +2,10 @@
 
 use std::borrow::Cow;
 
-use crate::commands::each_edit;
-use crate::commands::prelude::*;
-use crate::types::WorkingMemory;
+use nodesync_base::types::WorkingMemory;
+
+use crate::each_edit;
+use crate::prelude::*;
 
 /// An edit that names more elements than this takes some milliseconds. A new version that shares
 /// the other pages would take several times as long, and memory for a new page each.
@@ -224,7 +225,7 @@ bindings!(EditCollection<'_>, |it, visit| {
 });
 
 /// Parses to an edit of the collection at the first argument.
-pub(in crate::commands) fn edit<'a>(args: Args<'a>, edit: impl Into<Edit<'a>>) -> Parsed<'a> {
+pub(crate) fn edit<'a>(args: Args<'a>, edit: impl Into<Edit<'a>>) -> Parsed<'a> {
     plain(edit.into().at(args.at(1)))
 }
 

@@ -3,9 +3,9 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-use crate::commands::prelude::*;
-use crate::types::Version;
-use crate::values::Score;
+use nodesync_base::types::Version;
+
+use crate::prelude::*;
 
 /// An end of a list, or of a sorted set: the lowest score is left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,16 +90,11 @@ impl Limit {
 
 borrowed_form!(struct Limit { skip, take });
 borrowed_form!(enum End { 0 Left, 1 Right });
-borrowed_form!(enum Kind { 0 List, 1 Hash, 2 Set, 3 SortedSet, 4 Stream, 11 TimeSeries });
-// `Entries` is only for replies of streams.
-borrowed_form!(enum ReplyFormat {
-    0 Names, 1 Values, 2 Set, 3 Map, 4 Pairs, 5 Nested, 6 Flat, 7 Texts,
-} but not Entries | Samples);
 
 /// Encodes a [`Kind`] that must not be a stream or a time series.
 pub mod no_stream {
-    use crate::codec::{BorrowedForm, Malformed, Reader};
-    use crate::values::Kind;
+    use nodesync_base::codec::{BorrowedForm, Malformed, Reader};
+    use nodesync_base::values::Kind;
 
     /// Appends the type.
     pub fn encode(kind: &Kind, out: &mut Vec<u8>) {
@@ -112,18 +107,7 @@ pub mod no_stream {
     }
 }
 
-impl BorrowedForm<'_> for Score {
-    fn encode(&self, out: &mut Vec<u8>) {
-        self.get().to_bits().encode(out);
-    }
-
-    fn decode(reader: &mut Reader<'_>) -> Result<Score, Malformed> {
-        let bits = reader.u64("score")?;
-        // Each score has one form, and none is a negative zero.
-        let score = Score::new(f64::from_bits(bits)).filter(|score| score.get().to_bits() == bits);
-        score.ok_or(Malformed("score"))
-    }
-}
+// `Entries` is only for replies of streams.
 
 /// A copy of elements as an outcome. They may repeat.
 pub fn listed(

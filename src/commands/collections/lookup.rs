@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use nodesync_base::types::{ReplyBudget, WorkingMemory};
+
 use super::query::{CollectionQuery, Queried, QueryProperties};
-use crate::commands::prelude::*;
-use crate::types::{ReplyBudget, WorkingMemory};
+use crate::prelude::*;
 
 /// A reply has one copy of a longer value, however often its field is named.
 const COPIED_LEN_MAX: usize = 64;
@@ -33,7 +34,7 @@ impl<'a> CollectionQuery<'a> for Len {
 
 /// Parses to the error for an argument that Redis reads only after it has found the key and its
 /// type. `keyless` makes the reply for a missing key.
-pub(in crate::commands) fn late<'a>(
+pub(crate) fn late<'a>(
     kind: Kind,
     key: &'a [u8],
     error: &'static str,

@@ -105,8 +105,9 @@ fn swap_ends(items: &mut [usize], count: usize) {
 mod tests {
     use std::cell::{Cell, RefCell};
 
+    use nodesync_base::rng::Rng;
+
     use super::*;
-    use crate::rng::Rng;
 
     #[test]
     fn any_range_has_the_values_of_a_whole_sort() {

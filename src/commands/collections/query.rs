@@ -5,9 +5,10 @@
 
 use std::ops::Range;
 
-use crate::commands::prelude::*;
-use crate::commands::{Headroom, each_query};
-use crate::types::{KeyType, Version, WorkingMemory};
+use nodesync_base::types::{KeyType, Version, WorkingMemory};
+
+use crate::prelude::*;
+use crate::{Headroom, each_query};
 
 /// A shorter copy does not ask for the headroom, which may take a measurement.
 const CHECKED_BYTES_MIN: usize = 1 << 20;
@@ -168,11 +169,7 @@ impl<'a> BorrowedForm<'a> for QueryCollection<'a> {
 }
 
 /// Parses to a query of the collection at the first argument.
-pub(in crate::commands) fn query<'a>(
-    kind: Kind,
-    args: Args<'a>,
-    query: impl Into<Query<'a>>,
-) -> Parsed<'a> {
+pub(crate) fn query<'a>(kind: Kind, args: Args<'a>, query: impl Into<Query<'a>>) -> Parsed<'a> {
     plain(query.into().at(args.at(1), kind))
 }
 

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use nodesync_base::rng::Rng;
+
 use super::elements::{drop_hidden_values, listed};
 use super::query::{CollectionQuery, Queried, QueryProperties, query};
-use crate::commands::prelude::*;
-use crate::rng::Rng;
+use crate::prelude::*;
 
 /// The most random elements of one reply that may repeat.
 const REPEATED_MAX: u64 = 1 << 20;
@@ -31,7 +32,7 @@ encoding!(Random = 2 { count, shown });
 bindings!(Random {});
 
 /// Parses HRANDFIELD and ZRANDMEMBER: `key [count [option]]`. The option shows values or scores.
-pub(in crate::commands) fn random<'a>(kind: Kind, args: Args<'a>, option: &str) -> Parsed<'a> {
+pub(crate) fn random<'a>(kind: Kind, args: Args<'a>, option: &str) -> Parsed<'a> {
     if args.count() == 2 {
         return query(kind, args, Random { count: None, shown: ReplyFormat::Names });
     }

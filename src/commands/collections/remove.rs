@@ -1,9 +1,10 @@
 //! HDEL, SREM and ZREM.
 
+use nodesync_base::values::page_order;
+
 use super::edit::*;
 use super::elements::{no_stream, popped};
-use crate::commands::prelude::*;
-use crate::values::page_order;
+use crate::prelude::*;
 
 /// Removes fields or members → `Integer`, how many there were.
 #[derive(Clone, Debug, PartialEq, Eq)]

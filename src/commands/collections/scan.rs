@@ -1,10 +1,11 @@
 //! HSCAN, SSCAN and ZSCAN, and the options that they share with SCAN.
 
+use nodesync_base::types::glob::Glob;
+
 use super::elements::{drop_hidden_values, listed};
 use super::lookup::late;
 use super::query::{CollectionQuery, Queried, QueryProperties, query};
-use crate::commands::prelude::*;
-use crate::types::glob::Glob;
+use crate::prelude::*;
 
 /// Redis's default for COUNT.
 const SCAN_COUNT: u64 = 10;
@@ -25,11 +26,7 @@ encoding!(ScanElements<'a> = 3 { cursor, pattern as list_of_one, count, shown })
 bindings!(ScanElements<'_>, |it, visit| visit(Binding::Pattern(it.pattern.unwrap_or_default())));
 
 /// Parses `key cursor [MATCH pattern] [COUNT count]`.
-pub(in crate::commands) fn scan_elements(
-    kind: Kind,
-    args: Args<'_>,
-    shown: ReplyFormat,
-) -> Parsed<'_> {
+pub(crate) fn scan_elements(kind: Kind, args: Args<'_>, shown: ReplyFormat) -> Parsed<'_> {
     let cursor = cursor(args.at(2))?;
     match ScanOptions::read(args, 3, Some(kind)) {
         Ok(ScanOptions { pattern, count, omits_values, .. }) => {

@@ -1,12 +1,13 @@
 //! The steps of each command that follows links, and the keys that they may reach.
 
+use nodesync_base::types::{Database, Version};
+use nodesync_base::values::time_series::{Links, Options, Rule, Sample, SeriesRef};
+
 use super::steps::*;
-use crate::commands::keys::Move;
-use crate::commands::prelude::*;
-use crate::commands::time_series::pending::Pending;
-use crate::commands::time_series::{SeriesChange, TsGet, TsInfo, TsRange, TsWrite, family};
-use crate::types::{Database, Version};
-use crate::values::time_series::{Links, Options, Rule, Sample, SeriesRef};
+use crate::keys::Move;
+use crate::prelude::*;
+use crate::time_series::pending::Pending;
+use crate::time_series::{SeriesChange, TsGet, TsInfo, TsRange, TsWrite, family};
 
 /// Finds the loaded record of a key, if that holds a series.
 type FindSeries<'f> = &'f mut dyn FnMut(&[u8]) -> Option<Record>;

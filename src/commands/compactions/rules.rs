@@ -1,9 +1,10 @@
 //! TS.CREATERULE and TS.DELETERULE. Both consist only of steps.
 
+use nodesync_base::values::time_series::{Aggregator, RULES_MAX};
+
 use super::steps::*;
-use crate::commands::prelude::*;
-use crate::commands::time_series::family::*;
-use crate::values::time_series::{Aggregator, RULES_MAX};
+use crate::prelude::*;
+use crate::time_series::family::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

@@ -1,14 +1,15 @@
 //! The steps that read or change one end of a link.
 
-use crate::codec::{ByteForm, byte_form};
-use crate::commands::collections::{CollectionEdit, EditContext, EditProperties, Edited, Words};
-use crate::commands::prelude::*;
-use crate::commands::time_series::family::*;
-use crate::commands::time_series::{SeriesChange, SeriesEdit, SeriesSettings, cost_to_add};
-use crate::types::Database;
-use crate::values::time_series::{
+use nodesync_base::codec::{ByteForm, byte_form};
+use nodesync_base::types::Database;
+use nodesync_base::values::time_series::{
     Aggregator, Compaction, DuplicatePolicy, Links, Rule, Sample, SeriesRef, loading,
 };
+
+use crate::collections::{CollectionEdit, EditContext, EditProperties, Edited, Words};
+use crate::prelude::*;
+use crate::time_series::family::*;
+use crate::time_series::{SeriesChange, SeriesEdit, SeriesSettings, cost_to_add};
 
 /// The most bytes of a stored rule beside the name of its destination.
 const RULE_BYTES: usize = 192;
@@ -122,7 +123,7 @@ pub struct Buckets {
 }
 
 byte_form!(struct Buckets { aggregator, duration, alignment });
-owned_form!(Buckets, Compaction);
+owned_form!(Buckets);
 
 /// A change of one end.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,10 +1,11 @@
 //! CMS.INITBYDIM and CMS.INITBYPROB, and CMS.LOADCHUNK, which Redis does not have.
 
+use nodesync_base::values::Score;
+use nodesync_base::values::count_min::{CountMin, dimensions_for};
+use nodesync_base::values::sketch::Dimensions;
+
 use super::sketch::*;
-use crate::commands::prelude::*;
-use crate::values::Score;
-use crate::values::count_min::{CountMin, dimensions_for};
-use crate::values::sketch::Dimensions;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

@@ -1,11 +1,12 @@
 //! CMS.INCRBY.
 
+use nodesync_base::values::ValueType;
+use nodesync_base::values::count_min::CountMin;
+
 use super::query::CmsInfo;
 use super::sketch::*;
-use crate::commands::collections::BULK_MIN;
-use crate::commands::prelude::*;
-use crate::values::ValueType;
-use crate::values::count_min::CountMin;
+use crate::collections::BULK_MIN;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

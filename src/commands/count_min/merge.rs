@@ -1,10 +1,11 @@
 //! CMS.MERGE.
 
+use nodesync_base::values::count_min::CountMin;
+use nodesync_base::values::{Listed, ValueType};
+
 use super::query::CmsInfo;
 use super::sketch::*;
-use crate::commands::prelude::*;
-use crate::values::count_min::CountMin;
-use crate::values::{Listed, ValueType};
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

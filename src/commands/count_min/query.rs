@@ -1,10 +1,11 @@
 //! CMS.QUERY and CMS.INFO.
 
+use nodesync_base::values::count_min::CountMin;
+use nodesync_base::values::sketch::Dimensions;
+
 use super::sketch::*;
-use crate::commands::collections::BULK_MIN;
-use crate::commands::prelude::*;
-use crate::values::count_min::CountMin;
-use crate::values::sketch::Dimensions;
+use crate::collections::BULK_MIN;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

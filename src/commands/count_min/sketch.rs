@@ -1,9 +1,10 @@
 //! What the commands on count-min sketches share: their tag, rows and errors.
 
-use crate::commands::prelude::*;
-pub use crate::commands::sketches::*;
-use crate::values::count_min::CountMin;
-use crate::values::sketch::{BadChunk, Dimensions};
+use nodesync_base::values::count_min::CountMin;
+use nodesync_base::values::sketch::{BadChunk, Dimensions};
+
+use crate::prelude::*;
+pub use crate::sketches::*;
 
 pub const COUNT_MIN: u8 = FAMILY_TAG_MIN + 6;
 

@@ -1,12 +1,13 @@
 //! CF.ADD, CF.ADDNX, CF.INSERT and CF.INSERTNX.
 
+use nodesync_base::values::ValueType;
+use nodesync_base::values::cuckoo::{Cuckoo, CuckooLayout, CuckooOptions, FILTERS_MAX, MOVES_MAX};
+use nodesync_base::values::sketch::{Layout, Loadable, TABLE_LEN_MAX};
+
 use super::filter::*;
 use super::reserve::{parse_capacity, with_two_buckets};
-use crate::commands::collections::{BULK_MIN, in_parts};
-use crate::commands::prelude::*;
-use crate::values::ValueType;
-use crate::values::cuckoo::{Cuckoo, CuckooLayout, CuckooOptions, FILTERS_MAX, MOVES_MAX};
-use crate::values::sketch::{Layout, Loadable, TABLE_LEN_MAX};
+use crate::collections::{BULK_MIN, in_parts};
+use crate::prelude::*;
 
 const INSERT_SYNTAX: &str = "key [CAPACITY capacity] [NOCREATE] ITEMS item...";
 

@@ -2,9 +2,10 @@
 
 use std::marker::PhantomData;
 
+use nodesync_base::values::cuckoo::Cuckoo;
+
 use super::filter::*;
-use crate::commands::prelude::*;
-use crate::values::cuckoo::Cuckoo;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

@@ -1,9 +1,10 @@
 //! CF.EXISTS, CF.MEXISTS and CF.COUNT.
 
+use nodesync_base::values::cuckoo::Cuckoo;
+
 use super::filter::*;
-use crate::commands::collections::BULK_MIN;
-use crate::commands::prelude::*;
-use crate::values::cuckoo::Cuckoo;
+use crate::collections::BULK_MIN;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

@@ -1,10 +1,11 @@
 //! CF.DEL and CF.COMPACT.
 
+use nodesync_base::values::ValueType;
+use nodesync_base::values::cuckoo::{COMPACTED_MAX, Cuckoo, MOVES_MAX};
+use nodesync_base::values::sketch::TABLE_LEN_MAX;
+
 use super::filter::*;
-use crate::commands::prelude::*;
-use crate::values::ValueType;
-use crate::values::cuckoo::{COMPACTED_MAX, Cuckoo, MOVES_MAX};
-use crate::values::sketch::TABLE_LEN_MAX;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

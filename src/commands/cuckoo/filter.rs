@@ -1,13 +1,12 @@
 //! What the commands on cuckoo filters share: their tag, rows, errors and measure of work.
 
-use crate::commands::prelude::*;
-pub use crate::commands::sketches::*;
-use crate::values::cuckoo::{Cuckoo, CuckooOptions, FILTERS_MAX, SEARCHED_MAX};
-use crate::values::sketch::{BadChunk, HEADER_ITERATOR};
+use nodesync_base::values::cuckoo::{Cuckoo, CuckooOptions, FILTERS_MAX, SEARCHED_MAX};
+use nodesync_base::values::sketch::{BadChunk, HEADER_ITERATOR};
+
+use crate::prelude::*;
+pub use crate::sketches::*;
 
 pub const CUCKOO: u8 = FAMILY_TAG_MIN + 5;
-
-owned_form!(CuckooOptions);
 
 family_row!("cf", "@cuckoo");
 

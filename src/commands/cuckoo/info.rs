@@ -1,8 +1,9 @@
 //! CF.INFO and CF.DEBUG.
 
+use nodesync_base::values::cuckoo::Cuckoo;
+
 use super::filter::*;
-use crate::commands::prelude::*;
-use crate::values::cuckoo::Cuckoo;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

@@ -2,9 +2,10 @@
 
 use std::ops::RangeInclusive;
 
+use nodesync_base::values::cuckoo::{Cuckoo, CuckooOptions, EXPANSION_MAX};
+
 use super::filter::*;
-use crate::commands::prelude::*;
-use crate::values::cuckoo::{Cuckoo, CuckooOptions, EXPANSION_MAX};
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

@@ -1,10 +1,11 @@
 //! GEOADD, GEOPOS, GEOHASH and GEODIST. They set or get scores, which the session converts.
 
+use nodesync_base::values::geo::{Point, Unit};
+
 use super::options::{SOURCE, point, unit};
-use crate::commands::collections::{LookupEach, edit};
-use crate::commands::prelude::*;
-use crate::commands::sorted_sets::{ScoredWhen, ZAdd};
-use crate::values::geo::{Point, Unit};
+use crate::collections::{LookupEach, edit};
+use crate::prelude::*;
+use crate::sorted_sets::{ScoredWhen, ZAdd};
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

@@ -1,10 +1,11 @@
 //! GEOSEARCH, GEOSEARCHSTORE, GEORADIUS, GEORADIUS_RO, GEORADIUSBYMEMBER and GEORADIUSBYMEMBER_RO.
 
+use nodesync_base::values::Score;
+use nodesync_base::values::geo::{Area, Point};
+
 use super::options::{Centre, Draft, Form, GeoOptions, GeoQuery, SOURCE, centre, circle};
-use crate::commands::collections::{of_kind, positions_of_ranks};
-use crate::commands::prelude::*;
-use crate::values::Score;
-use crate::values::geo::{Area, Point};
+use crate::collections::{of_kind, positions_of_ranks};
+use crate::prelude::*;
 
 /// The destination after an option of GEORADIUS, whose options begin at word `from`.
 const fn stored(name: &'static str, from: usize) -> KeySpec {

@@ -1,8 +1,9 @@
 //! The arguments of geo commands: coordinates, units, and the options of a search.
 
-use crate::commands::prelude::*;
-use crate::values::Score;
-use crate::values::geo::{Area, Point, Unit};
+use nodesync_base::values::Score;
+use nodesync_base::values::geo::{Area, Point, Unit};
+
+use crate::prelude::*;
 
 /// The key of a command that only reads it.
 pub const SOURCE: KeySpec = key(1, "RO access");
@@ -48,10 +49,6 @@ pub struct GeoOptions {
 
 borrowed_form!(struct GeoQuery<'a> { centre, area, unit, options });
 borrowed_form!(enum Centre<'a> { 0 At(longitude, latitude), 1 Member(member) });
-borrowed_form!(enum Area {
-    0 Circle { radius }, 1 Rectangle { width, height }, 2 Polygon { vertices }
-});
-borrowed_form!(enum Unit { 0 Metres, 1 Kilometres, 2 Feet, 3 Miles });
 
 impl BorrowedForm<'_> for GeoOptions {
     fn encode(&self, out: &mut Vec<u8>) {

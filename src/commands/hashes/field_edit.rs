@@ -1,14 +1,15 @@
 //! HEXPIRE, HPEXPIRE, HEXPIREAT, HPEXPIREAT, HPERSIST, HGETDEL, HGETEX and HSETEX.
 
+use nodesync_base::types::ExpireWhen;
+use nodesync_base::values::{DEADLINE_MAX, page_order};
+
 use super::field_options::{
     EX, EXAT, Error, FIELDS, Options, PX, PXAT, expiry_of, fields_and_condition, only_fields,
     refuse, too_late,
 };
 use super::hset::HSet;
-use crate::commands::collections::*;
-use crate::commands::prelude::*;
-use crate::types::ExpireWhen;
-use crate::values::{DEADLINE_MAX, page_order};
+use crate::collections::*;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

@@ -5,10 +5,11 @@
 
 use std::borrow::Cow;
 
-use crate::commands::collections::late;
-use crate::commands::prelude::*;
-use crate::types::ExpireWhen;
-use crate::values::DEADLINE_MAX;
+use nodesync_base::types::ExpireWhen;
+use nodesync_base::values::DEADLINE_MAX;
+
+use crate::collections::late;
+use crate::prelude::*;
 
 /// The syntax of a command without options.
 pub const FIELDS: &str = "key (FIELDS numfields field...)";

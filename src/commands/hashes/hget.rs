@@ -1,7 +1,7 @@
 //! HGET, HMGET, HEXISTS, HLEN, HGETALL, HKEYS, HVALS, HRANDFIELD, HSCAN and HSTRLEN.
 
-use crate::commands::collections::*;
-use crate::commands::prelude::*;
+use crate::collections::*;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

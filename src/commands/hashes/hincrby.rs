@@ -1,10 +1,11 @@
 //! HINCRBY and HINCRBYFLOAT. A missing field counts as 0, and a field keeps its expiry.
 
+use nodesync_base::types::{FLOAT_LEN_END, INTEGER_LEN_MAX, float};
+
 use super::field_edit::propagate_expiries;
 use super::hset::HSet;
-use crate::commands::collections::*;
-use crate::commands::prelude::*;
-use crate::types::{FLOAT_LEN_END, INTEGER_LEN_MAX, float};
+use crate::collections::*;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

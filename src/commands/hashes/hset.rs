@@ -1,7 +1,7 @@
 //! HSET, HMSET, HSETNX and HDEL.
 
-use crate::commands::collections::*;
-use crate::commands::prelude::*;
+use crate::collections::*;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

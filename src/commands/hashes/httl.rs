@@ -1,9 +1,10 @@
 //! HTTL, HPTTL, HEXPIRETIME and HPEXPIRETIME.
 
+use nodesync_base::types::Lifetime;
+
 use super::field_options::{FIELDS, only_fields, refuse};
-use crate::commands::collections::*;
-use crate::commands::prelude::*;
-use crate::types::Lifetime;
+use crate::collections::*;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

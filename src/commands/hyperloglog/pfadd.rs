@@ -3,9 +3,10 @@
 //! `hll-sparse-max-bytes` is a setting of the node that proposes, and nodes may differ. So it
 //! travels with the operation, and all replicas decide alike.
 
+use nodesync_base::values::hyperloglog::{Histogram, register_of};
+
 use super::registers::{SOURCE_WORK, cost_to_store, store, union, with};
-use crate::commands::prelude::*;
-use crate::values::hyperloglog::{Histogram, register_of};
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
@@ -157,7 +158,7 @@ impl<'a> Operation<'a> for PfCount<'a> {
 
 /// Encodes a key as no sources and one destination.
 mod only_destination {
-    use crate::commands::prelude::*;
+    use crate::prelude::*;
 
     pub fn encode(key: &[u8], out: &mut Vec<u8>) {
         0_u32.encode(out);
@@ -174,10 +175,10 @@ mod only_destination {
 
 /// Encodes keys as at least one source and no destination.
 mod only_sources {
-    use crate::commands::prelude::*;
+    use crate::prelude::*;
 
     pub fn encode(keys: &[&[u8]], out: &mut Vec<u8>) {
-        crate::codec::put_count(out, keys.len());
+        nodesync_base::codec::put_count(out, keys.len());
         keys.iter().for_each(|key| key.encode(out));
         list_of_one::encode(&None, out);
     }

@@ -1,8 +1,9 @@
 //! PFDEBUG.
 
+use nodesync_base::values::hyperloglog::Run;
+
 use super::registers::{SOURCE_WORK, cost_to_store, store, union, with};
-use crate::commands::prelude::*;
-use crate::values::hyperloglog::Run;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

@@ -3,17 +3,12 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use crate::commands::prelude::*;
-use crate::values::hyperloglog::{Corrupt, HyperLogLog, LEN_MAX, REGISTERS};
+use nodesync_base::values::hyperloglog::{HyperLogLog, LEN_MAX, REGISTERS};
+
+use crate::prelude::*;
 
 /// The work for each HyperLogLog that is read as a source.
 pub const SOURCE_WORK: u64 = 64 << 10;
-
-impl From<Corrupt> for Failure {
-    fn from(Corrupt: Corrupt) -> Failure {
-        Failure::CorruptHyperLogLog
-    }
-}
 
 /// Calls `see` with the HyperLogLog of a record, or with an empty one if there is no record.
 pub fn with<T>(

@@ -1,11 +1,11 @@
 //! The operations on members, users and groups.
 
 use bytes::Bytes;
+use nodesync_base::types::groups::{Action, ForeignId, GroupStep, TransactionStep};
+use nodesync_base::types::{AclFile, AclFileUse, Members, control, rule_level};
 
 use super::transaction::decoded;
-use crate::commands::prelude::*;
-use crate::types::groups::{Action, ForeignId, GroupStep, TransactionStep};
-use crate::types::{AclFile, AclFileUse, Members, control, rule_level};
+use crate::prelude::*;
 
 /// Changes the members → `Done`, or `Nil` if another change was faster. It is alone in its batch,
 /// and a replica goes by it as soon as it is in its log.
@@ -99,7 +99,6 @@ pub struct LoadUsers {
 
 const ACL_FILE: u8 = FAMILY_TAG_MIN + 13;
 
-owned_form!(AclFile, AclFileUse);
 scope!(LoadUsers = Scope::Metadata);
 encoding!(LoadUsers = ACL_FILE {} 0 { node, usage, file });
 bindings!(LoadUsers {});
@@ -128,7 +127,6 @@ pub struct Foreign<'a> {
 
 const FOREIGN: u8 = 49;
 
-owned_form!(ForeignId, GroupStep);
 encoding!(Foreign<'a> = FOREIGN { commands, id });
 bindings!(Foreign<'_> {});
 
@@ -219,7 +217,7 @@ impl<'a> Operation<'a> for Group {
         let grows = match &*self.step {
             GroupStep::Arrive { .. } => true,
             GroupStep::Scripts { effects, .. } => Command::any_grows(effects),
-            GroupStep::Transaction(step) => step.grows(),
+            GroupStep::Transaction(step) => Group::transaction_grows(step),
             _ => false,
         };
         Properties::new(level, CostFlags { grows, ..CHEAP })
@@ -231,10 +229,10 @@ impl<'a> Operation<'a> for Group {
     }
 }
 
-impl TransactionStep {
-    /// True if it is refused while memory is full. A step that ends a transaction never is.
-    pub fn grows(&self) -> bool {
-        match &self.action {
+impl Group {
+    /// True if a step is refused while memory is full. One that ends a transaction never is.
+    pub fn transaction_grows(step: &TransactionStep) -> bool {
+        match &step.action {
             Action::Prepare { branch, .. } | Action::Commit { branch, .. } => {
                 !branch.allows_oom && Command::any_grows(&branch.effects)
             }
@@ -245,9 +243,14 @@ impl TransactionStep {
     }
 }
 
-impl GroupStep {
+/// The method of [`GroupStep`] that needs the encoding of commands.
+pub trait GroupStepExt {
     /// The encoded command that takes this step.
-    pub fn command(self) -> Bytes {
+    fn command(self) -> Bytes;
+}
+
+impl GroupStepExt for GroupStep {
+    fn command(self) -> Bytes {
         Command::from(Group { step: Box::new(self) }).to_vec().into()
     }
 }

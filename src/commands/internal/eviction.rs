@@ -1,15 +1,14 @@
 //! The operations of eviction: the change of policies, and the removal of victims.
 
-use crate::commands::prelude::*;
-use crate::types::{PolicyChange, Version};
+use nodesync_base::types::{PolicyChange, Version};
+
+use crate::prelude::*;
 
 /// The tag of the operations of eviction.
-pub(in crate::commands) const EVICTION: u8 = FAMILY_TAG_MIN + 1;
+pub(crate) const EVICTION: u8 = FAMILY_TAG_MIN + 1;
 
 const SET_POLICY: u8 = 0;
 const EVICT: u8 = 1;
-
-owned_form!(Version);
 
 /// CONFIG SET `maxmemory-policy` → `Done`, or `Nil` if it is initial and comes too late.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,10 +1,11 @@
 //! The operations by which a cluster follows a Redis or Valkey. `store/follow.rs` applies them, and
 //! `service/follow` makes all but those of REPLICAOF.
 
+use nodesync_base::types::libraries::LibraryChange;
+use nodesync_base::types::{Index, LinkStatus, Progress};
+
 use super::transaction::{decoded, needs_of_plain};
-use crate::commands::prelude::*;
-use crate::types::libraries::LibraryChange;
-use crate::types::{Index, LinkStatus, Progress};
+use crate::prelude::*;
 
 /// A step in following a source.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,7 +45,6 @@ pub struct SourceBatch<'a> {
 
 const FOLLOW: u8 = FAMILY_TAG_MIN + 2;
 
-owned_form!(u16, String, LinkStatus, Progress, LibraryChange);
 encoding!(Follow<'a> = FOLLOW {} 0 { step });
 bindings!(Follow<'_> {});
 borrowed_form!(struct SourceBatch<'a> { link, from, to, is_behind, libraries, commands });

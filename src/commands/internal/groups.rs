@@ -1,9 +1,10 @@
 //! The operations that only transactions across groups need.
 
-use crate::commands::prelude::*;
-use crate::types::KeyType;
-use crate::types::groups::StagedId;
-use crate::values::ObjectType;
+use nodesync_base::types::KeyType;
+use nodesync_base::types::groups::StagedId;
+use nodesync_base::values::ObjectType;
+
+use crate::prelude::*;
 
 pub(super) const ACROSS_GROUPS: u8 = FAMILY_TAG_MIN + 3;
 pub(super) const BOUNDARY: u8 = 0;
@@ -82,7 +83,6 @@ impl Put<'_> {
 scope!(Put<'a> = keys { key });
 opcodes!(Put<'a> = opcode(ACROSS_GROUPS, PUT));
 bindings!(Put<'_> { expiry: Expiry });
-owned_form!(ObjectType);
 
 impl<'a> BorrowedForm<'a> for Put<'a> {
     fn encode(&self, out: &mut Vec<u8>) {
@@ -180,7 +180,6 @@ impl<'a> PutStaged<'a> {
 scope!(PutStaged<'a> = keys { key });
 opcodes!(PutStaged<'a> = opcode(ACROSS_GROUPS, PUT_STAGED));
 bindings!(PutStaged<'_> { expiry: Expiry });
-owned_form!(StagedId);
 
 impl<'a> BorrowedForm<'a> for PutStaged<'a> {
     fn encode(&self, out: &mut Vec<u8>) {

@@ -10,7 +10,7 @@ mod replication;
 mod scripted;
 mod transaction;
 
-pub use cluster::{ChangeMembers, ChangeUser, Foreign, Group, LoadUsers};
+pub use cluster::{ChangeMembers, ChangeUser, Foreign, Group, GroupStepExt, LoadUsers};
 pub(super) use eviction::EVICTION;
 pub use eviction::{Evict, SetEvictionPolicy};
 pub use follow::{Follow, FollowStep, SourceBatch};

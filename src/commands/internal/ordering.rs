@@ -1,8 +1,9 @@
 //! The operations that keep the commands of each connection in order.
 
+use nodesync_base::types::Predecessor;
+
 use super::groups::{ACROSS_GROUPS, AFTER, BOUNDARY};
-use crate::commands::prelude::*;
-use crate::types::Predecessor;
+use crate::prelude::*;
 
 /// Separates the commands of two connections in an entry; no outcome. A refused command takes
 /// along only the later commands of its own connection.
@@ -38,7 +39,6 @@ pub struct After {
     pub predecessor: Predecessor,
 }
 
-owned_form!(Predecessor);
 scope!(After = Scope::Preamble);
 encoding!(After = ACROSS_GROUPS {} AFTER { predecessor });
 bindings!(After {});

@@ -1,7 +1,8 @@
 //! The operations that bring eventual writes and expiries into the log.
 
-use crate::commands::prelude::*;
-use crate::types::{Database, Version, Write};
+use nodesync_base::types::{Database, Version, Write};
+
+use crate::prelude::*;
 
 /// An eventual write of the proposing node that the log may not hold yet; no outcome. It stands
 /// before an eventual session's commands, which must see it. Its key counts as none of theirs.

@@ -1,10 +1,11 @@
 //! What scripts leave in the log. The log holds no call of a script, only its effects:
 //! `service/scripts/mod.rs` says why.
 
+use nodesync_base::types::libraries::LibraryEffects;
+use nodesync_base::types::{KeyState, control};
+
 use super::transaction::needs_of_plain;
-use crate::commands::prelude::*;
-use crate::types::libraries::LibraryEffects;
-use crate::types::{KeyState, control};
+use crate::prelude::*;
 
 /// An operation of the store on behalf of scripts.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,7 +44,7 @@ pub enum Scripted<'a> {
 const SCRIPTED: u8 = control::CLAIM[0];
 
 mod tag {
-    use crate::types::control;
+    use nodesync_base::types::control;
 
     pub const EFFECTS: u8 = 0;
     pub const CLAIM: u8 = control::CLAIM[1];
@@ -60,7 +61,6 @@ mod tag {
 
 opcodes!(Scripted<'a> = SCRIPTED);
 bindings!(Scripted<'_> {});
-owned_form!(LibraryEffects);
 
 impl<'a> BorrowedForm<'a> for Scripted<'a> {
     fn encode(&self, out: &mut Vec<u8>) {

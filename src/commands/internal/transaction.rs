@@ -1,8 +1,9 @@
 //! WATCH and EXEC.
 
+use nodesync_base::types::{KeyState, WatchId};
+
 use super::groups::{ACROSS_GROUPS, NAMED_WATCH};
-use crate::commands::prelude::*;
-use crate::types::{KeyState, WatchId};
+use crate::prelude::*;
 
 const WATCH: u8 = 51;
 

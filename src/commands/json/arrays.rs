@@ -3,13 +3,14 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
+use nodesync_base::types::{Streamed, Version};
+use nodesync_base::values::Object;
+use nodesync_base::values::json::{Change, Json, JsonRef, JsonType, Path, from_start, parse_each};
+
 use super::edit::*;
 use super::get::streamed_root;
 use super::target::*;
-use crate::commands::prelude::*;
-use crate::types::{Streamed, Version};
-use crate::values::Object;
-use crate::values::json::{Change, Json, JsonRef, JsonType, Path, from_start, parse_each};
+use crate::prelude::*;
 
 const NO_ARRAY: &str = " or not an array";
 

@@ -2,9 +2,10 @@
 
 use std::borrow::Cow;
 
+use nodesync_base::values::json::{JsonRef, Limit, StepBudget, from_start};
+
 use super::target::*;
-use crate::commands::prelude::*;
-use crate::values::json::{JsonRef, Limit, StepBudget, from_start};
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

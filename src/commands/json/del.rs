@@ -1,9 +1,10 @@
 //! JSON.DEL, JSON.FORGET and JSON.CLEAR.
 
+use nodesync_base::values::json::{Change, Flat, Json, JsonRef, JsonType, Scalar};
+
 use super::edit::*;
 use super::target::*;
-use crate::commands::prelude::*;
-use crate::values::json::{Change, Flat, Json, JsonRef, JsonType, Scalar};
+use crate::prelude::*;
 
 const DELETED: &[KeySpec] = &[key(1, "RW delete")];
 

@@ -2,10 +2,11 @@
 
 use std::iter::once_with;
 
+use nodesync_base::values::json::{FLAT_LEN_MAX, Json, Match, Path, Plan, Search, StepBudget};
+use nodesync_base::values::{CHUNKED_LEN_MIN, ValueType};
+
 use super::target::*;
-use crate::commands::prelude::*;
-use crate::values::json::{FLAT_LEN_MAX, Json, Match, Path, Plan, Search, StepBudget};
-use crate::values::{CHUNKED_LEN_MIN, ValueType};
+use crate::prelude::*;
 
 /// The working memory for the reply to one match: its result, its outcome and its reply. It decides
 /// the results of entries, so it does not follow the sizes of these types.

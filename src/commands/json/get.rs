@@ -2,15 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use super::target::*;
-use crate::codec::pieces;
-use crate::codec::resumable::Encoder;
-use crate::commands::prelude::*;
-use crate::types::Streamed;
-use crate::values::Listed;
-use crate::values::json::{
+use nodesync_base::codec::pieces;
+use nodesync_base::codec::resumable::Encoder;
+use nodesync_base::types::Streamed;
+use nodesync_base::values::Listed;
+use nodesync_base::values::json::{
     Format, Json, Limit, Path, Printer, Search, StepBudget, TEXT_LEN_MAX, TextPieces,
 };
+
+use super::target::*;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
@@ -21,8 +22,6 @@ pub(super) const ROWS: &[Row] = &[
         "Returns the JSON values at a path of one or more keys.")
         .syntax("key... path"),
 ];
-
-borrowed_form!(struct Format<'a> { indent, newline, space });
 
 fn get(args: Args<'_>) -> Parsed<'_> {
     let (mut format, mut paths, mut words) = (Format::default(), Vec::new(), args.rest(2));

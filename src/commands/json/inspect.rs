@@ -1,10 +1,11 @@
 //! The reads that describe values: JSON.TYPE, JSON.STRLEN, JSON.ARRLEN, JSON.OBJLEN, JSON.OBJKEYS,
 //! JSON.RESP and JSON.DEBUG MEMORY. With a legacy path, each fails in a way of its own in Redis.
 
+use nodesync_base::values::Score;
+use nodesync_base::values::json::{Flat, JsonRef, JsonType, Number, Scalar};
+
 use super::target::*;
-use crate::commands::prelude::*;
-use crate::values::Score;
-use crate::values::json::{Flat, JsonRef, JsonType, Number, Scalar};
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

@@ -13,8 +13,6 @@ mod mset;
 mod scalars;
 mod set;
 mod target;
-#[cfg(test)]
-mod tests;
 
 pub use arrays::{JsonArrInsert, JsonArrPop, JsonArrTrim};
 pub use arrindex::JsonArrIndex;

@@ -4,11 +4,12 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::iter::once_with;
 
+use nodesync_base::values::json::{Flat, Json, JsonRef, Path};
+
 use super::edit::*;
 use super::set::{NOT_AT_THE_ROOT, SetMode, cost_to_set, plan_set, replace_document};
 use super::target::*;
-use crate::commands::prelude::*;
-use crate::values::json::{Flat, Json, JsonRef, Path};
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

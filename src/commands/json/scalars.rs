@@ -2,11 +2,12 @@
 
 use std::borrow::Cow;
 
+use nodesync_base::values::Score;
+use nodesync_base::values::json::{Change, JsonRef, JsonType, Number, Scalar};
+
 use super::edit::*;
 use super::target::*;
-use crate::commands::prelude::*;
-use crate::values::Score;
-use crate::values::json::{Change, JsonRef, JsonType, Number, Scalar};
+use crate::prelude::*;
 
 /// The longest encoding of a number.
 const NUMBER_LEN_MAX: usize = 9;

@@ -2,13 +2,14 @@
 
 use std::borrow::Cow;
 
-use super::edit::*;
-use super::target::*;
-use crate::commands::prelude::*;
-use crate::values::json::{
+use nodesync_base::values::json::{
     Change, FLAT_LEN_MAX, Flat, Json, JsonRef, JsonType, Number, Path, Plan, Scalar,
 };
-use crate::values::{Listed, ValueType};
+use nodesync_base::values::{Listed, ValueType};
+
+use super::edit::*;
+use super::target::*;
+use crate::prelude::*;
 
 pub const NOT_AT_THE_ROOT: &str = "ERR new objects must be created at the root";
 

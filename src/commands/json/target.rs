@@ -3,12 +3,13 @@
 use std::borrow::Cow;
 use std::mem;
 
-use crate::commands::prelude::*;
-use crate::values::ValueType;
-use crate::values::json::{
+use nodesync_base::values::ValueType;
+use nodesync_base::values::json::{
     self, CHANGE_STEPS, DOCUMENT_LEN_MAX, FLAT_LEN_MAX, Flat, Json, JsonRef, JsonType, Limit,
     MATCH_STEPS, Path, PathError, STEPS_MAX, Search, StepBudget,
 };
+
+use crate::prelude::*;
 
 pub const JSON: u8 = FAMILY_TAG_MIN + 4;
 

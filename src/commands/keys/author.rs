@@ -1,6 +1,6 @@
 //! The user in the log entry of a mass deletion. It changes no result.
 
-use crate::commands::prelude::*;
+use crate::prelude::*;
 
 /// The tag of the deletions that name their user.
 pub(super) const WITH_AUTHOR: u8 = FAMILY_TAG_MIN + 10;
@@ -21,7 +21,7 @@ macro_rules! encoding_with_author {
             fn encode(&self, out: &mut Vec<u8>) {
                 if let Some(user) = &self.by {
                     out.extend_from_slice(&[WITH_AUTHOR, $subtag]);
-                    $crate::codec::ByteForm::put(user, out);
+                    nodesync_base::codec::ByteForm::put(user, out);
                 } else {
                     out.push($tag);
                 }
@@ -33,7 +33,7 @@ macro_rules! encoding_with_author {
                 let mut by = None;
                 if reader.u8("tag")? == WITH_AUTHOR {
                     reader.u8("subtag")?;
-                    by = Some($crate::codec::ByteForm::take(reader)?);
+                    by = Some(nodesync_base::codec::ByteForm::take(reader)?);
                 }
                 Ok(Self { $($field: encoding!(@decode $($form)?)(reader)?,)* by })
             }

@@ -1,8 +1,9 @@
 //! FLUSHALL, FLUSHDB and SWAPDB.
 
+use nodesync_base::types::Database;
+
 use super::author::{WITH_AUTHOR, encoding_with_author, level_with};
-use crate::commands::prelude::*;
-use crate::types::Database;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
@@ -40,7 +41,7 @@ bindings!(FlushAll { by: Author });
 
 /// The form of `is_flushdb`. Older programs take it for a further command, which changes nothing.
 mod flushdb_mark {
-    use crate::commands::prelude::*;
+    use crate::prelude::*;
 
     /// An encoded GET of a reserved name, which no key of any database has.
     const MARK: &[u8] = b"\x01\x10\0\0\0\xffnsdb\xc0\x00\xfe\0flushdb";

@@ -1,8 +1,9 @@
 //! DEL, UNLINK, EXISTS and TOUCH.
 
+use nodesync_base::types::{Version, Write};
+
 use super::author::{WITH_AUTHOR, encoding_with_author, level_with};
-use crate::commands::prelude::*;
-use crate::types::{Version, Write};
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

@@ -1,13 +1,14 @@
 //! DUMP and RESTORE. `rdb/payload.rs` has the payloads of Redis, `types/dump.rs` NodeSync's own.
 
+use nodesync_base::types::dump::{Dumped, encoder, pack, packed_len, unpack};
+use nodesync_base::types::{KeyType, Streamed};
+use nodesync_base::values::ObjectType;
+
 use super::del::Exists;
-use crate::commands::collections::*;
-use crate::commands::prelude::*;
-use crate::commands::strings::{Set, When, any_value};
+use crate::collections::*;
+use crate::prelude::*;
 use crate::rdb::{Family, payload};
-use crate::types::dump::{Dumped, encoder, pack, packed_len, unpack};
-use crate::types::{KeyType, Streamed};
-use crate::values::ObjectType;
+use crate::strings::{Set, When, any_value};
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
@@ -93,7 +94,7 @@ impl<'a> CollectionQuery<'a> for Dump {
 
     fn downgrade(&self, key: &'a [u8], log: Level) -> Option<Command<'a>> {
         // No field has an expiry there, so the stored value is the answer.
-        (log < Level::STREAMS).then(|| crate::commands::Get { key }.into())
+        (log < Level::STREAMS).then(|| crate::Get { key }.into())
     }
 }
 

@@ -1,9 +1,10 @@
 //! The commands that set and read the expiry of a key: EXPIRE, PERSIST, GETEX, TTL and their
 //! relatives.
 
-use crate::commands::prelude::*;
-use crate::commands::strings::{Get, string_value};
-use crate::types::{ExpireWhen, Lifetime};
+use nodesync_base::types::{ExpireWhen, Lifetime};
+
+use crate::prelude::*;
+use crate::strings::{Get, string_value};
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

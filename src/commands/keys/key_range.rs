@@ -1,9 +1,10 @@
 //! KEYRANGE: the first keys between two bounds.
 
+use nodesync_base::types::groups::hash_tag;
+
 use super::scan::cost_to_scan;
-use crate::commands::collections::NameBound;
-use crate::commands::prelude::*;
-use crate::types::groups::hash_tag;
+use crate::collections::NameBound;
+use crate::prelude::*;
 
 /// The keys of a page without LIMIT, and the most.
 const LIMIT: u32 = 1_000;

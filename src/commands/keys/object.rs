@@ -1,10 +1,11 @@
 //! TYPE, OBJECT and MEMORY USAGE, which describe a value. Most of them read it as GET does.
 
+use nodesync_base::types::{Database, EvictionOrder, KeyType};
+
 use super::expire::Ttl;
-use crate::commands::internal::EVICTION;
-use crate::commands::prelude::*;
-use crate::commands::strings::Get;
-use crate::types::{Database, EvictionOrder, KeyType};
+use crate::internal::EVICTION;
+use crate::prelude::*;
+use crate::strings::Get;
 
 const NO_FREQUENCY: &str = "ERR An LFU maxmemory policy is not selected, access frequency not \
                             tracked. Please note that when switching between policies at runtime \

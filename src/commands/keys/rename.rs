@@ -1,8 +1,9 @@
 //! RENAME, RENAMENX, MOVE and COPY. The session reads the database of MOVE and COPY, and gives the
 //! destination its stored name (`protocol/admission/databases.rs`).
 
-use crate::commands::prelude::*;
-use crate::types::Database;
+use nodesync_base::types::Database;
+
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

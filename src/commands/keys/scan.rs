@@ -1,9 +1,10 @@
 //! DBSIZE, RANDOMKEY, KEYS and SCAN. Each reads database 0, unless [`InDatabase`] holds it. The
 //! store goes through the names (`store/walk.rs`).
 
-use crate::commands::collections::{ScanOptions, cursor};
-use crate::commands::prelude::*;
-use crate::types::{Database, KeyType};
+use nodesync_base::types::{Database, KeyType};
+
+use crate::collections::{ScanOptions, cursor};
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

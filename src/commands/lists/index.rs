@@ -1,7 +1,7 @@
 //! LLEN, LRANGE, LINDEX, LSET and LTRIM. A negative index counts from the end.
 
-use crate::commands::collections::*;
-use crate::commands::prelude::*;
+use crate::collections::*;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

@@ -1,9 +1,10 @@
 //! LMOVE, RPOPLPUSH, BLMOVE and BRPOPLPUSH.
 
+use nodesync_base::types::Awaited;
+
 use super::push_pop::{Pop, Push};
-use crate::commands::collections::*;
-use crate::commands::prelude::*;
-use crate::types::Awaited;
+use crate::collections::*;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

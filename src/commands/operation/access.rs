@@ -57,7 +57,7 @@ macro_rules! access {
         }
     };
     (@never push_writes) => {
-        fn push_writes(&self, _: UnixTime, _: &mut Vec<$crate::types::Write>) {
+        fn push_writes(&self, _: UnixTime, _: &mut Vec<nodesync_base::types::Write>) {
             unreachable!("the operation is no blind write")
         }
     };

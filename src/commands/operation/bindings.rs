@@ -3,10 +3,11 @@
 //! Replicas differ in their clocks, settings and random numbers, and the entry of a script is
 //! applied later than the script ran. So these inputs are decided once, and stand in the entry.
 
-use crate::commands::table::{Reply, check_len};
-use crate::commands::{Command, each_command};
-use crate::rng::Rng;
-use crate::types::{Expiry, Failure, Outcome, UnixTime};
+use nodesync_base::rng::Rng;
+use nodesync_base::types::{Expiry, Failure, Outcome, UnixTime};
+
+use crate::table::{Reply, check_len};
+use crate::{Command, each_command};
 
 /// A part of an operation that its parser cannot decide.
 pub enum Binding<'o> {

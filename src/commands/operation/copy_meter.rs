@@ -1,6 +1,6 @@
 //! A bound for a reply that must copy what it shows, and that may exceed the working memory.
 
-use crate::types::{Failure, WorkingMemory};
+use nodesync_base::types::{Failure, WorkingMemory};
 
 /// The process is measured once for this many bytes, so a shorter reply takes no measurement.
 const MEASURED_BYTES: usize = 1 << 20;

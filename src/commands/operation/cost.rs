@@ -23,9 +23,10 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Add, BitOr};
 
-use crate::commands::Command;
-use crate::types::{Database, Failure, Record};
-use crate::values::{Kind, Listed};
+use nodesync_base::types::{Database, Failure, Record};
+use nodesync_base::values::{Kind, Listed};
+
+use crate::Command;
 
 /// The most work of a command or transaction that is proposed, in its
 /// [best case](Estimate::best_case). It takes some three seconds.
@@ -251,19 +252,19 @@ impl<S: Sizes> Sizes for &S {
 /// Estimates the cost of each command of a pipeline or a transaction, in order.
 pub struct Estimate<'a, S> {
     /// The sizes before the first command.
-    pub(in crate::commands) stored: S,
+    pub(crate) stored: S,
     /// Upper bounds for the sizes of the values that the commands have written so far.
-    pub(in crate::commands) written: BTreeMap<&'a [u8], Size>,
+    pub(crate) written: BTreeMap<&'a [u8], Size>,
     /// The target of the latest write, if that was a flush: one database, or all.
-    pub(in crate::commands) flushed: Option<Option<Database>>,
+    pub(crate) flushed: Option<Option<Database>>,
     /// True after a SWAPDB. Any key may have any size then.
-    pub(in crate::commands) has_swapped: bool,
+    pub(crate) has_swapped: bool,
     /// The consumer groups that the commands have created so far, in any stream.
-    pub(in crate::commands) new_consumer_groups: u64,
+    pub(crate) new_consumer_groups: u64,
     /// The keys whose deferred work is counted already: see [`Estimate::takes_deferred_work`].
-    pub(in crate::commands) settled: BTreeSet<&'a [u8]>,
+    pub(crate) settled: BTreeSet<&'a [u8]>,
     /// True if it assumes the best case instead of the worst: see [`Estimate::best_case`].
-    pub(in crate::commands) is_best_case: bool,
+    pub(crate) is_best_case: bool,
 }
 
 impl<'a, S: Sizes> Estimate<'a, S> {

@@ -11,7 +11,7 @@
 //!
 //! A new family takes one of the last kind. Two operations with the same opcode do not compile.
 
-use crate::codec::{BorrowedForm, Malformed, Reader};
+use nodesync_base::codec::{BorrowedForm, Malformed, Reader};
 
 /// The tag of most reads of a string.
 pub const STRING_READ: u8 = 7;
@@ -153,16 +153,16 @@ macro_rules! operations {
             }
         }
 
-        impl<'a> $crate::codec::BorrowedForm<'a> for $name<'a> {
+        impl<'a> nodesync_base::codec::BorrowedForm<'a> for $name<'a> {
             fn encode(&self, out: &mut Vec<u8>) {
-                $each!(self, it => $crate::codec::BorrowedForm::encode(it, out))
+                $each!(self, it => nodesync_base::codec::BorrowedForm::encode(it, out))
             }
 
             #[inline]
             fn decode(
-                reader: &mut $crate::codec::Reader<'a>,
-            ) -> Result<Self, $crate::codec::Malformed> {
-                use $crate::codec::{BorrowedForm, Malformed, Reader};
+                reader: &mut nodesync_base::codec::Reader<'a>,
+            ) -> Result<Self, nodesync_base::codec::Malformed> {
+                use nodesync_base::codec::{BorrowedForm, Malformed, Reader};
                 type Decoder = for<'r> fn(&mut Reader<'r>) -> Result<$name<'r>, Malformed>;
                 // One function for each operation, so that a GET saves no registers for the others.
                 static DECODERS: &[Decoder] =
@@ -260,7 +260,7 @@ pub mod list_of_one {
 
     /// Appends the list.
     pub fn encode(item: &Option<&[u8]>, out: &mut Vec<u8>) {
-        crate::codec::put_count(out, item.as_slice().len());
+        nodesync_base::codec::put_count(out, item.as_slice().len());
         item.iter().for_each(|item| item.encode(out));
     }
 

@@ -1,6 +1,6 @@
 //! What a write does to a key, for notifications, CHANGES and clients that cache.
 
-use crate::values::Kind;
+use nodesync_base::values::Kind;
 
 /// What was done to a key, as finely as Redis's keyspace notifications tell it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub enum Event {
     /// A collection was changed. Its family names the event in Redis's words: two events with a
     /// blank between them, and one that only CHANGES has in parentheses.
     Collection(Kind, &'static str),
-    /// A [`ValueType`](crate::values::ValueType) was changed. Its family names the event.
+    /// A [`ValueType`](nodesync_base::values::ValueType) was changed. Its family names the event.
     Module(&'static str),
     /// RESTORE.
     Restore,

@@ -3,16 +3,17 @@
 
 use std::sync::Arc;
 
+use nodesync_base::types::{
+    Awaited, Database, EvictionPolicy, Failure, KeyType, Level, Outcome, Record, UnixTime, Value,
+    Version, WorkingMemory,
+};
+use nodesync_base::values::{Collection, Kind, Listed};
+
 use super::cost::{ELEMENT_WORK, Headroom, Size};
 use super::event::Event;
 use super::modify::{Held, Propagation, typed};
 use super::needs::KeyInfo;
-use crate::commands::{Command, Edit};
-use crate::types::{
-    Awaited, Database, EvictionPolicy, Failure, KeyType, Level, Outcome, Record, UnixTime, Value,
-    Version, WorkingMemory,
-};
-use crate::values::{Collection, Kind, Listed};
+use crate::{Command, Edit};
 
 /// Finds the record of a key that exists, unless the given field of it has expired. An error ends
 /// the command.

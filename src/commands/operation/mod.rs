@@ -34,8 +34,9 @@ pub use modify::*;
 pub use needs::*;
 pub use scope::*;
 
-use crate::commands::Command;
-use crate::types::{Awaited, Failure, Level, Outcome, UnixTime, Write};
+use nodesync_base::types::{Awaited, Failure, Level, Outcome, UnixTime, Write};
+
+use crate::Command;
 
 /// The result of an operation. Every replica agrees on the failure of a write.
 pub type Ran = Result<Outcome, Failure>;

@@ -1,9 +1,9 @@
-//! A change of a value that is a [`ValueType`](crate::values::ValueType): what
+//! A change of a value that is a [`ValueType`](nodesync_base::values::ValueType): what
 //! [`Keyspace::modify`](super::Keyspace::modify) gives to an operation.
 
-use crate::codec::{BorrowedForm, Reader, put_bytes, put_count};
-use crate::types::{Failure, Record};
-use crate::values::Listed;
+use nodesync_base::codec::{BorrowedForm, Reader, put_bytes, put_count};
+use nodesync_base::types::{Failure, Record};
+use nodesync_base::values::Listed;
 
 /// The value of a key while an operation changes it.
 pub enum Held<'v, T> {

@@ -2,10 +2,11 @@
 //!
 //! A look-up loads a cold value by itself. So a need that is left out costs time, never an answer.
 
+use nodesync_base::types::{KeyType, Record, UnixTime};
+use nodesync_base::values::Kind;
+
 use super::cost::Size;
-use crate::commands::{Edit, Query};
-use crate::types::{KeyType, Record, UnixTime};
-use crate::values::Kind;
+use crate::{Edit, Query};
 
 /// What an operation needs of a key beyond its [`KeyInfo`].
 #[derive(Clone, Copy, Debug)]

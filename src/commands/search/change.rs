@@ -6,11 +6,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use nodesync_base::codec::ByteForm;
+use nodesync_search::{Catalog, Cutoffs, Definition, Error};
 
 use super::{CatalogChange, each_catalog_change};
-use crate::codec::ByteForm;
-use crate::commands::prelude::*;
-use crate::search::{Catalog, Cutoffs, Definition, Error};
+use crate::prelude::*;
 
 /// The tag of the operations of search.
 pub const SEARCH: u8 = FAMILY_TAG_MIN + 9;

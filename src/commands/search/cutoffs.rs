@@ -2,13 +2,13 @@
 //! `FT.CUTOFFS index [IFTEMPORARY]`.
 
 use bytes::Bytes;
+use nodesync_base::codec::ByteForm;
+use nodesync_base::types::Version;
+use nodesync_search::words::Words;
+use nodesync_search::{Budget, Cutoffs, Definition, Error};
 
 use super::request::*;
-use crate::codec::ByteForm;
-use crate::commands::table::Reply;
-use crate::search::words::Words;
-use crate::search::{Budget, Cutoffs, Definition, Error};
-use crate::types::Version;
+use crate::table::Reply;
 
 const IF_TEMPORARY: &str = "IFTEMPORARY";
 

@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
+use nodesync_search::index::Matcher;
+use nodesync_search::query::{Pattern, Query, TextFields};
+use nodesync_search::schema::{Definition, Field, Language, TextOptions};
+use nodesync_search::text::{spans, try_word};
+use nodesync_search::words::{Words, quoted};
+use nodesync_search::{Budget, Error};
 
 use super::selection::check_list_len;
-use crate::search::index::Matcher;
-use crate::search::query::{Pattern, Query, TextFields};
-use crate::search::schema::{Definition, Field, Language, TextOptions};
-use crate::search::text::{spans, try_word};
-use crate::search::words::{Words, quoted};
-use crate::search::{Budget, Error};
 
 /// The options HIGHLIGHT and SUMMARIZE of one command.
 #[derive(Debug, Default)]

@@ -4,17 +4,17 @@
 //! the session checks the index before them ([`INDEX_CHECK_ROW`]).
 
 use bytes::Bytes;
+use nodesync_base::values::Score;
+use nodesync_search::schema::{Language, OWN_FIELDS};
+use nodesync_search::words::{keyword, quoted, unsupported};
+use nodesync_search::{Budget, Catalog, Error};
 
 use super::change::*;
 use super::request::*;
-use crate::commands::collections::{CollectionEdit, of_kind};
-use crate::commands::hashes::HSet;
-use crate::commands::keys::Del;
-use crate::commands::prelude::*;
-use crate::search::schema::{Language, OWN_FIELDS};
-use crate::search::words::{keyword, quoted, unsupported};
-use crate::search::{Budget, Catalog, Error};
-use crate::values::Score;
+use crate::collections::{CollectionEdit, of_kind};
+use crate::hashes::HSet;
+use crate::keys::Del;
+use crate::prelude::*;
 
 const ADD_SYNTAX: &str = "name key score [REPLACE] [PARTIAL] [NOCREATE] [LANGUAGE language] \
                           [PAYLOAD payload] [FIELDS field value...]";

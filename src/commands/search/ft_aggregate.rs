@@ -1,17 +1,17 @@
 //! FT.AGGREGATE. Its clauses form a pipeline, which `search/aggregate` plans and runs.
 
 use bytes::Bytes;
+use nodesync_search::aggregate::{
+    Aggregate, Aggregation, Clauses, CursorOwner, CursorRead, PartialAggregate,
+};
+use nodesync_search::index::Normalization;
+use nodesync_search::words::Words;
+use nodesync_search::{Budget, Error};
 
 use super::replies::{count, page, row};
 use super::request::*;
 use super::selection::{Selection, SelectionWords};
-use crate::commands::table::Reply;
-use crate::search::aggregate::{
-    Aggregate, Aggregation, Clauses, CursorOwner, CursorRead, PartialAggregate,
-};
-use crate::search::index::Normalization;
-use crate::search::words::Words;
-use crate::search::{Budget, Error};
+use crate::table::Reply;
 
 #[rustfmt::skip]
 pub const ROWS: &[SearchRow] = &[

@@ -1,8 +1,9 @@
 //! FT.ALIASADD, FT.ALIASUPDATE and FT.ALIASDEL.
 
+use nodesync_search::{Catalog, Error};
+
 use super::change::*;
-use crate::commands::prelude::*;
-use crate::search::{Catalog, Error};
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub const ROWS: &[Row] = &[

@@ -1,9 +1,10 @@
 //! FT.ALTER.
 
+use nodesync_search::schema::clamp_graph_options;
+use nodesync_search::{Catalog, Definition, Error};
+
 use super::change::*;
-use crate::commands::prelude::*;
-use crate::search::schema::clamp_graph_options;
-use crate::search::{Catalog, Definition, Error};
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub const ROWS: &[Row] = &[

@@ -1,8 +1,9 @@
 //! FT.CREATE. Snapshots hold its words too, so `search/schema.rs` has their grammar.
 
+use nodesync_search::{Catalog, Definition, Error};
+
 use super::change::*;
-use crate::commands::prelude::*;
-use crate::search::{Catalog, Definition, Error};
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub const ROWS: &[Row] = &[

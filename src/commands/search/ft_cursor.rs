@@ -4,18 +4,18 @@
 //! is computed in batches, as the client reads it.
 
 use bytes::Bytes;
+use nodesync_base::codec::ByteForm;
+use nodesync_base::types::Failure;
+use nodesync_search::aggregate::{
+    BatchPosition, BatchProgress, BatchSource, CursorOwner, PartialBatch,
+};
+use nodesync_search::words::Words;
+use nodesync_search::{Budget, Catalog, Error};
 
 use super::ft_aggregate::{self, FtAggregate, cursor_reply};
 use super::request::*;
 use super::selection::Selection;
-use crate::codec::ByteForm;
-use crate::commands::table::Reply;
-use crate::search::aggregate::{
-    BatchPosition, BatchProgress, BatchSource, CursorOwner, PartialBatch,
-};
-use crate::search::words::Words;
-use crate::search::{Budget, Catalog, Error};
-use crate::types::Failure;
+use crate::table::Reply;
 
 #[rustfmt::skip]
 pub const ROWS: &[SearchRow] = &[

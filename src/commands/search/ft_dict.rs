@@ -1,9 +1,10 @@
 //! FT.DICTADD, FT.DICTDEL and FT.DICTDUMP. As in Redis 8, a missing dictionary is an empty one.
 
+use nodesync_search::{Budget, Catalog, Error};
+
 use super::change::*;
 use super::request::*;
-use crate::commands::prelude::*;
-use crate::search::{Budget, Catalog, Error};
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub const ROWS: &[Row] = &[

@@ -5,15 +5,15 @@
 //! of older releases know only the client's own words, and expect or return all keys.
 
 use bytes::Bytes;
+use nodesync_base::codec::ByteForm;
+use nodesync_search::index::Options;
+use nodesync_search::words::Words;
+use nodesync_search::{Budget, Catalog, Error, Query};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::change::*;
 use super::request::*;
-use crate::codec::ByteForm;
-use crate::commands::prelude::*;
-use crate::search::index::Options;
-use crate::search::words::Words;
-use crate::search::{Budget, Catalog, Error, Query};
+use crate::prelude::*;
 
 /// A group's page of keys is full from this much memory on.
 const PAGE_BYTES: usize = 256 << 10;

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use nodesync_search::words::Words;
+use nodesync_search::{Budget, Definition, Error};
+
 use super::ft_search::FtSearch;
 use super::replies::name;
 use super::request::*;
 use super::selection::Selection;
-use crate::commands::table::Reply;
-use crate::search::words::Words;
-use crate::search::{Budget, Definition, Error};
+use crate::table::Reply;
 
 #[rustfmt::skip]
 pub const ROWS: &[SearchRow] = &[

@@ -1,14 +1,14 @@
 //! FT.GET and FT.MGET: the fields of those keys that are documents of an index.
 
 use bytes::Bytes;
+use nodesync_search::expression::Datum;
+use nodesync_search::index::Options;
+use nodesync_search::words::Words;
+use nodesync_search::{Budget, Error, Query};
 
 use super::replies::bulk;
 use super::request::*;
-use crate::commands::table::{KeySpec, Reply, key, keys_from};
-use crate::search::expression::Datum;
-use crate::search::index::Options;
-use crate::search::words::Words;
-use crate::search::{Budget, Error, Query};
+use crate::table::{KeySpec, Reply, key, keys_from};
 
 #[rustfmt::skip]
 pub const ROWS: &[SearchRow] = &[

@@ -3,17 +3,17 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
+use nodesync_search::aggregate::{Clauses, Fusion, FusionMethod, FusionOptions, PartialFusion};
+use nodesync_search::index::{Normalization, Options, Scorer};
+use nodesync_search::query::{FilterPolicy, Knn, Query, Syntax, VectorRange, vector_field};
+use nodesync_search::schema::EF_MAX;
+use nodesync_search::words::{Words, bad_arguments, is_keyword, keyword, quoted, unsupported};
+use nodesync_search::{Budget, Definition, Error};
 
 use super::replies::{count, list, map, millis, row};
 use super::request::*;
 use super::selection::{ScorerWords, read_timeout};
-use crate::commands::table::Reply;
-use crate::search::aggregate::{Clauses, Fusion, FusionMethod, FusionOptions, PartialFusion};
-use crate::search::index::{Normalization, Options, Scorer};
-use crate::search::query::{FilterPolicy, Knn, Query, Syntax, VectorRange, vector_field};
-use crate::search::schema::EF_MAX;
-use crate::search::words::{Words, bad_arguments, is_keyword, keyword, quoted, unsupported};
-use crate::search::{Budget, Definition, Error};
+use crate::table::Reply;
 
 #[rustfmt::skip]
 pub const ROWS: &[SearchRow] = &[

@@ -4,17 +4,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use nodesync_base::codec::byte_form;
+use nodesync_search::aggregate::CURSORS_MAX;
+use nodesync_search::index::{Misfits, Statistics};
+use nodesync_search::schema::{Definition, Field, FieldKind, Language, algorithm_name};
+use nodesync_search::vector::{Algorithm, HnswOptions};
+use nodesync_search::words::Words;
+use nodesync_search::{Budget, Error, IndexFailure};
 
 use super::replies::{count, double, map, name};
 use super::request::*;
-use crate::codec::byte_form;
-use crate::commands::table::Reply;
-use crate::search::aggregate::CURSORS_MAX;
-use crate::search::index::{Misfits, Statistics};
-use crate::search::schema::{Definition, Field, FieldKind, Language, algorithm_name};
-use crate::search::vector::{Algorithm, HnswOptions};
-use crate::search::words::Words;
-use crate::search::{Budget, Error, IndexFailure};
+use crate::table::Reply;
 
 #[rustfmt::skip]
 pub const ROWS: &[SearchRow] = &[

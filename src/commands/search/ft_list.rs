@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::replies::name;
 use super::request::{SearchHandler, SearchRow, read_row};
-use crate::commands::table::Reply;
+use crate::table::Reply;
 
 #[rustfmt::skip]
 pub const ROWS: &[SearchRow] = &[

@@ -3,18 +3,18 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use nodesync_base::codec::byte_form;
+use nodesync_search::index::Options;
+use nodesync_search::query::DEPTH_MAX;
+use nodesync_search::words::{Words, is_keyword, keyword};
+use nodesync_search::{Budget, Definition, Error, KeyScope, Profile, ProfileEntry, Query};
 
 use super::ft_aggregate::FtAggregate;
 use super::ft_hybrid::FtHybrid;
 use super::ft_search::FtSearch;
 use super::replies::{count, list, map, millis, name};
 use super::request::*;
-use crate::codec::byte_form;
-use crate::commands::table::Reply;
-use crate::search::index::Options;
-use crate::search::query::DEPTH_MAX;
-use crate::search::words::{Words, is_keyword, keyword};
-use crate::search::{Budget, Definition, Error, KeyScope, Profile, ProfileEntry, Query};
+use crate::table::Reply;
 
 #[rustfmt::skip]
 pub const ROWS: &[SearchRow] = &[

@@ -5,23 +5,23 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use nodesync_base::codec::{ByteForm, Malformed, Reader, byte_form};
+use nodesync_base::values::Score;
+use nodesync_search::aggregate::NamedRow;
+use nodesync_search::document::DIALECT_OF_ARRAYS;
+use nodesync_search::expression::Datum;
+use nodesync_search::index::{Match, Matches, Normalization, Order};
+use nodesync_search::query::{Knn, Query};
+use nodesync_search::schema::{Definition, Language, Source};
+use nodesync_search::words::{Words, keyword, quoted};
+use nodesync_search::{Budget, Error};
 
 use super::excerpts::{Excerpts, Writer};
 use super::replies::{ResultParts, bulk, double, explanation, list, page, row};
 use super::request::*;
 use super::returned::{Returned, read_columns};
 use super::selection::{NO_SCORES_TO_EXPLAIN, Selection, SelectionWords};
-use crate::codec::{ByteForm, Malformed, Reader, byte_form};
-use crate::commands::table::Reply;
-use crate::search::aggregate::NamedRow;
-use crate::search::document::DIALECT_OF_ARRAYS;
-use crate::search::expression::Datum;
-use crate::search::index::{Match, Matches, Normalization, Order};
-use crate::search::query::{Knn, Query};
-use crate::search::schema::{Definition, Language, Source};
-use crate::search::words::{Words, keyword, quoted};
-use crate::search::{Budget, Error};
-use crate::values::Score;
+use crate::table::Reply;
 
 #[rustfmt::skip]
 pub const ROWS: &[SearchRow] = &[

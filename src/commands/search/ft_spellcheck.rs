@@ -3,16 +3,16 @@
 //! `FT.SIMILAR-WORDS index dictionary-words query [option ...]`.
 
 use bytes::Bytes;
+use nodesync_base::codec::{ByteForm, byte_form};
+use nodesync_search::index::{Matcher, SimilarWord};
+use nodesync_search::query::{Expander, Pattern, Syntax, TextFields};
+use nodesync_search::text::fold;
+use nodesync_search::words::{Words, keyword, quoted};
+use nodesync_search::{Budget, Catalog, Definition, Error, Query};
 
 use super::replies::{bulk, double, map};
 use super::request::*;
-use crate::codec::{ByteForm, byte_form};
-use crate::commands::table::Reply;
-use crate::search::index::{Matcher, SimilarWord};
-use crate::search::query::{Expander, Pattern, Syntax, TextFields};
-use crate::search::text::fold;
-use crate::search::words::{Words, keyword, quoted};
-use crate::search::{Budget, Catalog, Definition, Error, Query};
+use crate::table::Reply;
 
 #[rustfmt::skip]
 pub const ROWS: &[SearchRow] = &[

@@ -1,9 +1,10 @@
 //! FT.SYNUPDATE, FT.SYNDUMP and FT.SYNADD. A query expands its words, so no index is built again.
 
+use nodesync_search::{Budget, Catalog, Error};
+
 use super::change::*;
 use super::request::*;
-use crate::commands::prelude::*;
-use crate::search::{Budget, Catalog, Error};
+use crate::prelude::*;
 
 /// The text is that of Redis, with its typo.
 const REPLACED: &str = "No longer suppoted, use FT.SYNUPDATE";

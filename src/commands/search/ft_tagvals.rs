@@ -1,13 +1,13 @@
 //! FT.TAGVALS.
 
 use bytes::Bytes;
+use nodesync_search::schema::FieldId;
+use nodesync_search::words::Words;
+use nodesync_search::{Budget, Error};
 
 use super::replies::bulk;
 use super::request::*;
-use crate::commands::table::Reply;
-use crate::search::schema::FieldId;
-use crate::search::words::Words;
-use crate::search::{Budget, Error};
+use crate::table::Reply;
 
 #[rustfmt::skip]
 pub const ROWS: &[SearchRow] = &[

@@ -65,9 +65,10 @@ pub use request::{
 };
 pub use temporary::{DeleteDropped, ExpireIndex, RenewIndex};
 
+use nodesync_search::Error;
+use nodesync_search::words::{quoted, unsupported};
+
 use super::operation::{Opcodes, opcode_end, operations, peek_tag, positions};
-use crate::search::Error;
-use crate::search::words::{quoted, unsupported};
 
 pub(super) const ROWS: &[&[super::table::Row]] = &[
     ft_add::ROWS,

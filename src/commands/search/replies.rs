@@ -1,11 +1,12 @@
 //! The parts that the replies of several commands share, in the shapes that Redis gives them.
 
-use crate::commands::table::Reply;
-use crate::search::aggregate::NamedRow;
-use crate::search::expression::Datum;
-use crate::search::query::DEPTH_MAX;
-use crate::search::{Budget, Error};
-use crate::values::{Content, Score};
+use nodesync_base::values::{Content, Score};
+use nodesync_search::aggregate::NamedRow;
+use nodesync_search::expression::Datum;
+use nodesync_search::query::DEPTH_MAX;
+use nodesync_search::{Budget, Error};
+
+use crate::table::Reply;
 
 /// The fields of a document, or the properties of an aggregated row.
 pub fn row(row: NamedRow) -> Result<Reply, Error> {

@@ -11,13 +11,13 @@ use std::ops::DerefMut;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use nodesync_base::codec::{ByteForm, fallible};
+use nodesync_base::types::Version;
+use nodesync_search::aggregate::CursorOwner;
+use nodesync_search::words::Words;
+use nodesync_search::{Budget, Catalog, Cursors, Definition, Error, Index, IndexFailure, KeyScope};
 
-use crate::codec::{ByteForm, fallible};
-use crate::commands::table::{NO_KEY, Reply, Spec, spec};
-use crate::search::aggregate::CursorOwner;
-use crate::search::words::Words;
-use crate::search::{Budget, Catalog, Cursors, Definition, Error, Index, IndexFailure, KeyScope};
-use crate::types::Version;
+use crate::table::{NO_KEY, Reply, Spec, spec};
 
 /// The row of a command of search that stays out of the log.
 pub type SearchRow = Spec<SearchHandler>;

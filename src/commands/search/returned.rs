@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use nodesync_search::aggregate::NamedRow;
+use nodesync_search::expression::Datum;
+use nodesync_search::index::Match;
+use nodesync_search::words::Words;
+use nodesync_search::{Budget, Error};
 
 use super::selection::{Selection, check_list_len};
-use crate::search::aggregate::NamedRow;
-use crate::search::expression::Datum;
-use crate::search::index::Match;
-use crate::search::words::Words;
-use crate::search::{Budget, Error};
 
 /// A field in the reply.
 #[derive(Debug)]

@@ -1,13 +1,13 @@
 //! The query of a command, and the options that FT.SEARCH and FT.AGGREGATE share.
 
 use bytes::Bytes;
+use nodesync_search::index::{Matches, Normalization, Options, Scorer};
+use nodesync_search::query::{Expander, Query, Syntax, TextFields, geo_filter, numeric_filter};
+use nodesync_search::schema::{Definition, FIELDS_MAX, Language};
+use nodesync_search::words::{DEFAULT_OPTIONS, Words, is_keyword, keyword, quoted, unsupported};
+use nodesync_search::{Budget, Error};
 
 use super::request::IndexShard;
-use crate::search::index::{Matches, Normalization, Options, Scorer};
-use crate::search::query::{Expander, Query, Syntax, TextFields, geo_filter, numeric_filter};
-use crate::search::schema::{Definition, FIELDS_MAX, Language};
-use crate::search::words::{DEFAULT_OPTIONS, Words, is_keyword, keyword, quoted, unsupported};
-use crate::search::{Budget, Error};
 
 /// The default and the greatest BM25STD_TANH_FACTOR.
 const TANH_FACTOR_DEFAULT: u64 = 4;

@@ -1,9 +1,10 @@
 //! The operations of temporary indexes. Nodes propose them, and no client can name them.
 
+use nodesync_base::types::Version;
+use nodesync_search::{Catalog, Cutoffs, Error, Lease};
+
 use super::change::*;
-use crate::commands::prelude::*;
-use crate::search::{Catalog, Cutoffs, Error, Lease};
-use crate::types::Version;
+use crate::prelude::*;
 
 /// Renews the lease of an index before a query.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,7 +72,6 @@ pub struct DeleteDropped<'a> {
     pub cutoffs: Cutoffs,
 }
 
-owned_form!(Cutoffs);
 scope!(DeleteDropped<'a> = keys { key });
 encoding!(DeleteDropped<'a> = SEARCH {} 20 { key, cutoffs });
 bindings!(DeleteDropped<'_> {});

@@ -2,13 +2,13 @@
 
 mod ranking;
 
+use nodesync_base::rng::Rng;
+use nodesync_search::testing::{index, slices, split};
+use nodesync_search::{Budget, Index, KeyScope};
+
 use super::*;
-use crate::commands::table::Reply;
-use crate::rng::Rng;
-use crate::search::aggregate::tests::index;
-use crate::search::schema::tests::{slices, split};
-use crate::search::{Budget, Index, KeyScope};
-use crate::testing::search::{caller, shard};
+use crate::table::Reply;
+use crate::testing::{caller, shard};
 
 fn request(index: &Index, line: &str, is_single_shard: bool) -> ParsedRequest {
     let (words, definition) = (split(line), index.definition());

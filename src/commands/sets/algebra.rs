@@ -1,8 +1,8 @@
 //! SUNION, SINTER, SDIFF, SUNIONSTORE, SINTERSTORE, SDIFFSTORE and SINTERCARD.
 
 use super::sources::{SetOperator, SourceSizes, Sources};
-use crate::commands::collections::*;
-use crate::commands::prelude::*;
+use crate::collections::*;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

@@ -1,8 +1,9 @@
 //! SADD, SREM, SPOP, SCARD, SISMEMBER, SMISMEMBER, SMEMBERS, SRANDMEMBER and SSCAN.
 
-use crate::commands::collections::*;
-use crate::commands::prelude::*;
-use crate::rng::Rng;
+use nodesync_base::rng::Rng;
+
+use crate::collections::*;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

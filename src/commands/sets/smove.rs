@@ -1,8 +1,8 @@
 //! SMOVE.
 
 use super::members::SAdd;
-use crate::commands::collections::*;
-use crate::commands::prelude::*;
+use crate::collections::*;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

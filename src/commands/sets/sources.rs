@@ -11,9 +11,9 @@ use std::cmp::min_by_key;
 use std::collections::BTreeSet;
 
 use foldhash::{HashMap, HashMapExt, HashSet, HashSetExt};
+use nodesync_base::values::Score;
 
-use crate::commands::prelude::*;
-use crate::values::Score;
+use crate::prelude::*;
 
 /// The way in which sets are combined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

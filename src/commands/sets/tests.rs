@@ -2,12 +2,13 @@
 //! Released versions compute just that, and their entries must give the same bytes when they are
 //! applied again. The test of sorted sets uses the same sources.
 
+use nodesync_base::rng::Rng;
+use nodesync_base::types::Version;
+use nodesync_base::values::Score;
+
 use super::algebra::{combine, count_common};
 use super::sources::SetOperator;
-use crate::commands::prelude::*;
-use crate::rng::Rng;
-use crate::types::Version;
-use crate::values::Score;
+use crate::prelude::*;
 
 pub use super::sources::score_of;
 

@@ -2,9 +2,10 @@
 
 use std::marker::PhantomData;
 
+use nodesync_base::values::sketch::{DUMP_CHUNK_LEN, HEADER_ITERATOR, Layout, PAGE_LEN, Sketch};
+
 use super::family::*;
-use crate::commands::prelude::*;
-use crate::values::sketch::{DUMP_CHUNK_LEN, HEADER_ITERATOR, Layout, PAGE_LEN, Sketch};
+use crate::prelude::*;
 
 /// The work for each byte of a chunk: the digests of the old words and of the new ones.
 const BYTE_WORK: u64 = 2;

@@ -1,9 +1,10 @@
 //! What a family of sketches states about itself, and the shared keys, measures and formats.
 
-use crate::commands::prelude::*;
-use crate::values::bloom::Bloom;
-use crate::values::sketch::{BadChunk, COPIED_PER_WORD, DEPTH_MAX, Dimensions, Layout, Loadable};
-use crate::values::{Listed, ValueType};
+use nodesync_base::values::bloom::Bloom;
+use nodesync_base::values::sketch::{BadChunk, COPIED_PER_WORD, DEPTH_MAX, Layout, Loadable};
+use nodesync_base::values::{Listed, ValueType};
+
+use crate::prelude::*;
 
 pub const LEVEL: Level = Level(Bloom::LEVEL);
 
@@ -16,8 +17,6 @@ pub const WRITE_WORK: u64 = 128;
 
 /// A command with more items needs an estimate of its work.
 const SHORT_COUNT_MAX: usize = 16;
-
-owned_form!(Dimensions);
 
 /// The arguments of the command that creates a sketch of this type.
 pub type OptionsOf<T> = <<T as Loadable>::Layout as Layout>::Options;

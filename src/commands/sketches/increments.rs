@@ -1,7 +1,7 @@
 //! Items with their increments, as CMS.INCRBY and TOPK.INCRBY take them.
 
-use crate::commands::collections::in_parts;
-use crate::commands::prelude::*;
+use crate::collections::in_parts;
+use crate::prelude::*;
 
 /// An item, and how often it has occurred.
 pub type Increment<'a> = (&'a [u8], u64);

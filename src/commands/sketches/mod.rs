@@ -7,8 +7,6 @@ mod chunks;
 mod family;
 mod increments;
 mod reserve;
-#[cfg(test)]
-mod tests;
 
 pub use chunks::{LoadChunk, ScanDump, load_chunk};
 pub use family::*;

@@ -1,8 +1,9 @@
 //! The creation of an empty sketch.
 
+use nodesync_base::values::sketch::Layout;
+
 use super::family::*;
-use crate::commands::prelude::*;
-use crate::values::sketch::Layout;
+use crate::prelude::*;
 
 /// Creates a sketch → `Done`.
 #[derive(Clone, Debug, PartialEq, Eq)]

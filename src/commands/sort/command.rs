@@ -1,12 +1,13 @@
 //! SORT and SORT_RO.
 
+use nodesync_base::types::Database;
+use nodesync_base::types::groups::hash_tag;
+
 use super::options::{KeyPattern, SortOptions};
 use super::sorter::{BYTES_MAX, STEPS_MAX, Sorter, sort_bytes};
-use crate::commands::collections::Limit;
-use crate::commands::operation::Find;
-use crate::commands::prelude::*;
-use crate::types::Database;
-use crate::types::groups::hash_tag;
+use crate::collections::Limit;
+use crate::operation::Find;
+use crate::prelude::*;
 
 const SORTS: &str = "@set @sortedset @list @dangerous";
 

@@ -1,7 +1,7 @@
 //! The options of SORT, and its patterns.
 
-use crate::commands::collections::Limit;
-use crate::commands::prelude::*;
+use crate::collections::Limit;
+use crate::prelude::*;
 
 /// The options of SORT. Patterns name keys in the database of the sorted key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -5,11 +5,12 @@
 
 use std::ops::Range;
 
+use nodesync_base::types::{Database, Failure, Value, parse_integer};
+use nodesync_base::values::{CollectionRef, Kind, Score};
+
 use super::options::{KeyPattern, SortOptions};
-use crate::commands::collections::positions_of_ranks;
-use crate::commands::operation::{Find, Headroom};
-use crate::types::{Database, Failure, Value, parse_integer};
-use crate::values::{CollectionRef, Kind, Score};
+use crate::collections::positions_of_ranks;
+use crate::operation::{Find, Headroom};
 
 /// The most elements that are sorted, looked up and stored: some seconds at most.
 pub const STEPS_MAX: usize = 5_000_000;

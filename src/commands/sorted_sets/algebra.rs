@@ -1,10 +1,11 @@
 //! ZUNION, ZINTER, ZDIFF, ZUNIONSTORE, ZINTERSTORE, ZDIFFSTORE and ZINTERCARD. Their sources may
 //! also be sets, whose members have the score 1.
 
-use crate::commands::collections::*;
-use crate::commands::prelude::*;
-use crate::commands::sets::{InterCard, SetOperator, SourceSizes, Sources};
-use crate::values::Score;
+use nodesync_base::values::Score;
+
+use crate::collections::*;
+use crate::prelude::*;
+use crate::sets::{InterCard, SetOperator, SourceSizes, Sources};
 
 /// The work for each member that a union visits once more, because its key is repeated.
 const REPEAT_WORK: u64 = ELEMENT_WORK / 16;

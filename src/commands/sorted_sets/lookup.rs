@@ -1,8 +1,8 @@
 //! ZCARD, ZSCORE, ZMSCORE, ZRANDMEMBER, ZSCAN, ZCOUNT, ZLEXCOUNT, ZRANK and ZREVRANK.
 
 use super::member_range::MemberRange;
-use crate::commands::collections::*;
-use crate::commands::prelude::*;
+use crate::collections::*;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

@@ -2,9 +2,10 @@
 
 use std::ops::Range;
 
-use crate::commands::collections::NameBound;
-use crate::commands::prelude::*;
-use crate::values::Score;
+use nodesync_base::values::Score;
+
+use crate::collections::NameBound;
+use crate::prelude::*;
 
 /// A part of a sorted set. Operations hold it in a box, so that `Command` stays small.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,8 +1,9 @@
 //! ZADD and ZINCRBY.
 
-use crate::commands::collections::*;
-use crate::commands::prelude::*;
-use crate::values::Score;
+use nodesync_base::values::Score;
+
+use crate::collections::*;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

@@ -3,10 +3,11 @@
 
 use std::ops::Range;
 
+use nodesync_base::values::Score;
+
 use super::member_range::MemberRange;
-use crate::commands::collections::*;
-use crate::commands::prelude::*;
-use crate::values::Score;
+use crate::collections::*;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

@@ -1,7 +1,8 @@
 //! The arguments of commands on streams: options, ids and names.
 
-use crate::commands::prelude::*;
-use crate::values::{STREAM_NAME_LEN_MAX, StreamId};
+use nodesync_base::values::{STREAM_NAME_LEN_MAX, StreamId};
+
+use crate::prelude::*;
 
 /// The words of a request that have not been read yet.
 pub struct ArgReader<'a> {

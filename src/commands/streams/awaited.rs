@@ -1,17 +1,18 @@
 //! The queries that count the elements for which a blocked client waits.
 
+use nodesync_base::types::Awaited;
+use nodesync_base::values::StreamId;
+
 use super::idle::longest_idle;
 use super::outcomes::{Answer, stream_of};
 use super::query::*;
-use crate::commands::collections::{Len, Queried, QueryProperties};
-use crate::commands::prelude::*;
-use crate::types::Awaited;
-use crate::values::StreamId;
+use crate::collections::{Len, Queried, QueryProperties};
+use crate::prelude::*;
 
-impl Awaited {
+impl<'a> Command<'a> {
     /// The command that counts these elements at a key.
-    pub fn count<'a>(&'a self, key: &'a [u8]) -> Command<'a> {
-        match self {
+    pub fn count_awaited(awaited: &'a Awaited, key: &'a [u8]) -> Command<'a> {
+        match awaited {
             Awaited::Elements(kind) => Query::from(Len).at(key, *kind),
             Awaited::Behind(id) => StreamQuery::at(key, CountAfter { id: *id }),
             Awaited::Undelivered(group) => StreamQuery::at(key, CountUndelivered { group }),

@@ -1,9 +1,10 @@
 //! The pages that a change needs of a partly cold stream. Only entries are ever cold.
 
+use nodesync_base::values::{StreamId, StreamRef};
+
 use super::outcomes::saturated;
 use super::{DeleteStrategy, StreamChange, StreamEdit, StreamTrim, TrimStrategy};
-use crate::commands::prelude::*;
-use crate::values::{StreamId, StreamRef};
+use crate::prelude::*;
 
 /// A delivery of new entries counts with at most this many bytes. Its reply has a bound of its own,
 /// and a consumer that gives no COUNT must not be refused for the length of its backlog.
@@ -11,36 +12,36 @@ const DELIVERY_BYTES_MAX: usize = 1 << 20;
 
 impl StreamEdit<'_> {
     /// True for an XADD without a trim.
-    pub(in crate::commands) fn only_appends(&self) -> bool {
+    pub(crate) fn only_appends(&self) -> bool {
         matches!(&*self.change, StreamChange::XAdd(add) if add.trim.is_none())
     }
 
     /// True for an XACK.
-    pub(in crate::commands) fn only_acknowledges(&self) -> bool {
+    pub(crate) fn only_acknowledges(&self) -> bool {
         matches!(&*self.change, StreamChange::XAck(_))
     }
 
     /// The COUNT of an XREADGROUP.
-    pub(in crate::commands) fn burst_count(&self) -> Option<u64> {
+    pub(crate) fn burst_count(&self) -> Option<u64> {
         if let StreamChange::XReadGroup(read) = &*self.change { Some(read.count) } else { None }
     }
 
     /// Its part of [`Edit::trims_to_id`].
-    pub(in crate::commands) fn trims_to_id(&self) -> bool {
+    pub(crate) fn trims_to_id(&self) -> bool {
         let StreamChange::XTrim(it) = &*self.change else { return false };
         matches!(it.trim, StreamTrim { kept: TrimStrategy::MinId(_), step: None, limit: None, .. })
             && it.trim.references == DeleteStrategy::KeepRef
     }
 
     /// The number of the first row that it delivers, if it asks for new entries.
-    pub(in crate::commands) fn next_delivery(&self, stream: StreamRef<'_>) -> Option<usize> {
+    pub(crate) fn next_delivery(&self, stream: StreamRef<'_>) -> Option<usize> {
         let StreamChange::XReadGroup(read) = &*self.change else { return None };
         let group = stream.group(read.to.group).filter(|_| read.after.is_none())?;
         Some(stream.entries_behind(group.last).start)
     }
 
     /// Its part of [`Edit::first_kept`].
-    pub(in crate::commands) fn first_kept(&self, stream: StreamRef<'_>) -> Option<usize> {
+    pub(crate) fn first_kept(&self, stream: StreamRef<'_>) -> Option<usize> {
         let StreamChange::XTrim(it) = &*self.change else { return None };
         let all = stream.entries();
         let (count, _) = it.trim.extent(stream, &all);
@@ -48,7 +49,7 @@ impl StreamEdit<'_> {
     }
 
     /// Loads all pages that it reads, if it can name them. False otherwise.
-    pub(in crate::commands) fn load_named_pages(&self, held: CollectionRef<'_>) -> bool {
+    pub(crate) fn load_named_pages(&self, held: CollectionRef<'_>) -> bool {
         let Some(stream) = held.stream() else { return false };
         let load = |start: usize, count: usize| {
             held.load(start..start.saturating_add(count).min(held.count()))
@@ -83,7 +84,7 @@ impl StreamEdit<'_> {
     }
 
     /// Its part of [`Edit::loaded_bytes_max`].
-    pub(in crate::commands) fn loaded_bytes_max(&self, held: CollectionRef<'_>) -> usize {
+    pub(crate) fn loaded_bytes_max(&self, held: CollectionRef<'_>) -> usize {
         let Some(stream) = held.stream() else { return 0 };
         let pending = |group: &[u8], owner: Option<&[u8]>, start: StreamId, count: u64| {
             let all = stream.pending_within(group, owner, start..=StreamId::MAX);

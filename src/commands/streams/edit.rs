@@ -1,12 +1,11 @@
 //! A change of one stream.
 
+use nodesync_base::values::{Head, Step, StreamId, StreamMut, StreamRef};
+
 use super::outcomes::{Answer, ran};
 use super::{StreamChange, each_change};
-use crate::commands::collections::{
-    CollectionEdit, EditContext, EditProperties, Edited, Removal, Words,
-};
-use crate::commands::prelude::*;
-use crate::values::{Head, Step, StreamId, StreamMut, StreamRef};
+use crate::collections::{CollectionEdit, EditContext, EditProperties, Edited, Removal, Words};
+use crate::prelude::*;
 
 /// A command returns no further entry once its entries have this weight. They are copied while the
 /// log waits, and XCLAIM can name one long entry a million times.

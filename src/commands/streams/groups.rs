@@ -1,11 +1,12 @@
 //! What the commands on consumer groups share: consumers, pending entries, and their cost.
 
+use nodesync_base::types::ReplyBudget;
+use nodesync_base::values::{Consumer, Fields, Group, Head, Pending, Step, StreamId, StreamRef};
+
 use super::args::{ArgReader, name};
 use super::edit::{Editor, REPLY_BUDGET, ROW_BYTES};
 use super::outcomes::{entry, no_key_or_group};
-use crate::commands::prelude::*;
-use crate::types::ReplyBudget;
-use crate::values::{Consumer, Fields, Group, Head, Pending, Step, StreamId, StreamRef};
+use crate::prelude::*;
 
 /// The weight of an entry and of each of its words, beside their bytes. So a command returns up to
 /// about 100,000 short entries. All replicas must count alike.

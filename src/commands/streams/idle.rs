@@ -5,13 +5,14 @@
 
 use std::collections::BinaryHeap;
 
+use nodesync_base::values::{Pending, StreamId, StreamRef};
+
 use super::edit::*;
 use super::groups::*;
 use super::outcomes::{Answer, number, saturated};
 use super::xreadgroup::IN_XREADGROUP;
-use crate::commands::collections::EditProperties;
-use crate::commands::prelude::*;
-use crate::values::{Pending, StreamId, StreamRef};
+use crate::collections::EditProperties;
+use crate::prelude::*;
 
 /// The most entries that one call claims from a stream. Each may lie in a cold page of its own.
 const CLAIMED_MAX: usize = 4096;

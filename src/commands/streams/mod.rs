@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `x…` | the command of that name |
 //! | `edit`, `query` | the edit and the query, and the traits of the commands in them |
-//! | `args`, `outcomes`, `forms` | shared arguments, outcomes and encodings |
+//! | `args`, `outcomes` | shared arguments and outcomes |
 //! | `groups` | what the commands on consumer groups share |
 //! | `idle` | the option CLAIM of XREADGROUP |
 //! | `cold` | the pages that a change needs of a partly cold stream |
@@ -17,7 +17,6 @@ mod args;
 mod awaited;
 mod cold;
 mod edit;
-mod forms;
 mod groups;
 mod idle;
 mod outcomes;

@@ -3,10 +3,11 @@
 
 use std::ops::Range;
 
-use crate::commands::collections::{Queried, of_kind};
-use crate::commands::prelude::*;
-use crate::types::Database;
-use crate::values::{StreamId, StreamRef};
+use nodesync_base::types::Database;
+use nodesync_base::values::{StreamId, StreamRef};
+
+use crate::collections::{Queried, of_kind};
+use crate::prelude::*;
 
 /// The most items of a reply that is made in memory: pending entries, consumers and groups.
 pub const LISTED_MAX: usize = 200_000;

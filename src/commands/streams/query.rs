@@ -2,8 +2,8 @@
 
 use super::outcomes::{Answer, ran};
 use super::{StreamQuestion, each_question};
-use crate::commands::collections::{CollectionQuery, Queried, QueryProperties};
-use crate::commands::prelude::*;
+use crate::collections::{CollectionQuery, Queried, QueryProperties};
+use crate::prelude::*;
 
 /// The properties of a query that reads few rows, or shares them with its reply.
 pub const SHORT: QueryProperties =

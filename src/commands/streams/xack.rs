@@ -1,11 +1,12 @@
 //! XACK.
 
+use nodesync_base::values::StreamId;
+
 use super::args::{ids, name};
 use super::edit::*;
 use super::outcomes::Answer;
-use crate::commands::collections::{BULK_MIN, EditProperties};
-use crate::commands::prelude::*;
-use crate::values::StreamId;
+use crate::collections::{BULK_MIN, EditProperties};
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

@@ -1,14 +1,14 @@
 //! XADD.
 
+use nodesync_base::values::{Step, StreamId};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 use super::args::{ArgReader, id, name, wrong};
 use super::edit::*;
 use super::outcomes::{Answer, id_string};
 use super::xtrim::{StreamTrim, TrimOptions};
-use crate::commands::collections::EditProperties;
-use crate::commands::prelude::*;
-use crate::values::{Step, StreamId};
+use crate::collections::EditProperties;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

@@ -1,12 +1,13 @@
 //! XAUTOCLAIM.
 
+use nodesync_base::values::StreamId;
+
 use super::args::{ArgReader, start_id, wrong};
 use super::edit::*;
 use super::outcomes::{Answer, id_string};
 use super::xclaim::ClaimOptions;
-use crate::commands::collections::{BULK_MIN, EditProperties};
-use crate::commands::prelude::*;
-use crate::values::StreamId;
+use crate::collections::{BULK_MIN, EditProperties};
+use crate::prelude::*;
 
 /// Redis's default for COUNT, and its highest value.
 const CLAIM_COUNT: u64 = 100;

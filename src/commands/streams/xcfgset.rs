@@ -1,11 +1,12 @@
 //! XCFGSET.
 
+use nodesync_base::values::Step;
+
 use super::args::{ArgReader, wrong};
 use super::edit::*;
 use super::outcomes::Answer;
-use crate::commands::collections::EditProperties;
-use crate::commands::prelude::*;
-use crate::values::Step;
+use crate::collections::EditProperties;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

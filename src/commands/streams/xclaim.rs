@@ -1,12 +1,13 @@
 //! XCLAIM, and the options that it shares with XAUTOCLAIM.
 
+use nodesync_base::values::{Group, Pending, Step, StreamId};
+
 use super::args::{ArgReader, id, unrecognized};
 use super::edit::*;
 use super::groups::{DELIVERY_COUNT_MAX, GroupConsumer};
 use super::outcomes::{Answer, id_string};
-use crate::commands::collections::{BULK_MIN, EditProperties};
-use crate::commands::prelude::*;
-use crate::values::{Group, Pending, Step, StreamId};
+use crate::collections::{BULK_MIN, EditProperties};
+use crate::prelude::*;
 
 // Redis asks only for the right to write, although the reply has entries.
 #[rustfmt::skip]

@@ -1,11 +1,12 @@
 //! XDEL.
 
+use nodesync_base::values::{Step, StreamId};
+
 use super::args::ids;
 use super::edit::*;
 use super::outcomes::Answer;
-use crate::commands::collections::{BULK_MIN, EditProperties};
-use crate::commands::prelude::*;
-use crate::values::{Step, StreamId};
+use crate::collections::{BULK_MIN, EditProperties};
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

@@ -1,13 +1,14 @@
 //! XDELEX and XACKDEL.
 
+use nodesync_base::values::StreamId;
+
 use super::args::{ArgReader, wrong};
 use super::edit::*;
 use super::groups::DeleteStrategy;
 use super::outcomes::Answer;
 use super::xdel::delete_entry;
-use crate::commands::collections::{BULK_MIN, EditProperties};
-use crate::commands::prelude::*;
-use crate::values::StreamId;
+use crate::collections::{BULK_MIN, EditProperties};
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

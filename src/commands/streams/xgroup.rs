@@ -1,12 +1,13 @@
 //! XGROUP CREATE, SETID, DESTROY, CREATECONSUMER and DELCONSUMER.
 
+use nodesync_base::values::{Group, Step, StreamId};
+
 use super::args::{ArgReader, any_id, id, name, wrong};
 use super::edit::*;
 use super::groups::GroupConsumer;
 use super::outcomes::{Answer, no_group};
-use crate::commands::collections::EditProperties;
-use crate::commands::prelude::*;
-use crate::values::{Group, Step, StreamId};
+use crate::collections::EditProperties;
+use crate::prelude::*;
 
 const KEY_REQUIRED: &str = "ERR The XGROUP subcommand requires the key to exist. Note that for \
                             CREATE you may want to use the MKSTREAM option to create an empty \

@@ -1,14 +1,15 @@
 //! XINFO STREAM, GROUPS and CONSUMERS. A map in an outcome is `All`: its `Names`, and then their
 //! values.
 
+use nodesync_base::values::{Consumer, Group, StreamId, StreamRef};
+
 use super::args::{ArgReader, name};
 use super::groups::{has_gap_from, read_through};
 use super::outcomes::*;
 use super::query::*;
 use super::xtrim::StreamTrim;
-use crate::commands::collections::{Queried, QueryProperties};
-use crate::commands::prelude::*;
-use crate::values::{Consumer, Group, StreamId, StreamRef};
+use crate::collections::{Queried, QueryProperties};
+use crate::prelude::*;
 
 /// Redis's default for the length of each list with FULL.
 const FULL_COUNT: u64 = 10;

@@ -2,8 +2,8 @@
 
 use super::outcomes::{Answer, stream_of};
 use super::query::*;
-use crate::commands::collections::{Queried, QueryProperties};
-use crate::commands::prelude::*;
+use crate::collections::{Queried, QueryProperties};
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

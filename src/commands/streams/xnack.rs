@@ -1,12 +1,13 @@
 //! XNACK.
 
+use nodesync_base::values::{Pending, StreamId};
+
 use super::args::{ArgReader, name, not_negative, unrecognized, wrong};
 use super::edit::*;
 use super::groups::{DELIVERY_COUNT_MAX, GroupConsumer};
 use super::outcomes::Answer;
-use crate::commands::collections::{BULK_MIN, EditProperties};
-use crate::commands::prelude::*;
-use crate::values::{Pending, StreamId};
+use crate::collections::{BULK_MIN, EditProperties};
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

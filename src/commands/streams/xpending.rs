@@ -1,11 +1,12 @@
 //! XPENDING.
 
+use nodesync_base::values::{StreamId, StreamRef};
+
 use super::args::{ArgReader, end_id, name, start_id};
 use super::outcomes::*;
 use super::query::*;
-use crate::commands::collections::{Queried, QueryProperties};
-use crate::commands::prelude::*;
-use crate::values::{StreamId, StreamRef};
+use crate::collections::{Queried, QueryProperties};
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

@@ -1,11 +1,12 @@
 //! XRANGE and XREVRANGE.
 
+use nodesync_base::values::StreamId;
+
 use super::args::{ArgReader, end_id, start_id};
 use super::outcomes::{Answer, shared, stream_of};
 use super::query::*;
-use crate::commands::collections::{Queried, QueryProperties};
-use crate::commands::prelude::*;
-use crate::values::StreamId;
+use crate::collections::{Queried, QueryProperties};
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use nodesync_base::types::{Awaited, Database, ReplyBudget};
+use nodesync_base::values::StreamId;
 
 use super::args::{ArgReader, id, name, wrong};
 use super::edit::StreamEdit;
@@ -14,9 +16,7 @@ use super::outcomes::{Answer, no_key_or_group, ran, shared, stream_of};
 use super::query::StreamQuery;
 use super::xpending::XPending;
 use super::xreadgroup::{IN_XREADGROUP, XReadGroup};
-use crate::commands::prelude::*;
-use crate::types::{Awaited, Database, ReplyBudget};
-use crate::values::StreamId;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
@@ -208,7 +208,7 @@ impl<'a> Operation<'a> for XRead<'a> {
                 visit(source.key, Need::Edit(&self.delivery(source, **to)));
             } else {
                 let id = if let ReadFrom::After(id) = source.from { id } else { StreamId::MAX };
-                Awaited::Behind(id).count(source.key).needs(visit);
+                Command::count_awaited(&Awaited::Behind(id), source.key).needs(visit);
             }
         }
     }

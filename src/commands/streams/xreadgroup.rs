@@ -1,11 +1,12 @@
 //! What XREADGROUP does to one stream. Its row and its parser are in `xread`.
 
+use nodesync_base::values::{Group, Pending, Step, StreamId};
+
 use super::edit::*;
 use super::groups::*;
 use super::outcomes::{Answer, saturated};
-use crate::commands::collections::{BULK_MIN, EditProperties};
-use crate::commands::prelude::*;
-use crate::values::{Group, Pending, Step, StreamId};
+use crate::collections::{BULK_MIN, EditProperties};
+use crate::prelude::*;
 
 /// The end of XREADGROUP's error for a missing group.
 pub const IN_XREADGROUP: &str = " in XREADGROUP with GROUP option";

@@ -1,11 +1,12 @@
 //! XSETID.
 
+use nodesync_base::values::{Step, StreamId};
+
 use super::args::{ArgReader, id, not_negative, wrong};
 use super::edit::*;
 use super::outcomes::Answer;
-use crate::commands::collections::EditProperties;
-use crate::commands::prelude::*;
-use crate::values::{Step, StreamId};
+use crate::collections::EditProperties;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

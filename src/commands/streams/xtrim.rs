@@ -2,13 +2,14 @@
 
 use std::ops::Range;
 
+use nodesync_base::values::{Step, StreamId, StreamRef};
+
 use super::args::{ArgReader, id, not_negative, wrong};
 use super::edit::*;
 use super::groups::{DeleteStrategy, if_repeated};
 use super::outcomes::{Answer, saturated};
-use crate::commands::collections::{BULK_MIN, EditProperties};
-use crate::commands::prelude::*;
-use crate::values::{Step, StreamId, StreamRef};
+use crate::collections::{BULK_MIN, EditProperties};
+use crate::prelude::*;
 
 /// The most pending entries that one trim looks up in the groups: about half a second.
 const LOOKUPS_MAX: usize = 1_000_000;

@@ -3,9 +3,10 @@
 //! The longest value is a setting of the node that proposes, and nodes may differ. So it travels
 //! with the operation, and all replicas decide alike.
 
+use nodesync_base::types::{Content, VALUE_LEN_MAX};
+
 use super::patch::{NewValue, Patch, edit_string};
-use crate::commands::prelude::*;
-use crate::types::{Content, VALUE_LEN_MAX};
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

@@ -1,7 +1,8 @@
 //! The conditions of SET, and DELEX and DELIFEQ, which delete under the same conditions.
 
-use crate::commands::prelude::*;
-use crate::types::Content;
+use nodesync_base::types::Content;
+
+use crate::prelude::*;
 
 /// The options that compare the value.
 pub(super) const COMPARISONS: &[&str] = &["ifeq", "ifne", "ifdeq", "ifdne"];

@@ -1,8 +1,9 @@
 //! GET, MGET, STRLEN, GETRANGE, SUBSTR, DIGEST and GETDEL.
 
-use crate::codec::resumable::Encoder;
-use crate::commands::prelude::*;
-use crate::types::Streamed;
+use nodesync_base::codec::resumable::Encoder;
+use nodesync_base::types::Streamed;
+
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
@@ -46,7 +47,7 @@ encoding!(Get<'a> = GET { key });
 bindings!(Get<'_> {});
 
 impl Get<'_> {
-    pub(in crate::commands) const TAG: u8 = GET;
+    pub(crate) const TAG: u8 = GET;
 }
 
 impl<'a> Operation<'a> for Get<'a> {

@@ -2,9 +2,10 @@
 
 use std::borrow::Cow;
 
+use nodesync_base::types::{Content, FLOAT_LEN_END, INTEGER_LEN_MAX, float};
+
 use super::patch::{NewValue, edit_string};
-use crate::commands::prelude::*;
-use crate::types::{Content, FLOAT_LEN_END, INTEGER_LEN_MAX, float};
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
@@ -167,8 +168,9 @@ pub(super) fn number(value: Option<Content<'_>>, is_long: bool) -> Cow<'_, [u8]>
 
 #[cfg(test)]
 mod tests {
+    use nodesync_base::types::{CHUNKED_LEN_MIN, Chunks};
+
     use super::*;
-    use crate::types::{CHUNKED_LEN_MIN, Chunks};
 
     #[test]
     fn no_endless_text_is_a_float() {

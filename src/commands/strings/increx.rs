@@ -1,9 +1,10 @@
 //! INCREX: an increment within bounds that may also set the key's expiry. The errors and their
 //! order are those of Redis 8.8.
 
+use nodesync_base::types::{FLOAT_LEN_END, float};
+
 use super::incr::number;
-use crate::commands::prelude::*;
-use crate::types::{FLOAT_LEN_END, float};
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
@@ -260,7 +261,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::commands::{DelEx, MSetEx, Set, When};
+    use crate::{DelEx, MSetEx, Set, When};
 
     proptest! {
         #[test]

@@ -1,8 +1,9 @@
 //! LCS: the longest common subsequence of two strings, by the usual table of prefixes.
 
-use crate::commands::prelude::*;
-use crate::types::Content;
-use crate::values::steps;
+use nodesync_base::types::Content;
+use nodesync_base::values::steps;
+
+use crate::prelude::*;
 
 /// The most cells of a table: 32 MB, and some 20 ms on the thread of the client.
 const CELLS_MAX: usize = 8 << 20;

@@ -1,10 +1,11 @@
 //! MSET, MSETNX and MSETEX. Each sets all its keys atomically, or none.
 
+use nodesync_base::types::{Version, Write};
+
 use super::condition::When;
 use super::set::{cost_to_set, event_of};
-use crate::commands::Exists;
-use crate::commands::prelude::*;
-use crate::types::{Version, Write};
+use crate::Exists;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

@@ -5,8 +5,9 @@
 
 use std::borrow::Cow;
 
-use crate::commands::prelude::*;
-use crate::types::{CHUNKED_LEN_MIN, Chunks, Content};
+use nodesync_base::types::{CHUNKED_LEN_MIN, Chunks, Content};
+
+use crate::prelude::*;
 
 /// A new value, as its difference from the old one. The old value is cut to `len` bytes, or
 /// extended by zeros, and `bytes` are written at `at`.
@@ -63,7 +64,7 @@ pub fn edit_string<'v>(
 }
 
 fn record_of(
-    version: crate::types::Version,
+    version: nodesync_base::types::Version,
     key: &[u8],
     held: Option<&Record>,
     new: NewValue<'_>,

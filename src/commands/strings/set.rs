@@ -1,9 +1,10 @@
 //! SET, SETEX, PSETEX, SETNX and GETSET.
 
+use nodesync_base::types::{Version, Write};
+
 use super::condition::{COMPARISONS, When};
 use super::get::string_value;
-use crate::commands::prelude::*;
-use crate::types::{Version, Write};
+use crate::prelude::*;
 
 /// SET overwrites its key, unless an option asks for the old value.
 const SET_KEY: &[KeySpec] = &[key(1, "RW access update").by_option(

@@ -1,9 +1,10 @@
 //! FT.SUGADD and FT.SUGDEL. As in Redis, they send no keyspace notification.
 
+use nodesync_base::values::suggestions::{PAYLOAD_LEN_MAX, Suggestion, Suggestions};
+use nodesync_base::values::{Score, ValueType};
+
 use super::family::*;
-use crate::commands::prelude::*;
-use crate::values::suggestions::{PAYLOAD_LEN_MAX, Suggestion, Suggestions};
-use crate::values::{Score, ValueType};
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

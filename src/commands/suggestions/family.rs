@@ -1,6 +1,6 @@
 //! The parts that the commands on suggestions share.
 
-use crate::commands::prelude::*;
+use crate::prelude::*;
 
 /// The tag of their operations.
 pub const SUGGESTIONS: u8 = FAMILY_TAG_MIN + 12;

@@ -1,9 +1,10 @@
 //! FT.SUGGET and FT.SUGLEN.
 
+use nodesync_base::values::suggestions::{LETTERS_MAX, Suggestions};
+use nodesync_base::values::{Score, ValueType};
+
 use super::family::*;
-use crate::commands::prelude::*;
-use crate::values::suggestions::{LETTERS_MAX, Suggestions};
-use crate::values::{Score, ValueType};
+use crate::prelude::*;
 
 /// The memory of one result beside its bytes: while it is ranked, and as three outcomes.
 const RESULT_BYTES: u64 = 384;

@@ -1,7 +1,7 @@
 //! The words of a request, as spans of the receive buffer: finding them copies nothing, and the
 //! list of spans is reused from request to request.
 
-use crate::values::steps;
+use nodesync_base::values::steps;
 
 /// The place of one word, in bytes from the start of its request. `u32` is enough because
 /// `request_bytes_max` is checked before a span is made.

@@ -7,9 +7,10 @@
 use std::iter::StepBy;
 use std::ops::Range;
 
+use nodesync_base::types::KeyAccess;
+
 use super::args::Args;
 use super::options::parse_u64;
-use crate::types::KeyAccess;
 
 /// Keys that a command uses in one way.
 #[derive(Clone, Copy)]
@@ -235,7 +236,7 @@ impl KeySpec {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::table::Span;
+    use crate::table::Span;
 
     /// The keys of the request `line`.
     fn found<'a>(spec: &KeySpec, line: &'a str) -> Option<Vec<&'a str>> {

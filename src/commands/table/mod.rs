@@ -6,6 +6,7 @@ mod errors;
 mod key_spec;
 mod options;
 mod reply;
+mod reply_form;
 mod shape;
 mod spec;
 

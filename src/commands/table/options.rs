@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
+use nodesync_base::types::{Expiry, UnixTime, parse_integer};
+
 use super::args::Args;
 use super::errors::{not_an_integer, syntax_error};
 use super::reply::Reply;
-use crate::types::{Expiry, UnixTime, parse_integer};
 
 /// The number in `text`. `None` if it is not a number, or negative.
 pub fn parse_u64(text: &[u8]) -> Option<u64> {

@@ -4,11 +4,12 @@ use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
 
-use crate::types::{
+use nodesync_base::codec::ByteForm;
+use nodesync_base::types::{
     DeferredRead, Elements, Failure, NodeId, Outcome, Rejected, RemoteReply, Streamed, Unknown,
     Unserved, Value,
 };
-use crate::values::Score;
+use nodesync_base::values::Score;
 
 /// A reply, which the session writes as RESP2, RESP3 or one line of the line protocol.
 ///
@@ -31,7 +32,7 @@ use crate::values::Score;
 /// | `Map` | `*4` … | `%2` … | `VALUES: k=v k=v` |
 /// | `Keyed` | `*2` `*2` … | `%2` … | `VALUES: [k v] [k v]` |
 /// | `ByProtocol` | the first | the second | the first |
-/// | `Elements` | as [`ReplyFormat`](crate::types::ReplyFormat) says | the same | `VALUES: a b` |
+/// | `Elements` | as [`ReplyFormat`](nodesync_base::types::ReplyFormat) says | the same | `VALUES: a b` |
 /// | `Push` | `*3` … | `>3` … | `MESSAGE: a b`, the label is the first item |
 /// | `Several` | one reply after the other | the same | one line for each |
 /// | `Verbatim` | `$1` `v` | `=5` `txt:v` | `VALUE: first line \| second line` |

@@ -4,8 +4,12 @@
 
 use std::sync::Arc;
 
+use nodesync_base::codec::byte_form;
+use nodesync_base::types::{
+    Consistency, DeferredRead, Failure, Outcome, Rejected, UnixTime, Value,
+};
+
 use super::reply::{DeferredReply, Reply};
-use crate::types::{Consistency, DeferredRead, Failure, Outcome, Rejected, UnixTime, Value};
 
 /// How the outcome of a command becomes its reply. A family brings its own replies as a `Format`.
 /// The other shapes matter to the session or to the line protocol.
@@ -58,6 +62,10 @@ pub enum PortableShape {
     Encoding,
     MemoryUsage,
 }
+
+byte_form!(enum PortableShape {
+    0 Plain, 1 Dump, 2 NilAsArray, 3 Keyed, 4 Kind, 5 Encoding, 6 MemoryUsage,
+});
 
 /// The reply to a command with an invalid argument if its key does not exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

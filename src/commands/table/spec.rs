@@ -10,7 +10,7 @@ use super::key_spec::{Begin, KeySpec};
 use super::options::{timeout_in_millis, timeout_in_seconds};
 use super::reply::Reply;
 use super::shape::ReplyShape;
-use crate::commands::Command;
+use crate::Command;
 
 /// The key specifications of a command without keys.
 pub const NO_KEY: &[KeySpec] = &[];
@@ -51,7 +51,7 @@ pub fn plain<'a>(command: impl Into<Command<'a>>) -> Parsed<'a> {
 /// A command whose arguments are valid, and whose reply this function makes.
 pub fn formatted<'a>(
     command: impl Into<Command<'a>>,
-    format: fn(crate::types::Outcome) -> Reply,
+    format: fn(nodesync_base::types::Outcome) -> Reply,
 ) -> Parsed<'a> {
     parsed(command, ReplyShape::Format(format))
 }

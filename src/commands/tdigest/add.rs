@@ -1,11 +1,12 @@
 //! TDIGEST.ADD.
 
+use nodesync_base::values::tdigest::{Refused, TDigest};
+use nodesync_base::values::{Score, ValueType};
+
 use super::family::*;
 use super::info::invalid;
-use crate::commands::collections::{BULK_MIN, in_parts};
-use crate::commands::prelude::*;
-use crate::values::tdigest::{Refused, TDigest};
-use crate::values::{Score, ValueType};
+use crate::collections::{BULK_MIN, in_parts};
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

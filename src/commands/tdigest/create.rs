@@ -1,10 +1,11 @@
 //! TDIGEST.CREATE, TDIGEST.RESET, and TDIGEST.LOAD, which Redis lacks.
 
+use nodesync_base::values::ObjectType;
+use nodesync_base::values::tdigest::TDigest;
+
 use super::family::*;
-use crate::commands::Restore;
-use crate::commands::prelude::*;
-use crate::values::ObjectType;
-use crate::values::tdigest::TDigest;
+use crate::Restore;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

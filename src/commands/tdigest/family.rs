@@ -1,9 +1,10 @@
 //! What the commands on t-digests share: their tag, rows, errors and measure of work.
 
-use crate::commands::prelude::*;
-pub use crate::commands::sketches::LEVEL;
-use crate::values::Score;
-use crate::values::tdigest::{COMPRESSION_MAX, Refused, capacity};
+use nodesync_base::values::Score;
+use nodesync_base::values::tdigest::{COMPRESSION_MAX, Refused, capacity};
+
+use crate::prelude::*;
+pub use crate::sketches::LEVEL;
 
 pub const TDIGEST: u8 = FAMILY_TAG_MIN + 8;
 

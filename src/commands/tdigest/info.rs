@@ -1,10 +1,11 @@
 //! TDIGEST.INFO, TDIGEST.MIN and TDIGEST.MAX: the reads that need no merge.
 
+use nodesync_base::values::ValueType;
+use nodesync_base::values::tdigest::{TDigest, capacity};
+
 use super::family::*;
-use crate::commands::prelude::*;
-use crate::commands::sketches;
-use crate::values::ValueType;
-use crate::values::tdigest::{TDigest, capacity};
+use crate::prelude::*;
+use crate::sketches;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

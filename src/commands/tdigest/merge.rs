@@ -1,9 +1,10 @@
 //! TDIGEST.MERGE.
 
+use nodesync_base::values::tdigest::{COMPRESSION_MAX, TDigest, capacity};
+use nodesync_base::values::{Listed, ValueType};
+
 use super::family::*;
-use crate::commands::prelude::*;
-use crate::values::tdigest::{COMPRESSION_MAX, TDigest, capacity};
-use crate::values::{Listed, ValueType};
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

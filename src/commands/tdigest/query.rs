@@ -1,10 +1,11 @@
 //! The estimates: TDIGEST.QUANTILE, CDF, RANK, REVRANK, BYRANK, BYREVRANK and TRIMMED_MEAN.
 
+use nodesync_base::values::Score;
+use nodesync_base::values::tdigest::{Distribution, TDigest};
+
 use super::family::*;
 use super::info::invalid;
-use crate::commands::prelude::*;
-use crate::values::Score;
-use crate::values::tdigest::{Distribution, TDigest};
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

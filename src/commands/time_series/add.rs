@@ -1,12 +1,13 @@
 //! TS.ADD, TS.INCRBY and TS.DECRBY.
 
+use nodesync_base::values::Score;
+use nodesync_base::values::time_series::Sample;
+
 use super::edit::SeriesChange;
 use super::family::*;
 use super::settings::{SeriesSettings, parse_policy};
 use super::write::change;
-use crate::commands::prelude::*;
-use crate::values::Score;
-use crate::values::time_series::Sample;
+use crate::prelude::*;
 
 const INCREMENT_SYNTAX: &str = "key value [TIMESTAMP timestamp] [RETENTION milliseconds] \
     [ENCODING encoding] [CHUNK_SIZE size] [DUPLICATE_POLICY policy] \

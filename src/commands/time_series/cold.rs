@@ -5,7 +5,7 @@
 
 use super::edit::SeriesEdit;
 use super::family::NOW;
-use crate::commands::prelude::*;
+use crate::prelude::*;
 
 /// The pages of fewer late samples are not worth the searches that would bound them better.
 const ROUGH_COUNT_MAX: usize = 4;

@@ -4,7 +4,7 @@ use super::edit::SeriesChange;
 use super::family::*;
 use super::settings::SeriesSettings;
 use super::write::change;
-use crate::commands::prelude::*;
+use crate::prelude::*;
 
 const SYNTAX: &str = "key [RETENTION milliseconds] [ENCODING encoding] [CHUNK_SIZE size] \
     [DUPLICATE_POLICY policy] [IGNORE maxtimediff maxvaldiff] [LABELS (label value)...]";

@@ -4,7 +4,7 @@ use super::edit::SeriesChange;
 use super::family::*;
 use super::range_options::parse_bounds;
 use super::write::change;
-use crate::commands::prelude::*;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

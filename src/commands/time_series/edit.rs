@@ -1,16 +1,15 @@
 //! A change of one series.
 
-use super::family::*;
-use super::pending::{COMPACTION_WORK, Pending, RULE_WORK_MAX, TOO_MUCH_RULE_WORK};
-use super::settings::SeriesSettings;
-use crate::commands::collections::{
-    BULK_MIN, CollectionEdit, EditContext, EditProperties, Edited, Words,
-};
-use crate::commands::prelude::*;
-use crate::values::time_series::{
+use nodesync_base::values::time_series::{
     Added, CHUNK_LEN_MAX, Compactions, DuplicatePolicy, Float, PART_SAMPLES, REWRITTEN_SAMPLES_MAX,
     Refused, Rule, Sample, SeriesMut, SeriesRef, TIMESTAMP_MAX,
 };
+
+use super::family::*;
+use super::pending::{COMPACTION_WORK, Pending, RULE_WORK_MAX, TOO_MUCH_RULE_WORK};
+use super::settings::SeriesSettings;
+use crate::collections::{BULK_MIN, CollectionEdit, EditContext, EditProperties, Edited, Words};
+use crate::prelude::*;
 
 /// The work to append a sample.
 const APPEND_WORK: u64 = 512;

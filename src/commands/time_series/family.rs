@@ -1,9 +1,8 @@
 //! What the commands on time series share: their tag, rows, errors and measures of work.
 
-use crate::commands::prelude::*;
-use crate::values::time_series::{
-    DuplicatePolicy, Float, RangeQuery, Sample, SeriesRef, TIMESTAMP_MAX,
-};
+use nodesync_base::values::time_series::{Float, Sample, SeriesRef, TIMESTAMP_MAX};
+
+use crate::prelude::*;
 
 pub const TIME_SERIES: u8 = FAMILY_TAG_MIN + 11;
 
@@ -28,7 +27,6 @@ const BAD_TIMESTAMP: u64 = NOW - 2;
 const NEGATIVE_TIMESTAMP: u64 = NOW - 3;
 
 family_row!("timeseries", "@timeseries");
-owned_form!(DuplicatePolicy, Float, RangeQuery, Sample);
 
 /// A timestamp or a duration.
 pub fn parse_millis(word: &[u8]) -> Option<u64> {

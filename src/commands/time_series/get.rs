@@ -1,10 +1,11 @@
 //! TS.GET.
 
+use nodesync_base::codec::ByteForm;
+use nodesync_base::values::time_series::Sample;
+
 use super::family::*;
 use super::replies::sample_reply;
-use crate::codec::ByteForm;
-use crate::commands::prelude::*;
-use crate::values::time_series::Sample;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

@@ -1,13 +1,14 @@
 //! TS.INFO.
 
-use super::family::*;
-use crate::commands::prelude::*;
-use crate::commands::sketches::figures;
-use crate::types::Database;
-use crate::values::Score;
-use crate::values::time_series::{
+use nodesync_base::types::Database;
+use nodesync_base::values::Score;
+use nodesync_base::values::time_series::{
     CHUNK_SAMPLES_MAX, ChunkInfo, DuplicatePolicy, Links, Rule, SeriesRef, TIMESTAMP_MAX,
 };
+
+use super::family::*;
+use crate::prelude::*;
+use crate::sketches::figures;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
@@ -134,7 +135,7 @@ impl<'a> Operation<'a> for TsInfo<'a> {
 
 impl TsInfo<'_> {
     /// Puts the source and the rules into the outcome of that step.
-    pub(in crate::commands) fn with_links(mut outcome: Outcome, links: &Links) -> Outcome {
+    pub(crate) fn with_links(mut outcome: Outcome, links: &Links) -> Outcome {
         let Outcome::All(values) = &mut outcome else { return outcome };
         for ((name, _), value) in FIELDS.into_iter().zip(values) {
             match name {

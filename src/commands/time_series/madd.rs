@@ -3,13 +3,14 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use nodesync_base::values::time_series::Sample;
+
 use super::edit::{LATE_WORK, SeriesChange, SeriesEdit, cost_to_add, unpack_samples};
 use super::family::*;
 use super::pending::{Pending, RULE_WORK_MAX, TOO_MUCH_RULE_WORK};
 use super::write::edit_series;
-use crate::commands::collections::BULK_MIN;
-use crate::commands::prelude::*;
-use crate::values::time_series::Sample;
+use crate::collections::BULK_MIN;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

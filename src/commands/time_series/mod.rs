@@ -25,8 +25,6 @@ mod range;
 pub(super) mod range_options;
 pub(super) mod replies;
 mod settings;
-#[cfg(test)]
-mod tests;
 mod write;
 
 pub use cold::Appends;

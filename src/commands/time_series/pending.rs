@@ -1,8 +1,9 @@
 //! The compactions that a change of a source leaves to further steps (`commands/compactions`).
 
-use crate::codec::{ByteForm, Reader, byte_form};
-use crate::commands::prelude::*;
-use crate::values::time_series::Compactions;
+use nodesync_base::codec::{ByteForm, Reader, byte_form};
+use nodesync_base::values::time_series::Compactions;
+
+use crate::prelude::*;
 
 /// After this much work of its rules, a TS.MADD refuses its further samples. That is 250,000
 /// changes of destinations, which all wait in memory, or 170 million recomputed samples.

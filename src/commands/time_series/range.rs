@@ -1,10 +1,13 @@
 //! TS.RANGE and TS.REVRANGE.
 
+use nodesync_base::values::time_series::{
+    CHUNK_SAMPLES_MAX, Filter, RangeQuery, RangeRows, Sample,
+};
+
 use super::family::*;
 use super::range_options::RangeParser;
 use super::replies::{EMPTY_ROWS_MAX, SampleRows, check_empty_rows};
-use crate::commands::prelude::*;
-use crate::values::time_series::{CHUNK_SAMPLES_MAX, Filter, RangeQuery, RangeRows, Sample};
+use crate::prelude::*;
 
 const SYNTAX: &str = "key from to [LATEST] [FILTER_BY_TS timestamp...] [FILTER_BY_VALUE min max] \
     [COUNT count] [ALIGN align] [AGGREGATION aggregators duration] [BUCKETTIMESTAMP position] \

@@ -1,11 +1,12 @@
 //! The options of TS.RANGE and its relatives.
 
-use super::family::parse_millis;
-use crate::commands::prelude::*;
-use crate::values::Score;
-use crate::values::time_series::{
+use nodesync_base::values::Score;
+use nodesync_base::values::time_series::{
     AGGREGATORS_MAX, Aggregation, Aggregator, BucketTimestamp, Float, RangeQuery, TIMESTAMP_MAX,
 };
+
+use super::family::parse_millis;
+use crate::prelude::*;
 
 /// The two ends of a range, which may be `-` and `+`.
 pub fn parse_bounds(from: &[u8], to: &[u8]) -> Result<(u64, u64), Reply> {

@@ -1,8 +1,9 @@
 //! Samples in replies.
 
-use crate::commands::prelude::*;
-use crate::values::ListBuilder;
-use crate::values::time_series::{Float, RangeRow, RangeRows, Sample};
+use nodesync_base::values::ListBuilder;
+use nodesync_base::values::time_series::{Float, RangeRow, RangeRows, Sample};
+
+use crate::prelude::*;
 
 /// The most rows of a query with EMPTY. Two samples can span 2^63 empty buckets.
 pub const EMPTY_ROWS_MAX: u64 = 1_000_000;

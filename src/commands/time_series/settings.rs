@@ -1,10 +1,11 @@
 //! The options of the commands that create or alter a series.
 
+use nodesync_base::values::Score;
+use nodesync_base::values::time_series::{DuplicatePolicy, Float, Options, SeriesMut};
+
 use super::family::*;
-use crate::commands::collections::Words;
-use crate::commands::prelude::*;
-use crate::values::Score;
-use crate::values::time_series::{DuplicatePolicy, Float, Options, SeriesMut};
+use crate::collections::Words;
+use crate::prelude::*;
 
 /// The most bytes in the names and values of the labels of a series. They never leave the memory.
 const LABELS_LEN_MAX: usize = 64 << 10;

@@ -2,8 +2,8 @@
 
 use super::edit::{SeriesChange, SeriesEdit};
 use super::family::*;
-use crate::commands::collections::{CollectionEdit, EditProperties};
-use crate::commands::prelude::*;
+use crate::collections::{CollectionEdit, EditProperties};
+use crate::prelude::*;
 
 /// Parses to a change of the series at the first argument.
 pub fn change<'a>(args: Args<'a>, change: SeriesChange<'a>) -> Parsed<'a> {

@@ -1,12 +1,13 @@
 //! TOPK.ADD and TOPK.INCRBY.
 
-use super::sketch::*;
-use crate::commands::collections::BULK_MIN;
-use crate::commands::prelude::*;
-use crate::values::ValueType;
-use crate::values::top_k::{
+use nodesync_base::values::ValueType;
+use nodesync_base::values::top_k::{
     DRAWS_MAX, HEAP_COPIED_MAX, HEAP_LEVELS_MAX, ITEM_BYTES, ITEM_LEN_MAX, TopK,
 };
+
+use super::sketch::*;
+use crate::collections::BULK_MIN;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

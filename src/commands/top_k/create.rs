@@ -1,10 +1,11 @@
 //! TOPK.RESERVE, and TOPK.LOADCHUNK, which Redis does not have.
 
+use nodesync_base::values::Score;
+use nodesync_base::values::sketch::Dimensions;
+use nodesync_base::values::top_k::{TopK, TopKOptions};
+
 use super::sketch::*;
-use crate::commands::prelude::*;
-use crate::values::Score;
-use crate::values::sketch::Dimensions;
-use crate::values::top_k::{TopK, TopKOptions};
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

@@ -1,9 +1,10 @@
 //! TOPK.LIST and TOPK.INFO.
 
+use nodesync_base::values::Score;
+use nodesync_base::values::top_k::{K_MAX, SLOT_BYTES, TopK, TopKOptions};
+
 use super::sketch::*;
-use crate::commands::prelude::*;
-use crate::values::Score;
-use crate::values::top_k::{K_MAX, SLOT_BYTES, TopK, TopKOptions};
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

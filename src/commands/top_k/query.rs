@@ -1,9 +1,10 @@
 //! TOPK.QUERY and TOPK.COUNT.
 
+use nodesync_base::values::top_k::TopK;
+
 use super::sketch::*;
-use crate::commands::collections::BULK_MIN;
-use crate::commands::prelude::*;
-use crate::values::top_k::TopK;
+use crate::collections::BULK_MIN;
+use crate::prelude::*;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[

@@ -1,13 +1,12 @@
 //! What the commands on top-k share: their tag, rows and errors.
 
-use crate::commands::prelude::*;
-pub use crate::commands::sketches::*;
-use crate::values::sketch::{BadChunk, Dimensions};
-use crate::values::top_k::{TopK, TopKOptions};
+use nodesync_base::values::sketch::{BadChunk, Dimensions};
+use nodesync_base::values::top_k::{TopK, TopKOptions};
+
+use crate::prelude::*;
+pub use crate::sketches::*;
 
 pub const TOP_K: u8 = FAMILY_TAG_MIN + 7;
-
-owned_form!(TopKOptions);
 
 family_row!("topk", "@topk");
 

@@ -4,11 +4,10 @@ use std::io::{self, ErrorKind, Read};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
-
-use crate::service::groups::SnapshotBytes;
-use crate::storage::SnapshotReader;
-use crate::types::SnapshotMeta;
-use crate::wal::FileDisk;
+use nodesync_base::types::SnapshotMeta;
+use nodesync_raft::wal::FileDisk;
+use nodesync_service::groups::SnapshotBytes;
+use nodesync_storage::SnapshotReader;
 
 /// The bytes of one piece. The thread that sends it serves other clients too.
 pub const PIECE_BYTES: usize = 64 << 10;

@@ -23,14 +23,14 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
+use nodesync_base::types::{Index, Key};
+use nodesync_protocol::{Push, Reply, RunKeys, Tracking};
+use nodesync_service::{ChangeSource, Stale, TrackedKeys, TrackingCounts, TrackingLimits};
 use parking_lot::Mutex;
 
 use super::memory::ClientMemory;
 use super::pushes::Said;
 use super::registry::ConnectedClient;
-use crate::protocol::{Push, Reply, RunKeys, Tracking};
-use crate::service::{ChangeSource, Stale, TrackedKeys, TrackingCounts, TrackingLimits};
-use crate::types::{Index, Key};
 
 /// The most memory of the table of tracked keys. A million short keys need half of it.
 const BYTES_MAX: usize = 256 << 20;

@@ -3,8 +3,9 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use nodesync_protocol::{ClientFilter, ClientKind, ClientTest, Profile, Unblocked};
+
 use super::registry::{Blocked, Clients, ConnectedClient};
-use crate::protocol::{ClientFilter, ClientKind, ClientTest, Profile, Unblocked};
 
 impl ConnectedClient {
     /// Marks the client as blocked, unless it is already.

@@ -11,7 +11,7 @@
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::config::{Config, PeerAddress};
-use crate::node::process::{address_space, tiering};
+use crate::process::{address_space, tiering};
 
 /// Connections that are served beyond `maxclients`. Only the first byte tells a peer from a client,
 /// so the node must accept first. A refused client must also be able to read the reason.

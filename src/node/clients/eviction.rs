@@ -12,12 +12,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use nodesync_base::types::{Reserved, Value};
+use nodesync_service::SessionDriver;
+
 use super::large_values::LargeValue;
 use super::memory::ClientMemory;
 use super::registry::{Clients, ConnectedClient};
-use crate::node::process::heap;
-use crate::service::SessionDriver;
-use crate::types::{Reserved, Value};
+use crate::process::heap;
 
 /// A smaller record is counted for each client that shares it, because looking it up would cost too
 /// much.
@@ -266,10 +267,11 @@ impl Clients {
 mod tests {
     use std::time::{Duration, Instant};
 
+    use nodesync_base::types::{Consistency, KeyState, NodeId, Outcome, Version};
+    use nodesync_protocol::{Limits, ServerInfo, Session};
+    use nodesync_store::Writer;
+
     use super::*;
-    use crate::protocol::{Limits, ServerInfo, Session};
-    use crate::store::Writer;
-    use crate::types::{Consistency, KeyState, NodeId, Outcome, Version};
 
     const MIB: usize = 1 << 20;
 

@@ -10,8 +10,8 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use crate::store::Store;
-use crate::types::{Reserved, Value};
+use nodesync_base::types::{Reserved, Value};
+use nodesync_store::Store;
 
 /// A smaller value counts as if it were replaced. This bounds the number of values to look at.
 const LARGE_BYTES: usize = 1 << 20;

@@ -102,7 +102,7 @@ mod tests {
     use std::net::TcpListener;
 
     use super::*;
-    use crate::node::tests::time::{SOON, in_time};
+    use crate::tests::time::{SOON, in_time};
 
     /// The two ends of a connection.
     fn pair() -> (TcpStream, TcpStream) {

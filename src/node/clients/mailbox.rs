@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use mio::Waker;
+use nodesync_client::tls::Tls;
+use nodesync_service::{Answer, Inbox, RequestHandle, RequestTag, SessionDriver, Ticket};
 
 use super::counted::Counted;
-use crate::node::threading::mailbox::{Mail, Mailbox};
-use crate::service::{Answer, Inbox, RequestHandle, RequestTag, SessionDriver, Ticket};
-use crate::tls::Tls;
+use crate::threading::mailbox::{Mail, Mailbox};
 
 /// The loops of a node, for the listener.
 pub struct Loops {

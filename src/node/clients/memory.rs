@@ -15,11 +15,11 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use foldhash::fast::RandomState;
+use nodesync_base::types::WorkingMemory;
+use nodesync_store::Store;
 use parking_lot::Mutex;
 
 use super::large_values::{LargeValue, LargeValues};
-use crate::store::Store;
-use crate::types::WorkingMemory;
 
 /// A client may leave replies unread up to the memory of all clients divided by this.
 const UNREAD_SHARE: usize = 4;

@@ -2,11 +2,10 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use nodesync_base::clock::Now;
+use nodesync_commands::Command;
+use nodesync_protocol::{Question, Work};
 use parking_lot::Mutex;
-
-use crate::clock::Now;
-use crate::commands::Command;
-use crate::protocol::{Question, Work};
 
 /// The end of the current CLIENT PAUSE, and what it holds back.
 #[derive(Default)]
@@ -76,9 +75,10 @@ impl Pause {
 
 #[cfg(test)]
 mod tests {
+    use nodesync_base::types::{Expiry, Publication, Value};
+    use nodesync_commands::{Exec, Get, Set, When};
+
     use super::*;
-    use crate::commands::{Exec, Get, Set, When};
-    use crate::types::{Expiry, Publication, Value};
 
     fn encoded(commands: &[Command<'_>]) -> Vec<u8> {
         let mut bytes = Vec::new();

@@ -18,16 +18,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
+use nodesync_base::clock::{Clock, Now};
+use nodesync_base::types::{Key, NodeId, UnixTime};
+use nodesync_protocol::BlockingPop;
+use nodesync_service::{
+    Answer, BlockedId, Counts, Inbox, PopState, PopWork, Served, Ticket, WaitingPops,
+};
+use nodesync_store::{Store, Writer};
 use parking_lot::Mutex;
 
 use super::registry::ConnectedClient;
-use crate::clock::{Clock, Now};
-use crate::protocol::BlockingPop;
-use crate::service::{
-    Answer, BlockedId, Counts, Inbox, PopState, PopWork, Served, Ticket, WaitingPops,
-};
-use crate::store::{Store, Writer};
-use crate::types::{Key, NodeId, UnixTime};
 
 /// The waiting clients of a node.
 pub struct Pops {

@@ -12,10 +12,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use nodesync_protocol::Push;
 use parking_lot::Mutex;
 
 use super::memory::{ClientMemory, Held};
-use crate::protocol::Push;
 
 /// A message for any number of clients. Its memory counts once for the node.
 pub struct Said {
@@ -103,9 +103,10 @@ impl Pushes {
 
 #[cfg(test)]
 mod tests {
+    use nodesync_protocol::Reply;
+    use nodesync_store::Writer;
+
     use super::*;
-    use crate::protocol::Reply;
-    use crate::store::Writer;
 
     fn said(memory: &Arc<ClientMemory>, text: &str) -> Arc<Said> {
         Said::new(Push::new(Reply::text(text.to_owned())), memory)

@@ -11,6 +11,9 @@ use std::thread::{self, Thread};
 use std::time::Instant;
 
 use crossbeam_channel::Receiver;
+use nodesync_protocol::{JobEnd, Profile, Reply, Unblocked};
+use nodesync_service::{Inbox, SearchEnd};
+use nodesync_store::Store;
 use parking_lot::Mutex;
 
 use super::backup_stream::BackupStream;
@@ -21,9 +24,6 @@ use super::memory::ClientMemory;
 use super::pause::Pause;
 use super::pushes::{Added, Pushes, Said};
 use super::traffic::{NetBytes, Traffic};
-use crate::protocol::{JobEnd, Profile, Reply, Unblocked};
-use crate::service::{Inbox, SearchEnd};
-use crate::store::Store;
 
 /// Stands for the address of a client of `--unixsocket`. No client of TCP has port 0.
 pub const UNIX_PEER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);

@@ -13,10 +13,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use nodesync_base::platform::sockets::send_without_waiting;
 use parking_lot::Mutex;
 
 use super::mailbox::{Eviction, LoopMailbox};
-use crate::platform::sockets::send_without_waiting;
 
 /// The longest time that a connection may stay a stranger.
 pub const PATIENCE: Duration = Duration::from_secs(10);

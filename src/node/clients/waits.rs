@@ -19,11 +19,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use nodesync_base::types::Index;
+use nodesync_service::{Signal, WORK_PERMITS_MAX, WaitingForReplicas};
 use parking_lot::Mutex;
 
 use super::registry::ConnectedClient;
-use crate::service::{Signal, WORK_PERMITS_MAX, WaitingForReplicas};
-use crate::types::Index;
 
 /// The clients of a node that wait.
 #[derive(Default)]

@@ -9,22 +9,22 @@ use std::time::Instant;
 use mio::Registry;
 use mio::event::Event;
 use mio::net::TcpStream;
+use nodesync_base::platform::sockets;
+use nodesync_client::tls::{Tls, Wire};
+use nodesync_service::SessionDriver;
 
 use super::connection::{
     Caller, STUCK_AFTER, UNREAD_TIMEOUT, WRITE_TIMEOUT, by_a_web_thread, by_the_pool, serve_peer,
     serve_web,
 };
-use crate::node::clients::counted::Counted;
-use crate::node::clients::eviction::Charge;
-use crate::node::clients::lingering::{Lingering, Lingers};
-use crate::node::clients::mailbox::NewConnection;
-use crate::node::clients::memory::ClientMemory;
-use crate::node::clients::registry::ConnectedClient;
-use crate::node::clients::strangers::Stranger;
-use crate::node::state::shared::Shared;
-use crate::platform::sockets;
-use crate::service::SessionDriver;
-use crate::tls::{Tls, Wire};
+use crate::clients::counted::Counted;
+use crate::clients::eviction::Charge;
+use crate::clients::lingering::{Lingering, Lingers};
+use crate::clients::mailbox::NewConnection;
+use crate::clients::memory::ClientMemory;
+use crate::clients::registry::ConnectedClient;
+use crate::clients::strangers::Stranger;
+use crate::state::shared::Shared;
 
 /// From this much waiting output on, no message is added: the client must read first.
 const PUSHED_BYTES: usize = 64 << 10;

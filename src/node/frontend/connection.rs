@@ -6,20 +6,21 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use nodesync_base::types::error_replies::TLS_ONLY;
+use nodesync_client::tls::{self, Peek, Tls, Wire};
+use nodesync_raft::wire::handshake;
+use nodesync_service::SessionDriver;
+
 use super::view::{ClientView, TurnTime};
+use crate::clients::lingering::close_gently;
+use crate::clients::mailbox::NewConnection;
+use crate::clients::registry::{ConnectedClient, UNIX_PEER};
+use crate::clients::strangers::Place;
 use crate::config::Http;
-use crate::node::clients::lingering::close_gently;
-use crate::node::clients::mailbox::NewConnection;
-use crate::node::clients::registry::{ConnectedClient, UNIX_PEER};
-use crate::node::clients::strangers::Place;
-use crate::node::peers::receiver;
-use crate::node::state::admission::{audit_handshake, is_at_sentinel_port};
-use crate::node::state::shared::{PanicWatch, Shared};
-use crate::node::web::{self, Timed};
-use crate::service::SessionDriver;
-use crate::tls::{self, Peek, Tls, Wire};
-use crate::types::error_replies::TLS_ONLY;
-use crate::wire::handshake;
+use crate::peers::receiver;
+use crate::state::admission::{audit_handshake, is_at_sentinel_port};
+use crate::state::shared::{PanicWatch, Shared};
+use crate::web::{self, Timed};
 
 /// A client is closed if it has taken no byte of its replies for this long and sends nothing.
 pub const WRITE_TIMEOUT: Duration = Duration::from_secs(60);

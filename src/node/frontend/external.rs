@@ -6,14 +6,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::connection::leave;
-use super::view::{ClientView, TurnTime};
-use crate::node::clients::registry::ConnectedClient;
-use crate::node::state::admission::new_driver;
-use crate::node::state::shared::Shared;
-use crate::service::{
+use nodesync_service::{
     Answer, Inbox, Next, NodeState, ReplyTo, RequestHandle, SessionDriver, Ticket,
 };
+
+use super::connection::leave;
+use super::view::{ClientView, TurnTime};
+use crate::clients::registry::ConnectedClient;
+use crate::state::admission::new_driver;
+use crate::state::shared::Shared;
 
 /// A client without a front end of this node. Dropping it ends the client.
 pub struct ExternalClient {
@@ -40,10 +41,7 @@ pub enum ExternalNext {
 }
 
 impl ExternalClient {
-    pub(in crate::node) fn new(
-        shared: &Arc<Shared>,
-        address: SocketAddr,
-    ) -> Option<ExternalClient> {
+    pub(crate) fn new(shared: &Arc<Shared>, address: SocketAddr) -> Option<ExternalClient> {
         let client = shared.clients.enter(address, shared.places())?;
         let driver = new_driver(shared, &client, false, None);
         Some(ExternalClient { shared: Arc::clone(shared), client, driver, ticket: 0, open: None })

@@ -11,11 +11,11 @@ use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 
 use super::connection::{by_a_web_thread, by_the_pool, serve_own_web, speaks_first};
 use super::threads;
+use crate::clients::descriptors::RESERVED;
+use crate::clients::mailbox::NewConnection;
+use crate::clients::strangers::TOO_MANY_CLIENTS;
 use crate::config::Io;
-use crate::node::clients::descriptors::RESERVED;
-use crate::node::clients::mailbox::NewConnection;
-use crate::node::clients::strangers::TOO_MANY_CLIENTS;
-use crate::node::state::shared::Shared;
+use crate::state::shared::Shared;
 
 /// The number of connections that the system queues for `accept`: the most that Linux allows by
 /// default (`net.core.somaxconn`). After a failover all clients connect at once. Beyond the queue

@@ -26,22 +26,22 @@ use std::time::{Duration, Instant};
 
 use mio::event::Event;
 use mio::{Events, Poll, Registry, Token, Waker};
+use nodesync_base::clock::Now;
+use nodesync_base::values::cold;
+use nodesync_client::tls::Wire;
+use nodesync_protocol::READ_BYTES;
+use nodesync_service::{
+    Answer, ClientAnswer, Coalescer, Gathering, InFlight, Inbox, Next, RequestTag, SharedAnswer,
+};
 use slab::Slab;
 
 use super::conn::{Awaits, Conn, Stage};
 use super::view::{ClientView, TurnTime};
 use super::watched::Watched;
-use crate::clock::Now;
-use crate::node::clients::lingering::Lingers;
-use crate::node::clients::mailbox::{LoopMail, LoopMailbox};
-use crate::node::state::shared::Shared;
-use crate::node::threading::stop::Fatal;
-use crate::protocol::READ_BYTES;
-use crate::service::{
-    Answer, ClientAnswer, Coalescer, Gathering, InFlight, Inbox, Next, RequestTag, SharedAnswer,
-};
-use crate::tls::Wire;
-use crate::values::cold;
+use crate::clients::lingering::Lingers;
+use crate::clients::mailbox::{LoopMail, LoopMailbox};
+use crate::state::shared::Shared;
+use crate::threading::stop::Fatal;
 
 /// The token of the waker. No connection has it.
 const WAKER: Token = Token(usize::MAX);

@@ -1,6 +1,6 @@
 //! The front ends: how clients' bytes come in and how replies go out.
 //!
-//! Both front ends drive the same [`SessionDriver`](crate::service::SessionDriver). A peer's
+//! Both front ends drive the same [`SessionDriver`](nodesync_service::SessionDriver). A peer's
 //! connection always gets a thread of the pool (`peers/receiver.rs`).
 //!
 //! | file | idea |

@@ -17,27 +17,27 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use nodesync_base::clock::Now;
+use nodesync_client::tls::{Tls, Wire};
+use nodesync_service::{
+    Inbox, Next, NodeState, ReplyTo, Request, RequestHandle, SessionDriver, SharedInbox,
+};
 use rustix::event::{PollFd, PollFlags, Timespec};
 
 use super::connection::{
     Caller, FIRST_BYTE_TIMEOUT, STUCK_AFTER, caller, leave, shake_hands, speaks_first,
 };
 use super::view::{ClientView, TurnTime};
-use crate::clock::Now;
-use crate::node::clients::eviction::Charge;
-use crate::node::clients::lingering::close_gently;
-use crate::node::clients::mailbox::{MovedClient, NewConnection};
-use crate::node::clients::registry::ConnectedClient;
-use crate::node::clients::strangers::{Place, Stranger, TOO_MANY_CLIENTS};
-use crate::node::peers::receiver;
-use crate::node::state::admission::{admit, certified_names, is_certified, is_crowded, is_strange};
-use crate::node::state::shared::Shared;
-use crate::node::threading::waiter::Waiter;
-use crate::node::web;
-use crate::service::{
-    Inbox, Next, NodeState, ReplyTo, Request, RequestHandle, SessionDriver, SharedInbox,
-};
-use crate::tls::{Tls, Wire};
+use crate::clients::eviction::Charge;
+use crate::clients::lingering::close_gently;
+use crate::clients::mailbox::{MovedClient, NewConnection};
+use crate::clients::registry::ConnectedClient;
+use crate::clients::strangers::{Place, Stranger, TOO_MANY_CLIENTS};
+use crate::peers::receiver;
+use crate::state::admission::{admit, certified_names, is_certified, is_crowded, is_strange};
+use crate::state::shared::Shared;
+use crate::threading::waiter::Waiter;
+use crate::web;
 
 /// While a run is in flight, the thread looks for further requests at this interval, …
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);

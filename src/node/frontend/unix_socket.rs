@@ -13,9 +13,9 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use socket2::{Domain, SockAddr, Socket, Type};
 
 use super::listener::{BACKLOG, Listener};
+use crate::clients::registry::UNIX_PEER;
 use crate::config::UnixSocketArgs;
-use crate::node::clients::registry::UNIX_PEER;
-use crate::node::threading::stop::Fatal;
+use crate::threading::stop::Fatal;
 
 /// The longest wait for a connection. A stop cannot wake the thread by connecting, as it does for
 /// TCP: the file may have been deleted.

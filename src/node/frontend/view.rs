@@ -4,26 +4,29 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use crate::clock::Now;
-use crate::commands::Command;
-use crate::node::clients::registry::{Blocked, ConnectedClient};
-use crate::node::search::queries;
-use crate::node::server_commands::{self, members, migrate, sentinel};
-use crate::node::state::pubsub;
-use crate::node::state::script_thread::JobOwner;
-use crate::node::state::shared::Shared;
-use crate::protocol::{
+use nodesync_base::clock::Now;
+use nodesync_base::types::{
+    Index, Key, Level, MemberChange, NodeId, Outcome, Rejected, UnixTime, Version,
+};
+use nodesync_commands::Command;
+use nodesync_protocol::{
     Answered, BlockingPop, Job, JobEnd, Listening, Migration, Profile, Push, Question, Reply,
     RunKeys, Unblocked, Work,
 };
-use crate::replica::Status;
-use crate::service::{
+use nodesync_raft::replica::Status;
+use nodesync_service::{
     Administration, AwaitedEntry, BlockedId, BlockingPops, ChangeSource, Compacted, KeyTracking,
     Kind, Monitoring, NodeCommands, NodeState, Page, PopState, Prefetching, SearchEnd, SearchJob,
     Signal, StoreReads, Throttling, WakeUps, WorkPermit,
 };
-use crate::store::{ReaderJob, Store};
-use crate::types::{Index, Key, Level, MemberChange, NodeId, Outcome, Rejected, UnixTime, Version};
+use nodesync_store::{ReaderJob, Store};
+
+use crate::clients::registry::{Blocked, ConnectedClient};
+use crate::search::queries;
+use crate::server_commands::{self, members, migrate, sentinel};
+use crate::state::pubsub;
+use crate::state::script_thread::JobOwner;
+use crate::state::shared::Shared;
 
 /// The time on both clocks at the beginning of a loop's turn. All clients of the turn share it,
 /// because reading the clocks costs as much as looking up a key.

@@ -10,13 +10,13 @@ use bytes::{Buf, Bytes, BytesMut};
 use mio::event::Event;
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
+use nodesync_client::tls::{Tls, Wire};
+use nodesync_raft::wire::calls::{FrameHead, put_frame, put_head, take_frame};
+use nodesync_service::groups::{GroupInput, LongCall, LongCalls, Way};
 
-use crate::node::peers::group_handshake;
-use crate::node::state::groups_thread::{LinkNews, Linked};
-use crate::node::state::shared::Shared;
-use crate::service::groups::{GroupInput, LongCall, LongCalls, Way};
-use crate::tls::{Tls, Wire};
-use crate::wire::calls::{FrameHead, put_frame, put_head, take_frame};
+use crate::peers::group_handshake;
+use crate::state::groups_thread::{LinkNews, Linked};
+use crate::state::shared::Shared;
 
 /// With this many bytes waiting, a link takes no further call, and reads none either.
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
@@ -149,7 +149,7 @@ impl Links {
         Ok(way)
     }
 
-    /// See [`GroupNode::call`](crate::service::groups::GroupNode::call).
+    /// See [`GroupNode::call`](nodesync_service::groups::GroupNode::call).
     pub fn call(&mut self, shared: &Arc<Shared>, address: &str, number: u64, bytes: Bytes) {
         if let Some(way) = self.dialled.get(address) {
             return self.put_call(*way, number, &bytes);
@@ -171,7 +171,7 @@ impl Links {
         }
     }
 
-    /// See [`GroupNode::respond`](crate::service::groups::GroupNode::respond).
+    /// See [`GroupNode::respond`](nodesync_service::groups::GroupNode::respond).
     pub fn respond(&mut self, way: Way, number: u64, bytes: &Bytes) {
         self.long_calls.end(way, number);
         if let Some(link) = self.open.get_mut(&way) {

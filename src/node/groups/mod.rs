@@ -23,28 +23,28 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use mio::{Events, Poll, Token, Waker};
-
-use self::links::Links;
-use crate::clock::Now;
-use crate::node::search::queries;
-use crate::node::state::groups_thread::{GroupsMail, GroupsThread};
-use crate::node::state::pubsub;
-use crate::node::state::queues::{ApplyJob, BackupSnapshot};
-use crate::node::state::script_thread::JobOwner;
-use crate::node::state::shared::Shared;
-use crate::node::threading::stop::Fatal;
-use crate::protocol::{EventClasses, Job, ServerInfo};
-use crate::service::groups::{
+use nodesync_base::clock::Now;
+use nodesync_base::types::groups::SlotRange;
+use nodesync_base::types::{Index, Key, Publication, Rejected, UnixTime, Value, Version};
+use nodesync_protocol::{EventClasses, Job, ServerInfo};
+use nodesync_service::groups::{
     BackupId, Facts, GroupInput, GroupNode, GroupSettings, Groups, Streaming, TransactionReport,
     Way,
 };
-use crate::service::{
+use nodesync_service::{
     Answer, Counts, Feed, Inbox, ReplyTo, Request, RequestHandle, SearchJob, Speculation,
     SubscribersQuery, Ticket,
 };
-use crate::store::{ReaderJob, Resolution, Snapshot, Store};
-use crate::types::groups::SlotRange;
-use crate::types::{Index, Key, Publication, Rejected, UnixTime, Value, Version};
+use nodesync_store::{ReaderJob, Resolution, Snapshot, Store};
+
+use self::links::Links;
+use crate::search::queries;
+use crate::state::groups_thread::{GroupsMail, GroupsThread};
+use crate::state::pubsub;
+use crate::state::queues::{ApplyJob, BackupSnapshot};
+use crate::state::script_thread::JobOwner;
+use crate::state::shared::Shared;
+use crate::threading::stop::Fatal;
 
 /// The token of the waker. No link has it.
 const WAKER: Token = Token(0);

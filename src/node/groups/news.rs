@@ -4,9 +4,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::node::state::shared::Shared;
-use crate::types::Term;
-use crate::types::groups::{Layout, Ownership, SlotSet};
+use nodesync_base::types::Term;
+use nodesync_base::types::groups::{Layout, Ownership, SlotSet};
+
+use crate::state::shared::Shared;
 
 /// The state that the apply thread has reported last.
 #[derive(Default)]

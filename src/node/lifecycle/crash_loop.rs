@@ -8,10 +8,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::node::process::logging;
-use crate::node::state::shared::Shared;
-use crate::types::Index;
-use crate::wal::Crashes;
+use nodesync_base::types::Index;
+use nodesync_raft::wal::Crashes;
+
+use crate::process::logging;
+use crate::state::shared::Shared;
 
 /// The interval between two checks whether the start is complete.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use nodesync_base::types::{AclFile, AclFileUse, Index, Level, Outcome};
+use nodesync_commands::{Command, LoadUsers};
+use nodesync_protocol::{Access, AuditEvent, AuditKind, parse_acl_file};
+use nodesync_service::{Answer, Request};
 
-use crate::commands::{Command, LoadUsers};
 use crate::config::Config;
-use crate::node::server_commands::acl_file;
-use crate::node::state::shared::Shared;
-use crate::protocol::{Access, AuditEvent, AuditKind, parse_acl_file};
-use crate::service::{Answer, Request};
-use crate::types::{AclFile, AclFileUse, Index, Level, Outcome};
+use crate::server_commands::acl_file;
+use crate::state::shared::Shared;
 
 /// The time between two looks at the state.
 const PAUSE: Duration = Duration::from_millis(5);

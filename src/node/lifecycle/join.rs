@@ -10,25 +10,26 @@
 //! 1. `founders` and `join` send the two requests.
 //! 2. The asked node passes `MEMBER JOIN` to its thread `sweep`
 //!    (`src/node/server_commands/members.rs:change_members`), which proposes the next list of
-//!    members (`src/types/members.rs:after`). `src/service/driver/events.rs:change_members` waits
+//!    members (`src/base/types/members.rs:after`). `src/service/driver/events.rs:change_members` waits
 //!    until it is committed.
-//! 3. The leader appends the list unless `src/replica/raft/membership.rs:members_refusal` has a
+//! 3. The leader appends the list unless `src/raft/replica/raft/membership.rs:members_refusal` has a
 //!    reason. Every replica uses the list in its log
-//!    (`src/replica/raft/membership.rs:meet_members`), and `src/node/peers/roster.rs:follow` makes
+//!    (`src/raft/replica/raft/membership.rs:meet_members`), and `src/node/peers/roster.rs:follow` makes
 //!    the links.
-//! 4. The newcomer finds its directory in the list (`src/replica/joining.rs:join_by_list`) and
+//! 4. The newcomer finds its directory in the list (`src/raft/replica/joining.rs:join_by_list`) and
 //!    learns the log. When it has caught up, the leader proposes its vote
-//!    (`src/replica/raft/membership.rs:propose_own_change`).
+//!    (`src/raft/replica/raft/membership.rs:propose_own_change`).
 
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use crate::client::{Connection, Options, Reply};
-use crate::codec::Reader;
+use nodesync_base::codec::Reader;
+use nodesync_base::types::{Level, Members, NodeId, Unchangeable, join_host_port};
+use nodesync_client::tls::{Certificates, Demand};
+use nodesync_client::{Connection, Options, Reply};
+
 use crate::config::{Config, PeerAddress};
-use crate::node::threading::stop::Fatal;
-use crate::tls::{Certificates, Demand};
-use crate::types::{Level, Members, NodeId, Unchangeable, join_host_port};
+use crate::threading::stop::Fatal;
 
 /// Within this time, a connected node learns of a change of the members.
 const NEWS_PATIENCE: Duration = Duration::from_secs(2);

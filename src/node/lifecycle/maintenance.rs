@@ -6,18 +6,19 @@
 //! the node continues to serve for a while, until they have left.
 //!
 //! A client replaces its configured address by the one that it is told. So it gets only an address
-//! that the operator has listed for it ([`Endpoints`](crate::types::Endpoints)), or none at all.
+//! that the operator has listed for it ([`Endpoints`](nodesync_base::types::Endpoints)), or none at all.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use crate::clock::wall_micros;
-use crate::node::clients::pushes::Said;
-use crate::node::clients::registry::ConnectedClient;
-use crate::node::state::shared::Shared;
-use crate::protocol::{MoveNotice, Push};
-use crate::types::{EndpointKind, NodeId};
+use nodesync_base::clock::wall_micros;
+use nodesync_base::types::{EndpointKind, NodeId};
+use nodesync_protocol::{MoveNotice, Push};
+
+use crate::clients::pushes::Said;
+use crate::clients::registry::ConnectedClient;
+use crate::state::shared::Shared;
 
 /// The time that a client has to leave.
 const PATIENCE: Duration = Duration::from_secs(2);

@@ -5,24 +5,25 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::{crash_loop, join};
-use crate::archive::flushed::KeptFlushes;
-use crate::clock::wall_micros;
-use crate::commands::Command;
-use crate::config::{Config, PeerAddress};
-use crate::node::process::files::{FileSnapshots, FileWal};
-use crate::node::process::tiering::set_limits;
-use crate::node::threading::stop::Fatal;
-use crate::replica::{HardState, Recovered, Settings, WalRecord};
-use crate::storage::{LoadError, Pieces, Salvaged, read_promises};
-use crate::store::{SnapshotError, Writer};
-use crate::tls::Certificates;
-use crate::types::{
+use nodesync_base::clock::wall_micros;
+use nodesync_base::types::{
     Entry, Index, Level, Members, MemoryLimit, Metadata, NodeId, Payload, Record, SnapshotMeta,
 };
-use crate::wal::{
+use nodesync_client::tls::Certificates;
+use nodesync_commands::Command;
+use nodesync_raft::replica::{HardState, Recovered, Settings, WalRecord};
+use nodesync_raft::wal::{
     Crashes, DataDir, DataDirError, FileDisk, Identity, StartTrace, WalError, WalOptions,
 };
+use nodesync_storage::archive::flushed::KeptFlushes;
+use nodesync_storage::{LoadError, Pieces, Salvaged, read_promises};
+use nodesync_store::{SnapshotError, Writer};
+
+use super::{crash_loop, join};
+use crate::config::{Config, PeerAddress};
+use crate::process::files::{FileSnapshots, FileWal};
+use crate::process::tiering::set_limits;
+use crate::threading::stop::Fatal;
 
 /// The pieces of key files that wait between the two threads of a start.
 const PIECES_AHEAD: usize = 16;
@@ -242,7 +243,7 @@ fn warn_of_id_zero(config: &Config) {
 
 /// The directory's incarnation. If the directory is old but its log is gone, a new one: the node
 /// has lost its votes with its log, so the others must not treat it as the member that they knew
-/// ([`crate::replica::joining`]). The log of a new directory gets its first record here, before any
+/// ([`nodesync_raft::replica::joining`]). The log of a new directory gets its first record here, before any
 /// other node sees the incarnation. So an empty log later means a lost log.
 fn incarnation(data_dir: &DataDir, log: &mut FileWal) -> Result<u64, WalError> {
     if !log.is_new() {
@@ -379,9 +380,10 @@ mod tests {
     use std::fs;
     use std::sync::Arc;
 
+    use nodesync_base::types::NodeId;
+    use nodesync_raft::wal::{FileDisk, Identity, Wal, WalOptions};
+
     use super::*;
-    use crate::types::NodeId;
-    use crate::wal::{FileDisk, Identity, Wal, WalOptions};
 
     #[test]
     fn a_failed_first_start_is_not_taken_for_a_lost_log() {

@@ -10,76 +10,78 @@ use std::time::Instant;
 
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use mio::Poll;
+use nodesync_base::clock::Clock;
+use nodesync_base::rng::Rng;
+use nodesync_base::types::{AclFile, Index, Members};
+use nodesync_client::tls::Certificates;
+use nodesync_protocol::{
+    Access, AuditLog, Awaited, Limits, Parameters, Password, SentinelSettings, ServerInfo,
+};
+use nodesync_raft::replica::detector::FailureDetector;
+use nodesync_raft::replica::{Alarm, Input, RepairInput, Replica, RoleName, Settings, Standing};
+use nodesync_raft::wal::PreloadMark;
+use nodesync_service::{CommandClassifier, Feed, Shell};
+use nodesync_store::Writer;
 use parking_lot::{Mutex, RwLock};
 
 use super::recovery::Recovery;
 use super::{crash_loop, declared_users, join};
-use crate::clock::Clock;
+use crate::clients::caches::Caches;
+use crate::clients::descriptors::Room;
+use crate::clients::mailbox::Loops;
+use crate::clients::registry::Clients;
+use crate::clients::strangers::Strangers;
 use crate::config::{Config, Http, Io, PeerAddress, PreloadPhase};
-use crate::node::Node;
-use crate::node::clients::caches::Caches;
-use crate::node::clients::descriptors::Room;
-use crate::node::clients::mailbox::Loops;
-use crate::node::clients::registry::Clients;
-use crate::node::clients::strangers::Strangers;
-use crate::node::frontend::listener::{self, hand_over, hand_to_web};
-use crate::node::frontend::loops::PollLoop;
-use crate::node::frontend::unix_socket::UnixSocket;
-use crate::node::groups;
-use crate::node::links::contacts::{Contacts, Sign};
-use crate::node::links::cuts::Cuts;
-use crate::node::monitoring::executions::Executions;
-use crate::node::monitoring::samples::Samples;
-use crate::node::monitoring::statistics::Statistics;
-use crate::node::peers::detector;
-use crate::node::peers::roster::{self, Roster};
-use crate::node::process::files::FileWal;
-use crate::node::process::gauge;
-use crate::node::process::log_limiter::LogLimiter;
-use crate::node::process::memory::MemoryLimits;
-use crate::node::process::supervisor::Supervisor;
-use crate::node::server_commands::config_set::{kept_maxdisk, level_name, restore_settings};
-use crate::node::server_commands::members::differing_peers;
-use crate::node::state::archive::Archive;
-use crate::node::state::core::Core;
-use crate::node::state::groups_thread::GroupsThread;
-use crate::node::state::member_changes::PendingMemberChanges;
-use crate::node::state::queues::{ApplyJob, Queues, SnapshotWork, WalWork};
-use crate::node::state::repair_thread::RepairThread;
-use crate::node::state::script_thread::ScriptThread;
-use crate::node::state::search_threads::SearchThreads;
-use crate::node::state::shared::{Shared, readers, spawn};
-use crate::node::state::subscriptions::PubSub;
-use crate::node::state::sweep_alarm::SweepAlarm;
-use crate::node::threading::pool::Pool;
-use crate::node::threading::stop::{Fatal, Stop};
-use crate::node::web::WAITING_MAX;
-use crate::node::workers::{
+use crate::frontend::listener::{self, hand_over, hand_to_web};
+use crate::frontend::loops::PollLoop;
+use crate::frontend::unix_socket::UnixSocket;
+use crate::links::contacts::{Contacts, Sign};
+use crate::links::cuts::Cuts;
+use crate::monitoring::executions::Executions;
+use crate::monitoring::samples::Samples;
+use crate::monitoring::statistics::Statistics;
+use crate::peers::detector;
+use crate::peers::roster::{self, Roster};
+use crate::process::files::FileWal;
+use crate::process::gauge;
+use crate::process::log_limiter::LogLimiter;
+use crate::process::memory::MemoryLimits;
+use crate::process::supervisor::Supervisor;
+use crate::server_commands::config_set::{kept_maxdisk, level_name, restore_settings};
+use crate::server_commands::members::differing_peers;
+use crate::state::archive::Archive;
+use crate::state::core::Core;
+use crate::state::groups_thread::GroupsThread;
+use crate::state::member_changes::PendingMemberChanges;
+use crate::state::queues::{ApplyJob, Queues, SnapshotWork, WalWork};
+use crate::state::repair_thread::RepairThread;
+use crate::state::script_thread::ScriptThread;
+use crate::state::search_threads::SearchThreads;
+use crate::state::shared::{Shared, readers, spawn};
+use crate::state::subscriptions::PubSub;
+use crate::state::sweep_alarm::SweepAlarm;
+use crate::threading::pool::Pool;
+use crate::threading::stop::{Fatal, Stop};
+use crate::web::WAITING_MAX;
+use crate::workers::{
     apply, archive, audit, backups, pop, repair, script, snapshot, sweep, timers, wal,
 };
-use crate::protocol::{
-    Access, AuditLog, Awaited, Limits, Parameters, Password, SentinelSettings, ServerInfo,
-};
-use crate::replica::detector::FailureDetector;
-use crate::replica::{Alarm, Input, RepairInput, Replica, RoleName, Settings, Standing};
-use crate::rng::Rng;
-use crate::service::{CommandClassifier, Feed, Shell};
-use crate::store::Writer;
-use crate::tls::Certificates;
-use crate::types::{AclFile, Index, Members};
-use crate::wal::PreloadMark;
+use crate::{Node, groups};
 
 /// With less data, a lagging follower gets the whole snapshot: it takes fewer round trips.
 const FETCH_BYTES_MIN: u64 = 4 << 20;
 
 /// The content of a node's TLS and ACL files. A start reads them once: a key may come from a pipe.
 pub struct AccessFiles {
-    pub(crate) certificates: Certificates,
-    pub(crate) acl_file: Option<AclFile>,
+    #[doc(hidden)] // For the program and its tools.
+    pub certificates: Certificates,
+    #[doc(hidden)] // For the program and its tools.
+    pub acl_file: Option<AclFile>,
 }
 
 impl AccessFiles {
-    pub(crate) fn read(config: &Config) -> Result<AccessFiles, Fatal> {
+    #[doc(hidden)] // For the program and its tools.
+    pub fn read(config: &Config) -> Result<AccessFiles, Fatal> {
         let certificates = config.tls.load()?;
         let acl_file = declared_users::read(config).map_err(Fatal::Config)?;
         Ok(AccessFiles { certificates, acl_file })
@@ -589,7 +591,7 @@ fn server_info(config: &Config, port: u16, memory: &MemoryLimits, writer: &Write
     }
     described.extend(config.source_login.password.clone().map(|it| ("masterauth", it)));
     described.extend(level_name(log::max_level()).map(|name| ("loglevel", name.into())));
-    crate::script::set_redis_version(config.redis_version.0);
+    nodesync_script::set_redis_version(config.redis_version.0);
     ServerInfo {
         node: config.id,
         version: config.redis_version.to_string(),

@@ -7,12 +7,12 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use crossbeam_channel::Sender;
+use nodesync_base::clock::Now;
+use nodesync_base::types::NodeId;
+use nodesync_service::SentinelPorts;
 use parking_lot::Mutex;
 
-use crate::clock::Now;
 use crate::config::PeerAddress;
-use crate::service::SentinelPorts;
-use crate::types::NodeId;
 
 /// News for the detector.
 pub enum Sign {

@@ -4,9 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use nodesync_base::types::NodeId;
 use parking_lot::Mutex;
-
-use crate::types::NodeId;
 
 /// The peers whose links are cut.
 #[derive(Default)]

@@ -39,14 +39,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering, fence};
 
 use crossbeam_channel::Sender;
+use nodesync_base::types::Relayed;
+use nodesync_client::tls::Tls;
+use nodesync_raft::replica::{Envelope, Pull};
+use nodesync_raft::wire::encode;
 use parking_lot::Mutex;
 
 use super::output::LinkOutput;
 use super::relay::RelayQueue;
-use crate::replica::{Envelope, Pull};
-use crate::tls::Tls;
-use crate::types::Relayed;
-use crate::wire::encode;
 
 /// The most bytes that any other thread than the link's own writes at once. That thread sends more.
 const DIRECT_BYTES: usize = 256 << 10;
@@ -312,14 +312,14 @@ mod tests {
     use std::thread::scope;
 
     use crossbeam_channel::unbounded;
+    use nodesync_base::rng::Rng;
+    use nodesync_base::types::NodeId;
+    use nodesync_raft::replica::Message;
+    use nodesync_raft::wire::{Frame, FrameReader};
     use socket2::SockRef;
 
     use super::*;
-    use crate::node::tests::time::in_time;
-    use crate::replica::Message;
-    use crate::rng::Rng;
-    use crate::types::NodeId;
-    use crate::wire::{Frame, FrameReader};
+    use crate::tests::time::in_time;
 
     const THREADS: u64 = 16;
     const EACH: u64 = 2;

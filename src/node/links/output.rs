@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes};
+use nodesync_base::platform::sockets::{send_slices_without_waiting, send_without_waiting};
+use nodesync_base::types::SnapshotMeta;
+use nodesync_client::tls::Tls;
+use nodesync_raft::replica::{Pull, StoredAppend};
+use nodesync_raft::wire::LongMessage;
 
-use crate::node::process::files::OutgoingSnapshot;
-use crate::platform::sockets::{send_slices_without_waiting, send_without_waiting};
-use crate::replica::{Pull, StoredAppend};
-use crate::tls::Tls;
-use crate::types::SnapshotMeta;
-use crate::wire::LongMessage;
+use crate::process::files::OutgoingSnapshot;
 
 /// After a write, a larger buffer is freed.
 const KEEP_BYTES: usize = 2 << 20;
@@ -207,12 +207,12 @@ mod tests {
     use std::io::Read;
     use std::net::TcpListener;
 
+    use nodesync_base::types::{NodeId, Proposal, RequestId};
+    use nodesync_raft::replica::{Envelope, Message};
+    use nodesync_raft::wire::encode;
     use socket2::SockRef;
 
     use super::*;
-    use crate::replica::{Envelope, Message};
-    use crate::types::{NodeId, Proposal, RequestId};
-    use crate::wire::encode;
 
     #[test]
     fn long_fields_leave_without_a_copy_and_in_their_places() {

@@ -6,10 +6,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use nodesync_base::types::Relayed;
+use nodesync_raft::wire::{encode_hints, encode_relayed, encode_repair};
 use parking_lot::Mutex;
-
-use crate::types::Relayed;
-use crate::wire::{encode_hints, encode_relayed, encode_repair};
 
 /// The most bytes that may wait. A single longer publication may wait alone.
 const WAITING_BYTES_MAX: usize = 16 << 20;
@@ -102,9 +101,10 @@ impl RelayQueue {
 
 #[cfg(test)]
 mod tests {
+    use nodesync_base::types::{Publication, Value};
+    use nodesync_raft::wire::{Frame, FrameReader};
+
     use super::*;
-    use crate::types::{Publication, Value};
-    use crate::wire::{Frame, FrameReader};
 
     fn relayed(number: u64, bytes: usize) -> Arc<Relayed> {
         let (channel, message) = (Value::from(*b"c"), Value::from(vec![b'm'; bytes]));

@@ -5,16 +5,16 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use log::Level;
+use nodesync_base::clock::wall_micros;
+use nodesync_base::types::{Member, Members, NodeId, Term};
+use nodesync_raft::replica::{Cause, Envelope, Event, Message, Unusable};
+use nodesync_service::Failure;
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
 
 use super::watchers::Watchers;
-use crate::clock::wall_micros;
-use crate::node::process::logging::ROUTINE_KEY;
-use crate::node::threading::stop::Fatal;
-use crate::replica::{Cause, Envelope, Event, Message, Unusable};
-use crate::service::Failure;
-use crate::types::{Member, Members, NodeId, Term};
+use crate::process::logging::ROUTINE_KEY;
+use crate::threading::stop::Fatal;
 
 /// The number of events that a node keeps for a page that opens later.
 const RECENT_EVENTS_MAX: usize = 200;

@@ -8,15 +8,15 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use nodesync_base::clock::{Clock, Now, wall_micros};
+use nodesync_base::types::NodeId;
+use nodesync_commands::Fingerprint;
+use nodesync_protocol::{InMulti, LargePart, Parameters, Reply, SlowCall};
+use nodesync_store::{Execution, ExecutionObserver};
 use parking_lot::Mutex;
 
 use super::slow_log::{SlowEntry, SlowLog};
 use super::timeline::Stops;
-use crate::clock::{Clock, Now, wall_micros};
-use crate::commands::Fingerprint;
-use crate::protocol::{InMulti, LargePart, Parameters, Reply, SlowCall};
-use crate::store::{Execution, ExecutionObserver};
-use crate::types::NodeId;
 
 /// A cause has executed for this fraction of the threshold. That is Redis's default of 10 ms, …
 const CAUSE_DIVISOR: u32 = 10;

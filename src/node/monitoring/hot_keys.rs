@@ -9,11 +9,10 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
+use nodesync_base::clock::wall_micros;
+use nodesync_base::rng::Rng;
+use nodesync_protocol::{HotKeysOptions, HotKeysQuestion, KeyUse, Reply};
 use parking_lot::Mutex;
-
-use crate::clock::wall_micros;
-use crate::protocol::{HotKeysOptions, HotKeysQuestion, KeyUse, Reply};
-use crate::rng::Rng;
 
 /// The most keys in a ranking.
 const KEYS_MAX: usize = 1024;

@@ -4,10 +4,9 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use nodesync_base::clock::wall_micros;
+use nodesync_base::types::{Index, NodeId, Term};
 use parking_lot::Mutex;
-
-use crate::clock::wall_micros;
-use crate::types::{Index, NodeId, Term};
 
 /// The number of recent moments that a node keeps, one a second: five minutes.
 const RECENT_MAX: usize = 300;

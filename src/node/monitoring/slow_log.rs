@@ -7,9 +7,10 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use nodesync_base::clock::Now;
+use nodesync_protocol::{Reply, SlowCall};
+
 use super::timeline::Stops;
-use crate::clock::Now;
-use crate::protocol::{Reply, SlowCall};
 
 /// The most timed commands that stay while a later untimed one is dropped.
 const SUSPECTS_MAX: usize = 16;
@@ -172,8 +173,9 @@ fn micros(time: Duration) -> Reply {
 
 #[cfg(test)]
 mod tests {
+    use nodesync_commands::Fingerprint;
+
     use super::*;
-    use crate::commands::Fingerprint;
 
     /// A log of four entries after these: `C` is a cause, `t` another timed command, `w` an untimed
     /// one. The entries of one word overlap in time.

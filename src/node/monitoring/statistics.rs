@@ -9,12 +9,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use foldhash::fast::RandomState;
+use nodesync_base::clock::wall_micros;
+use nodesync_protocol::{Answered, CallCount, Parameters, Reply};
 use parking_lot::Mutex;
 
 use super::hot_keys::HotKeys;
 use super::transactions::Transactions;
-use crate::clock::wall_micros;
-use crate::protocol::{Answered, CallCount, Parameters, Reply};
 
 /// The number of shards of the table, each with a lock.
 const SHARDS: usize = 8;

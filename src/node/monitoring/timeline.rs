@@ -7,9 +7,9 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::clock::Now;
-use crate::service::AwaitedEntry;
-use crate::types::Index;
+use nodesync_base::clock::Now;
+use nodesync_base::types::Index;
+use nodesync_service::AwaitedEntry;
 
 /// The number of entries in the table. Far fewer are in progress at a time, because a client waits
 /// for one.

@@ -3,12 +3,11 @@
 
 use std::collections::VecDeque;
 
+use nodesync_base::clock::wall_micros;
+use nodesync_base::types::Database;
+use nodesync_protocol::{Parameters, Reply, SlowCall};
+use nodesync_service::groups::{TransactionEnd, TransactionReport};
 use parking_lot::Mutex;
-
-use crate::clock::wall_micros;
-use crate::protocol::{Parameters, Reply, SlowCall};
-use crate::service::groups::{TransactionEnd, TransactionReport};
-use crate::types::Database;
 
 /// The number of fast transactions that are kept. They show which keys lack a common hash tag.
 const FAST_MAX: usize = 16;

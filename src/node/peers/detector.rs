@@ -4,13 +4,13 @@
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 
 use log::Level;
+use nodesync_base::clock::Now;
+use nodesync_base::types::NodeId;
+use nodesync_raft::replica::Input;
+use nodesync_raft::replica::detector::{FailureDetector, Liveness};
 
-use crate::clock::Now;
-use crate::node::links::contacts::Sign;
-use crate::node::state::shared::Shared;
-use crate::replica::Input;
-use crate::replica::detector::{FailureDetector, Liveness};
-use crate::types::NodeId;
+use crate::links::contacts::Sign;
+use crate::state::shared::Shared;
 
 /// Runs until the node ends.
 pub fn run(shared: &Shared, mut detector: FailureDetector, signs: &Receiver<Sign>) {

@@ -4,11 +4,12 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use crate::node::links::contacts::Sign;
-use crate::node::state::shared::Shared;
-use crate::tls::Wire;
-use crate::types::NodeId;
-use crate::wire::handshake::{self, HandshakeError};
+use nodesync_base::types::NodeId;
+use nodesync_client::tls::Wire;
+use nodesync_raft::wire::handshake::{self, HandshakeError};
+
+use crate::links::contacts::Sign;
+use crate::state::shared::Shared;
 
 /// The longest time for one message of a handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -5,13 +5,13 @@ use std::io::{self, ErrorKind, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
 
+use nodesync_client::tls::{Tls, Wire};
+use nodesync_raft::wire::handshake::{self, Dialer, HandshakeError, groups};
+
 use super::dial::{HANDSHAKE_TIMEOUT, nonce, read_message, refuse};
-use crate::client;
 use crate::config::PeerAddress;
-use crate::node::state::groups_thread::{LinkNews, Linked};
-use crate::node::state::shared::Shared;
-use crate::tls::{Tls, Wire};
-use crate::wire::handshake::{self, Dialer, HandshakeError, groups};
+use crate::state::groups_thread::{LinkNews, Linked};
+use crate::state::shared::Shared;
 
 /// Lets a thread of the pool connect to a node. The result comes as mail.
 pub fn dial(shared: &Arc<Shared>, address: &str) {
@@ -28,7 +28,7 @@ pub fn dial(shared: &Arc<Shared>, address: &str) {
 fn connect(shared: &Shared, address: &str) -> io::Result<Linked> {
     let refused = |error: HandshakeError| io::Error::new(ErrorKind::PermissionDenied, error);
     let peer: PeerAddress = address.parse().map_err(io::Error::other)?;
-    let stream = Arc::new(client::dial(&peer.address(), shared.config.election_timeout)?);
+    let stream = Arc::new(nodesync_client::dial(&peer.address(), shared.config.election_timeout)?);
     let _registered = shared.stop.register(&stream);
     stream.set_write_timeout(Some(HANDSHAKE_TIMEOUT))?;
     stream.set_read_timeout(Some(HANDSHAKE_TIMEOUT))?;

@@ -8,23 +8,24 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
+use nodesync_base::platform::own_process::set_thread_name;
+use nodesync_base::types::NodeId;
+use nodesync_client::dial;
+use nodesync_client::tls::{Demand, Tls, Wire};
+use nodesync_raft::replica::{Envelope, Input};
+use nodesync_raft::wal::is_full;
+use nodesync_raft::wire::handshake::{self, Acceptor, HandshakeError};
+use nodesync_raft::wire::{Frame, FrameReader};
+
 use super::dial::{HANDSHAKE_TIMEOUT, gone, nonce, read_message, refuse};
 use super::group_handshake;
-use crate::client::dial;
-use crate::node::clients::strangers::Stranger;
-use crate::node::links::link::LinkNote;
-use crate::node::process::files::IncomingSnapshot;
-use crate::node::state::admission::audit_handshake;
-use crate::node::state::pubsub;
-use crate::node::state::queues::SnapshotWork;
-use crate::node::state::shared::Shared;
-use crate::platform::own_process::set_thread_name;
-use crate::replica::{Envelope, Input};
-use crate::tls::{Demand, Tls, Wire};
-use crate::types::NodeId;
-use crate::wal::is_full;
-use crate::wire::handshake::{self, Acceptor, HandshakeError};
-use crate::wire::{Frame, FrameReader};
+use crate::clients::strangers::Stranger;
+use crate::links::link::LinkNote;
+use crate::process::files::IncomingSnapshot;
+use crate::state::admission::audit_handshake;
+use crate::state::pubsub;
+use crate::state::queues::SnapshotWork;
+use crate::state::shared::Shared;
 
 /// A stream ends after this silence, because its peer has vanished or uses a newer one. It is much
 /// longer than any pause in which a peer prepares a long message.

@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crossbeam_channel::unbounded;
+use nodesync_base::types::NodeId;
 
 use super::sender;
 use crate::config::PeerAddress;
-use crate::node::links::contacts::Sign;
-use crate::node::links::link::{LinkNote, PeerLink};
-use crate::node::state::shared::{Shared, spawn};
-use crate::node::threading::stop::Fatal;
-use crate::types::NodeId;
+use crate::links::contacts::Sign;
+use crate::links::link::{LinkNote, PeerLink};
+use crate::state::shared::{Shared, spawn};
+use crate::threading::stop::Fatal;
 
 /// The peers that this node has links to, and their addresses.
 #[derive(Default)]

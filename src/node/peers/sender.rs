@@ -10,21 +10,21 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
+use nodesync_base::clock::Now;
+use nodesync_base::types::{MemberChange, NodeId, SnapshotMeta};
+use nodesync_client::dial;
+use nodesync_client::tls::{Tls, Wire};
+use nodesync_raft::replica::{Input, Pull, StoredAppend};
+use nodesync_raft::wire::encode_chunk;
+use nodesync_raft::wire::handshake::{self, Dialer, HandshakeError};
 
 use super::dial::{gone, nonce, read_message, refuse};
-use crate::client::dial;
-use crate::clock::Now;
 use crate::config::PeerAddress;
-use crate::node::links::link::{LinkNote, PeerLink};
-use crate::node::links::output::LinkOutput;
-use crate::node::process::files::{FileLogReader, OutgoingSnapshot};
-use crate::node::state::pubsub::first_notes;
-use crate::node::state::shared::Shared;
-use crate::replica::{Input, Pull, StoredAppend};
-use crate::tls::{Tls, Wire};
-use crate::types::{MemberChange, NodeId, SnapshotMeta};
-use crate::wire::encode_chunk;
-use crate::wire::handshake::{self, Dialer, HandshakeError};
+use crate::links::link::{LinkNote, PeerLink};
+use crate::links::output::LinkOutput;
+use crate::process::files::{FileLogReader, OutgoingSnapshot};
+use crate::state::pubsub::first_notes;
+use crate::state::shared::Shared;
 
 /// The first wait between attempts to connect. Each wait is twice as long as the one before.
 const BACK_OFF_MIN: Duration = Duration::from_millis(10);

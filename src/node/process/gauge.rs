@@ -5,11 +5,11 @@
 
 use std::time::{Duration, Instant};
 
+use nodesync_base::platform::own_process::{data_bytes, resident_bytes};
+use nodesync_base::types::FreeMemory;
 use parking_lot::Mutex;
 
 use super::{address_space, heap};
-use crate::platform::own_process::{data_bytes, resident_bytes};
-use crate::types::FreeMemory;
 
 /// This much is left for the other threads, which allocate meanwhile.
 const MARGIN_BYTES: usize = 8 << 20;

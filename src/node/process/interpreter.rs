@@ -13,12 +13,12 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::platform::own_process::{program, volunteer_for_oom_killer};
-use crate::script::{
+use nodesync_base::platform::own_process::{program, volunteer_for_oom_killer};
+use nodesync_base::types::RedisVersion;
+use nodesync_script::{
     Aborted, Channel, Host, Invocation, Isolated, Resp, STACK_BYTES_MIN, redis_version,
     set_redis_version,
 };
-use crate::types::RedisVersion;
 
 /// The first argument of the child. The second one is the version of Redis that scripts see.
 const ARGUMENT: &str = "--isolated-interpreter";

@@ -23,13 +23,13 @@ use std::time::{Duration, Instant};
 
 use log::Record;
 use log::kv::{self, Key, VisitSource};
+use nodesync_base::clock::wall_micros;
+use nodesync_base::types::{NodeId, UnixTime};
 use parking_lot::{Condvar, Mutex};
 use rustix::event::{PollFd, PollFlags, poll};
 use serde_json::{Map, Value};
 
-use crate::clock::wall_micros;
 use crate::config::{LogFormat, MARK_ROUTINE, ROUTINE_MARK};
-use crate::types::{NodeId, UnixTime};
 
 /// The most bytes of waiting lines. Further lines are dropped.
 const QUEUE_BYTES_MAX: usize = 1 << 20;
@@ -41,7 +41,7 @@ const FLUSH_MAX: Duration = Duration::from_secs(1);
 static DROPPED: AtomicU64 = AtomicU64::new(0);
 
 /// The number of lines that were dropped since the start of the process.
-pub(in crate::node) fn dropped_lines() -> u64 {
+pub(crate) fn dropped_lines() -> u64 {
     DROPPED.load(Ordering::Relaxed)
 }
 
@@ -49,7 +49,7 @@ pub(in crate::node) fn dropped_lines() -> u64 {
 static CHOSEN_ID: AtomicU32 = AtomicU32::new(0);
 
 /// Sets the id for a log that began with [`LogStyle::node`] 0.
-pub(in crate::node) fn set_chosen_id(id: NodeId) {
+pub(crate) fn set_chosen_id(id: NodeId) {
     CHOSEN_ID.store(id.0, Ordering::Relaxed);
 }
 
@@ -57,7 +57,7 @@ pub(in crate::node) fn set_chosen_id(id: NodeId) {
 static QUEUE: OnceLock<Arc<LineQueue>> = OnceLock::new();
 
 /// Waits until the queued lines are written, for at most [`FLUSH_MAX`].
-pub(in crate::node) fn flush() {
+pub(crate) fn flush() {
     if let Some(queue) = QUEUE.get() {
         queue.wait_until_written(FLUSH_MAX);
     }
@@ -67,7 +67,7 @@ pub(in crate::node) fn flush() {
 static FILE: OnceLock<PathBuf> = OnceLock::new();
 
 /// Stops writing to standard error, which has no reader any more.
-pub(in crate::node) fn discard_unless_in_file() {
+pub(crate) fn discard_unless_in_file() {
     let _ = FILE.set("/dev/null".into());
 }
 
@@ -203,7 +203,7 @@ impl LogStyle {
 }
 
 /// A record with `routine = true` is one that every start or stop of a whole cluster may cause.
-pub(in crate::node) const ROUTINE_KEY: &str = "routine";
+pub(crate) const ROUTINE_KEY: &str = "routine";
 
 fn is_routine(record: &Record<'_>) -> bool {
     record.key_values().get(ROUTINE_KEY.into()).and_then(|value| value.to_bool()) == Some(true)

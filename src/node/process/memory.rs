@@ -12,10 +12,11 @@
 //! rest of the process's memory is for what no bound counts: frames on their way to peers,
 //! snapshots that are written or installed, the allocator's gaps.
 
+use nodesync_base::platform::machine;
+use nodesync_base::platform::own_process::{data_bytes, resident_bytes};
+
 use super::address_space;
 use crate::config::Config;
-use crate::platform::machine;
-use crate::platform::own_process::{data_bytes, resident_bytes};
 
 /// By default data may take the process's memory divided by this, …
 const DATA_SHARE: u64 = 2;
@@ -83,7 +84,7 @@ impl MemoryLimits {
         wanted.min(bound(self.data) / IN_FLIGHT_PARTS)
     }
 
-    /// The bound on the [`WorkingMemory`](crate::types::WorkingMemory).
+    /// The bound on the [`WorkingMemory`](nodesync_base::types::WorkingMemory).
     pub fn working_bytes(&self) -> usize {
         bound(self.process / WORKING_SHARE)
     }
@@ -157,12 +158,13 @@ impl MemoryParts {
 mod tests {
     use std::sync::Arc;
 
+    use nodesync_base::types::Rejected;
+    use nodesync_commands::Command;
+    use nodesync_service::Request;
+
     use super::*;
-    use crate::commands::Command;
-    use crate::node::tests::harness::{ask, start, wait_until_it_serves};
-    use crate::node::tests::time::{SOON, eventually};
-    use crate::service::Request;
-    use crate::types::Rejected;
+    use crate::tests::harness::{ask, start, wait_until_it_serves};
+    use crate::tests::time::{SOON, eventually};
 
     const MIB: u64 = 1 << 20;
 

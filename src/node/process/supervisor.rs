@@ -14,8 +14,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Select};
-
-use crate::platform::sockets::abstract_address;
+use nodesync_base::platform::sockets::abstract_address;
 
 /// The longest time that a thread waits for a manager that does not read.
 const SEND_TIMEOUT: Duration = Duration::from_millis(100);

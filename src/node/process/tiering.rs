@@ -1,12 +1,12 @@
 //! Passes `maxmemory` and `maxdisk` on to the store and its files, at a start and by CONFIG SET.
 
+use nodesync_base::types::{COLD_LEN_MIN, TierMemory, TieringMode};
+use nodesync_storage::Tiering;
+use nodesync_store::Store;
 use rustix::process::{Resource, getrlimit};
 
 use super::files::FileSnapshots;
 use crate::config::Config;
-use crate::storage::Tiering;
-use crate::store::Store;
-use crate::types::{COLD_LEN_MIN, TierMemory, TieringMode};
 
 /// The value files that a node keeps open. A read of another one opens it first, …
 const OPEN_FILES_MIN: u64 = 128;

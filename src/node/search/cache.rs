@@ -5,10 +5,11 @@ use std::cell::OnceCell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::node::state::shared::Shared;
-use crate::storage::IndexFiles;
-use crate::store::{CacheSaver, SaveContext};
-use crate::wal::{Crashes, FileDisk};
+use nodesync_raft::wal::{Crashes, FileDisk};
+use nodesync_storage::IndexFiles;
+use nodesync_store::{CacheSaver, SaveContext};
+
+use crate::state::shared::Shared;
 
 /// The interval between two looks at the indexes and at the free space.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);

@@ -4,8 +4,8 @@
 use std::time::{Duration, Instant};
 
 use super::cache;
-use crate::node::state::queues::SnapshotWork;
-use crate::node::state::shared::{Shared, spawn};
+use crate::state::queues::SnapshotWork;
+use crate::state::shared::{Shared, spawn};
 
 /// The pause before a look at the backlogs. The writes of many entries then share one wake-up.
 const PAUSE: Duration = Duration::from_millis(2);

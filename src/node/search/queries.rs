@@ -7,15 +7,15 @@ use std::sync::LazyLock;
 use std::thread::available_parallelism;
 use std::time::Duration;
 
+use nodesync_base::clock::Now;
+use nodesync_base::types::Rejected;
+use nodesync_protocol::Reply;
+use nodesync_service::{SearchContext, SearchEnd, SearchJob, SearchProgress, cursor_time};
 use parking_lot::MutexGuard;
 
-use crate::clock::Now;
-use crate::node::state::script_thread::JobOwner;
-use crate::node::state::search_threads::SearchQueue;
-use crate::node::state::shared::{Shared, spawn};
-use crate::protocol::Reply;
-use crate::service::{SearchContext, SearchEnd, SearchJob, SearchProgress, cursor_time};
-use crate::types::Rejected;
+use crate::state::script_thread::JobOwner;
+use crate::state::search_threads::SearchQueue;
+use crate::state::shared::{Shared, spawn};
 
 /// The most threads for fast queries. More would only take turns on the processors.
 static FAST_THREADS_MAX: LazyLock<usize> =
@@ -162,11 +162,11 @@ fn next_job(
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use nodesync_base::types::groups::SlotSet;
+    use nodesync_protocol::SearchQuery;
+    use nodesync_store::Writer;
 
     use super::*;
-    use crate::protocol::SearchQuery;
-    use crate::store::Writer;
-    use crate::types::groups::SlotSet;
 
     #[test]
     fn a_panic_becomes_the_error_of_its_query() {

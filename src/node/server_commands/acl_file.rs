@@ -5,13 +5,13 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use nodesync_base::types::{AclFile, AclFileUse};
+use nodesync_client::tls::as_utf8;
+use nodesync_commands::{Command, LoadUsers};
+use nodesync_protocol::{ACL_FILE_BYTES_MAX, Reply, parse_acl_file};
 use parking_lot::Mutex;
 
-use crate::commands::{Command, LoadUsers};
-use crate::node::state::shared::Shared;
-use crate::protocol::{ACL_FILE_BYTES_MAX, Reply, parse_acl_file};
-use crate::tls::as_utf8;
-use crate::types::{AclFile, AclFileUse};
+use crate::state::shared::Shared;
 
 /// Reads the users in a file.
 ///
@@ -32,7 +32,7 @@ pub fn read(path: &Path) -> Result<AclFile, String> {
     parse_acl_file(&text).map_err(|error| format!("{name}: {error}"))
 }
 
-/// Answers [`Question::AclFile`](crate::protocol::Question::AclFile).
+/// Answers [`Question::AclFile`](nodesync_protocol::Question::AclFile).
 pub fn answer(shared: &Shared, saves: bool) -> Reply {
     let path = shared.config.users.aclfile.as_ref().expect("the session has checked the setting");
     let node = shared.data_dir.lock().incarnation();

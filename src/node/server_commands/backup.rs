@@ -15,17 +15,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crossbeam_channel::{TryRecvError, bounded};
+use nodesync_base::types::Rejected;
+use nodesync_base::types::error_replies::NO_CLUSTER_BACKUP;
+use nodesync_protocol::Reply;
+use nodesync_service::groups::{Delivery, GroupInput, SnapshotBytes};
 
 use super::backup_writer::{self, BackupFormat, NativeFormat, stopping};
-use crate::node::clients::backup_stream::BackupStream;
-use crate::node::clients::cluster_backup::ClusterBackup;
-use crate::node::clients::counted::Counted;
-use crate::node::clients::registry::{BackupState, ConnectedClient, PendingBackup};
-use crate::node::state::shared::Shared;
-use crate::protocol::Reply;
-use crate::service::groups::{Delivery, GroupInput, SnapshotBytes};
-use crate::types::Rejected;
-use crate::types::error_replies::NO_CLUSTER_BACKUP;
+use crate::clients::backup_stream::BackupStream;
+use crate::clients::cluster_backup::ClusterBackup;
+use crate::clients::counted::Counted;
+use crate::clients::registry::{BackupState, ConnectedClient, PendingBackup};
+use crate::state::shared::Shared;
 
 /// The clients that may take a backup at the same time: each has a thread and a snapshot.
 const BACKUPS_MAX: usize = 4;

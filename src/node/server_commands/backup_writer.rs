@@ -12,18 +12,18 @@ use std::io::{self, BufWriter, Write};
 use std::time::Duration;
 
 use crossbeam_channel::{SendTimeoutError, Sender, bounded};
+use nodesync_base::platform::own_process::resident_bytes;
+use nodesync_base::types::Reserved;
+use nodesync_raft::replica::Input;
+use nodesync_service::SnapshotTarget;
+use nodesync_service::groups::{GroupInput, SnapshotBytes};
+use nodesync_store::{Snapshot, Stats};
 
-use crate::node::clients::backup_stream::{BackupPart, BackupStream, PIECE_BYTES};
-use crate::node::process::files::SnapshotFile;
-use crate::node::state::queues::{ApplyJob, BackupSnapshot, SnapshotHold, SnapshotWork};
-use crate::node::state::shared::{PanicWatch, Shared};
-use crate::node::threading::stop::Stop;
-use crate::platform::own_process::resident_bytes;
-use crate::replica::Input;
-use crate::service::SnapshotTarget;
-use crate::service::groups::{GroupInput, SnapshotBytes};
-use crate::store::{Snapshot, Stats};
-use crate::types::Reserved;
+use crate::clients::backup_stream::{BackupPart, BackupStream, PIECE_BYTES};
+use crate::process::files::SnapshotFile;
+use crate::state::queues::{ApplyJob, BackupSnapshot, SnapshotHold, SnapshotWork};
+use crate::state::shared::{PanicWatch, Shared};
+use crate::threading::stop::Stop;
 
 /// The interval at which a waiting thread looks at the node and its memory.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);

@@ -2,14 +2,15 @@
 
 use std::sync::atomic::Ordering;
 
+use nodesync_protocol::{Changes, Reply};
+use nodesync_raft::replica::Input;
+
 use crate::config::redis_log_level;
-use crate::node::process::tiering::set_limits;
-use crate::node::state::pubsub::announce_zone;
-use crate::node::state::queues::SnapshotWork;
-use crate::node::state::shared::Shared;
-use crate::node::threading::stop::Stop;
-use crate::protocol::{Changes, Reply};
-use crate::replica::Input;
+use crate::process::tiering::set_limits;
+use crate::state::pubsub::announce_zone;
+use crate::state::queues::SnapshotWork;
+use crate::state::shared::Shared;
+use crate::threading::stop::Stop;
 
 /// Redis's name of a log level; `None` for one that Redis does not have.
 pub fn level_name(level: log::LevelFilter) -> Option<&'static str> {

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::node::state::shared::Shared;
-use crate::types::{EvictionPolicies, Level};
+use nodesync_base::types::{EvictionPolicies, Level};
+
+use crate::state::shared::Shared;
 
 /// A flag may differ for this long without a warning: a new cluster or group is about to take it.
 const PATIENCE: Duration = Duration::from_secs(2);

@@ -10,16 +10,18 @@ pub(super) mod usage;
 use std::fmt::Write;
 use std::sync::atomic::Ordering;
 
-use super::eviction::ignored_flag;
-use crate::clock::wall_micros;
-use crate::node::process::logging::dropped_lines;
-use crate::node::state::shared::Shared;
-use crate::platform::own_process::{processor_seconds, resident_bytes};
-use crate::protocol::{MODULES, Reason, Reply};
-use crate::replica::{PeerStatus, RoleName, Status};
-use crate::types::{
-    COMMIT, Database, Index, Level, LinkStatus, NodeId, Progress, Source, VERSION, join_host_port,
+use nodesync_base::clock::wall_micros;
+use nodesync_base::platform::own_process::{processor_seconds, resident_bytes};
+use nodesync_base::types::{
+    Database, Index, Level, LinkStatus, NodeId, Progress, Source, join_host_port,
 };
+use nodesync_protocol::{MODULES, Reason, Reply};
+use nodesync_raft::replica::{PeerStatus, RoleName, Status};
+
+use super::eviction::ignored_flag;
+use crate::process::logging::dropped_lines;
+use crate::state::shared::Shared;
+use crate::version::{COMMIT, VERSION};
 use usage::{command_stats, error_stats, execution_stats, latency_stats, stage_stats};
 
 /// The leader. Without a live majority, the node that stamps eventual writes.

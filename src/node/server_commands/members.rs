@@ -1,8 +1,9 @@
 //! The answers to MEMBER.
 
-use crate::node::state::shared::Shared;
-use crate::protocol::Reply;
-use crate::types::{Member, MemberChange, MemberRole, NodeId, Unchangeable, Value};
+use nodesync_base::types::{Member, MemberChange, MemberRole, NodeId, Unchangeable, Value};
+use nodesync_protocol::Reply;
+
+use crate::state::shared::Shared;
 
 /// Works on a change of the members. Returns the reply once the change is made, or cannot be made.
 pub fn change_members(shared: &Shared, change: &MemberChange) -> Option<Reply> {

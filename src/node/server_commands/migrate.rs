@@ -14,20 +14,20 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-
-use crate::client::{write_long_request, write_request_around};
-use crate::commands::table::{excerpt, millis_until};
-use crate::commands::{Command, Del, Dump, Exec, Ttl, Watch};
-use crate::node::clients::registry::{ConnectedClient, MigrationState};
-use crate::node::state::shared::{PanicWatch, Shared};
-use crate::node::threading::waiter::Waiter;
-use crate::protocol::{Migration, PortableShape, Protocol, Rendering, Reply};
-use crate::rdb::{Family, payload};
-use crate::service::{Answer, ForwardedRequest, Request, RoutedCommand};
-use crate::types::{
+use nodesync_base::types::{
     Database, Failure, KeyState, Outcome, Rejected, RemoteReply, Unknown, Unserved, Value,
 };
-use crate::values::cold;
+use nodesync_base::values::cold;
+use nodesync_client::{write_long_request, write_request_around};
+use nodesync_commands::rdb::{Family, payload};
+use nodesync_commands::table::{excerpt, millis_until};
+use nodesync_commands::{Command, Del, Dump, Exec, Ttl, Watch};
+use nodesync_protocol::{Migration, PortableShape, Protocol, Rendering, Reply};
+use nodesync_service::{Answer, ForwardedRequest, Request, RoutedCommand};
+
+use crate::clients::registry::{ConnectedClient, MigrationState};
+use crate::state::shared::{PanicWatch, Shared};
+use crate::threading::waiter::Waiter;
 use target::Target;
 
 /// The clients that may migrate keys at the same time. Each has a thread and a socket.

@@ -29,15 +29,16 @@ pub mod users;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::clock::wall_micros;
-use crate::node::clients::registry::ConnectedClient;
-use crate::node::links::link::LinkNote;
-use crate::node::state::pubsub;
-use crate::node::state::shared::Shared;
-use crate::platform::own_process::processor_seconds;
-use crate::protocol::{Question, Reply, Tracking};
-use crate::replica::Input;
-use crate::types::{Database, NodeId};
+use nodesync_base::clock::wall_micros;
+use nodesync_base::platform::own_process::processor_seconds;
+use nodesync_base::types::{Database, NodeId};
+use nodesync_protocol::{Question, Reply, Tracking};
+use nodesync_raft::replica::Input;
+
+use crate::clients::registry::ConnectedClient;
+use crate::links::link::LinkNote;
+use crate::state::pubsub;
+use crate::state::shared::Shared;
 use config_set::configure;
 use info::usage::{client_line, memory_doctor, memory_stats};
 use info::{groups, host_and_port, info, leader, nodes, role, shard};

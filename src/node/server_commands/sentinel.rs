@@ -2,15 +2,16 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use nodesync_base::types::{Consistency, GroupId, SentinelChannel};
+use nodesync_protocol::{Profile, Protocol, Reply, SentinelQuestion, SentinelView, ShardNode};
+use nodesync_raft::replica::Status;
+use nodesync_service::MasterChange;
+
 use super::info::sentinel_info;
 use super::info::shard::members;
-use crate::node::clients::registry::ConnectedClient;
-use crate::node::state::pubsub;
-use crate::node::state::shared::Shared;
-use crate::protocol::{Profile, Protocol, Reply, SentinelQuestion, SentinelView, ShardNode};
-use crate::replica::Status;
-use crate::service::MasterChange;
-use crate::types::{Consistency, GroupId, SentinelChannel};
+use crate::clients::registry::ConnectedClient;
+use crate::state::pubsub;
+use crate::state::shared::Shared;
 
 /// Answers a subcommand of SENTINEL.
 pub fn answer(shared: &Shared, client: &ConnectedClient, question: SentinelQuestion) -> Reply {

@@ -8,23 +8,24 @@ use std::io::{self, Write};
 use std::mem;
 use std::sync::Arc;
 
+use nodesync_base::clock::wall_micros;
+use nodesync_base::types::groups::{Layout, Ownership, SLOTS};
+use nodesync_base::types::libraries::Libraries;
+use nodesync_base::types::{Rejected, UnixTime};
+use nodesync_commands::rdb::{Encoder, Format, LeftOut, Reason};
+use nodesync_protocol::Reply;
+use nodesync_service::groups::SnapshotBytes;
+use nodesync_store::Snapshot;
+
 use super::backup;
 use super::backup_writer::{BackupFormat, Meter};
-use crate::clock::wall_micros;
-use crate::node::clients::registry::{BackupState, ConnectedClient};
-use crate::node::state::shared::Shared;
-use crate::protocol::Reply;
-use crate::rdb::{Encoder, Format, LeftOut, Reason};
-use crate::service::groups::SnapshotBytes;
-use crate::store::Snapshot;
-use crate::types::groups::{Layout, Ownership, SLOTS};
-use crate::types::libraries::Libraries;
-use crate::types::{Rejected, UnixTime};
+use crate::clients::registry::{BackupState, ConnectedClient};
+use crate::state::shared::Shared;
 
 const SEVERAL_GROUPS: &str =
     "this node holds only the keys of its group: nodesync export --form rdb writes all groups";
 
-/// The answer to [`Question::Rdb`](crate::protocol::Question::Rdb).
+/// The answer to [`Question::Rdb`](nodesync_protocol::Question::Rdb).
 pub fn next_piece(shared: &Shared, client: &Arc<ConnectedClient>, only_functions: bool) -> Reply {
     let mut state = client.backup.lock();
     let advanced = advance(shared, mem::take(&mut *state), only_functions);

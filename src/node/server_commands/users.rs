@@ -3,12 +3,13 @@
 
 use std::sync::Arc;
 
-use crate::clock::wall_micros;
-use crate::commands::{ChangeUser, Command, Foreign};
-use crate::node::state::shared::Shared;
-use crate::protocol::Reply;
-use crate::replica::{RoleName, Status};
-use crate::types::{Entry, Index, Payload, Proposal, SharedUsers, User, Users};
+use nodesync_base::clock::wall_micros;
+use nodesync_base::types::{Entry, Index, Payload, Proposal, SharedUsers, User, Users};
+use nodesync_commands::{ChangeUser, Command, Foreign};
+use nodesync_protocol::Reply;
+use nodesync_raft::replica::{RoleName, Status};
+
+use crate::state::shared::Shared;
 
 /// An older change comes from the log of a restarted node, which has reported it before.
 const NEWS_MILLIS: u64 = 60_000;

@@ -6,18 +6,18 @@ use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use nodesync_client::tls::Tls;
+use nodesync_commands::Sizes;
+use nodesync_commands::table::excerpt;
+use nodesync_protocol::{AuditEvent, AuditKind, Session};
+use nodesync_service::SessionDriver;
+use nodesync_store::ServedSizes;
 use socket2::SockRef;
 
 use super::shared::Shared;
-use crate::commands::Sizes;
-use crate::commands::table::excerpt;
-use crate::node::clients::descriptors::RESERVED;
-use crate::node::clients::registry::ConnectedClient;
-use crate::node::clients::strangers::TOO_MANY_CLIENTS;
-use crate::protocol::{AuditEvent, AuditKind, Session};
-use crate::service::SessionDriver;
-use crate::store::ServedSizes;
-use crate::tls::Tls;
+use crate::clients::descriptors::RESERVED;
+use crate::clients::registry::ConnectedClient;
+use crate::clients::strangers::TOO_MANY_CLIENTS;
 
 /// True if a new connection counts as a stranger until it has authenticated.
 pub fn is_strange(shared: &Shared) -> bool {

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use nodesync_base::types::{Index, UnixTime};
+use nodesync_storage::archive::Head;
+use nodesync_storage::archive::objects::{self, ObjectStore};
+use nodesync_storage::archive::upload::SnapshotProgress;
 use parking_lot::Mutex;
 
-use crate::archive::Head;
-use crate::archive::objects::{self, ObjectStore};
-use crate::archive::upload::SnapshotProgress;
 use crate::config::{ArchivePlan, Config};
-use crate::node::threading::stop::{Fatal, Stop};
-use crate::types::{Index, UnixTime};
+use crate::threading::stop::{Fatal, Stop};
 
 /// The archive of `--archive`.
 pub struct Archive {

@@ -19,36 +19,36 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use crossbeam_channel::bounded;
-use parking_lot::Mutex;
-
-use super::queues::{ApplyJob, Queues, WalWork};
-use crate::clock::{Clock, Now, wall_micros};
-use crate::node::clients::caches::Caches;
-use crate::node::clients::pops::Pops;
-use crate::node::clients::waits::Waits;
-use crate::node::links::link::{LinkNote, PeerLink};
-use crate::node::monitoring::events::{self, Journal};
-use crate::node::monitoring::stages::Stages;
-use crate::node::monitoring::timeline::Timeline;
-use crate::node::process::files::FileLogReader;
-use crate::node::threading::stop::Stop;
-use crate::node::threading::waiter::Waiter;
-use crate::replica::greeting::Objection;
-use crate::replica::{
-    Alarm, Envelope, Greeting, Input, JobNo, LogRead, MemoryPressure, Pull, RepairStatus, Status,
-    WalRecord,
-};
-use crate::service::groups::Facts;
-use crate::service::{
-    AfterStep, Answer, Answers, ApplyWork, ChangeSource, Outside, ReplyTo, Request, RequestHandle,
-    Shell, held_indexes,
-};
-use crate::store::{Snapshot, Store};
-use crate::types::groups::SlotRange;
-use crate::types::{
+use nodesync_base::clock::{Clock, Now, wall_micros};
+use nodesync_base::types::groups::SlotRange;
+use nodesync_base::types::{
     Entry, Index, Key, Level, MemberChange, Members, NodeId, Rejected, Relayed, RequestId,
     SnapshotMeta, Stamp, Term, Unchangeable, UnixTime, Unknown, Version, Write,
 };
+use nodesync_raft::replica::greeting::Objection;
+use nodesync_raft::replica::{
+    Alarm, Envelope, Greeting, Input, JobNo, LogRead, MemoryPressure, Pull, RepairStatus, Status,
+    WalRecord,
+};
+use nodesync_service::groups::Facts;
+use nodesync_service::{
+    AfterStep, Answer, Answers, ApplyWork, ChangeSource, Outside, ReplyTo, Request, RequestHandle,
+    Shell, held_indexes,
+};
+use nodesync_store::{Snapshot, Store};
+use parking_lot::Mutex;
+
+use super::queues::{ApplyJob, Queues, WalWork};
+use crate::clients::caches::Caches;
+use crate::clients::pops::Pops;
+use crate::clients::waits::Waits;
+use crate::links::link::{LinkNote, PeerLink};
+use crate::monitoring::events::{self, Journal};
+use crate::monitoring::stages::Stages;
+use crate::monitoring::timeline::Timeline;
+use crate::process::files::FileLogReader;
+use crate::threading::stop::Stop;
+use crate::threading::waiter::Waiter;
 
 /// From this many waiting requests on, a client's thread leaves sending to the link's thread, which
 /// batches: by the time it is awake, other clients have added their requests. (When each of 64
@@ -653,7 +653,7 @@ impl Core {
         (shell.replica().peers_revision(), shell.replica().peers().collect())
     }
 
-    /// See [`Replica::address_of`](crate::replica::Replica::address_of).
+    /// See [`Replica::address_of`](nodesync_raft::replica::Replica::address_of).
     pub fn address_of(&self, id: NodeId) -> Option<String> {
         self.shell.lock().replica().address_of(id).map(str::to_owned)
     }
@@ -668,7 +668,7 @@ impl Core {
         self.shell.lock().replica().members().clone()
     }
 
-    /// See [`Replica::plan_change`](crate::replica::Replica::plan_change).
+    /// See [`Replica::plan_change`](nodesync_raft::replica::Replica::plan_change).
     ///
     /// # Errors
     /// The change is impossible, or would do harm.
@@ -680,7 +680,7 @@ impl Core {
         self.shell.lock().replica().plan_change(change, address_of)
     }
 
-    /// See [`Replica::propose_own_change`](crate::replica::Replica::propose_own_change).
+    /// See [`Replica::propose_own_change`](nodesync_raft::replica::Replica::propose_own_change).
     pub fn own_change(&self) -> Option<Bytes> {
         self.shell.lock().replica().propose_own_change(self.clock.now())
     }

@@ -7,13 +7,13 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::{fmt, io};
 
 use mio::Waker;
+use nodesync_base::types::Unknown;
+use nodesync_client::tls::Tls;
+use nodesync_service::groups::{GroupInput, Picture};
+use nodesync_service::{Answer, Answers, ForwardedRequest, Forwarder, ReplyTo, Ticket};
 use parking_lot::Mutex;
 
-use crate::node::threading::mailbox::{Mail, Mailbox};
-use crate::service::groups::{GroupInput, Picture};
-use crate::service::{Answer, Answers, ForwardedRequest, Forwarder, ReplyTo, Ticket};
-use crate::tls::Tls;
-use crate::types::Unknown;
+use crate::threading::mailbox::{Mail, Mailbox};
 
 /// A stream whose handshake is over, with its TLS if it uses any.
 pub type Linked = (TcpStream, Option<Tls>);

@@ -4,9 +4,8 @@
 
 use std::collections::VecDeque;
 
+use nodesync_base::types::MemberChange;
 use parking_lot::Mutex;
-
-use crate::types::MemberChange;
 
 /// Changes that are not proposed yet.
 #[derive(Default)]

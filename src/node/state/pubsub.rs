@@ -28,17 +28,17 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use nodesync_base::clock::wall_micros;
+use nodesync_base::types::{NodeId, Publication, Relayed, SentinelChannel, Term};
+use nodesync_protocol::{EventClasses, MonitorLine, Push, Question, Reply, zone_name};
+use nodesync_service::groups::GroupInput;
+use nodesync_service::{SentinelPorts, SubscribersQuery, notify};
+use nodesync_store::Writer;
 use parking_lot::RwLock;
 
 use super::shared::Shared;
 use super::subscriptions::{ClientListeners, ClientSubscriptions};
-use crate::clock::wall_micros;
-use crate::node::clients::pushes::Said;
-use crate::protocol::{EventClasses, MonitorLine, Push, Question, Reply, zone_name};
-use crate::service::groups::GroupInput;
-use crate::service::{SentinelPorts, SubscribersQuery, notify};
-use crate::store::Writer;
-use crate::types::{NodeId, Publication, Relayed, SentinelChannel, Term};
+use crate::clients::pushes::Said;
 
 /// Sends commands to the clients that use MONITOR: those of the client at `address`, if it is
 /// this node's, and those of its scripts.

@@ -2,7 +2,7 @@
 //!
 //! Every queue is unbounded, so that a send never blocks: sends happen under the core's lock. The
 //! replica limits the work instead, by refusing requests beyond `pending_bytes_max` and
-//! `backlog_bytes_max` of its [`Settings`](crate::replica::Settings). The queues of the two alarms
+//! `backlog_bytes_max` of its [`Settings`](nodesync_raft::replica::Settings). The queues of the two alarms
 //! hold only one note, because a second one would add nothing.
 //!
 //! A send fails only if the receiving thread has ended, and then the node stops. The work is
@@ -14,28 +14,28 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crossbeam_channel::Sender;
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Entry, Index, NodeId, Record, Rejected, SnapshotMeta};
+use nodesync_raft::replica::{Alarm, Envelope, JobNo, WalRecord};
+use nodesync_raft::wal::{FileDisk, SpareJob};
+use nodesync_service::ApplyWork;
+use nodesync_service::groups::BackupId;
+use nodesync_storage::repair::FetchedState;
+use nodesync_store::{Garbage, GoodCopy, Resolution, Snapshot, StateDigest};
 use parking_lot::RwLock;
 
-use crate::clock::Now;
-use crate::node::links::link::PeerLink;
-use crate::node::process::files::SnapshotFile;
-use crate::repair::FetchedState;
-use crate::replica::{Alarm, Envelope, JobNo, WalRecord};
-use crate::service::ApplyWork;
-use crate::service::groups::BackupId;
-use crate::store::{Garbage, GoodCopy, Resolution, Snapshot, StateDigest};
-use crate::types::{Entry, Index, NodeId, Record, Rejected, SnapshotMeta};
-use crate::wal::{FileDisk, SpareJob};
+use crate::links::link::PeerLink;
+use crate::process::files::SnapshotFile;
 
 /// Work for the thread that owns the log.
 pub enum WalWork {
     /// Write the records, sync, release the messages, report the job.
     Job {
-        /// See [`Effects::persist`](crate::replica::Effects::persist).
+        /// See [`Effects::persist`](nodesync_raft::replica::Effects::persist).
         records: Vec<WalRecord>,
-        /// See [`Effects::after_persist`](crate::replica::Effects::after_persist).
+        /// See [`Effects::after_persist`](nodesync_raft::replica::Effects::after_persist).
         after: Vec<Envelope>,
-        /// See [`Effects::job`](crate::replica::Effects::job).
+        /// See [`Effects::job`](nodesync_raft::replica::Effects::job).
         job: JobNo,
         /// The time at which the replica has decided to write.
         at: Now,

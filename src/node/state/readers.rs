@@ -12,9 +12,8 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread::{self, JoinHandle, Thread};
 
+use nodesync_store::{ReaderJob, Store};
 use parking_lot::{Mutex, MutexGuard};
-
-use crate::store::{ReaderJob, Store};
 
 /// The most threads. Each keeps its stack, and the allocator keeps pages for it.
 const THREADS_MAX: usize = 16;
@@ -167,8 +166,9 @@ mod tests {
     use std::sync::{Barrier, Weak};
     use std::time::Duration;
 
+    use nodesync_store::Writer;
+
     use super::*;
-    use crate::store::Writer;
 
     #[test]
     fn one_call_gives_each_staged_job_a_thread() {

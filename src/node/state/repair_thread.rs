@@ -4,10 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use crossbeam_channel::{Receiver, Sender, bounded};
+use nodesync_base::types::{NodeId, Record};
+use nodesync_storage::repair::RepairCounters;
 use parking_lot::Mutex;
-
-use crate::repair::RepairCounters;
-use crate::types::{NodeId, Record};
 
 /// The most messages that wait. While the thread is busy, peers repeat their calls.
 const MESSAGES_MAX: usize = 32;

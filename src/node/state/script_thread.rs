@@ -4,17 +4,17 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
+use nodesync_base::clock::{Clock, Now};
+use nodesync_base::types::libraries::Libraries;
+use nodesync_base::types::{Proposal, Rejected};
+use nodesync_protocol::{Job, JobAfter, JobEnd, Reply};
+use nodesync_service::groups::GroupInput;
+use nodesync_service::{Answer, Delegate, Speculation, Task, Ticket};
 use parking_lot::{Condvar, Mutex};
 
 use super::groups_thread::GroupsThread;
-use crate::clock::{Clock, Now};
-use crate::node::clients::registry::ConnectedClient;
-use crate::node::threading::mailbox::{Mail, Mailbox};
-use crate::protocol::{Job, JobAfter, JobEnd, Reply};
-use crate::service::groups::GroupInput;
-use crate::service::{Answer, Delegate, Speculation, Task, Ticket};
-use crate::types::libraries::Libraries;
-use crate::types::{Proposal, Rejected};
+use crate::clients::registry::ConnectedClient;
+use crate::threading::mailbox::{Mail, Mailbox};
 
 /// The states of the interpreter.
 const IDLE: u8 = 0;
@@ -58,11 +58,11 @@ pub struct ScriptThread {
     function: Mutex<Option<(Now, Vec<Vec<u8>>)>>,
     /// The suspended scripts of EVAL, and the suspended functions.
     suspended: [SuspendedScripts; 2],
-    /// See [`Scripts::conflicts`](crate::service::Scripts::conflicts).
+    /// See [`Scripts::conflicts`](nodesync_service::Scripts::conflicts).
     pub conflicts: AtomicU64,
     /// The number of script calls that a leader has run for this node.
     pub delegated: AtomicU64,
-    /// See [`Scripts::lua_bytes`](crate::service::Scripts::lua_bytes).
+    /// See [`Scripts::lua_bytes`](nodesync_service::Scripts::lua_bytes).
     pub lua_bytes: AtomicU64,
 }
 

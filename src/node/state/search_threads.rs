@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::AtomicBool;
 use std::thread::JoinHandle;
 
+use nodesync_base::clock::Now;
+use nodesync_search::Cursors;
+use nodesync_service::groups::GroupInput;
+use nodesync_service::{SearchEnd, SearchJob};
 use parking_lot::{Condvar, Mutex};
 
 use super::script_thread::JobOwner;
-use crate::clock::Now;
-use crate::search::Cursors;
-use crate::service::groups::GroupInput;
-use crate::service::{SearchEnd, SearchJob};
 
 /// What the threads of search share.
 pub struct SearchThreads {

@@ -10,6 +10,17 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use crossbeam_channel::Sender;
+use nodesync_base::clock::Clock;
+use nodesync_base::types::{Date, MemberChange, NodeId, Unchangeable, join_host_port};
+use nodesync_client::tls::{Certificates, Demand, NotAfter, Tls};
+use nodesync_protocol::ServerInfo;
+use nodesync_raft::replica::{Input, Status};
+use nodesync_raft::wal::{DataDir, FileDisk, StartTrace};
+use nodesync_raft::wire::handshake;
+use nodesync_script::STACK_BYTES_MIN;
+use nodesync_service::Feed;
+use nodesync_storage::archive::flushed::KeptFlushes;
+use nodesync_store::{Store, StoreMemory};
 use parking_lot::{Mutex, RwLock};
 
 use super::archive::Archive;
@@ -23,33 +34,22 @@ use super::script_thread::ScriptThread;
 use super::search_threads::SearchThreads;
 use super::subscriptions::PubSub;
 use super::sweep_alarm::SweepAlarm;
-use crate::archive::flushed::KeptFlushes;
-use crate::clock::Clock;
+use crate::clients::descriptors::Room;
+use crate::clients::mailbox::Loops;
+use crate::clients::registry::Clients;
+use crate::clients::strangers::Strangers;
 use crate::config::{AdvertisedAddress, Config, PeerAddress, read_peer_secrets};
-use crate::node::clients::descriptors::Room;
-use crate::node::clients::mailbox::Loops;
-use crate::node::clients::registry::Clients;
-use crate::node::clients::strangers::Strangers;
-use crate::node::links::contacts::Contacts;
-use crate::node::links::cuts::Cuts;
-use crate::node::monitoring::executions::Executions;
-use crate::node::monitoring::samples::{Moment, Samples};
-use crate::node::monitoring::statistics::Statistics;
-use crate::node::process::files::{FileLogReader, FileSnapshots};
-use crate::node::process::log_limiter::LogLimiter;
-use crate::node::process::memory::{MemoryLimits, MemoryParts};
-use crate::node::process::supervisor::Supervisor;
-use crate::node::threading::pool::Pool;
-use crate::node::threading::stop::{Fatal, Stop};
-use crate::protocol::ServerInfo;
-use crate::replica::{Input, Status};
-use crate::script::STACK_BYTES_MIN;
-use crate::service::Feed;
-use crate::store::{Store, StoreMemory};
-use crate::tls::{Certificates, Demand, NotAfter, Tls};
-use crate::types::{Date, MemberChange, NodeId, Unchangeable, join_host_port};
-use crate::wal::{DataDir, FileDisk, StartTrace};
-use crate::wire::handshake;
+use crate::links::contacts::Contacts;
+use crate::links::cuts::Cuts;
+use crate::monitoring::executions::Executions;
+use crate::monitoring::samples::{Moment, Samples};
+use crate::monitoring::statistics::Statistics;
+use crate::process::files::{FileLogReader, FileSnapshots};
+use crate::process::log_limiter::LogLimiter;
+use crate::process::memory::{MemoryLimits, MemoryParts};
+use crate::process::supervisor::Supervisor;
+use crate::threading::pool::Pool;
+use crate::threading::stop::{Fatal, Stop};
 
 /// The room in a frame besides the longest request and the longest batch: heads, ids, lengths.
 const FRAME_SLACK_BYTES: usize = 4 << 20;
@@ -264,7 +264,7 @@ impl Shared {
         }
     }
 
-    /// See [`Replica::plan_change`](crate::replica::Replica::plan_change).
+    /// See [`Replica::plan_change`](nodesync_raft::replica::Replica::plan_change).
     ///
     /// # Errors
     /// The change is impossible, or would do harm.

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
-use parking_lot::{Mutex, RwLock};
-
-use crate::node::clients::registry::ConnectedClient;
-use crate::protocol::{EventClasses, Listening, Reply, ShardNode};
-use crate::service::{
+use nodesync_base::types::{Publication, Value};
+use nodesync_protocol::{EventClasses, Listening, Reply, ShardNode};
+use nodesync_service::{
     Heard, Listeners, MasterWatch, SentinelHosts, SubscribersQuery, Subscriptions, keyspace_topics,
 };
-use crate::types::{Publication, Value};
+use parking_lot::{Mutex, RwLock};
+
+use crate::clients::registry::ConnectedClient;
 
 pub(super) type ClientSubscriptions = Subscriptions<Arc<ConnectedClient>>;
 pub(super) type ClientListeners = Listeners<Arc<ConnectedClient>>;

@@ -3,8 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crossbeam_channel::Sender;
-
-use crate::store::Store;
+use nodesync_store::Store;
 
 /// Wakes the sweep thread when a key will expire earlier than the thread expects.
 pub struct SweepAlarm {

@@ -5,16 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Parser;
+use nodesync_base::types::Unserved;
+use nodesync_service::{Answer, Request};
 
 use super::time::{SOON, eventually};
+use crate::Node;
 use crate::config::{Config, NodeArgs};
-use crate::node::Node;
-use crate::node::frontend::listener;
-use crate::node::state::core::Core;
-use crate::node::state::shared::Shared;
-use crate::node::threading::waiter::Waiter;
-use crate::service::{Answer, Request};
-use crate::types::Unserved;
+use crate::frontend::listener;
+use crate::state::core::Core;
+use crate::state::shared::Shared;
+use crate::threading::waiter::Waiter;
 
 /// Starts a cluster of one node, on a free port, with these arguments.
 pub fn start(dir: &Path, words: &[&str]) -> Node {

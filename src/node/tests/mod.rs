@@ -19,23 +19,23 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use crossbeam_channel::{bounded, unbounded};
-use parking_lot::RwLock;
-
-use crate::clock::{Clock, wall_micros};
-use crate::commands::{Command, Get};
-use crate::node::clients::caches::Caches;
-use crate::node::clients::registry::Clients;
-use crate::node::state::core::Core;
-use crate::node::state::queues::Queues;
-use crate::node::state::shared::Shared;
-use crate::node::threading::waiter::Waiter;
-use crate::replica::{
+use nodesync_base::clock::{Clock, wall_micros};
+use nodesync_base::rng::Rng;
+use nodesync_base::types::{NodeId, Outcome, Rejected, Unknown, Unserved, Version, Write};
+use nodesync_commands::{Command, Get};
+use nodesync_raft::replica::{
     Envelope, HardState, Heartbeat, Input, Message, Recovered, Replica, Settings, Standing,
 };
-use crate::rng::Rng;
-use crate::service::{Answer, CommandClassifier, Request, Shell};
-use crate::store::Writer;
-use crate::types::{NodeId, Outcome, Rejected, Unknown, Unserved, Version, Write};
+use nodesync_service::{Answer, CommandClassifier, Request, Shell};
+use nodesync_store::Writer;
+use parking_lot::RwLock;
+
+use crate::clients::caches::Caches;
+use crate::clients::registry::Clients;
+use crate::state::core::Core;
+use crate::state::queues::Queues;
+use crate::state::shared::Shared;
+use crate::threading::waiter::Waiter;
 use harness::{ask, start, wait_until_it_serves};
 use time::{SOON, eventually, in_time};
 
@@ -210,7 +210,7 @@ fn follower() -> Core {
         drain: bounded(1).0,
     };
     let store = Writer::new().store();
-    let caches = Caches::new(Clients::new(0, crate::store::Writer::new().store()).memory, 0);
+    let caches = Caches::new(Clients::new(0, nodesync_store::Writer::new().store()).memory, 0);
     let shell = Shell::new(replica, Arc::clone(&store));
     Core::new(shell, queues, clock, store, caches, Arc::default())
 }

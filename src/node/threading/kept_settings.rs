@@ -12,7 +12,7 @@ pub struct KeptSettings(Mutex<Vec<(String, String)>>);
 
 impl KeptSettings {
     /// Notes a change.
-    pub(in crate::node) fn set(&self, name: &str, value: &str) {
+    pub(crate) fn set(&self, name: &str, value: &str) {
         let mut settings = self.0.lock();
         settings.retain(|(known, _)| known != name);
         if value.len() <= VALUE_LEN_MAX {
@@ -21,7 +21,7 @@ impl KeptSettings {
     }
 
     /// The names with their values.
-    pub(in crate::node) fn list(&self) -> Vec<(String, String)> {
+    pub(crate) fn list(&self) -> Vec<(String, String)> {
         self.0.lock().clone()
     }
 

@@ -11,9 +11,8 @@
 use std::time::Instant;
 use std::{io, mem};
 
+use nodesync_service::{Answer, Inbox, Ticket};
 use parking_lot::{Condvar, Mutex};
-
-use crate::service::{Answer, Inbox, Ticket};
 
 /// The content of one kind of mailbox. The default is empty.
 pub trait Mail: Default + Send {
@@ -201,7 +200,7 @@ mod tests {
     use std::thread::scope;
 
     use super::*;
-    use crate::node::tests::time::in_time;
+    use crate::tests::time::in_time;
 
     impl Mail for Vec<Ticket> {
         const OWNER: &str = "a test";

@@ -147,7 +147,7 @@ mod tests {
     use std::thread::scope;
 
     use super::*;
-    use crate::node::tests::time::in_time;
+    use crate::tests::time::in_time;
     use crossbeam_channel::bounded;
 
     #[test]

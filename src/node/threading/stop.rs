@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use nodesync_client::tls::Unfit;
 use parking_lot::{Condvar, Mutex};
 
 use super::kept_settings::KeptSettings;
-use crate::tls::Unfit;
 
 /// The reason why a node cannot go on. Each kind has its exit code.
 #[derive(Debug, thiserror::Error)]
@@ -90,7 +90,7 @@ impl Stop {
         Stop { can_restart: true, ..Stop::default() }
     }
 
-    pub(in crate::node) fn can_restart(&self) -> bool {
+    pub(crate) fn can_restart(&self) -> bool {
         self.can_restart
     }
 
@@ -113,7 +113,7 @@ impl Stop {
     }
 
     /// Stops the node for a cause that a new start removes, unless it is stopping already.
-    pub(in crate::node) fn restart(&self, cause: Fatal) {
+    pub(crate) fn restart(&self, cause: Fatal) {
         if !self.wait_for(Duration::ZERO) {
             log::warn!(target: "NodeSync", "Restarting, because {cause}");
             self.wants_restart.store(true, Ordering::Relaxed);
@@ -185,7 +185,7 @@ mod tests {
     use std::thread::scope;
 
     use super::*;
-    use crate::node::tests::time::in_time;
+    use crate::tests::time::in_time;
 
     const THREADS: usize = 200;
 

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use nodesync_base::clock::Now;
+use nodesync_service::{Answer, Inbox, ReplyTo, Ticket};
 use parking_lot::{Condvar, Mutex};
-
-use crate::clock::Now;
-use crate::service::{Answer, Inbox, ReplyTo, Ticket};
 
 /// The inbox of one thread. An answer to any ticket but the latest is dropped.
 #[derive(Debug, Default)]
@@ -78,11 +77,12 @@ mod tests {
     use std::thread::scope;
     use std::time::Duration;
 
+    use nodesync_base::rng::Rng;
+    use nodesync_base::types::Outcome;
+    use nodesync_service::Answers;
+
     use super::*;
-    use crate::node::tests::time::in_time;
-    use crate::rng::Rng;
-    use crate::service::Answers;
-    use crate::types::Outcome;
+    use crate::tests::time::in_time;
 
     const PAIRS: u64 = 128;
     const REQUESTS: i64 = 1_500;

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::RecvTimeoutError;
+use nodesync_client::tls::Wire;
 
 use super::request::Request;
 use super::{COMMON, Timed, allow, allowed_origin, report};
-use crate::node::state::shared::Shared;
-use crate::tls::Wire;
+use crate::state::shared::Shared;
 
 /// The interval between two `state` events.
 const INTERVAL: Duration = Duration::from_millis(200);

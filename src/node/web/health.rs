@@ -1,10 +1,11 @@
 //! `/livez` and `/readyz`, for probes of containers and load balancers.
 
+use nodesync_base::types::Database;
+
 use super::Response;
 use crate::health::{self, Condition, ReadyCheck, Report, SECTIONS};
-use crate::node::server_commands::info::info;
-use crate::node::state::shared::Shared;
-use crate::types::Database;
+use crate::server_commands::info::info;
+use crate::state::shared::Shared;
 
 /// The conditions that this node knows of.
 pub fn conditions(shared: &Shared) -> Vec<Condition> {

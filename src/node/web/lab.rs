@@ -11,8 +11,8 @@ use std::sync::OnceLock;
 
 use super::Response;
 use super::request::Request;
-use crate::node::server_commands::info::host_and_port;
-use crate::node::state::shared::Shared;
+use crate::server_commands::info::host_and_port;
+use crate::state::shared::Shared;
 
 /// The duration of the load by the button `Load`.
 const LOAD_SECONDS: &str = "10";

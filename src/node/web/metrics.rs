@@ -6,14 +6,15 @@
 
 use std::fmt::{Display, Write};
 
+use nodesync_raft::replica::RoleName;
+
 use super::Response;
 use crate::health::{self, Condition, ConditionKind, Report};
-use crate::node::monitoring::stages::Times;
-use crate::node::server_commands::info;
-use crate::node::server_commands::info::groups::groups;
-use crate::node::state::shared::Shared;
-use crate::replica::RoleName;
-use crate::types::{COMMIT, VERSION};
+use crate::monitoring::stages::Times;
+use crate::server_commands::info;
+use crate::server_commands::info::groups::groups;
+use crate::state::shared::Shared;
+use crate::version::{COMMIT, VERSION};
 
 const GAUGE: &str = "gauge";
 const COUNTER: &str = "counter";
@@ -27,7 +28,7 @@ const POWERS: [u32; 11] = [4, 6, 8, 10, 12, 14, 16, 18, 20, 22, 24];
 
 /// The response to `/metrics`.
 pub fn metrics(shared: &Shared) -> Response {
-    let info = info::info(shared, &["default".into()], crate::types::Database::ZERO);
+    let info = info::info(shared, &["default".into()], nodesync_base::types::Database::ZERO);
     let report = Report::parse(&info);
     let value = |field| number(report.text(field));
     let mut page = Page(String::with_capacity(32 << 10));

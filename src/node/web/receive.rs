@@ -8,8 +8,9 @@ use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
+use nodesync_client::tls::{Peek, Wire};
+
 use super::request::{Refusal, Request, parse};
-use crate::tls::{Peek, Wire};
 
 /// A connection is closed after this time without another request.
 const IDLE_MAX: Duration = Duration::from_secs(30);
@@ -163,7 +164,7 @@ mod tests {
     use std::net::{Shutdown, TcpListener};
 
     use super::*;
-    use crate::node::tests::time::in_time;
+    use crate::tests::time::in_time;
 
     /// The result for these bytes, each of which comes a moment after the one before.
     fn arrival(bytes: &'static [u8]) -> Arrival {

@@ -7,13 +7,13 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
+use nodesync_client::tls::Wire;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 
 use super::frames::{self, BINARY, End, Frames, PONG};
 use super::relayed::Relayed;
-use crate::node::clients::strangers::{PATIENCE, Stranger};
-use crate::tls::Wire;
+use crate::clients::strangers::{PATIENCE, Stranger};
 
 /// Bytes of one read.
 const READ_BYTES: usize = 64 << 10;

@@ -10,11 +10,11 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
-use crate::node::clients::counted::Counted;
-use crate::node::clients::mailbox::{MovedClient, NewConnection};
-use crate::node::clients::registry::ConnectedClient;
-use crate::node::state::admission::admit;
-use crate::node::state::shared::Shared;
+use crate::clients::counted::Counted;
+use crate::clients::mailbox::{MovedClient, NewConnection};
+use crate::clients::registry::ConnectedClient;
+use crate::state::admission::admit;
+use crate::state::shared::Shared;
 
 /// The relay's end of a session. Dropping it ends the session.
 pub struct Relayed {

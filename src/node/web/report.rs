@@ -5,18 +5,19 @@
 
 use std::time::{Duration, Instant};
 
+use nodesync_base::clock::wall_micros;
+use nodesync_base::types::NodeId;
+use nodesync_base::types::groups::SlotSet;
+use nodesync_raft::replica::Status;
 use serde_json::{Value, json};
 
 use super::request::Request;
 use super::{Response, health, lab};
-use crate::clock::wall_micros;
 use crate::health::Condition;
-use crate::node::server_commands::info::groups::{GroupView, doubts, groups};
-use crate::node::server_commands::info::{archive, host_and_port, tiering};
-use crate::node::state::shared::Shared;
-use crate::replica::Status;
-use crate::types::groups::SlotSet;
-use crate::types::{NodeId, VERSION};
+use crate::server_commands::info::groups::{GroupView, doubts, groups};
+use crate::server_commands::info::{archive, host_and_port, tiering};
+use crate::state::shared::Shared;
+use crate::version::VERSION;
 
 /// The response to `/api/status`.
 pub fn status(shared: &Shared, request: &Request) -> Response {

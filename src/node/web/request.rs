@@ -9,7 +9,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use httparse::Header;
 
-use crate::client::host_of;
+use nodesync_client::host_of;
 
 /// Most headers of a request.
 const HEADERS_MAX: usize = 64;

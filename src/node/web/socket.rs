@@ -8,18 +8,18 @@ use std::io::{self, Write};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use nodesync_base::types::Users;
+use nodesync_client::host_of;
+use nodesync_client::tls::Wire;
+use nodesync_protocol::Visit;
 use sha1::{Digest, Sha1};
 
 use super::relayed::Relayed;
 use super::request::Request;
 use super::{LOADING, Response, Visitor, relay, waiting};
-use crate::client::host_of;
 use crate::config::Http;
-use crate::node::server_commands::info::host_and_port;
-use crate::node::state::shared::Shared;
-use crate::protocol::Visit;
-use crate::tls::Wire;
-use crate::types::Users;
+use crate::server_commands::info::host_and_port;
+use crate::state::shared::Shared;
 
 /// The text that a server appends to the client's key (§1.3).
 const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";

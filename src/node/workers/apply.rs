@@ -11,31 +11,31 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender};
+use nodesync_base::types::{Entry, Evictable, Index, Level, Members, NodeId, Rejected, RequestId};
+use nodesync_raft::replica::Input;
+use nodesync_service::groups::GroupInput;
+use nodesync_service::{
+    Answer, Answers, ApplyWork, ChangeSource, Consequence, HeldWork, ParkedReads, consequence,
+    other_proposer, own_request, stale_after,
+};
+use nodesync_store::{
+    Applied, ApplyError, Change, GoodCopy, LookAhead, Snapshot, StateDigest, WaitFor, Writer,
+};
 
 use super::flushes;
 use super::residency::ResidencyDriver;
 use super::running_snapshot::RunningSnapshots;
-use crate::node::groups::news::LayoutNews;
-use crate::node::process::files::FileLogReader;
-use crate::node::search::{cache, indexer};
-use crate::node::server_commands::backup_writer;
-use crate::node::server_commands::users::UserChange;
-use crate::node::state::pubsub;
-use crate::node::state::queues::{ApplyJob, SnapshotHold, SnapshotWork};
-use crate::node::state::shared::Shared;
-use crate::node::threading::stop::Fatal;
-use crate::replica::Input;
-use crate::service::groups::GroupInput;
-use crate::service::{
-    Answer, Answers, ApplyWork, ChangeSource, Consequence, HeldWork, ParkedReads, consequence,
-    other_proposer, own_request, stale_after,
-};
-use crate::store::{
-    Applied, ApplyError, Change, GoodCopy, LookAhead, Snapshot, StateDigest, WaitFor, Writer,
-};
-use crate::types::{Entry, Evictable, Index, Level, Members, NodeId, Rejected, RequestId};
+use crate::groups::news::LayoutNews;
+use crate::process::files::FileLogReader;
+use crate::search::{cache, indexer};
+use crate::server_commands::backup_writer;
+use crate::server_commands::users::UserChange;
+use crate::state::pubsub;
+use crate::state::queues::{ApplyJob, SnapshotHold, SnapshotWork};
+use crate::state::shared::Shared;
+use crate::threading::stop::Fatal;
 
-/// The warning about the writes that [`Store::late`](crate::store::Store::late) counts.
+/// The warning about the writes that [`Store::late`](nodesync_store::Store::late) counts.
 const LATE_WRITES: &str = "Eventual writes to missing keys were refused, because they are older \
     than a flush or than purged tombstones. INFO counts them as eventual_late_writes";
 

@@ -1,4 +1,4 @@
-//! The two threads of `--archive`, which drive the uploaders of [`crate::archive::upload`]. Entries
+//! The two threads of `--archive`, which drive the uploaders of [`nodesync_storage::archive::upload`]. Entries
 //! have a thread of their own, so that they never wait for a snapshot. No other thread waits for
 //! either, so an outage stops no write.
 
@@ -7,18 +7,19 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use crate::archive::LogFolder;
-use crate::archive::upload::{
+use nodesync_base::types::{Entry, Founding, Index};
+use nodesync_raft::replica::Input;
+use nodesync_service::{Answer, Request};
+use nodesync_storage::Pinned;
+use nodesync_storage::archive::LogFolder;
+use nodesync_storage::archive::upload::{
     EntryUploader, LocalData, MemberView, Next, Schedule, SnapshotUploader,
 };
-use crate::node::process::files::FileLogReader;
-use crate::node::state::archive::{Archive, ArchiveProgress};
-use crate::node::state::shared::Shared;
-use crate::node::threading::waiter::Waiter;
-use crate::replica::Input;
-use crate::service::{Answer, Request};
-use crate::storage::Pinned;
-use crate::types::{Entry, Founding, Index};
+
+use crate::process::files::FileLogReader;
+use crate::state::archive::{Archive, ArchiveProgress};
+use crate::state::shared::Shared;
+use crate::threading::waiter::Waiter;
 
 /// The time between two uploads of entries. The other second of the promised two is for the
 /// archive's latency, and for noticing that the leader is gone.

@@ -14,11 +14,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
+use nodesync_protocol::AuditLog;
 
 use crate::config::Config;
-use crate::node::state::shared::{Shared, spawn};
-use crate::node::threading::stop::Fatal;
-use crate::protocol::AuditLog;
+use crate::state::shared::{Shared, spawn};
+use crate::threading::stop::Fatal;
 
 /// The time between two batches.
 const INTERVAL: Duration = Duration::from_millis(50);

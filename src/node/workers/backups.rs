@@ -7,21 +7,21 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use nodesync_base::clock::wall_micros;
+use nodesync_base::types::UnixTime;
+use nodesync_base::types::groups::Layout;
+use nodesync_raft::wal::FileDisk;
+use nodesync_service::groups::Delivery;
+use nodesync_service::{Answer, Request};
+use nodesync_storage::archive::objects::{self, ObjectStore};
 
-use crate::archive::objects::{self, ObjectStore};
-use crate::clock::wall_micros;
+use crate::clients::backup_stream::BackupStream;
+use crate::clients::cluster_backup::ClusterBackup;
 use crate::config::BackupPlan;
-use crate::node::clients::backup_stream::BackupStream;
-use crate::node::clients::cluster_backup::ClusterBackup;
-use crate::node::server_commands::backup::begin_cluster;
-use crate::node::server_commands::backup_writer::{self, NativeFormat, stopping};
-use crate::node::state::shared::Shared;
-use crate::node::threading::waiter::Waiter;
-use crate::service::groups::Delivery;
-use crate::service::{Answer, Request};
-use crate::types::UnixTime;
-use crate::types::groups::Layout;
-use crate::wal::FileDisk;
+use crate::server_commands::backup::begin_cluster;
+use crate::server_commands::backup_writer::{self, NativeFormat, stopping};
+use crate::state::shared::Shared;
+use crate::threading::waiter::Waiter;
 
 /// The interval at which the thread looks whether the node stops, while it waits for other groups.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);

@@ -1,14 +1,15 @@
-//! Logs flushes, and keeps the states before them by [`crate::archive::flushed`]. The apply thread
+//! Logs flushes, and keeps the states before them by [`nodesync_storage::archive::flushed`]. The apply thread
 //! notes a flush, and the snapshot thread does the rest.
 
 use std::io;
 
-use crate::archive::flushed::NodeState;
-use crate::node::state::shared::Shared;
-use crate::replica::Input;
-use crate::store::Writer;
-use crate::types::Index;
-use crate::wal::FileDisk;
+use nodesync_base::types::Index;
+use nodesync_raft::replica::Input;
+use nodesync_raft::wal::FileDisk;
+use nodesync_storage::archive::flushed::NodeState;
+use nodesync_store::Writer;
+
+use crate::state::shared::Shared;
 
 /// The bytes of one read from the log.
 const READ_BYTES: usize = 256 << 10;

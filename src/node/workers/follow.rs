@@ -7,15 +7,16 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crate::client::dial;
-use crate::node::state::shared::{Shared, spawn};
-use crate::node::threading::waiter::Waiter;
-use crate::protocol::Translator;
-use crate::psync::{self, Link, Login, Position, SILENCE_MAX};
-use crate::rdb::{self, Decoder, Item};
-use crate::service::{Follower, Need, Request};
-use crate::tls::{Tls, Wire};
-use crate::types::{Index, LinkStatus, Progress, Reserved, Source};
+use nodesync_base::types::{Index, LinkStatus, Progress, Reserved, Source};
+use nodesync_client::dial;
+use nodesync_client::tls::{Tls, Wire};
+use nodesync_commands::rdb::{self, Decoder, Item};
+use nodesync_protocol::Translator;
+use nodesync_protocol::psync::{self, Link, Login, Position, SILENCE_MAX};
+use nodesync_service::{Follower, Need, Request};
+
+use crate::state::shared::{Shared, spawn};
+use crate::threading::waiter::Waiter;
 
 /// The longest wait for a connection, and for each step of its TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -4,9 +4,10 @@
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-use crate::commands::{CatalogChange, Command};
-use crate::node::state::shared::{Shared, spawn};
-use crate::service::{IndexExpiry, Request, SearchContext};
+use nodesync_commands::{CatalogChange, Command};
+use nodesync_service::{IndexExpiry, Request, SearchContext};
+
+use crate::state::shared::{Shared, spawn};
 
 /// The thread, if the node has it. It is joined when this is dropped.
 #[derive(Default)]

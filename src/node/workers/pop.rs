@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use crate::clock::Now;
-use crate::node::state::shared::Shared;
-use crate::service::groups::GroupInput;
-use crate::service::{Inbox, PopWork, ReplyTo};
+use nodesync_base::clock::Now;
+use nodesync_service::groups::GroupInput;
+use nodesync_service::{Inbox, PopWork, ReplyTo};
+
+use crate::state::shared::Shared;
 
 /// Pops for waiting clients until the node ends.
 pub fn run(shared: &Shared) {

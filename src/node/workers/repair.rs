@@ -1,5 +1,5 @@
 //! The repair thread: scrubs, heals damaged keys, and is both ends of a catch-up by digests.
-//! [`crate::repair`] makes the decisions.
+//! [`nodesync_storage::repair`] makes the decisions.
 
 use std::mem;
 use std::sync::atomic::Ordering;
@@ -8,17 +8,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use crossbeam_channel::{Receiver, bounded};
+use nodesync_base::clock::Now;
+use nodesync_base::types::NodeId;
+use nodesync_raft::replica::{Input, RepairInput, RepairStatus};
+use nodesync_raft::wal::FileDisk;
+use nodesync_storage::Scrubber;
+use nodesync_storage::repair::{FetchedState, Host, Repair, RepairEvent};
+use nodesync_store::{GoodCopy, Snapshot};
 
-use crate::clock::Now;
-use crate::node::process::files::{FileSnapshots, OutgoingSnapshot};
-use crate::node::state::queues::{ApplyJob, SnapshotHold, SnapshotWork};
-use crate::node::state::shared::Shared;
-use crate::repair::{FetchedState, Host, Repair, RepairEvent};
-use crate::replica::{Input, RepairInput, RepairStatus};
-use crate::storage::Scrubber;
-use crate::store::{GoodCopy, Snapshot};
-use crate::types::NodeId;
-use crate::wal::FileDisk;
+use crate::process::files::{FileSnapshots, OutgoingSnapshot};
+use crate::state::queues::{ApplyJob, SnapshotHold, SnapshotWork};
+use crate::state::shared::Shared;
 
 const INTERVAL: Duration = Repair::<FileDisk>::INTERVAL;
 

@@ -7,13 +7,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, TryRecvError, bounded};
+use nodesync_base::types::{Entry, Record, TierMemory, huge_loads};
+use nodesync_raft::replica::Input;
+use nodesync_store::{Advice, PolicyInput, ResidencyPolicy, Writer};
 
 use super::running_snapshot::RunningSnapshots;
-use crate::node::state::queues::SnapshotWork;
-use crate::node::state::shared::Shared;
-use crate::replica::Input;
-use crate::store::{Advice, PolicyInput, ResidencyPolicy, Writer};
-use crate::types::{Entry, Record, TierMemory, huge_loads};
+use crate::state::queues::SnapshotWork;
+use crate::state::shared::Shared;
 
 /// The replica gets a measurement after entries of the write buffer divided by this. Until then it
 /// counts them twice, and writes would wait for the next heartbeat.

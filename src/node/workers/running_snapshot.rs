@@ -12,13 +12,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, TryRecvError, bounded};
+use nodesync_base::types::WorkingMemory;
+use nodesync_store::WaitFor;
 use parking_lot::Mutex;
 
-use crate::node::process::memory::process_used_bytes;
-use crate::node::state::queues::{SnapshotHold, SnapshotWork};
-use crate::node::state::shared::Shared;
-use crate::store::WaitFor;
-use crate::types::WorkingMemory;
+use crate::process::memory::process_used_bytes;
+use crate::state::queues::{SnapshotHold, SnapshotWork};
+use crate::state::shared::Shared;
 
 /// The least time between two measurements. One takes some microseconds.
 const MEASURE_INTERVAL: Duration = Duration::from_millis(1);

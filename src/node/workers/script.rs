@@ -10,24 +10,24 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use crate::clock::Now;
-use crate::node::clients::registry::ConnectedClient;
-use crate::node::process::address_space;
-use crate::node::process::interpreter::{self, ChildInterpreter};
-use crate::node::server_commands;
-use crate::node::state::pubsub;
-use crate::node::state::script_thread::{JobOwner, ScriptMail};
-use crate::node::state::shared::Shared;
-use crate::protocol::{Question, Reply};
-use crate::script::Isolated;
-use crate::service::groups::GroupInput;
-use crate::service::{
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Rejected, RequestId, UnixTime, Version};
+use nodesync_protocol::{Question, Reply};
+use nodesync_script::Isolated;
+use nodesync_service::groups::GroupInput;
+use nodesync_service::{
     Answer, Inbox, ReplyTo, Request, RequestHandle, ScriptNode, ScriptShell, Scripts, SharedInbox,
     Task, Ticket,
 };
-use crate::store::{ReaderJob, Store};
-use crate::types::{Rejected, RequestId, UnixTime, Version};
+use nodesync_store::{ReaderJob, Store};
+
+use crate::clients::registry::ConnectedClient;
+use crate::process::address_space;
+use crate::process::interpreter::{self, ChildInterpreter};
+use crate::server_commands;
+use crate::state::pubsub;
+use crate::state::script_thread::{JobOwner, ScriptMail};
+use crate::state::shared::Shared;
 
 /// The most bytes of a script's message in the node's log.
 const MESSAGE_BYTES_MAX: usize = 1 << 10;

@@ -1,6 +1,6 @@
 //! The snapshot thread: writes snapshots, verifies those of peers, makes spare log segments, and
 //! reads long values for digests. So neither the wal nor the apply thread waits for bulk work. The
-//! files themselves are the part of [`crate::storage`]. Between its jobs it looks whether
+//! files themselves are the part of [`nodesync_storage`]. Between its jobs it looks whether
 //! the node's files are still there.
 //!
 //! Left out: spares while a snapshot is being written. A log that fills more than one segment in
@@ -14,17 +14,17 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
+use nodesync_base::types::{COLD_LEN_MIN, Level, NodeId, Record, SnapshotMeta, counted_keys};
+use nodesync_raft::replica::Input;
+use nodesync_raft::wal::{FileDisk, FileWatch, SpareJob, is_full};
+use nodesync_storage::repair::FetchedState;
+use nodesync_store::{Garbage, Snapshot, SnapshotError};
 
 use super::flushes;
-use crate::node::process::files::{FileSnapshots, SnapshotFile};
-use crate::node::state::queues::{ApplyJob, SnapshotHold, SnapshotWork};
-use crate::node::state::shared::Shared;
-use crate::node::threading::stop::{Fatal, Stop};
-use crate::repair::FetchedState;
-use crate::replica::Input;
-use crate::store::{Garbage, Snapshot, SnapshotError};
-use crate::types::{COLD_LEN_MIN, Level, NodeId, Record, SnapshotMeta, counted_keys};
-use crate::wal::{FileDisk, FileWatch, SpareJob, is_full};
+use crate::process::files::{FileSnapshots, SnapshotFile};
+use crate::state::queues::{ApplyJob, SnapshotHold, SnapshotWork};
+use crate::state::shared::Shared;
+use crate::threading::stop::{Fatal, Stop};
 
 /// The interval for measuring the disk, and for checking that the node's files still exist.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -335,15 +335,16 @@ mod tests {
     use std::path::Path;
     use std::sync::Arc;
 
+    use nodesync_base::types::{Entry, Payload};
+    use nodesync_commands::Command;
+    use nodesync_service::Request;
+    use nodesync_store::Writer;
+
     use super::*;
-    use crate::commands::Command;
+    use crate::Node;
     use crate::config::{Config, NodeArgs};
-    use crate::node::Node;
-    use crate::node::tests::harness::ask;
-    use crate::node::threading::waiter::Waiter;
-    use crate::service::Request;
-    use crate::store::Writer;
-    use crate::types::{Entry, Payload};
+    use crate::tests::harness::ask;
+    use crate::threading::waiter::Waiter;
     use clap::Parser;
 
     fn start(dir: &Path) -> Node {

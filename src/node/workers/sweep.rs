@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crossbeam_channel::Receiver;
+use nodesync_base::rng::Rng;
+use nodesync_service::{Evictor, Request, SWEEP_PATIENCE, Sweep, Sweeper};
 
 use super::follow::FollowThread;
 use super::index_expiry::IndexExpiryThread;
-use crate::node::state::shared::Shared;
-use crate::node::threading::waiter::Waiter;
-use crate::rng::Rng;
-use crate::service::{Evictor, Request, SWEEP_PATIENCE, Sweep, Sweeper};
+use crate::state::shared::Shared;
+use crate::threading::waiter::Waiter;
 
 /// Sweeps until the node ends.
 pub fn run(shared: &Arc<Shared>, sooner: &Receiver<()>) {

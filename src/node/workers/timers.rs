@@ -5,22 +5,22 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Select};
+use nodesync_base::platform::own_process::resident_bytes;
+use nodesync_base::types::huge_loads;
+use nodesync_raft::replica::{Alarm, Input, Status};
+use nodesync_service::{RoleReminders, exchange_request_tickets};
 
-use crate::node::clients::strangers::PATIENCE;
-use crate::node::peers::roster::{self, Roster};
-use crate::node::process::supervisor::StatusLine;
-use crate::node::process::{address_space, heap};
-use crate::node::server_commands::eviction::PolicyWatch;
-use crate::node::server_commands::sentinel::watch_master;
-use crate::node::server_commands::users::UserWatch;
-use crate::node::state::pubsub::remind_of_roles;
-use crate::node::state::queues::ApplyJob;
-use crate::node::state::shared::Shared;
-use crate::node::threading::stop::Fatal;
-use crate::platform::own_process::resident_bytes;
-use crate::replica::{Alarm, Input, Status};
-use crate::service::{RoleReminders, exchange_request_tickets};
-use crate::types::huge_loads;
+use crate::clients::strangers::PATIENCE;
+use crate::peers::roster::{self, Roster};
+use crate::process::supervisor::StatusLine;
+use crate::process::{address_space, heap};
+use crate::server_commands::eviction::PolicyWatch;
+use crate::server_commands::sentinel::watch_master;
+use crate::server_commands::users::UserWatch;
+use crate::state::pubsub::remind_of_roles;
+use crate::state::queues::ApplyJob;
+use crate::state::shared::Shared;
+use crate::threading::stop::Fatal;
 
 /// After this time, a node that waits for other members logs it. It logs again when the missing
 /// members change.

@@ -14,14 +14,14 @@
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Select, Sender};
+use nodesync_base::types::{Entry, Index};
+use nodesync_raft::replica::{Envelope, Input, JobNo, WalRecord};
+use nodesync_raft::wal::WalError;
 
-use crate::node::process::files::FileWal;
-use crate::node::state::queues::{ApplyJob, SnapshotWork, WalWork};
-use crate::node::state::shared::Shared;
-use crate::node::threading::stop::Fatal;
-use crate::replica::{Envelope, Input, JobNo, WalRecord};
-use crate::types::{Entry, Index};
-use crate::wal::WalError;
+use crate::process::files::FileWal;
+use crate::state::queues::{ApplyJob, SnapshotWork, WalWork};
+use crate::state::shared::Shared;
+use crate::threading::stop::Fatal;
 
 /// From this many bytes on, gathered records are synced before more are taken.
 const BATCH_BYTES_MAX: usize = 8 << 20;

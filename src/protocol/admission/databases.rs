@@ -1,12 +1,13 @@
 //! The databases of requests: a command is read with the client's keys, and then gets their stored
 //! names. So rights, limits and error texts never meet a stored name, and no value is copied.
 
-use crate::commands::table::{Args, Reply};
-use crate::commands::{Command, FlushAll, FlushDb, Get, Move, Set, SwapDb};
-use crate::protocol::admission::restore;
-use crate::protocol::command::{self, CommandSpec};
-use crate::protocol::server::info::Limits;
-use crate::types::{Database, Level};
+use nodesync_base::types::{Database, Level};
+use nodesync_commands::table::{Args, Reply};
+use nodesync_commands::{Command, FlushAll, FlushDb, Get, Move, Set, SwapDb};
+
+use crate::admission::restore;
+use crate::command::{self, CommandSpec};
+use crate::server::info::Limits;
 
 /// Where and how a request is executed.
 #[derive(Clone, Copy)]

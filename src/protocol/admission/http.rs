@@ -3,12 +3,13 @@
 
 use std::sync::Arc;
 
-use crate::commands::table::{Args, Span};
-use crate::protocol::admission::admit;
-use crate::protocol::command::authenticate;
-use crate::protocol::connection::state::ConnState;
-use crate::protocol::server::info::ServerInfo;
-use crate::types::{UnixTime, Users};
+use nodesync_base::types::{UnixTime, Users};
+use nodesync_commands::table::{Args, Span};
+
+use crate::admission::admit;
+use crate::command::authenticate;
+use crate::connection::state::ConnState;
+use crate::server::info::ServerInfo;
 
 /// Whether a caller may see the requested page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,9 +75,10 @@ impl Visit {
 
 #[cfg(test)]
 mod tests {
+    use nodesync_base::types::{NodeId, hashed_rule};
+
     use super::*;
-    use crate::protocol::server::info::Password;
-    use crate::types::{NodeId, hashed_rule};
+    use crate::server::info::Password;
 
     #[test]
     fn a_visit_has_the_rights_of_its_user() {

@@ -10,20 +10,21 @@ pub mod http;
 mod restore;
 mod revocation;
 
-use crate::commands::table::{
+use nodesync_base::types::{Consistency, Database, Failure, Level, RedisVersion};
+use nodesync_commands::table::{
     Args, ParsedCommand, Reply, check_len, excerpt, level_is_unknown, longer_than,
     no_such_database, not_allowed_yet, unknown_command, users_are_unknown,
 };
-use crate::commands::{Command, Dump, LengthLimits, NodeSettings, Query};
-use crate::protocol::admission::databases::{RequestContext, direct};
-use crate::protocol::command::{self, BlockingPop, CommandSpec, Denied, Handler};
-use crate::protocol::connection::state::{ConnState, Standing};
-use crate::protocol::framing::Protocol;
-use crate::protocol::framing::resp::TooLong;
-use crate::protocol::server::access::Reason;
-use crate::protocol::server::info::Limits;
-use crate::protocol::server::parameters::POLICY;
-use crate::types::{Consistency, Database, Failure, Level, RedisVersion};
+use nodesync_commands::{Command, Dump, LengthLimits, NodeSettings, Query};
+
+use crate::admission::databases::{RequestContext, direct};
+use crate::command::{self, BlockingPop, CommandSpec, Denied, Handler};
+use crate::connection::state::{ConnState, Standing};
+use crate::framing::Protocol;
+use crate::framing::resp::TooLong;
+use crate::server::access::Reason;
+use crate::server::info::Limits;
+use crate::server::parameters::POLICY;
 
 /// A command that the client may call.
 pub struct Call<'a> {
@@ -364,7 +365,7 @@ fn fit(parsed: &mut ParsedCommand<'_>, limits: &Limits, log: Level) -> Result<()
 
 impl BlockingPop {
     /// The request of its client, with its row.
-    pub(in crate::protocol) fn call(&self) -> Option<(&'static CommandSpec, Args<'_>)> {
+    pub(crate) fn call(&self) -> Option<(&'static CommandSpec, Args<'_>)> {
         let args = self.request()?;
         Some((command::find(args.at(0))?, args))
     }
@@ -382,10 +383,11 @@ impl BlockingPop {
 mod tests {
     use std::sync::Arc;
 
+    use nodesync_base::types::NodeId;
+    use nodesync_commands::{ChangeUser, RandomKey};
+
     use super::*;
-    use crate::commands::{ChangeUser, RandomKey};
-    use crate::protocol::ServerInfo;
-    use crate::types::NodeId;
+    use crate::ServerInfo;
 
     #[test]
     fn a_command_waits_for_its_feature_level() {

@@ -1,12 +1,13 @@
 //! RESTORE of a payload of Redis or Valkey. It is decoded before the log, so replicas apply only
 //! NodeSync's own encoding, and the cost of an entry follows from its length.
 
-use crate::commands::table::{Args, Reply};
-use crate::commands::{Command, Restore};
-use crate::protocol::server::info::Limits;
-use crate::rdb::{Content, Error, payload};
-use crate::types::Database;
-use crate::values::{Object, ObjectType};
+use nodesync_base::types::Database;
+use nodesync_base::values::{Object, ObjectType};
+use nodesync_commands::rdb::{Content, Error, payload};
+use nodesync_commands::table::{Args, Reply};
+use nodesync_commands::{Command, Restore};
+
+use crate::server::info::Limits;
 
 /// Decoding takes about this many times the length of the value: as a collection with its index,
 /// and encoded.

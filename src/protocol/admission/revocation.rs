@@ -3,10 +3,11 @@
 
 use std::sync::Arc;
 
-use crate::protocol::command::{self, CommandSpec, allows_command};
-use crate::protocol::connection::state::{Account, ConnState, Profile};
-use crate::protocol::server::access::Access;
-use crate::types::{Database, Grants, User, Users};
+use nodesync_base::types::{Database, Grants, User, Users};
+
+use crate::command::{self, CommandSpec, allows_command};
+use crate::connection::state::{Account, ConnState, Profile};
+use crate::server::access::Access;
 
 impl ConnState {
     /// Applies changes of the users to this connection: see [`Profile::is_ended_by`].
@@ -98,9 +99,10 @@ fn keeps_tracking(user: &User, former: &User) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use nodesync_base::types::NodeId;
+
     use super::*;
-    use crate::protocol::ServerInfo;
-    use crate::types::NodeId;
+    use crate::ServerInfo;
 
     /// A new connection and RESET both log out some time after their look at the users.
     #[test]

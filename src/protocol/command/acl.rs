@@ -6,21 +6,22 @@
 
 use std::sync::Arc;
 
-use crate::commands::table::{
-    Args, Reply, excerpt, integer, level_is_unknown, not_an_integer, syntax_error,
-};
-use crate::commands::{ChangeUser, Command};
-use crate::protocol::command::catalog::{self, all_categories, is_in};
-use crate::protocol::command::connection::{ask, now};
-use crate::protocol::command::question::Question;
-use crate::protocol::command::rights::{check, check_indexes};
-use crate::protocol::command::spec::{CommandSpec, Handled, Handler, WITH_WORDS};
-use crate::protocol::connection::state::{ConnState, Standing};
-use crate::protocol::server::info::Password;
-use crate::types::{
+use nodesync_base::types::{
     Grants, Level, RuleError, User, Users, hashed_rule, is_removal_at_node, is_user_name,
     parse_integer, removal_at_node, split_rules,
 };
+use nodesync_commands::table::{
+    Args, Reply, excerpt, integer, level_is_unknown, not_an_integer, syntax_error,
+};
+use nodesync_commands::{ChangeUser, Command};
+
+use crate::command::catalog::{self, all_categories, is_in};
+use crate::command::connection::{ask, now};
+use crate::command::question::Question;
+use crate::command::rights::{check, check_indexes};
+use crate::command::spec::{CommandSpec, Handled, Handler, WITH_WORDS};
+use crate::connection::state::{ConnState, Standing};
+use crate::server::info::Password;
 
 type Table = &'static [CommandSpec];
 

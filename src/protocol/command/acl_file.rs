@@ -2,11 +2,12 @@
 //!
 //! An error quotes no word of the file, because a mistyped rule may be a password.
 
-use crate::protocol::command::acl::names_are_known;
-use crate::protocol::command::table::TABLE;
-use crate::types::{
+use nodesync_base::types::{
     AclFile, RuleError, Users, hashed_rule, is_removal_at_node, is_user_name, split_rules,
 };
+
+use crate::command::acl::names_are_known;
+use crate::command::table::TABLE;
 
 /// The longest file. All its users travel in one entry of the log.
 pub const ACL_FILE_BYTES_MAX: usize = 4 << 20;

@@ -3,19 +3,20 @@
 
 use std::time::Duration;
 
-use crate::commands::table::{Args, Reply, integer, level_is_unknown, misused, syntax_error};
-use crate::commands::{Command, SetEvictionPolicy};
-use crate::protocol::command::acl;
-use crate::protocol::command::catalog::matches;
-use crate::protocol::command::connection::{ask, now};
-use crate::protocol::command::member::parse_id;
-use crate::protocol::command::question::Question;
-use crate::protocol::command::spec::Handled;
-use crate::protocol::connection::slow_call::LargePart;
-use crate::protocol::connection::state::{ConnState, Replies, Standing};
-use crate::protocol::connection::topics::Listening;
-use crate::protocol::server::parameters::{Changes, POLICY};
-use crate::types::{PolicyChange, TopicKind, Value, parse_integer};
+use nodesync_base::types::{PolicyChange, TopicKind, Value, parse_integer};
+use nodesync_commands::table::{Args, Reply, integer, level_is_unknown, misused, syntax_error};
+use nodesync_commands::{Command, SetEvictionPolicy};
+
+use crate::command::acl;
+use crate::command::catalog::matches;
+use crate::command::connection::{ask, now};
+use crate::command::member::parse_id;
+use crate::command::question::Question;
+use crate::command::spec::Handled;
+use crate::connection::slow_call::LargePart;
+use crate::connection::state::{ConnState, Replies, Standing};
+use crate::connection::topics::Listening;
+use crate::server::parameters::{Changes, POLICY};
 
 fn lower(word: &[u8]) -> String {
     String::from_utf8_lossy(word).to_ascii_lowercase()
@@ -278,7 +279,7 @@ pub fn latency_doctor(_: Args<'_>, _: &mut ConnState) -> Handled {
 
 /// `PFSELFTEST`
 pub fn pfselftest(_: Args<'_>, _: &mut ConnState) -> Handled {
-    if !crate::values::hyperloglog::passes_self_test() {
+    if !nodesync_base::values::hyperloglog::passes_self_test() {
         return Err(Reply::error("TESTFAILED the encodings disagree, or the error is too large"));
     }
     now(Reply::OK)

@@ -3,14 +3,15 @@
 //! A mistyped command can have its password in any place. So the commands that take passwords show
 //! only the words that are valid as something else.
 
-use crate::commands::table::{Args, excerpt};
-use crate::protocol::command::monitor::REDACTED;
-use crate::protocol::command::rights::Denied;
-use crate::protocol::command::spec::CommandSpec;
-use crate::protocol::connection::state::ConnState;
-use crate::protocol::server::audit::{AuditEvent, AuditKind};
-use crate::protocol::server::parameters::{POLICY, Parameters};
-use crate::types::{PolicyChange, User, is_user_name};
+use nodesync_base::types::{PolicyChange, User, is_user_name};
+use nodesync_commands::table::{Args, excerpt};
+
+use crate::command::monitor::REDACTED;
+use crate::command::rights::Denied;
+use crate::command::spec::CommandSpec;
+use crate::connection::state::ConnState;
+use crate::server::audit::{AuditEvent, AuditKind};
+use crate::server::parameters::{POLICY, Parameters};
 
 /// The most arguments of an event.
 const ARGS_MAX: usize = 32;

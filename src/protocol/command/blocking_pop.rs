@@ -4,13 +4,13 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use nodesync_base::codec::Reader;
+use nodesync_base::types::{Awaited, Key, SharedUsers, User, Value};
+use nodesync_base::values::StreamId;
+use nodesync_commands::table::{Args, Span};
+use nodesync_commands::{Blocking, Command, ReadFrom};
 
-use crate::codec::Reader;
-use crate::commands::table::{Args, Span};
-use crate::commands::{Blocking, Command, ReadFrom};
-use crate::protocol::connection::state::{Account, ConnState};
-use crate::types::{Awaited, Key, SharedUsers, User, Value};
-use crate::values::StreamId;
+use crate::connection::state::{Account, ConnState};
 
 /// A pop that waits until one of its keys has an element. XREAD is one that takes nothing away.
 #[derive(Debug, PartialEq, Eq)]
@@ -57,19 +57,19 @@ impl BlockingPop {
     }
 
     /// The same pop for the client that has sent this request.
-    pub(in crate::protocol) fn called_by(self, conn: &ConnState, args: Args<'_>) -> BlockingPop {
+    pub(crate) fn called_by(self, conn: &ConnState, args: Args<'_>) -> BlockingPop {
         let (request, words) = args.to_owned();
         let (user, users) = (conn.profile.user.clone(), conn.server_info.access.users.clone());
         BlockingPop { call: Some(Arc::new(PopCall { request, words, user, users })), ..self }
     }
 
     /// The request of its client.
-    pub(in crate::protocol) fn request(&self) -> Option<Args<'_>> {
+    pub(crate) fn request(&self) -> Option<Args<'_>> {
         self.call.as_ref().map(|call| Args::new(&call.request, &call.words))
     }
 
     /// The present rights of its client; `None` if the user is deleted.
-    pub(in crate::protocol) fn rights(&self) -> Option<Arc<User>> {
+    pub(crate) fn rights(&self) -> Option<Arc<User>> {
         self.call.as_ref().and_then(|call| call.users.get().get(call.user.name()))
     }
 

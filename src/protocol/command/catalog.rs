@@ -5,11 +5,12 @@
 
 use std::collections::BTreeSet;
 
-use crate::commands::table::{Args, Begin, FindKeys, KeySpec, Reply, Usage, syntax_error};
-use crate::protocol::command::modules;
-use crate::protocol::command::spec::CommandSpec;
-use crate::protocol::command::syntax::arguments;
-use crate::protocol::command::tips::tips;
+use nodesync_commands::table::{Args, Begin, FindKeys, KeySpec, Reply, Usage, syntax_error};
+
+use crate::command::modules;
+use crate::command::spec::CommandSpec;
+use crate::command::syntax::arguments;
+use crate::command::tips::tips;
 
 type Table = &'static [CommandSpec];
 

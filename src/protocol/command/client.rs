@@ -1,13 +1,14 @@
 //! CLIENT: commands about the client connections of this node.
 
-use crate::commands::table::{Args, Reply, excerpt, integer, misused, syntax_error};
-use crate::protocol::command::client_filter::{ClientFilter, ClientTest};
-use crate::protocol::command::connection::{ask, now, parse_timeout, printable_name};
-use crate::protocol::command::question::{Question, Unblocked};
-use crate::protocol::command::spec::Handled;
-use crate::protocol::connection::state::{ConnState, MoveNotice, Replies};
-use crate::protocol::framing::Protocol;
-use crate::types::EndpointKind;
+use nodesync_base::types::EndpointKind;
+use nodesync_commands::table::{Args, Reply, excerpt, integer, misused, syntax_error};
+
+use crate::command::client_filter::{ClientFilter, ClientTest};
+use crate::command::connection::{ask, now, parse_timeout, printable_name};
+use crate::command::question::{Question, Unblocked};
+use crate::command::spec::Handled;
+use crate::connection::state::{ConnState, MoveNotice, Replies};
+use crate::framing::Protocol;
 
 /// `CLIENT ID`
 pub fn id(_: Args<'_>, conn: &mut ConnState) -> Handled {

@@ -1,8 +1,9 @@
 //! The filters of CLIENT LIST and CLIENT KILL, with those of Valkey 9.
 
-use crate::commands::table::{Args, Reply, excerpt, parse_u64, syntax_error};
-use crate::protocol::connection::state::ConnState;
-use crate::types::parse_integer;
+use nodesync_base::types::parse_integer;
+use nodesync_commands::table::{Args, Reply, excerpt, parse_u64, syntax_error};
+
+use crate::connection::state::ConnState;
 
 /// The filters that compare a text.
 const FIELDS: [&str; 8] = ["addr", "laddr", "ip", "name", "lib-name", "lib-ver", "user", "db"];

@@ -3,20 +3,21 @@
 
 use std::sync::Arc;
 
-use crate::commands::table::{
+use nodesync_base::types::error_replies::AUTH_WITHOUT_PASSWORD;
+use nodesync_base::types::groups::{self, SLOTS};
+use nodesync_base::types::{Consistency, Database, Metadata, User, Users, parse_integer};
+use nodesync_commands::table::{
     Args, Reply, ReplyShape, excerpt, integer, syntax_error, users_are_unknown, wrong_count,
 };
-use crate::protocol::command::modules;
-use crate::protocol::command::question::Question;
-use crate::protocol::command::spec::{Handled, Response};
-use crate::protocol::connection::state::{Account, ConnState, MoveNotice, Replies};
-use crate::protocol::connection::topics::Listening;
-use crate::protocol::framing::Protocol;
-use crate::protocol::server::access::Reason;
-use crate::protocol::server::info::Password;
-use crate::types::error_replies::AUTH_WITHOUT_PASSWORD;
-use crate::types::groups::{self, SLOTS};
-use crate::types::{Consistency, Database, Metadata, User, Users, parse_integer};
+
+use crate::command::modules;
+use crate::command::question::Question;
+use crate::command::spec::{Handled, Response};
+use crate::connection::state::{Account, ConnState, MoveNotice, Replies};
+use crate::connection::topics::Listening;
+use crate::framing::Protocol;
+use crate::server::access::Reason;
+use crate::server::info::Password;
 
 /// Longest client name, library name or library version, in bytes. Redis has no such limit.
 const NAME_BYTES_MAX: usize = 1024;

@@ -1,11 +1,12 @@
 //! SELECT, and the arguments of MOVE, COPY and SWAPDB that name a database.
 
-use crate::commands::table::{Args, Reply, integer, no_such_database, syntax_error};
-use crate::protocol::command::connection::now;
-use crate::protocol::command::spec::Handled;
-use crate::protocol::connection::state::ConnState;
-use crate::protocol::server::info::Limits;
-use crate::types::Database;
+use nodesync_base::types::Database;
+use nodesync_commands::table::{Args, Reply, integer, no_such_database, syntax_error};
+
+use crate::command::connection::now;
+use crate::command::spec::Handled;
+use crate::connection::state::ConnState;
+use crate::server::info::Limits;
 
 /// The database with this number, if the node offers it. An error is the reply.
 pub fn existing(number: i64, limits: &Limits) -> Result<Database, Reply> {

@@ -1,17 +1,17 @@
 //! FCALL and the family FUNCTION: from arguments to the [`Step`] of a job, or to a question.
 
 use bytes::Bytes;
+use nodesync_base::types::libraries::Libraries;
+use nodesync_base::types::parse_integer;
+use nodesync_commands::rdb::{Error, payload};
+use nodesync_commands::table::{Args, Reply, check_len, excerpt, misused};
 
-use crate::commands::table::{Args, Reply, check_len, excerpt, misused};
-use crate::protocol::command::connection::ask;
-use crate::protocol::command::question::Question;
-use crate::protocol::command::scripting::{check_flush, keys};
-use crate::protocol::command::spec::Handled;
-use crate::protocol::command::step::{LibraryStep, ScriptCall, Step};
-use crate::protocol::connection::state::ConnState;
-use crate::rdb::{Error, payload};
-use crate::types::libraries::Libraries;
-use crate::types::parse_integer;
+use crate::command::connection::ask;
+use crate::command::question::Question;
+use crate::command::scripting::{check_flush, keys};
+use crate::command::spec::Handled;
+use crate::command::step::{LibraryStep, ScriptCall, Step};
+use crate::connection::state::ConnState;
 
 /// The longest pattern of FUNCTION LIST, which is matched against thousands of names.
 const PATTERN_BYTES_MAX: usize = 1 << 10;

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use crate::commands::table::{Args, Reply, syntax_error};
-use crate::protocol::command::connection::ask;
-use crate::protocol::command::question::{HotKeysOptions, HotKeysQuestion, Question};
-use crate::protocol::command::spec::Handled;
-use crate::protocol::connection::state::ConnState;
-use crate::types::parse_integer;
+use nodesync_base::types::parse_integer;
+use nodesync_commands::table::{Args, Reply, syntax_error};
+
+use crate::command::connection::ask;
+use crate::command::question::{HotKeysOptions, HotKeysQuestion, Question};
+use crate::command::spec::Handled;
+use crate::connection::state::ConnState;
 
 /// `HOTKEYS START METRICS count [CPU] [NET] [COUNT k] [DURATION seconds] [SAMPLE ratio]`
 pub fn start(args: Args<'_>, _: &mut ConnState) -> Handled {

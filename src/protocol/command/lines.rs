@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use crate::commands::table::Reply;
-use crate::protocol::command::spec::{Handler, WITH_WORDS};
-use crate::protocol::command::table::{TABLE, find};
-use crate::protocol::framing::line::Tail;
+use nodesync_commands::table::Reply;
+
+use crate::command::spec::{Handler, WITH_WORDS};
+use crate::command::table::{TABLE, find};
+use crate::framing::line::Tail;
 
 /// What the command with this name takes at the end of its line.
 pub fn tail_of(name: &[u8]) -> Tail {

@@ -1,11 +1,12 @@
 //! MEMBER: lists and changes the members of the cluster.
 
-use crate::commands::table::{Args, Reply, parse_u64, syntax_error};
-use crate::protocol::command::connection::ask;
-use crate::protocol::command::question::Question;
-use crate::protocol::command::spec::Handled;
-use crate::protocol::connection::state::ConnState;
-use crate::types::{MemberChange, NodeId};
+use nodesync_base::types::{MemberChange, NodeId};
+use nodesync_commands::table::{Args, Reply, parse_u64, syntax_error};
+
+use crate::command::connection::ask;
+use crate::command::question::Question;
+use crate::command::spec::Handled;
+use crate::connection::state::ConnState;
 
 /// The longest address of a member, in bytes.
 const ADDRESS_BYTES_MAX: usize = 255;

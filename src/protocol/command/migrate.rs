@@ -4,14 +4,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::commands::table::{
+use nodesync_base::types::{Database, Rejected};
+use nodesync_commands::table::{
     Args, KeySpec, OptionValue, Reply, all_behind, integer, key, not_an_integer, syntax_error,
 };
-use crate::protocol::command::connection::ask;
-use crate::protocol::command::question::{Migration, Question};
-use crate::protocol::command::spec::Handled;
-use crate::protocol::connection::state::ConnState;
-use crate::types::{Database, Rejected};
+
+use crate::command::connection::ask;
+use crate::command::question::{Migration, Question};
+use crate::command::spec::Handled;
+use crate::connection::state::ConnState;
 
 /// The position of the first option.
 const OPTIONS_AT: usize = 6;

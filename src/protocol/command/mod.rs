@@ -68,7 +68,9 @@ pub(super) use rights::{
 pub(super) use search::variant;
 pub use search_call::{SearchCall, SearchQuery};
 pub(super) use sentinel::{check_port, is_open_for_discovery};
-pub(super) use spec::{CommandSpec, Handler, Response, TransactionStep, WITH_WORDS, without_mode};
+pub(super) use spec::{
+    CommandSpec, CommandSpecExt, Handler, Response, TransactionStep, WITH_WORDS, without_mode,
+};
 pub use step::{Guard, LibraryStep, Queued, ScriptCall, Step, Suspicion};
 pub(super) use table::{TABLE, find};
 

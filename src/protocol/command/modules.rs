@@ -1,10 +1,11 @@
 //! The modules of Redis whose commands are built in. Libraries look for them in MODULE LIST, HELLO
 //! and INFO before they use a type.
 
+use nodesync_base::types::RedisVersion;
+use nodesync_commands::table::{Args, Reply};
+
 use super::spec::{CommandSpec, Handled, Response};
-use crate::commands::table::{Args, Reply};
-use crate::protocol::connection::state::ConnState;
-use crate::types::RedisVersion;
+use crate::connection::state::ConnState;
 
 /// A module of Redis.
 pub struct Module {

@@ -2,10 +2,11 @@
 
 use std::fmt::Write;
 
-use crate::commands::table::Args;
-use crate::protocol::command::migrate::secrets_from;
-use crate::protocol::command::spec::without_mode;
-use crate::protocol::command::table::find;
+use nodesync_commands::table::Args;
+
+use crate::command::migrate::secrets_from;
+use crate::command::spec::without_mode;
+use crate::command::table::find;
 
 /// Shown in place of a password.
 pub const REDACTED: &str = "(redacted)";
@@ -54,8 +55,9 @@ fn put_escaped(text: &mut String, word: &[u8]) {
 
 #[cfg(test)]
 mod tests {
+    use nodesync_commands::table::Span;
+
     use super::*;
-    use crate::commands::table::Span;
 
     fn show(words: &[&[u8]]) -> Option<String> {
         let (mut request, mut spans) = (Vec::new(), Vec::new());

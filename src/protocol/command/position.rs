@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::codec::{ByteForm, Malformed, Reader};
-use crate::commands::table::parse_u64;
-use crate::types::{GroupId, Index};
+use nodesync_base::codec::{ByteForm, Malformed, Reader};
+use nodesync_base::types::{GroupId, Index};
+use nodesync_commands::table::parse_u64;
 
 /// The client knows all changes up to an index, and perhaps a part of what follows. As text it is
 /// `412`, or `412-3-500` within an entry.
@@ -26,7 +26,7 @@ impl Position {
     }
 
     /// Reads the text form.
-    pub(in crate::protocol) fn parse(text: &[u8]) -> Option<Position> {
+    pub(crate) fn parse(text: &[u8]) -> Option<Position> {
         let parts: Option<Vec<u64>> = text.split(|byte| *byte == b'-').map(parse_u64).collect();
         match parts?[..] {
             [index] => Some(Position::behind(index)),

@@ -3,15 +3,16 @@
 //! A client that listens in RESP2 may call only few other commands ([`check_listener`]), because it
 //! could not tell a message from a reply. RESP3 marks messages with a type of their own.
 
-use crate::commands::table::{Args, Reply, check_len, misused, parse_u64, syntax_error};
-use crate::protocol::command::connection::{ask, parse_timeout};
-use crate::protocol::command::position::{ClusterPosition, Position};
-use crate::protocol::command::question::Question;
-use crate::protocol::command::sentinel::check_open_topics;
-use crate::protocol::command::spec::{CommandSpec, Handled};
-use crate::protocol::connection::state::ConnState;
-use crate::protocol::connection::topics::Listening;
-use crate::types::{Publication, TopicKind, Value};
+use nodesync_base::types::{Publication, TopicKind, Value};
+use nodesync_commands::table::{Args, Reply, check_len, misused, parse_u64, syntax_error};
+
+use crate::command::connection::{ask, parse_timeout};
+use crate::command::position::{ClusterPosition, Position};
+use crate::command::question::Question;
+use crate::command::sentinel::check_open_topics;
+use crate::command::spec::{CommandSpec, Handled};
+use crate::connection::state::ConnState;
+use crate::connection::topics::Listening;
 
 /// Redis's text, line by line.
 #[rustfmt::skip]

@@ -4,20 +4,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use nodesync_base::types::groups::SlotRange;
+use nodesync_base::types::{Database, MemberChange, NodeId, Publication, TopicKind, Value};
+use nodesync_commands::table::Reply;
 
-use crate::commands::table::Reply;
-use crate::protocol::command::blocking_pop::BlockingPop;
-use crate::protocol::command::client_filter::ClientFilter;
-use crate::protocol::command::position::{ClusterPosition, Position};
-use crate::protocol::command::search_call::SearchCall;
-use crate::protocol::connection::slow_call::LargePart;
-use crate::protocol::connection::topics::Listening;
-use crate::protocol::connection::tracking::Tracking;
-use crate::protocol::server::parameters::{BesidePolicy, Changes};
-use crate::protocol::server::sentinel::SentinelQuestion;
-use crate::protocol::server::shard::ShardQuestion;
-use crate::types::groups::SlotRange;
-use crate::types::{Database, MemberChange, NodeId, Publication, TopicKind, Value};
+use crate::command::blocking_pop::BlockingPop;
+use crate::command::client_filter::ClientFilter;
+use crate::command::position::{ClusterPosition, Position};
+use crate::command::search_call::SearchCall;
+use crate::connection::slow_call::LargePart;
+use crate::connection::topics::Listening;
+use crate::connection::tracking::Tracking;
+use crate::server::parameters::{BesidePolicy, Changes};
+use crate::server::sentinel::SentinelQuestion;
+use crate::server::shard::ShardQuestion;
 
 /// A subcommand of HOTKEYS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,16 +98,16 @@ pub enum Question {
     /// MEMBER JOIN, PROMOTE, REMOVE and MOVE. The answer is `OK`, for JOIN the members in their
     /// byte form, or an error.
     ChangeMembers(MemberChange),
-    /// ACL SETUSER and DELUSER: encoded [`Command`](crate::commands::Command)s for the log. The
+    /// ACL SETUSER and DELUSER: encoded [`Command`](nodesync_commands::Command)s for the log. The
     /// answer is `OK`, an error, or the `Integer` sum of their outcomes.
     ChangeUsers(Bytes),
     /// ACL LOAD and ACL SAVE. The node answers with an error, or with the `Bulk` of an encoded
-    /// [`LoadUsers`](crate::commands::LoadUsers), which the driver proposes.
+    /// [`LoadUsers`](nodesync_commands::LoadUsers), which the driver proposes.
     AclFile {
         /// True for ACL SAVE.
         saves: bool,
     },
-    /// REPLICAOF: an encoded [`Follow`](crate::commands::Follow) for the log. The answer is `OK` or
+    /// REPLICAOF: an encoded [`Follow`](nodesync_commands::Follow) for the log. The answer is `OK` or
     /// an error.
     Follow(Bytes),
     /// FT.SEARCH and the other commands that read indexes. The answer is their reply.
@@ -116,7 +116,7 @@ pub enum Question {
     Groups,
     /// SLOTS MEMORY. The answer is an `Array` with the bytes of the first of these slots.
     SlotMemory(SlotRange),
-    /// SLOTS MOVE and CANCEL: an encoded [`GroupStep`](crate::types::groups::GroupStep) for the
+    /// SLOTS MOVE and CANCEL: an encoded [`GroupStep`](nodesync_base::types::groups::GroupStep) for the
     /// groups that it concerns. The answer is `OK` or an error.
     MoveSlots(Bytes),
     /// ACL GENPASS. The answer is a random text.
@@ -134,10 +134,10 @@ pub enum Question {
     /// ROLE. The answer is Redis's `Array`.
     Role,
     /// CLUSTER SLOTS and its relatives. The answer is that of
-    /// [`Topology::answer`](crate::protocol::Topology::answer).
+    /// [`Topology::answer`](crate::Topology::answer).
     Shard(ShardQuestion),
     /// SENTINEL. The answer is that of
-    /// [`SentinelView::answer`](crate::protocol::SentinelView::answer).
+    /// [`SentinelView::answer`](crate::SentinelView::answer).
     Sentinel(SentinelQuestion),
     /// CLIENT LIST. The answer is `Verbatim`, a line for each connection.
     ClientList(ClientFilter),
@@ -145,7 +145,7 @@ pub enum Question {
     ClientInfo,
     /// SUBSCRIBE and its relatives, and RESET: the client changes its subscriptions. The answer is
     /// the given reply. Earlier messages come before it
-    /// ([`Session::push`](crate::protocol::Session::push)). After it there is no message for a
+    /// ([`Session::push`](crate::Session::push)). After it there is no message for a
     /// topic that has ended.
     Listen(Listening, Reply),
     /// CHANGES. The answer is an `Array`: the index to continue from, and an `Array` of changes.
@@ -239,7 +239,7 @@ pub enum Question {
     Configure(Changes),
     /// CONFIG SET with `maxmemory-policy`. The answer is `OK` or an error.
     ChangePolicy {
-        /// The encoded [`SetEvictionPolicy`](crate::commands::SetEvictionPolicy) for the log.
+        /// The encoded [`SetEvictionPolicy`](nodesync_commands::SetEvictionPolicy) for the log.
         command: Bytes,
         /// The other changes, which are the node's own.
         others: Box<BesidePolicy>,

@@ -1,7 +1,9 @@
 //! The keys that a request reaches, for a tool that sends it again and again to a cluster in use.
 
-use crate::commands::table::{Args, Reply};
-use crate::protocol::command::table::find;
+use nodesync_commands::table::{Args, Reply};
+
+use crate::command::spec::CommandSpecExt;
+use crate::command::table::find;
 
 /// The keys of a request that acts on them alone.
 #[derive(Clone, Debug, PartialEq, Eq)]

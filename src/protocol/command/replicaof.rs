@@ -1,13 +1,14 @@
 //! REPLICAOF: the cluster follows a Redis or Valkey, or stops doing so.
 
-use crate::commands::FollowStep;
-use crate::commands::table::{
+use nodesync_commands::FollowStep;
+use nodesync_commands::table::{
     Args, Reply, level_is_unknown, not_allowed_yet, parse_u64, syntax_error,
 };
-use crate::protocol::command::connection::ask;
-use crate::protocol::command::question::Question;
-use crate::protocol::command::spec::Handled;
-use crate::protocol::connection::state::{ConnState, Standing};
+
+use crate::command::connection::ask;
+use crate::command::question::Question;
+use crate::command::spec::Handled;
+use crate::connection::state::{ConnState, Standing};
 
 /// The longest name of a host (RFC 1035 §2.3.4).
 const HOST_BYTES_MAX: usize = 255;

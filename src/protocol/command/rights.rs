@@ -10,14 +10,14 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use nodesync_base::types::{Database, Grants, KeyAccess, Replicated, User, parse_integer};
+use nodesync_commands::table::{Args, Channels, Reply, ShownKeys};
+use nodesync_commands::{Command, FtDropIndex, KeyRange, SortOptions, drop_documents_row};
+use nodesync_search::{Catalog, Definition};
 
-use crate::commands::table::{Args, Channels, Reply, ShownKeys};
-use crate::commands::{Command, FtDropIndex, KeyRange, SortOptions, drop_documents_row};
-use crate::protocol::command::catalog::is_in;
-use crate::protocol::command::spec::{CommandSpec, Handler};
-use crate::protocol::server::access::Reason;
-use crate::search::{Catalog, Definition};
-use crate::types::{Database, Grants, KeyAccess, Replicated, User, parse_integer};
+use crate::command::catalog::is_in;
+use crate::command::spec::{CommandSpec, Handler};
+use crate::server::access::Reason;
 
 /// A missing right.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

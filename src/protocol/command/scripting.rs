@@ -1,11 +1,12 @@
 //! EVAL, its relatives and SCRIPT: from arguments to the [`Step`] of a job.
 
-use crate::commands::table::{Args, Reply, integer, misused};
-use crate::protocol::command::connection::ask;
-use crate::protocol::command::question::Question;
-use crate::protocol::command::spec::Handled;
-use crate::protocol::command::step::{ScriptCall, Step};
-use crate::protocol::connection::state::ConnState;
+use nodesync_commands::table::{Args, Reply, integer, misused};
+
+use crate::command::connection::ask;
+use crate::command::question::Question;
+use crate::command::spec::Handled;
+use crate::command::step::{ScriptCall, Step};
+use crate::connection::state::ConnState;
 
 /// `EVAL script numkeys [key …] [arg …]`
 pub fn eval(args: Args<'_>) -> Result<Step, Reply> {

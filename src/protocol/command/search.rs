@@ -3,21 +3,21 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-
-use crate::commands::table::{Args, Reply};
-use crate::commands::{
+use nodesync_base::types::{Consistency, Database, RedisVersion};
+use nodesync_commands::table::{Args, Reply};
+use nodesync_commands::{
     DROP_DOCUMENTS_ROWS, LabelScope, NodeSettings, SearchHandler, SearchRow, drop_documents_row,
     drop_documents_words, search_row,
 };
-use crate::protocol::command::connection::ask;
-use crate::protocol::command::question::Question;
-use crate::protocol::command::rights::{changeable_prefixes, readable_patterns};
-use crate::protocol::command::search_call::{SearchCall, SearchQuery};
-use crate::protocol::command::search_config::add_defaults;
-use crate::protocol::command::spec::{CommandSpec, Handled, Handler};
-use crate::protocol::connection::state::ConnState;
-use crate::protocol::framing::Protocol;
-use crate::types::{Consistency, Database, RedisVersion};
+
+use crate::command::connection::ask;
+use crate::command::question::Question;
+use crate::command::rights::{changeable_prefixes, readable_patterns};
+use crate::command::search_call::{SearchCall, SearchQuery};
+use crate::command::search_config::add_defaults;
+use crate::command::spec::{CommandSpec, Handled, Handler};
+use crate::connection::state::ConnState;
+use crate::framing::Protocol;
 
 /// The longest command. Each group gets a copy of it.
 const REQUEST_BYTES_MAX: usize = 16 << 20;

@@ -2,10 +2,10 @@
 //! beside the client's thread, because their meaning depends on the definition of the index.
 
 use bytes::Bytes;
+use nodesync_base::codec::byte_form;
+use nodesync_commands::{LabelQuery, LabelScope, SearchRow, search_row};
 
-use crate::codec::byte_form;
-use crate::commands::{LabelQuery, LabelScope, SearchRow, search_row};
-use crate::protocol::connection::state::Account;
+use crate::connection::state::Account;
 
 /// A command of search, as each group gets it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,15 +1,15 @@
 //! FT.CONFIG, which has older names for the settings `search-*`, and the effect of these settings.
 
 use bytes::Bytes;
+use nodesync_commands::table::{Args, Reply, syntax_error};
+use nodesync_search::words::DEFAULT_OPTIONS;
 
-use crate::commands::table::{Args, Reply, syntax_error};
-use crate::protocol::command::connection::{ask, now};
-use crate::protocol::command::question::Question;
-use crate::protocol::command::spec::Handled;
-use crate::protocol::connection::state::ConnState;
-use crate::protocol::framing::Protocol;
-use crate::protocol::server::parameters::Parameters;
-use crate::search::words::DEFAULT_OPTIONS;
+use crate::command::connection::{ask, now};
+use crate::command::question::Question;
+use crate::command::spec::Handled;
+use crate::connection::state::ConnState;
+use crate::framing::Protocol;
+use crate::server::parameters::Parameters;
 
 /// The options of FT.CONFIG, each with its name in CONFIG.
 const OPTIONS: [(&str, &str); 18] = [

@@ -1,13 +1,14 @@
 //! SENTINEL, the commands of `--sentinel-port`, and those that `--sentinel-open-discovery yes`
 //! allows before AUTH.
 
-use crate::commands::table::{Args, Reply, unknown_command};
-use crate::protocol::command::connection::{ask, now};
-use crate::protocol::command::question::Question;
-use crate::protocol::command::spec::{CommandSpec, Handled};
-use crate::protocol::connection::state::ConnState;
-use crate::protocol::server::sentinel::SentinelQuestion;
-use crate::types::TopicKind;
+use nodesync_base::types::TopicKind;
+use nodesync_commands::table::{Args, Reply, unknown_command};
+
+use crate::command::connection::{ask, now};
+use crate::command::question::Question;
+use crate::command::spec::{CommandSpec, Handled};
+use crate::connection::state::ConnState;
+use crate::server::sentinel::SentinelQuestion;
 
 /// The most subscriptions of an unauthenticated client. node-redis makes six.
 const OPEN_TOPICS_MAX: usize = 16;

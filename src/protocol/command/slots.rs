@@ -1,15 +1,16 @@
 //! SLOTS: lists the groups of the cluster, and moves slots between them.
 
-use super::connection::ask;
-use super::spec::Handled;
-use crate::commands::table::{
+use nodesync_base::types::GroupId;
+use nodesync_base::types::groups::{GroupStep, Order, SlotRange};
+use nodesync_commands::table::{
     Args, Reply, level_is_unknown, not_allowed_yet, parse_u64, syntax_error,
 };
-use crate::commands::{Command, Group};
-use crate::protocol::command::question::Question;
-use crate::protocol::connection::state::{ConnState, Standing};
-use crate::types::GroupId;
-use crate::types::groups::{GroupStep, Order, SlotRange};
+use nodesync_commands::{Command, Group, GroupStepExt};
+
+use super::connection::ask;
+use super::spec::Handled;
+use crate::command::question::Question;
+use crate::connection::state::{ConnState, Standing};
 
 /// `SLOTS LIST`
 pub fn list(_: Args<'_>, _: &mut ConnState) -> Handled {

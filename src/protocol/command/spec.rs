@@ -1,12 +1,13 @@
 //! The handlers of all commands: parsers of `commands`, and the functions of the session.
 
-use crate::commands::table::{Args, Channels, Parsed, Reply, ReplyShape, Spec};
-use crate::protocol::command::question::Question;
-use crate::protocol::command::step::Step;
-use crate::protocol::connection::state::{ConnState, SLOT_AWARE};
+use nodesync_commands::table::{Args, Channels, Parsed, Reply, ReplyShape, Spec};
+
+use crate::command::question::Question;
+use crate::command::step::Step;
+use crate::connection::state::{ConnState, SLOT_AWARE};
 
 /// One row of the table: a command, or a subcommand such as `client|id`.
-pub(in crate::protocol) type CommandSpec = Spec<Handler>;
+pub(crate) type CommandSpec = Spec<Handler>;
 
 /// The reply of a session command, or a question that the node must answer first.
 pub enum Response {
@@ -26,7 +27,7 @@ pub(super) type Handled = Result<Response, Reply>;
 
 /// The function that serves a command.
 #[derive(Clone, Copy)]
-pub(in crate::protocol) enum Handler {
+pub(crate) enum Handler {
     /// Reads the arguments of a command that needs the store. The driver runs it.
     Store(for<'a> fn(Args<'a>) -> Parsed<'a>),
     /// Reads the arguments of a command that needs the interpreter of scripts.
@@ -64,34 +65,50 @@ pub fn without_mode(mut request: Args<'_>) -> Args<'_> {
     request
 }
 
-impl CommandSpec {
+/// The methods of a row that depend on its [`Handler`], or on the session.
+pub(crate) trait CommandSpecExt {
     /// True if the command runs at once, even between MULTI and EXEC.
-    pub fn runs_at_once(&self) -> bool {
-        matches!(self.handler, Handler::Transaction(_)) || matches!(self.name, "quit" | "reset")
-    }
+    fn runs_at_once(&self) -> bool;
 
     /// True if the command may be queued between MULTI and EXEC. A subscription may not, because it
     /// has several replies.
-    pub fn may_be_queued(&self) -> bool {
+    fn may_be_queued(&self) -> bool;
+
+    /// True if the command acts on nothing but the keys that it names, if any: neither on all keys
+    /// nor on the connection or the node.
+    fn acts_on_keys_alone(&self) -> bool;
+
+    /// Runs a command that needs neither the store nor the interpreter of scripts.
+    fn run(&self, args: Args<'_>, conn: &mut ConnState, table: &'static [CommandSpec]) -> Handled;
+
+    /// True for PUBLISH and SPUBLISH.
+    fn publishes(&self) -> bool;
+
+    /// True if the later requests of a pipeline may be read and executed before this call runs: it
+    /// does not change their meaning, and they do not change its reply.
+    fn may_be_deferred(&self, args: Args<'_>, conn: &ConnState) -> bool;
+
+    /// True if a script may call the command.
+    fn is_for_scripts(&self) -> bool;
+}
+
+impl CommandSpecExt for CommandSpec {
+    fn runs_at_once(&self) -> bool {
+        matches!(self.handler, Handler::Transaction(_)) || matches!(self.name, "quit" | "reset")
+    }
+
+    fn may_be_queued(&self) -> bool {
         let is_with = matches!(self.handler, Handler::With);
         let listens = self.channels.is_some_and(|channels| channels != Channels::First);
         !is_with && !listens && !self.has_flag("no_multi")
     }
 
-    /// True if the command acts on nothing but the keys that it names, if any: neither on all keys
-    /// nor on the connection or the node.
-    pub fn acts_on_keys_alone(&self) -> bool {
+    fn acts_on_keys_alone(&self) -> bool {
         let reaches_further = self.keys.is_empty() && (self.is_write() || self.is_noscript);
         self.may_be_queued() && !self.runs_at_once() && !self.is_for_operators() && !reaches_further
     }
 
-    /// Runs a command that needs neither the store nor the interpreter of scripts.
-    pub fn run(
-        &self,
-        args: Args<'_>,
-        conn: &mut ConnState,
-        table: &'static [CommandSpec],
-    ) -> Handled {
+    fn run(&self, args: Args<'_>, conn: &mut ConnState, table: &'static [CommandSpec]) -> Handled {
         match self.handler {
             Handler::Session(run) => run(args, conn),
             Handler::Access(run) => run(args, conn, table),
@@ -100,14 +117,11 @@ impl CommandSpec {
         }
     }
 
-    /// True for PUBLISH and SPUBLISH.
-    pub fn publishes(&self) -> bool {
+    fn publishes(&self) -> bool {
         matches!(self.name, "publish" | "spublish")
     }
 
-    /// True if the later requests of a pipeline may be read and executed before this call runs: it
-    /// does not change their meaning, and they do not change its reply.
-    pub fn may_be_deferred(&self, args: Args<'_>, conn: &ConnState) -> bool {
+    fn may_be_deferred(&self, args: Args<'_>, conn: &ConnState) -> bool {
         match self.name {
             // The keyspace notification of a later write must not overtake the message.
             "publish" | "spublish" => !conn.server_info.config.notifies_keyspace(),
@@ -129,8 +143,7 @@ impl CommandSpec {
         }
     }
 
-    /// True if a script may call the command.
-    pub fn is_for_scripts(&self) -> bool {
+    fn is_for_scripts(&self) -> bool {
         !self.is_noscript && !matches!(self.handler, Handler::With)
     }
 }

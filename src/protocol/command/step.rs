@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use nodesync_base::codec::byte_form;
+use nodesync_base::types::{Database, Key, Level};
+use nodesync_commands::Command;
+use nodesync_commands::table::{Args, Reply, ReplyShape, Span, level_is_unknown, not_allowed_yet};
 
-use crate::codec::byte_form;
-use crate::commands::Command;
-use crate::commands::table::{Args, Reply, ReplyShape, Span, level_is_unknown, not_allowed_yet};
-use crate::protocol::connection::state::ConnState;
-use crate::types::{Database, Key, Level};
+use crate::connection::state::ConnState;
 
 /// The words before the keys of `EVAL script numkeys key …`.
 const HEAD_WORDS: usize = 3;
@@ -36,7 +36,7 @@ pub enum Step {
     Logged(Vec<u8>),
     /// A script that has passed a bound, with its error. It does not run again.
     Failed(Reply),
-    /// A check in a [`Compound`](crate::protocol::Compound), which begins with an empty one.
+    /// A check in a [`Compound`](crate::Compound), which begins with an empty one.
     Guard(Guard),
 }
 
@@ -59,7 +59,7 @@ impl Guard {
     /// Its reply if steps are skipped.
     pub const TRIPPED: Reply = Reply::Integer(1);
 
-    pub(in crate::protocol) fn new(mut keys: Vec<Key>, since: usize) -> Guard {
+    pub(crate) fn new(mut keys: Vec<Key>, since: usize) -> Guard {
         keys.sort_unstable();
         Guard { keys, since: since as u32, skips_to: None }
     }
@@ -138,13 +138,13 @@ impl PartialEq for Suspicion {
 /// A command on keys in a transaction.
 #[derive(Clone, Debug)]
 pub struct Queued {
-    pub(in crate::protocol) encoded: Vec<u8>,
-    pub(in crate::protocol) shape: ReplyShape,
+    pub(crate) encoded: Vec<u8>,
+    pub(crate) shape: ReplyShape,
 }
 
 impl Step {
     /// True if it cannot write.
-    pub(in crate::protocol) fn is_read_only(&self) -> bool {
+    pub(crate) fn is_read_only(&self) -> bool {
         matches!(
             self,
             Step::Run(ScriptCall { is_read_only: true, .. })
@@ -190,7 +190,7 @@ impl Step {
     }
 
     /// The feature level that it needs.
-    pub(in crate::protocol) fn level(&self) -> Level {
+    pub(crate) fn level(&self) -> Level {
         match self {
             Step::Store(queued) => queued.command().level(),
             Step::Run(ScriptCall { is_function: true, .. }) | Step::Library(_) => Level::STREAMS,
@@ -202,11 +202,7 @@ impl Step {
 
     /// The step of a client in this database. While some member is too old for scripts there are
     /// none, and the error is the reply.
-    pub(in crate::protocol) fn admitted(
-        mut self,
-        database: Database,
-        conn: &ConnState,
-    ) -> Result<Step, Reply> {
+    pub(crate) fn admitted(mut self, database: Database, conn: &ConnState) -> Result<Step, Reply> {
         if let Step::Run(call) = &mut self {
             call.database = database;
         }
@@ -227,12 +223,7 @@ impl Step {
 
 impl ScriptCall {
     /// The call in `args`, which have this many keys.
-    pub(in crate::protocol) fn new(
-        args: Args<'_>,
-        keys: usize,
-        is_by_sha: bool,
-        is_read_only: bool,
-    ) -> Self {
+    pub(crate) fn new(args: Args<'_>, keys: usize, is_by_sha: bool, is_read_only: bool) -> Self {
         let (request, words) = args.to_owned();
         let (database, is_function) = (Database::ZERO, false);
         ScriptCall {
@@ -253,11 +244,7 @@ impl ScriptCall {
     }
 
     /// The same for a function.
-    pub(in crate::protocol) fn of_function(
-        args: Args<'_>,
-        keys: usize,
-        is_read_only: bool,
-    ) -> Self {
+    pub(crate) fn of_function(args: Args<'_>, keys: usize, is_read_only: bool) -> Self {
         ScriptCall { is_function: true, ..ScriptCall::new(args, keys, false, is_read_only) }
     }
 

@@ -1,10 +1,11 @@
 //! REPLCONF and SYNC, as far as `redis-cli --rdb` uses them. A node feeds no replica of Redis.
 
-use crate::commands::table::{Args, Reply, excerpt, syntax_error};
-use crate::protocol::command::connection::{ask, now};
-use crate::protocol::command::question::Question;
-use crate::protocol::command::spec::Handled;
-use crate::protocol::connection::state::ConnState;
+use nodesync_commands::table::{Args, Reply, excerpt, syntax_error};
+
+use crate::command::connection::{ask, now};
+use crate::command::question::Question;
+use crate::command::spec::Handled;
+use crate::connection::state::ConnState;
 
 /// `REPLCONF [option value ...]`
 pub fn replconf(args: Args<'_>, conn: &mut ConnState) -> Handled {

@@ -11,7 +11,7 @@
 //! | `(key value)` | a group |
 //! | `key...` | once or several times |
 
-use crate::commands::table::Reply;
+use nodesync_commands::table::Reply;
 
 /// Types of arguments that their names imply; all others are strings.
 #[rustfmt::skip]

@@ -14,10 +14,11 @@ mod server;
 mod subcommands;
 mod transactions;
 
+use nodesync_commands::table::{ABOUT, LOCAL, NO_KEY, Parser};
+use nodesync_commands::{ROWS, SEARCH_ROWS};
+
 use super::spec::{CommandSpec, Handler};
 use super::{catalog, search};
-use crate::commands::table::{ABOUT, LOCAL, NO_KEY, Parser};
-use crate::commands::{ROWS, SEARCH_ROWS};
 
 /// The rows of the commands that need no store. Names, arities, flags and key specifications are
 /// Redis 7's, because clients read them with COMMAND.

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use crate::commands::table::{Args, Span};
-use crate::protocol::ServerInfo;
-use crate::protocol::admission::admit;
-use crate::protocol::command::syntax::{Argument, arguments};
-use crate::protocol::command::table::TABLE;
-use crate::protocol::command::{Handler, catalog, find};
-use crate::protocol::connection::state::ConnState;
-use crate::types::NodeId;
+use nodesync_base::types::NodeId;
+use nodesync_commands::table::{Args, Span};
+
+use crate::ServerInfo;
+use crate::admission::admit;
+use crate::command::syntax::{Argument, arguments};
+use crate::command::table::TABLE;
+use crate::command::{Handler, catalog, find};
+use crate::connection::state::ConnState;
 
 /// A request of `count` words, all alike.
 fn words(word: &str, count: usize) -> (Vec<u8>, Vec<Span>) {

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use crate::commands::table::{Args, Reply, check_len, excerpt, integer, syntax_error};
-use crate::protocol::command::connection::{ask, now};
-use crate::protocol::command::question::Question;
-use crate::protocol::command::spec::Handled;
-use crate::protocol::connection::state::ConnState;
-use crate::protocol::connection::tracking::{Choice, Tracking};
-use crate::types::Value;
+use nodesync_base::types::Value;
+use nodesync_commands::table::{Args, Reply, check_len, excerpt, integer, syntax_error};
+
+use crate::command::connection::{ask, now};
+use crate::command::question::Question;
+use crate::command::spec::Handled;
+use crate::connection::state::ConnState;
+use crate::connection::tracking::{Choice, Tracking};
 
 /// `CLIENT TRACKING ON|OFF [REDIRECT id] [PREFIX prefix …] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]`
 pub fn tracking(args: Args<'_>, conn: &mut ConnState) -> Handled {

@@ -7,9 +7,10 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
+use nodesync_base::types::{Database, Outcome};
+use nodesync_commands::table::ReplyShape;
+
 use super::slow_call::{QueuedRequests, SlowCall};
-use crate::commands::table::ReplyShape;
-use crate::types::{Database, Outcome};
 
 /// The most entries before the node must count them.
 const GATHERED_MAX: usize = 8;
@@ -82,7 +83,7 @@ impl Answered {
         self.calls.is_empty() && self.hits + self.misses == 0 && !self.is_due()
     }
 
-    pub(in crate::protocol) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.calls.clear();
         self.errors.clear();
         self.slow.clear();

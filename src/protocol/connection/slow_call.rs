@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::commands::Fingerprint;
+use nodesync_commands::Fingerprint;
 
 /// The most bytes of [`QueuedRequests`]. A slow command before them is logged without its client.
 const QUEUED_BYTES_MAX: usize = 16 << 10;

@@ -6,23 +6,23 @@ use std::ops::Range;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use parking_lot::Mutex;
-
-use crate::commands::Command;
-use crate::commands::table::excerpt;
-use crate::protocol::connection::calls::Calls;
-use crate::protocol::connection::topics::{Listening, Topics};
-use crate::protocol::connection::tracking::{Caching, Tracking};
-use crate::protocol::framing::Protocol;
-use crate::protocol::framing::push::CHANNEL;
-use crate::protocol::framing::resp::Bounds;
-use crate::protocol::server::access::{Reason, Refusal};
-use crate::protocol::server::audit::{AuditEvent, AuditKind, AuditedClient};
-use crate::protocol::server::info::ServerInfo;
-use crate::types::groups::SlotSet;
-use crate::types::{
+use nodesync_base::types::groups::SlotSet;
+use nodesync_base::types::{
     Consistency, Database, EndpointKind, Level, Rejected, TopicKind, UnixTime, User, Users,
 };
+use nodesync_commands::Command;
+use nodesync_commands::table::excerpt;
+use parking_lot::Mutex;
+
+use crate::connection::calls::Calls;
+use crate::connection::topics::{Listening, Topics};
+use crate::connection::tracking::{Caching, Tracking};
+use crate::framing::Protocol;
+use crate::framing::push::CHANNEL;
+use crate::framing::resp::Bounds;
+use crate::server::access::{Reason, Refusal};
+use crate::server::audit::{AuditEvent, AuditKind, AuditedClient};
+use crate::server::info::ServerInfo;
 
 /// The beginning of the name of a [slot-aware](Profile::is_slot_aware) connection.
 pub const SLOT_AWARE: &str = "slot-aware";
@@ -143,7 +143,7 @@ impl Profile {
         self.library.starts_with("SE.Redis") && !self.is_at_sentinel_port
     }
 
-    /// True if the connection gets [`Push::role_reminder`](crate::protocol::Push::role_reminder).
+    /// True if the connection gets [`Push::role_reminder`](crate::Push::role_reminder).
     pub fn takes_role_reminders(&self) -> bool {
         // In RESP2 the client has a connection for subscriptions. In RESP3 it obeys the message,
         // but never subscribes to its channel.

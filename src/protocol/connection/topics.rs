@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::types::{TopicKind, Value};
+use nodesync_base::types::{TopicKind, Value};
 
 /// The memory of a topic besides its name, here and in the node's table.
 const TOPIC_BYTES: usize = 256;
@@ -28,7 +28,7 @@ pub struct Listening {
     /// True if the client subscribes without authentication, or at `--sentinel-port`. It then gets
     /// only the events of Sentinel, whatever its patterns match.
     pub is_sentinel_only: bool,
-    /// See [`Profile::is_slot_aware`](crate::protocol::Profile::is_slot_aware).
+    /// See [`Profile::is_slot_aware`](crate::Profile::is_slot_aware).
     pub is_slot_aware: bool,
 }
 

@@ -6,9 +6,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::commands::Command;
-use crate::commands::table::Reply;
-use crate::types::{Database, Key, Value};
+use nodesync_base::types::{Database, Key, Value};
+use nodesync_commands::Command;
+use nodesync_commands::table::Reply;
 
 /// The tracking options of a client.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -4,14 +4,17 @@
 
 use std::ops::Range;
 
-use crate::protocol::framing::Protocol;
-use crate::protocol::framing::entry_sink::{EntrySink, Position, Section};
-use crate::protocol::framing::number::put_decimal;
-use crate::protocol::framing::output::Output;
-use crate::protocol::framing::scalars::{put_double, put_header};
-use crate::types::{Elements, ReplyFormat};
-use crate::values::time_series::RangeRow;
-use crate::values::{Collection, CollectionRef, Entry, Fields, Kind, Score, Shapes, StreamId};
+use nodesync_base::types::{Elements, ReplyFormat};
+use nodesync_base::values::time_series::RangeRow;
+use nodesync_base::values::{
+    Collection, CollectionRef, Entry, Fields, Kind, Score, Shapes, StreamId,
+};
+
+use crate::framing::Protocol;
+use crate::framing::entry_sink::{EntrySink, Position, Section};
+use crate::framing::number::put_decimal;
+use crate::framing::output::Output;
+use crate::framing::scalars::{put_double, put_header};
 
 /// A longer entry is written in sections.
 const SECTION_LEN_MIN: usize = 256 << 10;

@@ -5,8 +5,8 @@
 
 use std::ops::Range;
 
-use crate::protocol::framing::output::Output;
-use crate::protocol::framing::scalars::{needs_quotes, put_bulk, put_header, put_quoted, put_text};
+use crate::framing::output::Output;
+use crate::framing::scalars::{needs_quotes, put_bulk, put_header, put_quoted, put_text};
 
 /// Takes the strings of an entry, and the bytes between them.
 pub(super) trait EntrySink {

@@ -2,8 +2,9 @@
 //!
 //! Blanks separate words, and quotes keep them together, also within a word: `set k a"b c"`.
 
-use crate::commands::table::Span;
-use crate::protocol::framing::quotes::{Original, is_quote, unquote_at};
+use nodesync_commands::table::Span;
+
+use crate::framing::quotes::{Original, is_quote, unquote_at};
 
 /// Reads one inline command from the front of the unread bytes.
 #[derive(Debug, Default)]

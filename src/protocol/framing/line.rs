@@ -54,14 +54,15 @@
 //! ` HTTP/1.x`, and any line that begins with the word `POST` or `Host:`, closes the connection
 //! without a reply.
 
-use crate::commands::table::{Reply, ReplyShape, Span};
-use crate::protocol::framing::Protocol;
-use crate::protocol::framing::elements::ElementsWriter;
-use crate::protocol::framing::number::put_i64;
-use crate::protocol::framing::output::Output;
-use crate::protocol::framing::quotes::{Original, is_quote, unquote_at};
-use crate::protocol::framing::scalars::{put_escaped, put_quoted};
-use crate::types::{NodeId, Rejected, Unserved};
+use nodesync_base::types::{NodeId, Rejected, Unserved};
+use nodesync_commands::table::{Reply, ReplyShape, Span};
+
+use crate::framing::Protocol;
+use crate::framing::elements::ElementsWriter;
+use crate::framing::number::put_i64;
+use crate::framing::output::Output;
+use crate::framing::quotes::{Original, is_quote, unquote_at};
+use crate::framing::scalars::{put_escaped, put_quoted};
 
 /// Reads one line at a time from the front of the unread bytes.
 #[derive(Debug, Default)]

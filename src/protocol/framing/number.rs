@@ -36,11 +36,11 @@ pub fn put_len(out: &mut Vec<u8>, len: usize) {
 
 #[cfg(test)]
 mod tests {
+    use nodesync_base::types::parse_integer;
+    use nodesync_commands::table::parse_u64;
     use proptest::prelude::*;
 
     use super::*;
-    use crate::commands::table::parse_u64;
-    use crate::types::parse_integer;
 
     #[test]
     fn only_the_one_spelling_of_a_number_is_read() {

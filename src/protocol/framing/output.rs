@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::io::{self, IoSlice, Write};
 use std::iter;
 
-use crate::types::{Content, Value};
+use nodesync_base::types::{Content, Value};
 
 /// From this length on, a value is shared. Below it, a copy is cheaper than a vectored write and
 /// the reference count.
@@ -78,12 +78,12 @@ impl Output {
     }
 
     /// The memory of the output, without shared values.
-    pub(in crate::protocol) fn own_bytes(&self) -> usize {
+    pub(crate) fn own_bytes(&self) -> usize {
         self.own.capacity() + self.shares.capacity() * size_of::<(usize, Value)>()
     }
 
     /// Frees memory that the next replies will hardly need.
-    pub(in crate::protocol) fn shrink_to(&mut self, bytes: usize) {
+    pub(crate) fn shrink_to(&mut self, bytes: usize) {
         if self.is_empty() {
             self.own.shrink_to(bytes);
             self.shares.shrink_to(bytes / size_of::<(usize, Value)>());
@@ -91,33 +91,33 @@ impl Output {
     }
 
     /// The shared values that are not written.
-    pub(in crate::protocol) fn shares(&self) -> impl Iterator<Item = &Value> {
+    pub(crate) fn shares(&self) -> impl Iterator<Item = &Value> {
         self.shares.iter().map(|(_, value)| value)
     }
 
     /// The number of shared values that were ever added.
-    pub(in crate::protocol) fn shares_added(&self) -> u64 {
+    pub(crate) fn shares_added(&self) -> u64 {
         self.shares_added
     }
 
     /// Appends a byte.
-    pub(in crate::protocol) fn push(&mut self, byte: u8) {
+    pub(crate) fn push(&mut self, byte: u8) {
         self.own.push(byte);
     }
 
     /// Appends a copy of `bytes`.
     #[inline]
-    pub(in crate::protocol) fn extend_from_slice(&mut self, bytes: &[u8]) {
+    pub(crate) fn extend_from_slice(&mut self, bytes: &[u8]) {
         self.own.extend_from_slice(bytes);
     }
 
     /// Appends bytes.
-    pub(in crate::protocol) fn extend(&mut self, bytes: impl Iterator<Item = u8>) {
+    pub(crate) fn extend(&mut self, bytes: impl Iterator<Item = u8>) {
         self.own.extend(bytes);
     }
 
     /// Appends a value. A long one is shared, any other is copied.
-    pub(in crate::protocol) fn put_value(&mut self, value: &Value) {
+    pub(crate) fn put_value(&mut self, value: &Value) {
         // Sharing keeps the whole record in memory, so do it only for the value: the short name of
         // a key must not keep a long value.
         if let Content::Whole(bytes) = value.content()
@@ -131,7 +131,7 @@ impl Output {
     }
 
     /// Appends an output of which nothing is written yet. Its long values stay shared.
-    pub(in crate::protocol) fn append(&mut self, other: Output) {
+    pub(crate) fn append(&mut self, other: Output) {
         let start = self.own.len();
         self.own.extend_from_slice(&other.own);
         self.shares.extend(other.shares.into_iter().map(|(at, value)| (start + at, value)));
@@ -140,7 +140,7 @@ impl Output {
     }
 
     /// The buffer of the copied bytes, to append to it.
-    pub(in crate::protocol) fn own(&mut self) -> &mut Vec<u8> {
+    pub(crate) fn own(&mut self) -> &mut Vec<u8> {
         &mut self.own
     }
 
@@ -265,7 +265,7 @@ mod tests {
 
     #[test]
     fn a_name_on_its_way_to_a_client_does_not_keep_its_value_in_memory() {
-        use crate::types::{Record, Version};
+        use nodesync_base::types::{Record, Version};
         let key = vec![b'k'; SHARED_BYTES_MIN];
         let record = Record::new(Version(1), &key, Some(&vec![b'v'; 10 * key.len()]));
         let mut output = Output::default();

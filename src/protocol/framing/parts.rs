@@ -9,18 +9,16 @@
 use std::borrow::Cow;
 use std::{iter, vec};
 
-use crate::codec::resumable::Encoder;
-use crate::commands::table::{DeferredReply, Reply, ReplyShape};
-use crate::protocol::framing::Protocol;
-use crate::protocol::framing::elements::ElementsWriter;
-use crate::protocol::framing::line;
-use crate::protocol::framing::output::Output;
-use crate::protocol::framing::resp;
-use crate::protocol::framing::scalars;
-use crate::types::{
+use nodesync_base::codec::resumable::Encoder;
+use nodesync_base::types::{
     DeferredRead, Failure, Outcome, RemoteReply, Reserved, Streamed, Unknown, Value,
 };
-use crate::values::cold;
+use nodesync_base::values::cold;
+use nodesync_commands::table::{DeferredReply, Reply, ReplyShape};
+
+use crate::framing::elements::ElementsWriter;
+use crate::framing::output::Output;
+use crate::framing::{Protocol, line, resp, scalars};
 
 /// The line protocol escapes a text in pieces of this many bytes. In a list it always quotes a
 /// longer text, because it would have to read all of it to find blanks.
@@ -194,7 +192,7 @@ impl ColdReply {
     }
 
     /// Takes the code of each error in its window, for the statistics.
-    pub(in crate::protocol) fn take_errors(&mut self) -> Vec<Cow<'static, str>> {
+    pub(crate) fn take_errors(&mut self) -> Vec<Cow<'static, str>> {
         std::mem::take(&mut self.parts.late_errors)
     }
 

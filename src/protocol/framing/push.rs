@@ -3,12 +3,11 @@
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use crate::commands::table::{Reply, ReplyShape};
-use crate::protocol::framing::Protocol;
-use crate::protocol::framing::line;
-use crate::protocol::framing::output::Output;
-use crate::protocol::framing::resp;
-use crate::types::{Index, Key, Value};
+use nodesync_base::types::{Index, Key, Value};
+use nodesync_commands::table::{Reply, ReplyShape};
+
+use crate::framing::output::Output;
+use crate::framing::{Protocol, line, resp};
 
 /// The channel on which a RESP2 client gets messages about changed keys.
 pub const CHANNEL: &str = "__redis__:invalidate";
@@ -21,7 +20,7 @@ pub struct Push {
     /// The message in RESP2, if that differs: there it comes on a channel.
     in_resp2: Option<Reply>,
     /// For an invalidation: the log entry of its change, or 0 for a change beside the log.
-    pub(in crate::protocol) entry: Option<Index>,
+    pub(crate) entry: Option<Index>,
     len: usize,
     /// The bytes in RESP2, in RESP3 and on a line.
     encodings: [OnceLock<Value>; 3],
@@ -79,7 +78,7 @@ impl Push {
 
     /// True for messages about changed keys. Only clients with RESP3, or on the channel for them,
     /// get these.
-    pub(in crate::protocol) fn is_invalidation(&self) -> bool {
+    pub(crate) fn is_invalidation(&self) -> bool {
         self.in_resp2.is_some()
     }
 
@@ -90,7 +89,7 @@ impl Push {
     }
 
     /// The bytes for a client that speaks `protocol`.
-    pub(in crate::protocol) fn encoded(&self, protocol: Protocol) -> &Value {
+    pub(crate) fn encoded(&self, protocol: Protocol) -> &Value {
         let place = match protocol {
             Protocol::Undecided | Protocol::Resp2 => 0,
             Protocol::Resp3 => 1,

@@ -16,13 +16,14 @@
 //! ([`Rest`]), which is possible because the length of the word is known, and the client gets an
 //! error.
 
-use crate::commands::table::{Reply, Span};
-use crate::protocol::framing::Protocol;
-use crate::protocol::framing::elements::ElementsWriter;
-use crate::protocol::framing::number::put_i64;
-use crate::protocol::framing::output::Output;
-use crate::protocol::framing::scalars::{put_bulk, put_double, put_header, put_line};
-use crate::types::{Rejected, Unserved, VALUE_LEN_MAX, parse_integer};
+use nodesync_base::types::{Rejected, Unserved, VALUE_LEN_MAX, parse_integer};
+use nodesync_commands::table::{Reply, Span};
+
+use crate::framing::Protocol;
+use crate::framing::elements::ElementsWriter;
+use crate::framing::number::put_i64;
+use crate::framing::output::Output;
+use crate::framing::scalars::{put_bulk, put_double, put_header, put_line};
 
 /// The reply of a plain success.
 pub const OK: &[u8] = b"+OK\r\n";

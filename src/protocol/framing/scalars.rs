@@ -1,10 +1,11 @@
 //! The pieces that replies are made of: the headers and strings of RESP, and the escaped and quoted
 //! strings of the line protocol.
 
-use crate::protocol::framing::number::{put_decimal, put_len};
-use crate::protocol::framing::output::Output;
-use crate::values::Score;
-use crate::values::time_series::Float;
+use nodesync_base::values::Score;
+use nodesync_base::values::time_series::Float;
+
+use crate::framing::number::{put_decimal, put_len};
+use crate::framing::output::Output;
 
 /// Appends a number with a fraction.
 pub(super) fn put_double(out: &mut Output, number: Score, resp3: bool) {

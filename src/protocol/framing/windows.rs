@@ -3,12 +3,13 @@
 //! The node that has the value writes the client's bytes, with the writer of its own clients. The
 //! client's node only relays them, and so never holds the value.
 
-use crate::codec::byte_form;
-use crate::codec::resumable::Encoder;
-use crate::commands::table::{Reply, ReplyShape};
-use crate::protocol::framing::Protocol;
-use crate::protocol::framing::output::Output;
-use crate::protocol::framing::parts::Parts;
+use nodesync_base::codec::byte_form;
+use nodesync_base::codec::resumable::Encoder;
+use nodesync_commands::table::{Reply, ReplyShape};
+
+use crate::framing::Protocol;
+use crate::framing::output::Output;
+use crate::framing::parts::Parts;
 
 /// About the length of a writer's own buffer.
 const BUFFER_BYTES: usize = 16 << 10;

@@ -4,21 +4,22 @@
 //! A bundle has at least one script, and may end after any step. Its plain commands run on the
 //! stage like those of a MULTI, and their outcomes travel as encoded replies.
 
-use crate::codec::ByteForm;
-use crate::commands::table::Reply;
-use crate::commands::{Command, Scope};
-use crate::protocol::command::Step;
-use crate::protocol::scripting::job::{Job, JobEnd, ReadConsistency};
-use crate::types::{Failure, Level, Outcome, Rejected, Unknown, Unserved, Value};
+use nodesync_base::codec::ByteForm;
+use nodesync_base::types::{Failure, Level, Outcome, Rejected, Unknown, Unserved, Value};
+use nodesync_commands::table::Reply;
+use nodesync_commands::{Command, Scope};
+
+use crate::command::Step;
+use crate::scripting::job::{Job, JobEnd, ReadConsistency};
 
 /// The most steps of a bundle. A conflict on any of their keys lets all of them run again.
-pub(in crate::protocol) const STEPS_MAX: usize = 256;
+pub(crate) const STEPS_MAX: usize = 256;
 
 /// The most scripts among them. In a transaction each may need round trips of its own.
 pub const BUNDLE_SCRIPTS_MAX: usize = 64;
 
 /// A bundle takes no further step beyond this many bytes, with the texts of its scripts.
-pub(in crate::protocol) const BYTES_MAX: usize = 1 << 20;
+pub(crate) const BYTES_MAX: usize = 1 << 20;
 
 /// From this many changes of the group on, a transaction takes fewer rounds than a pipeline.
 pub const BUNDLE_SWITCHES_MIN: usize = 3;
@@ -145,11 +146,7 @@ impl Job {
 }
 
 /// Visits the stored names of the keys that any kind of step names. `name` is a buffer.
-pub(in crate::protocol) fn for_each_named_key(
-    step: &Step,
-    name: &mut Vec<u8>,
-    visit: &mut dyn FnMut(&[u8]),
-) {
+pub(crate) fn for_each_named_key(step: &Step, name: &mut Vec<u8>, visit: &mut dyn FnMut(&[u8])) {
     let Step::Logged(encoded) = step else { return step.for_each_declared_key(name, visit) };
     for command in Command::decode_all(encoded).flatten() {
         command.for_each_key(&mut |key| visit(key));
@@ -165,10 +162,7 @@ fn has_messages(step: &Step) -> bool {
 }
 
 /// About the bytes of a step in a bundle. `None` if it cannot be in one.
-pub(in crate::protocol) fn bundled_len(
-    step: &Step,
-    text_of: &dyn Fn(&[u8]) -> Option<Value>,
-) -> Option<usize> {
+pub(crate) fn bundled_len(step: &Step, text_of: &dyn Fn(&[u8]) -> Option<Value>) -> Option<usize> {
     match step {
         Step::Run(call) => {
             let text_len = match step.script_names().next() {

@@ -3,17 +3,20 @@
 
 use std::sync::Arc;
 
-use crate::commands::Command;
-use crate::commands::table::{Args, Reply, Span};
-use crate::protocol::admission::{Call, Refused, admit, admit_as, check_level, read};
-use crate::protocol::command::{self, CommandSpec, Handler, Question, Response, TABLE, shown};
-use crate::protocol::connection::calls::MonitorLine;
-use crate::protocol::connection::state::{Account, ConnState};
-use crate::protocol::framing::Protocol;
-use crate::protocol::server::audit::{AuditEvent, AuditLog, AuditedClient};
-use crate::protocol::server::info::{Limits, ServerInfo};
-use crate::script::{CallWords, Stopped};
-use crate::types::{Database, Level, Outcome, Rejected, UnixTime};
+use nodesync_base::types::{Database, Level, Outcome, Rejected, UnixTime};
+use nodesync_commands::Command;
+use nodesync_commands::table::{Args, Reply, Span};
+use nodesync_script::{CallWords, Stopped};
+
+use crate::admission::{Call, Refused, admit, admit_as, check_level, read};
+use crate::command::{
+    self, CommandSpec, CommandSpecExt, Handler, Question, Response, TABLE, shown,
+};
+use crate::connection::calls::MonitorLine;
+use crate::connection::state::{Account, ConnState};
+use crate::framing::Protocol;
+use crate::server::audit::{AuditEvent, AuditLog, AuditedClient};
+use crate::server::info::{Limits, ServerInfo};
 
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 
@@ -61,7 +64,7 @@ pub struct Caller {
     pub relays_messages: bool,
     audited: Option<Arc<AuditedClient>>,
     /// True if the job goes to a group that could not read its address.
-    pub(in crate::protocol) omits_address: bool,
+    pub(crate) omits_address: bool,
 }
 
 /// The connection by which one script calls commands.
@@ -79,7 +82,7 @@ pub struct ScriptConn {
 
 impl Caller {
     /// The client of this connection, as it is now, for its job with this number.
-    pub(in crate::protocol) fn new(conn: &ConnState, job: u64) -> Caller {
+    pub(crate) fn new(conn: &ConnState, job: u64) -> Caller {
         let ConnState { id, knows_users, level, clock, growth_refusal, .. } = *conn;
         let (server_info, user) = (Arc::clone(&conn.server_info), conn.profile.user.clone());
         // The count of commands would not do: jobs that are sent again share it, and the clock.
@@ -100,7 +103,7 @@ impl Caller {
     }
 
     /// What another node needs to act for the client: its user, its id and its draws.
-    pub(in crate::protocol) fn identity(&self) -> (String, (u64, u64)) {
+    pub(crate) fn identity(&self) -> (String, (u64, u64)) {
         (self.user.name().to_owned(), (self.id, self.draws))
     }
 
@@ -110,7 +113,7 @@ impl Caller {
     }
 
     /// Gathers the events of another node's client, which has this address.
-    pub(in crate::protocol) fn audit_as(&mut self, address: String) {
+    pub(crate) fn audit_as(&mut self, address: String) {
         // Even a leader without an audit log must notice an event, to return the job to its node.
         let unread = || Arc::new(AuditLog::new(self.server_info.node));
         let log = self.server_info.access.audit.clone().unwrap_or_else(unread);
@@ -118,19 +121,19 @@ impl Caller {
     }
 
     /// The rules of its user; none if the user may do everything.
-    pub(in crate::protocol) fn rights(&self) -> Vec<u8> {
+    pub(crate) fn rights(&self) -> Vec<u8> {
         let user = self.user.rights();
         if user.is_unlimited() { Vec::new() } else { user.rules() }
     }
 
     /// Moves its random numbers far from those of a copy, however often that runs its scripts.
-    pub(in crate::protocol) fn skip_copy(&mut self) {
+    pub(crate) fn skip_copy(&mut self) {
         self.draws = self.draws.wrapping_add(COPY_STRIDE);
     }
 
     /// The client of another node, with the rights that this node knows for its user. `None` while
     /// this node may lack the latest users: it would refuse each call, and another member need not.
-    pub(in crate::protocol) fn of_identity(
+    pub(crate) fn of_identity(
         (name, (id, draws)): (String, (u64, u64)),
         server_info: Arc<ServerInfo>,
         (level, clock, growth_refusal): (Level, UnixTime, Option<Rejected>),
@@ -352,8 +355,9 @@ fn admit_to_script(
 
 #[cfg(test)]
 mod tests {
+    use nodesync_base::types::NodeId;
+
     use super::*;
-    use crate::types::NodeId;
 
     #[test]
     fn a_reused_connection_has_the_rights_and_the_database_of_its_new_client() {

@@ -1,29 +1,30 @@
 //! A reply as a script gets it: the items that a client would read, without their encoding.
 
-use crate::commands::table::Reply;
-use crate::protocol::framing::resp::{loading_text, unserved_text};
-use crate::script::{CallReply, ItemSink, ReplyItem, ReplyItems, Stopped};
-use crate::types::{Content, Elements, ReplyFormat};
-use crate::values::time_series::RangeRow;
-use crate::values::{Entry, Kind, Score, Shapes};
+use nodesync_base::types::{Content, Elements, ReplyFormat};
+use nodesync_base::values::time_series::RangeRow;
+use nodesync_base::values::{Entry, Kind, Score, Shapes};
+use nodesync_commands::table::Reply;
+use nodesync_script::{CallReply, ItemSink, ReplyItem, ReplyItems, Stopped};
+
+use crate::framing::resp::{loading_text, unserved_text};
 
 type Visited = Result<(), Stopped>;
 
-impl Reply {
-    /// The reply to `redis.call`.
-    pub fn for_script(self) -> CallReply {
-        CallReply::Scalar(match self {
-            Reply::Integer(number) => ReplyItem::Integer(number),
-            Reply::Simple(text) => ReplyItem::Status(text),
-            Reply::Null => ReplyItem::Null,
-            other => return CallReply::Items(Box::new(other)),
-        })
-    }
+/// The reply to `redis.call`.
+pub fn call_reply(reply: Reply) -> CallReply {
+    CallReply::Scalar(match reply {
+        Reply::Integer(number) => ReplyItem::Integer(number),
+        Reply::Simple(text) => ReplyItem::Status(text),
+        Reply::Null => ReplyItem::Null,
+        other => return CallReply::Items(Box::new(ItemsOf(other))),
+    })
 }
 
-impl ReplyItems for Reply {
+struct ItemsOf(Reply);
+
+impl ReplyItems for ItemsOf {
     fn visit(&self, is_resp3: bool, sink: &mut ItemSink<'_>) -> Visited {
-        Visitor { is_resp3, sink }.reply(self)
+        Visitor { is_resp3, sink }.reply(&self.0)
     }
 }
 
@@ -176,11 +177,12 @@ impl Visitor<'_, '_> {
 
 #[cfg(test)]
 mod tests {
+    use nodesync_base::types::{Record, Rejected, Version};
+    use nodesync_base::values::{Collection, Head, StreamId};
+
     use super::*;
-    use crate::protocol::framing::output::Output;
-    use crate::protocol::framing::resp;
-    use crate::types::{Record, Rejected, Version};
-    use crate::values::{Collection, Head, StreamId};
+    use crate::framing::output::Output;
+    use crate::framing::resp;
 
     fn encoded(item: ReplyItem<'_>, is_resp3: bool) -> String {
         match item {
@@ -207,7 +209,7 @@ mod tests {
     fn assert_as_for_a_client(reply: &Reply) {
         for is_resp3 in [false, true] {
             let (mut items, mut out) = (String::new(), Output::default());
-            let visited = reply.visit(is_resp3, &mut |item: ReplyItem<'_>| {
+            let visited = ItemsOf(reply.clone()).visit(is_resp3, &mut |item: ReplyItem<'_>| {
                 items.push_str(&encoded(item, is_resp3));
                 items.push_str("\r\n");
                 Ok(())

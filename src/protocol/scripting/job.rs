@@ -6,15 +6,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use nodesync_base::codec::ByteForm;
+use nodesync_base::types::groups::ForeignId;
+use nodesync_base::types::{Failure, Key, KeyState, Outcome, Predecessor, Unserved};
+use nodesync_commands::table::{Reply, ReplyShape};
 
-use crate::codec::ByteForm;
-use crate::commands::table::{Reply, ReplyShape};
-use crate::protocol::command::{Queued, Step};
-use crate::protocol::connection::calls::MonitorLine;
-use crate::protocol::scripting::caller::Caller;
-use crate::protocol::server::audit::AuditEvent;
-use crate::types::groups::ForeignId;
-use crate::types::{Failure, Key, KeyState, Outcome, Predecessor, Unserved};
+use crate::command::{Queued, Step};
+use crate::connection::calls::MonitorLine;
+use crate::scripting::caller::Caller;
+use crate::server::audit::AuditEvent;
 
 /// Steps of one client that take effect in order.
 #[derive(Debug)]
@@ -80,7 +80,7 @@ impl Job {
         self.is_transaction || self.forwarded.is_some()
     }
 
-    /// True if it is the job of a [`Compound`](crate::protocol::Compound).
+    /// True if it is the job of a [`Compound`](crate::Compound).
     pub fn is_compound(&self) -> bool {
         matches!(self.steps.first(), Some(Step::Guard(_)))
     }
@@ -189,7 +189,7 @@ pub enum JobEnd {
     Elsewhere(Box<Job>),
     /// No group can do the transaction.
     Failed(Failure),
-    /// The encoded [`ForwardedEnd`](crate::protocol::ForwardedEnd) of a job of another node.
+    /// The encoded [`ForwardedEnd`](crate::ForwardedEnd) of a job of another node.
     Forwarded(Bytes),
 }
 

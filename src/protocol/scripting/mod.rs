@@ -10,6 +10,6 @@
 pub mod bundle;
 pub mod caller;
 pub mod forward;
-mod items;
+pub mod items;
 pub mod job;
 pub mod values;

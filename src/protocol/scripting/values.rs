@@ -1,18 +1,16 @@
 //! A script's result as a reply.
 
-use crate::commands::table::Reply;
-use crate::script::Resp;
-use crate::values::Score;
+use nodesync_base::values::Score;
+use nodesync_commands::table::Reply;
+use nodesync_script::Resp;
 
 /// The deepest nesting of a script's result. Replies are written and freed by recursion, also on
 /// the small stacks of clients' threads.
 const DEPTH_MAX: usize = 100;
 
-impl Reply {
-    /// The reply with the result of a script.
-    pub fn of_script(result: Resp) -> Reply {
-        nested(result, DEPTH_MAX)
-    }
+/// The reply with the result of a script.
+pub fn script_reply(result: Resp) -> Reply {
+    nested(result, DEPTH_MAX)
 }
 
 /// About the memory of a script's result, also as a reply.

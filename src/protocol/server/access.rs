@@ -4,12 +4,12 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use nodesync_base::types::{Replicated, SharedUsers, UnixTime};
+use nodesync_commands::table::Reply;
+use nodesync_search::Catalog;
 use parking_lot::Mutex;
 
-use crate::commands::table::Reply;
-use crate::protocol::server::audit::{AuditLog, AuditedClient};
-use crate::search::Catalog;
-use crate::types::{Replicated, SharedUsers, UnixTime};
+use crate::server::audit::{AuditLog, AuditedClient};
 
 /// The most refusals that a node remembers (Redis: acllog-max-len).
 const REFUSALS_MAX: usize = 128;
@@ -104,7 +104,7 @@ impl Entry {
 
 impl Reason {
     /// In Redis's words.
-    pub(in crate::protocol) fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         ["auth", "database", "command", "key", "channel", "tls-cert"][self as usize]
     }
 }
@@ -126,7 +126,7 @@ impl Access {
     }
 
     /// Records a refusal.
-    pub(in crate::protocol) fn note(&self, refusal: Refusal) {
+    pub(crate) fn note(&self, refusal: Refusal) {
         let mut refusals = self.refusals.lock();
         let Refusals { list, next_id, counts } = &mut *refusals;
         counts[refusal.reason as usize] += 1;
@@ -146,12 +146,12 @@ impl Access {
     }
 
     /// ACL LOG: the latest refusals, as of `now`.
-    pub(in crate::protocol) fn log(&self, count: usize, now: UnixTime) -> Reply {
+    pub(crate) fn log(&self, count: usize, now: UnixTime) -> Reply {
         Reply::Array(self.refusals.lock().list.iter().take(count).map(|it| it.reply(now)).collect())
     }
 
     /// ACL LOG RESET.
-    pub(in crate::protocol) fn forget(&self) {
+    pub(crate) fn forget(&self) {
         self.refusals.lock().list.clear();
     }
 }

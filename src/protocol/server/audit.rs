@@ -11,11 +11,10 @@ use std::fmt::Write;
 use std::mem;
 use std::sync::Arc;
 
+use nodesync_base::types::{NodeId, UnixTime};
+use nodesync_commands::table::Reply;
 use parking_lot::Mutex;
 use serde_json::Value;
-
-use crate::commands::table::Reply;
-use crate::types::{NodeId, UnixTime};
 
 /// The most lines in one period for the failures of one kind, …
 const FAILURES_MAX: usize = 100;

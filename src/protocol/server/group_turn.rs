@@ -5,7 +5,7 @@
 //! a member draws a ticket above all that it sees in heartbeats, and the lowest ticket goes first.
 //! Late heartbeats can give two members the turn. That costs memory, and changes no result.
 
-use crate::types::NodeId;
+use nodesync_base::types::NodeId;
 
 /// After this many heartbeats, a node knows the tickets that peers drew before they saw its own.
 const ANNOUNCE_HEARTBEATS: u32 = 3;
@@ -61,8 +61,9 @@ impl GroupTurn {
 
 #[cfg(test)]
 mod tests {
+    use nodesync_base::rng::Rng;
+
     use super::*;
-    use crate::rng::Rng;
 
     #[test]
     fn busy_members_have_the_turn_one_at_a_time_and_equally_often() {

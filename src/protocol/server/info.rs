@@ -3,17 +3,17 @@
 
 use std::sync::Arc;
 
+use nodesync_base::types::{
+    Consistency, Endpoints, NodeId, Outcome, RedisVersion, VALUE_LEN_MAX, WorkingMemory,
+};
+use nodesync_commands::table::{Reply, ReplyShape};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
-use crate::commands::table::{Reply, ReplyShape};
-use crate::protocol::server::access::Access;
-use crate::protocol::server::long_requests::LongRequests;
-use crate::protocol::server::parameters::Parameters;
-use crate::protocol::server::sentinel::SentinelSettings;
-use crate::types::{
-    Consistency, Endpoints, NodeId, Outcome, RedisVersion, VALUE_LEN_MAX, WorkingMemory,
-};
+use crate::server::access::Access;
+use crate::server::long_requests::LongRequests;
+use crate::server::parameters::Parameters;
+use crate::server::sentinel::SentinelSettings;
 
 /// The version of Redis that a node announces by default.
 pub const REDIS_VERSION: &str = RedisVersion::DEFAULT;
@@ -105,14 +105,14 @@ pub struct Limits {
     /// The order in which long requests get that memory.
     pub long_requests: Arc<LongRequests>,
     /// From this many unwritten bytes on, including shared values,
-    /// [`Work::Flush`](crate::protocol::Work::Flush) asks the driver to write the output before the
+    /// [`Work::Flush`](crate::Work::Flush) asks the driver to write the output before the
     /// session makes more. Default 1 MiB.
     pub output_bytes_max: usize,
     /// The most bytes of messages that wait for a slow client. One that exceeds it is closed.
     /// Default 32 MiB, as in Redis for subscribers.
     pub push_bytes_max: usize,
-    /// Most bytes of encoded commands in one [`Work::Write`](crate::protocol::Work::Write), or of
-    /// encoded writes in one [`Work::Stamp`](crate::protocol::Work::Stamp), unless a single command
+    /// Most bytes of encoded commands in one [`Work::Write`](crate::Work::Write), or of
+    /// encoded writes in one [`Work::Stamp`](crate::Work::Stamp), unless a single command
     /// is longer; approximate. Default 1 MiB.
     pub batch_bytes_max: usize,
     /// Most commands in one run of any kind. Default 4096.

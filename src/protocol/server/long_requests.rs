@@ -12,10 +12,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use nodesync_base::types::{NodeId, Reserved, WorkingMemory};
 use parking_lot::Mutex;
 
 use super::group_turn::GroupTurn;
-use crate::types::{NodeId, Reserved, WorkingMemory};
 
 /// The share of concurrent requests, in eighths of the budget. A long reply needs over half.
 const SHARE_EIGHTHS: usize = 3;
@@ -143,8 +143,9 @@ impl Drop for RequestPermit {
 
 #[cfg(test)]
 mod tests {
+    use nodesync_base::rng::Rng;
+
     use super::*;
-    use crate::rng::Rng;
 
     const MB: usize = 1 << 20;
 

@@ -9,15 +9,15 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use nodesync_base::types::{Database, EvictionPolicy, SharedPolicies, parse_integer};
+use nodesync_commands::StreamTrim;
+use nodesync_commands::table::parse_u64;
 use parking_lot::Mutex;
 
-use crate::commands::StreamTrim;
-use crate::commands::table::parse_u64;
-use crate::protocol::server::event_classes::EventClasses;
-use crate::types::{Database, EvictionPolicy, SharedPolicies, parse_integer};
+use crate::server::event_classes::EventClasses;
 
 /// The name of the eviction policy. CONFIG SET changes it through the log.
-pub(in crate::protocol) const POLICY: &str = "maxmemory-policy";
+pub(crate) const POLICY: &str = "maxmemory-policy";
 
 /// The longest name of a zone, in bytes: that of a label's value in Kubernetes.
 const ZONE_BYTES_MAX: usize = 63;
@@ -246,23 +246,23 @@ impl Parameters {
     }
 
     /// The canonical form of a value for one of the [applied](Parameters::applied) settings.
-    pub(crate) fn canonical(name: &str, value: &str) -> Result<String, String> {
+    pub fn canonical(name: &str, value: &str) -> Result<String, String> {
         let (_, kind, _) = APPLIED.iter().find(|row| row.0 == name).ok_or("unknown setting")?;
         kind.parse(value)
     }
 
     /// True if CONFIG SET accepts this setting of Redis, and ignores it.
-    pub(crate) fn has_no_effect(name: &str) -> bool {
+    pub fn has_no_effect(name: &str) -> bool {
         WITHOUT_EFFECT.iter().any(|row| row.0 == name)
     }
 
     /// The value of a setting of Redis that is fixed here.
-    pub(crate) fn fixed(name: &str) -> Option<&'static str> {
+    pub fn fixed(name: &str) -> Option<&'static str> {
         FIXED.iter().find(|(known, _)| *known == name).map(|(_, value)| *value)
     }
 
     /// Redis's name for a setting of Valkey.
-    pub(crate) fn alias(name: &str) -> Option<&'static str> {
+    pub fn alias(name: &str) -> Option<&'static str> {
         ALIASES.iter().find(|(alias, _)| *alias == name).map(|(_, own)| *own)
     }
 
@@ -273,7 +273,7 @@ impl Parameters {
     }
 
     /// The `maxmemory-policy` of a database.
-    pub(in crate::protocol) fn policy(&self, database: Database) -> EvictionPolicy {
+    pub(crate) fn policy(&self, database: Database) -> EvictionPolicy {
         self.0.policies.get().map(|policies| policies.of(database)).unwrap_or_default()
     }
 
@@ -311,7 +311,7 @@ impl Parameters {
     }
 
     /// True if writes may cause keyspace notifications on this node.
-    pub(crate) fn notifies_keyspace(&self) -> bool {
+    pub fn notifies_keyspace(&self) -> bool {
         self.0.notifies_keyspace.load(Ordering::Relaxed)
     }
 
@@ -321,7 +321,7 @@ impl Parameters {
     }
 
     /// The length beyond which a HyperLogLog becomes dense.
-    pub(in crate::protocol) fn sparse_len_max(&self) -> u32 {
+    pub(crate) fn sparse_len_max(&self) -> u32 {
         self.0.sparse_len_max.load(Ordering::Relaxed)
     }
 
@@ -341,7 +341,7 @@ impl Parameters {
 
     /// Orders the `changes` beside a new policy, so that no key is evicted between the two steps
     /// that the old settings and the new ones would both keep.
-    pub(in crate::protocol) fn beside_policy(&self, changes: Changes) -> BesidePolicy {
+    pub(crate) fn beside_policy(&self, changes: Changes) -> BesidePolicy {
         let bound = |value: &str| value.parse().ok().filter(|bytes| *bytes > 0).unwrap_or(u64::MAX);
         let former = self.get("maxmemory");
         // The new policy must not meet a lower old bound, nor the old policy a lower new bound.
@@ -453,7 +453,7 @@ impl Kind {
 
 /// Checks the name of a zone. It becomes a part of lines of INFO, which clients split at `,`,
 /// `=` and `:`.
-pub(crate) fn zone_name(text: &str) -> Result<String, String> {
+pub fn zone_name(text: &str) -> Result<String, String> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     if text.len() > ZONE_BYTES_MAX || !text.chars().all(is_plain) {
         return Err(format!("expected at most {ZONE_BYTES_MAX} letters, digits, `-`, `_` and `.`"));
@@ -462,7 +462,7 @@ pub(crate) fn zone_name(text: &str) -> Result<String, String> {
 }
 
 /// A number of bytes, with Redis's units: `k` is 1000 and `kb` 1024.
-pub(crate) fn parse_bytes(value: &str) -> Option<u64> {
+pub fn parse_bytes(value: &str) -> Option<u64> {
     let digits = value.trim_end_matches(|char: char| char.is_ascii_alphabetic());
     let unit: u64 = match value[digits.len()..].to_ascii_lowercase().as_str() {
         "" | "b" => 1,

@@ -5,9 +5,10 @@
 
 use std::time::Duration;
 
-use crate::commands::table::Reply;
-use crate::protocol::server::shard::{Condition, ShardNode, node_name};
-use crate::types::{GroupId, NodeId, Publication, SentinelChannel, join_host_port};
+use nodesync_base::types::{GroupId, NodeId, Publication, SentinelChannel, join_host_port};
+use nodesync_commands::table::Reply;
+
+use crate::server::shard::{Condition, ShardNode, node_name};
 
 /// The settings of a node as a sentinel.
 #[derive(Clone, Debug)]

@@ -6,11 +6,10 @@
 
 use std::fmt::Write;
 
+use nodesync_base::types::groups::{SLOTS, SlotRange, SlotSet};
+use nodesync_base::types::{GroupId, NodeId, Rejected};
+use nodesync_commands::table::Reply;
 use sha2::{Digest, Sha256};
-
-use crate::commands::table::Reply;
-use crate::types::groups::{SLOTS, SlotRange, SlotSet};
-use crate::types::{GroupId, NodeId, Rejected};
 
 /// A question about the shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

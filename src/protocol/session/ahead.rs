@@ -9,7 +9,7 @@ use std::{iter, mem};
 use super::run::{Phase, Run};
 use super::work::Work;
 use super::{InProgress, Session, Taken, WriteResults};
-use crate::protocol::connection::tracking::RunKeys;
+use crate::connection::tracking::RunKeys;
 
 /// The most runs after the oldest one. Each transaction with a script is a run.
 const RUNS_MAX: usize = 255;

@@ -3,12 +3,13 @@
 //! An audited request waits for all earlier replies. So the next reply is its own, and no rewind
 //! makes the session read it twice.
 
+use nodesync_commands::table::{Args, Reply};
+
 use super::Session;
 use super::transaction::Transaction;
-use crate::commands::table::{Args, Reply};
-use crate::protocol::command::{CommandSpec, call_event};
-use crate::protocol::connection::state::ConnState;
-use crate::protocol::server::audit::AuditEvent;
+use crate::command::{CommandSpec, call_event};
+use crate::connection::state::ConnState;
+use crate::server::audit::AuditEvent;
 
 /// The events of the request whose reply comes next, each with its position in the reply to EXEC.
 #[derive(Default)]

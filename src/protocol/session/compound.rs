@@ -6,19 +6,20 @@
 
 use std::collections::BTreeSet;
 
+use nodesync_base::codec::Reader;
+use nodesync_base::types::{Failure, Key, KeyState, Outcome, Unknown, Unserved, Value};
+use nodesync_commands::table::{Reply, ReplyShape};
+use nodesync_commands::{Command, Watch};
+
 use super::Session;
 use super::run::{Route, Run};
-use crate::codec::Reader;
-use crate::commands::table::{Reply, ReplyShape};
-use crate::commands::{Command, Watch};
-use crate::protocol::command::{Guard, Step};
-use crate::protocol::scripting::bundle::{
+use crate::command::{Guard, Step};
+use crate::scripting::bundle::{
     BUNDLE_SCRIPTS_MAX, BYTES_MAX, STEPS_MAX, bundled_len, for_each_named_key,
 };
-use crate::protocol::scripting::caller::Caller;
-use crate::protocol::scripting::job::{Job, JobEnd, ReadConsistency};
-use crate::protocol::server::audit::AuditEvent;
-use crate::types::{Failure, Key, KeyState, Outcome, Unknown, Unserved, Value};
+use crate::scripting::caller::Caller;
+use crate::scripting::job::{Job, JobEnd, ReadConsistency};
+use crate::server::audit::AuditEvent;
 
 /// A compound can conflict, and may take two commits. So it must replace at least this many.
 const COMMITS_MIN: usize = 3;

@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
+use nodesync_commands::table::Args;
+
 use super::large_calls::note_large_replies;
 use super::requests::note_uses;
 use super::slow_calls::slow_calls;
 use super::{InProgress, Session};
-use crate::commands::table::Args;
-use crate::protocol::command::{self, CommandSpec};
-use crate::protocol::connection::calls::{Answered, MonitorLine};
-use crate::protocol::framing::Protocol;
+use crate::command::{self, CommandSpec};
+use crate::connection::calls::{Answered, MonitorLine};
+use crate::framing::Protocol;
 
 /// SLOWLOG and MONITOR omit a request rather than copy more than this.
 const COPIED_BYTES_MAX: usize = 4 << 20;

@@ -4,12 +4,13 @@
 //! reply waits. Any other one runs when its turn comes. So HELLO and CLIENT REPLY change exactly
 //! the replies after them, and PUBLISH follows the commit of the writes before it.
 
+use nodesync_base::types::{Index, Outcome};
+use nodesync_commands::table::{Args, Reply, ReplyShape, Span};
+
 use super::{Session, Taken};
-use crate::commands::table::{Args, Reply, ReplyShape, Span};
-use crate::protocol::command::{CommandSpec, Handler, Question, Response, TABLE};
-use crate::protocol::framing::push::Push;
-use crate::protocol::session::exec_reply::ExecReply;
-use crate::types::{Index, Outcome};
+use crate::command::{CommandSpec, CommandSpecExt, Handler, Question, Response, TABLE};
+use crate::framing::push::Push;
+use crate::session::exec_reply::ExecReply;
 
 /// A request or a message that waits for its turn.
 #[derive(Debug)]

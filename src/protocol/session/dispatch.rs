@@ -2,20 +2,21 @@
 
 use std::sync::Arc;
 
+use nodesync_base::types::groups::key_slot;
+use nodesync_base::types::{Consistency, Database};
+use nodesync_commands::table::{Args, Reply, ReplyShape};
+use nodesync_commands::{Command, InDatabase, Scope};
+
 use super::deferred::Action;
 use super::index_check::due_check;
 use super::run::{LONG_BATCH_BYTES, Route, Run, stays_out_of_log};
 use super::transaction::Transaction;
 use super::{InProgress, Session, Taken};
-use crate::commands::table::{Args, Reply, ReplyShape};
-use crate::commands::{Command, InDatabase, Scope};
-use crate::protocol::admission::{Call, Refused, admit, check_level, depends_on_level, read};
-use crate::protocol::command::{
-    BlockingPop, CommandSpec, Handler, Question, Response, TABLE, TransactionStep,
+use crate::admission::{Call, Refused, admit, check_level, depends_on_level, read};
+use crate::command::{
+    BlockingPop, CommandSpec, CommandSpecExt, Handler, Question, Response, TABLE, TransactionStep,
 };
-use crate::protocol::connection::state::ConnState;
-use crate::types::groups::key_slot;
-use crate::types::{Consistency, Database};
+use crate::connection::state::ConnState;
 
 /// Eventual writes with at most this many other commands between them alternate with those.
 const ALTERNATION_GAP_MAX: u64 = 256;

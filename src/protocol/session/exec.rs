@@ -2,15 +2,16 @@
 
 use std::iter;
 
+use nodesync_base::types::{Key, KeyState, Outcome};
+use nodesync_commands::Watch;
+use nodesync_commands::table::{Args, Reply, ReplyShape};
+
 use super::deferred::Action;
 use super::exec_reply::{ExecReply, Item};
 use super::messages::encode_messages;
 use super::watched::{LateStates, Watched};
 use super::{InProgress, Session, Taken};
-use crate::commands::Watch;
-use crate::commands::table::{Args, Reply, ReplyShape};
-use crate::protocol::command::{self, CommandSpec, Handler, Queued, Response, Step};
-use crate::types::{Key, KeyState, Outcome};
+use crate::command::{self, CommandSpec, Handler, Queued, Response, Step};
 
 impl Session {
     /// EXEC: the queued commands become one operation of the store, or one job.

@@ -2,14 +2,14 @@
 //! that the session executes afterwards. A run has one for each of its transactions.
 
 use bytes::Bytes;
+use nodesync_base::types::{Database, Failure, Outcome, Unknown, Unserved};
+use nodesync_commands::table::{Args, Reply, ReplyShape, Span};
 
-use crate::commands::table::{Args, Reply, ReplyShape, Span};
-use crate::protocol::admission::check_rights;
-use crate::protocol::command::{CommandSpec, Response, Step, TABLE};
-use crate::protocol::connection::state::ConnState;
-use crate::protocol::session::late_reads::add_later_keys;
-use crate::protocol::session::watched::LateStates;
-use crate::types::{Database, Failure, Outcome, Unknown, Unserved};
+use crate::admission::check_rights;
+use crate::command::{CommandSpec, CommandSpecExt, Response, Step, TABLE};
+use crate::connection::state::ConnState;
+use crate::session::late_reads::add_later_keys;
+use crate::session::watched::LateStates;
 
 /// The reply to the EXEC of a transaction for which there is no memory.
 pub(super) fn discarded_for_oom(why: Unserved) -> Reply {

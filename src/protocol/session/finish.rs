@@ -1,21 +1,24 @@
 //! The end of a session's work: the outcomes of the store and the answers of the node become
 //! replies.
 
+use nodesync_base::types::{
+    Database, Failure, NodeId, Outcome, Rejected, Reserved, Unknown, Unserved,
+};
+use nodesync_commands::Command;
+use nodesync_commands::table::{Reply, ReplyShape};
+
 use super::run::{Phase, Run};
 use super::{InProgress, Session, WriteResults};
-use crate::commands::Command;
-use crate::commands::table::{Reply, ReplyShape};
-use crate::protocol::admission::check_rights;
-use crate::protocol::command::BlockingPop;
-use crate::protocol::framing::{Protocol, line, resp};
-use crate::protocol::session::exec_reply::discarded_for_oom;
-use crate::types::{Database, Failure, NodeId, Outcome, Rejected, Reserved, Unknown, Unserved};
+use crate::admission::check_rights;
+use crate::command::BlockingPop;
+use crate::framing::{Protocol, line, resp};
+use crate::session::exec_reply::discarded_for_oom;
 
 /// Executes a read. Sets the flag if other clients should have their turn before the next read.
 type Execute<'a> = dyn FnMut(&Command<'_>, &mut bool) -> Outcome + 'a;
 
 impl Session {
-    /// Finishes a [`Work::Write`](crate::protocol::Work::Write) with one outcome for each command.
+    /// Finishes a [`Work::Write`](crate::Work::Write) with one outcome for each command.
     /// If the work was not served, the reason becomes the reply to each command. `leader` is the
     /// current leader, if known.
     pub fn finish_write(&mut self, result: Result<Vec<Outcome>, Unserved>, leader: Option<NodeId>) {
@@ -23,7 +26,7 @@ impl Session {
         self.finish_writes(result, leader);
     }
 
-    /// Finishes a [`Work::Stamp`](crate::protocol::Work::Stamp). `result` says for each write
+    /// Finishes a [`Work::Stamp`](crate::Work::Stamp). `result` says for each write
     /// whether its key existed just before it. If the writes were not stamped, the reason becomes
     /// the reply to each command. `stamper` is the node that stamped them, if known.
     pub fn finish_stamp(&mut self, result: Result<Vec<bool>, Unserved>, stamper: Option<NodeId>) {
@@ -36,8 +39,8 @@ impl Session {
         self.finish_writes(outcomes, stamper);
     }
 
-    /// Finishes a [`Work::Read`](crate::protocol::Work::Read) or a
-    /// [`Work::ReadLocal`](crate::protocol::Work::ReadLocal) with a function that executes reads,
+    /// Finishes a [`Work::Read`](crate::Work::Read) or a
+    /// [`Work::ReadLocal`](crate::Work::ReadLocal) with a function that executes reads,
     /// or with the reason why they cannot be served. If other clients should have their turn, or if
     /// the output is full, `next` returns the rest of the run as new work. A read that comes
     /// back as [`Outcome::Elsewhere`] stays in progress with the later ones: call again for them.
@@ -97,7 +100,7 @@ impl Session {
         self.take_results(WriteResults { end, outcomes, replies, by });
     }
 
-    /// Finishes a [`Work::Ask`](crate::protocol::Work::Ask).
+    /// Finishes a [`Work::Ask`](crate::Work::Ask).
     pub fn finish_ask(&mut self, answer: Reply) {
         if self.in_progress == InProgress::Check {
             self.in_progress = InProgress::Nothing;
@@ -145,19 +148,19 @@ impl Session {
         !self.parts.is_empty() || self.unreplied.is_some()
     }
 
-    /// Writes bytes that are no reply, during a [`Work::Ask`](crate::protocol::Work::Ask).
+    /// Writes bytes that are no reply, during a [`Work::Ask`](crate::Work::Ask).
     pub fn put_raw(&mut self, bytes: &[u8]) {
         self.output.extend_from_slice(bytes);
     }
 
-    /// Finishes a [`Work::AwaitLevel`](crate::protocol::Work::AwaitLevel). If the wait
+    /// Finishes a [`Work::AwaitLevel`](crate::Work::AwaitLevel). If the wait
     /// `is_overdue`, the command is judged by the level that the node knows so far.
     pub fn finish_level_wait(&mut self, is_overdue: bool) {
         debug_assert_eq!(self.in_progress, InProgress::AwaitLevel);
         (self.in_progress, self.is_level_overdue) = (InProgress::Nothing, is_overdue);
     }
 
-    /// Finishes a [`Question::Pop`](crate::protocol::Question::Pop) with NOPERM if the user may no
+    /// Finishes a [`Question::Pop`](crate::Question::Pop) with NOPERM if the user may no
     /// longer call its command. Returns true then.
     pub fn refuse_unpermitted(&mut self, pop: &BlockingPop) -> bool {
         self.conn.follow_users();
@@ -167,7 +170,7 @@ impl Session {
         true
     }
 
-    /// Finishes a [`Question::Pop`](crate::protocol::Question::Pop).
+    /// Finishes a [`Question::Pop`](crate::Question::Pop).
     pub fn finish_pop(&mut self, popped: Result<Outcome, Unserved>) {
         let InProgress::Ask(shape) = self.in_progress else {
             debug_assert!(false, "no question is in progress");

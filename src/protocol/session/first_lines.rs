@@ -15,12 +15,12 @@
 use std::time::Duration;
 
 use memchr::{memchr, memchr_iter, memmem, memrchr};
+use nodesync_base::types::UnixTime;
+use nodesync_commands::table::Args;
 
-use crate::commands::table::Args;
-use crate::protocol::command::{self, CommandSpec, Handler};
-use crate::protocol::connection::state::ConnState;
-use crate::protocol::framing::inline::unquote;
-use crate::types::UnixTime;
+use crate::command::{self, CommandSpec, Handler};
+use crate::connection::state::ConnState;
+use crate::framing::inline::unquote;
 
 /// The most bytes that the node reads ahead.
 const READ_AHEAD_BYTES_MAX: usize = 64 << 20;
@@ -175,9 +175,10 @@ fn load_of(bytes: &[u8]) -> Option<Load> {
 mod tests {
     use std::sync::Arc;
 
+    use nodesync_base::types::NodeId;
+
     use super::*;
-    use crate::protocol::server::info::{Password, ServerInfo};
-    use crate::types::NodeId;
+    use crate::server::info::{Password, ServerInfo};
 
     const MARK: &str = "\r\n*2\r\n$4\r\nECHO\r\n$20\r\n01234567890123456789\r\n";
 

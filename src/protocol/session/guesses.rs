@@ -1,19 +1,20 @@
 //! Requests after a transaction in flight that changes the database.
 //!
 //! The session *guesses* that the transaction is executed, and reads on in the new database. The
-//! transaction ends its run, and carries [`KeyState::GUESSED`](crate::types::KeyState::GUESSED), so
+//! transaction ends its run, and carries [`KeyState::GUESSED`](nodesync_base::types::KeyState::GUESSED), so
 //! no later run takes effect unless the guess is right. After a wrong guess the session *rewinds*:
 //! it drops the later runs, and reads their requests again.
 
 use std::collections::VecDeque;
 use std::mem;
 
+use nodesync_base::types::{Database, Key};
+
 use super::deferred::Action;
 use super::exec_reply::ExecReply;
 use super::work::Work;
 use super::{Session, Taken, WriteResults};
-use crate::protocol::connection::calls::CallCount;
-use crate::types::{Database, Key};
+use crate::connection::calls::CallCount;
 
 /// The guesses of a connection.
 #[derive(Default)]

@@ -7,16 +7,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-
-use super::{InProgress, Session, Taken};
-use crate::commands::table::{Args, Reply};
-use crate::commands::{
+use nodesync_base::types::{Database, Level};
+use nodesync_commands::table::{Args, Reply};
+use nodesync_commands::{
     CUTOFFS_ROW, CatalogChange, Command, INDEX_CHECK_ROW, cutoffs_in, cutoffs_words,
     index_check_words,
 };
-use crate::protocol::command::{CommandSpec, Handler, Question, SearchCall, changeable_prefixes};
-use crate::protocol::connection::state::ConnState;
-use crate::types::{Database, Level};
+
+use super::{InProgress, Session, Taken};
+use crate::command::{CommandSpec, Handler, Question, SearchCall, changeable_prefixes};
+use crate::connection::state::ConnState;
 
 /// The latest check. Like requests that follow directly share it if they had arrived before it, so
 /// that a pipeline of them takes few commits.

@@ -3,13 +3,14 @@
 
 use std::time::Duration;
 
+use nodesync_commands::table::Args;
+
 use super::Session;
 use super::requests::for_each_request;
 use super::slow_calls::may_hold_password;
-use crate::commands::table::Args;
-use crate::protocol::command::without_mode;
-use crate::protocol::connection::slow_call::{LargePart, SlowCall};
-use crate::protocol::connection::state::ConnState;
+use crate::command::without_mode;
+use crate::connection::slow_call::{LargePart, SlowCall};
+use crate::connection::state::ConnState;
 
 fn large_call(request: Args<'_>, part: LargePart, len: usize) -> Option<SlowCall> {
     let call = || SlowCall::new(request.rest(0), request.count(), Duration::ZERO);

@@ -10,13 +10,13 @@ use std::mem;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use nodesync_base::codec::put_bytes;
+use nodesync_base::types::Database;
+use nodesync_commands::table::{Args, Reply};
+use nodesync_commands::{Command, FlushDb, LabelQuery, Move, POSITION_ROW, SwapDb, search_row};
 
-use crate::codec::put_bytes;
-use crate::commands::table::{Args, Reply};
-use crate::commands::{Command, FlushDb, LabelQuery, Move, POSITION_ROW, SwapDb, search_row};
-use crate::protocol::command::{CommandSpec, Question, SearchCall};
-use crate::protocol::connection::state::ConnState;
-use crate::types::Database;
+use crate::command::{CommandSpec, Question, SearchCall};
+use crate::connection::state::ConnState;
 
 /// The most changes of the catalog that a check repeats.
 const CHANGES_MAX: usize = 1_024;

@@ -1,11 +1,12 @@
 //! The working memory of a long request or transaction. The session reserves it before it reads
 //! on, and holds it until the answer comes. Meanwhile the socket holds the client back.
 
+use nodesync_base::types::{Consistency, REQUEST_COPIES};
+use nodesync_commands::table::{Args, Reply};
+
 use super::Session;
 use super::work::Work;
-use crate::commands::table::{Args, Reply};
-use crate::protocol::server::long_requests::RequestPermit;
-use crate::types::{Consistency, REQUEST_COPIES};
+use crate::server::long_requests::RequestPermit;
 
 /// The memory for each word beside its bytes: its place, its parsed form, and a staged record.
 const WORD_BYTES: usize = 64;
@@ -170,9 +171,10 @@ impl Session {
 mod tests {
     use std::sync::Arc;
 
+    use nodesync_base::types::NodeId;
+
     use super::*;
-    use crate::protocol::server::info::ServerInfo;
-    use crate::types::NodeId;
+    use crate::server::info::ServerInfo;
 
     /// The replies to these bytes, in reads of at most `read_len`, if no wait for memory succeeds.
     fn replies(input: &str, read_len: usize) -> String {

@@ -8,14 +8,15 @@
 //! takes it into the log. If it certainly does not get there, the session sends it after all.
 //! That includes a run which another group has served.
 
+use nodesync_base::types::Publication;
+use nodesync_commands::table::{Args, ReplyShape};
+use nodesync_commands::{Command, Exec, Scripted};
+
 use super::exec_reply::{ExecReply, Item};
 use super::run::{Phase, Run};
 use super::{Session, Taken};
-use crate::commands::table::{Args, ReplyShape};
-use crate::commands::{Command, Exec, Scripted};
-use crate::protocol::command::{CommandSpec, Question, Response, TABLE};
-use crate::protocol::connection::state::ConnState;
-use crate::types::Publication;
+use crate::command::{CommandSpec, CommandSpecExt, Question, Response, TABLE};
+use crate::connection::state::ConnState;
 
 /// The log does not carry the messages of a longer request or transaction.
 const CARRIED_BYTES_MAX: usize = 64 << 10;

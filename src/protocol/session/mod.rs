@@ -31,7 +31,7 @@
 //!   run, with the requests between them that need no store (PING, MULTI, a wrong argument). A
 //!   barrier (INFO, AUTH, BLPOP) stays unread until all requests before it are answered.
 //! - `next` returns `Wait` until its work is finished. Meanwhile `next_ahead` launches later runs.
-//! - [`Limits`](crate::protocol::Limits) and the bytes that the client has sent bound the memory.
+//! - [`Limits`](crate::Limits) and the bytes that the client has sent bound the memory.
 //!   If a client does not read its replies, the driver stops serving it: it calls `next` only when
 //!   the output is written.
 
@@ -72,30 +72,31 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::commands::Command;
-use crate::commands::table::{Args, Reply, ReplyShape, Span};
-use crate::protocol::admission::too_long;
-use crate::protocol::command::{self, Question};
-use crate::protocol::connection::state::{ConnState, Profile};
-use crate::protocol::connection::topics::Listening;
-use crate::protocol::connection::tracking::{RunKeys, Tracking};
-use crate::protocol::framing::Protocol;
-use crate::protocol::framing::inline::Inline;
-use crate::protocol::framing::input::{InputBuffer, KEEP_BYTES};
-use crate::protocol::framing::line::{BadLine, Lines};
-use crate::protocol::framing::output::Output;
-use crate::protocol::framing::parts::Parts;
-use crate::protocol::framing::resp::{BadRequest, Parser, Rest, TooLong};
-use crate::protocol::server::info::{Limits, ServerInfo};
-use crate::protocol::session::exec_reply::ExecReply;
-use crate::protocol::session::first_lines::{FirstLines, Speaker};
-use crate::protocol::session::guesses::Guesses;
-use crate::protocol::session::long_request::LongRequest;
-use crate::protocol::session::run::{Phase, Run};
-use crate::protocol::session::transaction::Transaction;
-use crate::protocol::session::work::Work;
-use crate::types::groups::SlotSet;
-use crate::types::{Level, NodeId, Outcome, Rejected, UnixTime, Value};
+use nodesync_base::types::groups::SlotSet;
+use nodesync_base::types::{Level, NodeId, Outcome, Rejected, UnixTime, Value};
+use nodesync_commands::Command;
+use nodesync_commands::table::{Args, Reply, ReplyShape, Span};
+
+use crate::admission::too_long;
+use crate::command::{self, Question};
+use crate::connection::state::{ConnState, Profile};
+use crate::connection::topics::Listening;
+use crate::connection::tracking::{RunKeys, Tracking};
+use crate::framing::Protocol;
+use crate::framing::inline::Inline;
+use crate::framing::input::{InputBuffer, KEEP_BYTES};
+use crate::framing::line::{BadLine, Lines};
+use crate::framing::output::Output;
+use crate::framing::parts::Parts;
+use crate::framing::resp::{BadRequest, Parser, Rest, TooLong};
+use crate::server::info::{Limits, ServerInfo};
+use crate::session::exec_reply::ExecReply;
+use crate::session::first_lines::{FirstLines, Speaker};
+use crate::session::guesses::Guesses;
+use crate::session::long_request::LongRequest;
+use crate::session::run::{Phase, Run};
+use crate::session::transaction::Transaction;
+use crate::session::work::Work;
 
 /// One client connection. The module's text shows the loop that drives it.
 pub struct Session {

@@ -1,11 +1,12 @@
 //! MOVED, by which a slot-aware client learns that slots have moved. No other client gets it.
 
+use nodesync_base::types::groups::key_slot;
+use nodesync_commands::table::{Args, ReplyShape};
+
 use super::{Session, Taken};
-use crate::commands::table::{Args, ReplyShape};
-use crate::protocol::admission::{Call, admit};
-use crate::protocol::command::{Question, Response};
-use crate::protocol::server::shard::ShardQuestion;
-use crate::types::groups::key_slot;
+use crate::admission::{Call, admit};
+use crate::command::{Question, Response};
+use crate::server::shard::ShardQuestion;
 
 impl Session {
     /// The slot of the keys of the request in `words`, if the client should ask another group.

@@ -1,14 +1,14 @@
 //! Replies that others write for this session: the owner of a key if they are long, and a reader
 //! thread if they are cold.
 
+use nodesync_base::codec::byte_form;
+use nodesync_base::types::{RemoteReply, ReplyId};
+use nodesync_commands::table::{PortableShape, ReplyShape};
+
 use super::exec_reply::Item;
 use super::{InProgress, Session};
-use crate::codec::byte_form;
-use crate::commands::table::{PortableShape, ReplyShape};
-use crate::commands::{Dump, ENCODING_REPLY, MEMORY_USAGE_REPLY};
-use crate::protocol::framing::Protocol;
-use crate::protocol::framing::parts::ColdReply;
-use crate::types::{RemoteReply, ReplyId};
+use crate::framing::Protocol;
+use crate::framing::parts::ColdReply;
 
 /// How the owner may turn the long outcome of a forwarded command into its reply.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,37 +22,7 @@ pub enum Rendering {
     Queued(Vec<Option<PortableShape>>),
 }
 
-byte_form!(enum PortableShape {
-    0 Plain, 1 Dump, 2 NilAsArray, 3 Keyed, 4 Kind, 5 Encoding, 6 MemoryUsage,
-});
 byte_form!(enum Rendering { 0 AtCaller, 1 Whole(shape), 2 Queued(shapes) });
-
-impl PortableShape {
-    fn of(shape: ReplyShape) -> Option<PortableShape> {
-        match shape {
-            // These differ only in short replies.
-            ReplyShape::Plain | ReplyShape::Lookup => Some(PortableShape::Plain),
-            ReplyShape::Portable(name, _) => Some(name),
-            ReplyShape::Kind => Some(PortableShape::Kind),
-            ReplyShape::NilAsArray => Some(PortableShape::NilAsArray),
-            ReplyShape::Keyed => Some(PortableShape::Keyed),
-            _ => None,
-        }
-    }
-
-    /// The shape with this name.
-    pub fn shape(self) -> ReplyShape {
-        match self {
-            PortableShape::Plain => ReplyShape::Plain,
-            PortableShape::Dump => Dump::PAYLOAD,
-            PortableShape::NilAsArray => ReplyShape::NilAsArray,
-            PortableShape::Keyed => ReplyShape::Keyed,
-            PortableShape::Kind => ReplyShape::Kind,
-            PortableShape::Encoding => ENCODING_REPLY,
-            PortableShape::MemoryUsage => MEMORY_USAGE_REPLY,
-        }
-    }
-}
 
 impl Session {
     /// The renderings of the commands under way that have no reply yet.
@@ -79,7 +49,7 @@ impl Session {
     }
 
     /// The remote reply whose next window the session needs after a
-    /// [`Work::Flush`](crate::protocol::Work::Flush). It then waits for [`Session::finish_window`].
+    /// [`Work::Flush`](crate::Work::Flush). It then waits for [`Session::finish_window`].
     pub fn await_window(&mut self) -> Option<ReplyId> {
         // Flow control: the client must take one window before the next one travels.
         let id = self.parts.remote().filter(|_| self.new_output() == 0).map(RemoteReply::id)?;
@@ -100,7 +70,7 @@ impl Session {
     }
 
     /// The cold reply whose next window the session needs after a
-    /// [`Work::Flush`](crate::protocol::Work::Flush). It then waits for
+    /// [`Work::Flush`](crate::Work::Flush). It then waits for
     /// [`Session::finish_cold_window`].
     pub fn await_cold_window(&mut self) -> Option<Box<ColdReply>> {
         let reply = if self.new_output() == 0 { self.parts.take_cold()? } else { return None };

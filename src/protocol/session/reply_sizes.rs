@@ -4,8 +4,9 @@
 
 use std::sync::Arc;
 
+use nodesync_commands::{Command, Query, Size};
+
 use super::Session;
-use crate::commands::{Command, Query, Size};
 
 /// The most bytes that the replies in flight should have, beside those of the last command.
 const REPLY_BYTES_MAX: u64 = 4 << 20;

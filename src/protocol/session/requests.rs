@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
-use crate::commands::table::Args;
-use crate::protocol::command;
-use crate::protocol::connection::calls::{Calls, KeyUse};
-use crate::protocol::framing::resp::{Bounds, Parser};
-use crate::protocol::framing::{Protocol, inline, line};
+use nodesync_commands::table::Args;
+
+use crate::command;
+use crate::connection::calls::{Calls, KeyUse};
+use crate::framing::resp::{Bounds, Parser};
+use crate::framing::{Protocol, inline, line};
 
 /// A longer key is counted under its first bytes. This bounds the memory of the node's tables.
 const NAME_BYTES_MAX: usize = 1 << 10;
@@ -90,8 +91,9 @@ pub(super) fn for_each_request(
 mod tests {
     use std::sync::Arc;
 
-    use crate::protocol::{ServerInfo, Session, Work};
-    use crate::types::{NodeId, Outcome};
+    use nodesync_base::types::{NodeId, Outcome};
+
+    use crate::{ServerInfo, Session, Work};
 
     /// The bytes that HOTKEYS counts for a SET, and the length of its reply.
     fn counted(request: &[u8]) -> (usize, usize) {

@@ -13,21 +13,21 @@ mod steps;
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use nodesync_base::codec::Reader;
+use nodesync_base::types::{Consistency, Key, KeyState, Outcome, UnixTime, Write};
+use nodesync_commands::table::{ParsedCommand, ReplyShape};
+use nodesync_commands::{Command, Exec, Get, Set, Type, Watch};
 
 use self::rest::{Refusal, Section};
-use crate::codec::Reader;
-use crate::commands::table::{ParsedCommand, ReplyShape};
-use crate::commands::{Command, Exec, Get, Set, Type, Watch};
-use crate::protocol::command::{ScriptCall, Step};
-use crate::protocol::connection::calls::RunCalls;
-use crate::protocol::connection::state::ConnState;
-use crate::protocol::connection::tracking::RunKeys;
-use crate::protocol::framing::input::KEEP_BYTES;
-use crate::protocol::session::deferred::Deferred;
-use crate::protocol::session::exec_reply::ExecReply;
-use crate::protocol::session::watched::PendingWatch;
-use crate::protocol::session::work::Work;
-use crate::types::{Consistency, Key, KeyState, Outcome, UnixTime, Write};
+use crate::command::{ScriptCall, Step};
+use crate::connection::calls::RunCalls;
+use crate::connection::state::ConnState;
+use crate::connection::tracking::RunKeys;
+use crate::framing::input::KEEP_BYTES;
+use crate::session::deferred::Deferred;
+use crate::session::exec_reply::ExecReply;
+use crate::session::watched::PendingWatch;
+use crate::session::work::Work;
 
 /// From this length on, a copy of a write batch takes longer than an entry of its own in the log.
 pub const LONG_BATCH_BYTES: usize = 16 << 10;

@@ -1,14 +1,15 @@
 //! The part of a session that gathers scripts into a [`Job`], and writes the replies of the job.
 
+use nodesync_base::types::{Consistency, KeyState, Outcome};
+use nodesync_commands::Command;
+use nodesync_commands::table::Reply;
+
 use super::{InProgress, Session, Taken, WriteResults};
-use crate::commands::Command;
-use crate::commands::table::Reply;
-use crate::protocol::command::{CommandSpec, ScriptCall, Step};
-use crate::protocol::scripting::caller::Caller;
-use crate::protocol::scripting::job::{Job, JobEnd};
-use crate::protocol::server::audit::AuditEvent;
-use crate::protocol::session::run::{Phase, Route};
-use crate::types::{Consistency, KeyState, Outcome};
+use crate::command::{CommandSpec, ScriptCall, Step};
+use crate::scripting::caller::Caller;
+use crate::scripting::job::{Job, JobEnd};
+use crate::server::audit::AuditEvent;
+use crate::session::run::{Phase, Route};
 
 const OVERDUE: &str = "TRYAGAIN other scripts, or writes to its keys, have kept the script from \
                        running: the command was not done";
@@ -44,7 +45,7 @@ impl Session {
         taken
     }
 
-    /// True unless each step of the [`Work::Script`](crate::protocol::Work::Script) only reads, or
+    /// True unless each step of the [`Work::Script`](crate::Work::Script) only reads, or
     /// `has_no_writes` finds the flag of that name for its call.
     pub fn job_may_write(&self, has_no_writes: impl Fn(&ScriptCall) -> bool) -> bool {
         let may_write = |step: &Step| match step {
@@ -57,7 +58,7 @@ impl Session {
         self.run.steps().iter().any(may_write) || Command::any_changes_data(self.run.unanswered())
     }
 
-    /// The job of a [`Work::Script`](crate::protocol::Work::Script).
+    /// The job of a [`Work::Script`](crate::Work::Script).
     pub fn take_job(&mut self) -> Job {
         self.run.fill_in_states();
         self.job_of(0).expect("the run has scripts")
@@ -99,7 +100,7 @@ impl Session {
         self.run_at_mut(at).put_steps_back(steps);
     }
 
-    /// Finishes a [`Work::Script`](crate::protocol::Work::Script).
+    /// Finishes a [`Work::Script`](crate::Work::Script).
     pub fn finish_job(&mut self, end: JobEnd) {
         debug_assert_eq!(self.in_progress, InProgress::Run);
         let (mut outcomes, mut replies) = match end {

@@ -3,12 +3,13 @@
 
 use std::time::Duration;
 
+use nodesync_commands::table::Args;
+use nodesync_commands::{Fingerprint, TIMED_TRANSACTION_BYTES};
+
 use super::requests::for_each_request;
-use crate::commands::table::Args;
-use crate::commands::{Fingerprint, TIMED_TRANSACTION_BYTES};
-use crate::protocol::command::{self, Handler};
-use crate::protocol::connection::slow_call::{InMulti, QueuedRequests, SlowCall};
-use crate::protocol::framing::Protocol;
+use crate::command::{self, Handler};
+use crate::connection::slow_call::{InMulti, QueuedRequests, SlowCall};
+use crate::framing::Protocol;
 
 /// The calls of the `requests` of a run: the latest `count`, and all that may have caused its time.
 /// Its first EXEC has also executed the `earlier` requests.

@@ -2,10 +2,11 @@
 //! one does. So the node begins to track when ON is read, and stops only when OFF has its turn.
 //! Options that ON replaces hold beside the new ones until ON has its turn.
 
+use nodesync_commands::table::{Args, Reply, ReplyShape};
+
 use super::deferred::Action;
 use super::{Session, Taken};
-use crate::commands::table::{Args, Reply, ReplyShape};
-use crate::protocol::command::{CommandSpec, Question, Response, TABLE};
+use crate::command::{CommandSpec, CommandSpecExt, Question, Response, TABLE};
 
 /// The node keeps at most this many replaced options of a connection, …
 const FORMER_MAX: usize = 64;

@@ -21,20 +21,21 @@
 
 use std::sync::Arc;
 
-use crate::codec::Reader;
-use crate::commands::table::{
+use nodesync_base::codec::Reader;
+use nodesync_base::types::{Database, Key, KeyAccess, KeyState, User, WatchId};
+use nodesync_commands::table::{
     Args, ParsedCommand, Reply, ReplyShape, level_is_unknown, not_in_transactions_yet,
 };
-use crate::commands::{Command, Exec, Watch};
-use crate::protocol::admission::databases::{RequestContext, direct};
-use crate::protocol::command::{CommandSpec, Queued, Step, TransactionStep, database_named};
-use crate::protocol::connection::state::{ConnState, Standing};
-use crate::protocol::server::audit::AuditEvent;
-use crate::protocol::server::info::Limits;
-use crate::protocol::session::exec_reply::{ExecReply, Item};
-use crate::protocol::session::late_reads::LateReads;
-use crate::protocol::session::watched::Watched;
-use crate::types::{Database, Key, KeyAccess, KeyState, User, WatchId};
+use nodesync_commands::{Command, Exec, Watch};
+
+use crate::admission::databases::{RequestContext, direct};
+use crate::command::{CommandSpec, CommandSpecExt, Queued, Step, TransactionStep, database_named};
+use crate::connection::state::{ConnState, Standing};
+use crate::server::audit::AuditEvent;
+use crate::server::info::Limits;
+use crate::session::exec_reply::{ExecReply, Item};
+use crate::session::late_reads::LateReads;
+use crate::session::watched::Watched;
 
 const QUEUED: Reply = Reply::Simple("QUEUED");
 

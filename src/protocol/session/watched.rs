@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::codec::Reader;
-use crate::commands::{Command, Watch};
-use crate::types::{KeyState, WatchId};
+use nodesync_base::codec::Reader;
+use nodesync_base::types::{KeyState, WatchId};
+use nodesync_commands::{Command, Watch};
 
 /// The memory of a watched key besides its name.
 const KEY_BYTES: usize = 96;

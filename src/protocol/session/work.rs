@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use nodesync_base::types::Write;
 
-use crate::protocol::command::Question;
-use crate::types::Write;
+use crate::command::Question;
 
 /// The next step of the driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub enum Work {
     Flush,
     /// Propose a run that has a write, then call `finish_write`.
     Write {
-        /// Encoded [`Command`](crate::commands::Command)s, one after the other, none of them a read
+        /// Encoded [`Command`](nodesync_commands::Command)s, one after the other, none of them a read
         /// of the whole store. The batch limits bound their number and size; a single longer
         /// command is a batch of its own.
         commands: Bytes,

@@ -3,9 +3,9 @@
 use mlua::{RegistryKey, Result, Table};
 
 use super::{Args, Library};
-use crate::script::run::LONG_STRING_BYTES;
-use crate::script::vm::{OUT_OF_MEMORY, Value};
-use crate::script::{Aborted, source, varargs};
+use crate::run::LONG_STRING_BYTES;
+use crate::vm::{OUT_OF_MEMORY, Value};
+use crate::{Aborted, source, varargs};
 
 /// The compiler needs about this much memory for a byte of dense source.
 const COMPILER_BYTES_PER_BYTE: usize = 64;

@@ -3,9 +3,9 @@
 use mlua::{Error, Result};
 
 use super::{Args, Library, Output, Shape};
-use crate::script::number;
-use crate::script::run::Run;
-use crate::script::vm::{Stack, Table, Value};
+use crate::number;
+use crate::run::Run;
+use crate::vm::{Stack, Table, Value};
 
 /// A table below this depth is packed as nil. That is how Redis ends a table that contains itself.
 const PACK_DEPTH_MAX: usize = 16;

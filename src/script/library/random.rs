@@ -3,7 +3,7 @@
 use mlua::{Error, Result};
 
 use super::{Args, Library};
-use crate::script::random::Random;
+use crate::random::Random;
 
 /// Adds the two functions to `math`.
 pub(super) fn install(math: &mut Library<'_, '_>) -> Result<()> {

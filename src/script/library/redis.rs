@@ -5,12 +5,12 @@ use std::ffi::CStr;
 use mlua::{Error, Result};
 
 use super::{Args, Library};
-use crate::script::call::{CallReply, CallWords, ReplyItem};
-use crate::script::reply::{OnError, push_reply};
-use crate::script::run::Meter;
-use crate::script::version::{redis_version, redis_version_number};
-use crate::script::vm::{ErrorReply, Value};
-use crate::script::{number, sha};
+use crate::call::{CallReply, CallWords, ReplyItem};
+use crate::reply::{OnError, push_reply};
+use crate::run::Meter;
+use crate::version::{redis_version, redis_version_number};
+use crate::vm::{ErrorReply, Value};
+use crate::{number, sha};
 
 /// The buffers of a longer command are not kept for the next one.
 const KEPT_BYTES_MAX: usize = 64 << 10;

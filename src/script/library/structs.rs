@@ -6,7 +6,7 @@
 use mlua::{Error, Result};
 
 use super::{Args, Library};
-use crate::script::number;
+use crate::number;
 
 const INTEGER_BYTES_MAX: usize = 32;
 

@@ -6,7 +6,7 @@ use std::os::unix::net::UnixStream;
 use std::rc::Rc;
 
 use super::{MEMORY_BYTES_MAX, Mock};
-use crate::script::{Call, Channel, Engine, Host, Invocation, Resp, STACK_BYTES_MIN, sha};
+use crate::{Call, Channel, Engine, Host, Invocation, Resp, STACK_BYTES_MIN, sha};
 
 const SCRIPTS: [&str; 13] = [
     "return {KEYS, ARGV, math.random(1e9), tostring(os.clock()), redis.call('a', '', 'b')}",

@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use mlua::{Error, Lua};
 
 use super::*;
-use crate::script::vm::{Stack, Value, Vm};
+use crate::vm::{Stack, Value, Vm};
 
 #[test]
 fn an_error_of_luau_runs_the_destructors_of_rust() {

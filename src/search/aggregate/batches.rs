@@ -11,6 +11,7 @@
 use std::mem;
 
 use bytes::Bytes;
+use nodesync_base::codec::byte_form;
 use roaring::RoaringBitmap;
 
 use super::collector::{BatchShape, Collector};
@@ -21,10 +22,9 @@ use super::plan::{Plan, Processor};
 use super::result::Aggregate;
 use super::rows::{Row, Window, foreign_partial};
 use super::sorter::Sorter;
-use crate::codec::byte_form;
-use crate::search::index::{Index, KeyScope, Matches, Options};
-use crate::search::query::Query;
-use crate::search::{Budget, Error};
+use crate::index::{Index, KeyScope, Matches, Options};
+use crate::query::Query;
+use crate::{Budget, Error};
 
 /// A batch takes the memory of a query divided by this, so that many cursors fit into a node.
 const BATCH_PARTS: usize = 64;

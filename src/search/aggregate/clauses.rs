@@ -1,8 +1,8 @@
 //! The arguments of FT.AGGREGATE that FT.SEARCH does not have. Properties are still names here.
 
-use crate::search::Error;
-use crate::search::expression::{Expression, LIST_DEPTH_MAX};
-use crate::search::words::{Words, bad_arguments, is_keyword, keyword, quoted};
+use crate::Error;
+use crate::expression::{Expression, LIST_DEPTH_MAX};
+use crate::words::{Words, bad_arguments, is_keyword, keyword, quoted};
 
 /// The most clauses of a pipeline.
 pub const CLAUSES_MAX: usize = 100;

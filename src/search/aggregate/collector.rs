@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use bytes::Bytes;
+use nodesync_base::codec::byte_form;
 
 use super::order::{OrderRange, for_each_key, separator};
 use super::plan::Processor;
 use super::reducer::Accumulator;
 use super::rows::{Row, Values, foreign_partial};
-use crate::codec::byte_form;
-use crate::search::{Budget, Error};
+use crate::{Budget, Error};
 
 /// All rows or groups that were offered in a range. The range shrinks when they take too much
 /// memory, and never grows: so no group in it lacks a row.

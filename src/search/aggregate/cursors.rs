@@ -11,7 +11,7 @@ use super::batches::{BatchPosition, BatchProgress, RowBatch};
 use super::clauses::{CursorOptions, IDLE_MS_MAX};
 use super::partition::Partition;
 use super::result::{Aggregate, NamedRow, named_row_size};
-use crate::search::{Budget, Error};
+use crate::{Budget, Error};
 
 /// The most open cursors of a node.
 pub const CURSORS_MAX: usize = 1024;

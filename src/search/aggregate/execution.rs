@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use nodesync_base::codec::byte_form;
 
 use super::grouping::{Buckets, Grouper};
 use super::load::Origin;
 use super::plan::{BoundExpression, Plan, Processor};
 use super::result::{Aggregate, NamedRow, named_row_size};
 use super::rows::{Column, Leaders, Row, Values, Window, cell_size, foreign_partial, normalize};
-use crate::codec::byte_form;
-use crate::search::expression::Datum;
-use crate::search::index::{Match, Matches, Order};
-use crate::search::{Budget, Error};
+use crate::expression::Datum;
+use crate::index::{Match, Matches, Order};
+use crate::{Budget, Error};
 
 /// One group's share of an aggregation.
 #[derive(Clone, Debug, Default)]

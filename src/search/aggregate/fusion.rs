@@ -4,18 +4,18 @@
 //! ranks and normalizes scores, so neither depends on how the groups split the documents.
 
 use bytes::Bytes;
+use nodesync_base::codec::byte_form;
 
 use super::clauses::{Clause, Clauses, CursorOptions};
 use super::load::{FusedColumn, Origin};
 use super::plan::Plan;
 use super::result::Aggregate;
 use super::rows::{Column, Row, SortColumn, Window, foreign_partial, normalize};
-use crate::codec::byte_form;
-use crate::search::expression::Datum;
-use crate::search::index::{Matches, Order};
-use crate::search::schema::Definition;
-use crate::search::vector::Metric;
-use crate::search::{Budget, Error};
+use crate::expression::Datum;
+use crate::index::{Matches, Order};
+use crate::schema::Definition;
+use crate::vector::Metric;
+use crate::{Budget, Error};
 
 /// The rows of a reply without LIMIT, as in Redis.
 const ROWS_DEFAULT: usize = 10;

@@ -5,12 +5,12 @@ use std::hash::{BuildHasher, Hash, Hasher};
 use bytes::Bytes;
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
+use nodesync_base::codec::byte_form;
 
 use super::reducer::{Accumulator, Reducer};
 use super::rows::{Column, Rank, Row, Values, foreign_partial};
-use crate::codec::byte_form;
-use crate::search::expression::Datum;
-use crate::search::{Budget, Error};
+use crate::expression::Datum;
+use crate::{Budget, Error};
 
 /// About the bytes of a bucket beside its values and states.
 const BUCKET_BYTES: usize = 96;

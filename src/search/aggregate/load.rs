@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 
-use crate::search::document::DIALECT_OF_ARRAYS;
-use crate::search::expression::Datum;
-use crate::search::index::Match;
-use crate::search::schema::{Definition, Field, FieldId, FieldKind, Source};
-use crate::search::{Budget, Error};
+use crate::document::DIALECT_OF_ARRAYS;
+use crate::expression::Datum;
+use crate::index::Match;
+use crate::schema::{Definition, Field, FieldId, FieldKind, Source};
+use crate::{Budget, Error};
 
 /// The property with a document's key.
 const KEY: &[u8] = b"__key";

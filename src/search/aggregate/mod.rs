@@ -46,7 +46,7 @@ mod rows;
 mod sorter;
 mod sum;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 
 pub use batches::{BatchPosition, BatchProgress, BatchSource, PartialBatch, RowBatch};
 pub use clauses::{Clauses, CursorOptions};

@@ -1,7 +1,8 @@
 //! The state of SUM, AVG and STDDEV.
 
+use nodesync_base::codec::byte_form;
+
 use super::sum::ExactSum;
-use crate::codec::byte_form;
 
 /// The count and the sums of some numbers.
 #[derive(Clone, Debug, Default)]

@@ -3,12 +3,12 @@
 //! Sorted rows and groups thus share one kind of range, and any byte string can bound a range.
 
 use bytes::Bytes;
+use nodesync_base::codec::byte_form;
 
 use super::plan::Processor;
 use super::rows::{SortColumn, Values};
-use crate::codec::byte_form;
-use crate::search::expression::{Datum, canonical};
-use crate::search::{Budget, Error};
+use crate::expression::{Datum, canonical};
+use crate::{Budget, Error};
 
 /// Ends a string or a list. It is below every byte with which these could go on.
 const END: u8 = 0;
@@ -114,7 +114,7 @@ fn put(value: &Datum, key: &mut Vec<u8>, budget: &mut Budget<'_>) -> Result<(), 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::search::aggregate::rows::{Row, Window};
+    use crate::aggregate::rows::{Row, Window};
 
     #[test]
     fn keys_compare_as_their_rows_do() {

@@ -5,14 +5,14 @@
 //! A batch runs the query on these documents again, and ignores the rows outside of its range.
 
 use bytes::Bytes;
+use nodesync_base::rng::Rng;
+use nodesync_base::types::groups::SlotSet;
 use roaring::RoaringBitmap;
 
 use super::order::{OrderRange, for_each_key, separator};
 use super::plan::Plan;
-use crate::rng::Rng;
-use crate::search::index::{Index, KeyScope, Matches, Numbering};
-use crate::search::{Budget, Error};
-use crate::types::groups::SlotSet;
+use crate::index::{Index, KeyScope, Matches, Numbering};
+use crate::{Budget, Error};
 
 /// About the most ranges. A result as large as the data of a full node has as many batches.
 const RANGES_MAX: usize = 1024;

@@ -9,11 +9,11 @@ use super::grouping::Grouping;
 use super::load::{FusedColumn, Origin};
 use super::reducer::Reducer;
 use super::rows::{Column, SortColumn, Window};
-use crate::search::Error;
-use crate::search::expression::{Expression, MATCHED_TERMS};
-use crate::search::query::Query;
-use crate::search::schema::Definition;
-use crate::search::words::quoted;
+use crate::Error;
+use crate::expression::{Expression, MATCHED_TERMS};
+use crate::query::Query;
+use crate::schema::Definition;
+use crate::words::quoted;
 
 /// The rows that SORTBY keeps without MAX and LIMIT, as in Redis.
 const SORTED_ROWS_DEFAULT: usize = 10;

@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use bytes::Bytes;
+use nodesync_base::codec::{ByteForm, byte_form};
+use nodesync_base::values::hyperloglog::{Histogram, REGISTERS, register_of};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::moments::Moments;
 use super::rows::{Column, Rank, Values, compare_values, foreign_partial};
-use crate::codec::{ByteForm, byte_form};
-use crate::search::expression::Datum;
-use crate::search::words::{Words, bad_arguments, keyword, quoted};
-use crate::search::{Budget, Error};
-use crate::values::hyperloglog::{Histogram, REGISTERS, register_of};
+use crate::expression::Datum;
+use crate::words::{Words, bad_arguments, keyword, quoted};
+use crate::{Budget, Error};
 
 /// The most values in a RANDOM_SAMPLE, as in Redis.
 const SAMPLE_MAX: u64 = 1000;

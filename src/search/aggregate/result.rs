@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::search::expression::Datum;
+use crate::expression::Datum;
 
 /// The properties of one row that have values, each with its name.
 pub type NamedRow = Vec<(Bytes, Datum)>;

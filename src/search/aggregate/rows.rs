@@ -3,10 +3,10 @@
 use std::cmp::Ordering;
 
 use bytes::Bytes;
+use nodesync_base::codec::byte_form;
 
-use crate::codec::byte_form;
-use crate::search::expression::Datum;
-use crate::search::{Budget, Error};
+use crate::expression::Datum;
+use crate::{Budget, Error};
 
 /// The position of a property in a row.
 pub type Column = usize;

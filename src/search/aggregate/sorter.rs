@@ -7,14 +7,14 @@ use std::collections::VecDeque;
 use std::{iter, mem};
 
 use bytes::Bytes;
+use nodesync_base::codec::{ByteForm, Reader, fallible};
 
 use super::collector::BatchShape;
 use super::order::{OrderRange, for_each_key};
 use super::rows::Row;
-use crate::codec::{ByteForm, Reader, fallible};
-use crate::search::expression::Datum;
-use crate::search::index::{put_varint, take_varint};
-use crate::search::{Budget, Error};
+use crate::expression::Datum;
+use crate::index::{put_varint, take_varint};
+use crate::{Budget, Error};
 
 /// A chunk takes a sorter's memory divided by this. Its unpacked rows are one batch.
 const CHUNK_PARTS: usize = 64;

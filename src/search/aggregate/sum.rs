@@ -3,7 +3,7 @@
 //! A sum is a fixed-point number that is as wide as its terms need: a long accumulator, with room
 //! for carries in each limb. Only the result is rounded.
 
-use crate::codec::{ByteForm, Malformed, Reader};
+use nodesync_base::codec::{ByteForm, Malformed, Reader};
 
 /// Each limb weighs 2^32 times as much as the one before it.
 const DIGIT_BITS: i32 = 32;

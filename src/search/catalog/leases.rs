@@ -5,11 +5,11 @@
 //! dropped temporary index lives on under a hidden name until they are gone.
 
 use bytes::Bytes;
+use nodesync_base::codec::{ByteForm, Malformed, Reader, byte_form};
+use nodesync_base::types::Version;
 
 use super::{Catalog, Contribution};
-use crate::codec::{ByteForm, Malformed, Reader, byte_form};
-use crate::search::{Cutoffs, Definition, Error};
-use crate::types::Version;
+use crate::{Cutoffs, Definition, Error};
 
 const LEASE_SEED: u64 = 20;
 

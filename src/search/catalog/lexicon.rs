@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use nodesync_base::codec::{ByteForm, Malformed, Reader};
+use nodesync_base::types::Level;
 
 use super::{Catalog, Contribution, NOT_TO_ALTER, check_name, check_room};
-use crate::codec::{ByteForm, Malformed, Reader};
-use crate::search::text::fold;
-use crate::search::{Cutoffs, Definition, Error, WordPairs};
-use crate::types::Level;
+use crate::text::fold;
+use crate::{Cutoffs, Definition, Error, WordPairs};
 
 const DICTIONARY_SEED: u64 = 3;
 

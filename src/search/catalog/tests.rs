@@ -1,9 +1,10 @@
 //! The catalog: names and aliases, limits, digest and byte form.
 
+use nodesync_base::rng::Rng;
+use nodesync_base::types::Version;
+
 use super::*;
-use crate::rng::Rng;
-use crate::search::Cutoffs;
-use crate::types::Version;
+use crate::Cutoffs;
 
 fn definition(name: &str, prefix: &str) -> Definition {
     let words = [name, "PREFIX", "1", prefix, "SCHEMA", "f", "TAG"].map(str::as_bytes);

@@ -5,17 +5,17 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use nodesync_base::types::Record;
+use nodesync_base::values::Score;
+use nodesync_base::values::geo::Point;
+use nodesync_base::values::json::{JsonRef, JsonType, Limit, Match, Path, Scalar};
 
 use super::{Body, Document, beyond, join, json_number, search_paths, truth_name};
-use crate::search::schema::{Field, FieldId, FieldKind, TagOptions};
-use crate::search::shape::{CoordinateSystem, Shape};
-use crate::search::vector::{Vector, VectorOptions};
-use crate::search::words::quoted;
-use crate::search::{Budget, Error, text};
-use crate::types::Record;
-use crate::values::Score;
-use crate::values::geo::Point;
-use crate::values::json::{JsonRef, JsonType, Limit, Match, Path, Scalar};
+use crate::schema::{Field, FieldId, FieldKind, TagOptions};
+use crate::shape::{CoordinateSystem, Shape};
+use crate::vector::{Vector, VectorOptions};
+use crate::words::quoted;
+use crate::{Budget, Error, text};
 
 /// The most bytes in all indexed values of one document. It bounds the time and the memory of one
 /// step of a build, also where many fields read the same long value.

@@ -5,9 +5,9 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use nodesync_base::codec::{ByteForm, Malformed, Reader, fallible, put_count};
 
-use crate::codec::{ByteForm, Malformed, Reader, fallible, put_count};
-use crate::search::words::parse_number;
+use crate::words::parse_number;
 
 /// The most lists inside one another. Each step of a pipeline adds at most one.
 pub const LIST_DEPTH_MAX: usize = 128;

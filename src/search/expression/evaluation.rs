@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use super::datum::{Datum, canonical};
 use super::functions::Meter;
 use super::parser::{Operator, Subexpression};
-use crate::search::Error;
+use crate::Error;
 
 /// The value of a term; `None` if it needs a property that the row lacks.
 pub fn evaluate(

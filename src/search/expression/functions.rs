@@ -3,11 +3,11 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
+use nodesync_base::values::geo::Point;
 
 use super::datum::Datum;
 use super::time::{self, DAY, Time};
-use crate::search::{Budget, Error};
-use crate::values::geo::Point;
+use crate::{Budget, Error};
 
 /// The most bytes of strings and lists that an expression may make for one row.
 pub const MADE_BYTES_MAX: usize = 16 << 20;

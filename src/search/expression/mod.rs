@@ -26,8 +26,9 @@ pub use datum::{Datum, LIST_DEPTH_MAX, canonical, print_number};
 pub use functions::MATCHED_TERMS_MAX;
 pub use parser::MATCHED_TERMS;
 
+use nodesync_base::codec::{ByteForm, Malformed, Reader};
+
 use super::{Budget, Error};
-use crate::codec::{ByteForm, Malformed, Reader};
 
 /// A parsed expression.
 #[derive(Clone, Debug)]

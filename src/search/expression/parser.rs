@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::datum::Datum;
 use super::functions::{FIRST_TERMS, Function};
-use crate::search::Error;
-use crate::search::words::{parse_number, quoted};
+use crate::Error;
+use crate::words::{parse_number, quoted};
 
 /// The longest expression. RedisVL's router sends about 70 bytes for each route.
 pub const LEN_MAX: usize = 64 << 10;

@@ -1,12 +1,12 @@
 //! Expressions, against replies of Redis and against arbitrary text.
 
+use nodesync_base::rng::Rng;
+use nodesync_base::types::Date;
 use proptest::prelude::*;
 
 use super::functions::MADE_BYTES_MAX;
 use super::parser::{DEPTH_MAX, LEN_MAX};
 use super::*;
-use crate::rng::Rng;
-use crate::types::Date;
 
 pub fn shown(value: &Datum) -> String {
     match value {

@@ -1,6 +1,6 @@
 //! Times in UTC, and the formats of C's `strftime` and `strptime` in the POSIX locale.
 
-use crate::types::Date;
+use nodesync_base::types::Date;
 
 /// The seconds of a day.
 pub const DAY: i64 = 86_400;

@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
+use nodesync_base::types::groups::SlotRange;
+use nodesync_base::types::{Record, UnixTime};
+
 use super::fields::{FieldChange, FieldIndex};
 use super::table::{Norms, Table, next_expiry};
 use super::words::{Terms, WordIndex};
-use crate::search::document::{Document, Misfit, Values};
-use crate::search::expression::Datum;
-use crate::search::schema::{Definition, Language};
-use crate::search::shared::{DocumentId, DocumentSet, SharedVec};
-use crate::search::{Budget, Error};
-use crate::types::groups::SlotRange;
-use crate::types::{Record, UnixTime};
+use crate::document::{Document, Misfit, Values};
+use crate::expression::Datum;
+use crate::schema::{Definition, Language};
+use crate::shared::{DocumentId, DocumentSet, SharedVec};
+use crate::{Budget, Error};
 
 /// A document fails a FILTER that takes more work for it, about 0.2 s, or reads more bytes of it.
 const FILTER_WORK_MAX: u64 = 16 << 20;

@@ -10,10 +10,10 @@ use roaring::RoaringBitmap;
 
 use super::postings::Postings;
 use super::words::{occurs_in, unpack};
-use crate::search::query::TextFields;
-use crate::search::shared::{CompactBytes, DocumentId, DocumentSet};
-use crate::search::words::quoted;
-use crate::search::{Budget, Error};
+use crate::query::TextFields;
+use crate::shared::{CompactBytes, DocumentId, DocumentSet};
+use crate::words::quoted;
+use crate::{Budget, Error};
 
 /// A part of an evaluated query. Its sets are right for the documents that its parent asks about.
 pub enum Node<'a> {

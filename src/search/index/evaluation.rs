@@ -14,11 +14,11 @@ use super::patterns::expand;
 use super::profiling::describe;
 use super::table::RECORD_WORK;
 use super::words::{self, occurs_in};
-use crate::search::query::{ExpandedWord, Literal, Pattern, Query, TextFields, VectorRange};
-use crate::search::schema::{FieldId, FieldKind};
-use crate::search::shared::Union;
-use crate::search::vector::{Neighbour, Vector, VectorIndex};
-use crate::search::{Budget, Error, ProfileEntry, ProfileMark};
+use crate::query::{ExpandedWord, Literal, Pattern, Query, TextFields, VectorRange};
+use crate::schema::{FieldId, FieldKind};
+use crate::shared::Union;
+use crate::vector::{Neighbour, Vector, VectorIndex};
+use crate::{Budget, Error, ProfileEntry, ProfileMark};
 
 /// The candidates of a part of a query; `None` for all documents.
 pub type Within<'a> = Option<&'a RoaringBitmap>;

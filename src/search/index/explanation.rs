@@ -4,8 +4,8 @@ use super::cursor::{Condition, Node, Positions};
 use super::options::Scorer;
 use super::scores::{Scoring, outermost_parts};
 use super::table::Norms;
-use crate::search::shared::DocumentId;
-use crate::search::{Budget, Error};
+use crate::shared::DocumentId;
+use crate::{Budget, Error};
 
 /// The explanation of one document's score, while it is written.
 pub struct Explanation<'a, 'b> {

@@ -1,12 +1,12 @@
 //! The part of an index that belongs to one field.
 
 use super::numbers::NumberIndex;
-use crate::search::cache_file::require;
-use crate::search::document::{Tags, Values};
-use crate::search::schema::{Field, FieldKind, TagOptions};
-use crate::search::shared::{CompactBytes, DocumentId, DocumentSet, SharedMap};
-use crate::search::vector::{Vector, VectorIndex};
-use crate::search::{Budget, Error};
+use crate::cache_file::require;
+use crate::document::{Tags, Values};
+use crate::schema::{Field, FieldKind, TagOptions};
+use crate::shared::{CompactBytes, DocumentId, DocumentSet, SharedMap};
+use crate::vector::{Vector, VectorIndex};
+use crate::{Budget, Error};
 
 /// The structures of one field. Those that its type does not use stay empty. The words of all TEXT
 /// fields are in one place, `WordIndex`.

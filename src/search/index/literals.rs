@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 
-use crate::search::document::Document;
-use crate::search::query::Literal;
-use crate::search::schema::Definition;
-use crate::search::text::{self, Breaks};
-use crate::search::{Budget, Error};
+use crate::document::Document;
+use crate::query::Literal;
+use crate::schema::Definition;
+use crate::text::{self, Breaks};
+use crate::{Budget, Error};
 
 /// True if one string of the literal's fields has its words in a row.
 pub fn has_literal(

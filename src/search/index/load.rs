@@ -6,16 +6,17 @@
 
 use std::sync::Arc;
 
+use nodesync_base::types::{Record, UnixTime};
+
 use super::contents::Index;
 use super::fields::{FieldIndex, SetKind};
 use super::save::fingerprint;
 use super::table::{Norms, next_expiry};
-use crate::search::cache_file::{Frame, ItemReader, MALFORMED, ReadAt, Section, require};
-use crate::search::document::{Document, Values};
-use crate::search::shared::DocumentId;
-use crate::search::vector::VectorIndex;
-use crate::search::{Budget, Definition, Error};
-use crate::types::{Record, UnixTime};
+use crate::cache_file::{Frame, ItemReader, MALFORMED, ReadAt, Section, require};
+use crate::document::{Document, Values};
+use crate::shared::DocumentId;
+use crate::vector::VectorIndex;
+use crate::{Budget, Definition, Error};
 
 /// The work of an item beside one unit for each of its bytes, …
 const ITEM_WORK: u64 = 5;

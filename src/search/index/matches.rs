@@ -4,6 +4,8 @@ use std::borrow::Cow;
 use std::cmp::{Ordering, Reverse};
 
 use bytes::Bytes;
+use nodesync_base::types::Record;
+use nodesync_base::values::Score;
 use roaring::RoaringBitmap;
 
 use super::contents::Index;
@@ -13,14 +15,12 @@ use super::numbers::Cell;
 use super::options::Options;
 use super::scores::Scoring;
 use super::table::RECORD_WORK;
-use crate::search::document::{Document, SortKey};
-use crate::search::expression::{Datum, MATCHED_TERMS_MAX};
-use crate::search::schema::{FieldId, FieldKind};
-use crate::search::shared::{DocumentId, Union};
-use crate::search::vector::Neighbour;
-use crate::search::{Budget, Error};
-use crate::types::Record;
-use crate::values::Score;
+use crate::document::{Document, SortKey};
+use crate::expression::{Datum, MATCHED_TERMS_MAX};
+use crate::schema::{FieldId, FieldKind};
+use crate::shared::{DocumentId, Union};
+use crate::vector::Neighbour;
+use crate::{Budget, Error};
 
 /// The rank of a document that lacks the value of the order. No number has this mark.
 const UNRANKED: u64 = u64::MAX;

@@ -43,7 +43,7 @@ mod shapes;
 mod spelling;
 mod table;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 mod words;
 
 pub use contents::{Index, Numbering};

@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
+use nodesync_base::values::Score;
+use nodesync_base::values::geo::Point;
 use roaring::RoaringBitmap;
 
-use crate::search::document::geohash_of;
-use crate::search::query::{Circle, NumericRange};
-use crate::search::shared::{DocumentId, SharedMap, SharedVec, Union};
-use crate::search::{Budget, Error};
-use crate::values::Score;
-use crate::values::geo::Point;
+use crate::document::geohash_of;
+use crate::query::{Circle, NumericRange};
+use crate::shared::{DocumentId, SharedMap, SharedVec, Union};
+use crate::{Budget, Error};
 
 /// In the column, for documents with no value and with several. No number has these marks.
 const NONE: u64 = 0;

@@ -1,10 +1,10 @@
 //! What a query says beside its tree.
 
 use bytes::Bytes;
+use nodesync_base::types::groups::SlotSet;
 
-use crate::search::schema::Language;
-use crate::search::words::is_keyword;
-use crate::types::groups::SlotSet;
+use crate::schema::Language;
+use crate::words::is_keyword;
 
 /// Says whether a user may read a key.
 pub type MayRead<'a> = &'a dyn Fn(&[u8]) -> bool;
@@ -16,7 +16,7 @@ pub struct KeyScope<'a> {
     pub slots: Option<&'a SlotSet>,
     /// Only the keys for which this is true.
     pub may_read: Option<MayRead<'a>>,
-    /// The id of the log that has written the keys, for [`Cutoffs`](crate::search::Cutoffs).
+    /// The id of the log that has written the keys, for [`Cutoffs`](crate::Cutoffs).
     pub log: u64,
 }
 

@@ -2,11 +2,11 @@
 //! only the query's budget limits them, so no document is left out silently.
 
 use memchr::memmem::Finder;
+use nodesync_base::types::glob::{Glob, Place};
 
-use crate::search::query::Pattern;
-use crate::search::shared::{CompactBytes, SharedMap};
-use crate::search::{Budget, Error};
-use crate::types::glob::{Glob, Place};
+use crate::query::Pattern;
+use crate::shared::{CompactBytes, SharedMap};
+use crate::{Budget, Error};
 
 /// The steps of a glob between two reports to the budget.
 const GLOB_STEPS: u64 = 4096;

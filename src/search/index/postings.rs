@@ -3,9 +3,9 @@
 use roaring::RoaringBitmap;
 use triomphe::Arc;
 
-use crate::search::cache_file::{ItemReader, require};
-use crate::search::shared::{CompactBytes, DocumentId, SharedMap};
-use crate::search::{Budget, Error};
+use crate::cache_file::{ItemReader, require};
+use crate::shared::{CompactBytes, DocumentId, SharedMap};
+use crate::{Budget, Error};
 
 /// A longer block is split, unless it has only one entry. Each change writes one block anew.
 const BLOCK_LEN_MAX: usize = 240;
@@ -270,8 +270,9 @@ pub fn take_varint(bytes: &mut &[u8]) -> Option<u32> {
 mod tests {
     use std::collections::BTreeMap;
 
+    use nodesync_base::rng::Rng;
+
     use super::*;
-    use crate::rng::Rng;
 
     #[test]
     fn blocks_split_and_vanish_and_their_memory_returns() {

@@ -1,9 +1,9 @@
 //! The names that FT.PROFILE gives to the parts of a query: those of Redis's iterators.
 
 use super::cursor::Node;
-use crate::search::ProfileEntry;
-use crate::search::query::{Pattern, Query};
-use crate::search::words::quoted;
+use crate::ProfileEntry;
+use crate::query::{Pattern, Query};
+use crate::words::quoted;
 
 /// The entry of a part with `count` matches; `None` if the entry of its only child says it all.
 #[cold]

@@ -1,6 +1,8 @@
 //! The questions that an index answers: a query, the tags of a field, and its statistics.
 
 use bytes::Bytes;
+use nodesync_base::codec::{ByteForm, Malformed, Reader};
+use nodesync_base::types::groups::SlotSet;
 use roaring::RoaringBitmap;
 
 use super::contents::Index;
@@ -11,13 +13,11 @@ use super::options::{KeyScope, Options};
 use super::profiling::describe;
 use super::scores::scores;
 use super::table::RECORD_WORK;
-use crate::codec::{ByteForm, Malformed, Reader};
-use crate::search::query::{Knn, Query};
-use crate::search::schema::FieldId;
-use crate::search::shared::Union;
-use crate::search::vector::Neighbour;
-use crate::search::{Budget, Error};
-use crate::types::groups::SlotSet;
+use crate::query::{Knn, Query};
+use crate::schema::FieldId;
+use crate::shared::Union;
+use crate::vector::Neighbour;
+use crate::{Budget, Error};
 
 /// The figures of FT.INFO. All but the bytes are the same on all nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

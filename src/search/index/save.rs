@@ -16,15 +16,15 @@
 
 use std::io::{self, Write};
 
+use nodesync_base::rng::mix;
+use nodesync_base::types::{Record, UnixTime};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::contents::Index;
 use super::fields::{FieldIndex, SetKind};
-use crate::rng::mix;
-use crate::search::Definition;
-use crate::search::cache_file::{ItemWriter, Section};
-use crate::search::shared::DocumentSet;
-use crate::types::{Record, UnixTime};
+use crate::Definition;
+use crate::cache_file::{ItemWriter, Section};
+use crate::shared::DocumentSet;
 
 /// Raise it when the file changes, and **whenever a document gets other terms, tags, numbers or
 /// codes than before**: by the tokenizer, a stemmer, a JSON path, a FILTER or a limit.

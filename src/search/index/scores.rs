@@ -20,8 +20,8 @@ use super::cursor::{Condition, Node, Positions};
 use super::options::{Normalization, Options, Scorer};
 use super::table::{Norms, RECORD_WORK};
 use super::words::unpack;
-use crate::search::shared::DocumentId;
-use crate::search::{Budget, Error};
+use crate::shared::DocumentId;
+use crate::{Budget, Error};
 
 /// BM25's `k₁`. Redis keeps it in 32 bits, and clients' tests compare all digits of a score.
 const K1: f64 = 1.2_f32 as f64;

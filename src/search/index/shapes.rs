@@ -5,10 +5,10 @@ use roaring::RoaringBitmap;
 
 use super::contents::Index;
 use super::fields::FieldIndex;
-use crate::search::schema::{FieldId, FieldKind};
-use crate::search::shape::{Relation, Shape, Window};
-use crate::search::shared::Union;
-use crate::search::{Budget, Error};
+use crate::schema::{FieldId, FieldKind};
+use crate::shape::{Relation, Shape, Window};
+use crate::shared::Union;
+use crate::{Budget, Error};
 
 /// The work of a search among the keys.
 const SEEK_WORK: u64 = 20;

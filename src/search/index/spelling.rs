@@ -1,15 +1,15 @@
 //! The words of an index that are spelled like a given one.
 
 use bytes::Bytes;
+use nodesync_base::codec::byte_form;
 
 use super::contents::Index;
 use super::options::KeyScope;
 use super::patterns::Matcher;
 use super::postings::Postings;
 use super::words::occurs_in;
-use crate::codec::byte_form;
-use crate::search::query::{Pattern, TextFields};
-use crate::search::{Budget, Error};
+use crate::query::{Pattern, TextFields};
+use crate::{Budget, Error};
 
 /// A word that may be meant by a term of a query.
 #[derive(Clone, Debug)]

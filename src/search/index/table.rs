@@ -1,11 +1,11 @@
 //! The records of an index: by number, by key, by slot and by expiry.
 
+use nodesync_base::types::groups::{SlotRange, key_slot};
+use nodesync_base::types::{Record, UnixTime};
 use roaring::RoaringBitmap;
 
-use crate::search::shared::{CompactBytes, DocumentId, SharedMap, SharedVec};
-use crate::search::{Budget, Error};
-use crate::types::groups::{SlotRange, key_slot};
-use crate::types::{Record, UnixTime};
+use crate::shared::{CompactBytes, DocumentId, SharedMap, SharedVec};
+use crate::{Budget, Error};
 
 /// The time until which a record without expiries stays as it is.
 pub const FOREVER: UnixTime = UnixTime(u64::MAX);

@@ -8,12 +8,12 @@ use std::io;
 use std::sync::Arc;
 
 use super::postings::{Postings, put_varint, take_varint};
-use crate::search::cache_file::{ItemReader, ItemWriter, MALFORMED, Section, require};
-use crate::search::document::Values;
-use crate::search::query::TextFields;
-use crate::search::schema::{Definition, Field, Language};
-use crate::search::shared::{CompactBytes, DocumentId, SharedMap};
-use crate::search::{Budget, Error, text};
+use crate::cache_file::{ItemReader, ItemWriter, MALFORMED, Section, require};
+use crate::document::Values;
+use crate::query::TextFields;
+use crate::schema::{Definition, Field, Language};
+use crate::shared::{CompactBytes, DocumentId, SharedMap};
+use crate::{Budget, Error, text};
 
 /// A shorter word of a document is not stemmed (Redis: `MINSTEMLEN`).
 const STEMMED_LEN_MIN: usize = 4;

@@ -1,8 +1,9 @@
 //! The expressions that select time series by their labels.
 
-use crate::codec::put_bytes;
-use crate::search::Error;
-use crate::search::shared::CompactBytes;
+use nodesync_base::codec::put_bytes;
+
+use crate::Error;
+use crate::shared::CompactBytes;
 
 /// The most bytes of a filter, in which a label counts once for each of its values.
 const FILTER_BYTES_MAX: usize = 1 << 20;

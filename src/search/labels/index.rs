@@ -1,12 +1,12 @@
 //! An inverted index from labels to the names of time series. It holds no record, so an append
 //! does not concern it, and a series may go cold.
 
+use nodesync_base::codec::{Reader, put_bytes};
 use roaring::RoaringBitmap;
 
 use super::filter::{LabelFilter, term};
-use crate::codec::{Reader, put_bytes};
-use crate::search::shared::{CompactBytes, DocumentId, DocumentSet, SharedMap, SharedVec, Union};
-use crate::search::{Budget, Error};
+use crate::shared::{CompactBytes, DocumentId, DocumentSet, SharedMap, SharedVec, Union};
+use crate::{Budget, Error};
 
 /// A short query has at most this many terms, …
 const SHORT_TERMS_MAX: usize = 64;
@@ -155,8 +155,9 @@ impl LabelIndex {
 
 #[cfg(test)]
 mod tests {
+    use nodesync_base::rng::Rng;
+
     use super::*;
-    use crate::rng::Rng;
 
     #[test]
     fn it_finds_what_a_scan_finds_and_gives_its_memory_back() {

@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use nodesync_base::types::parse_integer;
 
 use super::expansion::set_phonetic;
 use super::parser::{Parsed, Parser, indexed_field};
 use super::phrases::loose_phrase;
 use super::scanner::{is_word_byte, unescape};
 use super::tree::{Knn, Query, VectorRange};
-use crate::search::Error;
-use crate::search::schema::{Definition, EF_MAX, FieldId, WEIGHT_MAX};
-use crate::search::vector::{Algorithm, Metric};
-use crate::search::words::{is_keyword, keyword, parse_number, quoted, unsupported};
-use crate::types::parse_integer;
+use crate::Error;
+use crate::schema::{Definition, EF_MAX, FieldId, WEIGHT_MAX};
+use crate::vector::{Algorithm, Metric};
+use crate::words::{is_keyword, keyword, parse_number, quoted, unsupported};
 
 /// The most conditions on vectors in a query that yield a distance. Each result holds them all.
 const DISTANCES_MAX: usize = 16;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::tree::{ExpandedWord, Pattern, Query, TextFields};
-use crate::search::schema::{Definition, Field};
-use crate::search::words::{keyword, quoted};
-use crate::search::{Error, WordPairs, phonetic};
+use crate::schema::{Definition, Field};
+use crate::words::{keyword, quoted};
+use crate::{Error, WordPairs, phonetic};
 
 /// EXPANDER: the further words that a word of a query matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 
 use super::tree::{Knn, NumericRange, Pattern, Query, TextFields};
-use crate::search::schema::{Definition, FieldId, Language};
-use crate::search::{Budget, Error};
+use crate::schema::{Definition, FieldId, Language};
+use crate::{Budget, Error};
 
 impl Query {
     /// The tree as indented lines. `language` is that of the stems, or `None` for VERBATIM.

@@ -1,14 +1,15 @@
 //! The conditions on tags, numbers and places.
 
+use nodesync_base::values::geo::{Point, Unit};
+
 use super::parser::{Parser, indexed_field, needs_index_empty};
 use super::scanner::unescape;
 use super::tree::{Circle, NumericRange, Pattern, Query};
-use crate::search::Error;
-use crate::search::schema::{Definition, FieldKind};
-use crate::search::shape::Relation;
-use crate::search::text::fold;
-use crate::search::words::{Words, parse_number, quoted};
-use crate::values::geo::{Point, Unit};
+use crate::Error;
+use crate::schema::{Definition, FieldKind};
+use crate::shape::Relation;
+use crate::text::fold;
+use crate::words::{Words, parse_number, quoted};
 
 /// One end of a numeric range.
 #[derive(Clone, Copy)]

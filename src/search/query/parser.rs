@@ -15,9 +15,9 @@ use super::phrases::{chinese_runs, phrase};
 use super::scanner::{Scanner, is_word_byte, unescape, wildcard_as_glob, word_len};
 use super::tree::{Pattern, Query, TextFields};
 use super::{DEPTH_MAX, Syntax};
-use crate::search::Error;
-use crate::search::schema::{Definition, Field, FieldId, WEIGHT_MAX};
-use crate::search::text::{self, Breaks, Token, fold, has_chinese, tokens};
+use crate::Error;
+use crate::schema::{Definition, Field, FieldId, WEIGHT_MAX};
+use crate::text::{self, Breaks, Token, fold, has_chinese, tokens};
 
 /// A part of a query, or `None` if it has only bare stop words.
 pub type Parsed = Result<Option<Query>, Error>;

@@ -5,8 +5,8 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::tree::{Literal, Query, TextFields};
-use crate::search::schema::Definition;
-use crate::search::text::spans;
+use crate::schema::Definition;
+use crate::text::spans;
 
 /// The query for these words in a row. They are those of a [`Literal`].
 pub fn phrase(fields: TextFields, words: &[Bytes], definition: &Definition) -> Query {

@@ -2,9 +2,9 @@
 //! and is part of a tag), so the parser asks for the kind of token that it expects.
 
 use super::{QUERY_LEN_MAX, Syntax, TERMS_MAX};
-use crate::search::Error;
-use crate::search::text::is_separator;
-use crate::search::words::quoted;
+use crate::Error;
+use crate::text::is_separator;
+use crate::words::quoted;
 
 /// A position in a query, and the room that is left within the limits.
 pub struct Scanner<'a> {

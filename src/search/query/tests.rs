@@ -1,8 +1,8 @@
 //! Queries as FT.EXPLAIN shows them, their errors and their limits.
 
 use super::*;
-use crate::search::schema::tests::parsed;
-use crate::search::{Budget, Definition};
+use crate::testing::parsed;
+use crate::{Budget, Definition};
 
 fn definition() -> Definition {
     parsed(

@@ -1,12 +1,12 @@
 //! A parsed query: its fields are resolved, and its parameters are put in.
 
 use bytes::Bytes;
+use nodesync_base::types::Version;
+use nodesync_base::values::geo::{Point, Unit};
 
-use crate::search::schema::{Definition, FieldId, LateSynonyms};
-use crate::search::shape::Relation;
-use crate::search::{Budget, Error, WordPairs};
-use crate::types::Version;
-use crate::values::geo::{Point, Unit};
+use crate::schema::{Definition, FieldId, LateSynonyms};
+use crate::shape::Relation;
+use crate::{Budget, Error, WordPairs};
 
 /// A condition on documents.
 ///

@@ -1,13 +1,13 @@
 //! One field of a schema.
 
 use bytes::Bytes;
+use nodesync_base::types::Level;
 
 use super::{Source, vector};
-use crate::search::shape::CoordinateSystem;
-use crate::search::vector::VectorOptions;
-use crate::search::words::{Words, bad_arguments, keyword, quoted};
-use crate::search::{Error, phonetic};
-use crate::types::Level;
+use crate::shape::CoordinateSystem;
+use crate::vector::VectorOptions;
+use crate::words::{Words, bad_arguments, keyword, quoted};
+use crate::{Error, phonetic};
 
 /// The greatest weight of a field or of a part of a query. It keeps every score finite.
 pub const WEIGHT_MAX: f64 = 1e9;

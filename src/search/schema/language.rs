@@ -4,8 +4,8 @@ use std::borrow::Cow;
 
 use frostem::{Algorithm, Stemmer};
 
-use crate::search::Error;
-use crate::search::words::is_keyword;
+use crate::Error;
+use crate::words::is_keyword;
 
 /// A longer word is its own stem: some rules take quadratic time.
 const STEMMED_LEN_MAX: usize = 64;

@@ -1,20 +1,9 @@
 //! The words of FT.CREATE, their logged form, and their refusals.
 
+use nodesync_base::rng::Rng;
+
 use super::*;
-use crate::rng::Rng;
-
-/// The words of a line. `␣` is a blank within a word.
-pub fn split(line: &str) -> Vec<Vec<u8>> {
-    line.split(' ').map(|word| word.replace('␣', " ").into()).collect()
-}
-
-pub fn slices(words: &[Vec<u8>]) -> Vec<&[u8]> {
-    words.iter().map(Vec::as_slice).collect()
-}
-
-pub fn parsed(line: &str) -> Result<Definition, Error> {
-    Definition::parse(&slices(&split(line)))
-}
+use crate::testing::{parsed, slices, split};
 
 const EVERYTHING: &str = "i on json prefix 2 a: b: filter @n>1 language German language_field $.l \
     score 0.5 score_field $.s payload_field $.p stopwords 2 B a nooffsets nofreqs maxtextfields \

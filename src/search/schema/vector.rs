@@ -1,8 +1,8 @@
 //! The words of a vector field.
 
-use crate::search::Error;
-use crate::search::vector::{Algorithm, ElementType, HnswOptions, Metric, VectorOptions};
-use crate::search::words::{Words, bad_arguments, is_keyword, keyword, quoted, unsupported};
+use crate::Error;
+use crate::vector::{Algorithm, ElementType, HnswOptions, Metric, VectorOptions};
+use crate::words::{Words, bad_arguments, is_keyword, keyword, quoted, unsupported};
 
 /// The greatest EF_RUNTIME.
 pub const EF_MAX: usize = 1 << 20;

@@ -7,7 +7,7 @@ use super::bounds::{Bounds, Window};
 use super::point::{CoordinateSystem, Vertex};
 use super::ring::{Ring, invalid};
 use super::wkt::{self, Wkt};
-use crate::search::{Budget, Error};
+use crate::{Budget, Error};
 
 /// The relation of a document's shape to that of a query. FT.EXPLAIN shows the numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

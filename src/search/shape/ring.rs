@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use super::bounds::Bounds;
 use super::point::{CoordinateSystem, Vertex, Xyz, dot, minus};
-use crate::search::{Budget, Error};
+use crate::{Budget, Error};
 
 /// The work of comparing two edges.
 const EDGE_WORK: u64 = 8;

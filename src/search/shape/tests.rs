@@ -1,16 +1,16 @@
 //! Shapes in an index. `tests/processes/redis_twin` compares their relations with those of Redis.
 
+use nodesync_base::codec::ByteForm;
+use nodesync_base::rng::Rng;
+use nodesync_base::types::{Level, Record, UnixTime, Version};
+use nodesync_base::values::Listed;
+use nodesync_base::values::json::Json;
+
 use super::CoordinateSystem::{Flat, Spherical};
 use super::{Relation, Shape};
-use crate::codec::ByteForm;
-use crate::rng::Rng;
-use crate::search::aggregate::tests::index;
-use crate::search::index::Options;
-use crate::search::schema::tests::parsed;
-use crate::search::{Budget, Definition, Index, KeyScope, Query};
-use crate::types::{Level, Record, UnixTime, Version};
-use crate::values::Listed;
-use crate::values::json::Json;
+use crate::index::Options;
+use crate::testing::{index, parsed};
+use crate::{Budget, Definition, Index, KeyScope, Query};
 
 fn index_of(system: &str, shapes: &[String]) -> Index {
     let mut index = index(&format!("i ON JSON SCHEMA $ GEOSHAPE {system}"), [""; 0]);

@@ -2,8 +2,8 @@
 
 use super::point::{CoordinateSystem, Vertex};
 use super::ring::invalid;
-use crate::search::words::{parse_number, quoted};
-use crate::search::{Budget, Error};
+use crate::words::{parse_number, quoted};
+use crate::{Budget, Error};
 
 /// The most vertices of a shape, …
 const VERTICES_MAX: usize = 32_768;

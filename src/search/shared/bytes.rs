@@ -6,7 +6,7 @@ use std::ops::Deref;
 use triomphe::Arc;
 
 use super::ALLOCATION_BYTES;
-use crate::search::{Budget, Error};
+use crate::{Budget, Error};
 
 /// With their length and the variant's tag, these bytes fill three words.
 const INLINE_LEN_MAX: usize = 22;

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use nodesync_base::rng::Rng;
+
 use super::*;
-use crate::rng::Rng;
 
 #[test]
 fn a_vector_keeps_its_old_versions() {

@@ -8,7 +8,7 @@
 use super::distance::{Vector, rounded};
 use super::kernels::code_product;
 use super::options::{ElementType, Metric, VectorOptions};
-use crate::search::Error;
+use crate::Error;
 
 /// The bytes of a [`Header`], which follows the elements of a code.
 const HEADER_LEN: usize = 12;
@@ -147,9 +147,10 @@ impl Header {
 
 #[cfg(test)]
 mod tests {
+    use nodesync_base::rng::Rng;
+
     use super::super::options::Algorithm;
     use super::*;
-    use crate::rng::Rng;
 
     fn options(element_type: ElementType, metric: Metric, dimensions: usize) -> VectorOptions {
         VectorOptions { algorithm: Algorithm::Flat, element_type, dimensions, metric }

@@ -1,13 +1,13 @@
 //! A vector, and the distance between two of them.
 
 use bytes::Bytes;
+use nodesync_base::values::half::{
+    BFLOAT16_FRACTION_BITS, FLOAT16_FRACTION_BITS, narrow, widen_bfloat16, widen_float16,
+};
 
 use super::kernels::{Summand, sum};
 use super::options::{ElementType, Metric, VectorOptions};
-use crate::search::Error;
-use crate::values::half::{
-    BFLOAT16_FRACTION_BITS, FLOAT16_FRACTION_BITS, narrow, widen_bfloat16, widen_float16,
-};
+use crate::Error;
 
 /// About the allocation in which `Bytes` counts its clones.
 const HANDLE_BYTES: usize = 64;

@@ -5,6 +5,8 @@
 //! node knows all nodes that lead to it, and they are few. It can leave the graph or change its
 //! number in a bounded step, and no tombstone or gap remains.
 
+use nodesync_base::rng::{Rng, mix};
+
 use super::distance::Vector;
 use super::layer::Layer;
 use super::links::Adjacency;
@@ -12,9 +14,8 @@ use super::options::HnswOptions;
 use super::rows::RowId;
 use super::table::VectorTable;
 use super::walk::{Beam, GraphWalk, Measure, Near};
-use crate::rng::{Rng, mix};
-use crate::search::cache_file::{ItemReader, ItemWriter, MALFORMED, require};
-use crate::search::{Budget, Error};
+use crate::cache_file::{ItemReader, ItemWriter, MALFORMED, require};
+use crate::{Budget, Error};
 
 /// No graph of 2^32 nodes needs more layers.
 const LEVEL_MAX: usize = 32;

@@ -13,9 +13,9 @@ use super::options::{Algorithm, VectorOptions};
 use super::rows::RowId;
 use super::search::VectorSearch;
 use super::table::{REMOVED, VectorTable};
-use crate::search::cache_file::{ItemReader, ItemWriter, MALFORMED, Section, require};
-use crate::search::shared::{CompactBytes, DocumentId, SharedMap};
-use crate::search::{Budget, Error};
+use crate::cache_file::{ItemReader, ItemWriter, MALFORMED, Section, require};
+use crate::shared::{CompactBytes, DocumentId, SharedMap};
+use crate::{Budget, Error};
 
 /// The vectors of one field. A clone is cheap and shares all pages.
 ///
@@ -172,11 +172,7 @@ impl VectorIndex {
 /// The only node of an unchanged document stays with it. Any other node counts as removed until an
 /// equal vector claims it, which takes a hash and a search.
 impl VectorIndex {
-    pub(in crate::search) fn save_codes(
-        &self,
-        at: usize,
-        out: &mut ItemWriter<'_>,
-    ) -> io::Result<()> {
+    pub(crate) fn save_codes(&self, at: usize, out: &mut ItemWriter<'_>) -> io::Result<()> {
         for row in 0..self.linked() {
             out.item(Section::Codes, at)?;
             let document = self.table.document(row);
@@ -188,11 +184,7 @@ impl VectorIndex {
         Ok(())
     }
 
-    pub(in crate::search) fn save_links(
-        &self,
-        at: usize,
-        out: &mut ItemWriter<'_>,
-    ) -> io::Result<()> {
+    pub(crate) fn save_links(&self, at: usize, out: &mut ItemWriter<'_>) -> io::Result<()> {
         let Some(graph) = &self.graph else { return Ok(()) };
         for node in 0..self.linked() {
             out.item(Section::Links, at)?;
@@ -201,7 +193,7 @@ impl VectorIndex {
         Ok(())
     }
 
-    pub(in crate::search) fn load_code(
+    pub(crate) fn load_code(
         &mut self,
         item: &mut ItemReader<'_>,
         is_kept: impl Fn(DocumentId) -> bool,
@@ -219,7 +211,7 @@ impl VectorIndex {
     }
 
     /// Adds all vectors of an unchanged document.
-    pub(in crate::search) fn load_vectors(&mut self, document: DocumentId, vectors: Vec<Vector>) {
+    pub(crate) fn load_vectors(&mut self, document: DocumentId, vectors: Vec<Vector>) {
         let mut own_row = self.table.latest_row(document);
         for vector in vectors {
             match own_row.take() {
@@ -229,7 +221,7 @@ impl VectorIndex {
         }
     }
 
-    pub(in crate::search) fn load_links(
+    pub(crate) fn load_links(
         &mut self,
         item: &mut ItemReader<'_>,
         budget: &mut Budget<'_>,
@@ -246,7 +238,7 @@ impl VectorIndex {
     }
 
     /// True if a load has given each row a vector, and each link both ends.
-    pub(in crate::search) fn is_whole(&self) -> bool {
+    pub(crate) fn is_whole(&self) -> bool {
         (0..self.table.len()).all(|row| !self.table.vector(row).bytes().is_empty())
             && self.graph.as_ref().is_none_or(HnswGraph::is_symmetric)
     }

@@ -9,9 +9,9 @@ use std::ops::{Add, Mul, Sub};
 
 use multiversion::multiversion;
 use multiversion::target::match_target;
+use nodesync_base::values::half::{widen_bfloat16, widen_float16};
 
 use super::options::ElementType;
-use crate::values::half::{widen_bfloat16, widen_float16};
 
 /// The number of partial sums. They fill four AVX registers, which hides the latency of additions.
 /// Another number changes the last bits of distances, so nodes of two versions would disagree.
@@ -228,11 +228,11 @@ mod x86 {
 
 #[cfg(test)]
 mod tests {
+    use nodesync_base::rng::Rng;
     use xxhash_rust::xxh3::Xxh3;
 
     use super::super::options::VectorOptions;
     use super::*;
-    use crate::rng::Rng;
 
     /// Elements of similar size, so that the order of a sum shows in its last bits.
     fn blob(rng: &mut Rng, element_type: ElementType, dimensions: usize) -> Vec<u8> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::kernels::prefetch;
 use super::rows::{ARC_HEADER, RowId, Rows};
-use crate::search::shared::SharedVec;
+use crate::shared::SharedVec;
 
 /// A new node changes the lists of many others, so these pages are small.
 const PAGE_BYTES: usize = 4096;

@@ -1,7 +1,7 @@
 //! The nearest documents among those that a search has seen.
 
-use crate::search::shared::DocumentId;
-use crate::search::{Budget, Error};
+use crate::shared::DocumentId;
+use crate::{Budget, Error};
 
 /// A document that a search for vectors has found.
 #[derive(Clone, Copy, Debug, PartialEq)]

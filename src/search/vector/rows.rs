@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::search::shared::SharedVec;
+use crate::shared::SharedVec;
 
 /// The number of a row. A vector's row is also its node in the graph.
 pub type RowId = u32;

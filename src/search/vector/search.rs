@@ -9,8 +9,8 @@ use super::neighbours::{Neighbour, Neighbours};
 use super::rows::RowId;
 use super::table::{REMOVED, VectorTable};
 use super::walk::{Beam, Measure, Near};
-use crate::search::shared::DocumentId;
-use crate::search::{Budget, Error};
+use crate::shared::DocumentId;
+use crate::{Budget, Error};
 
 /// A distance in a walk through the graph takes about as long as this many in a scan.
 const WALK_COST: usize = 2;

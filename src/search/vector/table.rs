@@ -5,7 +5,7 @@ use super::distance::Vector;
 use super::kernels::prefetch;
 use super::options::VectorOptions;
 use super::rows::{RowId, Rows};
-use crate::search::shared::{DocumentId, SharedVec};
+use crate::shared::{DocumentId, SharedVec};
 
 /// A write copies one or two such pages while a query holds the version. Smaller pages would waste
 /// more memory after their last row.

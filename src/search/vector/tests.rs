@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use nodesync_base::rng::Rng;
 use roaring::RoaringBitmap;
 
 use super::*;
-use crate::rng::Rng;
-use crate::search::Budget;
-use crate::search::shared::DocumentId;
+use crate::Budget;
+use crate::shared::DocumentId;
 
 const K: usize = 10;
 

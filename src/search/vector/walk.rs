@@ -9,7 +9,7 @@ use super::kernels::prefetch;
 use super::links::Adjacency;
 use super::rows::RowId;
 use super::table::VectorTable;
-use crate::search::{Budget, Error};
+use crate::{Budget, Error};
 
 /// A node and its distance from some vector. Among equally near nodes the latest comes first.
 #[derive(Clone, Copy, PartialEq)]

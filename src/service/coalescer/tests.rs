@@ -1,7 +1,8 @@
 //! The parts and predecessors of coalesced writes.
 
+use nodesync_base::types::{NodeId, Outcome, RequestId};
+
 use super::*;
-use crate::types::{NodeId, Outcome, RequestId};
 
 struct Nowhere;
 

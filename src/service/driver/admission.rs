@@ -3,16 +3,16 @@
 
 use std::time::Duration;
 
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Founding, Index, Rejected, Unserved, WorkingMemory};
+use nodesync_protocol::{Question, Reply, ScriptCall, Work};
+use nodesync_store::Store;
+
 use super::Next;
 use super::context::{Polled, RunContext, is_level_awaited, must_await_progress, waiting_time};
-use crate::clock::Now;
-use crate::protocol::{Question, Reply, ScriptCall, Work};
-use crate::script;
-use crate::service::completion::ClientAnswer;
-use crate::service::node_view::NodeView;
-use crate::service::shell::Request;
-use crate::store::Store;
-use crate::types::{Founding, Index, Rejected, Unserved, WorkingMemory};
+use crate::completion::ClientAnswer;
+use crate::node_view::NodeView;
+use crate::shell::Request;
 
 /// How long a node that has just started lets a client wait for the latest data. After a quick
 /// start no client sees an error. After a slow start the client soon gets one, and tries another
@@ -88,9 +88,9 @@ fn has_no_writes(store: &Store, call: &ScriptCall) -> bool {
         libraries.function(call.script()).is_some_and(|(_, it)| it.has_flag("no-writes"))
     } else if call.is_by_sha {
         let text = store.script(&call.script().to_ascii_lowercase());
-        text.is_some_and(|text| script::has_no_writes(&text))
+        text.is_some_and(|text| nodesync_script::has_no_writes(&text))
     } else {
-        script::has_no_writes(call.script())
+        nodesync_script::has_no_writes(call.script())
     }
 }
 

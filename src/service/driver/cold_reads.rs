@@ -7,13 +7,14 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::clock::Now;
-use crate::commands::Command;
-use crate::protocol::Session;
-use crate::service::node_view::NodeView;
-use crate::service::write_loads::RepairWait;
-use crate::store::{ColdRead, ReaderJob, Store, View};
-use crate::types::{Failure, Outcome, Rejected, Reserved, Shortage};
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Failure, Outcome, Rejected, Reserved, Shortage};
+use nodesync_commands::Command;
+use nodesync_protocol::Session;
+use nodesync_store::{ColdRead, ReaderJob, Store, View};
+
+use crate::node_view::NodeView;
+use crate::write_loads::RepairWait;
 
 /// The most later reads that are looked at, …
 const AHEAD_READS_MAX: usize = 256;

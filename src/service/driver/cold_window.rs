@@ -1,12 +1,13 @@
 //! The wait for the next window of a cold reply, which a reader thread writes.
 
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Reserved, WorkingMemory};
+use nodesync_protocol::ColdReply;
+use nodesync_store::{Pending, ReaderJob, Store};
+
 use super::context::{Polled, RunContext};
-use crate::clock::Now;
-use crate::protocol::ColdReply;
-use crate::service::node_view::NodeView;
-use crate::service::write_loads::RepairWait;
-use crate::store::{Pending, ReaderJob, Store};
-use crate::types::{Reserved, WorkingMemory};
+use crate::node_view::NodeView;
+use crate::write_loads::RepairWait;
 
 /// The wait of one window.
 pub(super) struct ColdWindow {

@@ -1,14 +1,15 @@
 //! The wait for a [`Compound`], which takes the oldest run and later ones to other groups.
 
+use nodesync_protocol::{Compound, JobEnd, Work};
+
 use super::admission::is_too_early;
 use super::context::{Polled, RunContext};
 use super::pipeline::Pipeline;
 use super::waiting::RunWait;
-use crate::protocol::{Compound, JobEnd, Work};
-use crate::service::completion::ClientAnswer;
-use crate::service::forwarded::ForwardedRequest;
-use crate::service::node_view::NodeView;
-use crate::service::shell::Request;
+use crate::completion::ClientAnswer;
+use crate::forwarded::ForwardedRequest;
+use crate::node_view::NodeView;
+use crate::shell::Request;
 
 /// The wait and the request of a compound that replaces this work of the oldest run, if one does.
 #[inline(never)]

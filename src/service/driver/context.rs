@@ -4,18 +4,19 @@
 use std::mem;
 use std::time::Duration;
 
+use nodesync_base::clock::Now;
+use nodesync_base::types::groups::SlotSet;
+use nodesync_base::types::{Consistency, Index, Key, Level, Rejected, Unserved};
+use nodesync_protocol::{JobHandle, Reply, RunKeys, Session, Unblocked, Work};
+use nodesync_store::Store;
+
 use super::Next;
 use super::cold_reads::ColdReads;
-use crate::clock::Now;
-use crate::protocol::{JobHandle, Reply, RunKeys, Session, Unblocked, Work};
-use crate::service::load_gate::LoadGate;
-use crate::service::node_view::{AwaitedEntry, NodeView, Signal};
-use crate::service::shell::Request;
-use crate::service::tracking::ChangeSource;
-use crate::service::write_loads::RepairWait;
-use crate::store::Store;
-use crate::types::groups::SlotSet;
-use crate::types::{Consistency, Index, Key, Level, Rejected, Unserved};
+use crate::load_gate::LoadGate;
+use crate::node_view::{AwaitedEntry, NodeView, Signal};
+use crate::shell::Request;
+use crate::tracking::ChangeSource;
+use crate::write_loads::RepairWait;
 
 /// The reply to a command whose wait CLIENT UNBLOCK has ended with an error.
 pub(super) const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";

@@ -3,16 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use nodesync_base::clock::Now;
+use nodesync_base::types::{MemberChange, Unknown};
+use nodesync_protocol::{Migration, Question, Reply, Work};
+use nodesync_store::{Pending, ReaderJob, Store};
+
 use super::Next;
 use super::context::{OTHER_RIGHTS, Polled, RunContext, must_await_progress, waiting_time};
-use crate::clock::Now;
-use crate::protocol::{Migration, Question, Reply, Work};
-use crate::service::feed::{Followed, Following, NO_FEED};
-use crate::service::node_view::{NodeView, Signal};
-use crate::service::sentinel::ELECTION_PATIENCE;
-use crate::service::wait::{SyncWait, Wait};
-use crate::store::{Pending, ReaderJob, Store};
-use crate::types::{MemberChange, Unknown};
+use crate::feed::{Followed, Following, NO_FEED};
+use crate::node_view::{NodeView, Signal};
+use crate::sentinel::ELECTION_PATIENCE;
+use crate::wait::{SyncWait, Wait};
 
 /// The most times that MEMBER repeats its change without an event, within the request time-out.
 const MEMBER_RETRIES: u32 = 20;

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use nodesync_base::types::{Outcome, Rejected, Unserved};
+use nodesync_commands::Command;
+use nodesync_protocol::{BesidePolicy, Changes, Question, Reply, Work};
 
 use super::context::{OTHER_RIGHTS, Polled, RunContext};
-use crate::commands::Command;
-use crate::protocol::{BesidePolicy, Changes, Question, Reply, Work};
-use crate::service::completion::ClientAnswer;
-use crate::service::forwarded::{ForwardedRequest, ListenRequest};
-use crate::service::node_view::NodeView;
-use crate::service::shell::Request;
-use crate::types::{Outcome, Rejected, Unserved};
+use crate::completion::ClientAnswer;
+use crate::forwarded::{ForwardedRequest, ListenRequest};
+use crate::node_view::NodeView;
+use crate::shell::Request;
 
 /// The pause before the next step of ACL SAVE.
 const SAVE_PAUSE: Duration = Duration::from_millis(50);

@@ -10,16 +10,16 @@
 //! go through the log after all if one comes before then.
 
 use bytes::Bytes;
+use nodesync_protocol::{JobAfter, ReadConsistency, Work};
 
 use super::admission::is_too_early;
 use super::context::RunContext;
 use super::pipeline::{Pipeline, SendPoint, SentAs};
 use super::waiting::RunWait;
 use super::{Next, reading, routing, scripting, writing};
-use crate::protocol::{JobAfter, ReadConsistency, Work};
-use crate::service::coalescer::{Coalescer, WHOLE_ENTRY};
-use crate::service::node_view::{Kind, NodeView};
-use crate::service::shell::Request;
+use crate::coalescer::{Coalescer, WHOLE_ENTRY};
+use crate::node_view::{Kind, NodeView};
+use crate::shell::Request;
 
 /// After this many jobs without a script, the chain drains once. Otherwise a single script would
 /// send all further commands of a busy connection through the thread for scripts.

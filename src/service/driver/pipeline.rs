@@ -11,6 +11,9 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Outcome, Rejected, Unserved, Value};
+use nodesync_protocol::{JobEnd, JobHandle, Reply, Session, Work};
 
 use super::InFlight;
 use super::context::RunContext;
@@ -19,12 +22,9 @@ use super::retrying::is_sent_back;
 use super::scripting::JobWait;
 use super::waiting::RunWait;
 use super::writing::WriteWait;
-use crate::clock::Now;
-use crate::protocol::{JobEnd, JobHandle, Reply, Session, Work};
-use crate::service::coalescer::{RequestTag, Requester};
-use crate::service::completion::ClientAnswer;
-use crate::service::node_view::NodeView;
-use crate::types::{Outcome, Rejected, Unserved, Value};
+use crate::coalescer::{RequestTag, Requester};
+use crate::completion::ClientAnswer;
+use crate::node_view::NodeView;
 
 /// The way by which a run was sent.
 #[derive(Clone)]

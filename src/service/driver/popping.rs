@@ -1,24 +1,26 @@
 //! The wait of BLPOP and its relatives.
 //!
 //! An element that is there is popped by an ordinary write. Otherwise the client joins the queues
-//! of its keys, and the node pops for it: see [`pops`](crate::service::pops).
+//! of its keys, and the node pops for it: see [`pops`](crate::pops).
 
 use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Awaited, Failure, Index, Key, Outcome, Reserved};
+use nodesync_base::values::cold;
+use nodesync_commands::Command;
+use nodesync_protocol::{BlockingPop, Reply, Unblocked};
+use nodesync_store::slot::slot_number;
+use nodesync_store::{ColdRead, Store};
+
 use super::Next;
 use super::context::{Polled, RunContext, UNBLOCKED, waiting_time};
-use crate::clock::Now;
-use crate::protocol::{BlockingPop, Reply, Unblocked};
-use crate::service::completion::ClientAnswer;
-use crate::service::node_view::NodeView;
-use crate::service::pops::{BlockedId, PopState, Popped};
-use crate::service::shell::Request;
-use crate::store::slot::slot_number;
-use crate::store::{ColdRead, Store};
-use crate::types::{Awaited, Failure, Index, Key, Outcome, Reserved};
-use crate::values::cold;
+use crate::completion::ClientAnswer;
+use crate::node_view::NodeView;
+use crate::pops::{BlockedId, PopState, Popped};
+use crate::shell::Request;
 
 /// A client whose time is over while a pop for it is under way waits for that outcome, but no
 /// longer than this. Otherwise the element would have to go back. It is enough for a new leader.
@@ -292,7 +294,9 @@ fn may_pop(view: &impl NodeView, pop: &BlockingPop) -> bool {
     if pop.only_reads() || pop.claims() {
         return false;
     }
-    let count = |(key, awaited): (&Key, &Awaited)| view.read(&awaited.count(key), view.clock());
+    let count = |(key, awaited): (&Key, &Awaited)| {
+        view.read(&Command::count_awaited(awaited, key), view.clock())
+    };
     let first = || pop.wants().map(count).find(|count| *count != Outcome::Integer(0));
     // The entries of a cold stream are counted once the client is in its queue.
     match cold::without_reads(first).flatten() {

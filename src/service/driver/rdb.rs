@@ -5,12 +5,13 @@
 
 use std::time::Duration;
 
+use nodesync_base::types::Rejected;
+use nodesync_protocol::{Question, Reply};
+
 use super::Next;
 use super::context::{Polled, RunContext};
-use crate::protocol::{Question, Reply};
-use crate::service::completion::ClientAnswer;
-use crate::service::node_view::NodeView;
-use crate::types::Rejected;
+use crate::completion::ClientAnswer;
+use crate::node_view::NodeView;
 
 /// The interval at which the node is asked whether its next piece is ready.
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);

@@ -2,20 +2,21 @@
 
 use std::borrow::Cow;
 
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Outcome, Rejected, Reserved, Shortage, UnixTime, WorkingMemory};
+use nodesync_base::values::cold;
+use nodesync_commands::Command;
+use nodesync_protocol::{Session, Work};
+use nodesync_store::{ServedSizes, Store, Verdict, Walk, serves_all};
+
 use super::Next;
 use super::cold_reads::ColdReads;
 use super::context::{Polled, RunContext, layout_revision, track_reads, waiting_time};
-use crate::clock::Now;
-use crate::commands::Command;
-use crate::protocol::{Session, Work};
-use crate::service::completion::ClientAnswer;
-use crate::service::forwarded::{ForwardedRequest, RoutedCommand};
-use crate::service::node_view::{Kind, NodeView};
-use crate::service::shell::Request;
-use crate::service::write_chunks::{CHUNK_WORK_MAX, work_done};
-use crate::store::{ServedSizes, Store, Verdict, Walk, serves_all};
-use crate::types::{Outcome, Rejected, Reserved, Shortage, UnixTime, WorkingMemory};
-use crate::values::cold;
+use crate::completion::ClientAnswer;
+use crate::forwarded::{ForwardedRequest, RoutedCommand};
+use crate::node_view::{Kind, NodeView};
+use crate::shell::Request;
+use crate::write_chunks::{CHUNK_WORK_MAX, work_done};
 
 /// Encoded reads up to this length name only a few keys.
 const SHORT_READS_BYTES: usize = 128;

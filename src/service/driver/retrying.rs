@@ -10,17 +10,18 @@
 
 use std::time::Duration;
 
+use nodesync_base::clock::Now;
+use nodesync_base::codec::sharing::LONG_LEN;
+use nodesync_base::types::{Failure, Index, Outcome, Rejected, ReplyBudget, Unserved};
+use nodesync_commands::Command;
+
 use super::context::{Polled, RunContext, waiting_time};
-use crate::clock::Now;
-use crate::codec::sharing::LONG_LEN;
-use crate::commands::Command;
-use crate::service::coalescer::WHOLE_ENTRY;
-use crate::service::completion::ClientAnswer;
-use crate::service::forwarded::with_bytes;
-use crate::service::node_view::NodeView;
-use crate::service::shell::Request;
-use crate::service::tracking::ChangeSource;
-use crate::types::{Failure, Index, Outcome, Rejected, ReplyBudget, Unserved};
+use crate::coalescer::WHOLE_ENTRY;
+use crate::completion::ClientAnswer;
+use crate::forwarded::with_bytes;
+use crate::node_view::NodeView;
+use crate::shell::Request;
+use crate::tracking::ChangeSource;
 
 /// The pause after a proposal of which nothing was done: the leader has yet to measure its store.
 const PAUSE: Duration = Duration::from_millis(5);

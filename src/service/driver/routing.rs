@@ -3,11 +3,11 @@
 //! are forwarded too.
 
 use bytes::Bytes;
+use nodesync_store::Store;
 
 use super::context::RunContext;
-use crate::service::forwarded::{ForwardedRequest, RoutedCommand};
-use crate::service::shell::Request;
-use crate::store::Store;
+use crate::forwarded::{ForwardedRequest, RoutedCommand};
+use crate::shell::Request;
 
 /// Returns the request itself, or its forwarded form. If its outcomes become the replies of the
 /// run, `commands_done` is the number of outcomes before them.

@@ -1,13 +1,14 @@
-//! The wait for a client's job: see [`scripts`](crate::service::scripts).
+//! The wait for a client's job: see [`scripts`](crate::scripts).
+
+use nodesync_base::types::{Database, Key, KeyState};
+use nodesync_protocol::{Job, JobEnd, JobHandle, RunKeys};
 
 use super::context::{Polled, RunContext, track_reads};
 use super::writing::count_out_of_memory;
-use crate::protocol::{Job, JobEnd, JobHandle, RunKeys};
-use crate::service::completion::ClientAnswer;
-use crate::service::forwarded::ForwardedRequest;
-use crate::service::node_view::NodeView;
-use crate::service::shell::Request;
-use crate::types::{Database, Key, KeyState};
+use crate::completion::ClientAnswer;
+use crate::forwarded::ForwardedRequest;
+use crate::node_view::NodeView;
+use crate::shell::Request;
 
 /// A job at the node's scripts, or in another group.
 #[derive(Default)]

@@ -1,4 +1,4 @@
-//! The wait of the commands of [`search`](crate::service::search).
+//! The wait of the commands of [`search`](crate::search).
 //!
 //! No entry reads an index. So FT.DROPINDEX with DD asks for the keys page by page, deletes them
 //! like any client, and drops the index last: after a failure the same command deletes the rest.
@@ -6,22 +6,22 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-
-use super::context::{OTHER_RIGHTS, Polled, RunContext, layout_revision};
-use super::exchange::reply_of;
-use crate::clock::Now;
-use crate::commands::{
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Outcome, Rejected, Unknown, Unserved};
+use nodesync_commands::{
     ChangeCatalog, Command, Del, FtAdoptFields, FtDropIndex, INDEX_CHECK_ROW, RenewIndex,
     SearchHandler, delete_cursor_words, retry_in_batches,
 };
-use crate::protocol::{Reply, SearchCall};
-use crate::service::completion::ClientAnswer;
-use crate::service::forwarded::ForwardedRequest;
-use crate::service::node_view::NodeView;
-use crate::service::search::{SearchEnd, SearchJob};
-use crate::service::shell::Request;
-use crate::service::write_chunks::DEL_KEYS_MAX;
-use crate::types::{Outcome, Rejected, Unknown, Unserved};
+use nodesync_protocol::{Reply, SearchCall};
+
+use super::context::{OTHER_RIGHTS, Polled, RunContext, layout_revision};
+use super::exchange::reply_of;
+use crate::completion::ClientAnswer;
+use crate::forwarded::ForwardedRequest;
+use crate::node_view::NodeView;
+use crate::search::{SearchEnd, SearchJob};
+use crate::shell::Request;
+use crate::write_chunks::DEL_KEYS_MAX;
 
 /// From this many bytes of keys on, an entry that deletes them takes no further one.
 const DELETED_BYTES: usize = 1 << 20;

@@ -3,6 +3,9 @@
 use std::mem;
 use std::time::Duration;
 
+use nodesync_base::types::glob::Glob;
+use nodesync_protocol::{Compound, Question, Reply, Work};
+
 use super::admission::{self, Hold};
 use super::cold_window::ColdWindow;
 use super::context::{Polled, RunContext, layout_revision};
@@ -15,17 +18,15 @@ use super::scripting::JobWait;
 use super::searching::SearchWait;
 use super::writing::{StampWait, WriteWait};
 use super::{Next, wrong_password_delay};
-use crate::protocol::{Compound, Question, Reply, Work};
-use crate::service::completion::ClientAnswer;
-use crate::service::feed::Following;
-use crate::service::forwarded::{
+use crate::completion::ClientAnswer;
+use crate::feed::Following;
+use crate::forwarded::{
     ChangesQuery, ForwardedRequest, ListenRequest, RoutedCommand, SubscribersQuery,
 };
-use crate::service::node_view::NodeView;
-use crate::service::notifications::keyspace_topics;
-use crate::service::shell::Request;
-use crate::service::wait::{SyncWait, Wait};
-use crate::types::glob::Glob;
+use crate::node_view::NodeView;
+use crate::notifications::keyspace_topics;
+use crate::shell::Request;
+use crate::wait::{SyncWait, Wait};
 
 const ONE_GROUP: &str = "ERR this cluster has one group: start another one with --extend";
 

@@ -1,18 +1,18 @@
 //! The waits of runs that write: through the log, or as eventual writes that a node stamps.
 
 use bytes::Bytes;
+use nodesync_base::types::{Index, Outcome, Rejected, Unserved, Write};
+use nodesync_store::AppliedSizes;
 
 use super::context::{Polled, RunContext, waiting_time};
 use super::retrying::{all_grow, is_sent_back, sent_back};
 use super::routing::unless_served;
-use crate::service::chunks::StampChunks;
-use crate::service::completion::ClientAnswer;
-use crate::service::node_view::{AwaitedEntry, Kind, NodeView, Signal};
-use crate::service::shell::Request;
-use crate::service::tracking::ChangeSource;
-use crate::service::write_chunks::WriteChunks;
-use crate::store::AppliedSizes;
-use crate::types::{Index, Outcome, Rejected, Unserved, Write};
+use crate::chunks::StampChunks;
+use crate::completion::ClientAnswer;
+use crate::node_view::{AwaitedEntry, Kind, NodeView, Signal};
+use crate::shell::Request;
+use crate::tracking::ChangeSource;
+use crate::write_chunks::WriteChunks;
 
 /// A run on its way through the log.
 pub(super) enum WriteWait {
@@ -23,7 +23,7 @@ pub(super) enum WriteWait {
 }
 
 impl WriteWait {
-    /// Begins a [`Work::Write`](crate::protocol::Work::Write).
+    /// Begins a [`Work::Write`](nodesync_protocol::Work::Write).
     #[inline]
     pub fn begin(
         cx: &mut RunContext,

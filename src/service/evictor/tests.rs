@@ -1,11 +1,12 @@
 //! The evictor with a real store.
 
-use super::*;
-use crate::commands::{Get, Set, When};
-use crate::store::{Applied, Snapshot, Writer};
-use crate::types::{
+use nodesync_base::types::{
     Database, Entry, Expiry, NodeId, Outcome, Payload, Proposal, RequestId, Stamp, Write,
 };
+use nodesync_commands::{Get, Set, When};
+use nodesync_store::{Applied, Snapshot, Writer};
+
+use super::*;
 
 const START: u64 = 1_800_000_000_000;
 

@@ -6,12 +6,12 @@
 
 use std::borrow::Cow;
 
-use crate::codec::{BorrowedForm, Reader};
-use crate::commands::{Edit, Event, Propagation};
-use crate::protocol::Reply;
-use crate::store::Change;
-use crate::types::{Database, Key, SharedBytes};
-use crate::values::{CommandWords, ObjectRef};
+use nodesync_base::codec::{BorrowedForm, Reader};
+use nodesync_base::types::{Database, Key, SharedBytes};
+use nodesync_base::values::{CommandWords, ObjectRef};
+use nodesync_commands::{Edit, Event, Propagation};
+use nodesync_protocol::Reply;
+use nodesync_store::Change;
 
 /// A part of a reply ends behind the command or the entry that brings it to this many bytes.
 pub const PART_BYTES: usize = 1 << 20;

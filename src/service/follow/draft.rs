@@ -2,16 +2,17 @@
 
 use std::mem;
 
+use nodesync_base::types::libraries::LibraryChange;
+use nodesync_base::types::{Expiry, UnixTime};
+use nodesync_base::values::time_series::loading;
+use nodesync_base::values::{CollectionRef, ObjectRef};
+use nodesync_commands::rdb::{Content, Item, Key, LeftOut};
+use nodesync_commands::table::excerpt;
+use nodesync_commands::{Command, Edit, FlushAll, Restore, Set, StreamEdit, StreamStep, When};
+use nodesync_protocol::psync::{self, Unit};
+use nodesync_protocol::{LibraryStep, Translated, Translator};
+
 use super::libraries;
-use crate::commands::table::excerpt;
-use crate::commands::{Command, Edit, FlushAll, Restore, Set, StreamEdit, StreamStep, When};
-use crate::protocol::{LibraryStep, Translated, Translator};
-use crate::psync::{self, Unit};
-use crate::rdb::{Content, Item, Key, LeftOut};
-use crate::types::libraries::LibraryChange;
-use crate::types::{Expiry, UnixTime};
-use crate::values::time_series::loading;
-use crate::values::{CollectionRef, ObjectRef};
 
 /// A command that may take long counts as this many towards the commands of a batch.
 const LONG_COMMAND_WEIGHT: usize = 64;

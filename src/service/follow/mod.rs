@@ -8,7 +8,7 @@
 //! ```
 //!
 //! All that must survive a leader is in the log: the source, its replication id, the offset and the
-//! selected database ([`Source`](crate::types::Source)). A new leader first *claims* the link. From
+//! selected database ([`Source`](nodesync_base::types::Source)). A new leader first *claims* the link. From
 //! then on no batch of a former leader applies, so the offset stands still, and PSYNC can ask for
 //! it. A full copy cannot be continued: a new connection begins it again.
 //!
@@ -29,17 +29,17 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
+use nodesync_base::types::{
+    Failure, Index, LinkStatus, Outcome, Progress, REQUEST_COPIES, Rejected, UnixTime, Unserved,
+};
+use nodesync_commands::rdb::Item;
+use nodesync_commands::{FollowStep, SourceBatch};
+use nodesync_protocol::Translator;
+use nodesync_protocol::psync::{CommandStream, Position, Resync};
+use nodesync_store::Store;
 
 use self::draft::Draft;
 use super::completion::Answer;
-use crate::commands::{FollowStep, SourceBatch};
-use crate::protocol::Translator;
-use crate::psync::{CommandStream, Position, Resync};
-use crate::rdb::Item;
-use crate::store::Store;
-use crate::types::{
-    Failure, Index, LinkStatus, Outcome, Progress, REQUEST_COPIES, Rejected, UnixTime, Unserved,
-};
 
 /// The pause before another connection, as in Redis.
 const RECONNECT_PAUSE: Duration = Duration::from_secs(1);

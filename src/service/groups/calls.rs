@@ -8,19 +8,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use nodesync_base::clock::Now;
+use nodesync_base::codec::ByteForm;
+use nodesync_base::types::groups::ForeignId;
+use nodesync_base::types::{
+    GroupId, Index, Outcome, Rejected, RemoteReply, ReplyId, RequestId, UnixTime, Unknown, Unserved,
+};
 
 use super::hints::Hints;
 use super::listen_calls::ListenCall;
 use super::message::{Addressed, BackupStep, Body, Call, Response};
 use super::node::{GroupNode, GroupSettings};
 use super::offers::Offers;
-use crate::clock::Now;
-use crate::codec::ByteForm;
-use crate::service::Answers;
-use crate::types::groups::ForeignId;
-use crate::types::{
-    GroupId, Index, Outcome, Rejected, RemoteReply, ReplyId, RequestId, UnixTime, Unknown, Unserved,
-};
+use crate::Answers;
 
 /// The address of this node itself.
 pub(super) const OWN: &str = "";
@@ -554,9 +554,10 @@ impl Calls {
 
 #[cfg(test)]
 mod tests {
+    use nodesync_base::types::Failure;
+    use nodesync_base::types::groups::SlotSet;
+
     use super::*;
-    use crate::types::Failure;
-    use crate::types::groups::SlotSet;
 
     #[test]
     fn a_member_gets_a_scatter_read_again_only_if_its_copy_is_lost() {

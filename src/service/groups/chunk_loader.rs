@@ -2,8 +2,9 @@
 
 use std::mem;
 
+use nodesync_store::{CopyStream, Pending, ReaderJob, Store};
+
 use super::node::GroupNode;
-use crate::store::{CopyStream, Pending, ReaderJob, Store};
 
 /// Holds a stream while a reader works on it.
 #[derive(Debug, Default)]

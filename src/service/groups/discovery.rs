@@ -7,12 +7,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use nodesync_base::clock::Now;
+use nodesync_base::types::groups::{Group, GroupStep, Layout};
+use nodesync_base::types::{GroupId, Level, Rejected};
+use nodesync_commands::GroupStepExt;
+
 use super::calls::{Context, Ended, OWN, Purpose};
 use super::gossip::{Recipient, describe};
 use super::message::{Addressed, Body, Call};
-use crate::clock::Now;
-use crate::types::groups::{Group, GroupStep, Layout};
-use crate::types::{GroupId, Level, Rejected};
 
 /// The time between two questions, and the longest wait for an answer.
 const INTERVAL: Duration = Duration::from_millis(250);

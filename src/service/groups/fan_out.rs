@@ -17,21 +17,21 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use nodesync_base::codec::{ByteForm, Reader};
+use nodesync_base::types::groups::{GroupStep, SlotRange, SlotSet};
+use nodesync_base::types::{
+    Elements, Failure, GroupId, KeyState, Level, Outcome, Rejected, Reserved, Unknown, Unserved,
+    WorkingMemory,
+};
+use nodesync_commands::{Command, Del, Exists, GroupStepExt, MGet, Watch};
+use nodesync_protocol::BUNDLE_SWITCHES_MIN;
+use nodesync_store::slot::slot_number;
 
 use self::messages::CarriedMessages;
 use super::calls::Context;
 use super::hints::Hints;
 use super::levels::{downgraded, is_allowed};
-use crate::codec::{ByteForm, Reader};
-use crate::commands::{Command, Del, Exists, MGet, Watch};
-use crate::protocol::BUNDLE_SWITCHES_MIN;
-use crate::service::forwarded::{RoutedCommand, Target};
-use crate::store::slot::slot_number;
-use crate::types::groups::{GroupStep, SlotRange, SlotSet};
-use crate::types::{
-    Elements, Failure, GroupId, KeyState, Level, Outcome, Rejected, Reserved, Unknown, Unserved,
-    WorkingMemory,
-};
+use crate::forwarded::{RoutedCommand, Target};
 
 /// The most commands of a pipeline in one transaction, …
 const BUNDLE_COMMANDS_MAX: usize = 1_000;
@@ -679,8 +679,9 @@ fn scatter<T: Clone>(mut all: Vec<T>, positions: &[usize], items: Vec<T>, gap: T
 
 #[cfg(test)]
 mod tests {
+    use nodesync_base::types::Value;
+
     use super::*;
-    use crate::types::Value;
 
     #[test]
     fn the_names_of_several_groups_count_until_their_listing_ends() {

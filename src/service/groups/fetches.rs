@@ -8,13 +8,14 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
 
+use nodesync_base::clock::Now;
+use nodesync_base::codec::ByteForm;
+use nodesync_base::types::groups::SlotSet;
+use nodesync_base::types::{Outcome, Reserved, Unknown, Unserved, WorkingMemory};
+
 use super::calls::{BYTES_PER_MICRO, Context, Ended, Offered, Purpose};
 use super::message::{Addressed, Body, Call, Response};
 use super::router::Router;
-use crate::clock::Now;
-use crate::codec::ByteForm;
-use crate::types::groups::SlotSet;
-use crate::types::{Outcome, Reserved, Unknown, Unserved, WorkingMemory};
 
 /// The wait for a piece. The first response in line waits as long for unread replies. Then it may
 /// use the whole budget, and `--max-client-memory` closes the clients that do not read.

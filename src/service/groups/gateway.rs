@@ -9,6 +9,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
+use nodesync_base::clock::Now;
+use nodesync_base::codec::{ByteForm, Reader};
+use nodesync_base::types::groups::{
+    ForeignId, GROUPS_MAX, Group, GroupStep, Ownership, SlotSet, StagedId, TransactionId,
+};
+use nodesync_base::types::{Failure, Key, KeyState, Level, Outcome, Rejected, Unknown, Unserved};
+use nodesync_commands::{Command, Foreign, GroupStepExt, LabelScope};
+use nodesync_protocol::{ForwardedEnd, Job, JobEnd, Rendering, Reply, SearchQuery};
+use nodesync_store::AppliedSizes;
 
 use self::cold_calls::{ColdCall, StoreWork};
 use super::backup::Member;
@@ -30,18 +39,9 @@ use super::script_cache::{self, ScriptHandover};
 use super::transactions::exports::Exports;
 use super::transactions::participant;
 use super::watchers::Watchers;
-use crate::clock::Now;
-use crate::codec::{ByteForm, Reader};
-use crate::commands::{Command, Foreign, LabelScope};
-use crate::protocol::{ForwardedEnd, Job, JobEnd, Rendering, Reply, SearchQuery};
-use crate::service::search::CutCheck;
-use crate::service::write_chunks::Withheld;
-use crate::service::{Answer, Request, RequestHandle, SearchEnd, SearchJob, Share, Ticket};
-use crate::store::AppliedSizes;
-use crate::types::groups::{
-    ForeignId, GROUPS_MAX, Group, GroupStep, Ownership, SlotSet, StagedId, TransactionId,
-};
-use crate::types::{Failure, Key, KeyState, Level, Outcome, Rejected, Unknown, Unserved};
+use crate::search::CutCheck;
+use crate::write_chunks::Withheld;
+use crate::{Answer, Request, RequestHandle, SearchEnd, SearchJob, Share, Ticket};
 
 /// A longer write is worth the lock that tells whether it has room.
 const LONG_WRITE_BYTES: usize = 2 << 20;

@@ -10,13 +10,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use nodesync_base::clock::Now;
+use nodesync_base::types::groups::{GossipReport, GroupStep, Layout, Ownership, Stage};
+use nodesync_base::types::{GroupId, Level};
+use nodesync_commands::GroupStepExt;
+use nodesync_store::{completes_metadata, downgrade_metadata};
 
 use super::calls::{Context, Ended, OWN, Purpose, Talk};
 use super::message::{Addressed, Body, Call, Description};
-use crate::clock::Now;
-use crate::store::{completes_metadata, downgrade_metadata};
-use crate::types::groups::{GossipReport, GroupStep, Layout, Ownership, Stage};
-use crate::types::{GroupId, Level};
 
 /// The time between two questions to a group.
 const INTERVAL: Duration = Duration::from_millis(500);

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nodesync_base::clock::Now;
+use nodesync_base::types::groups::{Layout, Owner, Ownership, SlotMap};
+use nodesync_base::types::{Failure, GroupId, Level, NodeId, Outcome, Rejected};
+use nodesync_store::Store;
+
 use super::message::{Description, MoveProgress, Roster};
 use super::move_meter::MoveMeter;
 use super::pauses::Pauses;
-use crate::clock::Now;
-use crate::store::Store;
-use crate::types::groups::{Layout, Owner, Ownership, SlotMap};
-use crate::types::{Failure, GroupId, Level, NodeId, Outcome, Rejected};
 
 /// A member that has failed a call is asked last for this long.
 const SHUN: Duration = Duration::from_secs(3);
@@ -322,9 +323,10 @@ impl Hints {
 
 #[cfg(test)]
 mod tests {
+    use nodesync_base::types::groups::{GossipReport, Group};
+    use nodesync_base::types::{Founding, UnixTime};
+
     use super::*;
-    use crate::types::groups::{GossipReport, Group};
-    use crate::types::{Founding, UnixTime};
 
     fn description(time_ms: u64, leader: Option<NodeId>) -> Description {
         let founding = Founding { id: 1, at_ms: 0 };

@@ -8,15 +8,17 @@
 
 use std::collections::BTreeSet;
 
+use nodesync_base::clock::Now;
+use nodesync_base::types::groups::{GossipReport, GroupStep, MESSAGES_SLOT, METADATA_SLOT};
+use nodesync_base::types::{Failure, GroupId, Key, Level, Rejected, Unknown};
+use nodesync_commands::GroupStepExt;
+use nodesync_protocol::{ForwardedEnd, Job, JobEnd, ReadConsistency, Reply};
+use nodesync_store::downgrade_metadata;
+use nodesync_store::slot::slot_number;
+
 use super::calls::{Context, Ended, Purpose};
 use super::hints::Hints;
 use super::message::{Body, Call};
-use crate::clock::Now;
-use crate::protocol::{ForwardedEnd, Job, JobEnd, ReadConsistency, Reply};
-use crate::store::downgrade_metadata;
-use crate::store::slot::slot_number;
-use crate::types::groups::{GossipReport, GroupStep, MESSAGES_SLOT, METADATA_SLOT};
-use crate::types::{Failure, GroupId, Key, Level, Rejected, Unknown};
 
 /// A job on its way to another group, and the steps that follow its run there.
 #[derive(Debug)]

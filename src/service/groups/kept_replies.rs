@@ -9,16 +9,16 @@ use std::mem;
 use std::time::Duration;
 
 use bytes::Bytes;
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Outcome, RemoteReply, ReplyId, RequestId, Reserved, Unknown, Value};
+use nodesync_base::values::cold;
+use nodesync_protocol::{PortableShape, Protocol, Rendering, WindowWriter};
+use nodesync_store::{Pending, ReaderJob, Store};
 
 use super::calls::Context;
 use super::message::Body;
 use super::node::Streaming;
-use crate::clock::Now;
-use crate::protocol::{PortableShape, Protocol, Rendering, WindowWriter};
-use crate::service::load_gate::LoadGate;
-use crate::store::{Pending, ReaderJob, Store};
-use crate::types::{Outcome, RemoteReply, ReplyId, RequestId, Reserved, Unknown, Value};
-use crate::values::cold;
+use crate::load_gate::LoadGate;
 
 /// The interval between two looks for readers that are gone, and for replaced values.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(100);

@@ -4,8 +4,8 @@
 //! The caller checks it against the level that it has heard of the owner: the called node may run
 //! an older program that checks nothing. The called node checks it again: the caller may run one.
 
-use crate::commands::{Command, Exec};
-use crate::types::Level;
+use nodesync_base::types::Level;
+use nodesync_commands::{Command, Exec};
 
 /// True if a group at this level may get the command. Each of its members can read it then.
 pub(super) fn is_allowed(command: &Command<'_>, level: Level) -> bool {

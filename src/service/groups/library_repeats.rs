@@ -9,13 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use nodesync_base::clock::Now;
+use nodesync_base::codec::ByteForm;
+use nodesync_base::types::groups::ForeignId;
+use nodesync_protocol::{ForwardedEnd, Job, Reply, Step};
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::clock::Now;
-use crate::codec::ByteForm;
-use crate::protocol::{ForwardedEnd, Job, Reply, Step};
-use crate::service::Ticket;
-use crate::types::groups::ForeignId;
+use crate::Ticket;
 
 /// A copy that comes this long after the previous one is a command of its own.
 const WINDOW: Duration = Duration::from_secs(5);

@@ -1,10 +1,11 @@
 //! The calls by which a node's listeners hear the other groups, and their responses.
 
-use crate::codec::byte_form;
-use crate::protocol::{Position, Reply};
-use crate::service::forwarded::{ChangesQuery, SubscribersQuery};
-use crate::store::Handover;
-use crate::types::{Index, Publication, Value};
+use nodesync_base::codec::byte_form;
+use nodesync_base::types::{Index, Publication, Value};
+use nodesync_protocol::{Position, Reply};
+use nodesync_store::Handover;
+
+use crate::forwarded::{ChangesQuery, SubscribersQuery};
 
 /// A call for a listener.
 #[expect(missing_docs, reason = "the fields are what their names say")]

@@ -5,19 +5,20 @@
 
 use std::time::Duration;
 
+use nodesync_base::clock::Now;
+use nodesync_base::types::glob::Glob;
+use nodesync_base::types::groups::Ownership;
+use nodesync_base::types::{Failure, Index, Publication, Rejected};
+use nodesync_protocol::{EventClasses, Position};
+use nodesync_store::Change;
+
 use super::calls::Context;
 use super::listen_calls::{GroupPage, ListenCall, ListenReply};
 use super::message::Body;
 use super::node::Origin;
-use crate::clock::Now;
-use crate::protocol::{EventClasses, Position};
-use crate::service::feed::{Compacted, Feed, Following, Page};
-use crate::service::forwarded::ChangesQuery;
-use crate::service::notifications::notify;
-use crate::store::Change;
-use crate::types::glob::Glob;
-use crate::types::groups::Ownership;
-use crate::types::{Failure, Index, Publication, Rejected};
+use crate::feed::{Compacted, Feed, Following, Page};
+use crate::forwarded::ChangesQuery;
+use crate::notifications::notify;
 
 /// Events are kept for this long after the latest call for them.
 const LEASE: Duration = Duration::from_secs(10);

@@ -4,8 +4,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use nodesync_base::types::{REQUEST_COPIES, Reserved, WorkingMemory};
+
 use super::node::Way;
-use crate::types::{REQUEST_COPIES, Reserved, WorkingMemory};
 
 /// A long call whose first bytes have arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

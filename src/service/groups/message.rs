@@ -3,22 +3,22 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-
-use super::listen_calls::{ListenCall, ListenReply};
-use crate::codec::{ByteForm, Malformed, Reader, byte_form};
-use crate::protocol::{Protocol, Rendering, SearchQuery};
-use crate::service::pops::Counts;
-use crate::service::search::{CutCheck, Share};
-use crate::service::speculation::Executed;
-use crate::store::Resolution;
-use crate::types::groups::{
+use nodesync_base::codec::{ByteForm, Malformed, Reader, byte_form};
+use nodesync_base::types::groups::{
     ForeignId, GossipReport, Group, Layout, Owner, SlotMap, SlotRange, SlotSet, StagedId,
     TransactionId, ValuePart,
 };
-use crate::types::{
+use nodesync_base::types::{
     Awaited, Failure, GroupId, Index, Key, KeyState, Level, NodeId, Outcome, Publication, Rejected,
     ReplyId, RequestId, UnixTime, Unserved,
 };
+use nodesync_protocol::{Protocol, Rendering, SearchQuery};
+use nodesync_store::Resolution;
+
+use super::listen_calls::{ListenCall, ListenReply};
+use crate::pops::Counts;
+use crate::search::{CutCheck, Share};
+use crate::speculation::Executed;
 
 /// From this many bytes of keys on, a call for elements or its response takes no further one.
 pub(super) const WATCH_BYTES: usize = 256 << 10;

@@ -87,6 +87,13 @@ mod watchers;
 use std::mem;
 use std::sync::Arc;
 
+use nodesync_base::clock::Now;
+use nodesync_base::codec::ByteForm;
+use nodesync_base::types::{Index, Key, Level, Publication};
+use nodesync_base::values::cold;
+use nodesync_protocol::JobEnd;
+use nodesync_store::{Change, Snapshot, Store};
+
 use self::backup::BackupCoordinator;
 pub use self::backup::{BackupReader, Delivery, SnapshotBytes};
 use self::calls::{Calls, Context, OWN, Purpose};
@@ -121,12 +128,6 @@ use super::forwarded::ForwardedRequest;
 use super::pops::Wants;
 use super::search::SearchEnd;
 use super::speculation::Speculation;
-use crate::clock::Now;
-use crate::codec::ByteForm;
-use crate::protocol::JobEnd;
-use crate::store::{Change, Snapshot, Store};
-use crate::types::{Index, Key, Level, Publication};
-use crate::values::cold;
 
 /// An event for [`Groups`].
 #[derive(Debug)]

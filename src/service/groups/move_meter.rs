@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
+use nodesync_base::clock::Now;
+
 use super::message::MoveProgress;
-use crate::clock::Now;
 
 /// A rate is the mean of at least this time, because one chunk leaves in no time.
 const SPAN_MIN: Duration = Duration::from_millis(100);

@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use nodesync_base::clock::Now;
+use nodesync_base::types::{GroupId, Level};
+
 use super::calls::{Context, Ended, OWN, Purpose};
 use super::message::{Addressed, Body, Call};
-use crate::clock::Now;
-use crate::types::{GroupId, Level};
 
 /// The least time between two questions to a source. Gossip's timer, which is a little slower,
 /// brings the node here.

@@ -12,6 +12,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use nodesync_base::clock::Now;
+use nodesync_base::types::groups::{
+    GroupStep, Layout, Leaving, Order, Ownership, SlotRange, Stage,
+};
+use nodesync_base::types::{Index, Level, Outcome, Rejected, UnixTime};
+use nodesync_commands::GroupStepExt;
+use nodesync_store::{CopyError, CopyStream, Store};
 
 use super::calls::{Context, Ended, OWN, Purpose};
 use super::chunk_loader::ChunkLoader;
@@ -19,10 +26,6 @@ use super::message::{Addressed, Body, Call, Description};
 use super::move_meter::MoveMeter;
 use super::node::Facts;
 use super::pauses::PauseWait;
-use crate::clock::Now;
-use crate::store::{CopyError, CopyStream, Store};
-use crate::types::groups::{GroupStep, Layout, Leaving, Order, Ownership, SlotRange, Stage};
-use crate::types::{Index, Level, Outcome, Rejected, UnixTime};
 
 /// While slots are frozen, the attempt ends after this long without progress. Each such timeout
 /// doubles the time for the rest of the order, or a slow member would fail every attempt.

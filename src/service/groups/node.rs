@@ -6,18 +6,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use nodesync_base::clock::Now;
+use nodesync_base::types::groups::{Group, SlotRange};
+use nodesync_base::types::{
+    Index, Key, Level, MemberRole, NodeId, Publication, Rejected, UnixTime, Value, Version,
+};
+use nodesync_protocol::{EventClasses, Job, ServerInfo};
+use nodesync_raft::replica::Replica;
+use nodesync_store::{ReaderJob, Resolution, Snapshot, Store};
 
 use super::message::{BackupId, Roster};
-use crate::clock::Now;
-use crate::protocol::{EventClasses, Job, ServerInfo};
-use crate::replica::Replica;
-use crate::service::{
+use crate::{
     Answer, Counts, Feed, Request, RequestHandle, SearchJob, Speculation, SubscribersQuery, Ticket,
-};
-use crate::store::{ReaderJob, Resolution, Snapshot, Store};
-use crate::types::groups::{Group, SlotRange};
-use crate::types::{
-    Index, Key, Level, MemberRole, NodeId, Publication, Rejected, UnixTime, Value, Version,
 };
 
 /// Names the link by which a call has come.
@@ -207,22 +207,22 @@ pub trait GroupNode {
     /// Makes a request of the shell. Its answer comes as an input with this ticket.
     fn ask(&mut self, request: Request, ticket: Ticket, deadline: Now) -> RequestHandle;
 
-    /// See [`Shell::cancel`](crate::service::Shell::cancel).
+    /// See [`Shell::cancel`](crate::Shell::cancel).
     fn cancel(&mut self, handle: RequestHandle) -> Option<Answer>;
 
-    /// See [`Shell::admit_merges`](crate::service::Shell::admit_merges).
+    /// See [`Shell::admit_merges`](crate::Shell::admit_merges).
     ///
     /// # Errors
     /// The reason why the writes may not travel into the log now.
     fn admit_merges(&self, newest: Version, len: usize) -> Result<(), Rejected>;
 
-    /// See [`Shell::drain`](crate::service::Shell::drain).
+    /// See [`Shell::drain`](crate::Shell::drain).
     fn drain(&mut self, freeze: Index, slots: SlotRange) -> bool;
 
-    /// Hands a job to the node's [`Scripts`](crate::service::Scripts). Its end comes as an input.
+    /// Hands a job to the node's [`Scripts`](crate::Scripts). Its end comes as an input.
     fn submit(&mut self, ticket: Ticket, job: Job);
 
-    /// Hands a transaction to the node's [`Scripts`](crate::service::Scripts) for one run. It comes
+    /// Hands a transaction to the node's [`Scripts`](crate::Scripts) for one run. It comes
     /// back as an input.
     fn speculate(&mut self, ticket: Ticket, speculation: Box<Speculation>);
 
@@ -239,17 +239,17 @@ pub trait GroupNode {
     fn note_transaction(&mut self, _report: &TransactionReport<'_>) {}
 
     /// From now on, and while [`Groups::has_watchers`](super::Groups::has_watchers), the keys of
-    /// [`Writer::filled`](crate::store::Writer::filled) come as inputs. The node also follows the
+    /// [`Writer::filled`](nodesync_store::Writer::filled) come as inputs. The node also follows the
     /// turns of those who pop.
     fn watch_filled(&mut self);
 
-    /// See [`WaitingPops::rivals_of_callers`](crate::service::WaitingPops::rivals_of_callers).
+    /// See [`WaitingPops::rivals_of_callers`](crate::WaitingPops::rivals_of_callers).
     fn rivals_of_callers(&self, key: &Key, queue: u32) -> Vec<u64>;
 
-    /// See [`WaitingPops::overlooks_callers`](crate::service::WaitingPops::overlooks_callers).
+    /// See [`WaitingPops::overlooks_callers`](crate::WaitingPops::overlooks_callers).
     fn overlooks_callers(&self, queue: u32) -> bool;
 
-    /// See [`WaitingPops::report_elements`](crate::service::WaitingPops::report_elements).
+    /// See [`WaitingPops::report_elements`](crate::WaitingPops::report_elements).
     fn report_elements(&mut self, reports: Vec<(Key, Counts)>);
 
     /// Sends a client's message to all groups, as PUBLISH does. Returns this node's listeners.
@@ -278,7 +278,7 @@ pub trait GroupNode {
     /// Calls `read` with the node's feed.
     fn read_feed(&self, read: &mut dyn FnMut(&Feed));
 
-    /// See [`Subscriptions::count`](crate::service::Subscriptions::count).
+    /// See [`Subscriptions::count`](crate::Subscriptions::count).
     fn subscribers(&self, query: &SubscribersQuery) -> Vec<(Value, u64)>;
 
     /// Takes a snapshot before any later request is applied. It comes as an input.

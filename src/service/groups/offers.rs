@@ -7,13 +7,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use nodesync_base::clock::Now;
+use nodesync_base::codec::ByteForm;
+use nodesync_base::types::{Failure, Outcome, Reserved, Unknown};
 
 use super::message::{Body, Response, Setback};
 use super::node::{GroupNode, GroupSettings, Way};
-use crate::clock::Now;
-use crate::codec::ByteForm;
-use crate::service::Share;
-use crate::types::{Failure, Outcome, Reserved, Unknown};
+use crate::Share;
 
 /// The most pieces of a response. Each costs a round trip.
 const PIECES_MAX: usize = 16;

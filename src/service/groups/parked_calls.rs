@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::clock::Now;
-use crate::store::Store;
-use crate::types::groups::TransactionId;
+use nodesync_base::clock::Now;
+use nodesync_base::types::groups::TransactionId;
+use nodesync_store::Store;
 
 /// The calls that wait, each as a `T`.
 #[derive(Debug)]

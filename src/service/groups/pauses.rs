@@ -8,9 +8,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use crate::clock::Now;
-use crate::types::groups::TransactionId;
+use nodesync_base::clock::Now;
+use nodesync_base::types::groups::TransactionId;
 
 /// Work waits for at most the time-out of a request divided by this.
 const WAIT_PART: u32 = 4;
@@ -67,8 +66,9 @@ impl PauseWait {
 
 #[cfg(test)]
 mod tests {
+    use nodesync_base::types::{NodeId, RequestId};
+
     use super::*;
-    use crate::types::{NodeId, RequestId};
 
     fn set(pauses: &mut Pauses, seq: u64, lease_micros: u64) {
         let id = TransactionId { log: 1, request: RequestId { node: NodeId(1), boot: 1, seq } };

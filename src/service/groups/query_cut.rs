@@ -12,13 +12,13 @@ use std::mem;
 use std::time::Duration;
 
 use bytes::Bytes;
+use nodesync_base::clock::Now;
+use nodesync_base::types::groups::TransactionId;
+use nodesync_base::types::{GroupId, Level, Rejected, RequestId};
 
 use super::calls::{Context, OWN, Purpose, TransactionCall};
 use super::message::{Addressed, Call};
-use crate::clock::Now;
-use crate::service::search::CutCheck;
-use crate::types::groups::TransactionId;
-use crate::types::{GroupId, Level, Rejected, RequestId};
+use crate::search::CutCheck;
 
 /// Probes and pauses begin after this many lost rounds. The first one may only have been told an
 /// old entry.

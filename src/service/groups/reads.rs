@@ -3,14 +3,15 @@
 //! Resident values are read while the layout and the locks are held. The writer would wait for
 //! those, so a read that needs the disk checks both before and after it instead.
 
+use nodesync_base::types::groups::Layout;
+use nodesync_base::types::{Failure, Outcome, Rejected, UnixTime, Unknown};
+use nodesync_base::values::cold;
+use nodesync_commands::Command;
+use nodesync_store::slot::slot_number;
+use nodesync_store::{Locks, ReadSet, ServedSizes, Store, Verdict, View, verdict};
+
 use super::message::Body;
-use crate::commands::Command;
-use crate::service::write_chunks::{CHUNK_WORK_MAX, work_done};
-use crate::store::slot::slot_number;
-use crate::store::{Locks, ReadSet, ServedSizes, Store, Verdict, View, verdict};
-use crate::types::groups::Layout;
-use crate::types::{Failure, Outcome, Rejected, UnixTime, Unknown};
-use crate::values::cold;
+use crate::write_chunks::{CHUNK_WORK_MAX, work_done};
 
 /// From this many bytes of outcomes on, the other reads of a call are left to a later one.
 const READ_BYTES: usize = 4 << 20;

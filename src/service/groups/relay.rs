@@ -5,9 +5,10 @@
 use std::collections::BTreeMap;
 use std::mem;
 
+use nodesync_base::types::{GroupId, Level, Publication};
+
 use super::calls::{Context, Ended, Purpose};
 use super::message::{Addressed, Call};
-use crate::types::{GroupId, Level, Publication};
 
 /// The most bytes that wait for one recipient. A single longer publication may wait alone.
 const WAITING_BYTES_MAX: usize = 16 << 20;
@@ -131,9 +132,10 @@ fn recipients(cx: &Context<'_>) -> Vec<Recipient> {
 
 #[cfg(test)]
 mod tests {
+    use nodesync_base::types::{Unknown, Value};
+
     use super::*;
-    use crate::service::groups::message::Body;
-    use crate::types::{Unknown, Value};
+    use crate::groups::message::Body;
 
     /// Of 100 long publications during a call, the numbers of those that the next call takes.
     fn sent_after(ended: &Ended) -> Vec<u8> {

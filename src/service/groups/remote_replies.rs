@@ -8,12 +8,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 use std::time::Duration;
 
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Rejected, RemoteReply, ReplyId, Unknown};
+use nodesync_protocol::{Protocol, Reply};
+
 use super::calls::{Context, Ended, Purpose};
 use super::message::{Addressed, Body, Call};
-use crate::clock::Now;
-use crate::protocol::{Protocol, Reply};
-use crate::service::{Answer, Answers, ReplyTo};
-use crate::types::{Rejected, RemoteReply, ReplyId, Unknown};
+use crate::{Answer, Answers, ReplyTo};
 
 /// The interval between two renewals of the leases.
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(250);

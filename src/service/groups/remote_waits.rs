@@ -9,13 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::time::Duration;
 
+use nodesync_base::clock::Now;
+use nodesync_base::types::{GroupId, Key, Level};
+use nodesync_store::slot::slot_number;
+
 use super::calls::{Context, Ended, OWN, Purpose};
 use super::message::{Addressed, Body, Call, WATCH_BYTES, WantsChange};
 use super::watchers::HOLD;
-use crate::clock::Now;
-use crate::service::pops::Wants;
-use crate::store::slot::slot_number;
-use crate::types::{GroupId, Key, Level};
+use crate::pops::Wants;
 
 /// The pause after a first failure. Each further one doubles it, up to [`HOLD`].
 const PAUSE_MIN: Duration = Duration::from_millis(5);

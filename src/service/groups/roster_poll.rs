@@ -1,10 +1,11 @@
 //! Every node asks the other groups for their standbys and zones. Gossip cannot carry them: older
 //! programs must still read a description.
 
+use nodesync_base::clock::Now;
+use nodesync_base::types::{GroupId, Level};
+
 use super::calls::{Context, Ended, Purpose};
 use super::message::{Body, Call};
-use crate::clock::Now;
-use crate::types::{GroupId, Level};
 
 /// This node's questions for rosters. Gossip's timer brings the node here often enough.
 #[derive(Debug, Default)]

@@ -5,6 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use bytes::Bytes;
+use nodesync_base::clock::Now;
+use nodesync_base::rng::Rng;
+use nodesync_base::types::{
+    Expiry, Failure, GroupId, Index, Level, Outcome, Rejected, Unknown, Unserved, Write,
+};
+use nodesync_commands::{Boundary, Command, Del, Set, When};
+use nodesync_protocol::{JobEnd, Rendering};
 
 use super::calls::{Context, Ended, Purpose, retry_pause};
 use super::fan_out::{FanOut, Order, Round, SubRequest};
@@ -12,16 +19,9 @@ use super::job_forwarding::{JobForwarding, Unsent, choose_bundle};
 use super::message::{Body, Call};
 use super::script_cache::{CacheChanges, ScriptCache};
 use super::transactions::Coordinator;
-use crate::clock::Now;
-use crate::commands::{Boundary, Command, Del, Set, When};
-use crate::protocol::{JobEnd, Rendering};
-use crate::rng::Rng;
-use crate::service::forwarded::{ForwardedRequest, RoutedCommand};
-use crate::service::speculation::{Work, WorkEnd};
-use crate::service::{Answer, Answers, ReplyTo};
-use crate::types::{
-    Expiry, Failure, GroupId, Index, Level, Outcome, Rejected, Unknown, Unserved, Write,
-};
+use crate::forwarded::{ForwardedRequest, RoutedCommand};
+use crate::speculation::{Work, WorkEnd};
+use crate::{Answer, Answers, ReplyTo};
 
 /// From this many bytes on, a call takes the commands of no further request.
 const CALL_BYTES: usize = 1 << 20;

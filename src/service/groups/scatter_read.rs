@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use crate::commands::{Command, DbSize, RandomKey};
-use crate::store::slot::slot_number;
-use crate::store::{Store, Walk};
-use crate::types::groups::{Layout, SlotRange, SlotSet};
-use crate::types::{Database, Elements, Outcome, Rejected, UnixTime};
+use nodesync_base::types::groups::{Layout, SlotRange, SlotSet};
+use nodesync_base::types::{Database, Elements, Outcome, Rejected, UnixTime};
+use nodesync_commands::{Command, DbSize, RandomKey};
+use nodesync_store::slot::slot_number;
+use nodesync_store::{Store, Walk};
 
 /// A read of all keys under way.
 #[derive(Debug)]

@@ -16,23 +16,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use nodesync_base::clock::Now;
+use nodesync_base::codec::ByteForm;
+use nodesync_base::types::groups::SlotSet;
+use nodesync_base::types::{Failure, Level, Rejected, Unserved, parse_integer};
+use nodesync_commands::{
+    CUTOFFS_ROW, INDEX_CHECK_ROW, SearchHandler, decode_query_part, downgrade_query,
+    needs_no_cutoffs,
+};
+use nodesync_protocol::{Reply, SearchCall, SearchQuery};
+use nodesync_search::Definition;
+use nodesync_store::Store;
 
 use super::calls::{Context, Ended, Purpose, retry_pause};
 use super::message::{Body, Call};
 use super::query_cut::QueryCut;
-use crate::clock::Now;
-use crate::codec::ByteForm;
-use crate::commands::{
-    CUTOFFS_ROW, INDEX_CHECK_ROW, SearchHandler, decode_query_part, downgrade_query,
-    needs_no_cutoffs,
-};
-use crate::protocol::{Reply, SearchCall, SearchQuery};
-use crate::search::Definition;
-use crate::service::search::{Share, admit_partial, query_time};
-use crate::service::{Answer, Answers, ReplyTo};
-use crate::store::Store;
-use crate::types::groups::SlotSet;
-use crate::types::{Failure, Level, Rejected, Unserved, parse_integer};
+use crate::search::{Share, admit_partial, query_time};
+use crate::{Answer, Answers, ReplyTo};
 
 /// The queries under way.
 #[derive(Debug, Default)]

@@ -11,14 +11,13 @@ use std::mem;
 use std::time::Duration;
 
 use bytes::Bytes;
+use nodesync_base::types::{GroupId, Level, Outcome, Unknown, Value};
+use nodesync_commands::{Command, Scripted};
+use nodesync_protocol::{Job, JobEnd, Reply, Step};
 
 use super::calls::{Context, Ended, Purpose};
 use super::message::{Body, Call};
-use crate::commands::{Command, Scripted};
-use crate::protocol::{Job, JobEnd, Reply, Step};
-use crate::script;
-use crate::service::{Answer, Answers, ReplyTo};
-use crate::types::{GroupId, Level, Outcome, Unknown, Value};
+use crate::{Answer, Answers, ReplyTo};
 
 /// The longest wait for a text. A client that gets NOSCRIPT sends it again.
 const PATIENCE: Duration = Duration::from_millis(500);
@@ -115,7 +114,9 @@ impl ScriptCache {
             match (change, replies.get(*position)) {
                 (_, None) => false,
                 // Redis keeps a text that compiles, also if the script then fails.
-                (Change::Eval(_), Some(Reply::Error(error))) => !script::is_compile_error(error),
+                (Change::Eval(_), Some(Reply::Error(error))) => {
+                    !nodesync_script::is_compile_error(error)
+                }
                 (_, Some(reply)) => !matches!(reply, Reply::Error(_) | Reply::Unserved(_)),
             }
         });
@@ -249,9 +250,10 @@ fn all_groups(cx: &Context<'_>) -> Vec<GroupId> {
 }
 
 fn is_cached(cx: &Context<'_>, text: &[u8]) -> bool {
-    cx.node.store().script(&script::sha(text)).is_some()
+    cx.node.store().script(&nodesync_script::sha(text)).is_some()
 }
 
 fn put_load(text: &[u8], is_kept: bool, out: &mut Vec<u8>) {
-    Command::Scripted(Scripted::Load { sha: &script::sha(text), text, is_kept }).encode(out);
+    Command::Scripted(Scripted::Load { sha: &nodesync_script::sha(text), text, is_kept })
+        .encode(out);
 }

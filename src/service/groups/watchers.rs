@@ -6,16 +6,17 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::time::Duration;
 
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Awaited, Key, Rejected, Version};
+use nodesync_base::values::cold;
+use nodesync_commands::Command;
+
 use super::message::{Body, WATCH_BYTES, WantsChange};
 use super::node::{GroupNode, Origin, Way};
-use crate::clock::Now;
-use crate::commands::Command;
-use crate::service::pops::Counts;
-use crate::service::pops::cold_counts::{self, ColdCount};
-use crate::service::turns::YIELD_MAX;
-use crate::service::wait_queues::{Demand, WaitQueues, available};
-use crate::types::{Awaited, Key, Rejected, Version};
-use crate::values::cold;
+use crate::pops::Counts;
+use crate::pops::cold_counts::{self, ColdCount};
+use crate::turns::YIELD_MAX;
+use crate::wait_queues::{Demand, WaitQueues, available};
 
 /// The longest time for which a call is held. Its response shows that this member is alive.
 pub(super) const HOLD: Duration = Duration::from_millis(500);

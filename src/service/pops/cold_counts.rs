@@ -1,10 +1,11 @@
 //! Counts the awaited entries of cold streams on a reader thread. The apply thread and the client
 //! loops need the table of blocked clients, so its holder must not wait for the disk.
 
+use nodesync_base::types::{Awaited, Failure, Key, Outcome, UnixTime};
+use nodesync_commands::{Command, Get};
+use nodesync_store::{Pending, ReadSet, ReaderJob, Store};
+
 use super::remote_keys::Counts;
-use crate::commands::{Command, Get};
-use crate::store::{Pending, ReadSet, ReaderJob, Store};
-use crate::types::{Awaited, Failure, Key, Outcome, UnixTime};
 
 /// The count of one key.
 #[derive(Debug)]
@@ -46,7 +47,7 @@ pub fn count(
 ) -> Result<Counts, Failure> {
     let mut counts = Vec::new();
     for awaited in wanted {
-        match store.applied_view(clock).read(&awaited.count(key)) {
+        match store.applied_view(clock).read(&Command::count_awaited(awaited, key)) {
             Outcome::Integer(count) => counts.push((awaited.clone(), count.cast_unsigned())),
             Outcome::Failed(Failure::Unreadable) => return Err(Failure::Unreadable),
             _ => {}

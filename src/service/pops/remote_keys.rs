@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::clock::Now;
-use crate::types::{Awaited, Key};
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Awaited, Key};
 
 /// What clients wait for at a key, each with the moment at which the first of them came.
 pub type Wants = Vec<(Awaited, Now)>;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::time::Duration;
 
-use crate::clock::Now;
-use crate::types::Key;
+use nodesync_base::clock::Now;
+use nodesync_base::types::Key;
 
 /// The longest time for which a forwarded pop keeps later clients from its keys. It may be waiting
 /// for a lock on only one of them, or for a group that is down.

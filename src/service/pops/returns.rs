@@ -1,11 +1,10 @@
 //! The way back for elements whose client has left.
 
 use bytes::Bytes;
-
-use crate::commands::{Command, Edit, EditCollection, PopFirst, Push, ScoredWhen, ZAdd};
-use crate::protocol::BlockingPop;
-use crate::types::{Database, Outcome};
-use crate::values::{Entry, Kind, Score, cold};
+use nodesync_base::types::{Database, Outcome};
+use nodesync_base::values::{Entry, Kind, Score, cold};
+use nodesync_commands::{Command, Edit, EditCollection, PopFirst, Push, ScoredWhen, ZAdd};
+use nodesync_protocol::BlockingPop;
 
 /// The command that puts the elements of an outcome back where they came from. `None` if the pop
 /// has moved its element: that stays where it is.

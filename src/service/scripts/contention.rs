@@ -1,15 +1,15 @@
 //! The keys that others change too often for a script to get through by itself. A follower
-//! delegates the scripts that need one. Otherwise the node [claims](crate::replica::claims) them
+//! delegates the scripts that need one. Otherwise the node [claims](nodesync_raft::replica::claims) them
 //! before each round. A job that loses all the same gets a long claim of its own.
 
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::clock::Now;
-use crate::commands::{Command, Scripted};
-use crate::protocol::ReadConsistency;
-use crate::store::Store;
-use crate::types::{Key, KeyState};
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Key, KeyState};
+use nodesync_commands::{Command, Scripted};
+use nodesync_protocol::ReadConsistency;
+use nodesync_store::Store;
 
 /// After this many conflicts of a job its changed keys are claimed; after more, all its keys.
 const CONFLICTS_BEFORE_CLAIM: u32 = 2;

@@ -23,9 +23,9 @@ mod leader;
 pub(super) use follower::Delegator;
 pub(super) use leader::DelegatedRound;
 
-use crate::codec::byte_form;
-use crate::protocol::{DelegatedJob, Reply};
-use crate::types::{Outcome, Predecessor};
+use nodesync_base::codec::byte_form;
+use nodesync_base::types::{Outcome, Predecessor};
+use nodesync_protocol::{DelegatedJob, Reply};
 
 /// The content of a delegated proposal.
 #[derive(Default)]

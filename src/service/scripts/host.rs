@@ -6,24 +6,25 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::memory::{RoundMemory, SMALL_BYTES};
-use crate::clock::Now;
-use crate::commands::{Command, Scripted};
-use crate::protocol::{
-    AuditEvent, MonitorLine, Permits, Question, Reply, ScriptCall, ScriptConn, Step, Target,
-    result_bytes,
-};
-use crate::script::{CallReply, CallWords, Host, Isolated, Resp, Stopped};
-use crate::service::completion::Ticket;
-use crate::service::speculation::{Branches, RUNS_BEFORE_SUSPENSION};
-use crate::store::slot::slot_number;
-use crate::store::{
-    Abort, ColdMiss, OptimisticTransaction, ReaderJob, Savepoint, Store, WorkBudget,
-};
-use crate::types::groups::SlotSet;
-use crate::types::{
+use nodesync_base::clock::Now;
+use nodesync_base::types::groups::SlotSet;
+use nodesync_base::types::{
     Failure, Key, KeyState, Level, Outcome, Publication, Rejected, UnixTime, Unserved, Version,
 };
+use nodesync_commands::{Command, Scripted};
+use nodesync_protocol::{
+    AuditEvent, MonitorLine, Permits, Question, Reply, ScriptCall, ScriptConn, Step, Target,
+    call_reply, result_bytes, script_reply,
+};
+use nodesync_script::{CallReply, CallWords, Host, Isolated, Resp, Stopped};
+use nodesync_store::slot::slot_number;
+use nodesync_store::{
+    Abort, ColdMiss, OptimisticTransaction, ReaderJob, Savepoint, Store, WorkBudget,
+};
+
+use super::memory::{RoundMemory, SMALL_BYTES};
+use crate::completion::Ticket;
+use crate::speculation::{Branches, RUNS_BEFORE_SUSPENSION};
 
 /// The memory limit of a script is at least that of its keys and writes, …
 pub(super) const MEMORY_LIMIT_MIN: usize = OptimisticTransaction::BYTES_MAX;
@@ -594,7 +595,7 @@ impl Workspace {
 
     /// Counts the result of a script, which waits for the entry of its round.
     pub fn keep_result(&mut self, result: Resp) -> Result<Reply, Interrupted> {
-        self.count_result(result_bytes(&result)).map(|()| Reply::of_script(result))
+        self.count_result(result_bytes(&result)).map(|()| script_reply(result))
     }
 
     /// Counts a result of this size.
@@ -822,7 +823,7 @@ impl Host for ScriptHost {
         let reply = conn.call(words, *permits, workspace)?;
         workspace.show(conn, words);
         conn.audit(words, &reply, &mut workspace.audited);
-        Ok(reply.for_script())
+        Ok(call_reply(reply))
     }
 
     fn reserve_memory(&mut self, bytes: usize) -> usize {

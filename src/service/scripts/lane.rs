@@ -16,14 +16,15 @@ use std::mem;
 use std::ops::{Index, IndexMut};
 use std::time::Duration;
 
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Failure, Key, Outcome, Predecessor, Unserved};
+use nodesync_protocol::{Job, JobAfter, JobEnd, ReadConsistency, Reply, Step};
+use nodesync_store::{ColdMiss, PrefetchedValues, ReaderJob, Store};
+
 use super::contention::Losses;
 use super::linger::OpenJobs;
-use crate::clock::Now;
-use crate::protocol::{Job, JobAfter, JobEnd, ReadConsistency, Reply, Step};
-use crate::service::completion::Ticket;
-use crate::service::write_loads::RepairWait;
-use crate::store::{self, ColdMiss, PrefetchedValues, ReaderJob, Store};
-use crate::types::{Failure, Key, Outcome, Predecessor, Unserved};
+use crate::completion::Ticket;
+use crate::write_loads::RepairWait;
 
 /// A job goes no further once its lane has made replies of this size since the job came. The client
 /// may not be reading them.
@@ -58,9 +59,9 @@ struct Pending<L> {
     /// … and their results.
     end: Option<JobEnd>,
     /// The cold values of its declared keys, …
-    values: Option<store::Pending<PrefetchedValues>>,
+    values: Option<nodesync_store::Pending<PrefetchedValues>>,
     /// … and those that its runs have missed. They stay loaded until it ends.
-    missed: Vec<store::Pending<PrefetchedValues>>,
+    missed: Vec<nodesync_store::Pending<PrefetchedValues>>,
 }
 
 /// The end of a lane's launched units.

@@ -5,6 +5,12 @@ use std::mem;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use nodesync_base::clock::Now;
+use nodesync_base::types::groups::ForeignId;
+use nodesync_base::types::{Database, Key, KeyState, Level, Predecessor, RequestId};
+use nodesync_protocol::{JobEnd, ReadConsistency, Step};
+use nodesync_store::{ReadWriteSet, StagedWrites, Store};
+
 use super::Scripts;
 use super::contention::{ClaimKind, claim};
 use super::host::{Blocker, Busy, Interrupted, ScriptNode};
@@ -13,12 +19,7 @@ use super::requests::{
     LaunchedUnit, Purpose, ReadOnlyRound, ScriptShell, Tentative, UnderWay, lanes_of,
 };
 use super::round::{Round, declared_keys};
-use crate::clock::Now;
-use crate::protocol::{JobEnd, ReadConsistency, Step};
-use crate::service::shell::Request;
-use crate::store::{ReadWriteSet, StagedWrites, Store};
-use crate::types::groups::ForeignId;
-use crate::types::{Database, Key, KeyState, Level, Predecessor, RequestId};
+use crate::shell::Request;
 
 /// A round prefetches keys if this many lanes wait, …
 const PREFETCHED_LANES_MIN: usize = 8;

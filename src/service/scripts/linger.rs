@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use crate::clock::Now;
+use nodesync_base::clock::Now;
 
 /// Rounds linger only if the node has had this many jobs at once, …
 const CROWD_JOBS_MIN: usize = 8;

@@ -6,11 +6,12 @@
 use std::mem;
 use std::time::Duration;
 
+use nodesync_base::clock::Now;
+use nodesync_store::ColdMiss;
+
 use super::Scripts;
 use super::host::ScriptNode;
 use super::lane::{LaneId, LaneWait};
-use crate::clock::Now;
-use crate::store::ColdMiss;
 
 /// Each miss repeats all earlier commands. After this many, that takes longer than a read of the
 /// disk, and the script loads its further values itself.

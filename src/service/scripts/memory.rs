@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use crate::types::{FreeMemory, REQUEST_COPIES, Reserved, WorkingMemory};
+use nodesync_base::types::{FreeMemory, REQUEST_COPIES, Reserved, WorkingMemory};
 
 /// A round always gets this much, and reserves nothing for it. One round runs at a time.
 pub(super) const SMALL_BYTES: usize = 2 << 20;

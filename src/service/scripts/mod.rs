@@ -7,7 +7,7 @@
 //! needs no place in the log, because the node that has made it is the one that sends it.
 //!
 //! **A run counts if its states hold.** A job runs in an
-//! [`OptimisticTransaction`](crate::store::OptimisticTransaction), which notes the state of each
+//! [`OptimisticTransaction`](nodesync_store::OptimisticTransaction), which notes the state of each
 //! key that it touches. The entry does nothing if one of them has changed by the time it is
 //! applied; then the job runs again. So a run may use a store that is behind. A run without writes
 //! needs no entry: the node compares the states after a ReadIndex.
@@ -28,7 +28,7 @@
 //! of the client's pipeline, and all others run again or go back to the client's session.
 //!
 //! **Busy keys.** If other nodes or plain writes keep changing a key, a follower lets the leader
-//! run the scripts on it (`delegation.rs`). The leader [claims](crate::replica::claims) the key
+//! run the scripts on it (`delegation.rs`). The leader [claims](nodesync_raft::replica::claims) the key
 //! against plain writes, and so does a follower for a script that has to stay. A job that keeps
 //! losing gets a long claim and a round of its own: first of its keys, and then of everything.
 //! At a standby it gets none, and keeps trying until its deadline.
@@ -65,7 +65,7 @@
 //!    `src/service/scripts/settle.rs:confirm` instead.
 //! 4. `src/service/scripts/settle.rs:answered` releases the replies, or lets the jobs run again.
 //!    After two conflicts the node delegates them, or claims their keys first
-//!    (`src/replica/claims.rs:offer`).
+//!    (`src/raft/replica/claims.rs:offer`).
 
 mod contention;
 mod delegation;
@@ -90,6 +90,12 @@ use std::mem;
 use std::rc::Rc;
 use std::time::Duration;
 
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Outcome, Rejected, Unknown, WorkingMemory};
+use nodesync_protocol::{Job, JobEnd, MonitorLine, ReadConsistency, Reply, ScriptConn, Step};
+use nodesync_script::Engine;
+use nodesync_store::Savepoint;
+
 use self::contention::{ClaimKind, Contention, claim, long_claim};
 use self::delegation::{DelegatedRound, Delegator};
 use self::host::{MEMORY_IS_HELD, MEMORY_LIMIT_MIN};
@@ -100,11 +106,6 @@ use self::speculator::Speculator;
 use super::completion::Ticket;
 use super::shell::Request;
 use super::speculation::Speculation;
-use crate::clock::Now;
-use crate::protocol::{Job, JobEnd, MonitorLine, ReadConsistency, Reply, ScriptConn, Step};
-use crate::script::Engine;
-use crate::store::Savepoint;
-use crate::types::{Outcome, Rejected, Unknown, WorkingMemory};
 
 /// A turn begins no further run of a transaction across groups after this time.
 const SPECULATING_MAX: Duration = Duration::from_millis(2);

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Key, KeyState, Rejected, RequestId, Reserved, UnixTime, Version};
+use nodesync_protocol::{AuditEvent, JobEnd, MonitorLine, ReplyShapes, Suspicion};
+use nodesync_store::{StagedResults, StagedWrites};
 
 use super::lane::LaneId;
-use crate::clock::Now;
-use crate::protocol::{AuditEvent, JobEnd, MonitorLine, ReplyShapes, Suspicion};
-use crate::service::commit_delay::{DELAY_MAX, SIBLINGS_MIN};
-use crate::service::completion::{Answer, Ticket};
-use crate::service::shell::{Request, RequestHandle};
-use crate::store::{StagedResults, StagedWrites};
-use crate::types::{Key, KeyState, Rejected, RequestId, Reserved, UnixTime, Version};
+use crate::commit_delay::{DELAY_MAX, SIBLINGS_MIN};
+use crate::completion::{Answer, Ticket};
+use crate::shell::{Request, RequestHandle};
 
 /// With this many requests under way no round begins. So rounds grow with the load.
 const REQUESTS_MAX: usize = 8;
@@ -31,7 +31,7 @@ const DELAY_MIN: Duration = Duration::from_micros(200);
 /// The shell, as the scripts of its node use it.
 pub trait ScriptShell {
     /// Makes a request. Its answer must come to
-    /// [`Scripts::answered`](crate::service::Scripts::answered) with this ticket, also if the log
+    /// [`Scripts::answered`](crate::Scripts::answered) with this ticket, also if the log
     /// has sent commands back.
     fn ask(&mut self, request: Request, ticket: Ticket, deadline: Now) -> RequestHandle;
 
@@ -40,10 +40,10 @@ pub trait ScriptShell {
         unreachable!("this shell has given no delegated proposal to the scripts")
     }
 
-    /// See [`Shell::cancel`](crate::service::Shell::cancel).
+    /// See [`Shell::cancel`](crate::Shell::cancel).
     fn cancel(&mut self, handle: RequestHandle) -> Option<Answer>;
 
-    /// See [`Shell::admit_merges`](crate::service::Shell::admit_merges).
+    /// See [`Shell::admit_merges`](crate::Shell::admit_merges).
     ///
     /// # Errors
     /// The reason why the writes may not travel into the log now.

@@ -17,23 +17,24 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nodesync_base::clock::Now;
+use nodesync_base::codec::ByteForm;
+use nodesync_base::types::groups::{MESSAGES_SLOT, METADATA_SLOT, Receipt};
+use nodesync_base::types::{Database, Key, KeyState, Level, Predecessor, Reserved};
+use nodesync_commands::{Command, Scripted};
+use nodesync_protocol::{
+    AuditEvent, AuditKind, Caller, ForwardedEnd, Guard, Job, JobEnd, MonitorLine, Permits,
+    ReadConsistency, Reply, ScriptCall, ScriptConn, Step, script_reply,
+};
+use nodesync_script::{Aborted, Engine, Host, Resp};
+use nodesync_store::{OptimisticTransaction, ReadWriteSet, Savepoint, StagedWrites};
+
 use self::invocation::Callee;
 use super::host::{
     Busy, Interrupted, KILLED, MEMORY_LIMIT_MIN, ScriptHost, ScriptNode, Task, Workspace,
 };
 use super::lane::LaneId;
 use super::requests::{LaunchedUnit, Tentative};
-use crate::clock::Now;
-use crate::codec::ByteForm;
-use crate::commands::{Command, Scripted};
-use crate::protocol::{
-    AuditEvent, AuditKind, Caller, ForwardedEnd, Guard, Job, JobEnd, MonitorLine, Permits,
-    ReadConsistency, Reply, ScriptCall, ScriptConn, Step,
-};
-use crate::script::{self, Aborted, Engine, Host, Resp};
-use crate::store::{OptimisticTransaction, ReadWriteSet, Savepoint, StagedWrites};
-use crate::types::groups::{MESSAGES_SLOT, METADATA_SLOT, Receipt};
-use crate::types::{Database, Key, KeyState, Level, Predecessor, Reserved};
 
 /// A round takes no further script after this time, …
 pub(super) const ROUND_TIME: Duration = Duration::from_millis(8);
@@ -435,9 +436,9 @@ impl Round {
                 Reply::Unserved(caller.oom_reason().into())
             }
             Step::Load(text) => {
-                let sha = script::sha(text);
+                let sha = nodesync_script::sha(text);
                 if let Err(error) = engine.compile(&sha, text) {
-                    return Ok(Reply::of_script(Resp::Error(error)));
+                    return Ok(script_reply(Resp::Error(error)));
                 }
                 self.with(|it| {
                     it.transaction.add(Scripted::Load { sha: &sha, text, is_kept: true })
@@ -481,7 +482,7 @@ impl Round {
             true => {
                 call.script().try_into().unwrap_or([b'?'; 40]).map(|it| it.to_ascii_lowercase())
             }
-            false => script::sha(call.script()),
+            false => nodesync_script::sha(call.script()),
         };
         let known = self.with(|it| it.transaction.script(&sha));
         let text = match &known {
@@ -492,7 +493,7 @@ impl Round {
         };
         let flags = match engine.compile(&sha, text) {
             Ok(flags) => flags,
-            Err(error) => return Ok(Reply::of_script(Resp::Error(error))),
+            Err(error) => return Ok(script_reply(Resp::Error(error))),
         };
         let is_full = caller.memory_is_full();
         let declares_writes = flags.has_shebang && !flags.no_writes;

@@ -4,15 +4,16 @@
 use std::mem;
 use std::time::Duration;
 
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Key, KeyState, Level, Metadata, Outcome, Rejected, Unknown, Unserved};
+use nodesync_protocol::{AuditEvent, JobEnd, ReadConsistency};
+use nodesync_store::Store;
+
 use super::Scripts;
 use super::contention::ClaimKind;
 use super::lane::{Lane, LaneId};
 use super::requests::{LaunchedUnit, Purpose, ReadOnlyRound, Tentative, UnderWay, lanes_of};
-use crate::clock::Now;
-use crate::protocol::{AuditEvent, JobEnd, ReadConsistency};
-use crate::service::completion::{Answer, Ticket};
-use crate::store::Store;
-use crate::types::{Key, KeyState, Level, Metadata, Outcome, Rejected, Unknown, Unserved};
+use crate::completion::{Answer, Ticket};
 
 /// The time of a job's lost runs is added to its deadline up to this many long claims.
 const LONG_CLAIMS_IN_TIME: u32 = 2;

@@ -7,13 +7,14 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use nodesync_base::types::{Metadata, Reserved};
+use nodesync_protocol::{Reply, Step};
+use nodesync_script::Engine;
+
 use super::host::{KILLED, MEMORY_LIMIT_MIN, ScriptNode};
 use super::round::SpeculativeRun;
-use crate::protocol::{Reply, Step};
-use crate::script::Engine;
-use crate::service::completion::Ticket;
-use crate::service::speculation::{Speculation, Work};
-use crate::types::{Metadata, Reserved};
+use crate::completion::Ticket;
+use crate::speculation::{Speculation, Work};
 
 /// While this many runs are suspended, further ones only guess.
 const SUSPENDED_MAX: usize = 64;

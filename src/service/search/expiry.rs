@@ -9,20 +9,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use super::job::{SearchContext, SearchEnd, SearchJob, SearchProgress, renewal_interval};
-use crate::clock::Now;
-use crate::commands::{
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Outcome, Version};
+use nodesync_commands::{
     CUTOFFS_ROW, ChangeCatalog, Command, DROP_DOCUMENTS_ROWS, DeleteDropped, ExpireIndex,
     FtDropIndex, cutoffs_in, cutoffs_words, drop_documents_words,
 };
-use crate::protocol::SearchCall;
-use crate::search::{Catalog, Cutoffs, Lease};
-use crate::service::completion::Answer;
-use crate::service::forwarded::{ForwardedRequest, RoutedCommand};
-use crate::service::shell::Request;
-use crate::store::Store;
-use crate::types::{Outcome, Version};
+use nodesync_protocol::SearchCall;
+use nodesync_search::{Catalog, Cutoffs, Lease};
+use nodesync_store::Store;
+
+use super::job::{SearchContext, SearchEnd, SearchJob, SearchProgress, renewal_interval};
+use crate::completion::Answer;
+use crate::forwarded::{ForwardedRequest, RoutedCommand};
+use crate::shell::Request;
 
 /// The most documents that one proposal deletes.
 const DELETED_MAX: usize = 1_000;

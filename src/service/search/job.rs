@@ -8,25 +8,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use nodesync_base::clock::Now;
+use nodesync_base::codec::ByteForm;
+use nodesync_base::types::groups::{Ownership, SlotSet};
+use nodesync_base::types::{Rejected, Reserved, WorkingMemory};
+use nodesync_commands::{
+    CatalogReader, IndexHandler, IndexShard, SearchCaller, SearchHandler, SearchRequest,
+    SearchResponse, SearchTarget, decode_query_part, search_row,
+};
+use nodesync_protocol::{Reply, SearchCall, SearchQuery};
+use nodesync_search::aggregate::CursorOwner;
+use nodesync_search::words::Words;
+use nodesync_search::{Budget, Catalog, Cursors, Definition, Error, KeyScope, MemoryRefusal};
+use nodesync_store::{Lag, LogPosition, Store};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::key_filter::KeyFilter;
 use super::position::{covers_any, is_safe_by_definition, is_safe_in_catalog};
 use super::readiness::{CutCheck, Obstacle, Readiness, Share};
 use super::results::MERGE_COPIES;
-use crate::clock::Now;
-use crate::codec::ByteForm;
-use crate::commands::{
-    CatalogReader, IndexHandler, IndexShard, SearchCaller, SearchHandler, SearchRequest,
-    SearchResponse, SearchTarget, decode_query_part, search_row,
-};
-use crate::protocol::{Reply, SearchCall, SearchQuery};
-use crate::search::aggregate::CursorOwner;
-use crate::search::words::Words;
-use crate::search::{Budget, Catalog, Cursors, Definition, Error, KeyScope, MemoryRefusal};
-use crate::store::{Lag, LogPosition, Store};
-use crate::types::groups::{Ownership, SlotSet};
-use crate::types::{Rejected, Reserved, WorkingMemory};
 
 /// The longest time that TIMEOUT gives a query, and the meaning of `TIMEOUT 0`.
 const TIME_MAX: Duration = Duration::from_secs(60);
@@ -144,12 +144,12 @@ impl SearchJob {
     }
 
     /// Adds the check of a share.
-    pub(in crate::service) fn with_check(self, check: Option<CutCheck>) -> SearchJob {
+    pub(crate) fn with_check(self, check: Option<CutCheck>) -> SearchJob {
         SearchJob { check, ..self }
     }
 
     /// Lets it end with [`SearchEnd::Renew`].
-    pub(in crate::service) fn with_renewal(self, renews: bool) -> SearchJob {
+    pub(crate) fn with_renewal(self, renews: bool) -> SearchJob {
         SearchJob { renews, ..self }
     }
 

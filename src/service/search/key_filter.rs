@@ -1,8 +1,7 @@
 //! The keys that a user's patterns allow.
 
 use bytes::Bytes;
-
-use crate::types::{Grants, KeyAccess};
+use nodesync_base::types::{Grants, KeyAccess};
 
 /// The keys that match one of some patterns.
 pub(super) struct KeyFilter(Grants);

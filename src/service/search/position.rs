@@ -1,11 +1,10 @@
 //! Decides whether a query may run after the later commands of its transaction. The words are those
-//! of [`POSITION_ROW`](crate::commands::POSITION_ROW).
+//! of [`POSITION_ROW`](nodesync_commands::POSITION_ROW).
 
 use bytes::Bytes;
-
-use crate::codec::Reader;
-use crate::commands::Command;
-use crate::search::{Catalog, Definition};
+use nodesync_base::codec::Reader;
+use nodesync_commands::Command;
+use nodesync_search::{Catalog, Definition};
 
 /// The decision in a cluster of one group, whose transactions may change the catalog.
 pub(super) fn is_safe_in_catalog(words: &[Bytes], catalog: &Catalog) -> bool {

@@ -4,13 +4,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-
-use crate::codec::byte_form;
-use crate::protocol::Reply;
-use crate::search::Definition;
-use crate::store::{IndexVersion, Lag, LogPosition, Store};
-use crate::types::Rejected;
-use crate::types::groups::{SlotSet, TransactionId};
+use nodesync_base::codec::byte_form;
+use nodesync_base::types::Rejected;
+use nodesync_base::types::groups::{SlotSet, TransactionId};
+use nodesync_protocol::Reply;
+use nodesync_search::Definition;
+use nodesync_store::{IndexVersion, Lag, LogPosition, Store};
 
 /// The turns of work that a query does itself, each about a millisecond. The thread `index` does
 /// the rest meanwhile.

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-
-use crate::protocol::Reply;
-use crate::search::Budget;
-use crate::types::{Rejected, Reserved, WorkingMemory};
+use nodesync_base::types::{Rejected, Reserved, WorkingMemory};
+use nodesync_protocol::Reply;
+use nodesync_search::Budget;
 
 /// A merge decodes its partials, and copies them into the reply.
 pub(super) const MERGE_COPIES: usize = 2;

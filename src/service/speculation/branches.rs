@@ -15,6 +15,16 @@ use std::mem;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use nodesync_base::codec::byte_form;
+use nodesync_base::types::groups::{Branch, Owner, SlotMap, TransactionId};
+use nodesync_base::types::{
+    Expiry, GroupId, Key, KeyState, Level, Outcome, Publication, REQUEST_COPIES, UnixTime,
+};
+use nodesync_base::values::cold;
+use nodesync_commands::{COMMAND_WORK_MAX, Command, Estimate, MSetEx, Query, Set, When};
+use nodesync_protocol::Reply;
+use nodesync_store::slot::slot_number;
+use nodesync_store::{AppliedSizes, OptimisticTransaction, Scratch, Store};
 
 use self::long_values::Staging;
 pub use self::long_values::{LongValue, LongWrite, ValueOrigin, ValueSource};
@@ -22,16 +32,6 @@ use self::waiting::Waiting;
 use super::clock_readings::ClockReadings;
 use super::memory::AttemptMemory;
 use super::stage::{BranchStage, Effect};
-use crate::codec::byte_form;
-use crate::commands::{COMMAND_WORK_MAX, Command, Estimate, MSetEx, Query, Set, When};
-use crate::protocol::Reply;
-use crate::store::slot::slot_number;
-use crate::store::{AppliedSizes, OptimisticTransaction, Scratch, Store};
-use crate::types::groups::{Branch, Owner, SlotMap, TransactionId};
-use crate::types::{
-    Expiry, GroupId, Key, KeyState, Level, Outcome, Publication, REQUEST_COPIES, UnixTime,
-};
-use crate::values::cold;
 
 /// The most bytes of the commands and outcomes of all runs.
 const BYTES_MAX: usize = 4 * OptimisticTransaction::BYTES_MAX;

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::clock::Now;
+use nodesync_base::clock::Now;
 
 /// After this many different readings the clock advances in steps, which bounds their memory.
 const EXACT_MAX: usize = 1 << 10;

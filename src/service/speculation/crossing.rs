@@ -1,6 +1,6 @@
 //! Turns any command into calls whose keys are in one group each.
 //!
-//! A command that only moves or counts elements [splits](crate::commands::Operation::split) into
+//! A command that only moves or counts elements [splits](nodesync_commands::Operation::split) into
 //! commands on one key, so no collection travels for it. Any other one needs whole values: the
 //! coordinator fetches them, runs the command on a scratch keyspace, and puts the results.
 //! A long result travels in parts. COPY and RENAME do not even fetch a long value: they run on a
@@ -8,15 +8,16 @@
 
 use std::collections::BTreeMap;
 
-use super::branches::{Branches, LongWrite, ValueOrigin, ValueSource};
-use crate::commands::{
+use nodesync_base::types::{
+    Failure, Key, KeyState, Outcome, Publication, REQUEST_COPIES, Record, UnixTime, Value,
+};
+use nodesync_commands::{
     Command, Dump, DumpUpTo, Event, Exec, Exists, Headroom, Move, Put, Scripted, Ttl,
     placeholder_series,
 };
-use crate::store::Scratch;
-use crate::types::{
-    Failure, Key, KeyState, Outcome, Publication, REQUEST_COPIES, Record, UnixTime, Value,
-};
+use nodesync_store::Scratch;
+
+use super::branches::{Branches, LongWrite, ValueOrigin, ValueSource};
 
 /// The values of a command's keys.
 struct Fetched {

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use crate::commands::Headroom;
-use crate::types::{Outcome, REQUEST_COPIES, Reserved, WorkingMemory};
+use nodesync_base::types::{Outcome, REQUEST_COPIES, Reserved, WorkingMemory};
+use nodesync_commands::Headroom;
 
 /// Why an attempt has no memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -28,13 +28,13 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
+use nodesync_base::types::Outcome;
+use nodesync_commands::Command;
+use nodesync_protocol::{Job, JobEnd, Step};
 
 pub use self::branches::{Branches, Executed, LongValue, ValueSource};
 pub use self::memory::MemoryLack;
 pub use self::stage::{BranchStage, StageError};
-use crate::commands::Command;
-use crate::protocol::{Job, JobEnd, Step};
-use crate::types::Outcome;
 
 /// From this run on the guesses are made with copies of the keys, as for a loop that pops until its
 /// list is empty.

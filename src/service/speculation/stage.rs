@@ -4,11 +4,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-
-use crate::codec::byte_form;
-use crate::commands::{Command, Exec, Exists, Scope};
-use crate::store::{Abort, OptimisticTransaction, Store, WorkBudget};
-use crate::types::{Failure, Key, KeyState, Level, Outcome, Reserved, UnixTime, WorkingMemory};
+use nodesync_base::codec::byte_form;
+use nodesync_base::types::{
+    Failure, Key, KeyState, Level, Outcome, Reserved, UnixTime, WorkingMemory,
+};
+use nodesync_commands::{Command, Exec, Exists, Scope};
+use nodesync_store::{Abort, OptimisticTransaction, Store, WorkBudget};
 
 /// What the log needs to repeat a command.
 #[derive(Clone, Debug, PartialEq, Eq)]

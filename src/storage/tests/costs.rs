@@ -1,10 +1,11 @@
 //! The bytes that snapshots write and keep. All sizes but those of values are a server's, divided
 //! by 256: 2,000 keys of 1 KiB stand for 500 MB.
 
+use nodesync_base::rng::Rng;
+use nodesync_base::types::Database;
+use nodesync_store::testing::requests::run;
+
 use super::{Limits, Node};
-use crate::rng::Rng;
-use crate::testing::requests::run;
-use crate::types::Database;
 
 const LIMITS: Limits = Limits { file_bytes: 256 << 10, lap_bytes_min: 16 << 10 };
 const VALUE_LEN: usize = 1 << 10;

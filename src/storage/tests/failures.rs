@@ -2,13 +2,14 @@
 
 use std::io::ErrorKind;
 
+use nodesync_base::rng::Rng;
+use nodesync_base::types::Level;
+use nodesync_raft::wal::{Disk, KEY_FILE, VALUE_FILE, snapshot_name};
+use nodesync_store::Snapshot;
+use nodesync_store::testing::requests::{raise_level, run};
+
 use super::{Node, TINY, image_of};
-use crate::rng::Rng;
-use crate::storage::{Limits, load};
-use crate::store::Snapshot;
-use crate::testing::requests::{raise_level, run};
-use crate::types::Level;
-use crate::wal::{Disk, KEY_FILE, VALUE_FILE, snapshot_name};
+use crate::{Limits, load};
 
 /// Cuts the power at each change of the disk, in the snapshot after `change` and in the removals.
 fn crash_everywhere(origin: &Node, change: &dyn Fn(&mut Node)) {

@@ -2,6 +2,7 @@
 
 mod costs;
 mod failures;
+mod index_cache;
 mod removal;
 mod residency;
 mod states;
@@ -11,13 +12,14 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
+use nodesync_base::types::{Level, MemoryLimit, NodeId, SnapshotMeta};
+use nodesync_commands::Command;
+use nodesync_raft::testing::MemoryDisk;
+use nodesync_raft::wal::Disk;
+use nodesync_store::testing::requests::{apply, raise_level, run};
+use nodesync_store::{Snapshot, Writer};
+
 use super::{IncomingSnapshot, Limits, Snapshots, Tiering, load};
-use crate::commands::Command;
-use crate::store::{Snapshot, Writer};
-use crate::testing::MemoryDisk;
-use crate::testing::requests::{apply, raise_level, run};
-use crate::types::{Level, MemoryLimit, NodeId, SnapshotMeta};
-use crate::wal::Disk;
 
 const TINY: Limits = Limits { file_bytes: 2 << 10, lap_bytes_min: 256 };
 

@@ -3,14 +3,15 @@
 use std::io::{ErrorKind, Read};
 use std::iter;
 
+use nodesync_base::types::NodeId;
+use nodesync_raft::replica::Chunk;
+use nodesync_raft::wal::snapshot_name;
+use nodesync_store::Snapshot;
+use nodesync_store::testing::requests::run;
+
 use super::{Limits, Node, TINY, image_of};
-use crate::replica::Chunk;
-use crate::storage::{IncomingSnapshot, load};
-use crate::store::Snapshot;
 use crate::testing::cold::ALL_VALUES;
-use crate::testing::requests::run;
-use crate::types::NodeId;
-use crate::wal::snapshot_name;
+use crate::{IncomingSnapshot, load};
 
 #[test]
 fn a_pinned_snapshot_outlives_its_replacement_and_goes_with_its_pin() {

@@ -4,15 +4,16 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::commands::{Command, Get};
-use crate::storage::{Limits, Snapshots, Tiering};
-use crate::store::{Advice, Applied, PolicyInput, ResidencyPolicy, Writer};
-use crate::testing::MemoryDisk;
-use crate::testing::requests::{encoded, raise_level};
-use crate::types::{
+use nodesync_base::types::{
     COLD_LEN_MIN, Entry, Level, MemoryLimit, NodeId, Outcome, Payload, Proposal, Rejected,
     RequestId, Stamp, TieringMode, UnixTime, Version,
 };
+use nodesync_commands::{Command, Get};
+use nodesync_raft::testing::MemoryDisk;
+use nodesync_store::testing::requests::{encoded, raise_level};
+use nodesync_store::{Advice, Applied, PolicyInput, ResidencyPolicy, Writer};
+
+use crate::{Limits, Snapshots, Tiering};
 
 const MEMORY: u64 = 4 << 20;
 

@@ -1,12 +1,13 @@
 //! The files hold the state, whatever has changed it.
 
+use nodesync_base::rng::Rng;
+use nodesync_base::testing::rounds;
+use nodesync_base::types::{Database, Entry, Level, Payload, Purge, Record, Version};
+use nodesync_raft::wal::{Disk, snapshot_name};
+use nodesync_store::testing::large_values::{ALL_TYPES, edit};
+use nodesync_store::testing::requests::{raise_level, run};
+
 use super::{Limits, Node, TINY};
-use crate::rng::Rng;
-use crate::testing::large_values::{ALL_TYPES, edit};
-use crate::testing::requests::{raise_level, run};
-use crate::testing::rounds;
-use crate::types::{Database, Entry, Level, Payload, Purge, Record, Version};
-use crate::wal::{Disk, snapshot_name};
 
 impl Node {
     fn apply(&mut self, payload: Payload) {

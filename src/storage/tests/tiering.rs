@@ -4,16 +4,17 @@ use std::io::ErrorKind;
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 
+use nodesync_base::rng::Rng;
+use nodesync_base::testing::rounds;
+use nodesync_base::types::{Level, MemoryLimit, NodeId, Record};
+use nodesync_base::values::Demotion;
+use nodesync_commands::Command;
+use nodesync_raft::wal::{Disk, VALUE_FILE};
+use nodesync_store::Writer;
+use nodesync_store::testing::requests::{apply, run};
+
 use super::{Limits, Node, image_of};
-use crate::commands::Command;
-use crate::rng::Rng;
-use crate::storage::{Tiering, load, visit};
-use crate::store::Writer;
-use crate::testing::requests::{apply, run};
-use crate::testing::rounds;
-use crate::types::{Level, MemoryLimit, NodeId, Record};
-use crate::values::Demotion;
-use crate::wal::{Disk, VALUE_FILE};
+use crate::{Tiering, load, visit};
 
 const LIMITS: Limits = Limits { file_bytes: 64 << 10, lap_bytes_min: 256 };
 const TIERING: Option<Tiering> = Some(Tiering { value_len_min: 16, resident_bytes: 1 << 20 });

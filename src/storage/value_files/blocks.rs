@@ -2,11 +2,12 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use crate::codec::{ByteForm, Malformed, Reader};
-use crate::storage::files::StoredFile;
-use crate::types::Record;
-use crate::values::cold::{Address, BlockRef};
-use crate::values::{BlockCell, BlockId, Content, PageSink};
+use nodesync_base::codec::{ByteForm, Malformed, Reader};
+use nodesync_base::types::Record;
+use nodesync_base::values::cold::{Address, BlockRef};
+use nodesync_base::values::{BlockCell, BlockId, Content, PageSink};
+
+use crate::files::StoredFile;
 
 /// The tags of parts.
 pub const BYTES: u8 = 0;

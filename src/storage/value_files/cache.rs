@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::blocks::{Block, position_of};
 use super::compression::decode;
-use crate::storage::files::{FileSource, LoadError, StoredFile, read_exact};
+use crate::files::{FileSource, LoadError, StoredFile, read_exact};
 
 /// The bounds for the bytes of one read.
 pub const EXTENT_LEN_MAX: usize = 128 << 10;

@@ -3,9 +3,9 @@
 use std::borrow::Cow;
 use std::io;
 
-use crate::codec::pieces;
-use crate::types::Record;
-use crate::values::cold::Address;
+use nodesync_base::codec::pieces;
+use nodesync_base::types::Record;
+use nodesync_base::values::cold::Address;
 
 /// Longer content is not compressed, so that it can be written and sent in pieces.
 const COMPRESSED_LEN_MAX: usize = 1 << 20;

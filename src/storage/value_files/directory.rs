@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32};
 
+use nodesync_base::values::cold::{Address, BlockRef, ValueFile};
+use nodesync_base::values::{BlockCell, StoredPages};
+use nodesync_raft::wal::{Disk, VALUE_FILE};
 use parking_lot::Mutex;
 
 use super::blocks::{BlockKind, BlockTable};
 use super::open_files::{FileReader, FileState, Open, OpenFiles};
-use crate::storage::files::{FileSource, StoredFile, Tiering};
-use crate::values::cold::{Address, BlockRef, ValueFile};
-use crate::values::{BlockCell, StoredPages};
-use crate::wal::{Disk, VALUE_FILE};
+use crate::files::{FileSource, StoredFile, Tiering};
 
 /// A value file. A clone counts as a user of the file.
 #[derive(Clone)]

@@ -8,13 +8,14 @@
 use std::mem;
 use std::sync::atomic::Ordering::Relaxed;
 
+use nodesync_base::types::Record;
+use nodesync_base::values::cold::BlockRef;
+use nodesync_base::values::{BlockCell, ColdPage, PageSink, ResidentPage};
+
 use super::blocks::{Block, BlockKind, BlockTable, position_of, show_pages};
 use super::directory::{Directory, KnownFile};
 use super::placement::{Placement, PlacementRules};
 use super::state::ValueFiles;
-use crate::types::Record;
-use crate::values::cold::BlockRef;
-use crate::values::{BlockCell, ColdPage, PageSink, ResidentPage};
 
 /// Each byte that is written or deleted pays for a pass over this many bytes of the state. So at
 /// most an eighth of the state turns into garbage unnoticed.

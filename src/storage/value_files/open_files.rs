@@ -10,13 +10,13 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
+use nodesync_base::clock::Clock;
+use nodesync_base::values::cold::{Address, BlockReader, Unreadable};
 use parking_lot::Mutex;
 
 use super::compression::decode;
 use super::counters::ReadCounters;
-use crate::clock::Clock;
-use crate::storage::files::StoredFile;
-use crate::values::cold::{Address, BlockReader, Unreadable};
+use crate::files::StoredFile;
 
 /// The alignments of reads, in the order in which they are tried. The last means no direct I/O.
 pub const ALIGNMENTS: [usize; 3] = [512, 4096, 1];

@@ -3,15 +3,16 @@
 use std::io::{self, BufWriter, ErrorKind, IntoInnerError};
 use std::sync::Arc;
 
+use nodesync_base::values::cold::BlockRef;
+use nodesync_raft::wal::VALUE_FILE;
+
 use super::blocks::{Block, position_of};
 use super::cache::BlockCache;
 use super::compression::{BlockContent, BlockEncoder, WRITE_LEN};
 use super::directory::KnownFile;
 use super::garbage::{CREDIT_PER_BYTE, Context};
 use super::state::ValueFiles;
-use crate::storage::files::{FileSink, NewFile, StoredFile};
-use crate::values::cold::BlockRef;
-use crate::wal::VALUE_FILE;
+use crate::files::{FileSink, NewFile, StoredFile};
 
 /// The value files of a snapshot that is being written.
 pub struct BlockOutput<'a> {
@@ -25,7 +26,7 @@ pub struct BlockOutput<'a> {
 }
 
 impl<'a> BlockOutput<'a> {
-    pub(in crate::storage) fn new(
+    pub(crate) fn new(
         values: ValueFiles,
         sink: &'a dyn FileSink,
         context: Context<'a>,

@@ -1,7 +1,8 @@
 //! Decides where a snapshot puts each value.
 
-use crate::storage::files::Tiering;
-use crate::types::{Record, Version};
+use nodesync_base::types::{Record, Version};
+
+use crate::files::Tiering;
 
 /// A value is not stored page by page if more than this many of its length fit into a file: below
 /// 32 KiB. Scattered blocks would save little there, and slow a start down.

@@ -4,17 +4,17 @@
 use std::sync::Arc;
 
 use crc32fast::Hasher;
+use nodesync_base::codec::{ByteForm, Malformed, Reader};
+use nodesync_base::types::{Record, UnixTime};
+use nodesync_base::values::cold::{BlockRef, ValueFile};
+use nodesync_base::values::{BlockId, Chunks, ColdPage, PageSource, Part, Summary};
 
 use super::blocks::{BRANCH, BYTES, Block, BlockKind, BlockTable, INDEX, LEAF, PAGE};
 use super::cache::{BlockCache, EXTENT_LEN_MAX};
 use super::directory::Directory;
 use super::state::ValueFiles;
-use crate::codec::{ByteForm, Malformed, Reader};
-use crate::storage::files::{LoadError, StoredFile};
-use crate::storage::key_file::ApartBody;
-use crate::types::{Record, UnixTime};
-use crate::values::cold::{BlockRef, ValueFile};
-use crate::values::{BlockId, Chunks, ColdPage, PageSource, Part, Summary};
+use crate::files::{LoadError, StoredFile};
+use crate::key_file::ApartBody;
 
 /// More branches inside one another than the deepest JSON document has.
 const DEPTH_MAX: usize = 1 << 10;

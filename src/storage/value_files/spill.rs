@@ -6,16 +6,16 @@
 use std::io::{self, Write};
 use std::sync::Arc;
 
+use nodesync_base::types::{Record, Spill};
+use nodesync_base::values::cold::BlockRef;
+use nodesync_raft::wal::{Disk, UNFINISHED, VALUE_FILE, data_file_name};
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::compression::{BlockContent, BlockEncoder};
 use super::directory::{Directory, KnownFile};
 use super::placement::PlacementRules;
-use crate::storage::files::StoredFile;
-use crate::types::{Record, Spill};
-use crate::values::cold::BlockRef;
-use crate::wal::{Disk, UNFINISHED, VALUE_FILE, data_file_name};
+use crate::files::StoredFile;
 
 /// The bytes between two syncs. A sync of the log may have to wait for them at the disk.
 const SYNC_BYTES: u64 = 4 << 20;

@@ -3,13 +3,14 @@
 use std::mem;
 use std::sync::atomic::Ordering;
 
+use nodesync_base::types::{Record, Version};
+use nodesync_base::values::ColdPage;
+use nodesync_base::values::cold::BlockRef;
+use nodesync_store::slot::slot_of;
+
 use super::blocks::{BlockTable, position_of};
 use super::directory::Directory;
-use crate::storage::files::StoredFile;
-use crate::store::slot::slot_of;
-use crate::types::{Record, Version};
-use crate::values::ColdPage;
-use crate::values::cold::BlockRef;
+use crate::files::StoredFile;
 
 /// The value files of the latest snapshot. The default has none, so all resident pages are written
 /// anew, and cold values bring their files back.

@@ -4,16 +4,18 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::sync::Arc;
 
+use nodesync_base::rng::Rng;
+use nodesync_base::testing::rounds;
+use nodesync_base::types::{Outcome, Record};
+use nodesync_raft::testing::MemoryDisk;
+use nodesync_raft::wal::Disk;
+use nodesync_store::Writer;
+use nodesync_store::testing::large_values::{ALL_TYPES, edit};
+use nodesync_store::testing::requests::run;
+
 use super::{AllRecords, Context, LoadMode, Placement, ValueFiles, ValueReader, ValueWriter};
-use crate::rng::Rng;
-use crate::storage::files::{FileSink, LoadError, NewFile, StoredFile};
-use crate::storage::key_file::ApartBody;
-use crate::store::Writer;
-use crate::testing::large_values::{ALL_TYPES, edit};
-use crate::testing::requests::run;
-use crate::testing::{MemoryDisk, rounds};
-use crate::types::{Outcome, Record};
-use crate::wal::Disk;
+use crate::files::{FileSink, LoadError, NewFile, StoredFile};
+use crate::key_file::ApartBody;
 
 const FILE_BYTES: u64 = 256 << 10;
 

@@ -3,17 +3,18 @@
 use std::collections::BTreeMap;
 use std::{io, mem};
 
+use nodesync_base::codec::{ByteForm, put_bytes};
+use nodesync_base::types::Record;
+use nodesync_base::values::cold::BlockRef;
+use nodesync_base::values::{BlockCell, ColdPage, PageSink, ResidentPage, Summary};
+
 use super::blocks::{BRANCH, BYTES, Block, BlockKind, INDEX, LEAF, PAGE, ShortBlock, show_pages};
 use super::compression::BlockContent;
 use super::garbage::{self, AllRecords, Context};
 use super::output::BlockOutput;
 use super::placement::{Placement, PlacementRules};
 use super::state::ValueFiles;
-use crate::codec::{ByteForm, put_bytes};
-use crate::storage::files::{FileSink, Tiering};
-use crate::types::Record;
-use crate::values::cold::BlockRef;
-use crate::values::{BlockCell, ColdPage, PageSink, ResidentPage, Summary};
+use crate::files::{FileSink, Tiering};
 
 /// About the length of a stub in a key file, or of a reference with a summary.
 const STUB_LEN: usize = 40;
@@ -35,7 +36,7 @@ pub struct ValueWriter<'a> {
 impl<'a> ValueWriter<'a> {
     /// Begins a snapshot after the one that has left `values`. `rewrite` gets the keys that it must
     /// put even if they have not changed.
-    pub(in crate::storage) fn begin(
+    pub(crate) fn begin(
         mut values: ValueFiles,
         sink: &'a dyn FileSink,
         records: &dyn AllRecords,

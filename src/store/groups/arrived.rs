@@ -7,12 +7,13 @@
 use std::mem;
 use std::sync::Arc;
 
+use nodesync_base::codec::{ByteForm, Malformed, Reader, pieces};
+use nodesync_base::types::{Key, Level, Record, Spill, UnixTime, Version};
+
 use super::copy::{SlotCopy, StubDigests, encode_record, weight};
 use super::copy_reader::{CopyItem, CopyReader};
 use super::copy_stream::encode_in_patches;
-use crate::codec::{ByteForm, Malformed, Reader, pieces};
-use crate::store::slot::slot_of;
-use crate::types::{Key, Level, Record, Spill, UnixTime, Version};
+use crate::slot::slot_of;
 
 /// The length of the pieces in which a snapshot holds a copy.
 const PIECE_LEN: usize = 256 << 10;
@@ -22,7 +23,7 @@ const PATCHED_LEN_MIN: usize = 4 << 20;
 
 /// Where arriving values go, and when.
 #[derive(Clone)]
-pub(in crate::store) struct SpillRule {
+pub(crate) struct SpillRule {
     pub spill: Arc<dyn Spill>,
     /// Values are spilled each time their memory has grown by more than this.
     pub step_bytes: u64,

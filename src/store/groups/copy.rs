@@ -5,7 +5,7 @@
 //! entries anywhere, so no value is too long for an entry.
 //!
 //! From level 8 on, the highest bit of a length marks a patch for an earlier record: key, optional
-//! deadline, and steps of a [`Diff`](crate::values::Diff). Tombstones with a version then travel
+//! deadline, and steps of a [`Diff`](nodesync_base::values::Diff). Tombstones with a version then travel
 //! too, and stay: without them WATCH could not tell whether an absent key has come and gone.
 //!
 //! The destination gives each record the version of the entry that completes it. So versions of two
@@ -15,15 +15,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use nodesync_base::codec::ByteForm;
+use nodesync_base::types::groups::SlotRange;
+use nodesync_base::types::{Database, Record, UnixTime, Version};
 use parking_lot::Mutex;
 
 use super::copy_reader::LENGTH_LEN;
-use crate::codec::ByteForm;
-use crate::store::Store;
-use crate::store::map::Map;
-use crate::store::slot::{SLOTS, slot_of, slots_of};
-use crate::types::groups::SlotRange;
-use crate::types::{Database, Record, UnixTime, Version};
+use crate::Store;
+use crate::map::Map;
+use crate::slot::{SLOTS, slot_of, slots_of};
 
 /// The most records of a slot that are weighed at a time. Other clients wait meanwhile.
 const MEASURED_MAX: usize = 10_000;

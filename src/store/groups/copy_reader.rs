@@ -8,11 +8,10 @@ use std::mem;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use nodesync_base::codec::{Malformed, StreamReader};
+use nodesync_base::types::Record;
+use nodesync_base::values::CHUNK_LEN;
 use parking_lot::Mutex;
-
-use crate::codec::{Malformed, StreamReader};
-use crate::types::Record;
-use crate::values::CHUNK_LEN;
 
 /// The bytes of the length before each record.
 pub(super) const LENGTH_LEN: usize = size_of::<u64>();
@@ -159,8 +158,9 @@ impl SharedBody {
 
 #[cfg(test)]
 mod tests {
+    use nodesync_base::types::Version;
+
     use super::*;
-    use crate::types::Version;
 
     #[test]
     fn a_snapshot_keeps_its_bytes_without_retaining_their_pieces() {

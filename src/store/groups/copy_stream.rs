@@ -7,13 +7,13 @@
 //! A cold value is loaded when its turn comes, so a reader thread encodes the chunks of its pass.
 
 use bytes::{BufMut, Bytes};
+use nodesync_base::codec::resumable::Encoder;
+use nodesync_base::codec::{ByteForm, put_bytes};
+use nodesync_base::types::{Level, Record, UnixTime, Version};
+use nodesync_base::values::{Diff, Kind, cold};
 
 use super::copy::{SlotCopy, StubDigests, encode_record};
 use super::copy_reader::{LENGTH_LEN, PATCH};
-use crate::codec::resumable::Encoder;
-use crate::codec::{ByteForm, put_bytes};
-use crate::types::{Level, Record, UnixTime, Version};
-use crate::values::{Diff, Kind, cold};
 
 /// From this length on, a record that travels whole is encoded one chunk at a time.
 const LONG_RECORD_LEN_MIN: usize = 256 << 10;

@@ -7,10 +7,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::codec::{ByteForm, Malformed, Reader, byte_form};
-use crate::store::requests::{Admission, AppliedRequests};
-use crate::types::groups::ForeignId;
-use crate::types::{Failure, NodeId, Outcome, RequestId, Unknown};
+use nodesync_base::codec::{ByteForm, Malformed, Reader, byte_form};
+use nodesync_base::types::groups::ForeignId;
+use nodesync_base::types::{Failure, NodeId, Outcome, RequestId, Unknown};
+
+use crate::requests::{Admission, AppliedRequests};
 
 /// The kept outcomes before the latest one take at most this many bytes, …
 const KEPT_BYTES_MAX: u64 = 32 << 20;

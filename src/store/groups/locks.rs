@@ -10,17 +10,17 @@ use std::ops::Deref;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use nodesync_base::codec::{ByteForm, Malformed, Reader, byte_form};
+use nodesync_base::types::groups::{ForeignId, Participant, SlotRange, TransactionId};
+use nodesync_base::types::{GroupId, Key, Record, UnixTime, Version};
+use nodesync_commands::{Command, Exec};
 use parking_lot::RwLock;
 
 use super::foreign::ForeignRequests;
 use super::read_guard::{Guarded, ReadGuard};
 use super::staged::StagedValues;
-use crate::codec::{ByteForm, Malformed, Reader, byte_form};
-use crate::commands::{Command, Exec};
-use crate::store::Store;
-use crate::store::slot::slot_number;
-use crate::types::groups::{ForeignId, Participant, SlotRange, TransactionId};
-use crate::types::{GroupId, Key, Record, UnixTime, Version};
+use crate::Store;
+use crate::slot::slot_number;
 
 /// About the memory of a locked key beside its name.
 const KEY_BYTES: usize = 128;
@@ -153,16 +153,6 @@ impl ByteForm for Prepared {
     }
 }
 
-impl ByteForm for Record {
-    fn put(&self, out: &mut Vec<u8>) {
-        self.encode(out);
-    }
-
-    fn take(reader: &mut Reader<'_>) -> Result<Record, Malformed> {
-        Record::decode(reader)
-    }
-}
-
 impl ByteForm for Locks {
     fn put(&self, out: &mut Vec<u8>) {
         self.holders.put(out);
@@ -207,7 +197,7 @@ impl Holder {
 
 impl Locks {
     /// True if no transaction has ever come to this group.
-    pub(in crate::store) fn is_unused(&self) -> bool {
+    pub(crate) fn is_unused(&self) -> bool {
         self.next_position == 0 && self.ended.is_empty()
     }
 
@@ -452,12 +442,12 @@ impl Store {
     }
 
     /// The highest floor up to `wanted` that refuses no write which a transaction holds back.
-    pub(in crate::store) fn floor_up_to(&self, wanted: Version) -> Version {
+    pub(crate) fn floor_up_to(&self, wanted: Version) -> Version {
         self.groups.locks.if_any().map_or(wanted, |locks| locks.floor_up_to(wanted))
     }
 
     /// The keys whose eventual writes wait for the end of a transaction.
-    pub(in crate::store) fn deferred_keys(&self) -> BTreeSet<Key> {
+    pub(crate) fn deferred_keys(&self) -> BTreeSet<Key> {
         let Some(locks) = self.groups.locks.if_any() else { return BTreeSet::new() };
         locks.holders.values().flat_map(|holder| holder.deferred.keys().cloned()).collect()
     }

@@ -39,6 +39,12 @@ use std::ops::Deref;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use nodesync_base::codec::{ByteForm, Malformed, Reader, byte_form};
+use nodesync_base::types::groups::{ForeignId, Layout, SlotMap, SlotSet};
+use nodesync_base::types::{
+    Founding, KeyState, Level, Outcome, Record, Spill, TieringMode, Version,
+};
+use nodesync_commands::Command;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -53,10 +59,6 @@ use self::read_guard::{Guarded, ReadGuard};
 pub use self::verdict::{Verdict, serves_all, verdict, verdict_on_whole};
 use super::Store;
 use super::slot::slot_number;
-use crate::codec::{ByteForm, Malformed, Reader, byte_form};
-use crate::commands::Command;
-use crate::types::groups::{ForeignId, Layout, SlotMap, SlotSet};
-use crate::types::{Founding, KeyState, Level, Outcome, Record, Spill, TieringMode, Version};
 
 /// Arriving values are spilled in steps of `maxmemory` divided by this. The members of a sorted
 /// set come in the order of their hashes, so each step rewrites many of its pages.
@@ -313,7 +315,7 @@ impl Store {
         books.restored_empty.or(&books.unsaved)
     }
 
-    /// Those of them that only [`GroupStep::Report`](crate::types::groups::GroupStep::Report)
+    /// Those of them that only [`GroupStep::Report`](nodesync_base::types::groups::GroupStep::Report)
     /// brings into snapshots.
     pub fn unsaved_restored_empty(&self) -> SlotSet {
         self.groups.books.lock().unsaved.clone()

@@ -56,7 +56,7 @@ mod tests {
     #[cfg(debug_assertions)]
     #[should_panic(expected = "the read lock of Locks twice")]
     fn a_nested_read_lock_panics_although_no_writer_waits() {
-        let store = crate::store::Writer::new().store();
+        let store = crate::Writer::new().store();
         let _outer = store.hold_locks();
         store.open_transactions();
     }

@@ -7,14 +7,15 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use nodesync_base::codec::{ByteForm, Malformed, Reader};
+use nodesync_base::types::groups::{StagedId, TransactionId, ValuePart};
+use nodesync_base::types::{Level, Record, Version};
+use nodesync_commands::PutStaged;
+
 use super::arrived::{Arrived, SpillRule};
 use super::copy::SlotCopy;
-use crate::codec::{ByteForm, Malformed, Reader};
-use crate::commands::PutStaged;
-use crate::store::map::Map;
-use crate::store::slot::slot_of;
-use crate::types::groups::{StagedId, TransactionId, ValuePart};
-use crate::types::{Level, Record, Version};
+use crate::map::Map;
+use crate::slot::slot_of;
 
 /// The staged values of all transactions.
 #[derive(Clone, Debug, Default)]

@@ -11,12 +11,13 @@
 
 use std::collections::BTreeSet;
 
+use nodesync_base::types::groups::TransactionId;
+use nodesync_base::types::{Key, Outcome, Record};
+use nodesync_commands::{Command, Del, Keyspace, Records};
+
 use super::locks::{Holder, Locks, may_use};
-use crate::commands::{Command, Del, Keyspace, Records};
-use crate::store::Store;
-use crate::store::apply::Batch;
-use crate::types::groups::TransactionId;
-use crate::types::{Key, Outcome, Record};
+use crate::Store;
+use crate::apply::Batch;
 
 impl Store {
     /// The keys whose deletion lets a stalled transaction finish. Empty for any other one.
@@ -49,11 +50,7 @@ impl Batch<'_> {
     }
 
     /// Performs a DEL that no lock has refused.
-    pub(in crate::store) fn delete_among_groups(
-        &mut self,
-        command: &Command<'_>,
-        del: &Del<'_>,
-    ) -> Outcome {
+    pub(crate) fn delete_among_groups(&mut self, command: &Command<'_>, del: &Del<'_>) -> Outcome {
         // On a stage, the only locks on its keys are those of its own transaction.
         if self.stage.is_some() || !del.keys.iter().any(|key| self.store.is_locked(key)) {
             return self.write(command);

@@ -3,25 +3,26 @@
 use std::mem;
 use std::sync::Arc;
 
-use super::arrived::Arrived;
-use super::verdict::needs_keys;
-use super::{Arrival, Verdict, verdict};
-use crate::codec::{ByteForm, Malformed, Reader};
-use crate::commands::{Command, EnvelopeKind, Event, Keyspace, Scope, Scripted};
-use crate::store::apply::Batch;
-use crate::store::changes::{Handover, Modification};
-use crate::store::metadata::{MetadataSnapshot, completes_metadata};
-use crate::store::pop_attempts::PopAttempt;
-use crate::store::slot::slot_number;
-use crate::types::groups::{
+use nodesync_base::codec::{ByteForm, Malformed, Reader};
+use nodesync_base::types::groups::{
     Arriving, ForeignId, GossipReport, GroupStep, Layout, Leaving, Order, Owner, Ownership,
     Receipt, SlotRange, SlotSet, Stage,
 };
-use crate::types::{Failure, Level, Outcome, Record, Rejected, Value};
+use nodesync_base::types::{Failure, Level, Outcome, Record, Rejected, Value};
+use nodesync_commands::{Command, EnvelopeKind, Event, Keyspace, Scope, Scripted};
+
+use super::arrived::Arrived;
+use super::verdict::needs_keys;
+use super::{Arrival, Verdict, verdict};
+use crate::apply::Batch;
+use crate::changes::{Handover, Modification};
+use crate::metadata::{MetadataSnapshot, completes_metadata};
+use crate::pop_attempts::PopAttempt;
+use crate::slot::slot_number;
 
 impl Batch<'_> {
     /// The outcome of a command that this group does not do.
-    pub(in crate::store) fn refusal(&mut self, command: &Command<'_>) -> Option<Outcome> {
+    pub(crate) fn refusal(&mut self, command: &Command<'_>) -> Option<Outcome> {
         let keeps_order = self.has_refused && self.level >= Level::PIPELINES;
         if keeps_order && matches!(command, Command::Scripted(Scripted::Effects { .. })) {
             return Some(Outcome::Nil);
@@ -68,7 +69,7 @@ impl Batch<'_> {
     }
 
     /// The outcome of a command that its node must send again.
-    pub(in crate::store) fn send_back(&mut self, command: &Command<'_>) -> Outcome {
+    pub(crate) fn send_back(&mut self, command: &Command<'_>) -> Outcome {
         self.has_refused = true;
         Outcome::Elsewhere(command.to_vec().into())
     }
@@ -81,7 +82,7 @@ impl Batch<'_> {
 
     /// True if an eventual write is for a slot that this group has given away, or has since had to
     /// take anew. No client has an answer for such a write: `give` waits for all others.
-    pub(in crate::store) fn is_astray(&self, write: &Record) -> bool {
+    pub(crate) fn is_astray(&self, write: &Record) -> bool {
         self.layout.as_ref().is_some_and(|layout| {
             !layout.holds(slot_number(write.key()))
                 || write.version() <= self.store.arrival(write.key()).since
@@ -89,11 +90,7 @@ impl Batch<'_> {
     }
 
     /// Runs the commands of another group's request, unless the log has done so before.
-    pub(in crate::store) fn foreign(
-        &mut self,
-        id: ForeignId,
-        commands: &[u8],
-    ) -> Result<Outcome, Malformed> {
+    pub(crate) fn foreign(&mut self, id: ForeignId, commands: &[u8]) -> Result<Outcome, Malformed> {
         let mut books = self.store.groups.books.lock();
         if !books.requests.admit(id) {
             return Ok(books.outcomes.get(id));
@@ -128,7 +125,7 @@ impl Batch<'_> {
     }
 
     /// Takes a step.
-    pub(in crate::store) fn group_step(&mut self, step: &GroupStep) -> Result<Outcome, Malformed> {
+    pub(crate) fn group_step(&mut self, step: &GroupStep) -> Result<Outcome, Malformed> {
         let mut layout = match (self.layout.as_deref(), step) {
             _ if self.stage.is_some() => return Err(Malformed("step within a transaction")),
             (Some(_), GroupStep::Transaction(step)) => return self.transaction_step(step),

@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use nodesync_base::rng::Rng;
+use nodesync_base::types::{Level, Record, Spill, UnixTime, Version};
+use nodesync_base::values::{Collection, Entry, Head, Kind, Score, StreamId};
+
 use super::arrived::{Arrived, SpillRule};
 use super::copy::{SlotCopy, StubDigests};
 use super::copy_stream::{CopyError, CopyStream};
-use crate::rng::Rng;
-use crate::store::slot::slot_of;
-use crate::store::tests::stubs::Device;
-use crate::types::{Level, Record, Spill, UnixTime, Version};
-use crate::values::{Collection, Entry, Head, Kind, Score, StreamId};
+use crate::slot::slot_of;
+use crate::tests::stubs::DeviceSpill;
 
 const CHUNK: usize = 4 << 10;
 const ENTRIES: u64 = 20_000;
@@ -136,8 +137,8 @@ fn a_patch_that_does_not_fit_is_refused() {
 
 #[test]
 fn a_cold_value_arrives_cold_and_its_digest_needs_no_read() {
-    let device = Arc::new(Device::default());
-    let rule = SpillRule { spill: Arc::new(Arc::clone(&device)), step_bytes: 0 };
+    let device = Arc::new(DeviceSpill(Arc::default()));
+    let rule = SpillRule { spill: device.clone(), step_bytes: 0 };
     let collections = Kind::ALL.map(|kind| {
         let mut collection = Collection::new(kind);
         (0..ENTRIES).for_each(|number| add(&mut collection, number, 3 * number + 1));
@@ -156,7 +157,7 @@ fn a_cold_value_arrives_cold_and_its_digest_needs_no_read() {
         arrived.write_pieces(Level::NEWEST, |it| restored.take(it, None, Some(&rule))).unwrap();
         assert_eq!(restored.copy.get(b"key"), Some(&record.clone().stamped(Version(2))));
 
-        device.is_broken.store(true, Relaxed);
+        device.0.is_broken.store(true, Relaxed);
         for arrived in [arrived, restored] {
             assert!(arrived.cold_bytes > arrived.memory() / 2, "{what:?}: {}", arrived.cold_bytes);
             assert_eq!(arrived.digest(time), stream.digest(time), "{what:?}");
@@ -165,17 +166,17 @@ fn a_cold_value_arrives_cold_and_its_digest_needs_no_read() {
         failing.renew(cold, time, Level::NEWEST);
         let error = (0..99).find_map(|_| failing.take(16 * CHUNK).err());
         assert_eq!(error, Some(CopyError::Unreadable), "{what:?}");
-        device.is_broken.store(false, Relaxed);
+        device.0.is_broken.store(false, Relaxed);
     }
 }
 
 #[test]
 fn a_value_that_is_demoted_during_a_move_is_neither_sent_again_nor_read() {
-    let (device, time) = (Arc::new(Device::default()), UnixTime(0));
+    let (device, time) = (DeviceSpill(Arc::default()), UnixTime(0));
     let record = Record::new(Version(1), b"key", Some(&[7; 999]));
     let (stream, arrived) = &mut (CopyStream::default(), Arrived::default());
     pass(stream, arrived, SlotCopy::of_record(record.clone()), 0);
     stream.renew(SlotCopy::of_record(device.spill(&record).unwrap()), time, Level::NEWEST);
     assert!(stream.has_ended());
-    assert_eq!((stream.digest(time), device.reads.load(Relaxed)), (arrived.digest(time), 0));
+    assert_eq!((stream.digest(time), device.0.reads.load(Relaxed)), (arrived.digest(time), 0));
 }

@@ -4,16 +4,17 @@
 use std::collections::BTreeMap;
 use std::{iter, mem};
 
-use super::locks::{Holder, Locks, Prepared};
-use crate::codec::Malformed;
-use crate::commands::{Command, Keyspace, PutStaged, Records};
-use crate::store::apply::{Batch, keep_ahead};
-use crate::store::slot::slot_number;
-use crate::types::groups::{
+use nodesync_base::codec::Malformed;
+use nodesync_base::types::groups::{
     Action, Branch, ForeignId, Ownership, Participant, StagedId, TransactionId, TransactionStep,
     ValuePart,
 };
-use crate::types::{Failure, Key, KeyState, Outcome, Record, RequestId, UnixTime};
+use nodesync_base::types::{Failure, Key, KeyState, Outcome, Record, RequestId, UnixTime};
+use nodesync_commands::{Command, Keyspace, PutStaged, Records};
+
+use super::locks::{Holder, Locks, Prepared};
+use crate::apply::{Batch, keep_ahead};
+use crate::slot::slot_number;
 
 /// A flush that has met a lock keeps new transactions out for this long. It is repeated sooner.
 const CLOSED_MILLIS: u64 = 200;
@@ -190,7 +191,7 @@ impl Batch<'_> {
 
     /// Publishes a staged value. `Nil` if this member lacks it.
     #[cold]
-    pub(in crate::store) fn put_staged(&mut self, put: &PutStaged<'_>) -> Outcome {
+    pub(crate) fn put_staged(&mut self, put: &PutStaged<'_>) -> Outcome {
         let staged = self.store.hold_locks().staged.whole(put);
         let Some(staged) = staged else { return Outcome::Nil };
         put.publish(&staged, self);
@@ -320,7 +321,7 @@ impl Batch<'_> {
 
     /// Keeps an eventual write to a locked key for the end of the transaction. Returns the write if
     /// the key is not locked.
-    pub(in crate::store) fn defer(&mut self, write: Record) -> Option<Record> {
+    pub(crate) fn defer(&mut self, write: Record) -> Option<Record> {
         if self.layout.is_none() || !self.store.is_locked(write.key()) {
             return Some(write);
         }

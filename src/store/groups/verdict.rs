@@ -1,10 +1,11 @@
 //! Whether a group does a command. Sessions ask before they propose, to save a detour; only the
 //! answer where the entry is applied counts.
 
-use crate::commands::{Command, EnvelopeKind, Scope};
-use crate::store::slot::slot_number;
-use crate::types::Failure;
-use crate::types::groups::{Layout, Ownership, SlotRange};
+use nodesync_base::types::Failure;
+use nodesync_base::types::groups::{Layout, Ownership, SlotRange};
+use nodesync_commands::{Command, EnvelopeKind, Scope};
+
+use crate::slot::slot_number;
 
 /// What a group does with a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

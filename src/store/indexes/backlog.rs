@@ -2,23 +2,24 @@
 
 use std::sync::Arc;
 
-use crate::store::base::Base;
-use crate::store::map::Map;
-use crate::store::slot::slot_number;
-use crate::types::groups::{Layout, SlotSet};
-use crate::types::{Index, UnixTime};
+use nodesync_base::types::groups::{Layout, SlotSet};
+use nodesync_base::types::{Index, UnixTime};
+
+use crate::base::Base;
+use crate::map::Map;
+use crate::slot::slot_number;
 
 /// The state of the store after an entry, as far as a query depends on it.
 #[derive(Clone, Debug, Default)]
 pub struct LogPosition {
     /// The index of the entry.
     pub applied: Index,
-    /// The [revision](crate::store::Store::locks_revision) of the locks. A transaction unlocks its
+    /// The [revision](crate::Store::locks_revision) of the locks. A transaction unlocks its
     /// keys in the middle of an entry, so `applied` alone does not tell if its writes are included.
     pub locks_revision: u64,
     /// True if the store has only a part of a source's full copy.
     pub is_copying: bool,
-    /// The [memory](crate::store::Stats::memory) of all records.
+    /// The [memory](crate::Stats::memory) of all records.
     pub data_bytes: u64,
     /// The time of the log.
     pub time: UnixTime,

@@ -4,19 +4,19 @@ use std::mem;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use nodesync_base::types::groups::{SlotRange, SlotSet};
+use nodesync_base::types::{Record, UnixTime};
+use nodesync_search::{Budget, Definition, Index, IndexFailure, MemoryRefusal};
 
 use super::backlog::{Backlog, LogPosition, remove_slots};
 use super::cache::IndexCache;
 use super::cache_load::{BuildRecords, CacheLoad, LoadProgress};
 use super::documents::is_document_of;
 use super::stack::RecordStack;
-use crate::search::{Budget, Definition, Index, IndexFailure, MemoryRefusal};
-use crate::store::Store;
-use crate::store::base::Base;
-use crate::store::map::Map;
-use crate::store::slot::slot_number;
-use crate::types::groups::{SlotRange, SlotSet};
-use crate::types::{Record, UnixTime};
+use crate::Store;
+use crate::base::Base;
+use crate::map::Map;
+use crate::slot::slot_number;
 
 /// A turn ends after records of this many bytes, …
 const TURN_BYTES: usize = 128 << 10;

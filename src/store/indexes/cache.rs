@@ -3,9 +3,8 @@
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use nodesync_search::Definition;
 use parking_lot::Mutex;
-
-use crate::search::Definition;
 
 /// Writes the content of a file.
 pub type FillFile<'a> = &'a mut dyn FnMut(&mut dyn Write) -> io::Result<()>;

@@ -3,16 +3,17 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
+use nodesync_base::types::groups::SLOTS;
+use nodesync_base::types::{Record, UnixTime};
+use nodesync_search::index::{IndexLoader, LoadSource};
+use nodesync_search::{Budget, Definition, Index, MemoryRefusal};
+
 use super::cache::IndexCache;
 use super::documents::is_document_of;
-use crate::search::index::{IndexLoader, LoadSource};
-use crate::search::{Budget, Definition, Index, MemoryRefusal};
-use crate::store::Store;
-use crate::store::base::Base;
-use crate::store::map::Map;
-use crate::store::slot::slot_number;
-use crate::types::groups::SLOTS;
-use crate::types::{Record, UnixTime};
+use crate::Store;
+use crate::base::Base;
+use crate::map::Map;
+use crate::slot::slot_number;
 
 /// The work of a turn, about a millisecond, …
 const TURN_WORK: u64 = 100_000;

@@ -6,12 +6,13 @@
 use std::mem;
 use std::sync::atomic::Ordering;
 
-use crate::search::schema::Source;
-use crate::search::{Budget, Definition, Index};
-use crate::store::Store;
-use crate::types::{Database, KeyType, Record};
-use crate::values::cold::{self, Unreadable};
-use crate::values::{Kind, ObjectType};
+use nodesync_base::types::{Database, KeyType, Record};
+use nodesync_base::values::cold::{self, Unreadable};
+use nodesync_base::values::{Kind, ObjectType};
+use nodesync_search::schema::Source;
+use nodesync_search::{Budget, Definition, Index};
+
+use crate::Store;
 
 /// True if a record has the type and the prefix of an index's documents. It may be a stub.
 pub(super) fn is_document_of(definition: &Definition, record: &Record) -> bool {
@@ -70,7 +71,7 @@ impl Store {
     }
 
     /// Hands over the documents that builders have loaded. `promote` puts them into the store.
-    pub(in crate::store) fn drain_loaded_documents(&self, promote: &mut dyn FnMut(Record)) {
+    pub(crate) fn drain_loaded_documents(&self, promote: &mut dyn FnMut(Record)) {
         // The lock lasts, so that a builder finds each document here or in the store.
         let mut loaded = self.indexes.loaded.lock();
         for document in mem::take(&mut *loaded).into_records() {

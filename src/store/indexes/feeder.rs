@@ -8,21 +8,21 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use nodesync_base::types::groups::{SlotRange, SlotSet};
+use nodesync_base::types::{Database, Index, KeyType, Record};
+use nodesync_base::values::{Kind, ObjectType};
+use nodesync_search::{Catalog, Definition};
 
 use super::backlog::{Backlog, LogPosition, Reload};
 use super::shared::{Backlogs, DerivedIndex, is_same};
-use crate::search::{Catalog, Definition};
-use crate::store::Store;
-use crate::store::ledger::Ledger;
-use crate::store::map::Map;
-use crate::store::slot::slot_number;
-use crate::types::groups::{SlotRange, SlotSet};
-use crate::types::{Database, Index, KeyType, Record};
-use crate::values::{Kind, ObjectType};
+use crate::Store;
+use crate::ledger::Ledger;
+use crate::map::Map;
+use crate::slot::slot_number;
 
 /// The changes of the current entry that concern indexes.
 #[derive(Debug, Default)]
-pub(in crate::store) struct Feeder {
+pub(crate) struct Feeder {
     /// False if this store derives no indexes.
     is_started: bool,
     /// The catalog as of the previous entry, and its revision.

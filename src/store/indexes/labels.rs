@@ -14,17 +14,17 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use nodesync_base::types::{Database, Index, KeyType, Record};
+use nodesync_base::values::{CollectionRef, Kind, ObjectType};
+use nodesync_commands::Event;
+use nodesync_search::IndexFailure;
+use nodesync_search::labels::LabelIndex;
+use nodesync_search::shared::CompactBytes;
 use parking_lot::{RwLock, RwLockWriteGuard};
 
 use super::builder::Lag;
-use crate::commands::Event;
-use crate::search::IndexFailure;
-use crate::search::labels::LabelIndex;
-use crate::search::shared::CompactBytes;
-use crate::store::Store;
-use crate::store::garbage::Garbage;
-use crate::types::{Database, Index, KeyType, Record};
-use crate::values::{CollectionRef, Kind, ObjectType};
+use crate::Store;
+use crate::garbage::Garbage;
 
 const SERIES: Option<KeyType> = Some(KeyType::Object(ObjectType::Collection(Kind::TimeSeries)));
 
@@ -39,14 +39,14 @@ pub(super) const ENTRY_PATIENCE: Duration = Duration::from_millis(20);
 
 /// The indexes of labels as all threads see them.
 #[derive(Default)]
-pub(in crate::store) struct SharedLabels {
+pub(crate) struct SharedLabels {
     pub(super) state: RwLock<LabelState>,
     memory: AtomicU64,
     has_unread: AtomicBool,
 }
 
 #[derive(Default)]
-pub(in crate::store) struct LabelState {
+pub(crate) struct LabelState {
     /// By the number of the database.
     pub(super) databases: Vec<DatabaseLabels>,
     /// The latest entry in which a transaction across groups has written a series, or in which
@@ -65,7 +65,7 @@ pub(super) struct DatabaseLabels {
 
 /// The changes of the current entry that concern labels.
 #[derive(Debug, Default)]
-pub(in crate::store) struct LabelFeeder {
+pub(crate) struct LabelFeeder {
     /// False if this store derives no indexes.
     is_started: bool,
     has_seen_series: bool,
@@ -80,7 +80,7 @@ pub(in crate::store) struct LabelFeeder {
 }
 
 /// The writer's lock for one entry.
-pub(in crate::store) type EntryLock<'a> = RwLockWriteGuard<'a, LabelState>;
+pub(crate) type EntryLock<'a> = RwLockWriteGuard<'a, LabelState>;
 
 impl SharedLabels {
     /// Keeps queries away until [`LabelFeeder::end_entry`].

@@ -6,11 +6,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
+use nodesync_base::clock::Now;
+use nodesync_search::{Index, IndexFailure};
+
 use super::cache::IndexCache;
 use super::shared::DerivedIndex;
-use crate::clock::Now;
-use crate::search::{Index, IndexFailure};
-use crate::store::Store;
+use crate::Store;
 
 /// Less work, about 40 ms of it, is not worth a file. It counts as the turns of a builder do.
 const WORK_MIN: u64 = 1 << 20;

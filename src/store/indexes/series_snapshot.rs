@@ -3,15 +3,16 @@
 //! The writer waits while a snapshot is taken. So a query for few series clones their records, and
 //! any other one shares the slots, which takes about as long.
 
+use nodesync_base::types::{Database, Record};
+use nodesync_search::labels::{LabelFilter, LabelIndex};
+use nodesync_search::{Budget, Error};
+
 use super::backlog::LogPosition;
 use super::builder::Lag;
 use super::labels::ENTRY_PATIENCE;
-use crate::search::labels::{LabelFilter, LabelIndex};
-use crate::search::{Budget, Error};
-use crate::store::Store;
-use crate::store::base::Base;
-use crate::store::slot::slot_of;
-use crate::types::{Database, Record};
+use crate::Store;
+use crate::base::Base;
+use crate::slot::slot_of;
 
 /// The turns in which a query reads labels itself. The thread `index` does the rest meanwhile.
 const TURNS: usize = 16;

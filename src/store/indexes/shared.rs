@@ -10,18 +10,18 @@ use std::sync::{Arc, OnceLock};
 use std::{mem, ptr};
 
 use bytes::Bytes;
+use nodesync_base::clock::Now;
+use nodesync_base::types::MemoryLimit;
+use nodesync_search::schema::Source;
+use nodesync_search::{Budget, Definition, IndexFailure};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::backlog::{Backlog, LogPosition};
 use super::builder::{Builder, IndexVersion, Lag, TurnLimits};
 use super::cache::{CacheFiles, CacheStats, IndexCache};
 use super::labels::SharedLabels;
-use crate::clock::Now;
-use crate::search::schema::Source;
-use crate::search::{Budget, Definition, IndexFailure};
-use crate::store::Store;
-use crate::store::map::Map;
-use crate::types::MemoryLimit;
+use crate::Store;
+use crate::map::Map;
 
 const PANICKED: &str = "a bug has stopped its indexing; restart the node, or create the index anew";
 
@@ -39,7 +39,7 @@ pub struct Indexes {
     /// That sum when the process was last found to have free memory.
     measured_at: AtomicU64,
     pub(super) has_short_turns: AtomicBool,
-    pub(in crate::store) labels: Arc<SharedLabels>,
+    pub(crate) labels: Arc<SharedLabels>,
     /// The failure with which new indexes begin.
     disabled: Mutex<Option<IndexFailure>>,
     observer: OnceLock<TurnObserver>,
@@ -288,11 +288,7 @@ impl Indexes {
     }
 
     /// False if no document of an index has an expiry after the entry `applied`.
-    pub(in crate::store) fn may_have_expiries(
-        &self,
-        definition: &Definition,
-        applied: u64,
-    ) -> bool {
+    pub(crate) fn may_have_expiries(&self, definition: &Definition, applied: u64) -> bool {
         let backlogs = self.backlogs.lock();
         backlogs.position.applied < applied
             || backlogs.indexes.get(&definition.name).is_none_or(|(index, backlog)| {
@@ -359,7 +355,7 @@ impl Indexes {
 
     /// About their memory once they have followed the records, which take `data_bytes` now. Without
     /// this estimate, eviction would go on until the indexes have caught up with it.
-    pub(in crate::store) fn memory_for(&self, data_bytes: u64) -> u64 {
+    pub(crate) fn memory_for(&self, data_bytes: u64) -> u64 {
         let estimate = |(index, backlog): &(Arc<DerivedIndex>, Backlog)| {
             let bytes = index.memory.0.load(Ordering::Relaxed);
             let former = index.data_bytes.load(Ordering::Relaxed);

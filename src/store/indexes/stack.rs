@@ -1,7 +1,7 @@
 //! The records that wait for a builder. One slot may hold millions, and a full node may have no
 //! block for a list of them all.
 
-use crate::types::Record;
+use nodesync_base::types::Record;
 
 const PAGE_LEN: usize = 4096;
 

@@ -8,11 +8,11 @@ use std::ops::RangeToInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use nodesync_base::codec::{Malformed, Reader, put_bytes};
+use nodesync_base::types::groups::{GossipReport, Layout};
+use nodesync_base::types::{Level, Metadata};
 
 use super::{KINDS, Kind, MetadataSnapshot, SharedMetadata, kinds};
-use crate::codec::{Malformed, Reader, put_bytes};
-use crate::types::groups::{GossipReport, Layout};
-use crate::types::{Level, Metadata};
 
 /// Every release with groups knows this level. A sender includes its kinds for any receiver, and
 /// the receiver drops those that its log may not hold yet.
@@ -84,7 +84,7 @@ impl MetadataSnapshot {
     }
 
     /// Reads a copy. The kinds that it lacks get their default values.
-    pub(in crate::store) fn decode_copy(copy: &[u8]) -> Result<MetadataSnapshot, Malformed> {
+    pub(crate) fn decode_copy(copy: &[u8]) -> Result<MetadataSnapshot, Malformed> {
         let mut metadata = MetadataSnapshot::default();
         KINDS.iter().try_rfold(copy, |rest, kind| metadata.decode_kind(kind, rest))?;
         Ok(metadata)

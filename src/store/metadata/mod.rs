@@ -8,8 +8,9 @@ mod copy;
 use std::ops::RangeBounds;
 use std::sync::Arc;
 
-use crate::codec::{Malformed, Reader};
-use crate::types::{Level, Metadata, Replicated};
+use nodesync_base::codec::{Malformed, Reader};
+use nodesync_base::types::{Level, Metadata, Replicated};
+
 use copy::Framing::{self, Bare, Delimited, Marked};
 pub use copy::{completes_metadata, downgrade_metadata};
 
@@ -22,9 +23,9 @@ macro_rules! kinds {
             framing: $framing,
             digest: |shared| shared.$name.digest(),
             is_default: |snapshot| snapshot.$name.is_default(),
-            encode: |snapshot, out| crate::codec::ByteForm::put(&*snapshot.$name, out),
+            encode: |snapshot, out| nodesync_base::codec::ByteForm::put(&*snapshot.$name, out),
             decode: |snapshot, reader| {
-                crate::codec::ByteForm::take(reader).map(|value| snapshot.$name = Arc::new(value))
+                nodesync_base::codec::ByteForm::take(reader).map(|value| snapshot.$name = Arc::new(value))
             },
         }),*];
 
@@ -67,10 +68,10 @@ macro_rules! kinds {
 // The order and the numbers are a part of the formats. A new kind goes last, with a free section of
 // snapshots (`snapshot/mod.rs`) and `Delimited` with the next lower mark.
 kinds! {
-    users: crate::types::Users, section 5, Bare;
-    libraries: crate::types::libraries::Libraries, section 50, Marked(0xff);
-    policies: crate::types::EvictionPolicies, section 10, Marked(0xfe);
-    catalog: crate::search::Catalog, section 13, Delimited(0xfd);
+    users: nodesync_base::types::Users, section 5, Bare;
+    libraries: nodesync_base::types::libraries::Libraries, section 50, Marked(0xff);
+    policies: nodesync_base::types::EvictionPolicies, section 10, Marked(0xfe);
+    catalog: nodesync_search::Catalog, section 13, Delimited(0xfd);
 }
 
 /// One kind of metadata without its type, for the code that treats all kinds alike.

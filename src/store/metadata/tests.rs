@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use nodesync_base::codec::ByteForm;
+use nodesync_base::types::libraries::{Library, LibraryChange};
+use nodesync_search::Definition;
 
 use super::*;
-use crate::codec::ByteForm;
-use crate::search::Definition;
-use crate::store::{Snapshot, Writer};
-use crate::types::libraries::{Library, LibraryChange};
+use crate::{Snapshot, Writer};
 
 /// One writer for each subset of the released kinds. Bit 0 of its position stands for the users.
 fn combinations() -> impl Iterator<Item = Writer> {

@@ -12,18 +12,19 @@ use std::collections::BTreeSet;
 use std::mem;
 use std::sync::Arc;
 
-use super::staged::DIVERGENCE_MAX;
-use super::{OptimisticTransaction, Savepoint};
-use crate::commands::{After, Command, Merge, Scope, Scripted, may_have_links};
-use crate::store::Store;
-use crate::store::apply::SHORT_EFFECTS_BYTES;
-use crate::store::install::StagedResults;
-use crate::store::stage::{StageRow, StagedRecord};
-use crate::types::groups::{GroupStep, Receipt};
-use crate::types::libraries::LibraryEffects;
-use crate::types::{
+use nodesync_base::types::groups::{GroupStep, Receipt};
+use nodesync_base::types::libraries::LibraryEffects;
+use nodesync_base::types::{
     Database, Key, KeyState, Metadata, Outcome, Predecessor, RequestId, UnixTime, Version,
 };
+use nodesync_commands::{After, Command, GroupStepExt, Merge, Scope, Scripted, may_have_links};
+
+use super::staged::DIVERGENCE_MAX;
+use super::{OptimisticTransaction, Savepoint};
+use crate::Store;
+use crate::apply::SHORT_EFFECTS_BYTES;
+use crate::install::StagedResults;
+use crate::stage::{StageRow, StagedRecord};
 
 /// Reads outside the log stop once their outcomes take this much memory.
 const READ_BYTES_MAX: usize = 4 << 20;

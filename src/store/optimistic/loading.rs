@@ -6,16 +6,17 @@
 
 use std::sync::Arc;
 
+use nodesync_base::types::{Failure, Outcome, Record};
+use nodesync_base::values::cold;
+use nodesync_commands::{Command, Need};
+
 use super::{Abort, OptimisticTransaction};
-use crate::commands::{Command, Need};
-use crate::store::Store;
-use crate::store::deferred_reads::{Capture, CapturedCommand};
-use crate::store::entropy::key_hash;
-use crate::store::loaded_values::LoadedValue;
-use crate::store::map::Map;
-use crate::store::slot::slot_of;
-use crate::types::{Failure, Outcome, Record};
-use crate::values::cold;
+use crate::Store;
+use crate::deferred_reads::{Capture, CapturedCommand};
+use crate::entropy::key_hash;
+use crate::loaded_values::LoadedValue;
+use crate::map::Map;
+use crate::slot::slot_of;
 
 /// Values that are only read, or are loaded in advance, stay in memory up to the working memory
 /// divided by this.

@@ -6,10 +6,11 @@
 
 use std::sync::Arc;
 
+use nodesync_base::types::{KeyState, NodeId, Record, RequestId, Version};
+use nodesync_commands::{Command, Scope};
+
 use super::OptimisticTransaction;
 use super::staged::StagedWrites;
-use crate::commands::{Command, Scope};
-use crate::types::{KeyState, NodeId, Record, RequestId, Version};
 
 /// The source of predicted records. No proposal has this id.
 pub(super) const SOURCE: RequestId = RequestId { node: NodeId(0), boot: 0, seq: u64::MAX };

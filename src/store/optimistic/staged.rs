@@ -2,11 +2,12 @@
 //! applied.
 //!
 //! A later transaction *inherits* such a record instead of copying the store's. The key's state is
-//! then [`KeyState::WrittenBy`](crate::types::KeyState::WrittenBy), so the log still decides: a
+//! then [`KeyState::WrittenBy`](nodesync_base::types::KeyState::WrittenBy), so the log still decides: a
 //! wrong guess here costs a conflict, never a wrong result.
 
-use crate::store::stage::StagedRecord;
-use crate::types::RequestId;
+use nodesync_base::types::RequestId;
+
+use crate::stage::StagedRecord;
 
 /// A large value is inherited until the entries that have changed it add up to this length. Its
 /// changed pages are in memory twice, and a busy key would never return to the store's copy.

@@ -13,12 +13,13 @@
 use std::io::{Chain, Cursor, Read};
 use std::sync::Arc;
 
+use nodesync_base::codec::{ByteForm, byte_form};
+use nodesync_base::types::groups::{SLOTS, SlotSet};
+use nodesync_base::types::{GroupId, Index, Record, Spill};
+
 use super::records::SlotsBuilder;
 use super::section::{SectionReader, SectionWriter, decode_whole};
 use super::{MAGIC, Snapshot, SnapshotError, Summary};
-use crate::codec::{ByteForm, byte_form};
-use crate::types::groups::{SLOTS, SlotSet};
-use crate::types::{GroupId, Index, Record, Spill};
 
 const FORMAT: u8 = 129;
 const FORMAT_WITHOUT_ORIGIN: u8 = 128;

@@ -76,6 +76,12 @@ use std::io::{self, Read, Write};
 use std::ops::RangeBounds;
 use std::sync::Arc;
 
+use nodesync_base::codec::{ByteForm, Malformed, Reader, StreamReader};
+use nodesync_base::types::groups::{Layout, SlotSet};
+use nodesync_base::types::{
+    Founding, Index, Level, Members, Record, SnapshotMeta, Source, UnixTime,
+};
+use nodesync_base::values::cold;
 use thiserror::Error;
 
 use super::Stats;
@@ -89,10 +95,6 @@ use super::requests::AppliedRequests;
 use super::scripts::Scripts;
 use super::slot::Maps;
 use super::totals::Totals;
-use crate::codec::{ByteForm, Malformed, Reader, StreamReader};
-use crate::types::groups::{Layout, SlotSet};
-use crate::types::{Founding, Index, Level, Members, Record, SnapshotMeta, Source, UnixTime};
-use crate::values::cold;
 
 pub use backup_file::{BackupFile, Manifest, ManifestEntry};
 use record_writer::RecordWriter;

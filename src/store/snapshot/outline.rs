@@ -3,12 +3,13 @@
 
 use std::io::Read;
 
+use nodesync_base::codec::{Malformed, Reader};
+use nodesync_base::types::{Members, Stamp, UnixTime, Version};
+
 use super::section::{SECTION_HEAD_LEN, SectionReader, decode_whole};
 use super::{END, MEMBERS, RECORDS, Snapshot, SnapshotError};
-use crate::codec::{Malformed, Reader};
-use crate::store::Stats;
-use crate::store::totals::Totals;
-use crate::types::{Members, Stamp, UnixTime, Version};
+use crate::Stats;
+use crate::totals::Totals;
 
 impl Snapshot {
     /// The length of the last section of the byte form.

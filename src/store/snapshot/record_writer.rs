@@ -4,13 +4,13 @@ use std::cell::Cell;
 use std::{io, mem};
 
 use bytes::BufMut;
+use nodesync_base::codec::{pieces, put_bytes};
+use nodesync_base::types::Record;
+use nodesync_base::values::cold;
 
 use super::records::MORE;
 use super::section::SectionWriter;
 use super::{RECORDS, SECTION_LEN};
-use crate::codec::{pieces, put_bytes};
-use crate::types::Record;
-use crate::values::cold;
 
 /// The length of all parts of a long object but the last.
 const PART_LEN: usize = SECTION_LEN / 2;

@@ -5,16 +5,15 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::BufMut;
+use nodesync_base::codec::{Malformed, Reader, StreamReader};
+use nodesync_base::types::{Database, Record, Spill, UnixTime, Version};
+use nodesync_base::values::cold::{Address, BlockReader, BlockRef, Unreadable, ValueFile};
+use nodesync_base::values::{Collection, Kind, Object, ObjectType};
 
-use crate::codec::{Malformed, Reader, StreamReader};
-use crate::store::Stats;
-use crate::store::ledger;
-use crate::store::map::Map;
-use crate::store::slot::{Maps, slot_of};
-use crate::store::totals::Totals;
-use crate::types::{Database, Record, Spill, UnixTime, Version};
-use crate::values::cold::{Address, BlockReader, BlockRef, Unreadable, ValueFile};
-use crate::values::{Collection, Kind, Object, ObjectType};
+use crate::map::Map;
+use crate::slot::{Maps, slot_of};
+use crate::totals::Totals;
+use crate::{Stats, ledger};
 
 /// A slot's records in ascending order of their keys. Comparing two keys means waiting for the
 /// memory of both. Each key is therefore read once, for its eight bytes behind the prefix that all

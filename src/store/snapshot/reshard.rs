@@ -6,18 +6,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use nodesync_base::codec::ByteForm;
+use nodesync_base::types::groups::{Group, Layout, Owner, SLOTS, SlotMap, SlotRange, SlotSet};
+use nodesync_base::types::{Founding, GroupId, Record};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::backup_file::{BackupFile, Manifest};
 use super::{Snapshot, SnapshotError};
-use crate::codec::ByteForm;
-use crate::store::groups::GroupsSnapshot;
-use crate::store::ledger::Parts;
-use crate::store::map::Map;
-use crate::store::slot::{slot_number, slot_of};
-use crate::store::totals::Totals;
-use crate::types::groups::{Group, Layout, Owner, SLOTS, SlotMap, SlotRange, SlotSet};
-use crate::types::{Founding, GroupId, Record};
+use crate::groups::GroupsSnapshot;
+use crate::ledger::Parts;
+use crate::map::Map;
+use crate::slot::{slot_number, slot_of};
+use crate::totals::Totals;
 
 impl BackupFile<'_> {
     /// The state of group `own` in a new cluster of this many `groups`, which count from 1. It

@@ -3,12 +3,12 @@
 use std::io::{self, Read, Write};
 
 use bytes::BufMut;
+use nodesync_base::codec::{Malformed, Reader, pieces};
+use nodesync_base::types::{Founding, GroupId, SnapshotMeta};
 
 use super::{
     FORMAT, FORMAT_WITHOUT_FOUNDING, MAGIC, RECORDS, SECTION_LEN, Snapshot, SnapshotError,
 };
-use crate::codec::{Malformed, Reader, pieces};
-use crate::types::{Founding, GroupId, SnapshotMeta};
 
 const HEAD_LEN: usize = HEAD_START_LEN + Founding::ENCODED_LEN + CHECKSUM_LEN;
 

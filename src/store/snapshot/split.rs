@@ -4,13 +4,14 @@ use std::io::{self, Read};
 use std::mem;
 use std::sync::Arc;
 
+use nodesync_base::codec::Malformed;
+use nodesync_base::types::{Record, Spill};
+
 use super::records::{self, SlotsBuilder};
 use super::section::SectionWriter;
 use super::{RECORDS, Snapshot, SnapshotError};
-use crate::codec::Malformed;
-use crate::store::changed_keys::ChangedKeys;
-use crate::store::map::Map;
-use crate::types::{Record, Spill};
+use crate::changed_keys::ChangedKeys;
+use crate::map::Map;
 
 /// The records of one slot of a snapshot. Until they are dropped, the store writes beside them.
 pub struct SlotRecords {

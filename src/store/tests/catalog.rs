@@ -3,11 +3,14 @@
 
 use std::sync::Arc;
 
+use nodesync_base::types::groups::{GossipReport, Group, GroupStep};
+use nodesync_base::types::{
+    Database, Founding, Level, MemberChange, Members, NodeId, Outcome, UnixTime,
+};
+use nodesync_commands::*;
+
 use super::{apply, set, snapshot_bytes};
-use crate::commands::*;
-use crate::store::{OptimisticTransaction, Snapshot, Writer, downgrade_metadata};
-use crate::types::groups::{GossipReport, Group, GroupStep};
-use crate::types::{Database, Founding, Level, MemberChange, Members, NodeId, Outcome, UnixTime};
+use crate::{OptimisticTransaction, Snapshot, Writer, downgrade_metadata};
 
 fn create(name: &str) -> Command<'_> {
     let words = [name, "SCHEMA", "f", "TAG"].map(str::as_bytes).into();

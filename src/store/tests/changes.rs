@@ -1,11 +1,12 @@
 //! The list of what an entry has changed.
 
-use super::{Writer, apply, apply_payload, checkpoint, entry, merge, set, stamped, write};
-use crate::commands::{
-    self, Command, Del, DeleteExpired, Event, Exec, FlushAll, Get, IncrBy, MSet, Move, When,
+use nodesync_base::types::{ExpireWhen, Expiry, Key, KeyState, Payload, UnixTime, Version, Write};
+use nodesync_commands::{
+    Command, Del, DeleteExpired, Event, Exec, FlushAll, Get, IncrBy, MSet, Move, When,
 };
-use crate::store::Change;
-use crate::types::{ExpireWhen, Expiry, Key, KeyState, Payload, UnixTime, Version, Write};
+
+use super::{Writer, apply, apply_payload, checkpoint, entry, merge, set, stamped, write};
+use crate::Change;
 
 use Event::*;
 
@@ -27,7 +28,7 @@ fn listening() -> Writer {
 }
 
 fn expire(key: &[u8], expiry: Expiry) -> Command<'_> {
-    Command::Expire(commands::Expire { key, expiry, when: ExpireWhen::Always, get: false })
+    Command::Expire(nodesync_commands::Expire { key, expiry, when: ExpireWhen::Always, get: false })
 }
 
 fn rename<'a>(from: &'a [u8], to: &'a [u8], copy: bool) -> Command<'a> {
@@ -63,7 +64,7 @@ fn each_command_tells_what_it_has_changed_and_nothing_else() {
     assert!(writer.changes()[0].is_new);
     check(writer, IncrBy { key: b"a", by: 1 }.into(), &[(Increment, "a 2")]);
     assert!(!writer.changes()[0].is_new);
-    let absent = Command::Set(commands::Set {
+    let absent = Command::Set(nodesync_commands::Set {
         key: b"a",
         value: b"9",
         when: When::Absent,
@@ -101,7 +102,7 @@ fn changes_that_take_too_much_memory_lose_their_values() {
 fn a_key_expires_once_whether_it_is_swept_or_written_over() {
     let mut writer = listening();
     let due = |key| {
-        Command::Set(commands::Set {
+        Command::Set(nodesync_commands::Set {
             key,
             value: b"1",
             when: When::Always,

@@ -1,10 +1,11 @@
 //! The reads of the disk that long edits of partly cold collections leave to the apply thread.
 
+use nodesync_base::types::UnixTime;
+use nodesync_base::values::cold;
+use nodesync_commands::Command;
+
 use super::stubs::{Node, block};
-use crate::commands::Command;
 use crate::testing::requests::encoded;
-use crate::types::UnixTime;
-use crate::values::cold;
 
 /// A node on which these requests have made the key `k`, with all its pages cold.
 fn spilled(requests: &str) -> Node {

@@ -2,11 +2,12 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use nodesync_base::types::{Failure, Reserved};
+
 use super::stubs::Node;
 use super::*;
-use crate::store::{ColdRead, ReaderJob};
 use crate::testing::requests::encoded;
-use crate::types::{Failure, Reserved};
+use crate::{ColdRead, ReaderJob};
 
 const CLOCK: UnixTime = UnixTime(1);
 

@@ -4,11 +4,12 @@ use std::io;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
+use nodesync_base::types::{FreeMemory, Outcome, UnixTime};
+use nodesync_commands::Command;
+
 use super::stubs::Node;
-use crate::commands::Command;
-use crate::store::{Abort, OptimisticTransaction, PrefetchedValues, Snapshot};
 use crate::testing::requests::encoded;
-use crate::types::{FreeMemory, Outcome, UnixTime};
+use crate::{Abort, OptimisticTransaction, PrefetchedValues, Snapshot};
 
 fn begin(node: &Node) -> OptimisticTransaction {
     let mut transaction = OptimisticTransaction::new(node.writer.store(), UnixTime(1), false);

@@ -1,12 +1,13 @@
 //! Collections in the store: what one replica changes in place, another one restores from a
 //! snapshot in between, copies for readers and changes in transactions, and both must stay equal.
 
+use nodesync_base::rng::Rng;
+use nodesync_base::types::{Expiry, Outcome, ReplyFormat};
+use nodesync_base::values::{Kind, Score};
+use nodesync_commands::*;
+
 use super::{Writer, apply, entry, rounds};
-use crate::commands::*;
-use crate::rng::Rng;
-use crate::store::{Applied, Garbage, Snapshot};
-use crate::types::{Expiry, Outcome, ReplyFormat};
-use crate::values::{Kind, Score};
+use crate::{Applied, Garbage, Snapshot};
 
 const KEYS: [&[u8]; 5] = [b"a", b"b", b"c", b"{a}d", b"e"];
 
@@ -169,7 +170,7 @@ fn a_collection_longer_than_a_section_is_carried_in_parts() {
     let expire = Command::Expire(Expire {
         key: b"long",
         expiry: Expiry::After(1_000),
-        when: crate::types::ExpireWhen::Always,
+        when: nodesync_base::types::ExpireWhen::Always,
         get: false,
     });
     assert_eq!(apply(&mut writer, expire), Outcome::Integer(1));

@@ -1,14 +1,17 @@
 //! Proposals that name their predecessors, and WATCH in the log.
 
-use super::catalog::{group, step};
-use super::{apply, entry, set, snapshot_bytes};
-use crate::commands::{After, Boundary, Command, Exec, Scripted, Watch};
-use crate::store::{Applied, Snapshot, Writer};
-use crate::testing::requests::raise_level;
-use crate::types::groups::{Action, GroupStep, Participant, TransactionId, TransactionStep};
-use crate::types::{
+use nodesync_base::types::groups::{
+    Action, GroupStep, Participant, TransactionId, TransactionStep,
+};
+use nodesync_base::types::{
     GroupId, Key, KeyState, Level, NodeId, Outcome, Predecessor, RequestId, Unknown, Version,
 };
+use nodesync_commands::{After, Boundary, Command, Exec, Scripted, Watch};
+
+use super::catalog::{group, step};
+use super::{apply, entry, set, snapshot_bytes};
+use crate::testing::requests::raise_level;
+use crate::{Applied, Snapshot, Writer};
 
 fn writer() -> Writer {
     let mut writer = Writer::new();

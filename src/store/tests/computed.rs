@@ -3,11 +3,12 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use nodesync_base::types::{Database, Failure, Outcome, Record, UnixTime, Version};
+use nodesync_base::values::{Collection, Entry, Kind};
+use nodesync_commands::*;
+
 use super::{apply, rounds, set, value, write};
-use crate::commands::*;
-use crate::store::{OptimisticTransaction, Writer};
-use crate::types::{Database, Failure, Outcome, Record, UnixTime, Version};
-use crate::values::{Collection, Entry, Kind};
+use crate::{OptimisticTransaction, Writer};
 
 fn push<'a>(key: &'a [u8], elements: Vec<&'a [u8]>) -> Command<'a> {
     let edit = Edit::Push(Push { elements, end: End::Right, only_existing: false });

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::commands::Command;
-use crate::store::{Abort, OptimisticTransaction, Writer};
+use nodesync_base::types::{FreeMemory, Level, MemoryLimit, Outcome, UnixTime};
+use nodesync_commands::Command;
+
 use crate::testing::requests;
-use crate::types::{FreeMemory, Level, MemoryLimit, Outcome, UnixTime};
+use crate::{Abort, OptimisticTransaction, Writer};
 
 /// The elements of each value. A change of 4,100 of them counts as more than 16 MB.
 const COUNT: usize = 24_000;

@@ -1,11 +1,13 @@
 //! Databases: each has its own names, totals, floor and deadlines.
 
+use nodesync_base::types::{
+    Database, Failure, KeyState, Level, MemberChange, Members, NodeId, Value,
+};
+use nodesync_commands::*;
 use proptest::prelude::*;
 
 use super::*;
-use crate::commands::*;
-use crate::store::Snapshot;
-use crate::types::{Database, Failure, KeyState, Level, MemberChange, Members, NodeId, Value};
+use crate::Snapshot;
 
 const ZERO: Database = Database::ZERO;
 const ONE: Database = Database(1);
@@ -176,7 +178,7 @@ fn step(model: &mut Model, (kind, one, other, key): (u8, usize, usize, usize), o
     let databases = [one, other].map(|number| Database(number as u8));
     let [name, other_name] = databases.map(|database| database.qualify(&[key as u8]));
     // The longest is held in chunks once it is moved.
-    let text = vec![kind; if kind == 0 { crate::types::CHUNKED_LEN_MIN } else { 1 }];
+    let text = vec![kind; if kind == 0 { nodesync_base::types::CHUNKED_LEN_MIN } else { 1 }];
     let command = match kind {
         0..4 => {
             model[one][key] = Some(kind);

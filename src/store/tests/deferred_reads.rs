@@ -2,15 +2,16 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use nodesync_base::codec::ByteForm;
+use nodesync_base::types::groups::ForeignId;
+use nodesync_base::types::{Failure, Level, MemoryLimit, NodeId, Outcome, RequestId};
+use nodesync_commands::table::{Reply, ReplyShape};
+use nodesync_commands::{Command, Foreign};
+use nodesync_protocol::{Protocol, WindowWriter};
+
 use super::stubs::Node;
-use crate::codec::ByteForm;
-use crate::commands::table::{Reply, ReplyShape};
-use crate::commands::{Command, Foreign};
-use crate::protocol::{Protocol, WindowWriter};
-use crate::store::Writer;
+use crate::Writer;
 use crate::testing::requests::{apply, encoded, raise_level, run};
-use crate::types::groups::ForeignId;
-use crate::types::{Failure, Level, MemoryLimit, NodeId, Outcome, RequestId};
 
 /// The outcome of a transaction on cold values, its node, and the outcome on resident values.
 fn cold_and_resident(set_up: &str, transaction: &str) -> (Outcome, Node, Outcome) {

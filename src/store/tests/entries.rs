@@ -1,12 +1,13 @@
 //! Single entries: their order, their requests, and what cannot be read. And pages of SCAN.
 
+use nodesync_base::codec::Malformed;
+use nodesync_base::types::KeyType;
+use nodesync_base::values::Kind;
+use nodesync_commands::*;
+
 use super::*;
-use crate::codec::Malformed;
-use crate::commands::*;
-use crate::store::slot::{SLOTS, slot_of};
-use crate::store::{ApplyError, Stats};
-use crate::types::KeyType;
-use crate::values::Kind;
+use crate::slot::{SLOTS, slot_of};
+use crate::{ApplyError, Stats};
 
 #[test]
 fn a_page_of_scan_ends_at_the_border_of_a_slot() {

@@ -1,13 +1,14 @@
 //! Fields with deadlines: many that expire at once, WATCH and scripts, byte forms, and replies that
 //! repeat a long value.
 
-use super::{apply, entry, value};
-use crate::commands::*;
-use crate::store::{Applied, OptimisticTransaction, Writer};
-use crate::types::{
+use nodesync_base::types::{
     ExpireWhen, Expiry, Failure, FreeMemory, Level, Outcome, Payload, ReplyFormat, UnixTime,
 };
-use crate::values::{Collection, Entry, Kind};
+use nodesync_base::values::{Collection, Entry, Kind};
+use nodesync_commands::*;
+
+use super::{apply, entry, value};
+use crate::{Applied, OptimisticTransaction, Writer};
 
 /// Applies commands at this time of the log. Returns the last outcome.
 pub fn apply_at(writer: &mut Writer, time: u64, commands: &[Command<'_>]) -> Outcome {

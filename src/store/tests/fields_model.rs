@@ -3,14 +3,15 @@
 
 use std::collections::BTreeMap;
 
+use nodesync_base::rng::Rng;
+use nodesync_base::types::{ExpireWhen, Expiry, Outcome, ReplyFormat, UnixTime};
+use nodesync_base::values::{Collection, Kind};
+use nodesync_commands::*;
+
 use super::fields::{apply_at, ask, change};
 use super::{rounds, snapshot_bytes, value};
-use crate::commands::*;
-use crate::rng::Rng;
-use crate::store::{Snapshot, Writer};
 use crate::testing::replay::{repeat, values};
-use crate::types::{ExpireWhen, Expiry, Outcome, ReplyFormat, UnixTime};
-use crate::values::{Collection, Kind};
+use crate::{Snapshot, Writer};
 
 /// The fields that exist, each with its value and its deadline.
 type Model = BTreeMap<Vec<u8>, (i64, Option<u64>)>;

@@ -1,8 +1,9 @@
 //! The reserve for a copy of the longest block follows the values.
 
+use nodesync_commands::{Command, Edit, End, LMove, Pop, Push};
+
 use super::{Writer, apply, set, snapshot_bytes};
-use crate::commands::{Command, Edit, End, LMove, Pop, Push};
-use crate::store::Snapshot;
+use crate::Snapshot;
 
 const MB: usize = 1 << 20;
 

@@ -3,14 +3,17 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use nodesync_base::rng::Rng;
+use nodesync_base::types::{
+    Key, Level, MemoryLimit, NodeId, Outcome, Payload, RequestId, UnixTime,
+};
+use nodesync_base::values::steps;
+use nodesync_commands::Command;
+
 use super::collections::with_random;
 use super::entry;
-use crate::commands::Command;
-use crate::rng::Rng;
-use crate::store::{Applied, OptimisticTransaction, ReadWriteSet, StagedWrites, Writer};
 use crate::testing::requests::{encoded, raise_level, run};
-use crate::types::{Key, Level, MemoryLimit, NodeId, Outcome, Payload, RequestId, UnixTime};
-use crate::values::steps;
+use crate::{Applied, OptimisticTransaction, ReadWriteSet, StagedWrites, Writer};
 
 /// Requests whose results depend on the time, or that empty or read the keys of others.
 const REQUESTS: [&str; 20] = [

@@ -2,12 +2,13 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use nodesync_base::rng::Rng;
+use nodesync_base::types::{Database, Outcome, Payload, UnixTime};
+use nodesync_commands::{Command, KeyRange, Keys, NameBound};
+
 use super::{apply, entry, merge, set, value, write};
-use crate::commands::{Command, KeyRange, Keys, NameBound};
-use crate::rng::Rng;
-use crate::store::{Store, Walk, Writer};
 use crate::testing::requests::run;
-use crate::types::{Database, Outcome, Payload, UnixTime};
+use crate::{Store, Walk, Writer};
 
 const ALL: KeyRange<'static> = KeyRange {
     min: NameBound::Lowest,

@@ -1,11 +1,11 @@
 //! Long values: they are edited in chunks, and nobody but the clock can tell.
 
+use nodesync_base::types::{CHUNKED_LEN_MIN, Purge, Record};
+use nodesync_commands::*;
 use proptest::prelude::*;
 
 use super::*;
-use crate::commands::*;
-use crate::store::Snapshot;
-use crate::types::{CHUNKED_LEN_MIN, Purge, Record};
+use crate::Snapshot;
 
 const LEN: usize = 3 * CHUNKED_LEN_MIN;
 
@@ -173,7 +173,7 @@ fn copies_and_new_deadlines_share_the_value() {
     // The source as well: the next copy has nothing left to copy.
     assert!(record(&writer, b"a").is_chunked() && record(&writer, b"b").is_chunked());
     let expiry = Expiry::At(UnixTime(1 << 40));
-    let when = crate::types::ExpireWhen::Always;
+    let when = nodesync_base::types::ExpireWhen::Always;
     apply(&mut writer, Command::Expire(Expire { key: b"b", expiry, when, get: false }));
     apply(&mut writer, Command::Move(Move { from: b"b", to: b"c", replace: true, copy: false }));
     let moved = record(&writer, b"c");

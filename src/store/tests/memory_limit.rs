@@ -2,18 +2,19 @@
 
 use std::cell::Cell;
 
-use super::{apply, entry, set};
-use crate::commands::*;
-use crate::store::slot::slot_of;
-use crate::store::{Applied, AppliedSizes, Writer};
-use crate::testing::requests;
-use crate::types::libraries::LibraryEffects;
-use crate::types::{
+use nodesync_base::types::libraries::LibraryEffects;
+use nodesync_base::types::{
     ExpireWhen, Expiry, FreeMemory, Level, MemoryLimit, Metadata, Outcome, Payload, ReplyBudget,
     ReplyFormat,
 };
-use crate::values::geo::{Area, Unit};
-use crate::values::{Kind, Score, StreamId};
+use nodesync_base::values::geo::{Area, Unit};
+use nodesync_base::values::{Kind, Score, StreamId};
+use nodesync_commands::*;
+
+use super::{apply, entry, set};
+use crate::slot::slot_of;
+use crate::testing::requests;
+use crate::{Applied, AppliedSizes, Writer};
 
 const REFUSED: Outcome = Outcome::OUT_OF_MEMORY;
 

@@ -1,10 +1,10 @@
 //! Merged writes: the newest of each key wins, in any order and any number of times.
 
+use nodesync_commands::*;
 use proptest::prelude::*;
 use proptest::sample::Index;
 
 use super::*;
-use crate::commands::*;
 
 /// Few keys and few versions, so that writes meet. A version belongs to one write to a key.
 fn writes() -> impl Strategy<Value = Vec<Write>> {
@@ -175,7 +175,7 @@ fn deleting_everything_refuses_all_that_is_older() {
     let mut writer = Writer::new();
     merge(&mut writer, &[write(b"a", Some(b"1"), 5 << 8), write(b"b", None, 6 << 8)]);
     apply(&mut writer, Command::FlushAll(FlushAll::default()));
-    assert_eq!(writer.store().stats(), crate::store::Stats::default());
+    assert_eq!(writer.store().stats(), crate::Stats::default());
     assert_eq!(writer.store().floor(), writer.latest().version);
     assert_eq!(merge(&mut writer, &[write(b"a", Some(b"1"), 5 << 8)]), (0, 1));
     assert_eq!(merge(&mut writer, &[write(b"a", Some(b"2"), 8 << 8)]), (1, 0));

@@ -19,6 +19,7 @@ mod fields_model;
 mod huge_values;
 #[cfg(debug_assertions)] // it counts steps
 mod install;
+mod json;
 mod key_order;
 mod long_values;
 mod memory_limit;
@@ -28,22 +29,24 @@ mod optimistic;
 mod overlay;
 mod page_copies;
 mod repeats;
+mod sketches;
 mod snapshot;
 mod staged;
 mod stalled;
 mod stress;
 pub(super) mod stubs;
 mod threads;
+mod time_series;
 
 use bytes::Bytes;
-
-use super::{Applied, Writer};
-use crate::commands::Command;
-use crate::testing::rounds;
-use crate::types::{
+use nodesync_base::testing::rounds;
+use nodesync_base::types::{
     Entry, Expiry, NodeId, Outcome, Payload, Proposal, Purge, RequestId, Stamp, UnixTime, Version,
     Write,
 };
+use nodesync_commands::Command;
+
+use super::{Applied, Writer};
 
 /// The entry that is next for `writer`, a fresh request with these commands.
 fn entry(writer: &Writer, commands: &[Command<'_>]) -> Entry {

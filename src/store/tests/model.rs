@@ -4,15 +4,15 @@ mod rules;
 
 use std::collections::BTreeMap;
 
+use nodesync_base::clock::HybridClock;
+use nodesync_base::types::glob::Glob;
+use nodesync_base::types::{ExpireWhen, Failure, Lifetime, Purge, Value};
+use nodesync_commands::*;
 use proptest::prelude::*;
 
 use super::*;
-use crate::clock::HybridClock;
-use crate::commands::*;
-use crate::store::slot::slot_of;
-use crate::store::{Snapshot, Store};
-use crate::types::glob::Glob;
-use crate::types::{ExpireWhen, Failure, Lifetime, Purge, Value};
+use crate::slot::slot_of;
+use crate::{Snapshot, Store};
 use rules::Model;
 
 type Bytes = Vec<u8>;

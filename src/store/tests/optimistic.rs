@@ -1,9 +1,10 @@
 //! Trials beside the writer: what they see, and that their entries do what they have seen.
 
+use nodesync_base::types::{ExpireWhen, Expiry, Outcome, Payload, UnixTime};
+use nodesync_commands::*;
+
 use super::{apply, entry, set, snapshot_bytes, value, write};
-use crate::commands::*;
-use crate::store::{Abort, Applied, OptimisticTransaction, Snapshot, Writer};
-use crate::types::{ExpireWhen, Expiry, Outcome, Payload, UnixTime};
+use crate::{Abort, Applied, OptimisticTransaction, Snapshot, Writer};
 
 fn transaction(writer: &Writer, clock: u64) -> OptimisticTransaction {
     OptimisticTransaction::new(writer.store(), UnixTime(clock), false)

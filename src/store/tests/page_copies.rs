@@ -4,11 +4,12 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use nodesync_base::types::{FreeMemory, UnixTime};
+use nodesync_commands::{Command, Exec, Scripted};
+
 use super::entry;
-use crate::commands::{Command, Exec, Scripted};
-use crate::store::{OptimisticTransaction, WaitFor, Writer};
 use crate::testing::requests;
-use crate::types::{FreeMemory, UnixTime};
+use crate::{OptimisticTransaction, WaitFor, Writer};
 
 /// Less than any value of these tests, and more than a few pages.
 const LITTLE_BYTES: usize = 100 << 10;

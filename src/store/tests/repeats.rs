@@ -1,11 +1,12 @@
 //! Whoever repeats the changes in an empty store gets equal values.
 
+use nodesync_base::rng::Rng;
+use nodesync_base::types::{ExpireWhen, Expiry, Outcome, ReplyFormat, UnixTime};
+use nodesync_base::values::{Kind, Score};
+use nodesync_commands::*;
+
 use super::{Writer, apply, rounds, set};
-use crate::commands::*;
-use crate::rng::Rng;
 use crate::testing::replay::{self, repeat};
-use crate::types::{ExpireWhen, Expiry, Outcome, ReplyFormat, UnixTime};
-use crate::values::{Kind, Score};
 
 /// Three keys for each type, some of which get values of another type.
 const KEYS: [&[u8]; 12] =

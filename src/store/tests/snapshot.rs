@@ -2,14 +2,14 @@
 
 use std::io::{self, Read};
 
+use nodesync_base::types::{Founding, SnapshotMeta};
+use nodesync_commands::{Append, Del, FlushAll, Get, IncrBy};
 use parking_lot::RwLock;
 use proptest::prelude::*;
 
 use super::*;
-use crate::commands::{Append, Del, FlushAll, Get, IncrBy};
-use crate::store::slot::{Slot, slot_of};
-use crate::store::{Snapshot, SnapshotError, Store, Summary};
-use crate::types::{Founding, SnapshotMeta};
+use crate::slot::{Slot, slot_of};
+use crate::{Snapshot, SnapshotError, Store, Summary};
 
 /// The length of a snapshot's head, in bytes.
 const HEAD_LEN: usize = 49;

@@ -2,16 +2,17 @@
 
 use std::cell::Cell;
 
-use super::catalog::{group, step};
-use super::{entry, snapshot_bytes, value};
-use crate::commands::{Command, Event, Get, PutStaged};
-use crate::store::{Applied, CopyStream, Resolution, SlotCopy, Snapshot, WaitFor, Writer};
-use crate::types::groups::{
+use nodesync_base::types::groups::{
     Action, Branch, GroupStep, Participant, StagedId, TransactionId, TransactionStep, ValuePart,
 };
-use crate::types::{
+use nodesync_base::types::{
     GroupId, Level, MemoryLimit, NodeId, Outcome, Payload, Record, RequestId, UnixTime, Version,
 };
+use nodesync_commands::{Command, Event, Get, GroupStepExt, PutStaged};
+
+use super::catalog::{group, step};
+use super::{entry, snapshot_bytes, value};
+use crate::{Applied, CopyStream, Resolution, SlotCopy, Snapshot, WaitFor, Writer};
 
 const LEN: u64 = 600_000;
 pub(super) const DECIDER: Participant = Participant { group: GroupId(2), log: 2 };

@@ -1,13 +1,14 @@
 //! The deletions that pass the locks of a transaction with a damaged value.
 
+use nodesync_base::types::groups::{Action, Branch};
+use nodesync_base::types::{Database, Key, KeyState, Outcome};
+use nodesync_commands::{Command, Del, Move};
+
 use super::catalog::step;
 use super::staged::{DECIDER, destination, id, restored, step_of};
 use super::{apply, value};
-use crate::commands::{Command, Del, Move};
-use crate::store::Writer;
+use crate::Writer;
 use crate::testing::requests::encoded;
-use crate::types::groups::{Action, Branch};
-use crate::types::{Database, Key, KeyState, Outcome};
 
 fn run(writer: &mut Writer, request: &str) -> Outcome {
     apply(writer, Command::decode_all(&encoded(request)).next().unwrap().unwrap())

@@ -7,12 +7,12 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
+use nodesync_base::rng::Rng;
+use nodesync_commands::{Exists, FlushAll, Get, MGet, MSet};
 use parking_lot::Mutex;
 
 use super::*;
-use crate::commands::{Exists, FlushAll, Get, MGet, MSet};
-use crate::rng::Rng;
-use crate::store::{Snapshot, Store};
+use crate::{Snapshot, Store};
 
 const READERS: u64 = 200;
 

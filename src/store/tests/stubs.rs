@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
+use nodesync_base::codec::Reader;
+use nodesync_base::rng::Rng;
+use nodesync_base::types::{Failure, Level, Record, Spill};
+use nodesync_base::values::cold::{Address, BlockReader, BlockRef, Unreadable, ValueFile};
+use nodesync_commands::{DeleteExpired, Exec, Size};
+
 use super::*;
-use crate::codec::Reader;
-use crate::commands::{DeleteExpired, Exec, Size};
-use crate::rng::Rng;
-use crate::store::{ApplyError, Blocked, DamagedPage, LookAhead, Residency};
 use crate::testing::requests::{self, raise_level};
-use crate::types::{Failure, Level, Record, Spill};
-use crate::values::cold::{Address, BlockReader, BlockRef, Unreadable, ValueFile};
+use crate::{ApplyError, Blocked, DamagedPage, LookAhead, Residency};
 
 /// The state of all blocks of a test.
 #[derive(Default)]
@@ -21,9 +22,12 @@ pub struct Device {
     pub is_broken: AtomicBool,
 }
 
-impl Spill for Arc<Device> {
+/// Spills values to a device.
+pub struct DeviceSpill(pub Arc<Device>);
+
+impl Spill for DeviceSpill {
     fn put_block(&self, content: &[u8]) -> std::io::Result<BlockRef> {
-        Ok(block(content, self))
+        Ok(block(content, &self.0))
     }
 }
 

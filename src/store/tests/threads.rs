@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::thread;
 
+use nodesync_commands::*;
+
 use super::*;
-use crate::commands::*;
-use crate::store::slot::slot_of;
+use crate::slot::slot_of;
 
 const A: &[u8] = b"a";
 const B: &[u8] = b"b";

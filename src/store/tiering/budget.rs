@@ -14,8 +14,9 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::store::Store;
-use crate::types::TierMemory;
+use nodesync_base::types::TierMemory;
+
+use crate::Store;
 
 /// The cache has at least `maxmemory` divided by this, however many keys there are.
 const CACHE_MIN_PART: u64 = 32;

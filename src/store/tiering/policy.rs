@@ -10,12 +10,13 @@ use std::collections::VecDeque;
 use std::mem;
 use std::sync::atomic::Ordering::Relaxed;
 
+use nodesync_base::types::{Index, Level, Record, TieringMode, UnixTime, Version};
+use nodesync_base::values::StoredPages;
+
 use super::victims::{Hand, Search};
-use crate::store::Store;
-use crate::store::reader_job::{Pending, ReaderJob};
-use crate::store::writer::Writer;
-use crate::types::{Index, Level, Record, TieringMode, UnixTime, Version};
-use crate::values::StoredPages;
+use crate::Store;
+use crate::reader_job::{Pending, ReaderJob};
+use crate::writer::Writer;
 
 /// A step visits about this many records and slots. Entries wait meanwhile.
 const STEP_VISITS: usize = 4 << 10;

@@ -6,11 +6,12 @@
 use std::mem;
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::store::Store;
-use crate::store::reader_job::{Pending, ReaderJob};
-use crate::store::writer::Writer;
-use crate::types::{CHUNKED_LEN_MIN, Record, TieringMode};
-use crate::values::cold;
+use nodesync_base::types::{CHUNKED_LEN_MIN, Record, TieringMode};
+use nodesync_base::values::cold;
+
+use crate::Store;
+use crate::reader_job::{Pending, ReaderJob};
+use crate::writer::Writer;
 
 /// The most values that wait to be loaded for hints. A hot key will be hinted again.
 const HINTED_MAX: usize = 4 << 10;
@@ -41,7 +42,7 @@ impl Store {
     }
 
     /// Notes that a client of another node has used a value that is cold here.
-    pub(in crate::store) fn note_cold_hint(&self, record: &Record) {
+    pub(crate) fn note_cold_hint(&self, record: &Record) {
         // A hint names no page, so only a collection that is small beside the cache is loaded.
         let fits = || record.value_weight() as u64 <= self.budget().cache_max / 8;
         if (record.is_stub() || !is_queue(record) && fits()) && self.is_second_read(record) {

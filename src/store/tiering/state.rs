@@ -3,11 +3,11 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 
+use nodesync_base::types::{Record, TieringMode, UnixTime};
 use parking_lot::Mutex;
 
 use super::ghosts::Ghosts;
-use crate::store::Store;
-use crate::types::{Record, TieringMode, UnixTime};
+use crate::Store;
 
 /// Tiering notes this many commands a millisecond. A note costs a look-up and may send a hint, so a
 /// busier node takes samples: a hot key is among them soon enough.
@@ -129,7 +129,7 @@ impl Store {
     }
 
     /// True if tiering wants a note of the present command.
-    pub(in crate::store) fn take_note(&self) -> bool {
+    pub(crate) fn take_note(&self) -> bool {
         if !self.policies().is_sampling() {
             return false;
         }

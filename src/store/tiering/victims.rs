@@ -8,14 +8,15 @@
 use std::mem;
 use std::sync::atomic::Ordering::Relaxed;
 
+use nodesync_base::rng::Rng;
+use nodesync_base::types::{Record, TieringMode, UnixTime, Version};
+use nodesync_base::values::{Demotion, StoredPages};
+
 use super::promotion::is_queue;
-use crate::rng::Rng;
-use crate::store::Store;
-use crate::store::residency::movable_bytes_of;
-use crate::store::slot::{SLOTS, slots_of};
-use crate::store::writer::Writer;
-use crate::types::{Record, TieringMode, UnixTime, Version};
-use crate::values::{Demotion, StoredPages};
+use crate::Store;
+use crate::residency::movable_bytes_of;
+use crate::slot::{SLOTS, slots_of};
+use crate::writer::Writer;
 
 /// The coldness of the values that leave in any lap.
 const COLDEST: usize = 255;

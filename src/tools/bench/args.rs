@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::ValueEnum;
+use nodesync_client::Options;
+use nodesync_node::config::{ConnectionArgs, ConnectionInfo};
 
-use crate::client::Options;
-use crate::config::{ConnectionArgs, ConnectionInfo};
 use crate::tools::bench::command::{CommandTemplate, Piece};
 use crate::tools::bench::keys::{Distribution, NUMBERS_MAX};
 use crate::tools::bench::scan::WireProtocol;
@@ -461,8 +461,8 @@ fn duration(flag: &str, seconds: f64, min: f64) -> Result<Duration, String> {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::protocol::split_words;
     use clap::Parser;
+    use nodesync_protocol::split_words;
 
     #[derive(Parser)]
     struct Line {

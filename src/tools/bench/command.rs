@@ -6,7 +6,7 @@
 
 use std::str::FromStr;
 
-use crate::protocol::{Reach, split_words};
+use nodesync_protocol::{Reach, split_words};
 
 /// What other load generators call the placeholders.
 const FOREIGN: [(&str, &str); 3] =

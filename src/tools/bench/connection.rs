@@ -9,10 +9,10 @@ use std::sync::Arc;
 
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
+use nodesync_client::tls::{Tls, Wire};
 use rustls::ClientConfig;
 use socket2::{Domain, Socket, Type};
 
-use crate::tls::{Tls, Wire};
 use crate::tools::bench::request::Greeting;
 use crate::tools::bench::scan::{Scanner, WireProtocol};
 

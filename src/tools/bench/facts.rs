@@ -3,14 +3,15 @@
 
 use std::fmt::Write;
 
-use crate::testing::name_of;
+use nodesync_node::full_version;
+use nodesync_sim::name_of;
+
 use crate::tools::bench::args::{BenchPlan, MeasuredModes, SessionMode, To, Until};
 use crate::tools::bench::command::CommandTemplate;
 use crate::tools::bench::run::RunResult;
 use crate::tools::chart::grouped;
 use crate::tools::machine::{self, Machine};
 use crate::tools::shell_word::in_quotes;
-use crate::types::full_version;
 
 /// Facts about a measurement, each with a name.
 pub fn facts(

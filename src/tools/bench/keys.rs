@@ -10,8 +10,7 @@
 //! al., 2010), so that the most frequent keys are not neighbours.
 
 use clap::ValueEnum;
-
-use crate::rng::Rng;
+use nodesync_base::rng::Rng;
 
 /// Length of a key in bytes.
 pub const KEY_BYTES: usize = 16;

@@ -1,6 +1,7 @@
 //! The keys that a run has written, and their removal from a live cluster.
 
-use crate::client::{Connection, Reply, encode};
+use nodesync_client::{Connection, Reply, encode};
+
 use crate::tools::bench::args::{BenchPlan, SessionMode};
 use crate::tools::bench::keys::{KEY_BYTES, KeyNames};
 use crate::tools::bench::request::Operations;

@@ -18,9 +18,9 @@ use std::time::Duration;
 
 use mio::event::Event;
 use mio::{Events, Poll, Token};
+use nodesync_base::platform::own_process::remove_timer_slack;
+use nodesync_base::platform::sockets::poll_precisely;
 
-use crate::platform::own_process::remove_timer_slack;
-use crate::platform::sockets::poll_precisely;
 use crate::tools::bench::connection::{InFlight, LoadConnection};
 use crate::tools::bench::pace::Pace;
 use crate::tools::bench::request::{Greeting, Operations, RequestGenerator};

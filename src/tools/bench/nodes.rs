@@ -5,8 +5,9 @@ use std::net::ToSocketAddrs;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use crate::client::{Connection, Error, Options, Reply, host_of};
-use crate::rng::Rng;
+use nodesync_base::rng::Rng;
+use nodesync_client::{Connection, Error, Options, Reply, host_of};
+
 use crate::tools::Port;
 use crate::tools::bench::args::{BenchPlan, To};
 use crate::tools::bench::command::{CommandTemplate, Piece};

@@ -2,8 +2,9 @@
 
 use std::io::Write;
 
-use crate::client::{Options, encode};
-use crate::rng::Rng;
+use nodesync_base::rng::Rng;
+use nodesync_client::{Options, encode};
+
 use crate::tools::bench::args::{BenchPlan, SessionMode};
 use crate::tools::bench::command::{CommandTemplate, Piece};
 use crate::tools::bench::keys::{KEY_BYTES, KeyNames, Keys};

@@ -8,8 +8,9 @@ use std::sync::atomic::Ordering;
 use std::thread::{Builder, ScopedJoinHandle};
 use std::time::Duration;
 
-use crate::client::encode;
-use crate::rng::Rng;
+use nodesync_base::rng::Rng;
+use nodesync_client::encode;
+
 use crate::tools::bench::args::{BenchPlan, SessionMode, To, Until};
 use crate::tools::bench::keys::Keys;
 use crate::tools::bench::load::{LoadWorker, Share};

@@ -5,9 +5,9 @@ use std::os::unix::ffi::OsStringExt;
 use std::time::Duration;
 
 use clap::ArgAction;
+use nodesync_node::config::{ConnectionArgs, ConnectionInfo};
 
 use super::print::Format;
-use crate::config::{ConnectionArgs, ConnectionInfo};
 
 const AFTER_HELP: &str = "\
 Examples:

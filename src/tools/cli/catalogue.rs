@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::client::Reply;
+use nodesync_client::Reply;
 
 /// The commands by name, in upper case; that of a subcommand has a blank.
 #[derive(Debug, Default)]

@@ -4,10 +4,11 @@
 use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use nodesync_client::{Change, ClientError, Reply};
+use nodesync_node::config::CallError;
+
 use super::print::{Format, printed, quoted};
 use super::session::Session;
-use crate::client::{Change, ClientError, Reply};
-use crate::config::CallError;
 use crate::tools::exit::VIOLATION;
 use crate::tools::table::span;
 

@@ -23,9 +23,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::thread;
 
-use crate::client::Reply;
-use crate::config::CallError;
-use crate::protocol::split_words;
+use nodesync_client::Reply;
+use nodesync_node::config::CallError;
+use nodesync_protocol::split_words;
+
 use crate::tools::exit::{IO, ToolError, USAGE, VIOLATION};
 pub use args::CliArgs;
 use print::{Format, is_page, printed};

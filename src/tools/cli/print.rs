@@ -1,8 +1,7 @@
 //! The forms in which a reply is printed.
 
+use nodesync_client::Reply;
 use serde_json::{Map, Value};
-
-use crate::client::Reply;
 
 /// A form of the output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -197,7 +196,7 @@ mod tests {
 
     #[test]
     fn pages_are_known_by_their_commands() {
-        let is_page = |line: &str| is_page(&crate::protocol::split_words(line).unwrap());
+        let is_page = |line: &str| is_page(&nodesync_protocol::split_words(line).unwrap());
         assert!(is_page("info server") && is_page("Client list TYPE normal"));
         assert!(!is_page("client") && !is_page("get info") && !is_page("client id"));
     }

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::client::{Client, Connection, Error, Options, Reply, encode};
-use crate::config::ConnectionInfo;
-use crate::config::{CallError, Denial};
-use crate::health::Report;
+use nodesync_client::{Client, Connection, Error, Options, Reply, encode};
+use nodesync_node::config::{CallError, ConnectionInfo, Denial};
+use nodesync_node::health::Report;
+
 use crate::tools::exit::{IO, ToolError, VIOLATION};
 
 /// How often a wait looks whether the user has interrupted it.

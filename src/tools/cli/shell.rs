@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anstream::{AutoStream, ColorChoice};
+use nodesync_protocol::split_words;
 use rustyline::completion::Completer;
 use rustyline::error::ReadlineError;
 use rustyline::highlight::Highlighter;
@@ -21,7 +22,6 @@ use super::catalogue::Catalogue;
 use super::print::Format;
 use super::session::{Held, Session};
 use super::{UNBALANCED, live, shown, write};
-use crate::protocol::split_words;
 use crate::tools::exit::{IO, ToolError};
 
 const WELCOME: &str = "`help` lists what you can do here, Tab completes, Ctrl-D exits.";

@@ -9,12 +9,11 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use nodesync_base::platform::processes::{self, Handle, is_paused};
+use nodesync_raft::wal::{DataDir, LOCK};
 use rustix::process::{Pid, Signal};
 
-use crate::platform::processes::{self, Handle, is_paused};
 use crate::tools::running_nodes::{data_dirs_of, nodes_in};
-use crate::wal::DataDir;
-use crate::wal::LOCK;
 
 /// A node whose data directory is in the cluster's directory.
 #[derive(Clone, Debug, PartialEq, Eq)]

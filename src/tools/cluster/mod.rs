@@ -16,11 +16,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
+use nodesync_client::{Connection, Options, Reply};
+use nodesync_node::config::{AccessArgs, CallError};
+use nodesync_node::health::GroupReport;
 use rustix::process::Signal;
 
-use crate::client::{Connection, Options, Reply};
-use crate::config::{AccessArgs, CallError};
-use crate::health::GroupReport;
 use crate::tools::exit::{IO, ToolError, USAGE, VIOLATION};
 use crate::tools::status::{ClusterView, ask};
 use crate::tools::table::{Column, table};
@@ -445,8 +445,9 @@ fn rows(nodes: &[&LocalNode], view: &ClusterView) -> String {
 
 #[cfg(test)]
 mod tests {
+    use nodesync_node::health::Report;
+
     use super::*;
-    use crate::health::Report;
 
     #[test]
     fn the_list_shows_processes_and_states() {

@@ -13,10 +13,11 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use nodesync_base::platform::processes;
+use nodesync_node::config::MARK_ROUTINE;
+
 use super::POLL;
 use super::local::{LocalNode, Process};
-use crate::config::MARK_ROUTINE;
-use crate::platform::processes;
 
 /// Longest time until a listening node answers, before it is asked again.
 const ANSWER_MAX: Duration = Duration::from_secs(1);

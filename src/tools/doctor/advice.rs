@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use nodesync_base::types::size;
+use nodesync_node::health::{Condition, ConditionKind, Severity};
+
 use super::machine::Space;
 use super::network::Visit;
-use crate::health::{Condition, ConditionKind, Severity};
-use crate::types::size;
 
 /// A sync that takes longer in the median makes each strong write of one client slow.
 const SYNC_MAX: Duration = Duration::from_millis(10);
@@ -169,10 +170,11 @@ fn milliseconds(time: Duration) -> String {
 
 #[cfg(test)]
 mod tests {
+    use nodesync_node::config::CallError;
+    use nodesync_node::health::Report;
+
     use super::super::network::Network;
     use super::*;
-    use crate::config::CallError;
-    use crate::health::Report;
 
     fn ms(times: &[u64]) -> Vec<Duration> {
         times.iter().map(|time| Duration::from_millis(*time)).collect()

@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use nodesync_node::health::GroupReport;
+use nodesync_node::health::group::outage_advice;
+
 use super::advice::{Finding, finding};
-use crate::health::GroupReport;
-use crate::health::group::outage_advice;
 use crate::tools::status::ClusterView;
 
 /// The findings; none for a single group.

@@ -3,10 +3,9 @@
 use std::io;
 use std::path::Path;
 
+use nodesync_base::platform::files::file_system_kind;
 use rustix::fs::statvfs;
 use rustix::process::{Resource, getrlimit};
-
-use crate::platform::files::file_system_kind;
 
 /// The place of a directory.
 #[derive(Clone, Copy, Debug)]

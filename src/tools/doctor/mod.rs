@@ -14,13 +14,14 @@ mod zones;
 use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
 
-use crate::config::{ConnectionArgs, NodeList};
+use nodesync_node::config::{ConnectionArgs, NodeList};
+use nodesync_raft::wal::is_full;
+
 use crate::tools::disk::sync_times;
 use crate::tools::exit::{INCONCLUSIVE, IO, ToolError, USAGE};
 use crate::tools::paint;
 use crate::tools::status::{ClusterView, ask_all_groups};
 use crate::tools::table::{Column, table};
-use crate::wal::is_full;
 use advice::Finding;
 use network::Visit;
 
@@ -118,8 +119,9 @@ fn page(findings: &[Finding]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use nodesync_node::health::{Condition, ConditionKind};
+
     use super::*;
-    use crate::health::{Condition, ConditionKind};
 
     #[test]
     fn a_warning_is_shown_and_leaves_the_exit_code_at_0() {

@@ -2,9 +2,10 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
-use crate::client::{Connection, Error, Options, Reply};
-use crate::config::CallError;
-use crate::health::Report;
+use nodesync_client::{Connection, Error, Options, Reply};
+use nodesync_node::config::CallError;
+use nodesync_node::health::Report;
+
 use crate::tools::status::Answer;
 
 /// The questions to each member. The quickest answer tells most about its clock.

@@ -4,11 +4,11 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use nodesync_client::{Connection, Options, Reply};
+use nodesync_node::health::Report;
 use rustix::process::Signal;
 
 use super::stage::Stage;
-use crate::client::{Connection, Options, Reply};
-use crate::health::Report;
 use crate::tools::Port;
 use crate::tools::exit::{IO, ToolError};
 use crate::tools::process::NodeProcess;

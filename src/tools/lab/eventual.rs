@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use nodesync_client::Reply;
+
 use super::cluster::{Cluster, words_of};
 use super::stage::Stage;
 use super::strong::expect;
-use crate::client::Reply;
 use crate::tools::exit::ToolError;
 
 /// Both sides of a cut network.
@@ -64,7 +65,7 @@ pub fn partition(stage: &Stage) -> Result<(), ToolError> {
          client was told OK. That is the price of writing on both sides.",
     )?;
     stage.read_on(&[
-        "src/replica/eventual/mod.rs",
+        "src/raft/replica/eventual/mod.rs",
         "src/store/overlay.rs",
         "docs/reference/consistency.md",
     ]);
@@ -116,6 +117,6 @@ pub fn survivor(stage: &Stage) -> Result<(), ToolError> {
          eventual, such as SET and DEL. INCR always needs the majority. Choose this mode where an \
          answer now is worth more than the newest one.",
     )?;
-    stage.read_on(&["src/replica/eventual/mod.rs", "docs/reference/consistency.md"]);
+    stage.read_on(&["src/raft/replica/eventual/mod.rs", "docs/reference/consistency.md"]);
     Ok(())
 }

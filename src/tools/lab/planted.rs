@@ -2,9 +2,10 @@
 
 use std::time::Instant;
 
+use nodesync_sim::{Features, Mutant, Options, TraceDetail, run};
+
 use super::stage::Stage;
 use super::strong::expect;
-use crate::testing::sim::{Features, Mutant, Options, TraceDetail, run};
 use crate::tools::exit::{ToolError, VIOLATION};
 
 /// Seeds to try. The bug shows itself in one of the first.
@@ -63,10 +64,6 @@ pub fn find(stage: &Stage) -> Result<(), ToolError> {
         "nodesync sim --seed {seed} --features none --nodes 3 --mutant forgotten-vote \
          --trace=svg > run.svg"
     ));
-    stage.read_on(&[
-        "src/testing/sim/mod.rs",
-        "src/testing/sim/mutant.rs",
-        "docs/internals/testing.md",
-    ]);
+    stage.read_on(&["src/sim/lib.rs", "src/sim/mutant.rs", "docs/internals/testing.md"]);
     Ok(())
 }

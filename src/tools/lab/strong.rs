@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use nodesync_client::{Connection, Reply};
+
 use super::cluster::{Cluster, millis, words_of};
 use super::stage::Stage;
-use crate::client::{Connection, Reply};
 use crate::tools::exit::{ToolError, VIOLATION};
 
 /// Answers that the client of a lesson gets before and after the death of the leader.
@@ -36,7 +37,7 @@ pub fn elect(stage: &Stage) -> Result<(), ToolError> {
          asks for votes. Raft lets chance decide who asks first; in NodeSync the highest node \
          does.",
     )?;
-    stage.read_on(&["src/replica/raft/election.rs", "docs/internals/architecture.md"]);
+    stage.read_on(&["src/raft/replica/raft/election.rs", "docs/internals/architecture.md"]);
     Ok(())
 }
 
@@ -74,7 +75,7 @@ pub fn replicate(stage: &Stage) -> Result<(), ToolError> {
          entry: the node asks the leader how far the log is committed, and answers once it has \
          applied that much. So it sees every write that was done before it.",
     )?;
-    stage.read_on(&["src/replica/raft/append.rs", "docs/internals/architecture.md"]);
+    stage.read_on(&["src/raft/replica/raft/append.rs", "docs/internals/architecture.md"]);
     Ok(())
 }
 
@@ -157,8 +158,8 @@ pub fn kill_the_leader(stage: &Stage) -> Result<(), ToolError> {
          over to the highest node."
     ));
     stage.read_on(&[
-        "src/replica/raft/election.rs",
-        "src/replica/pending.rs",
+        "src/raft/replica/raft/election.rs",
+        "src/raft/replica/pending.rs",
         "docs/reference/consistency.md",
     ]);
     Ok(())
@@ -213,8 +214,8 @@ pub fn lose_the_majority(stage: &Stage) -> Result<(), ToolError> {
          nodes that of two.",
     )?;
     stage.read_on(&[
-        "src/replica/quorum.rs",
-        "src/replica/raft/read.rs",
+        "src/raft/replica/quorum.rs",
+        "src/raft/replica/raft/read.rs",
         "docs/reference/consistency.md",
     ]);
     Ok(())
@@ -248,7 +249,7 @@ pub fn wipe_a_disk(stage: &Stage) -> Result<(), ToolError> {
          disks is lost, no node can know what was committed, and the cluster waits instead of \
          guessing.",
     )?;
-    stage.read_on(&["src/replica/joining.rs", "docs/guides/recovery.md"]);
+    stage.read_on(&["src/raft/replica/joining.rs", "docs/guides/recovery.md"]);
     Ok(())
 }
 

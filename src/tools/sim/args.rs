@@ -10,9 +10,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::{ArgGroup, ValueEnum};
-
-use crate::testing::name_of;
-use crate::testing::sim::{Fault, Feature, Features, Mutant, Options, Scenario, TraceDetail};
+use nodesync_sim::{Fault, Feature, Features, Mutant, Options, Scenario, TraceDetail, name_of};
 
 /// Lines of the trace before a violation that are shown without `--trace`.
 const TAIL: usize = 60;

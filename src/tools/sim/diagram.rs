@@ -12,8 +12,8 @@ mod draw;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use crate::replica::RoleName;
-use crate::testing::sim::{Commit, Purpose, Recording, RoleChange, SentMessage};
+use nodesync_raft::replica::RoleName;
+use nodesync_sim::{Commit, Purpose, Recording, RoleChange, SentMessage};
 
 /// Most messages, commits and headlines of a diagram. They make up to 80 kB.
 const EVENTS_MAX: usize = 150;
@@ -178,9 +178,10 @@ fn shortened(text: &str, letters_max: usize) -> String {
 
 #[cfg(test)]
 mod tests {
+    use nodesync_sim::{Features, Options, TraceDetail, run};
+
     use super::draw::{TEXT_LETTERS_MAX, millis};
     use super::*;
-    use crate::testing::sim::{Features, Options, TraceDetail, run};
 
     /// The titles of all messages that a diagram shows. It must be well-formed XML.
     fn messages(svg: &str) -> Vec<String> {

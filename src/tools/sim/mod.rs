@@ -16,8 +16,8 @@ use std::io::Write as _;
 
 pub use args::SimArgs;
 
-use crate::testing::name_of;
-use crate::testing::sim::{Options, Recording, Violation};
+use nodesync_sim::{Options, Recording, Violation, name_of};
+
 use crate::tools::exit::{INCONCLUSIVE, IO, ToolError, USAGE, VIOLATION};
 use crate::tools::paint;
 use args::{Drawing, ReplayCommand, SeedChoice, SimPlan, write_options};

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{RecvTimeoutError, bounded};
 use indicatif::{ProgressBar, ProgressStyle};
+use nodesync_sim::{NO_PANIC, Options, Report, Violation};
 
-use crate::testing::sim::{self, NO_PANIC, Options, Report, Violation};
 use crate::tools::exit::INCONCLUSIVE;
 
 /// Time between two updates of the progress bar.
@@ -156,7 +156,7 @@ pub fn silence_panics() {
 
 /// Runs a seed. A panic is a violation that names its place.
 pub fn run(seed: u64, options: &Options) -> Result<Report, Box<Violation>> {
-    quietly(|| sim::run(seed, options)).map_err(placed)
+    quietly(|| nodesync_sim::run(seed, options)).map_err(placed)
 }
 
 /// Searches for a smaller run that fails like this one.
@@ -172,7 +172,7 @@ pub fn shrink(
         bar.tick();
         !signals.must_stop()
     };
-    let found = quietly(|| sim::shrink(seed, options, &mut tell));
+    let found = quietly(|| nodesync_sim::shrink(seed, options, &mut tell));
     bar.finish_and_clear();
     found.map(|(options, violation)| (options, placed(violation)))
 }

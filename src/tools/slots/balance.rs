@@ -4,16 +4,16 @@
 use std::io::{IsTerminal, Write, stdin, stdout};
 
 use clap::Args;
+use nodesync_base::types::groups::{SLOTS, SlotRange};
+use nodesync_base::types::size;
+use nodesync_client::Reply;
+use nodesync_node::config::ByteSize;
+use nodesync_node::health::GroupReport;
 
 use super::nodes::Nodes;
 use super::plan::{Distribution, PlannedMove};
-use crate::client::Reply;
-use crate::config::ByteSize;
-use crate::health::GroupReport;
 use crate::tools::exit::{INTERRUPTED, IO, ToolError, VIOLATION};
 use crate::tools::table::{Column, table};
-use crate::types::groups::{SLOTS, SlotRange};
-use crate::types::size;
 
 const MOVE_COLUMNS: [Column; 4] =
     [Column::Left("slots"), Column::Right("from"), Column::Right("to"), Column::Right("memory")];

@@ -14,13 +14,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
+use nodesync_base::types::groups::{SlotRange, SlotSet};
+use nodesync_node::config::{ByteSize, ConnectionArgs, NodeList};
+use nodesync_node::health::GroupReport;
 
 use super::exit::{INTERRUPTED, IO, ToolError, USAGE, VIOLATION};
 use super::status::{group_table, ranges};
 use super::table::terminal_width;
-use crate::config::{ByteSize, ConnectionArgs, NodeList};
-use crate::health::GroupReport;
-use crate::types::groups::{SlotRange, SlotSet};
 use balance::PlanArgs;
 use nodes::Nodes;
 use plan::PlannedMove;

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use nodesync_client::{Connection, Error, Options, Reply};
+use nodesync_node::config::CallError;
+use nodesync_node::health::GroupReport;
+
 use super::PAUSE;
-use crate::client::{Connection, Error, Options, Reply};
-use crate::config::CallError;
-use crate::health::GroupReport;
 use crate::tools::exit::{IO, ToolError, VIOLATION};
 
 /// The time for which a request is repeated. An election or a restart takes less.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::types::groups::{SlotRange, SlotSet};
+use nodesync_base::types::groups::{SlotRange, SlotSet};
 
 /// Each slot weighs this many bytes more than its keys. So empty slots are spread, too.
 const SLOT_BYTES: u64 = 16;
@@ -153,8 +153,9 @@ fn lightest(loads: &BTreeMap<u32, u64>, rest: u64) -> (u32, u64) {
 
 #[cfg(test)]
 mod tests {
+    use nodesync_base::rng::Rng;
+
     use super::*;
-    use crate::rng::Rng;
 
     const MB: u64 = 1 << 20;
 

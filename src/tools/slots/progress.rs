@@ -2,9 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use crate::health::GroupReport;
+use nodesync_base::types::groups::{SlotRange, SlotSet};
+use nodesync_node::health::GroupReport;
+
 use crate::tools::status::speed;
-use crate::types::groups::{SlotRange, SlotSet};
 
 /// An order has ended once its serving source has lacked it for this long. A node lists a group as
 /// silent after two seconds without news, so by then the list is newer than the order.

@@ -2,9 +2,10 @@
 
 use std::thread;
 
+use nodesync_node::health::GroupReport;
+
 use super::PAUSE;
 use super::nodes::Nodes;
-use crate::health::GroupReport;
 use crate::tools::exit::ToolError;
 
 /// Removes a group. `show` takes the lines that say what the tool waits for.

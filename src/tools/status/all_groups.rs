@@ -1,9 +1,10 @@
 //! The joint state of all groups of a cluster.
 
+use nodesync_base::types::groups::SlotSet;
+use nodesync_node::health::{self, Condition, GroupReport, Report, Severity};
+
 use super::ask::Answer;
 use super::view::{ClusterView, Health, Member, latest_report};
-use crate::health::{self, Condition, GroupReport, Report, Severity};
-use crate::types::groups::SlotSet;
 
 impl ClusterView {
     /// Puts the answers of all groups together. With one group it is [`ClusterView::new`].

@@ -5,9 +5,9 @@ use std::sync::mpsc::{self, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::client::{Connection, Error, Options, Reply};
-use crate::config::{CallError, Denial};
-use crate::health::{Report, SECTIONS};
+use nodesync_client::{Connection, Error, Options, Reply};
+use nodesync_node::config::{CallError, Denial};
+use nodesync_node::health::{Report, SECTIONS};
 
 /// Longest time until all answers are there. A node that needs longer counts as silent.
 const ANSWER_MAX: Duration = Duration::from_millis(900);

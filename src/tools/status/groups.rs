@@ -1,9 +1,10 @@
 //! The table of the groups of a cluster.
 
-use crate::health::GroupReport;
+use nodesync_base::types::groups::SlotSet;
+use nodesync_base::types::size;
+use nodesync_node::health::GroupReport;
+
 use crate::tools::table::{Column, fitting_table, span};
-use crate::types::groups::SlotSet;
-use crate::types::size;
 
 const COLUMNS: [Column; 7] = [
     Column::Right("group"),

@@ -15,8 +15,8 @@ use std::io::{IsTerminal, Write, stdout};
 use std::time::Duration;
 
 use clap::ValueEnum;
+use nodesync_node::config::{ConnectionArgs, ConnectionInfo, NodeList};
 
-use crate::config::{ConnectionArgs, ConnectionInfo, NodeList};
 use crate::tools::exit::{INCONCLUSIVE, IO, ToolError, USAGE, VIOLATION};
 use crate::tools::keyboard::Keyboard;
 use crate::tools::paint;

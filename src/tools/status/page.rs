@@ -1,10 +1,11 @@
 //! The state of a cluster as a table for people, and as JSON for programs.
 
-use crate::health::{Condition, GroupReport, Report};
+use nodesync_base::types::groups::SlotSet;
+use nodesync_base::types::size;
+use nodesync_node::health::{Condition, GroupReport, Report};
+
 use crate::tools::json::quoted;
 use crate::tools::table::{Column, fitting_table, span};
-use crate::types::groups::SlotSet;
-use crate::types::size;
 
 use super::groups::group_table;
 use super::view::{ClusterView, Member};

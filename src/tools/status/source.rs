@@ -1,8 +1,9 @@
 //! The link of a cluster that follows a Redis or Valkey (REPLICAOF).
 
-use crate::health::Report;
+use nodesync_base::types::join_host_port;
+use nodesync_node::health::Report;
+
 use crate::tools::table::span;
-use crate::types::join_host_port;
 
 /// The fields of one node's INFO that describe the link.
 pub struct SourceReport<'a>(&'a Report);

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use nodesync_node::config::CallError;
+use nodesync_node::health::{self, Condition, ConditionKind, GroupReport, Report, Severity};
+
 use super::ask::Answer;
 use super::source::SourceReport;
-use crate::config::CallError;
-use crate::health::{self, Condition, ConditionKind, GroupReport, Report, Severity};
 use crate::tools::table::span;
 use crate::tools::wrap::wrapped;
 

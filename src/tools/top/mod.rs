@@ -8,14 +8,15 @@ use std::io::{IsTerminal, Write, stdout};
 use std::thread;
 use std::time::Duration;
 
-use crate::config::{ConnectionArgs, ConnectionInfo, NodeList};
-use crate::health::Report;
+use nodesync_base::types::size;
+use nodesync_node::config::{ConnectionArgs, ConnectionInfo, NodeList};
+use nodesync_node::health::Report;
+
 use crate::tools::exit::{IO, ToolError, USAGE};
 use crate::tools::keyboard::Keyboard;
 use crate::tools::paint;
 use crate::tools::status::{ClusterView, Health, Member, ask_all_groups, member_table};
 use crate::tools::table::{Column, span, table, terminal_width};
-use crate::types::size;
 use rates::{Pair, Rate};
 
 /// The sections of INFO with the sums of a node.

@@ -1,6 +1,6 @@
 //! What has happened between two reports of a node.
 
-use crate::health::Report;
+use nodesync_node::health::Report;
 
 /// Work that was done within a second, and what it took.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]

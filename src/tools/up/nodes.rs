@@ -8,12 +8,12 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 use std::{env, fs};
 
+use nodesync_base::platform::processes;
+use nodesync_node::config::MARK_ROUTINE;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::output::Output;
 use super::{POLL, UpArgs};
-use crate::config::MARK_ROUTINE;
-use crate::platform::processes;
 use crate::tools::exit::VIOLATION;
 use crate::tools::running_nodes::nodes_in;
 
@@ -196,8 +196,10 @@ mod tests {
 
         let data = args.dir_of(args.port);
         fs::create_dir(&data).unwrap();
-        let (open_dir, lock) =
-            (File::open(&data).unwrap(), File::create(data.join(crate::wal::LOCK)).unwrap());
+        let (open_dir, lock) = (
+            File::open(&data).unwrap(),
+            File::create(data.join(nodesync_raft::wal::LOCK)).unwrap(),
+        );
         let mut restore =
             Command::new("sleep").arg("600").stdin(open_dir).stdout(lock).spawn().unwrap();
         let looks_like_node = wait_for(STOP_MAX, || !nodes_in(&args.dir, &[args.port]).is_empty());

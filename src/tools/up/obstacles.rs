@@ -4,8 +4,9 @@
 use std::fs;
 use std::net::TcpStream;
 
+use nodesync_base::platform::processes;
+
 use super::UpArgs;
-use crate::platform::processes;
 use crate::tools::exit::{ToolError, USAGE, VIOLATION};
 use crate::tools::running_nodes::nodes_in;
 

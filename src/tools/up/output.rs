@@ -6,9 +6,8 @@
 
 use std::io::{self, BufRead, BufReader, PipeReader, Write};
 
+use nodesync_node::config::ROUTINE_MARK;
 use parking_lot::Mutex;
-
-use crate::config::ROUTINE_MARK;
 
 /// Standard output, shared by the threads that read the nodes' logs.
 #[derive(Default)]

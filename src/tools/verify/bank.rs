@@ -1,12 +1,12 @@
-//! The requests of the [bank](crate::testing::bank), over real connections.
+//! The requests of the [bank](nodesync_sim::bank), over real connections.
 
+use nodesync_base::rng::Rng;
+use nodesync_client::{Connection, Error, encode};
+use nodesync_sim::bank::{Bank, Job, Reply, Request};
+use nodesync_sim::linearizability::Seen;
+use nodesync_sim::serializability::End;
 use parking_lot::Mutex;
 
-use crate::client::{self, Connection, Error, encode};
-use crate::rng::Rng;
-use crate::testing::bank::{Bank, Job, Reply, Request};
-use crate::testing::linearizability::Seen;
-use crate::testing::serializability::End;
 use crate::tools::verify::history::{Fate, Tickets};
 
 /// A client of the bank.
@@ -17,16 +17,16 @@ pub struct Teller<'a> {
 }
 
 /// A reply in the bank's terms.
-pub fn convert(reply: client::Reply) -> Reply {
+pub fn convert(reply: nodesync_client::Reply) -> Reply {
     Ok(match reply {
-        client::Reply::Simple(_) => Seen::Done,
-        client::Reply::Nil => Seen::Nil,
-        client::Reply::Integer(number) => Seen::Integer(number),
-        client::Reply::Bulk(value) => Seen::Value(value),
-        client::Reply::Array(items) => {
+        nodesync_client::Reply::Simple(_) => Seen::Done,
+        nodesync_client::Reply::Nil => Seen::Nil,
+        nodesync_client::Reply::Integer(number) => Seen::Integer(number),
+        nodesync_client::Reply::Bulk(value) => Seen::Value(value),
+        nodesync_client::Reply::Array(items) => {
             Seen::List(items.into_iter().map(convert).collect::<Result<_, _>>()?)
         }
-        client::Reply::Error(text) => return Err(text),
+        nodesync_client::Reply::Error(text) => return Err(text),
         other => return Err(format!("{other:?}")),
     })
 }

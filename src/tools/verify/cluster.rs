@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use nodesync_base::rng::Rng;
 use rustix::process::Signal;
 
-use crate::rng::Rng;
 use crate::tools::Port;
 use crate::tools::process::{self, NodeProcess};
 use crate::tools::verify::proxy::{LinkMode, ProxiedLink};

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use crate::client::{Connection, Error, Options, Reply};
+use nodesync_client::{Connection, Error, Options, Reply};
+
 use crate::tools::verify::history::{Fate, StrongRecord};
 use crate::tools::verify::judge::Ends;
 use crate::tools::verify::requests::{encode_request, names, reading, receive, seen};

@@ -6,8 +6,9 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::client::Reply;
-use crate::rng::Rng;
+use nodesync_base::rng::Rng;
+use nodesync_client::Reply;
+
 use crate::tools::verify::ending;
 use crate::tools::verify::history::Fate;
 use crate::tools::verify::rover::Rover;

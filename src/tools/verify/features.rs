@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use std::thread::Scope;
 use std::time::Duration;
 
-use crate::rng::Rng;
+use nodesync_base::rng::Rng;
+
 use crate::tools::verify::cluster::Cluster;
 use crate::tools::verify::eviction::{self, CacheClient};
 use crate::tools::verify::resources::{self, Usage};

@@ -1,11 +1,12 @@
 //! The requests that concern the groups of a cluster: their number, and moves of slots.
 
-use crate::client::Reply;
-use crate::store::slot::SLOTS;
+use nodesync_base::types::groups::SlotRange;
+use nodesync_client::Reply;
+use nodesync_store::slot::SLOTS;
+
 use crate::tools::verify::ending::{self, connect};
 use crate::tools::verify::workload::Board;
 use crate::tools::watch::Watch;
-use crate::types::groups::SlotRange;
 
 fn ask(board: &Board, node: usize, words: &[&str]) -> Result<Reply, String> {
     let reply = connect(board, node).and_then(|mut client| client.call(words));

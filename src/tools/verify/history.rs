@@ -13,9 +13,9 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::client::{Error, Reply};
-use crate::testing::linearizability::queue::QueueStep;
-use crate::testing::linearizability::{Action, Operation, Seen};
+use nodesync_client::{Error, Reply};
+use nodesync_sim::linearizability::queue::QueueStep;
+use nodesync_sim::linearizability::{Action, Operation, Seen};
 
 /// The global counter that orders all calls and returns.
 #[derive(Debug, Default)]

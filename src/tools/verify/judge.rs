@@ -12,11 +12,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
-use crate::testing::linearizability::{self, Verdict};
+use nodesync_base::types::counted_keys;
+use nodesync_sim::linearizability::{self, Verdict};
+
 use crate::tools::verify::history::{
     EventualAction, EventualRecord, History, StrongRecord, describe,
 };
-use crate::types::counted_keys;
 
 /// States that the search may visit for one key.
 const BUDGET: usize = 1_000_000;
@@ -274,9 +275,10 @@ fn name(names: &[String], node: usize) -> &str {
 
 #[cfg(test)]
 mod tests {
+    use nodesync_sim::linearizability::Condition;
+    use nodesync_sim::linearizability::{Action, Seen};
+
     use super::*;
-    use crate::testing::linearizability::Condition;
-    use crate::testing::linearizability::{Action, Seen};
 
     fn record(invoked: u64, returned: u64, action: Action, seen: Seen) -> StrongRecord {
         let (returned, seen) = (Some(returned), Some(seen));

@@ -46,11 +46,12 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::client::Options;
-use crate::config::ConnectionArgs;
-use crate::rng::{Rng, mix};
-use crate::testing::linearizability::{Action, Seen};
-use crate::testing::name_of;
+use nodesync_base::rng::{Rng, mix};
+use nodesync_client::Options;
+use nodesync_node::config::ConnectionArgs;
+use nodesync_sim::linearizability::{Action, Seen};
+use nodesync_sim::name_of;
+
 use crate::tools::exit::{INCONCLUSIVE, IO, ToolError, USAGE, VIOLATION};
 use crate::tools::paint;
 use crate::tools::status::ping;

@@ -23,10 +23,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::ValueEnum;
+use nodesync_base::rng::Rng;
+use nodesync_sim::name_of;
 use rustix::process::Signal;
 
-use crate::rng::Rng;
-use crate::testing::name_of;
 use crate::tools::verify::cluster::Cluster;
 use crate::tools::verify::ending;
 use crate::tools::verify::proxy::LinkMode;

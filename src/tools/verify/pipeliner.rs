@@ -1,4 +1,4 @@
-//! [Mixed pipelines](crate::testing::pipelines) over real connections.
+//! [Mixed pipelines](nodesync_sim::pipelines) over real connections.
 //!
 //! Each node has one client that keeps many requests in flight, and one subscriber to that client's
 //! messages. After each message the subscriber reads the write that must have preceded it.
@@ -6,14 +6,14 @@
 use std::thread::sleep;
 use std::time::Duration;
 
+use nodesync_base::rng::Rng;
+use nodesync_client::{Connection, Error};
+use nodesync_sim::bank::{Finding, Reply, text_of};
+use nodesync_sim::linearizability::Seen;
+use nodesync_sim::pipelines::{Pipeline, Pipelines, Setting};
+use nodesync_sim::serializability::End;
 use parking_lot::Mutex;
 
-use crate::client::{self, Connection, Error};
-use crate::rng::Rng;
-use crate::testing::bank::{Finding, Reply, text_of};
-use crate::testing::linearizability::Seen;
-use crate::testing::pipelines::{Pipeline, Pipelines, Setting};
-use crate::testing::serializability::End;
 use crate::tools::verify::bank::convert;
 use crate::tools::verify::ending;
 use crate::tools::verify::workload::Board;
@@ -78,7 +78,7 @@ impl<'a> Pipeliners<'a> {
             for _ in 0..RUSH_SENDS {
                 let mut bytes = Vec::new();
                 for words in self.workload.lock().begin(pipeline, rng, self.board.tickets.draw()) {
-                    client::encode(&words, &mut bytes);
+                    nodesync_client::encode(&words, &mut bytes);
                 }
                 if !bytes.is_empty() {
                     connection.send(&bytes)?;
@@ -118,8 +118,8 @@ impl<'a> Pipeliners<'a> {
             if !subscriber.wait(RETRY)? {
                 continue;
             }
-            let client::Reply::Array(words) = subscriber.receive()? else { continue };
-            let Some(client::Reply::Bulk(message)) = words.last() else { continue };
+            let nodesync_client::Reply::Array(words) = subscriber.receive()? else { continue };
+            let Some(nodesync_client::Reply::Bulk(message)) = words.last() else { continue };
             let Some(key) = self.workload.lock().hear(message) else { continue };
             if let Ok(value) = convert(reader.call(&["GET", &key])?)
                 && let Some(list) = text_of(&value)

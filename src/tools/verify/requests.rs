@@ -4,9 +4,9 @@
 //! A *pair* is two keys that are always changed in one transaction and read by one command. To its
 //! clients it is one key, and whoever sees the two differ has seen a transaction half done.
 
-use crate::client::{Connection, Error, Reply, encode};
-use crate::testing::linearizability::queue::{self, QueueKind, QueueStep};
-use crate::testing::linearizability::{Action, Seen, fields};
+use nodesync_client::{Connection, Error, Reply, encode};
+use nodesync_sim::linearizability::queue::{self, QueueKind, QueueStep};
+use nodesync_sim::linearizability::{Action, Seen, fields};
 
 /// The end of the name of each pair.
 pub const PAIR: &str = "pair";
@@ -179,8 +179,9 @@ fn seen_alone(action: &Action, reply: &Reply) -> Option<Seen> {
 
 #[cfg(test)]
 mod tests {
+    use nodesync_sim::linearizability::Condition;
+
     use super::*;
-    use crate::testing::linearizability::Condition;
 
     fn spelt(key: &str, action: &Action) -> String {
         let mut bytes = Vec::new();

@@ -10,11 +10,12 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use crate::client::{Connection, Options, Reply};
-use crate::platform::processes;
+use nodesync_base::platform::processes;
+use nodesync_base::types::size;
+use nodesync_client::{Connection, Options, Reply};
+
 use crate::tools::verify::ending;
 use crate::tools::verify::workload::Board;
-use crate::types::size;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A paused node must not hold up the samples of the others.

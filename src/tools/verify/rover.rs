@@ -1,7 +1,8 @@
 //! A client that sends each request to a random node, so that it reads its writes at other nodes.
 
-use crate::client::{Connection, Error, Reply};
-use crate::rng::Rng;
+use nodesync_base::rng::Rng;
+use nodesync_client::{Connection, Error, Reply};
+
 use crate::tools::verify::ending;
 use crate::tools::verify::workload::Board;
 

@@ -10,8 +10,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::client::{Connection, Error, Reply};
-use crate::rng::Rng;
+use nodesync_base::rng::Rng;
+use nodesync_client::{Connection, Error, Reply};
+
 use crate::tools::verify::ending;
 use crate::tools::verify::history::Fate;
 use crate::tools::verify::rover::Rover;
@@ -48,7 +49,7 @@ fn words(line: &str) -> Vec<Vec<u8>> {
 }
 
 fn colour_of(version: u64) -> usize {
-    crate::rng::mix(version) as usize % COLOURS.len()
+    nodesync_base::rng::mix(version) as usize % COLOURS.len()
 }
 
 fn point(colour: usize) -> Vec<u8> {

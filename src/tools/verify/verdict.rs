@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
-use crate::testing::name_of;
+use nodesync_base::types::counted;
+use nodesync_sim::name_of;
+
 use crate::tools::verify::history::FateCounts;
 use crate::tools::verify::judge::Judgement;
 use crate::tools::verify::nemesis::FaultKind;
 use crate::tools::verify::resources::Usage;
-use crate::types::counted;
 
 /// Most undecided keys that the page names.
 const NAMED_MAX: usize = 5;

@@ -17,14 +17,14 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use nodesync_base::rng::Rng;
+use nodesync_client::{Connection, Error, Options, Reply};
+use nodesync_sim::bank::{ACCOUNTS, Bank};
+use nodesync_sim::linearizability::queue::QueueKind::{List, Stream};
+use nodesync_sim::linearizability::queue::QueueStep;
+use nodesync_sim::linearizability::{Action, Condition, Seen};
 use parking_lot::Mutex;
 
-use crate::client::{Connection, Error, Options, Reply};
-use crate::rng::Rng;
-use crate::testing::bank::{ACCOUNTS, Bank};
-use crate::testing::linearizability::queue::QueueKind::{List, Stream};
-use crate::testing::linearizability::queue::QueueStep;
-use crate::testing::linearizability::{Action, Condition, Seen};
 use crate::tools::verify::bank::Teller;
 use crate::tools::verify::history::{
     self, EventualAction, EventualRecord, Fate, History, StrongRecord, Tickets,

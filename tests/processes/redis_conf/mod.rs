@@ -1,6 +1,6 @@
 //! A node in Redis's place: started by its flags, its files and its name.
 //!
-//! Each start names a port. `src/config/redis/tests.rs` checks the default without a node.
+//! Each start names a port. `src/node/config/redis/tests.rs` checks the default without a node.
 
 mod data;
 mod stock;

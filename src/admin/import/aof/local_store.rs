@@ -4,16 +4,17 @@
 use std::mem;
 use std::sync::Arc;
 
-use crate::admin::Failure;
-use crate::admin::transfer::Item;
-use crate::commands::table::Reply;
-use crate::protocol::{REDIS_VERSION, ServerInfo, Translator};
-use crate::psync::{Command, CommandStream};
-use crate::search::Catalog;
-use crate::store::{Applied, Writer};
-use crate::types::{
+use nodesync_base::types::{
     Database, Entry, Level, NodeId, Outcome, Payload, Proposal, RequestId, Stamp, UnixTime, Version,
 };
+use nodesync_commands::table::Reply;
+use nodesync_protocol::psync::{Command, CommandStream};
+use nodesync_protocol::{REDIS_VERSION, ServerInfo, Translator};
+use nodesync_search::Catalog;
+use nodesync_store::{Applied, Writer};
+
+use crate::admin::Failure;
+use crate::admin::transfer::Item;
 
 /// The store, and the translator of its commands.
 pub struct LocalStore {

@@ -5,9 +5,10 @@ use std::fs;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use nodesync_protocol::split_words;
+
 use crate::admin::Failure;
 use crate::admin::import::input::Input;
-use crate::protocol::split_words;
 
 /// A manifest has a few lines. A longer file is something else.
 const MANIFEST_BYTES_MAX: u64 = 1 << 20;

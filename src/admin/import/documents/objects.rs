@@ -5,8 +5,9 @@
 
 use std::io::{self, BufRead, ErrorKind};
 
+use nodesync_base::values::json::DOCUMENT_LEN_MAX;
+
 use crate::admin::transfer::skip_byte_order_mark;
-use crate::values::json::DOCUMENT_LEN_MAX;
 
 /// Blanks and escapes make a text longer than its document.
 const TEXT_BYTES_MAX: usize = 2 * DOCUMENT_LEN_MAX;

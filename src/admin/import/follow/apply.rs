@@ -4,13 +4,14 @@
 //! again, and only if no later one is done. A node holds its clients' commands through an election,
 //! so the death of another node costs nothing.
 
+use nodesync_client::{Connection, Error, Reply, encode};
+use nodesync_protocol::psync::{Command, without_arguments};
+use nodesync_search::Catalog;
+
 use crate::admin::Failure;
 use crate::admin::import::destination::{Destination, PATIENCE, Refusal, is_not_done_yet};
 use crate::admin::import::found::excerpt;
 use crate::admin::reply::items;
-use crate::client::{Connection, Error, Reply, encode};
-use crate::psync::{Command, without_arguments};
-use crate::search::Catalog;
 
 /// One command, or those of a transaction. Never empty.
 type Unit = Vec<Command>;
@@ -126,9 +127,10 @@ mod tests {
     use std::net::TcpListener;
     use std::thread;
 
+    use nodesync_client::Options;
+    use nodesync_node::config::ConnectionInfo;
+
     use super::*;
-    use crate::client::Options;
-    use crate::config::ConnectionInfo;
 
     /// Applies `INCR a`, `INCR b` and `INCR c` at a node that gives these replies, one text for
     /// each connection. Returns the result, and the keys that each connection has sent.

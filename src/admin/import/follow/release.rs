@@ -3,11 +3,12 @@
 //! A held expiry shows by its value, so the release may be repeated. It only ever shortens a TTL,
 //! so clients may use the cluster meanwhile.
 
+use nodesync_client::{Connection, Reply};
+
 use crate::admin::import::destination::Destination;
 use crate::admin::import::expiries::{Held, released};
 use crate::admin::reply::{items, number, page, strings};
 use crate::admin::{Failure, contents};
-use crate::client::{Connection, Reply};
 
 /// What to do if the release has not run to its end.
 pub const REMEDY: &str = "keys do not expire until `nodesync import --release-ttls` has run";

@@ -5,6 +5,9 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use nodesync_base::types::groups::SlotSet;
+use nodesync_client::Options;
+use nodesync_protocol::psync::{self, Command, CommandStream, Link, Position, Resync};
 use parking_lot::Mutex;
 
 use super::apply::Applier;
@@ -15,9 +18,6 @@ use crate::admin::import::expiries::{Held, hold_command, hold_item};
 use crate::admin::import::found::{Found, excerpt};
 use crate::admin::import::rdb_keys;
 use crate::admin::import::target::Target;
-use crate::client::Options;
-use crate::psync::{self, Command, CommandStream, Link, Position, Resync};
-use crate::types::groups::SlotSet;
 
 /// The most bytes of the stream that go to the cluster together.
 const BATCH_BYTES: usize = 1 << 20;

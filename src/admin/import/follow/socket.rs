@@ -4,8 +4,8 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::client::{Connection, Error, Options};
-use crate::psync::SILENCE_MAX;
+use nodesync_client::{Connection, Error, Options};
+use nodesync_protocol::psync::SILENCE_MAX;
 
 /// The longest wait for bytes, before the thread looks whether it should stop.
 const POLL: Duration = Duration::from_millis(20);

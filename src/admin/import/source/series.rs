@@ -4,16 +4,17 @@
 //! checked against `TS.GET … LATEST`: the rule may be younger than the bucket, or the retention
 //! shorter.
 
+use nodesync_base::values::time_series::{
+    Aggregator, BucketTotals, DuplicatePolicy, Float, Links, OpenBucket, Options, PART_SAMPLES,
+    Rule, Sample,
+};
+use nodesync_base::values::{Collection, CollectionRef};
+use nodesync_client::Reply;
+
 use super::{Attempt, Copying, Expiry, Key, words};
 use crate::admin::Failure;
 use crate::admin::reply::{self, bytes, field, items, number, word};
 use crate::admin::transfer::{Content, Item};
-use crate::client::Reply;
-use crate::values::time_series::{
-    Aggregator, BucketTotals, DuplicatePolicy, Float, Links, OpenBucket, Options, PART_SAMPLES,
-    Rule, Sample,
-};
-use crate::values::{Collection, CollectionRef};
 
 /// Two servers round a variance differently, by up to this part of it.
 const ROUNDING_MAX: f64 = 1e-6;

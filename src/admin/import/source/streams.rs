@@ -5,13 +5,14 @@
 
 use std::mem;
 
+use nodesync_base::clock::wall_micros;
+use nodesync_base::values::{Group, Head, Pending, STREAM_NAME_LEN_MAX, Step, StreamId};
+use nodesync_client::Reply;
+
 use super::{Attempt, Copying, Expiry, Key};
 use crate::admin::Failure;
 use crate::admin::reply::{bytes, field, id, items, number};
 use crate::admin::transfer::{Content, Item, Steps};
-use crate::client::Reply;
-use crate::clock::wall_micros;
-use crate::values::{Group, Head, Pending, STREAM_NAME_LEN_MAX, Step, StreamId};
 
 /// The entries of one reply.
 const PAGE: &[u8] = b"200";

@@ -1,8 +1,9 @@
 //! Estimates for sizes that no test could build.
 
+use nodesync_base::types::{Database, ReplyFormat};
+
 use super::*;
-use crate::commands::*;
-use crate::types::{Database, ReplyFormat};
+use crate::*;
 
 /// Every key holds a large collection of a million elements of 10 bytes.
 struct Million;

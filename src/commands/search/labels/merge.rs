@@ -4,17 +4,18 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
+use nodesync_base::codec::Reader;
+use nodesync_base::values::time_series::{
+    Accumulator, Aggregator, Neighbours, RangeQuery, RangeRow, Sample,
+};
+use nodesync_search::{Budget, Error};
+
 use super::partial::{LabelPartial, SeriesResult};
 use super::query::{GroupBy, LabelQuery, WantedLabels, WantedSamples};
 use super::scope::LabelScope;
-use crate::codec::Reader;
-use crate::commands::search::replies::bulk;
-use crate::commands::table::Reply;
-use crate::commands::time_series::replies::{SampleRows, sample_reply};
-use crate::search::{Budget, Error};
-use crate::values::time_series::{
-    Accumulator, Aggregator, Neighbours, RangeQuery, RangeRow, Sample,
-};
+use crate::search::replies::bulk;
+use crate::table::Reply;
+use crate::time_series::replies::{SampleRows, sample_reply};
 
 /// About the memory of a string in a reply, beside its bytes.
 const STRING_BYTES: usize = size_of::<Reply>() + 48;

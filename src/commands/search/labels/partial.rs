@@ -1,16 +1,16 @@
 //! One group's share of a query by labels.
 
 use bytes::Bytes;
+use nodesync_base::codec::{byte_form, put_bytes};
+use nodesync_base::types::{Database, Record};
+use nodesync_base::values::CollectionRef;
+use nodesync_base::values::time_series::{Links, Sample, SeriesRef, open_bucket};
+use nodesync_search::{Budget, Error};
 
 use super::query::{LabelQuery, WantedLabels, WantedSamples};
 use super::scope::{LabelScope, RemoteLink};
-use crate::codec::{byte_form, put_bytes};
-use crate::commands::operation::may_have_links;
-use crate::commands::time_series::replies::check_empty_rows;
-use crate::search::{Budget, Error};
-use crate::types::{Database, Record};
-use crate::values::CollectionRef;
-use crate::values::time_series::{Links, Sample, SeriesRef, open_bucket};
+use crate::operation::may_have_links;
+use crate::time_series::replies::check_empty_rows;
 
 /// A sum over the readable series alone would look like the whole sum, so Redis refuses too.
 const NOT_READABLE: &str = "ERR TSDB: current user doesn't have read permission to one or more \
@@ -88,7 +88,7 @@ impl SeriesShard<'_> {
 
 impl LabelQuery<'_> {
     /// Computes a share from the records that the filter has found. A failed read of the disk is
-    /// [raised](crate::values::cold::raise).
+    /// [raised](nodesync_base::values::cold::raise).
     pub fn run(
         &self,
         matches: Vec<Record>,

@@ -1,13 +1,14 @@
 //! The rows and the parser of TS.QUERYINDEX, TS.MGET, TS.MRANGE and TS.MREVRANGE.
 
-use crate::commands::search::request::{SearchHandler, SearchRow};
-use crate::commands::table::{Args, NO_KEY, Reply, spec, wrong_count};
-use crate::commands::time_series::family::unknown_option;
-use crate::commands::time_series::range_options::RangeParser;
-use crate::search::Error;
-use crate::search::labels::LabelFilter;
-use crate::search::words::is_keyword;
-use crate::values::time_series::{Aggregator, RangeQuery};
+use nodesync_base::values::time_series::{Aggregator, RangeQuery};
+use nodesync_search::Error;
+use nodesync_search::labels::LabelFilter;
+use nodesync_search::words::is_keyword;
+
+use crate::search::request::{SearchHandler, SearchRow};
+use crate::table::{Args, NO_KEY, Reply, spec, wrong_count};
+use crate::time_series::family::unknown_option;
+use crate::time_series::range_options::RangeParser;
 
 const RANGE_SYNTAX: &str = "from to [LATEST] [FILTER_BY_TS timestamp...] \
     [FILTER_BY_VALUE min max] [WITHLABELS] [SELECTED_LABELS label...] [COUNT count] [ALIGN align] \

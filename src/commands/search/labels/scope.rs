@@ -5,11 +5,10 @@
 //! answers with them. A bucket that has closed meanwhile is in its series, which then ignores it.
 
 use bytes::Bytes;
-
-use crate::codec::byte_form;
-use crate::search::{Budget, Error};
-use crate::types::Database;
-use crate::values::time_series::Sample;
+use nodesync_base::codec::byte_form;
+use nodesync_base::types::Database;
+use nodesync_base::values::time_series::Sample;
+use nodesync_search::{Budget, Error};
 
 /// Further rounds are needed only if rules change or slots move between them.
 const ROUNDS_MAX: u8 = 9;

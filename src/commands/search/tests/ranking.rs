@@ -68,7 +68,7 @@ fn a_hybrid_query_fuses_the_ranks_of_all_groups() {
 
 #[test]
 fn a_large_batch_finds_the_neighbours_that_a_narrow_beam_misses() {
-    let blob = |n: u64| format!("{:016x}", crate::rng::mix(n + 1));
+    let blob = |n: u64| format!("{:016x}", nodesync_base::rng::mix(n + 1));
     let schema = "i SCHEMA v VECTOR HNSW 10 TYPE INT8 DIM 16 DISTANCE_METRIC L2 M 2 EF_RUNTIME 1";
     let mut index = index(schema, (0..500).map(|n| format!("key{n}. v {}", blob(n))));
     while index.has_work() {
@@ -178,9 +178,7 @@ fn matched_terms_are_in_the_order_of_the_query() {
         assert_eq!(ask(&index, &line), expected, "{query}");
     }
     // An older program could not read such a definition.
-    assert!(
-        crate::search::schema::tests::parsed("i FILTER matched_terms() SCHEMA t TEXT").is_err()
-    );
+    assert!(nodesync_search::testing::parsed("i FILTER matched_terms() SCHEMA t TEXT").is_err());
 }
 
 #[test]

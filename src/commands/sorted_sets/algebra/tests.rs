@@ -1,11 +1,12 @@
 //! The scores of combined sorted sets against their definition, which released versions compute.
 
+use nodesync_base::rng::Rng;
+use nodesync_base::values::Score;
+
 use super::{Aggregate, SortedSetAlgebra};
-use crate::commands::prelude::*;
-use crate::commands::sets::SetOperator;
-use crate::commands::sets::tests::{any_score, any_sources, collections, members, score_of};
-use crate::rng::Rng;
-use crate::values::Score;
+use crate::prelude::*;
+use crate::sets::SetOperator;
+use crate::sets::tests::{any_score, any_sources, collections, members, score_of};
 
 #[test]
 fn scores_are_added_in_the_order_of_the_request() {

@@ -8,15 +8,15 @@ use std::time::Instant;
 
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
+use nodesync_client::tls::{Tls, Wire};
 
 use super::ServingLoop;
-use crate::node::clients::mailbox::{LoopMailbox, MovedClient, NewConnection};
-use crate::node::clients::strangers::{Place, Stranger};
-use crate::node::frontend::conn::{Conn, ConnClient, Stage};
-use crate::node::frontend::connection::{Caller, FIRST_BYTE_TIMEOUT, caller, leave};
-use crate::node::state::admission::{admit, certified_names, is_certified, is_crowded, is_strange};
-use crate::node::state::shared::Shared;
-use crate::tls::{Tls, Wire};
+use crate::clients::mailbox::{LoopMailbox, MovedClient, NewConnection};
+use crate::clients::strangers::{Place, Stranger};
+use crate::frontend::conn::{Conn, ConnClient, Stage};
+use crate::frontend::connection::{Caller, FIRST_BYTE_TIMEOUT, caller, leave};
+use crate::state::admission::{admit, certified_names, is_certified, is_crowded, is_strange};
+use crate::state::shared::Shared;
 
 /// Registers a connection of a loop as a stranger.
 fn stranger(shared: &Shared, mailbox: &Arc<LoopMailbox>, key: usize, address: IpAddr) -> Stranger {

@@ -3,13 +3,14 @@
 use std::mem;
 use std::net::Shutdown;
 
+use nodesync_client::tls::Wire;
+
 use super::ServingLoop;
-use crate::node::clients::lingering::{Lingering, Lingers};
-use crate::node::clients::mailbox::Eviction;
-use crate::node::clients::strangers::TOO_MANY_CLIENTS;
-use crate::node::frontend::conn::{Awaits, Conn, Stage};
-use crate::node::frontend::connection::{leave, speaks_first};
-use crate::tls::Wire;
+use crate::clients::lingering::{Lingering, Lingers};
+use crate::clients::mailbox::Eviction;
+use crate::clients::strangers::TOO_MANY_CLIENTS;
+use crate::frontend::conn::{Awaits, Conn, Stage};
+use crate::frontend::connection::{leave, speaks_first};
 
 /// The most reads from a stranger before it is closed.
 const EVICTED_READS: usize = 16;

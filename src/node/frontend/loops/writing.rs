@@ -2,17 +2,18 @@
 //!
 //! While a client does not read its replies, the loop normally reads no more of its requests. But
 //! some clients send a whole pipeline before they read, and both sides would wait for ever. So if
-//! the client has taken nothing for [`STUCK_AFTER`](crate::node::frontend::connection::STUCK_AFTER)
+//! the client has taken nothing for [`STUCK_AFTER`](crate::frontend::connection::STUCK_AFTER)
 //! and has sent more, the loop continues and keeps the replies, up to a share of the memory for
-//! clients ([`unread_max`](crate::node::clients::memory::ClientMemory::unread_max)).
+//! clients ([`unread_max`](crate::clients::memory::ClientMemory::unread_max)).
 
 use std::mem;
 use std::time::Instant;
 
+use nodesync_client::tls::Wire;
+
 use super::{AfterWrite, ServingLoop};
-use crate::node::clients::lingering::Lingering;
-use crate::node::frontend::conn::{Awaits, Flushed, Stage, Unread};
-use crate::tls::Wire;
+use crate::clients::lingering::Lingering;
+use crate::frontend::conn::{Awaits, Flushed, Stage, Unread};
 
 /// The number of full outputs, 64 KB each, that a client may get in one turn.
 const FLUSHES_MAX: u32 = 8;

@@ -7,22 +7,22 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mio::Events;
-
-use super::PATIENCE;
-use crate::clock::Now;
-use crate::commands::{Command, Get};
-use crate::node::clients::mailbox::LoopMail;
-use crate::node::frontend::loops::PollLoop;
-use crate::node::state::core::Core;
-use crate::node::state::shared::Shared;
-use crate::node::tests::harness::{start, wait_until_it_serves};
-use crate::node::tests::time::{eventually, in_time};
-use crate::protocol::{LONG_BATCH_BYTES, Limits};
-use crate::rng::Rng;
-use crate::service::{
+use nodesync_base::clock::Now;
+use nodesync_base::rng::Rng;
+use nodesync_base::types::Outcome;
+use nodesync_commands::{Command, Get};
+use nodesync_protocol::{LONG_BATCH_BYTES, Limits};
+use nodesync_service::{
     ClientAnswer, Coalescer, Inbox, Request, RequestHandle, Requester, SharedAnswer,
 };
-use crate::types::Outcome;
+
+use super::PATIENCE;
+use crate::clients::mailbox::LoopMail;
+use crate::frontend::loops::PollLoop;
+use crate::state::core::Core;
+use crate::state::shared::Shared;
+use crate::tests::harness::{start, wait_until_it_serves};
+use crate::tests::time::{eventually, in_time};
 
 /// Clients of one [`Player`].
 const CLIENTS: usize = 64;

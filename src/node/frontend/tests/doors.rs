@@ -6,17 +6,17 @@ use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;
 use std::time::Instant;
 
+use nodesync_client::tls::testing::ends;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use tempfile::TempDir;
 
 use super::{connect, request};
-use crate::node::Node;
-use crate::node::clients::strangers::PATIENCE;
-use crate::node::state::shared::Shared;
-use crate::node::tests::harness::{start, wait_until_it_serves};
-use crate::node::tests::time::eventually;
-use crate::node::web::WAITING_MAX;
-use crate::tls::tests::ends;
+use crate::Node;
+use crate::clients::strangers::PATIENCE;
+use crate::state::shared::Shared;
+use crate::tests::harness::{start, wait_until_it_serves};
+use crate::tests::time::eventually;
+use crate::web::WAITING_MAX;
 
 /// The type of a record that says why TLS ends (RFC 8446 §5.1).
 const ALERT: u8 = 21;

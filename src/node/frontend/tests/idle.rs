@@ -5,9 +5,9 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use super::{connect, expect, expect_end, reply, request};
-use crate::node::Node;
-use crate::node::tests::harness::{start, wait_until_it_serves};
-use crate::node::tests::time::eventually;
+use crate::Node;
+use crate::tests::harness::{start, wait_until_it_serves};
+use crate::tests::time::eventually;
 
 /// Starts a node for each front end.
 fn with_each_front_end(test: impl Fn(&Node)) {

@@ -16,18 +16,18 @@ use std::sync::{Arc, Barrier};
 use std::thread::scope;
 use std::time::{Duration, Instant};
 
+use nodesync_base::rng::Rng;
+use nodesync_protocol::{Listening, Push, Reply};
+use nodesync_service::NodeCommands;
 use socket2::SockRef;
 
 use super::view::{ClientView, TurnTime};
+use crate::Node;
+use crate::clients::pushes::Said;
 use crate::config::Config;
-use crate::node::Node;
-use crate::node::clients::pushes::Said;
-use crate::node::state::shared::Shared;
-use crate::node::tests::harness::{config, start_as, wait_until_it_serves};
-use crate::node::tests::time::eventually;
-use crate::protocol::{Listening, Push, Reply};
-use crate::rng::Rng;
-use crate::service::NodeCommands;
+use crate::state::shared::Shared;
+use crate::tests::harness::{config, start_as, wait_until_it_serves};
+use crate::tests::time::eventually;
 
 /// If a client waits for longer, its loop has forgotten it.
 const PATIENCE: Duration = Duration::from_secs(30);

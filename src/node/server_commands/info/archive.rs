@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::line;
-use crate::node::state::archive::{Archive, ArchiveProgress};
-use crate::node::state::shared::Shared;
+use crate::state::archive::{Archive, ArchiveProgress};
+use crate::state::shared::Shared;
 
 /// Appends the fields.
 pub(super) fn fields(out: &mut String, shared: &Shared, archive: &Archive) {

@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use nodesync_base::types::groups::{Group, Layout, Ownership, SlotRange, SlotSet};
+use nodesync_base::types::{GroupId, Index, NodeId, UnixTime};
+use nodesync_protocol::Reply;
+use nodesync_raft::replica::Status;
+use nodesync_service::groups::{MoveProgress, Roster};
+
 use super::{line, yes_or_no};
-use crate::node::groups::facts;
-use crate::node::state::shared::Shared;
-use crate::protocol::Reply;
-use crate::replica::Status;
-use crate::service::groups::{MoveProgress, Roster};
-use crate::types::groups::{Group, Layout, Ownership, SlotRange, SlotSet};
-use crate::types::{GroupId, Index, NodeId, UnixTime};
+use crate::groups::facts;
+use crate::state::shared::Shared;
 
 /// A group that has not described itself for this long counts as silent.
 const SILENCE: Duration = Duration::from_secs(2);

@@ -1,9 +1,10 @@
 //! INFO search: those of RediSearch's fields that have a figure here.
 
+use nodesync_protocol::MODULES;
+use nodesync_raft::replica::Status;
+
 use super::{indexes, line};
-use crate::node::state::shared::Shared;
-use crate::protocol::MODULES;
-use crate::replica::Status;
+use crate::state::shared::Shared;
 
 /// Fields that show a setting.
 const SETTINGS: [(&str, &str); 8] = [

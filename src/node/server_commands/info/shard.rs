@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use nodesync_base::clock::wall_micros;
+use nodesync_base::types::{Consistency, NodeId};
+use nodesync_protocol::{Condition, Reply, Shard, ShardNode, ShardQuestion, Topology};
+use nodesync_raft::replica::{PeerStatus, RoleName, Status};
+
 use super::groups::{GroupView, groups};
 use super::{address, leader};
-use crate::clock::wall_micros;
-use crate::node::state::shared::Shared;
-use crate::protocol::{Condition, Reply, Shard, ShardNode, ShardQuestion, Topology};
-use crate::replica::{PeerStatus, RoleName, Status};
-use crate::types::{Consistency, NodeId};
+use crate::state::shared::Shared;
 
 /// CLUSTER (Redis).
 pub fn answer(shared: &Shared, question: ShardQuestion) -> Reply {

@@ -2,10 +2,11 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use nodesync_base::types::TieringMode;
+use nodesync_raft::replica::Status;
+
 use super::line;
-use crate::node::state::shared::Shared;
-use crate::replica::Status;
-use crate::types::TieringMode;
+use crate::state::shared::Shared;
 
 /// Appends the section of INFO.
 pub(super) fn section(shared: &Shared, status: &Status, out: &mut String) {

@@ -1,11 +1,12 @@
 //! The resources of clients and commands: CLIENT LIST, the statistics of commands in INFO, MEMORY.
 
+use nodesync_base::platform::own_process::resident_bytes;
+use nodesync_protocol::{Protocol, Reply};
+use nodesync_raft::replica::Status;
+
 use super::{human, line};
-use crate::node::clients::registry::ConnectedClient;
-use crate::node::state::shared::Shared;
-use crate::platform::own_process::resident_bytes;
-use crate::protocol::{Protocol, Reply};
-use crate::replica::Status;
+use crate::clients::registry::ConnectedClient;
+use crate::state::shared::Shared;
 
 /// A line of CLIENT LIST, with all fields of Redis 7. `tot-mem` includes all buffers. Fields for
 /// buffers that do not exist here are 0.
@@ -85,7 +86,7 @@ pub fn execution_stats(shared: &Shared, _: &Status, out: &mut String) {
     shared.executions.for_each_field(&mut |name, value| line(out, name, value));
 }
 
-/// The stages of strong writes: see [`crate::node::monitoring::stages`].
+/// The stages of strong writes: see [`crate::monitoring::stages`].
 pub fn stage_stats(shared: &Shared, _: &Status, out: &mut String) {
     for (name, times) in shared.core.stages.all() {
         let (count, micros) = times.totals();

@@ -8,11 +8,12 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use crate::client::encode;
-use crate::node::clients::registry::ConnectedClient;
-use crate::node::state::shared::Shared;
-use crate::protocol::{Migration, Reply};
-use crate::tls::{Tls, Wire};
+use nodesync_client::encode;
+use nodesync_client::tls::{Tls, Wire};
+use nodesync_protocol::{Migration, Reply};
+
+use crate::clients::registry::ConnectedClient;
+use crate::state::shared::Shared;
 
 /// The longest wait for a socket between two looks at the node and the client.
 const SLICE: Duration = Duration::from_millis(100);

@@ -1,18 +1,19 @@
 //! The keys of calls and the access to them, against the answers of Redis 8.8 (for DELIFEQ, those
 //! of Valkey 9.1).
 
+use nodesync_base::types::{Database, Level};
+use nodesync_commands::table::{Span, counted, key, keys_from, range};
+
 use super::*;
-use crate::commands::table::{Span, counted, key, keys_from, range};
-use crate::protocol::admission::databases::RequestContext;
-use crate::protocol::admission::read_in;
-use crate::protocol::command::TABLE;
-use crate::protocol::command::spec::Handler;
-use crate::protocol::server::info::Limits;
-use crate::types::{Database, Level};
+use crate::admission::databases::RequestContext;
+use crate::admission::read_in;
+use crate::command::TABLE;
+use crate::command::spec::Handler;
+use crate::server::info::Limits;
 
 /// Calls, and the answers to COMMAND GETKEYSANDFLAGS.
 fn answers() -> impl Iterator<Item = (&'static str, &'static str)> {
-    let text = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/protocol/key_access.txt"));
+    let text = include_str!("key_access.txt");
     let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     lines.map(|line| line.split_once(" => ").expect("a call and its answer"))
 }

@@ -1,9 +1,10 @@
 //! Calls every command of the table without the right to it.
 
+use nodesync_base::types::{Users, split_rules};
+use nodesync_commands::table::Span;
+
 use super::*;
-use crate::commands::table::Span;
-use crate::protocol::command::{Handler, TABLE, catalog};
-use crate::types::{Users, split_rules};
+use crate::command::{Handler, TABLE, catalog};
 
 fn user(rules: &str) -> User {
     let mut users = Users::default();

@@ -1,9 +1,10 @@
 //! Rows of the family ACL.
 
+use nodesync_commands::table::spec;
+
 use super::{ABOUT, ADMIN, NO_KEY, OWN};
-use crate::commands::table::spec;
-use crate::protocol::command::spec::{CommandSpec, Handler};
-use crate::protocol::command::{acl, catalog as cat};
+use crate::command::spec::{CommandSpec, Handler};
+use crate::command::{acl, catalog as cat};
 use Handler::{Access, Catalog};
 
 #[rustfmt::skip]

@@ -1,9 +1,10 @@
 //! Rows of the family CLIENT.
 
+use nodesync_commands::table::spec;
+
 use super::{ABOUT, ADMIN, NO_KEY, OWN};
-use crate::commands::table::spec;
-use crate::protocol::command::spec::{CommandSpec, Handler};
-use crate::protocol::command::{catalog as cat, client, tracking};
+use crate::command::spec::{CommandSpec, Handler};
+use crate::command::{catalog as cat, client, tracking};
 use Handler::{Catalog, Session};
 
 /// The syntax of the filters of CLIENT KILL and LIST.

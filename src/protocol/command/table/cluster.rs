@@ -1,11 +1,12 @@
 //! Rows of the commands on the cluster.
 
+use nodesync_commands::table::{ShownKeys, spec};
+
 use super::{ABOUT, ADMIN, LOCAL, NO_KEY};
-use crate::commands::table::{ShownKeys, spec};
-use crate::protocol::command::question::Question;
-use crate::protocol::command::spec::{CommandSpec, Handler};
-use crate::protocol::command::{catalog as cat, connection as con, member, slots};
-use crate::protocol::server::shard::ShardQuestion;
+use crate::command::question::Question;
+use crate::command::spec::{CommandSpec, Handler};
+use crate::command::{catalog as cat, connection as con, member, slots};
+use crate::server::shard::ShardQuestion;
 use Handler::{Catalog, Session};
 
 /// The handler of a question about the shard.

@@ -1,9 +1,10 @@
 //! Rows of the commands on the connection itself.
 
+use nodesync_commands::table::spec;
+
 use super::{LOCAL, NO_AUTH, NO_KEY};
-use crate::commands::table::spec;
-use crate::protocol::command::spec::{CommandSpec, Handler};
-use crate::protocol::command::{catalog as cat, connection as con, databases};
+use crate::command::spec::{CommandSpec, Handler};
+use crate::command::{catalog as cat, connection as con, databases};
 use Handler::{Catalog, Session};
 
 #[rustfmt::skip]

@@ -1,9 +1,10 @@
 //! Rows of the commands on channels.
 
+use nodesync_commands::table::{Begin, Channels, OptionValue, ShownKeys, key, keys_from, spec};
+
 use super::NO_KEY;
-use crate::commands::table::{Begin, Channels, OptionValue, ShownKeys, key, keys_from, spec};
-use crate::protocol::command::spec::{CommandSpec, Handler};
-use crate::protocol::command::{catalog as cat, pubsub as ps};
+use crate::command::spec::{CommandSpec, Handler};
+use crate::command::{catalog as cat, pubsub as ps};
 use Handler::{Catalog, Session};
 
 /// The pattern of CHANGES.

@@ -1,9 +1,10 @@
 //! Rows of the commands on scripts and functions.
 
+use nodesync_commands::table::{KeySpec, counted, spec};
+
 use super::{ABOUT, NO_KEY};
-use crate::commands::table::{KeySpec, counted, spec};
-use crate::protocol::command::spec::{CommandSpec, Handler};
-use crate::protocol::command::{catalog as cat, functions as fun, scripting as scr};
+use crate::command::spec::{CommandSpec, Handler};
+use crate::command::{catalog as cat, functions as fun, scripting as scr};
 use Handler::{Catalog, Script, Session};
 
 const HELP: &str = "Returns helpful text about the different subcommands.";

@@ -3,11 +3,12 @@
 //! In Redis all of them are `admin`, because a sentinel has its own users. Here applications share
 //! their user between discovery and data, and `-@dangerous` must not take discovery from them.
 
+use nodesync_commands::table::spec;
+
 use super::{ABOUT, ADMIN, NO_KEY, OWN};
-use crate::commands::table::spec;
-use crate::protocol::command::spec::{CommandSpec, Handler};
-use crate::protocol::command::{catalog as cat, sentinel};
-use crate::protocol::server::sentinel::SentinelQuestion;
+use crate::command::spec::{CommandSpec, Handler};
+use crate::command::{catalog as cat, sentinel};
+use crate::server::sentinel::SentinelQuestion;
 use Handler::{Catalog, Session};
 
 /// The handler of a question that names the master.

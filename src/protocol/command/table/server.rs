@@ -1,10 +1,12 @@
 //! Rows of the commands on the node.
 
+use nodesync_commands::table::{ShownKeys, spec};
+
 use super::{ADMIN, LOCAL, NO_KEY};
-use crate::commands::table::{ShownKeys, spec};
-use crate::protocol::command::spec::{CommandSpec, Handler};
-use crate::protocol::command::{admin, catalog as cat, connection as con, migrate, replicaof};
-use crate::protocol::command::{search_config, sync};
+use crate::command::spec::{CommandSpec, Handler};
+use crate::command::{
+    admin, catalog as cat, connection as con, migrate, replicaof, search_config, sync,
+};
 use Handler::{Catalog, Session, With};
 
 #[rustfmt::skip]

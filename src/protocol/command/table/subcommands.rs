@@ -1,9 +1,10 @@
 //! Rows of the families COMMAND, COMMANDLOG, CONFIG, HOTKEYS, LATENCY, MEMORY, MODULE and SLOWLOG.
 
+use nodesync_commands::table::{ShownKeys, spec};
+
 use super::{ABOUT, ADMIN, NO_KEY};
-use crate::commands::table::{ShownKeys, spec};
-use crate::protocol::command::spec::{CommandSpec, Handler};
-use crate::protocol::command::{admin, catalog as cat, hot_keys, modules};
+use crate::command::spec::{CommandSpec, Handler};
+use crate::command::{admin, catalog as cat, hot_keys, modules};
 use Handler::{Catalog, Session};
 
 const HELP: &str = "Returns helpful text about the different subcommands.";

@@ -1,8 +1,9 @@
 //! Rows of the commands around a transaction.
 
+use nodesync_commands::table::{keys_from, spec};
+
 use super::NO_KEY;
-use crate::commands::table::{keys_from, spec};
-use crate::protocol::command::spec::{CommandSpec, Handler, TransactionStep as Step};
+use crate::command::spec::{CommandSpec, Handler, TransactionStep as Step};
 use Handler::Transaction;
 
 const FLAGS: &str = "noscript loading stale fast allow_busy";

@@ -8,13 +8,14 @@
 //! - Among groups a WATCH goes again as a read, because no other group's log may get it.
 //! - Among groups no section begins with piggybacked commands: those take their own routes.
 
+use nodesync_base::codec::Reader;
+use nodesync_base::types::{Failure, Outcome, Rejected, UnixTime, Unserved};
+use nodesync_commands::Command;
+use nodesync_commands::table::{Reply, ReplyShape};
+
 use super::{Phase, Route, Run};
-use crate::codec::Reader;
-use crate::commands::Command;
-use crate::commands::table::{Reply, ReplyShape};
-use crate::protocol::command::Step;
-use crate::protocol::session::work::Work;
-use crate::types::{Failure, Outcome, Rejected, UnixTime, Unserved};
+use crate::command::Step;
+use crate::session::work::Work;
 
 /// The next store commands of a run, or its next piggybacked script.
 #[derive(Debug)]

@@ -1,13 +1,14 @@
 //! A run as the steps of a job. The run keeps its store commands, and lends its scripts to the job.
 
+use nodesync_base::codec::Reader;
+use nodesync_base::types::{Key, KeyState};
+use nodesync_commands::Command;
+use nodesync_commands::table::ReplyShape;
+
 use super::{Route, Run};
-use crate::codec::Reader;
-use crate::commands::Command;
-use crate::commands::table::ReplyShape;
-use crate::protocol::command::{ScriptCall, Step};
-use crate::protocol::connection::state::ConnState;
-use crate::protocol::scripting::job::ReadConsistency;
-use crate::types::{Key, KeyState};
+use crate::command::{ScriptCall, Step};
+use crate::connection::state::ConnState;
+use crate::scripting::job::ReadConsistency;
 
 /// The most scripts of one run. They wait for each other, and after a conflict all run again.
 const SCRIPTS_MAX: usize = 256;

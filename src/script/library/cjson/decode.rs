@@ -3,8 +3,8 @@
 use mlua::{Error, Result};
 
 use super::{ARRAY_MARK, DEPTH_MAX, JsonSettings, Switch};
-use crate::script::library::Args;
-use crate::script::vm::Value;
+use crate::library::Args;
+use crate::vm::Value;
 
 /// Returns the value of the JSON text in the only argument.
 pub(super) fn decode(args: &mut Args<'_, '_>, settings: JsonSettings) -> Result<()> {

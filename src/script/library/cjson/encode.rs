@@ -3,10 +3,10 @@
 use mlua::{Error, Result};
 
 use super::{ARRAY_MARK, DEPTH_MAX, JsonSettings, Switch};
-use crate::script::library::{Args, Output, Shape, type_name};
-use crate::script::number;
-use crate::script::run::Run;
-use crate::script::vm::{Table, Value};
+use crate::library::{Args, Output, Shape, type_name};
+use crate::number;
+use crate::run::Run;
+use crate::vm::{Table, Value};
 
 /// Returns the JSON text of the only argument.
 pub(super) fn encode(args: &mut Args<'_, '_>, settings: JsonSettings) -> Result<()> {

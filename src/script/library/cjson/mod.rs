@@ -12,9 +12,9 @@ use std::rc::Rc;
 use mlua::Result;
 
 use super::{Args, Library};
-use crate::script::json_settings::{DEPTH_MAX, JsonSettings, Switch};
-use crate::script::number;
-use crate::script::vm::Value;
+use crate::json_settings::{DEPTH_MAX, JsonSettings, Switch};
+use crate::number;
+use crate::vm::Value;
 
 /// A table is an array, also an empty one, if its metatable has this field.
 const ARRAY_MARK: &CStr = c"__is_cjson_array";

@@ -1,7 +1,8 @@
 //! Results in batches against whole results.
 
+use nodesync_base::rng::Rng;
+
 use super::*;
-use crate::rng::Rng;
 
 /// The memory of a query. All rows of a group would take more.
 const BYTES_MAX: usize = 40_000;

@@ -1,7 +1,7 @@
 //! The memory and the time of an aggregation.
 
 use super::*;
-use crate::search::aggregate::clauses::{CLAUSES_MAX, EXPRESSIONS_LEN_MAX, PROPERTIES_MAX};
+use crate::aggregate::clauses::{CLAUSES_MAX, EXPRESSIONS_LEN_MAX, PROPERTIES_MAX};
 
 fn numbers(count: u32) -> Index {
     index("i SCHEMA n NUMERIC", (0..count).map(|n| format!("k{n:05} n {}", count - n)))

@@ -1,7 +1,7 @@
 //! The cursors of a node.
 
 use super::*;
-use crate::search::aggregate::cursors::CURSORS_MAX;
+use crate::aggregate::cursors::CURSORS_MAX;
 
 fn owner(user: &'static str, index: &'static str) -> CursorOwner {
     CursorOwner { user: user.into(), index: index.into() }

@@ -8,38 +8,16 @@ mod replies;
 
 use std::sync::Arc;
 
+use nodesync_base::codec::ByteForm;
+use nodesync_base::types::UnixTime;
+
 use super::*;
-use crate::codec::ByteForm;
-use crate::search::expression::Datum;
-use crate::search::expression::tests::shown as shown_datum;
-use crate::search::index::{Index, KeyScope, Options, Scorer};
-use crate::search::query::Syntax;
-use crate::search::schema::tests::{parsed, slices, split};
-use crate::search::words::Words;
-use crate::types::{Record, UnixTime, Version};
-use crate::values::json::Json;
-use crate::values::{CollectionBuilder, Entry, Kind, Listed, Object};
-
-/// The record of `key field value …`, or of `key {…}`.
-pub fn record(line: &str) -> Record {
-    let words = split(line);
-    let object = if let [_, text] = &words[..] {
-        Json::parse(text).unwrap().into_object()
-    } else {
-        let mut hash = CollectionBuilder::new(Kind::Hash);
-        words[1..]
-            .chunks(2)
-            .for_each(|pair| hash.push(Entry { first: &pair[0], second: &pair[1] }));
-        Object::Collection(hash.build().unwrap())
-    };
-    Record::of_object(Version(1), &words[0], object, None)
-}
-
-pub fn index(schema: &str, documents: impl IntoIterator<Item = impl AsRef<str>>) -> Index {
-    let mut index = Index::new(Arc::new(parsed(schema).unwrap()));
-    documents.into_iter().for_each(|line| index.put(record(line.as_ref()), UnixTime(1)));
-    index
-}
+use crate::expression::Datum;
+use crate::expression::tests::shown as shown_datum;
+use crate::index::{Index, KeyScope, Options, Scorer};
+use crate::query::Syntax;
+use crate::testing::{index, record, slices, split};
+use crate::words::Words;
 
 /// A query and its pipeline.
 fn parse(index: &Index, line: &str) -> Result<(Query, Aggregation), Error> {

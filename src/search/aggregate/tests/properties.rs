@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use nodesync_base::rng::Rng;
+
 use super::*;
-use crate::rng::Rng;
-use crate::search::aggregate::sum::ExactSum;
-use crate::search::expression::print_number;
+use crate::aggregate::sum::ExactSum;
+use crate::expression::print_number;
 
 const SCHEMA: &str =
     "i SCHEMA c TAG n NUMERIC x NUMERIC v VECTOR FLAT 6 TYPE INT8 DIM 1 DISTANCE_METRIC L2";

@@ -2,17 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use nodesync_base::rng::Rng;
+use nodesync_base::types::{Record, UnixTime};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{advance, check_against_scan, sample};
-use crate::rng::Rng;
-use crate::search::aggregate::tests::{index, record};
-use crate::search::index::save::FORMAT;
-use crate::search::schema::Source;
-use crate::search::vector::Vector;
-use crate::search::{Budget, Index};
-use crate::testing::search::{load_index, saved_index};
-use crate::types::{Record, UnixTime};
+use crate::index::save::FORMAT;
+use crate::schema::Source;
+use crate::testing::{index, load_index, record, saved_index};
+use crate::vector::Vector;
+use crate::{Budget, Index};
 
 type Records = BTreeMap<Vec<u8>, Record>;
 
@@ -64,7 +63,7 @@ fn an_older_or_a_newer_file_gives_the_answers_of_a_scan() {
 
 #[test]
 fn a_graph_keeps_the_nodes_of_all_vectors_that_still_exist() {
-    let blob = |n: u64| format!("{:016x}", crate::rng::mix(n + 1));
+    let blob = |n: u64| format!("{:016x}", nodesync_base::rng::mix(n + 1));
     let (time, budget) = (UnixTime(1), &mut Budget::unlimited());
     for metric in ["L2", "COSINE"] {
         let schema =

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use nodesync_base::values::json::Json;
+use nodesync_base::values::{Collection, Entry, Kind, Listed};
+
 use super::*;
-use crate::search::document::{Document, INDEXED_LEN_MAX};
-use crate::search::expression::Datum;
-use crate::search::query::Syntax;
-use crate::search::schema::tests::parsed;
-use crate::values::json::Json;
-use crate::values::{Collection, Entry, Kind, Listed};
+use crate::document::{Document, INDEXED_LEN_MAX};
+use crate::expression::Datum;
+use crate::query::Syntax;
+use crate::testing::parsed;
 
 /// A JSON document, or the hash with its members, which must be strings.
 pub fn document(source: Source, key: &str, text: &str) -> Record {
@@ -243,7 +244,7 @@ fn a_query_ends_with_its_budget() {
 #[test]
 fn the_deepest_query_fits_a_small_stack() {
     let index = index_of("i NOFREQS SCHEMA t TEXT", &[r#"{"t": "aa aa bb"}"#]);
-    let depth = crate::search::query::DEPTH_MAX - 1;
+    let depth = crate::query::DEPTH_MAX - 1;
     let opening: String = (0..depth).map(|level| ["(aa ", "(zz|"][level % 2]).collect();
     let text = format!("{opening}bb{}", ")".repeat(depth));
     let options = Options { scorer: Some(Scorer::DisMax), slop: Some(1), ..Options::default() };

@@ -7,19 +7,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use nodesync_base::clock::Now;
+use nodesync_base::rng::Rng;
+use nodesync_base::types::groups::Ownership;
+use nodesync_base::types::{GroupId, Level, NodeId, RequestId};
+use nodesync_store::Manifest;
 
 use super::cut::Cut;
 use super::member::HOLD_PATIENCE_LEASES;
-use crate::clock::Now;
-use crate::rng::Rng;
-use crate::service::groups::calls::{Context, Ended, OWN, Purpose};
-use crate::service::groups::message::{
-    Addressed, BackupId, BackupReply, BackupStep, Body, Call, Held,
-};
-use crate::service::groups::node::Origin;
-use crate::store::Manifest;
-use crate::types::groups::Ownership;
-use crate::types::{GroupId, Level, NodeId, RequestId};
+use crate::groups::calls::{Context, Ended, OWN, Purpose};
+use crate::groups::message::{Addressed, BackupId, BackupReply, BackupStep, Body, Call, Held};
+use crate::groups::node::Origin;
 
 /// A backup fails after this many attempts.
 const ATTEMPTS_MAX: u32 = 20;
@@ -36,7 +34,7 @@ pub trait BackupReader: fmt::Debug + Send + Sync {
     fn put(&self, delivery: Delivery);
 
     /// True if it takes another piece now. When that changes, it lets
-    /// [`Groups`](crate::service::groups::Groups) work.
+    /// [`Groups`](crate::groups::Groups) work.
     fn has_room(&self) -> bool;
 
     /// True if it wants nothing any more.
@@ -61,7 +59,7 @@ pub enum Delivery {
 
 /// The backups that this node coordinates.
 #[derive(Debug, Default)]
-pub(in crate::service::groups) struct BackupCoordinator {
+pub(in crate::groups) struct BackupCoordinator {
     backups: BTreeMap<u64, (Backup, Arc<dyn BackupReader>)>,
     /// The attempts that this node makes for standbys, up to their release.
     cuts: BTreeMap<u64, (Backup, Origin)>,

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::service::groups::message::Held;
-use crate::store::{Manifest, ManifestEntry, Resolution};
-use crate::types::GroupId;
-use crate::types::groups::{GossipReport, Layout, Ownership};
+use nodesync_base::types::GroupId;
+use nodesync_base::types::groups::{GossipReport, Layout, Ownership};
+use nodesync_store::{Manifest, ManifestEntry, Resolution};
+
+use crate::groups::message::Held;
 
 /// What a backup consists of.
 #[derive(Debug)]

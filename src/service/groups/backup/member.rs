@@ -4,14 +4,15 @@
 use std::collections::BTreeMap;
 use std::{fmt, io};
 
-use crate::clock::Now;
-use crate::commands::{Command, Scripted};
-use crate::service::groups::calls::Context;
-use crate::service::groups::message::{BackupId, BackupReply, BackupStep, Body, Held};
-use crate::service::groups::node::Origin;
-use crate::service::{Answer, Request, RequestHandle, Ticket};
-use crate::store::Snapshot;
-use crate::types::{Index, Level, Rejected};
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Index, Level, Rejected};
+use nodesync_commands::{Command, Scripted};
+use nodesync_store::Snapshot;
+
+use crate::groups::calls::Context;
+use crate::groups::message::{BackupId, BackupReply, BackupStep, Body, Held};
+use crate::groups::node::Origin;
+use crate::{Answer, Request, RequestHandle, Ticket};
 
 /// A coordinator waits for the holds for this many leases. A hold that comes late still counts if
 /// no other group has written meanwhile.
@@ -38,7 +39,7 @@ pub trait SnapshotBytes: fmt::Debug + Send {
 
 /// This node's parts in backups.
 #[derive(Debug, Default)]
-pub(in crate::service::groups) struct Member {
+pub(in crate::groups) struct Member {
     parts: BTreeMap<BackupId, Part>,
 }
 

@@ -5,7 +5,7 @@
 //!            └────────┴──────────┴─▶ end, and again after a pause
 //! ```
 //!
-//! The hold is a [long claim](crate::replica::claims) of everything, and its release the
+//! The hold is a [long claim](nodesync_raft::replica::claims) of everything, and its release the
 //! end of that claim. No group is released before all are held. So if each release is the very next
 //! entry after its hold, all groups were in the states of their holds at one instant. That proof
 //! needs no clock: the lease only bounds the wait of clients if the coordinator dies.

@@ -2,9 +2,10 @@
 //! majority nor an unlocked key. So the fan-out ends early where one of them would begin a round or
 //! has failed, and the session serves that command by its own route.
 
+use nodesync_base::types::{Failure, Outcome};
+
 use super::FanOut;
-use crate::service::groups::calls::Context;
-use crate::types::{Failure, Outcome};
+use crate::groups::calls::Context;
 
 impl FanOut {
     /// Notes the positions of the piggybacked commands, in ascending order.

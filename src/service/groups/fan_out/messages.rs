@@ -5,12 +5,12 @@
 //! round therefore ends at each message, unless a transaction takes them all into this group's log.
 
 use bytes::Bytes;
+use nodesync_base::types::{Failure, Outcome, Publication, Unserved};
+use nodesync_commands::{Command, Exec, Scripted};
 
 use super::{FanOut, SubRequest};
-use crate::commands::{Command, Exec, Scripted};
-use crate::service::forwarded::{RoutedCommand, Target, with_bytes};
-use crate::service::groups::calls::Context;
-use crate::types::{Failure, Outcome, Publication, Unserved};
+use crate::forwarded::{RoutedCommand, Target, with_bytes};
+use crate::groups::calls::Context;
 
 /// An EXEC whose messages are not sent yet.
 #[derive(Debug)]

@@ -8,22 +8,22 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use nodesync_base::clock::Now;
+use nodesync_base::types::groups::GroupStep;
+use nodesync_base::types::{Failure, Level, Outcome, Rejected, UnixTime, Unknown};
+use nodesync_base::values::cold;
+use nodesync_commands::{Command, Foreign, GroupStepExt};
+use nodesync_store::{Pending, ReaderJob, Store};
 
 use super::{Gateway, Then, respond, send_response};
-use crate::clock::Now;
-use crate::commands::{Command, Foreign};
-use crate::service::Request;
-use crate::service::forwarded::with_bytes;
-use crate::service::groups::calls::Context;
-use crate::service::groups::message::{Body, Execute, Setback};
-use crate::service::groups::node::Origin;
-use crate::service::groups::reads::{Reading, Reads};
-use crate::service::groups::transactions::participant;
-use crate::service::write_loads::{RepairWait, with_damage};
-use crate::store::{Pending, ReaderJob, Store};
-use crate::types::groups::GroupStep;
-use crate::types::{Failure, Level, Outcome, Rejected, UnixTime, Unknown};
-use crate::values::cold;
+use crate::Request;
+use crate::forwarded::with_bytes;
+use crate::groups::calls::Context;
+use crate::groups::message::{Body, Execute, Setback};
+use crate::groups::node::Origin;
+use crate::groups::reads::{Reading, Reads};
+use crate::groups::transactions::participant;
+use crate::write_loads::{RepairWait, with_damage};
 
 /// The part of a call that may need cold values. It changes nothing, so it can be repeated.
 #[derive(Clone, Debug)]

@@ -9,16 +9,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
-use crate::clock::Now;
-use crate::protocol::{ClusterPosition, Position, Reply};
-use crate::service::feed::NO_FEED;
-use crate::service::forwarded::ChangesQuery;
-use crate::service::groups::calls::{Context, Ended, ListenPurpose, Purpose};
-use crate::service::groups::listen_calls::{GroupPage, ListenCall, ListenReply};
-use crate::service::groups::message::{Body, Call};
-use crate::service::{Answer, ReplyTo};
-use crate::store::Handover;
-use crate::types::{Failure, GroupId, Index, Level, Rejected, Unserved};
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Failure, GroupId, Index, Level, Rejected, Unserved};
+use nodesync_protocol::{ClusterPosition, Position, Reply};
+use nodesync_store::Handover;
+
+use crate::feed::NO_FEED;
+use crate::forwarded::ChangesQuery;
+use crate::groups::calls::{Context, Ended, ListenPurpose, Purpose};
+use crate::groups::listen_calls::{GroupPage, ListenCall, ListenReply};
+use crate::groups::message::{Body, Call};
+use crate::{Answer, ReplyTo};
 
 /// The longest time for which a group holds a call that waits for a change, in milliseconds.
 const AWAIT_MS: u64 = 2_000;

@@ -11,14 +11,15 @@ mod changes;
 mod notifications;
 mod subscribers;
 
+use nodesync_base::clock::Now;
+use nodesync_base::types::Rejected;
+
 use self::changes::ChangeReaders;
 use self::notifications::Notifications;
 use self::subscribers::SubscriberCounts;
 use super::calls::{Context, Ended, ListenPurpose};
-use crate::clock::Now;
-use crate::service::forwarded::ListenRequest;
-use crate::service::{Answer, Answers, ReplyTo};
-use crate::types::Rejected;
+use crate::forwarded::ListenRequest;
+use crate::{Answer, Answers, ReplyTo};
 
 /// The work for this node's listeners.
 #[derive(Debug, Default)]

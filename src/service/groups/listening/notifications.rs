@@ -7,13 +7,14 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use crate::clock::Now;
-use crate::protocol::{EventClasses, Reply};
-use crate::service::groups::calls::{Context, Ended, ListenPurpose, Purpose};
-use crate::service::groups::listen_calls::{ListenCall, ListenReply};
-use crate::service::groups::message::{Addressed, Body, Call};
-use crate::service::{Answer, Answers, ReplyTo};
-use crate::types::{GroupId, Index, Level};
+use nodesync_base::clock::Now;
+use nodesync_base::types::{GroupId, Index, Level};
+use nodesync_protocol::{EventClasses, Reply};
+
+use crate::groups::calls::{Context, Ended, ListenPurpose, Purpose};
+use crate::groups::listen_calls::{ListenCall, ListenReply};
+use crate::groups::message::{Addressed, Body, Call};
+use crate::{Answer, Answers, ReplyTo};
 
 /// The longest time for which a group holds a call without events, in milliseconds.
 const WAIT_MS: u64 = 1_000;

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::protocol::Reply;
-use crate::service::forwarded::SubscribersQuery;
-use crate::service::groups::calls::{Context, Ended, ListenPurpose, OWN, Purpose};
-use crate::service::groups::listen_calls::{ListenCall, ListenReply};
-use crate::service::groups::message::{Addressed, Body, Call};
-use crate::service::{Answer, ReplyTo};
-use crate::types::Value;
+use nodesync_base::types::Value;
+use nodesync_protocol::Reply;
+
+use crate::forwarded::SubscribersQuery;
+use crate::groups::calls::{Context, Ended, ListenPurpose, OWN, Purpose};
+use crate::groups::listen_calls::{ListenCall, ListenReply};
+use crate::groups::message::{Addressed, Body, Call};
+use crate::{Answer, ReplyTo};
 
 /// A node that is silent for this long is left out: a message might not reach it either.
 const PATIENCE: Duration = Duration::from_secs(1);

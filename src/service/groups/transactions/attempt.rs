@@ -20,22 +20,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use nodesync_base::clock::Now;
+use nodesync_base::types::groups::{Action, Branch, Participant, TransactionId};
+use nodesync_base::types::{Failure, GroupId, Key, Outcome, Unknown, Unserved};
+use nodesync_commands::{Command, Exists};
+use nodesync_protocol::{BUNDLE_SCRIPTS_MAX, JobEnd};
+use nodesync_store::OptimisticTransaction;
 
 use self::transfer::{Transfer, staging_groups};
 use super::queue::Batch;
 use super::steps::{Asker, Steps};
-use crate::clock::Now;
-use crate::commands::{Command, Exists};
-use crate::protocol::{BUNDLE_SCRIPTS_MAX, JobEnd};
-use crate::service::groups::calls::{Context, Ended, Purpose, TransactionCall};
-use crate::service::groups::message::{Body, Call, Execute, Setback};
-use crate::service::groups::node::TransactionEnd;
-use crate::service::speculation::{
-    Branches, MemoryLack, RUNS_BEFORE_COPIES, Speculation, Work, WorkEnd,
-};
-use crate::store::OptimisticTransaction;
-use crate::types::groups::{Action, Branch, Participant, TransactionId};
-use crate::types::{Failure, GroupId, Key, Outcome, Unknown, Unserved};
+use crate::groups::calls::{Context, Ended, Purpose, TransactionCall};
+use crate::groups::message::{Body, Call, Execute, Setback};
+use crate::groups::node::TransactionEnd;
+use crate::speculation::{Branches, MemoryLack, RUNS_BEFORE_COPIES, Speculation, Work, WorkEnd};
 
 /// The time between two signs of life to the groups that hold locks.
 pub(super) const RENEWAL: Duration = Duration::from_millis(120);

@@ -5,15 +5,16 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::time::Duration;
 
-use crate::clock::Now;
-use crate::service::groups::calls::Context;
-use crate::service::groups::chunk_loader::ChunkLoader;
-use crate::service::groups::message::{Body, Setback};
-use crate::service::groups::mover::SNAPSHOT_BYTES_PER_MICRO;
-use crate::service::speculation::Executed;
-use crate::store::{CopyError, CopyStream, SlotCopy};
-use crate::types::groups::{StagedId, ValuePart};
-use crate::types::{Failure, Key, KeyState, Level, Outcome, Record, Reserved, UnixTime};
+use nodesync_base::clock::Now;
+use nodesync_base::types::groups::{StagedId, ValuePart};
+use nodesync_base::types::{Failure, Key, KeyState, Level, Outcome, Record, Reserved, UnixTime};
+use nodesync_store::{CopyError, CopyStream, SlotCopy};
+
+use crate::groups::calls::Context;
+use crate::groups::chunk_loader::ChunkLoader;
+use crate::groups::message::{Body, Setback};
+use crate::groups::mover::SNAPSHOT_BYTES_PER_MICRO;
+use crate::speculation::Executed;
 
 /// A node holds a part up to this many times while it passes it on.
 const PART_COPIES: usize = 4;
@@ -60,7 +61,7 @@ impl ValueStream {
 
 /// The values that coordinators read from this member.
 #[derive(Debug, Default)]
-pub(in crate::service::groups) struct Exports(BTreeMap<StagedId, Export>);
+pub(in crate::groups) struct Exports(BTreeMap<StagedId, Export>);
 
 #[derive(Debug)]
 struct Export {

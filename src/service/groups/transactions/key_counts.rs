@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::types::Key;
+use nodesync_base::types::Key;
 
 /// Keys, each with the number of attempts that have added it.
 #[derive(Default)]

@@ -22,6 +22,10 @@ mod steps;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use nodesync_base::clock::Now;
+use nodesync_base::types::groups::TransactionId;
+use nodesync_base::types::{Failure, RequestId, Unserved};
+
 use self::attempt::{Attempt, Conclusion};
 use self::key_counts::KeyCounts;
 use self::queue::{Batch, Queue};
@@ -30,10 +34,7 @@ use self::steps::{Asker, Steps};
 use super::calls::{Context, Ended, TransactionCall};
 use super::message::Setback;
 use super::pauses::PauseWait;
-use crate::clock::Now;
-use crate::service::speculation::{Speculation, Work, WorkEnd};
-use crate::types::groups::TransactionId;
-use crate::types::{Failure, RequestId, Unserved};
+use crate::speculation::{Speculation, Work, WorkEnd};
 
 /// The transactions of this node's clients, and the recovery of those that other nodes have left.
 #[derive(Default)]

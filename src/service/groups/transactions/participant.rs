@@ -4,20 +4,22 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use nodesync_base::types::groups::{Action, GroupStep, TransactionId, TransactionStep};
+use nodesync_base::types::{Failure, Key, KeyState, Outcome, UnixTime};
+use nodesync_commands::{
+    COMMAND_WORK_MAX, Command, Dump, Estimate, Event, GroupStepExt, Put, Scope, Ttl,
+};
+use nodesync_store::{AppliedSizes, Store};
 
-use crate::commands::{COMMAND_WORK_MAX, Command, Dump, Estimate, Event, Put, Scope, Ttl};
-use crate::service::forwarded::with_bytes;
-use crate::service::groups::message::{Execute, Setback};
-use crate::service::speculation::{BranchStage, Executed, StageError};
-use crate::store::{AppliedSizes, Store};
-use crate::types::groups::{Action, GroupStep, TransactionId, TransactionStep};
-use crate::types::{Failure, Key, KeyState, Outcome, UnixTime};
+use crate::forwarded::with_bytes;
+use crate::groups::message::{Execute, Setback};
+use crate::speculation::{BranchStage, Executed, StageError};
 
 /// The transactions that must end before a branch can run.
 ///
 /// # Errors
 /// Waiting does not help.
-pub(in crate::service::groups) fn ahead_of(
+pub(in crate::groups) fn ahead_of(
     store: &Store,
     Execute { holder, commands, .. }: &Execute,
 ) -> Result<Vec<TransactionId>, Setback> {
@@ -43,7 +45,7 @@ pub(in crate::service::groups) fn ahead_of(
 }
 
 /// Executes a branch at a node whose clock shows `clock`.
-pub(in crate::service::groups) fn execute(
+pub(in crate::groups) fn execute(
     store: &Arc<Store>,
     clock: UnixTime,
     Execute { commands, time, copies, .. }: &Execute,
@@ -63,7 +65,7 @@ pub(in crate::service::groups) fn execute(
 }
 
 /// The step of a command that does the prepared writes of a transaction.
-pub(in crate::service::groups) fn finishing_step<'c>(
+pub(in crate::groups) fn finishing_step<'c>(
     command: &'c Command<'_>,
 ) -> Option<&'c TransactionStep> {
     let Command::Group(group) = command else { return None };
@@ -73,10 +75,7 @@ pub(in crate::service::groups) fn finishing_step<'c>(
 }
 
 /// The encoded `stall` for a `finish` whose writes meet a damaged block. It reads the disk.
-pub(in crate::service::groups) fn stall_for(
-    store: &Arc<Store>,
-    command: &Command<'_>,
-) -> Option<Bytes> {
+pub(in crate::groups) fn stall_for(store: &Arc<Store>, command: &Command<'_>) -> Option<Bytes> {
     let &TransactionStep { id, floor, .. } = finishing_step(command)?;
     let (effects, time) = store.hold_locks().prepared_effects(id)?;
     // A stage refuses messages.
@@ -113,7 +112,7 @@ fn copy(store: &Store, keys: &[Key], mut bytes_max: u64) -> Vec<(Key, Bytes)> {
 }
 
 /// Checks, after a ReadIndex, that these keys are unlocked and unchanged.
-pub(in crate::service::groups) fn validate(
+pub(in crate::groups) fn validate(
     store: &Store,
     holder: TransactionId,
     read_set: &[(Key, KeyState)],

@@ -8,19 +8,18 @@ use std::mem;
 use std::time::Duration;
 
 use bytes::Bytes;
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Database, Failure, Key, Outcome, Unserved};
+use nodesync_commands::Command;
+use nodesync_protocol::JobEnd;
+use nodesync_store::slot::slot_number;
 
 use super::key_counts::KeyCounts;
-use crate::clock::Now;
-use crate::commands::Command;
-use crate::protocol::JobEnd;
-use crate::service::groups::calls::Context;
-use crate::service::groups::calls::retry_pause;
-use crate::service::groups::hints::Hints;
-use crate::service::groups::message::Setback;
-use crate::service::groups::node::{TransactionEnd, TransactionReport};
-use crate::service::speculation::{Work, WorkEnd};
-use crate::store::slot::slot_number;
-use crate::types::{Database, Failure, Key, Outcome, Unserved};
+use crate::groups::calls::{Context, retry_pause};
+use crate::groups::hints::Hints;
+use crate::groups::message::Setback;
+use crate::groups::node::{TransactionEnd, TransactionReport};
+use crate::speculation::{Work, WorkEnd};
 
 /// After this many conflicts a batch locks its keys before it runs.
 const CONFLICTS_BEFORE_LOCKS: u32 = 2;

@@ -4,13 +4,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use nodesync_base::clock::Now;
+use nodesync_base::types::groups::{Action, Layout, Participant, TransactionId};
+use nodesync_base::types::{Database, Index, Key, Outcome, Unserved};
+use nodesync_store::OpenTransaction;
+
 use super::steps::Steps;
-use crate::clock::Now;
-use crate::service::groups::calls::Context;
-use crate::service::groups::node::GroupNode;
-use crate::store::OpenTransaction;
-use crate::types::groups::{Action, Layout, Participant, TransactionId};
-use crate::types::{Database, Index, Key, Outcome, Unserved};
+use crate::groups::calls::Context;
+use crate::groups::node::GroupNode;
 
 /// The silence after which a leader acts. A coordinator gives three signs of life in this time.
 const SILENCE: Duration = Duration::from_millis(400);

@@ -4,11 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
-use crate::clock::Now;
-use crate::service::groups::calls::{Context, Ended, Purpose, TransactionCall};
-use crate::service::groups::message::Body;
-use crate::types::groups::{Action, GroupStep, TransactionId, TransactionStep};
-use crate::types::{GroupId, Outcome, Unknown, Unserved};
+use nodesync_base::clock::Now;
+use nodesync_base::types::groups::{Action, GroupStep, TransactionId, TransactionStep};
+use nodesync_base::types::{GroupId, Outcome, Unknown, Unserved};
+use nodesync_commands::{Group, GroupStepExt};
+
+use crate::groups::calls::{Context, Ended, Purpose, TransactionCall};
+use crate::groups::message::Body;
 
 /// From this many bytes on, a call takes no further step. So parts of long values share no entry.
 const CALL_BYTES: usize = 128 << 10;
@@ -94,10 +96,11 @@ impl Steps {
     }
 
     fn push(&mut self, group: GroupId, step: TransactionStep, asker: Asker, deadline: Now) {
-        let calls = self.gathered.entry((group, step.grows())).or_default();
+        let grows = Group::transaction_grows(&step);
+        let calls = self.gathered.entry((group, grows)).or_default();
         if calls.last().is_none_or(|call| call.commands.len() >= CALL_BYTES) {
             let waiting = self.later.remove(&group).map(|(_, call)| call);
-            let piggybacked = waiting.as_ref().filter(|_| step.grows()).cloned().map(Box::new);
+            let piggybacked = waiting.as_ref().filter(|_| grows).cloned().map(Box::new);
             calls.push(Gathered { piggybacked, ..waiting.unwrap_or_default() });
         }
         calls.last_mut().expect("it was added above").add(step, asker, deadline);

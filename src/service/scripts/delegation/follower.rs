@@ -4,22 +4,20 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
 
+use nodesync_base::clock::Now;
+use nodesync_base::codec::ByteForm;
+use nodesync_base::types::{Level, Metadata, Outcome, RequestId, Unknown, control};
+use nodesync_commands::Command;
+use nodesync_protocol::{JobEnd, ReadConsistency, ScriptCall, Step, Suspicion};
+use nodesync_store::Store;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{DelegatedCalls, EncodedUnit, Followed, LeaderReport, UnitResult};
-use crate::clock::Now;
-use crate::codec::ByteForm;
-use crate::commands::Command;
-use crate::protocol::{JobEnd, ReadConsistency, ScriptCall, Step, Suspicion};
-use crate::service::scripts::Scripts;
-use crate::service::scripts::host::ScriptNode;
-use crate::service::scripts::lane::{LaneId, LaneWait};
-use crate::service::scripts::requests::{
-    LaunchedUnit, Purpose, ScriptShell, SentUnit, Tentative, lanes_of,
-};
-use crate::service::shell::Request;
-use crate::store::Store;
-use crate::types::{Level, Metadata, Outcome, RequestId, Unknown, control};
+use crate::scripts::Scripts;
+use crate::scripts::host::ScriptNode;
+use crate::scripts::lane::{LaneId, LaneWait};
+use crate::scripts::requests::{LaunchedUnit, Purpose, ScriptShell, SentUnit, Tentative, lanes_of};
+use crate::shell::Request;
 
 /// A proposal takes no further script after this many, because the leader runs them in one go, …
 const SCRIPTS_MAX: usize = 32;
@@ -58,7 +56,7 @@ const STAY: Duration = Duration::from_secs(10);
 
 /// A follower's experience with its scripts and its leader.
 #[derive(Default)]
-pub(in crate::service::scripts) struct Delegator {
+pub(in crate::scripts) struct Delegator {
     /// By [`fingerprint`].
     known: BTreeMap<u64, KnownScript>,
     paused_until: Now,
@@ -173,7 +171,7 @@ impl Delegator {
 
 impl<L> Scripts<L> {
     /// True if no round should begin before the leader has answered one.
-    pub(in crate::service::scripts) fn waits_for_leader(&self) -> bool {
+    pub(in crate::scripts) fn waits_for_leader(&self) -> bool {
         let sizes = self.requests.all.iter().map(|request| request.delegated.len());
         let sizes = sizes.filter(|size| (1..SCRIPTS_MAX).contains(size));
         let is_busy = self.delegator.leader_percent >= BUSY_LEADER_PERCENT;
@@ -183,7 +181,7 @@ impl<L> Scripts<L> {
 
     /// Lets a lane wait if the leader still has calls that a failed round has taken back. Its
     /// report spares them the isolated interpreter. Returns whether the lane waits.
-    pub(in crate::service::scripts) fn awaits_report(&mut self, id: LaneId) -> bool {
+    pub(in crate::scripts) fn awaits_report(&mut self, id: LaneId) -> bool {
         let lane = &self.lanes[id];
         let has_call = |suspicion: &Suspicion| {
             let is_marked = |call: &ScriptCall| call.suspicion.as_ref() == Some(suspicion);
@@ -202,7 +200,7 @@ impl<L> Scripts<L> {
     }
 
     /// True if the leader may run the next unit of a lane.
-    pub(in crate::service::scripts) fn may_delegate(
+    pub(in crate::scripts) fn may_delegate(
         &self,
         now: Now,
         node: &dyn ScriptNode,
@@ -238,7 +236,7 @@ impl<L> Scripts<L> {
     }
 
     /// True if the next unit of a lane should go to the leader, whichever keys it needs.
-    pub(in crate::service::scripts) fn prefers_leader(
+    pub(in crate::scripts) fn prefers_leader(
         &mut self,
         now: Now,
         node: &dyn ScriptNode,
@@ -257,7 +255,7 @@ impl<L> Scripts<L> {
     }
 
     /// Sends the next units of these lanes to the leader.
-    pub(in crate::service::scripts) fn delegate(
+    pub(in crate::scripts) fn delegate(
         &mut self,
         now: Now,
         node: &dyn ScriptNode,
@@ -356,7 +354,7 @@ impl<L> Scripts<L> {
 
     /// Gives delegated units the results that the leader has logged. Returns the units that their
     /// outcomes still have to decide.
-    pub(in crate::service::scripts) fn take_report(
+    pub(in crate::scripts) fn take_report(
         &mut self,
         now: Now,
         mut ran: Vec<LaunchedUnit>,

@@ -6,24 +6,25 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{DelegatedCalls, EncodedUnit, Followed, LeaderReport, UnitResult};
-use crate::clock::Now;
-use crate::codec::ByteForm;
-use crate::commands::{Command, Scripted};
-use crate::protocol::{
+use nodesync_base::clock::Now;
+use nodesync_base::codec::ByteForm;
+use nodesync_base::types::{Level, Predecessor, Proposal, RequestId, UnixTime, control};
+use nodesync_commands::{Command, Scripted};
+use nodesync_protocol::{
     AuditEvent, Job, JobEnd, Question, ReadConsistency, Reply, ServerInfo, Step,
 };
-use crate::replica::delegation::DELEGATION_TIMEOUT;
-use crate::script::Engine;
-use crate::service::completion::Ticket;
-use crate::service::scripts::Scripts;
-use crate::service::scripts::contention::ClaimKind;
-use crate::service::scripts::host::{Blocker, Interrupted, MEMORY_LIMIT_MIN, ScriptNode};
-use crate::service::scripts::lane::Lane;
-use crate::service::scripts::requests::{Purpose, ScriptShell, Tentative};
-use crate::service::scripts::round::{ROUND_TIME, Round, declared_keys};
-use crate::store::{ReadWriteSet, StagedWrites, Store};
-use crate::types::{Level, Predecessor, Proposal, RequestId, UnixTime, control};
+use nodesync_raft::replica::delegation::DELEGATION_TIMEOUT;
+use nodesync_script::Engine;
+use nodesync_store::{ReadWriteSet, StagedWrites, Store};
+
+use super::{DelegatedCalls, EncodedUnit, Followed, LeaderReport, UnitResult};
+use crate::completion::Ticket;
+use crate::scripts::Scripts;
+use crate::scripts::contention::ClaimKind;
+use crate::scripts::host::{Blocker, Interrupted, MEMORY_LIMIT_MIN, ScriptNode};
+use crate::scripts::lane::Lane;
+use crate::scripts::requests::{Purpose, ScriptShell, Tentative};
+use crate::scripts::round::{ROUND_TIME, Round, declared_keys};
 
 /// The most memory of a delegated round. Its replies enter the log of every member.
 const BYTES_MAX: usize = 2 << 20;
@@ -35,7 +36,7 @@ const WAIT_MAX: Duration = Duration::from_millis(DELEGATION_TIMEOUT.as_millis() 
 const RUNS_BEFORE_DRAIN: u32 = 3;
 
 /// A follower's round that waits at the leader.
-pub(in crate::service::scripts) struct DelegatedRound {
+pub(in crate::scripts) struct DelegatedRound {
     id: RequestId,
     arrived: Now,
     follows: Vec<Followed>,
@@ -197,7 +198,7 @@ impl<L> Scripts<L> {
     }
 
     /// True if the oldest delegated round can run now.
-    pub(in crate::service::scripts) fn has_delegated_round(&self) -> bool {
+    pub(in crate::scripts) fn has_delegated_round(&self) -> bool {
         let Some(delegated) = self.delegated_rounds.front() else { return false };
         // An own job that waits for all rounds to drain would starve.
         if self.lanes.front().is_some_and(Lane::needs_drain)
@@ -213,7 +214,7 @@ impl<L> Scripts<L> {
     }
 
     /// Runs the delegated rounds that can run now.
-    pub(in crate::service::scripts) fn run_delegated_rounds(
+    pub(in crate::scripts) fn run_delegated_rounds(
         &mut self,
         node: &Rc<dyn ScriptNode>,
         shell: &mut dyn ScriptShell,

@@ -1,12 +1,13 @@
 //! The steps of a pipeline that run as one unit: for a node of another group, or in a transaction
 //! across groups. The client's node sends the steps again that the unit has not come to.
 
+use nodesync_base::codec::ByteForm;
+use nodesync_base::types::{Failure, Outcome};
+use nodesync_commands::Command;
+use nodesync_protocol::{Job, Reply, Step};
+
 use super::{Round, SLICE};
-use crate::codec::ByteForm;
-use crate::commands::Command;
-use crate::protocol::{Job, Reply, Step};
-use crate::service::scripts::host::{Interrupted, Workspace};
-use crate::types::{Failure, Outcome};
+use crate::scripts::host::{Interrupted, Workspace};
 
 /// The results of a forwarded bundle travel in its entry. So it takes no further step once its
 /// round has this many bytes, and no plain command with a longer outcome.

@@ -1,13 +1,14 @@
-//! The steps of a [`Compound`](crate::protocol::Compound). Its commands must have the results that
+//! The steps of a [`Compound`](nodesync_protocol::Compound). Its commands must have the results that
 //! they would have one by one. So it gives up, and does nothing, where that is in doubt.
 
 use std::time::Duration;
 
+use nodesync_base::types::Rejected;
+use nodesync_commands::Command;
+use nodesync_protocol::{Guard, Job, Reply, Step};
+
 use super::Round;
-use crate::commands::Command;
-use crate::protocol::{Guard, Job, Reply, Step};
-use crate::service::scripts::host::{Interrupted, Workspace};
-use crate::types::Rejected;
+use crate::scripts::host::{Interrupted, Workspace};
 
 /// A compound takes no further step once the results of its round have this many bytes, …
 const RESULT_BYTES_MAX: usize = 1 << 20;

@@ -4,18 +4,18 @@
 //! same where it takes effect. Names and limits that hold here therefore hold in the log.
 
 use bytes::Bytes;
+use nodesync_base::types::glob::Glob;
+use nodesync_base::types::libraries::{
+    BYTES_MAX, FUNCTIONS_MAX, Function, LIBRARIES_MAX, Libraries, Library, LibraryChange,
+};
+use nodesync_base::types::{Database, Level, Metadata, Rejected};
+use nodesync_commands::rdb::payload;
+use nodesync_protocol::{Caller, LibraryStep, Permits, Reply, ScriptCall, script_reply};
+use nodesync_script::{Call, Declared, Engine, Resp};
 
 use super::invocation::Callee;
 use super::{Round, WRITE_FLAG};
-use crate::protocol::{Caller, LibraryStep, Permits, Reply, ScriptCall};
-use crate::rdb::payload;
-use crate::script::{self, Call, Declared, Engine, Resp};
-use crate::service::scripts::host::{Interrupted, Task};
-use crate::types::glob::Glob;
-use crate::types::libraries::{
-    BYTES_MAX, FUNCTIONS_MAX, Function, LIBRARIES_MAX, Libraries, Library, LibraryChange,
-};
-use crate::types::{Database, Level, Metadata, Rejected};
+use crate::scripts::host::{Interrupted, Task};
 
 /// The longest name of a library or a function.
 const NAME_BYTES_MAX: usize = 256;
@@ -58,7 +58,8 @@ impl Round {
             // Without memory a job has its round to itself, so no other client profits.
             self.with(|it| it.transaction.allow_oom());
         }
-        let sha = library.sha[..].try_into().unwrap_or_else(|_| script::sha(&library.code));
+        let sha =
+            library.sha[..].try_into().unwrap_or_else(|_| nodesync_script::sha(&library.code));
         let permits = Permits { may_write, may_grow: true };
         let callee = Callee { sha: &sha, text: &library.code, function: Some(&function.name[..]) };
         let result = self.invoke(engine, callee, call, caller, permits)?;
@@ -177,7 +178,7 @@ impl Round {
         if caller.memory_is_full() {
             return Err(Unchanged::Refused(Reply::Unserved(caller.oom_reason().into())));
         }
-        let sha = script::sha(code);
+        let sha = nodesync_script::sha(code);
         let permits = Permits { may_write: false, may_grow: false };
         let declared = self.hosted(Task::Load, caller, Database::ZERO, permits, |seed, host| {
             engine.declare(&Call { sha: &sha, text: code, keys: &[], args: &[], seed }, host)
@@ -225,11 +226,11 @@ fn refused(text: String) -> Unchanged {
 }
 
 fn of_script(error: Vec<u8>) -> Unchanged {
-    Unchanged::Refused(Reply::of_script(Resp::Error(error)))
+    Unchanged::Refused(script_reply(Resp::Error(error)))
 }
 
 fn name_of(code: &[u8]) -> Result<&str, Unchanged> {
-    script::split_library(code).map(|(name, _)| name).map_err(of_script)
+    nodesync_script::split_library(code).map(|(name, _)| name).map_err(of_script)
 }
 
 /// The reply to FUNCTION LIST. As in Redis, the pattern matches in upper and lower case.

@@ -1,10 +1,11 @@
 //! Gives a client's call to an interpreter. A call that may have ended a leader gets an isolated
 //! one, so that it cannot end this node too.
 
+use nodesync_protocol::{Caller, Permits, Reply, ScriptCall};
+use nodesync_script::{Call, Engine, Invocation, Resp};
+
 use super::Round;
-use crate::protocol::{Caller, Permits, Reply, ScriptCall};
-use crate::script::{Call, Engine, Invocation, Resp};
-use crate::service::scripts::host::{Interrupted, Task};
+use crate::scripts::host::{Interrupted, Task};
 
 const CRASHED: &str = "ERR the script has crashed its interpreter: nothing of it was done";
 const NO_INTERPRETER: &str =

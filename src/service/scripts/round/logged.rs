@@ -5,21 +5,20 @@
 
 use std::collections::BTreeSet;
 
+use nodesync_base::types::{Key, KeyState, Outcome};
+use nodesync_commands::{Command, Scope, Scripted};
+use nodesync_protocol::{Job, JobEnd, Step};
+use nodesync_store::Abort;
+
 use super::Round;
-use crate::commands::{Command, Scope, Scripted};
-use crate::protocol::{Job, JobEnd, Step};
-use crate::service::scripts::host::{Interrupted, Workspace};
-use crate::service::scripts::requests::Tentative;
-use crate::store::Abort;
-use crate::types::{Key, KeyState, Outcome};
+use crate::scripts::host::{Interrupted, Workspace};
+use crate::scripts::requests::Tentative;
 
 /// A round looks this many steps ahead for the keys of scripts.
 const LOOKAHEAD_STEPS: usize = 1_024;
 
 /// The stored names of the keys that the scripts and transactions among these steps declare.
-pub(in crate::service::scripts) fn declared_keys(
-    steps: &mut dyn Iterator<Item = &Step>,
-) -> BTreeSet<Key> {
+pub(in crate::scripts) fn declared_keys(steps: &mut dyn Iterator<Item = &Step>) -> BTreeSet<Key> {
     let (mut keys, mut name) = (BTreeSet::<Key>::new(), Vec::new());
     for step in steps.take(LOOKAHEAD_STEPS) {
         step.for_each_declared_key(&mut name, &mut |key| {

@@ -4,15 +4,16 @@
 use std::mem;
 use std::rc::Rc;
 
+use nodesync_base::clock::Now;
+use nodesync_protocol::{Caller, Job, JobEnd, ReadConsistency, Reply, ScriptCall, Step};
+use nodesync_script::Engine;
+
 use super::Round;
-use crate::clock::Now;
-use crate::protocol::{Caller, Job, JobEnd, ReadConsistency, Reply, ScriptCall, Step};
-use crate::script::Engine;
-use crate::service::scripts::host::{Interrupted, ScriptNode, Speculating, Task};
-use crate::service::speculation::{Branches, Speculation, Work, WorkEnd, run_commands};
+use crate::scripts::host::{Interrupted, ScriptNode, Speculating, Task};
+use crate::speculation::{Branches, Speculation, Work, WorkEnd, run_commands};
 
 /// The part of a run that stays at the interpreter while one of its scripts is suspended.
-pub(in crate::service::scripts) struct SpeculativeRun {
+pub(in crate::scripts) struct SpeculativeRun {
     round: Round,
     /// The position of the current work.
     work: usize,

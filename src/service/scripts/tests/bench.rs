@@ -7,21 +7,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use crate::clock::Now;
-use crate::protocol::{Job, JobAfter, JobEnd, JobHandle, Question, Reply, ServerInfo, Session};
-use crate::replica::ReadId;
-use crate::script::{Aborted, Engine, Host, Invocation, Isolated, Resp};
-use crate::service::completion::{Answer, Ticket};
-use crate::service::scripts::{ScriptNode, ScriptShell, Scripts, Task};
-use crate::service::shell::{Request, RequestHandle};
-use crate::store::{Applied, ReaderJob, Store, Writer};
-use crate::testing::cold::{spill_changed, spill_in_memory};
-use crate::testing::requests::{encoded, raise_level};
-use crate::types::{
+use nodesync_base::clock::Now;
+use nodesync_base::types::{
     Entry, Level, NodeId, Payload, Predecessor, Proposal, Rejected, RequestId, Stamp, UnixTime,
     Unserved, Version,
 };
+use nodesync_protocol::{Job, JobAfter, JobEnd, JobHandle, Question, Reply, ServerInfo, Session};
+use nodesync_raft::replica::ReadId;
+use nodesync_script::{Aborted, Engine, Host, Invocation, Isolated, Resp};
+use nodesync_storage::testing::cold::{spill_changed, spill_in_memory};
+use nodesync_store::testing::requests::{encoded, raise_level};
+use nodesync_store::{Applied, ReaderJob, Store, Writer};
+
+use crate::completion::{Answer, Ticket};
+use crate::scripts::{ScriptNode, ScriptShell, Scripts, Task};
+use crate::shell::{Request, RequestHandle};
 
 /// The node's clock is behind the leader's.
 const NODE_CLOCK: UnixTime = UnixTime(1_000_000);

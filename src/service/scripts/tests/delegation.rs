@@ -8,18 +8,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use super::bench::{Bench, id};
-use crate::clock::Now;
-use crate::protocol::{JobAfter, Question, ReadConsistency, Reply, ServerInfo};
-use crate::replica::ReadId;
-use crate::service::completion::{Answer, Ticket};
-use crate::service::scripts::{ScriptNode, ScriptShell, Scripts};
-use crate::service::shell::{Request, RequestHandle};
-use crate::store::Store;
-use crate::types::{
+use nodesync_base::clock::Now;
+use nodesync_base::types::{
     Level, NodeId, Predecessor, Proposal, Rejected, RequestId, UnixTime, Unknown, Version, control,
 };
+use nodesync_protocol::{JobAfter, Question, ReadConsistency, Reply, ServerInfo};
+use nodesync_raft::replica::ReadId;
+use nodesync_store::Store;
+
+use super::bench::{Bench, id};
+use crate::completion::{Answer, Ticket};
+use crate::scripts::{ScriptNode, ScriptShell, Scripts};
+use crate::shell::{Request, RequestHandle};
 
 struct LeaderNode {
     store: Arc<Store>,

@@ -6,11 +6,14 @@ mod loading;
 
 use std::time::Duration;
 
+use nodesync_base::rng::Rng;
+use nodesync_base::types::{
+    KeyState, Level, Predecessor, Rejected, UnixTime, Unknown, Version, Write,
+};
+use nodesync_protocol::{JobAfter, ReadConsistency};
+
 use self::bench::Bench;
-use crate::protocol::{JobAfter, ReadConsistency};
-use crate::rng::Rng;
-use crate::service::scripts::ScriptNode;
-use crate::types::{KeyState, Level, Predecessor, Rejected, UnixTime, Unknown, Version, Write};
+use crate::scripts::ScriptNode;
 
 /// A script of this time fills its round.
 const WHOLE_ROUND: Duration = Duration::from_millis(9);
@@ -309,7 +312,7 @@ fn an_expiry_from_the_store_is_inherited_without_a_wait() {
 #[test]
 fn a_script_follows_the_changes_of_the_cache_before_it() {
     let mut bench = bench();
-    let call = format!("EVALSHA {} 0", crate::script::sha(b"return(1)").escape_ascii());
+    let call = format!("EVALSHA {} 0", nodesync_script::sha(b"return(1)").escape_ascii());
     let load = bench.send("SCRIPT LOAD return(1)");
     bench.send_after(&load, &call);
     assert!(bench.finish().1.ends_with("| 1"));

@@ -4,21 +4,21 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-
-use super::{Run, SearchEnd, Stop, slices};
-use crate::codec::ByteForm;
-use crate::commands::{
+use nodesync_base::codec::ByteForm;
+use nodesync_base::types::groups::SlotSet;
+use nodesync_base::types::{Database, Failure, Rejected};
+use nodesync_base::values::cold;
+use nodesync_commands::{
     LabelPartial, LabelQuery, LabelResponse, LabelScope, SeriesShard, decode_query_part,
 };
-use crate::protocol::{Reply, SearchCall, SearchQuery};
-use crate::service::search::key_filter::KeyFilter;
-use crate::service::search::readiness::{Obstacle, Share};
-use crate::service::search::results::MERGE_COPIES;
-use crate::store::Lag;
-use crate::store::slot::slot_number;
-use crate::types::groups::SlotSet;
-use crate::types::{Database, Failure, Rejected};
-use crate::values::cold;
+use nodesync_protocol::{Reply, SearchCall, SearchQuery};
+use nodesync_store::Lag;
+use nodesync_store::slot::slot_number;
+
+use super::{Run, SearchEnd, Stop, slices};
+use crate::search::key_filter::KeyFilter;
+use crate::search::readiness::{Obstacle, Share};
+use crate::search::results::MERGE_COPIES;
 
 impl Run<'_, '_> {
     /// Runs both halves of a query in a cluster of one group.

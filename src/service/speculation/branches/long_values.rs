@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use nodesync_base::types::groups::{StagedId, TransactionId};
+use nodesync_base::types::{GroupId, Key, Outcome, Record, UnixTime};
+use nodesync_commands::{Command, DumpUpTo, Event, PutStaged};
 
 use super::Branches;
-use crate::commands::{Command, DumpUpTo, Event, PutStaged};
-use crate::types::groups::{StagedId, TransactionId};
-use crate::types::{GroupId, Key, Outcome, Record, UnixTime};
 
 /// A value that must be staged before the next run.
 pub struct LongValue {

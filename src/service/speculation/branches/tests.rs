@@ -1,14 +1,15 @@
 //! The cost of scripts whose keys are all in other groups. A closure stands in for each script, and
 //! one store for the groups.
 
+use nodesync_base::types::MemoryLimit;
+use nodesync_base::types::groups::SlotRange;
+use nodesync_commands::{Dump, Event, Put};
+use nodesync_store::Writer;
+use nodesync_store::testing::requests;
+
 use super::*;
-use crate::commands::{Dump, Event, Put};
-use crate::service::forwarded::with_bytes;
-use crate::service::speculation::{RUNS_BEFORE_COPIES, RUNS_BEFORE_SUSPENSION};
-use crate::store::Writer;
-use crate::testing::requests;
-use crate::types::MemoryLimit;
-use crate::types::groups::SlotRange;
+use crate::forwarded::with_bytes;
+use crate::speculation::{RUNS_BEFORE_COPIES, RUNS_BEFORE_SUSPENSION};
 
 const KEYS: usize = 400;
 

@@ -10,9 +10,10 @@
 
 use std::collections::BTreeSet;
 
+use nodesync_base::types::{Key, Outcome};
+use nodesync_commands::Command;
+
 use super::{Branches, CALL_BYTES};
-use crate::commands::Command;
-use crate::types::{Key, Outcome};
 
 /// The quota of the first run that waits.
 const QUOTA_MIN: usize = 4;

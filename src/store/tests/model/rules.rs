@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::store::{StateDigest, Stats};
+use crate::{StateDigest, Stats};
 
 /// A value or a tombstone.
 #[derive(Clone, Debug)]

@@ -5,9 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
+use nodesync_raft::replica::RoleName;
+use nodesync_sim::{Purpose, SentMessage};
+
 use super::{BOTTOM, Diagram, NOTE_LINE, TOP, shortened};
-use crate::replica::RoleName;
-use crate::testing::sim::{Purpose, SentMessage};
 use crate::tools::chart::escaped;
 
 /// Distance between two nodes, and from the left edge to the first one.

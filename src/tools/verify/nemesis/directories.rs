@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use nodesync_client::{Connection, Reply};
+
 use super::{EndCause, FaultKind, Nemesis};
-use crate::client::{Connection, Reply};
 use crate::tools::Port;
 use crate::tools::process::{self, NodeProcess};
 use crate::tools::verify::cluster::copy_dir;

@@ -6,15 +6,16 @@ use std::fs::File;
 use std::path::Path;
 use std::time::Duration;
 
+use nodesync_base::types::{Database, Record};
+use nodesync_client::{Connection, Reply};
+use nodesync_store::Snapshot;
+use nodesync_store::slot::SLOTS;
+
 use super::{EndCause, FaultKind, Nemesis};
-use crate::client::{Connection, Reply};
-use crate::store::Snapshot;
-use crate::store::slot::SLOTS;
 use crate::tools::Port;
 use crate::tools::process::{self, NodeProcess};
 use crate::tools::verify::cluster::run_tool;
 use crate::tools::verify::groups;
-use crate::types::{Database, Record};
 
 /// The exit code of a node that was removed.
 const REMOVED: i32 = 77;
@@ -201,9 +202,10 @@ impl Nemesis<'_> {
 
 #[cfg(test)]
 mod tests {
+    use nodesync_base::types::Version;
+    use nodesync_base::values::{Collection, Entry, Kind};
+
     use super::*;
-    use crate::types::Version;
-    use crate::values::{Collection, Entry, Kind};
 
     fn state_of(fields: &[(&str, Option<u64>)]) -> State {
         let mut hash = Collection::new(Kind::Hash);

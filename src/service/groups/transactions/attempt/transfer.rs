@@ -11,18 +11,17 @@
 
 use std::time::Duration;
 
+use nodesync_base::clock::Now;
+use nodesync_base::types::groups::{Action, Participant, ValuePart};
+use nodesync_base::types::{Failure, GroupId, Level, Outcome, Reserved};
+use nodesync_commands::record_bytes;
+
 use super::{Attempt, PATIENCE, Phase, Progress, participant};
-use crate::clock::Now;
-use crate::commands::record_bytes;
-use crate::service::groups::calls::{Context, OWN, Purpose, TransactionCall};
-use crate::service::groups::message::{Addressed, Body, Call, Execute, Setback};
-use crate::service::groups::transactions::exports::{
-    ValueStream, patience_ends, reserve_for_parts,
-};
-use crate::service::groups::transactions::steps::{Asker, Steps};
-use crate::service::speculation::{LongValue, ValueSource, Work};
-use crate::types::groups::{Action, Participant, ValuePart};
-use crate::types::{Failure, GroupId, Level, Outcome, Reserved};
+use crate::groups::calls::{Context, OWN, Purpose, TransactionCall};
+use crate::groups::message::{Addressed, Body, Call, Execute, Setback};
+use crate::groups::transactions::exports::{ValueStream, patience_ends, reserve_for_parts};
+use crate::groups::transactions::steps::{Asker, Steps};
+use crate::speculation::{LongValue, ValueSource, Work};
 
 /// The least pause after the hard limit has refused a part. Each such refusal leaves the part in
 /// the destination's log, and so takes more of its memory.

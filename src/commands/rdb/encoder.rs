@@ -1,0 +1,125 @@
+//! Writes a file, record by record.
+
+use std::io::{self, Write};
+
+use nodesync_base::codec::resumable::run_to_end;
+use nodesync_base::types::{Database, Record, UnixTime};
+use nodesync_base::values::{ObjectRef, cold};
+
+use super::format::{Format, opcodes};
+use super::item::{LeftOut, Reason};
+use super::output::Output;
+use super::write_value::Writable;
+
+/// Writes an RDB file. It buffers its writes, and keeps no value.
+///
+/// The version stands first in a file, so the caller chooses it. [`Format::Redis70`] holds nearly
+/// all data, and every server loads it.
+pub struct Encoder<W: Write> {
+    output: Output<W>,
+    format: Format,
+    now: UnixTime,
+    writes_json: bool,
+    writes_series: bool,
+    /// The database of the latest key.
+    selected: Option<Database>,
+    keys: u64,
+}
+
+impl<W: Write> Encoder<W> {
+    /// Begins a file. Keys and fields that have expired at `now` are not written.
+    pub fn new(out: W, format: Format, now: UnixTime) -> io::Result<Encoder<W>> {
+        let mut output = Output::new(out);
+        let header = match format {
+            Format::Valkey9 => format!("VALKEY{:03}", format.version()),
+            _ => format!("REDIS{:04}", format.version()),
+        };
+        output.bytes(header.as_bytes())?;
+        Ok(Encoder {
+            output,
+            format,
+            now,
+            writes_json: false,
+            writes_series: false,
+            selected: None,
+            keys: 0,
+        })
+    }
+
+    /// Says whether JSON documents are written. At first they are left out: a server without a JSON
+    /// module refuses the whole file at the first one.
+    pub fn with_json(self, writes_json: bool) -> Encoder<W> {
+        Encoder { writes_json, ..self }
+    }
+
+    /// Says whether time series are written. At first they are left out, as documents are.
+    pub fn with_time_series(self, writes_series: bool) -> Encoder<W> {
+        Encoder { writes_series, ..self }
+    }
+
+    /// Writes a record with its stored name, unless it is a tombstone. Records may come in any
+    /// order, but each key only once. Returns what the format cannot hold of it.
+    pub fn record(&mut self, record: &Record) -> io::Result<Option<LeftOut>> {
+        if !record.is_live(self.now) {
+            return Ok(None);
+        }
+        cold::catch(|| self.live_record(&record.clone().loaded()))
+            .map_err(|it| record.damage(&it))?
+    }
+
+    fn live_record(&mut self, record: &Record) -> io::Result<Option<LeftOut>> {
+        let (database, key) = Database::split(record.key());
+        let left_out = |reason| LeftOut { key: Some((database.0.into(), key.to_vec())), reason };
+        let value = match (record.object(), record.content()) {
+            (Some(ObjectRef::Collection(collection)), _) => match collection.series() {
+                None => Writable::Collection { collection, format: self.format, now: self.now },
+                Some(series) if self.writes_series => Writable::Series(series, Some(key)),
+                Some(_) => return Ok(Some(left_out(Reason::NoSeriesModule))),
+            },
+            (Some(ObjectRef::Json(document)), _) if self.writes_json => Writable::Json(document),
+            (Some(ObjectRef::Json(_)), _) => return Ok(Some(left_out(Reason::NoJsonModule))),
+            // A server with both of these modules is Redis 8 or Redis Stack, and has search too.
+            (Some(ObjectRef::Suggestions(set)), _) if self.writes_json && self.writes_series => {
+                Writable::Suggestions(set)
+            }
+            (Some(ObjectRef::Suggestions(_)), _) => {
+                return Ok(Some(left_out(Reason::NoSearchModule)));
+            }
+            (Some(object), _) => {
+                return Ok(Some(left_out(Reason::OwnType(object.object_type().name()))));
+            }
+            (None, Some(string)) => Writable::String(string),
+            (None, None) => return Ok(None),
+        };
+        if self.selected.replace(database) != Some(database) {
+            self.output.byte(opcodes::SELECTDB)?;
+            self.output.length(database.0.into())?;
+        }
+        if let Some(expiry) = record.deadline() {
+            self.output.byte(opcodes::EXPIRETIME_MS)?;
+            self.output.time(expiry.0)?;
+        }
+        self.output.byte(value.type_number())?;
+        self.output.string(key)?;
+        run_to_end(value.write(&mut self.output))?;
+        self.keys += 1;
+        Ok(value.loss().map(left_out))
+    }
+
+    /// Writes the code of a library of functions, before or after any record.
+    pub fn library(&mut self, code: &[u8]) -> io::Result<()> {
+        self.output.byte(opcodes::FUNCTION2)?;
+        self.output.string(code)
+    }
+
+    /// The number of keys that have been written.
+    pub fn keys(&self) -> u64 {
+        self.keys
+    }
+
+    /// Ends the file with its checksum, and returns the writer, which it does not flush.
+    pub fn finish(mut self) -> io::Result<W> {
+        self.output.byte(opcodes::EOF)?;
+        self.output.finish()
+    }
+}

@@ -1,0 +1,108 @@
+//! The conditions of a whole group.
+
+use nodesync_base::types::counted;
+use nodesync_base::types::groups::SlotSet;
+
+use super::condition::{Condition, ConditionKind as Kind, ReadyCheck};
+use super::group_report::GroupReport;
+use super::member::{ADD_SPACE, space_remedy};
+use super::report::Report;
+
+/// The condition of a group that lacks a majority or a leader.
+pub fn leadership(has_quorum: bool, has_leader: bool) -> Option<Condition> {
+    if !has_quorum {
+        let cause = "no majority of the members is alive: strong commands are refused";
+        let remedy = "start them again. If their directories are lost, see `nodesync recover`";
+        let found = Condition::new(Kind::NoMajority, cause, remedy).failing(ReadyCheck::MAJORITY);
+        return Some(if has_leader { found } else { found.failing(ReadyCheck::LEADER) });
+    }
+    (!has_leader).then(|| {
+        let cause = "there is no leader: an election is under way";
+        Condition::new(Kind::NoLeader, cause, "if it lasts, check the disks and the network")
+            .failing(ReadyCheck::LEADER)
+    })
+}
+
+/// The condition of a group in which a majority runs, but too few members may vote.
+pub fn lost_directories() -> Condition {
+    let cause = "no leader can be elected: too few members have their data directories";
+    let remedy = "give them back, or see `nodesync recover`. Beside a recovered or restored node, \
+                  start all others with empty directories";
+    Condition::new(Kind::NoMajority, cause, remedy)
+}
+
+/// The conditions of the group's data. Ask the member that has applied the most: one that lags
+/// reports conditions that are over.
+pub fn of_data(report: &Report) -> impl Iterator<Item = Condition> {
+    [disks(report), source(report), doubts(report)].into_iter().flatten()
+}
+
+fn disks(report: &Report) -> Option<Condition> {
+    if report.is("disks_stop_reads", "yes") {
+        let cause = "too few disks have space for a change of leader: strong reads and writes fail";
+        return Some(Condition::new(Kind::NoDiskSpace, cause, ADD_SPACE));
+    }
+    let cause = "too few disks have space: writes that add data are refused";
+    let remedy = match report.number("disk_headroom_bytes") {
+        Some(0) => space_remedy(report),
+        _ => "follow the remedy of each member that is short of disk space",
+    };
+    report.is("disks_refuse_data", "yes").then(|| Condition::new(Kind::NoDiskSpace, cause, remedy))
+}
+
+fn source(report: &Report) -> Option<Condition> {
+    match report.text("source_link_status") {
+        "-" => None,
+        "up" => report.is("source_sync_in_progress", "1").then(|| {
+            let cause = "the full copy of the source is under way: reads get LOADING";
+            Condition::new(Kind::SourceCopying, cause, "wait for its end")
+        }),
+        link => {
+            let error = report.text("source_error");
+            let cause = format!("the link to the source is {link}: {error}");
+            Some(Condition::new(Kind::SourceDown, cause, "check the source, or REPLICAOF NO ONE"))
+        }
+    }
+}
+
+fn doubts(report: &Report) -> Option<Condition> {
+    let count = report.number("transactions_in_doubt").filter(|count| *count > 0)?;
+    let subject = counted(count, "transaction is", "transactions are");
+    let deciders = report.text("awaited_deciders").replace(' ', " and group ");
+    let cause = format!("{subject} in doubt, with keys locked until group {deciders} decides");
+    let remedy = "give the deciding group a majority, or restore it";
+    Some(Condition::new(Kind::TransactionsInDoubt, cause, remedy))
+}
+
+/// The condition of a group whose restored backup lacked these slots.
+pub fn restored_empty(slots: &SlotSet) -> Option<Condition> {
+    (!slots.is_empty()).then(|| {
+        let reason = "they moved there after its backup was made";
+        let cause = format!("slots {slots} came back empty, because {reason}");
+        let remedy = "import their keys or give them up, then run `nodesync slots accept`";
+        Condition::new(Kind::SlotsRestoredEmpty, cause, remedy)
+    })
+}
+
+/// The condition of one of several groups, if it does not serve.
+pub fn outage(group: &GroupReport) -> Option<Condition> {
+    let (effect, remedy) = outage_advice(group)?;
+    let kind = if group.slots.is_empty() { Kind::EmptyGroupDown } else { Kind::GroupDown };
+    let cause = format!("group {} is {}: {effect}", group.number, group.state);
+    Some(Condition { group: Some(group.number), ..Condition::new(kind, cause, remedy) })
+}
+
+/// What the state of a group that does not serve means, and the remedy.
+pub fn outage_advice(group: &GroupReport) -> Option<(&'static str, &'static str)> {
+    Some(match group.state.as_str() {
+        "serving" => return None,
+        "unconfirmed" => (
+            "it was restored, and serves once all other groups have answered",
+            "at new addresses, all groups but the first need --extend",
+        ),
+        "replaced" => ("a restored copy has its place", "stop these nodes"),
+        "removed" => ("it has left the cluster", "stop these nodes, and ask another one"),
+        _ if group.slots.is_empty() => ("backups of the cluster fail", "start its nodes"),
+        _ => ("commands for its slots and backups of the cluster fail", "start its nodes"),
+    })
+}

@@ -1,0 +1,80 @@
+//! A node's description of a group, parsed.
+
+use std::collections::BTreeMap;
+
+use nodesync_base::types::groups::SlotSet;
+
+/// A group, as SLOTS LIST and INFO describe it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupReport {
+    /// Its number.
+    pub number: u32,
+    /// `serving`, or why it does not serve.
+    pub state: String,
+    /// The slots that it owns.
+    pub slots: SlotSet,
+    /// The number of its keys.
+    pub keys: u64,
+    /// Its leader.
+    pub leader: Option<u32>,
+    /// The ids and addresses of its members.
+    pub members: Vec<(u32, String)>,
+    /// The slots that it has yet to give away.
+    pub moving: SlotSet,
+    /// Their destination.
+    pub to: Option<u32>,
+    /// What the move waits for, or why the latest one has ended early.
+    pub note: String,
+    /// The rate of the move, while its copy is under way.
+    pub bytes_per_second: Option<u64>,
+    /// The time that the move still needs at that rate.
+    pub seconds_left: Option<u64>,
+    /// The number of its transactions in doubt. Only its own members know them.
+    pub in_doubt: u64,
+    /// The slots that its restored backup lacked. Only its own members know them.
+    pub restored_empty: SlotSet,
+}
+
+impl GroupReport {
+    /// Reads the fields of a group. Blanks separate the items of a list.
+    pub fn new(number: u32, fields: &BTreeMap<&str, &str>) -> GroupReport {
+        let text = |name| fields.get(name).copied().unwrap_or_default();
+        let member = |text: &str| {
+            // SLOTS LIST writes `ID=ADDRESS`, and INFO `ID@ADDRESS`.
+            let (id, address) = text.split_once(['=', '@'])?;
+            Some((id.parse().ok()?, address.to_owned()))
+        };
+        GroupReport {
+            number,
+            state: text("state").into(),
+            slots: slots(text("slots")),
+            keys: text("keys").parse().unwrap_or(0),
+            leader: text("leader").parse().ok(),
+            members: text("members").split(' ').filter_map(member).collect(),
+            moving: slots(text("moving")),
+            to: text("to").parse().ok(),
+            note: text("note").into(),
+            bytes_per_second: text("bytes_per_second").parse().ok(),
+            seconds_left: text("seconds_left").parse().ok(),
+            in_doubt: 0,
+            restored_empty: SlotSet::default(),
+        }
+    }
+
+    /// True if it answers, has a leader and may serve its slots.
+    pub fn is_serving(&self) -> bool {
+        self.state == "serving"
+    }
+
+    /// True if one of its members has this address.
+    pub fn has_member_at(&self, address: &str) -> bool {
+        self.members.iter().any(|(_, own)| own == address)
+    }
+}
+
+/// Reads ranges of slots with blanks between them.
+pub(super) fn slots(text: &str) -> SlotSet {
+    let mut slots = SlotSet::default();
+    text.split(' ').flat_map(str::parse).for_each(|range| slots.set(range, true));
+    slots
+}

@@ -1,0 +1,361 @@
+//! The conditions of one member.
+
+use nodesync_base::types::{UnixTime, counted, date, size};
+
+use super::condition::{Condition, ConditionKind as Kind, ReadyCheck};
+use super::report::{PeerReport, Report};
+
+/// A member further behind the leader than this needs care.
+const LAG_MS_MAX: u64 = 1000;
+
+/// The time for which a reply with `OOM` raises a warning.
+const OOM_WARNING_SECONDS: u64 = 300;
+
+/// The archive needs care beyond this lag. Other members have stepped in by then.
+const ARCHIVE_LAG_SECONDS_MAX: u64 = 10;
+
+const DAY_SECONDS: u64 = 86_400;
+
+/// The warning before a certificate expires. Automatic renewals usually come earlier.
+const EXPIRY_WARNING_SECONDS: u64 = 14 * DAY_SECONDS;
+
+/// The fields of INFO that add up to `used_memory`, except data and indexes.
+const MEMORY_PARTS: [(&str, &str); 5] = [
+    ("log", "used_memory_log"),
+    ("pending writes", "used_memory_pending"),
+    ("changes", "used_memory_feed"),
+    ("clients", "mem_clients_normal"),
+    ("tracking", "used_memory_tracking"),
+];
+
+const WAIT: &str = "wait before you stop another member";
+const FREE_MEMORY: &str = "delete keys, raise maxmemory, or set an eviction policy";
+const FREE_MEMORY_OR_TIER: &str =
+    "delete keys, raise maxmemory, or set an eviction policy or maxdisk";
+pub(super) const ADD_SPACE: &str = "add disk space, but delete no file of a data directory";
+
+/// The conditions that a node reports of itself. `may_catch_up` is false if no leader can come.
+pub fn of_itself(report: &Report, may_catch_up: bool) -> Vec<Condition> {
+    let Some(id) = report.id() else { return Vec::new() };
+    let rules = [
+        crash_loop,
+        removal,
+        maintenance,
+        level,
+        disk,
+        snapshot,
+        blocked_apply,
+        damage,
+        memory,
+        index_memory,
+        index_failures,
+        index_builds,
+        clock,
+        certificate,
+        archive,
+        archive_gap,
+    ];
+    let found = rules.into_iter().filter_map(|rule| rule(id, report));
+    replication(id, report, may_catch_up).into_iter().chain(found).collect()
+}
+
+/// The conditions that a node knows of its peers, from their heartbeats.
+pub(super) fn of_peers(report: &Report) -> Vec<Condition> {
+    let dead = report.peers.iter().filter(|peer| !peer.is_alive);
+    let mut found: Vec<Condition> = dead.map(|peer| down(peer.id, "is silent")).collect();
+    for peer in report.live_peers() {
+        if peer.has_full_disk {
+            found.push(full_disk(peer.id));
+        }
+        if peer.is_in_maintenance {
+            found.push(in_maintenance(peer.id));
+        }
+        // A cache is full as a rule, and evicts.
+        if peer.has_full_memory && !peer.is_standby && report.is("maxmemory_reached", "yes") {
+            found.push(
+                at_maxdisk(peer.id, report)
+                    .unwrap_or_else(|| full_memory(peer.id, "its memory is full", FREE_MEMORY)),
+            );
+        }
+    }
+    found
+}
+
+/// A member that an observer does not reach.
+pub fn down(id: u32, predicate: &str) -> Condition {
+    Condition::at(id, Kind::MemberDown, predicate, "check its process and the network")
+}
+
+fn replication(id: u32, report: &Report, may_catch_up: bool) -> Option<Condition> {
+    if report.is("raft_voter", "no") && !report.is_standby() {
+        let joining = |text: &str, remedy| Condition::at(id, Kind::Joining, text, remedy);
+        let found = match report.text("raft_waits_for") {
+            "-" | "none" if may_catch_up => joining("is catching up, and does not vote yet", WAIT),
+            "-" | "none" => joining("has lost its data, and does not vote", "restore a majority"),
+            awaited => joining(&format!("is new and waits for {awaited}"), "start all members"),
+        };
+        return Some(found.failing(ReadyCheck::MEMBER).failing(ReadyCheck::CAUGHT_UP));
+    }
+    if report.is("raft_caught_up", "no") || report.is("users_known", "no") {
+        let found = Condition::at(id, Kind::CatchingUp, "is catching up after its start", WAIT);
+        return Some(found.failing(ReadyCheck::CAUGHT_UP));
+    }
+    (report.number("raft_lag_ms")? > LAG_MS_MAX).then(|| {
+        let text = "is more than a second behind the leader";
+        Condition::at(id, Kind::Lagging, text, "check its disk, its load and the network")
+    })
+}
+
+fn crash_loop(id: u32, report: &Report) -> Option<Condition> {
+    let starts = report.number("crash_loop_starts").filter(|count| *count > 0)?;
+    let place = match report.number("crash_loop_entry")? {
+        0 => "in an index".into(),
+        entry => format!("at entry {entry}"),
+    };
+    let text = format!("crashed or was killed in {starts} starts, last {place}");
+    Some(Condition::at(id, Kind::CrashLoop, &text, "read its log, and give it more memory"))
+}
+
+/// The nodes of a removed group still forward commands, but are about to be stopped.
+fn removal(id: u32, report: &Report) -> Option<Condition> {
+    report.is("group_removed", "yes").then(|| {
+        Condition::at(id, Kind::Removed, "belongs to a removed group", "stop it")
+            .failing(ReadyCheck::MEMBER)
+    })
+}
+
+fn in_maintenance(id: u32) -> Condition {
+    let remedy = "end it with `nodesync member maintenance ID off`";
+    Condition::at(id, Kind::Maintenance, "is in maintenance", remedy)
+}
+
+fn maintenance(id: u32, report: &Report) -> Option<Condition> {
+    report.is("raft_maintenance", "yes").then(|| in_maintenance(id))
+}
+
+fn level(id: u32, report: &Report) -> Option<Condition> {
+    report.is("feature_level_pending", "yes").then(|| {
+        let text = "does not know its feature level yet";
+        Condition::at(id, Kind::LevelPending, text, "wait until all members have met")
+            .failing(ReadyCheck::LEVEL)
+    })
+}
+
+fn full_disk(id: u32) -> Condition {
+    Condition::at(id, Kind::DiskFull, "has a full disk", ADD_SPACE)
+}
+
+/// The remedy for a member that is short of disk space.
+pub(super) fn space_remedy(report: &Report) -> &'static str {
+    match report.number("disk_data_max_bytes") {
+        // The log takes no DEL either, and perhaps no flush.
+        _ if report.is("aof_last_write_status", "err") => ADD_SPACE,
+        Some(0) => ADD_SPACE,
+        Some(max) if max < report.number("used_memory_dataset").unwrap_or(0) / 2 => {
+            "add disk space, or delete most data at once (FLUSHALL): many DELs may fill the log"
+        }
+        _ => "delete keys, or add disk space",
+    }
+}
+
+/// The live peers to which a load balancer can send clients instead. A standby may be elsewhere.
+fn live_voters(report: &Report) -> impl Iterator<Item = &PeerReport> {
+    report.live_peers().filter(|peer| !peer.is_standby)
+}
+
+fn disk(id: u32, report: &Report) -> Option<Condition> {
+    if report.is("aof_last_write_status", "err") {
+        // Reads still work, and must reach some node.
+        let is_excused = live_voters(report).next().is_some()
+            && live_voters(report).all(|peer| peer.has_full_disk);
+        return Some(Condition { is_excused, ..full_disk(id).failing(ReadyCheck::DISK) });
+    }
+    let headroom = report.number("disk_headroom_bytes")?;
+    let free = size(report.number("disk_free_bytes")?);
+    if headroom == 0 {
+        let max = size(report.number("disk_data_max_bytes").unwrap_or(0));
+        let text = format!("has {free} free on its disk, which allows at most {max} of data");
+        return Some(Condition::at(id, Kind::DiskReserveReached, &text, space_remedy(report)));
+    }
+    // New data takes twice its size, so the data can grow by less than a quarter.
+    (headroom < report.number("dir_bytes")? / 2).then(|| {
+        let text = format!("is low on disk space: {free} free, {} for new data", size(headroom));
+        Condition::at(id, Kind::DiskLow, &text, space_remedy(report))
+    })
+}
+
+fn snapshot(id: u32, report: &Report) -> Option<Condition> {
+    report.is("rdb_last_bgsave_status", "err").then(|| {
+        Condition::at(
+            id,
+            Kind::SnapshotFailed,
+            "has no disk space for a snapshot",
+            space_remedy(report),
+        )
+    })
+}
+
+fn blocked_apply(id: u32, report: &Report) -> Option<Condition> {
+    let entry = report.number("blocked_entry").filter(|entry| *entry > 0)?;
+    let text = format!("cannot apply entry {entry}, because its files are damaged");
+    let remedy = "start the other members, which mend it; without any, restore a backup";
+    Some(Condition::at(id, Kind::StateDamaged, &text, remedy).failing(ReadyCheck::CAUGHT_UP))
+}
+
+fn damage(id: u32, report: &Report) -> Option<Condition> {
+    if let Some(keys) = report.number("damaged_keys").filter(|keys| *keys > 0) {
+        let text = format!("cannot read {}", counted(keys, "key", "keys"));
+        let remedy = "start the other members, or delete or overwrite the keys that its log names";
+        return Some(Condition::at(id, Kind::DamagedKeys, &text, remedy));
+    }
+    let blocks = report.number("damaged_blocks").filter(|blocks| *blocks > 0)?;
+    let blocks = counted(blocks, "damaged block", "damaged blocks");
+    let text = format!("has found {blocks} since its start");
+    Some(Condition::at(id, Kind::DiskDamage, &text, "check its disk"))
+}
+
+/// The remedy for a full memory. Only a program that knows tiering reports `maxdisk`.
+fn memory_remedy(report: &Report) -> &'static str {
+    if report.number("maxdisk") == Some(0) { FREE_MEMORY_OR_TIER } else { FREE_MEMORY }
+}
+
+fn full_memory(id: u32, reason: &str, remedy: &'static str) -> Condition {
+    Condition::at(id, Kind::MemoryFull, &format!("refuses new data: {reason}"), remedy)
+}
+
+/// The condition of a full member, if the limit that was reached is `maxdisk`.
+fn at_maxdisk(id: u32, report: &Report) -> Option<Condition> {
+    let (text, remedy) = ("refuses new data: it is at maxdisk", "delete keys, or raise maxdisk");
+    report.is("maxdisk_reached", "yes").then(|| Condition::at(id, Kind::MemoryFull, text, remedy))
+}
+
+fn full_standby(id: u32, predicate: &str) -> Condition {
+    Condition::at(
+        id,
+        Kind::StandbyFull,
+        predicate,
+        "give it the maxmemory and maxdisk of the voters",
+    )
+}
+
+fn memory(id: u32, report: &Report) -> Option<Condition> {
+    if report.is("raft_standby_outgrown", "yes") {
+        let text = "has stopped following the log: the data exceed its memory";
+        return Some(full_standby(id, text).failing(ReadyCheck::CAUGHT_UP));
+    }
+    if !report.is("maxmemory_reached", "yes") {
+        // Near the limit each snapshot frees the log, so a single look may miss the refusals.
+        let ago = report.number("last_oom_seconds_ago").filter(|ago| *ago < OOM_WARNING_SECONDS)?;
+        let text = format!("answered OOM {ago} s ago ({})", memory_use(report));
+        let remedy = match report.number("maxdisk") {
+            Some(1..) => "delete keys, or raise maxdisk or maxmemory, whichever the error named",
+            _ => memory_remedy(report),
+        };
+        return Some(Condition::at(id, Kind::MemoryWasFull, &text, remedy));
+    }
+    match report.text("maxmemory_reached_here") {
+        // It stops no write at any other member.
+        "yes" if report.is_standby() => Some(full_standby(id, "is a standby, and is full")),
+        "yes" if let Some(condition) = at_maxdisk(id, report) => Some(condition),
+        "yes" => Some(full_memory(
+            id,
+            &format!("its memory is full ({})", memory_use(report)),
+            memory_remedy(report),
+        )),
+        "no" => None,
+        // A node of an older release does not say whose memory it is.
+        _ => Some(full_memory(id, "memory is full, here or at another member", FREE_MEMORY)),
+    }
+}
+
+/// The limit and the parts of the memory, the largest first.
+fn memory_use(report: &Report) -> String {
+    let bytes = |field| report.number(field).unwrap_or(0);
+    let indexes = bytes("search_used_memory_indexes");
+    let data = bytes("used_memory_dataset").saturating_sub(indexes);
+    let mut parts = vec![(data, "data"), (indexes, "indexes")];
+    parts.extend(MEMORY_PARTS.map(|(name, field)| (bytes(field), name)));
+    parts.retain(|(bytes, _)| *bytes > 0);
+    parts.sort_unstable();
+    let parts = parts.iter().rev().map(|(bytes, name)| format!(", {name} {}", size(*bytes)));
+    format!("maxmemory {}{}", size(bytes("maxmemory")), parts.collect::<String>())
+}
+
+fn index_memory(id: u32, report: &Report) -> Option<Condition> {
+    report.is("search_indexes_fit", "no").then(|| {
+        let text = "has no memory for its indexes: queries fail";
+        Condition::at(id, Kind::IndexesTooLarge, text, "raise maxmemory, or drop an index")
+    })
+}
+
+fn index_failures(id: u32, report: &Report) -> Option<Condition> {
+    let count = report.number("search_indexes_failed").filter(|count| *count > 0)?;
+    let text =
+        format!("has {}, whose queries fail", counted(count, "failed index", "failed indexes"));
+    Some(Condition::at(id, Kind::IndexFailed, &text, "its log and FT.INFO show cause and remedy"))
+}
+
+fn index_builds(id: u32, report: &Report) -> Option<Condition> {
+    let indexes = |field| {
+        let count = report.number(field).filter(|count| *count > 0)?;
+        Some(counted(count, "index", "indexes"))
+    };
+    if let Some(indexes) = indexes("search_indexes_loading") {
+        let text = format!("is rebuilding {indexes} after its start");
+        let found = Condition::at(id, Kind::IndexesLoading, &text, WAIT);
+        // A peer with a full disk leaves its clients to this node.
+        let is_excused = !live_voters(report).any(|it| it.serves_queries && !it.has_full_disk);
+        return Some(Condition { is_excused, ..found.failing(ReadyCheck::INDEXES) });
+    }
+    // All members build a new index at the same time, so they stay ready.
+    let text = format!("is building {}", indexes("search_indexes_building")?);
+    Some(Condition::at(id, Kind::IndexesBuilding, &text, "FT.INFO shows the progress"))
+}
+
+fn clock(id: u32, report: &Report) -> Option<Condition> {
+    report.is("clock_trusted", "no").then(|| {
+        Condition::at(id, Kind::ClockSkew, "has too much clock skew", "synchronize the clocks")
+    })
+}
+
+fn certificate(id: u32, report: &Report) -> Option<Condition> {
+    let expiry = report.number("tls_certificate_expiry_time")?;
+    let now = report.number("server_time_usec")? / 1_000_000;
+    let (kind, verb) = match expiry.checked_sub(now) {
+        None => (Kind::CertificateExpired, "expired"),
+        Some(..EXPIRY_WARNING_SECONDS) => (Kind::CertificateExpiring, "expires"),
+        Some(_) => return None,
+    };
+    let text = format!("has a certificate chain that {verb} on {}", date(expiry / DAY_SECONDS));
+    Some(Condition::at(id, kind, &text, "replace the files, which needs no restart"))
+}
+
+fn archive(id: u32, report: &Report) -> Option<Condition> {
+    const REPAIR: &str = "check the archive, its space and the access to it";
+    let (lag, error) = (report.number("archive_lag_ms")? / 1000, report.text("archive_error"));
+    // The archive's time stands still while a whole cluster is down, or has no majority.
+    let has_settled = report.number("uptime_in_seconds")? > ARCHIVE_LAG_SECONDS_MAX
+        && report.is("raft_quorum_alive", "yes");
+    if has_settled && lag > ARCHIVE_LAG_SECONDS_MAX {
+        let reason = if error.is_empty() { "no member's uploads keep up" } else { error };
+        let text = format!("sees the archive {lag} s behind: {reason}");
+        return Some(Condition::at(id, Kind::ArchiveBehind, &text, REPAIR));
+    }
+    if report.is("archive_status", "err") {
+        let text = format!("cannot use the archive: {error}");
+        return Some(Condition::at(id, Kind::ArchiveFailing, &text, REPAIR));
+    }
+    (has_settled && report.is("archive_restorable", "no")).then(|| {
+        let text = "finds no snapshot in the archive for its latest entries";
+        Condition::at(id, Kind::ArchiveIncomplete, text, "wait for the upload, or make a backup")
+    })
+}
+
+fn archive_gap(id: u32, report: &Report) -> Option<Condition> {
+    let noticed = report.number("archive_gap_time").filter(|time| *time > 0)?;
+    let now = report.number("server_time_usec")? / 1_000_000;
+    (now.saturating_sub(noticed) < DAY_SECONDS).then(|| {
+        let text = format!("knows of a gap in the archive before {}", UnixTime(noticed * 1000));
+        Condition::at(id, Kind::ArchiveGap, &text, "`nodesync archive log` shows what is left")
+    })
+}

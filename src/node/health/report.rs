@@ -1,0 +1,151 @@
+//! A node's answer to INFO, parsed.
+
+use std::collections::BTreeMap;
+
+use nodesync_base::types::groups::SlotSet;
+
+use super::group_report::{GroupReport, slots};
+
+/// The sections of INFO from which the conditions follow.
+pub const SECTIONS: [&str; 8] =
+    ["server", "memory", "persistence", "replication", "raft", "eventual", "groups", "tiering"];
+
+/// The answer of one node: the fields of INFO.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Report {
+    fields: BTreeMap<String, String>,
+    /// The other members.
+    pub peers: Vec<PeerReport>,
+    /// All groups of the cluster, ascending.
+    pub groups: Vec<GroupReport>,
+}
+
+/// What a node says of another one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PeerReport {
+    /// The other node.
+    pub id: u32,
+    /// Its address.
+    pub address: String,
+    /// True if the node hears it.
+    pub is_alive: bool,
+    /// True if it may vote.
+    pub is_voter: bool,
+    /// True if it is a standby.
+    pub is_standby: bool,
+    /// True while it is in maintenance.
+    pub is_in_maintenance: bool,
+    /// Its availability zone.
+    pub zone: Option<String>,
+    /// The end of its durable log.
+    pub matched: u64,
+    /// The time since the node has heard it last, in milliseconds.
+    pub heard_ms: u64,
+    /// True if its disk has no space for the log.
+    pub has_full_disk: bool,
+    /// True if it has no memory for more data.
+    pub has_full_memory: bool,
+    /// True if its indexes are known to answer queries.
+    pub serves_queries: bool,
+}
+
+impl Report {
+    /// Reads the lines of INFO.
+    pub fn parse(text: &str) -> Report {
+        let mut report = Report::default();
+        for (name, value) in text.lines().filter_map(|line| line.split_once(':')) {
+            let number_after = |prefix| name.strip_prefix(prefix)?.parse().ok();
+            if let Some(id) = number_after("raft_node") {
+                report.peers.extend(PeerReport::parse(id, value));
+            } else if let Some(number) = number_after("group") {
+                report.groups.push(GroupReport::new(number, &parts(value).collect()));
+            } else {
+                report.fields.insert(name.into(), value.into());
+            }
+        }
+        report
+    }
+
+    /// A field as text; a dash if the node does not have it.
+    pub fn text(&self, name: &str) -> &str {
+        self.fields.get(name).map_or("-", String::as_str)
+    }
+
+    /// True if the node has this field, with this value.
+    pub fn is(&self, name: &str, value: &str) -> bool {
+        self.text(name) == value
+    }
+
+    /// The other members that the node hears.
+    pub fn live_peers(&self) -> impl Iterator<Item = &PeerReport> {
+        self.peers.iter().filter(|peer| peer.is_alive)
+    }
+
+    /// The slots that the restored backup of the node's group lacked.
+    pub fn restored_empty(&self) -> SlotSet {
+        slots(self.text("slots_restored_empty_ranges"))
+    }
+
+    /// A field as a number.
+    pub fn number(&self, name: &str) -> Option<u64> {
+        self.text(name).parse().ok()
+    }
+
+    /// The parts of a field such as `calls=7,usec=90`, as numbers.
+    pub fn parts(&self, name: &str) -> BTreeMap<&str, u64> {
+        let parts = parts(self.text(name));
+        parts.filter_map(|(name, value)| Some((name, value.parse().ok()?))).collect()
+    }
+
+    /// The names of all fields that begin so.
+    pub fn names<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
+        self.fields.keys().map(String::as_str).filter(move |name| name.starts_with(prefix))
+    }
+
+    /// True if the node is a standby that has caught up.
+    pub fn is_standby(&self) -> bool {
+        self.is("raft_role", "standby")
+    }
+
+    /// The node's availability zone.
+    pub fn zone(&self) -> Option<String> {
+        self.fields.get("availability_zone").filter(|zone| !zone.is_empty()).cloned()
+    }
+
+    /// The node's own id.
+    pub fn id(&self) -> Option<u32> {
+        self.text("node_id").parse().ok()
+    }
+
+    /// The number of the node's group. A node that reports none is in the first group.
+    pub fn group(&self) -> u32 {
+        self.text("group_id").parse().unwrap_or(1)
+    }
+}
+
+impl PeerReport {
+    fn parse(id: u32, value: &str) -> Option<PeerReport> {
+        let fields: BTreeMap<&str, &str> = parts(value).collect();
+        let number = |name| fields.get(name).and_then(|value| value.parse().ok()).unwrap_or(0);
+        let is = |name| fields.get(name) == Some(&"yes");
+        Some(PeerReport {
+            id,
+            address: fields.get("addr")?.to_string(),
+            is_alive: is("alive"),
+            is_voter: is("voter"),
+            is_standby: is("standby"),
+            is_in_maintenance: is("maintenance"),
+            zone: fields.get("zone").map(ToString::to_string),
+            matched: number("match"),
+            heard_ms: number("heard_ms"),
+            has_full_disk: is("disk_full"),
+            has_full_memory: is("memory_full"),
+            serves_queries: is("serves_queries"),
+        })
+    }
+}
+
+/// The parts of a field such as `calls=7,usec=90`.
+fn parts(value: &str) -> impl Iterator<Item = (&str, &str)> {
+    value.split(',').filter_map(|part| part.split_once('='))
+}

@@ -1,0 +1,101 @@
+//! The rules, on the fields of INFO.
+
+use super::*;
+
+/// The conditions of node 1, whose INFO differs from a healthy one's in these fields.
+fn found(fields: &str) -> Vec<Condition> {
+    let healthy = "node_id:1 raft_quorum_alive:yes raft_leader_id:3 server_time_usec:9000000";
+    conditions(&Report::parse(&format!("{healthy} {fields}").replace(' ', "\n")))
+}
+
+#[test]
+fn fields_raise_their_conditions_and_only_some_block_readiness() {
+    for (fields, kinds, is_ready) in [
+        ("", "", true),
+        ("raft_quorum_alive:no", "no_majority", false),
+        ("raft_leader_id:none", "no_leader", false),
+        ("raft_voter:no raft_caught_up:no", "joining", false),
+        ("raft_maintenance:yes", "maintenance", true),
+        ("raft_role:standby raft_voter:no raft_standby_outgrown:yes", "standby_full", false),
+        ("users_known:no", "catching_up", false),
+        ("crash_loop_starts:0 crash_loop_entry:0", "", true),
+        ("crash_loop_starts:2 crash_loop_entry:0", "crash_loop", true),
+        ("group_removed:yes", "removed", false),
+        ("feature_level_pending:yes", "level_pending", false),
+        ("search_indexes_failed:1", "index_failed", true),
+        ("raft_lag_ms:1001 search_indexes_fit:no", "indexes_too_large lagging", true),
+        ("maxmemory_reached:yes", "memory_full", true),
+        ("maxmemory_reached:no maxmemory_reached_here:yes", "", true),
+        ("maxmemory_reached:yes last_oom_seconds_ago:0", "memory_full", true),
+        ("last_oom_seconds_ago:299", "memory_was_full", true),
+        ("last_oom_seconds_ago:300", "", true),
+        ("last_oom_seconds_ago:-1", "", true),
+        ("damaged_blocks:0 damaged_keys:0 blocked_entry:0", "", true),
+        ("damaged_blocks:1", "disk_damage", true),
+        ("damaged_blocks:1 damaged_keys:1", "damaged_keys", true),
+        ("blocked_entry:7", "state_damaged", false),
+        ("disks_stop_reads:yes", "no_disk_space", true),
+        ("aof_last_write_status:err", "disk_full", false),
+        ("disk_free_bytes:90 disk_headroom_bytes:0", "disk_reserve_reached", true),
+        ("disk_free_bytes:90 disk_headroom_bytes:49 dir_bytes:100", "disk_low", true),
+        ("disk_free_bytes:90 disk_headroom_bytes:50 dir_bytes:100", "", true),
+        ("disk_free_bytes:-1 disk_headroom_bytes:-1 dir_bytes:100", "", true),
+        ("search_indexes_loading:0 search_indexes_building:1", "indexes_building", true),
+        ("uptime_in_seconds:11 archive_lag_ms:10999 archive_gap_time:0", "", true),
+        ("uptime_in_seconds:11 archive_lag_ms:11000", "archive_behind", true),
+        ("uptime_in_seconds:10 archive_lag_ms:11000 archive_restorable:no", "", true),
+        ("uptime_in_seconds:0 archive_lag_ms:0 archive_status:err", "archive_failing", true),
+        ("uptime_in_seconds:11 archive_lag_ms:0 archive_restorable:no", "archive_incomplete", true),
+        ("archive_gap_time:1", "archive_gap", true),
+        ("archive_gap_time:1 server_time_usec:86401000000", "", true),
+        ("tls_certificate_expiry_time:-1", "", true),
+        ("tls_certificate_expiry_time:8", "certificate_expired", true),
+        ("tls_certificate_expiry_time:1209608", "certificate_expiring", true),
+        ("tls_certificate_expiry_time:1209609", "", true),
+        ("group1:state=serving group2:state=silent,slots=0-9", "group_down", true),
+        ("group1:state=serving group2:state=silent", "empty_group_down", true),
+    ] {
+        let found = found(fields);
+        let names: Vec<_> = found.iter().map(|it| it.kind.as_str()).collect();
+        assert_eq!(names.join(" "), kinds, "{fields}");
+        assert_eq!(!found.iter().any(Condition::blocks_readiness), is_ready, "{fields}");
+    }
+}
+
+#[test]
+fn a_node_is_unready_only_while_a_peer_serves_better() {
+    let (full, loading) = ("aof_last_write_status:err", "search_indexes_loading:1");
+    for (own, peer, is_ready) in [
+        (full, "alive=yes", false),
+        (full, "alive=yes,disk_full=yes", true),
+        (loading, "alive=yes,serves_queries=yes", false),
+        (loading, "alive=yes,serves_queries=no", true),
+        (loading, "alive=no,serves_queries=yes", true),
+        (loading, "alive=yes,serves_queries=yes,disk_full=yes", true),
+    ] {
+        let found = found(&format!("{own} raft_node2:addr=h:2 raft_node3:addr=h:3,{peer}"));
+        assert_eq!(!found.iter().any(Condition::blocks_readiness), is_ready, "{own}, {peer}");
+    }
+}
+
+#[test]
+fn the_manual_lists_each_kind_with_its_severity() {
+    for kind in ConditionKind::ALL {
+        let row = format!("| `{}` | {} |", kind.as_str(), kind.severity().as_str());
+        assert!(include_str!("../../../docs/reference/metrics.md").contains(&row), "{row}");
+    }
+}
+
+#[test]
+fn deleting_keys_is_advised_only_if_it_makes_disk_space() {
+    let full = "disks_refuse_data:yes disk_free_bytes:0 disk_headroom_bytes:0";
+    for (fields, remedy) in [
+        ("disk_data_max_bytes:90", "delete keys"),
+        ("disk_data_max_bytes:10", "add disk space, or delete most data"),
+        ("disk_data_max_bytes:0", "add disk space, but"),
+        ("disk_data_max_bytes:90 aof_last_write_status:err", "add disk space, but"),
+    ] {
+        let found = found(&format!("{full} used_memory_dataset:100 {fields}"));
+        assert_eq!(found.iter().filter(|it| it.remedy.starts_with(remedy)).count(), 2, "{found:?}");
+    }
+}

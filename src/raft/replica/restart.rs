@@ -1,0 +1,97 @@
+//! A node that has just started: the entries that its store must have applied before the node
+//! serves clients.
+//!
+//! Recovery brings a snapshot and the log behind it. Until that log is applied the store shows an
+//! old state, and the cluster may have gone on while the node was away. So the node has a *goal*:
+//!
+//! - **The end of the first leader's log** that this process hears, or the first entry of its own
+//!   term if it leads. That log holds every write that was acknowledged before (Leader
+//!   Completeness, Raft §5.4). It may also hold entries that never commit; then another leader
+//!   comes, and its log sets the goal.
+//! - **Without a majority** no leader can come, and a last survivor still serves eventual clients.
+//!   It has only its own log, and can apply only the entries that it knows to be committed. It does
+//!   not wait for the others. But it waits if its log is empty and another member's is not: it
+//!   would take writes for slots that belong to another group, and these would be lost.
+//!
+//! A goal that is committed here stays: later entries are the ordinary lag of a follower.
+
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Index, Term};
+
+use super::Replica;
+
+/// A node that hears no leader for this many election timeouts serves what it has, even if a
+/// majority seems to be alive.
+const LEADERLESS_TIMEOUTS: u32 = 10;
+
+/// The entries that a started node waits for.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Restart {
+    started: Now,
+    goal: Goal,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Goal {
+    /// A leader will tell it.
+    Unknown,
+    /// No leader can come: the node's own committed entries.
+    Own,
+    /// The end of a leader's log.
+    Leader { term: Term, last: Index },
+}
+
+impl Restart {
+    /// A node that starts now.
+    pub fn new(now: Now) -> Restart {
+        Restart { started: now, goal: Goal::Unknown }
+    }
+}
+
+impl Replica {
+    /// The index that the store must have applied before this node knows the state of its cluster;
+    /// `Index::MAX` while that is not known.
+    pub fn awaited(&self) -> Index {
+        match self.restart.goal {
+            // It may have forgotten anything (joining.rs).
+            _ if !self.is_voter() => Index::MAX,
+            _ if self.state_fetch.needs_state => Index::MAX,
+            Goal::Unknown => Index::MAX,
+            Goal::Own if !self.may_lead_with(self.log.last_index()) => Index::MAX,
+            Goal::Own => self.commit,
+            Goal::Leader { last, .. } => last,
+        }
+    }
+
+    /// An index at or after each entry that was committed before this process began, if it knows
+    /// one. Its own log does not tell: a node may apply an entry before its disk has it.
+    pub(super) fn log_end_at_start(&self) -> Option<Index> {
+        match self.restart.goal {
+            Goal::Leader { last, .. } if self.is_voter() => Some(last),
+            _ => None,
+        }
+    }
+
+    fn is_goal_committed(&self) -> bool {
+        matches!(self.restart.goal, Goal::Leader { last, .. } if last <= self.commit)
+    }
+
+    /// The log of this term's leader ends at `last`.
+    pub(super) fn meet_leader(&mut self, last: Index) {
+        let term = self.hard.term;
+        let is_known = matches!(self.restart.goal, Goal::Leader { term: of, .. } if of >= term);
+        if !is_known && !self.is_goal_committed() {
+            self.restart.goal = Goal::Leader { term, last };
+        }
+    }
+
+    /// Gives up waiting for a leader that cannot come.
+    pub(super) fn watch_restart(&mut self, now: Now) {
+        let patience = LEADERLESS_TIMEOUTS * self.settings.election_timeout;
+        let is_overdue = now.since(self.restart.started) >= patience;
+        let is_leaderless = self.leader().is_none() && (!self.may_be_led() || is_overdue);
+        if is_leaderless && !self.is_goal_committed() {
+            self.restart.goal = Goal::Own;
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! Reads the directory of a node that does not run, and changes nothing in it.
+
+use std::fs::{File, TryLockError};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use nodesync_base::types::{Founding, NodeId};
+
+use super::{DataDirError, failed, read_identity};
+use crate::replica::Recovered;
+use crate::wal::recover::Coverage;
+use crate::wal::{FileDisk, OfflineLog, WalError, WalOptions};
+
+/// A node's directory, which no other process uses as long as this value lives.
+#[derive(Debug)]
+pub struct Survey {
+    /// The node that it belongs to.
+    pub node: NodeId,
+    /// The name of its cluster.
+    pub cluster: String,
+    /// The members that the cluster was founded with, ascending.
+    pub founders: Vec<NodeId>,
+    /// The id of its cluster, if its identity names it.
+    pub founding: Option<Founding>,
+    /// True if its log has had a record.
+    pub has_begun: bool,
+    dir: PathBuf,
+    log_id: u64,
+    _lock: File,
+}
+
+impl Survey {
+    /// Reads the directory's identity. `None` if it has none: no node has started from it.
+    ///
+    /// # Errors
+    /// [`DataDirError::Locked`] if a node runs, and those of reading.
+    pub fn of(dir: &Path) -> Result<Option<Survey>, DataDirError> {
+        let lock = File::open(dir).map_err(failed(dir))?;
+        // A file system that locks no directories protects none here: the lock file would have to
+        // be written.
+        if let Err(TryLockError::WouldBlock) = lock.try_lock() {
+            return Err(DataDirError::Locked { dir: dir.into() });
+        }
+        let survey = read_identity(dir)?.map(|file| Survey {
+            node: file.node,
+            founders: file.founders(),
+            cluster: file.cluster,
+            founding: file.founding,
+            has_begun: file.log_has_begun,
+            dir: dir.into(),
+            log_id: file.incarnation,
+            _lock: lock,
+        });
+        Ok(survey)
+    }
+
+    /// Verifies all segments of its log. Returns the log, and the state that its records add up to.
+    ///
+    /// # Errors
+    /// Those of [`Wal::open`](crate::wal::Wal::open).
+    pub fn log(&self) -> Result<(OfflineLog<FileDisk>, Recovered), WalError> {
+        let disk = Arc::new(FileDisk::new(&self.dir));
+        OfflineLog::open_with_state(disk, WalOptions::new(self.log_id), Coverage::All)
+    }
+
+    /// The options of the log in `dir`, and the founding of its cluster, once it has one. This
+    /// takes no lock, so a node may run there.
+    ///
+    /// # Errors
+    /// Those of reading.
+    pub fn identify(dir: &Path) -> Result<Option<(WalOptions, Founding)>, DataDirError> {
+        Ok(read_identity(dir)?.and_then(|it| Some((WalOptions::new(it.incarnation), it.founding?))))
+    }
+}

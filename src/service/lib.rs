@@ -1,0 +1,133 @@
+//! # Between session and replica
+//!
+//! A pure room: no thread, no lock, no socket, no clock. A node runs it behind one lock and with
+//! real queues (`node/state/core.rs`, `node/frontend`). The simulator runs it under virtual time
+//! (`turns.rs`, `sessions.rs` and `loops.rs` in `testing/sim/node`), and so tests the code that
+//! serves clients. The simulator does not run the wait of `--io threads`
+//! (`Core::ask_and_wait` and its `Waiter`), nor the last answers of a node that ends
+//! (`Shell::cancel_all`, `ParkedReads::refuse_all`). The tests of `node` cover these with real
+//! threads.
+//!
+//! ```text
+//!   client bytes
+//!        │
+//!   protocol::Session ◀──▶ SessionDriver ──Request──▶ Coalescer ──ask──▶ Shell ──step──▶ Replica
+//!                               ▲                       │                  │                │
+//!                               └────── ClientAnswer ◀──┴────── Inbox ◀── AfterStep ◀── Effects
+//!                                                                          │
+//!                                                      Outside: persist, post, pull, apply, poke
+//! ```
+//!
+//! | file | idea |
+//! |---|---|
+//! | `driver` | one client: its session's work becomes requests, answers become replies |
+//! | `load_gate` | the wait of a cold reply for the memory of its values |
+//! | `node_view` | the node as the driver sees it, one trait for each job |
+//! | `chunks`, `write_chunks` | long runs, a long DEL and many eventual writes, chunk by chunk |
+//! | `write_loads` | loads the cold values of a write before it is proposed |
+//! | `coalescer` | joins the requests of a loop's clients into one, splits its answer among them |
+//! | `commit_delay` | whether a small request waits for the answer to the requests under way |
+//! | `gathering` | whether a loop looks for more requests before it sends them |
+//! | `shell` | one node: steps the replica, keeps its waiting requests, routes effects |
+//! | `classifier` | the facts about commands that the replica needs to admit a proposal |
+//! | `completion` | answers and where they go; why three tables keep a waiting request |
+//! | `request_tickets` | the tickets by which members take turns for long requests |
+//! | `parked_reads` | reads that wait until their index is applied |
+//! | `pops` | the clients that wait for elements of keys: BLPOP and its relatives |
+//! | `wait_queues` | blocked clients by key, and the loop that hands out the elements of a key |
+//! | `turns` | which node pops next when clients of several nodes wait for one key |
+//! | `scripts` | the scripts of a node's clients: their runs, their entries, their conflicts |
+//! | `speculation` | the runs of a transaction across groups, before it knows all outcomes |
+//! | `search` | queries: their waits for an index, their limits, their shares in each group |
+//! | `sentinel` | the master that a node names to clients of Sentinel, and when they must leave |
+//! | `role_reminders` | when a new leader makes StackExchange.Redis read the roles again |
+//! | `forwarded` | requests for other groups, decoded once to find their way |
+//! | `groups` | commands for the keys of other groups, and moves of slots |
+//! | `follow` | REPLICAOF on the leader: the copy and the stream of a source become batches |
+//! | `feed` | the latest changes, for the command CHANGES |
+//! | `notifications` | changes of keys as messages on channels |
+//! | `outside` | the trait by which a node or a simulator carries out the shell's decisions |
+//! | `snapshot_target` | the state that the backup of a single group must reach |
+//! | `subscriptions` | the listeners of each channel; messages come at most once and in order |
+//! | `sweeper` | expiry on the leader: brings time into the log, and removes expired keys |
+//! | `evictor` | eviction on the leader: chooses the keys that make way for new data |
+//! | `tracking` | which client caches which key, and which clients to tell of a change |
+//! | `wait` | the command WAIT |
+
+#![warn(clippy::unwrap_used)]
+
+mod chunks;
+mod classifier;
+mod coalescer;
+mod commit_delay;
+mod completion;
+mod driver;
+mod evictor;
+mod feed;
+mod follow;
+mod forwarded;
+mod gathering;
+pub mod groups;
+mod held_work;
+mod load_gate;
+mod node_view;
+mod notifications;
+mod outside;
+mod parked_reads;
+mod pops;
+mod request_tickets;
+mod role_reminders;
+mod scripts;
+mod search;
+mod sentinel;
+mod shell;
+mod snapshot_target;
+mod speculation;
+mod subscriptions;
+mod sweeper;
+mod tracking;
+mod turns;
+mod wait;
+mod wait_queues;
+mod write_chunks;
+mod write_loads;
+
+pub use classifier::CommandClassifier;
+pub use coalescer::{Coalescer, RequestTag, Requester, SharedAnswer, SharedInbox};
+pub use completion::{
+    Answer, Answers, ClientAnswer, Consequence, Inbox, ReplyTo, Superseded, Ticket, consequence,
+    own_request,
+};
+pub use driver::{InFlight, Next, SessionDriver, wrong_password_delay};
+pub use evictor::Evictor;
+pub use feed::{Compacted, Feed, Followed, Following, Page};
+pub use follow::{Follower, Need};
+pub use forwarded::{
+    ChangesQuery, ForwardedRequest, Forwarder, ListenRequest, RoutedCommand, SubscribersQuery,
+};
+pub use gathering::Gathering;
+pub use held_work::HeldWork;
+pub use node_view::{
+    Administration, AwaitedEntry, BlockingPops, KeyTracking, Kind, Monitoring, NodeCommands,
+    NodeState, NodeView, Prefetching, Signal, StoreReads, Throttling, WORK_PERMITS_MAX, WakeUps,
+    WorkPermit,
+};
+pub use notifications::{keyspace_topics, notify};
+pub use outside::{ApplyWork, Delegate, Outside};
+pub use parked_reads::ParkedReads;
+pub use pops::{BlockedId, Counts, PopState, PopWork, Popped, Served, WaitingPops, Wants};
+pub use request_tickets::exchange_request_tickets;
+pub use role_reminders::RoleReminders;
+pub use scripts::{ScriptNode, ScriptShell, Scripts, Task};
+pub use search::{
+    IndexExpiry, SearchContext, SearchEnd, SearchJob, SearchProgress, Share, cursor_time,
+};
+pub use sentinel::{MasterChange, MasterWatch, SentinelHosts, SentinelPorts};
+pub use shell::{AfterStep, Failure, Request, RequestHandle, Shell, Taken};
+pub use snapshot_target::SnapshotTarget;
+pub use speculation::{RUNS_BEFORE_SUSPENSION, Speculation};
+pub use subscriptions::{Heard, Listeners, Subscriptions};
+pub use sweeper::{SWEEP_PATIENCE, Sweep, Sweeper};
+pub use tracking::{ChangeSource, Stale, TrackedKeys, TrackingCounts, TrackingLimits, stale_after};
+pub use turns::{YIELD_MAX, other_proposer};
+pub use wait::{Wait, WaitingForReplicas, held_indexes};

@@ -1,0 +1,259 @@
+//! An index equals the data, and a query answers from the data of its time.
+//!
+//! The history has the documents after each entry, read from the records without any index. An
+//! answer must equal one state between its request and its reply. With several groups each key must
+//! equal such a state of a group that held it. The same holds for a cursor, whose batches each have
+//! their own time.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use nodesync_base::clock::Now;
+use nodesync_base::types::Index;
+use nodesync_base::values::Kind;
+use nodesync_commands::{Event, unless_expired};
+use nodesync_search::index::Options;
+use nodesync_search::query::{NumericRange, Pattern};
+use nodesync_search::{Budget, KeyScope, Query};
+use nodesync_store::slot::slot_number;
+use nodesync_store::{Store, Writer};
+
+use crate::features::Feature;
+use crate::state::search::{
+    Answer, Document, Filter, HeldKey, INDEXES, KEYS, QueryKind, Searchable, key,
+};
+use crate::world::World;
+
+/// The name of the promise that [`misfit`] checks for an answer.
+pub fn promise(answer: &Answer) -> &'static str {
+    match answer.query.kind {
+        QueryKind::Search | QueryKind::Hybrid => "a query answers from the data of its time",
+        QueryKind::Cursor { .. } => "a cursor returns each lasting document",
+        QueryKind::Labels => "a query by labels answers from the series of its time",
+        QueryKind::Drop => "a drop deletes each lasting document",
+    }
+}
+
+/// The states of one group, each with the time at which the first node had it.
+pub type History<'a> = &'a [(Now, Searchable)];
+
+impl World {
+    /// Begins the history with the state that the cluster was founded from, once a leader has it.
+    /// With full disks, a leader serves reads before its first entry is committed.
+    pub fn note_founding_state(&mut self, leader: usize) {
+        let Some(process) = &self.nodes[leader].process else { return };
+        let is_first = self.plan.has_searchers() && self.searchers.history.is_empty();
+        if is_first && process.writer.applied().index == self.sown {
+            let _observer = self.nodes[leader].disk.files.observe();
+            self.searchers.history.push((self.now, searchable(&process.writer)));
+            self.searchers.entries.push(self.sown);
+        }
+    }
+
+    /// A node has applied an entry. The first one adds the state to the history.
+    pub fn note_searchable(&mut self, node: usize, index: Index) {
+        let Some(process) = &self.nodes[node].process else { return };
+        if !self.plan.has_searchers() || index <= self.searchers.applied {
+            return;
+        }
+        self.searchers.applied = index;
+        let (state, history) = (searchable(&process.writer), &mut self.searchers.history);
+        if history.last().is_none_or(|(_, last)| *last != state) {
+            history.push((self.now, state));
+            self.searchers.entries.push(index);
+        }
+    }
+
+    /// The thread `index` of a node has nothing left to do.
+    pub fn check_indexes(&mut self, node: usize) {
+        let Some(process) = &self.nodes[node].process else { return };
+        let store = process.writer.store();
+        let _observer = self.nodes[node].disk.files.observe();
+        let mut expected = BTreeMap::new();
+        for definition in store.catalog().definitions().filter(|it| it.idle_time.is_none()) {
+            let keys = (0..KEYS).map(|number| key(number).into_bytes());
+            let keys = keys.filter(|key| {
+                definition.covers(key) && document(&store, key).is_some_and(|it| !it.is_series)
+            });
+            let versions: BTreeMap<_, _> =
+                keys.map(|key| (key.clone(), store.version(&key))).collect();
+            expected.insert(definition.words(), versions);
+        }
+        let mut held = BTreeMap::new();
+        for derived in store.indexes().all().iter().filter(|it| it.definition().idle_time.is_none())
+        {
+            let index = derived.unfinished().index;
+            let versions = index.records().map(|it| (it.key().to_vec(), it.version())).collect();
+            held.insert(derived.definition().words(), versions);
+        }
+        assert_eq!(store.indexes().failures(), [], "#{node} has caught a panic");
+        self.coverage.indexes_compared += held.len() as u64;
+        if held != expected {
+            let shown = |it: BTreeMap<_, BTreeMap<Vec<u8>, _>>| {
+                let named =
+                    |(key, version): (Vec<u8>, _)| (key.escape_ascii().to_string(), version);
+                it.into_values().map(|it| Vec::from_iter(it.into_iter().map(named))).collect()
+            };
+            let [held, expected]: [Vec<_>; 2] = [held, expected].map(shown);
+            self.fail("an index equals the data", format!("#{node}: {held:?}, not {expected:?}"));
+        }
+        if store.indexes().cache_stats().loads > 0 {
+            for derived in store.indexes().all() {
+                if let Some(how) = difference_to_a_build(&derived.unfinished().index, &store) {
+                    self.fail("a loaded index equals a built one", format!("#{node}: {how}"));
+                }
+            }
+        }
+    }
+
+    /// Counts an answer with documents for its feature.
+    pub fn count_answer(&mut self, answer: &Answer) {
+        let feature = match answer.query.kind {
+            QueryKind::Search => Feature::Search,
+            QueryKind::Hybrid => Feature::HybridSearch,
+            QueryKind::Cursor { .. } | QueryKind::Drop => Feature::SearchBatches,
+            QueryKind::Labels => Feature::Labels,
+        };
+        if self.plan.has(feature) && answer.found.as_ref().is_some_and(|it| !it.is_empty()) {
+            self.coverage.exercise(feature);
+        }
+    }
+
+    /// Judges the answers in a cluster of one group.
+    pub fn judge_own_answers(&mut self) {
+        for answer in std::mem::take(&mut self.searchers.answers) {
+            self.count_answer(&answer);
+            if let Some(how) = misfit(&answer, &[&self.searchers.history]) {
+                self.fail(promise(&answer), how);
+            }
+        }
+    }
+}
+
+/// Names a query that an index answers otherwise than a new index of its records does.
+fn difference_to_a_build(index: &nodesync_search::Index, store: &Store) -> Option<String> {
+    let definition = index.definition();
+    let (numbers, tags) = (definition.field_id(b"n")?, definition.field_id(b"t")?);
+    let (mut built, mut queries) =
+        (nodesync_search::Index::new(definition.clone()), vec![Query::All]);
+    queries.extend(["red", "blue"].map(|tag| Query::Tags(tags, vec![Pattern::Word(tag.into())])));
+    for record in index.records() {
+        built.put(record.clone(), store.time());
+        let max = document(store, record.key()).and_then(|it| it.number).unwrap_or(0) as f64;
+        let range = NumericRange { min: 0.0, max, excludes_min: false, excludes_max: true };
+        queries.push(Query::Numeric(numbers, range));
+    }
+    queries.dedup();
+    queries.iter().find_map(|query| {
+        let [own, wanted] = [index, &built].map(|index| {
+            let budget = &mut Budget::unlimited();
+            let found =
+                index.find(query, &Options::default(), &KeyScope::default(), budget).ok()?;
+            let mut keys =
+                Vec::from_iter(found.iter().map(|it| it.key().escape_ascii().to_string()));
+            keys.sort();
+            Some(keys)
+        });
+        (own != wanted).then(|| format!("{query:?} finds {own:?}, not {wanted:?}"))
+    })
+}
+
+/// The document at a key, unless the key is missing or does not fit the indexes.
+fn document(store: &Store, key: &[u8]) -> Option<Document> {
+    let time = store.time();
+    let record = store.newest(key).filter(|record| record.is_live_at(time, time))?.loaded();
+    if let Some(series) = record.collection().and_then(|it| it.series()) {
+        let tag = series.labels().find(|(name, _)| *name == b"t").map(|(_, value)| value.to_vec());
+        return Some(Document { is_series: true, number: Some(series.last()?.timestamp), tag });
+    }
+    let hash = record.collection().filter(|hash| hash.kind() == Kind::Hash)?;
+    let field = |name: &[u8]| {
+        unless_expired(Some(&record), Some(name), time)?;
+        hash.from(0).find(|entry| entry.first == name).map(|entry| entry.second.to_vec())
+    };
+    let number = field(b"n").map(|text| String::from_utf8_lossy(&text).parse()).transpose().ok()?;
+    Some(Document { is_series: false, number, tag: field(b"t") })
+}
+
+fn searchable(writer: &Writer) -> Searchable {
+    let store = writer.store();
+    let (layout, catalog) = (store.layout(), store.catalog());
+    let held = |number| {
+        let key = key(number).into_bytes();
+        let prepared = store.hold_locks().prepared_for(|locked| locked == key).first().copied();
+        let is_held = layout.as_ref().is_none_or(|layout| layout.holds(slot_number(&key)));
+        let was_deleted =
+            writer.changes().iter().any(|it| it.event == Event::Delete && it.key[..] == key[..]);
+        is_held.then(|| HeldKey { document: document(&store, &key), prepared, was_deleted })
+    };
+    let keeps_metadata = layout.as_ref().is_none_or(|layout| layout.keeps_metadata());
+    let indexes = INDEXES.map(|(name, _)| catalog.get(name.as_bytes()).is_some());
+    Searchable { keys: (0..KEYS).map(held).collect(), indexes: keeps_metadata.then_some(indexes) }
+}
+
+/// The positions of the states during a query. The first is the one that its request has met.
+pub fn window(answer: &Answer, history: History<'_>) -> Range<usize> {
+    let [sent, answered] = answer.during.map(|time| history.partition_point(|(at, _)| *at <= time));
+    sent.saturating_sub(1)..answered
+}
+
+/// Says how an answer contradicts the histories of all groups, if it does.
+pub fn misfit(answer: &Answer, histories: &[History<'_>]) -> Option<String> {
+    let sent = answer.during[0];
+    let windows: Vec<_> = histories.iter().map(|it| it[window(answer, it)].to_vec()).collect();
+    let states = || windows.iter().flatten().map(|(_, state)| state);
+    let has_index = |state: &Searchable| {
+        state.indexes.is_some_and(|exist| exist[answer.query.index] == answer.found.is_some())
+    };
+    if answer.query.kind != QueryKind::Labels && !states().any(has_index) {
+        return Some(format!("{answer:?}: no state had the index so"));
+    }
+    answer.found.as_ref()?;
+    if answer.query.kind == QueryKind::Drop {
+        // One entry may delete a key and write it again, so any change counts as a deletion.
+        let has_lasted = |number: usize| {
+            let mut held = states().filter_map(|state| state.keys[number].as_ref());
+            let first = held.next().and_then(|held| held.document.as_ref());
+            first.is_some_and(|it| !it.is_series)
+                && held.all(|held| held.document.as_ref() == first && !held.was_deleted)
+        };
+        let number = (0..KEYS).find(|it| is_covered(answer, *it) && has_lasted(*it))?;
+        return Some(format!("{answer:?}: key {number} has stayed"));
+    }
+    let fits_in = |window: &Vec<(Now, Searchable)>, number: usize| {
+        // A transaction that was prepared before the request may have answered its client.
+        let met =
+            window.first().filter(|(at, _)| *at <= sent).and_then(|it| it.1.keys[number].as_ref());
+        let awaited = met.and_then(|met| met.prepared).filter(|_| is_covered(answer, number));
+        let held = window.iter().filter_map(|(_, state)| state.keys[number].as_ref());
+        let mut settled = held.filter(|held| awaited.is_none() || held.prepared != awaited);
+        settled.any(|held| agrees(answer, number, held))
+    };
+    if let Some(number) = (0..KEYS).find(|it| !windows.iter().any(|window| fits_in(window, *it))) {
+        let held: Vec<_> = states().filter_map(|state| state.keys[number].as_ref()).collect();
+        return Some(format!("{answer:?}: key {number} was {held:?}"));
+    }
+    let is_whole = |state: &Searchable| {
+        let mut keys = state.keys.iter().enumerate();
+        keys.all(|(number, held)| held.as_ref().is_some_and(|held| agrees(answer, number, held)))
+    };
+    let is_atomic = histories.len() == 1 && answer.query.kind.is_atomic();
+    (is_atomic && !states().any(is_whole)).then(|| format!("{answer:?} mixes states"))
+}
+
+/// True if the index of the answer covers this key.
+pub fn is_covered(answer: &Answer, number: usize) -> bool {
+    key(number).starts_with(INDEXES[answer.query.index].1)
+}
+
+/// True if the answer has this key as the query would find it in this state.
+pub fn agrees(answer: &Answer, number: usize, held: &HeldKey) -> bool {
+    let matches = |document: &&Document| match answer.query.filter {
+        _ if document.is_series != (answer.query.kind == QueryKind::Labels) => false,
+        Filter::All => true,
+        Filter::Tag(tag) => document.tag.as_deref() == Some(tag.as_bytes()),
+        Filter::AtLeast(least) => document.number >= Some(least),
+    };
+    let document = held.document.as_ref().filter(|_| is_covered(answer, number)).filter(matches);
+    answer.found.as_ref().and_then(|found| found.get(&number)) == document.map(|it| &it.number)
+}

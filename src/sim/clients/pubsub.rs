@@ -1,0 +1,203 @@
+//! Clients publish and listen, by real sessions and the real table of listeners. Publications
+//! travel between the nodes beside the messages of the replicas: late, lost, doubled, out of order.
+//!
+//! A listener must hear each message at most once, and those of one publisher in their order.
+
+use std::time::Duration;
+
+use nodesync_base::types::{Publication, Relayed};
+use nodesync_protocol::{Push, Session};
+use nodesync_service::{Listeners, SessionDriver};
+
+use crate::mutant::Mutant;
+use crate::node::sessions::{RecordingView, converse, encoded, server_info};
+use crate::state::SimEvent;
+use crate::state::audience::{RelayPacket, Talk, Talker, messages, text};
+use crate::world::World;
+
+/// The longest pause between two turns, in microseconds.
+const PAUSE_MICROS: u64 = 20_000;
+
+/// The longest time by which a publication is late that comes out of a broken connection.
+const LATE_MICROS: u64 = 200_000;
+
+/// The ways to listen. None of them brings a message twice.
+const TOPICS: [&str; 4] = ["SUBSCRIBE c0", "SUBSCRIBE c0 c1", "PSUBSCRIBE c*", "SSUBSCRIBE c0"];
+
+impl World {
+    /// A talker has its turn: it connects, hangs up, listens to something else, or publishes.
+    pub fn talk(&mut self) {
+        let rng = &mut self.audience.rng;
+        let pause = Duration::from_micros(1 + rng.below(PAUSE_MICROS));
+        let at = rng.below(self.audience.talkers.len() as u64) as usize;
+        let (choice, topic) = (rng.below(20), rng.below(TOPICS.len() as u64) as usize);
+        let (messages, node) = (1 + rng.below(3), rng.below(self.nodes.len() as u64) as usize);
+        self.schedule(self.now + pause, SimEvent::Talk);
+        let Talker { node: own, life, ref driver, .. } = self.audience.talkers[at];
+        if driver.is_none() || self.life(own) != Some(life) {
+            if self.connect_talker(at, node) {
+                self.request(at, &["HELLO 3".to_owned(), TOPICS[topic].to_owned()]);
+            }
+            return;
+        }
+        match choice {
+            // No thread of the node runs.
+            _ if self.nodes[own].paused => {}
+            0 => self.hang_up_talker(at),
+            1 => {
+                let lines = ["UNSUBSCRIBE", "PUNSUBSCRIBE", "SUNSUBSCRIBE", TOPICS[topic]];
+                self.request(at, &lines.map(str::to_owned));
+            }
+            _ => {
+                let command = if choice < 6 { "SPUBLISH c0" } else { "PUBLISH c" };
+                let channel = ["0", "1"][usize::from(choice % 2 == 0)];
+                let channel = if choice < 6 { "" } else { channel };
+                let talker = &mut self.audience.talkers[at];
+                let mut line = || {
+                    talker.said += 1;
+                    format!("{command}{channel} {}", text(talker.connection, talker.said))
+                };
+                let lines: Vec<String> = (0..messages).map(|_| line()).collect();
+                self.request(at, &lines);
+            }
+        }
+    }
+
+    /// Connects a talker to a node. False if no process runs there.
+    fn connect_talker(&mut self, at: usize, node: usize) -> bool {
+        let Some(life) = self.life(node).filter(|_| !self.nodes[node].paused) else { return false };
+        self.audience.connections += 1;
+        let connection = self.audience.connections;
+        let session = Session::new(connection, server_info(self.nodes[node].id, &self.plan.limits));
+        let driver = Some(Box::new(SessionDriver::new(session, self.plan.request_timeout)));
+        let talker = Talker { node, life, connection, driver, ..Talker::default() };
+        self.audience.talkers[at] = talker;
+        true
+    }
+
+    /// A talker is gone, and the node forgets what it has listened to.
+    fn hang_up_talker(&mut self, at: usize) {
+        let Talker { node, connection, driver, .. } = &mut self.audience.talkers[at];
+        if let (Some(mut driver), Some(process)) = (driver.take(), &mut self.nodes[*node].process) {
+            process.subscriptions.change(*connection, &at, &driver.end_listening());
+        }
+    }
+
+    /// A talker sends a pipeline, and gets its replies at once.
+    fn request(&mut self, at: usize, lines: &[String]) {
+        let node = self.audience.talkers[at].node;
+        let clocks = (self.local(node), self.wall(node));
+        let Talker { connection, driver, .. } = &mut self.audience.talkers[at];
+        let connection = *connection;
+        let (Some(driver), Some(process)) = (driver, &self.nodes[node].process) else { return };
+        let bytes = Vec::from_iter(lines.iter().map(|line| encoded(line))).concat();
+        driver.space()[..bytes.len()].copy_from_slice(&bytes);
+        driver.filled(bytes.len());
+        let store = process.writer.store();
+        let view = RecordingView::new(clocks, process, &store);
+        let output = converse(driver, &view);
+        let talk = view.talk.into_inner();
+        if output.split(|&byte| byte == b'\n').any(|line| line.starts_with(b"-")) {
+            let how = format!("{lines:?}: {}", output.escape_ascii());
+            return self.fail("publishers and subscribers get the replies that they expect", how);
+        }
+        for talk in talk {
+            match talk {
+                Talk::Listen(listening) => {
+                    if let Some(process) = &mut self.nodes[node].process {
+                        process.subscriptions.change(connection, &at, &listening);
+                    }
+                }
+                Talk::Publish(publication) => self.publish(node, publication),
+            }
+        }
+    }
+
+    /// A node gives a message to its own listeners, and sends it to all peers.
+    fn publish(&mut self, node: usize, publication: Publication) {
+        self.deliver(node, &publication);
+        let Some(process) = &mut self.nodes[node].process else { return };
+        process.published += 1;
+        let (boot, number) = (process.life, process.published);
+        for to in (0..self.nodes.len()).filter(|&to| to != node) {
+            let publication = publication.clone();
+            self.relay(node, to, Relayed { boot, number, publication });
+        }
+    }
+
+    /// A publication travels to another node, or gets lost.
+    fn relay(&mut self, from: usize, to: usize, relayed: Relayed) {
+        let link = &self.links[from * self.nodes.len() + to];
+        let (travel, is_calm, rng) = (&self.plan.travel, self.calm, &mut self.audience.rng);
+        if !link.up || link.blocks > 0 || (!is_calm && rng.chance(travel.lost, 1000)) {
+            return;
+        }
+        let packet = RelayPacket { from, to, life: link.life, relayed, is_calm };
+        let copies = if !is_calm && rng.chance(travel.doubled, 1000) { 2 } else { 1 };
+        let mut arrivals = Vec::new();
+        for _ in 0..copies {
+            let micros = travel.delay_min_micros + rng.below(travel.delay_spread_micros);
+            let mut at = self.now + Duration::from_micros(micros);
+            // The reader of a connection that has broken may still have bytes, while the next
+            // connection is in use.
+            if !is_calm && rng.chance(1, 100) {
+                at += Duration::from_micros(rng.below(LATE_MICROS));
+            } else {
+                let latest = self.audience.latest.entry((from, to)).or_default();
+                at = at.max(*latest);
+                *latest = at;
+            }
+            arrivals.push(at);
+        }
+        for at in arrivals {
+            self.schedule(at, SimEvent::Relayed(packet.clone()));
+        }
+    }
+
+    /// A publication has come from another node.
+    pub fn relayed(&mut self, packet: RelayPacket) {
+        let RelayPacket { from, to, relayed, is_calm, .. } = packet;
+        let from = self.nodes[from].id;
+        let Some(process) = &mut self.nodes[to].process else { return };
+        let is_news = process.heard.is_news(from, &relayed);
+        if is_calm && !is_news {
+            let how = format!("#{to}: {relayed:?} from {from}");
+            return self.fail("a sound link loses no publication", how);
+        }
+        if is_news || self.mutant == Some(Mutant::HeardTwice) {
+            self.coverage.heard += self.deliver(to, &relayed.publication);
+        }
+    }
+
+    /// Gives a message to the listeners on a node. Returns their number.
+    fn deliver(&mut self, node: usize, publication: &Publication) -> u64 {
+        let Some(process) = &self.nodes[node].process else { return 0 };
+        let mut hearers = Vec::new();
+        let tell = |push: Push, listeners: &Listeners<usize>| {
+            hearers.push((push, listeners.values().copied().collect::<Vec<_>>()));
+        };
+        let count = process.subscriptions.publish(publication, tell);
+        for (push, listeners) in hearers {
+            listeners.into_iter().for_each(|at| self.hear(at, &push));
+        }
+        count as u64
+    }
+
+    /// A talker hears a message.
+    fn hear(&mut self, at: usize, push: &Push) {
+        let talker = &mut self.audience.talkers[at];
+        let Some(driver) = &mut talker.driver else { return };
+        if !driver.listens() || !driver.push(push) {
+            let how = format!("{talker:?}: {push:?}");
+            return self.fail("a message is for one who listens", how);
+        }
+        for (connection, number) in messages(&driver.output().take()) {
+            let latest = talker.heard.insert(connection, number).unwrap_or(0);
+            if number <= latest {
+                let text = text(connection, number);
+                let how = format!("{text} comes after number {latest} to {talker:?}");
+                return self.fail("a listener hears each message once, and in order", how);
+            }
+        }
+    }
+}

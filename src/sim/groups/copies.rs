@@ -1,0 +1,88 @@
+//! Values that travel between groups in parts ([`Feature::StagedValues`]).
+
+use nodesync_store::{Snapshot, Writer};
+
+use super::federation::Federation;
+use crate::bank::{Reply, Request, command};
+use crate::features::Feature;
+use crate::linearizability::Seen;
+use crate::state::TAGS;
+
+/// The beginning of the keys that only one MULTI uses.
+const PREFIX: &str = "copy";
+
+impl Federation {
+    /// Lets the MULTI of a transfer copy a value, read the original and the copy, and delete the
+    /// copy. `number` makes its keys unique.
+    pub fn add_copy(&mut self, request: &mut Request, number: u64) {
+        // The payer's ledger, which other tellers change meanwhile.
+        let ledger = &request.commands[1][1];
+        let owner = |key: &str| {
+            self.ownership.states.iter().position(|it| it.store().serves_key(key.as_bytes()))
+        };
+        let key = |name: &str, is_beside_ledger: bool| {
+            let mut keys = TAGS.iter().map(|tag| format!("{PREFIX}{number}{name}{tag}"));
+            let found = keys
+                .find(|key| (owner(key.as_str()) == owner(ledger.as_str())) == is_beside_ledger);
+            found.unwrap_or_else(|| format!("{PREFIX}{number}{name}{}", TAGS[0]))
+        };
+        let (from, to) = (key("from", true), key("to", false));
+        let words = |words: &[&str]| command(words, &[]);
+        let elements: Vec<String> = (0..2).map(|it| format!("{number:070}{it}")).collect();
+        let mut added = match self.rng.below(4) {
+            0 => vec![
+                command(&["RPUSH", &from], &elements),
+                words(&["LRANGE", &from, "0", "-1"]),
+                words(&["RENAME", &from, &to]),
+                words(&["LRANGE", &to, "0", "-1"]),
+            ],
+            1 => vec![
+                command(&["SADD", &from], &elements),
+                words(&["SCARD", &from]),
+                words(&["SUNIONSTORE", &to, &from]),
+                words(&["SCARD", &to]),
+            ],
+            _ => {
+                vec![words(&["GET", ledger]), words(&["COPY", ledger, &to]), words(&["GET", &to])]
+            }
+        };
+        added.push(words(&["DEL", &from, &to]));
+        added.extend(request.commands.pop());
+        request.commands.append(&mut added);
+    }
+
+    /// Compares the two reads that [`Federation::add_copy`] has added to a request that is done.
+    pub fn check_copy(&mut self, request: &Request, replies: &[Reply]) {
+        let has_copy = request.commands.iter().flatten().any(|word| word.starts_with(PREFIX));
+        if let Some(Ok(Seen::List(results))) = replies.last().filter(|_| has_copy)
+            && let [.., original, _, copy, _] = &results[..]
+            && original != copy
+        {
+            self.fail("a copy equals its source", format!("{request}: {original:?}, {copy:?}"));
+        }
+    }
+
+    /// A group has applied steps of transactions.
+    pub fn check_staged_values(&mut self, place: usize) {
+        let store = self.ownership.states[place].store();
+        let staged = store.hold_locks().staged_bytes();
+        if staged == 0 {
+            return;
+        }
+        self.worlds[0].coverage.exercise(Feature::StagedValues);
+        if store.open_transactions().iter().all(|open| !open.has_staged) {
+            self.fail("staged values end with their transaction", format!("group {place}"));
+        }
+        // A transfer is short, so members rarely load a snapshot that was taken during one.
+        if self.rng.chance(1, 8) {
+            let (mut bytes, mut restored) = (Vec::new(), Writer::new());
+            let written = self.ownership.states[place].snapshot().write(&mut bytes);
+            written.expect("a list takes all bytes");
+            drop(restored.restore(Snapshot::read(&mut &bytes[..]).expect("it was just written")));
+            let kept = restored.store().hold_locks().staged_bytes();
+            if kept != staged {
+                self.fail("a snapshot keeps staged values", format!("{kept} of {staged} bytes"));
+            }
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! Groups at different feature levels. A group's log takes nothing that its level does not know,
+//! whichever group it comes from: no command, no library and no value of a slot that arrives.
+
+use nodesync_base::types::groups::{Action, GroupStep, Layout, SlotRange};
+use nodesync_base::types::{Entry, Level, Members, Payload, Rejected, UnixTime, Unserved};
+use nodesync_commands::{Command, Foreign, Scripted};
+use nodesync_store::SlotCopy;
+
+use super::federation::Federation;
+use crate::features::Feature;
+
+const INVARIANT: &str = "a group gets nothing above its feature level";
+
+/// The highest level of encoded commands, and of the commands that they carry.
+fn level_of(commands: &[u8]) -> Level {
+    let level = |command: Command<'_>| {
+        let carried = match &command {
+            Command::Foreign(Foreign { commands, .. })
+            | Command::Scripted(Scripted::Effects { commands, .. }) => level_of(commands),
+            Command::Group(it) if let GroupStep::Scripts { effects, .. } = &*it.step => {
+                level_of(effects)
+            }
+            Command::Group(it) if let GroupStep::Transaction(step) = &*it.step => {
+                match &step.action {
+                    Action::Prepare { branch, .. } | Action::Commit { branch, .. } => {
+                        level_of(&branch.effects)
+                    }
+                    _ => Level::FIRST,
+                }
+            }
+            _ => Level::FIRST,
+        };
+        carried.max(command.level())
+    };
+    Command::decode_all(commands).flatten().map(level).max().unwrap_or_default()
+}
+
+impl Federation {
+    /// The committed feature level of a group.
+    pub fn level(&self, place: usize) -> Level {
+        self.ownership.states[place].members().map_or(Level::FIRST, Members::level)
+    }
+
+    /// The level of a group that lacks some. A new or restored group has none yet.
+    fn lower_level(&self, place: usize) -> Option<Level> {
+        Some(self.level(place)).filter(|level| (Level::GROUPS..Level::NEWEST).contains(level))
+    }
+
+    /// A group has committed an entry.
+    pub fn check_level_of_entry(&mut self, place: usize, entry: &Entry) {
+        let Some(level) = self.lower_level(place) else { return };
+        let Payload::Batch { proposal, .. } = &entry.payload else { return };
+        if (0..self.worlds.len()).any(|other| self.level(other) > level) {
+            self.coverage.count("entries of a group below another one's level");
+        }
+        let mut needed = level_of(&proposal.commands);
+        if !self.ownership.states[place].store().libraries().is_empty() {
+            needed = needed.max(Level::STREAMS);
+        }
+        let users = self.ownership.states[place].store().users().get();
+        if users.iter().any(|(_, user)| user.has_database_rules()) {
+            needed = needed.max(Level::TENANTS);
+        }
+        if needed > level {
+            let how = format!("group {place} at level {level}: {} needs {needed}", entry.index);
+            self.fail(INVARIANT, how);
+        }
+    }
+
+    /// The digest of all committed metadata of a group.
+    pub fn metadata_digest(&self, place: usize) -> u64 {
+        self.ownership.states[place].store().metadata().copy_digest(Level::NEWEST)
+    }
+
+    /// A group with this layout and this digest of its metadata has applied an entry. A copy for a
+    /// lower level would take away its indexes and policies.
+    pub fn check_metadata(&mut self, place: usize, layout: Option<&Layout>, former: u64) {
+        let digest = self.metadata_digest(place);
+        // A new group enters with the copy for the lowest level.
+        if layout.is_none_or(Layout::keeps_metadata) {
+            // This copy has all kinds too, but no rules about databases.
+            let older = self.ownership.states[place].store().metadata().copy_digest(Level::SEARCH);
+            return self.ownership.metadata_digests.extend([former, digest, older]);
+        }
+        // Such a group may still log a copy that it has asked for before its upgrade.
+        let began_lower = self.worlds[place].plan.has(Feature::UpgradeFrom6);
+        if digest != former && !began_lower && !self.ownership.metadata_digests.contains(&digest) {
+            self.fail("a group's copy of the metadata is whole", format!("group {place}"));
+        }
+    }
+
+    /// Another group has refused a call of this one. Below level 8 it cannot decode `Locked`.
+    pub fn check_level_of_refusal(&mut self, place: usize, why: Unserved) {
+        if self.lower_level(place).is_none_or(|level| level >= Level::TRANSACTIONS) {
+            return;
+        }
+        if why == Rejected::Locked.into() {
+            self.fail(INVARIANT, format!("group {place} is refused with {why:?}"));
+        }
+        if why == Rejected::Busy.into() {
+            self.coverage.count("calls of an older group that were put off");
+        }
+    }
+
+    /// A group has got these slots from another one.
+    pub fn check_level_of_slots(&mut self, place: usize, slots: SlotRange) {
+        if self.lower_level(place).is_none_or(|level| level >= Level::STREAMS) {
+            return;
+        }
+        let copy = self.ownership.states[place].store().copy_slots(slots);
+        for record in copy.changes_since(&SlotCopy::default(), UnixTime(0)) {
+            if record.collection().is_some_and(|it| it.stream().is_some() || it.has_deadlines()) {
+                self.fail(INVARIANT, format!("group {place} has got {:?}", record.share_key()));
+            }
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! # Several groups in one run
+//!
+//! Each group is a [`World`](super::world::World), with its own plan, disks, clients and faults,
+//! and with all invariants of Raft. The groups have equal node ids. The first one begins with all
+//! slots, and the others extend it while clients work. Operators move slots to and fro.
+//!
+//! | file | content |
+//! |---|---|
+//! | `plan` | the choices of a seed that concern the whole cluster |
+//! | `state/` | the data between the worlds: links, committed states, backups, inspectors |
+//! | `federation` | the worlds, stepped by their earliest event |
+//! | `links` | connections for calls: slow, cut and broken |
+//! | `ownership` | the invariants of a move |
+//! | `transactions` | the invariants of transactions across groups |
+//! | `levels` | groups at different feature levels |
+//! | `followers` | what readers of changes and caches learn of a move |
+//! | `listeners` | readers of the whole cluster's changes and notifications |
+//! | `operators` | orders, and restores of single groups |
+//! | `removals` | drains and removals of groups, and their invariants |
+//! | `backups` | backups of all groups, and what they must hold |
+//! | `past` | restores of all groups to points of their past |
+//! | `strikes` | faults that know of groups |
+//! | `inspectors` | clients that know the right reply to commands on several slots |
+//! | `tellers` | the clients of the [bank](crate::bank) |
+//! | `pipeliners` | mixed pipelines on the keys of all groups |
+//! | `copies` | values that travel in parts, and their invariants |
+//! | `search` | the answers of queries across groups |
+//! | `bursts` | pipelines and transactions that meet the memory limits |
+//! | `expiry` | reads of a key that has just expired |
+//! | `working_memory` | readers of a value that is long for the budget |
+//! | `standbys` | a move while the standbys are dead |
+//! | `scenarios/` | scripted runs for the rare cases |
+//! | `ending` | calm and judgement |
+//!
+//! ## Checked
+//!
+//! **At each commit.** At most one group serves a slot. A group gains slots only after their
+//! `give`, with the values and deadlines that they had then. No acknowledged eventual write stays
+//! behind. The changes mark each hand-over with its epoch, and show neither copy nor drop. A key
+//! that moves leaves the caches of clients. A group gets nothing above its feature level. Each
+//! group does what the decider of a transaction has decided, and a decision is kept while a group
+//! may ask for it. A locked key does not move. The changes show no write that has not committed.
+//! A group's copy of the metadata has all kinds.
+//!
+//! **At each restore.** With `--alone` the backup would own all slots, and have its group's keys.
+//! In its place, the group reports exactly the slots that it then gains without a copy.
+//!
+//! **At each removal.** No other group needs a decision of the group. It owns no slot in any layout
+//! that has removed it, and never comes back. One group at a time keeps the metadata, and the next
+//! one begins with its latest state.
+//!
+//! **At each backup of all groups.** It is one instant of the committed logs. It has every slot, no
+//! open transaction, and a constant sum in the bank. In calm one succeeds, and can be resharded.
+//!
+//! **At each reply.** DBSIZE, KEYS and SCAN find each key that never changes exactly once. A
+//! pipeline keeps its order and reads its own writes, in strong and in eventual sessions. A node
+//! hears a publication at most once. CHANGES tells each change and mark once, and in order.
+//! With `CLUSTER` it keeps each key's order across moves. No notification comes twice.
+//! The money of the bank adds up, and each of its items is in one place. A query finds each
+//! document once, as a group has held it between request and reply, also while its slot moves.
+//!
+//! **In calm.** Every order completes, and every slot is served. A dead destination locks no slot
+//! before `give`. All groups have the same metadata. No transfer starves at a hot key. All locks
+//! end, and all decisions are forgotten. A long reply survives its link. All working memory is
+//! returned, and no long call holds up a link.
+//!
+//! **At the end.** The history of each key over all groups is linearizable. The exception is a key
+//! that clients had used before a restore took its slot back in time. The history of the
+//! bank since the latest restore is strictly serializable. With an archive, past states of all
+//! groups have a constant sum in the bank, every slot, and no part of an undone flush.
+//!
+//! ## Not modelled
+//!
+//! RANDOMKEY, which no seed decides; a restored copy that runs beside its original; a backup from
+//! before the last group had entered.
+
+mod backups;
+mod bursts;
+mod copies;
+mod ending;
+mod expiry;
+mod federation;
+mod followers;
+mod inspectors;
+mod levels;
+mod links;
+mod listeners;
+mod long_calls;
+mod operators;
+mod ownership;
+mod past;
+mod pipeliners;
+mod plan;
+mod removals;
+mod scenarios;
+mod search;
+mod standbys;
+mod state;
+mod strikes;
+mod tellers;
+mod transactions;
+mod working_memory;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use self::federation::Federation;
+use crate::options::Options;
+use crate::report::{Report, Violation, failure_of};
+use crate::trace::Trace;
+
+/// Runs the cluster of `seed`. Each group gets a trace like this one.
+pub fn attempt(seed: u64, options: &Options, trace: &Trace) -> Result<Report, Box<Violation>> {
+    let mut cluster = Federation::new(seed, options, trace);
+    // After a panic only the traces are read.
+    let live = || match options.scenario {
+        Some(scenario) => cluster.play(scenario),
+        None => cluster.live(),
+    };
+    let report = catch_unwind(AssertUnwindSafe(live)).unwrap_or_else(|panic| {
+        cluster.worlds[0].failure = Some(failure_of(&*panic));
+        Report::default()
+    });
+    let Federation { worlds, plan, steps, .. } = &cluster;
+    let lines = Trace::merged_lines(worlds.iter().map(|world| world.trace.clone()));
+    let Some((invariant, how)) = worlds.iter().find_map(|world| world.failure.clone()) else {
+        return Ok(Report { lines, ..report });
+    };
+    let mut struck: Vec<_> = worlds.iter().flat_map(|world| world.struck.clone()).collect();
+    struck.sort_by_key(|struck| struck.at_micros);
+    let plans: Vec<_> = worlds.iter().map(|world| &world.plan).collect();
+    Err(Box::new(Violation {
+        seed,
+        features: options.features_of(seed),
+        at_micros: worlds.iter().map(|world| world.age_micros()).max().unwrap_or(0),
+        invariant,
+        how,
+        plan: format!("{plan:?} {plans:?}"),
+        struck,
+        steps: *steps,
+        lines,
+        recording: Default::default(),
+    }))
+}

@@ -1,0 +1,171 @@
+//! Restores the whole cluster to points of its past: the ends of histories that were cut off at
+//! different moments, a time, and a flush.
+
+use std::collections::BTreeMap;
+
+use nodesync_base::types::groups::GroupStep;
+use nodesync_base::types::{Entry, Founding, Index, UnixTime};
+use nodesync_storage::archive::history::{Cut, History, RestorePoint};
+use nodesync_storage::archive::{LogIdentity, entry_time};
+
+use super::federation::Federation;
+use super::state::past::{Commit, Past};
+use crate::state::{CONSTANTS, constants};
+
+/// The restores of a run from histories that end at different moments.
+const RAGGED_RESTORES: usize = 4;
+
+/// A broken promise, and the facts.
+type Finding = (&'static str, String);
+
+/// A restore, and the bounds of its result.
+struct Rehearsal {
+    logs: Vec<Box<dyn History>>,
+    point: RestorePoint,
+    skew_ms: u64,
+    /// The state has all entries before this moment, …
+    floor: usize,
+    /// … and none of those at these moments.
+    left_out: Vec<usize>,
+}
+
+impl Federation {
+    /// Records an entry with these steps, which a group's committed state has just applied.
+    pub fn note_past(&mut self, place: usize, entry: &Entry, steps: &[GroupStep]) {
+        let Some(past) = self.past.as_mut().filter(|_| self.restores.former.is_empty()) else {
+            return;
+        };
+        let (state, world) = (&self.ownership.states[place], &self.worlds[place]);
+        past.identities[place] =
+            state.founding().zip(state.store().layout()).map(|(log, layout)| {
+                let founding = Founding { at_ms: 0, ..log };
+                LogIdentity { founding, cluster: layout.cluster, group: layout.own }
+            });
+        let has_cleared = state.changes().iter().any(|change| change.event.clears());
+        let flush = steps.iter().find_map(|step| match step {
+            GroupStep::Clear(command) if has_cleared => Some(command.clone()),
+            _ => None,
+        });
+        let time =
+            UnixTime(world.wall(0).saturating_add_signed(-world.nodes[0].skew_micros) / 1000);
+        let has_constants = self.inspectors.has_constants;
+        past.commits.push(Commit { place, entry: entry.clone(), time, flush, has_constants });
+    }
+
+    /// Restores and judges some past states.
+    pub fn restore_past(&mut self) {
+        let Some(mut past) = self.past.take().filter(|it| it.identities[0].is_some()) else {
+            return;
+        };
+        let mut rehearsals: Vec<_> = (0..RAGGED_RESTORES).map(|_| ragged(&mut past)).collect();
+        rehearsals.push(at_a_time(&mut past));
+        rehearsals
+            .extend((0..self.worlds.len()).filter_map(|part| before_a_flush(&mut past, part)));
+        for mut rehearsal in rehearsals {
+            if let Err((invariant, how)) = self.judge_restore(&past, &mut rehearsal) {
+                let ends: Vec<Index> = rehearsal.logs.iter().map(|it| it.outline().last).collect();
+                return self.fail(invariant, format!("{:?} of {ends:?}: {how}", rehearsal.point));
+            }
+            self.coverage.count("past states restored");
+        }
+    }
+
+    fn judge_restore(&self, past: &Past, rehearsal: &mut Rehearsal) -> Result<(), Finding> {
+        let failed = |error: std::io::Error| ("each past state can be restored", error.to_string());
+        let Rehearsal { logs, point, skew_ms, floor, left_out } = rehearsal;
+        let mut keys = BTreeMap::new();
+        for share in Cut::find(logs, *point, *skew_ms).map_err(failed)?.0 {
+            let snapshot = share.restore(logs).map_err(failed)?;
+            let (identity, last) = (logs[share.place].outline().identity, snapshot.meta().index);
+            let is_own = |it: &&Commit| past.identities[it.place] == Some(identity);
+            let how = format!("group {} ends at {last}", identity.group);
+            if past.commits[..*floor].iter().filter(is_own).any(|it| it.entry.index > last) {
+                return Err(("a restore has all earlier entries", how));
+            }
+            if left_out
+                .iter()
+                .map(|at| &past.commits[*at])
+                .filter(is_own)
+                .any(|it| it.entry.index <= last)
+            {
+                return Err(("a restore has no part of the undone flush", how));
+            }
+            let records = snapshot.records().filter(|record| record.has_value());
+            let records = records.map(|record| record.clone().loaded());
+            keys.extend(records.map(|it| (it.key().to_vec(), it.value().map(<[u8]>::to_vec))));
+        }
+        let value_of = |key: &str| keys.get(key.as_bytes()).cloned().flatten();
+        let audit = self.tellers.bank.audit_copy(value_of);
+        audit.map_err(|how| ("the sum is constant in every past state", how))?;
+        let is_missing = |key: &String| !keys.contains_key(&CONSTANTS.qualify(key.as_bytes())[..]);
+        let has_constants = past.commits[..*floor].last().is_some_and(|it| it.has_constants);
+        let missing = constants().find(is_missing).filter(|_| has_constants);
+        missing.map_or(Ok(()), |key| Err(("a past state has the keys of every slot", key)))
+    }
+}
+
+/// All nodes are lost, and each group's archive had come to another moment.
+fn ragged(past: &mut Past) -> Rehearsal {
+    let last = past.commits.len() - 1;
+    let (first, spread) = (past.rng.below(last as u64) as usize, 8 << past.rng.below(6));
+    let (mut logs, mut floor) = (Vec::new(), last);
+    for place in 0..past.identities.len() {
+        let end = last.min(first + past.rng.below(spread) as usize);
+        logs.extend(past.history(place, end, past.commits[end].time));
+        floor = floor.min(end);
+    }
+    Rehearsal {
+        logs,
+        point: RestorePoint::Latest,
+        skew_ms: past.skew_ms(),
+        floor,
+        left_out: Vec::new(),
+    }
+}
+
+fn at_a_time(past: &mut Past) -> Rehearsal {
+    let end = past.commits.len();
+    let time = past.commits[past.rng.below(end as u64) as usize].time;
+    until(past, end, time)
+}
+
+/// A restore to `time` from the histories before the moment `end`.
+fn until(past: &mut Past, end: usize, time: UnixTime) -> Rehearsal {
+    let logs = (0..past.identities.len()).filter_map(|at| past.history(at, end, time)).collect();
+    let floor =
+        past.commits[..end].iter().take_while(|it| entry_time(&it.entry) < Some(time)).count();
+    Rehearsal {
+        logs,
+        point: RestorePoint::At(time),
+        skew_ms: past.skew_ms(),
+        floor,
+        left_out: Vec::new(),
+    }
+}
+
+/// A restore that names one part of the first flush. The histories end before any group's second
+/// flush, so that all parts belong together.
+fn before_a_flush(past: &mut Past, named: usize) -> Option<Rehearsal> {
+    let (mut parts, mut end) = (Vec::<usize>::new(), past.commits.len());
+    for (moment, commit) in past.commits.iter().enumerate().filter(|(_, it)| it.flush.is_some()) {
+        let mut earlier = parts.iter().map(|part| &past.commits[*part]);
+        if earlier.any(|it| it.place == commit.place || it.flush != commit.flush) {
+            end = moment;
+            break;
+        }
+        parts.push(moment);
+    }
+    let (first, last) = (*parts.first()?, *parts.last()?);
+    let named = &past.commits[*parts.get(named)?];
+    let point = RestorePoint::Before(past.identities[named.place]?.group, named.entry.index);
+    let (time, duration_ms) =
+        (entry_time(&named.entry)?, past.commits[last].time.0 - past.commits[first].time.0);
+    let Rehearsal { logs, skew_ms, floor, .. } = until(past, end, time);
+    Some(Rehearsal {
+        logs,
+        point,
+        skew_ms: skew_ms + duration_ms,
+        floor: floor.min(first),
+        left_out: parts,
+    })
+}

@@ -1,0 +1,268 @@
+//! The [commits](crate::costs) of a pipeline whose keys lie in two groups.
+
+use std::time::Duration;
+
+use nodesync_base::rng::Rng;
+
+use super::stage::{A, B};
+use crate::checks::ending::SERVICE_MAX;
+use crate::clients::requests::take_all;
+use crate::costs::{
+    MULTI_WITH_SCRIPT, Meter, REPEATS, SCRIPT, WATCHED_SCRIPT, bytes_of, idealize, repeated,
+};
+use crate::groups::federation::Federation;
+use crate::groups::state::links::Cut;
+use crate::linearizability::Seen;
+use crate::options::Options;
+use crate::scenario::Scenario;
+use crate::trace::Trace;
+
+/// The two keys of a pair: both in the client's group, both in another group, and one in each.
+const PLACES: [[&str; 2]; 3] = [["j{a}", "k{a}"], ["j{b}", "k{b}"], ["j{a}", "k{b}"]];
+
+/// Pairs of requests, and the most commits of their pipeline for each of the [`PLACES`]. Two logs
+/// have no common order, so requests that alternate between them become a transaction.
+const PAIRS: [([&str; 2], [usize; 3]); 26] = [
+    (["SET $ 1", "SET $ 1"], [1, 1, 2]),
+    (["SET $ 1", "GET $"], [1, 1, 2]),
+    (["SET $ 1", "PING"], [1, 1, 1]),
+    (["SET $ 1", "PUBLISH c m"], [1, 1, 1]),
+    (["MULTI; INCR $; EXEC", "MULTI; INCR $; EXEC"], [1, 1, 2]),
+    ([SCRIPT, SCRIPT], [1, 1, 2]),
+    ([SCRIPT, "SET $ 1"], [1, 1, 2]),
+    ([SCRIPT, "GET $"], [1, 1, 2]),
+    (["SET $ 1", SCRIPT], [1, 1, 2]),
+    (["GET $", SCRIPT], [1, 1, 2]),
+    (["MULTI; INCR $; EXEC", SCRIPT], [1, 1, 2]),
+    ([SCRIPT, "PUBLISH c m"], [1, 1, 1]),
+    ([SCRIPT, "SET $ 1; PUBLISH c m"], [1, 1, 2]),
+    ([SCRIPT, "MULTI; INCR $; PUBLISH c m; EXEC"], [1, 1, 2]),
+    (["PING", "WATCH $; MULTI; INCR $; EXEC"], [1, 1, 1]),
+    (["PING", "WATCH $; GET $; MULTI; INCR $; EXEC"], [1, 1, 1]),
+    (["PING", "WATCH $; INCR $; MULTI; INCR $; EXEC"], [1, 1, 1]),
+    (["PING", WATCHED_SCRIPT], [1, 1, 1]),
+    (["SET $ 1", "WATCH $"], [1, 1, 2]),
+    (["SET $ 1", "WATCH $; UNWATCH"], [1, 1, 1]),
+    (["SET $ 1", "WATCH $; MULTI; INCR $; EXEC"], [1, 1, 2]),
+    (["SET $ 1", WATCHED_SCRIPT], [1, 1, 2]),
+    (["WATCH k{a}; MULTI; INCR k{a}; EXEC", SCRIPT], [1, 2, 2]),
+    ([MULTI_WITH_SCRIPT, "PUBLISH c m"], [1, 1, 1]),
+    // The first run is for the own group alone, and is in flight before the others are parsed.
+    (["SET $ 1", MULTI_WITH_SCRIPT], [1, 1, 3]),
+    ([MULTI_WITH_SCRIPT, MULTI_WITH_SCRIPT], [1, 1, 3]),
+];
+
+/// The pause before a pipeline. It outlasts the 50 ms after which the previous pipeline's
+/// transaction logs its `forget`, which would count as a commit.
+const PAUSE: Duration = Duration::from_millis(80);
+
+fn idle_cluster() -> Federation {
+    let options = Options { scenario: Some(Scenario::Move), ..Options::default() };
+    let mut cluster = Federation::new(0, &options, &Trace::new(0, false));
+    cluster.worlds.iter_mut().for_each(|world| idealize(&mut world.plan));
+    cluster.set_stage();
+    cluster
+}
+
+fn commits_of(cluster: &mut Federation, commands: &str) -> usize {
+    measure(cluster, commands).commits
+}
+
+fn measure(cluster: &mut Federation, commands: &str) -> Meter {
+    exchange(cluster, commands).0
+}
+
+/// Sends a pipeline to a follower of the first group. Returns its costs and its replies.
+fn exchange(cluster: &mut Federation, commands: &str) -> (Meter, Vec<Seen>) {
+    cluster.pass(PAUSE);
+    let (client, limit) = (cluster.worlds[A].add_reader(0), cluster.now + SERVICE_MAX);
+    cluster.act(A, |world| {
+        let connection = world.connect_client(client).unwrap();
+        world.send_bytes(connection, &bytes_of(commands), false);
+    });
+    let (mut meter, count) = (Meter::default(), commands.split("; ").count());
+    loop {
+        meter.observe(&cluster.worlds);
+        if let Some(replies) = take_all(&mut cluster.worlds[A].load.clients[client].replies, count)
+        {
+            assert!(replies.iter().all(Result::is_ok), "{commands}: {replies:?}");
+            return (meter, replies.into_iter().flatten().collect());
+        }
+        assert!(cluster.take_step(limit), "no replies to {commands}");
+        assert_eq!(cluster.worlds.iter().find_map(|world| world.failure.as_ref()), None);
+    }
+}
+
+#[test]
+fn a_pipeline_costs_one_commit_in_any_group_and_two_across_groups() {
+    let mut cluster = idle_cluster();
+    let mut excesses = Vec::new();
+    for (pair, most) in PAIRS {
+        let commits = PLACES.map(|keys| commits_of(&mut cluster, &repeated(pair, keys).join("; ")));
+        println!("{REPEATS} × {pair:?}: {commits:?}");
+        if commits.iter().zip(most).any(|(commits, most)| !(1..=most).contains(commits)) {
+            excesses.push((pair, commits));
+        }
+    }
+    assert!(excesses.is_empty(), "{excesses:?}");
+
+    for mode in ["READONLY", "CONSISTENCY eventual"] {
+        let requests = ["INCR k{a}; GET k{a}; SET j{a} 1"; 20].join("; ");
+        assert_eq!(commits_of(&mut cluster, &format!("{mode}; {requests}")), 1, "{mode}");
+    }
+
+    // The hundred concurrent requests of a web server.
+    let script = SCRIPT.replace('$', "limit{b}");
+    let requests = format!("INCR s{{b}}; GET s{{a}}; {script}; INCR s{{a}}");
+    assert_eq!(commits_of(&mut cluster, &[&requests[..]; 25].join("; ")), 2);
+}
+
+/// Checks the most commits of 20 × each pair after a first request, for each of the [`PLACES`].
+/// They must fit into the 4 KiB of a connection's first read, or they travel as two pipelines.
+fn assert_costs(cluster: &mut Federation, first: &str, pairs: &[([&str; 2], [usize; 3])]) {
+    let mut excesses = Vec::new();
+    for &(pair, most) in pairs {
+        let commits = PLACES.map(|keys| {
+            let piece = repeated(pair, keys)[..2].join("; ");
+            commits_of(cluster, &format!("{first}; {}", [&piece[..]; 20].join("; ")))
+        });
+        println!("{first}, 20 × {pair:?}: {commits:?}");
+        if commits.iter().zip(most).any(|(commits, most)| *commits > most) {
+            excesses.push((pair, commits));
+        }
+    }
+    assert!(excesses.is_empty(), "{first}: {excesses:?}");
+}
+
+#[test]
+fn keys_after_a_transaction_that_selects_share_its_commit_and_get_its_database() {
+    let mut cluster = idle_cluster();
+    cluster.worlds[A].plan.limits.guesses_max = usize::MAX;
+    let [there, back] = [1, 0].map(|it| format!("MULTI; SELECT {it}; INCR $; EXEC; INCR $"));
+    // Across groups, the first run is in flight before the others are parsed.
+    assert_costs(&mut cluster, "PING", &[([&there[..], &back[..]], [1, 1, 3])]);
+
+    for key in ["n{a}", "n{b}"] {
+        // The third transaction fails, so database 1 gets only the first two increments.
+        let requests =
+            [&there[..], &back, "WATCH $; INCR $", &there, "SELECT 1; INCR $"].join("; ");
+        let (_, replies) = exchange(&mut cluster, &requests.replace('$', key));
+        let expected = [Seen::Nil, Seen::Integer(4), Seen::Done, Seen::Integer(3)];
+        assert!(replies.ends_with(&expected), "{key}: {replies:?}");
+    }
+}
+
+const PUBLISHING_SCRIPT: &str = "EVAL redis.call('PUBLISH','c',redis.call('INCR',KEYS[1])) 1 $";
+const READING_SCRIPT: &str = "EVAL_RO return(redis.call('GET',KEYS[1])) 1 $";
+
+#[test]
+fn messages_before_scripts_that_publish_share_their_commits() {
+    // The other group first refuses the call, which takes a commit.
+    let pairs = [
+        ([PUBLISHING_SCRIPT, "INCR $; PUBLISH c m"], [1, 3, 2]),
+        ([PUBLISHING_SCRIPT, "MULTI; INCR $; PUBLISH c m; EXEC"], [1, 3, 2]),
+    ];
+    assert_costs(&mut idle_cluster(), "PING", &pairs);
+}
+
+#[test]
+fn messages_among_notifications_take_one_transaction() {
+    let mut cluster = idle_cluster();
+    cluster.worlds[A].plan.notifying_node = Some(0);
+    assert_eq!(commits_of(&mut cluster, "INCR k{b}; PUBLISH c m; PUBLISH c m"), 1);
+    let with_script = format!("MULTI; {SCRIPT}; PUBLISH c m; EXEC");
+    let pairs = [
+        (["SET $ 1", "INCR $; PUBLISH c m"], [1, 2, 2]),
+        (["SET $ 1", "MULTI; INCR $; PUBLISH c m; EXEC"], [1, 2, 2]),
+        ([SCRIPT, "GET $; PUBLISH c m"], [1, 2, 2]),
+        ([PUBLISHING_SCRIPT, "SET $ 1; PUBLISH c m"], [1, 2, 2]),
+        (["SET $ 1", "WATCH $; MULTI; INCR $; EXEC; PUBLISH c m"], [1, 2, 2]),
+        (["PING", &with_script[..]], [1, 2, 2]),
+    ];
+    assert_costs(&mut cluster, "PING", &pairs);
+}
+
+#[test]
+fn eventual_commands_share_the_commits_of_any_group() {
+    let pairs = [
+        (["INCR $", "GET $"], [1, 1, 2]),
+        (["GET $", "INCR $"], [1, 1, 2]),
+        (["INCR $", "SET $ 1"], [1, 1, 2]),
+        (["INCR $", READING_SCRIPT], [1, 1, 2]),
+        ([READING_SCRIPT, SCRIPT], [1, 1, 2]),
+        ([SCRIPT, "GET $; SET $ 1"], [1, 1, 2]),
+        (["INCR $", "WATCH $; GET $; MULTI; INCR $; EXEC"], [1, 1, 2]),
+        (["PING", "WATCH $; MULTI; INCR $; EXEC"], [1, 1, 1]),
+        // The first eventual write goes by itself.
+        (["GET $", "SET $ 1"], [1, 2, 3]),
+    ];
+    let mut cluster = idle_cluster();
+    for mode in ["READONLY", "CONSISTENCY eventual"] {
+        assert_costs(&mut cluster, mode, &pairs);
+    }
+}
+
+/// Another client may write `j{a}` and then `k{b}` between the two reads of the own group. If the
+/// pipeline has seen the second write, it must see the first.
+#[test]
+fn a_read_index_serves_a_run_only_until_its_next_request_to_another_group() {
+    let mut cluster = idle_cluster();
+    let script = SCRIPT.replace('$', "k{b}");
+    for (between, read_rounds) in [("INCR k{a}", 1), ("INCR k{b}", 2), (&script[..], 2)] {
+        // The first key is elsewhere, so the run goes on in sections, and each WATCH is a read.
+        let pipeline = ["INCR j{b}; WATCH k{a}", between, "WATCH j{a}"].join("; ");
+        assert_eq!(measure(&mut cluster, &pipeline).read_rounds_of(A, 0), read_rounds, "{between}");
+    }
+}
+
+#[test]
+fn a_transaction_that_finds_another_groups_key_takes_its_watched_states_along() {
+    let mut cluster = idle_cluster();
+    let transaction = "MULTI; EVAL return(redis.call('INCR',ARGV[1])) 0 n{b}; EXEC";
+    // Only the first of the two finds its watched key unchanged.
+    for between in ["GET k{a}", "INCR k{a}"] {
+        measure(&mut cluster, &["INCR k{a}; WATCH k{a}", between, transaction].join("; "));
+    }
+    measure(&mut cluster, "EVAL assert(redis.call('GET',KEYS[1])=='1') 1 n{b}");
+}
+
+/// The own group's log compares versions, and a compound looks at its own writes instead.
+#[test]
+fn a_compound_discards_the_same_transactions_as_the_log() {
+    let undeclared = "EVAL return(redis.call('INCR',ARGV[1])) 1 # $";
+    // A compound ends before TTL, so the WATCHes before that need their states.
+    let others = ["INCR $", "SETNX $ 1", "GET $", "TTL $", "COPY $ # REPLACE", SCRIPT, undeclared];
+    let watches = ["WATCH $", "WATCH $", "WATCH $ #", "WATCH $; UNWATCH"];
+    let transactions = ["MULTI; INCR $; GET #; EXEC", MULTI_WITH_SCRIPT];
+    let kinds: [&[&str]; 4] = [&others, &watches, &others, &transactions];
+    let (mut cluster, mut rng) = (idle_cluster(), Rng::new(0));
+    for round in 0..12 {
+        let mut requests = Vec::new();
+        for kind in kinds.iter().cycle().take(32) {
+            let [key, other] = if rng.chance(1, 2) { ["<", ">"] } else { [">", "<"] };
+            let request = kind[rng.below(kind.len() as u64) as usize];
+            requests.push(request.replace('$', key).replace('#', other));
+        }
+        let pipeline = requests.join("; ");
+        let replies = [0, 1, 2].map(|place| {
+            let [one, other] = PLACES[place].map(|key| format!("{key}{round}.{place}"));
+            exchange(&mut cluster, &pipeline.replace('<', &one).replace('>', &other)).1
+        });
+        assert_eq!([&replies[1], &replies[2]], [&replies[0]; 2], "{pipeline}");
+    }
+}
+
+#[test]
+fn a_compound_whose_result_is_lost_is_unknown_and_done_once() {
+    let mut cluster = idle_cluster();
+    let transaction = MULTI_WITH_SCRIPT.replace('$', "k{b}");
+    measure(&mut cluster, &transaction);
+    let silence = cluster.worlds[A].plan.request_timeout + Duration::from_secs(1);
+    cluster.links.cuts.push(Cut { from: B, nodes: u64::MAX, to: A, until: cluster.now + silence });
+    let pending = cluster.send_together(A, &[&transaction[..]; 4].join("; "));
+    cluster.reply(&pending);
+    let replies = cluster.replies_so_far(&pending).unwrap();
+    let errors = replies.iter().filter_map(|reply| reply.as_ref().err());
+    assert_eq!(errors.filter(|error| error.starts_with("UNKNOWN")).count(), 4, "{replies:?}");
+    assert_eq!(cluster.ownership.served_value("k{b}"), Some(b"5".to_vec()));
+}

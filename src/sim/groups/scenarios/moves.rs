@@ -1,0 +1,62 @@
+//! Scenarios in which a slot moves although nodes are slow.
+
+use std::time::Duration;
+
+use super::stage::{A, B, C, HOLDS, OCCURS};
+use crate::checks::ending::{RECOVERY_MAX, SERVICE_MAX};
+use crate::groups::federation::Federation;
+use crate::groups::state::links::Cut;
+
+/// The follower of B whose disk is slow. It has drained only after a sync.
+const SLOW_NODE: usize = 1;
+
+/// A sync that outlasts the first attempt of a move.
+const SLOW_SYNC: Duration = Duration::from_millis(1_500);
+
+/// A sync that outlasts every attempt.
+const STALLED_SYNC: Duration = Duration::from_secs(12);
+
+const FREEZE_MAX: Duration = Duration::from_secs(9);
+
+impl Federation {
+    pub(super) fn move_to_slow_destination(&mut self) {
+        let until = self.now + Duration::from_millis(2_400);
+        self.links.cuts.push(Cut { from: C, nodes: u64::MAX, to: B, until });
+        self.order_tag(B, B, C);
+        // The time of B's log passes that in each answer by more than the clocks may differ.
+        self.pass(Duration::from_millis(2_300));
+        self.expect(B, "SET k{b} 1 EX 100", "OK");
+        self.wait("a slot migration completes", SERVICE_MAX, |it| it.serves_tag(C, B));
+    }
+
+    pub(super) fn move_beside_slow_member(&mut self) {
+        let is_frozen = |it: &Self| it.ownership.layout(B).is_some_and(|it| it.frozen().is_some());
+        self.expect(B, "SET k{b} 1", "OK");
+        self.order_tag(B, B, C);
+        // Without a bound, the fifth freeze would be too long.
+        for _ in 0..5 {
+            let freezes = self.run_with_slow_disk(STALLED_SYNC, RECOVERY_MAX, is_frozen);
+            self.demand(OCCURS, "the slot is frozen", freezes);
+            let thaws = self.run_with_slow_disk(STALLED_SYNC, FREEZE_MAX, |it| it.serves_tag(B, B));
+            self.demand(HOLDS, "the source serves the slot again", thaws);
+        }
+        let has_moved = self.run_with_slow_disk(SLOW_SYNC, RECOVERY_MAX, |it| it.serves_tag(C, B));
+        self.demand(HOLDS, "the slot moves although a member is slow", has_moved);
+        self.expect(A, "GET k{b}", r#""1""#);
+    }
+
+    /// Runs until `done`, while each sync of the slow member takes `sync`. False after `limit`.
+    fn run_with_slow_disk(
+        &mut self,
+        sync: Duration,
+        limit: Duration,
+        done: impl Fn(&Self) -> bool,
+    ) -> bool {
+        let end = self.now + limit;
+        while !done(self) && self.now < end && !self.has_failed() {
+            self.worlds[B].nodes[SLOW_NODE].disk_stalled_until = self.now + sync;
+            self.run_turn();
+        }
+        done(self)
+    }
+}

@@ -1,0 +1,77 @@
+//! Scenarios of pipelines whose messages and eventual commands travel with writes to other groups.
+
+use std::time::Duration;
+
+use super::stage::{A, B, HOLDS, MSET, Pending};
+use crate::checks::ending::SERVICE_MAX;
+use crate::groups::federation::Federation;
+
+const SECOND: Duration = Duration::from_secs(1);
+const WRITING_SCRIPT: &str = "EVAL return(redis.call('INCR',KEYS[1])) 1";
+const READING_SCRIPT: &str = "EVAL_RO return(redis.call('GET',KEYS[1])) 1";
+
+impl Federation {
+    /// Another group's notification may leave as soon as that group has written the key.
+    pub(super) fn publish_between_writes(&mut self) {
+        self.worlds[A].plan.notifying_node = Some(0);
+        for write in ["INCR", WRITING_SCRIPT] {
+            // Two writes go as calls, and more as a transaction.
+            for count in [2, 5] {
+                self.expect(B, "SET n{b} 0", "OK");
+                let before = self.sent_messages().len();
+                let piece = |nth| format!("{write} n{{b}}; PUBLISH c {nth}");
+                let pieces: Vec<String> = (0..count).map(piece).collect();
+                let pending = self.send_together(A, &pieces.join("; "));
+                let last = Some(count.to_string().into_bytes());
+                self.run_to("B has all writes", |it| it.ownership.served_value("n{b}") == last);
+                let sent = self.sent_messages().len() - before;
+                self.demand(HOLDS, "a message precedes the next write", sent + 1 >= count);
+                self.expect_reply(&pending, "0");
+                let is_in_order = self.sent_messages()[before..] == b"01234"[..count];
+                self.demand(HOLDS, "the messages come once, and in order", is_in_order);
+            }
+        }
+    }
+
+    /// The first byte of each message that the follower of A has sent.
+    fn sent_messages(&self) -> Vec<u8> {
+        let Some(process) = &self.worlds[A].nodes[0].process else { return Vec::new() };
+        process.own_messages.borrow().iter().map(|it| it.message[0]).collect()
+    }
+
+    pub(super) fn spare_eventual_commands(&mut self) {
+        // The lock outlasts the time in which the reply must come.
+        self.leave_in_doubt(MSET, "OK", 4 * SECOND);
+        let lines = "READONLY; INCR n{c}; GET k{b}; INCR n{c}; GET k{b}";
+        let pending = self.send_together(B, lines);
+        self.expect_replies(&pending, "OK 1 nil 2 nil");
+        self.end_doubt();
+
+        for (down, dead, living) in [(B, "n{b}", "m{a}"), (A, "n{a}", "m{b}")] {
+            self.take_quorum(down);
+            self.pass(3 * SECOND);
+            let piece = |nth| format!("INCR {living}; INCR {dead}; SET e{{a}} {nth}; GET e{{a}}");
+            let lines = format!("CONSISTENCY eventual; {}; {}", piece(1), piece(2));
+            let pending = self.send_together(A, &lines);
+            self.expect_replies(&pending, r#"OK 1 error OK "1" 2 error OK "2""#);
+
+            let piece = format!("{WRITING_SCRIPT} {dead}; {READING_SCRIPT} e{{a}}; SET e{{a}} 3");
+            let lines = format!("CONSISTENCY eventual; INCR {living}; {piece}; {piece}");
+            let pending = self.send_together(A, &lines);
+            self.expect_replies(&pending, r#"OK 3 error "2" OK error "3" OK"#);
+            self.revive(down);
+            self.pass(SECOND);
+        }
+    }
+
+    /// Waits for all replies of a client, of which several may need a time-out.
+    fn expect_replies(&mut self, pending: &Pending, expected: &str) {
+        self.wait("fresh requests end", 3 * SERVICE_MAX, |it| it.replies_so_far(pending).is_some());
+        let replies = self.replies_so_far(pending).unwrap_or_default();
+        let words: Vec<String> = replies
+            .iter()
+            .map(|it| it.as_ref().map_or("error".into(), |it| it.to_string()))
+            .collect();
+        self.demand(HOLDS, &format!("{replies:?} are {expected}"), words.join(" ") == expected);
+    }
+}

@@ -1,0 +1,92 @@
+//! Programs of two releases in one cluster. In some runs the nodes begin with programs that know
+//! only the first feature level, and each restart may bring the newer program or the older one.
+//! Once the cluster's level has been raised, only the newer one can go on.
+//!
+//! With the features for upgrades, each group runs the programs of its plan's old releases in turn.
+//! It is upgraded node by node, at times of its own.
+
+use std::time::Duration;
+
+use nodesync_base::types::{Database, Entry, Level, Payload};
+use nodesync_commands::Command;
+
+use crate::features::Feature;
+use crate::state::Death;
+use crate::world::{BEGINNING, World};
+
+/// The leader may not know yet that a peer runs an older program now. After this time it does, or
+/// it does not hear the peer.
+const NEWS_MAX: Duration = Duration::from_secs(3);
+
+impl World {
+    /// Chooses the program for the next start of a node.
+    pub fn choose_program(&mut self, node: usize) {
+        let is_raised = self.oracle.raised_at.is_some();
+        let is_old = self.plan.old_programs && !is_raised && !self.calm && self.rng.chance(2, 3);
+        let newest = self.deployed_level();
+        let machine = &mut self.nodes[node];
+        machine.program = if is_old { Level::FIRST } else { newest };
+        machine.started_at = self.now;
+    }
+
+    /// The feature level of the program that the operators install now.
+    fn deployed_level(&self) -> Level {
+        let age = self.now.since(BEGINNING);
+        let release = self.plan.old_releases.iter().find(|it| age < it.until && !self.calm);
+        release.map_or(Level::NEWEST, |release| release.level)
+    }
+
+    /// Counts an upgrade: the committed feature level has risen from this one.
+    pub fn note_upgrade(&mut self, from: Level) {
+        match from {
+            Level(6 | 7) => self.coverage.exercise(Feature::UpgradeFrom6),
+            Level(8) => self.coverage.exercise(Feature::UpgradeFrom8),
+            _ => {}
+        }
+    }
+
+    /// The operators replace the older programs that are left: in calm, or once the time of the
+    /// group's first release is over.
+    pub fn upgrade(&mut self, node: usize) {
+        let is_old = self.nodes[node].program < self.deployed_level();
+        let age = self.now.since(BEGINNING);
+        let is_released = self.plan.old_releases.first().is_some_and(|it| age >= it.until);
+        let is_due = self.calm || is_released && self.rng.chance(1, 4);
+        if is_old && is_due && self.nodes[node].process.is_some() {
+            self.exit(node, "is upgraded");
+        }
+    }
+
+    /// True if the program of a node can read an entry. A program that cannot is replaced.
+    pub fn can_read(&mut self, node: usize, entry: &Entry) -> bool {
+        let known = self.nodes[node].program;
+        if known == Level::NEWEST || level(entry) <= known {
+            return true;
+        }
+        let started_at = self.nodes[node].started_at;
+        // Before the first raise no entry may need more than the first level.
+        let was_known = self.oracle.raised_at.is_none_or(|at| started_at + NEWS_MAX < at);
+        // Only a program of the first level can take the leader by surprise: no other comes back.
+        if was_known || known > Level::FIRST {
+            let how = format!("#{node} knows level {known}, not entry {}", entry.index);
+            self.fail("an entry is written only once all members can read it", how);
+        }
+        self.note(node, [36, 0, 0], || format!("CANNOT READ entry {}", entry.index));
+        self.die(node, Death::Killed);
+        self.start_again(node, 100);
+        false
+    }
+}
+
+/// The feature level of an entry.
+fn level(entry: &Entry) -> Level {
+    let proposal = match &entry.payload {
+        Payload::Batch { proposal, .. } => proposal,
+        Payload::Merge(writes) if writes.iter().any(|write| Database::is_reserved(write.key())) => {
+            return Level::DATABASES;
+        }
+        _ => return Level::FIRST,
+    };
+    let commands = Command::decode_all(&proposal.commands).map_while(Result::ok);
+    commands.map(|command| command.level()).max().unwrap_or_default()
+}

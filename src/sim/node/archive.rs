@@ -1,0 +1,188 @@
+//! The archive's threads of a node, with the real uploaders: `node/workers/archive.rs` does the
+//! same with threads that wait. Calls fail, lose their replies, and are late.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nodesync_base::types::{Entry, Index, UnixTime};
+use nodesync_raft::replica::{Input, LogRead, Replica};
+use nodesync_service::{Answer, ReplyTo, Request};
+use nodesync_storage::Pinned;
+use nodesync_storage::archive::LogFolder;
+use nodesync_storage::archive::upload::{
+    EntryUploader, LocalData, MemberView, Next, SnapshotUploader,
+};
+use nodesync_store::Store;
+
+use crate::state::archive::ArchiveThreads;
+use crate::state::{LoopInbox, SimDisk, SimEvent};
+use crate::world::{SKEW_MICROS, SimNode, World};
+
+/// A node during one step of its uploaders.
+struct Member<'a> {
+    replica: &'a Replica,
+    disk: &'a SimDisk,
+    store: Arc<Store>,
+    /// For the replica, after the step.
+    inputs: Vec<Input>,
+}
+
+impl LocalData for Member<'_> {
+    fn read_committed(&mut self, first: Index, bytes_max: usize) -> Option<Vec<Entry>> {
+        let entries = match self.replica.read_committed(first, bytes_max) {
+            LogRead::Cached(entries) => Some(entries),
+            LogRead::Stored(stored) => self.disk.read_entries(stored).ok(),
+            LogRead::Dropped(_) => None,
+        };
+        self.store.release_entries(entries?).ok()
+    }
+
+    fn hold_log(&mut self, after: Index) {
+        self.inputs.push(Input::HoldLog(after));
+    }
+
+    fn take_snapshot(&mut self) {
+        self.inputs.push(Input::TakeSnapshot);
+    }
+
+    fn pin(&mut self, index: Index) -> io::Result<Arc<Pinned>> {
+        self.disk.snapshots().pin(self.disk.snapshots().find(index)?)
+    }
+
+    fn retention_space(&mut self) -> u64 {
+        self.replica.retention_space()
+    }
+}
+
+impl World {
+    /// A new process keeps its log until the archive has answered.
+    pub fn start_archiving(&mut self, node: usize) {
+        if let Some(life) = self.life(node).filter(|_| self.archive.is_some()) {
+            self.step(node, vec![Input::HoldLog(0)]);
+            self.schedule(self.now, SimEvent::Archive { node, life });
+        }
+    }
+
+    /// Both threads of a node make a step.
+    pub fn work_for_archive(&mut self, node: usize) {
+        self.disturb_archive(node);
+        let is_busy = self.step_uploaders(node).unwrap_or(false);
+        // A failed removal is repeated by the next one.
+        let _ = self.nodes[node].disk.snapshots().remove_unpinned();
+        self.check_restores_now_and_then();
+        let (Some(life), Some(archive)) = (self.life(node), &mut self.archive) else { return };
+        let round_micros = archive.schedule.round.as_micros() as u64;
+        // A late step writes a head or deletes an object by outdated knowledge.
+        let is_late = is_busy && !self.calm && archive.rng.chance(1, 200);
+        let usual_max = if is_busy { round_micros / 20 } else { round_micros };
+        let delay_max = if is_late { 20 * round_micros } else { usual_max };
+        let delay = Duration::from_micros(1 + archive.rng.below(delay_max));
+        self.schedule(self.now + delay, SimEvent::Archive { node, life });
+    }
+
+    /// Decides how the store treats the next calls of a node.
+    fn disturb_archive(&mut self, node: usize) {
+        let Some(archive) = &mut self.archive else { return };
+        let rng = &mut archive.rng;
+        if self.now >= archive.outage.0 && rng.chance(1, 200 * self.nodes.len() as u64) {
+            let end = self.now + Duration::from_millis(rng.below(3_000));
+            archive.outage = (end, rng.chance(1, 2).then_some(node));
+        }
+        let is_down = self.now < archive.outage.0 && archive.outage.1.is_none_or(|it| it == node);
+        archive.objects.set_down(is_down && !self.calm);
+        archive
+            .objects
+            .set_failures(rng.bits(), if self.calm { 0 } else { archive.failure_percent });
+    }
+
+    /// The view of a node that belongs to the cluster, and knows its id.
+    fn member_view(&self, node: usize) -> Option<MemberView> {
+        let process = self.nodes[node].process.as_ref()?;
+        let (replica, skew) = (process.shell.replica(), self.nodes[node].skew_micros);
+        // A retention of seconds means nothing to a clock that jumps by more.
+        let wall =
+            self.wall(node).saturating_add_signed(skew.clamp(-SKEW_MICROS, SKEW_MICROS) - skew);
+        // The founding of a foreign directory has no time, and its entries are made up.
+        let founding = replica.greeting().founding.filter(|founding| founding.at_ms > 0)?;
+        let (wall, store) = (UnixTime(wall / 1000), process.writer.store());
+        let view = MemberView::new(self.local(node), wall, founding, &replica.status(), &store);
+        Some(MemberView { is_stopping: process.stopping, written: wall, ..view })
+    }
+
+    /// Returns true if either uploader has more to do.
+    fn step_uploaders(&mut self, node: usize) -> Option<bool> {
+        let is_reading = self.await_archive_read(node).is_some();
+        let view = self.member_view(node)?;
+        let (archive, SimNode { process, disk, .. }) =
+            (self.archive.as_mut()?, &mut self.nodes[node]);
+        let (process, log) = (process.as_mut()?, view.identity.founding.id);
+        let threads = process.archive.get_or_insert_with(|| {
+            let folder = LogFolder { store: Arc::new(archive.objects.clone()), log };
+            Box::new(ArchiveThreads {
+                entries: EntryUploader::new(folder.clone(), archive.schedule),
+                snapshots: SnapshotUploader::new(folder, archive.schedule),
+                read: None,
+            })
+        });
+        let mut member = Member {
+            replica: process.shell.replica(),
+            disk,
+            store: process.writer.store(),
+            inputs: Vec::new(),
+        };
+        let (before, bytes) = (threads.entries.head(), archive.objects.uploaded_bytes());
+        let next = if is_reading { Next::Step } else { threads.entries.step(&view, &mut member) };
+        let (head, has_uploaded) =
+            (threads.entries.head(), archive.objects.uploaded_bytes() > bytes);
+        let other =
+            head.map_or(Next::Pause, |head| threads.snapshots.step(&view, &head, &mut member));
+        archive.has_reported_gap |= head.is_some_and(|head| head.gap_time.is_some())
+            || threads.snapshots.progress().loss.is_some();
+        let inputs = member.inputs;
+        if has_uploaded {
+            archive.log = Some(log);
+            self.note(node, [60, view.commit, 0], || format!("uploads after {before:?}"));
+            self.check_archived_entries(before.map_or(0, |head| head.last));
+        }
+        if !inputs.is_empty() {
+            self.step(node, inputs);
+        }
+        if next == Next::Read {
+            self.begin_archive_read(node);
+        }
+        Some(next != Next::Pause || other != Next::Pause)
+    }
+
+    fn begin_archive_read(&mut self, node: usize) {
+        self.turn(node, |process, now| {
+            let (inbox, deadline) = (Arc::<LoopInbox>::default(), now + Duration::from_millis(40));
+            let reply_to = ReplyTo { inbox: Arc::clone(&inbox) as _, ticket: 0, deadline };
+            let handle = process.shell.ask(now, Request::Read, reply_to);
+            if let Some(threads) = &mut process.archive {
+                threads.read = Some((handle, deadline, inbox));
+            }
+        });
+    }
+
+    /// Passes on the answer to a node's read. `Some` while the node still waits for it.
+    fn await_archive_read(&mut self, node: usize) -> Option<()> {
+        let now = self.local(node);
+        let process = self.nodes[node].process.as_mut()?;
+        let threads = process.archive.as_mut()?;
+        let (handle, deadline, inbox) = threads.read.take()?;
+        let answer = inbox.0.lock().pop();
+        match answer {
+            Some((_, Answer::MayRead)) => {
+                threads.entries.read_granted(process.shell.replica().status().commit);
+            }
+            Some(_) => {}
+            None if now < deadline => {
+                threads.read = Some((handle, deadline, inbox));
+                return Some(());
+            }
+            None => _ = self.turn(node, |process, now| process.shell.cancel(now, handle)),
+        }
+        None
+    }
+}

@@ -1,0 +1,381 @@
+//! The threads of a node that use its disk: one writes the log, another one writes and verifies
+//! snapshots and makes spare segments.
+
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use nodesync_base::clock::Now;
+use nodesync_base::types::{NodeId, SnapshotMeta};
+use nodesync_raft::replica::{Input, Standing, StoredAppend};
+use nodesync_raft::wal::{WalError, is_full};
+use nodesync_store::{Snapshot, SnapshotError};
+
+use crate::features::Feature;
+use crate::mutant::Mutant;
+use crate::state::{ChunkPacket, IncomingSnapshot, SimEvent, Storage};
+use crate::world::World;
+use crate::{LogJob, words};
+
+/// The interval at which the log tries a full disk again.
+const FULL_RETRY: Duration = Duration::from_millis(200);
+
+/// The interval at which a spare segment tries a full disk again.
+const SPARE_RETRY: Duration = Duration::from_secs(1);
+
+/// The interval between two measurements of the disk.
+const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The length of a chunk. It is short, so that a snapshot takes several.
+const CHUNK_BYTES: u64 = 700;
+
+/// In calm, only this much of a snapshot is sent slowly. At the 7 kB a second of the slowest seeds,
+/// a few snapshots with JSON documents would take longer than a recovery may. Short snapshots
+/// stay slow: only then does a follower show that it needs one after the other for ever.
+const SLOW_BYTES_MAX: u64 = 50 * CHUNK_BYTES;
+
+impl World {
+    pub fn storage(&mut self, node: usize) -> Option<&mut Storage> {
+        self.nodes[node].process.as_mut().map(|process| &mut process.storage)
+    }
+
+    /// The log's thread gets a job.
+    pub fn persist(&mut self, node: usize, mut job: LogJob) {
+        let number = job.number;
+        if self.mutant == Some(Mutant::AckBeforeSync) {
+            for envelope in std::mem::take(&mut job.after) {
+                self.post(node, envelope);
+            }
+        }
+        self.load_appended(node, &job.records);
+        self.nodes[node].disk.push(job);
+        self.begin_sync(node);
+        if self.mutant == Some(Mutant::PersistedTooEarly) {
+            self.step(node, vec![Input::Persisted(number)]);
+        }
+    }
+
+    /// Begins to write all jobs that wait, unless a sync is under way.
+    fn begin_sync(&mut self, node: usize) {
+        let Some(life) = self.life(node) else { return };
+        if !self.nodes[node].disk.begin_sync() {
+            return;
+        }
+        // The faults of a disk: slow, or stalled until a later time.
+        let slow = self.now < self.nodes[node].disk_slow_until;
+        let factor = if slow { 50 } else { 1 };
+        let micros = self.plan.sync_micros / 2 + self.rng.below(self.plan.sync_micros);
+        let from = self.now.max(self.nodes[node].disk_stalled_until);
+        self.schedule(
+            from + Duration::from_micros(micros * factor),
+            SimEvent::Synced { node, life },
+        );
+    }
+
+    /// A sync ends. The messages that waited for it leave, then the replica learns of it.
+    pub fn synced(&mut self, node: usize) {
+        let jobs = match self.nodes[node].disk.end_sync() {
+            Ok(jobs) => jobs,
+            Err(WalError::Full) => return self.log_is_full(node),
+            // A failed sync is final: the system may have dropped the unsynced pages.
+            Err(error) => return self.exit(node, &error.to_string()),
+        };
+        self.note_durable(node);
+        let last = jobs.last().map_or(0, |job| job.number);
+        self.check_reach(node, last);
+        // A durable voter has caught up: its lost directories count no longer.
+        let machine = &mut self.nodes[node];
+        match machine.disk.synced.hard.standing {
+            Standing::Voter { .. } if !machine.rolled_back && machine.own.is_none() => {
+                machine.founded = true;
+                machine.ghosts.clear();
+            }
+            Standing::RolledBack => machine.rolled_back = false,
+            _ => {}
+        }
+        self.note(node, [5, last, 0], || format!("synced job {last}"));
+        // Votes and acknowledgements leave only now (§5.2, §5.3): their records are durable.
+        for envelope in jobs.into_iter().flat_map(|job| job.after) {
+            self.post(node, envelope);
+        }
+        let mut inputs = vec![Input::Persisted(last)];
+        let Some(storage) = self.storage(node) else { return };
+        if std::mem::take(&mut storage.log_full) {
+            inputs.push(Input::DiskFull(false));
+        }
+        if std::mem::take(&mut storage.new_snapshots) > 0 {
+            storage.measure_at = None;
+            self.nodes[node].disk.remove_older_snapshots();
+        }
+        self.want_spare(node);
+        self.begin_sync(node);
+        self.step(node, inputs);
+    }
+
+    /// The log has found no room. It tries again, and tells the replica once.
+    fn log_is_full(&mut self, node: usize) {
+        let Some(life) = self.life(node) else { return };
+        self.nodes[node].disk.was_full = true;
+        self.schedule(self.now + FULL_RETRY, SimEvent::SyncAgain { node, life });
+        let Some(storage) = self.storage(node) else { return };
+        if !std::mem::replace(&mut storage.log_full, true) {
+            self.step(node, vec![Input::DiskFull(true)]);
+        }
+    }
+
+    /// At a heartbeat: measures the store, and the disk if that is due.
+    pub fn measure_space(&mut self, node: usize) {
+        let machine = &mut self.nodes[node];
+        let Some(process) = &mut machine.process else { return };
+        // `synced` may have come too early for this. A real node waits for the snapshot's record.
+        machine.disk.remove_older_snapshots();
+        let mut inputs = vec![process.measure_store()];
+        if process.storage.measure_at.is_none_or(|at| self.now >= at) {
+            process.storage.measure_at = Some(self.now + MEASURE_INTERVAL);
+            match machine.disk.trim_and_measure() {
+                Ok(_) if self.mutant == Some(Mutant::NoDiskReserve) => {}
+                Ok(space) => inputs.push(Input::DiskMeasured(space)),
+                Err(error) => return self.exit(node, &error.to_string()),
+            }
+        }
+        self.step(node, inputs);
+    }
+
+    /// Orders a spare segment, if the log wants one.
+    pub fn want_spare(&mut self, node: usize) {
+        let Some(life) = self.life(node) else { return };
+        let Some(job) = self.nodes[node].disk.spare_wanted() else { return };
+        let Some(storage) = self.storage(node) else { return };
+        storage.spare = Some(job);
+        let at = self.now + Duration::from_micros(self.rng.below(self.plan.snapshot_micros));
+        self.schedule(at, SimEvent::MakeSpare { node, life });
+    }
+
+    /// A spare segment is made. After there was no room, another attempt begins.
+    pub fn make_spare(&mut self, node: usize) {
+        let Some(life) = self.life(node) else { return };
+        let Some(storage) = self.storage(node) else { return };
+        let failed_before = storage.spare_failed;
+        let Some(job) = storage.spare.take() else { return self.look_for_spare(node) };
+        let may_wait = !job.is_urgent() && self.plan.has(Feature::StuckLogs);
+        let made = job.run();
+        let Some(storage) = self.storage(node) else { return };
+        match made {
+            Ok(()) => {
+                storage.spare_failed = false;
+                if failed_before {
+                    self.step(node, vec![Input::DiskFull(false)]);
+                }
+            }
+            // The next sync orders another one.
+            Err(error) if is_full(&error) && may_wait && !failed_before => {}
+            Err(error) if is_full(&error) => {
+                storage.spare_failed = true;
+                self.schedule(self.now + SPARE_RETRY, SimEvent::MakeSpare { node, life });
+                if !failed_before {
+                    self.step(node, vec![Input::DiskFull(true)]);
+                }
+            }
+            Err(error) => self.exit(node, &error.to_string()),
+        }
+    }
+
+    /// There was no room for a spare segment. Since then the log may have gained one: a segment
+    /// that it needs no longer.
+    fn look_for_spare(&mut self, node: usize) {
+        let has_spare = self.nodes[node].disk.has_spare();
+        let Some(storage) = self.storage(node) else { return };
+        // The log has room again.
+        if has_spare && std::mem::take(&mut storage.spare_failed) {
+            self.step(node, vec![Input::DiskFull(false)]);
+        }
+        self.want_spare(node);
+    }
+
+    /// The apply thread takes a snapshot of its state.
+    pub fn take_snapshot(&mut self, node: usize, meta: SnapshotMeta) {
+        self.prepare_snapshot(node);
+        let Some(process) = &mut self.nodes[node].process else { return };
+        let (life, applied) = (process.life, process.writer.applied());
+        if process.writer.store().open_transactions().iter().any(|open| open.is_prepared) {
+            self.coverage.groups.count("snapshots with a transaction in doubt");
+        }
+        let snapshot = process.writer.snapshot_with_changes();
+        // The snapshot belongs between two entries, exactly behind the one that the replica has
+        // named.
+        if applied != meta {
+            return self.fail("a snapshot is of its index", format!("{meta:?} at {applied:?}"));
+        }
+        self.check_snapshot(node, &snapshot);
+        let Some(storage) = self.storage(node) else { return };
+        storage.snapshots.push_back(snapshot);
+        let at = self.in_snapshot_time();
+        self.schedule(at, SimEvent::SnapshotWritten { node, life });
+    }
+
+    /// The time at which work on a snapshot that begins now ends.
+    fn in_snapshot_time(&mut self) -> Now {
+        self.now + Duration::from_micros(500 + self.rng.below(self.plan.snapshot_micros))
+    }
+
+    /// A snapshot of the node's own state has been written, or could not be.
+    pub fn snapshot_written(&mut self, node: usize) {
+        let Some(snapshot) = self.storage(node).and_then(|storage| storage.snapshots.pop_front())
+        else {
+            return;
+        };
+        let meta = snapshot.meta();
+        if !self.calm && self.rng.chance(self.plan.snapshots_failed, 1000) {
+            self.pass_stubs(node, false);
+            return self.step(node, vec![Input::SnapshotFailed]);
+        }
+        let written = self.nodes[node].disk.write(snapshot);
+        self.pass_stubs(node, written.is_ok());
+        match written {
+            Ok(bytes) => {
+                self.note(node, [7, meta.index, 0], || {
+                    format!("has snapshot {}", words::meta(&meta))
+                });
+                self.check_key_files(node, meta);
+                self.save_flushes(node, meta.index);
+                self.tidy_snapshots(node);
+                self.step(node, vec![Input::SnapshotTaken { meta, bytes }]);
+            }
+            // It has found no room, or must copy a value that is not healed yet.
+            Err(error) if is_full(&error) || error.kind() == ErrorKind::InvalidData => {
+                self.step(node, vec![Input::SnapshotFailed]);
+            }
+            Err(error) => self.exit(node, &error.to_string()),
+        }
+    }
+
+    /// There is a new snapshot: the older ones may go with the next sync.
+    fn tidy_snapshots(&mut self, node: usize) {
+        let Some(storage) = self.storage(node) else { return };
+        storage.new_snapshots += 1;
+        let waiting = storage.new_snapshots;
+        self.oracle.waiting_snapshots_max = self.oracle.waiting_snapshots_max.max(waiting);
+    }
+
+    /// A chunk of a snapshot comes to its node. The last one makes the snapshot ready to be
+    /// verified.
+    pub fn chunk_arrives(&mut self, packet: &ChunkPacket) {
+        let ChunkPacket { from, to: node, generation, ref chunk, .. } = *packet;
+        let peer = self.nodes[from].id;
+        let life = self.life(node);
+        let machine = &mut self.nodes[node];
+        let (Some(process), Some(life)) = (&mut machine.process, life) else { return };
+        let (current, incoming) = process.storage.incoming.entry(from).or_default();
+        if generation < *current {
+            return; // It comes from a connection that has been replaced.
+        }
+        // A new connection begins its snapshot anew.
+        if generation > *current {
+            (*current, *incoming) = (generation, None);
+        }
+        let taken = IncomingSnapshot::take(incoming, machine.disk.snapshots(), peer, chunk);
+        let lacks_space = taken.as_ref().is_err_and(is_full);
+        let complete = taken.unwrap_or_else(|_| {
+            *incoming = None;
+            None
+        });
+        if let Some(part) = complete {
+            process.storage.parts.push_back((from, chunk.meta, part));
+            let at = self.in_snapshot_time();
+            self.schedule(at, SimEvent::SnapshotVerified { node, life });
+        } else if lacks_space && self.plan.has(Feature::FullDisks) {
+            self.step(node, vec![Input::NoSpaceForSnapshot(chunk.total)]);
+        }
+    }
+
+    /// A snapshot from a peer has been verified and is durable, or it is damaged.
+    pub fn snapshot_verified(&mut self, node: usize) {
+        let Some((from, meta, part)) = self.storage(node).and_then(|s| s.parts.pop_front()) else {
+            return;
+        };
+        let from = self.nodes[from].id;
+        let verified = self.nodes[node].disk.verify(part, meta);
+        let text = || {
+            let damage = verified.as_ref().err().map(ToString::to_string);
+            let outcome = damage.as_deref().unwrap_or("sound");
+            format!("snapshot {} from {from}: {outcome}", words::meta(&meta))
+        };
+        self.note(node, [8, meta.index, u64::from(verified.is_ok())], text);
+        match verified {
+            Ok(snapshot) => self.accept_snapshot(node, from, snapshot),
+            Err(SnapshotError::Io(error)) if !is_full(&error) => {
+                self.exit(node, &error.to_string())
+            }
+            // Damaged, or no room: the leader will send it again.
+            Err(_) => {}
+        }
+    }
+
+    /// Gives the replica a peer's state, which is durable.
+    pub fn accept_snapshot(&mut self, node: usize, from: NodeId, snapshot: Snapshot) {
+        self.save_flushes(node, snapshot.meta().index);
+        self.tidy_snapshots(node);
+        self.turn(node, |process, now| {
+            process.shell.snapshot_arrived(now, from, Box::new(snapshot));
+        });
+    }
+
+    /// Begins to send a snapshot.
+    pub fn send_snapshot(&mut self, from: usize, to: usize, generation: u64, meta: SnapshotMeta) {
+        let (Some(life), peer) = (self.life(from), self.nodes[to].id) else { return };
+        let Ok(snapshot) = self.nodes[from].disk.open_to_send(meta, CHUNK_BYTES) else {
+            // A newer snapshot has taken its place. The replica will ask for that one.
+            return self.step(from, vec![Input::SnapshotSent { to: peer, sent: false }]);
+        };
+        self.note(from, [14, to as u64, meta.index], || {
+            format!("sends snapshot {} to {peer}", words::meta(&meta))
+        });
+        if let Some(process) = &mut self.nodes[from].process {
+            let term = process.shell.replica().status().term;
+            process.storage.outgoing.insert(to, (term, snapshot));
+            self.schedule(self.now, SimEvent::SendChunk { from, to, life, generation });
+        }
+    }
+
+    /// The thread of a link reads evicted entries and sends them. Now and then the read fails.
+    pub fn send_stored(&mut self, from: usize, append: StoredAppend) {
+        let wanted = append.entries;
+        let fails = !self.calm && self.rng.chance(self.plan.snapshots_failed, 20_000);
+        match self.read_stored(from, wanted) {
+            Some(entries) if !fails => {
+                let bytes = entries.iter().map(|entry| entry.encoded_len()).sum();
+                self.oracle.stored_append_max = self.oracle.stored_append_max.max(bytes);
+                self.post(from, append.complete(entries));
+            }
+            _ => self.step(from, vec![Input::EntriesUnreadable(wanted.last)]),
+        }
+    }
+
+    /// The thread of a link sends the next chunk of a snapshot, or has sent the last one.
+    pub fn send_chunk(&mut self, from: usize, to: usize, generation: u64) {
+        let (Some(life), peer) = (self.life(from), self.nodes[to].id) else { return };
+        let fails = !self.calm && self.rng.chance(self.plan.snapshots_failed, 5_000);
+        // The connection breaks in the middle of the snapshot.
+        if fails {
+            self.break_link(from, to);
+        }
+        let is_connected = self.is_connected(from, to, generation);
+        let Some(storage) = self.storage(from) else { return };
+        let Some((term, snapshot)) = storage.outgoing.get_mut(&to) else { return };
+        let sent = match (is_connected, snapshot.next(*term)) {
+            (true, Ok(Some(chunk))) => {
+                let is_slow = !self.calm || chunk.offset < SLOW_BYTES_MAX;
+                self.check_transfer(from, to, &chunk);
+                self.dispatch_chunk(from, to, generation, chunk);
+                let at = if is_slow { self.in_snapshot_time() } else { self.now };
+                return self.schedule(at, SimEvent::SendChunk { from, to, life, generation });
+            }
+            (true, Ok(None)) => true,
+            _ => false,
+        };
+        storage.outgoing.remove(&to);
+        self.note(from, [15, to as u64, u64::from(sent)], || {
+            format!("snapshot to {peer}: {}", if sent { "sent" } else { "not sent" })
+        });
+        self.step(from, vec![Input::SnapshotSent { to: peer, sent }]);
+    }
+}

@@ -1,0 +1,61 @@
+//! A node keeps the states before flushes, at the same moments as `node/workers/flushes.rs`.
+
+use std::io;
+
+use nodesync_base::types::{Index, UnixTime};
+use nodesync_raft::replica::LogRead;
+use nodesync_raft::testing::MemoryDisk;
+use nodesync_storage::archive::flushed::{KeptFlushes, NodeState};
+
+use crate::features::Feature;
+use crate::world::{SimNode, World};
+
+impl World {
+    /// A new process finds its kept states. They never expire, because clocks jump.
+    pub fn open_kept_flushes(&mut self, node: usize) {
+        let SimNode { process, disk, .. } = &mut self.nodes[node];
+        if let Some(process) = process.as_mut().filter(|_| self.plan.has(Feature::KeptFlushes)) {
+            let (files, relied_on) = (disk.files.clone(), disk.synced.snapshot.index);
+            process.storage.kept_flushes =
+                KeptFlushes::open(files, disk.snapshots(), relied_on, u64::MAX).ok();
+        }
+    }
+
+    /// The kept states of a running node, if the run has that feature.
+    pub fn kept_flushes(
+        &self,
+        node: usize,
+    ) -> Option<(&KeptFlushes<MemoryDisk>, NodeState<'_, MemoryDisk>)> {
+        let process = self.nodes[node].process.as_ref()?;
+        let kept = process.storage.kept_flushes.as_ref()?;
+        let state = NodeState {
+            snapshots: self.nodes[node].disk.snapshots(),
+            relied_on: process.shell.replica().status().snapshot,
+            now: UnixTime(self.wall(node) / 1000),
+            data_bytes: process.writer.store().stats().memory_with_tombstones(),
+            segment_bytes: self.plan.segment_bytes,
+        };
+        Some((kept, state))
+    }
+
+    /// The replica is about to learn of a snapshot at `covered`.
+    pub fn save_flushes(&self, node: usize, covered: Index) {
+        let SimNode { process: Some(process), disk, .. } = &self.nodes[node] else { return };
+        let Some((kept, state)) = self.kept_flushes(node) else { return };
+        let logged = |first| match process.shell.replica().read_committed(first, 300) {
+            LogRead::Cached(entries) => Ok(entries),
+            LogRead::Stored(stored) => disk.read_entries(stored),
+            LogRead::Dropped(_) => Err(io::ErrorKind::NotFound.into()),
+        };
+        let mut read = |first| process.writer.store().release_entries(logged(first)?);
+        // A server only logs the error.
+        let _ = kept.save(&state, covered, &mut read);
+    }
+
+    /// At a heartbeat: drops the states that must go.
+    pub fn trim_flushes(&self, node: usize) {
+        if let Some((kept, state)) = self.kept_flushes(node) {
+            let _ = kept.trim(&state);
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! The thread `index-expiry` of a node. It has its turns together with the sweep thread.
+
+use std::sync::Arc;
+
+use nodesync_service::{IndexExpiry, ReplyTo, SearchContext};
+
+use crate::state::temporary::{ExpiryThread, KeptAnswer};
+use crate::world::World;
+
+impl World {
+    /// Lets the thread take its answer and ask again. False if the node has no such thread.
+    pub fn expire_indexes(&mut self, node: usize) -> bool {
+        let (timeout, batch_len_max) = (self.plan.request_timeout, self.batch_len_max());
+        let has_thread = self.turn(node, |process, now| {
+            let (store, thread) = (process.writer.store(), &mut process.search.get_mut().expiry);
+            let mut answer = None;
+            if let Some((handle, deadline, inbox)) = &thread.asked {
+                answer = inbox.0.lock().take();
+                if answer.is_none() && *deadline <= now {
+                    answer = process.shell.cancel(now, *handle);
+                }
+                if answer.is_none() {
+                    return true;
+                }
+            }
+            if process.shell.replica().entry_time(now).is_none() || !IndexExpiry::is_needed(&store)
+            {
+                *thread = ExpiryThread::default();
+                return false;
+            }
+            let context = SearchContext {
+                store: &store,
+                cursors: &|| unreachable!("a drop opens no cursor"),
+                now: &|| now,
+                patience: timeout,
+                query_time: timeout,
+                bytes_max: 64 << 20,
+                batch_len_max,
+            };
+            let request = thread.expiry.next(&context, answer);
+            thread.asked = request.map(|request| {
+                let (inbox, deadline) = (Arc::<KeptAnswer>::default(), now + timeout);
+                let reply_to =
+                    ReplyTo { inbox: Arc::<KeptAnswer>::clone(&inbox), ticket: 0, deadline };
+                (process.shell.ask(now, request, reply_to), deadline, inbox)
+            });
+            true
+        });
+        has_thread == Some(true)
+    }
+}

@@ -1,0 +1,117 @@
+//! The jobs of a [`NodeView`](nodesync_service::NodeView) that the simulator leaves out, and why.
+//!
+//! No run can find a bug in the server's code for these jobs; only tests with real threads can. The
+//! simulated jobs are in `sessions`. Two of them are partial: `answer` knows only PUBLISH and fails
+//! the run for any other question, and `listen` has no waiting messages to pass on, because
+//! `clients/pubsub.rs` delivers each at once.
+
+use std::sync::Arc;
+
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Key, MemberChange, Rejected};
+use nodesync_protocol::{Answered, Migration, Profile, Reply, RunKeys, Unblocked, Work};
+use nodesync_service::{
+    Administration, AwaitedEntry, ChangeSource, KeyTracking, Kind, Monitoring, Prefetching, Signal,
+    Throttling, WakeUps, WorkPermit,
+};
+
+use super::sessions::RecordingView;
+
+/// Only the node's progress wakes a client. Readers of CHANGES look again at random times
+/// (`clients/changes.rs`), no client calls WAIT or CLIENT UNBLOCK, and a permit is always free.
+/// Clients that wait for an element or a script are woken by `pops` and `scripts`.
+impl WakeUps for RecordingView<'_> {
+    fn wake_at(&self, signal: &Signal) {
+        if matches!(signal, Signal::Progress) {
+            self.process.awaiting_progress.borrow_mut().insert(self.connection);
+        }
+    }
+
+    fn end_wait(&self) {}
+
+    fn unblocked(&self) -> Option<Unblocked> {
+        None
+    }
+}
+
+/// The driver holds nothing back. Only large values need a permit, and those of simulated sessions
+/// are small. A server's session refuses a write early if memory is full; here the write goes on to
+/// the replica, whose own refusals are the ones that `memory` checks.
+impl Throttling for RecordingView<'_> {
+    fn work_permit(&self) -> Option<WorkPermit> {
+        Some(Arc::new(()))
+    }
+
+    fn has_room_to_overlap(&self, _: usize) -> bool {
+        true
+    }
+
+    fn growth_refusal(&self) -> Option<Rejected> {
+        None
+    }
+}
+
+/// No client calls MEMBER, MIGRATE, CLIENT PAUSE or CLIENT KILL. The `operators` propose changes of
+/// the members directly at a shell. MIGRATE logs nothing but transactions with a watched key.
+impl Administration for RecordingView<'_> {
+    fn change_members(&self, _: &MemberChange) -> Option<Reply> {
+        Some(Reply::error("ERR the members of this node do not change"))
+    }
+
+    fn migrate(&self, _: &Arc<Migration>) -> Option<Reply> {
+        Some(Reply::error("ERR there is no other server"))
+    }
+
+    fn paused_until(&self, _: &Work) -> Option<Now> {
+        None
+    }
+
+    fn has_closed_itself(&self) -> bool {
+        false
+    }
+
+    fn must_rediscover(&self, _: &Profile) -> bool {
+        false
+    }
+}
+
+/// No session turns CLIENT TRACKING on. Its races are those between real threads, which are not
+/// modelled. `groups/followers` uses the table of tracked keys directly, for moves of slots.
+impl KeyTracking for RecordingView<'_> {
+    fn track(&self, _: &RunKeys) {}
+
+    fn end_tracked_writes(&self, _: u64, _: &[ChangeSource]) {}
+
+    fn invalidate(&self, _: &[Key]) {}
+}
+
+/// No client reads statistics, calls MONITOR or HOTKEYS, or has a password.
+impl Monitoring for RecordingView<'_> {
+    fn is_monitored(&self) -> bool {
+        false
+    }
+
+    fn counts_keys(&self) -> bool {
+        false
+    }
+
+    fn count(&self, _: Kind) {}
+
+    fn count_answered(&self, _: &Profile, _: &Answered, _: Option<AwaitedEntry>) {}
+
+    fn rest(&self, _: &Profile) {}
+
+    fn count_refused_for_memory(&self, _: u64) {}
+
+    fn note_wrong_password(&self) {}
+}
+
+/// Virtual time has no cache misses. So a client never yields its turn for a common prefetch, as
+/// the clients of a server's crowded loop do before an eventual read.
+impl Prefetching for RecordingView<'_> {
+    fn prefetch(&self, _: &[u8]) {}
+
+    fn is_in_crowd(&self) -> bool {
+        false
+    }
+}

@@ -1,0 +1,100 @@
+//! The thread of a node that pops for clients that wait for elements, with the real
+//! [`WaitingPops`](nodesync_service::WaitingPops): `node/workers/pop.rs` does the same with a thread
+//! that waits.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Entry, UnixTime};
+use nodesync_service::groups::GroupInput;
+use nodesync_service::{PopWork, ReplyTo, Served, SharedInbox, other_proposer, own_request};
+
+use crate::state::{ReadOwner, SimClient, SimEvent};
+use crate::world::World;
+
+impl World {
+    /// The thread of a node that pops for its clients wakes up.
+    pub fn pop_for_clients(&mut self, node: usize) {
+        let wall = UnixTime(self.wall(node) / 1_000);
+        let mut jobs = Vec::new();
+        let has_asked = self.turn(node, |process, now| {
+            process.pops_at = None;
+            let PopWork { requests, wants, reads } =
+                process.pops.borrow_mut().next_work(now, &process.writer.store(), wall);
+            jobs = reads;
+            if let Some(thread) = process.groups.as_ref().filter(|_| !wants.is_empty()) {
+                thread.inbox.push(GroupInput::Wants(wants));
+            }
+            let has_asked = !requests.is_empty();
+            for (ticket, request) in requests {
+                let inbox = Arc::new(SharedInbox(Arc::clone(&process.pop_inbox) as _));
+                process.shell.ask(now, request, ReplyTo { inbox, ticket, deadline: Now(u64::MAX) });
+            }
+            has_asked
+        });
+        jobs.into_iter().for_each(|(key, job)| self.submit_read(node, job, ReadOwner::Pops(key)));
+        if has_asked == Some(true) && !self.calm && self.rng.chance(1, 4) {
+            self.lose_waiting_client(node);
+        }
+        self.wake_pops(node);
+        self.wake_groups(node);
+    }
+
+    /// A node has applied an entry, whose pops may change the turns.
+    pub fn note_pops(&mut self, node: usize, entry: &Entry) {
+        let (now, id) = (self.local(node), self.nodes[node].id);
+        let Some(process) = &self.nodes[node].process else { return };
+        let proposer = other_proposer(entry, own_request(entry, id, process.life));
+        process.pops.borrow_mut().note_pops(now, proposer, process.writer.pop_attempts());
+    }
+
+    /// A client that waits for an element leaves soon, while one is on its way.
+    fn lose_waiting_client(&mut self, node: usize) {
+        let waits = |client: &SimClient| {
+            let (connection, request) = (client.connection?, *client.open.front()?);
+            let is_here = self.connections[connection].node == node;
+            (is_here && self.load.requests[request].awaits_element())
+                .then_some(SimEvent::HangUp { connection, request })
+        };
+        let mut leaving: Vec<SimEvent> = self.load.clients.iter().filter_map(waits).collect();
+        if !leaving.is_empty() {
+            let event = leaving.swap_remove(self.rng.below(leaving.len() as u64) as usize);
+            let at = self.soon(5);
+            self.schedule(at, event);
+        }
+    }
+
+    /// Gives the elements that have come to the clients that wait for them, and lets the thread
+    /// wake up if there is work for it.
+    pub fn wake_pops(&mut self, node: usize) {
+        let now = self.local(node);
+        let Some(process) = &mut self.nodes[node].process else { return };
+        let mut served = process.pops.borrow_mut().take_settled();
+        for (ticket, answer) in std::mem::take(&mut *process.pop_inbox.0.lock()) {
+            let Served { woken, doubtful } =
+                process.pops.borrow_mut().answered(now, ticket, answer);
+            served.extend(woken);
+            self.coverage.popped += 1;
+            if doubtful > 0 {
+                self.load.lossy.insert((node, process.life));
+            }
+        }
+        let next_at = process.pops.borrow().next_at();
+        let life = process.life;
+        served.into_iter().for_each(|connection| self.has_turn_soon(connection));
+        let Some(at) = next_at.map(|at| self.globally(node, at).max(self.now)) else { return };
+        let Some(process) = &mut self.nodes[node].process else { return };
+        if process.pops_at.is_none_or(|pops_at| at < pops_at) {
+            process.pops_at = Some(at);
+            let late = Duration::from_micros(self.rng.below(self.plan.wake_micros));
+            self.schedule(at + late, SimEvent::Pop { node, life });
+        }
+    }
+
+    /// True if no element is on its way to a client, or back.
+    pub fn pops_are_idle(&self) -> bool {
+        let mut processes = self.nodes.iter().filter_map(|node| node.process.as_ref());
+        processes.all(|process| process.pops.borrow().is_idle())
+    }
+}

@@ -1,0 +1,49 @@
+//! The reader threads. Each job is an event with a delay of its own, so jobs overtake each other,
+//! and meet writes, flushes and moves.
+
+use std::time::Duration;
+
+use nodesync_service::groups::GroupInput;
+use nodesync_store::ReaderJob;
+
+use crate::features::Feature;
+use crate::state::{ReadOwner, SimEvent};
+use crate::world::World;
+
+/// The longest usual delay of a job, in microseconds, …
+const READ_MICROS: u64 = 300;
+
+/// … and that of a slow one. In a batch half are slow, so that writes come between them.
+const SLOW_READ_MICROS: u64 = 20_000;
+
+impl World {
+    /// Hands a job to the readers of a node.
+    pub fn submit_read(&mut self, node: usize, job: ReaderJob, owner: ReadOwner) {
+        let Some(life) = self.life(node) else { return };
+        let is_slow = !self.calm && self.rng.chance(1, if job.is_in_batch() { 2 } else { 8 });
+        let micros = 1 + self.rng.below(if is_slow { SLOW_READ_MICROS } else { READ_MICROS });
+        let event = SimEvent::ColdRead { node, life, job, owner };
+        self.schedule(self.now + Duration::from_micros(micros), event);
+    }
+
+    /// A reader runs a job, and wakes its owner.
+    pub fn run_read(&mut self, node: usize, job: ReaderJob, owner: ReadOwner) {
+        let Some(process) = &self.nodes[node].process else { return };
+        self.coverage.exercise(Feature::Tiering);
+        if !job.run(&process.writer.store()) {
+            return;
+        }
+        match owner {
+            ReadOwner::Apply => {}
+            ReadOwner::Connection(connection) => self.has_turn_soon(connection),
+            ReadOwner::Groups => {
+                self.tell_groups(node, GroupInput::Loaded);
+                self.wake_groups(node);
+            }
+            ReadOwner::Pops(key) => {
+                process.pops.borrow_mut().changed(&key);
+                self.wake_pops(node);
+            }
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! The threads of search: real jobs, which wait for their indexes, and the thread `index`, of which
+//! each turn is an event. A turn takes one document, so writes, queries and faults meet builds.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nodesync_raft::wal::{Crashes, Disk};
+use nodesync_search::{Cursors, IndexFailure};
+use nodesync_service::groups::GroupInput;
+use nodesync_service::{SearchProgress, Ticket};
+use nodesync_storage::IndexFiles;
+use nodesync_store::{SaveContext, Store};
+
+use crate::features::Feature;
+use crate::search::run_once;
+use crate::state::{FORWARDED, SimEvent};
+use crate::world::World;
+
+/// The longest time between two turns of the thread `index`, in microseconds.
+const TURN_MICROS: u64 = 3_000;
+
+/// The rows of a batch with [`Feature::SearchBatches`].
+const BATCH_LEN: usize = 4;
+
+/// The pause between two turns while an index waits for a damaged document, or for a replay.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+impl World {
+    /// Lets the threads wake up when there is work for them.
+    pub fn wake_search(&mut self, node: usize) {
+        let Some(process) = &self.nodes[node].process else { return };
+        let (life, has_news) = (process.life, process.writer.store().indexes().take_news());
+        let mut threads = process.search.borrow_mut();
+        let begins_indexing = has_news && !std::mem::replace(&mut threads.is_indexing, true);
+        let due = threads.jobs.iter().map(|(at, ..)| self.globally(node, *at).max(self.now)).min();
+        let due = due.filter(|due| threads.job_at.is_none_or(|job_at| *due < job_at));
+        threads.job_at = due.or(threads.job_at);
+        drop(threads);
+        if let Some(at) = due {
+            let late = Duration::from_micros(1 + self.rng.below(self.plan.wake_micros));
+            self.schedule(at + late, SimEvent::Search { node, life });
+        }
+        if begins_indexing {
+            self.schedule_indexer(node, life);
+        }
+    }
+
+    /// The most rows or keys of a batch.
+    pub fn batch_len_max(&self) -> usize {
+        if self.plan.has(Feature::SearchBatches) { BATCH_LEN } else { usize::MAX }
+    }
+
+    /// The jobs of a node that are due run once.
+    pub fn run_searches(&mut self, node: usize) {
+        let (now, patience) = (self.local(node), self.plan.request_timeout);
+        let batch_len_max = self.batch_len_max();
+        let Some(process) = &mut self.nodes[node].process else { return };
+        let (store, threads) = (process.writer.store(), process.search.get_mut());
+        threads.job_at = None;
+        let has_batches = self.plan.has(Feature::SearchBatches);
+        let cursors = threads.cursors.get_or_insert_with(|| {
+            let seed = if has_batches { self.rng.below(u64::MAX) } else { 0 };
+            RefCell::new(Cursors::new(seed, usize::MAX))
+        });
+        let due: Vec<_> = threads.jobs.extract_if(.., |(at, ..)| *at <= now).collect();
+        let (mut connections, mut calls) = (Vec::new(), Vec::new());
+        for (_, way, mut job) in due {
+            match run_once(&mut job, &store, cursors, now, patience, batch_len_max) {
+                SearchProgress::Later(at) => {
+                    self.coverage.queries_parked += 1;
+                    threads.jobs.push((at, way, job));
+                }
+                SearchProgress::Done(end) if way >= FORWARDED => {
+                    calls.push(GroupInput::Searched((way - FORWARDED) as Ticket, end));
+                }
+                SearchProgress::Done(end) => {
+                    threads.ends.insert(way, end);
+                    connections.push(way);
+                }
+            }
+        }
+        calls.into_iter().for_each(|input| self.tell_groups(node, input));
+        connections.into_iter().for_each(|connection| self.has_turn_soon(connection));
+        self.wake_search(node);
+    }
+
+    /// The thread `index` has a turn.
+    pub fn run_indexer(&mut self, node: usize) {
+        self.tend_index_cache(node);
+        let Some(process) = &mut self.nodes[node].process else { return };
+        let (life, has_worked) = (process.life, process.writer.store().work_on_indexes());
+        let awaits_repair = (process.writer.store().indexes().all().iter())
+            .any(|index| matches!(index.failure(), Some(IndexFailure::DocumentDamaged(_))));
+        let waits = awaits_repair || process.writer.store().indexes().awaits_replay();
+        process.search.get_mut().is_indexing = has_worked || waits;
+        if has_worked {
+            self.schedule_indexer(node, life);
+        } else if waits {
+            self.schedule(self.now + RETRY_PAUSE, SimEvent::Index { node, life });
+        } else if self.nodes[node].traced_start.is_none() {
+            // A node in a crash loop may lack its indexes.
+            self.check_indexes(node);
+        }
+    }
+
+    /// A starting node finds its files, and now and then a damaged one.
+    pub fn open_index_cache(&mut self, node: usize, store: &Store) {
+        if !self.plan.has(Feature::IndexCache) {
+            return;
+        }
+        let disk = Arc::clone(&self.nodes[node].index_files);
+        for (name, len) in disk.list().unwrap_or_default() {
+            if self.rng.chance(1, 8) {
+                disk.flip_bit(&name, self.rng.below(len * 8) as usize);
+            }
+        }
+        let crashes = self.nodes[node].traced_start.as_ref().and_then(|it| it.trace.crashes());
+        let is_suspect = crashes.is_some_and(Crashes::disables_indexes);
+        store.indexes().open_cache(Box::new(IndexFiles(disk)), is_suspect);
+    }
+
+    /// The thread `index-cache` may have a turn, also in the middle of an entry's changes.
+    fn tend_index_cache(&mut self, node: usize) {
+        let (now, has_cache) = (self.local(node), self.plan.has(Feature::IndexCache));
+        let Some(process) = self.nodes[node].process.as_mut().filter(|_| has_cache) else { return };
+        let (store, threads) = (process.writer.store(), process.search.get_mut());
+        if store.applied() >= process.shell.replica().awaited() {
+            store.indexes().end_replay();
+        }
+        let loads = store.indexes().cache_stats().loads;
+        self.coverage.indexes_loaded +=
+            loads - std::mem::replace(&mut threads.counted_loads, loads);
+        let headroom = if self.rng.chance(1, 200) { 0 } else { u64::MAX };
+        let is_cancelled = self.rng.chance(1, 50);
+        let context = SaveContext {
+            now,
+            disk_headroom: &|| headroom,
+            is_stopping: self.rng.chance(1, 4),
+            is_cancelled: &|| is_cancelled,
+        };
+        if self.rng.chance(1, 3) && threads.saver.tend(&store, &context) {
+            self.coverage.exercise(Feature::IndexCache);
+        }
+    }
+
+    fn schedule_indexer(&mut self, node: usize, life: u64) {
+        let at = self.now + Duration::from_micros(1 + self.rng.below(TURN_MICROS));
+        self.schedule(at, SimEvent::Index { node, life });
+    }
+}

@@ -1,0 +1,538 @@
+//! The server's end of client connections: a real session driver for each. Bytes arrive late and in
+//! pieces, and some clients take their replies slowly. `loops` gives each connection its turns.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nodesync_base::clock::Now;
+use nodesync_base::types::{
+    Index, Key, Level, NodeId, Outcome, Rejected, UnixTime, Version, Write,
+};
+use nodesync_base::values::cold;
+use nodesync_commands::{Command, Get, IncrBy};
+use nodesync_protocol::{
+    Access, BlockingPop, Job, JobEnd, Limits, Listening, Profile, Push, Question, Reply,
+    ServerInfo, Session,
+};
+use nodesync_raft::replica::Status;
+use nodesync_service::{
+    BlockedId, BlockingPops, ClientAnswer, Compacted, InFlight, Next, NodeCommands, NodeState,
+    Page, PopState, Request, Requester, SearchEnd, SearchJob, SessionDriver, StoreReads,
+};
+use nodesync_store::{ReaderJob, Store};
+
+use crate::features::Feature;
+use crate::mutant::Mutant;
+use crate::state::audience::Talk;
+use crate::state::{Process, ReadOwner, SimConnection, SimEvent, WaitsFor};
+use crate::world::World;
+
+/// The interval at which a client polls the progress of its node, in a seed without wake-ups.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The time-out of an upload. That of other requests may end before a ticket is announced.
+const UPLOAD_TIMEOUT_HEARTBEATS: u32 = 50;
+
+/// A driver's view of its node. It remembers local reads, which the checks look at afterwards.
+/// `left_out.rs` has the jobs of a node that it does not simulate.
+pub struct RecordingView<'a> {
+    /// The node's monotonic clock and its wall clock.
+    now: Now,
+    clock: UnixTime,
+    pub process: &'a Process,
+    store: &'a Store,
+    /// The connection, by which the node finds a client that waits for an element.
+    pub connection: usize,
+    /// The keys that were read locally, and the results.
+    local_reads: RefCell<Vec<(Key, Outcome)>>,
+    /// The key that an eventual session increments.
+    incremented: Cell<Option<Key>>,
+    /// What the client publishes and listens to.
+    pub talk: RefCell<Vec<Talk>>,
+    /// The jobs for readers. Without a list they run at once.
+    reads: Option<RefCell<Vec<ReaderJob>>>,
+}
+
+impl<'a> RecordingView<'a> {
+    /// A view at these moments of the node's two clocks.
+    pub fn new(
+        (now, wall): (Now, u64),
+        process: &'a Process,
+        store: &'a Store,
+    ) -> RecordingView<'a> {
+        let clock = UnixTime(wall / 1000);
+        let (connection, local_reads, incremented, talk) = Default::default();
+        RecordingView {
+            now,
+            clock,
+            process,
+            store,
+            connection,
+            local_reads,
+            incremented,
+            talk,
+            reads: None,
+        }
+    }
+
+    /// The view of a connection, whose cold reads take time.
+    fn of_connection(self, connection: usize) -> RecordingView<'a> {
+        RecordingView { connection, reads: Some(RefCell::default()), ..self }
+    }
+}
+
+impl NodeState for RecordingView<'_> {
+    fn now(&self) -> Now {
+        self.now
+    }
+
+    fn clock(&self) -> UnixTime {
+        self.clock
+    }
+
+    /// A turn takes no virtual time.
+    fn turn(&self) -> Now {
+        self.now
+    }
+
+    fn leader(&self) -> Option<NodeId> {
+        self.process.shell.replica().leader()
+    }
+
+    fn status(&self) -> Status {
+        self.process.shell.replica().status()
+    }
+
+    fn is_standby(&self) -> bool {
+        self.process.shell.is_standby()
+    }
+
+    fn level(&self) -> Level {
+        self.process.shell.replica().committed_members().level()
+    }
+
+    fn awaits_level(&self) -> bool {
+        self.process.shell.replica().awaits_level()
+    }
+
+    fn awaited(&self) -> Option<Index> {
+        self.process.awaited()
+    }
+
+    fn admit_merges(&self, newest: Version, len: usize) -> Result<(), Rejected> {
+        self.process.shell.admit_merges(self.now, newest, len)
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.process.stopping
+    }
+}
+
+impl StoreReads for RecordingView<'_> {
+    fn read(&self, command: &Command<'_>, clock: UnixTime) -> Outcome {
+        self.store.applied_view(clock).read(command)
+    }
+
+    fn read_local(&self, command: &Command<'_>, clock: UnixTime) -> Outcome {
+        let outcome = self.store.newest_view(clock).read(command);
+        if let Command::Get(Get { key }) = command
+            && !cold::has_declined()
+        {
+            self.local_reads.borrow_mut().push(((*key).into(), outcome.clone()));
+        }
+        outcome
+    }
+
+    fn store(&self) -> Option<&Store> {
+        Some(self.store)
+    }
+
+    fn submit_read(&self, job: ReaderJob) {
+        match &self.reads {
+            Some(reads) => reads.borrow_mut().push(job),
+            None => _ = job.run(self.store),
+        }
+    }
+
+    fn undrained(&self, commands: &[u8]) -> (Vec<u8>, Version) {
+        if let Some(Command::IncrBy(IncrBy { key, .. })) =
+            Command::decode_all(commands).find_map(Result::ok)
+        {
+            self.incremented.set(Some(key.into()));
+        }
+        self.store.undrained(commands)
+    }
+
+    fn changes(&self, since: Option<Index>, count: usize) -> Option<Result<Page, Compacted>> {
+        Some(self.process.feed.page(since, count))
+    }
+}
+
+impl NodeCommands for RecordingView<'_> {
+    /// No client asks another question: an error would show up as an unexpected reply.
+    fn answer(&self, _: &Profile, question: &Question) -> Reply {
+        let publication = match question {
+            Question::Publish(publication) => publication,
+            // The session itself writes a change of the eviction policies to the log.
+            Question::Configure(_) => return Reply::OK,
+            // Tracking changes the way of writes to the log. No client listens for invalidations.
+            Question::Track(_) | Question::TrackAhead(_) | Question::EndFormerTracking => {
+                return Reply::OK;
+            }
+            _ => return Reply::Error(format!("{question:?}").into()),
+        };
+        self.talk.borrow_mut().push(Talk::Publish(publication.clone()));
+        self.process.own_messages.borrow_mut().push(publication.clone());
+        Reply::Integer(0)
+    }
+
+    fn listen(&self, listening: &Listening, _: &mut dyn FnMut(&Push)) {
+        self.talk.borrow_mut().push(Talk::Listen(listening.clone()));
+    }
+
+    fn submit(&self, job: Job) {
+        self.process.scripts.borrow_mut().submit(self.now, self.connection, job);
+    }
+
+    fn job_end(&self) -> Option<JobEnd> {
+        let mut ends = self.process.job_ends.borrow_mut();
+        let oldest = ends.iter().position(|(connection, _)| *connection == self.connection)?;
+        Some(ends.remove(oldest).1)
+    }
+
+    fn search(&self, job: SearchJob) {
+        self.process.search.borrow_mut().jobs.push((self.now, self.connection, job));
+    }
+
+    fn search_end(&self) -> Option<SearchEnd> {
+        self.process.search.borrow_mut().ends.remove(&self.connection)
+    }
+}
+
+impl BlockingPops for RecordingView<'_> {
+    fn has_blocked_clients(&self, keys: &[Key]) -> bool {
+        self.process.pops.borrow().has_blocked_clients(keys)
+    }
+
+    fn block_on_keys(&self, pop: &Arc<BlockingPop>, must_ask: bool) -> BlockedId {
+        self.process.pops.borrow_mut().join(self.now, self.connection, Arc::clone(pop), must_ask)
+    }
+
+    fn pop_state(&self, id: BlockedId, is_over: bool) -> PopState {
+        self.process.pops.borrow_mut().state(id, is_over)
+    }
+
+    fn leave_queues(&self, id: BlockedId) {
+        self.process.pops.borrow_mut().leave(id);
+    }
+}
+
+/// Runs the work of a client loop, which must not read the disk.
+fn on_loop<T>(work: impl FnOnce() -> T) -> T {
+    let _rule = cold::forbid_reads();
+    work()
+}
+
+/// Lets a session go on until it has to wait, and returns its output.
+pub fn converse(driver: &mut SessionDriver, view: &RecordingView<'_>) -> Vec<u8> {
+    let mut output = Vec::new();
+    while let Next::Flush | Next::Yield = driver.next(view) {
+        output.append(&mut driver.output().take());
+    }
+    output.append(&mut driver.output().take());
+    output
+}
+
+/// A request in RESP, from its words.
+pub fn encoded(line: &str) -> Vec<u8> {
+    let count = line.split(' ').count();
+    let (mut text, mut digits) =
+        (String::with_capacity(line.len() + 16 * count), itoa::Buffer::new());
+    text.extend(["*", digits.format(count), "\r\n"]);
+    for word in line.split(' ') {
+        text.extend(["$", digits.format(word.len()), "\r\n", word, "\r\n"]);
+    }
+    text.into_bytes()
+}
+
+/// The facts and limits that all sessions of a node share.
+pub fn server_info(node: NodeId, limits: &Limits) -> Arc<ServerInfo> {
+    Arc::new(ServerInfo {
+        limits: limits.clone(),
+        logs_authors: false,
+        ..ServerInfo::new(node, "simulated")
+    })
+}
+
+/// Turns keyspace notifications on, if the node `notifies`.
+pub fn with_notifications(info: Arc<ServerInfo>, notifies: bool) -> Arc<ServerInfo> {
+    if notifies {
+        info.config.change([("notify-keyspace-events", "AE".to_owned())]);
+    }
+    info
+}
+
+impl World {
+    /// A client connects to a node. `None` if no process runs there.
+    pub fn open_connection(&mut self, client: usize, node: usize) -> Option<usize> {
+        let life = self.life(node)?;
+        let number = self.connections.len();
+        let (limits, timeout) = if self.load.clients[client].is_uploader {
+            let timeout = self.plan.settings.heartbeat_interval * UPLOAD_TIMEOUT_HEARTBEATS;
+            (&self.nodes[node].process.as_ref()?.uploads.limits, timeout)
+        } else {
+            (&self.plan.limits, self.plan.request_timeout)
+        };
+        let (mut info, store) = (
+            server_info(self.nodes[node].id, limits),
+            self.nodes[node].process.as_ref()?.writer.store(),
+        );
+        Arc::make_mut(&mut info).access =
+            Access::new(store.users().clone(), store.shared_catalog());
+        Arc::make_mut(&mut info).logs_authors = self.plan.has(Feature::KeptFlushes);
+        let info = with_notifications(info, self.plan.notifying_node == Some(node));
+        let session = Session::new(number as u64, info);
+        let driver = SessionDriver::new(session, timeout);
+        let client_loop = self.loop_for(node, number);
+        self.connections.push(SimConnection {
+            client,
+            node,
+            life,
+            client_loop,
+            driver: Some(Box::new(driver)),
+            waits_for: WaitsFor::Bytes,
+            inbox: Vec::new(),
+            latest: [self.now; 2],
+            incremented: None,
+            written: BTreeMap::new(),
+            left: Vec::new(),
+        });
+        Some(number)
+    }
+
+    /// A client sends bytes, in one or two pieces.
+    pub fn send_bytes(&mut self, connection: usize, bytes: &[u8], pieces: bool) {
+        let cut = if pieces { self.rng.below(bytes.len() as u64) as usize } else { 0 };
+        for part in [&bytes[..cut], &bytes[cut..]] {
+            if part.is_empty() {
+                continue;
+            }
+            let at = self.travel_time(connection, 0);
+            let SimConnection { node, life, .. } = self.connections[connection];
+            let bytes = part.to_vec();
+            self.schedule(at, SimEvent::ClientBytes { node, life, connection, bytes });
+        }
+    }
+
+    /// The time at which bytes sent now arrive, on the way to (0) or from (1) the node.
+    fn travel_time(&mut self, connection: usize, way: usize) -> Now {
+        let micros = 1 + self.rng.below(self.plan.client_micros);
+        let latest = &mut self.connections[connection].latest[way];
+        *latest = (self.now + Duration::from_micros(micros)).max(*latest);
+        *latest
+    }
+
+    /// Bytes have come from a client.
+    pub fn client_bytes(&mut self, connection: usize, bytes: Vec<u8>) {
+        self.connections[connection].inbox.extend(bytes);
+        // While a connection waits for an answer or for room, nothing reads its socket.
+        if self.connections[connection].waits_for == WaitsFor::Bytes {
+            self.has_turn_soon(connection);
+        }
+    }
+
+    /// A client has taken its replies.
+    pub fn replies_taken(&mut self, connection: usize) {
+        self.connections[connection].waits_for = WaitsFor::Bytes;
+        self.has_turn_soon(connection);
+    }
+
+    /// A connection goes on until it has to wait, or has a request for its loop.
+    pub fn serve(&mut self, number: usize) -> Option<(Request, Requester)> {
+        loop {
+            let node = self.connections[number].node;
+            let clocks = (self.local(node), self.wall(node));
+            let SimConnection { waits_for, driver, client_loop, .. } =
+                &mut self.connections[number];
+            let driver = driver.as_mut().filter(|_| *waits_for == WaitsFor::Bytes)?;
+            let process = self.nodes[node].process.as_ref()?;
+            let store = process.writer.store();
+            let view = RecordingView::new(clocks, process, &store).of_connection(number);
+            let coalescer = &process.loops.get(*client_loop)?.coalescer;
+            let next = on_loop(|| driver.next_overlapping(&view, coalescer, number));
+            let (requester, in_flight) = (driver.requester(number), driver.in_flight());
+            let polls = !self.plan.has(Feature::WakeUps)
+                && process.awaiting_progress.borrow_mut().remove(&number);
+            let RecordingView { incremented, local_reads, reads, .. } = view;
+            self.submit_reads(number, reads);
+            self.wake_scripts(node);
+            self.wake_search(node);
+            self.check_local_reads(number, &local_reads.into_inner());
+            match next {
+                Next::Ask(request) => {
+                    self.connections[number].incremented =
+                        incremented.take().map(|it| (requester.tag, it));
+                    return Some((request, requester));
+                }
+                Next::Read if in_flight == InFlight::Exclusive => {
+                    self.connections[number].waits_for = WaitsFor::Answer;
+                    return None;
+                }
+                Next::Wait(_) if polls => {
+                    self.has_turn_after(number, POLL_INTERVAL);
+                    return None;
+                }
+                Next::Wait(until) | Next::WaitWhileOpen(Some(until)) => {
+                    self.has_turn_after(number, until.since(clocks.0));
+                    self.wake_pops(node);
+                    return None;
+                }
+                Next::WaitWhileOpen(None) => {
+                    self.wake_pops(node);
+                    return None;
+                }
+                Next::Delay(delay) => {
+                    self.has_turn_after(number, delay);
+                    return None;
+                }
+                Next::Yield | Next::ReadFor(_) => {
+                    self.has_turn_soon(number);
+                    return None;
+                }
+                Next::Flush => {
+                    if self.flush(number) {
+                        return None;
+                    }
+                }
+                Next::Read => {
+                    if self.flush(number) || !self.feed(number) {
+                        return None;
+                    }
+                }
+                Next::Close => {
+                    self.flush(number);
+                    self.close_connection(number);
+                    return None;
+                }
+            }
+        }
+    }
+
+    fn check_local_reads(&mut self, number: usize, reads: &[(Key, Outcome)]) {
+        if !reads.is_empty() {
+            self.check_start(self.connections[number].node);
+        }
+        for (key, outcome) in reads {
+            self.check_read(number, key, outcome);
+        }
+    }
+
+    /// Gives the session the bytes that have come. False if it takes none.
+    fn feed(&mut self, number: usize) -> bool {
+        let SimConnection { driver, inbox, .. } = &mut self.connections[number];
+        let Some(driver) = driver.as_mut().filter(|_| !inbox.is_empty()) else { return false };
+        if driver.in_flight() != InFlight::Nothing && !driver.wants_input() {
+            return false;
+        }
+        let space = driver.space();
+        let len = space.len().min(inbox.len());
+        space[..len].copy_from_slice(&inbox[..len]);
+        inbox.drain(..len);
+        driver.filled(len);
+        true
+    }
+
+    /// Sends the replies. True if the connection has to wait until the client takes them.
+    fn flush(&mut self, number: usize) -> bool {
+        let Some(driver) = &mut self.connections[number].driver else { return false };
+        let bytes = driver.output().take();
+        if bytes.is_empty() {
+            return false;
+        }
+        let at = self.travel_time(number, 1);
+        self.schedule(at, SimEvent::Replies { connection: number, bytes });
+        // A slow client: the node's send buffer is full, and the connection waits for room.
+        let slow = !self.calm && self.rng.chance(self.plan.slow_clients, 100);
+        if slow {
+            let SimConnection { node, life, waits_for, .. } = &mut self.connections[number];
+            *waits_for = WaitsFor::Room;
+            let event = SimEvent::RepliesTaken { node: *node, life: *life, connection: number };
+            let at = self.soon(500);
+            self.schedule(at, event);
+        }
+        slow
+    }
+
+    /// A connection gets its part of an answer. `writes` are its own stamped writes, if the answer
+    /// acknowledges any.
+    pub fn answered(&mut self, requester: Requester, answer: ClientAnswer<'_>, writes: &[Write]) {
+        let Requester { client: number, tag, .. } = requester;
+        if !self.connections[number].is_open() {
+            return;
+        }
+        if let ClientAnswer::Stamped { .. } = &answer {
+            self.check_stamped(number, writes);
+        }
+        // The increment of an eventual session has read the value that it has changed. So the sum
+        // tells which value that was.
+        if let (ClientAnswer::Outcomes(outcomes, _), Some((_, key))) =
+            (&answer, self.connections[number].incremented.take_if(|(asked, _)| *asked == tag))
+            && let [Outcome::Integer(sum)] = outcomes[..]
+        {
+            let before = match sum - 1 {
+                0 => Outcome::Nil,
+                before => Outcome::Value(before.to_string().as_bytes().into()),
+            };
+            self.check_read(number, &key, &before);
+        }
+        let node = self.connections[number].node;
+        let clocks = (self.local(node), self.wall(node));
+        let SimConnection { waits_for, driver, .. } = &mut self.connections[number];
+        let (Some(process), Some(driver)) = (&self.nodes[node].process, driver) else { return };
+        let store = process.writer.store();
+        let is_stamped = matches!(answer, ClientAnswer::Stamped { .. });
+        let view = RecordingView::new(clocks, process, &store).of_connection(number);
+        on_loop(|| driver.complete_tagged(&view, tag, answer));
+        let reads = view.reads;
+        // Acknowledged writes without a reply: other parts of them are still to be stamped.
+        if is_stamped && driver.output().is_empty() {
+            self.coverage.stamped_in_parts += 1;
+        }
+        if *waits_for == WaitsFor::Answer {
+            *waits_for = WaitsFor::Bytes;
+        }
+        self.submit_reads(number, reads);
+    }
+
+    fn submit_reads(&mut self, number: usize, reads: Option<RefCell<Vec<ReaderJob>>>) {
+        for job in reads.unwrap_or_default().into_inner() {
+            self.submit_read(self.connections[number].node, job, ReadOwner::Connection(number));
+        }
+    }
+
+    /// Either end has closed a connection.
+    pub fn close_connection(&mut self, number: usize) {
+        let SimConnection { node, life, ref mut driver, .. } = self.connections[number];
+        let (driver, clocks) = (driver.take(), (self.local(node), self.wall(node)));
+        if let (Some(mut driver), Some(process)) = (driver, &self.nodes[node].process)
+            && process.life == life
+        {
+            if self.mutant != Some(Mutant::PlaceKept) {
+                driver.leave(&RecordingView::new(clocks, process, &process.writer.store()));
+            }
+            self.wake_pops(node);
+        }
+        self.connection_lost(number);
+    }
+
+    /// A process has ended, and its connections with it.
+    pub fn connections_of_the_dead(&mut self, node: usize) {
+        for number in 0..self.connections.len() {
+            if self.connections[number].node == node && self.connections[number].is_open() {
+                self.close_connection(number);
+            }
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! The sweep thread of a node, with the real [`Sweeper`](nodesync_service::Sweeper) and
+//! [`Evictor`](nodesync_service::Evictor): `node/workers/sweep.rs` does the same with a thread that
+//! waits.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use nodesync_service::{
+    Answer, Inbox, IndexExpiry, ReplyTo, Request, SWEEP_PATIENCE, Sweep, Ticket,
+};
+
+use crate::features::Feature;
+use crate::state::SimEvent;
+use crate::world::World;
+
+/// The time between two looks at a proposal that is under way.
+const LOOK: Duration = Duration::from_millis(2);
+
+/// Drops every answer: the sweeper finds again what was not removed.
+pub struct Nobody;
+
+impl Inbox for Nobody {
+    fn put(&self, _: Ticket, _: Answer) -> bool {
+        false
+    }
+
+    fn wake(&self) {}
+}
+
+impl World {
+    /// The sweep thread of a node wakes up.
+    pub fn sweep(&mut self, node: usize) {
+        let sleep = self.turn(node, |process, now| {
+            if process.is_sweep_stalled {
+                return LOOK;
+            }
+            for (handle, _) in process.changes.extract_if(.., |(_, deadline)| *deadline <= now) {
+                process.shell.cancel(now, handle);
+            }
+            if let Some((handle, deadline)) = process.sweep.take()
+                && process.shell.waits_for(handle)
+            {
+                if now < deadline {
+                    process.sweep = Some((handle, deadline));
+                } else {
+                    process.shell.cancel(now, handle);
+                }
+                return LOOK;
+            }
+            let replica = process.shell.replica();
+            let own = replica.propose_own_change(now).map(Sweep::Ask);
+            let time = replica.entry_time(now);
+            let next = || process.sweeper.next(time, &process.writer.store());
+            let step = own.unwrap_or_else(next).or_else(|| {
+                let store = process.writer.store();
+                if store.policies().any_evicts() {
+                    process.shell.step(now, process.measure_store());
+                }
+                let level = process.shell.replica().committed_members().level();
+                process.evictor.next(level, process.shell.memory_pressure(), &store)
+            });
+            match step {
+                Sweep::Sleep(time) => time,
+                Sweep::Ask(commands) => {
+                    let deadline = now + SWEEP_PATIENCE;
+                    let reply_to = ReplyTo { inbox: Arc::new(Nobody), ticket: 0, deadline };
+                    let handle = process.shell.ask(now, Request::Write(commands), reply_to);
+                    process.sweep = Some((handle, deadline));
+                    LOOK
+                }
+            }
+        });
+        let mut sleep = sleep.unwrap_or(LOOK);
+        let has_leases =
+            self.plan.has(Feature::TemporaryIndexes) || self.searchers.temporary.is_scripted;
+        if has_leases && self.expire_indexes(node) {
+            sleep = sleep.min(IndexExpiry::PAUSE);
+        }
+        self.schedule_sweep(node, sleep);
+    }
+
+    /// Lets the sweep thread sleep for this long.
+    pub fn schedule_sweep(&mut self, node: usize, sleep: Duration) {
+        if let Some(life) = self.life(node) {
+            self.schedule(self.now + sleep, SimEvent::Sweep { node, life });
+        }
+    }
+}

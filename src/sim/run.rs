@@ -1,0 +1,66 @@
+//! One run of one seed.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use nodesync_base::rng::Rng;
+use nodesync_store::seed_entropy;
+
+use crate::features::Feature;
+use crate::groups;
+use crate::options::{Options, TraceDetail};
+use crate::plan::Plan;
+use crate::report::{Report, Violation, failure_of};
+use crate::trace::Trace;
+use crate::world::World;
+
+/// Runs the world of `seed`. The result carries as much of the trace as the options ask for.
+///
+/// # Errors
+/// The first promise that the run has broken.
+pub fn run(seed: u64, options: &Options) -> Result<Report, Box<Violation>> {
+    match options.trace {
+        TraceDetail::Last(0) | TraceDetail::Recording => {
+            attempt(seed, options, Trace::new(0, false))
+        }
+        // Text costs time. So only a run that fails writes any: it runs once more, with the same
+        // events, because the same seed gives the same run.
+        TraceDetail::Last(lines) => attempt(seed, options, Trace::new(0, false))
+            .or_else(|_| attempt(seed, options, Trace::new(lines, false))),
+        TraceDetail::Headlines => attempt(seed, options, Trace::new(usize::MAX, true)),
+        TraceDetail::Everything => attempt(seed, options, Trace::new(usize::MAX, false)),
+    }
+}
+
+fn attempt(seed: u64, options: &Options, trace: Trace) -> Result<Report, Box<Violation>> {
+    seed_entropy(seed);
+    if options.group_count() > 1 {
+        return groups::attempt(seed, options, &trace);
+    }
+    let (mut rng, features) = (Rng::new(seed), options.features_of(seed));
+    let mut plan = Plan::draw(&mut rng, options);
+    plan.enable(features, seed, None);
+    let live = if plan.has(Feature::Replicaof) { World::live_following } else { World::live };
+    let mut world = World::new(rng, plan, trace, options, None);
+    // A panic may leave the world in any state. That is sound: only its trace is read afterwards.
+    let report =
+        catch_unwind(AssertUnwindSafe(|| live(&mut world, options))).unwrap_or_else(|panic| {
+            world.failure = Some(failure_of(&*panic));
+            Report::default()
+        });
+    let recording = world.recording.take().unwrap_or_default();
+    match world.failure.take() {
+        None => Ok(Report { lines: world.trace.into_lines(), recording, ..report }),
+        Some((invariant, how)) => Err(Box::new(Violation {
+            seed,
+            features,
+            at_micros: world.age_micros(),
+            invariant,
+            how,
+            plan: format!("{:?}", world.plan),
+            struck: world.struck,
+            steps: world.steps,
+            lines: world.trace.into_lines(),
+            recording,
+        })),
+    }
+}

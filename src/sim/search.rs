@@ -1,0 +1,40 @@
+//! Jobs of search without threads, for nodes that are simulated or faked.
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use nodesync_base::clock::Now;
+use nodesync_search::Cursors;
+use nodesync_service::{SearchContext, SearchEnd, SearchJob, SearchProgress};
+use nodesync_store::Store;
+
+/// Brings all indexes up to date, and runs a job at the moment of its beginning.
+pub fn run_at_once(mut job: SearchJob, store: &Store, now: Now) -> SearchEnd {
+    while store.work_on_indexes() {}
+    let cursors = RefCell::new(Cursors::new(0, usize::MAX));
+    match run_once(&mut job, store, &cursors, now, Duration::ZERO, usize::MAX) {
+        SearchProgress::Done(end) => end,
+        SearchProgress::Later(_) => unreachable!("a job without patience does not wait"),
+    }
+}
+
+/// Runs a job while time stands still.
+pub fn run_once(
+    job: &mut SearchJob,
+    store: &Store,
+    cursors: &RefCell<Cursors>,
+    now: Now,
+    patience: Duration,
+    batch_len_max: usize,
+) -> SearchProgress {
+    let context = SearchContext {
+        store,
+        cursors: &|| Box::new(cursors.borrow_mut()),
+        batch_len_max,
+        now: &|| now,
+        patience,
+        query_time: Duration::from_secs(1),
+        bytes_max: 64 << 20,
+    };
+    job.run(&context)
+}

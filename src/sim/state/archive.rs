@@ -1,0 +1,80 @@
+//! The archive of a world, the threads that write to it, and the facts that its checks remember.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nodesync_base::clock::Now;
+use nodesync_base::rng::Rng;
+use nodesync_base::types::Index;
+use nodesync_service::RequestHandle;
+use nodesync_storage::archive::LogFolder;
+use nodesync_storage::archive::upload::{EntryUploader, Schedule, SnapshotUploader};
+use nodesync_storage::testing::SimObjects;
+
+use super::client_loop::LoopInbox;
+
+/// The object store, with its faults.
+#[derive(Debug)]
+pub struct SimArchive {
+    pub objects: SimObjects,
+    pub rng: Rng,
+    pub schedule: Schedule,
+    /// The share of calls that fail before the calm, in percent.
+    pub failure_percent: u64,
+    /// The end of the latest outage, and its node. Without a node it concerns all.
+    pub outage: (Now, Option<usize>),
+    /// The id of the log, once a node has uploaded anything.
+    pub log: Option<u64>,
+    /// For each index: when a node first applied it, and the digest of the state there.
+    pub states: BTreeMap<Index, (Now, u64)>,
+    /// Indexes that could be restored at earlier checks.
+    pub promised: Vec<Index>,
+    pub next_check: Now,
+    /// True once any node has reported a gap.
+    pub has_reported_gap: bool,
+}
+
+impl SimArchive {
+    /// An empty archive. Its times are so short that a run sees several snapshots expire.
+    pub fn new(mut rng: Rng) -> SimArchive {
+        let schedule = Schedule {
+            round: Duration::from_millis(50 << rng.below(2)),
+            snapshot_every: Duration::from_millis(300 << rng.below(3)),
+            keep: Duration::from_millis(1_000 << rng.below(3)),
+            object_bytes: 4_000 << rng.below(5),
+        };
+        SimArchive {
+            objects: SimObjects::default(),
+            schedule,
+            failure_percent: 5 * rng.below(3),
+            rng,
+            outage: (Now(0), None),
+            log: None,
+            states: BTreeMap::new(),
+            promised: Vec::new(),
+            next_check: Now(0),
+            has_reported_gap: false,
+        }
+    }
+
+    /// The log's folder as it is now, without faults.
+    pub fn folder(&self) -> Option<LogFolder> {
+        Some(LogFolder { log: self.log?, store: Arc::new(self.objects.healthy_copy()) })
+    }
+}
+
+/// The two threads of a process.
+pub struct ArchiveThreads {
+    pub entries: EntryUploader,
+    pub snapshots: SnapshotUploader,
+    /// The read for which the entries wait, its deadline, and the place of its answer.
+    pub read: Option<(RequestHandle, Now, Arc<LoopInbox>)>,
+}
+
+impl fmt::Debug for ArchiveThreads {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        (self.entries.head(), self.entries.error(), self.snapshots.progress()).fmt(f)
+    }
+}

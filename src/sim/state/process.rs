@@ -1,0 +1,287 @@
+//! One running node: the real shell, store, failure detector and client loops, with the queues and
+//! timers of its threads.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use nodesync_base::clock::Now;
+use nodesync_base::rng::Rng;
+use nodesync_base::types::{Index, Level, NodeId, Proposal, Publication, Term};
+use nodesync_protocol::JobEnd;
+use nodesync_raft::replica::detector::FailureDetector;
+use nodesync_raft::replica::{Input, Recovered, Replica, Settings};
+use nodesync_service::{
+    ApplyWork, CommandClassifier, Delegate, Evictor, Feed, Heard, ParkedReads, ReplyTo, Request,
+    RequestHandle, Scripts, Shell, Subscriptions, Sweeper, Ticket, WaitingPops,
+};
+use nodesync_store::{StoreMemory, Writer};
+
+use super::archive::ArchiveThreads;
+use super::call_reader::CallReader;
+use super::client_loop::{ClientLoop, LoopInbox};
+use super::log_model::LogModel;
+use super::membership::GroupThread;
+use super::residency::ColdWork;
+use super::search::SearchThreads;
+use super::source::FollowThread;
+use super::storage::Storage;
+use super::uploads::UploadQueue;
+use crate::features::Feature;
+use crate::plan::Plan;
+
+/// A proposal under way, and the time until which somebody waits for it.
+pub type SweepRequest = (RequestHandle, Now);
+
+/// The thread of a node while a slow script computes.
+#[derive(Debug, Default)]
+pub struct SlowRound {
+    /// The end of the round, on the node's clock.
+    pub until: Now,
+    /// The requests that the thread makes then.
+    pub requests: Vec<(Request, ReplyTo)>,
+    /// The handles of such requests, by their tickets, until their answers come.
+    pub handles: BTreeMap<Ticket, RequestHandle>,
+    /// True if the round never ends, because a script has killed the process.
+    pub has_crashed: bool,
+}
+
+/// The proposals that followers have delegated, on their way to the thread that runs scripts.
+#[derive(Debug, Default)]
+pub struct DelegatedInbox(pub parking_lot::Mutex<Vec<(Now, Proposal)>>);
+
+impl Delegate for DelegatedInbox {
+    fn accept(&self, arrived: Now, proposal: Proposal) {
+        self.0.lock().push((arrived, proposal));
+    }
+}
+
+/// One running node.
+#[derive(Debug)]
+pub struct Process {
+    /// Names the process among all of its node; equal to its boot number.
+    pub life: u64,
+    pub shell: Shell,
+    pub writer: Writer,
+    /// The latest changes of its keys.
+    pub feed: Feed,
+    /// The index at which its feed began, as a rule that of a snapshot: it knows no change before.
+    pub snapshot: Index,
+    pub detector: FailureDetector,
+    /// The replica's peers that the detector watches.
+    pub peers_revision: u64,
+    /// The records that the replica has decided so far, durable or not.
+    pub log_model: LogModel,
+    /// Hash of every applied entry and its results; see `Oracle::digest_at`.
+    pub digest: u64,
+    /// The last committed entry that was handed to the apply thread.
+    pub handed: Index,
+    /// The queue of the apply thread.
+    pub apply_queue: VecDeque<ApplyWork>,
+    pub apply_is_busy: bool,
+    pub cold: ColdWork,
+    pub parked_reads: ParkedReads,
+    /// The loops that serve its clients. If each client has a thread, one loop for each client.
+    pub loops: Vec<ClientLoop>,
+    /// The connections that wait for [`Signal::Progress`](nodesync_service::Signal::Progress).
+    pub awaiting_progress: RefCell<BTreeSet<usize>>,
+    /// The connections that wait for elements.
+    pub pops: RefCell<WaitingPops<usize>>,
+    /// The answers for them.
+    pub pop_inbox: Arc<LoopInbox>,
+    /// The time at which it looks whether it can pop for them.
+    pub pops_at: Option<Now>,
+    /// The jobs of its connections, …
+    pub scripts: RefCell<Scripts<usize>>,
+    /// … the answers for them, …
+    pub script_inbox: Arc<LoopInbox>,
+    /// The rounds of followers for that thread.
+    pub delegated_rounds: Arc<DelegatedInbox>,
+    /// … the time at which their thread wakes up, …
+    pub scripts_at: Option<Now>,
+    /// … and their ends, until the connections take them.
+    pub job_ends: RefCell<Vec<(usize, JobEnd)>>,
+    pub search: RefCell<SearchThreads>,
+    /// Its thread for groups, if there are several.
+    pub groups: Option<Box<GroupThread>>,
+    /// Its thread for the source, while it leads a cluster that follows one.
+    pub follow: Option<FollowThread>,
+    /// Its threads for the archive, once it knows the cluster's id.
+    pub archive: Option<Box<ArchiveThreads>>,
+    pub call_reader: CallReader,
+    pub uploads: UploadQueue,
+    pub sweeper: Sweeper,
+    /// True while the sweep thread gets no processor.
+    pub is_sweep_stalled: bool,
+    pub evictor: Evictor,
+    /// A copy of [`Plan::tombstone_weight`].
+    pub tombstone_weight: u64,
+    /// The proposal of the sweeper or of the evictor.
+    pub sweep: Option<SweepRequest>,
+    /// The changes of members for which an operator waits here.
+    pub changes: Vec<SweepRequest>,
+    /// The times for which an event is scheduled: heartbeat, election, drain, detector.
+    pub timers: [Option<Now>; 4],
+    /// Peers for which a pull is scheduled.
+    pub pulls: BTreeSet<usize>,
+    /// What its talkers listen to, by their place in the audience.
+    pub subscriptions: Subscriptions<usize>,
+    /// The publications of its peers.
+    pub heard: Heard,
+    /// The number of its own publications.
+    pub published: u64,
+    /// The messages of its own clients and their scripts, until a check takes them.
+    pub own_messages: RefCell<Vec<Publication>>,
+    pub storage: Storage,
+    pub stopping: bool,
+    /// The time at which the latest news reaches the detector thread.
+    pub detector_news_at: Now,
+    pub led: bool,
+    /// The last index of its log when it began to lead.
+    pub led_from: Index,
+    /// Term and commit index after the previous step.
+    pub reached: (Term, Index),
+    /// The first and last index of the log that it found at its start.
+    pub found: (Index, Index),
+    /// The number of committed entries in the cluster when it began, …
+    pub committed_before: Index,
+    /// … true while it waits for nothing because no leader has told it of them, …
+    pub is_untold: bool,
+    /// … and true once it answers clients from its own state.
+    pub serves: bool,
+    /// The mutant that does not wait until it may.
+    pub is_hasty: bool,
+}
+
+/// Asks a writer for all that the checks need.
+fn prepare_writer(writer: &mut Writer, plan: &Plan) {
+    writer.want_changes(true);
+    writer.want_filled(true);
+    writer.audit_installs();
+    if plan.has_searchers() {
+        writer.store().indexes().shorten_turns();
+    }
+    writer.derive_indexes();
+}
+
+impl Process {
+    /// A process that begins at `now` with the content of its disk. `digest` belongs to the state
+    /// of `writer`.
+    pub fn new(
+        now: Now,
+        settings: Settings,
+        recovered: Recovered,
+        mut writer: Writer,
+        digest: u64,
+        plan: &Plan,
+        rng: Rng,
+    ) -> Process {
+        let peers: Vec<_> = settings.peers().collect();
+        let detector = FailureDetector::new(now, settings.election_timeout, peers);
+        let (log_model, handed) = (LogModel::new(&recovered), recovered.snapshot.index);
+        let (life, last, term) = (settings.boot, recovered.last_index(), recovered.hard.term);
+        prepare_writer(&mut writer, plan);
+        let replica = Replica::new(now, settings, recovered, rng, &CommandClassifier);
+        let (mut shell, delegated_rounds) =
+            (Shell::new(replica, writer.store()), Arc::<DelegatedInbox>::default());
+        shell.set_delegate(Arc::clone(&delegated_rounds) as _);
+        let delays_commits = plan.has(Feature::CommitDelays);
+        Process {
+            life,
+            shell,
+            delegated_rounds,
+            // A process without loops gets one for each client that connects.
+            loops: (0..plan.loops).map(|_| ClientLoop::new(plan)).collect(),
+            feed: Feed::new(plan.feed_bytes_max, writer.applied().index),
+            writer,
+            snapshot: handed,
+            detector,
+            peers_revision: 0,
+            log_model,
+            digest,
+            handed,
+            apply_queue: VecDeque::new(),
+            apply_is_busy: false,
+            cold: ColdWork::default(),
+            parked_reads: ParkedReads::default(),
+            awaiting_progress: RefCell::default(),
+            pops: RefCell::default(),
+            pop_inbox: Arc::default(),
+            pops_at: None,
+            scripts: RefCell::new(Scripts::new(plan.request_timeout)),
+            script_inbox: Arc::default(),
+            scripts_at: None,
+            job_ends: RefCell::default(),
+            search: RefCell::default(),
+            groups: None,
+            follow: None,
+            archive: None,
+            call_reader: CallReader::default(),
+            uploads: UploadQueue::new(now),
+            sweeper: if delays_commits { Sweeper::default() } else { Sweeper::eager() },
+            evictor: Evictor::new(None, Rng::new(life)),
+            tombstone_weight: plan.tombstone_weight,
+            sweep: None,
+            is_sweep_stalled: false,
+            changes: Vec::new(),
+            timers: [None; 4],
+            pulls: BTreeSet::new(),
+            subscriptions: Subscriptions::default(),
+            heard: Heard::default(),
+            published: 0,
+            own_messages: RefCell::default(),
+            storage: Storage::default(),
+            stopping: false,
+            detector_news_at: Now(0),
+            led: false,
+            led_from: 0,
+            reached: (term, handed),
+            found: (handed + 1, last),
+            committed_before: 0,
+            is_untold: false,
+            serves: false,
+            is_hasty: false,
+        }
+    }
+
+    /// Measures the memory of its store for the replica.
+    pub fn measure_store(&self) -> Input {
+        let StoreMemory { bytes, data, indexes, evictable, applied } =
+            self.writer.store().measure();
+        let mut tombstones = self.writer.store().tombstone_memory();
+        tombstones.bytes *= self.tombstone_weight;
+        let copy_reserve = self.writer.store().copy_reserve();
+        let tier = self.writer.store().measure_tier(bytes - data);
+        Input::StoreMeasured {
+            bytes,
+            data,
+            indexes,
+            tombstones,
+            copy_reserve,
+            tier,
+            evictable,
+            applied,
+        }
+    }
+
+    /// The state whose change in a turn wakes [`Process::awaiting_progress`], if any client waits.
+    pub fn awaited_state(&self) -> Option<(Option<NodeId>, Level, bool, Option<Index>)> {
+        let replica = self.shell.replica();
+        let level = replica.committed_members().level();
+        let state = || (replica.leader(), level, replica.awaits_level(), self.awaited());
+        (!self.awaiting_progress.borrow().is_empty()).then(state)
+    }
+
+    /// The index that its store must reach before it serves, see
+    /// [`NodeState::awaited`](nodesync_service::NodeState::awaited).
+    pub fn awaited(&self) -> Option<Index> {
+        // A new group serves nothing until it has the layout and the users of its cluster.
+        let extends = self.groups.as_ref().is_some_and(|thread| thread.extends);
+        if extends && self.writer.store().layout_revision() == 0 {
+            return Some(1);
+        }
+        let awaited = self.shell.replica().awaited();
+        let is_early = !self.serves && !self.is_hasty && self.writer.applied().index < awaited;
+        is_early.then_some(awaited)
+    }
+}

@@ -1,0 +1,127 @@
+//! The contract between the uploaders and the node that drives them.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Entry, Founding, GroupId, Index, NodeId, UnixTime};
+use nodesync_raft::replica::Status;
+use nodesync_store::Store;
+
+use crate::Pinned;
+use crate::archive::format::LogIdentity;
+
+/// The times and sizes of uploads.
+#[derive(Clone, Copy, Debug)]
+pub struct Schedule {
+    /// The time between two uploads of entries. Other waits are multiples of it.
+    pub round: Duration,
+    /// The time between two snapshots.
+    pub snapshot_every: Duration,
+    /// Each state can be restored for at least this long.
+    pub keep: Duration,
+    /// The length of a piece, and about that of the longest object with short entries.
+    pub object_bytes: usize,
+}
+
+impl Schedule {
+    /// The time between two audits, and the grace period before a deletion.
+    pub(super) fn review(&self) -> Duration {
+        (300 * self.round).min(self.snapshot_every)
+    }
+}
+
+/// A member at one moment.
+#[derive(Clone, Copy, Debug)]
+pub struct MemberView {
+    /// Its monotonic clock.
+    pub now: Now,
+    /// Its wall clock; `None` while the other members contradict that.
+    pub wall: Option<UnixTime>,
+    /// The time of its log. Versions do not count: they may be ahead of all clocks.
+    pub written: UnixTime,
+    /// The member.
+    pub id: NodeId,
+    /// Its log.
+    pub identity: LogIdentity,
+    /// Its leader, while it hears both the leader and a majority.
+    pub leader: Option<NodeId>,
+    /// Its commit index.
+    pub commit: Index,
+    /// The index of its latest snapshot.
+    pub snapshot: Index,
+    /// True while it writes the next one.
+    pub is_taking_snapshot: bool,
+    /// Its latest checkpoint, and the digest there.
+    pub checkpoint: Option<(Index, u64)>,
+    /// True if it is about to stop, and should upload its last entries at once.
+    pub is_stopping: bool,
+}
+
+impl MemberView {
+    /// The view of a member that is not stopping.
+    pub fn new(
+        now: Now,
+        wall: UnixTime,
+        founding: Founding,
+        status: &Status,
+        store: &Store,
+    ) -> MemberView {
+        let (cluster, group) =
+            store.layout().map_or((founding.id, GroupId::FIRST), |it| (it.cluster, it.own));
+        MemberView {
+            now,
+            wall: status.clock_trusted.then_some(wall),
+            written: store.time(),
+            id: status.id,
+            identity: LogIdentity { founding, cluster, group },
+            leader: status.live_leader,
+            commit: status.commit,
+            // A snapshot from the leader is ahead of the store for a moment, and so of `written`.
+            snapshot: status.snapshot.min(store.applied()),
+            is_taking_snapshot: status.is_taking_snapshot,
+            checkpoint: status.checkpoint,
+            is_stopping: false,
+        }
+    }
+
+    /// The present, or the latest write if that claims to be later.
+    pub(super) fn time(&self) -> UnixTime {
+        self.wall.unwrap_or_default().max(self.written)
+    }
+
+    pub(super) fn is_leader(&self) -> bool {
+        self.leader == Some(self.id)
+    }
+}
+
+/// A member's own log and snapshots.
+pub trait LocalData {
+    /// About `bytes_max` of committed entries from `first` on: at least one, if there is any.
+    /// `None` if the member has dropped that entry, or cannot read it.
+    fn read_committed(&mut self, first: Index, bytes_max: usize) -> Option<Vec<Entry>>;
+
+    /// Keeps the entries after this index, as far as the disk can afford them.
+    fn hold_log(&mut self, after: Index);
+
+    /// Asks for a snapshot of all that is committed.
+    fn take_snapshot(&mut self);
+
+    /// Pins the files of the snapshot at this index. `NotFound` if a later one has replaced it.
+    fn pin(&mut self, index: Index) -> io::Result<Arc<Pinned>>;
+
+    /// The bytes that pinned files may take after the member itself has no use for them.
+    fn retention_space(&mut self) -> u64;
+}
+
+/// The driver's part after a step. After an error it pauses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Next {
+    /// Step again at once.
+    Step,
+    /// Step again after a small part of a round.
+    Pause,
+    /// Try a linearizable read for a part of a round, report its success, and step again.
+    Read,
+}

@@ -1,0 +1,28 @@
+//! A member's work for the archive. It reads no clock and never sleeps, so the simulator runs it.
+//!
+//! **The members coordinate through the archive alone.** Each reads the head once a second, and so
+//! learns how much of its log it must keep. Roles only save work: committed entries are equal on
+//! all members, and no name ever gets other content, so any member may upload at any time.
+//!
+//! | file | idea |
+//! |---|---|
+//! | `entries` | the leader uploads entries and the head; others step in if that stalls |
+//! | `snapshots` | the member with the newest snapshot uploads the next one |
+//! | `files` | one such upload, of the files that the archive lacks |
+//! | `audit` | can the present state be restored? If not, a snapshot is due at once |
+//! | `retention` | deletes the history before the newest snapshot that is old enough |
+//! | `member` | the settings, and what all of them need from the node |
+
+mod audit;
+mod entries;
+mod files;
+mod member;
+mod retention;
+mod snapshots;
+#[cfg(test)]
+mod tests;
+
+pub use audit::unless_lost;
+pub use entries::EntryUploader;
+pub use member::{LocalData, MemberView, Next, Schedule};
+pub use snapshots::{SnapshotProgress, SnapshotUploader};

@@ -1,0 +1,148 @@
+//! An object store in memory, with the failures of a remote one.
+
+use std::collections::BTreeMap;
+use std::io::{self, Cursor, ErrorKind, Read, Write};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use nodesync_base::rng::Rng;
+use nodesync_base::types::UnixTime;
+use parking_lot::Mutex;
+
+use crate::archive::objects::{Object, ObjectStore, Upload};
+
+/// A simulated object store. Clones share the objects and the faults.
+#[derive(Clone, Debug, Default)]
+pub struct SimObjects(Arc<Mutex<State>>);
+
+#[derive(Debug, Default)]
+struct State {
+    objects: BTreeMap<String, (Bytes, UnixTime)>,
+    now: UnixTime,
+    is_down: bool,
+    /// The generator of failures, and their chance in percent.
+    failures: Option<(Rng, u64)>,
+    uploaded_bytes: u64,
+}
+
+impl SimObjects {
+    /// Sets the time that new objects get.
+    pub fn set_time(&self, now: UnixTime) {
+        self.0.lock().now = now;
+    }
+
+    /// Begins or ends an outage, in which each call fails without an effect.
+    pub fn set_down(&self, is_down: bool) {
+        self.0.lock().is_down = is_down;
+    }
+
+    /// Lets this share of the calls fail. Half of those take effect, as if the reply were lost.
+    pub fn set_failures(&self, seed: u64, percent: u64) {
+        self.0.lock().failures = Some((Rng::new(seed), percent));
+    }
+
+    /// A separate store with the present objects and no faults, for checks.
+    #[must_use]
+    pub fn healthy_copy(&self) -> SimObjects {
+        let state = self.0.lock();
+        let copy = State { objects: state.objects.clone(), now: state.now, ..State::default() };
+        SimObjects(Arc::new(Mutex::new(copy)))
+    }
+
+    /// The length of all objects that were ever written.
+    pub fn uploaded_bytes(&self) -> u64 {
+        self.0.lock().uploaded_bytes
+    }
+
+    fn call<T>(&self, name: &str, effect: impl FnOnce(&mut State) -> T) -> io::Result<T> {
+        let mut state = self.0.lock();
+        if state.is_down {
+            return Err(self.error(name, ErrorKind::ConnectionRefused));
+        }
+        if let Some((rng, percent)) = &mut state.failures
+            && rng.chance(*percent, 100)
+        {
+            if rng.chance(1, 2) {
+                effect(&mut state);
+            }
+            return Err(self.error(name, ErrorKind::TimedOut));
+        }
+        Ok(effect(&mut state))
+    }
+
+    fn error(&self, name: &str, kind: ErrorKind) -> io::Error {
+        io::Error::new(kind, format!("{}: {kind}", self.locate(name)))
+    }
+}
+
+impl ObjectStore for SimObjects {
+    fn locate(&self, name: &str) -> String {
+        format!("simulated/{name}")
+    }
+
+    fn create(&self, name: &str) -> io::Result<Box<dyn Upload + '_>> {
+        Ok(Box::new(SimUpload { store: self, name: name.into(), bytes: Vec::new() }))
+    }
+
+    fn get(&self, name: &str, offset: u64) -> io::Result<Box<dyn Read + Send>> {
+        let found = self.call(name, |state| state.objects.get(name).cloned())?;
+        let (bytes, _) = found.ok_or_else(|| self.error(name, ErrorKind::NotFound))?;
+        let mut reader = Cursor::new(bytes);
+        reader.set_position(offset);
+        Ok(Box::new(reader))
+    }
+
+    fn list_between(&self, prefix: &str, after: &str, before: &str) -> io::Result<Vec<Object>> {
+        self.call(prefix, |state| {
+            let onward = state.objects.range(prefix.max(after).to_owned()..);
+            onward
+                .take_while(|(name, _)| name.starts_with(prefix) && name.as_str() < before)
+                .filter(|(name, _)| name.as_str() > after)
+                .map(|(name, (bytes, modified))| Object {
+                    name: name.clone(),
+                    len: bytes.len() as u64,
+                    modified: *modified,
+                })
+                .collect()
+        })
+    }
+
+    fn children(&self, folder: &str) -> io::Result<Vec<String>> {
+        let objects = self.list(folder, "")?;
+        let firsts =
+            objects.iter().filter_map(|it| it.name[folder.len()..].split_inclusive('/').next());
+        let mut names: Vec<String> = firsts.map(String::from).collect();
+        names.dedup();
+        Ok(names)
+    }
+
+    fn delete(&self, name: &str) -> io::Result<()> {
+        self.call(name, |state| _ = state.objects.remove(name))
+    }
+}
+
+struct SimUpload<'a> {
+    store: &'a SimObjects,
+    name: String,
+    bytes: Vec<u8>,
+}
+
+impl Write for SimUpload<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.bytes.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Upload for SimUpload<'_> {
+    fn finish(self: Box<Self>) -> io::Result<()> {
+        let SimUpload { store, name, bytes } = *self;
+        store.call(&name, |state| {
+            state.uploaded_bytes += bytes.len() as u64;
+            state.objects.insert(name.clone(), (bytes.into(), state.now));
+        })
+    }
+}

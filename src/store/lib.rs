@@ -1,0 +1,657 @@
+//! The state machine: the data that the replicated log adds up to.
+//!
+//! # Many readers, one writer
+//! The key space is cut into 16384 [`slot`]s. A slot is its *base*, the records that the log has
+//! applied, and its *overlay*, both behind one read-write lock. Any thread may read through
+//! [`Store`]. Only the owner of the [`Writer`] changes records. A store has one writer, whose
+//! methods take `&mut self`, so two replicas that apply the same entries hold the same data.
+//!
+//! # Versions
+//! Every record of the base has a version, and a deletion leaves a record too: a tombstone. A batch
+//! always takes effect: its writes are later than all writes that the log has held before, merged
+//! ones included. A merged write counts only if it is later than its key's record, or, if there is
+//! none, later than the *floor*. Merges therefore have the same result in any order and any number
+//! of times. A checkpoint raises the floor and forgets the tombstones up to it; FLUSHALL raises the
+//! floor to its own version. Writes that the floor refuses are counted: see [`Store::late`]. For
+//! WATCH, a bounded history of deletions outlives the tombstones (`deletions.rs`).
+//!
+//! # Databases
+//! A key's stored name says its [`Database`]. Each database has slots of its own, made at its first
+//! use (`databases.rs`), its own totals, and its own floor, which FLUSHDB and eviction raise.
+//!
+//! # Time
+//! The log brings time with it, in the stamps of batches ([`Stamp`](nodesync_base::types::Stamp)). A key
+//! whose deadline lies before the latest time in the log is gone, for every reader of that index
+//! and on all replicas alike, whether or not its record is still there. The leader finds such
+//! records (`due`) and has them removed by the log, which makes tombstones of them. The tombstone
+//! keeps the record's version: nothing was written, so writes win and lose against it as before.
+//! Eventual reads and the remaining time of TTL also look at the node's own clock. Fields of a hash
+//! expire in the same way (`fields.rs`). A strong read of a key that has expired only by the node's
+//! clock waits for a later entry (`overdue.rs`).
+//!
+//! # The overlay
+//! It holds the writes of eventual sessions on this node that the log has not applied yet. Any
+//! thread adds to it ([`Store::put_overlay`]), and only eventual reads see it. Applying a write to
+//! a key removes the overlay's record that it supersedes in the same moment, so to
+//! [`Store::read_newest`] a write does not vanish on its way from the overlay to the base. The
+//! overlay is local to the node: it is in no snapshot and no digest.
+//!
+//! # Visibility
+//! - One key: always a whole value, the latest that was written.
+//! - Several keys in one command: one moment of the store. A reader takes the locks of all slots
+//!   concerned before it reads the first, a writer before it changes the first. An MSET is seen
+//!   whole or not at all.
+//! - KEYS and SCAN go slot by slot, so they show each slot at a moment of its own.
+//! - A batch is not one moment: its commands become visible one by one, but no other batch's
+//!   commands come between them. A transaction is one moment.
+//! - [`Store::applied`]: a reader that has seen an index there sees all effects of the log up to
+//!   it. The writer stores the index last (release); the reader loads it first (acquire).
+//! - [`Store::put_overlay`]: each write is a moment of its own. A session that has put a write in
+//!   sees it, or a later one, in every newest read from then on.
+//!
+//! # Metadata and scripts
+//! Users, libraries of functions, eviction policies and the definitions of indexes are a part of
+//! the state, in snapshots and in the digest, but no keys (`metadata/`). So are the texts of
+//! scripts (`scripts.rs`). Scripts and functions run beside the writer, in an
+//! [`OptimisticTransaction`].
+//!
+//! # Groups
+//! In a cluster of several groups a store holds only the slots that its group owns. A command for
+//! another slot is not done, and has the outcome `Elsewhere` (`groups/`). So has a command on a key
+//! that a transaction across groups has locked.
+//!
+//! # Following
+//! While the cluster follows a Redis or Valkey, only that source writes and expires keys
+//! (`follow.rs`).
+//!
+//! # Commands
+//! The store knows no command on data: it offers its records to the operations of `commands`
+//! (`read.rs`, `keyspace.rs`). It runs those of the cluster itself, such as transactions
+//! (`apply.rs`). An entry brings a memory limit, and writes that would pass it are refused on all
+//! replicas alike (`admission.rs`).
+//!
+//! # Eviction
+//! The leader names victims in the log (`eviction.rs`). The time and the frequency of reads are no
+//! part of the state (`access.rs`).
+//!
+//! # Cold values
+//! With tiering, a record may be the stub of a value on disk. Each node decides that for itself,
+//! between entries (`demotion.rs`), and no outcome and no digest depends on it. The writer loads
+//! the values of an entry before it changes anything (`preload.rs`). If it cannot, it is
+//! [`Blocked`]: the failure of one node's disk must not become an outcome. Only all members
+//! together can give an entry up (`promises.rs`).
+//!
+//! # Indexes
+//! The indexes of search follow the records beside the writer (`indexes/`).
+//!
+//! # Locks
+//! A thread that holds several locks takes them in ascending order of slots and each one once, so
+//! no cycle of waiting can form. Work that can be done before or after a lock is not done under it:
+//! no computing, no long copies, no freeing.
+//!
+//! # Snapshots
+//! A snapshot must show one index while writes go on. [`Writer::snapshot`] copies one pointer for
+//! each slot with records. From then on writes gather in a delta beside a slot's map, until the
+//! snapshot has released the map (`base.rs`). No thread is paused, no map is copied except to
+//! forget a tombstone, and only new writes take memory.
+//!
+//! # Determinism
+//! Outcomes depend on the log alone. Maps are seeded at random against chosen keys, so their order
+//! is not part of any outcome: KEYS, SCAN and snapshots sort each slot by key. Two replicas at the
+//! same index write byte for byte the same [`Snapshot`] and have the same [`Writer::digest`]. The
+//! digest is kept with every write, so a fault that changes a record is found without a walk; only
+//! a long value that was edited is read when the digest is asked for.
+//!
+//! # Memory
+//! A key, its value and its version are one allocation, a [`Record`], copied once out of the log's
+//! buffer, which could otherwise not be freed; a merged write has that form already and is not
+//! copied again. A map is a table of pointers to records (`map.rs`). Records are counted, which
+//! costs a key 8 bytes; in return, values leave the store without a copy, and copying a slot, KEYS
+//! and SCAN allocate nothing per key. A value that has left the store keeps its record alive, and a
+//! name keeps its value too.
+//!
+//! A long value is held in chunks from its first edit on ([`Chunks`](nodesync_base::types::Chunks)), and so
+//! is a copy of it: an edit then costs the chunks that it touches, and the versions that snapshots,
+//! clients and followers of the changes keep share the others.
+//!
+//! With keys of 16 bytes and values of 64, a million keys take 149 bytes of resident memory each.
+//! 80 of them are the key and the value, 32 stand before them, and the table takes 10 to 21 as it
+//! fills up. The allocator rounds a record up by at most a quarter, here by nothing. A tombstone
+//! costs as much as an empty value, and its place in the order of age. An overlay that is empty or
+//! holds one record takes no memory beside its slot's 16 bytes.
+//!
+//! The names of keys have an order only while KEYRANGE uses it (`key_order.rs`). KEYS visits every
+//! key, and so does SCAN within one slot, which matters where one hash tag holds very many.
+
+#![warn(clippy::unwrap_used)]
+
+mod access;
+mod admission;
+mod apply;
+mod base;
+mod bursts;
+mod catalog;
+mod census;
+mod changed_keys;
+mod changes;
+mod cold_reads;
+mod cold_strings;
+mod collections;
+mod completions;
+mod copy_account;
+mod copy_limit;
+mod databases;
+mod deferred_reads;
+mod deletions;
+mod demotion;
+mod dependent_reads;
+mod digest;
+mod due;
+mod entropy;
+mod eviction;
+mod fields;
+mod follow;
+mod garbage;
+mod groups;
+mod huge_values;
+mod indexes;
+mod install;
+mod key_order;
+mod keyspace;
+mod large_reads;
+mod ledger;
+mod linked_keys;
+mod load_limit;
+mod load_plan;
+mod loaded_values;
+mod look_ahead;
+mod map;
+mod mass_deletion;
+mod metadata;
+mod occupied;
+mod old_values;
+mod optimistic;
+mod optimistic_fields;
+mod overdue;
+mod overlay;
+mod packed_names;
+mod page_copies;
+mod pop_attempts;
+mod prefetch;
+mod preload;
+mod promises;
+mod purge;
+mod ranges;
+mod read;
+mod reader_job;
+mod rehearsal;
+mod requests;
+mod residency;
+mod resolution;
+mod scratch;
+mod scripts;
+mod series_appends;
+mod sizes;
+pub mod slot;
+mod snapshot;
+mod stage;
+mod subkeys;
+mod swap;
+#[cfg(any(test, feature = "test-support"))]
+pub mod testing;
+#[cfg(test)]
+mod tests;
+mod throttle;
+mod tiering;
+mod timer;
+mod tombstones;
+mod totals;
+mod undrained;
+mod view;
+mod walk;
+mod watch;
+mod work_budget;
+mod writer;
+
+use std::fmt;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+
+use nodesync_base::types::libraries::Libraries;
+use nodesync_base::types::{
+    Database, Evictable, Index, Record, SharedUsers, UnixTime, Value, Version, WorkingMemory,
+};
+use parking_lot::RwLock;
+
+use access::Hints;
+use completions::Completions;
+use databases::{BySlot, Published};
+use deletions::Deletions;
+use due::Due;
+use follow::Following;
+use groups::Groups;
+use key_order::KeyOrders;
+use ledger::Ledger;
+use loaded_values::LoadedValues;
+use occupied::Occupied;
+use residency::PublishedResidency;
+use scripts::Scripts;
+use slot::{SLOTS, Slot};
+
+pub use changed_keys::{ChangedKey, ChangedKeys};
+pub use changes::{Change, Handover};
+pub use cold_reads::{ColdRead, ReadCounts, ReadSet};
+pub use demotion::{GoodCopy, ReplaySpill};
+pub use digest::StateDigest;
+pub use entropy::seed_entropy;
+pub use eviction::EvictingDatabase;
+pub use garbage::Garbage;
+pub use groups::{
+    CopyError, CopyStream, Locks, OpenTransaction, SlotCopy, Verdict, serves_all, verdict,
+};
+pub use indexes::{
+    CacheFiles, CacheSaver, CacheStats, DerivedIndex, FillFile, IndexVersion, Indexes, Lag,
+    LogPosition, SaveContext, SeriesSnapshot,
+};
+pub use install::StagedResults;
+pub use load_plan::DamagedPage;
+pub use look_ahead::LookAhead;
+pub use mass_deletion::{DeletionScope, MassDeletion};
+pub use metadata::{MetadataSnapshot, SharedMetadata, completes_metadata, downgrade_metadata};
+pub use optimistic::{
+    Abort, ColdMiss, OptimisticTransaction, PrefetchedValues, ReadWriteSet, Savepoint, StagedWrites,
+};
+pub use pop_attempts::{Found, PopAttempt};
+pub use preload::Loads;
+pub use promises::{Promise, Promises};
+pub use ranges::slots_of_range;
+pub use reader_job::{Pending, ReaderJob};
+pub use requests::{Admission, AppliedRequests};
+pub use residency::Residency;
+pub use resolution::Resolution;
+pub use scratch::Scratch;
+pub use sizes::{AppliedSizes, ServedSizes};
+pub use snapshot::{
+    BackupFile, Manifest, ManifestEntry, SlotRecords, Snapshot, SnapshotBuilder, SnapshotError,
+    Summary,
+};
+pub use stage::StagedRecord;
+pub use throttle::{Throttle, WaitFor};
+pub use tiering::{Advice, PolicyInput, ResidencyPolicy, TieringState};
+pub use timer::{Execution, ExecutionObserver, ExecutionTimer};
+pub use view::View;
+pub use walk::Walk;
+pub use work_budget::WorkBudget;
+pub use writer::{Applied, ApplyError, Blocked, Writer};
+
+/// The stored data, for reading. [`Writer::store`] returns it.
+pub struct Store {
+    /// For deferred reads. The store keeps some of them, so they must not keep the store.
+    this: Weak<Store>,
+    slots: BySlot<RwLock<Slot>>,
+    occupied: Occupied,
+    applied: AtomicU64,
+    keys: AtomicU64,
+    bytes: AtomicU64,
+    tombstones: AtomicU64,
+    tombstone_bytes: AtomicU64,
+    /// The most bytes that `deletions` takes in a snapshot.
+    history_bytes: AtomicU64,
+    is_purge_unfinished: AtomicBool,
+    expires: AtomicU64,
+    deadlines: AtomicU64,
+    /// The latest version in the log, as of the last applied entry.
+    latest: AtomicU64,
+    /// The latest time that the log has held, in milliseconds since 1970. Stored before the slots
+    /// change, and read under a slot's lock like a floor.
+    time: AtomicU64,
+    /// Keys removed because of their deadlines since the process started.
+    expired: AtomicU64,
+    /// The same for fields of hashes.
+    expired_fields: AtomicU64,
+    /// Writes that were performed since the process started.
+    changes: AtomicU64,
+    /// See [`Store::take_work`].
+    work: AtomicU64,
+    working_memory: Arc<WorkingMemory>,
+    /// The address of a record whose change waits for its readers, or 0.
+    replaced_soon: AtomicUsize,
+    /// Blocks until the running snapshots have ended.
+    snapshot_wait: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    /// See [`Store::copy_reserve`].
+    huge_copy_bytes: AtomicU64,
+    /// This node's `maxmemory`; 0 for no bound.
+    memory_max: AtomicU64,
+    due: Due,
+    residency: PublishedResidency,
+    loaded: Arc<LoadedValues>,
+    has_damage: AtomicBool,
+    damaged_pages: RwLock<Vec<DamagedPage>>,
+    /// A copy of [`Writer::blocked`].
+    blocked: RwLock<Option<Blocked>>,
+    fence: RwLock<promises::Fence>,
+    /// The floor and the size of each database.
+    databases: Box<[Published]>,
+    /// Records in all overlays; for a moment more, because a record is counted before it can be
+    /// seen and discounted after it is gone.
+    overlaid: AtomicU64,
+    /// The sizes that are published with this index include each eventual write that has left the
+    /// overlay, or has come too late to enter it.
+    drained_by: AtomicU64,
+    late: AtomicU64,
+    metadata: SharedMetadata,
+    /// Snapshots share them.
+    scripts: RwLock<Arc<Scripts>>,
+    /// Snapshots share it. Its lock comes before those of slots.
+    deletions: RwLock<Arc<Deletions>>,
+    /// No other lock is taken while this one is held.
+    completions: RwLock<Completions>,
+    offers: install::Offers,
+    groups: Groups,
+    /// Keys evicted since the process started.
+    evicted: AtomicU64,
+    hints: Hints,
+    following: Following,
+    indexes: Indexes,
+    key_orders: KeyOrders,
+    /// The settings and counters of tiering.
+    pub tiering: TieringState,
+    /// The hits and misses of tiering.
+    pub read_counts: ReadCounts,
+    stalled: cold_reads::StalledMemory,
+    /// Times the commands that may take long.
+    pub timer: ExecutionTimer,
+}
+
+/// The size of a store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Stats {
+    /// Keys (Redis: DBSIZE).
+    pub keys: u64,
+    /// Bytes of all keys and values, without the memory around them.
+    pub bytes: u64,
+    /// Deletions that are remembered against older writes. They are not keys.
+    pub tombstones: u64,
+    /// Keys that have a deadline, passed ones included until the leader has them removed.
+    pub expires: u64,
+    /// The wrapping sum of these deadlines: see [`Stats::mean_ttl`].
+    pub deadlines: u64,
+}
+
+impl Stats {
+    /// About the memory that the keys take. The limit of an entry bounds this size, so the formula
+    /// is frozen.
+    pub fn memory(&self) -> u64 {
+        self.bytes + self.keys * Record::OVERHEAD_BYTES + self.expires * 8
+    }
+
+    /// The size that the limit of an entry bounds at feature level 8.
+    pub fn memory_with_tombstones(&self) -> u64 {
+        self.memory() + self.tombstones * Record::OVERHEAD_BYTES
+    }
+
+    /// The mean time to live of the keys with a deadline, in milliseconds (Redis: `avg_ttl`).
+    pub fn mean_ttl(&self, now: UnixTime) -> u64 {
+        // Wrapped by as much as the sum, so the difference is right as long as it fits 63 bits.
+        let passed = now.0.wrapping_mul(self.expires);
+        let left = self.deadlines.wrapping_sub(passed).cast_signed().max(0).cast_unsigned();
+        left.checked_div(self.expires).unwrap_or(0)
+    }
+}
+
+/// The result of [`Store::measure`], in bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct StoreMemory {
+    /// All of it.
+    pub bytes: u64,
+    /// The part that is records.
+    pub data: u64,
+    /// The part that the indexes of search take once they have followed the records.
+    pub indexes: u64,
+    /// Whether eviction can free a part of the data.
+    pub evictable: Evictable,
+    /// It includes the entries up to this one.
+    pub applied: Index,
+}
+
+impl Store {
+    fn empty(this: &Weak<Store>) -> Store {
+        let slots = || (0..SLOTS).map(|_| RwLock::default()).collect();
+        Store {
+            this: this.clone(),
+            slots: BySlot::new(slots),
+            occupied: Occupied::default(),
+            timer: ExecutionTimer::default(),
+            read_counts: ReadCounts::default(),
+            stalled: cold_reads::StalledMemory::default(),
+            applied: AtomicU64::new(0),
+            keys: AtomicU64::new(0),
+            bytes: AtomicU64::new(0),
+            tombstones: AtomicU64::new(0),
+            tombstone_bytes: AtomicU64::new(0),
+            history_bytes: AtomicU64::new(0),
+            is_purge_unfinished: AtomicBool::new(false),
+            expires: AtomicU64::new(0),
+            deadlines: AtomicU64::new(0),
+            latest: AtomicU64::new(0),
+            time: AtomicU64::new(0),
+            expired: AtomicU64::new(0),
+            expired_fields: AtomicU64::new(0),
+            changes: AtomicU64::new(0),
+            work: AtomicU64::new(0),
+            working_memory: Arc::default(),
+            replaced_soon: AtomicUsize::new(0),
+            snapshot_wait: OnceLock::new(),
+            huge_copy_bytes: AtomicU64::new(0),
+            memory_max: AtomicU64::new(0),
+            due: Due::default(),
+            residency: PublishedResidency::default(),
+            loaded: Arc::default(),
+            has_damage: AtomicBool::new(false),
+            damaged_pages: RwLock::default(),
+            blocked: RwLock::default(),
+            fence: RwLock::default(),
+            databases: Database::all().map(|_| Published::default()).collect(),
+            overlaid: AtomicU64::new(0),
+            drained_by: AtomicU64::new(0),
+            late: AtomicU64::new(0),
+            metadata: SharedMetadata::default(),
+            scripts: RwLock::default(),
+            deletions: RwLock::default(),
+            completions: RwLock::default(),
+            offers: install::Offers::default(),
+            groups: Groups::default(),
+            evicted: AtomicU64::new(0),
+            hints: Hints::default(),
+            tiering: TieringState::default(),
+            following: Following::default(),
+            indexes: Indexes::default(),
+            key_orders: KeyOrders::default(),
+        }
+    }
+
+    /// The last index whose effects every read that starts from now on will see.
+    pub fn applied(&self) -> Index {
+        // Pairs with the release in `publish`: all slots up to this index are visible.
+        self.applied.load(Ordering::Acquire)
+    }
+
+    /// All metadata as of the last applied entry.
+    pub fn metadata(&self) -> &SharedMetadata {
+        &self.metadata
+    }
+
+    /// The users as of the last applied entry; whoever holds this sees later ones too.
+    pub fn users(&self) -> &SharedUsers {
+        &self.metadata.users
+    }
+
+    /// The number of known scripts.
+    pub fn scripts(&self) -> usize {
+        self.scripts.read().count()
+    }
+
+    /// The text of the script with this SHA-1.
+    pub fn script(&self, sha: &[u8]) -> Option<Value> {
+        self.scripts.read().get(sha)
+    }
+
+    /// The text of each script, and true if SCRIPT LOAD has brought it.
+    pub fn script_texts(&self) -> Vec<(Value, bool)> {
+        self.scripts.read().texts()
+    }
+
+    /// The libraries of functions.
+    pub fn libraries(&self) -> Arc<Libraries> {
+        self.metadata.libraries.get()
+    }
+
+    /// About the memory of records, scripts and metadata, and of what other groups have sent,
+    /// staged or prepared.
+    pub fn memory(&self) -> u64 {
+        let derived = self.indexes.memory() + self.key_orders.memory();
+        self.data_memory() + self.reserved_memory() + derived + self.memory_beside_data()
+    }
+
+    /// Its memory as `maxmemory` counts it. The orders of keys give way, so no write is refused and
+    /// no key is evicted for their sake.
+    pub fn measure(&self) -> StoreMemory {
+        // Read `applied` first: an entry that is applied in between then counts twice, and never
+        // zero times.
+        let applied = self.applied();
+        // Data without the keys that it has to evict would refuse writes. An entry may bring the
+        // first of these keys meanwhile, or evict the last.
+        let had_victims = self.evictable() == Evictable::Keys;
+        let data = self.stats().memory() + self.reserved_bytes();
+        let evictable = if had_victims { Evictable::Keys } else { self.evictable() };
+        let indexes = self.indexes.memory_for(data);
+        StoreMemory {
+            bytes: data + indexes + self.memory_beside_data(),
+            data,
+            indexes,
+            evictable,
+            applied,
+        }
+    }
+
+    /// The part of [`Store::memory`] that is neither in records nor derived from them.
+    fn memory_beside_data(&self) -> u64 {
+        (self.metadata.memory() + self.scripts.read().bytes()) as u64
+            + self.groups.memory(self.memory_max())
+    }
+
+    /// The size of all databases as of the last applied entry. Takes no lock.
+    pub fn stats(&self) -> Stats {
+        Stats {
+            keys: self.keys.load(Ordering::Relaxed),
+            bytes: self.bytes.load(Ordering::Relaxed),
+            tombstones: self.tombstones.load(Ordering::Relaxed),
+            expires: self.expires.load(Ordering::Relaxed),
+            deadlines: self.deadlines.load(Ordering::Relaxed),
+        }
+    }
+
+    /// The latest version that the log has held, as of the last applied entry.
+    pub fn latest(&self) -> Version {
+        Version(self.latest.load(Ordering::Relaxed))
+    }
+
+    /// The latest time that the log has held. A key whose deadline lies before it is gone.
+    pub fn time(&self) -> UnixTime {
+        UnixTime(self.time.load(Ordering::Relaxed))
+    }
+
+    /// The number of keys removed since the process started because their deadlines had passed.
+    pub fn expired(&self) -> u64 {
+        self.expired.load(Ordering::Relaxed)
+    }
+
+    /// The same for fields of hashes.
+    pub fn expired_fields(&self) -> u64 {
+        self.expired_fields.load(Ordering::Relaxed)
+    }
+
+    /// The number of writes to keys since the process started. A command that leaves a key as it is
+    /// does not count.
+    pub fn changes(&self) -> u64 {
+        self.changes.load(Ordering::Relaxed)
+    }
+
+    /// The work of writes since the last call that has nothing to do with their own length (BITOP,
+    /// ZUNIONSTORE, FLUSHALL), in the unit of [`Cost::work`](nodesync_commands::Cost::work). A
+    /// restart that replays these writes does it again.
+    pub fn take_work(&self) -> u64 {
+        match self.work.load(Ordering::Relaxed) {
+            0 => 0,
+            _ => self.work.swap(0, Ordering::Relaxed),
+        }
+    }
+
+    fn count_work(&self, work: u64) {
+        // Nearly every change of a collection has none, and should not pay for an atomic addition.
+        if work > 0 {
+            self.work.fetch_add(work, Ordering::Relaxed);
+        }
+    }
+
+    /// The number of writes refused since the process started because their keys had no record and
+    /// the floor had passed their versions. A second copy of a write whose tombstone is forgotten
+    /// counts too.
+    pub fn late(&self) -> u64 {
+        self.late.load(Ordering::Relaxed)
+    }
+
+    /// The number of keys with a write in the overlay, which the log has not applied yet.
+    pub fn overlaid(&self) -> u64 {
+        self.overlaid.load(Ordering::Relaxed)
+    }
+
+    /// The floor of database 0: see [`Store::floor_of`].
+    pub fn floor(&self) -> Version {
+        self.floor_of(Database::ZERO)
+    }
+
+    /// The version of a key, as of the last applied entry: that of its record, or the floor.
+    pub fn version(&self, key: &[u8]) -> Version {
+        let slot = self.slots[slot::slot_of(key)].read();
+        slot.base.get(key).map_or(self.floor_of(Database::of(key)), Record::version)
+    }
+
+    /// The entry that the writer cannot apply, if there is one.
+    pub fn blocked(&self) -> Option<Blocked> {
+        self.blocked.read().clone()
+    }
+
+    fn publish_residency(&self, ledger: &Ledger) {
+        self.residency.set(&ledger.residency, ledger.totals.stats.memory());
+    }
+
+    /// Publishes the totals and the index of an entry or a snapshot, after its slots have changed.
+    #[inline]
+    fn publish(&self, ledger: &Ledger, applied: Index) {
+        self.publish_sizes(ledger);
+        let totals = &ledger.totals;
+        self.residency.update(&ledger.residency, totals.stats.memory());
+        self.keys.store(totals.stats.keys, Ordering::Relaxed);
+        self.bytes.store(totals.stats.bytes, Ordering::Relaxed);
+        self.tombstones.store(totals.stats.tombstones, Ordering::Relaxed);
+        self.tombstone_bytes.store(ledger.tombstones.bytes(), Ordering::Relaxed);
+        self.huge_copy_bytes.store(ledger.huge.copy_bytes, Ordering::Relaxed);
+        self.expires.store(totals.stats.expires, Ordering::Relaxed);
+        self.deadlines.store(totals.stats.deadlines, Ordering::Relaxed);
+        self.latest.store(totals.latest.0, Ordering::Relaxed);
+        self.time.store(totals.time.0, Ordering::Relaxed);
+        // Last, and a release: pairs with the acquire in `applied`. A reader that sees this index
+        // sees the totals above and the slots of every entry up to it.
+        self.applied.store(applied, Ordering::Release);
+    }
+}
+
+impl fmt::Debug for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Store")
+            .field("applied", &self.applied())
+            .field("stats", &self.stats())
+            .finish_non_exhaustive()
+    }
+}
