@@ -35,11 +35,15 @@
 //! | | standbys; maintenance |
 //! | | ACL files; scripts carry their clients' addresses for the audit log |
 //! | | a FLUSHDB from before level 6 spares the other databases |
+//! | 10 | reserved for the formats of release 0.4.0 |
 //!
 //! **Levels up to [`Level::RELEASED`] are frozen:** their bytes and the results of their entries
 //! never change. All work for the coming release shares the next level. A new operation, field or
 //! kind of message gets a constant of that level, and a few words in its row. Its properties, or
 //! the code that writes it, name the constant.
+//!
+//! Compare with [`Level::NEWEST`] only to skip work that would change nothing at that level. Any
+//! other comparison takes a feature away from the last release's level when the next level opens.
 
 use std::fmt;
 
@@ -189,10 +193,10 @@ impl Level {
     pub const ACL_FILES: Level = Level(9);
 
     /// The newest level of the last release.
-    pub const RELEASED: Level = Level(8);
+    pub const RELEASED: Level = Level(9);
 
     /// The newest level that this program knows.
-    pub const NEWEST: Level = Level(9);
+    pub const NEWEST: Level = Level(10);
 }
 
 impl Default for Level {

@@ -241,6 +241,8 @@ pub fn depends_on_level(call: &Call<'_>, database: Database, conn: &ConnState) -
         }
         // A script may call any command.
         Handler::Script(_) => true,
+        // This level knows all eviction policies, and all rules of users.
+        _ if conn.level >= Level::TENANTS => false,
         _ if call.spec.name == "config|set" => {
             (2..call.args.count()).step_by(2).any(|index| call.args.is(index, POLICY))
         }

@@ -174,7 +174,10 @@ impl JobForwarding {
         };
         if let Some(level) = cx.hints.level(self.asked).filter(|level| *level < Level::NEWEST) {
             self.job.downgrade(level);
-            self.job.bundle_len = 1;
+            // An older group runs only the first unit of a job.
+            if level < Level::PIPELINES {
+                self.job.bundle_len = 1;
+            }
         }
         // An older group knows no carried message. And a wanted transaction may be impossible.
         if self.needs_transaction || cx.hints.level(self.asked) < Some(Level::PIPELINES) {

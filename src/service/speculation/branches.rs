@@ -270,8 +270,8 @@ impl Branches {
     /// The older form of a command, if its group needs one. Sets `too_old` if there is none.
     fn downgrade<'c>(&mut self, group: GroupId, command: &Command<'c>) -> Option<Command<'c>> {
         let level = *self.older_groups.get(&group)?;
-        // No group below this level takes part in a transaction.
-        if command.level() <= Level::TRANSACTIONS {
+        // No group below `TRANSACTIONS` takes part in a transaction.
+        if command.level() <= Level::TRANSACTIONS || Some(command.level()) <= level {
             return None;
         }
         let mut command = command.clone();

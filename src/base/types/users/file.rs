@@ -192,7 +192,7 @@ mod tests {
             assert_eq!(users.file_of(node), Some(file(presented).digest()), "{case}");
             assert_eq!(Users::from_bytes(&users.to_bytes()).unwrap(), users, "{case}");
         }
-        let older = users.downgraded(Level::RELEASED).unwrap();
+        let older = users.downgraded(Level::SEARCH).unwrap();
         assert_eq!(older, Users { files: Vec::new(), ..users });
     }
 
