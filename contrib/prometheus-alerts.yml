@@ -118,6 +118,11 @@ groups:
         expr: nodesync_condition{kind=~"certificate_expiring|certificate_expired"} == 1
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires within 14 days, or has expired"
+      - alert: NodeSyncPasswordWaived
+        expr: nodesync_condition{kind="password_waived"} == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has a password, but serves clients without it"
       - alert: NodeSyncIndexesTooLarge
         expr: nodesync_condition{kind="indexes_too_large"} == 1
         for: 1m

@@ -19,7 +19,7 @@ pub fn run(case: &Case<'_>) -> bool {
     assert_eq!(users.take_file(1, &file, AclFileUse::Start), Ok(true));
     assert!(!users.differ_from(&file));
     assert_eq!(Users::from_bytes(&users.to_bytes()).unwrap(), users);
-    assert!(!users.differ_from(&parse_acl_file(&users.to_file_text()).unwrap()));
+    assert!(!users.differ_from(&parse_acl_file(&users.to_file_text(None)).unwrap()));
     true
 }
 

@@ -74,7 +74,7 @@ pub use tiering::{TierMemory, TieringMode};
 pub use topic::{Publication, Relayed, SentinelChannel, TopicKind};
 pub use users::{
     AclFile, AclFileUse, Grants, KeyAccess, RuleError, SharedUsers, User, Users, hashed_rule,
-    is_removal_at_node, is_user_name, removal_at_node, rule_level, split_rules,
+    is_removal_at_node, is_user_name, is_waiver_rule, removal_at_node, rule_level, split_rules,
 };
 pub use value::{KeyType, VALUE_LEN_MAX};
 pub use version::{Consistency, Stamp, UnixTime, Version};

@@ -130,6 +130,8 @@ kinds! {
     DiskDamage: "disk_damage", Warning;
     /// A certificate expires within 14 days.
     CertificateExpiring: "certificate_expiring", Warning;
+    /// A member has a password, but `default` was opened to clients without one.
+    PasswordWaived: "password_waived", Warning;
     /// A running member builds an index.
     IndexesBuilding: "indexes_building", Warning;
     /// An operator has taken a member out of leadership.

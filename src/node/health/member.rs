@@ -52,6 +52,7 @@ pub fn of_itself(report: &Report, may_catch_up: bool) -> Vec<Condition> {
         index_builds,
         clock,
         certificate,
+        password,
         archive,
         archive_gap,
     ];
@@ -328,6 +329,13 @@ fn certificate(id: u32, report: &Report) -> Option<Condition> {
     };
     let text = format!("has a certificate chain that {verb} on {}", date(expiry / DAY_SECONDS));
     Some(Condition::at(id, kind, &text, "replace the files, which needs no restart"))
+}
+
+fn password(id: u32, report: &Report) -> Option<Condition> {
+    report.is("requirepass_waived", "yes").then(|| {
+        let text = "has a password, but serves clients without it";
+        Condition::at(id, Kind::PasswordWaived, text, "run `ACL SETUSER default nodepass`")
+    })
 }
 
 fn archive(id: u32, report: &Report) -> Option<Condition> {

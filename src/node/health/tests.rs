@@ -48,6 +48,8 @@ fn fields_raise_their_conditions_and_only_some_block_readiness() {
         ("uptime_in_seconds:11 archive_lag_ms:0 archive_restorable:no", "archive_incomplete", true),
         ("archive_gap_time:1", "archive_gap", true),
         ("archive_gap_time:1 server_time_usec:86401000000", "", true),
+        ("requirepass_waived:no", "", true),
+        ("requirepass_waived:yes", "password_waived", true),
         ("tls_certificate_expiry_time:-1", "", true),
         ("tls_certificate_expiry_time:8", "certificate_expired", true),
         ("tls_certificate_expiry_time:1209608", "certificate_expiring", true),

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use nodesync_base::types::{AclFile, AclFileUse, Index, Level, Outcome};
 use nodesync_commands::{Command, LoadUsers};
-use nodesync_protocol::{Access, AuditEvent, AuditKind, parse_acl_file};
+use nodesync_protocol::{Access, AuditEvent, AuditKind, Password, parse_acl_file};
 use nodesync_service::{Answer, Request};
 
 use crate::config::Config;
@@ -39,8 +39,9 @@ pub fn read(config: &Config) -> Result<Option<AclFile>, String> {
     if config.level_max < Level::ACL_FILES {
         return Err(format!("--aclfile and --acl-user need feature level {}", Level::ACL_FILES));
     }
-    // Redis saves such a line. Protected mode would trust a password that no client needs.
-    if config.password.is_some() && file.opens_default() {
+    // Redis saves such a line. The settings contradict each other, and neither is the later one.
+    let password = config.password.as_ref().map(|it| Password::new(it.as_bytes()).digest());
+    if file.lacks_waiver(password) {
         return Err("the declared user `default` has `nopass`, so no client would need the \
                     password of --requirepass: remove that user's line, or the password"
             .into());

@@ -40,7 +40,8 @@ pub fn answer(shared: &Shared, saves: bool) -> Reply {
         save(shared, node, path)
     } else {
         let load = |file| LoadUsers { node, usage: AclFileUse::Load, file };
-        read(path).map(load).map_err(|error| error + ". No user has changed")
+        let file = read(path).map(|file| file.with_waiver(shared.server_info.password_digest()));
+        file.map(load).map_err(|error| error + ". No user has changed")
     };
     match command {
         Ok(command) => Reply::bulk(&Command::from(command).to_vec()),
@@ -54,7 +55,7 @@ fn save(shared: &Shared, node: u64, path: &Path) -> Result<LoadUsers, String> {
     static SAVING: Mutex<()> = Mutex::new(());
     let _one_at_a_time = SAVING.lock();
     let users = shared.store.users().get();
-    let text = users.to_file_text();
+    let text = users.to_file_text(shared.server_info.password_digest());
     let file = parse_acl_file(&text).map_err(|it| format!("a start could not load it: {it}"))?;
     if users.is_news(node, file.digest()) {
         return Ok(LoadUsers { node, usage: AclFileUse::Announce, file });

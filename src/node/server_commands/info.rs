@@ -258,6 +258,9 @@ fn server(shared: &Shared, status: &Status, mode: &str, port: u16, out: &mut Str
     line(out, "feature_level_known", Level::NEWEST);
     line(out, "feature_level_pending", yes_or_no(status.awaits_level));
     line(out, "users_known", yes_or_no(shared.store.users().are_known()));
+    let is_waived =
+        shared.store.users().get().is_password_waived(shared.server_info.password_digest());
+    line(out, "requirepass_waived", yes_or_no(is_waived));
     line(out, "tls_certificate_expiry_time", shared.certificate_expiry().unwrap_or(-1));
     line(out, "tcp_port", port);
     line(out, "availability_zone", shared.zone_of(shared.id).unwrap_or_default());

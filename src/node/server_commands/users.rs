@@ -4,7 +4,9 @@
 use std::sync::Arc;
 
 use nodesync_base::clock::wall_micros;
-use nodesync_base::types::{Entry, Index, Payload, Proposal, SharedUsers, User, Users};
+use nodesync_base::types::{
+    Entry, Index, Payload, Proposal, SharedUsers, User, Users, is_waiver_rule,
+};
 use nodesync_commands::{ChangeUser, Command, Foreign};
 use nodesync_protocol::Reply;
 use nodesync_raft::replica::{RoleName, Status};
@@ -93,6 +95,7 @@ fn shown(word: &[u8]) -> String {
 fn describe(rules: &[&[u8]]) -> String {
     let rule = |rule: &&[u8]| match rule.first() {
         Some(b'#' | b'!') => format!("{}(digest)", char::from(rule[0])),
+        _ if is_waiver_rule(rule) => "(waiver of --requirepass)".into(),
         _ => shown(rule),
     };
     let listed: Vec<String> = rules.iter().take(RULES_SHOWN).map(rule).collect();
@@ -126,8 +129,8 @@ pub struct UserWatch {
     /// The number of remaining checks. One is not enough: a session may have subscribed with its
     /// old rights, and not have registered that yet.
     looks: u8,
-    /// True if the log has already warned that clients need another password than that of the node.
-    has_told: bool,
+    /// The warning about `--requirepass` that applies, and that the log has shown already.
+    password_warning: Option<&'static str>,
 }
 
 impl UserWatch {
@@ -155,21 +158,35 @@ impl UserWatch {
         }
     }
 
-    /// Warns if clients can no longer use `--requirepass`: the users in the log have priority over
-    /// it.
+    /// Warns once if `--requirepass` and the user `default` disagree.
     fn compare_passwords(&mut self, shared: &Shared) {
-        let users = shared.store.users();
-        let (Some(node), true) = (&shared.server_info.password, users.are_known()) else { return };
-        let default = users.get().get(Users::DEFAULT).unwrap_or_default();
-        let is_other = !default.accepts(&node.digest(), Some(&node.digest()));
-        if is_other && !self.has_told {
-            log::warn!(
-                target: "NodeSync",
-                "The password of --requirepass is not one of the user default any more: clients \
-                 and tools need the one that the cluster was given since (ACL SETUSER, CONFIG SET \
-                 requirepass)"
-            );
+        let (users, node) = (shared.store.users(), shared.server_info.password_digest());
+        let (Some(node), true) = (node, users.are_known()) else { return };
+        let warning = password_warning(&users.get(), node);
+        if let Some(text) = warning.filter(|_| warning != self.password_warning) {
+            log::warn!(target: "NodeSync", "{text}");
         }
-        self.has_told = is_other;
+        self.password_warning = warning;
     }
+}
+
+/// The disagreement between `default` and the node's password, whose digest is `node`.
+fn password_warning(users: &Users, node: [u8; 32]) -> Option<&'static str> {
+    if users.is_overridden(Users::DEFAULT, Some(node)) {
+        return Some(
+            "The password of --requirepass overrides an older `nopass` of the user default: \
+             clients need the password. `ACL SETUSER default nodepass` ends this warning",
+        );
+    }
+    if users.is_password_waived(Some(node)) {
+        return Some(
+            "Clients need no password despite --requirepass, because the user default was opened: \
+             `ACL SETUSER default nodepass` closes it",
+        );
+    }
+    let default = users.get(Users::DEFAULT).unwrap_or_default();
+    (!default.accepts(&node, Some(&node))).then_some(
+        "The password of --requirepass is not one of the user default any more: clients and tools \
+         need the one that the cluster was given since (ACL SETUSER, CONFIG SET requirepass)",
+    )
 }

@@ -164,8 +164,7 @@ impl Shared {
 
     /// True if a client needs a password.
     pub fn needs_login(&self) -> bool {
-        let has_password = self.config.password.is_some();
-        has_password || self.store.users().get().need_login(has_password)
+        self.config.password.is_some() || self.store.users().get().need_login(None)
     }
 
     /// The certificates for a new connection, loaded again if the files have changed.

@@ -21,7 +21,6 @@ use crate::command::question::Question;
 use crate::command::rights::{check, check_indexes};
 use crate::command::spec::{CommandSpec, Handled, Handler, WITH_WORDS};
 use crate::connection::state::{ConnState, Standing};
-use crate::server::info::Password;
 
 type Table = &'static [CommandSpec];
 
@@ -65,17 +64,19 @@ pub fn genpass(args: Args<'_>, _: &mut ConnState, _: Table) -> Handled {
 }
 
 /// The user as it is on this node, whose own password may count too.
-fn shown(conn: &ConnState, user: &User) -> User {
-    user.at_node(conn.server_info.password.as_ref().map(Password::digest))
+fn shown(conn: &ConnState, users: &Users, name: &str) -> Option<User> {
+    let node = conn.server_info.password_digest();
+    Some(users.effective(name, node)?.at_node(node).without_waivers())
 }
 
 /// `ACL LIST`
 pub fn list(_: Args<'_>, conn: &mut ConnState, _: Table) -> Handled {
     let users = conn.server_info.access.users.get();
-    let line = |(name, user): (&str, Arc<User>)| {
-        Reply::bulk(&[b"user ", name.as_bytes(), b" ", &shown(conn, &user).rules()].concat())
+    let line = |(name, _): (&str, Arc<User>)| {
+        let rules = shown(conn, &users, name)?.rules();
+        Some(Reply::bulk(&[b"user ", name.as_bytes(), b" ", &rules].concat()))
     };
-    now(Reply::Array(users.iter().map(line).collect()))
+    now(Reply::Array(users.iter().filter_map(line).collect()))
 }
 
 /// `ACL USERS`
@@ -86,7 +87,7 @@ pub fn users(_: Args<'_>, conn: &mut ConnState, _: Table) -> Handled {
 
 fn find(conn: &ConnState, name: &[u8]) -> Option<User> {
     let users = conn.server_info.access.users.get();
-    Some(shown(conn, &*users.get(std::str::from_utf8(name).ok()?)?))
+    shown(conn, &users, std::str::from_utf8(name).ok()?)
 }
 
 /// `ACL GETUSER name`
@@ -151,7 +152,7 @@ pub fn setuser(args: Args<'_>, conn: &mut ConnState, table: Table) -> Handled {
         return Err(bad(place, &RuleError::Digest));
     }
     let users = conn.server_info.access.users.get();
-    let node = conn.server_info.password.as_ref().map(Password::digest);
+    let node = conn.server_info.password_digest();
     let has_node_password = users.get(name).is_some_and(|user| user.has_node_password)
         || words.iter().any(|word| word.eq_ignore_ascii_case(b"nodepass"));
     // During an upgrade the plain rule does for a node with a password: it stays.
@@ -162,18 +163,20 @@ pub fn setuser(args: Args<'_>, conn: &mut ConnState, table: Table) -> Handled {
     };
     let rules: Vec<_> = words.iter().map(|word| logged(word)).collect();
     let rules: Vec<&[u8]> = rules.iter().map(|rule| &**rule).collect();
-    users.changed(name, rules.iter().copied()).map_err(|(place, error)| match error {
+    let to_log = users.rules_to_log(name, &rules, node).map_err(|(place, error)| match error {
         RuleError::TooMuch => Reply::error(format!("ERR {error}")),
         _ => bad(place, &error),
     })?;
     if let Some(place) = rules.iter().position(|rule| !names_are_known(rule, table)) {
         return Err(bad(place, &"Unknown command or category name in ACL"));
     }
+    change_user(conn, name, &to_log)
+}
+
+fn change_user(conn: &ConnState, name: &str, rules: &[Vec<u8>]) -> Handled {
     let by = conn.profile.user.name().as_bytes();
-    change(
-        conn,
-        &[Command::ChangeUser(ChangeUser { by, name: name.as_bytes(), rules: Some(rules) })],
-    )
+    let rules = Some(rules.iter().map(Vec::as_slice).collect());
+    change(conn, &[Command::ChangeUser(ChangeUser { by, name: name.as_bytes(), rules })])
 }
 
 /// `CONFIG SET requirepass password`: makes this the only password of the user `default`, on all
@@ -182,15 +185,11 @@ pub fn set_password(password: &[u8], conn: &ConnState) -> Handled {
     let digest = hashed_rule(&[b">", password].concat()).into_owned();
     let rules: Vec<&[u8]> =
         if password.is_empty() { vec![b"nopass"] } else { vec![b"resetpass", &digest] };
-    let by = conn.profile.user.name().as_bytes();
-    change(
-        conn,
-        &[Command::ChangeUser(ChangeUser {
-            by,
-            name: Users::DEFAULT.as_bytes(),
-            rules: Some(rules),
-        })],
-    )
+    let users = conn.server_info.access.users.get();
+    let to_log = users
+        .rules_to_log(Users::DEFAULT, &rules, conn.server_info.password_digest())
+        .map_err(|(_, error)| Reply::error(format!("ERR {error}")))?;
+    change_user(conn, Users::DEFAULT, &to_log)
 }
 
 /// The rules of a request. The words of a selector, from `(…` to `…)`, become one rule.

@@ -158,8 +158,9 @@ pub fn auth(args: Args<'_>, conn: &mut ConnState) -> Handled {
 
 /// True if the user `default` accepts any password.
 fn is_open(conn: &ConnState) -> bool {
-    let default = conn.server_info.access.users.get().get(Users::DEFAULT);
-    default.is_some_and(|user| user.accepts_any(conn.server_info.password.is_some()))
+    let node = conn.server_info.password_digest();
+    let default = conn.server_info.access.users.get().effective(Users::DEFAULT, node);
+    default.is_some_and(|user| user.accepts_any(node.is_some()))
 }
 
 /// Logs the client in, if the password is right.
@@ -167,17 +168,18 @@ pub fn authenticate(name: &[u8], password: &[u8], conn: &mut ConnState) -> Resul
     if !conn.knows_users {
         return authenticate_by_node(name, password, conn);
     }
-    let users = conn.server_info.access.users.get();
-    let user = std::str::from_utf8(name).ok().and_then(|name| Some((name, users.get(name)?)));
+    let (users, node) = (conn.server_info.access.users.get(), conn.server_info.password_digest());
+    let user = str::from_utf8(name).ok().and_then(|it| Some((it, users.effective(it, node)?)));
     // Hash the password also for an unknown user, so that the time does not show whether the user
     // exists.
-    let (guess, node) = (Password::new(password), conn.server_info.password.as_ref());
-    let node = node.map(Password::digest);
+    let guess = Password::new(password);
     let is_right =
         |(_, user): &(&str, Arc<User>)| user.is_on && user.accepts(&guess.digest(), node.as_ref());
     // An unknown name may be a password in the wrong place.
     let known_name = user.as_ref().map_or("", |(name, _)| *name);
-    let Some((name, user)) = user.filter(is_right) else {
+    // A session holds the stored user: any other would look to it like a change of its rights.
+    let stored = user.filter(is_right).and_then(|(name, _)| Some((name, users.get(name)?)));
+    let Some((name, user)) = stored else {
         conn.audit_login("auth", known_name, "WRONGPASS");
         // Without passwords there is nothing to guess.
         if !users.is_default() || !is_open(conn) {
@@ -195,7 +197,7 @@ pub fn authenticate(name: &[u8], password: &[u8], conn: &mut ConnState) -> Resul
 /// While the node does not know its users yet, lets a client with the node's own password ask about
 /// its health. The connection ends once the node knows the users.
 fn authenticate_by_node(name: &[u8], password: &[u8], conn: &mut ConnState) -> Result<(), Reply> {
-    let node = conn.server_info.password.as_ref().map(Password::digest);
+    let node = conn.server_info.password_digest();
     let first = Users::default().get(Users::DEFAULT).unwrap_or_default();
     let guess = Password::new(password).digest();
     if name != Users::DEFAULT.as_bytes() || !first.accepts(&guess, node.as_ref()) {

@@ -335,7 +335,7 @@ impl ConnState {
         // `users_revision` stays: a newer one would hide that `knows_users` is out of date.
         let users = self.server_info.access.users.get();
         let default = users.get(Users::DEFAULT).unwrap_or_default();
-        let is_open = !users.need_login(self.server_info.password.is_some())
+        let is_open = !users.need_login(self.server_info.password_digest())
             && (self.knows_users || !self.server_info.access.has_declared_users);
         self.act_as(Account::new(Users::DEFAULT, default), is_open);
     }

@@ -185,6 +185,11 @@ impl ServerInfo {
             logs_authors: true,
         }
     }
+
+    /// The digest of the node's own password.
+    pub fn password_digest(&self) -> Option<[u8; 32]> {
+        self.password.as_ref().map(Password::digest)
+    }
 }
 
 /// A password, kept only as its SHA-256 digest, so that no log line and no core dump shows it.

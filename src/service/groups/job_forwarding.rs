@@ -174,7 +174,7 @@ impl JobForwarding {
         };
         if let Some(level) = cx.hints.level(self.asked).filter(|level| *level < Level::NEWEST) {
             self.job.downgrade(level);
-            // An older group runs only the first unit of a job.
+            // Bundles came with this level.
             if level < Level::PIPELINES {
                 self.job.bundle_len = 1;
             }

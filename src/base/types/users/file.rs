@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{RuleError, User, Users, is_user_name, split_rules};
+use super::{RuleError, Users, is_user_name, split_rules};
 use crate::codec::{ByteForm, byte_form, owned_form};
 
 /// The most records of files that a cluster keeps.
@@ -59,15 +59,6 @@ impl AclFile {
     pub fn digest(&self) -> u64 {
         xxh3_64(&self.to_bytes())
     }
-
-    /// True if `default` needs no password and has `+@all`. An open user with a list of commands is
-    /// deliberate, as for health checks.
-    pub fn opens_default(&self) -> bool {
-        let default = self.rules.get(Users::DEFAULT).and_then(|rules| User::from_rules(rules));
-        default.is_some_and(|user| {
-            user.is_on && user.needs_no_password && user.grants.iter().any(|it| it.all_commands)
-        })
-    }
 }
 
 impl Users {
@@ -90,10 +81,12 @@ impl Users {
         self.replaced_by(file).as_ref() != Ok(self)
     }
 
-    /// All users as the text of an ACL file.
-    pub fn to_file_text(&self) -> Vec<u8> {
+    /// All users as the text of an ACL file. `password` is the digest of the node's password.
+    pub fn to_file_text(&self, password: Option<[u8; 32]>) -> Vec<u8> {
         let mut text = Vec::new();
-        for (name, user) in self.iter() {
+        // ACL LOAD would take an overridden `nopass` for a deliberate one. Without its line,
+        // `default` stays as it is.
+        for (name, user) in self.iter().filter(|(name, _)| !self.is_overridden(name, password)) {
             text.extend([b"user ", name.as_bytes(), b" ", &user.rules(), b"\n"].concat());
         }
         text

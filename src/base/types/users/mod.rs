@@ -8,10 +8,12 @@
 //! newer program agree on the state.
 //!
 //! A cluster begins without users but `default`, who may do everything and whose password is that
-//! of the node (`--requirepass`). Only SHA-256 digests of passwords get here.
+//! of the node (`--requirepass`). Only SHA-256 digests of passwords get here. `waiver` decides
+//! between that password and a `default` with `nopass`.
 
 mod file;
 mod rules;
+mod waiver;
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -31,6 +33,7 @@ pub use rules::{
     RuleError, hashed_rule, is_removal_at_node, is_user_name, removal_at_node, rule_level,
     split_rules,
 };
+pub use waiver::is_waiver_rule;
 
 /// The most users of a cluster.
 const USERS_MAX: usize = 10_000;
@@ -238,10 +241,11 @@ impl Users {
         names.iter().find_map(|name| Some((&**name, self.get(name).filter(|user| user.is_on)?)))
     }
 
-    /// True if a client must log in before it may do anything.
-    pub fn need_login(&self, has_node_password: bool) -> bool {
-        let default = self.get(Users::DEFAULT);
-        default.is_none_or(|user| !user.is_on || !user.accepts_any(has_node_password))
+    /// True if a client must log in before it may do anything. `node` is the digest of the
+    /// node's password.
+    pub fn need_login(&self, node: Option<[u8; 32]>) -> bool {
+        let default = self.effective(Users::DEFAULT, node);
+        default.is_none_or(|user| !user.is_on || !user.accepts_any(node.is_some()))
     }
 
     /// All users with their names, in the order of these.

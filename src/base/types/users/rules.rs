@@ -128,7 +128,7 @@ pub fn split_rules(text: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 /// Bytes in hexadecimal digits.
-struct Hex<'a>(&'a [u8]);
+pub(super) struct Hex<'a>(pub(super) &'a [u8]);
 
 impl fmt::Display for Hex<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -379,6 +379,14 @@ impl Grants {
             let _ = write!(text, " {}{name}", if *is_allowed { '+' } else { '-' });
         }
         text
+    }
+
+    /// The rule that adds these grants to a user as a selector.
+    pub(super) fn selector_rule(&self) -> Vec<u8> {
+        let mut rule = vec![b'('];
+        self.describe(&mut rule);
+        rule.push(b')');
+        rule
     }
 
     fn describe(&self, out: &mut Vec<u8>) {
