@@ -99,7 +99,7 @@ spec:
                     - { key: apps.kubernetes.io/pod-index, operator: In, values: ["1", "2", "3"] }
       containers:
         - name: nodesync
-          image: nodesync:0.3.0
+          image: nodesync:0.4.0
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
