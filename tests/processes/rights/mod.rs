@@ -1,6 +1,7 @@
 //! Applications that share a cluster, each with a user of its own.
 
 mod acl_file;
+pub mod added_password;
 mod audit;
 mod certificates;
 mod databases;
