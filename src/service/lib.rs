@@ -118,7 +118,7 @@ pub use parked_reads::ParkedReads;
 pub use pops::{BlockedId, Counts, PopState, PopWork, Popped, Served, WaitingPops, Wants};
 pub use request_tickets::exchange_request_tickets;
 pub use role_reminders::RoleReminders;
-pub use scripts::{ScriptNode, ScriptShell, Scripts, Task};
+pub use scripts::{DelegatedCalls, LeaderReport, ScriptNode, ScriptShell, Scripts, Task};
 pub use search::{
     IndexExpiry, SearchContext, SearchEnd, SearchJob, SearchProgress, Share, cursor_time,
 };

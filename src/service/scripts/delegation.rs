@@ -28,8 +28,8 @@ use nodesync_base::types::{Outcome, Predecessor};
 use nodesync_protocol::{DelegatedJob, Reply};
 
 /// The content of a delegated proposal.
-#[derive(Default)]
-struct DelegatedCalls {
+#[derive(Debug, Default)]
+pub struct DelegatedCalls {
     /// The feature level that the follower's clients have seen.
     level: u8,
     /// The follower's rounds in flight that hold earlier units of the same clients.
@@ -37,11 +37,13 @@ struct DelegatedCalls {
     units: Vec<EncodedUnit>,
 }
 
+#[derive(Debug)]
 struct Followed {
     seq: u64,
     is_delegated: bool,
 }
 
+#[derive(Debug)]
 enum EncodedUnit {
     /// The following units count only if this write of their client is complete.
     Check(Predecessor),
@@ -49,7 +51,9 @@ enum EncodedUnit {
 }
 
 /// The leader's answer at the head of the entry.
-enum LeaderReport {
+#[derive(Debug)]
+pub enum LeaderReport {
+    /// The leader has run all units.
     Ran {
         /// For each unit: the position of its deciding outcome after the report, and its result.
         results: Vec<(u32, UnitResult)>,
@@ -60,11 +64,17 @@ enum LeaderReport {
         /// The time from its arrival at the leader to the end of its run.
         took_micros: u64,
     },
-    /// Nothing is done because of this unit. `needs_node`: it asks for a fact of its client's node.
-    Declined { unit: u32, needs_node: bool },
+    /// Nothing is done because of one unit.
+    Declined {
+        /// The position of that unit.
+        unit: u32,
+        /// True if it asks for a fact of its client's node.
+        needs_node: bool,
+    },
 }
 
-enum UnitResult {
+#[derive(Debug)]
+pub enum UnitResult {
     Checked,
     /// A plain command that has its own outcome in the entry.
     Logged,

@@ -82,6 +82,7 @@ mod speculator;
 #[cfg(test)]
 mod tests;
 
+pub use delegation::{DelegatedCalls, LeaderReport};
 pub use host::{ScriptNode, Task};
 pub use requests::ScriptShell;
 

@@ -12,7 +12,9 @@ pub const BUCKETS_MAX: usize = 1 << 23;
 /// The content of a frame. A node numbers its calls in ascending order, also across restarts.
 #[derive(Debug)]
 pub enum RepairMessage {
+    /// A call, with its number.
     Request(u64, Request),
+    /// The response to the call with this number.
     Response(u64, Response),
     /// The sender has given up the comparison whose latest call had this number.
     Close(u64),

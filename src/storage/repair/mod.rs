@@ -28,4 +28,5 @@ mod tests;
 mod worker;
 
 pub use host::{FetchedState, Host, RepairCounters, RepairEvent};
+pub use message::RepairMessage;
 pub use worker::Repair;
