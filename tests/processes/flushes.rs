@@ -4,6 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use nodesync::archive::flushed::FlushFile;
+use nodesync::types::Level;
 use nodesync::wal::snapshot_name;
 
 use crate::common::client::{Resp, ask};
@@ -202,9 +203,20 @@ fn the_log_lists_each_executed_mass_deletion_with_its_user_and_the_history_of_a_
 
 #[test]
 fn each_group_lists_its_part_in_the_archive_and_in_its_directory() {
+    check_parts_of_groups(Level::NEWEST);
+}
+
+#[test]
+fn groups_that_await_an_upgrade_still_list_the_users_of_their_parts() {
+    check_parts_of_groups(Level::UNDO);
+}
+
+fn check_parts_of_groups(level: Level) {
     let (_shared, scratch) = (shared(), tempfile::tempdir().unwrap());
     let archive = scratch.path().display().to_string();
-    let groups = Groups::halved([1, 1], &[&format!("--archive={archive}"), "--segment-size=1mb"]);
+    let flags =
+        ["--archive", &archive, "--feature-level", &level.to_string(), "--segment-size=1mb"];
+    let groups = Groups::halved([1, 1], &flags);
     groups.nodes().for_each(|node| await_level(node, 9));
     let client = &mut client_of_ops(groups.node(1));
     let [a, b] = [1, 2].map(|group| groups.key_of(group, "key"));

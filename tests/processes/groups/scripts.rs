@@ -146,6 +146,20 @@ fn each_command_of_a_bundle_keeps_its_own_reply() {
 }
 
 #[test]
+fn a_group_that_awaits_an_upgrade_still_gets_bundles() {
+    let _shared = shared();
+    let groups = Groups::halved([1, 1], &["--feature-level=9"]);
+    let [side, _] = Side::both(&groups);
+    let count = format!("EVAL return(redis.call('INCR',KEYS[1])) 1 {}", side.foreign("n"));
+    // A run that is slow on a busy machine is cut short.
+    eventually("the scripts share their entries", SOON, || {
+        let before = side.other.info_number("raft_commit_index");
+        assert!(!pipeline(&mut side.node.resp(), &[&count[..]; 40]).contains('-'));
+        (side.other.info_number("raft_commit_index") < before + 20).then_some(())
+    });
+}
+
+#[test]
 fn rate_limiters_on_one_key_share_the_round_trips_of_their_transaction() {
     let _shared = shared();
     let groups = Groups::halved([1, 1], &[]);
