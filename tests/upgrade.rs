@@ -41,8 +41,11 @@ const FIRST_RELEASE: Release =
 const SECOND_RELEASE: Release =
     Release { commit: "17d770e", level: Level::STREAMS, counters: COUNTERS.split_at(7).0 };
 
+const THIRD_RELEASE: Release =
+    Release { commit: "57783fee", level: Level::SEARCH, counters: COUNTERS.split_at(10).0 };
+
 const LAST_RELEASE: Release =
-    Release { commit: "57783fee", level: Level::RELEASED, counters: COUNTERS };
+    Release { commit: "63266635", level: Level::RELEASED, counters: COUNTERS };
 
 /// In the order of the releases that have brought their types.
 const COUNTERS: &[Counter] = &[
@@ -56,6 +59,8 @@ const COUNTERS: &[Counter] = &[
     Counter { add: &["EVAL", ADD_IN_DOCUMENT, "1", "KEY"], read: &["JSON.GET", "KEY", ".o.n"] },
     Counter { add: &["EVAL", ADD_TO_SKETCHES, "1", "KEY"], read: &["BF.CARD", "KEY"] },
     Counter { add: &["EVAL", ADD_IN_BOTH_GROUPS, "1", "KEY"], read: &["GET", "KEY"] },
+    Counter { add: &["EVAL", ADD_SAMPLE, "1", "KEY"], read: &["EVAL", LAST_SAMPLE, "1", "KEY"] },
+    Counter { add: &["EVAL", ADD_SUGGESTION, "1", "KEY"], read: &["FT.SUGLEN", "KEY"] },
 ];
 
 const ADD_BY_UNION: &str = "
@@ -101,6 +106,15 @@ const ADD_IN_BOTH_GROUPS: &str = "
     assert(redis.call('INCR', '{a}' .. KEYS[1]) == count)
     return redis.call('INCR', '{b}' .. KEYS[1])";
 
+const ADD_SAMPLE: &str = "
+    local last = redis.pcall('TS.GET', KEYS[1])[1] or 0
+    return redis.call('TS.INCRBY', KEYS[1], 0.1, 'TIMESTAMP', last + 1)";
+
+const LAST_SAMPLE: &str = "return redis.pcall('TS.GET', KEYS[1])[1] or 0";
+
+const ADD_SUGGESTION: &str =
+    "return redis.call('FT.SUGADD', KEYS[1], redis.call('FT.SUGLEN', KEYS[1]), 1)";
+
 impl Release {
     /// The path of its program, which the first call builds. Without the history of this
     /// repository there is none, and the test says that it is skipped.
@@ -144,7 +158,8 @@ impl Release {
     fn replace_all(&self, cluster: &mut Cluster, beside: &[Node], program: &Path, flags: &[&str]) {
         // Just after its start, a node of 0.2.0 refuses the first call of another group's script.
         let is_refusal = |error: &str| error.starts_with("LOADING ") && error.contains(" script: ");
-        let is_retried: fn(&str) -> bool = if program == binary() { |_| false } else { is_refusal };
+        let may_refuse = program != binary() && self.level <= THIRD_RELEASE.level;
+        let is_retried: fn(&str) -> bool = if may_refuse { is_refusal } else { |_| false };
         for at in 0..cluster.nodes.len() {
             let others = cluster.nodes.iter().filter(|node| node.port != cluster.nodes[at].port);
             let load: Vec<Counting> = others
@@ -325,6 +340,12 @@ fn a_cluster_of_the_second_release_is_upgraded_node_by_node_and_back() {
 
 #[test]
 #[ignore = "long: .ci/nightly"]
+fn a_cluster_of_the_third_release_is_upgraded_node_by_node_and_back() {
+    upgrade_and_go_back(&THIRD_RELEASE, check_width_of_floats);
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
 fn a_cluster_of_the_last_release_is_upgraded_node_by_node_and_back() {
     upgrade_and_go_back(&LAST_RELEASE, check_width_of_floats);
 }
@@ -363,16 +384,16 @@ fn has_key_files(node: &Node) -> bool {
 
 #[test]
 #[ignore = "long: .ci/nightly"]
-fn the_last_release_opens_a_retained_log_and_its_large_snapshot_is_converted() {
-    let Some(old) = LAST_RELEASE.program() else { return };
+fn the_third_release_opens_a_retained_log_and_its_large_snapshot_is_converted() {
+    let Some(old) = THIRD_RELEASE.program() else { return };
     let _shared = shared();
     let small = ["--snapshot-log=256kb", "--segment-size=256kb"];
     let mut cluster = Cluster::new(3, &small);
     restart_all(&mut cluster, &old, &[], 0);
-    wait_for_level(&cluster, LAST_RELEASE.level);
+    wait_for_level(&cluster, THIRD_RELEASE.level);
     write_long_values(&cluster.nodes[2], 0..400);
 
-    restart_all(&mut cluster, binary(), &[&LAST_RELEASE.hold()], 400);
+    restart_all(&mut cluster, binary(), &[&THIRD_RELEASE.hold()], 400);
     cluster.nodes[0].kill();
     write_long_values(&cluster.nodes[2], 400..500);
     for node in &cluster.nodes[1..] {
@@ -400,8 +421,73 @@ fn the_last_release_opens_a_retained_log_and_its_large_snapshot_is_converted() {
 
 #[test]
 #[ignore = "long: .ci/nightly"]
+fn the_last_release_and_this_program_share_value_files_and_an_archive() {
+    let Some(old) = LAST_RELEASE.program() else { return };
+    let (_shared, archive) = (shared(), tempfile::tempdir().unwrap());
+    let archive_flag = format!("--archive={}", archive.path().display());
+    let mut cluster = Cluster::new(3, &["--maxmemory=64mb", "--maxdisk=1gb", &archive_flag]);
+    let hold = LAST_RELEASE.hold();
+    let programs: [(&Path, &[&str]); 4] =
+        [(&old, &[]), (binary(), &[&hold]), (&old, &[]), (binary(), &[])];
+    for (round, (program, flags)) in programs.into_iter().enumerate() {
+        let written = round * 250;
+        restart_all(&mut cluster, program, flags, written);
+        let leader = &cluster.nodes[2];
+        write_long_values(leader, written..written + 250);
+        cluster.nodes.iter().for_each(take_snapshot);
+        assert!(cluster.nodes.iter().all(has_key_files));
+        let index = leader.info_number("raft_commit_index");
+        let is_archived = || (leader.info_number("archive_last_index") >= index).then_some(());
+        eventually("the archive has the writes", SOON, is_archived);
+
+        let mut verify = Command::new(program);
+        verify.args(["archive", "verify"]).arg(archive.path());
+        let (code, errors) = run_to_end(verify, SOON);
+        assert_eq!(code, Some(0), "round {round}: {errors}");
+    }
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn an_upgraded_node_requires_the_password_unless_it_is_waived() {
+    let Some(old) = LAST_RELEASE.program() else { return };
+    let _shared = shared();
+    let mut cluster = Cluster::new(3, &[]);
+    restart_all(&mut cluster, &old, &["--acl-user=default on nopass ~* &* +@all"], 0);
+    // The old program serves these clients, which have no password.
+    restart_all(&mut cluster, &old, &["--requirepass=secret"], 0);
+    let upgrade = |node: &mut Node| {
+        node.stop();
+        start(node, binary(), &["--requirepass=secret"]);
+        node.wait_until_ready();
+        ask(&mut node.resp(), "PING")
+    };
+    let reply = upgrade(&mut cluster.nodes[0]);
+    assert!(reply.error().is_some_and(|text| text.starts_with("NOAUTH")), "{reply:?}");
+
+    // The manual's command for the old program, with the digest of `secret`.
+    let digest = "2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b";
+    let waive = format!("ACL SETUSER default (&waives-requirepass:{digest})");
+    assert!(ask(&mut cluster.nodes[2].resp(), &waive).is_ok());
+    assert_eq!(upgrade(&mut cluster.nodes[1]), *"PONG");
+
+    // The old leader also takes the waiver of an upgraded node.
+    assert!(ask(&mut cluster.nodes[1].resp(), "ACL SETUSER default nopass").is_ok());
+    assert_eq!(upgrade(&mut cluster.nodes[2]), *"PONG");
+    wait_for_level(&cluster, Level::NEWEST);
+    assert!(cluster.nodes.iter().all(|node| node.resp().info("requirepass_waived") == "yes"));
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
 fn two_groups_of_the_second_release_serve_each_other_while_they_are_upgraded() {
     upgrade_two_groups(&SECOND_RELEASE);
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn two_groups_of_the_third_release_serve_each_other_while_they_are_upgraded() {
+    upgrade_two_groups(&THIRD_RELEASE);
 }
 
 #[test]

@@ -55,6 +55,12 @@ fn the_manual_of_57783fee() {
 }
 
 #[test]
+#[ignore = "long: .ci/nightly"]
+fn the_manual_of_63266635() {
+    with_manual("63266635", run_all_scenarios);
+}
+
+#[test]
 fn every_block_for_operators_in_the_early_manuals_is_run_or_has_a_reason() {
     for (commit, pages) in [
         ("d5cb4c7", "operations security observability"),
