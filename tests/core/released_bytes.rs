@@ -20,9 +20,11 @@ use bytes::{Bytes, BytesMut};
 use nodesync::codec::{ByteForm, Malformed, Reader};
 use nodesync::commands::Command;
 use nodesync::protocol::{ForwardedEnd, Job, REDIS_VERSION, ServerInfo};
+use nodesync::repair::RepairMessage;
 use nodesync::replica::{Claim, Envelope, Greeting, Message};
 use nodesync::service::groups::{Addressed, Response};
-use nodesync::store::{Snapshot, Writer};
+use nodesync::service::{DelegatedCalls, LeaderReport};
+use nodesync::store::{Promises, Snapshot, Writer};
 use nodesync::types::{
     Entry, Founding, Level, Members, NodeId, Outcome, Proposal, RequestId, UnixTime,
 };
@@ -31,48 +33,7 @@ use nodesync::wire::{self, Frame, LongMessage};
 
 /// Variants outside of commands that came after the last release, each with the file that guards
 /// it: a node may write one only above [`Level::RELEASED`]. (A command states its level itself.)
-const UNRELEASED: &[&str] = &[
-    "FetchState",          // src/raft/replica/state_fetch.rs
-    "Claimable",           // src/commands/streams/xread.rs
-    "SubkeyEvents",        // src/service/groups/listening/notifications.rs
-    "FetchRefused",        // src/raft/replica/state_fetch.rs
-    "Repair",              // src/raft/replica/state_fetch.rs
-    "Export",              // src/service/groups/transactions/attempt/transfer.rs
-    "ReadPart",            // src/service/groups/transactions/attempt/transfer.rs
-    "EndExport",           // src/service/groups/transactions/attempt/transfer.rs
-    "Exporter",            // src/service/groups/transactions/attempt/transfer.rs
-    "ValuePart",           // src/service/groups/transactions/attempt/transfer.rs
-    "NoMemory",            // src/service/groups/transactions/attempt/transfer.rs
-    "WholeMetadata",       // src/service/groups/job_forwarding.rs
-    "CatalogPart",         // src/service/groups/scatter_search.rs
-    "TimeSeries",          // src/commands/time_series/family.rs
-    "Samples",             // src/commands/time_series/family.rs
-    "Offered",             // src/service/groups/gateway.rs
-    "Fetch",               // src/service/groups/gateway.rs
-    "Fetched",             // src/service/groups/gateway.rs
-    "Dismiss",             // src/service/groups/gateway.rs
-    "RenderedWrite",       // src/service/groups/router.rs
-    "RenderedRead",        // src/service/groups/router.rs
-    "Remote",              // src/service/groups/router.rs
-    "Window",              // src/service/groups/router.rs
-    "RenewReplies",        // src/service/groups/router.rs
-    "CheckedSearch",       // src/service/groups/query_cut.rs
-    "TooMuchToLoad",       // src/service/groups/gateway.rs
-    "TooMuchToRead",       // src/service/groups/gateway.rs
-    "OutOfDisk",           // src/service/groups/gateway.rs
-    "Unreadable",          // src/service/groups/gateway.rs
-    "Crossed",             // src/service/groups/query_cut.rs
-    "Pause",               // src/service/groups/query_cut.rs
-    "Cut",                 // src/service/groups/backup/coordinator.rs
-    "NoCut",               // src/service/groups/backup/coordinator.rs
-    "Roster",              // src/service/groups/roster_poll.rs
-    "WrittenBy",           // src/service/scripts/launch.rs
-    "Content",             // src/store/optimistic/prediction.rs
-    "Pending WatchId",     // src/protocol/session/transaction.rs
-    "Checkpoint Bounded",  // src/raft/replica/eventual/checkpoints.rs
-    "disk_headroom Some",  // src/raft/replica/disk_space.rs
-    "request_ticket Some", // src/raft/replica/raft/heartbeat.rs
-];
+const UNRELEASED: &[&str] = &[];
 
 /// Bytes of a frame's length and checksum.
 const FRAME_HEAD_LEN: usize = 8;
@@ -182,6 +143,10 @@ fn recode(form: &str, bytes: &[u8]) -> Result<Sample, Malformed> {
         "outcome" => by_form::<Outcome>(form, bytes),
         "job" => recode_job(bytes),
         "job-end" => by_form::<ForwardedEnd>(form, bytes),
+        "repair" => by_form::<RepairMessage>(form, bytes),
+        "delegated-calls" => by_form::<DelegatedCalls>(form, bytes),
+        "leader-report" => by_form::<LeaderReport>(form, bytes),
+        "promises" => by_form::<Promises>(form, bytes),
         "snapshot" => Ok(recode_snapshot(bytes)),
         _ => panic!("there is no form {form}"),
     }
@@ -194,7 +159,7 @@ fn recode_snapshot(mut bytes: &[u8]) -> Sample {
     drop(writer.restore(Snapshot::read(&mut bytes).unwrap()));
     writer.snapshot().write(&mut again).unwrap();
     let store = writer.store();
-    let copies = [Level(6), Level(7), Level(8)].map(|level| {
+    let copies = [Level(6), Level(7), Level(8), Level(9)].map(|level| {
         let copy = store.metadata().snapshot().encode_copy(level);
         (store.metadata().copy_digest(level), crc32fast::hash(&copy))
     });

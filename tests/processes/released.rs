@@ -10,13 +10,18 @@
 //! ```
 //!
 //! What it stored opens whole. `COMMIT.data` has a data directory and a backup of that program as
-//! text: each file's name, its length, and its bytes in base64 without the zeros at their end.
+//! text: each file's name, its length, and its bytes in base64. These are compressed if the line
+//! says `gzip`, and otherwise lack the zeros at their end.
 //! `COMMIT.jsonl` is the export of the same keys. Since 17d770e the text also has the
 //! directories of two groups after moves, and a backup of one of them. `COMMIT.replies` has
 //! commands with that program's replies for these data, `DUMP` payloads among them: a JSON array
 //! on each line, in which a character stands for the byte with its number.
 //! Since 57783fee there are also a backup of both groups, and two groups with a transaction in
 //! doubt. `tests/released/record.py` writes these three files.
+//!
+//! Since 63266635 `COMMIT.data` also has an archive of both groups that ends with a FLUSHALL, a
+//! directory with an open `default` and a kept flush, and a tiered directory with a saved index and
+//! its archive. `COMMIT.tiered` has the replies for the tiered data.
 //!
 //! Its entries keep their results. `COMMIT.results` has commands that compute, with that program's
 //! replies, and `COMMIT.log` the flag of its level and the directory that they have left.
@@ -26,9 +31,10 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::{Read, Write};
+use std::io::{Read, Seek, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -44,6 +50,7 @@ use crate::common::cluster::{Cluster, Node};
 use crate::common::groups::{ALL, Groups};
 use crate::common::tool::run;
 use crate::common::{Port, SOON, eventually, shared};
+use crate::rights::added_password::assert_closed;
 
 #[path = "../../src/command_line.rs"]
 #[expect(dead_code, reason = "the binary uses all of it")]
@@ -81,6 +88,9 @@ const GROUP_PORTS: [u16; 2] = [22101, 22102];
 
 /// A test listens here while it uses [`GROUP_PORTS`]; another run of the tests waits for that.
 const LOCK_PORT: u16 = 22100;
+
+/// The Unicode version of the saved indexes. A program with another one must rebuild them.
+const RECORDED_UNICODE: (u8, u8, u8) = (17, 0, 0);
 
 /// Command lines with the exit codes that scripts rely on.
 const ENDINGS: [&str; 5] = [
@@ -264,11 +274,104 @@ fn a_released_transaction_in_doubt_ends_as_its_decider_has_logged() {
     }
 }
 
+#[test]
+fn released_cold_values_and_saved_indexes_are_read_from_their_files() {
+    let _shared = shared();
+    for (data, scratch) in data_with("tiered") {
+        let mut cluster = Cluster::new(1, &["--id=22001", "--maxmemory=64mb", "--maxdisk=1gb"]);
+        let node = &mut cluster.nodes[0];
+        node.dir = scratch.path().join("tiered");
+        succeed(&format!("check {}", node.dir.display()));
+        node.env.push(("NODESYNC_TIERING", "always".into()));
+        node.start();
+        wait_until_it_serves(node);
+        assert_replies_in(node, &data.with_extension("tiered"));
+        assert!(node.info_number("cold_keys") > 0 && node.info_number("cold_reads") > 0);
+        // The log has changed one of the 20 documents since the index was saved.
+        let reused = if char::UNICODE_VERSION == RECORDED_UNICODE { 19 } else { 0 };
+        assert_eq!(node.info_number("search_cache_reused_documents"), reused);
+
+        // Today's snapshot shares the released files. Without tiering, a start loads all of them.
+        succeed(&format!("backup --node {} {}/again", node.port, scratch.path().display()));
+        node.stop();
+        node.env.pop();
+        node.flags.retain(|flag| !flag.starts_with("--maxdisk"));
+        node.start();
+        wait_until_it_serves(node);
+        assert_replies_in(node, &data.with_extension("tiered"));
+    }
+}
+
+#[test]
+fn a_released_archive_restores_its_snapshot_and_the_later_entries() {
+    let _shared = shared();
+    for (data, scratch) in data_with("tiered.archive") {
+        let archive = scratch.path().join("tiered.archive").display().to_string();
+        succeed(&format!("archive verify {archive}"));
+        let mut cluster = Cluster::new(1, &[]);
+        let node = &mut cluster.nodes[0];
+        succeed(&format!("restore --archive {archive} {} --dir {}", node.port, node.dir.display()));
+        node.start();
+        wait_until_it_serves(node);
+        assert_replies_in(node, &data.with_extension("tiered"));
+    }
+}
+
+#[test]
+fn a_released_archive_of_two_groups_undoes_their_flush() {
+    let _shared = shared();
+    for (data, scratch) in data_with("groups.archive") {
+        let archive = scratch.path().join("groups.archive");
+        succeed(&format!("archive verify {}", archive.display()));
+        let expected = sorted(&fs::read_to_string(data.with_extension("jsonl")).unwrap());
+        assert_eq!(exported_before_flush(&archive), expected);
+    }
+}
+
+#[test]
+fn a_released_directory_keeps_the_state_before_its_flush() {
+    let _shared = shared();
+    for (_, scratch) in data_with("flushed") {
+        let keys = exported_before_flush(&scratch.path().join("flushed"));
+        assert_eq!(keys.trim_end(), r#"{"key":"plain","value":"text"}"#);
+    }
+}
+
+#[test]
+fn a_password_closes_a_directory_that_a_release_has_left_open() {
+    let _shared = shared();
+    for (_, scratch) in data_with("flushed") {
+        let mut cluster = Cluster::new(1, &["--id=22001", "--requirepass=secret"]);
+        let node = &mut cluster.nodes[0];
+        node.dir = scratch.path().join("flushed");
+        node.start();
+        assert_closed(node);
+    }
+}
+
+/// The sorted export of an archive or a directory, before the FLUSHALL that its history lists.
+fn exported_before_flush(archive: &Path) -> String {
+    let archive = archive.display();
+    let history = succeed(&format!("archive log {archive}"));
+    let flush = history.lines().find(|line| line.contains("FLUSHALL")).expect(&history);
+    let [_, index, "default", ..] = flush.split_whitespace().collect::<Vec<_>>()[..] else {
+        panic!("{history}")
+    };
+    sorted(&succeed(&format!("export --archive {archive} --before {index} -")))
+}
+
+/// Runs a tool that must succeed, and returns its output.
+#[track_caller]
+fn succeed(line: &str) -> String {
+    let (code, output, errors) = run(line);
+    assert_eq!(code, Some(0), "{line}: {output}{errors}");
+    output
+}
+
 /// Starts a new node from a backup.
 fn restore(node: &mut Node, backup: &Path, flags: &str) {
     let (backup, dir) = (backup.display(), node.dir.display());
-    let (code, _, lines) = run(&format!("restore {backup} {} --dir {dir} {flags}", node.port));
-    assert_eq!(code, Some(0), "{lines}");
+    succeed(&format!("restore {backup} {} --dir {dir} {flags}", node.port));
     node.start();
 }
 
@@ -344,12 +447,15 @@ fn wait_until_it_serves(node: &Node) {
 fn unpack(text: &str, root: &Path) {
     let mut lines = text.lines().peekable();
     while let Some(head) = lines.next() {
-        let (name, len) = head.split_once(' ').unwrap();
+        let (name, len) = head.trim_end_matches(" gzip").split_once(' ').unwrap();
         let mut packed = String::new();
         while let Some(line) = lines.next_if(|line| line.starts_with(' ')) {
             packed += line.trim();
         }
         let mut bytes = BASE64_STANDARD.decode(packed).unwrap();
+        if head.ends_with(" gzip") {
+            bytes = gunzip(&bytes);
+        }
         bytes.resize(len.parse().unwrap(), 0);
         let path = root.join(name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -357,11 +463,17 @@ fn unpack(text: &str, root: &Path) {
     }
 }
 
+fn gunzip(compressed: &[u8]) -> Vec<u8> {
+    let mut file = tempfile::tempfile().unwrap();
+    file.write_all(compressed).and_then(|()| file.rewind()).unwrap();
+    let output = Command::new("gzip").arg("-d").stdin(file).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    output.stdout
+}
+
 /// All keys of a node with their values, sorted.
 fn exported(node: &Node) -> String {
-    let (code, keys, lines) = run(&format!("export --from 127.0.0.1:{} -", node.port));
-    assert_eq!(code, Some(0), "{lines}");
-    sorted(&keys)
+    sorted(&succeed(&format!("export --from 127.0.0.1:{} -", node.port)))
 }
 
 fn sorted(export: &str) -> String {

@@ -1,12 +1,14 @@
 #!/usr/bin/env python3
 """Records what a released program stores: `record.py PROGRAM COMMIT`.
 
-It writes COMMIT.data, .jsonl, .replies, .results and .log beside this file, from the commands in
-`workload`. `tests/processes/released.rs` describes these files, and reads them.
+It writes COMMIT.data, .jsonl, .replies, .tiered, .results and .log beside this file, from the
+commands in `workload`. `tests/processes/released.rs` describes these files, and reads them.
 """
 
 import base64
+import gzip
 import json
+import os
 import shlex
 import signal
 import socket
@@ -23,6 +25,8 @@ from typing import Any
 HERE = Path(__file__).resolve().parent
 # The tests know these: an id stands in the directory, and the groups' addresses in their logs.
 SINGLE_PORT, FIRST_PORT, SECOND_PORT = 22001, 22101, 22102
+# A test listens here while it uses the ports of the groups.
+LOCK_PORT = 22100
 EXTEND = f"--extend=127.0.0.1:{FIRST_PORT}"
 
 
@@ -50,11 +54,12 @@ def tool(*words: object) -> str:
 class Node:
     """A group of one node with one client. It is killed at the end, and so leaves a log."""
 
-    def __init__(self, port: int, directory: Path, *flags: str) -> None:
+    def __init__(self, port: int, directory: Path, *flags: str, tiering: str = "") -> None:
         # This fails if another program has the port, which must not get these commands.
         socket.create_server(("127.0.0.1", port)).close()
         words = [sys.argv[1], str(port), f"--dir={directory}", "--segment-size=64kb", *flags]
-        self.port, self.process = port, subprocess.Popen(words)
+        environment = {**os.environ, "NODESYNC_TIERING": tiering}
+        self.port, self.process = port, subprocess.Popen(words, env=environment)
 
     def __enter__(self) -> "Node":
         def serves() -> bool:
@@ -98,6 +103,17 @@ class Node:
             assert not isinstance(pairs[-1][1], dict), pairs[-1]
         return pairs
 
+    def info(self, field: str) -> str:
+        text: str = self.call("INFO", "everything")
+        return text.split(f"\n{field}:")[1].split()[0]
+
+    def await_archive(self) -> None:
+        """Waits until the archive can restore all writes so far."""
+        # A restore of several groups ends at the time that all their histories have reached.
+        written_at = time.monotonic()
+        eventually(lambda: self.info("archive_restorable") == "yes")
+        eventually(lambda: int(self.info("archive_lag_ms")) / 1000 + 2 < time.monotonic() - written_at)
+
     def back_up(self, file: Path, *flags: str) -> None:
         tool("backup", "--node", self.port, file, *flags)
 
@@ -109,12 +125,23 @@ def packed(root: Path, *names: str) -> str:
     """These files and directories as text."""
     text = ""
     for path in (root / name for name in names):
-        for file in sorted(path.iterdir()) if path.is_dir() else [path]:
-            if not file.name.startswith(("lock", "spare")):
+        for file in sorted(path.rglob("*")) if path.is_dir() else [path]:
+            if file.is_file() and not file.name.startswith(("lock", "spare", "placeholder")):
                 content = file.read_bytes()
-                lines = textwrap.wrap(base64.b64encode(content.rstrip(b"\0")).decode(), 96)
-                text += "\n ".join([f"{file.relative_to(root)} {len(content)}", *lines]) + "\n"
+                lines = textwrap.wrap(base64.b64encode(gzip.compress(content, mtime=0)).decode(), 96)
+                text += "\n ".join([f"{file.relative_to(root)} {len(content)} gzip", *lines]) + "\n"
     return text
+
+
+def write_replies(name: str, pairs: list[tuple[list[str], Any]]) -> None:
+    lines = [json.dumps(pair, separators=(",", ":")) for pair in pairs]
+    (HERE / name).write_text("\n".join(lines) + "\n")
+
+
+def archive_in(folder: Path) -> str:
+    """Makes the folder of an archive, and returns its flag."""
+    folder.mkdir()
+    return f"--archive={folder}"
 
 
 def one_group(root: Path, commit: str) -> str:
@@ -127,15 +154,15 @@ def one_group(root: Path, commit: str) -> str:
     with Node(SINGLE_PORT, root / "directory") as node:
         node.back_up(root / "backup")
         (HERE / f"{commit}.jsonl").write_text(tool("export", "--node", node.port, "-"))
-        replies = [json.dumps(pair, separators=(",", ":")) for pair in node.run("replies")]
-        (HERE / f"{commit}.replies").write_text("\n".join(replies) + "\n")
+        write_replies(f"{commit}.replies", node.run("replies"))
     return text + packed(root, "backup")
 
 
 def two_groups(root: Path) -> str:
+    archive = archive_in(root / "groups.archive")
     with (
-        Node(FIRST_PORT, root / "group-1") as first,
-        Node(SECOND_PORT, root / "group-2", EXTEND) as second,
+        Node(FIRST_PORT, root / "group-1", archive) as first,
+        Node(SECOND_PORT, root / "group-2", archive, EXTEND) as second,
     ):
         first.run("snapshot")
         first.move("8192-16383", 2)
@@ -147,7 +174,43 @@ def two_groups(root: Path) -> str:
         text = packed(root, "group-1", "group-2")
         second.back_up(root / "group-2.backup", "--single-group")
         second.back_up(root / "groups.backup")
-    return text + packed(root, "group-2.backup", "groups.backup")
+        assert first.call("FLUSHALL") == "OK"
+        first.await_archive()
+        second.await_archive()
+    return text + packed(root, "group-2.backup", "groups.backup", "groups.archive")
+
+
+def tiered(root: Path, commit: str) -> str:
+    """A directory with cold values and a saved index, and the archive of its files."""
+    directory, flags = root / "tiered", ["--maxmemory=64mb", "--maxdisk=1gb"]
+    with Node(SINGLE_PORT, directory, *flags, tiering="always") as node:
+        node.run("tiered")
+        node.back_up(root / "unused")
+        eventually(lambda: int(node.info("cold_keys")) > 0)
+        eventually(lambda: int(node.info("search_cache_saves")) > 0)
+        node.run("tiered changes")
+        node.back_up(root / "unused")
+    # An archive that begins now needs the snapshot.
+    with Node(SINGLE_PORT, directory, *flags, archive_in(root / "tiered.archive")) as node:
+        node.await_archive()
+        node.run("tiered log")
+        write_replies(f"{commit}.tiered", node.run("tiered replies"))
+        node.await_archive()
+    return packed(root, "tiered", "tiered.archive")
+
+
+def open_and_flushed(root: Path) -> str:
+    """A directory with an open `default` from the settings, and the kept state before a flush."""
+    with Node(SINGLE_PORT, root / "flushed", "--acl-user=default on nopass ~* &* +@all") as node:
+        assert node.call("SET", "plain", "text") == node.call("FLUSHALL") == "OK"
+
+        def has_left_the_log() -> bool:
+            assert node.call("SET", "later", "x" * 100_000) == "OK"
+            node.back_up(root / "unused")
+            return not (root / "flushed/wal-0000000000000001.log").exists()
+
+        eventually(has_left_the_log)
+    return packed(root, "flushed")
 
 
 def in_doubt(root: Path) -> str:
@@ -174,16 +237,16 @@ def results(root: Path, commit: str) -> None:
     """Records a log without a snapshot, and the replies to its commands, which may be errors."""
     with Node(SINGLE_PORT, root / "results") as node:
         pairs = [(words, node.call(*words)) for words in section("results")]
-        level = node.call("INFO").split("\nfeature_level:")[1].split()[0]
-    lines = [json.dumps(pair, separators=(",", ":")) for pair in pairs]
-    (HERE / f"{commit}.results").write_text("\n".join(lines) + "\n")
+        level = node.info("feature_level")
+    write_replies(f"{commit}.results", pairs)
     (HERE / f"{commit}.log").write_text(f"--feature-level={level}\n" + packed(root, "results"))
 
 
 def main(commit: str) -> None:
-    with tempfile.TemporaryDirectory() as scratch:
+    with socket.create_server(("127.0.0.1", LOCK_PORT)), tempfile.TemporaryDirectory() as scratch:
         root = Path(scratch)
         text = one_group(root, commit) + two_groups(root) + in_doubt(root)
+        text += tiered(root, commit) + open_and_flushed(root)
         results(root, commit)
     (HERE / f"{commit}.data").write_text(text)
 
