@@ -142,7 +142,11 @@ type Path = (&'static str, fn(&Coverage) -> u64);
 
 /// Paths that a later change must not lose unnoticed: without them the simulator would still pass,
 /// and try less.
-const PATHS: [Path; 10] = [
+const PATHS: [Path; 14] = [
+    ("a node has woken a client", |c| c.wake_ups),
+    ("a read has waited for a tick", |c| c.reads_after_ticks),
+    ("a leader has broadcast its commit index", |c| c.commit_broadcasts),
+    ("a read round has asked only a majority", |c| c.thrifty_reads),
     ("a cluster was founded from a state", |c| c.sown),
     ("a client has heard one at another node", |c| c.heard),
     ("a reader has gone on at another node", |c| c.told_elsewhere),
@@ -463,7 +467,7 @@ fn the_promises_hold_for_fresh_seeds() {
 }
 
 /// The paths between groups that a later change must not lose unnoticed.
-const GROUP_PATHS: [&str; 22] = [
+const GROUP_PATHS: [&str; 23] = [
     "cached keys moved",
     "calls that found their slot elsewhere",
     "calls that read",
@@ -483,6 +487,7 @@ const GROUP_PATHS: [&str; 22] = [
     "portions kept after freeze",
     "portions owned with keys",
     "publications relayed",
+    "reads after an expiry",
     "scans of all keys",
     "steps at which leaders died",
     "users added",

@@ -52,7 +52,6 @@ pub struct Sweeper {
     was_small: bool,
     /// The time of the latest search, if that has found few keys.
     searched: Option<UnixTime>,
-    is_eager: bool,
 }
 
 /// The next step of the sweeper, or of the evictor.
@@ -86,19 +85,13 @@ fn keep_loadable(keys: &mut Vec<Key>, time: UnixTime, store: &Store) {
 }
 
 impl Sweeper {
-    /// A sweeper that searches as often on a busy log as on an idle one. Most seeds of the
-    /// simulator have it, and so see many sweeps in a short run.
-    pub fn eager() -> Sweeper {
-        Sweeper { is_eager: true, ..Sweeper::default() }
-    }
-
     /// The next step. `time` is the timestamp that a new entry would get now. `None` if this node
     /// does not lead.
     pub fn next(&mut self, time: Option<UnixTime>, store: &Store) -> Sweep {
         let (Some(time), Some(earliest)) = (time, store.earliest_deadline()) else {
             // A search raises the bounds by which the reads of a follower rule out overdue keys.
             let is_stale = store.earliest_deadline().is_some_and(|it| it < store.time());
-            if is_stale && store.heeds_overdue_keys() {
+            if is_stale {
                 store.search_due(store.time(), &mut self.cursor, (KEYS_MAX, RECORDS_MAX));
             }
             return Sweep::Sleep(IDLE);
@@ -116,7 +109,7 @@ impl Sweeper {
         let since = |earlier: UnixTime| Duration::from_millis(time.0.saturating_sub(earlier.0));
         let is_recent = |searched| searched < store.time() && since(searched) < BUSY_INTERVAL;
         let log_is_busy = since(store.time()) < INTERVAL;
-        if log_is_busy && !self.is_eager && self.searched.is_some_and(is_recent) {
+        if log_is_busy && self.searched.is_some_and(is_recent) {
             return Sweep::Sleep(INTERVAL);
         }
         let mut keys = store.search_due(time, &mut self.cursor, (KEYS_MAX, RECORDS_MAX));

@@ -180,7 +180,7 @@ impl Bench {
             loops: 1,
             faults: Vec::new(),
             limits: Limits::default(),
-            settings: Settings::new(NodeId(0), Vec::new()),
+            settings: Settings { retained_log_max: None, ..Settings::new(NodeId(0), Vec::new()) },
             ..Plan::draw(&mut rng, &options)
         };
         idealize(&mut plan);

@@ -60,33 +60,6 @@ pub enum Fault {
     LoseClient,
 }
 
-const ALL: [Fault; 24] = [
-    Fault::Partition,
-    Fault::OneWay,
-    Fault::IsolateLeader,
-    Fault::Flap,
-    Fault::BreakLink,
-    Fault::Crash,
-    Fault::CrashVoters,
-    Fault::CrashAll,
-    Fault::StopLeader,
-    Fault::Pause,
-    Fault::SlowDisk,
-    Fault::StallDisk,
-    Fault::Wipe,
-    Fault::DiskFull,
-    Fault::ClockJump,
-    Fault::Kill,
-    Fault::SyncFails,
-    Fault::WriteFails,
-    Fault::Rot,
-    Fault::LoseClient,
-    Fault::CrashLeaders,
-    Fault::RollBack,
-    Fault::Foreign,
-    Fault::ClocksAhead,
-];
-
 /// A fault that has struck.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Struck {
@@ -114,7 +87,7 @@ pub enum FaultStep {
 pub fn draw(rng: &mut Rng) -> Vec<Fault> {
     let density = 1 + rng.below(4);
     let mut faults = Vec::new();
-    for fault in ALL {
+    for &fault in Fault::value_variants() {
         if rng.chance(density, 5) {
             let weight = 1 + rng.below(4);
             faults.extend((0..weight).map(|_| fault));

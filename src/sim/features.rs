@@ -1,8 +1,11 @@
-//! The features of a run: optional workloads and modes, which a seed turns on independently.
+//! The features of a run, which a seed turns on independently.
 //!
-//! Each feature has its own random generator, keyed by the seed and the feature's name. A feature
-//! that is off draws no number from any other generator. So a seed with a list of features names
-//! the same run after new features were added, and a failure is pinned in that form.
+//! A feature is a load, a fault, or a setting that users have. All other behaviour of the server is
+//! on in every run. Simulated data are tiny, so some loads shrink a threshold of the server instead
+//! of exceeding it.
+//!
+//! Each feature has its own random generator, keyed by the seed and the feature's name. So
+//! `--features` and `--shrink` can leave out one feature without changing the draws of the others.
 //!
 //! A new feature needs a variant with its odds, and a call of [`Coverage::exercise`] where it takes
 //! effect. `tests/simulation.rs` then demands that it meets every other feature.
@@ -18,7 +21,7 @@ use nodesync_base::rng::Rng;
 use crate::name_of;
 use crate::trace::mix_bytes;
 
-/// An optional workload or mode. Its name seeds its generator, so a rename changes its runs.
+/// An optional load, fault or setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Feature {
     /// Clients call their scripts as functions.
@@ -29,8 +32,6 @@ pub enum Feature {
     Streams,
     /// Clients use hash fields that expire.
     FieldExpiry,
-    /// Strong reads of overdue keys wait for a tick. In the end the sweepers stall.
-    TimelyReads,
     /// Clients use JSON documents and sketches.
     Json,
     /// Clients create, change and query indexes.
@@ -47,9 +48,7 @@ pub enum Feature {
     Maxmemory,
     /// Memory is short, and a client keeps filling two caches.
     Eviction,
-    /// Nodes wake the clients that wait for their progress, which otherwise poll.
-    WakeUps,
-    /// Loops delay requests to batch them, and sweepers wait while the log is busy.
+    /// A single client counts as a crowd, for which loops delay requests to batch them.
     CommitDelays,
     /// Groups begin at feature level 6 or 7, and are upgraded node by node.
     #[value(name = "upgrade-from-6")]
@@ -63,11 +62,9 @@ pub enum Feature {
     Removals,
     /// Clients read the changes and the notifications of all groups.
     ClusterFeed,
-    /// Leaders send their commit index when the log pauses, and do not wait for a heartbeat.
-    CommitBroadcasts,
     /// A few tombstones fill their budget, and in the end a member stays dead.
     Tombstones,
-    /// Nodes measure their disks and keep a reserve. In the end a client fills all disks.
+    /// In the end a client fills all disks.
     FullDisks,
     /// Scripts across groups are suspended from their first run on.
     SuspendedScripts,
@@ -93,27 +90,25 @@ pub enum Feature {
     Pipelines,
     /// Clients of all nodes increment one key, most of them by scripts.
     BusyKeys,
-    /// Frequent read rounds ask only a majority.
-    ThriftyReads,
-    /// Few entries stay in memory, so followers and starts read the retained log from the disk.
+    /// The log exceeds the entry cache, so followers and starts read it from the disk.
     EntryCache,
     /// In the end a delegated script kills each interpreter that runs it.
     FatalScripts,
-    /// Snapshots are incremental, in files of a few records.
+    /// The data count as large, so snapshots are incremental, in files of a few records.
     KeyFiles,
     /// Snapshots are incremental, and a client edits collections of several pages.
     ValueFiles,
     /// Nodes write to an archive that fails now and then, and random indexes are restored from it.
     Archive,
-    /// Nodes keep the states before flushes. In the end the power fails after a flush.
+    /// In the end the power fails after a flush, which must still be undone.
     KeptFlushes,
     /// Clients pipeline requests that rely on the SELECT of a transaction in flight.
     GuessedDatabases,
     /// Each start of a node draws how many of its values it keeps in memory.
     Tiering,
-    /// Followers catch up by digests. Blocks are damaged and reads fail, and peers heal the keys.
+    /// Blocks are damaged and reads fail. The data count as large enough to catch up by digests.
     Repair,
-    /// Nodes save their indexes, and load files of any age, some of them damaged.
+    /// Clients use indexes, and some of the saved index files are damaged.
     IndexCache,
     /// A client edits and copies suggestions of several pages.
     Suggestions,
@@ -125,15 +120,17 @@ pub enum Feature {
     Maintenance,
 }
 
+/// Names that the command line accepts and ignores, because every run has their behaviour.
+const ALWAYS_ON: [&str; 4] = ["timely-reads", "wake-ups", "commit-broadcasts", "thrifty-reads"];
+
 /// The pairs that no run has, each with its reason. A seed that draws both keeps the first.
-const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 21] = [
+const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 20] = [
     (Feature::Replicaof, Feature::IndexCache, "a follower takes no client's index"),
     (Feature::Replicaof, Feature::TimeSeries, "a follower takes no client's write"),
     (Feature::Replicaof, Feature::GuessedDatabases, "a follower takes no client's write"),
     (Feature::Replicaof, Feature::KeptFlushes, "no client can flush a follower"),
     (Feature::Replicaof, Feature::Suggestions, "a follower takes no client's write"),
     (Feature::Replicaof, Feature::ValueFiles, "a follower takes no client's write"),
-    (Feature::Replicaof, Feature::TimelyReads, "no simulated client reads keys of a follower"),
     (Feature::Replicaof, Feature::StuckLogs, "no client can fill the log of a follower"),
     (Feature::Replicaof, Feature::CrashLoops, "no client can write a fatal entry to a follower"),
     (Feature::Replicaof, Feature::Eviction, "a cluster that follows a source never evicts"),
@@ -155,21 +152,16 @@ impl Feature {
     fn odds(self) -> u64 {
         use Feature::*;
         match self {
-            Functions | WakeUps | CommitDelays | ClusterFeed | CommitBroadcasts | ThriftyReads => 2,
-            Streams | FieldExpiry | TimelyReads | Json | SuspendedScripts | Pipelines => 3,
-            SlowScripts | Search | Eviction | UpgradeFrom8 | Removals | Tombstones | FullDisks => 5,
-            BusyKeys | FatalScripts | LongResponses | StagedValues | WorkingMemory => 4,
-            StuckLogs | CrashLoops | HeavyTransactions | LongRequests | LongCalls => 3,
-            EntryCache => 2,
-            IndexCache => 6,
-            SearchBatches | GuessedDatabases => 6,
-            TimeSeries => 4,
-            HybridSearch => 6,
-            KeyFiles => 2,
-            Labels | TemporaryIndexes => 5,
-            ValueFiles | Suggestions => 3,
-            Archive | KeptFlushes => 3,
-            Tiering | Repair => 3,
+            Functions | CommitDelays | ClusterFeed | EntryCache | KeyFiles => 2,
+            Streams | FieldExpiry | Json | SuspendedScripts | Pipelines | StuckLogs
+            | CrashLoops | HeavyTransactions | LongRequests | LongCalls | ValueFiles
+            | Suggestions | Archive | KeptFlushes | Tiering | Repair => 3,
+            BusyKeys | FatalScripts | LongResponses | StagedValues | WorkingMemory | TimeSeries => {
+                4
+            }
+            SlowScripts | Search | Eviction | UpgradeFrom8 | Removals | Tombstones | FullDisks
+            | Labels | TemporaryIndexes => 5,
+            IndexCache | SearchBatches | GuessedDatabases | HybridSearch => 6,
             Standbys | Maintenance => 8,
             // Many requests are refused in these runs, which leaves less for the other checks.
             Maxmemory | Bursts | UpgradeFrom6 | Replicaof => 8,
@@ -295,7 +287,7 @@ impl FromStr for Features {
             Feature::from_str(name, false)
                 .map_err(|_| format!("{name:?} is no feature: expected none, or some of {all}"))
         };
-        text.split(',').map(parse).collect()
+        text.split(',').filter(|name| !ALWAYS_ON.contains(name)).map(parse).collect()
     }
 }
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use nodesync_base::rng::Rng;
-use nodesync_base::types::{Index, Level, NodeId, Purge};
+use nodesync_base::types::{Index, Level, NodeId};
 use nodesync_protocol::Limits;
 use nodesync_raft::replica::Settings;
 use nodesync_raft::replica::progress::Window;
@@ -135,26 +135,7 @@ impl Plan {
     fn draw_freely(rng: &mut Rng, trouble: Duration) -> Plan {
         let millis = Duration::from_millis;
         let mut any = |values: &[u64]| values[rng.below(values.len() as u64) as usize];
-        let election_timeout = millis(any(&[150, 300, 300, 600]));
-        let settings = Settings {
-            heartbeat_interval: election_timeout / any(&[4, 6, 10]) as u32,
-            election_timeout,
-            disk_timeout: election_timeout * any(&[2, 3, 5]) as u32,
-            takeover_delay: election_timeout * any(&[1, 2, 4]) as u32,
-            window: Window {
-                messages_max: any(&[1, 2, 8, 256]) as usize,
-                bytes_max: any(&[200, 2_000, 1 << 20]) as usize,
-            },
-            pending_bytes_max: any(&[300, 5_000, 1 << 20]) as usize,
-            unwritten_bytes_max: any(&[300, 5_000, 1 << 20]) as usize,
-            snapshot_log_bytes: any(&[500, 2_000, 5_000, 20_000]) as usize,
-            log_retain_bytes: any(&[0, 0, 300, 5_000]) as usize,
-            drain_interval: millis(any(&[1, 10, 100])),
-            backlog_bytes_max: any(&[1_000, 20_000, 1 << 20]) as usize,
-            checkpoint_interval: millis(any(&[300, 1_000, 5_000])),
-            tombstone_horizon: Duration::from_secs(any(&[1, 86_400, 86_400, 86_400, 86_400])),
-            ..Settings::new(NodeId(0), Vec::new())
-        };
+        let settings = draw_settings(&mut any);
         let travel = draw_travel(&mut any);
         Plan {
             nodes: any(&[1, 3, 3, 3, 3, 5, 5, 5, 7]) as usize,
@@ -190,7 +171,7 @@ impl Plan {
             notifying_node: None,
             slow_script_every: 0,
             calm_memory_max: 0,
-            tombstone_weight: 0,
+            tombstone_weight: 1,
             flushes_documents: false,
             has_bulk_load: false,
             old_releases: Vec::new(),
@@ -220,9 +201,10 @@ impl Plan {
             || self.has(Feature::HybridSearch)
     }
 
-    /// True if logs keep old entries, and starts leave them on the disk.
-    pub fn retains_log(&self) -> bool {
-        self.settings.retained_log_max != Some(0)
+    /// False if nodes run with `--keep-flushed 0`. A kept state would hold the disk space that must
+    /// come back after a bulk load.
+    pub fn keeps_flushes(&self) -> bool {
+        !self.has_bulk_load || self.has(Feature::KeptFlushes)
     }
 
     /// True if the checks read all values of the snapshot at this index. With tiering that costs
@@ -231,19 +213,15 @@ impl Plan {
         !self.has(Feature::Tiering) || index.is_multiple_of(3)
     }
 
-    fn evict_entries(&mut self, seed: u64) {
-        let is_tight = Feature::EntryCache.parameters(seed).chance(1, 2);
-        self.settings.retained_log_max = is_tight.then_some(5_000);
-        (self.settings.log_cache_bytes, self.settings.apply_backlog_bytes) = (100, 4_000);
-    }
-
     /// Sets the bounds of the log and of the files of snapshots.
     fn enable_storage(&mut self, seed: u64) {
-        self.settings.fetch_bytes_min = self.has(Feature::Repair).then_some(0);
+        if self.has(Feature::Repair) {
+            self.settings.fetch_bytes_min = 0;
+        }
         // It takes a dozen snapshots at each node.
         self.has_bulk_load = self.has(Feature::Tiering) && seed.is_multiple_of(8);
         if self.has(Feature::EntryCache) {
-            self.evict_entries(seed);
+            (self.settings.log_cache_bytes, self.settings.apply_backlog_bytes) = (100, 4_000);
         }
         if [Feature::KeyFiles, Feature::ValueFiles, Feature::Tiering].iter().any(|it| self.has(*it))
         {
@@ -253,29 +231,12 @@ impl Plan {
             let file_bytes = if self.has(Feature::Tiering) { 4 * file_bytes } else { file_bytes };
             self.snapshot_limits = Some(nodesync_storage::Limits { file_bytes, lap_bytes_min });
         }
-        if self.has(Feature::Archive) {
-            // With the low bound, an outage of the archive leaves a gap.
-            self.settings.retained_log_max =
-                Feature::Archive.parameters(seed).chance(1, 2).then_some(5_000);
-        }
     }
 
     /// Turns features on. `place` is that of the group in a cluster of several.
     pub fn enable(&mut self, features: Features, seed: u64, place: Option<usize>) {
         self.features = features;
-        // Longer than in a server, because simulated clients read far less often.
-        self.settings.read_hedge_delay =
-            self.has(Feature::ThriftyReads).then_some(Duration::from_millis(30));
         self.enable_storage(seed);
-        if !self.has(Feature::CommitBroadcasts) {
-            self.settings.commit_broadcast_delay = None;
-        }
-        if !self.has(Feature::FullDisks) {
-            self.settings.snapshot_retry_delay = None;
-        }
-        if !self.has(Feature::GuessedDatabases) {
-            self.limits.guesses_max = 0;
-        }
         if self.has(Feature::SlowScripts) {
             self.slow_script_every = 10;
         }
@@ -283,10 +244,9 @@ impl Plan {
         {
             (self.settings.memory_max, self.settings.memory_reserve_min) = (MEMORY_MAX, 0);
         }
-        self.settings.purge = Purge::Unbounded;
         if self.has(Feature::Tombstones) {
             let mut rng = Feature::Tombstones.parameters(seed);
-            self.settings.purge = Purge::Bounded(16 << rng.below(6));
+            self.settings.purged_tombstones_max = 16 << rng.below(6);
             self.tombstone_weight = AMPLE_MEMORY >> (7 + rng.below(4));
             if self.settings.memory_max == 0 {
                 self.settings.memory_max = AMPLE_MEMORY;
@@ -366,11 +326,7 @@ impl Plan {
 
 /// The release with which a group begins under [`Feature::UpgradeFrom6`].
 fn draw_early_release(seed: u64, place: Option<usize>) -> OldRelease {
-    let mut rng = match place {
-        // Pinned runs depend on this key, which no other generator has.
-        Some(_) => Rng::new(seed ^ place_bits(place)),
-        None => Feature::UpgradeFrom6.parameters(seed),
-    };
+    let mut rng = Feature::UpgradeFrom6.parameters(seed ^ place_bits(place));
     let stay = draw_stay(&mut rng);
     let levels: &[Level] = match place {
         // The first group begins with all slots, and none moves down a level. So only a first group
@@ -390,6 +346,35 @@ fn place_bits(place: Option<usize>) -> u64 {
 /// The time for which a group stays at an old feature level.
 fn draw_stay(rng: &mut Rng) -> Duration {
     Duration::from_millis(rng.below(OLD_LEVEL_MAX.as_millis() as u64))
+}
+
+/// The settings of all replicas. `any` draws one of its values.
+fn draw_settings(any: &mut impl FnMut(&[u64]) -> u64) -> Settings {
+    let millis = Duration::from_millis;
+    let election_timeout = millis(any(&[150, 300, 300, 600]));
+    Settings {
+        heartbeat_interval: election_timeout / any(&[4, 6, 10]) as u32,
+        election_timeout,
+        disk_timeout: election_timeout * any(&[2, 3, 5]) as u32,
+        takeover_delay: election_timeout * any(&[1, 2, 4]) as u32,
+        window: Window {
+            messages_max: any(&[1, 2, 8, 256]) as usize,
+            bytes_max: any(&[200, 2_000, 1 << 20]) as usize,
+        },
+        pending_bytes_max: any(&[300, 5_000, 1 << 20]) as usize,
+        unwritten_bytes_max: any(&[300, 5_000, 1 << 20]) as usize,
+        snapshot_log_bytes: any(&[500, 2_000, 5_000, 20_000]) as usize,
+        log_retain_bytes: any(&[0, 0, 300, 5_000]) as usize,
+        drain_interval: millis(any(&[1, 10, 100])),
+        backlog_bytes_max: any(&[1_000, 20_000, 1 << 20]) as usize,
+        checkpoint_interval: millis(any(&[300, 1_000, 5_000])),
+        tombstone_horizon: Duration::from_secs(any(&[1, 86_400, 86_400, 86_400, 86_400])),
+        // Mostly longer than in a server, because simulated clients read far less often.
+        read_hedge_delay: millis(any(&[5, 30, 30])),
+        // With a low bound followers need snapshots, and an outage of the archive leaves a gap.
+        retained_log_max: [None, None, Some(5_000), Some(0)][any(&[0, 1, 2, 3]) as usize],
+        ..Settings::new(NodeId(0), Vec::new())
+    }
 }
 
 /// The ways of the network. `any` draws one of its values.

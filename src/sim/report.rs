@@ -88,6 +88,14 @@ impl Report {
 pub struct Coverage {
     /// Requests that were coalesced with requests of other clients.
     pub coalesced: u64,
+    /// Clients that the progress of their node has woken.
+    pub wake_ups: u64,
+    /// Strong reads of overdue keys, which have waited for a tick.
+    pub reads_after_ticks: u64,
+    /// Pauses of the log after which a leader has sent its commit index.
+    pub commit_broadcasts: u64,
+    /// Series of read rounds that have asked only a majority.
+    pub thrifty_reads: u64,
     /// Answers to clients that share a loop.
     pub answered_by_loops: u64,
     /// Answers to clients that have a thread of their own.

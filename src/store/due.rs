@@ -10,7 +10,7 @@
 
 use std::fmt;
 use std::mem;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
+use std::sync::atomic::{AtomicU64, Ordering, fence};
 
 use nodesync_base::types::{Key, Record, UnixTime};
 
@@ -30,15 +30,12 @@ pub(super) struct Due {
     earliest: AtomicU64,
     /// Counts the beginnings and the ends of searches, so it is odd during one.
     searches: AtomicU64,
-    /// Set by [`Store::ignore_overdue_keys`].
-    pub ignores_overdue: AtomicBool,
 }
 
 impl Default for Due {
     fn default() -> Due {
         let slots = BySlot::new(|| (0..SLOTS).map(|_| AtomicU64::new(NEVER)).collect());
-        let (searches, ignores_overdue) = Default::default();
-        Due { slots, earliest: AtomicU64::new(NEVER), searches, ignores_overdue }
+        Due { slots, earliest: AtomicU64::new(NEVER), searches: AtomicU64::new(0) }
     }
 }
 

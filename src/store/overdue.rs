@@ -6,7 +6,6 @@
 //! The bounds of `due.rs` spare nearly all reads a look at their records.
 
 use std::ops::Range;
-use std::sync::atomic::Ordering;
 
 use nodesync_base::types::{Database, Record, UnixTime};
 use nodesync_base::values::cold;
@@ -19,20 +18,10 @@ use super::slot::{SLOTS, slot_of, slots_of};
 const RECORDS_MAX: usize = 2_000;
 
 impl Store {
-    /// Lets no key count as overdue. A simulated run without `timely-reads` keeps its course so.
-    pub fn ignore_overdue_keys(&self) {
-        self.due.ignores_overdue.store(true, Ordering::Relaxed);
-    }
-
     /// False if no key is overdue at a node whose clock shows `clock`.
     #[inline]
     pub fn may_have_overdue(&self, clock: UnixTime) -> bool {
-        self.due.any_before(clock) && self.time() < clock && self.heeds_overdue_keys()
-    }
-
-    /// True unless [`Store::ignore_overdue_keys`] was called.
-    pub fn heeds_overdue_keys(&self) -> bool {
-        !self.due.ignores_overdue.load(Ordering::Relaxed)
+        self.due.any_before(clock) && self.time() < clock
     }
 
     /// True if a key or one of its fields has expired by `clock`, but not by the time of the log.

@@ -48,7 +48,7 @@ impl TestReplica {
         let mut settings =
             Settings { incarnation, directory, boot, boots, ..Settings::new(id, members) };
         // A broadcast shares its alarm with the drain, which these tests mean when they raise it.
-        settings.commit_broadcast_delay = None;
+        settings.commit_broadcast_delay = std::time::Duration::from_secs(u32::MAX.into());
         TestReplica::with_settings(settings, recovered)
     }
 

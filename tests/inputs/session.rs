@@ -75,7 +75,6 @@ fn settings() -> [Setting; 6] {
         access: Access::default(),
         endpoints: Endpoints::default(),
         sentinel: Default::default(),
-        logs_authors: true,
     };
     let plain = server_info(Limits::default(), None, Consistency::Strong);
     let guarded = server_info(tight(), Some("secret"), Consistency::Eventual);

@@ -556,7 +556,6 @@ impl Driven {
             ),
             endpoints: endpoints(),
             sentinel: Default::default(),
-            logs_authors: true,
         };
         let session = Session::new(7, Arc::new(server_info));
         Driven {

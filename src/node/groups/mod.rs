@@ -52,9 +52,6 @@ const WAKER: Token = Token(0);
 /// The most events that one call takes from the system.
 const EVENTS: usize = 64;
 
-/// A longer reply is streamed on any node, because it would hold up its link.
-const UNSTREAMED_BYTES_MAX: usize = 4 << 20;
-
 /// What the thread waits on, and the way to it.
 ///
 /// # Errors
@@ -68,17 +65,15 @@ pub fn prepare() -> io::Result<(Poll, Arc<GroupsThread>)> {
 /// Serves until the node ends.
 pub fn run(shared: &Arc<Shared>, poll: Poll) {
     let piece_bytes = shared.store.working_memory().small_bytes();
-    let bytes_min = piece_bytes.min(UNSTREAMED_BYTES_MAX);
     let mut groups = Groups::new(GroupSettings {
         request_timeout: shared.config.request_timeout,
         clock_offset_max: shared.config.clock_offset_max,
         response_bytes_max: shared.server_info.limits.request_bytes_max,
         piece_bytes,
-        streaming: Some(Streaming { bytes_min, window_bytes_max: bytes_min / 2 }),
+        streaming: Streaming::for_pieces_of(piece_bytes),
         extends: shared.config.extend.as_ref().map(|at| at.address()),
         // Distant nodes have longer heartbeats, and need longer for a hold and its release.
         hold_lease: shared.config.heartbeat_interval.max(Duration::from_millis(50)) * 8 / 5,
-        roster_interval: Some(Duration::from_secs(2)),
         ..GroupSettings::new(shared.id, shared.boot)
     });
     if let Err(error) = serve(shared, poll, &mut groups) {

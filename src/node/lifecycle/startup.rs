@@ -68,9 +68,6 @@ use crate::workers::{
 };
 use crate::{Node, groups};
 
-/// With less data, a lagging follower gets the whole snapshot: it takes fewer round trips.
-const FETCH_BYTES_MIN: u64 = 4 << 20;
-
 /// The content of a node's TLS and ACL files. A start reads them once: a key may come from a pipe.
 pub struct AccessFiles {
     #[doc(hidden)] // For the program and its tools.
@@ -497,7 +494,6 @@ fn settings(config: &Config, memory: &MemoryLimits, recovery: &Recovery) -> Sett
         // Entries before the snapshot that stay, for peers that lag only a little.
         log_retain_bytes: config.snapshot_log_bytes / 4,
         retained_log_max: config.retained_log_max.map(|bytes| bytes as u64),
-        fetch_bytes_min: Some(FETCH_BYTES_MIN),
         ..Settings::new(config.id, recovery.founders.clone())
     };
     if config.disk_max > 0 {
@@ -602,7 +598,6 @@ fn server_info(config: &Config, port: u16, memory: &MemoryLimits, writer: &Write
         awaited: Awaited::default(),
         access: Access::new(writer.store().users().clone(), writer.store().shared_catalog()),
         endpoints: config.endpoints.clone(),
-        logs_authors: true,
         sentinel: SentinelSettings {
             master_name: config.master_name.clone(),
             has_open_discovery: config.has_open_discovery,

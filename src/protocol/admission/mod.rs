@@ -307,8 +307,7 @@ impl NodeSettings for ConnState {
 
     #[cold]
     fn author(&self) -> Option<String> {
-        let is_logged = self.server_info.logs_authors && self.level >= Level::UNDO;
-        is_logged.then(|| self.profile.user.name().to_owned())
+        (self.level >= Level::UNDO).then(|| self.profile.user.name().to_owned())
     }
 }
 

@@ -42,9 +42,6 @@ pub struct ServerInfo {
     pub endpoints: Endpoints,
     /// The settings for clients of Redis Sentinel.
     pub sentinel: SentinelSettings,
-    /// True if mass deletions name their users in the log. Only a simulated node may do without:
-    /// its pinned seeds depend on the lengths of entries.
-    pub logs_authors: bool,
 }
 
 /// The founders that a node with an empty directory has not heard from yet. The node sets them, and
@@ -182,7 +179,6 @@ impl ServerInfo {
             access: Access::default(),
             endpoints: Endpoints::default(),
             sentinel: SentinelSettings::default(),
-            logs_authors: true,
         }
     }
 

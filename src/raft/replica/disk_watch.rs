@@ -88,10 +88,9 @@ impl Replica {
 
     /// Takes in that the leader's snapshot of this length has found no space.
     pub(super) fn pause_transfers(&mut self, now: Now, bytes: u64) {
-        if let Some(delay) = self.settings.snapshot_retry_delay {
-            self.disk_watch.transfers.note_failure(now, delay * TRANSFER_PAUSE_FACTOR);
-            (self.disk_watch.transfer_bytes, self.disk_full) = (bytes, true);
-        }
+        let pause = self.settings.snapshot_retry_delay * TRANSFER_PAUSE_FACTOR;
+        self.disk_watch.transfers.note_failure(now, pause);
+        (self.disk_watch.transfer_bytes, self.disk_full) = (bytes, true);
     }
 
     /// Ends that pause when its time is over, the snapshot fits, or the node follows without it.

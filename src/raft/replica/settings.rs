@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use nodesync_base::types::{Level, Members, MemoryLimit, NodeId, Purge};
+use nodesync_base::types::{Level, Members, MemoryLimit, NodeId};
 
 use super::progress::Window;
 
@@ -62,12 +62,10 @@ pub struct Settings {
     /// Versions may be this far ahead of both the clock and the log, see
     /// [`HybridClock`](nodesync_base::clock::HybridClock).
     pub version_lead_max: Duration,
-    /// The pause in the log after which a leader sends its commit index to all followers. With
-    /// `None` they learn it from the next heartbeat.
-    pub commit_broadcast_delay: Option<Duration>,
-    /// The time after which a read round that has asked only a majority asks all peers. With `None`
-    /// every round asks all at once.
-    pub read_hedge_delay: Option<Duration>,
+    /// The pause in the log after which a leader sends its commit index to all followers.
+    pub commit_broadcast_delay: Duration,
+    /// The time after which a read round that has asked only a majority asks all peers.
+    pub read_hedge_delay: Duration,
     /// The time that eventual writes gather before the leader appends them to the log.
     pub drain_interval: Duration,
     /// The age at which eventual writes that are not in the log yet are written to the disk: half
@@ -79,14 +77,13 @@ pub struct Settings {
     pub checkpoint_interval: Duration,
     /// The time that a tombstone is kept while a member may hold older writes to its key.
     pub tombstone_horizon: Duration,
-    /// The purge at each checkpoint, once the feature level allows a choice.
-    pub purge: Purge,
+    /// The most tombstones that a checkpoint purges, once the feature level allows a bound.
+    pub purged_tombstones_max: u32,
     /// The bytes of entries after which a snapshot is taken. It grows to a quarter of what the
     /// last snapshot wrote, up to eight times this setting. A small `memory_max` lowers it.
     pub snapshot_log_bytes: usize,
-    /// The first pause after a snapshot has found no space. With `None` there is neither a pause
-    /// nor a retry: the next snapshot comes when it is due.
-    pub snapshot_retry_delay: Option<Duration>,
+    /// The first pause after a snapshot has found no space.
+    pub snapshot_retry_delay: Duration,
     /// The bytes of entries before the snapshot that stay for followers a little behind.
     pub log_retain_bytes: usize,
     /// The bytes of entries that stay in memory after they are applied and replicated.
@@ -94,9 +91,9 @@ pub struct Settings {
     /// The bound on entries that the disk keeps although a snapshot covers them, in bytes. With
     /// `None` it grows with the data. A driver that cannot read entries back leaves it at 0.
     pub retained_log_max: Option<u64>,
-    /// From this size of the data on, a follower beyond the log catches up by digests. A driver
-    /// without repair leaves it at `None`.
-    pub fetch_bytes_min: Option<u64>,
+    /// From this size of the data on, a follower beyond the log catches up by digests. With less,
+    /// it gets the whole snapshot, which takes fewer round trips.
+    pub fetch_bytes_min: u64,
     /// The bytes of unapplied entries beyond which a follower that catches up slows its leader's
     /// sending.
     pub apply_backlog_bytes: usize,
@@ -132,20 +129,20 @@ impl Settings {
             wall_micros: 0,
             clock_offset_max: Duration::from_millis(500),
             version_lead_max: Duration::from_secs(24 * 3600),
-            commit_broadcast_delay: Some(Duration::from_millis(5)),
-            read_hedge_delay: Some(Duration::from_millis(5)),
+            commit_broadcast_delay: Duration::from_millis(5),
+            read_hedge_delay: Duration::from_millis(5),
             drain_interval: Duration::from_millis(10),
             sync_interval: Duration::from_millis(500),
             backlog_bytes_max: 64 << 20,
             checkpoint_interval: Duration::from_secs(5),
             tombstone_horizon: Duration::from_secs(24 * 3600),
-            purge: Purge::Bounded(64 << 10),
+            purged_tombstones_max: 64 << 10,
             snapshot_log_bytes: 64 << 20,
-            snapshot_retry_delay: Some(Duration::from_secs(1)),
+            snapshot_retry_delay: Duration::from_secs(1),
             log_retain_bytes: 16 << 20,
             log_cache_bytes: Settings::LOG_CACHE_BYTES,
             retained_log_max: Some(0),
-            fetch_bytes_min: None,
+            fetch_bytes_min: 4 << 20,
             apply_backlog_bytes: 8 << 20,
         }
     }

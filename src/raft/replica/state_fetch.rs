@@ -126,7 +126,7 @@ impl Replica {
 
     /// At a leader: tells a follower to fetch the state. `None` if it gets the whole snapshot.
     pub(super) fn pull_fetch_request(&mut self, now: Now, peer: NodeId) -> Option<Pull> {
-        if self.measured_data() < self.settings.fetch_bytes_min? || !self.has_repair_level() {
+        if self.measured_data() < self.settings.fetch_bytes_min || !self.has_repair_level() {
             return None;
         }
         let (index, base) = (self.log.snapshot().index, self.log.base_index());

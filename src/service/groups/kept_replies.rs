@@ -131,7 +131,7 @@ impl KeptReplies {
         renderings: &[Rendering],
         may_wait: bool,
     ) -> Body {
-        let Some(streaming) = cx.settings.streaming else { return Body::Outcomes(outcomes) };
+        let streaming = cx.settings.streaming;
         let mut sent = 0;
         let mut is_served = |outcome: &mut Outcome, shape: PortableShape| {
             let weight = outcome.quick_weight();
@@ -233,9 +233,8 @@ impl KeptReplies {
         protocol: Protocol,
     ) -> Option<Body> {
         let gone = || Some(Body::Refused("the reply is gone".into()));
-        let Some((kept, streaming)) = self.replies.get_mut(&id).zip(cx.settings.streaming) else {
-            return gone();
-        };
+        let Some(kept) = self.replies.get_mut(&id) else { return gone() };
+        let streaming = cx.settings.streaming;
         let (now, timeout) = (cx.node.now(), cx.settings.request_timeout);
         kept.renewed_at = now;
         if let Some(bytes) = kept.unreserved {

@@ -20,6 +20,12 @@ use crate::{
     Answer, Counts, Feed, Request, RequestHandle, SearchJob, Speculation, SubscribersQuery, Ticket,
 };
 
+/// The default of [`GroupSettings::piece_bytes`].
+const PIECE_BYTES: usize = 16 << 20;
+
+/// A longer reply is streamed on any node, because it would hold up its link.
+const UNSTREAMED_BYTES_MAX: usize = 4 << 20;
+
 /// Names the link by which a call has come.
 pub type Way = u64;
 
@@ -45,8 +51,8 @@ pub struct GroupSettings {
     pub response_bytes_max: usize,
     /// A longer response travels in pieces of at least this many bytes.
     pub piece_bytes: usize,
-    /// How long replies are streamed. With `None` all outcomes travel in their responses.
-    pub streaming: Option<Streaming>,
+    /// How long replies are streamed.
+    pub streaming: Streaming,
     /// The address of a node of the cluster that this group extends, unless it has entered it.
     pub extends: Option<String>,
     /// The most records of a portion, unless one slot has more. It bounds the time in which no
@@ -60,8 +66,6 @@ pub struct GroupSettings {
     pub short_value_bytes: usize,
     /// The longest time for which a backup holds back the writes of a group.
     pub hold_lease: Duration,
-    /// The time between two questions for the roster of another group. With `None` none is asked.
-    pub roster_interval: Option<Duration>,
 }
 
 /// The sizes of streamed replies.
@@ -73,6 +77,14 @@ pub struct Streaming {
     pub window_bytes_max: usize,
 }
 
+impl Streaming {
+    /// The sizes at a node whose responses travel in pieces of this length.
+    pub fn for_pieces_of(piece_bytes: usize) -> Streaming {
+        let bytes_min = piece_bytes.min(UNSTREAMED_BYTES_MAX);
+        Streaming { bytes_min, window_bytes_max: bytes_min / 2 }
+    }
+}
+
 impl GroupSettings {
     /// The settings of a node in its start `boot`, with defaults for the rest.
     pub fn new(id: NodeId, boot: u64) -> GroupSettings {
@@ -82,8 +94,8 @@ impl GroupSettings {
             request_timeout: Duration::from_secs(5),
             clock_offset_max: Duration::from_millis(500),
             response_bytes_max: 1 << 30,
-            piece_bytes: 16 << 20,
-            streaming: None,
+            piece_bytes: PIECE_BYTES,
+            streaming: Streaming::for_pieces_of(PIECE_BYTES),
             extends: None,
             portion_records: 10_000,
             portion_bytes: 4 << 20,
@@ -91,7 +103,6 @@ impl GroupSettings {
             chunk_bytes: 240 << 10,
             short_value_bytes: 1 << 20,
             hold_lease: Duration::from_millis(80),
-            roster_interval: None,
         }
     }
 }

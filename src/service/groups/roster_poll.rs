@@ -1,11 +1,16 @@
 //! Every node asks the other groups for their standbys and zones. Gossip cannot carry them: older
 //! programs must still read a description.
 
+use std::time::Duration;
+
 use nodesync_base::clock::Now;
 use nodesync_base::types::{GroupId, Level};
 
 use super::calls::{Context, Ended, Purpose};
 use super::message::{Body, Call};
+
+/// The time between two questions to a group.
+const INTERVAL: Duration = Duration::from_secs(2);
 
 /// This node's questions for rosters. Gossip's timer brings the node here often enough.
 #[derive(Debug, Default)]
@@ -17,14 +22,14 @@ impl RosterPoll {
     /// Asks each other group, if that is due.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         let now = cx.node.now();
-        let Some(interval) = cx.settings.roster_interval.filter(|_| now >= self.ask_at) else {
+        if now < self.ask_at {
             return;
-        };
+        }
         let Some(layout) = cx.hints.layout().cloned() else { return };
-        self.ask_at = now + interval;
+        self.ask_at = now + INTERVAL;
         for group in layout.remaining().filter(|group| *group != layout.own) {
             if cx.hints.level(group) >= Some(Level::STANDBY) && !cx.hints.seems_down(now, group) {
-                cx.call(group, Call::Roster, Purpose::Roster(group), now + interval);
+                cx.call(group, Call::Roster, Purpose::Roster(group), now + INTERVAL);
             }
         }
     }

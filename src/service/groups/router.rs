@@ -272,9 +272,8 @@ impl Router {
         let Gathered { commands, parts, deadline } = call;
         let Some((_, first)) = parts.first() else { return };
         let (number, commands) = (self.next_number(), Bytes::from(commands));
-        let may_stream = cx.settings.streaming.is_some()
-            && group != cx.hints.own()
-            && cx.hints.level(group) >= Some(Level::LONG_RESPONSES);
+        let may_stream =
+            group != cx.hints.own() && cx.hints.level(group) >= Some(Level::LONG_RESPONSES);
         let renderings = || -> Vec<Rendering> {
             let all = parts.iter().flat_map(|(_, parts)| parts);
             all.map(|part| part.command.rendering.clone()).collect()

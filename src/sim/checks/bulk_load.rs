@@ -66,7 +66,7 @@ impl World {
         self.bound_all(2 * data + FREE_BYTES, count * VALUE_LEN);
         self.delete_at_maxdisk(client, count);
         // A kept state pins the files of its snapshot.
-        if !self.plan.has(Feature::KeptFlushes) {
+        if !self.plan.keeps_flushes() {
             self.wait("deleted values leave the disk", RECOVERY_MAX, |world| {
                 let mut nodes = world.nodes.iter().zip(&files_before);
                 let left_max = 2 * data + count * VALUE_LEN / 4;

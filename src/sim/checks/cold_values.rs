@@ -86,9 +86,7 @@ impl World {
 
     /// Runs until no node depends on a damaged block.
     pub fn await_healing(&mut self) {
-        if self.plan.has(Feature::Repair) {
-            self.wait(IS_HEALED, RECOVERY_MAX, World::is_healed);
-        }
+        self.wait(IS_HEALED, RECOVERY_MAX, World::is_healed);
     }
 
     /// True if each node applies entries, and neither its snapshot nor its store needs a bad block.

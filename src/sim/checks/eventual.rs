@@ -236,7 +236,9 @@ impl World {
     /// Notes the members that a leader passes over when it purges tombstones.
     pub fn note_absentees(&mut self, event: &Event) {
         let Event::TombstonesPurged { absent } = event else { return };
-        self.coverage.exercise(Feature::Tombstones);
+        if self.plan.has(Feature::Tombstones) {
+            self.coverage.exercise(Feature::Tombstones);
+        }
         let absent: Vec<usize> = absent.iter().map(|id| self.position(*id)).collect();
         self.promises.absentees.extend(absent);
     }

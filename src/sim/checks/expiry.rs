@@ -25,7 +25,7 @@ const TTL_MS: u64 = 40;
 impl World {
     /// Reads keys after their expiries, while no sweeper runs.
     pub fn read_expired_keys(&mut self) {
-        if !self.plan.has(Feature::TimelyReads) || self.failure.is_some() {
+        if self.failure.is_some() {
             return;
         }
         self.wait_for_idle_logs();

@@ -56,7 +56,7 @@ impl World {
     pub fn check_transfer(&mut self, from: usize, to: usize, chunk: &Chunk) {
         let may_give_way = self.plan.settings.retained_log_max.is_some()
             || self.plan.snapshots_failed > 0
-            || self.plan.has(Feature::FullDisks)
+            || self.nodes[from].disk.was_small
             || self.nodes[from].disk.was_full;
         let Some(process) = self.nodes[from].process.as_ref().filter(|_| !may_give_way) else {
             return;

@@ -82,9 +82,7 @@ impl Federation {
             };
             (0..cluster.worlds.len()).all(is_upgraded)
         });
-        if self.worlds[0].plan.has(Feature::Repair) {
-            self.wait(IS_HEALED, RECOVERY_MAX, |it| it.worlds.iter().all(World::is_healed));
-        }
+        self.wait(IS_HEALED, RECOVERY_MAX, |it| it.worlds.iter().all(World::is_healed));
         self.settle();
     }
 

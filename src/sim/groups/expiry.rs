@@ -12,9 +12,6 @@ const READS: [&str; 3] = ["GET overdue", "MGET overdue none{a} none{b} none{c}",
 impl Federation {
     /// No reply has the key's name, which is also its value.
     pub fn read_expired_keys_in_calm(&mut self) {
-        if !self.worlds[0].plan.has(Feature::TimelyReads) {
-            return;
-        }
         self.worlds.iter_mut().for_each(|world| world.stall_sweeps(true));
         for read in READS {
             let expiry = self.worlds.iter().map(World::near_expiry).max().unwrap_or(0);
@@ -34,7 +31,7 @@ impl Federation {
             if self.worlds.iter().all(|world| took < world.plan.settings.disk_timeout)
                 && let Some(Ok(seen)) = self.replies_so_far(&client).and_then(|mut all| all.pop())
             {
-                self.worlds[0].coverage.exercise(Feature::TimelyReads);
+                self.coverage.count("reads after an expiry");
                 if seen.to_string().contains("overdue") {
                     self.fail("a read after an expiry misses the key", format!("{read}: {seen}"));
                 }

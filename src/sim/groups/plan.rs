@@ -104,13 +104,12 @@ impl ClusterPlan {
         GroupSettings {
             request_timeout: plan.request_timeout,
             piece_bytes: if plan.has(Feature::LongResponses) { 100 } else { usual.piece_bytes },
-            streaming: plan.has(Feature::WorkingMemory).then_some(streaming),
+            streaming: if plan.has(Feature::WorkingMemory) { streaming } else { usual.streaming },
             // The third group asks the second one, which must show it the way to the first.
             extends: place.checked_sub(1).map(|group| Address { group, node: 0 }.text()),
             portion_records: self.portion_records,
             chunk_bytes: if stages { self.chunk_bytes.min(60) } else { self.chunk_bytes },
             short_value_bytes: if stages { 0 } else { usual.short_value_bytes },
-            roster_interval: plan.has(Feature::Standbys).then_some(Duration::from_secs(2)),
             ..usual
         }
     }
@@ -122,6 +121,7 @@ pub fn for_scenario(drawn: Plan, scenario: Scenario, place: usize) -> Plan {
     let mut settings = Settings {
         snapshot_log_bytes: if scenario == Scenario::Snapshots { 10_000 } else { 1 << 20 },
         log_retain_bytes: 0,
+        retained_log_max: (scenario == Scenario::Snapshots).then_some(0),
         memory_reserve_min: 0,
         ..Settings::new(NodeId(0), Vec::new())
     };

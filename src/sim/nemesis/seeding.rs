@@ -33,8 +33,7 @@ impl World {
         if let Some(membership) = &mut self.membership {
             return membership.backup.take().into_iter().for_each(|it| self.sow_backup(it));
         }
-        // Numbers of its own: the other runs stay as they would be without seeds.
-        let mut rng = Rng::new(mix(self.fault_seed, u64::MAX));
+        let mut rng = self.rng.fork();
         if !rng.chance(1, SEEDED_RUNS) || self.nodes.is_empty() {
             return;
         }

@@ -122,22 +122,24 @@ impl World {
         }
     }
 
-    /// At a heartbeat: measures the store, and the disk if that is due.
+    /// At a heartbeat: measures the disk, if that is due.
     pub fn measure_space(&mut self, node: usize) {
         let machine = &mut self.nodes[node];
         let Some(process) = &mut machine.process else { return };
         // `synced` may have come too early for this. A real node waits for the snapshot's record.
         machine.disk.remove_older_snapshots();
-        let mut inputs = vec![process.measure_store()];
-        if process.storage.measure_at.is_none_or(|at| self.now >= at) {
-            process.storage.measure_at = Some(self.now + MEASURE_INTERVAL);
-            match machine.disk.trim_and_measure() {
-                Ok(_) if self.mutant == Some(Mutant::NoDiskReserve) => {}
-                Ok(space) => inputs.push(Input::DiskMeasured(space)),
-                Err(error) => return self.exit(node, &error.to_string()),
-            }
+        if process.storage.measure_at.is_some_and(|at| self.now < at) {
+            return;
         }
-        self.step(node, inputs);
+        process.storage.measure_at = Some(self.now + MEASURE_INTERVAL);
+        match machine.disk.trim_and_measure() {
+            Ok(_) if self.mutant == Some(Mutant::NoDiskReserve) => {}
+            Ok(space) => {
+                machine.disk.was_small |= space.is_some();
+                self.step(node, vec![Input::DiskMeasured(space)]);
+            }
+            Err(error) => self.exit(node, &error.to_string()),
+        }
     }
 
     /// Orders a spare segment, if the log wants one.
@@ -156,7 +158,7 @@ impl World {
         let Some(storage) = self.storage(node) else { return };
         let failed_before = storage.spare_failed;
         let Some(job) = storage.spare.take() else { return self.look_for_spare(node) };
-        let may_wait = !job.is_urgent() && self.plan.has(Feature::StuckLogs);
+        let may_wait = !job.is_urgent();
         let made = job.run();
         let Some(storage) = self.storage(node) else { return };
         match made {
@@ -282,7 +284,7 @@ impl World {
             process.storage.parts.push_back((from, chunk.meta, part));
             let at = self.in_snapshot_time();
             self.schedule(at, SimEvent::SnapshotVerified { node, life });
-        } else if lacks_space && self.plan.has(Feature::FullDisks) {
+        } else if lacks_space {
             self.step(node, vec![Input::NoSpaceForSnapshot(chunk.total)]);
         }
     }

@@ -14,14 +14,15 @@ impl World {
     /// A new process finds its kept states. They never expire, because clocks jump.
     pub fn open_kept_flushes(&mut self, node: usize) {
         let SimNode { process, disk, .. } = &mut self.nodes[node];
-        if let Some(process) = process.as_mut().filter(|_| self.plan.has(Feature::KeptFlushes)) {
+        if let Some(process) = process {
+            let keep_seconds = if self.plan.keeps_flushes() { u64::MAX } else { 0 };
             let (files, relied_on) = (disk.files.clone(), disk.synced.snapshot.index);
             process.storage.kept_flushes =
-                KeptFlushes::open(files, disk.snapshots(), relied_on, u64::MAX).ok();
+                KeptFlushes::open(files, disk.snapshots(), relied_on, keep_seconds).ok();
         }
     }
 
-    /// The kept states of a running node, if the run has that feature.
+    /// The kept states of a running node.
     pub fn kept_flushes(
         &self,
         node: usize,

@@ -10,6 +10,13 @@ use crate::world::World;
 impl World {
     /// Lets the thread take its answer and ask again. False if the node has no such thread.
     pub fn expire_indexes(&mut self, node: usize) -> bool {
+        // Most runs have no temporary index, and each turn is followed by all checks of a step.
+        let Some(process) = &mut self.nodes[node].process else { return false };
+        let thread = &mut process.search.get_mut().expiry;
+        if thread.asked.is_none() && !IndexExpiry::is_needed(&process.writer.store()) {
+            *thread = ExpiryThread::default();
+            return false;
+        }
         let (timeout, batch_len_max) = (self.plan.request_timeout, self.batch_len_max());
         let has_thread = self.turn(node, |process, now| {
             let (store, thread) = (process.writer.store(), &mut process.search.get_mut().expiry);

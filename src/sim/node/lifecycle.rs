@@ -107,13 +107,11 @@ impl World {
     fn open_directory(&mut self, node: usize) -> Result<(Recovered, Option<Snapshot>), Unreadable> {
         let (log_id, segment_bytes) = (self.nodes[node].incarnation, self.plan.segment_bytes);
         self.draw_tier_settings(node);
-        self.nodes[node].disk.may_salvage = self.plan.has(Feature::Repair) && self.is_rotten(node);
+        self.nodes[node].disk.may_salvage = self.is_rotten(node);
         let disk = &mut self.nodes[node].disk;
-        let (mut recovered, snapshot) = disk.open(log_id, segment_bytes)?;
-        if self.plan.retains_log() {
-            let options = WalOptions { segment_bytes, ..WalOptions::new(log_id) };
-            recovered = disk.reopen_with_cache(options, self.plan.settings.log_cache_bytes)?;
-        }
+        let (_, snapshot) = disk.open(log_id, segment_bytes)?;
+        let options = WalOptions { segment_bytes, ..WalOptions::new(log_id) };
+        let recovered = disk.reopen_with_cache(options, self.plan.settings.log_cache_bytes)?;
         Ok((recovered, snapshot))
     }
 
@@ -125,9 +123,6 @@ impl World {
         log: &mut Recovered,
     ) -> Writer {
         let mut writer = Writer::new();
-        if !self.plan.has(Feature::TimelyReads) {
-            writer.store().ignore_overdue_keys();
-        }
         if let Some(snapshot) = snapshot {
             writer.restore(self.spoil_snapshot(snapshot));
             writer.note_changed_keys();

@@ -55,7 +55,7 @@ impl World {
     pub fn wake_for_progress(&mut self, node: usize) {
         let Some(process) = &self.nodes[node].process else { return };
         for connection in process.awaiting_progress.take() {
-            self.coverage.exercise(Feature::WakeUps);
+            self.coverage.wake_ups += 1;
             self.has_turn_soon(connection);
         }
     }
@@ -111,9 +111,7 @@ impl World {
                 }
                 let needs_tick = matches!(request, Request::ReadAfterTick);
                 client_loop.coalescer.add(requester, request);
-                if needs_tick {
-                    self.coverage.exercise(Feature::TimelyReads);
-                }
+                self.coverage.reads_after_ticks += u64::from(needs_tick);
                 requests += 1;
             }
         }

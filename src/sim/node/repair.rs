@@ -17,8 +17,11 @@ use crate::features::Feature;
 use crate::state::SimEvent;
 use crate::world::World;
 
-/// The time for one pass of the scrubber.
-const SCRUB_INTERVAL: Duration = Duration::from_secs(4);
+/// The time for one pass of the scrubber: the default of `--scrub-every`.
+const SCRUB_INTERVAL: Duration = Duration::from_secs(86_400);
+
+/// That time in a run whose blocks are damaged.
+const SHORT_SCRUB_INTERVAL: Duration = Duration::from_secs(4);
 
 impl World {
     /// Starts the thread of a new process.
@@ -26,13 +29,14 @@ impl World {
         let salvaged =
             self.nodes[node].disk.salvaged.take().map(|it| it.records).unwrap_or_default();
         let now = self.local(node);
-        let is_on = self.plan.has(Feature::Repair);
-        let Some(process) = self.nodes[node].process.as_mut().filter(|_| is_on) else { return };
+        let has_damage = self.plan.has(Feature::Repair);
+        let Some(process) = &mut self.nodes[node].process else { return };
         let (store, life) = (process.writer.store(), process.life);
         if process.writer.is_torn() {
             process.shell.step(now, Input::Repair(RepairInput::NeedsState(true)));
         }
-        let scrubber = Scrubber::new(SCRUB_INTERVAL, life);
+        let interval = if has_damage { SHORT_SCRUB_INTERVAL } else { SCRUB_INTERVAL };
+        let scrubber = Scrubber::new(interval, life);
         // With short pieces, sums and digests take several calls, and some records fit no message.
         let piece_bytes = 128 << (2 * self.rng.below(4));
         let repair = Repair::new(store, Arc::default(), scrubber, salvaged, life, piece_bytes);
@@ -141,7 +145,9 @@ impl Host<MemoryDisk> for SimHost<'_> {
         }
         match state.import(self.snapshots(), &|| Ok(())) {
             Ok(snapshot) => {
-                self.world.coverage.exercise(Feature::Repair);
+                if self.world.plan.has(Feature::Repair) {
+                    self.world.coverage.exercise(Feature::Repair);
+                }
                 self.world.accept_snapshot(node, from, snapshot);
                 return true;
             }

@@ -58,11 +58,9 @@ impl World {
         let Some(process) = &mut self.nodes[node].process else { return };
         let (store, threads) = (process.writer.store(), process.search.get_mut());
         threads.job_at = None;
-        let has_batches = self.plan.has(Feature::SearchBatches);
-        let cursors = threads.cursors.get_or_insert_with(|| {
-            let seed = if has_batches { self.rng.below(u64::MAX) } else { 0 };
-            RefCell::new(Cursors::new(seed, usize::MAX))
-        });
+        let cursors = threads
+            .cursors
+            .get_or_insert_with(|| RefCell::new(Cursors::new(self.rng.bits(), usize::MAX)));
         let due: Vec<_> = threads.jobs.extract_if(.., |(at, ..)| *at <= now).collect();
         let (mut connections, mut calls) = (Vec::new(), Vec::new());
         for (_, way, mut job) in due {
@@ -106,12 +104,9 @@ impl World {
 
     /// A starting node finds its files, and now and then a damaged one.
     pub fn open_index_cache(&mut self, node: usize, store: &Store) {
-        if !self.plan.has(Feature::IndexCache) {
-            return;
-        }
         let disk = Arc::clone(&self.nodes[node].index_files);
         for (name, len) in disk.list().unwrap_or_default() {
-            if self.rng.chance(1, 8) {
+            if self.plan.has(Feature::IndexCache) && self.rng.chance(1, 8) {
                 disk.flip_bit(&name, self.rng.below(len * 8) as usize);
             }
         }
@@ -122,8 +117,8 @@ impl World {
 
     /// The thread `index-cache` may have a turn, also in the middle of an entry's changes.
     fn tend_index_cache(&mut self, node: usize) {
-        let (now, has_cache) = (self.local(node), self.plan.has(Feature::IndexCache));
-        let Some(process) = self.nodes[node].process.as_mut().filter(|_| has_cache) else { return };
+        let now = self.local(node);
+        let Some(process) = &mut self.nodes[node].process else { return };
         let (store, threads) = (process.writer.store(), process.search.get_mut());
         if store.applied() >= process.shell.replica().awaited() {
             store.indexes().end_replay();
@@ -139,7 +134,8 @@ impl World {
             is_stopping: self.rng.chance(1, 4),
             is_cancelled: &|| is_cancelled,
         };
-        if self.rng.chance(1, 3) && threads.saver.tend(&store, &context) {
+        let has_saved = self.rng.chance(1, 3) && threads.saver.tend(&store, &context);
+        if has_saved && self.plan.has(Feature::IndexCache) {
             self.coverage.exercise(Feature::IndexCache);
         }
     }

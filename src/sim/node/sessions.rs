@@ -29,9 +29,6 @@ use crate::state::audience::Talk;
 use crate::state::{Process, ReadOwner, SimConnection, SimEvent, WaitsFor};
 use crate::world::World;
 
-/// The interval at which a client polls the progress of its node, in a seed without wake-ups.
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
-
 /// The time-out of an upload. That of other requests may end before a ticket is announced.
 const UPLOAD_TIMEOUT_HEARTBEATS: u32 = 50;
 
@@ -259,11 +256,7 @@ pub fn encoded(line: &str) -> Vec<u8> {
 
 /// The facts and limits that all sessions of a node share.
 pub fn server_info(node: NodeId, limits: &Limits) -> Arc<ServerInfo> {
-    Arc::new(ServerInfo {
-        limits: limits.clone(),
-        logs_authors: false,
-        ..ServerInfo::new(node, "simulated")
-    })
+    Arc::new(ServerInfo { limits: limits.clone(), ..ServerInfo::new(node, "simulated") })
 }
 
 /// Turns keyspace notifications on, if the node `notifies`.
@@ -291,7 +284,6 @@ impl World {
         );
         Arc::make_mut(&mut info).access =
             Access::new(store.users().clone(), store.shared_catalog());
-        Arc::make_mut(&mut info).logs_authors = self.plan.has(Feature::KeptFlushes);
         let info = with_notifications(info, self.plan.notifying_node == Some(node));
         let session = Session::new(number as u64, info);
         let driver = SessionDriver::new(session, timeout);
@@ -363,8 +355,6 @@ impl World {
             let coalescer = &process.loops.get(*client_loop)?.coalescer;
             let next = on_loop(|| driver.next_overlapping(&view, coalescer, number));
             let (requester, in_flight) = (driver.requester(number), driver.in_flight());
-            let polls = !self.plan.has(Feature::WakeUps)
-                && process.awaiting_progress.borrow_mut().remove(&number);
             let RecordingView { incremented, local_reads, reads, .. } = view;
             self.submit_reads(number, reads);
             self.wake_scripts(node);
@@ -378,10 +368,6 @@ impl World {
                 }
                 Next::Read if in_flight == InFlight::Exclusive => {
                     self.connections[number].waits_for = WaitsFor::Answer;
-                    return None;
-                }
-                Next::Wait(_) if polls => {
-                    self.has_turn_after(number, POLL_INTERVAL);
                     return None;
                 }
                 Next::Wait(until) | Next::WaitWhileOpen(Some(until)) => {

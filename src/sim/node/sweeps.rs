@@ -71,9 +71,7 @@ impl World {
             }
         });
         let mut sleep = sleep.unwrap_or(LOOK);
-        let has_leases =
-            self.plan.has(Feature::TemporaryIndexes) || self.searchers.temporary.is_scripted;
-        if has_leases && self.expire_indexes(node) {
+        if self.expire_indexes(node) {
             sleep = sleep.min(IndexExpiry::PAUSE);
         }
         self.schedule_sweep(node, sleep);

@@ -308,22 +308,18 @@ impl World {
         let inputs = match timer {
             Timer::Alarm(alarm) if now >= process.shell.replica().deadline(alarm) => {
                 if alarm == Alarm::Drain && process.shell.replica().is_commit_broadcast_due(now) {
-                    self.coverage.exercise(Feature::CommitBroadcasts);
+                    self.coverage.commit_broadcasts += 1;
                 }
                 if alarm == Alarm::Drain && process.shell.replica().is_read_hedge_due(now) {
-                    self.coverage.exercise(Feature::ThriftyReads);
+                    self.coverage.thrifty_reads += 1;
                 }
-                let wall = (alarm == Alarm::Heartbeat).then_some(Input::Clock(wall));
-                let ticket = (alarm == Alarm::Heartbeat && self.plan.has(Feature::LongRequests))
-                    .then(|| process.uploads.heartbeat(now, &process.shell.replica().status()));
-                let measured = (alarm == Alarm::Heartbeat && self.plan.retains_log())
-                    .then(|| process.measure_store());
-                // As in a server, a new ticket travels with the next heartbeat.
-                wall.into_iter()
-                    .chain(measured)
-                    .chain([Input::Alarm(alarm)])
-                    .chain(ticket)
-                    .collect()
+                if alarm == Alarm::Heartbeat {
+                    let ticket = process.uploads.heartbeat(now, &process.shell.replica().status());
+                    // As in a server, a new ticket travels with the next heartbeat.
+                    vec![Input::Clock(wall), process.measure_store(), Input::Alarm(alarm), ticket]
+                } else {
+                    vec![Input::Alarm(alarm)]
+                }
             }
             Timer::Alarm(_) => Vec::new(),
             Timer::Detector => {
@@ -338,21 +334,20 @@ impl World {
         }
         self.note(node, [9, timer.place() as u64, 0], || words::inputs(&inputs));
         self.step(node, inputs);
+        if !matches!(timer, Timer::Alarm(Alarm::Heartbeat)) {
+            return;
+        }
         let has_bound = self.plan.settings.memory_max > 0 || self.plan.has(Feature::FullDisks);
         let is_pressed = has_bound
             || self.plan.has(Feature::HeavyTransactions)
             || self.plan.has(Feature::ValueFiles)
             || self.plan.has(Feature::Suggestions);
-        if matches!(timer, Timer::Alarm(Alarm::Heartbeat)) && is_pressed {
+        if is_pressed {
             self.press_memory(node);
         }
-        if matches!(timer, Timer::Alarm(Alarm::Heartbeat)) {
-            self.trim_flushes(node);
-            self.tend_at_heartbeat(node);
-        }
-        if matches!(timer, Timer::Alarm(Alarm::Heartbeat)) && self.plan.has(Feature::FullDisks) {
-            self.measure_space(node);
-        }
+        self.trim_flushes(node);
+        self.tend_at_heartbeat(node);
+        self.measure_space(node);
     }
 
     /// Schedules an event for each deadline of a node that has none yet, or none so early. Threads

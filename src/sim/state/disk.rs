@@ -101,6 +101,8 @@ pub struct SimDisk {
     pub is_stuck: bool,
     /// True once the log has found no space. It then gives up the entries retained for peers.
     pub was_full: bool,
+    /// True once a node has measured a bounded capacity, which also bounds those entries.
+    pub was_small: bool,
     /// True if reads of value files may have failed since the latest start.
     pub has_failed_reads: bool,
     /// True if it is about to lose the value that `checks/lost_values.rs` edits.
@@ -142,6 +144,7 @@ impl SimDisk {
             doubtful: None,
             is_stuck: false,
             was_full: false,
+            was_small: false,
             has_failed_reads: false,
             is_doomed: false,
             may_salvage: false,

@@ -185,7 +185,6 @@ impl Process {
         let (mut shell, delegated_rounds) =
             (Shell::new(replica, writer.store()), Arc::<DelegatedInbox>::default());
         shell.set_delegate(Arc::clone(&delegated_rounds) as _);
-        let delays_commits = plan.has(Feature::CommitDelays);
         Process {
             life,
             shell,
@@ -218,7 +217,7 @@ impl Process {
             archive: None,
             call_reader: CallReader::default(),
             uploads: UploadQueue::new(now),
-            sweeper: if delays_commits { Sweeper::default() } else { Sweeper::eager() },
+            sweeper: Sweeper::default(),
             evictor: Evictor::new(None, Rng::new(life)),
             tombstone_weight: plan.tombstone_weight,
             sweep: None,

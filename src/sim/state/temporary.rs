@@ -41,8 +41,6 @@ pub struct TemporaryUser {
     pub used_at: Now,
     /// True from the beginning of the run until an index has gone in calm.
     pub is_busy: bool,
-    /// True if a scenario uses temporary indexes in its place.
-    pub is_scripted: bool,
 }
 
 impl TemporaryUser {

@@ -294,8 +294,8 @@ impl SimPlan {
     }
 }
 
-/// The command line that repeats the run of a seed. It names the features, so that it means the
-/// same run in a version with further ones.
+/// The command line that repeats the run of a seed. It names the features, so that the reader
+/// can leave some out.
 pub struct ReplayCommand<'a>(pub u64, pub &'a Options);
 
 impl Display for ReplayCommand<'_> {

@@ -181,10 +181,10 @@ impl Cluster {
         settings.log_retain_bytes = args.key("retain", settings.log_retain_bytes)?;
         // Most scripts are about something else, and are shorter without these messages.
         if !args.key("commit_broadcasts", false)? {
-            settings.commit_broadcast_delay = None;
+            settings.commit_broadcast_delay = Duration::from_secs(u32::MAX.into());
         }
         if !args.key("thrifty_reads", false)? {
-            settings.read_hedge_delay = None;
+            settings.read_hedge_delay = Duration::ZERO;
         }
         for id in members {
             self.add(Settings { id, ..settings.clone() }, blank);

@@ -93,12 +93,13 @@ impl Replica {
 
     /// The kind of purge that the feature level allows; `None` while that is undecided.
     fn purge(&self) -> Option<Purge> {
-        if self.settings.purge == Purge::Unbounded || self.members().level() < Level::TOMBSTONES {
+        if self.members().level() < Level::TOMBSTONES {
             return Some(Purge::Unbounded);
         }
         // A new leader may not know yet that the level is committed. It waits, because an unbounded
         // purge after a bounded one would drop tombstones that must stay or enter the history.
-        (self.committed_members().level() >= Level::TOMBSTONES).then_some(self.settings.purge)
+        (self.committed_members().level() >= Level::TOMBSTONES)
+            .then_some(Purge::Bounded(self.settings.purged_tombstones_max))
     }
 
     /// True if the log has had work since the last checkpoint or election.

@@ -485,11 +485,10 @@ impl Replica {
             self.report_delegations(effects);
             // Reads may have waited for the first commit of this term.
             self.start_read_round(now, effects);
-            if let Some(delay) = self.settings.commit_broadcast_delay
-                && let Role::Leader(leader) = &mut self.role
+            if let Role::Leader(leader) = &mut self.role
                 && !leader.progress.is_empty()
             {
-                leader.broadcast_at = now + delay;
+                leader.broadcast_at = now + self.settings.commit_broadcast_delay;
             }
         }
     }

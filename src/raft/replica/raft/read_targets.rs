@@ -27,13 +27,13 @@ pub struct ReadTargets {
 
 impl ReadTargets {
     /// Begins a round. Returns the peers to ask, or `None` for all.
-    pub fn begin(&mut self, now: Now, round: u64, delay: Option<Duration>) -> Option<Vec<NodeId>> {
+    pub fn begin(&mut self, now: Now, round: u64, delay: Duration) -> Option<Vec<NodeId>> {
         let fastest = std::mem::take(&mut self.fastest);
         let interval = now.since(std::mem::replace(&mut self.began_at, now));
         // Rare rounds are not worth an alarm, and slow ones would need the hedge each time.
-        let delay = delay.filter(|delay| interval < *delay / 2 && !fastest.is_empty());
-        self.hedge_at = delay.map(|delay| now + delay);
-        (delay.is_some() && !round.is_multiple_of(FULL_ROUND_INTERVAL)).then_some(fastest)
+        let may_be_thrifty = interval < delay / 2 && !fastest.is_empty();
+        self.hedge_at = may_be_thrifty.then(|| now + delay);
+        (may_be_thrifty && !round.is_multiple_of(FULL_ROUND_INTERVAL)).then_some(fastest)
     }
 
     /// Notes the peers whose echoes have completed the round.

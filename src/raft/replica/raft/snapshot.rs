@@ -60,9 +60,7 @@ impl Replica {
     /// Takes in that a snapshot has found no space.
     pub(in crate::replica) fn snapshot_failed(&mut self, now: Now) {
         self.snapshots_under_way = self.snapshots_under_way.saturating_sub(1);
-        if let Some(delay) = self.settings.snapshot_retry_delay {
-            self.snapshot_backoff.note_failure(now, delay);
-        }
+        self.snapshot_backoff.note_failure(now, self.settings.snapshot_retry_delay);
     }
 
     /// At each heartbeat: repeats a failed snapshot whose pause is over.

@@ -137,7 +137,6 @@ fn assert_costs(cluster: &mut Federation, first: &str, pairs: &[([&str; 2], [usi
 #[test]
 fn keys_after_a_transaction_that_selects_share_its_commit_and_get_its_database() {
     let mut cluster = idle_cluster();
-    cluster.worlds[A].plan.limits.guesses_max = usize::MAX;
     let [there, back] = [1, 0].map(|it| format!("MULTI; SELECT {it}; INCR $; EXEC; INCR $"));
     // Across groups, the first run is in flight before the others are parsed.
     assert_costs(&mut cluster, "PING", &[([&there[..], &back[..]], [1, 1, 3])]);

@@ -8,7 +8,6 @@ use crate::groups::federation::Federation;
 impl Federation {
     /// The clocks of B first lag behind those of the metadata group A, and then run ahead.
     pub(super) fn cut_off_with_skewed_clocks(&mut self) {
-        self.worlds[A].searchers.temporary.is_scripted = true;
         for shift_ms in [-HOUR_MS, 2 * HOUR_MS] {
             self.shift_clocks(shift_ms);
             self.expect(C, "FT.CREATE i TEMPORARY 1000 PREFIX 1 d: SCHEMA t TEXT", "OK");
