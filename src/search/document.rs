@@ -10,7 +10,8 @@ use std::cmp::Ordering;
 
 use bytes::Bytes;
 
-pub use values::{INDEXED_LEN_MAX, Misfit, Tags, Values, geohash_of};
+pub(crate) use values::geohash_of;
+pub use values::{Misfit, Tags, Values};
 
 use nodesync_base::codec::pieces;
 use nodesync_base::types::{Record, UnixTime};

@@ -21,7 +21,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-pub use field::{Field, FieldKind, TagOptions, TextOptions, WEIGHT_MAX};
+pub(crate) use field::WEIGHT_MAX;
+pub use field::{Field, FieldKind, TagOptions, TextOptions};
 pub use language::Language;
 pub use vector::{EF_MAX, algorithm_name, clamp_graph_options};
 

@@ -19,9 +19,11 @@ use std::fmt;
 use nodesync_base::rng::Rng;
 
 use self::book::Book;
-pub use self::book::{Finding, Reply, end_after, text_of};
+pub(crate) use self::book::end_after;
+pub use self::book::{Finding, Reply, text_of};
+pub(crate) use self::jobs::HOT;
 use self::jobs::Names;
-pub use self::jobs::{ACCOUNTS, HOT, Job, command};
+pub use self::jobs::{ACCOUNTS, Job, command};
 use crate::linearizability::Seen;
 use crate::serializability::{End, Id};
 

@@ -9,7 +9,6 @@ use nodesync_raft::wal::{Disk, VALUE_FILE};
 use nodesync_storage::testing::cold::noise;
 
 use super::ending::{RECOVERY_MAX, SERVICE_MAX};
-use crate::features::Feature;
 use crate::linearizability::Seen;
 use crate::state::residency::TierSettings;
 use crate::world::{SimNode, World};

@@ -12,7 +12,6 @@ use super::ownership::words;
 use crate::bank::Job;
 use crate::checks::cold_values::IS_HEALED;
 use crate::checks::ending::{RECOVERY_MAX, SERVICE_MAX};
-use crate::features::Feature;
 use crate::linearizability::queue::QueueStep;
 use crate::linearizability::{Action, Operation};
 use crate::report::Report;

@@ -2,7 +2,6 @@
 
 use super::federation::Federation;
 use crate::checks::ending::{RECOVERY_MAX, SERVICE_MAX};
-use crate::features::Feature;
 use crate::state::bursts::SELECT;
 use crate::world::World;
 

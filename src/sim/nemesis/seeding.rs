@@ -1,6 +1,5 @@
 //! Clusters that are founded from a state, as a restored backup does it (`replica/joining.rs`).
 
-use nodesync_base::rng::Rng;
 use nodesync_base::types::{
     Entry, Founding, Index, Payload, Proposal, RequestId, SnapshotMeta, Stamp, UnixTime, Version,
 };
@@ -10,7 +9,6 @@ use nodesync_store::{Snapshot, Writer};
 
 use crate::state::SimDisk;
 use crate::state::oracle::{Committed, hash};
-use crate::trace::mix;
 use crate::world::{SKEW_MICROS, World};
 
 /// One of this many runs begins with a seed.

@@ -10,7 +10,6 @@ use nodesync_raft::replica::{Input, Standing, StoredAppend};
 use nodesync_raft::wal::{WalError, is_full};
 use nodesync_store::{Snapshot, SnapshotError};
 
-use crate::features::Feature;
 use crate::mutant::Mutant;
 use crate::state::{ChunkPacket, IncomingSnapshot, SimEvent, Storage};
 use crate::world::World;

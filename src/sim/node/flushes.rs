@@ -7,7 +7,6 @@ use nodesync_raft::replica::LogRead;
 use nodesync_raft::testing::MemoryDisk;
 use nodesync_storage::archive::flushed::{KeptFlushes, NodeState};
 
-use crate::features::Feature;
 use crate::world::{SimNode, World};
 
 impl World {

@@ -23,7 +23,6 @@ use nodesync_service::{
 };
 use nodesync_store::{ReaderJob, Store};
 
-use crate::features::Feature;
 use crate::mutant::Mutant;
 use crate::state::audience::Talk;
 use crate::state::{Process, ReadOwner, SimConnection, SimEvent, WaitsFor};

@@ -9,7 +9,6 @@ use nodesync_service::{
     Answer, Inbox, IndexExpiry, ReplyTo, Request, SWEEP_PATIENCE, Sweep, Ticket,
 };
 
-use crate::features::Feature;
 use crate::state::SimEvent;
 use crate::world::World;
 

@@ -27,7 +27,6 @@ use super::search::SearchThreads;
 use super::source::FollowThread;
 use super::storage::Storage;
 use super::uploads::UploadQueue;
-use crate::features::Feature;
 use crate::plan::Plan;
 
 /// A proposal under way, and the time until which somebody waits for it.
