@@ -15,9 +15,10 @@
 //! `fields` has the deadlines of the fields of a hash in both forms, `streams` streams, and
 //! `series` time series.
 //!
-//! A [`ValueType`](nodesync_base::values::ValueType) has its encoding as the `value` in JSON, and in RESP
-//! its own commands after the `DEL`. A JSON document has its text instead of its encoding, as a
-//! string: most readers of JSON would reorder the members of an object, and round long integers.
+//! A [`ValueType`](nodesync_base::values::ValueType) has its encoding as the `value` in JSON, and
+//! in RESP its own commands after the `DEL`. A JSON document has its text instead of its encoding,
+//! as a string: most readers of JSON would reorder the members of an object, and round long
+//! integers.
 //!
 //! **Indexes** follow the keys: `FT.CREATE` and `FT.ALIASADD`, or their arguments as a list in the
 //! field `index` or `alias`.

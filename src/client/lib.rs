@@ -1,4 +1,4 @@
-//! A blocking client of a NodeSync cluster.
+//! A blocking client of a NodeSync cluster. Begin with [`Client`].
 //!
 //! ```no_run
 //! use nodesync::client::{Client, Result};

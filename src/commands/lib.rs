@@ -1,5 +1,7 @@
 //! The commands on data, one folder for each family.
 //!
+//! Begin with `lists/index.rs`, which has a few short commands, and then read [`Operation`].
+//!
 //! A file of a family holds all of a command: its row in the table, its parser, and its operation.
 //! An operation is the typed form in which a command travels through the log. It states its bytes,
 //! its feature level, its [`Scope`], its [`Access`], its [`Bindings`] and its cost, and it runs
@@ -18,6 +20,8 @@
 //! | `internal` | operations of the cluster itself, such as transactions; the store runs them |
 //! | `sketches` | the generic operations that filters and sketches share |
 //! | `timing` | which operations are timed for SLOWLOG, their names and their fingerprints |
+//! | `portable_shapes` | the reply shapes that nodes can name to each other |
+//! | [`rdb`] | the files and DUMP payloads of Redis and Valkey, to and from values |
 //! | all others | a family |
 //!
 //! Several commands may share an operation: INCR, DECR and INCRBY are [`IncrBy`]. The commands on

@@ -1,4 +1,6 @@
-//! A node: the only room with threads, channels and sockets.
+//! A running node: the threads, channels and sockets around the pure crates.
+//!
+//! Begin with [`Node::start`], which takes a [`config::Config`], and with the map of threads below.
 //!
 //! # Folders
 //!
@@ -22,6 +24,8 @@
 //! | `links` | the outbound link to each member, which any thread may write to |
 //! | `threading` | the pool of threads, their mailboxes, and [`Stop`] |
 //! | `process` | memory limits, files, logging, the service manager |
+//! | [`config`] | command line, environment and files to the settings of a node |
+//! | `health` | the conditions that `status`, `doctor`, the page, `/readyz` and metrics show |
 //!
 //! # Thread map
 //!

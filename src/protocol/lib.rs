@@ -1,5 +1,8 @@
 //! The client protocols: bytes to commands, replies to bytes. Pure: no socket, thread or clock.
 //!
+//! Begin with [`Session::next`], which turns a connection's input into [`Work`]. The module
+//! [`psync`] stands apart: it is a replica's side of Redis's replication.
+//!
 //! # One port
 //!
 //! The first byte of a connection decides its protocol for its whole life:
@@ -26,8 +29,8 @@
 //! client may call the command that the words name. The session answers commands about itself
 //! (`command::connection`) and about the table (`command::catalog`). It asks the node what only a
 //! node can answer ([`Question`]), and collects commands that need the store
-//! ([`commands`](nodesync_commands)) into runs: a pipeline of a thousand SETs is one proposal and one
-//! round trip.
+//! ([`commands`](nodesync_commands)) into runs: a pipeline of a thousand SETs is one proposal and
+//! one round trip.
 //!
 //! Each folder imports only those above it:
 //!

@@ -1,7 +1,8 @@
 //! The interpreter of Redis scripts: Luau, dressed as the Lua 5.1 of Redis.
 //!
 //! An [`Engine`] runs a script against a [`Host`], which carries out its commands and says when it
-//! must end. The room knows no store, no clock and no source of chance: all three are inputs.
+//! must end. This crate knows no store, no clock and no source of chance: all three are inputs.
+//! Begin with `engine.rs`, which follows one run from its start to its reply.
 //!
 //! | file | job |
 //! |---|---|

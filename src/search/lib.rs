@@ -2,6 +2,9 @@
 //! All of it is pure. The store feeds the indexes (`store/indexes`), and the node's threads run the
 //! queries. The FT commands are in `commands/search`.
 //!
+//! Begin with [`Definition`], then follow a document into [`Index::put`] and a [`Query`] into
+//! [`Index::find`].
+//!
 //! | module | holds |
 //! |---|---|
 //! | `error` | the text of a refusal, and the failure of an index |

@@ -4,7 +4,7 @@
 //!
 //! | table | holds, by request | answers the question |
 //! |---|---|---|
-//! | [`pending`](nodesync_raft::replica::pending) | the encoded commands | what must the next leader get? |
+//! | `replica::pending` | the encoded commands | what must the next leader get? |
 //! | [`Shell`](super::Shell) | a [`ReplyTo`] | which client gets the outcome of the store? |
 //! | [`Coalescer`](super::Coalescer) | its clients | how is an answer split among clients? |
 //!
@@ -200,7 +200,8 @@ pub enum Consequence {
     /// The answer to a request of this process.
     Answer(RequestId, Answer),
     /// The digest of a checkpoint, which may take a while to compute. The replica gets it as
-    /// [`CheckpointApplied`](nodesync_raft::replica::Input::CheckpointApplied), and does not wait for it.
+    /// [`CheckpointApplied`](nodesync_raft::replica::Input::CheckpointApplied), and does not wait
+    /// for it.
     Digest(Index, StateDigest),
 }
 

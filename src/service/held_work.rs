@@ -1,4 +1,5 @@
-//! The work that the apply thread holds back while its writer is [blocked](nodesync_store::Blocked).
+//! The work that the apply thread holds back while its writer is
+//! [blocked](nodesync_store::Blocked).
 
 use std::collections::VecDeque;
 

@@ -1,8 +1,10 @@
-//! # Between session and replica
+//! The path of a request between a client's session and the replica.
 //!
-//! A pure room: no thread, no lock, no socket, no clock. A node runs it behind one lock and with
-//! real queues (`node/state/core.rs`, `node/frontend`). The simulator runs it under virtual time
-//! (`turns.rs`, `sessions.rs` and `loops.rs` in `testing/sim/node`), and so tests the code that
+//! Begin with [`SessionDriver`], which serves one client, and [`Shell`], which serves one node.
+//!
+//! The crate is pure: no thread, no lock, no socket, no clock. A node runs it behind one lock and
+//! with real queues (`node/state/core.rs`, `node/frontend`). The simulator runs it under virtual
+//! time (`turns.rs`, `sessions.rs` and `loops.rs` in `sim/node`), and so tests the code that
 //! serves clients. The simulator does not run the wait of `--io threads`
 //! (`Core::ask_and_wait` and its `Waiter`), nor the last answers of a node that ends
 //! (`Shell::cancel_all`, `ParkedReads::refuse_all`). The tests of `node` cover these with real

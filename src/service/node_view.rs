@@ -1,7 +1,7 @@
 //! [`NodeView`]: the node as the drivers of clients see it, with one trait for each job.
 //!
 //! No method has a default. So a new one makes the server, the simulator and the tests each say
-//! what they do. The simulator's omissions stand in `testing/sim/node/left_out.rs`.
+//! what they do. The simulator's omissions stand in `sim/node/left_out.rs`.
 
 use std::fmt;
 use std::sync::Arc;

@@ -51,8 +51,8 @@ pub trait Outside {
     /// Sends a message. The network may lose it.
     fn post(&mut self, envelope: Envelope);
 
-    /// Calls [`Replica::pull`](nodesync_raft::replica::Replica::pull) for the link to `peer` until there is
-    /// no message left, whenever the link has room.
+    /// Calls [`Replica::pull`](nodesync_raft::replica::Replica::pull) for the link to `peer` until
+    /// there is no message left, whenever the link has room.
     fn pull(&mut self, peer: NodeId);
 
     /// Queues work for the owner of the store.

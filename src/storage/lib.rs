@@ -1,5 +1,8 @@
 //! The snapshots of a node on its disk. `docs/internals/storage.md` explains the design.
 //!
+//! Begin with [`Snapshots::write`]. Two modules build on the snapshots: [`repair`] fetches good
+//! copies of damaged keys from peers, and [`archive`] keeps past states in a directory or in S3.
+//!
 //! ```text
 //! snapshot-<index>-<term>.image   the root file of a snapshot: its image, or a manifest
 //! snapshot-<index>-<hash>.keys    a key file, written by the snapshot of that index

@@ -1,8 +1,8 @@
 //! The latest proposals of each node and how they have ended, so that a proposal can depend on one
 //! that is not committed yet.
 //!
-//! A [`Boundary`](nodesync_commands::Boundary) divides an entry into *parts*. A part is *complete* if
-//! each of its commands has had its final outcome. A part that begins with
+//! A [`Boundary`](nodesync_commands::Boundary) divides an entry into *parts*. A part is *complete*
+//! if each of its commands has had its final outcome. A part that begins with
 //! [`After`](nodesync_commands::After) does nothing unless its predecessor is complete. That is
 //! go-back-N: the log buffers nothing, and the proposer sends the skipped commands again.
 //!

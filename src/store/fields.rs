@@ -2,9 +2,9 @@
 //!
 //! As for keys, the log's time decides. A field whose expiry has passed is gone for every command
 //! of that index, whether or not its entry is still there, and so is a hash that has no other
-//! fields ([`Record::is_live`](nodesync_base::types::Record::is_live)). A million fields may expire at one
-//! moment, so no command removes them all: a write removes those that it names, and the leader's
-//! sweeper the others, some at a time. A removal leaves the key its version.
+//! fields ([`Record::is_live`](nodesync_base::types::Record::is_live)). A million fields may expire
+//! at one moment, so no command removes them all: a write removes those that it names, and the
+//! leader's sweeper the others, some at a time. A removal leaves the key its version.
 
 use std::borrow::Cow;
 use std::sync::atomic::Ordering;

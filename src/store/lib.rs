@@ -1,5 +1,7 @@
 //! The state machine: the data that the replicated log adds up to.
 //!
+//! Begin with [`Writer::apply`], which takes one committed entry, and then with [`Store`].
+//!
 //! # Many readers, one writer
 //! The key space is cut into 16384 [`slot`]s. A slot is its *base*, the records that the log has
 //! applied, and its *overlay*, both behind one read-write lock. Any thread may read through
@@ -20,9 +22,9 @@
 //! use (`databases.rs`), its own totals, and its own floor, which FLUSHDB and eviction raise.
 //!
 //! # Time
-//! The log brings time with it, in the stamps of batches ([`Stamp`](nodesync_base::types::Stamp)). A key
-//! whose deadline lies before the latest time in the log is gone, for every reader of that index
-//! and on all replicas alike, whether or not its record is still there. The leader finds such
+//! The log brings time with it, in the stamps of batches ([`Stamp`](nodesync_base::types::Stamp)).
+//! A key whose deadline lies before the latest time in the log is gone, for every reader of that
+//! index and on all replicas alike, whether or not its record is still there. The leader finds such
 //! records (`due`) and has them removed by the log, which makes tombstones of them. The tombstone
 //! keeps the record's version: nothing was written, so writes win and lose against it as before.
 //! Eventual reads and the remaining time of TTL also look at the node's own clock. Fields of a hash
@@ -110,9 +112,10 @@
 //! and SCAN allocate nothing per key. A value that has left the store keeps its record alive, and a
 //! name keeps its value too.
 //!
-//! A long value is held in chunks from its first edit on ([`Chunks`](nodesync_base::types::Chunks)), and so
-//! is a copy of it: an edit then costs the chunks that it touches, and the versions that snapshots,
-//! clients and followers of the changes keep share the others.
+//! A long value is held in chunks from its first edit on
+//! ([`Chunks`](nodesync_base::types::Chunks)), and so is a copy of it: an edit then costs the
+//! chunks that it touches, and the versions that snapshots, clients and followers of the changes
+//! keep share the others.
 //!
 //! With keys of 16 bytes and values of 64, a million keys take 149 bytes of resident memory each.
 //! 80 of them are the key and the value, 32 stand before them, and the table takes 10 to 21 as it

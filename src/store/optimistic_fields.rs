@@ -3,8 +3,8 @@
 //! A field expires without a new version of its key, so the state of the key does not say whether
 //! the log will still have the field that a script has seen. The transaction therefore finds the
 //! earliest deadline among the fields that its commands have concerned, and its entry holds only up
-//! to that time ([`KeyState::Until`](nodesync_base::types::KeyState::Until)). Other fields may expire
-//! meanwhile: in a large hash some field always does.
+//! to that time ([`KeyState::Until`](nodesync_base::types::KeyState::Until)). Other fields may
+//! expire meanwhile: in a large hash some field always does.
 
 use std::collections::HashMap;
 

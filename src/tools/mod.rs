@@ -1,13 +1,13 @@
 //! The tools beside a node: `nodesync up` runs a cluster; `status`, `member` and `cluster` look
 //! after one; `fixture`, `sim`, `verify` and `bench` test and measure; `lab` teaches.
 //!
-//! `nodesync PORT PEERS…` starts a node (see [`nodesync_node::config`]); each tool is a command with flags
-//! and exit codes of its own. A tool knows nodes only as processes and as servers that answer
-//! clients: `process` starts nodes, `port` reserves their ports, `watch` has progress bars and
-//! signals, `paint` colours, `table`, `json` and `chart` forms of output, `exit` the exit codes.
-//! `wrap` breaks paragraphs, `keyboard` waits for `q`. `machine` says where a measurement was made,
-//! and `disk` times its syncs. `running_nodes` finds the processes of a directory's nodes.
-//! `shell_word` quotes a word for a shell.
+//! `nodesync PORT PEERS…` starts a node (see [`nodesync_node::config`]); each tool is a command
+//! with flags and exit codes of its own. A tool knows nodes only as processes and as servers that
+//! answer clients: `process` starts nodes, `port` reserves their ports, `watch` has progress bars
+//! and signals, `paint` colours, `table`, `json` and `chart` forms of output, `exit` the exit
+//! codes. `wrap` breaks paragraphs, `keyboard` waits for `q`. `machine` says where a measurement
+//! was made, and `disk` times its syncs. `running_nodes` finds the processes of a directory's
+//! nodes. `shell_word` quotes a word for a shell.
 //!
 //! The feature `console` has the tools that look after a cluster, `tools` all of them: the others
 //! are half of the program's code, and the first build goes without them (`run_cluster.sh`).

@@ -18,7 +18,7 @@ pub struct Proposal {
     /// Every request of the same start of this node with a lower number is settled: a later copy of
     /// it is dropped.
     pub floor: u64,
-    /// Encoded [`Command`](nodesync_commands::Command)s, one after the other. The replica reads only
+    /// Encoded `Command`s, one after the other. The replica reads only
     /// a [control record](super::control) at their head.
     pub commands: Bytes,
 }

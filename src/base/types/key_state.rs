@@ -3,7 +3,7 @@
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::{Content, Record, RequestId, UnixTime, Version};
-use crate::codec::{BorrowedForm, byte_form, owned_form};
+use crate::codec::{byte_form, owned_form};
 
 /// The state in which WATCH has found a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

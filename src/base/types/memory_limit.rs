@@ -9,7 +9,7 @@ use bytes::BufMut;
 use super::Rejected;
 use crate::codec::{Malformed, Reader};
 
-/// Bounds on the size of the data ([`Stats::memory`](nodesync_store::Stats::memory)), in bytes.
+/// Bounds on the size of the data (the store's `Stats::memory`), in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryLimit {
     /// From this size on, commands that add data are refused (Redis: `maxmemory`).

@@ -57,8 +57,8 @@ pub enum Content {
     /// A collection, which is never empty. Expired fields of a hash are still in it.
     ///
     /// Each part of a stream in several parts has entries, and the last one has the groups. So the
-    /// [steps](nodesync_base::values::StreamRef::steps) of all parts in turn build the stream. The first
-    /// part of a time series has its labels, and the last one its rules.
+    /// [steps](nodesync_base::values::StreamRef::steps) of all parts in turn build the stream. The
+    /// first part of a time series has its labels, and the last one its rules.
     Collection(Collection),
     /// A JSON document, which never comes in parts.
     Json(Json),

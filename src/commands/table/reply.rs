@@ -4,7 +4,6 @@ use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
 
-use nodesync_base::codec::ByteForm;
 use nodesync_base::types::{
     DeferredRead, Elements, Failure, NodeId, Outcome, Rejected, RemoteReply, Streamed, Unknown,
     Unserved, Value,
@@ -32,7 +31,7 @@ use nodesync_base::values::Score;
 /// | `Map` | `*4` … | `%2` … | `VALUES: k=v k=v` |
 /// | `Keyed` | `*2` `*2` … | `%2` … | `VALUES: [k v] [k v]` |
 /// | `ByProtocol` | the first | the second | the first |
-/// | `Elements` | as [`ReplyFormat`](nodesync_base::types::ReplyFormat) says | the same | `VALUES: a b` |
+/// | `Elements` | as its `ReplyFormat` says | the same | `VALUES: a b` |
 /// | `Push` | `*3` … | `>3` … | `MESSAGE: a b`, the label is the first item |
 /// | `Several` | one reply after the other | the same | one line for each |
 /// | `Verbatim` | `$1` `v` | `=5` `txt:v` | `VALUE: first line \| second line` |

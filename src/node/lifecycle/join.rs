@@ -10,12 +10,12 @@
 //! 1. `founders` and `join` send the two requests.
 //! 2. The asked node passes `MEMBER JOIN` to its thread `sweep`
 //!    (`src/node/server_commands/members.rs:change_members`), which proposes the next list of
-//!    members (`src/base/types/members.rs:after`). `src/service/driver/events.rs:change_members` waits
-//!    until it is committed.
-//! 3. The leader appends the list unless `src/raft/replica/raft/membership.rs:members_refusal` has a
-//!    reason. Every replica uses the list in its log
-//!    (`src/raft/replica/raft/membership.rs:meet_members`), and `src/node/peers/roster.rs:follow` makes
-//!    the links.
+//!    members (`src/base/types/members.rs:after`). `src/service/driver/events.rs:change_members`
+//!    waits until it is committed.
+//! 3. The leader appends the list unless `src/raft/replica/raft/membership.rs:members_refusal` has
+//!    a reason. Every replica uses the list in its log
+//!    (`src/raft/replica/raft/membership.rs:meet_members`), and `src/node/peers/roster.rs:follow`
+//!    makes the links.
 //! 4. The newcomer finds its directory in the list (`src/raft/replica/joining.rs:join_by_list`) and
 //!    learns the log. When it has caught up, the leader proposes its vote
 //!    (`src/raft/replica/raft/membership.rs:propose_own_change`).

@@ -6,7 +6,8 @@
 //! the node continues to serve for a while, until they have left.
 //!
 //! A client replaces its configured address by the one that it is told. So it gets only an address
-//! that the operator has listed for it ([`Endpoints`](nodesync_base::types::Endpoints)), or none at all.
+//! that the operator has listed for it ([`Endpoints`](nodesync_base::types::Endpoints)), or none at
+//! all.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -243,8 +243,8 @@ fn warn_of_id_zero(config: &Config) {
 
 /// The directory's incarnation. If the directory is old but its log is gone, a new one: the node
 /// has lost its votes with its log, so the others must not treat it as the member that they knew
-/// ([`nodesync_raft::replica::joining`]). The log of a new directory gets its first record here, before any
-/// other node sees the incarnation. So an empty log later means a lost log.
+/// ([`nodesync_raft::replica::joining`]). The log of a new directory gets its first record here,
+/// before any other node sees the incarnation. So an empty log later means a lost log.
 fn incarnation(data_dir: &DataDir, log: &mut FileWal) -> Result<u64, WalError> {
     if !log.is_new() {
         return Ok(data_dir.incarnation());

@@ -2,8 +2,8 @@
 //!
 //! Every queue is unbounded, so that a send never blocks: sends happen under the core's lock. The
 //! replica limits the work instead, by refusing requests beyond `pending_bytes_max` and
-//! `backlog_bytes_max` of its [`Settings`](nodesync_raft::replica::Settings). The queues of the two alarms
-//! hold only one note, because a second one would add nothing.
+//! `backlog_bytes_max` of its [`Settings`](nodesync_raft::replica::Settings). The queues of the two
+//! alarms hold only one note, because a second one would add nothing.
 //!
 //! A send fails only if the receiving thread has ended, and then the node stops. The work is
 //! dropped, which is safe: a job of the log that is never reported never counts as durable, and a

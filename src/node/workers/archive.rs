@@ -1,6 +1,6 @@
-//! The two threads of `--archive`, which drive the uploaders of [`nodesync_storage::archive::upload`]. Entries
-//! have a thread of their own, so that they never wait for a snapshot. No other thread waits for
-//! either, so an outage stops no write.
+//! The two threads of `--archive`, which drive the uploaders of
+//! [`nodesync_storage::archive::upload`]. Entries have a thread of their own, so that they never
+//! wait for a snapshot. No other thread waits for either, so an outage stops no write.
 
 use std::io;
 use std::sync::Arc;

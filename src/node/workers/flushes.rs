@@ -1,5 +1,5 @@
-//! Logs flushes, and keeps the states before them by [`nodesync_storage::archive::flushed`]. The apply thread
-//! notes a flush, and the snapshot thread does the rest.
+//! Logs flushes, and keeps the states before them by [`nodesync_storage::archive::flushed`]. The
+//! apply thread notes a flush, and the snapshot thread does the rest.
 
 use std::io;
 

@@ -107,8 +107,8 @@ pub enum Question {
         /// True for ACL SAVE.
         saves: bool,
     },
-    /// REPLICAOF: an encoded [`Follow`](nodesync_commands::Follow) for the log. The answer is `OK` or
-    /// an error.
+    /// REPLICAOF: an encoded [`Follow`](nodesync_commands::Follow) for the log. The answer is `OK`
+    /// or an error.
     Follow(Bytes),
     /// FT.SEARCH and the other commands that read indexes. The answer is their reply.
     Search(Arc<SearchCall>),
@@ -116,8 +116,8 @@ pub enum Question {
     Groups,
     /// SLOTS MEMORY. The answer is an `Array` with the bytes of the first of these slots.
     SlotMemory(SlotRange),
-    /// SLOTS MOVE and CANCEL: an encoded [`GroupStep`](nodesync_base::types::groups::GroupStep) for the
-    /// groups that it concerns. The answer is `OK` or an error.
+    /// SLOTS MOVE and CANCEL: an encoded [`GroupStep`](nodesync_base::types::groups::GroupStep) for
+    /// the groups that it concerns. The answer is `OK` or an error.
     MoveSlots(Bytes),
     /// ACL GENPASS. The answer is a random text.
     NewPassword {

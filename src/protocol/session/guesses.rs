@@ -1,9 +1,10 @@
 //! Requests after a transaction in flight that changes the database.
 //!
 //! The session *guesses* that the transaction is executed, and reads on in the new database. The
-//! transaction ends its run, and carries [`KeyState::GUESSED`](nodesync_base::types::KeyState::GUESSED), so
-//! no later run takes effect unless the guess is right. After a wrong guess the session *rewinds*:
-//! it drops the later runs, and reads their requests again.
+//! transaction ends its run, and carries
+//! [`KeyState::GUESSED`](nodesync_base::types::KeyState::GUESSED), so no later run takes effect
+//! unless the guess is right. After a wrong guess the session *rewinds*: it drops the later runs,
+//! and reads their requests again.
 
 use std::collections::VecDeque;
 use std::mem;

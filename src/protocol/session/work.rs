@@ -19,8 +19,8 @@ pub enum Work {
     Flush,
     /// Propose a run that has a write, then call `finish_write`.
     Write {
-        /// Encoded [`Command`](nodesync_commands::Command)s, one after the other, none of them a read
-        /// of the whole store. The batch limits bound their number and size; a single longer
+        /// Encoded [`Command`](nodesync_commands::Command)s, one after the other, none of them a
+        /// read of the whole store. The batch limits bound their number and size; a single longer
         /// command is a batch of its own.
         commands: Bytes,
         /// True if one of them is eventual: a write that depends on the stored value (INCR, SET NX,

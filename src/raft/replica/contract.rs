@@ -174,7 +174,8 @@ pub enum Input {
     StoreMeasured {
         /// About the bytes that it takes.
         bytes: u64,
-        /// The part of these that is data, as a [`MemoryLimit`](nodesync_base::types::MemoryLimit) counts.
+        /// The part of these that is data, as a [`MemoryLimit`](nodesync_base::types::MemoryLimit)
+        /// counts.
         data: u64,
         /// The part that is indexes of search. It shrinks with the data.
         indexes: u64,

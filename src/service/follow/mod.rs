@@ -8,9 +8,9 @@
 //! ```
 //!
 //! All that must survive a leader is in the log: the source, its replication id, the offset and the
-//! selected database ([`Source`](nodesync_base::types::Source)). A new leader first *claims* the link. From
-//! then on no batch of a former leader applies, so the offset stands still, and PSYNC can ask for
-//! it. A full copy cannot be continued: a new connection begins it again.
+//! selected database ([`Source`](nodesync_base::types::Source)). A new leader first *claims* the
+//! link. From then on no batch of a former leader applies, so the offset stands still, and PSYNC
+//! can ask for it. A full copy cannot be continued: a new connection begins it again.
 //!
 //! One batch at a time is under way, and the source gets an acknowledgement only for applied ones.
 //! So its WAIT counts this cluster once a majority has the writes on disk. While the cluster is

@@ -13,7 +13,7 @@
 //!
 //! | file | idea |
 //! |---|---|
-//! | `node` | the node as this room uses it |
+//! | `node` | the node as this module uses it |
 //! | `message` | calls and responses |
 //! | `calls` | repeats a call at one member after the other; not done, or unknown |
 //! | `kept_replies`, `remote_replies` | a long reply, streamed from its owner to a client |

@@ -1,6 +1,6 @@
 //! The keys that others change too often for a script to get through by itself. A follower
-//! delegates the scripts that need one. Otherwise the node [claims](nodesync_raft::replica::claims) them
-//! before each round. A job that loses all the same gets a long claim of its own.
+//! delegates the scripts that need one. Otherwise the node [claims](nodesync_raft::replica::claims)
+//! them before each round. A job that loses all the same gets a long claim of its own.
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -28,10 +28,10 @@
 //! of the client's pipeline, and all others run again or go back to the client's session.
 //!
 //! **Busy keys.** If other nodes or plain writes keep changing a key, a follower lets the leader
-//! run the scripts on it (`delegation.rs`). The leader [claims](nodesync_raft::replica::claims) the key
-//! against plain writes, and so does a follower for a script that has to stay. A job that keeps
-//! losing gets a long claim and a round of its own: first of its keys, and then of everything.
-//! At a standby it gets none, and keeps trying until its deadline.
+//! run the scripts on it (`delegation.rs`). The leader [claims](nodesync_raft::replica::claims) the
+//! key against plain writes, and so does a follower for a script that has to stay. A job that keeps
+//! losing gets a long claim and a round of its own: first of its keys, and then of everything. At a
+//! standby it gets none, and keeps trying until its deadline.
 //!
 //! ```text
 //!             ┌───────── conflict, or the awaited answer ─────────┐

@@ -1,5 +1,5 @@
-//! Clients follow the changes of keys, by real sessions and the real [`Feed`](nodesync_service::Feed)
-//! of each node. Whoever loses its node goes on at another one.
+//! Clients follow the changes of keys, by real sessions and the real
+//! [`Feed`](nodesync_service::Feed) of each node. Whoever loses its node goes on at another one.
 //!
 //! Each change must be told once, in the order of the log, and with the same content by every node.
 //! A node may have forgotten changes only for want of memory, or because it never had them.

@@ -1,6 +1,6 @@
 //! The thread of a node that pops for clients that wait for elements, with the real
-//! [`WaitingPops`](nodesync_service::WaitingPops): `node/workers/pop.rs` does the same with a thread
-//! that waits.
+//! [`WaitingPops`](nodesync_service::WaitingPops): `node/workers/pop.rs` does the same with a
+//! thread that waits.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Turns: the threads of a node step its replica, and the decisions of each turn are carried out as
-//! events, in the order that [`Effects`](nodesync_raft::replica::Effects) demands. `node/state/core.rs` and
-//! the workers do the same with locks and queues.
+//! events, in the order that [`Effects`](nodesync_raft::replica::Effects) demands.
+//! `node/state/core.rs` and the workers do the same with locks and queues.
 
 use std::time::Duration;
 

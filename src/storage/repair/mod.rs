@@ -1,7 +1,7 @@
 //! Self-repair, and catch-up by digests. `docs/internals/repair.md` explains the design.
 //!
 //! Files differ between nodes, so peers exchange records. The node that lacks something makes
-//! calls, one at a time, and repeats a call until it has the response. This room has no thread: a
+//! calls, one at a time, and repeats a call until it has the response. Repair has no thread: a
 //! [`Host`] gives it the time, the links, the replica and the store's writer.
 //!
 //! | file | holds |

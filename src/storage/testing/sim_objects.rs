@@ -17,8 +17,7 @@ pub struct SimObjects(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
-    objects: BTreeMap<String, (Bytes, UnixTime)>,
-    now: UnixTime,
+    objects: BTreeMap<String, Bytes>,
     is_down: bool,
     /// The generator of failures, and their chance in percent.
     failures: Option<(Rng, u64)>,
@@ -26,11 +25,6 @@ struct State {
 }
 
 impl SimObjects {
-    /// Sets the time that new objects get.
-    pub fn set_time(&self, now: UnixTime) {
-        self.0.lock().now = now;
-    }
-
     /// Begins or ends an outage, in which each call fails without an effect.
     pub fn set_down(&self, is_down: bool) {
         self.0.lock().is_down = is_down;
@@ -45,7 +39,7 @@ impl SimObjects {
     #[must_use]
     pub fn healthy_copy(&self) -> SimObjects {
         let state = self.0.lock();
-        let copy = State { objects: state.objects.clone(), now: state.now, ..State::default() };
+        let copy = State { objects: state.objects.clone(), ..State::default() };
         SimObjects(Arc::new(Mutex::new(copy)))
     }
 
@@ -86,7 +80,7 @@ impl ObjectStore for SimObjects {
 
     fn get(&self, name: &str, offset: u64) -> io::Result<Box<dyn Read + Send>> {
         let found = self.call(name, |state| state.objects.get(name).cloned())?;
-        let (bytes, _) = found.ok_or_else(|| self.error(name, ErrorKind::NotFound))?;
+        let bytes = found.ok_or_else(|| self.error(name, ErrorKind::NotFound))?;
         let mut reader = Cursor::new(bytes);
         reader.set_position(offset);
         Ok(Box::new(reader))
@@ -98,10 +92,10 @@ impl ObjectStore for SimObjects {
             onward
                 .take_while(|(name, _)| name.starts_with(prefix) && name.as_str() < before)
                 .filter(|(name, _)| name.as_str() > after)
-                .map(|(name, (bytes, modified))| Object {
+                .map(|(name, bytes)| Object {
                     name: name.clone(),
                     len: bytes.len() as u64,
-                    modified: *modified,
+                    modified: UnixTime(0),
                 })
                 .collect()
         })
@@ -142,7 +136,7 @@ impl Upload for SimUpload<'_> {
         let SimUpload { store, name, bytes } = *self;
         store.call(&name, |state| {
             state.uploaded_bytes += bytes.len() as u64;
-            state.objects.insert(name.clone(), (bytes.into(), state.now));
+            state.objects.insert(name.clone(), bytes.into());
         })
     }
 }

@@ -5,8 +5,8 @@
 //! entries anywhere, so no value is too long for an entry.
 //!
 //! From level 8 on, the highest bit of a length marks a patch for an earlier record: key, optional
-//! deadline, and steps of a [`Diff`](nodesync_base::values::Diff). Tombstones with a version then travel
-//! too, and stay: without them WATCH could not tell whether an absent key has come and gone.
+//! deadline, and steps of a [`Diff`](nodesync_base::values::Diff). Tombstones with a version then
+//! travel too, and stay: without them WATCH could not tell whether an absent key has come and gone.
 //!
 //! The destination gives each record the version of the entry that completes it. So versions of two
 //! groups are never compared: a record is above every floor that the destination had then, the

@@ -315,8 +315,9 @@ impl Store {
         books.restored_empty.or(&books.unsaved)
     }
 
-    /// Those of them that only [`GroupStep::Report`](nodesync_base::types::groups::GroupStep::Report)
-    /// brings into snapshots.
+    /// Those of them that only
+    /// [`GroupStep::Report`](nodesync_base::types::groups::GroupStep::Report) brings into
+    /// snapshots.
     pub fn unsaved_restored_empty(&self) -> SlotSet {
         self.groups.books.lock().unsaved.clone()
     }

@@ -25,7 +25,8 @@ macro_rules! kinds {
             is_default: |snapshot| snapshot.$name.is_default(),
             encode: |snapshot, out| nodesync_base::codec::ByteForm::put(&*snapshot.$name, out),
             decode: |snapshot, reader| {
-                nodesync_base::codec::ByteForm::take(reader).map(|value| snapshot.$name = Arc::new(value))
+                nodesync_base::codec::ByteForm::take(reader)
+                    .map(|value| snapshot.$name = Arc::new(value))
             },
         }),*];
 

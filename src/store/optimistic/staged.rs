@@ -2,8 +2,8 @@
 //! applied.
 //!
 //! A later transaction *inherits* such a record instead of copying the store's. The key's state is
-//! then [`KeyState::WrittenBy`](nodesync_base::types::KeyState::WrittenBy), so the log still decides: a
-//! wrong guess here costs a conflict, never a wrong result.
+//! then [`KeyState::WrittenBy`](nodesync_base::types::KeyState::WrittenBy), so the log still
+//! decides: a wrong guess here costs a conflict, never a wrong result.
 
 use nodesync_base::types::RequestId;
 

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use crate::codec::{BorrowedForm, borrowed_form};
+use crate::codec::borrowed_form;
 use crate::types::{Record, SharedBytes, Version};
 use crate::values::{Collection, Entry, Kind};
 

@@ -15,10 +15,10 @@
 //! stamper: versions from two nodes never collide.
 //!
 //! **Versions** come from a hybrid clock (Kulkarni and others, *Logical Physical Clocks*, 2014) and
-//! carry the stamping member's own mark ([`Member::origin`](nodesync_base::types::Member)), so no two are
-//! equal. A node's versions never fall, not even over a restart: before a version leaves for a peer
-//! or the log, the disk holds a bound at or above it ([`WalRecord::Clock`], raised ahead of need).
-//! A node that cannot trust its clock stamps nothing (`clocks.rs`).
+//! carry the stamping member's own mark ([`Member::origin`](nodesync_base::types::Member)), so no
+//! two are equal. A node's versions never fall, not even over a restart: before a version leaves
+//! for a peer or the log, the disk holds a bound at or above it ([`WalRecord::Clock`], raised ahead
+//! of need). A node that cannot trust its clock stamps nothing (`clocks.rs`).
 //!
 //! **The way into the log** (`drain.rs`). The leader gathers writes for a moment and appends all
 //! that it holds, in large entries; every other node spreads its writes to the leader. Without a

@@ -1,5 +1,5 @@
-//! The steps of a [`Compound`](nodesync_protocol::Compound). Its commands must have the results that
-//! they would have one by one. So it gives up, and does nothing, where that is in doubt.
+//! The steps of a [`Compound`](nodesync_protocol::Compound). Its commands must have the results
+//! that they would have one by one. So it gives up, and does nothing, where that is in doubt.
 
 use std::time::Duration;
 
