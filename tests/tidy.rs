@@ -1,10 +1,10 @@
-//! The rules of the house that no compiler checks: which room may use which, that the modules of a
-//! room import each other in no circle, where threads, sockets, files and clocks may be named, and
-//! how long lines may get. Each failure names file and line.
+//! The rules that no compiler checks: the order of the modules that share a crate, that modules
+//! import each other in no circle, where threads, sockets, files and clocks may be named, and how
+//! long lines may get. Each failure names file and line.
 //!
 //! A file is read as tokens (`proc_macro2`), so comments and literals are out of the way and paths
 //! inside macros are seen. Test code (`#[cfg(test)]` items, files named `tests.rs` or in a folder
-//! `tests`) may use every room; lengths and leftovers count there too. Exceptions stand in
+//! `tests`) may use anything; lengths and leftovers count there too. Exceptions stand in
 //! [`EXCEPTIONS`], with their reasons; an exception that nothing needs any more is a failure
 //! itself. The rule against circles has none.
 //!
@@ -18,6 +18,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::sync::LazyLock;
 
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
@@ -25,58 +26,25 @@ use circles::{Circle, circles};
 
 const COLUMNS_MAX: usize = 100;
 
-/// Each room of the crate, and the rooms that it may use.
+/// A module below `src`, and all the other modules of its crate that it may use. The manifests
+/// order the crates.
 const LAYERS: &[(&str, &str)] = &[
-    ("codec", ""),
-    ("clock", ""),
-    ("rng", ""),
-    ("script", ""),
-    ("psync", ""),
-    ("platform", ""),
-    ("tls", ""),
-    ("client", "tls"),
-    ("values", "codec rng"),
-    ("types", "codec clock rng values"),
-    ("config", "types client tls protocol"),
-    ("health", "types"),
-    ("rdb", "types codec values"),
-    ("search", "types codec rng values"),
-    ("commands", "types codec rng values rdb search"),
-    ("protocol", "types codec values script commands rdb psync search"),
-    ("replica", "types codec clock rng"),
-    ("store", "types codec clock rng replica values commands search"),
-    ("wal", "types codec clock rng replica platform"),
-    ("wire", "types codec clock rng replica"),
-    ("storage", "types codec clock replica store values wal"),
-    ("repair", "types codec clock replica store storage values wal"),
-    ("archive", "types codec clock rng replica store storage wal tls commands"),
-    (
-        "service",
-        "types codec clock rng replica store protocol values script commands rdb psync search",
-    ),
-    (
-        "node",
-        "types codec clock rng replica store wal wire protocol service script config client tls \
-         commands platform psync rdb search health storage repair archive values",
-    ),
-    (
-        "testing",
-        "types codec clock rng replica store wal wire protocol service values commands psync rdb \
-         script search storage repair archive",
-    ),
-    (
-        "tools",
-        "types codec clock rng replica store wal wire protocol service config testing client \
-         tls commands platform health",
-    ),
-    (
-        "admin",
-        "types codec clock replica store values wal config client node commands protocol psync \
-         rdb script search storage archive",
-    ),
-    ("command_line", "admin config tools types"),
-    ("main", "admin config node tools command_line platform"),
-    ("lib", ""),
+    ("base/clock", ""),
+    ("base/codec", ""),
+    ("base/platform", ""),
+    ("base/rng", ""),
+    ("base/values", "codec rng"),
+    ("base/types", "clock codec rng values"),
+    ("client/tls", ""),
+    ("commands/rdb", ""),
+    ("node/config", "version"),
+    ("node/health", ""),
+    ("protocol/psync", ""),
+    ("raft/replica", ""),
+    ("raft/wal", "replica"),
+    ("raft/wire", "replica"),
+    ("admin", ""),
+    ("tools", ""),
 ];
 
 /// Names that belong to some places. A place is a file, or a folder with a slash behind it.
@@ -99,7 +67,6 @@ const RESERVED: &[Reserved] = &[
             "src/node/",
             "src/tools/",
             "src/client/",
-            "src/client/tls/",
             "src/storage/archive/objects/s3/transport.rs",
             "src/base/platform/",
             "src/main.rs",
@@ -115,6 +82,7 @@ const RESERVED: &[Reserved] = &[
             "src/raft/wal/data_dir/",
             "src/storage/archive/objects/",
             "src/client/tls/certificates.rs",
+            "src/client/tls/testing.rs",
             "src/admin/",
             "src/tools/",
             "src/base/platform/",
@@ -179,11 +147,13 @@ const RESERVED: &[Reserved] = &[
             "src/admin/",
             "src/tools/",
             "src/client/",
-            "src/client/tls/certificates.rs",
             "src/main.rs",
         ],
     },
 ];
+
+/// The modules of the node's crate that run nothing, and so do not share its reserved names.
+const PASSIVE: &[&str] = &["src/node/config.rs", "src/node/config/", "src/node/health/"];
 
 /// The only module that may differ between operating systems.
 const PLATFORM: &str = "src/base/platform/";
@@ -192,10 +162,10 @@ const PLATFORM: &str = "src/base/platform/";
 const SYSTEM_SIGNS: &[&str] =
     &["target_os", "target_vendor", "feature = \"portable\"", "\"/proc", "`/proc", "\"/sys/"];
 
-/// Rooms whose results depend on their inputs alone.
+/// Modules whose results depend on their inputs alone.
 const PURE: &[&str] = &["src/raft/replica/", "src/service/"];
 
-/// Names that would let something else into a pure room.
+/// Names that would let something else into a pure module.
 const IMPURE: &[&str] = &[
     "std::collections::HashMap",
     "std::collections::HashSet",
@@ -207,8 +177,7 @@ const IMPURE: &[&str] = &[
     "parking_lot",
 ];
 
-const LAYERING: &str = "which room may use which";
-const PURITY: &str = "pure rooms depend on their inputs alone";
+const PURITY: &str = "pure modules depend on their inputs alone";
 
 /// An exception: the rule, the place, the name that is allowed there, and the reason.
 struct Exception {
@@ -334,25 +303,40 @@ impl Source {
     /// True if it is part of the program, not of its tests.
     fn is_program(&self) -> bool {
         let mut parts = self.name.split('/');
-        parts.next() == Some("src") && !parts.any(|part| part == "tests" || part == "tests.rs")
+        let is_build_script = self.name == format!("src/{}/build.rs", self.crate_root().concat());
+        parts.next() == Some("src")
+            && !is_build_script
+            && !parts.any(|part| part == "tests" || part == "tests.rs")
     }
 
-    /// The room that it belongs to.
-    fn room(&self) -> &str {
-        let name = self.name.trim_start_matches("src/");
-        name.split('/').next().unwrap_or(name).trim_end_matches(".rs")
+    /// Its module as a path below `src`, such as `["raft", "wal"]`.
+    fn module(&self) -> Vec<String> {
+        let name = self.name.trim_start_matches("src/").trim_end_matches(".rs");
+        name.split('/').filter(|part| !["mod", "lib"].contains(part)).map(String::from).collect()
     }
 
-    /// True if it stands directly under `src`, or is a room's `mod.rs`: `super` is the crate there.
-    fn is_top_of_room(&self) -> bool {
-        let name = self.name.trim_start_matches("src/");
-        !name.contains('/') || name == format!("{}/mod.rs", self.room())
+    /// The module that `crate` names in it.
+    fn crate_root(&self) -> Vec<String> {
+        crate_root(&self.module()).to_vec()
     }
 
     fn is_in(&self, place: &str) -> bool {
         if place.ends_with('/') { self.name.starts_with(place) } else { self.name == place }
     }
 }
+
+/// The root of a module's crate: the folder of a member, or nothing for the root package.
+fn crate_root(module: &[String]) -> &[String] {
+    let is_member = module.first().is_some_and(|folder| MEMBERS.contains(folder));
+    &module[..usize::from(is_member)]
+}
+
+/// The folders of `src` that have a manifest.
+static MEMBERS: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
+    let entries = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src")).unwrap().flatten();
+    let members = entries.filter(|entry| entry.path().join("Cargo.toml").exists());
+    members.map(|entry| entry.file_name().into_string().unwrap()).collect()
+});
 
 /// All `.rs` files of the project.
 fn sources() -> Vec<Source> {
@@ -371,7 +355,7 @@ fn sources() -> Vec<Source> {
     }
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut sources = Vec::new();
-    for dir in ["src", "tests", "benches", "packaging"] {
+    for dir in ["src", "tests", "benches"] {
         collect(root, &root.join(dir), &mut sources);
     }
     assert!(sources.len() > 50, "only {} files found", sources.len());
@@ -468,34 +452,27 @@ fn is_excepted(rule: &str, source: &Source, path: &str, used: &mut BTreeSet<usiz
     found.inspect(|index| _ = used.insert(*index)).is_some()
 }
 
-/// The room that a path of `source` leads to by name.
-fn room_of<'a>(source: &Source, path: &'a str) -> Option<&'a str> {
-    let (root, rest) = path.split_once("::")?;
-    let is_rooted = match root {
-        "crate" | "nodesync" => true,
-        "super" => source.is_top_of_room(),
-        _ => false,
-    };
-    let room = rest.split("::").next().filter(|_| is_rooted)?;
-    LAYERS.iter().any(|(name, _)| *name == room).then_some(room)
+/// The name at the crate's root that a path of `source` leads to.
+fn top_name<'a>(source: &Source, path: &'a str) -> Option<&'a str> {
+    let (first, rest) = path.split_once("::")?;
+    let is_at_top = || source.module().len() == source.crate_root().len() + 1;
+    rest.split("::").next().filter(|_| first == "crate" || first == "super" && is_at_top())
 }
 
 /// Uses that the layers do not allow, paths that climb more than one module, and globs that
 /// hide a sibling.
-fn wrong_uses(source: &Source, used: &mut BTreeSet<usize>) -> Vec<String> {
-    let (name, own) = (&source.name, source.room());
-    let Some((_, allowed)) = LAYERS.iter().find(|(room, _)| *room == own) else {
-        return vec![format!("{name}:1: {own} has no place in LAYERS")];
-    };
-    let may_use = |room: &str| room == own || allowed.split(' ').any(|other| other == room);
+fn wrong_uses(source: &Source) -> Vec<String> {
+    let (name, module) = (&source.name, source.module().join("::"));
+    let layer = LAYERS.iter().find(|(own, _)| is_within(&module, &own.replace('/', "::")));
     let mut wrong = Vec::new();
     for (line, path) in source.paths() {
         if path.starts_with("super::super::") {
             wrong.push(format!("{name}:{line}: {path} climbs twice; say crate::"));
         } else if path == "super::*" {
             wrong.push(format!("{name}:{line}: {path} hides which siblings it uses"));
-        } else if room_of(source, path).is_some_and(|room| !may_use(room))
-            && !is_excepted(LAYERING, source, path, used)
+        } else if let Some((own, allowed)) = layer
+            && let Some(used) = top_name(source, path)
+            && !allowed.split(' ').chain(own.rsplit('/').next()).any(|it| it == used)
         {
             wrong.push(format!("{name}:{line}: {own} may not use {path}"));
         }
@@ -505,8 +482,9 @@ fn wrong_uses(source: &Source, used: &mut BTreeSet<usize>) -> Vec<String> {
 
 /// Names that belong to other places.
 fn wrong_names(source: &Source, used: &mut BTreeSet<usize>) -> Vec<String> {
-    let reserved = RESERVED.iter();
-    let reserved = reserved.filter(|reserved| !reserved.places.iter().any(|p| source.is_in(p)));
+    let is_passive = PASSIVE.iter().any(|place| source.is_in(place));
+    let may_name = |it: &Reserved| !is_passive && it.places.iter().any(|place| source.is_in(place));
+    let reserved = RESERVED.iter().filter(|it| !may_name(it));
     let mut rules: Vec<(&str, &[&str])> =
         reserved.map(|reserved| (reserved.rule, reserved.paths)).collect();
     if PURE.iter().any(|place| source.is_in(place)) {
@@ -568,12 +546,12 @@ fn assert_none(what: &str, wrong: &[String]) {
 }
 
 #[test]
-fn rooms_use_only_what_they_may() {
+fn modules_use_only_what_they_may() {
     let (sources, mut used) = (sources(), BTreeSet::new());
     let program: Vec<_> = sources.iter().filter(|source| source.is_program()).collect();
     let mut wrong = wrong_circles(&program);
     for source in &program {
-        wrong.extend(wrong_uses(source, &mut used));
+        wrong.extend(wrong_uses(source));
         wrong.extend(wrong_names(source, &mut used));
     }
     wrong.extend(sources.iter().flat_map(unportable));
@@ -582,7 +560,7 @@ fn rooms_use_only_what_they_may() {
             wrong.push(format!("{place}: nothing needs the exception {path} ({rule}: {reason})"));
         }
     }
-    assert_none("a room uses something that it may not", &wrong);
+    assert_none("a module uses something that it may not", &wrong);
 }
 
 #[test]
@@ -591,27 +569,17 @@ fn files_are_of_bearable_length_and_finished() {
     assert_none("a file is out of shape", &wrong);
 }
 
-/// Only the nightly compiles `packaging/quick`, and a wrong version of Luau might even link.
 #[test]
-fn the_quick_build_has_the_libraries_of_the_program() {
-    let lock: toml::Table = include_str!("../Cargo.lock").parse().unwrap();
-    // The lock file adds the version to a name if it holds several versions.
-    let libraries_of = |name: &str| -> BTreeSet<&str> {
-        let mut packages = lock["package"].as_array().unwrap().iter();
-        let package = packages.find(|it| it["name"].as_str() == Some(name)).unwrap();
-        package["dependencies"].as_array().unwrap().iter().filter_map(|it| it.as_str()).collect()
-    };
-    let mut sources = sources();
-    sources.retain(|it| it.is_program() && ["main", "command_line"].contains(&it.room()));
-    let is_used = |library: &&str| {
-        let name = library.split(' ').next().unwrap().replace('-', "_");
-        sources.iter().flat_map(Source::paths).any(|(_, path)| is_within(path, &name))
-    };
-    let mut needed = BTreeSet::from(["nodesync", "mlua-sys", "luau0-src"]);
-    needed.extend(libraries_of("nodesync").into_iter().filter(is_used));
-    // Only the feature `tools` uses these.
-    needed.retain(|library| !["clap_complete", "clap_mangen"].contains(library));
-    assert_eq!(libraries_of("nodesync-quick"), needed, "packaging/quick/Cargo.toml");
+fn cargo_tests_and_lints_every_crate() {
+    let manifest: toml::Table = include_str!("../Cargo.toml").parse().unwrap();
+    let tested = manifest["workspace"]["default-members"].as_array().unwrap();
+    assert_eq!(tested.len(), MEMBERS.len() + 1, "default-members");
+    for folder in MEMBERS.iter().map(|name| format!("src/{name}")) {
+        assert!(tested.contains(&folder.as_str().into()), "default-members lacks {folder}");
+        let read = |file| fs::read_to_string(format!("{folder}/{file}")).unwrap();
+        assert!(read("Cargo.toml").contains("[lints]\nworkspace = true"), "{folder}");
+        assert!(read("lib.rs").contains("#![warn(clippy::unwrap_used)]"), "{folder}");
+    }
 }
 
 #[test]
@@ -622,7 +590,7 @@ fn paths_are_seen_and_comments_literals_and_tests_are_not() {
                 fn f<'a>(x: &'a str) -> std::io::Result<()> { Vec::<u8>::new() }\n\
                 #[cfg(test)]\nmod tests { fn f() { std::thread::spawn(); } }\n\
                 use crate::wal::*; say!(std::env::args());\n";
-    let source = Source::new("src/store/lib.rs", text);
+    let source = Source::new("src/raft/wire/mod.rs", text);
     let found: Vec<_> = source.paths().iter().map(|(line, path)| (*line, &**path)).collect();
     let expected = [
         (1, "std::fs::File"),
@@ -634,30 +602,24 @@ fn paths_are_seen_and_comments_literals_and_tests_are_not() {
         (8, "std::env::args"),
     ];
     assert_eq!(found, expected);
-    let uses = wrong_uses(&source, &mut BTreeSet::new());
-    assert_eq!(uses, ["src/store/lib.rs:8: store may not use crate::wal::*"]);
+    let uses = wrong_uses(&source);
+    assert_eq!(uses, ["src/raft/wire/mod.rs:8: raft/wire may not use crate::wal::*"]);
     let names = wrong_names(&source, &mut BTreeSet::new());
-    assert_eq!(names[0], "src/store/lib.rs:1: std::fs::File (files)");
+    assert_eq!(names[0], "src/raft/wire/mod.rs:1: std::fs::File (files)");
     assert_eq!(names.len(), 3, "{names:?}");
 }
 
 #[test]
 fn the_rules_find_what_breaks_them() {
-    let uses = |name: &str, text: &str| {
-        !wrong_uses(&Source::new(name, text), &mut BTreeSet::new()).is_empty()
-    };
-    assert!(uses("src/raft/wal/frame.rs", "use crate::{types::Term, wire::Frame};"));
-    assert!(uses("src/raft/wal/frame.rs", "use super::super::types::Term;"));
-    assert!(!uses("src/raft/wal/frame.rs", "use super::store::Store; use crate::wal::DataDir;"));
-    assert!(uses("src/raft/wal/mod.rs", "use super::store;"));
-    assert!(uses("src/raft/wal/frame.rs", "use super::*;"));
-    assert!(uses("src/protocol/session/run.rs", "fn f(x: crate::replica::Replica) {}"));
-    assert!(uses("src/protocol/session/run.rs", "use crate::clock::Now;"));
-    assert!(uses("src/sim/lib.rs", "use crate::node;"));
-    assert!(uses("src/node/state/core.rs", "use crate::testing::sim::Cluster;"));
-    assert!(uses("src/service/shell.rs", "use crate::wal::Wal;"));
-    assert!(uses("src/main.rs", "use nodesync::store::Store;"));
-    assert!(uses("src/newcomer.rs", ""));
+    let uses = |name: &str, text: &str| !wrong_uses(&Source::new(name, text)).is_empty();
+    assert!(uses("src/raft/wal/frame.rs", "use crate::{replica::Input, wire::Frame};"));
+    assert!(uses("src/raft/wal/frame.rs", "use super::super::replica::Input;"));
+    assert!(!uses("src/raft/wal/frame.rs", "use super::wire::Frame; use crate::wal::DataDir;"));
+    assert!(uses("src/raft/wal/mod.rs", "use super::wire;"));
+    assert!(uses("src/store/apply.rs", "use super::*;"));
+    assert!(uses("src/base/values/list.rs", "fn f(x: crate::types::Record) {}"));
+    assert!(uses("src/node/config.rs", "use crate::Node;"));
+    assert!(uses("src/admin/check.rs", "use crate::tools::Tool;"));
     let names = |name: &str, text: &str| {
         !wrong_names(&Source::new(name, text), &mut BTreeSet::new()).is_empty()
     };

@@ -1,4 +1,4 @@
-//! Finds the circles of imports between sibling modules, in every folder of every room.
+//! Finds the circles of imports between sibling modules, in every folder of every crate.
 //!
 //! A file that names something inside a sibling of its module, or of one of its ancestors, makes
 //! that module or ancestor depend on the sibling. An item that a parent defines itself belongs to
@@ -12,12 +12,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
-use crate::{Source, is_punct, is_test_attribute};
+use crate::{Source, crate_root, is_punct, is_test_attribute};
 
 /// The words before the name of an item.
 const DEFINES: &[&str] = &["const", "enum", "fn", "static", "struct", "trait", "type"];
 
-/// The segments of a path, such as those of a module from the crate's root.
+/// The segments of a path, such as those of a module below `src`.
 type Path = Vec<String>;
 
 /// The names at the top level of a file.
@@ -91,13 +91,7 @@ fn braces(token: &TokenTree) -> Option<TokenStream> {
     }
 }
 
-/// The module of a file.
-fn module_of(source: &Source) -> Path {
-    let name = source.name.trim_start_matches("src/").trim_end_matches(".rs");
-    name.split('/').filter(|part| *part != "mod").map(String::from).collect()
-}
-
-/// The modules of the crate.
+/// The modules of all crates.
 struct Modules(BTreeMap<Path, Names>);
 
 impl Modules {
@@ -108,7 +102,7 @@ impl Modules {
         let mut module = module.to_vec();
         for segment in path {
             match segment.as_str() {
-                "crate" => module.clear(),
+                "crate" => module.truncate(crate_root(user).len()),
                 "super" => _ = module.pop(),
                 "self" => {}
                 _ => module = self.look_up(user, &module, segment)?,
@@ -133,7 +127,7 @@ impl Modules {
         }
         // A glob is written from the crate's root, or from `module`.
         let globbed = |glob: &Path| match glob.split_first() {
-            Some((first, rest)) if first == "crate" => rest.to_vec(),
+            Some((first, rest)) if first == "crate" => [crate_root(user), rest].concat(),
             _ => [module, glob].concat(),
         };
         let has_name = |child: &Path| self.0.get(child).is_some_and(|names| names.has(name));
@@ -148,16 +142,16 @@ type Uses = BTreeMap<String, BTreeMap<String, String>>;
 
 /// The uses between the modules of each folder, such as `src/raft/wal/`.
 fn uses_by_folder(program: &[&Source]) -> BTreeMap<String, Uses> {
-    let modules = program.iter().map(|source| (module_of(source), Names::of(source)));
+    let modules = program.iter().map(|source| (source.module(), Names::of(source)));
     let modules = Modules(modules.collect());
     let mut folders = BTreeMap::<String, Uses>::new();
     for source in program {
-        let user = module_of(source);
+        let user = source.module();
         for (line, text) in source.paths() {
             let path: Path = text.split("::").map(String::from).collect();
             let Some(used) = modules.follow(&user, &user, &path) else { continue };
             let depth = user.iter().zip(&used).take_while(|(a, b)| a == b).count();
-            // The uses between rooms are the matter of `LAYERS`.
+            // Directly below `src`, the manifests and `LAYERS` give the order.
             if let (1.., Some(from), Some(to)) = (depth, user.get(depth), used.get(depth)) {
                 let uses = folders.entry(format!("src/{}/", user[..depth].join("/"))).or_default();
                 let siblings = uses.entry(from.clone()).or_default();
@@ -207,7 +201,7 @@ pub fn circles(program: &[&Source]) -> Vec<Circle> {
     circles
 }
 
-/// The modules on circles in a made-up room `src/r/`, from the names and texts of its files.
+/// The modules on circles in a made-up folder `src/r/`, from the names and texts of its files.
 fn on_circles(files: &[(&str, &str)]) -> String {
     let source = |(name, text): &(&str, &str)| Source::new(&format!("src/r/{name}.rs"), text);
     let sources: Vec<Source> = files.iter().map(source).collect();
