@@ -53,16 +53,16 @@ up=(up --called run_cluster.sh --nodes "$nodes" --groups "$groups" --port "$base
 if "$binary" up --help >/dev/null 2>&1; then "$binary" "${up[@]}" --check; fi
 
 # Cargo shows a progress bar on a terminal, and a line for each crate elsewhere.
-package=()
+features=()
 if [[ $profile == quick ]]; then
-    package=(--package nodesync-quick --features mlua-sys/external)
+    features=(--no-default-features --features 'console s3')
     echo "Making a quick build: a few minutes at first. For full speed, and to deploy, use --release." >&2
 elif [[ -n $has_release ]]; then
     echo "Using the release build." >&2
 else
     echo "Building the program for use: the first time takes about ten minutes." >&2
 fi
-cargo build --profile "$profile" ${package[@]+"${package[@]}"} --bin nodesync \
+cargo build --profile "$profile" ${features[@]+"${features[@]}"} --package nodesync \
     --manifest-path "$root/Cargo.toml" --config "$root/.cargo/config.toml"
 # The README puts this directory on the PATH. Cargo's next quick build replaces the link.
 if [[ $profile == release ]]; then

@@ -11,7 +11,7 @@
 set -euo pipefail
 
 readonly RELEASE=57783fee PERCENT_MAX=150 ROUNDS=5
-readonly QUICK_BUILD=(cargo build --quiet --profile quick --package nodesync-quick --features mlua-sys/external)
+readonly QUICK_BUILD=(cargo build --quiet --profile quick --package nodesync --no-default-features --features 'console s3')
 readonly OLD_QUICK_BUILD=(cargo build --quiet --profile quick --no-default-features --features console --bin nodesync)
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 scratch=$(mktemp -d)

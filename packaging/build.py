@@ -26,7 +26,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 PACKAGING = ROOT / "packaging"
 MANIFEST = tomllib.loads((ROOT / "Cargo.toml").read_text())
-VERSION = MANIFEST["package"]["version"]
+VERSION = MANIFEST["workspace"]["package"]["version"]
 SUMMARY = MANIFEST["workspace"]["package"]["description"]
 
 MACHINE = platform.machine()

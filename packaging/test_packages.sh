@@ -3,7 +3,9 @@
 #
 # Usage: test_packages.sh local PROGRAM    the four packages around a ready program
 #        test_packages.sh portable         those of a release, also on an old glibc; needs root
-#        test_packages.sh git | crate      `cargo install` of the last commit, or of the packaged crate
+#        test_packages.sh git | source | crate [FLAG...]
+#                                          `cargo install` of the last commit, of its source archive, or of
+#                                          the packaged crates, with these flags
 set -euo pipefail
 [[ ${1:-} != local ]] || program=$(realpath "${2:?name a program}")
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -75,12 +77,10 @@ test_packages() {
     tsc --noEmit --strict --allowJs --checkJs --skipLibCheck --module nodenext --types node guide.test.mjs
 }
 
-# test_cargo_install ARGUMENT...: outside of the checkout, Cargo reads none of our configuration.
+# test_cargo_install ARGUMENT...: outside of the checkout, Cargo reads at most the configuration of an archive.
 test_cargo_install() {
-    local common=(--quiet --locked --target-dir "$root/target/installed")
-    # Only the libraries are reused. A crate's files have fixed times, so an old build would look fresh.
-    cargo clean "${common[@]}" --release --package nodesync --manifest-path "$root/Cargo.toml"
-    env -u LUAU_CXXFLAGS cargo install "${common[@]}" --root installed "$@"
+    # No earlier build is reused: an archive's files have fixed times, so it would look fresh.
+    env -u LUAU_CXXFLAGS cargo install --quiet --locked --target-dir built --root installed "$@"
     check_luau_is_optimized installed/bin/nodesync
     failover installed/bin/nodesync
 }
@@ -104,12 +104,23 @@ case ${1:-} in
         failover ./old-glibc
         "$root/packaging/test_deb.sh" "$scratch"/packages/*.deb
         ;;
-    git) test_cargo_install --git "file://$root" nodesync ;;
+    git) test_cargo_install --git "file://$root" nodesync "${@:2}" ;;
+    source)
+        tar --extract --file "$("$root/packaging/source.sh" .)"
+        test_cargo_install --path nodesync-*/ "${@:2}"
+        [[ $(installed/bin/nodesync --version) == *"($(git -C "$root" rev-parse --short=12 HEAD))" ]] ||
+            fail "the program does not name its commit"
+        ;;
     crate)
         cargo package --quiet --locked --no-verify --allow-dirty --manifest-path "$root/Cargo.toml" \
             --target-dir .
-        tar --extract --file package/*.crate
-        test_cargo_install --path nodesync-*
+        for crate in package/*.crate; do tar --extract --file "$crate"; done
+        # The names of the members are not ours in any registry, so Cargo must not look there.
+        patches=(--offline)
+        for member in nodesync-[a-z]*; do
+            patches+=(--config "patch.crates-io.${member%-*}.path='$scratch/$member'")
+        done
+        test_cargo_install --path nodesync-[0-9]* "${patches[@]}" "${@:2}"
         ;;
-    *) fail "usage: test_packages.sh local PROGRAM | portable | git | crate" ;;
+    *) fail "usage: test_packages.sh local PROGRAM | portable | git | source | crate" ;;
 esac
