@@ -4,14 +4,13 @@
 # What `.ci/install` has installed.
 export PATH=$PWD/target/python/bin:$PWD/target/node/node_modules/.bin:$PATH:$PWD/target/validators/bin
 export PATH=$PWD/target/minio-server/bin:$PWD/target/mdbook/bin:$PATH
-export PATH=$PWD/target/helm/bin:$PWD/target/kubernetes/bin:$PATH
+export PATH=$PWD/target/helm/bin:$PWD/target/kubernetes/bin:$PATH:$PWD/target/linters/bin
 export NODE_PATH=$PWD/target/node/node_modules${NODE_PATH:+:$NODE_PATH}
 
 # A flag for Cargo where nothing is linked: it saves the build of Luau's C++.
 # shellcheck disable=SC2034
 UNLINKED=--config="target.$(rustc --print host-tuple).lua.rustc-link-lib=[]"
 
-# A fresh clone builds everything once, so saving state for a second build only costs time.
-if [[ ${CI:-} == true ]]; then
-    export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
-fi
+# Cargo locks a directory while it builds, so lints have their own, and run beside the tests.
+# shellcheck disable=SC2034
+LINT_DIR=target/lint

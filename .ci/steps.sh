@@ -29,3 +29,10 @@ check_format() {
     # rustfmt does not find the files that the macro `value_types!` declares.
     step cargo fmt --all --check -- src/base/values/*.rs
 }
+
+run_clippy() {
+    local clippy=(cargo clippy "$UNLINKED" --target-dir "$LINT_DIR" --workspace --quiet)
+    step "${clippy[@]}" --all-targets -- -D warnings
+    # `--all-targets` leaves out the targets that run only on request.
+    step "${clippy[@]}" --test '*' --bench '*' -- -D warnings
+}

@@ -324,13 +324,13 @@ fn check_search(client: &mut Resp, level: Level) {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn a_cluster_of_the_first_release_is_upgraded_node_by_node_and_back() {
     upgrade_and_go_back(&FIRST_RELEASE, check_width_of_floats);
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn a_cluster_of_the_second_release_is_upgraded_node_by_node_and_back() {
     upgrade_and_go_back(&SECOND_RELEASE, |client, level| {
         check_width_of_floats(client, level);
@@ -339,13 +339,13 @@ fn a_cluster_of_the_second_release_is_upgraded_node_by_node_and_back() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn a_cluster_of_the_third_release_is_upgraded_node_by_node_and_back() {
     upgrade_and_go_back(&THIRD_RELEASE, check_width_of_floats);
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn a_cluster_of_the_last_release_is_upgraded_node_by_node_and_back() {
     upgrade_and_go_back(&LAST_RELEASE, check_width_of_floats);
 }
@@ -383,7 +383,7 @@ fn has_key_files(node: &Node) -> bool {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn the_third_release_opens_a_retained_log_and_its_large_snapshot_is_converted() {
     let Some(old) = THIRD_RELEASE.program() else { return };
     let _shared = shared();
@@ -420,7 +420,7 @@ fn the_third_release_opens_a_retained_log_and_its_large_snapshot_is_converted() 
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn the_last_release_and_this_program_share_value_files_and_an_archive() {
     let Some(old) = LAST_RELEASE.program() else { return };
     let (_shared, archive) = (shared(), tempfile::tempdir().unwrap());
@@ -448,7 +448,7 @@ fn the_last_release_and_this_program_share_value_files_and_an_archive() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn an_upgraded_node_requires_the_password_unless_it_is_waived() {
     let Some(old) = LAST_RELEASE.program() else { return };
     let _shared = shared();
@@ -479,19 +479,19 @@ fn an_upgraded_node_requires_the_password_unless_it_is_waived() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn two_groups_of_the_second_release_serve_each_other_while_they_are_upgraded() {
     upgrade_two_groups(&SECOND_RELEASE);
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn two_groups_of_the_third_release_serve_each_other_while_they_are_upgraded() {
     upgrade_two_groups(&THIRD_RELEASE);
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn two_groups_of_the_last_release_serve_each_other_while_they_are_upgraded() {
     upgrade_two_groups(&LAST_RELEASE);
 }

@@ -19,13 +19,14 @@ pub mod minio;
 pub mod rude;
 pub mod tool;
 
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Once, OnceLock};
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use rustix::fs::statvfs;
 use socket2::{Domain, Socket, Type};
 
@@ -51,9 +52,6 @@ pub fn eventually<T>(what: &str, limit: Duration, mut poll: impl FnMut() -> Opti
 /// Lock on the test process. Cargo runs the binaries one after the other.
 static PROCESS: RwLock<()> = RwLock::new(());
 
-/// Lock on the processors.
-static PROCESSORS: Mutex<()> = Mutex::new(());
-
 /// Reserves the process for a test that counts its threads and files: no other test of the binary
 /// runs beside it.
 pub fn alone() -> RwLockWriteGuard<'static, ()> {
@@ -69,8 +67,10 @@ pub fn shared() -> RwLockReadGuard<'static, ()> {
 
 /// Lets a test that keeps all processors busy run beside others, but beside no second one of its
 /// kind.
-pub fn busy() -> (MutexGuard<'static, ()>, RwLockReadGuard<'static, ()>) {
-    let processors = PROCESSORS.lock();
+pub fn busy() -> (File, RwLockReadGuard<'static, ()>) {
+    // A file's lock also works under nextest, which gives each test a process.
+    let processors = File::create(concat!(env!("CARGO_TARGET_TMPDIR"), "/busy.lock")).unwrap();
+    processors.lock().unwrap();
     (processors, shared())
 }
 

@@ -15,9 +15,13 @@ pub fn build(source: &Path, tag: &str, arguments: &[&str]) -> PathBuf {
     // source would overwrite the artifacts of the real one.
     let manifest = source.join("Cargo.toml");
     let text = fs::read_to_string(&manifest).unwrap();
-    let (head, rest) = text.split_once("\nversion = \"").expect("the package has a version");
-    let (version, rest) = rest.split_once('"').unwrap();
-    fs::write(&manifest, format!("{head}\nversion = \"{version}-{tag}\"{rest}")).unwrap();
+    let (_, rest) = text.split_once("\nversion = \"").expect("the manifest has a version");
+    let (version, _) = rest.split_once('"').unwrap();
+    // The members of a workspace inherit that version, and require it of each other.
+    let text = text
+        .replace(&format!("\nversion = \"{version}"), &format!("\nversion = \"{version}-{tag}"))
+        .replace(&format!("\"={version}\" }}"), &format!("\"={version}-{tag}\" }}"));
+    fs::write(&manifest, text).unwrap();
 
     let scratch = Path::new(env!("CARGO_TARGET_TMPDIR"));
     let target = scratch.join("builds").join(tag);

@@ -5,8 +5,17 @@ use std::fs;
 use crate::assert_none;
 use crate::page::{files_below, root};
 
-const FOLDERS: [&str; 8] =
-    [".ci/", "benches/", "contrib/", "docs/", "examples/", "packaging/", "src/", "tests/"];
+const FOLDERS: [&str; 9] = [
+    ".ci/",
+    ".github/",
+    "benches/",
+    "contrib/",
+    "docs/",
+    "examples/",
+    "packaging/",
+    "src/",
+    "tests/",
+];
 
 /// Files with names that look like those of the project and are not.
 const FOREIGN: [&str; 2] = [

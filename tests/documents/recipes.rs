@@ -275,7 +275,7 @@ fn a_first_search() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn the_tools() {
     run_on_loopback("tools.sh");
 }
@@ -287,7 +287,7 @@ fn three_machines_on_loopback() {
 
 /// Nothing is replaced here: addresses, paths, the user and the firewall are the manual's.
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn three_machines_in_namespaces() {
     let _shared = shared();
     let mut probe = Command::new(UNSHARE[0]);
@@ -325,37 +325,37 @@ fn config_set() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn backup_and_restore() {
     run_on_loopback("backups.sh");
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn lost_directories() {
     run_on_loopback("lost_directories.sh");
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn membership_changes() {
     run_on_loopback("members.sh");
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn groups_and_slots() {
     run_on_loopback("slots.sh");
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn restore_to_two_groups() {
     run_on_loopback("cluster_backup.sh");
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn export_and_import() {
     run_on_loopback("transfer.sh");
 }
@@ -366,7 +366,7 @@ fn zones_maintenance_and_the_recovery_from_a_standby() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn the_recovery_of_two_groups_from_their_standbys() {
     run_on_loopback("standby_groups.sh");
 }

@@ -37,25 +37,25 @@ fn run_all_scenarios(manual: &Manual) {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn the_manual_of_d5cb4c7() {
     with_manual("d5cb4c7", run_all_scenarios);
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn the_manual_of_17d770e() {
     with_manual("17d770e", run_all_scenarios);
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn the_manual_of_57783fee() {
     with_manual("57783fee", run_all_scenarios);
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn the_manual_of_63266635() {
     with_manual("63266635", run_all_scenarios);
 }

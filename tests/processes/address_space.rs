@@ -160,7 +160,7 @@ fn clients_for_whose_threads_there_are_no_addresses_are_served_by_a_loop() {
 }
 
 #[test]
-#[ignore = "needs prlimit: .ci/nightly"]
+#[ignore = "needs prlimit: .ci/release"]
 fn a_member_joins_a_node_that_has_no_addresses_for_its_threads() {
     let _shared = shared();
     let mut cluster = Cluster::growing(2, &["--io", "poll"]);

@@ -94,7 +94,7 @@ fn the_matches_of_a_json_path_keep_to_the_hard_limit() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn millions_of_matches_end_neither_a_full_node_nor_its_next_start() {
     let _shared = shared();
     let mut cluster = Cluster::new(1, &["--request-timeout", "60000"]);

@@ -6,7 +6,7 @@ use crate::common::{SOON, eventually, shared};
 use crate::streamed_replies::{CAP_MB, MB, single_node, write};
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn a_removal_from_all_pages_of_a_huge_list_ends_its_readers_and_not_the_node() {
     let _shared = shared();
     let cluster = single_node(&[]);
@@ -22,7 +22,7 @@ fn a_removal_from_all_pages_of_a_huge_list_ends_its_readers_and_not_the_node() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn a_reader_that_is_exempt_from_eviction_cannot_keep_more_than_the_process_has() {
     let _shared = shared();
     let cluster = single_node(&["--max-client-memory", "0"]);
@@ -73,7 +73,7 @@ fn fill_up(client: &mut Resp) {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn a_node_serves_a_huge_element_and_restarts_with_it() {
     let _shared = shared();
     // The log of a node that is not filled up still holds the element.
@@ -181,7 +181,7 @@ fn flushed_data_is_freed_before_new_data_needs_its_memory() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn changes_and_replies_keep_no_more_old_values_than_the_process_can_hold() {
     let _shared = shared();
     let cluster = single_node(&["--feed-memory", "1mb"]);
@@ -214,7 +214,7 @@ fn replies_keep_no_second_version_of_all_strings() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn a_small_process_holds_the_copies_of_a_transaction_up_to_its_hard_limit() {
     let _shared = shared();
     let cluster = single_node(&["--feed-memory", "4mb"]);
@@ -232,7 +232,7 @@ fn a_small_process_holds_the_copies_of_a_transaction_up_to_its_hard_limit() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn the_replies_of_a_transaction_keep_no_more_versions_than_the_process_can_hold() {
     let _shared = shared();
     let cluster = single_node(&[]);
@@ -251,7 +251,7 @@ fn the_replies_of_a_transaction_keep_no_more_versions_than_the_process_can_hold(
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn a_transaction_reads_a_list_that_exceeds_the_free_memory() {
     let _shared = shared();
     let cluster = single_node(&[]);

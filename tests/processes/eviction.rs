@@ -371,7 +371,7 @@ fn measure_redis(program: &Program, load: &[usize], policy: &str, keys: u64) -> 
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn the_hit_rate_is_that_of_redis_also_if_only_followers_are_read() {
     let _busy = busy();
     let (load, cluster) = (zipf_load(), Cluster::start(3, &["--maxmemory", "1mb"]));

@@ -152,7 +152,7 @@ fn an_empty_member_gets_an_image_of_the_key_files() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn an_empty_member_catches_up_although_the_key_files_of_the_others_have_rotted() {
     let _shared = shared();
     let cluster = catch_up_after(&|file| {

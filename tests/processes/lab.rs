@@ -123,7 +123,7 @@ fn lesson_7_shows_that_a_node_without_memory_learns_first() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn lesson_8_shows_a_bug_that_can_be_replayed() {
     let page = lesson(8);
     assert_shows(&page, &["BROKEN: a vote that has left its node is found again", "held"]);

@@ -42,7 +42,7 @@ fn assert_is_refused(client: &mut Resp, line: &str) {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn half_of_a_set_is_popped_alone_but_not_in_a_transaction() {
     let _shared = shared();
     for (len, count, popped) in [(494, 190_000, 90_000), (94, 900_000, 500_000)] {
@@ -57,7 +57,7 @@ fn half_of_a_set_is_popped_alone_but_not_in_a_transaction() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn changes_in_all_pages_are_refused_before_they_are_made() {
     let _shared = shared();
     let cluster = single_node(&[]);
@@ -75,7 +75,7 @@ fn changes_in_all_pages_are_refused_before_they_are_made() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn many_short_changes_of_a_script_are_refused_before_they_fill_the_process() {
     let _shared = shared();
     let cluster = single_node(&["--max-value-size", "512mb"]);
@@ -90,7 +90,7 @@ fn many_short_changes_of_a_script_are_refused_before_they_fill_the_process() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn a_transaction_deletes_most_fields_although_their_values_do_not_fit_into_its_reply() {
     let _shared = shared();
     let cluster = single_node(&["--max-client-memory", "0"]);

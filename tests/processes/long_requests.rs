@@ -125,7 +125,7 @@ fn a_request_that_can_never_fit_is_refused_before_it_is_read() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn the_longest_value_that_a_group_accepts_can_be_changed_at_once() {
     let _shared = shared();
     for (mode, write) in [("strong", "XADD key * f"), ("eventual", "SET key")] {
@@ -180,7 +180,7 @@ fn a_client_that_stalls_in_a_long_request_blocks_nobody() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn many_writers_of_long_values_fit_beside_the_data() {
     let _shared = shared();
     let mut cluster = cluster_with(1, 70, &[]);
@@ -189,7 +189,7 @@ fn many_writers_of_long_values_fit_beside_the_data() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn long_writes_of_all_members_meet_at_the_leader() {
     let _shared = shared();
     for mode in ["STRONG", "EVENTUAL"] {
@@ -204,7 +204,7 @@ fn long_writes_of_all_members_meet_at_the_leader() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn the_longest_requests_of_a_group_come_one_after_the_other() {
     let _shared = shared();
     let mut cluster = cluster_with(3, 70, &[]);
@@ -215,7 +215,7 @@ fn the_longest_requests_of_a_group_come_one_after_the_other() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn many_pipelines_of_shorter_values_fit_beside_the_data() {
     let _shared = shared();
     let mut cluster = cluster_with(1, 70, &[]);
@@ -225,7 +225,7 @@ fn many_pipelines_of_shorter_values_fit_beside_the_data() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn hundreds_of_writers_beyond_the_clients_memory_do_not_end_a_full_node() {
     let _shared = shared();
     for requests in [set(150_000).repeat(2), set(300_000), set(2_000).repeat(150)] {

@@ -1,4 +1,5 @@
-//! The program as users run it: real processes, real sockets, real files.
+//! The program as users run it: real processes, real sockets, real files. `.ci/run` runs
+//! these tests; a plain `cargo test` runs only those of `tests/smoke`.
 //!
 //! Eight tests run side by side (`.cargo/config.toml`): most of them wait. Each first calls
 //! [`common::shared`], or [`common::busy`] if it keeps all processors busy.
@@ -7,7 +8,6 @@ mod address_space;
 mod archive;
 mod backpressure;
 mod backup;
-mod bad_input;
 mod bench_command;
 mod browser;
 mod budgets;
@@ -41,7 +41,6 @@ mod labels;
 mod large_edits;
 mod last_words;
 mod libraries;
-mod line_protocol;
 mod load_balancer;
 mod long_requests;
 mod memory;
@@ -57,7 +56,6 @@ mod queues;
 mod rdb;
 mod real_redis;
 mod recover_before;
-mod redis_client;
 mod redis_conf;
 mod redis_twin;
 mod released;
@@ -82,7 +80,6 @@ mod statistics;
 mod status;
 mod streamed_replies;
 mod streams;
-mod stress;
 mod temporary_indexes;
 mod terminal;
 mod tiering;

@@ -1,5 +1,5 @@
-//! What both halves of `src/base/platform` promise, as far as the tests of the tools do not show it.
-//! `.ci/macos` runs this with the fallbacks.
+//! What both halves of `src/base/platform` promise, as far as the tests of the tools do not show
+//! it. `.ci/macos` runs this with the fallbacks.
 
 use std::io::{ErrorKind, Read};
 use std::net::{TcpListener, TcpStream};

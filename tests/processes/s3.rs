@@ -70,7 +70,7 @@ fn all_stores_keep_the_same_contract() {
 }
 
 #[test]
-#[ignore = "writes a thousand objects; .ci/nightly runs it"]
+#[ignore = "writes a thousand objects; .ci/release runs it"]
 fn a_listing_of_minio_goes_beyond_one_page() {
     let _shared = shared();
     let Some(minio) = Minio::start() else { return };

@@ -74,7 +74,7 @@ fn a_long_text_is_indexed_or_fails_its_index_until_it_is_deleted() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn a_text_that_fails_its_index_ends_no_member_of_the_group() {
     let _shared = shared();
     let mut cluster = Cluster::new(3, FLAGS);
@@ -160,7 +160,7 @@ fn query_full_node(kind: &str, value: &str, queries: &[&str], check: &(dyn Fn(&R
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn a_full_node_returns_a_long_field_to_many_clients() {
     let text = "x".repeat(14 << 20);
     query_full_node("TEXT NOINDEX", &text, &["FT.SEARCH docs *"], &|reply| {
@@ -169,7 +169,7 @@ fn a_full_node_returns_a_long_field_to_many_clients() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn a_full_node_sorts_lists_and_formats_a_long_tag() {
     let queries = [
         "FT.SEARCH docs * NOCONTENT SORTBY t",
@@ -181,7 +181,7 @@ fn a_full_node_sorts_lists_and_formats_a_long_tag() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn a_full_node_splits_a_string_into_many_parts() {
     let (text, query) =
         ("x,".repeat(400_000), "FT.AGGREGATE docs * LOAD 1 t APPLY !split(@t) AS t");
@@ -189,7 +189,7 @@ fn a_full_node_splits_a_string_into_many_parts() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn a_full_node_refuses_a_phrase_with_millions_of_positions() {
     let (text, query) = ("x ".repeat(7_500_000), "FT.SEARCH docs \"x,x\" NOCONTENT");
     query_full_node("TEXT", &text, &[query], &|reply| assert_error(reply, &["OOM the query"]));
@@ -295,7 +295,7 @@ fn a_large_index_of_two_groups_is_read_and_dropped_in_pages() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn a_full_node_survives_queries_beside_new_indexes_and_long_texts() {
     let _shared = shared();
     let mut cluster = Cluster::new(1, &["--request-timeout", "10000"]);

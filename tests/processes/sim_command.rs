@@ -35,7 +35,7 @@ fn a_seed_gives_the_same_hash_in_every_process() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn a_range_of_seeds_is_summed_up() {
     let _shared = shared();
     let (code, page, lines) = run("sim --seeds 1..3 --steps 500 --jobs 2");
@@ -105,7 +105,7 @@ fn a_diagram_goes_to_standard_output_or_into_a_file() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn options_change_the_run() {
     let _shared = shared();
     let hashes = ["", "--nodes 5", "--only none --without crash-voters", "--gentle"]
@@ -169,7 +169,7 @@ fn violation(line: &str) -> (String, String, String) {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn a_violation_names_the_command_that_reproduces_it() {
     let _shared = shared();
     let (page, broken, again) = violation("sim --seeds 0..2 --mutant ack-before-sync --nodes 3");
@@ -185,7 +185,7 @@ fn a_violation_names_the_command_that_reproduces_it() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn shrinking_makes_a_violation_smaller() {
     let _shared = shared();
     let steps = |page: &str| -> u64 {
@@ -204,7 +204,7 @@ fn shrinking_makes_a_violation_smaller() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn a_signal_ends_a_run_early_without_a_proof() {
     let _shared = shared();
     let mut child = command("sim --seeds 0..1000000").spawn().unwrap();
@@ -222,7 +222,7 @@ fn a_signal_ends_a_run_early_without_a_proof() {
 
 /// `UPDATE_GOLDENFILES=1` draws the diagrams anew; then look at them.
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn the_diagrams_of_the_lessons_are_those_of_the_commands_below_them() {
     let _shared = shared();
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs");

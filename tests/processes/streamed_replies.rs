@@ -83,7 +83,7 @@ fn readers_of_a_value_above_the_clients_memory_are_all_served() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn many_readers_of_a_value_that_fills_the_memory_are_all_served() {
     let _shared = shared();
     for io in ["poll", "threads"] {
@@ -171,7 +171,7 @@ fn many_names_are_listed_in_the_working_memory() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn a_full_node_lists_all_its_keys() {
     let _shared = shared();
     list_keys(1_600);
@@ -179,7 +179,7 @@ fn a_full_node_lists_all_its_keys() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn a_full_process_outlives_reads_that_fit_only_its_budget() {
     let _shared = shared();
     for (command, value, read) in [("SADD set", "", "SUNION set none"), ("MSET", " v", "KEYS k*")] {
@@ -209,7 +209,7 @@ fn a_full_process_outlives_reads_that_fit_only_its_budget() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn a_full_node_pops_nearly_all_of_its_data_at_once() {
     let _shared = shared();
     for (add, score, pop, megabytes, count) in [
@@ -230,7 +230,7 @@ fn a_full_node_pops_nearly_all_of_its_data_at_once() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn a_transaction_pops_a_large_set_while_a_backup_keeps_an_older_version() {
     // The process cannot hold these members twice, even without gaps in its heap.
     const LEN: usize = 194_000;

@@ -132,7 +132,7 @@ fn the_keys_of_tombstones_count_against_their_budget() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn ten_million_jobs_pass_through_64_mb_with_a_dead_member() {
     let _busy = busy();
     let mut cluster = Cluster::start(3, &["--maxmemory=64mb"]);

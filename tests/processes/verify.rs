@@ -34,7 +34,7 @@ fn logs(dir: &str) -> Option<Vec<(u16, String)>> {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn a_cluster_of_its_own_is_proven_linearizable_under_faults() {
     let _busy = busy();
     let scratch = tempfile::tempdir().unwrap();
@@ -49,7 +49,7 @@ fn a_cluster_of_its_own_is_proven_linearizable_under_faults() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn two_groups_are_proven_linearizable_while_slots_move() {
     let _busy = busy();
     let line = "--spawn 2 --groups 2 --seconds 4 --clients 4 --seed 1 --faults move,kill";
@@ -61,7 +61,7 @@ fn two_groups_are_proven_linearizable_while_slots_move() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn cold_values_are_proven_linearizable_under_faults() {
     let _busy = busy();
     let (code, verdict, lines) = run("--spawn 3 --tiering --seconds 8 --seed 5");
@@ -70,7 +70,7 @@ fn cold_values_are_proven_linearizable_under_faults() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn queries_evictions_the_archive_and_resources_are_judged_together() {
     let _busy = busy();
     let features = "--search --eviction --archive --resources";

@@ -43,7 +43,7 @@ fn long_values_keep_their_place_among_the_commands_of_a_transaction() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn a_rename_of_70_megabytes_is_done_or_names_its_real_limit() {
     let _busy = busy();
     for level in ["9", "8"] {
@@ -163,7 +163,7 @@ fn capped_groups() -> Groups {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn one_transaction_fills_its_destination_with_copies_of_a_string() {
     let _busy = busy();
     let groups = capped_groups();
@@ -178,7 +178,7 @@ fn one_transaction_fills_its_destination_with_copies_of_a_string() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn concurrent_copies_that_cannot_all_fit_are_whole_or_absent() {
     let _busy = busy();
     let groups = capped_groups();

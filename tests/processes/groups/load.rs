@@ -14,7 +14,7 @@ const BALLAST_KEYS: usize = 1_000;
 const RATE: &str = "60000";
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn slots_move_there_and_back_under_load_while_both_leaders_die() {
     let _busy = busy();
     let mut groups = Groups::start([3, 3], &[]);

@@ -135,25 +135,37 @@ fn name(key_type: KeyType, shape: Shape) -> String {
     format!("{}/{shape:?}", key_type.name()).to_lowercase()
 }
 
+fn all_cases() -> impl Iterator<Item = (KeyType, Shape)> {
+    let types = ObjectType::all().map(KeyType::Object).chain([KeyType::String]);
+    types.flat_map(|it| [(it, Shape::Huge), (it, Shape::Small)])
+}
+
+fn assert_pass(cases: &[(KeyType, Shape)]) {
+    let _busy = busy();
+    assert!(!cases.is_empty(), "no case is chosen");
+    let failed = Vec::from_iter(cases.iter().flat_map(|&(it, shape)| failed_paths(it, shape)));
+    assert!(failed.is_empty(), "failed: {failed:#?}");
+}
+
 #[test]
 #[ignore = "moves gigabytes: .ci/run"]
 fn sample() {
-    let _busy = busy();
-    let failed = failed_paths(KeyType::Object(Kind::List.into()), Shape::Huge);
-    assert!(failed.is_empty(), "failed: {failed:#?}");
+    assert_pass(&[(KeyType::Object(Kind::List.into()), Shape::Huge)]);
+}
+
+/// `NODESYNC_MATRIX_DAY` is the day of the week, from 0 to 6. A week covers all cases.
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn one_seventh() {
+    let day = std::env::var("NODESYNC_MATRIX_DAY").map_or(0, |day| day.parse().unwrap());
+    assert_pass(&Vec::from_iter(all_cases().skip(day).step_by(7)));
 }
 
 /// `NODESYNC_MATRIX=zset/huge,/small` runs the cases with one of these texts in their names.
 /// `NODESYNC_MATRIX_PATHS=import,move` chooses paths in the same way.
 #[test]
-#[ignore = "takes an hour: .ci/nightly"]
+#[ignore = "takes an hour: .ci/release"]
 fn every_type() {
-    let _busy = busy();
-    let types = ObjectType::all().map(KeyType::Object).chain([KeyType::String]);
-    let mut cases: Vec<_> = types.flat_map(|it| [(it, Shape::Huge), (it, Shape::Small)]).collect();
-    cases.retain(|&(it, shape)| is_wanted("NODESYNC_MATRIX", &name(it, shape)));
-    assert!(!cases.is_empty(), "NODESYNC_MATRIX names no case");
-    let failed: Vec<_> =
-        cases.into_iter().flat_map(|(it, shape)| failed_paths(it, shape)).collect();
-    assert!(failed.is_empty(), "failed: {failed:#?}");
+    let cases = all_cases().filter(|&(it, shape)| is_wanted("NODESYNC_MATRIX", &name(it, shape)));
+    assert_pass(&Vec::from_iter(cases));
 }

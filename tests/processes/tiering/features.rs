@@ -287,7 +287,7 @@ fn check_names_a_damaged_key_and_recover_saves_the_others_on_request() {
 }
 
 #[test]
-#[ignore = "it moves 300 MB several times: .ci/nightly"]
+#[ignore = "it moves 300 MB several times: .ci/release"]
 fn a_slot_moves_and_the_tools_work_with_more_data_than_memory() {
     let _busy = busy();
     let flags = ["--maxmemory", "64mb", "--maxdisk", "2gb", "--request-timeout", "60000"];

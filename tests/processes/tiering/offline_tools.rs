@@ -46,7 +46,7 @@ fn check_and_recover_read_a_log_that_is_longer_than_their_memory() {
 }
 
 #[test]
-#[ignore = "it replays 150 MB several times: .ci/nightly"]
+#[ignore = "it replays 150 MB several times: .ci/release"]
 fn a_replay_keeps_no_pages_that_its_writes_have_only_read() {
     const FIELDS: usize = 15_000;
     let (_busy, scratch) = (busy(), tempfile::tempdir().unwrap());

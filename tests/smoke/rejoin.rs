@@ -115,7 +115,7 @@ fn a_start_replays_a_long_log_in_little_memory() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn a_follower_holds_no_second_copy_of_much_data() {
     let _shared = shared();
     let mut cluster = Cluster::start(3, &["--snapshot-log=8mb", "--max-retained-log=0"]);
@@ -213,7 +213,7 @@ fn a_node_whose_directory_was_wiped_becomes_a_full_member_again() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn a_large_snapshot_reaches_a_node_that_takes_a_while_to_verify_it() {
     let _shared = shared();
     let flags = [SHORT_TIMEOUTS, ["--snapshot-log=16mb", "--segment-size=4mb"]];

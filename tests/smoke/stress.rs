@@ -138,7 +138,7 @@ fn increments_of_256_clients_on_three_nodes_add_up() {
 }
 
 #[test]
-#[ignore = "long: .ci/nightly"]
+#[ignore = "long: .ci/release"]
 fn clients_get_correct_answers_beside_384_misbehaving_ones() {
     // The crowd saturates the node. Beside runs of the simulator, a reply takes up to 20 s.
     let _alone = alone();
