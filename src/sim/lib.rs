@@ -29,7 +29,7 @@
 //! | layer | module | content |
 //! |---|---|---|
 //! | base | `trace` | the events of a run, as a hash and as lines |
-//! | choices | `features` | optional workloads and modes, each drawn from its own generator |
+//! | choices | `features` | loads, faults and settings, each drawn from its own generator |
 //! | | `faults`, `mutant` | the kinds of faults; deliberate bugs |
 //! | | `scenario` | the rare cases that scripted runs play |
 //! | | `options`, `plan` | the choices of the caller; sizes, timings and limits that a seed draws |
@@ -43,6 +43,7 @@
 //! | | `clients/` | clients of keys, queues, documents, indexes, scripts, Pub/Sub and CHANGES |
 //! | checks | `checks/` | the invariants of each step; calm and judgement |
 //! | whole runs | `costs` | a test that counts the commits and read rounds of pipelines |
+//! | | `scenarios` | the scripts of the scenarios of one group |
 //! | | `groups/` | several worlds as the groups of one cluster |
 //! | | `run`, `shrink` | one run; the smallest run that fails alike |
 //!
@@ -159,6 +160,7 @@ mod recording;
 mod report;
 mod run;
 mod scenario;
+mod scenarios;
 pub mod search;
 pub mod serializability;
 mod shrink;

@@ -17,7 +17,7 @@ pub struct Options {
     pub groups: usize,
     /// A promise that is broken on purpose.
     pub mutant: Option<Mutant>,
-    /// A script for three groups, in place of random clients and faults.
+    /// A script in place of random clients and faults.
     pub scenario: Option<Scenario>,
     /// The events that a run writes into its trace.
     pub trace: TraceDetail,
@@ -63,15 +63,17 @@ impl Options {
     /// The number of groups that a run really has.
     pub fn group_count(&self) -> usize {
         match (self.scenario, self.mutant) {
-            (Some(_), _) => 3,
+            (Some(scenario), _) => scenario.groups(),
             (_, Some(mutant)) if mutant.needs_groups() => self.groups.max(2),
             _ => self.groups,
         }
     }
 
-    /// The features that every run has: the named ones, and the one that the mutant needs.
+    /// The features that every run has: the named ones, and those of the scenario and the mutant.
     fn fixed_features(&self) -> Features {
         let named = self.features.unwrap_or(self.with);
+        let of_scenario = self.scenario.map(Scenario::needed_features).unwrap_or_default();
+        let named = of_scenario.iter().fold(named, Features::with);
         let needed = self.mutant.and_then(Mutant::needed_feature).map(|it| named.with(it));
         // A mutant has no effect in a run that cannot have its feature.
         needed.filter(|all| all.check(self.group_count()).is_ok()).unwrap_or(named)

@@ -12,6 +12,7 @@ use nodesync_raft::replica::progress::Window;
 use crate::faults::{self, Fault};
 use crate::features::{Feature, Features};
 use crate::options::Options;
+use crate::scenario::Scenario;
 
 /// The lowest bound on a node's memory in the runs that are short of it, in bytes.
 const MEMORY_MAX: u64 = 60_000;
@@ -92,7 +93,7 @@ pub struct Plan {
     pub calm_memory_max: u64,
     /// A replica is told that its tombstones take this many times their memory.
     pub tombstone_weight: u64,
-    /// True if searchers flush database 0. Other clients use it only in calm then.
+    /// True if searchers or a script flush database 0. Other clients use it only in calm then.
     pub flushes_documents: bool,
     /// True if a single group ends with a load of more data than memory.
     pub has_bulk_load: bool,
@@ -398,5 +399,67 @@ fn draw_limits(any: &mut impl FnMut(&[u64]) -> u64) -> Limits {
         stamp_writes_max: any(&[1, 2, 1024, 1024]) as usize,
         request_bytes_max: any(&[300, 1 << 20, 1 << 20, 1 << 20]) as usize,
         ..Limits::default()
+    }
+}
+
+/// The plan of a group in a scenario: three sound nodes without clients. Only short delays remain
+/// of the plan that the seed has drawn.
+pub fn for_scenario(drawn: Plan, scenario: Scenario, place: usize) -> Plan {
+    let mut settings = Settings {
+        snapshot_log_bytes: if scenario == Scenario::Snapshots { 10_000 } else { 1 << 20 },
+        log_retain_bytes: 0,
+        retained_log_max: (scenario == Scenario::Snapshots).then_some(0),
+        memory_reserve_min: 0,
+        ..Settings::new(NodeId(0), Vec::new())
+    };
+    // A checkpoint would drop the tombstones that the scenario is about.
+    if scenario == Scenario::WatchAcrossMove {
+        settings.checkpoint_interval = Duration::from_secs(60);
+    }
+    if scenario == Scenario::PartlyStamped {
+        settings.backlog_bytes_max = 1_000;
+    }
+    if scenario == Scenario::Purge {
+        settings.checkpoint_interval = Duration::from_millis(200);
+    }
+    let travel = Travel {
+        delay_spread_micros: drawn.travel.delay_spread_micros.min(500),
+        spikes: 0,
+        lost: 0,
+        ..drawn.travel
+    };
+    let old_level = match (scenario, place) {
+        (Scenario::Tenants | Scenario::Lexicon, _) => Some(Level::SEARCH),
+        (Scenario::RestoredAfterMoves, _) => Some(Level::STREAMS),
+        (Scenario::ForeignDirectory | Scenario::LateUpgrade, _) => Some(Level::FIRST),
+        // No slot moves down a level, so only the first group can stay behind with its keys.
+        (Scenario::FeatureLevels | Scenario::SearchAfterUpgrade, 0) => Some(Level::STREAMS),
+        (Scenario::OlderCommands, 0) => Some(Level::TRANSACTIONS),
+        _ => None,
+    };
+    let old_release = old_level.map(|level| OldRelease { level, until: Duration::MAX });
+    let is_impatient = scenario == Scenario::ColdReplies && place == 0;
+    Plan {
+        nodes: 3,
+        founders: 3,
+        old_releases: Vec::from_iter(old_release),
+        flushes_documents: drawn.flushes_documents || scenario == Scenario::LateUpgrade,
+        old_programs: false,
+        quiet: Duration::ZERO,
+        trouble: Duration::ZERO,
+        feed_bytes_max: 1 << 20,
+        change_every: 0,
+        clients: 0,
+        slow_clients: 0,
+        request_timeout: Duration::from_secs(if is_impatient { 1 } else { 5 }),
+        limits: Limits::default(),
+        settings,
+        travel,
+        sync_micros: drawn.sync_micros.min(2_000),
+        snapshots_failed: 0,
+        rate_ppm_max: drawn.rate_ppm_max.min(100),
+        faults: Vec::new(),
+        slow_script_every: 0,
+        ..drawn
     }
 }

@@ -8,7 +8,7 @@ use nodesync_store::seed_entropy;
 use crate::features::Feature;
 use crate::groups;
 use crate::options::{Options, TraceDetail};
-use crate::plan::Plan;
+use crate::plan::{Plan, for_scenario};
 use crate::report::{Report, Violation, failure_of};
 use crate::trace::Trace;
 use crate::world::World;
@@ -39,14 +39,20 @@ fn attempt(seed: u64, options: &Options, trace: Trace) -> Result<Report, Box<Vio
     let (mut rng, features) = (Rng::new(seed), options.features_of(seed));
     let mut plan = Plan::draw(&mut rng, options);
     plan.enable(features, seed, None);
-    let live = if plan.has(Feature::Replicaof) { World::live_following } else { World::live };
+    if let Some(scenario) = options.scenario {
+        plan = for_scenario(plan, scenario, 0);
+    }
+    let live = |world: &mut World| match options.scenario {
+        Some(scenario) => world.play(scenario, options),
+        None if features.has(Feature::Replicaof) => world.live_following(options),
+        None => world.live(options),
+    };
     let mut world = World::new(rng, plan, trace, options, None);
     // A panic may leave the world in any state. That is sound: only its trace is read afterwards.
-    let report =
-        catch_unwind(AssertUnwindSafe(|| live(&mut world, options))).unwrap_or_else(|panic| {
-            world.failure = Some(failure_of(&*panic));
-            Report::default()
-        });
+    let report = catch_unwind(AssertUnwindSafe(|| live(&mut world))).unwrap_or_else(|panic| {
+        world.failure = Some(failure_of(&*panic));
+        Report::default()
+    });
     let recording = world.recording.take().unwrap_or_default();
     match world.failure.take() {
         None => Ok(Report { lines: world.trace.into_lines(), recording, ..report }),

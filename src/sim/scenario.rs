@@ -1,11 +1,14 @@
-//! Scripted runs of three groups, for the cases that a seed seldom draws.
-//! `groups/scenarios/` has the scripts.
+//! Scripted runs, for the cases that a seed seldom draws. `scenarios.rs` has the scripts of one
+//! group, and `groups/scenarios/` those of three.
 
 use clap::ValueEnum;
 
-/// A case that involves several groups. A transaction is *in doubt* at a group that has prepared it
-/// and has not learnt the decision.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+use crate::features::{Feature, Features};
+
+/// A rare case. Those of a single group come last.
+///
+/// A transaction is *in doubt* at a group that has prepared it and has not learnt the decision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Scenario {
     /// A slot with a key in doubt moves only after the decision, and with its write.
     Move,
@@ -88,4 +91,66 @@ pub enum Scenario {
     SlowMember,
     /// A late answer of the destination does not count as a wrong clock, which would end the move.
     SlowDestination,
+    /// A write is done once, although its reply is lost and its slot moves before the retry.
+    RetryAfterMove,
+    /// A read finds its key, although the slot has left before the call arrives.
+    ReadAfterMove,
+    /// A reader of all groups that falls behind a move gets each key's changes in order.
+    FeedAcrossMove,
+    /// A restore to any time splits no transaction, move or flush, although the clocks differ.
+    SkewedRestores,
+    /// A group below feature level 8 is restored after it has given one slot and got another.
+    RestoredAfterMoves,
+    /// A restored group ends the locks that its own former log was to decide.
+    RestoredOwnLocks,
+    /// A transaction gets no CROSSSLOT from a restored group that has not raised its level yet.
+    RestoredWithoutLevel,
+    /// A late refusal of its admission stops no node of a group that has entered meanwhile.
+    LateAdmission,
+    /// A node that has missed the entry of groups names them all in a position of the feed.
+    MissedGroups,
+    /// Cold values reach the clients of another group, although the owner is short of memory.
+    ColdReplies,
+    /// Reads and scripts at a lagging follower see an acknowledged write, also after OOM.
+    LaggingReads,
+    /// A node that has missed a committed write wins no election.
+    StaleCandidate,
+    /// A node on an older copy of its directory does not vote for a node that lacks a write.
+    OlderCopy,
+    /// A node with the longer log of another cluster wins no election.
+    ForeignDirectory,
+    /// The feature level waits for the last old program. A FLUSHDB from before spares database 1.
+    LateUpgrade,
+    /// An eventual MSET that stops after its first part has an unknown result.
+    PartlyStamped,
+    /// Scripts that a follower has delegated to a dying leader do not go to the next one.
+    DelegationFailover,
+    /// An element that was popped for a client that has left goes back once.
+    AbandonedPop,
+    /// Votes, snapshots and synced eventual writes survive power cuts. No start shows an old state.
+    PowerCuts,
+}
+
+/// The promise of a scenario that its script has reached the case which it is about.
+pub const OCCURS: &str = "the case of the scenario occurs";
+
+/// The promise that a scenario proves.
+pub const HOLDS: &str = "the scenario has its expected result";
+
+impl Scenario {
+    /// The number of groups in its run.
+    pub fn groups(self) -> usize {
+        if self >= Scenario::LaggingReads { 1 } else { 3 }
+    }
+
+    /// The features that its script relies on.
+    pub fn needed_features(self) -> Features {
+        let needed: &[Feature] = match self {
+            Scenario::FeedAcrossMove | Scenario::MissedGroups => &[Feature::ClusterFeed],
+            Scenario::SkewedRestores => &[Feature::Archive],
+            Scenario::ColdReplies => &[Feature::Tiering, Feature::WorkingMemory],
+            _ => &[],
+        };
+        needed.iter().copied().collect()
+    }
 }

@@ -64,7 +64,7 @@ impl World {
     }
 
     /// Waits until the highest node leads, and each entry is durable and committed at all nodes.
-    pub(super) fn wait_for_idle_logs(&mut self) {
+    pub fn wait_for_idle_logs(&mut self) {
         self.wait("all nodes follow the highest again", RECOVERY_MAX, |world| {
             let processes = world.nodes.iter().filter_map(|node| node.process.as_ref());
             let mut all = processes.map(|process| process.shell.replica().status());
@@ -76,7 +76,7 @@ impl World {
     }
 
     /// Ends a node's process, and starts no other.
-    pub(super) fn kill(&mut self, node: usize) {
+    pub fn kill(&mut self, node: usize) {
         self.die(node, Death::Killed);
         self.note_loss(node, false);
     }

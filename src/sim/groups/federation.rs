@@ -8,7 +8,7 @@ use nodesync_base::clock::Now;
 use nodesync_base::rng::Rng;
 use nodesync_store::Snapshot;
 
-use super::plan::{ClusterPlan, for_scenario};
+use super::plan::ClusterPlan;
 use super::state::backups::Backups;
 use super::state::inspectors::Inspectors;
 use super::state::links::Links;
@@ -22,7 +22,7 @@ use super::state::transactions::Transactions;
 use crate::features::Feature;
 use crate::options::Options;
 use crate::pipelines::Pipelines;
-use crate::plan::Plan;
+use crate::plan::{Plan, for_scenario};
 use crate::report::GroupCoverage;
 use crate::scenario::Scenario;
 use crate::state::{Address, Membership, pipeliners};
@@ -69,7 +69,11 @@ impl Federation {
         let mut rng = Rng::new(seed);
         let mut plan = ClusterPlan::draw(&mut rng);
         if let Some(scenario) = options.scenario {
-            plan.tellers = if scenario == Scenario::HotKey { 9 } else { 0 };
+            plan.tellers = match scenario {
+                Scenario::HotKey | Scenario::RestoredOwnLocks => 9,
+                Scenario::SkewedRestores => 3,
+                _ => 0,
+            };
             plan.backup_every = 0;
         }
         let mut cluster = Federation {

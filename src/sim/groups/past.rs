@@ -54,11 +54,16 @@ impl Federation {
 
     /// Restores and judges some past states.
     pub fn restore_past(&mut self) {
+        self.restore_past_states(RAGGED_RESTORES, 1);
+    }
+
+    /// Judges these numbers of restores from ragged histories and to a time, and those of a flush.
+    pub fn restore_past_states(&mut self, ragged_count: usize, timed_count: usize) {
         let Some(mut past) = self.past.take().filter(|it| it.identities[0].is_some()) else {
             return;
         };
-        let mut rehearsals: Vec<_> = (0..RAGGED_RESTORES).map(|_| ragged(&mut past)).collect();
-        rehearsals.push(at_a_time(&mut past));
+        let mut rehearsals: Vec<_> = (0..ragged_count).map(|_| ragged(&mut past)).collect();
+        rehearsals.extend((0..timed_count).map(|_| at_a_time(&mut past)));
         rehearsals
             .extend((0..self.worlds.len()).filter_map(|part| before_a_flush(&mut past, part)));
         for mut rehearsal in rehearsals {

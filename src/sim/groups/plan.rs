@@ -1,18 +1,13 @@
 //! The choices of a seed that concern a whole cluster, and the plans of its groups.
 
-use std::time::Duration;
-
 use nodesync_base::rng::Rng;
-use nodesync_base::types::{Level, NodeId, Outcome};
-use nodesync_protocol::Limits;
-use nodesync_raft::replica::Settings;
+use nodesync_base::types::{NodeId, Outcome};
 use nodesync_service::groups::{GroupSettings, Streaming};
 
 use crate::faults::Fault;
 use crate::features::Feature;
 use crate::options::Options;
-use crate::plan::{OldRelease, Plan, Travel};
-use crate::scenario::Scenario;
+use crate::plan::Plan;
 use crate::state::Address;
 
 /// The choices of a seed that concern the whole cluster. The operators have a turn every 20 ms, and
@@ -112,59 +107,5 @@ impl ClusterPlan {
             short_value_bytes: if stages { 0 } else { usual.short_value_bytes },
             ..usual
         }
-    }
-}
-
-/// The plan of a group in a scenario: three sound nodes without clients. Only short delays remain
-/// of the plan that the seed has drawn.
-pub fn for_scenario(drawn: Plan, scenario: Scenario, place: usize) -> Plan {
-    let mut settings = Settings {
-        snapshot_log_bytes: if scenario == Scenario::Snapshots { 10_000 } else { 1 << 20 },
-        log_retain_bytes: 0,
-        retained_log_max: (scenario == Scenario::Snapshots).then_some(0),
-        memory_reserve_min: 0,
-        ..Settings::new(NodeId(0), Vec::new())
-    };
-    // A checkpoint would drop the tombstones that the scenario is about.
-    if scenario == Scenario::WatchAcrossMove {
-        settings.checkpoint_interval = Duration::from_secs(60);
-    }
-    if scenario == Scenario::Purge {
-        settings.checkpoint_interval = Duration::from_millis(200);
-    }
-    let travel = Travel {
-        delay_spread_micros: drawn.travel.delay_spread_micros.min(500),
-        spikes: 0,
-        lost: 0,
-        ..drawn.travel
-    };
-    // No slot moves down a level, so only the first group can stay behind with its keys.
-    let is_held =
-        matches!(scenario, Scenario::FeatureLevels | Scenario::SearchAfterUpgrade) && place == 0;
-    let (is_held, level) = if matches!(scenario, Scenario::Tenants | Scenario::Lexicon) {
-        (true, Level::SEARCH)
-    } else if scenario == Scenario::OlderCommands {
-        (place == 0, Level::TRANSACTIONS)
-    } else {
-        (is_held, Level::STREAMS)
-    };
-    let old_release = OldRelease { level, until: Duration::MAX };
-    Plan {
-        nodes: 3,
-        founders: 3,
-        old_releases: if is_held { vec![old_release] } else { Vec::new() },
-        change_every: 0,
-        clients: 0,
-        slow_clients: 0,
-        request_timeout: Duration::from_secs(5),
-        limits: Limits::default(),
-        settings,
-        travel,
-        sync_micros: drawn.sync_micros.min(2_000),
-        snapshots_failed: 0,
-        rate_ppm_max: drawn.rate_ppm_max.min(100),
-        faults: Vec::new(),
-        slow_script_every: 0,
-        ..drawn
     }
 }

@@ -213,7 +213,15 @@ pub fn spoil_call(
         return Some(input);
     };
     let store = node.store();
-    let outcomes = match (mutant, Addressed::from_bytes(bytes).map(|it| it.call)) {
+    // A short outcome needs no rendering.
+    let call = Addressed::from_bytes(bytes).map(|it| match it.call {
+        Call::RenderedWrite { id, commands, .. } => Call::Write { id, commands },
+        Call::RenderedRead { commands, is_past_locks: false, .. } => {
+            Call::Read { commands, is_eventual: false }
+        }
+        call => call,
+    });
+    let outcomes = match (mutant, call) {
         // An earlier copy may have been done before the slot left. The caller never hears of it.
         (Mutant::RetryAtNewOwner, Ok(Call::Write { commands, .. })) if !store.serves(&commands) => {
             let elsewhere = |_| Outcome::Elsewhere([].into());

@@ -278,6 +278,7 @@ impl Federation {
             self.expect(coordinator, MSET, "CROSSSLOT");
             self.expect(coordinator, "MGET k{a} k{b}", "[nil, nil]");
         }
+        self.expect(B, "JSON.SET document{a} $ 1", "ERR");
         self.expect(B, "MSET k{b} 0 k{c} 0", "OK");
         // A client of the older group waits for a lock as any other does.
         let pending = self.send_lines(follower(C), "MSET k{b} 2 k{c} 2");
@@ -290,7 +291,12 @@ impl Federation {
         self.demand(HOLDS, &format!("{reply} is a refusal"), reply.ends_with("was not done"));
         self.pass(WHILE);
         self.demand_path("calls of an older group that were put off");
+        // The lock makes this script a transaction, in which the log of A must take no part.
+        self.demand(OCCURS, "B is still in doubt", !self.in_doubt(B).is_empty());
+        let script =
+            self.send_lines(follower(A), "EVAL return(redis.call('APPEND',KEYS[1],'')) 1 k{b}");
         self.expect(A, "GET k{b}", r#""2""#);
+        self.expect_reply(&script, "1");
         self.cut(A, C, RECOVERY_MAX + SERVICE_MAX);
         self.act(A, World::calm_down);
         self.wait("all groups reach the newest level", RECOVERY_MAX, |it| {

@@ -1,5 +1,5 @@
-//! The scripts of each [`Scenario`]. No fault strikes and no client works unless the script says
-//! so, but the seed still draws all delays, and all invariants are checked.
+//! The scripts of the scenarios of three groups. No fault strikes and no client works unless the
+//! script says so, but the seed still draws all delays, and all invariants are checked.
 //!
 //! | file | content |
 //! |---|---|
@@ -9,15 +9,20 @@
 //! | `acl_files` | nodes that start with differing ACL files |
 //! | `cutoffs` | older and newer documents at groups whose clocks differ |
 //! | `lexicon` | synonyms, dictionaries and FT.ADD at groups that lag |
-//! | `moves` | slots that move although nodes are slow |
+//! | `moves` | slots that move although nodes or readers are slow |
 //! | `pipelines` | messages and eventual commands between writes |
 //! | `removals` | groups that leave |
+//! | `restores` | groups and clusters that go back in time |
+//! | `admissions` | nodes that miss the entry of a group |
+//! | `cold_replies` | cold values for the clients of another group |
 //! | `search` | queries during an upgrade, and amid transactions |
 //! | `tenants` | the rights of users at groups that lag |
 //! | `waits` | clients that wait for elements |
 //! | `costs` | a test that counts the commits of pipelines |
 
 mod acl_files;
+mod admissions;
+mod cold_replies;
 #[cfg(test)]
 mod costs;
 mod cutoffs;
@@ -27,6 +32,7 @@ mod lexicon;
 mod moves;
 mod pipelines;
 mod removals;
+mod restores;
 mod search;
 mod stage;
 mod tenants;
@@ -39,7 +45,23 @@ use crate::scenario::Scenario;
 impl Federation {
     /// The whole run of a scenario. A broken promise is in the `failure` of a world afterwards.
     pub fn play(&mut self, scenario: Scenario) -> Report {
-        self.set_stage();
+        self.calm = true;
+        self.inspectors.all.iter_mut().for_each(|inspector| inspector.calm_surveys = 1);
+        // These two cases lie in the founding of the cluster.
+        if matches!(scenario, Scenario::LateAdmission | Scenario::MissedGroups) {
+            self.run_script(scenario);
+            self.set_stage();
+        } else {
+            self.set_stage();
+            self.run_script(scenario);
+        }
+        self.calm_down();
+        self.close_bank();
+        self.agree();
+        self.conclude()
+    }
+
+    fn run_script(&mut self, scenario: Scenario) {
         match scenario {
             Scenario::Move => self.move_in_doubt(),
             Scenario::WatchAcrossMove => self.watch_across_moves(),
@@ -81,10 +103,17 @@ impl Federation {
             Scenario::PipelinedEventual => self.spare_eventual_commands(),
             Scenario::SlowMember => self.move_beside_slow_member(),
             Scenario::SlowDestination => self.move_to_slow_destination(),
+            Scenario::RetryAfterMove => self.retry_after_move(),
+            Scenario::ReadAfterMove => self.read_after_move(),
+            Scenario::FeedAcrossMove => self.read_feed_across_moves(),
+            Scenario::SkewedRestores => self.restore_with_skewed_clocks(),
+            Scenario::RestoredAfterMoves => self.restore_after_moves(),
+            Scenario::RestoredOwnLocks => self.restore_own_locks(),
+            Scenario::RestoredWithoutLevel => self.transact_while_restored(),
+            Scenario::LateAdmission => self.refuse_admission_late(),
+            Scenario::MissedGroups => self.read_feed_at_lagging_node(),
+            Scenario::ColdReplies => self.read_cold_values_of_other_group(),
+            _ => unreachable!("{scenario:?} has one group"),
         }
-        self.calm_down();
-        self.close_bank();
-        self.agree();
-        self.conclude()
     }
 }

@@ -1,8 +1,9 @@
-//! Scenarios in which a slot moves although nodes are slow.
+//! Scenarios in which a slot moves although nodes or readers are slow.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use super::stage::{A, B, C, HOLDS, OCCURS};
+use super::stage::{A, B, C, HOLDS, OCCURS, follower};
 use crate::checks::ending::{RECOVERY_MAX, SERVICE_MAX};
 use crate::groups::federation::Federation;
 use crate::groups::state::links::Cut;
@@ -19,6 +20,46 @@ const STALLED_SYNC: Duration = Duration::from_secs(12);
 const FREEZE_MAX: Duration = Duration::from_secs(9);
 
 impl Federation {
+    pub(super) fn retry_after_move(&mut self) {
+        let until = self.now + SERVICE_MAX;
+        self.links.cuts.push(Cut { from: B, nodes: u64::MAX, to: A, until });
+        let pending = self.send_lines(follower(A), "INCR k{b}");
+        self.run_to("B commits the write", |it| it.ownership.value("k{b}").is_some());
+        self.order_tag(B, B, C);
+        self.wait("a slot migration completes", SERVICE_MAX, |it| it.serves_tag(C, B));
+        self.demand(OCCURS, "the reply is missing", self.replies_so_far(&pending).is_none());
+        self.links.cuts.clear();
+        self.lose_messages(A, B);
+        self.expect_reply(&pending, "1");
+        self.expect(C, "GET k{b}", r#""1""#);
+    }
+
+    pub(super) fn read_after_move(&mut self) {
+        self.expect(B, "SET k{b} 1", "OK");
+        // A hears nothing of the move, and its call reaches B before any news of C does.
+        self.cut(A, B, Duration::from_millis(400));
+        self.cut(A, C, Duration::from_millis(600));
+        let pending = self.send_lines(follower(A), "GET k{b}");
+        self.move_tag(B, B, C);
+        self.expect_reply(&pending, r#""1""#);
+    }
+
+    pub(super) fn read_feed_across_moves(&mut self) {
+        self.wait("a reader gets a position", SERVICE_MAX, |it| {
+            !it.listeners.position.0.is_empty()
+        });
+        // The reader waits while another reference to the inbox of its call exists.
+        let pause = Arc::clone(self.listeners.call.get_or_insert_default());
+        for (from, to) in [(B, C), (C, B)] {
+            self.expect(from, "SET k{b} 1", "OK");
+            self.move_tag(B, from, to);
+        }
+        self.expect(B, "SET k{b} 2", "OK");
+        drop(pause);
+        self.wait("clients learn of all changes", SERVICE_MAX, |it| it.listeners.unread.is_empty());
+        self.demand_path("arrivals in the cluster's feed");
+    }
+
     pub(super) fn move_to_slow_destination(&mut self) {
         let until = self.now + Duration::from_millis(2_400);
         self.links.cuts.push(Cut { from: C, nodes: u64::MAX, to: B, until });

@@ -11,6 +11,7 @@ use crate::clients::requests::take_all;
 use crate::groups::federation::{Federation, TURN};
 use crate::groups::state::links::Cut;
 use crate::node::sessions::encoded;
+pub use crate::scenario::{HOLDS, OCCURS};
 use crate::state::{Address, TAGS};
 
 /// The places of the groups. They own the keys with the tags `{a}`, `{b}` and `{c}`.
@@ -20,12 +21,6 @@ pub const C: usize = 2;
 
 /// A transaction of A, which decides it, and B.
 pub const MSET: &str = "MSET k{a} 1 k{b} 1";
-
-/// The promise of a scenario that its script has reached the case which it is about.
-pub const OCCURS: &str = "the case of the scenario occurs";
-
-/// The promise that a scenario proves.
-pub const HOLDS: &str = "the scenario has its expected result";
 
 /// A client that waits for replies.
 pub struct Pending {
@@ -42,8 +37,6 @@ pub fn follower(group: usize) -> Address {
 impl Federation {
     /// Founds the groups, and gives each its tag.
     pub(super) fn set_stage(&mut self) {
-        self.calm = true;
-        self.inspectors.all.iter_mut().for_each(|inspector| inspector.calm_surveys = 1);
         self.settle();
         self.wait("all groups raise their levels", SERVICE_MAX, |cluster| {
             let known = |place: usize| cluster.worlds[place].plan.initial_level();

@@ -39,8 +39,11 @@ impl Federation {
 
     pub(super) fn wait_in_order(&mut self) {
         let nodes = [follower(A), follower(C), follower(A), Address { group: A, node: 1 }];
-        let workers = nodes.map(|at| self.block(at, "BLPOP q{b} 0"));
-        workers.iter().for_each(|worker| self.hand_over("q{b}", worker, QUEUED));
+        // Now and then a node asks again while another one pops, and must keep its place.
+        for _ in 0..8 {
+            let workers = nodes.map(|at| self.block(at, "BLPOP q{b} 0"));
+            workers.iter().for_each(|worker| self.hand_over("q{b}", worker, QUEUED));
+        }
 
         let keys: Vec<String> = (0..40).map(|number| format!("idle{number}{{b}}")).collect();
         let block = |key| self.send_lines(follower(A), &format!("BLPOP {key} 0"));

@@ -1,0 +1,58 @@
+//! The scenario in which clients of A read long, cold values of B.
+
+use std::time::Duration;
+
+use nodesync_base::types::TieringMode;
+
+use super::stage::{A, B, HOLDS, follower};
+use crate::groups::federation::Federation;
+use crate::groups::state::links::Cut;
+use crate::state::residency::TierSettings;
+
+const KEYS: usize = 6;
+
+/// Four values exceed the working memory.
+const VALUE_LEN: usize = 70_000;
+
+/// Longer than the request time-out of A, and shorter than half of that of B.
+const SHORTAGE: Duration = Duration::from_secs(2);
+
+impl Federation {
+    pub(super) fn read_cold_values_of_other_group(&mut self) {
+        let all_cold =
+            TierSettings { mode: TieringMode::Always, spill_share: 4, ..TierSettings::default() };
+        self.act(B, |world| {
+            // In calm no operator changes these settings again.
+            world.calm = true;
+            (0..world.nodes.len()).for_each(|node| world.set_tier_settings(node, all_cold));
+        });
+        let value = "x".repeat(VALUE_LEN);
+        for key in 0..KEYS {
+            self.expect(B, &format!("SET long{key}{{b}} {value}"), "OK");
+        }
+        self.pass(Duration::from_secs(1));
+
+        // Each read loads its own copy, which must not count as a value that was replaced.
+        // The cut keeps the replies at B until it has counted them.
+        let until = self.now + Duration::from_millis(250);
+        self.links.cuts.push(Cut { from: B, nodes: u64::MAX, to: A, until });
+        let read = |key| self.send_lines(follower(A), &format!("GET long{key}{{b}}"));
+        let readers: Vec<_> = (0..KEYS).map(read).collect();
+        let replies: Vec<String> = readers.iter().map(|reader| self.reply(reader)).collect();
+        let whole = replies.iter().filter(|reply| reply.contains(&value)).count();
+        let refused = replies.iter().filter(|reply| reply.starts_with("TRYAGAIN")).count();
+        self.demand(HOLDS, "each reply is whole, or a refusal", whole + refused == replies.len());
+        self.demand(HOLDS, "a reader gets the value", whole > 0);
+
+        let processes = self.worlds[B].nodes.iter().filter_map(|node| node.process.as_ref());
+        let taken: Vec<_> = processes
+            .map(|process| process.writer.store())
+            .map(|store| store.working_memory().count(store.working_memory().max()))
+            .collect();
+        let reader = self.send_lines(follower(A), "MULTI; GET long0{b}; DEL none{b}; EXEC");
+        self.pass(SHORTAGE);
+        drop(taken);
+        let reply = self.reply(&reader);
+        self.demand(HOLDS, &format!("{reply:.80} has the whole value"), reply.contains(&value));
+    }
+}
