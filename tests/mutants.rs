@@ -3,27 +3,25 @@
 //! behind a switch. The source itself knows nothing of them.
 //!
 //! The first test checks that each file still fits the source. The second takes some minutes: it
-//! builds a copy of the simulator with all mistakes in it, and runs the seeds of
-//! tests/mutant_seeds.md.
+//! builds a copy of the simulator with all mistakes in it, and searches a seed that catches each.
+//! The search begins with the hint in tests/mutant_seeds.md.
 //!
 //! ```sh
 //! cargo test --test mutants -- --ignored
 //! ```
 //!
-//! `UPDATE_GOLDENFILES=1` looks for a seed for each mutant that its row does not find any more, and
-//! writes the table.
+//! `UPDATE_GOLDENFILES=1` writes the new hints into that table.
 
 #[path = "common/mutant_table.rs"]
 mod mutant_table;
-#[path = "common/other_build.rs"]
-mod other_build;
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use nodesync::testing::sim::Features;
+use nodesync_sim::Features;
 use rustix::process::{Pid, Signal, kill_process};
 
 use mutant_table::MutantTable;
@@ -31,20 +29,18 @@ use mutant_table::MutantTable;
 /// A mutant can make a run spin at one moment of virtual time. Its seed is given up after this.
 const HUNG_AFTER: Duration = Duration::from_secs(120);
 
-/// The switch, and a `main` that knows only `nodesync sim`, for the copy of the crate.
-const MAIN: &str = r#"
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+/// The end of the simulator's manifest in the copy.
+const RUNNER: &str = r#"
+[dependencies.mimalloc]
+workspace = true
 
-fn main() -> std::process::ExitCode {
-    #[derive(clap::Parser)]
-    enum Tool {
-        Sim(tools::sim::SimArgs),
-    }
-    let Tool::Sim(args) = clap::Parser::parse();
-    tools::sim::run(&args).expect("the test passes sound flags").into()
-}
+[[bin]]
+name = "runner"
+path = "../../tests/mutants/runner.rs"
+"#;
 
+/// The end of the lowest crate in the copy.
+const SWITCH: &str = r#"
 /// True if this mistake is switched on.
 pub fn planted(name: &str) -> bool {
     static ON: std::sync::OnceLock<String> = std::sync::OnceLock::new();
@@ -111,59 +107,70 @@ fn each_planted_mistake_fits_the_source_and_has_its_row() {
     assert_eq!(names, listed, "the rows of tests/mutant_seeds.md");
 }
 
-/// Copies a folder with all that is in it.
-fn copy(from: &Path, to: &Path) {
-    fs::create_dir_all(to).unwrap();
-    for entry in fs::read_dir(from).unwrap() {
-        let entry = entry.unwrap();
-        let (path, target) = (entry.path(), to.join(entry.file_name()));
-        if path.is_dir() {
-            copy(&path, &target);
-        } else {
-            fs::copy(&path, &target).unwrap();
+/// The content of a file in the copy. `file` is its path from the project's root.
+fn planted_content(file: &Path, mutants: &[Mutant]) -> Vec<u8> {
+    let mut content = fs::read(root().join(file)).unwrap();
+    let base = if file.starts_with("src/base") { "crate" } else { "nodesync_base" };
+    for Mutant { name, right, wrong, .. } in mutants.iter().filter(|it| file == &it.file) {
+        let text = String::from_utf8(content).unwrap();
+        assert!(text.contains(right), "{name}: another mutant has changed its right lines");
+        let wrong = wrong.replace("planted(", &format!("{base}::planted("));
+        content = text.replacen(right, &wrong, 1).into_bytes();
+    }
+    match file.to_str() {
+        Some("src/base/lib.rs") => content.extend(SWITCH.bytes()),
+        Some("src/sim/Cargo.toml") => content.extend(RUNNER.bytes()),
+        _ => {}
+    }
+    content
+}
+
+/// Brings a file or a folder of the copy up to date. Cargo then rebuilds only what has changed.
+fn update(copy: &Path, path: &Path, mutants: &[Mutant]) {
+    let (from, to) = (root().join(path), copy.join(path));
+    if from.is_dir() {
+        fs::create_dir_all(&to).unwrap();
+        let entries = fs::read_dir(from).unwrap().chain(fs::read_dir(to).unwrap());
+        let names: BTreeSet<_> = entries.map(|entry| entry.unwrap().file_name()).collect();
+        names.iter().for_each(|name| update(copy, &path.join(name), mutants));
+    } else if from.exists() {
+        let content = planted_content(path, mutants);
+        if !fs::read(&to).is_ok_and(|former| former == content) {
+            fs::write(to, content).unwrap();
         }
+    } else if to.is_dir() {
+        fs::remove_dir_all(to).unwrap();
+    } else {
+        fs::remove_file(to).unwrap();
     }
 }
 
-/// Builds the simulator with all mistakes in it, each behind its switch: the program.
+/// Builds the simulator and the crates below it with all mistakes. Returns the runner.
 fn build(mutants: &[Mutant]) -> PathBuf {
-    let work = Path::new(env!("CARGO_TARGET_TMPDIR")).join("mutants");
-    let _ = fs::remove_dir_all(work.join("source"));
-    for folder in ["src", "benches", "packaging/quick"] {
-        copy(&root().join(folder), &work.join("source").join(folder));
+    let copy = Path::new(env!("CARGO_TARGET_TMPDIR")).join("mutants");
+    for path in ["src", "benches", "tests/mutants", "Cargo.toml", "Cargo.lock"] {
+        update(&copy, Path::new(path), mutants);
     }
-    for file in ["Cargo.toml", "Cargo.lock", "build.rs"] {
-        fs::copy(root().join(file), work.join("source").join(file)).unwrap();
-    }
-    for Mutant { file, right, wrong, .. } in mutants {
-        let path = work.join("source").join(file);
-        let text = fs::read_to_string(&path).unwrap().replacen(right.as_str(), wrong, 1);
-        let import = "\nuse crate::planted;\n";
-        let text = if text.contains(import) { text } else { with_import(&text, import) };
-        fs::write(&path, text).unwrap();
-    }
-    let lib = work.join("source/src/lib.rs");
-    let text = fs::read_to_string(&lib).unwrap();
-    // The library becomes the program, because rustc then optimizes only what `main` reaches.
-    fs::write(lib.with_file_name("main.rs"), format!("#![allow(unused)]\n{text}{MAIN}")).unwrap();
-    fs::remove_file(lib).unwrap();
-    let optimized = ["--config=profile.dev.package.nodesync.opt-level=1"];
-    other_build::build(&work.join("source"), "mutants", &optimized).join("debug/nodesync")
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args(["build", "--quiet", "--offline", "--package", "nodesync-sim", "--bin", "runner"]);
+    cargo.arg("--manifest-path").arg(copy.join("Cargo.toml"));
+    // In the project's own target directory, the mutated crates would replace the real ones.
+    cargo.env("CARGO_TARGET_DIR", copy.join("target")).current_dir(root());
+    assert!(cargo.status().unwrap().success(), "the copy does not build");
+    copy.join("target/debug/runner")
 }
 
-/// Puts an import in front of the first one.
-fn with_import(text: &str, import: &str) -> String {
-    let at = text.find("\nuse ").expect("the file has imports");
-    format!("{}{import}{}", &text[..at], &text[at + 1..])
-}
-
-/// Runs a seed with a mutant. Returns the invariant that it breaks, if any.
-fn broken(program: &Path, mutant: &Mutant, seed: u64, features: Features) -> Option<String> {
-    let (name, groups) = (&mutant.name, &mutant.groups);
+/// Makes a run of a mutant, with the mistake `name`. Returns the invariant that it breaks, if any.
+fn broken(
+    program: &Path,
+    mutant: &Mutant,
+    name: &str,
+    seed: u64,
+    features: Features,
+) -> Option<String> {
     let child = Command::new(program)
-        .args(["sim", "--seeds", &format!("{seed}..{seed}"), "--features", &features.to_string()])
-        .args(["--groups", groups])
-        .args(mutant.scenario.iter().flat_map(|name| ["--scenario", name]))
+        .args([&seed.to_string(), &features.to_string(), &mutant.groups])
+        .args(&mutant.scenario)
         .env("NODESYNC_PLANTED", name)
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -172,21 +179,12 @@ fn broken(program: &Path, mutant: &Mutant, seed: u64, features: Features) -> Opt
     let (pid, (ended, end)) = (Pid::from_child(&child), crossbeam_channel::bounded(1));
     std::thread::spawn(move || ended.send(child.wait_with_output().unwrap()));
     let Ok(output) = end.recv_timeout(HUNG_AFTER) else {
-        // SIGTERM would wait for the end of the run.
         kill_process(pid, Signal::KILL).unwrap();
         eprintln!("{name}, seed {seed}: no end within {HUNG_AFTER:?}");
         return None;
     };
-    let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-    match output.status.code() {
-        // The run has passed, or its history was too hard to decide.
-        Some(0 | 3) => None,
-        Some(1) => {
-            let label = format!("  seed {seed}: ");
-            text.lines().find_map(|line| line.strip_prefix(&label)).map(str::to_owned)
-        }
-        other => panic!("{name}, seed {seed}: exit {other:?}: {text}"),
-    }
+    assert!(output.status.success(), "{name}, seed {seed}: {output:?}");
+    Some(String::from_utf8(output.stdout).unwrap()).filter(|invariant| !invariant.is_empty())
 }
 
 #[test]
@@ -194,10 +192,17 @@ fn broken(program: &Path, mutant: &Mutant, seed: u64, features: Features) -> Opt
 fn each_planted_mistake_is_found_by_the_simulator() {
     let mutants = mutants();
     let program = build(&mutants);
-    let unchanged = Command::new(&program).args(["sim", "--seeds", "0..3"]).output().unwrap();
-    assert!(unchanged.status.success(), "without a mutant nothing is wrong: {unchanged:?}");
     MutantTable::read("planted").check(|row, seed| {
         let mutant = mutants.iter().find(|mutant| mutant.name == row.name).unwrap();
-        broken(&program, mutant, seed, row.features)
+        let found = broken(&program, mutant, &mutant.name, seed, row.features)?;
+        // A run that also fails without the mistake proves nothing about it.
+        if found == row.invariant {
+            assert_eq!(
+                broken(&program, mutant, "none", seed, row.features),
+                None,
+                "seed {seed} fails without {row:?}"
+            );
+        }
+        Some(found)
     });
 }

@@ -8,8 +8,8 @@
 //!
 //! A failing seed prints the command that replays it. For longer runs `NODESYNC_SEEDS=1000..4999`
 //! chooses further seeds, and `NODESYNC_SIM_SECONDS=3600` the time for fresh ones. The table in
-//! `tests/mutant_seeds.md` says which seed catches which mutant; `UPDATE_GOLDENFILES=1`
-//! finds new seeds for it.
+//! `tests/mutant_seeds.md` hints at a seed for each mutant; `UPDATE_GOLDENFILES=1` writes the
+//! hints that a search has found.
 
 #[path = "common/mutant_table.rs"]
 mod mutant_table;
@@ -22,10 +22,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
-use nodesync::testing::name_of;
-use nodesync::testing::sim::{
+use nodesync_sim::{
     Coverage, Fault, Feature, Features, Mutant, NO_PANIC, Options, Report, Scenario, TraceDetail,
-    run,
+    name_of, run,
 };
 use parking_lot::Mutex;
 
@@ -51,9 +50,6 @@ const REPLAYS_MAX: usize = 15;
 
 /// This many missing pairs are searched in runs with few other features.
 const LAST_PAIRS: usize = 20;
-
-/// Seed of the short run of two groups.
-const SHORT_GROUP_SEED: u64 = 1;
 
 /// Seeds of the long runs with three groups.
 const THREE_GROUP_SEEDS: RangeInclusive<u64> = 0..=3;
@@ -184,6 +180,7 @@ fn a_few_short_runs_keep_the_promises_and_take_every_path() {
 }
 
 #[test]
+#[ignore = "long: .ci/run"]
 fn scripts_on_busy_keys_are_delegated_or_claim_them() {
     let paths: [Path; 2] = [
         ("a node has claimed keys for its scripts", |c| c.claims),
@@ -193,6 +190,7 @@ fn scripts_on_busy_keys_are_delegated_or_claim_them() {
 }
 
 #[test]
+#[ignore = "long: .ci/run"]
 fn workers_at_all_nodes_share_jobs() {
     // Shares are judged only if no message is late.
     let options = Options { nodes: Some(3), gentle: true, ..short(Duration::ZERO, "none") };
@@ -201,11 +199,13 @@ fn workers_at_all_nodes_share_jobs() {
 }
 
 #[test]
+#[ignore = "long: .ci/run"]
 fn slow_scripts_and_functions_keep_the_promises_while_loops_delay_commits() {
     take_paths("functions,slow-scripts,commit-delays", &[]);
 }
 
 #[test]
+#[ignore = "long: .ci/run"]
 fn documents_keep_the_promises_while_memory_is_short_and_caches_evict() {
     take_paths("json,maxmemory,eviction,bursts", &[("a cache was filled", |c| c.cache_fills)]);
 }
@@ -278,6 +278,7 @@ fn nodes_with_different_residencies_agree_and_hold_more_data_than_memory() {
 }
 
 #[test]
+#[ignore = "long: .ci/run"]
 fn damaged_values_are_healed_from_peers() {
     // No other fault strikes: a disk is damaged only while all its peers are sound.
     let options = Options {
@@ -293,6 +294,7 @@ fn damaged_values_are_healed_from_peers() {
 }
 
 #[test]
+#[ignore = "long: .ci/run"]
 fn an_entry_that_no_member_can_read_is_given_up() {
     for nodes in [1, 3] {
         let options = Options {
@@ -313,6 +315,7 @@ fn members_take_turns_for_long_requests() {
 }
 
 #[test]
+#[ignore = "long: .ci/run"]
 fn indexes_equal_the_data_and_queries_wait_for_builds() {
     let paths: [Path; 2] = [
         ("an index was compared", |c| c.indexes_compared),
@@ -332,6 +335,7 @@ fn destinations_are_the_aggregations_of_their_sources() {
 }
 
 #[test]
+#[ignore = "long: .ci/run"]
 fn cursors_and_drops_in_batches_miss_no_document() {
     take_paths("search-batches", &[]);
 }
@@ -342,6 +346,7 @@ fn an_index_from_the_cache_equals_a_built_one() {
 }
 
 #[test]
+#[ignore = "long: .ci/run"]
 fn hybrid_queries_fuse_the_ranks_of_one_state() {
     take_paths("hybrid-search", &[]);
 }
@@ -366,6 +371,12 @@ fn low_and_high_seeds_draw_exactly_the_allowed_pairs() {
         let drawn = (first..first + 1_000).flat_map(|seed| pairs_of(options.features_of(seed)));
         assert_eq!(drawn.collect::<BTreeSet<_>>(), allowed_pairs(groups), "from seed {first}");
     }
+}
+
+#[test]
+fn the_names_of_behaviour_that_is_always_on_are_accepted() {
+    let named = "timely-reads,wake-ups,json,commit-broadcasts,thrifty-reads".parse();
+    assert_eq!(named, Ok(Features::NONE.with(Feature::Json)));
 }
 
 #[test]
@@ -437,22 +448,6 @@ fn the_promises_hold_for_further_seeds() {
 }
 
 #[test]
-#[ignore = "long: .ci/run"]
-fn seeds_that_have_failed_pass() {
-    for line in include_str!("simulation_finds.txt").lines().filter(|it| !it.starts_with('#')) {
-        let (seed, groups, features) = match line.split(' ').collect::<Vec<_>>()[..] {
-            ["--seed", seed, "--features", features] => (seed, "1", features),
-            ["--seed", seed, "--groups", groups, "--features", features] => {
-                (seed, groups, features)
-            }
-            _ => panic!("a find has a seed, perhaps groups, and features: {line}"),
-        };
-        let options = Options { features: Some(features.parse().unwrap()), ..Options::default() };
-        run_seed(seed.parse().unwrap(), &of_groups(groups.parse().unwrap(), options));
-    }
-}
-
-#[test]
 #[ignore = "long: .ci/nightly"]
 fn the_promises_hold_for_fresh_seeds() {
     let _alone = PROCESSORS.lock();
@@ -493,6 +488,10 @@ const GROUP_PATHS: [&str; 23] = [
     "users added",
 ];
 
+fn has_moved(report: &Report) -> bool {
+    report.coverage.groups.0.contains_key("portions owned with keys")
+}
+
 fn of_groups(groups: usize, options: Options) -> Options {
     Options { groups, ..options }
 }
@@ -500,16 +499,14 @@ fn of_groups(groups: usize, options: Options) -> Options {
 #[test]
 fn a_short_run_of_two_groups_moves_keys_and_replays_exactly() {
     let options = of_groups(2, short(Duration::ZERO, "cluster-feed"));
-    let report = || run(SHORT_GROUP_SEED, &options).unwrap_or_else(|broken| panic!("{broken}"));
-    let first = report();
-    assert!(first.coverage.groups.0.contains_key("portions owned with keys"), "{first:?}");
-    assert_eq!(first.trace_hash, report().trace_hash);
+    let mut runs = PATH_SEEDS.map(|seed| (seed, run_seed(seed, &options)));
+    let (seed, first) = runs.find(|(_, report)| has_moved(report)).expect("keys move");
+    assert_eq!(first.trace_hash, run_seed(seed, &options).trace_hash);
 }
 
 #[test]
 #[ignore = "long: .ci/run"]
 fn several_groups_exercise_every_pair_of_features_and_take_every_path() {
-    let has_moved = |it: &Report| it.coverage.groups.0.contains_key("portions owned with keys");
     let reports = [exercise_pairs(2, has_moved), run_range(THREE_GROUP_SEEDS, 3)].concat();
     let further = PATH_SEEDS.map(|seed| run_seed(seed, &of_groups(2, Options::default())));
     let mut missed = GROUP_PATHS.to_vec();
@@ -554,7 +551,7 @@ fn each_scenario_has_its_result_for_further_seeds() {
 #[ignore = "long: .ci/run"]
 fn a_node_keeps_its_turn_while_another_one_pops() {
     let options = Options { scenario: Some(Scenario::WaitOrder), ..Options::default() };
-    run_seed(15, &options);
+    run_seeds(1, &options, |seed| seed <= 4);
 }
 
 #[test]
@@ -566,6 +563,7 @@ fn a_group_that_reports_no_element_is_found() {
 }
 
 #[test]
+#[ignore = "long: .ci/run"]
 fn a_seed_replays_exactly_with_its_features_named() {
     let options = Options { trouble: Duration::from_millis(500), ..Options::default() };
     let hash = |seed, features| run_seed(seed, &Options { features, ..options.clone() }).trace_hash;
@@ -629,6 +627,18 @@ fn broken_by(row: &Row, seed: u64) -> Option<String> {
     let mutant = Mutant::from_str(&row.name, false).unwrap();
     // Few seeds draw the cases in which these bugs show.
     let scenario = match mutant {
+        Mutant::RetryAtNewOwner => Some(Scenario::RetryAfterMove),
+        Mutant::ArrivalNotAwaited => Some(Scenario::FeedAcrossMove),
+        Mutant::OlderCopiesMet => Some(Scenario::OlderCopy),
+        Mutant::ForeignersMet => Some(Scenario::ForeignDirectory),
+        Mutant::RestoredOwner => Some(Scenario::RestoredAfterMoves),
+        Mutant::ForgottenVote => Some(Scenario::PowerCuts),
+        Mutant::UnsyncedDirectory => Some(Scenario::PowerCuts),
+        Mutant::ForgottenRequests => Some(Scenario::PowerCuts),
+        Mutant::ForgottenWrites => Some(Scenario::PowerCuts),
+        Mutant::ReadyAtOnce => Some(Scenario::PowerCuts),
+        Mutant::PlaceKept => Some(Scenario::AbandonedPop),
+        Mutant::MapBelieved => Some(Scenario::ReadAfterMove),
         Mutant::AbortByTimeOut => Some(Scenario::Snapshots),
         Mutant::BranchAboveLevel => Some(Scenario::OlderCommands),
         Mutant::ReadPastLock => Some(Scenario::DeciderDown),

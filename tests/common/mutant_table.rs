@@ -1,25 +1,27 @@
-//! The tables of mutants in tests/mutant_seeds.md: for each mutant the run that catches it,
-//! and the invariant that it breaks there. Two test binaries have one each.
+//! The tables of mutants in tests/mutant_seeds.md: for each mutant the invariant that it breaks,
+//! and a hint at a seed that shows it. Two test binaries have one each.
 
 use std::fmt::Write as _;
 use std::fs;
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use nodesync::testing::sim::Features;
+use nodesync_sim::Features;
 use parking_lot::Mutex;
 
 const HEAD: &str = "| mutant | seed | features | invariant |\n|---|---|---|---|\n";
 
-/// One of this many seeds must catch a mutant. (Figure 8 of the Raft paper is rare.)
-const SEEDS: u64 = 3_000;
+/// If the hint misses, one of the seeds below this one must catch the mutant.
+const SEEDS: u64 = 200;
 
 /// A mutant, and the run in which it breaks its invariant.
 #[derive(Debug)]
 pub struct Row {
     pub name: String,
-    pub seed: u64,
+    /// The seed that is tried first.
+    hint: u64,
     pub features: Features,
-    invariant: String,
+    pub invariant: String,
 }
 
 /// One table, with the rest of its document.
@@ -48,42 +50,47 @@ impl MutantTable {
     }
 
     /// Checks that each mutant breaks its invariant. `broken` runs a row at a seed and returns the
-    /// invariant that has failed. `UPDATE_GOLDENFILES=1` finds another seed for a row that needs
-    /// one, but never accepts another invariant.
+    /// invariant that has failed. If a hint misses, this searches other seeds and prints the new
+    /// hint, which `UPDATE_GOLDENFILES=1` writes. It never accepts another invariant.
     ///
     /// # Panics
     /// If a mutant does not break its invariant.
     pub fn check(mut self, broken: impl Fn(&Row, u64) -> Option<String> + Sync) {
-        let may_update = std::env::var_os("UPDATE_GOLDENFILES").is_some();
-        let other_seeds = 0..if may_update { SEEDS } else { 0 };
         let (rows, missed) = (Mutex::new(self.rows.iter_mut()), Mutex::new(Vec::new()));
         // A run has one thread, so each processor takes the next row.
         let work = || {
             while let Some(row) = { rows.lock().next() } {
-                let mut seeds = [row.seed].into_iter().chain(other_seeds.clone());
+                let hint = row.hint;
+                let mut seeds = [hint].into_iter().chain((0..SEEDS).filter(|seed| *seed != hint));
                 match seeds.find(|seed| broken(row, *seed).as_ref() == Some(&row.invariant)) {
-                    Some(seed) => row.seed = seed,
+                    Some(seed) if seed == hint => {}
+                    Some(seed) => {
+                        // `cargo test` would hide the output of a macro.
+                        writeln!(std::io::stderr(), "{}: the new hint is {seed}", row.name)
+                            .unwrap();
+                        row.hint = seed;
+                    }
                     None => missed.lock().push(format!("{row:?}")),
                 }
             }
         };
         let workers = std::thread::available_parallelism().map_or(2, usize::from);
         std::thread::scope(|scope| (0..workers).for_each(|_| _ = scope.spawn(work)));
-        if may_update {
+        if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
             self.write();
         }
         let missed = missed.into_inner().join("\n");
         assert!(
             missed.is_empty(),
-            "not caught (UPDATE_GOLDENFILES=1 tries other seeds):\n{missed}"
+            "{SEEDS} seeds miss these mutants: a check is lost, or they need scenarios:\n{missed}"
         );
     }
 
     /// Writes the document with its rows as they are now.
     fn write(&self) {
         let mut rows = String::new();
-        for Row { name, seed, features, invariant } in &self.rows {
-            writeln!(rows, "| `{name}` | {seed} | {features} | {invariant} |").unwrap();
+        for Row { name, hint, features, invariant } in &self.rows {
+            writeln!(rows, "| `{name}` | {hint} | {features} | {invariant} |").unwrap();
         }
         fs::write(&self.path, [self.before.as_str(), &rows, &self.behind].concat()).unwrap();
     }
@@ -96,7 +103,7 @@ fn row(line: &str) -> Row {
     };
     Row {
         name: mutant.trim_matches('`').to_owned(),
-        seed: seed.parse().unwrap(),
+        hint: seed.parse().unwrap(),
         features: features.parse().unwrap(),
         invariant: invariant.to_owned(),
     }

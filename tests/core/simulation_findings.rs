@@ -3,11 +3,12 @@
 
 use nodesync::commands::{ChangeMembers, Command, FlushAll};
 use nodesync::replica::{
-    Alarm, Append, AppendAck, Apply, Envelope, HardState, Heartbeat, Input, Message, Pull,
-    Recovered, RoleName, Settings, Standing, WalRecord,
+    Alarm, Append, AppendAck, Apply, DiskSpace, Envelope, HardState, Heartbeat, Input, Message,
+    Pull, Recovered, RoleName, Settings, Standing, TombstoneMemory, WalRecord,
 };
 use nodesync::types::{
-    Entry, MemberChange, Members, Payload, Proposal, RequestId, SnapshotMeta, Stamp, Version, Write,
+    Entry, Evictable, MemberChange, Members, Payload, Proposal, RequestId, SnapshotMeta, Stamp,
+    Version, Write,
 };
 
 use super::test_replica::{LEADER, PEER, TestReplica, VOTER};
@@ -222,4 +223,74 @@ fn the_claim_of_a_node_that_is_being_removed_does_not_stand_for_that_of_a_member
         _ => None,
     };
     assert_eq!(payloads(&node).filter_map(floor).max(), Some(0));
+}
+
+fn measure_tombstones(node: &mut TestReplica, tombstones: TombstoneMemory) {
+    node.step(Input::StoreMeasured {
+        bytes: 0,
+        data: 0,
+        indexes: 0,
+        tombstones,
+        copy_reserve: 0,
+        tier: None,
+        evictable: Evictable::Off,
+        applied: SNAPSHOT.index,
+    });
+}
+
+#[test]
+fn the_reserve_of_the_disk_has_space_for_the_history_of_deletions() {
+    const HISTORY_BYTES: u64 = 800_000;
+    let (mut node, free) = (leader(Vec::new()), 10_000_000);
+    let space = DiskSpace {
+        free,
+        for_snapshot: free,
+        usable: free,
+        without_data: free,
+        sealed: 0,
+        snapshot: 0,
+        segment: 1_000,
+    };
+    node.step(Input::DiskMeasured(Some(space)));
+    let [without, with] = [0, HISTORY_BYTES].map(|snapshot_bytes| {
+        measure_tombstones(&mut node, TombstoneMemory { snapshot_bytes, ..Default::default() });
+        node.replica.status().disk_headroom.unwrap()
+    });
+    assert!(with + HISTORY_BYTES <= without, "{with} {without}");
+}
+
+#[test]
+fn the_drained_claim_reaches_a_tombstone_that_is_ahead_of_the_clock() {
+    let (mut node, latest) = (leader(Vec::new()), Version::new(1 << 40, Version::LOG));
+    let [before, after] = [Version::default(), latest].map(|latest| {
+        let tombstones = TombstoneMemory { bytes: 2 << 20, latest, ..Default::default() };
+        measure_tombstones(&mut node, tombstones);
+        for _ in 0..3 {
+            propose(&mut node);
+            node.hear(VOTER, 2, Message::AppendAck(AppendAck::Matched(node.replica.status().last)));
+            node.raise(Alarm::Heartbeat);
+        }
+        let claims = node.sent.iter().filter_map(|sent| match &sent.message {
+            Message::Heartbeat(heartbeat) => Some(heartbeat.drained),
+            _ => None,
+        });
+        claims.max().unwrap()
+    });
+    assert!(before < latest && latest <= after, "{before:?} {after:?}");
+}
+
+#[test]
+fn a_restarted_follower_is_probed_although_its_killed_process_has_acknowledged_all() {
+    let mut node = leader(Vec::new());
+    propose(&mut node);
+    let last = node.replica.status().last;
+    node.hear(PEER, 2, Message::AppendAck(AppendAck::Matched(last)));
+    node.now += 2 * Settings::new(LEADER, Vec::new()).election_timeout;
+    // Only the new process has verified nothing.
+    for (matched, expected) in [(last, (last, "replicate")), (0, (0, "probe"))] {
+        let heartbeat =
+            Heartbeat { leader: Some(LEADER), admitted: true, last, matched, ..Default::default() };
+        node.hear(PEER, 2, Message::Heartbeat(heartbeat));
+        assert_eq!(node.progress(), Some(expected));
+    }
 }

@@ -1,0 +1,25 @@
+//! The program that `tests/mutants.rs` adds to its copy of the simulator. It makes one run, and
+//! prints the invariant that the run breaks, if any.
+
+use clap::Parser;
+use nodesync_sim::{Features, Options, Scenario, TraceDetail, run};
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+#[derive(Parser)]
+struct Args {
+    seed: u64,
+    features: Features,
+    groups: usize,
+    scenario: Option<Scenario>,
+}
+
+fn main() {
+    let Args { seed, features, groups, scenario } = Args::parse();
+    let (features, trace) = (Some(features), TraceDetail::Last(0));
+    let options = Options { features, groups, scenario, trace, ..Options::default() };
+    if let Err(violation) = run(seed, &options) {
+        print!("{}", violation.invariant);
+    }
+}
