@@ -10,8 +10,7 @@ use std::cmp::Ordering;
 
 use bytes::Bytes;
 
-pub(crate) use values::geohash_of;
-pub use values::{Misfit, Tags, Values};
+pub use values::{INDEXED_LEN_MAX, Misfit, Tags, Values, geohash_of};
 
 use nodesync_base::codec::pieces;
 use nodesync_base::types::{Record, UnixTime};

@@ -22,9 +22,8 @@ mod time;
 
 use bytes::Bytes;
 
-pub(crate) use datum::LIST_DEPTH_MAX;
-pub use datum::{Datum, canonical};
-pub(crate) use functions::MATCHED_TERMS_MAX;
+pub use datum::{Datum, LIST_DEPTH_MAX, canonical, print_number};
+pub use functions::MATCHED_TERMS_MAX;
 pub use parser::MATCHED_TERMS;
 
 use nodesync_base::codec::{ByteForm, Malformed, Reader};
