@@ -23,8 +23,8 @@
 //!
 //! # The crates
 //!
-//! The crate `nodesync-NAME` lies in `src/NAME`. Its `lib.rs` says what it is for and where to
-//! begin. A crate may also use the crates that those in its last column use.
+//! Each crate is a folder: `nodesync-raft` lies in `src/raft`. Its `lib.rs` says what it is for and
+//! where to begin. A crate may also use the crates that those in its last column use.
 //!
 //! | crate | holds | uses |
 //! |---|---|---|

@@ -96,6 +96,7 @@ fn missing(words: &[String]) -> Vec<String> {
                     }
                     "--profile" => manifest.contains(&format!("[profile.{name}]")),
                     "--features" => manifest.contains(&format!("\n{name} = [")),
+                    "-p" if name == "nodesync" => true,
                     "-p" if manifest.contains(&format!("\n{name} = {{ path")) => true,
                     _ => benches.contains(&format!("name = \"{name}\"")),
                 };
