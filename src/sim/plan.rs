@@ -402,8 +402,8 @@ fn draw_limits(any: &mut impl FnMut(&[u64]) -> u64) -> Limits {
     }
 }
 
-/// The plan of a group in a scenario: three sound nodes without clients. Only short delays remain
-/// of the plan that the seed has drawn.
+/// The plan of a group in a scenario: three sound members without clients. Only short delays
+/// remain of the plan that the seed has drawn.
 pub fn for_scenario(drawn: Plan, scenario: Scenario, place: usize) -> Plan {
     let mut settings = Settings {
         snapshot_log_bytes: if scenario == Scenario::Snapshots { 10_000 } else { 1 << 20 },
@@ -440,7 +440,7 @@ pub fn for_scenario(drawn: Plan, scenario: Scenario, place: usize) -> Plan {
     let old_release = old_level.map(|level| OldRelease { level, until: Duration::MAX });
     let is_impatient = scenario == Scenario::ColdReplies && place == 0;
     Plan {
-        nodes: 3,
+        nodes: if scenario == Scenario::RivalChanges { 5 } else { 3 },
         founders: 3,
         old_releases: Vec::from_iter(old_release),
         flushes_documents: drawn.flushes_documents || scenario == Scenario::LateUpgrade,

@@ -85,6 +85,8 @@ pub enum Scenario {
     Publication,
     /// With keyspace notifications, a message leaves before another group does a later write.
     PipelinedMessages,
+    /// The messages of PUBLISH, transactions and scripts keep their order in each mix of three.
+    MixedMessages,
     /// Eventual commands between writes are served past locks, and while either group is down.
     PipelinedEventual,
     /// A slot moves although a member needs seconds to drain, and no freeze lasts for long.
@@ -129,6 +131,14 @@ pub enum Scenario {
     AbandonedPop,
     /// Votes, snapshots and synced eventual writes survive power cuts. No start shows an old state.
     PowerCuts,
+    /// A script whose entry times out does not run again.
+    ScriptTimeOut,
+    /// An eventual INCR counts on from its session's write, which is not in the log yet.
+    UndrainedWrite,
+    /// Of two changes that build on the same list of members, only the first one counts.
+    RivalChanges,
+    /// Two nodes campaign in the same term.
+    SplitVote,
 }
 
 /// The promise of a scenario that its script has reached the case which it is about.

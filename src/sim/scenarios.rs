@@ -3,18 +3,19 @@
 
 use std::time::Duration;
 
-use nodesync_base::types::Level;
-use nodesync_raft::replica::Input;
+use nodesync_base::types::{Level, MemberChange};
+use nodesync_raft::replica::{Envelope, Input, Message};
 
 use crate::checks::ending::SERVICE_MAX;
 use crate::clients::requests::take_all;
+use crate::linearizability::Seen;
 use crate::options::Options;
 use crate::report::Report;
 use crate::scenario::{HOLDS, OCCURS, Scenario};
 use crate::state::Death;
 use crate::world::World;
 
-/// The places of the three nodes.
+/// The places of the three founders.
 const FOLLOWER: usize = 0;
 const SUCCESSOR: usize = 1;
 const LEADER: usize = 2;
@@ -39,6 +40,10 @@ impl World {
             Scenario::DelegationFailover => self.delegate_to_dying_leader(),
             Scenario::AbandonedPop => self.leave_during_pop(),
             Scenario::PowerCuts => self.cut_power_twice(),
+            Scenario::ScriptTimeOut => self.let_script_time_out(),
+            Scenario::UndrainedWrite => self.increment_undrained_write(),
+            Scenario::RivalChanges => self.add_two_members_at_once(),
+            Scenario::SplitVote => self.split_the_vote(),
             _ => unreachable!("{scenario:?} has several groups"),
         }
         self.live(options)
@@ -181,7 +186,8 @@ impl World {
     }
 
     fn cut_power_twice(&mut self) {
-        self.spoil_disk(FOLLOWER);
+        self.expect(LEADER, "XADD stream 1 f v", r#""1-0""#);
+        self.expect(LEADER, "XGROUP CREATE stream g $", "OK");
         // No later request of this process lets the nodes forget this one.
         self.expect(FOLLOWER, "INCR counter", "1");
         self.step(FOLLOWER, vec![Input::TakeSnapshot]);
@@ -190,12 +196,66 @@ impl World {
         self.expect(LEADER, "INCR counter", "2");
         self.start(FOLLOWER);
         self.expect(FOLLOWER, "WITH eventual GET counter", r#""2""#);
+        self.wait("all nodes agree", SERVICE_MAX, World::all_agree);
+        self.compare_states();
 
         self.cut_power(SUCCESSOR);
         self.cut_power(LEADER);
         self.expect(FOLLOWER, "WITH eventual SET key 1", "OK");
         self.pass(ELECTIONS);
         self.cut_power(FOLLOWER);
+    }
+
+    fn let_script_time_out(&mut self) {
+        self.stall_apply(FOLLOWER, true);
+        let client =
+            self.send_from_new_client(FOLLOWER, "EVAL return(redis.call('INCR',KEYS[1])) 1 key");
+        self.pass(self.plan.request_timeout + 5 * MOMENT);
+        self.stall_apply(FOLLOWER, false);
+        self.expect_reply(client, "UNKNOWN");
+        self.expect(FOLLOWER, "GET key", r#""1""#);
+    }
+
+    fn increment_undrained_write(&mut self) {
+        let client = self.add_reader(FOLLOWER);
+        self.expect_of(client, "CONSISTENCY eventual", "OK");
+        // The leader drains a write after some milliseconds, so the INCR is usually first.
+        for key in 0..5 {
+            let lines = [format!("SET key{key} 5"), format!("INCR key{key}")];
+            let reply = self.pipeline(client, &lines).pop();
+            if reply != Some(Ok(Seen::Integer(6))) {
+                self.fail(HOLDS, format!("the reply is {reply:?}, not 6"));
+            }
+        }
+    }
+
+    fn add_two_members_at_once(&mut self) {
+        let before = self.oracle.commits();
+        for (asked, newcomer) in [(LEADER, LEADER + 1), (SUCCESSOR, LEADER + 2)] {
+            let (id, directory) = (self.nodes[newcomer].id, self.nodes[newcomer].incarnation);
+            let change =
+                MemberChange::Add { id, directory, address: String::new(), is_standby: false };
+            self.ask_for_change(asked, &change);
+        }
+        self.demand_case("both changes are proposed", self.coverage.changes == 2);
+        self.run_to(MOMENT, |world| world.oracle.commits() >= before + 2);
+        // The next change shows the list that the leader goes by.
+        self.ask_for_change(LEADER, &MemberChange::Remove(self.nodes[FOLLOWER].id));
+        self.pass(ELECTIONS);
+    }
+
+    /// The leader hands over to both followers at once, as if an earlier attempt had been held up.
+    fn split_the_vote(&mut self) {
+        let (from, term) = (self.nodes[LEADER].id, self.nodes[LEADER].disk.synced.hard.term);
+        let candidates = [FOLLOWER, SUCCESSOR].map(|node| self.nodes[node].id);
+        for to in candidates {
+            let envelope = Envelope { from, to, term, message: Message::Campaign };
+            self.step(self.position(to), vec![Input::Message(envelope)]);
+        }
+        self.pass(ELECTIONS);
+        let have_run =
+            candidates.iter().all(|id| self.oracle.votes.get(&(*id, term + 1)) == Some(id));
+        self.demand_case("both nodes vote for themselves", have_run);
     }
 
     fn cut_power(&mut self, node: usize) {
@@ -225,7 +285,8 @@ impl World {
 
     fn await_level(&mut self, level: Level) {
         self.wait("the feature level rises", SERVICE_MAX, |it| it.oracle.members.level() == level);
-        self.wait_for_idle_logs();
+        self.wait("the highest founder leads", SERVICE_MAX, |it| it.leader() == Some(LEADER));
+        self.pass(5 * MOMENT);
     }
 
     fn pass(&mut self, time: Duration) {

@@ -265,7 +265,8 @@ fn the_drained_claim_reaches_a_tombstone_that_is_ahead_of_the_clock() {
     let [before, after] = [Version::default(), latest].map(|latest| {
         let tombstones = TombstoneMemory { bytes: 2 << 20, latest, ..Default::default() };
         measure_tombstones(&mut node, tombstones);
-        for _ in 0..3 {
+        // The claim follows the ticks a second late.
+        for _ in 0..30 {
             propose(&mut node);
             node.hear(VOTER, 2, Message::AppendAck(AppendAck::Matched(node.replica.status().last)));
             node.raise(Alarm::Heartbeat);

@@ -103,6 +103,11 @@ impl Federation {
             steps: 0,
             coverage: GroupCoverage::default(),
         };
+        // A script takes the place of operators and inspectors.
+        if options.scenario.is_some() {
+            cluster.calm = true;
+            cluster.inspectors.all.iter_mut().for_each(|inspector| inspector.calm_surveys = 1);
+        }
         for place in 0..groups {
             let mut plan = cluster.plan.draw_group(&mut cluster.rng, options);
             plan.enable(features, seed, Some(place));

@@ -65,7 +65,7 @@ impl World {
     }
 
     /// Asks a node for a change of the members.
-    pub(super) fn ask_for_change(&mut self, asked: usize, change: &MemberChange) {
+    pub fn ask_for_change(&mut self, asked: usize, change: &MemberChange) {
         let now = self.local(asked);
         let commands = self.nodes[asked].process.as_ref().and_then(|process| {
             let replica = process.shell.replica();

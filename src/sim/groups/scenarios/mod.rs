@@ -45,8 +45,6 @@ use crate::scenario::Scenario;
 impl Federation {
     /// The whole run of a scenario. A broken promise is in the `failure` of a world afterwards.
     pub fn play(&mut self, scenario: Scenario) -> Report {
-        self.calm = true;
-        self.inspectors.all.iter_mut().for_each(|inspector| inspector.calm_surveys = 1);
         // These two cases lie in the founding of the cluster.
         if matches!(scenario, Scenario::LateAdmission | Scenario::MissedGroups) {
             self.run_script(scenario);
@@ -100,6 +98,7 @@ impl Federation {
             Scenario::SyncedWrites => self.await_syncs(),
             Scenario::Publication => self.publish_past_dead_leader(),
             Scenario::PipelinedMessages => self.publish_between_writes(),
+            Scenario::MixedMessages => self.mix_messages(),
             Scenario::PipelinedEventual => self.spare_eventual_commands(),
             Scenario::SlowMember => self.move_beside_slow_member(),
             Scenario::SlowDestination => self.move_to_slow_destination(),

@@ -1,5 +1,6 @@
 //! Scenarios of pipelines whose messages and eventual commands travel with writes to other groups.
 
+use std::cell::RefCell;
 use std::time::Duration;
 
 use super::stage::{A, B, HOLDS, MSET, Pending};
@@ -9,6 +10,15 @@ use crate::groups::federation::Federation;
 const SECOND: Duration = Duration::from_secs(1);
 const WRITING_SCRIPT: &str = "EVAL return(redis.call('INCR',KEYS[1])) 1";
 const READING_SCRIPT: &str = "EVAL_RO return(redis.call('GET',KEYS[1])) 1";
+
+/// The ways to publish the message `#`.
+const PUBLISHERS: [&str; 5] = [
+    "PUBLISH c #",
+    "PUBLISH c #; INCR n{b}",
+    "MULTI; INCR n{b}; PUBLISH c #; EXEC",
+    "EVAL redis.call('INCR',KEYS[1])redis.call('PUBLISH','c',ARGV[1]) 1 n{b} #",
+    "EVAL redis.call('INCR',KEYS[1])redis.call('PUBLISH','c',ARGV[1]) 1 n{c} #",
+];
 
 impl Federation {
     /// Another group's notification may leave as soon as that group has written the key.
@@ -31,6 +41,36 @@ impl Federation {
                 self.demand(HOLDS, "the messages come once, and in order", is_in_order);
             }
         }
+    }
+
+    pub(super) fn mix_messages(&mut self) {
+        let count = PUBLISHERS.len();
+        for mix in 0..count.pow(3) {
+            let kinds = [mix % count, mix / count % count, mix / count / count];
+            let lines = [0, 1, 2].map(|nth| PUBLISHERS[kinds[nth]].replace('#', &nth.to_string()));
+            let lines = format!("INCR n{{b}}; {}; SET last{{b}} 1", lines.join("; "));
+            let pending = self.send_together(A, &lines);
+            let sent = self.hear_until_reply(&pending);
+            self.expect_reply(&pending, "OK");
+            self.hang_up(&pending);
+            if sent != b"012" {
+                let how = format!("{} after {lines}", sent.escape_ascii());
+                self.fail("a connection's messages come once, and in order", how);
+            }
+        }
+    }
+
+    /// The first bytes of the messages that any node sends before a client has all its replies.
+    fn hear_until_reply(&mut self, pending: &Pending) -> Vec<u8> {
+        let heard = RefCell::new(Vec::new());
+        self.run_to("all replies come", |cluster| {
+            for node in cluster.worlds.iter().flat_map(|world| &world.nodes) {
+                let messages = node.process.iter().flat_map(|it| it.own_messages.take());
+                heard.borrow_mut().extend(messages.map(|it| it.message[0]));
+            }
+            cluster.replies_so_far(pending).is_some()
+        });
+        heard.into_inner()
     }
 
     /// The first byte of each message that the follower of A has sent.
