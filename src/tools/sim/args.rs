@@ -21,8 +21,9 @@ The simulator: a whole cluster in one process, seed by seed.
 Replicas, log, snapshots, sessions and failure detectors are the server's own code; clocks, disks, \
 links and clients are simulated. One number, the seed, decides everything: the size of the \
 cluster, its load, and the faults with their times. The same seed gives the same run, event for \
-event, on any machine of the same architecture. Invariants are checked after each step; at the end \
-all nodes must recover and agree, and the history that the clients saw must be linearizable.";
+event, in the same version on any machine of the same architecture. Invariants are checked after \
+each step; at the end all nodes must recover and agree, and the history that the clients saw must \
+be linearizable.";
 
 const EXAMPLES: &str = "\
 Examples:
@@ -38,7 +39,7 @@ Examples:
                                          this feature in every run, beside drawn ones
   nodesync sim --seconds 600             fresh seeds for ten minutes
   nodesync sim --seed 17 --shrink        a smaller run that breaks the same invariant
-  nodesync sim --seed 1 --mutant forgotten-vote
+  nodesync sim --seed 1 --scenario power-cuts --mutant forgotten-vote
                                          a run with a planted bug, which the checks catch
 
 Exit codes: 0 proven, 1 violation, 2 usage, 3 inconclusive";
