@@ -285,8 +285,11 @@ impl World {
         const ONE: usize = 4_096;
         /// Longer than the average entry.
         const ENTRY: u64 = 256;
-        // The log grows while a snapshot is written, and the clients of a contest never pause.
+        // The log grows while a snapshot is written, and until a failed one is due again.
         let written = self.storage(node).and_then(|it| Some(it.snapshots.front()?.meta().index));
+        let now = self.local(node);
+        let pause = self.storage(node).and_then(|it| it.snapshot_pause).filter(|it| now < it.until);
+        let written = pause.map(|it| it.index).or(written);
         let behind = written.map_or(0, |index| last.saturating_sub(index));
         self.oracle.behind_snapshot_max = self.oracle.behind_snapshot_max.max(behind);
         let process = self.nodes[node].process.as_ref();

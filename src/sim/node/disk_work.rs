@@ -11,7 +11,7 @@ use nodesync_raft::wal::{WalError, is_full};
 use nodesync_store::{Snapshot, SnapshotError};
 
 use crate::mutant::Mutant;
-use crate::state::{ChunkPacket, IncomingSnapshot, SimEvent, Storage};
+use crate::state::{ChunkPacket, IncomingSnapshot, SimEvent, SnapshotPause, Storage};
 use crate::world::World;
 use crate::{LogJob, words};
 
@@ -225,7 +225,12 @@ impl World {
             return;
         };
         let meta = snapshot.meta();
-        if !self.calm && self.rng.chance(self.plan.snapshots_failed, 1000) {
+        let fails = !self.calm && self.rng.chance(self.plan.snapshots_failed, 1000);
+        let (now, delay) = (self.local(node), self.plan.settings.snapshot_retry_delay);
+        if let Some(Storage { snapshot_pause: pause, .. }) = self.storage(node) {
+            *pause = fails.then(|| SnapshotPause::after(*pause, meta.index, now, delay));
+        }
+        if fails {
             self.pass_stubs(node, false);
             return self.step(node, vec![Input::SnapshotFailed]);
         }

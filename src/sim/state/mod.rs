@@ -44,7 +44,7 @@ pub use membership::{
 };
 pub use process::{Process, SlowRound};
 pub use promises::{Promises, Versions, raise, version};
-pub use storage::Storage;
+pub use storage::{SnapshotPause, Storage};
 pub use workload::{
     KeyAction, MIXED, MONEY, PAIR, QUEUES, RequestState, SKETCHES, SimClient, SimRequest, TYPED,
     Workload, in_own_database, is_pair, is_unserved,

@@ -1,9 +1,10 @@
 //! The files that a process has under way.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::SnapshotMeta;
+use nodesync_base::types::{Index, SnapshotMeta};
 use nodesync_raft::testing::MemoryDisk;
 use nodesync_raft::wal::SpareJob;
 use nodesync_storage::archive::flushed::KeptFlushes;
@@ -34,6 +35,8 @@ pub struct Storage {
     pub spare_failed: bool,
     /// The last write of the log found no room.
     pub log_full: bool,
+    /// The pause after the snapshots that the simulator has failed in a row.
+    pub snapshot_pause: Option<SnapshotPause>,
     /// The snapshots since the latest sync. Older ones may go once the log relies on them.
     pub new_snapshots: u64,
     /// The time of the next measurement of the disk; `None` for the next heartbeat.
@@ -45,5 +48,24 @@ impl Storage {
     pub fn unfinished(&mut self) -> Unfinished {
         let part = self.parts.pop_front().map(|(_, meta, part)| (part, meta));
         Unfinished { snapshot: self.snapshots.pop_front(), part, spare: self.spare.take() }
+    }
+}
+
+/// A time in which the log may grow, because the replica backs off after failed snapshots.
+#[derive(Clone, Copy, Debug)]
+pub struct SnapshotPause {
+    /// The index of the first failed snapshot.
+    pub index: Index,
+    /// The length of the latest pause. It doubles with each failure.
+    pub length: Duration,
+    /// Its end, on the node's clock.
+    pub until: Now,
+}
+
+impl SnapshotPause {
+    /// The pause after a further failure. The first one lasts for `delay`.
+    pub fn after(former: Option<Self>, index: Index, now: Now, delay: Duration) -> SnapshotPause {
+        let (index, length) = former.map_or((index, delay), |it| (it.index, 2 * it.length));
+        SnapshotPause { index, length, until: now + length }
     }
 }
