@@ -148,7 +148,8 @@ fn update(copy: &Path, path: &Path, mutants: &[Mutant]) {
 /// Builds the simulator and the crates below it with all mistakes. Returns the runner.
 fn build(mutants: &[Mutant]) -> PathBuf {
     let copy = Path::new(env!("CARGO_TARGET_TMPDIR")).join("mutants");
-    for path in ["src", "benches", "tests/mutants", "Cargo.toml", "Cargo.lock"] {
+    // Cargo demands the file of each target that a manifest names.
+    for path in ["src", "benches", "examples", "tests", "Cargo.toml", "Cargo.lock"] {
         update(&copy, Path::new(path), mutants);
     }
     let mut cargo = Command::new(env!("CARGO"));
