@@ -5,10 +5,10 @@
 //! as long as its types are known.
 //!
 //! ```
-//! use nodesync::rdb::{Content, Decoder, Encoder, Format, Item};
-//! use nodesync::types::{Record, UnixTime, Version};
+//! use nodesync_commands::rdb::{Content, Decoder, Encoder, Format, Item};
+//! use nodesync_base::types::{Record, UnixTime, Version};
 //!
-//! # fn main() -> Result<(), nodesync::rdb::Error> {
+//! # fn main() -> Result<(), nodesync_commands::rdb::Error> {
 //! let mut encoder = Encoder::new(Vec::new(), Format::Redis70, UnixTime(0))?;
 //! let left_out = encoder.record(&Record::new(Version::default(), b"city", Some(b"Oslo")))?;
 //! assert_eq!(left_out, None);

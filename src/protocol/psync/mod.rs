@@ -15,8 +15,8 @@
 //! | `stream` | bytes to commands with their databases and offsets; an AOF file has the same form |
 //!
 //! ```no_run
-//! # fn follow(socket: std::net::TcpStream) -> Result<(), nodesync::psync::Error> {
-//! use nodesync::psync::{Link, Resync, CommandStream};
+//! # fn follow(socket: std::net::TcpStream) -> Result<(), nodesync_protocol::psync::Error> {
+//! use nodesync_protocol::psync::{Link, Resync, CommandStream};
 //!
 //! let mut link = Link::new(socket);
 //! let Resync::Full(start) = link.handshake(None)? else { unreachable!() };
