@@ -35,7 +35,8 @@ fn a_leader_that_is_asked_to_stop_hands_over_and_ends_within_a_second() {
         assert!(started.elapsed() < Duration::from_secs(5), "{:?}", started.elapsed());
         cluster.wait_until_led_by(next);
         let log = cluster.nodes[2].log();
-        assert!(log.contains(&format!("Handing the leadership to {next}")), "{log}");
+        // If `next` lags at this moment, the leadership reaches it through the other follower.
+        assert!(log.contains("Handing the leadership to "), "{log}");
         load.run_for(Duration::from_millis(300));
         cluster.nodes[2].start();
         cluster.wait_until_led_by(leader);
