@@ -1,5 +1,5 @@
 //! A seeded generator of pseudo-random numbers (SplitMix64; Steele, Lea, Flood 2014). It is our
-//! own, because the seed of a failing simulation must replay in every later version. Secrets do not
+//! own, because the seed of a failing simulation must replay alike on every machine. Secrets do not
 //! come from here but from the operating system.
 
 /// The finaliser of SplitMix64: each bit of the result depends on all bits of `number`. It is a

@@ -140,9 +140,8 @@ pub struct Predecessor {
     pub part: u32,
 }
 
-owned_form!(Predecessor);
-
 crate::codec::byte_form!(struct Predecessor { seq, part });
+owned_form!(Predecessor);
 
 /// Why a request was **certainly not done**; trying again is safe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

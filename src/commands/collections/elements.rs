@@ -107,8 +107,6 @@ pub mod no_stream {
     }
 }
 
-// `Entries` is only for replies of streams.
-
 /// A copy of elements as an outcome. They may repeat.
 pub fn listed(
     kind: Kind,

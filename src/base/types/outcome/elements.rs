@@ -31,6 +31,7 @@ pub enum ReplyFormat {
     Samples,
 }
 
+// `Entries` and `Samples` are only for replies.
 borrowed_form!(enum ReplyFormat {
     0 Names, 1 Values, 2 Set, 3 Map, 4 Pairs, 5 Nested, 6 Flat, 7 Texts,
 } but not Entries | Samples);
