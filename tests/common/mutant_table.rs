@@ -66,8 +66,7 @@ impl MutantTable {
                     Some(seed) if seed == hint => {}
                     Some(seed) => {
                         // `cargo test` would hide the output of a macro.
-                        writeln!(std::io::stderr(), "{}: the new hint is {seed}", row.name)
-                            .unwrap();
+                        _ = writeln!(std::io::stderr(), "{}: the new hint is {seed}", row.name);
                         row.hint = seed;
                     }
                     None => missed.lock().push(format!("{row:?}")),
