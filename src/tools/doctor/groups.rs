@@ -56,6 +56,9 @@ fn agreement(view: &ClusterView, subject: &str, field: &str, remedy: &str) -> Fi
         let groups: Vec<String> = groups.iter().map(u32::to_string).collect();
         format!("{value} in group{plural} {}", groups.join(", "))
     };
-    let parts: Vec<String> = groups_by_value.into_iter().map(describe).collect();
+    let mut ascending = Vec::from_iter(groups_by_value);
+    // As text, level 10 would come before level 9.
+    ascending.sort_by_key(|(value, _)| value.parse::<u64>().ok());
+    let parts: Vec<String> = ascending.into_iter().map(describe).collect();
     finding(is_same, subject, parts.join("; "), remedy)
 }
