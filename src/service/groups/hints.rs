@@ -211,12 +211,14 @@ impl Hints {
         if group == self.own() { own } else { self.level(group) }
     }
 
-    /// The other groups that may lack the newest feature level, each with its level if known.
+    /// The groups that may lack the newest feature level, each with its level if known. This node's
+    /// own group counts too: an old command, such as RENAME, can bring it a value of a new type.
     pub fn older_groups(&self) -> BTreeMap<GroupId, Option<Level>> {
         let mut older = BTreeMap::new();
         for &group in self.layout.iter().flat_map(|layout| layout.groups.keys()) {
-            if self.level(group) < Some(Level::NEWEST) {
-                older.insert(group, self.level(group));
+            let level = self.reached_level(group);
+            if level < Some(Level::NEWEST) {
+                older.insert(group, level);
             }
         }
         older

@@ -62,7 +62,8 @@ impl Federation {
             needed = needed.max(Level::TENANTS);
         }
         if needed > level {
-            let how = format!("group {place} at level {level}: {} needs {needed}", entry.index);
+            let commands: Vec<_> = Command::decode_all(&proposal.commands).flatten().collect();
+            let how = format!("group {place} at level {level}: {commands:?} need {needed}");
             self.fail(INVARIANT, how);
         }
     }

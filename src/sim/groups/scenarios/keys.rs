@@ -264,12 +264,21 @@ impl Federation {
             self.expect(coordinator, corrected, "[OK, 1, 7]");
             self.expect(coordinator, newer, "ERR");
         }
+        // A knows these commands, but not the type of their value.
+        self.expect(B, "TS.ADD series{b} 1 1", "1");
+        for coordinator in [A, B, C] {
+            for command in ["RENAME", "COPY", "EVAL return(redis.call('COPY',unpack(KEYS))) 2"] {
+                self.expect(coordinator, &format!("{command} series{{b}} series{{a}}"), "ERR");
+            }
+        }
+        self.expect(A, "COPY k{b} copy{a}", "1");
         self.act(A, World::calm_down);
         self.wait("all groups reach the newest level", RECOVERY_MAX, |it| {
             it.level(A) == Level::NEWEST
         });
         self.pass(3 * WHILE);
         self.expect(C, newer, "[2, 1]");
+        self.expect(A, "RENAME series{b} series{a}", "OK");
     }
 
     pub(super) fn upgrade_one_group(&mut self) {
