@@ -228,7 +228,7 @@ impl World {
         let fails = !self.calm && self.rng.chance(self.plan.snapshots_failed, 1000);
         let (now, delay) = (self.local(node), self.plan.settings.snapshot_retry_delay);
         if let Some(Storage { snapshot_pause: pause, .. }) = self.storage(node) {
-            *pause = fails.then(|| SnapshotPause::after(*pause, meta.index, now, delay));
+            *pause = fails.then(|| SnapshotPause::after(*pause, now, delay));
         }
         if fails {
             self.pass_stubs(node, false);

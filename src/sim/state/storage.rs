@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Index, SnapshotMeta};
+use nodesync_base::types::SnapshotMeta;
 use nodesync_raft::testing::MemoryDisk;
 use nodesync_raft::wal::SpareJob;
 use nodesync_storage::archive::flushed::KeptFlushes;
@@ -54,8 +54,6 @@ impl Storage {
 /// A time in which the log may grow, because the replica backs off after failed snapshots.
 #[derive(Clone, Copy, Debug)]
 pub struct SnapshotPause {
-    /// The index of the first failed snapshot.
-    pub index: Index,
     /// The length of the latest pause. It doubles with each failure.
     pub length: Duration,
     /// Its end, on the node's clock.
@@ -64,8 +62,8 @@ pub struct SnapshotPause {
 
 impl SnapshotPause {
     /// The pause after a further failure. The first one lasts for `delay`.
-    pub fn after(former: Option<Self>, index: Index, now: Now, delay: Duration) -> SnapshotPause {
-        let (index, length) = former.map_or((index, delay), |it| (it.index, 2 * it.length));
-        SnapshotPause { index, length, until: now + length }
+    pub fn after(former: Option<Self>, now: Now, delay: Duration) -> SnapshotPause {
+        let length = former.map_or(delay, |it| 2 * it.length);
+        SnapshotPause { length, until: now + length }
     }
 }
