@@ -392,7 +392,9 @@ impl World {
                 Some((written, value)) if written == key => *value != found,
                 _ => false,
             };
-            if current < newest || wrong {
+            // The floor also passes the version of a write that never reached the log.
+            let is_logged = version(&self.promises.committed, key) >= newest;
+            if current < newest || !is_logged || wrong {
                 broken = Some(format!("{key:?}: {outcome:?} of {current:?}, promised {newest:?}"));
             }
         }
