@@ -12,6 +12,8 @@ mod command_lines;
 mod commands;
 #[path = "common/mod.rs"]
 mod common;
+#[path = "documents/conditions.rs"]
+mod conditions;
 #[path = "documents/exits.rs"]
 mod exits;
 #[path = "common/history.rs"]

@@ -583,6 +583,16 @@ fn cargo_tests_and_lints_every_crate() {
 }
 
 #[test]
+fn saved_indexes_have_the_stemmers_of_their_format() {
+    let manifest: toml::Table = include_str!("../Cargo.toml").parse().unwrap();
+    assert_eq!(
+        manifest["workspace"]["dependencies"]["frostem"]["version"].as_str(),
+        Some("=3.20261223.1"),
+        "a node would load the terms of an older program: raise the FORMAT of saved indexes"
+    );
+}
+
+#[test]
 fn paths_are_seen_and_comments_literals_and_tests_are_not() {
     let text = "use std::{fs::File, net::{IpAddr, TcpStream as S}};\n\
                 // std::thread\n/* std::fs /* nested */ std::fs */\n\

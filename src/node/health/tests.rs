@@ -81,14 +81,6 @@ fn a_node_is_unready_only_while_a_peer_serves_better() {
 }
 
 #[test]
-fn the_manual_lists_each_kind_with_its_severity() {
-    for kind in ConditionKind::ALL {
-        let row = format!("| `{}` | {} |", kind.as_str(), kind.severity().as_str());
-        assert!(include_str!("../../../docs/reference/metrics.md").contains(&row), "{row}");
-    }
-}
-
-#[test]
 fn deleting_keys_is_advised_only_if_it_makes_disk_space() {
     let full = "disks_refuse_data:yes disk_free_bytes:0 disk_headroom_bytes:0";
     for (fields, remedy) in [

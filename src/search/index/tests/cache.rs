@@ -132,6 +132,4 @@ fn other_terms_need_another_format() {
     let advice = "a node would load the terms of an older program: raise FORMAT";
     let hash = xxh3_64(&saved_index(&index));
     assert_eq!((FORMAT, hash), (2, 3_583_901_631_419_954_751), "{advice}");
-    let stemmers = r#"frostem = { version = "=3.20261223.1""#;
-    assert!(include_str!("../../../../Cargo.toml").contains(stemmers), "{advice}");
 }
