@@ -403,4 +403,18 @@ mod tests {
         assert_eq!(check(new(), Level::USERS, false), None);
         assert_eq!(check(Command::RandomKey(RandomKey), Level::FIRST, false), None);
     }
+
+    #[test]
+    fn users_and_policies_wait_for_no_level_above_their_own() {
+        let mut conn = ConnState::new(1, Arc::new(ServerInfo::new(NodeId(1), "0.1.0")));
+        conn.knows_users = true;
+        for words in [&["ACL", "DELUSER", "ann"][..], &["CONFIG", "SET", POLICY, "noeviction"]] {
+            let (request, spans) = Args::join(words).unwrap();
+            let call = admit(&conn, Args::new(&request, &spans)).ok().unwrap();
+            for (level, waits) in [(Level(8), true), (Level(9), false)] {
+                conn.level = level;
+                assert_eq!(depends_on_level(&call, Database::ZERO, &conn), waits, "{words:?}");
+            }
+        }
+    }
 }
