@@ -636,6 +636,8 @@ fn broken_by(row: &Row, seed: u64) -> Option<String> {
         Mutant::ForgottenRequests => Some(Scenario::PowerCuts),
         Mutant::ForgottenWrites => Some(Scenario::PowerCuts),
         Mutant::PlaceKept => Some(Scenario::AbandonedPop),
+        Mutant::DemotedWithoutDraining => Some(Scenario::UndrainedDemotion),
+        Mutant::BackupCutsTransaction => Some(Scenario::BackupInDoubt),
         Mutant::MapBelieved => Some(Scenario::ReadAfterMove),
         Mutant::AbortByTimeOut => Some(Scenario::Snapshots),
         Mutant::BranchAboveLevel => Some(Scenario::OlderCommands),

@@ -56,6 +56,9 @@ pub enum Feature {
     /// Groups stay at feature level 8 for a while, and are upgraded node by node.
     #[value(name = "upgrade-from-8")]
     UpgradeFrom8,
+    /// Groups stay at feature level 9 for a while, and are upgraded node by node.
+    #[value(name = "upgrade-from-9")]
+    UpgradeFrom9,
     /// The cluster follows a model of Redis, which writes in place of the clients.
     Replicaof,
     /// An operator drains groups and removes them.
@@ -160,7 +163,7 @@ impl Feature {
                 4
             }
             SlowScripts | Search | Eviction | UpgradeFrom8 | Removals | Tombstones | FullDisks
-            | Labels | TemporaryIndexes => 5,
+            | Labels | TemporaryIndexes | UpgradeFrom9 => 5,
             IndexCache | SearchBatches | GuessedDatabases | HybridSearch => 6,
             Standbys | Maintenance => 8,
             // Many requests are refused in these runs, which leaves less for the other checks.

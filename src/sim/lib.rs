@@ -46,7 +46,7 @@
 //! | | `clients/` | clients of keys, queues, documents, indexes, scripts, Pub/Sub and CHANGES |
 //! | checks | `checks/` | the invariants of each step; calm and judgement |
 //! | whole runs | `costs` | a test that counts the commits and read rounds of pipelines |
-//! | | `scenarios` | the scripts of the scenarios of one group |
+//! | | `scenarios/` | the scripts of the scenarios of one group |
 //! | | `groups/` | several worlds as the groups of one cluster |
 //! | | `run`, `shrink` | one run; the smallest run that fails alike |
 //!

@@ -297,6 +297,7 @@ impl Plan {
                 Feature::Maxmemory,
                 Feature::Eviction,
                 Feature::UpgradeFrom8,
+                Feature::UpgradeFrom9,
                 Feature::HeavyTransactions,
             ];
             if waiting.into_iter().any(|feature| self.has(feature)) {
@@ -305,13 +306,19 @@ impl Plan {
             self.old_releases.push(release);
         }
         if self.has(Feature::UpgradeFrom8) {
-            let mut rng = Feature::UpgradeFrom8.parameters(seed ^ place_bits(place));
-            // No group goes back to an older program.
-            self.old_releases.retain(|release| release.level < Level(8));
-            let since = self.old_releases.last().map_or(Duration::ZERO, |release| release.until);
-            let until = since + draw_stay(&mut rng);
-            self.old_releases.push(OldRelease { level: Level(8), until });
+            self.stay_at(Level(8), Feature::UpgradeFrom8.parameters(seed ^ place_bits(place)));
         }
+        if self.has(Feature::UpgradeFrom9) {
+            self.stay_at(Level(9), Feature::UpgradeFrom9.parameters(seed ^ place_bits(place)));
+        }
+    }
+
+    /// Lets the group run the release of this level after the older ones.
+    fn stay_at(&mut self, level: Level, mut rng: Rng) {
+        // No group goes back to an older program.
+        self.old_releases.retain(|release| release.level < level);
+        let since = self.old_releases.last().map_or(Duration::ZERO, |release| release.until);
+        self.old_releases.push(OldRelease { level, until: since + draw_stay(&mut rng) });
     }
 
     /// The feature level that the group reaches before any upgrade.
@@ -438,9 +445,10 @@ pub fn for_scenario(drawn: Plan, scenario: Scenario, place: usize) -> Plan {
         _ => None,
     };
     let old_release = old_level.map(|level| OldRelease { level, until: Duration::MAX });
+    let has_newcomers = matches!(scenario, Scenario::RivalChanges | Scenario::RivalRemoval);
     let is_impatient = scenario == Scenario::ColdReplies && place == 0;
     Plan {
-        nodes: if scenario == Scenario::RivalChanges { 5 } else { 3 },
+        nodes: if has_newcomers { 5 } else { 3 },
         founders: 3,
         old_releases: Vec::from_iter(old_release),
         flushes_documents: drawn.flushes_documents || scenario == Scenario::LateUpgrade,

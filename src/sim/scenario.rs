@@ -1,4 +1,4 @@
-//! Scripted runs, for the cases that a seed seldom draws. `scenarios.rs` has the scripts of one
+//! Scripted runs, for the cases that a seed seldom draws. `scenarios/` has the scripts of one
 //! group, and `groups/scenarios/` those of three.
 
 use clap::ValueEnum;
@@ -43,6 +43,10 @@ pub enum Scenario {
     KeptDecision,
     /// A transaction is done once and gets its reply, although that of `commit` is lost.
     LostReply,
+    /// Pipelined scripts that travel together all have an unknown result if their reply is lost.
+    LostBundle,
+    /// A backup has a committed transfer whole, although one group is in doubt of it.
+    BackupInDoubt,
     /// The changes show a transaction only when it finishes, and never one that is aborted.
     Changes,
     /// A group below the feature level takes no part, until it is upgraded.
@@ -137,6 +141,14 @@ pub enum Scenario {
     UndrainedWrite,
     /// Of two changes that build on the same list of members, only the first one counts.
     RivalChanges,
+    /// A change that has lost against a removal does not bring the removed voter back.
+    RivalRemoval,
+    /// A demoted member becomes a standby only once its eventual writes are in the log.
+    UndrainedDemotion,
+    /// A leader keeps the entries after a snapshot that it sends, although it has a newer one.
+    SlowTransfer,
+    /// Writes come between the loads of cold values, and during the snapshot that stores them.
+    ColdRaces,
     /// Two nodes campaign in the same term.
     SplitVote,
 }
@@ -159,6 +171,8 @@ impl Scenario {
             Scenario::FeedAcrossMove | Scenario::MissedGroups => &[Feature::ClusterFeed],
             Scenario::SkewedRestores => &[Feature::Archive],
             Scenario::ColdReplies => &[Feature::Tiering, Feature::WorkingMemory],
+            Scenario::ColdRaces => &[Feature::Tiering],
+            Scenario::UndrainedDemotion => &[Feature::Standbys],
             _ => &[],
         };
         needed.iter().copied().collect()

@@ -11,7 +11,7 @@ use nodesync_store::{BackupFile, Manifest, SnapshotError};
 
 use super::federation::Federation;
 use super::state::backups::{Deliveries, RunningBackup};
-use crate::state::{CONSTANTS, constants};
+use crate::state::{Address, CONSTANTS, constants};
 
 /// The most backups at a time. Two of them compete for the holds.
 const RUNNING_MAX: usize = 2;
@@ -40,11 +40,17 @@ impl Federation {
 
     /// Asks any node for a backup.
     pub fn begin_backup(&mut self) {
-        let (mut at, deliveries) = (self.any_node(), Arc::<Deliveries>::default());
+        let mut at = self.any_node();
         // A node of a removed group refuses.
         while self.calm && !self.remaining().contains(&at.group) {
             at = self.any_node();
         }
+        self.begin_backup_at(at);
+    }
+
+    /// Asks this node for a backup.
+    pub fn begin_backup_at(&mut self, at: Address) {
+        let deliveries = Arc::<Deliveries>::default();
         self.note(at.group, || format!("BACKUP at #{}", at.node));
         let input = GroupInput::BackUp(Arc::clone(&deliveries) as _);
         self.backups.running.push(RunningBackup {

@@ -39,7 +39,7 @@ impl Federation {
         }
     }
 
-    fn moment(&mut self) -> u64 {
+    pub(super) fn moment(&mut self) -> u64 {
         self.counters.0 += 1;
         self.counters.0
     }

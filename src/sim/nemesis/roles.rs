@@ -10,20 +10,24 @@ use crate::world::{Duty, World};
 impl World {
     /// At each look of the operators: perhaps asks a node to change the role of a member.
     pub(super) fn change_roles(&mut self) {
-        if !self.rng.chance(1, if self.calm { 3 } else { 8 }) {
+        // A scenario has no time of trouble, and chooses the roles itself.
+        let may_change = self.calm || !self.plan.trouble.is_zero();
+        if !may_change || !self.rng.chance(1, if self.calm { 3 } else { 8 }) {
             return;
         }
         let due = || self.oracle.members.iter().find_map(|member| self.due_change(member));
-        let change = match if self.calm { due() } else { self.draw_role() } {
-            Some(MemberChange::Demote(id))
-                if self.mutant == Some(Mutant::DemotedWithoutDraining) =>
-            {
-                MemberChange::Drained(id)
-            }
-            Some(change) => change,
-            None => return,
-        };
+        let Some(change) = (if self.calm { due() } else { self.draw_role() }) else { return };
         let asked = self.rng.below(self.nodes.len() as u64) as usize;
+        self.ask_for_role(asked, change);
+    }
+
+    /// Asks a node to change the role of a member.
+    pub fn ask_for_role(&mut self, asked: usize, mut change: MemberChange) {
+        if let MemberChange::Demote(id) = change
+            && self.mutant == Some(Mutant::DemotedWithoutDraining)
+        {
+            change = MemberChange::Drained(id);
+        }
         self.ask_for_change(asked, &change);
     }
 

@@ -41,6 +41,7 @@ impl World {
         match from {
             Level(6 | 7) => self.coverage.exercise(Feature::UpgradeFrom6),
             Level(8) => self.coverage.exercise(Feature::UpgradeFrom8),
+            Level(9) => self.coverage.exercise(Feature::UpgradeFrom9),
             _ => {}
         }
     }

@@ -32,10 +32,9 @@ impl Federation {
         }
         self.pass(Duration::from_secs(1));
 
-        // Each read loads its own copy, which must not count as a value that was replaced.
-        // The cut keeps the replies at B until it has counted them.
-        let until = self.now + Duration::from_millis(250);
-        self.links.cuts.push(Cut { from: B, nodes: u64::MAX, to: A, until });
+        self.read_value_above_budget(&value.repeat(4));
+
+        self.hold_up_replies();
         let read = |key| self.send_lines(follower(A), &format!("GET long{key}{{b}}"));
         let readers: Vec<_> = (0..KEYS).map(read).collect();
         let replies: Vec<String> = readers.iter().map(|reader| self.reply(reader)).collect();
@@ -54,5 +53,21 @@ impl Federation {
         drop(taken);
         let reply = self.reply(&reader);
         self.demand(HOLDS, &format!("{reply:.80} has the whole value"), reply.contains(&value));
+    }
+
+    /// The read loads a copy. As a replaced value it would exceed the budget, and end its reply.
+    fn read_value_above_budget(&mut self, value: &str) {
+        self.expect(B, &format!("SET longest{{b}} {value}"), "OK");
+        self.pass(Duration::from_secs(1));
+        self.hold_up_replies();
+        let reader = self.send_lines(follower(A), "GET longest{b}");
+        let reply = self.reply(&reader);
+        self.demand(HOLDS, &format!("{reply:.80} has the whole value"), reply.contains(value));
+    }
+
+    /// Keeps the next replies at B until it has counted their memory.
+    fn hold_up_replies(&mut self) {
+        let until = self.now + Duration::from_millis(250);
+        self.links.cuts.push(Cut { from: B, nodes: u64::MAX, to: A, until });
     }
 }

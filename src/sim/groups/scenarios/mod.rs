@@ -77,6 +77,8 @@ impl Federation {
             Scenario::Flush => self.flush_in_doubt(),
             Scenario::KeptDecision => self.stay_in_doubt_for_an_hour(),
             Scenario::LostReply => self.lose_reply_of_commit(),
+            Scenario::LostBundle => self.lose_reply_of_bundle(),
+            Scenario::BackupInDoubt => self.back_up_in_doubt(),
             Scenario::Changes => self.follow_changes_in_doubt(),
             Scenario::FeatureLevels => self.upgrade_one_group(),
             Scenario::OlderCommands => self.call_older_group(),

@@ -6,6 +6,8 @@ use std::time::Duration;
 use super::stage::{A, B, HOLDS, MSET, Pending};
 use crate::checks::ending::SERVICE_MAX;
 use crate::groups::federation::Federation;
+use crate::groups::state::links::Cut;
+use crate::state::TAGS;
 
 const SECOND: Duration = Duration::from_secs(1);
 const WRITING_SCRIPT: &str = "EVAL return(redis.call('INCR',KEYS[1])) 1";
@@ -79,7 +81,31 @@ impl Federation {
         process.own_messages.borrow().iter().map(|it| it.message[0]).collect()
     }
 
+    pub(super) fn lose_reply_of_bundle(&mut self) {
+        let script = format!("{WRITING_SCRIPT} n{{b}}");
+        self.expect(A, &script, "1");
+        let until = self.now + self.worlds[A].plan.request_timeout + SECOND;
+        self.links.cuts.push(Cut { from: B, nodes: u64::MAX, to: A, until });
+        let pending = self.send_together(A, &[&script[..]; 3].join("; "));
+        self.expect_reply(&pending, "UNKNOWN");
+        self.expect(B, "GET n{b}", r#""4""#);
+    }
+
+    /// After a forwarded write, an eventual script takes its own route and leaves the others theirs.
+    fn read_between_writes(&mut self) {
+        for mix in 0..8 {
+            let [one, two, three] = [1, 2, 4].map(|bit| TAGS[usize::from(mix & bit > 0)]);
+            let lines = format!(
+                "CONSISTENCY eventual; INCR x{mix}{one}; {READING_SCRIPT} y{two}; \
+                 {WRITING_SCRIPT} z{mix}{three}"
+            );
+            let pending = self.send_together(A, &lines);
+            self.expect_replies(&pending, "OK 1 nil 1");
+        }
+    }
+
     pub(super) fn spare_eventual_commands(&mut self) {
+        self.read_between_writes();
         // The lock outlasts the time in which the reply must come.
         self.leave_in_doubt(MSET, "OK", 4 * SECOND);
         let lines = "READONLY; INCR n{c}; GET k{b}; INCR n{c}; GET k{b}";

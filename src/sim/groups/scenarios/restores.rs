@@ -6,7 +6,8 @@ use nodesync_base::types::{Level, Rejected};
 use nodesync_store::Writer;
 use nodesync_store::testing::requests;
 
-use super::stage::{A, B, C, HOLDS, OCCURS};
+use super::stage::{A, B, C, HOLDS, OCCURS, follower};
+use crate::bank::Job;
 use crate::checks::ending::SERVICE_MAX;
 use crate::groups::federation::Federation;
 use crate::state::Address;
@@ -26,6 +27,19 @@ impl Federation {
         self.pass(Duration::from_secs(1));
         self.restore_past_states(8, 24);
         self.demand_path("past states restored");
+    }
+
+    pub(super) fn back_up_in_doubt(&mut self) {
+        let (job, invoked) = (Job::Transfer { from: A, to: B, fee: None }, self.moment());
+        let commands = self.tellers.bank.begin(job, invoked, None).commands;
+        let lines: Vec<String> = commands.iter().map(|words| words.join(" ")).collect();
+        self.decide(follower(A), &lines.join("; "));
+        self.cut(A, B, Duration::from_secs(3));
+        self.begin_backup_at(follower(C));
+        self.wait("a backup completes", SERVICE_MAX, |cluster| cluster.backups.completed > 0);
+        self.end_doubt();
+        // This run has no teller for a final audit.
+        self.tellers.bank.abandon_books();
     }
 
     pub(super) fn restore_after_moves(&mut self) {
