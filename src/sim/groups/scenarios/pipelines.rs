@@ -91,7 +91,7 @@ impl Federation {
         self.expect(B, "GET n{b}", r#""4""#);
     }
 
-    /// After a forwarded write, an eventual script takes its own route and leaves the others theirs.
+    /// After a forwarded write, an eventual script takes its own route. Later scripts still run.
     fn read_between_writes(&mut self) {
         for mix in 0..8 {
             let [one, two, three] = [1, 2, 4].map(|bit| TAGS[usize::from(mix & bit > 0)]);
