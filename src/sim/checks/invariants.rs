@@ -289,7 +289,7 @@ impl World {
         let written = self.storage(node).and_then(|it| Some(it.snapshots.front()?.meta().index));
         let now = self.local(node);
         let pause = self.storage(node).and_then(|it| it.snapshot_pause).filter(|it| now < it.until);
-        // The row of failures may have begun in an earlier process.
+        // The failures may have begun in an earlier process.
         let written = pause.map(|_| self.nodes[node].disk.synced.snapshot.index).or(written);
         let behind = written.map_or(0, |index| last.saturating_sub(index));
         self.oracle.behind_snapshot_max = self.oracle.behind_snapshot_max.max(behind);
