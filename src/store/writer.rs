@@ -152,6 +152,7 @@ impl Writer {
     }
 
     /// The applied requests.
+    #[cfg(test)]
     pub fn requests(&self) -> &AppliedRequests {
         &self.requests
     }

@@ -516,7 +516,8 @@ impl FakeNode<'_> {
         assert!(!command.is_write(), "a read must not write");
         let mut trace = self.trace.borrow_mut();
         trace.push(service);
-        if command.is_loggable() {
+        // Not every level has a logged form of these two.
+        if !matches!(command, Command::Watch(_) | Command::Type(_)) {
             command.encode(&mut trace);
         } else {
             trace.extend(format!("{command:?}").into_bytes());

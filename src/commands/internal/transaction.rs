@@ -128,9 +128,4 @@ impl Command<'_> {
             Err(_) => true,
         })
     }
-
-    /// True if the log may hold it at every level that knows it.
-    pub fn is_loggable(&self) -> bool {
-        !matches!(self, Command::Watch(_) | Command::Type(_))
-    }
 }

@@ -46,6 +46,7 @@ impl<T> SharedVec<T> {
     }
 
     /// The elements in order, without those for which [`SharedVec::get`] gives `None`.
+    #[cfg(test)]
     pub fn iter(&self) -> impl Iterator<Item = &T> {
         (0..self.len).filter_map(|index| self.get(index))
     }
