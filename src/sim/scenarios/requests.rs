@@ -43,11 +43,8 @@ impl World {
         let len = self.plan.settings.backlog_bytes_max;
         self.without_majority(|world| {
             let client = world.add_client(FOLLOWER);
-            let set = |byte| Action::Set {
-                value: vec![byte; len].into(),
-                when: Condition::Always,
-                get: false,
-            };
+            let set =
+                |byte| Action::Set { value: vec![byte; len], when: Condition::Always, get: false };
             let own_key = format!("own{client}").into_bytes();
             world.send_requests(client, vec![(own_key, set(b'a')), (b"e".into(), set(b'b'))], true);
             world.wait("fresh requests end", SERVICE_MAX, |world| world.load.all_ended());
