@@ -70,6 +70,8 @@ class Pod(threading.Thread):
         self.log = self.folder / "log"
         self.log.touch()
         self.deleted = threading.Event()
+        # Keeps a container that has exited from starting again. Only a new pod ends this fault.
+        self.is_broken = False
         self.exit_codes: list[int] = []
         self.sandbox = subprocess.Popen(["unshare", "--net", "--uts", "cat"], stdin=subprocess.PIPE)
         self.enter = ["nsenter", f"--target={self.sandbox.pid}", "--net", "--uts"]
@@ -89,7 +91,7 @@ class Pod(threading.Thread):
                 self._report("Succeeded" if code == 0 else "Failed")
                 break
             self._report("Running")
-            self.deleted.wait(3)
+            self.deleted.wait(None if self.is_broken else 3)
         self.deleted.wait()
         self.sandbox.communicate()
         self._change("DELETE", "", {"gracePeriodSeconds": 0, "preconditions": {"uid": self.metadata["uid"]}})
@@ -200,10 +202,24 @@ class Pod(threading.Thread):
                     self._report("Running", is_ready)
                 was_ready = is_ready
         if process.poll() is None and "lifecycle" in container:
-            time.sleep(container["lifecycle"]["preStop"]["sleep"]["seconds"])
+            self._run_pre_stop(container, process)
         process.terminate()
         self.exit_codes.append(process.wait(self.spec["terminationGracePeriodSeconds"]))
         return self.exit_codes[-1]
+
+    def _run_pre_stop(self, container: Object, process: subprocess.Popen[bytes]) -> None:
+        """Runs the hook until it ends, the container exits, or the grace period is over."""
+        handler = container["lifecycle"]["preStop"]
+        if "sleep" in handler:
+            time.sleep(handler["sleep"]["seconds"])
+            return
+        deadline = time.monotonic() + self.spec["terminationGracePeriodSeconds"]
+        words = self._inside(container) + handler["exec"]["command"]
+        hook = subprocess.Popen(words, env=self._environment(container), stdin=subprocess.DEVNULL)
+        while hook.poll() is None and process.poll() is None and time.monotonic() < deadline:
+            time.sleep(0.2)
+        hook.kill()
+        hook.wait()
 
     def _probe(self, container: Object, kind: str) -> bool:
         probe = container[f"{kind}Probe"]["httpGet"]

@@ -100,6 +100,18 @@ class Release:
         self.kubectl("delete", "pod", *(pod.name for pod in pods))
         eventually("new pods run", lambda: all(self.pod(suffix) not in pods for suffix in suffixes))
 
+    def shut_down(self, suffix: str) -> None:
+        # The node closes the connection without a reply.
+        with contextlib.suppress(CommandFailed):
+            self.pod(suffix).execute("nodesync", "cli", "SHUTDOWN")
+
+    def break_pod(self, suffix: str) -> None:
+        """Stops a node, which stays down until its pod is replaced."""
+        pod = self.pod(suffix)
+        pod.is_broken = True
+        self.shut_down(suffix)
+        self.kubectl("wait", "--for=condition=Ready=false", f"pod/{pod.name}", f"--timeout={PATIENCE_SECONDS}s")
+
     def write(self, count: int) -> None:
         keys = [f"key:{len(self.keys) + number}" for number in range(count)]
         replies = self.nodesync("cli", stdin="".join(f"SET {key} {key}\n" for key in keys))

@@ -8,6 +8,7 @@ import re
 import socket
 import sys
 import threading
+import time
 import traceback
 from collections import Counter
 from collections.abc import Callable
@@ -16,6 +17,7 @@ from pathlib import Path
 
 from control_plane import ControlPlane, eventually, run
 from machines import BRIDGE_ADDRESS, ZONE_LABEL, Machines
+from pod import Pod
 from release import CHART, Release, refused
 
 TLS = "tls.mode=only,tls.issuerRef.name=ca"
@@ -252,9 +254,122 @@ def tls(release: Release) -> None:
         release.pod("1").execute("env", "-i", "/usr/bin/nodesync", "cli", "PING")
 
 
+def expect_waiting(pod: Pod) -> None:
+    """Checks that a pod is deleted, and that its node still commits writes."""
+    eventually(f"{pod.name} is deleted", pod.deleted.is_set)
+    exits = len(pod.exit_codes)
+    # Longer than scripts/stop.sh takes to give up.
+    time.sleep(25)
+    assert pod.is_alive() and len(pod.exit_codes) == exits, f"{pod.name} has stopped, but the majority needs it"
+    assert pod.execute("nodesync", "cli", "SET", "waiting", pod.name).strip() == "OK"
+
+
+def degraded(release: Release) -> None:
+    """Upgrades and rollbacks keep the majority of a group with a broken pod, and can repair the group."""
+    release.install("tls.mode=accept,tls.issuerRef.name=ca")
+    release.write(100)
+    release.break_pod("1")
+    second, third = release.pod("2"), release.pod("3")
+    # The old pods have certificates, and must still see the new ones, which have none.
+    release.helm("upgrade", CHART, "--reset-values")
+    expect_waiting(third)
+    assert not second.deleted.is_set()
+    release.kubectl("delete", "pod", "nodesync-1")
+    release.wait()
+
+    # A pod fails during a rollout. The rollback then deletes the only other pod that runs.
+    second, third = release.pod("2"), release.pod("3")
+    release.helm("upgrade", CHART, "--set=podLabels.change=undone")
+    eventually("the rollout has begun", lambda: release.pod("3") is not third)
+    release.break_pod("1")
+    expect_waiting(second)
+    third = release.pod("3")
+    release.helm("rollback")
+    expect_waiting(third)
+    release.kubectl("delete", "pod", "nodesync-1")
+    eventually("both pods have stopped", lambda: not (second.is_alive() or third.is_alive()))
+    release.wait()
+
+    # The Job does not check extraEnv, so this upgrade breaks the highest pod.
+    release.helm("upgrade", CHART, "--set=extraEnv[0].name=NODESYNC_MAXMEMORY,extraEnv[0].value=much")
+    eventually("the new pod fails", lambda: any(release.pod("3").exit_codes))
+    release.helm("rollback")
+    release.wait()
+
+    release.break_pod("1")
+    release.break_pod("2")
+    third = release.pod("3")
+    release.helm("upgrade", CHART, "--set=podLabels.change=repair")
+    eventually("a pod without a majority stops", lambda: not third.is_alive())
+    release.kubectl("delete", "pod", "nodesync-1", "nodesync-2")
+    release.wait()
+    release.check_keys()
+
+    release.break_pod("1")
+    release.kubectl("scale", "statefulset/nodesync", "--replicas=0")
+    eventually("a whole group can stop", lambda: not release.members())
+
+
+def five(release: Release) -> None:
+    """Five members restart without Helm, under TLS. One is down, and a second fails during the rollout."""
+    release.install(f"{TLS},members=5")
+    release.write(100)
+    release.break_pod("1")
+    fourth, fifth = release.pod("4"), release.pod("5")
+    release.kubectl("rollout", "restart", "statefulset/nodesync")
+    eventually("the group spares one more pod", lambda: release.pod("5") is not fifth)
+    release.break_pod("2")
+    expect_waiting(fourth)
+
+    # Two deleted pods wait, and the repair of one member releases only one of them.
+    third = release.pod("3")
+    release.kubectl("delete", "pod", "nodesync-3", "--wait=false")
+    release.kubectl("delete", "pod", "nodesync-2")
+    eventually("the higher pod stops", lambda: not fourth.is_alive())
+    assert not third.exit_codes
+    release.wait()
+    release.check_keys()
+    release.uninstall()
+
+
+def old_pods(release: Release) -> None:
+    """The pods of the chart 0.3.0 do not wait. Their upgrade is refused only if it would lose the majority."""
+    chart = release.api.scratch / "nodesync-0.3.0.tgz"
+    run("git", "archive", "--prefix=nodesync/", f"--output={chart}", f"63266635:{CHART}")
+    release.helm("install", str(chart))
+    release.wait()
+    release.write(100)
+    release.break_pod("3")
+    release.helm("upgrade", CHART, "--dry-run=server")
+    release.kubectl("delete", "pod", "nodesync-3")
+    release.wait()
+
+    release.break_pod("1")
+    with refused("with nodesync-1 down"):
+        release.helm("upgrade", CHART)
+    patch = ["patch", "statefulset/nodesync", "--patch"]
+    release.kubectl(*patch, "spec: {updateStrategy: {type: OnDelete, rollingUpdate: null}}")
+    release.helm("upgrade", CHART, "--reuse-values")
+    release.kubectl("delete", "pod", "nodesync-1")
+    eventually("the cluster is healthy", lambda: release.nodesync("status"))
+    assert not any(pod.deleted.is_set() for pod in release.members())
+    release.kubectl(*patch, "spec: {updateStrategy: null}")
+    release.wait()
+
+    release.break_pod("1")
+    third = release.pod("3")
+    release.helm("rollback", "1")
+    expect_waiting(third)
+    release.shut_down("3")
+    eventually("the operator has ended the wait", lambda: not third.is_alive())
+    release.kubectl("delete", "pod", "nodesync-1")
+    release.wait()
+    release.check_keys()
+
+
 def play(machines: Machines, scenario: Callable[[Release], None]) -> bool:
     """Runs a scenario in a namespace that admits only restricted pods. True if it passes."""
-    name = scenario.__name__
+    name = scenario.__name__.replace("_", "-")
     metadata = {"name": name, "labels": {"pod-security.kubernetes.io/enforce": "restricted"}}
     machines.api.call("POST", "/api/v1/namespaces", {"metadata": metadata})
     release = Release(machines, name)
@@ -279,7 +394,7 @@ def abort(failure: threading.ExceptHookArgs) -> None:
 
 
 def main() -> None:
-    scenarios = {it.__name__: it for it in (restore, groups, members, released, tls)}
+    scenarios = {it.__name__: it for it in (restore, groups, members, released, tls, degraded, five, old_pods)}
     names = sys.argv[2:] or list(scenarios)
     if os.getpid() != 1 or not set(names) <= set(scenarios):
         sys.exit(f"usage: packaging/helm/tests/cluster.sh [{' | '.join(scenarios)}]...")

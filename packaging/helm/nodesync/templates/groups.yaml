@@ -69,7 +69,8 @@ spec:
       {{- with $.Values.priorityClassName }}
       priorityClassName: {{ quote . }}
       {{- end }}
-      terminationGracePeriodSeconds: 60
+      # The longest wait of preStop: an operator has a day to repair a member that is down.
+      terminationGracePeriodSeconds: 86400
       # Two nodes on one machine, or in one zone, would fail together.
       topologySpreadConstraints:
         {{- $machines := dict "key" "kubernetes.io/hostname" "demand" $.Values.spread.machines "group" $group }}
@@ -128,19 +129,27 @@ spec:
             {{- include "nodesync.flags" . | trim | nindent 12 }}
             {{- end }}
           ports: [{ name: nodesync, containerPort: 5000 }]
-          # The node serves until its address is gone from the Services: that takes a moment, and
-          # begins at the same time as this pause. SIGTERM comes after it.
           lifecycle:
-            preStop: { sleep: { seconds: 5 } }
+            preStop:
+              exec:
+                command:
+                  - sh
+                  - -c
+                  - |
+                    {{- /* manifests.sh drops empty lines. Its pods must equal those of the chart. */}}
+                    {{- $.Files.Get "scripts/stop.sh" | replace "\n\n" "\n" | trim | nindent 20 }}
           # A node reads its data before it answers.
           startupProbe:
             httpGet: { path: /livez, port: nodesync{{ $scheme }} }
             periodSeconds: 2
             failureThreshold: {{ div $.Values.startupSeconds 2 }}
+            terminationGracePeriodSeconds: 60
           livenessProbe:
             httpGet: { path: /livez, port: nodesync{{ $scheme }} }
             timeoutSeconds: 5
             failureThreshold: 6
+            # A node that hangs must not get the pod's long grace period.
+            terminationGracePeriodSeconds: 60
           readinessProbe:
             httpGet: { path: /readyz, port: nodesync{{ $scheme }} }
             periodSeconds: 2

@@ -73,6 +73,32 @@
     {{- if and (gt $distance 0) $isRolling }}
       {{- fail "let the rollout finish before the next step of tls.mode" }}
     {{- end }}
+    {{- /* Pods from before 0.4.0 lack scripts/stop.sh, so they stop even if the majority needs them. */}}
+    {{- $ready := int .status.readyReplicas }}
+    {{- $isDegraded := and (lt $ready (int .spec.replicas)) (gt (mul 2 $ready) (int .spec.replicas)) }}
+    {{- if and $isDegraded (lt $index (int $.Values.groups)) (eq .spec.updateStrategy.type "RollingUpdate") }}
+      {{- $partition := int (dig "rollingUpdate" "partition" 0 .spec.updateStrategy) }}
+      {{- /* A rollout waits for the pods with higher numbers, so only the lower ones count. */}}
+      {{- $down := list }}
+      {{- range $id := untilStep 1 (int (add1 (min .spec.replicas $.Values.members))) 1 }}
+        {{- $podName := printf "%s-%d" $group $id }}
+        {{- $pod := lookup "v1" "Pod" $.Release.Namespace $podName }}
+        {{- $isReady := false }}
+        {{- range dig "status" "conditions" list $pod }}
+          {{- if eq .type "Ready" }}{{ $isReady = eq .status "True" }}{{ end }}
+        {{- end }}
+        {{- if not $isReady }}
+          {{- $down = append $down $podName }}
+        {{- else if and (gt $id $partition) (ge (len $down) (div $.Values.members 2)) }}
+          {{- range $pod.spec.containers }}
+            {{- if and (eq .name "nodesync") (not (dig "lifecycle" "preStop" "exec" nil .)) }}
+              {{- $advice := "see \"Upgrading while a pod is down\" in the manual" }}
+              {{- fail (printf "with %s down, a restart of %s would lose the majority: %s" (join ", " $down) $podName $advice) }}
+            {{- end }}
+          {{- end }}
+        {{- end }}
+      {{- end }}
+    {{- end }}
   {{- end }}
   {{- if and $restores (ne (toJson $restore) ($deployed.RESTORE | default "")) }}
     {{- range $id := untilStep 1 (int (add1 $membersMax)) 1 }}
