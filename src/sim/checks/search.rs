@@ -213,8 +213,11 @@ pub fn misfit(answer: &Answer, histories: &[History<'_>]) -> Option<String> {
         // One entry may delete a key and write it again, so any change counts as a deletion.
         let has_lasted = |number: usize| {
             let mut held = states().filter_map(|state| state.keys[number].as_ref());
+            // A DEL across groups is answered while its participants still lock their keys.
+            let mut last = windows.iter().filter_map(|it| it.last()?.1.keys[number].as_ref());
             let first = held.next().and_then(|held| held.document.as_ref());
             first.is_some_and(|it| !it.is_series)
+                && last.all(|held| held.prepared.is_none())
                 && held.all(|held| held.document.as_ref() == first && !held.was_deleted)
         };
         let number = (0..KEYS).find(|it| is_covered(answer, *it) && has_lasted(*it))?;
