@@ -85,7 +85,7 @@ kill_part() {
 
 freeze_part() {
     local pause run
-    up
+    NODESYNC_TAKEOVER_PENALTY=0 up
     for _ in $(seq "$(many 7 2)"); do
         await_idle
         # Clients of the two followers, at which the pause is felt.

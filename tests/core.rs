@@ -7,6 +7,8 @@ mod client_api;
 mod delegation;
 #[path = "core/directories.rs"]
 mod directories;
+#[path = "core/flapping.rs"]
+mod flapping;
 #[path = "core/follow.rs"]
 mod follow;
 #[path = "core/long_messages.rs"]

@@ -11,6 +11,7 @@ mod connection;
 mod denial;
 mod directives;
 mod environment;
+mod explicit;
 mod file;
 mod heading;
 mod mistakes;
@@ -35,6 +36,7 @@ use clap::Parser;
 use nodesync_base::types::{
     Consistency, Endpoints, Level, NodeId, PolicyChange, RedisVersion, TieringMode,
 };
+use nodesync_raft::replica::Settings;
 
 pub use self::redis::{complete_redis, is_redis_server, translate_redis_conf};
 pub use access::{AccessArgs, PeerSecretArgs, read_password, read_peer_secrets, without_secrets};
@@ -48,6 +50,8 @@ pub use denial::{CallError, Denial};
 #[doc(hidden)] // For the program and its tools.
 pub use environment::{IS_DAEMON, MARK_ROUTINE, ROUTINE_MARK};
 pub use environment::{KEPT_SETTINGS, unknown_variables, without_empty_variables};
+#[doc(hidden)]
+pub use explicit::Explicit;
 #[doc(hidden)] // For the program and its tools.
 pub use file::is_overruled;
 pub use file::{Completed, complete, name as setting_name, settings};
@@ -240,7 +244,12 @@ pub struct NodeArgs {
     #[arg(value_parser = millis, help_heading = heading::TIMEOUTS)]
     pub heartbeat_interval: u64,
 
-    /// Silence after which a leader is replaced
+    // Before the settings that it asks about: reading a value removes its source.
+    #[doc(hidden)]
+    #[command(flatten)]
+    pub explicit: Explicit,
+
+    /// Silence after which a leader is replaced; unless given, it grows on slow hosts and links
     #[arg(long, env = "NODESYNC_ELECTION_TIMEOUT", value_name = "MS", default_value_t = 300)]
     #[arg(value_parser = millis, help_heading = heading::TIMEOUTS)]
     pub election_timeout: u64,
@@ -254,6 +263,11 @@ pub struct NodeArgs {
     #[arg(long, env = "NODESYNC_DISK_TIMEOUT", value_name = "MS", default_value_t = 1_000)]
     #[arg(value_parser = millis, help_heading = heading::TIMEOUTS)]
     pub disk_timeout: u64,
+
+    /// Wait for the lead after losing it twice; doubles with each further loss
+    #[arg(long, env = "NODESYNC_TAKEOVER_PENALTY", value_name = "MS", default_value_t = 4_000)]
+    #[arg(value_parser = millis, help_heading = heading::TIMEOUTS)]
+    pub takeover_penalty: u64,
 
     /// Least log between two snapshots
     #[arg(long, env = "NODESYNC_SNAPSHOT_LOG", value_name = "BYTES", default_value = "64mb")]
@@ -495,10 +509,15 @@ pub struct Config {
     pub heartbeat_interval: Duration,
     /// Time of silence before a node is suspected and a leader replaced.
     pub election_timeout: Duration,
+    /// True if the operator has given that time.
+    #[doc(hidden)]
+    pub is_election_timeout_explicit: bool,
     /// Time before a waiting request of a client gets an error.
     pub request_timeout: Duration,
     /// Time before a leader steps down whose disk does not answer.
     pub disk_timeout: Duration,
+    /// Further time before a node takes over that has lost the lead twice.
+    pub takeover_penalty: Duration,
     /// Bytes of log before a snapshot.
     pub snapshot_log_bytes: usize,
     /// Bytes of log that may stay although a snapshot covers them; `None` to go by the data.
@@ -552,6 +571,11 @@ pub struct Config {
 }
 
 impl Config {
+    /// True if the operator, or a program that has changed the field, has chosen the timeout.
+    pub(crate) fn is_election_timeout_fixed(&self) -> bool {
+        self.is_election_timeout_explicit || self.election_timeout != Settings::ELECTION_TIMEOUT
+    }
+
     /// Whether the node moves values to its disk, if it has this `maxdisk`.
     #[doc(hidden)]
     pub fn tiering(&self, disk_max: u64) -> TieringMode {
@@ -624,8 +648,10 @@ impl Config {
             level_max: args.feature_level.map_or(Level::NEWEST, Level),
             heartbeat_interval: Duration::from_millis(args.heartbeat_interval),
             election_timeout: Duration::from_millis(args.election_timeout),
+            is_election_timeout_explicit: args.explicit.election_timeout,
             request_timeout: Duration::from_millis(args.request_timeout),
             disk_timeout: Duration::from_millis(args.disk_timeout.max(args.election_timeout)),
+            takeover_penalty: Duration::from_millis(args.takeover_penalty),
             snapshot_log_bytes: args.snapshot_log.0,
             retained_log_max: args.max_retained_log.map(|bytes| bytes.0),
             keep_flushed: Duration::from_secs(args.keep_flushed),
@@ -750,6 +776,7 @@ impl Config {
             ("sentinel-port", number(self.sentinel_port.map(usize::from))),
             ("snapshot-log", self.snapshot_log_bytes.to_string()),
             ("standby", switch(self.joins_as_standby)),
+            ("takeover-penalty", millis(self.takeover_penalty)),
             ("tls-auth-clients", self.tls.asks.to_string()),
             ("tls-auth-clients-user", self.tls.user_field.as_str().into()),
             ("tls-ca-cert-file", path(&self.tls.files.authorities)),

@@ -150,6 +150,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::Sender;
 use nodesync_raft::replica::Input;
+use nodesync_raft::replica::timeouts::commit_timeout;
 
 use crate::config::{Config, Http};
 #[doc(hidden)] // For front ends outside of this crate, such as the one of a benchmark.
@@ -184,6 +185,9 @@ pub use version::full_version;
 /// The longest time that an orderly stop waits for the transfer of the leadership and for current
 /// requests.
 const FINISH_MAX: Duration = Duration::from_millis(600);
+
+/// The bound on that wait if commits are slow. `docker stop` kills a process after 10 s.
+const SLOW_FINISH_MAX: Duration = Duration::from_secs(5);
 
 /// The longest time that it then waits for the archive to get the last entries, and for each of the
 /// archive's threads to end.
@@ -338,7 +342,8 @@ impl Node {
         }
         // A leader transfers its leadership (thesis §3.10), so that the others need no time-out.
         shared.core.step([Input::Stop]);
-        let deadline = Instant::now() + FINISH_MAX;
+        let patience = commit_timeout(FINISH_MAX, shared.core.timeouts().commit);
+        let deadline = Instant::now() + patience.min(SLOW_FINISH_MAX);
         let idle = || {
             let is_forwarding = !shared.groups.is_idle.load(Ordering::Relaxed);
             shared.core.is_idle()

@@ -4,6 +4,8 @@
 //! states that a run with all kinds hardly ever reaches, because every fault also destroys the
 //! work of the others (Groce et al., *Swarm Testing*, 2012).
 
+use std::time::Duration;
+
 use clap::ValueEnum;
 use nodesync_base::rng::Rng;
 
@@ -81,6 +83,31 @@ pub enum FaultStep {
     HasRoom(usize),
     Clock(usize),
     AllClocks,
+    SlowDown,
+}
+
+/// Delays that all nodes of a group have, on top of those of the plan.
+#[derive(Clone, Copy, Debug)]
+pub struct Slowness {
+    pub sync: Duration,
+    pub round_trip: Duration,
+}
+
+impl Slowness {
+    pub const NONE: Slowness = Slowness { sync: Duration::ZERO, round_trip: Duration::ZERO };
+
+    /// The longest delays with which a group must serve without tuning.
+    pub const MAX: Slowness =
+        Slowness { sync: Duration::from_secs(2), round_trip: Duration::from_millis(500) };
+
+    /// Draws delays up to the longest ones.
+    pub fn draw(rng: &mut Rng) -> Slowness {
+        let mut part_of = |max: Duration| max * [0, 5, 20, 50, 100][rng.below(5) as usize] / 100;
+        Slowness {
+            sync: part_of(Slowness::MAX.sync),
+            round_trip: part_of(Slowness::MAX.round_trip),
+        }
+    }
 }
 
 /// Draws the kinds that are on, each as often as its weight says.

@@ -121,6 +121,8 @@ pub enum Feature {
     Standbys,
     /// Operators take members out of leadership, and in the end the highest one.
     Maintenance,
+    /// All disks and links become slow. In the end nodes also keep pausing or crashing.
+    Slowness,
 }
 
 /// Names that the command line accepts and ignores, because every run has their behaviour.
@@ -165,7 +167,7 @@ impl Feature {
             SlowScripts | Search | Eviction | UpgradeFrom8 | Removals | Tombstones | FullDisks
             | Labels | TemporaryIndexes | UpgradeFrom9 => 5,
             IndexCache | SearchBatches | GuessedDatabases | HybridSearch => 6,
-            Standbys | Maintenance => 8,
+            Standbys | Maintenance | Slowness => 8,
             // Many requests are refused in these runs, which leaves less for the other checks.
             Maxmemory | Bursts | UpgradeFrom6 | Replicaof => 8,
         }

@@ -238,6 +238,12 @@ impl Plan {
     pub fn enable(&mut self, features: Features, seed: u64, place: Option<usize>) {
         self.features = features;
         self.enable_storage(seed);
+        if self.has(Feature::Slowness) {
+            self.settings.takeover_penalty = Duration::from_secs(1);
+        } else {
+            self.settings.is_election_timeout_fixed =
+                Feature::Slowness.parameters(seed).chance(1, 3);
+        }
         if self.has(Feature::SlowScripts) {
             self.slow_script_every = 10;
         }
@@ -365,6 +371,8 @@ fn draw_settings(any: &mut impl FnMut(&[u64]) -> u64) -> Settings {
         election_timeout,
         disk_timeout: election_timeout * any(&[2, 3, 5]) as u32,
         takeover_delay: election_timeout * any(&[1, 2, 4]) as u32,
+        // Leaders die all the time here, and each run waits for the highest node in the end.
+        takeover_penalty: millis(20),
         window: Window {
             messages_max: any(&[1, 2, 8, 256]) as usize,
             bytes_max: any(&[200, 2_000, 1 << 20]) as usize,
@@ -419,6 +427,9 @@ pub fn for_scenario(drawn: Plan, scenario: Scenario, place: usize) -> Plan {
         memory_reserve_min: 0,
         ..Settings::new(NodeId(0), Vec::new())
     };
+    if scenario != Scenario::SickLeader {
+        settings.takeover_penalty = drawn.settings.takeover_penalty;
+    }
     // A checkpoint would drop the tombstones that the scenario is about.
     if scenario == Scenario::WatchAcrossMove {
         settings.checkpoint_interval = Duration::from_secs(60);
@@ -429,10 +440,13 @@ pub fn for_scenario(drawn: Plan, scenario: Scenario, place: usize) -> Plan {
     if scenario == Scenario::Purge {
         settings.checkpoint_interval = Duration::from_millis(200);
     }
+    let is_slow = matches!(scenario, Scenario::SlowFailovers | Scenario::SlowGroups);
     let travel = Travel {
         delay_spread_micros: drawn.travel.delay_spread_micros.min(500),
         spikes: 0,
         lost: 0,
+        // Each append that overtakes another would cost seconds.
+        reorder: drawn.travel.reorder && !is_slow,
         ..drawn.travel
     };
     let old_level = match (scenario, place) {
@@ -446,7 +460,11 @@ pub fn for_scenario(drawn: Plan, scenario: Scenario, place: usize) -> Plan {
     };
     let old_release = old_level.map(|level| OldRelease { level, until: Duration::MAX });
     let has_newcomers = matches!(scenario, Scenario::RivalChanges | Scenario::RivalRemoval);
-    let is_impatient = scenario == Scenario::ColdReplies && place == 0;
+    let request_seconds = match (scenario, place) {
+        (Scenario::ColdReplies, 0) => 1,
+        _ if is_slow => 10,
+        _ => 5,
+    };
     Plan {
         nodes: if has_newcomers { 5 } else { 3 },
         founders: 3,
@@ -459,7 +477,7 @@ pub fn for_scenario(drawn: Plan, scenario: Scenario, place: usize) -> Plan {
         change_every: 0,
         clients: 0,
         slow_clients: 0,
-        request_timeout: Duration::from_secs(if is_impatient { 1 } else { 5 }),
+        request_timeout: Duration::from_secs(request_seconds),
         limits: Limits::default(),
         settings,
         travel,

@@ -117,6 +117,8 @@ pub enum Scenario {
     MissedGroups,
     /// Cold values reach the clients of another group, although the owner is short of memory.
     ColdReplies,
+    /// Transactions, blocked pops, a backup and a move succeed although two groups are slow.
+    SlowGroups,
     /// Reads and scripts at a lagging follower see an acknowledged write, also after OOM.
     LaggingReads,
     /// A node that has missed a committed write wins no election.
@@ -151,6 +153,12 @@ pub enum Scenario {
     ColdRaces,
     /// Two nodes campaign in the same term.
     SplitVote,
+    /// Leaders fail while all disks are slow or all links are long.
+    SlowFailovers,
+    /// Clients wait through pauses without an error, and the timeouts shrink again afterwards.
+    Pauses,
+    /// The highest node keeps losing the lead. Its takeovers wait, but its candidacy does not.
+    SickLeader,
 }
 
 /// The promise of a scenario that its script has reached the case which it is about.

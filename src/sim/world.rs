@@ -11,7 +11,7 @@ use nodesync_base::rng::Rng;
 use nodesync_base::types::{Index, Level, Members, NodeId, RequestId};
 use nodesync_raft::testing::MemoryDisk;
 
-use crate::faults::Struck;
+use crate::faults::{FaultStep, Slowness, Struck};
 use crate::features::Feature;
 use crate::mutant::Mutant;
 use crate::options::{Options, TraceDetail};
@@ -155,6 +155,7 @@ pub struct World {
     pub has_leapt: bool,
     /// The number of faults so far, with those that were left out.
     pub faults: u64,
+    pub slowness: Slowness,
     /// No fault strikes any more.
     pub calm: bool,
     /// The last index of the state that the cluster was founded from; 0 if there was none.
@@ -218,6 +219,7 @@ impl World {
             only: options.only.clone(),
             has_leapt: false,
             faults: 0,
+            slowness: Slowness::NONE,
             calm: false,
             sown: 0,
             failure: None,
@@ -274,6 +276,11 @@ impl World {
             self.begin_samplers();
         }
         self.schedule(self.now + self.plan.quiet, SimEvent::Fault);
+        // A slow group does little, so the other features get the first half of the trouble.
+        if self.plan.has(Feature::Slowness) && !self.plan.trouble.is_zero() {
+            let at = self.now + self.plan.quiet + self.plan.trouble / 2;
+            self.schedule(at, SimEvent::FaultStep(FaultStep::SlowDown));
+        }
         // Listeners know the publications of one group only.
         if self.membership.is_none() {
             self.audience = Audience::new(self.fault_seed);

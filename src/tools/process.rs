@@ -88,6 +88,8 @@ impl NodeProcess {
                 command.env_remove(name);
             }
         }
+        // Tools kill leaders on purpose, and then wait until the highest node leads again.
+        command.env("NODESYNC_TAKEOVER_PENALTY", "0");
         if let Some(password) = &self.password {
             command.env("NODESYNC_REQUIREPASS", password);
         }

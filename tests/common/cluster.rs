@@ -18,14 +18,6 @@ use super::{Port, SOON, binary, eventually, is_forced_cold};
 /// Number of log lines that a failing test prints for each node.
 const LOG_LINES_SHOWN: usize = 80;
 
-/// The timeouts of a node whose flags name no others. A busy machine stalls a node or its disk for
-/// longer than the program's defaults, which rightly counts as a failure. A killed node is still
-/// noticed at once, by its closed port.
-const LONG_TIMEOUTS: [(&str, u32); 2] = [("--election-timeout", 2000), ("--disk-timeout", 10_000)];
-
-/// The program's own defaults, for a test that waits for these timeouts or must not reach them.
-pub const SHORT_TIMEOUTS: [&str; 2] = ["--election-timeout=300", "--disk-timeout=1000"];
-
 /// Member of a cluster: its port and directory, and its process while it runs.
 #[derive(Debug)]
 pub struct Node {
@@ -54,11 +46,6 @@ impl Node {
         command.arg(self.port.to_string());
         command.args(self.peers.iter().map(|peer| format!("{}:{peer}", self.peer_host)));
         command.arg("--dir").arg(&self.dir).args(&self.flags).envs(self.env.clone());
-        for (name, millis) in LONG_TIMEOUTS {
-            if !self.flags.iter().any(|flag| flag.starts_with(name)) {
-                command.arg(format!("{name}={millis}"));
-            }
-        }
         if let Some(password) = &self.password {
             command.args(["--requirepass", password]);
         }

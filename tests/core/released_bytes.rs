@@ -33,7 +33,10 @@ use nodesync::wire::{self, Frame, LongMessage};
 
 /// Variants outside of commands that came after the last release, each with the file that guards
 /// it: a node may write one only above [`Level::RELEASED`]. (A command states its level itself.)
-const UNRELEASED: &[&str] = &[];
+const UNRELEASED: &[&str] = &[
+    "Timing",     // raft/replica/latency.rs
+    "CommitTime", // service/groups/latency_poll.rs
+];
 
 /// Bytes of a frame's length and checksum.
 const FRAME_HEAD_LEN: usize = 8;

@@ -102,7 +102,7 @@ fn clients_of_survivors_see_a_gap_and_no_error_when_the_leader_is_killed() {
     let report = scratch.path().join("report");
     let (code, page, lines) = run(&format!(
         "--spawn 3 --seconds 3 --warmup 0.2 --clients 9 --consistency strong --kill-leader-at 1 \
-         --return-leader-at 2 --node-args=--election-timeout=2000 --json {} --report {}",
+         --return-leader-at 2 --node-args=--maxclients=100 --json {} --report {}",
         json.display(),
         report.display()
     ));

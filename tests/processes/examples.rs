@@ -100,7 +100,9 @@ fn tickets_of_the_client_library_survive_its_node() {
     if changed(&program) > changed(&Path::new(EXAMPLES).join("tickets.rs")) {
         run_tickets(&["true"], &[program.to_str().unwrap()]);
     } else {
-        let example = [env!("CARGO"), "run", "--quiet", "--example", "tickets", "--"];
+        // In any other directory, all crates would be built a second time.
+        let target = format!("--target-dir={}", binary().ancestors().nth(2).unwrap().display());
+        let example = [env!("CARGO"), "run", "--quiet", &target, "--example", "tickets", "--"];
         run_tickets(&[example[0], "--version"], &example);
     }
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::backup::for_node;
 use crate::common::client::ask;
-use crate::common::cluster::{Cluster, Node, SHORT_TIMEOUTS, run_to_end};
+use crate::common::cluster::{Cluster, Node, run_to_end};
 use crate::common::tool::run;
 use crate::common::{SOON, eventually, shared};
 
@@ -122,8 +122,8 @@ fn a_directory_is_converted_with_its_level_and_all_tools_read_it() {
 /// Wipes a member and lets it catch up, after `prepare` has seen the newest key file of each other.
 fn catch_up_after(prepare: &dyn Fn(&Path)) -> Cluster {
     const KEYS: usize = 600;
-    let flags = [SHORT_TIMEOUTS, ["--snapshot-log=1mb", "--max-retained-log=0"]];
-    let mut cluster = Cluster::start(3, &flags.concat());
+    let flags = ["--snapshot-log=1mb", "--max-retained-log=0"];
+    let mut cluster = Cluster::start(3, &flags);
     await_level(&cluster.nodes[2], 9);
     fill(&cluster.nodes[2], KEYS);
     cluster.nodes[0].kill();

@@ -86,7 +86,7 @@ fn newer_logged_commands_are_refused_at_a_released_level() {
 #[test]
 fn waitaof_counts_the_disks_that_have_the_writes() {
     let _shared = shared();
-    let mut cluster = Cluster::start(2, &["--request-timeout", "60s", "--disk-timeout", "20000"]);
+    let mut cluster = Cluster::start(2, &["--request-timeout", "60s"]);
     for node in &cluster.nodes {
         check(
             &mut node.resp(),

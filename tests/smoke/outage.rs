@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::common::client::{Line, Resp};
-use crate::common::cluster::{Cluster, SHORT_TIMEOUTS};
+use crate::common::cluster::Cluster;
 use crate::common::load::{Load, Plan, Tolerance};
 use crate::common::{SOON, busy, eventually, shared};
 
@@ -56,7 +56,7 @@ fn refusal_time(resp: &mut Resp, line: &mut Line) -> Duration {
 #[test]
 fn without_a_quorum_requests_are_refused_at_once_and_service_resumes_with_it() {
     let _shared = shared();
-    let mut cluster = Cluster::start(3, &SHORT_TIMEOUTS);
+    let mut cluster = Cluster::start(3, &[]);
     let mut resp = cluster.nodes[0].resp();
     let mut line = cluster.nodes[0].line();
     resp.set("k", "kept");

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 
 use crate::common::client::Resp;
-use crate::common::cluster::{Cluster, Node, SHORT_TIMEOUTS};
+use crate::common::cluster::{Cluster, Node};
 use crate::common::{SOON, eventually, shared};
 
 /// Small logs, so that snapshots are taken soon.
@@ -216,8 +216,8 @@ fn a_node_whose_directory_was_wiped_becomes_a_full_member_again() {
 #[ignore = "long: .ci/release"]
 fn a_large_snapshot_reaches_a_node_that_takes_a_while_to_verify_it() {
     let _shared = shared();
-    let flags = [SHORT_TIMEOUTS, ["--snapshot-log=16mb", "--segment-size=4mb"]];
-    let mut cluster = Cluster::start(3, &flags.concat());
+    let flags = ["--snapshot-log=16mb", "--segment-size=4mb"];
+    let mut cluster = Cluster::start(3, &flags);
     cluster.nodes[0].kill();
     let mut client = cluster.nodes[1].resp();
     let value = "x".repeat(100_000);

@@ -35,7 +35,7 @@
 //! | | standbys; maintenance |
 //! | | ACL files; scripts carry their clients' addresses for the audit log |
 //! | | a FLUSHDB from before level 6 spares the other databases |
-//! | 10 | reserved for the formats of release 0.4.0 |
+//! | 10 | heartbeats measure round trips and syncs; groups report the time of their commits |
 //!
 //! **Levels up to [`Level::RELEASED`] are frozen:** their bytes and the results of their entries
 //! never change. All work for the coming release shares the next level. A new operation, field or
@@ -191,6 +191,9 @@ impl Level {
 
     /// The log loads ACL files, and the users remember the file of each node.
     pub const ACL_FILES: Level = Level(9);
+
+    /// Heartbeats carry a timing, and a group reports the time that its commits take.
+    pub const TIMINGS: Level = Level(10);
 
     /// The newest level of the last release.
     pub const RELEASED: Level = Level(9);

@@ -72,7 +72,7 @@ pub fn run(shared: &Arc<Shared>, poll: Poll) {
         piece_bytes,
         streaming: Streaming::for_pieces_of(piece_bytes),
         extends: shared.config.extend.as_ref().map(|at| at.address()),
-        // Distant nodes have longer heartbeats, and need longer for a hold and its release.
+        // Older programs report no latency, but distant ones have longer heartbeats.
         hold_lease: shared.config.heartbeat_interval.max(Duration::from_millis(50)) * 8 / 5,
         ..GroupSettings::new(shared.id, shared.boot)
     });

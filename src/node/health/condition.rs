@@ -134,6 +134,12 @@ kinds! {
     PasswordWaived: "password_waived", Warning;
     /// A running member builds an index.
     IndexesBuilding: "indexes_building", Warning;
+    /// A higher member has lost the lead repeatedly, and must stay sound before it takes over.
+    TakeoverDelayed: "takeover_delayed", Warning;
+    /// The leader has seen ten or more elections within ten minutes.
+    FrequentElections: "frequent_elections", Warning;
+    /// The leader is much farther from a majority than another member is.
+    DistantLeader: "distant_leader", Warning;
     /// An operator has taken a member out of leadership.
     Maintenance: "maintenance", Warning;
     /// A new cluster has not agreed on its feature level yet.

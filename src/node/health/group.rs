@@ -12,7 +12,10 @@ use super::report::Report;
 pub fn leadership(has_quorum: bool, has_leader: bool) -> Option<Condition> {
     if !has_quorum {
         let cause = "no majority of the members is alive: strong commands are refused";
-        let remedy = "start them again. If their directories are lost, see `nodesync recover`";
+        // One node cannot tell dead members from unreachable ones.
+        let remedy = "start them again, or repair the network. Only if they are stopped and their \
+                      directories are lost, see `nodesync recover`: it would split a running \
+                      cluster";
         let found = Condition::new(Kind::NoMajority, cause, remedy).failing(ReadyCheck::MAJORITY);
         return Some(if has_leader { found } else { found.failing(ReadyCheck::LEADER) });
     }

@@ -3,6 +3,7 @@
 use nodesync_base::types::{UnixTime, counted, date, size};
 
 use super::condition::{Condition, ConditionKind as Kind, ReadyCheck};
+use super::leader;
 use super::report::{PeerReport, Report};
 
 /// A member further behind the leader than this needs care.
@@ -57,6 +58,7 @@ pub fn of_itself(report: &Report, may_catch_up: bool) -> Vec<Condition> {
         archive_gap,
     ];
     let found = rules.into_iter().filter_map(|rule| rule(id, report));
+    let found = found.chain(leader::conditions(id, report));
     replication(id, report, may_catch_up).into_iter().chain(found).collect()
 }
 

@@ -11,11 +11,13 @@
 //! | `report`, `group_report` | INFO, parsed |
 //! | `condition` | the kinds of conditions, their severities, and the checks of `/readyz` |
 //! | [`member`] | the rules for one member |
+//! | `leader` | the further rules for the member that leads |
 //! | [`group`] | the rules for a whole group |
 
 mod condition;
 pub mod group;
 mod group_report;
+mod leader;
 pub mod member;
 mod report;
 #[cfg(test)]

@@ -41,6 +41,10 @@ pub struct PeerReport {
     pub matched: u64,
     /// The time since the node has heard it last, in milliseconds.
     pub heard_ms: u64,
+    /// Its own round trip to a majority, once it has measured that.
+    pub quorum_round_trip_micros: Option<u64>,
+    /// The time for which it must stay sound, because it has lost the lead repeatedly.
+    pub takeover_penalty_ms: u64,
     /// True if its disk has no space for the log.
     pub has_full_disk: bool,
     /// True if it has no memory for more data.
@@ -138,6 +142,8 @@ impl PeerReport {
             zone: fields.get("zone").map(ToString::to_string),
             matched: number("match"),
             heard_ms: number("heard_ms"),
+            quorum_round_trip_micros: Some(number("quorum_rtt_usec")).filter(|it| *it > 0),
+            takeover_penalty_ms: number("takeover_penalty_ms"),
             has_full_disk: is("disk_full"),
             has_full_memory: is("memory_full"),
             serves_queries: is("serves_queries"),

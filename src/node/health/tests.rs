@@ -93,3 +93,23 @@ fn deleting_keys_is_advised_only_if_it_makes_disk_space() {
         assert_eq!(found.iter().filter(|it| it.remedy.starts_with(remedy)).count(), 2, "{found:?}");
     }
 }
+
+#[test]
+fn a_leader_warns_of_a_delayed_takeover_of_frequent_elections_and_of_its_distance() {
+    for (own, peer, kind) in [
+        ("raft_recent_elections:9", "", None),
+        ("raft_recent_elections:10", "", Some("frequent_elections")),
+        ("", "takeover_penalty_ms=4000", Some("takeover_delayed")),
+        ("node_id:3", "takeover_penalty_ms=4000", None),
+        ("raft_role:follower", "takeover_penalty_ms=4000", None),
+        ("raft_quorum_rtt_usec:90000", "quorum_rtt_usec=900", Some("distant_leader")),
+        ("raft_quorum_rtt_usec:90000", "quorum_rtt_usec=900,voter=no", None),
+        ("raft_quorum_rtt_usec:90000", "quorum_rtt_usec=60000", None),
+        ("raft_quorum_rtt_usec:90000", "quorum_rtt_usec=0", None),
+        ("raft_quorum_rtt_usec:9000", "quorum_rtt_usec=90", None),
+    ] {
+        let info = format!("raft_role:leader {own} raft_node2:addr=a,alive=yes,voter=yes,{peer}");
+        let kinds: Vec<_> = found(&info).iter().map(|it| it.kind.as_str()).collect();
+        assert_eq!(kinds, kind.as_slice(), "{info}");
+    }
+}

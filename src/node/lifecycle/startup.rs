@@ -480,9 +480,11 @@ fn settings(config: &Config, memory: &MemoryLimits, recovery: &Recovery) -> Sett
         level_max: config.level_max,
         heartbeat_interval: config.heartbeat_interval,
         election_timeout: config.election_timeout,
+        is_election_timeout_fixed: config.is_election_timeout_fixed(),
         disk_timeout: config.disk_timeout,
         // A follower of higher rank gets the leadership only after it has kept up for this long.
         takeover_delay: 2 * config.election_timeout,
+        takeover_penalty: config.takeover_penalty,
         pending_bytes_max: memory.in_flight_bytes(config.pending_bytes_max),
         memory_max: memory.data,
         is_short_of_addresses: memory.is_short_of_addresses(),

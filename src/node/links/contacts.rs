@@ -102,7 +102,10 @@ impl Contacts {
         // If only one of the two streams is stuck, only its receiver notices, and dials again. That
         // tells this node to replace its own. A young stream stays, because otherwise two nodes
         // would make each other dial for ever.
-        now.since(contact.heard.max(since)) >= timeout || contact.dialled >= since + timeout
+        let is_redialled = contact.dialled >= since + timeout;
+        // The timeout may have shrunk since a dial, which must not condemn the stream long after.
+        now.since(contact.heard.max(since)) >= timeout
+            || is_redialled && now.since(contact.dialled) < timeout
     }
 
     /// Records the address that the peer advertises, if any.

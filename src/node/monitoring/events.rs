@@ -356,7 +356,7 @@ fn words(event: &Event) -> Line {
             "FAILURE",
             format!(
                 "No majority of the members is alive: strong commands are refused, {stamper} takes \
-                 eventual writes. If the others' directories are lost, see `nodesync recover`"
+                 eventual writes. They may only be out of this node's reach: see `nodesync status`"
             ),
         )
         .routine(),

@@ -49,6 +49,7 @@ fn recovered(shared: &Shared, detector: &mut FailureDetector, peer: NodeId) {
 }
 
 fn check_table(shared: &Shared, detector: &mut FailureDetector) {
+    detector.set_timeout(shared.core.timeouts().election);
     let heard: Vec<(NodeId, Now)> = shared.contacts.all();
     for (peer, at) in heard {
         // A suspected peer only returns by `Sign::Heard`, because its time in the table may be

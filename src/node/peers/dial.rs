@@ -1,7 +1,7 @@
-//! The bytes of a handshake with a peer, for the sender and the receiver.
+//! The connection to a peer and the bytes of its handshake, for the sender and the receiver.
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
 use nodesync_base::types::NodeId;
@@ -11,8 +11,53 @@ use nodesync_raft::wire::handshake::{self, HandshakeError};
 use crate::links::contacts::Sign;
 use crate::state::shared::Shared;
 
-/// The longest time for one message of a handshake.
+/// The longest time for a connection, and for one message of a handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Connects to another node.
+///
+/// The system repeats a lost SYN only after a second (RFC 6298 §2.1), so short attempts find a
+/// repaired network sooner. But none of them ends on a long link, so a long one runs beside them.
+pub fn dial(shared: &Shared, address: &str) -> io::Result<TcpStream> {
+    let (step, deadline) = (shared.config.election_timeout / 2, Instant::now() + HANDSHAKE_TIMEOUT);
+    let mut long_attempts: Vec<TcpStream> = Vec::new();
+    loop {
+        let timed_out = match nodesync_client::dial(address, step) {
+            Err(error) if error.kind() == ErrorKind::TimedOut => error,
+            result => return result,
+        };
+        if let Some(stream) = take_connected(&mut long_attempts)? {
+            return Ok(stream);
+        }
+        if Instant::now() >= deadline || shared.stop.is_set() {
+            return Err(timed_out);
+        }
+        if long_attempts.is_empty() {
+            long_attempts.extend(address.to_socket_addrs()?.flat_map(begin_connecting));
+        }
+    }
+}
+
+fn begin_connecting(address: SocketAddr) -> io::Result<TcpStream> {
+    mio::net::TcpStream::connect(address).map(TcpStream::from)
+}
+
+/// Takes an attempt that has connected, and drops those that have failed. Fails with the last one.
+fn take_connected(attempts: &mut Vec<TcpStream>) -> io::Result<Option<TcpStream>> {
+    let mut failure = None;
+    for stream in std::mem::take(attempts) {
+        if stream.peer_addr().is_ok() {
+            stream.set_nonblocking(false)?;
+            stream.set_nodelay(true)?;
+            return Ok(Some(stream));
+        }
+        match stream.take_error()? {
+            Some(error) => failure = Some(error),
+            None => attempts.push(stream),
+        }
+    }
+    failure.filter(|_| attempts.is_empty()).map_or(Ok(None), Err)
+}
 
 /// Random bytes for one handshake, so that a recorded handshake cannot be replayed.
 pub fn nonce() -> io::Result<[u8; 16]> {

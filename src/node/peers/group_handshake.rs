@@ -28,7 +28,7 @@ pub fn dial(shared: &Arc<Shared>, address: &str) {
 fn connect(shared: &Shared, address: &str) -> io::Result<Linked> {
     let refused = |error: HandshakeError| io::Error::new(ErrorKind::PermissionDenied, error);
     let peer: PeerAddress = address.parse().map_err(io::Error::other)?;
-    let stream = Arc::new(nodesync_client::dial(&peer.address(), shared.config.election_timeout)?);
+    let stream = Arc::new(super::dial::dial(shared, &peer.address())?);
     let _registered = shared.stop.register(&stream);
     stream.set_write_timeout(Some(HANDSHAKE_TIMEOUT))?;
     stream.set_read_timeout(Some(HANDSHAKE_TIMEOUT))?;

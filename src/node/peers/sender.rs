@@ -12,13 +12,12 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 use nodesync_base::clock::Now;
 use nodesync_base::types::{MemberChange, NodeId, SnapshotMeta};
-use nodesync_client::dial;
 use nodesync_client::tls::{Tls, Wire};
 use nodesync_raft::replica::{Input, Pull, StoredAppend};
 use nodesync_raft::wire::encode_chunk;
 use nodesync_raft::wire::handshake::{self, Dialer, HandshakeError};
 
-use super::dial::{gone, nonce, read_message, refuse};
+use super::dial::{HANDSHAKE_TIMEOUT, dial, gone, nonce, read_message, refuse};
 use crate::config::PeerAddress;
 use crate::links::link::{LinkNote, PeerLink};
 use crate::links::output::LinkOutput;
@@ -51,7 +50,7 @@ pub fn run(shared: &Shared, peer: &PeerAddress, link: &PeerLink, notes: &Receive
         is_second_try = !is_second_try;
         let moved = new_address(shared, peer, lost_at).filter(|_| is_second_try);
         match connect(shared, moved.as_ref().unwrap_or(peer), handshake::VERSION) {
-            Ok((stream, tls)) => {
+            Ok(Connected { stream, tls, round_trip }) => {
                 back_off = BACK_OFF_MIN;
                 if let Some(moved) = moved {
                     let address = moved.address();
@@ -60,7 +59,7 @@ pub fn run(shared: &Shared, peer: &PeerAddress, link: &PeerLink, notes: &Receive
                 }
                 log::debug!(target: "NodeSync", "Connected to {}", peer.id);
                 let since = shared.clock.now();
-                let serving = ServingLink { shared, peer: peer.id, link, since };
+                let serving = ServingLink { shared, peer: peer.id, link, since, round_trip };
                 let served = serving.run(&stream, tls, notes);
                 let snapshot_lost = link.lost();
                 lost_at = shared.clock.now();
@@ -126,8 +125,13 @@ fn wait(notes: &Receiver<LinkNote>, duration: Duration) -> Result<(), Stopped> {
     }
 }
 
-/// A connected stream, with its TLS if it uses any.
-type Connected = (Arc<TcpStream>, Option<Tls>);
+/// A stream after its handshake.
+struct Connected {
+    stream: Arc<TcpStream>,
+    tls: Option<Tls>,
+    /// The duration of the handshake's last exchange.
+    round_trip: Duration,
+}
 
 /// Connects to the peer and shakes hands, in this version of the wire format or an older one.
 fn connect(shared: &Shared, peer: &PeerAddress, version: u8) -> io::Result<Connected> {
@@ -135,9 +139,8 @@ fn connect(shared: &Shared, peer: &PeerAddress, version: u8) -> io::Result<Conne
         return Err(ErrorKind::TimedOut.into());
     }
     let refused = |error: HandshakeError| io::Error::new(ErrorKind::PermissionDenied, error);
-    // The system repeats a lost SYN only after a second (RFC 6298 §2.1). A new attempt is faster.
-    let timeout = shared.config.election_timeout;
-    let connected = Arc::new(dial(&peer.address(), timeout / 2)?);
+    let timeout = HANDSHAKE_TIMEOUT.max(shared.config.election_timeout);
+    let connected = Arc::new(dial(shared, &peer.address())?);
     // Register the socket, so that a stop need not wait for the time-out of the handshake.
     let _registered = shared.stop.register(&connected);
     connected.set_write_timeout(Some(timeout))?;
@@ -159,6 +162,7 @@ fn connect(shared: &Shared, peer: &PeerAddress, version: u8) -> io::Result<Conne
     // Read the peer's verdict even if this node refuses the peer. Then the peer can report this
     // node as foreign, and each of two old copies learns of it.
     wire.write_all(&proof)?;
+    let sent_at = Instant::now();
     let finished = Dialer::finish(&read_message(&mut wire, timeout)?);
     match finished {
         Err(HandshakeError::RolledBack(_)) => shared.core.step([Input::RolledBack(peer.id)]),
@@ -169,7 +173,7 @@ fn connect(shared: &Shared, peer: &PeerAddress, version: u8) -> io::Result<Conne
         return Err(refused(objection.into()));
     }
     finished.map_err(refused)?;
-    Ok((connected, tls))
+    Ok(Connected { stream: connected, tls, round_trip: sent_at.elapsed() })
 }
 
 /// A link with a stream.
@@ -179,6 +183,8 @@ struct ServingLink<'a> {
     link: &'a PeerLink,
     /// The time at which the stream was connected.
     since: Now,
+    /// The round trip of its handshake. Heartbeats measure none until the peer has connected too.
+    round_trip: Duration,
 }
 
 impl ServingLink<'_> {
@@ -211,9 +217,11 @@ impl ServingLink<'_> {
     }
 
     fn is_stale(&self) -> bool {
-        let Shared { contacts, clock, config, cuts, .. } = self.shared;
-        cuts.has(self.peer)
-            || contacts.is_stale(clock.now(), self.peer, self.since, config.election_timeout)
+        let Shared { contacts, clock, config, core, cuts, .. } = self.shared;
+        let is_stale_after = |time| contacts.is_stale(clock.now(), self.peer, self.since, time);
+        let timeout = || core.timeouts().link(self.round_trip.max(core.round_trip(self.peer)));
+        // The first check spares a working link the core's lock.
+        cuts.has(self.peer) || is_stale_after(config.election_timeout) && is_stale_after(timeout())
     }
 
     /// Writes the output, then the next part of a long message or a snapshot. Only one part at a

@@ -580,6 +580,10 @@ fn raft(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "raft_quorum_alive", quorum);
     line(out, "raft_heartbeat_interval_ms", shared.config.heartbeat_interval.as_millis());
     line(out, "raft_election_timeout_ms", shared.config.election_timeout.as_millis());
+    line(out, "raft_election_timeout_fixed", yes_or_no(shared.config.is_election_timeout_fixed()));
+    line(out, "raft_current_election_timeout_ms", status.timeouts.election.as_millis());
+    line(out, "raft_quorum_rtt_usec", status.timeouts.quorum_round_trip.as_micros());
+    line(out, "raft_recent_elections", status.recent_elections);
     let cause = status.last_election_cause.map_or("none", |cause| cause.as_str());
     line(out, "raft_last_election_cause", cause);
     for peer in &status.peers {
@@ -597,6 +601,11 @@ fn raft(shared: &Shared, status: &Status, out: &mut String) {
         value.extend(peer.is_standby.then_some(",standby=yes"));
         value.extend(peer.is_in_maintenance.then_some(",maintenance=yes"));
         value.extend(shared.zone_of(peer.id).map(|zone| format!(",zone={zone}")));
+        value.extend(
+            peer.quorum_round_trip.map(|it| format!(",quorum_rtt_usec={}", it.as_micros())),
+        );
+        let penalty_ms = peer.takeover_penalty.as_millis();
+        value.extend((penalty_ms > 0).then(|| format!(",takeover_penalty_ms={penalty_ms}")));
         line(out, &format!("raft_node{}", peer.id), value);
     }
 }

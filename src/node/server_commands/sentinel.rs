@@ -89,7 +89,7 @@ fn announce_master(shared: &Shared) -> Status {
     let mut announced = shared.pubsub.announced.lock();
     // Read the status under the lock, so that events keep their order.
     let (status, now) = (shared.core.status(), shared.clock.now());
-    let (master, timeout) = (status.live_leader, shared.config.election_timeout);
+    let (master, timeout) = (status.live_leader, status.timeouts.election);
     match announced.watch.step(now, master, status.quorum, timeout) {
         None => {}
         Some(MasterChange::Disconnect) => disconnect(shared),

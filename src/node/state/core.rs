@@ -26,6 +26,7 @@ use nodesync_base::types::{
     SnapshotMeta, Stamp, Term, Unchangeable, UnixTime, Unknown, Version, Write,
 };
 use nodesync_raft::replica::greeting::Objection;
+use nodesync_raft::replica::timeouts::Timeouts;
 use nodesync_raft::replica::{
     Alarm, Envelope, Greeting, Input, JobNo, LogRead, MemoryPressure, Pull, RepairStatus, Status,
     WalRecord,
@@ -458,7 +459,17 @@ impl Core {
         self.shell.lock().replica().status()
     }
 
-    /// The part of that state on which repair depends.
+    /// The replica's present timeouts.
+    pub fn timeouts(&self) -> Timeouts {
+        self.shell.lock().replica().timeouts()
+    }
+
+    /// The measured round trip to a peer; zero if there is none.
+    pub fn round_trip(&self, peer: NodeId) -> Duration {
+        self.shell.lock().replica().round_trip(peer)
+    }
+
+    /// The part of the replica's state on which repair depends.
     pub fn repair_status(&self) -> RepairStatus {
         self.shell.lock().replica().repair_status()
     }

@@ -48,7 +48,7 @@ pub fn run_entries(shared: &Shared, archive: &Archive) {
             Next::Pause => is_stopping = shared.stop.wait_for(PAUSE),
             Next::Read => {
                 // The entries wait meanwhile. A working cluster needs less for a round trip.
-                let deadline = shared.clock.now() + shared.config.election_timeout;
+                let deadline = shared.clock.now() + shared.core.timeouts().reply;
                 if let Answer::MayRead = shared.core.ask_and_wait(Request::Read, &waiter, deadline)
                 {
                     uploader.read_granted(shared.core.status().commit);

@@ -49,6 +49,11 @@ impl FailureDetector {
         self.peers = peers.into_iter().map(|peer| (peer, state(peer))).collect();
     }
 
+    /// Suspects a peer after this silence from now on.
+    pub fn set_timeout(&mut self, timeout: Duration) {
+        self.timeout = timeout;
+    }
+
     /// Notes a sign of life. Returns true if the peer was suspected until now.
     pub fn heard(&mut self, now: Now, peer: NodeId) -> bool {
         let Some((heard, liveness)) = self.peers.get_mut(&peer) else { return false };

@@ -9,7 +9,7 @@
 //!   ones: they are durable on a majority of other disks. So it serves reads, and its clients'
 //!   writes, which it forwards. It grants no votes, because those wait for its disk.
 //! - The memory for such entries is bounded (`Settings::unwritten_bytes_max`). A follower that
-//!   cannot take the leader's entries any more is *cut off*: after an election timeout without
+//!   cannot take the leader's entries any more is *cut off*: after a reply timeout without
 //!   progress it refuses reads and writes at once, until it follows again.
 //! - Without snapshots the log grows in memory too. While the other disks are a majority with
 //!   space, the group *bypasses* such a member: it does not lead, its log causes no OOM and no
@@ -125,9 +125,8 @@ impl Replica {
         if is_behind == Some(true) {
             watch.behind_since.get_or_insert(now);
         }
-        let is_cut_off = watch
-            .behind_since
-            .is_some_and(|since| now.since(since) >= self.settings.election_timeout);
+        let is_cut_off =
+            watch.behind_since.is_some_and(|since| now.since(since) >= self.timeouts.reply);
         if is_cut_off && watch.cut_off.is_none() {
             let reason = if is_outgrown {
                 Rejected::OutOfMemory

@@ -31,7 +31,9 @@ pub(super) struct DiskJob {
     bytes: usize,
     /// What the node may say of its directory once the job is durable.
     durable_standing: DurableStanding,
-    requested_at: Now,
+    /// False if only messages wait for it. Then it needs no sync of its own.
+    has_records: bool,
+    pub requested_at: Now,
 }
 
 impl Replica {
@@ -46,12 +48,17 @@ impl Replica {
         let bytes = bytes.sum();
         let durable_standing = DurableStanding::of(self.settings.id, &self.hard);
         let (commit, requested_at) = (self.commit_written, now);
+        let has_records = effects.persist.iter().any(|it| !matches!(it, WalRecord::Retain(_)));
+        if has_records {
+            self.latency.syncing_since.get_or_insert(now);
+        }
         self.jobs.push_back(DiskJob {
             number,
             last_index,
             commit,
             bytes,
             durable_standing,
+            has_records,
             requested_at,
         });
         effects.job = number;
@@ -62,6 +69,12 @@ impl Replica {
         while let Some(job) = self.jobs.pop_front_if(|job| job.number <= upto) {
             self.durable = self.durable.max(job.last_index);
             (self.commit_durable, self.durable_standing) = (job.commit, job.durable_standing);
+            if job.has_records {
+                self.latency.note_sync(now);
+            }
+        }
+        if self.jobs.iter().any(|job| job.has_records) {
+            self.latency.syncing_since.get_or_insert(now);
         }
         self.persisted_job = self.persisted_job.max(upto);
         if !self.disk_lags(now) {
@@ -120,7 +133,7 @@ impl Replica {
     /// bytes of all jobs may take.
     pub(super) fn disk_is_stalled(&self, now: Now) -> bool {
         let Some(oldest) = self.jobs.front() else { return false };
-        let (waited, timeout) = (now.since(oldest.requested_at), self.settings.disk_timeout);
+        let (waited, timeout) = (now.since(oldest.requested_at), self.timeouts.disk);
         let bytes = || self.jobs.iter().map(|job| job.bytes).sum();
         waited > timeout && waited > timeout + time_for(bytes())
     }

@@ -69,7 +69,7 @@ impl Replica {
         // A write that can never fit must not empty the cache.
         let fits_disk = self.tier.memory.is_none_or(|tier| needed <= tier.disk_max);
         let may_fit = (max == 0 || needed <= max) && fits_disk;
-        let may_log = self.may_be_led() && !self.disk_full;
+        let may_log = !self.quorum_is_lost() && !self.disk_full;
         helps && may_fit && may_log && self.committed_members().level() >= Level::BOUNDS
     }
 

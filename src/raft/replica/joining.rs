@@ -78,7 +78,7 @@ pub struct Joining {
     is_mixed: bool,
 }
 
-/// After this many election timeouts a cluster counts as stuck: a leader may be on its way.
+/// After this many reply timeouts a cluster counts as stuck: a leader may be on its way.
 const STUCK_TIMEOUTS: u32 = 4;
 
 /// A member's answer to this node's incarnation.
@@ -248,7 +248,7 @@ impl Replica {
             return;
         }
         let since = *self.joining.stuck_since.get_or_insert(now);
-        let is_stuck = now.since(since) >= self.settings.election_timeout * STUCK_TIMEOUTS;
+        let is_stuck = now.since(since) >= self.timeouts.reply * STUCK_TIMEOUTS;
         if is_stuck && !std::mem::replace(&mut self.joining.is_stuck, is_stuck) {
             effects.events.push(Event::DirectoriesLost { members: lost });
         }

@@ -147,6 +147,21 @@ pub struct Heartbeat {
     pub standby_is_outgrown: bool,
     /// The `maxmemory` of a standby with tiering, whose `memory_limit` is its `maxdisk`.
     pub standby_memory_max: Option<u64>,
+    /// Only in the regular heartbeats, between programs that agree to [`Level::TIMINGS`].
+    pub timing: Option<Timing>,
+}
+
+/// The part of a heartbeat from which the receiver derives its timeouts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Timing {
+    /// The sender's monotonic clock, in microseconds.
+    pub sent: u64,
+    /// The receiver's latest `sent`, plus the time since its arrival; 0 for none.
+    pub echo: u64,
+    /// The duration of the sender's syncs.
+    pub sync_micros: u32,
+    /// The sender's round trip to a majority.
+    pub quorum_round_trip_micros: u32,
 }
 
 impl Heartbeat {

@@ -20,6 +20,8 @@
 //! | `eviction` | the writes that wait for eviction instead |
 //! | [`log`], [`progress`], [`quorum`] | the parts that Raft is made of |
 //! | [`detector`] | the failure detector; owned by its own thread, not by the replica |
+//! | [`latency`], [`timeouts`] | round trips, syncs and pauses, and the waits that follow |
+//! | `outage` | the requests that wait or are refused while no majority is heard |
 //! | `durability` | disk jobs: which part of the log is durable here |
 //! | `entry_cache` | the entries that stay in memory |
 //! | `evicted`, `stored` | the entries that only the disk holds, and their way to a follower |
@@ -55,9 +57,11 @@ mod evicted;
 mod eviction;
 pub mod greeting;
 pub mod joining;
+pub mod latency;
 pub mod log;
 mod memory;
 mod message;
+mod outage;
 pub mod pending;
 pub mod progress;
 pub mod quorum;
@@ -71,6 +75,7 @@ mod state_fetch;
 mod status;
 mod stored;
 mod tiering;
+pub mod timeouts;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -79,7 +84,7 @@ use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::rng::Rng;
 use nodesync_base::types::{
-    Entry, Index, NodeId, Payload, Rejected, RequestId, SnapshotMeta, Stamp, Term, Unknown, control,
+    Entry, Index, NodeId, Payload, Rejected, RequestId, SnapshotMeta, Stamp, Term, control,
 };
 
 pub use classifier::{Classifier, IsClaimed};
@@ -93,11 +98,14 @@ pub use evicted::{EvictedEntries, StoredEntries, StoredLog};
 use eviction::Eviction;
 pub use eviction::MemoryPressure;
 use joining::Joining;
+use latency::{OwnLatency, PeerLatency};
 use log::Log;
 pub use log::LogRead;
 use memory::MemoryMeter;
 pub use message::*;
+use outage::Outage;
 use pending::{Cancelled, PendingProposals};
+use raft::flapping::{LeadershipHistory, LostLeads};
 use raft::membership::Membership;
 pub use raft::membership::members_by;
 use raft::read::FollowerReads;
@@ -112,15 +120,16 @@ use state_fetch::StateFetch;
 pub use status::{PeerStatus, QueueSizes, RoleName, Status};
 pub use stored::StoredAppend;
 use tiering::TierMeter;
-
-/// If a log may hold a request, it waits this long for a lost majority, in election timeouts: 3 s
-/// by default, enough for a supervisor to start the processes again.
-const HOPE_TIMEOUTS: u32 = 10;
+use timeouts::Timeouts;
 
 /// The latest news of a peer, from its heartbeats and from the detector.
 #[derive(Clone, Debug)]
 pub(crate) struct PeerState {
     liveness: Liveness,
+    /// True if its port has refused a connection since it was last heard.
+    is_gone: bool,
+    latency: PeerLatency,
+    lost_leads: LostLeads,
     /// The latest heartbeat, whatever its term, …
     heartbeat: Option<Heartbeat>,
     /// … and its arrival.
@@ -136,6 +145,9 @@ impl PeerState {
     fn new(now: Now) -> PeerState {
         PeerState {
             liveness: Liveness::Alive,
+            is_gone: false,
+            latency: PeerLatency::default(),
+            lost_leads: LostLeads::default(),
             heartbeat: None,
             heard_at: now,
             log_limit: u64::MAX,
@@ -201,6 +213,11 @@ pub struct Replica {
     read_round: u64,
     heartbeat_at: Now,
     election_at: Now,
+    /// Until this term has a leader: the moment at which this process entered it, or voted in it.
+    voting_since: Option<Now>,
+    history: LeadershipHistory,
+    latency: OwnLatency,
+    timeouts: Timeouts,
     /// The random part of this node's patience: keeps nodes of equal rank from campaigning at once.
     jitter: Duration,
     /// The leader's process is known to be gone: campaign at once, and repeat soon.
@@ -226,8 +243,7 @@ pub struct Replica {
     stopping: bool,
     /// This node declines the leadership until this moment.
     unfit_until: Now,
-    /// No leader has been possible since then.
-    hopeless_since: Option<Now>,
+    outage: Option<Outage>,
     last_cause: Option<Cause>,
     /// The term and cause of the latest campaign that was reported as an event.
     reported_campaign: Option<(Term, Cause)>,
@@ -235,6 +251,7 @@ pub struct Replica {
 
 impl Replica {
     /// A replica that continues from its recovered state.
+    #[expect(clippy::too_many_lines, reason = "a flat list of fields")]
     pub fn new(
         now: Now,
         settings: Settings,
@@ -283,6 +300,10 @@ impl Replica {
             read_round: 0,
             heartbeat_at: now,
             election_at: now,
+            voting_since: None,
+            history: LeadershipHistory::default(),
+            latency: OwnLatency::default(),
+            timeouts: Timeouts::default(),
             jitter: Duration::ZERO,
             urgent: false,
             bytes_since_snapshot: 0,
@@ -299,13 +320,16 @@ impl Replica {
             state_fetch: StateFetch::default(),
             stopping: false,
             unfit_until: now,
-            hopeless_since: None,
+            outage: None,
             last_cause: None,
             reported_campaign: None,
             settings,
         };
+        replica.adapt_timeouts(now);
         replica.draw_jitter();
         replica.meet_members(now);
+        // The others may be voting. A node in a crash loop would end each of their elections.
+        replica.voting_since = (!replica.is_alone()).then_some(now);
         replica.election_at = now + replica.patience(now);
         replica
     }
@@ -551,13 +575,13 @@ impl Replica {
     }
 
     fn propose(&mut self, now: Now, id: RequestId, commands: Bytes, effects: &mut Effects) {
-        // A refusal here means: certainly not done. With a quorum but no leader the request is
-        // taken and waits, because an election is near.
+        // A refusal here means: certainly not done. Without a leader the request is taken and
+        // waits, as long as an election may be near.
         let refused = if self.stopping {
             Some(Rejected::Stopping)
         } else if !self.is_voter() {
             Some(Rejected::Joining)
-        } else if !self.may_be_led() {
+        } else if self.quorum_is_lost() {
             Some(Rejected::NoQuorum)
         } else if let Some(reason) = self.append_refusal()
             && !self.admits_flush(&commands)
@@ -588,27 +612,6 @@ impl Replica {
         self.submit_pending(now, effects);
     }
 
-    /// Refuses the pending requests while no majority is alive, because no leader can come.
-    /// Requests that a log may hold wait a little longer: a majority that returns soon brings their
-    /// results.
-    fn refuse_hopeless(&mut self, now: Now, effects: &mut Effects) {
-        if self.may_be_led() {
-            self.hopeless_since = None;
-            return;
-        }
-        let since = *self.hopeless_since.get_or_insert(now);
-        let reason = Rejected::NoQuorum;
-        if now.since(since) < self.settings.election_timeout * HOPE_TIMEOUTS {
-            let writes = self.pending.refuse_unsent();
-            effects.refuse.extend(writes.into_iter().map(|id| (id, reason.into())));
-        } else {
-            effects.refuse.extend(self.pending.cut_off(reason, Unknown::QuorumLost));
-        }
-        // A read has no effect, so refusing it is always safe.
-        let reads = self.follower_reads.take_all();
-        effects.refuse_reads.extend(reads.into_iter().map(|id| (id, reason)));
-    }
-
     /// Submits the pending proposals that the present leader has not had: a leader appends them
     /// itself, a follower forwards them.
     fn submit_pending(&mut self, now: Now, effects: &mut Effects) {
@@ -631,12 +634,12 @@ impl Replica {
     fn peer_changed(&mut self, now: Now, peer: NodeId, liveness: Liveness, effects: &mut Effects) {
         if let Some(known) = self.peers.get_mut(&peer) {
             known.liveness = liveness;
+            known.is_gone &= liveness == Liveness::Suspected;
         }
         if liveness == Liveness::Suspected {
             self.void_claims(now, peer, effects);
         }
-        self.report_quorum(effects);
-        self.refuse_hopeless(now, effects);
+        self.watch_quorum(now, effects);
         // The peer may have ranked above this node, so this node's patience changes.
         self.reset_election_alarm(now);
     }

@@ -20,7 +20,7 @@ use nodesync_base::types::{Index, Term};
 
 use super::Replica;
 
-/// A node that hears no leader for this many election timeouts serves what it has, even if a
+/// A node that hears no leader for this many reply timeouts serves what it has, even if a
 /// majority seems to be alive.
 const LEADERLESS_TIMEOUTS: u32 = 10;
 
@@ -87,7 +87,7 @@ impl Replica {
 
     /// Gives up waiting for a leader that cannot come.
     pub(super) fn watch_restart(&mut self, now: Now) {
-        let patience = LEADERLESS_TIMEOUTS * self.settings.election_timeout;
+        let patience = LEADERLESS_TIMEOUTS * self.timeouts.reply;
         let is_overdue = now.since(self.restart.started) >= patience;
         let is_leaderless = self.leader().is_none() && (!self.may_be_led() || is_overdue);
         if is_leaderless && !self.is_goal_committed() {

@@ -33,14 +33,17 @@ pub struct Settings {
     pub boots: Vec<u64>,
     /// The interval between two heartbeats of a node.
     pub heartbeat_interval: Duration,
-    /// The silence after which followers replace a leader, and a leader without a majority steps
-    /// down.
+    /// The least silence after which followers replace a leader, and a leader without a majority
+    /// steps down.
     pub election_timeout: Duration,
-    /// A leader whose disk has not answered for this long steps down. Longer than an election
-    /// timeout, so that a slow sync alone deposes no leader.
+    /// True if the operator has chosen that timeout. Then it does not grow.
+    pub is_election_timeout_fixed: bool,
+    /// A leader whose disk takes this much longer than those of a majority steps down.
     pub disk_timeout: Duration,
     /// The time that a node of higher rank must have been caught up before it gets the leadership.
     pub takeover_delay: Duration,
+    /// The further delay for a node that has lost the lead twice. Each later loss doubles it.
+    pub takeover_penalty: Duration,
     /// The bound on appends under way to one follower.
     pub window: Window,
     /// The bound on pending requests of this node's clients, in bytes; beyond it they are refused
@@ -100,12 +103,15 @@ pub struct Settings {
 }
 
 impl Settings {
+    /// The default election timeout.
+    pub const ELECTION_TIMEOUT: Duration = Duration::from_millis(300);
+
     /// The usual size of the entry cache.
     pub const LOG_CACHE_BYTES: usize = 4 << 20;
 
     /// The default settings for node `id` of a cluster with these founders.
     pub fn new(id: NodeId, founders: Vec<NodeId>) -> Settings {
-        let election_timeout = Duration::from_millis(300);
+        let election_timeout = Settings::ELECTION_TIMEOUT;
         Settings {
             id,
             members: Members::founders(&founders),
@@ -118,8 +124,10 @@ impl Settings {
             boots: vec![1],
             heartbeat_interval: Duration::from_millis(50),
             election_timeout,
+            is_election_timeout_fixed: false,
             disk_timeout: Duration::from_secs(1),
             takeover_delay: 2 * election_timeout,
+            takeover_penalty: Duration::from_secs(4),
             window: Window { messages_max: 256, bytes_max: 16 << 20 },
             pending_bytes_max: 256 << 20,
             memory_max: 0,

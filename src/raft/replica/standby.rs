@@ -20,6 +20,7 @@
 //!
 //! A standby still answers requests for votes: it may have been promoted without knowing it.
 
+use nodesync_base::clock::Now;
 use nodesync_base::types::{Index, MemberRole, MemoryLimit, NodeId};
 
 use super::{Heartbeat, PeerState, Replica};
@@ -44,6 +45,8 @@ impl Replica {
         }
         if self.membership.lists().any(|list| list.is_demoted(self.settings.id)) {
             self.stamps_from = Index::MAX;
+            // It may have declined the leadership for its demotion. A promotion needs it fit.
+            self.unfit_until = Now(0);
         } else if self.is_demoted() {
             // Slots may have left without this node's consent. Its store must learn that first.
             self.stamps_from = self.commit;

@@ -6,6 +6,7 @@ use nodesync_base::types::{Index, NodeId, Rejected, Term, Version};
 
 use super::detector::Liveness;
 use super::raft::Role;
+use super::timeouts::Timeouts;
 use super::{Cause, Replica};
 
 /// A node's role, as INFO shows it.
@@ -107,6 +108,11 @@ pub struct Status {
     pub unwritten: usize,
     /// The cause of its last campaign.
     pub last_election_cause: Option<Cause>,
+    /// The number of terms that it has entered within
+    /// [`ELECTIONS_WINDOW`](super::raft::flapping::ELECTIONS_WINDOW).
+    pub recent_elections: usize,
+    /// Its present timeouts.
+    pub timeouts: Timeouts,
     /// The other nodes that hold whatever is committed, at least.
     pub holders_min: usize,
     /// Its peers, ascending.
@@ -154,6 +160,11 @@ pub struct PeerStatus {
     pub serves_queries: bool,
     /// Its place among the members with long requests, as that heartbeat says.
     pub request_ticket: Option<u64>,
+    /// Its own round trip to a majority.
+    pub quorum_round_trip: Option<Duration>,
+    /// The further time for which it must stay sound before a takeover, because it keeps losing
+    /// the lead.
+    pub takeover_penalty: Duration,
     /// The last index of its log, from its latest heartbeat.
     pub last: Option<Index>,
     /// The peer's durable log equals the leader's up to here, as far as this node knows. Only a
@@ -270,6 +281,8 @@ impl Replica {
             memory_full: self.memory_is_full(),
             unwritten,
             last_election_cause: self.last_cause,
+            recent_elections: self.history.elections.len(),
+            timeouts: self.timeouts,
             holders_min: self.members().voters() / 2,
             peers: self.peer_statuses().collect(),
         }
@@ -287,6 +300,8 @@ impl Replica {
             memory_full: peer.heartbeat.as_ref().is_some_and(|it| it.memory_full),
             serves_queries: peer.heartbeat.as_ref().is_some_and(|it| it.serves_queries),
             request_ticket: peer.heartbeat.as_ref().and_then(|it| it.request_ticket),
+            quorum_round_trip: peer.latency.quorum_round_trip(),
+            takeover_penalty: self.takeover_penalty(*id),
             last: peer.heartbeat.as_ref().map(|heartbeat| heartbeat.last),
             matched: self.known_match(*id),
             progress: match &self.role {

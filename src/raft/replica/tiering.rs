@@ -132,7 +132,7 @@ impl Replica {
     pub(super) fn awaits_demotion(&self) -> bool {
         // An entry that the store has yet to measure may be in the log and in the store.
         let is_short = |tier: TierMemory| 2 * self.unmeasured() >= tier.write_room;
-        self.tier.memory.is_some_and(is_short) && self.may_be_led()
+        self.tier.memory.is_some_and(is_short) && !self.quorum_is_lost()
     }
 
     /// True if a follower with this many bytes of unapplied entries has no memory for further ones.

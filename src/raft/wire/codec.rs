@@ -10,7 +10,7 @@ use nodesync_base::types::{
 };
 
 use crate::replica::{
-    Append, AppendAck, Chunk, Envelope, Heartbeat, Message, VoteReply, VoteRequest,
+    Append, AppendAck, Chunk, Envelope, Heartbeat, Message, Timing, VoteReply, VoteRequest,
 };
 
 use super::HEAD_LEN;
@@ -58,6 +58,7 @@ pub enum Frame {
 }
 
 byte_form!(struct VoteRequest { pre, transfer, last_index, last_term });
+byte_form!(struct Timing { sent, echo, sync_micros, quorum_round_trip_micros });
 byte_form!(struct VoteReply { pre, granted });
 
 /// Appends the frame of a message.
@@ -231,11 +232,12 @@ fn put_heartbeat(out: &mut Vec<u8>, heartbeat: &Heartbeat) {
     );
     out.put_u64_le(heartbeat.incarnation);
     heartbeat.admitted.put(out);
-    // Only a group with a standby sets the higher bits, so no older program meets them.
+    // Feature levels guard the higher bits, so no older program meets them.
     out.put_u8(
         u8::from(heartbeat.voter)
             | u8::from(heartbeat.standby_is_outgrown) << 1
-            | u8::from(heartbeat.standby_memory_max.is_some()) << 2,
+            | u8::from(heartbeat.standby_memory_max.is_some()) << 2
+            | u8::from(heartbeat.timing.is_some()) << 3,
     );
     put_u64s(out, heartbeat.standby_memory_max.as_slice());
     // One byte, from its lowest bit on. A memory limit, a headroom and a ticket stand at the end.
@@ -261,6 +263,9 @@ fn put_heartbeat(out: &mut Vec<u8>, heartbeat: &Heartbeat) {
     }
     put_u64s(out, heartbeat.disk_headroom.as_slice());
     put_u64s(out, heartbeat.request_ticket.as_slice());
+    if let Some(timing) = &heartbeat.timing {
+        timing.put(out);
+    }
 }
 
 fn put_append(out: &mut Vec<u8>, append: &Append, share: Share<'_>) {
@@ -390,14 +395,13 @@ fn take_heartbeat(reader: &mut Reader<'_>) -> Result<Heartbeat, Malformed> {
         // The fields are read in the order in which they stand here.
         voter: {
             standing = reader.u8("voter")?;
+            if standing >> 4 != 0 {
+                return Err(Malformed("voter"));
+            }
             standing & 1 != 0
         },
         standby_is_outgrown: standing & 2 != 0,
-        standby_memory_max: match standing >> 2 {
-            0 => None,
-            1 => Some(reader.u64("maxmemory")?),
-            _ => return Err(Malformed("voter")),
-        },
+        standby_memory_max: (standing & 4 != 0).then(|| reader.u64("maxmemory")).transpose()?,
         fit: {
             health = take_health(reader)?;
             health & 1 != 0
@@ -420,6 +424,7 @@ fn take_heartbeat(reader: &mut Reader<'_>) -> Result<Heartbeat, Malformed> {
         disk_headroom: (health & 16 != 0).then(|| reader.u64("disk headroom")).transpose()?,
         serves_queries: health & 32 != 0,
         request_ticket: (health & 64 != 0).then(|| reader.u64("request ticket")).transpose()?,
+        timing: (standing & 8 != 0).then(|| Timing::take(reader)).transpose()?,
     })
 }
 

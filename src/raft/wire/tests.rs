@@ -9,7 +9,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::replica::{
-    Append, AppendAck, Chunk, Envelope, Heartbeat, Message, VoteReply, VoteRequest,
+    Append, AppendAck, Chunk, Envelope, Heartbeat, Message, Timing, VoteReply, VoteRequest,
 };
 
 const MAX: usize = 1 << 20;
@@ -119,6 +119,12 @@ fn heartbeat() -> impl Strategy<Value = Heartbeat> {
                 standby_is_outgrown: clock % 2 == 1,
                 standby_memory_max: founder.map(u64::reverse_bits),
                 request_ticket: answers.map(u64::reverse_bits),
+                timing: checkpoint.map(|(sent, echo)| Timing {
+                    sent,
+                    echo,
+                    sync_micros: commit as u32,
+                    quorum_round_trip_micros: last as u32,
+                }),
                 founder,
                 answers,
                 clock,

@@ -12,6 +12,7 @@ use nodesync_base::types::{Awaited, Failure, Index, Key, Outcome, Reserved};
 use nodesync_base::values::cold;
 use nodesync_commands::Command;
 use nodesync_protocol::{BlockingPop, Reply, Unblocked};
+use nodesync_raft::replica::timeouts::commit_timeout;
 use nodesync_store::slot::slot_number;
 use nodesync_store::{ColdRead, Store};
 
@@ -201,7 +202,8 @@ impl PopWait {
     ) -> Polled {
         let is_over = self.deadline.is_some_and(|deadline| view.now() >= deadline);
         if is_over || view.is_stopping() || view.unblocked().is_some() {
-            self.stage = PopStage::Overdue(id, view.now() + PATIENCE);
+            let patience = commit_timeout(PATIENCE, view.status().timeouts.commit);
+            self.stage = PopStage::Overdue(id, view.now() + patience);
             return Polled::Continue;
         }
         match view.pop_state(id, false) {

@@ -14,6 +14,8 @@ use nodesync_base::types::groups::ForeignId;
 use nodesync_base::types::{
     GroupId, Index, Outcome, Rejected, RemoteReply, ReplyId, RequestId, UnixTime, Unknown, Unserved,
 };
+use nodesync_raft::replica::latency::RoundTrip;
+use nodesync_raft::replica::timeouts::commit_timeout;
 
 use super::hints::Hints;
 use super::listen_calls::ListenCall;
@@ -25,7 +27,7 @@ use crate::Answers;
 /// The address of this node itself.
 pub(super) const OWN: &str = "";
 
-/// After this silence the next member gets a copy. It is enough for an election in that group.
+/// After this silence the next member of a fast group gets a copy. It is enough for an election.
 const PATIENCE: Duration = Duration::from_millis(500);
 
 /// A window has no other member to come from, so its call waits this much longer.
@@ -65,6 +67,8 @@ pub(super) enum Purpose {
     Move(u64),
     MoveProgress(GroupId),
     Roster(GroupId),
+    /// The question that went to this log at this moment.
+    Latency(u64, Now),
     Gossip(Talk),
     Wait(GroupId, u64),
     Scripts(u64),
@@ -197,6 +201,17 @@ impl Context<'_> {
         self.node.store().time().max(self.node.clock())
     }
 
+    /// The timeout for a step in any group: `least`, unless a group is too slow or too distant.
+    pub fn timeout(&self, least: Duration) -> Duration {
+        let slowest = self.calls.latencies.values().map(GroupLatency::write_time).max();
+        commit_timeout(least, slowest.unwrap_or_default())
+    }
+
+    /// The end of that timeout, if it begins now.
+    pub fn after(&self, least: Duration) -> Now {
+        self.node.now() + self.timeout(least)
+    }
+
     /// The time at which a call that begins now is overdue.
     pub fn deadline(&self) -> Now {
         self.node.now() + self.settings.request_timeout
@@ -224,6 +239,21 @@ pub(super) struct Calls {
     pub remote_replies: Vec<(String, RemoteReply)>,
     /// The addresses of copies whose responses are no longer awaited.
     superseded: BTreeMap<u64, String>,
+    /// The measurements of the groups that answer, by the ids of their logs.
+    pub latencies: BTreeMap<u64, GroupLatency>,
+}
+
+/// The round trip to a group, and the time that its commits take.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct GroupLatency {
+    pub round_trip: RoundTrip,
+    pub commit: Duration,
+}
+
+impl GroupLatency {
+    fn write_time(&self) -> Duration {
+        self.round_trip.get() + self.commit
+    }
 }
 
 /// A long response that waits at another node.
@@ -319,6 +349,9 @@ impl Calls {
         let is_publication = matches!(addressed.call, Call::Publish(_) | Call::Deliver(_));
         let is_scatter_read =
             matches!(addressed.call, Call::Survey { .. } | Call::ScatterReadPastLocks { .. });
+        let latency = self.latencies.get(&addressed.to).copied().unwrap_or_default();
+        let commits = seq.is_some() || matches!(addressed.call, Call::Backup(..));
+        let expected = if commits { latency.write_time() } else { latency.round_trip.get() };
         let call = OpenCall {
             purpose,
             bytes,
@@ -329,7 +362,7 @@ impl Calls {
             may_repeat: !is_pinned && !is_publication,
             is_pinned,
             is_scatter_read,
-            patience: PATIENCE + Duration::from_micros(micros),
+            patience: commit_timeout(PATIENCE, expected) + Duration::from_micros(micros),
             next_at: now,
             deadline,
             doubt: None,

@@ -263,6 +263,9 @@ impl Gateway {
                 Some(Body::Done(true))
             }
             Call::MoveProgress => Some(Body::MoveProgress(cx.hints.meter.progress(cx.node.now()))),
+            Call::CommitTime => {
+                Some(Body::CommitTime { micros: cx.node.facts().commit_time.as_micros() as u32 })
+            }
             Call::Roster => Some(Body::Roster(Box::new(cx.node.facts().roster))),
             Call::Drain { freeze, slots } => Some(Body::Done(cx.node.drain(freeze, slots))),
             call => self.serve_coordinator(cx, origin, call),
@@ -593,7 +596,7 @@ impl Gateway {
                     self.work_on_store(cx, origin, StoreWork::Execute(execute.clone()), then);
                     return None;
                 }
-                Ok(ahead) if !has_waited => (ahead, LOCK_PATIENCE),
+                Ok(ahead) if !has_waited => (ahead, cx.timeout(LOCK_PATIENCE)),
                 ahead => return Some(Body::Setback(ahead.err().unwrap_or(Setback::Overtaken))),
             },
             Then::ScatterRead(slots, command, reading) => {

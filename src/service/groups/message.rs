@@ -148,6 +148,8 @@ pub enum Call {
     RenewReplies(Vec<(ReplyId, Option<u64>)>),
     /// → `Roster`. From level 9 on
     Roster,
+    /// Asks how long the group's commits take. From [`Level::TIMINGS`] on.
+    CommitTime,
 }
 
 /// What the clients of a node wait for at a key from now on.
@@ -260,6 +262,11 @@ pub enum Body {
         bytes: Bytes,
     },
     Roster(Box<Roster>),
+    /// The answer to [`Call::CommitTime`].
+    CommitTime {
+        /// The expected time from an append to its commit.
+        micros: u32,
+    },
     Listened(ListenReply),
     Backup(BackupReply),
     /// `None` while no copy is under way.
@@ -412,6 +419,7 @@ byte_form!(enum Call {
     134 Window { id, offset, protocol },
     135 RenewReplies(received),
     140 Roster,
+    141 CommitTime,
 });
 byte_form!(struct WantsChange { key, wants });
 byte_form!(struct Execute { holder, commands, time, copies });
@@ -443,6 +451,7 @@ byte_form!(enum Body {
     131 Fetched { total, bytes },
     132 Window { bytes, is_last },
     140 Roster(roster),
+    141 CommitTime { micros },
 });
 byte_form!(struct Roster { standbys, zones });
 byte_form!(struct MoveProgress { bytes_per_second, seconds_left });

@@ -37,6 +37,7 @@
 //! | `watchers` | the keys of this group that other groups' clients wait for |
 //! | `gossip` | groups describe themselves to each other; a new group enters |
 //! | `mover` | a leader works on its group's order |
+//! | `latency_poll` | the time of a commit in the slowest group, which the timeouts follow |
 //! | `roster_poll` | the standbys and zones of the other groups |
 //! | `move_meter`, `move_poll` | rate and time left of a move, at its leader and elsewhere |
 //! | `backup` | a backup of all groups at one instant |
@@ -57,6 +58,7 @@ mod gossip;
 mod hints;
 mod job_forwarding;
 mod kept_replies;
+mod latency_poll;
 mod levels;
 mod library_repeats;
 mod listen_calls;
@@ -103,6 +105,7 @@ use self::gateway::{Gateway, respond};
 use self::gossip::Gossip;
 use self::hints::Hints;
 pub use self::hints::Picture;
+use self::latency_poll::LatencyPoll;
 pub use self::listen_calls::{GroupPage, ListenCall, ListenReply};
 use self::listening::ClusterListeners;
 pub use self::long_calls::{LongCall, LongCalls};
@@ -188,6 +191,7 @@ pub struct Groups {
     mover: Mover,
     move_poll: MovePoll,
     roster_poll: RosterPoll,
+    latency_poll: LatencyPoll,
     relay: Relay,
     listeners: ClusterListeners,
     searches: ScatterSearches,
@@ -215,6 +219,7 @@ impl Groups {
             mover,
             move_poll: MovePoll::default(),
             roster_poll: RosterPoll::default(),
+            latency_poll: LatencyPoll::default(),
             relay,
             listeners: ClusterListeners::default(),
             searches: ScatterSearches::default(),
@@ -299,6 +304,7 @@ impl Groups {
                     Purpose::Move(round) => mover.ended(cx, round, result),
                     Purpose::MoveProgress(group) => move_poll::ended(cx, group, result),
                     Purpose::Roster(group) => roster_poll::ended(cx, group, result),
+                    Purpose::Latency(log, at) => latency_poll::ended(cx, log, at, result),
                     Purpose::Gossip(talk) => gossip.ended(cx, talk, result),
                     Purpose::Transaction(call) => coordinator.ended(cx, call, result),
                     Purpose::Listen(purpose) => listeners.ended(cx, purpose, result),
@@ -315,6 +321,7 @@ impl Groups {
             mover.tick(cx);
             self.move_poll.tick(cx);
             self.roster_poll.tick(cx);
+            self.latency_poll.tick(cx);
             gossip.tick(cx);
             relay.tick(cx);
             listeners.tick(cx);

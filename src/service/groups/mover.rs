@@ -31,7 +31,7 @@ use super::pauses::PauseWait;
 /// doubles the time for the rest of the order, or a slow member would fail every attempt.
 const FROZEN_PATIENCE: Duration = Duration::from_secs(1);
 
-/// The longest patience stays below the default timeout of the requests that wait for the slots.
+/// The doubled patience stays below the default timeout of the requests that wait for the slots.
 const PATIENCE_DOUBLINGS_MAX: u32 = 3;
 
 /// The pause between two questions to members that have not drained, and between two looks at the
@@ -139,7 +139,7 @@ impl Mover {
             cx.hints.meter = MoveMeter::default();
             return;
         };
-        if self.patience_ends().is_some_and(|at| at <= now) {
+        if self.patience_ends(cx).is_some_and(|at| at <= now) {
             self.give_up(
                 cx,
                 "the destination, or a member with eventual writes, to answer in time",
@@ -156,20 +156,20 @@ impl Mover {
         // No event says that this node has become the leader, or has ceased to be: gossip's timer
         // brings it here often enough.
         let resume_at = (self.calls == 0 && self.resume_at > now).then_some(self.resume_at);
-        self.next_at = resume_at.into_iter().chain(self.patience_ends()).min();
+        self.next_at = resume_at.into_iter().chain(self.patience_ends(cx)).min();
     }
 
     fn patience_factor(&self) -> u32 {
         1 << self.frozen_timeouts.min(PATIENCE_DOUBLINGS_MAX)
     }
 
-    fn patience(&self) -> Duration {
-        FROZEN_PATIENCE * self.patience_factor()
+    fn patience(&self, cx: &Context<'_>) -> Duration {
+        cx.timeout(FROZEN_PATIENCE * self.patience_factor())
     }
 
-    fn patience_ends(&self) -> Option<Now> {
+    fn patience_ends(&self, cx: &Context<'_>) -> Option<Now> {
         let Work::Attempt(attempt) = &self.work else { return None };
-        attempt.frozen_at.map(|at| at + self.patience())
+        attempt.frozen_at.map(|at| at + self.patience(cx))
     }
 
     fn step(&mut self, cx: &mut Context<'_>, layout: &Layout) {
@@ -226,7 +226,7 @@ impl Mover {
         }
         cx.hints.meter = MoveMeter::default();
         let mut pause = (PAUSE_MIN * 2u32.pow(self.failures.min(10))).min(PAUSE_MAX);
-        if self.patience_ends().is_some_and(|at| at <= cx.node.now()) {
+        if self.patience_ends(cx).is_some_and(|at| at <= cx.node.now()) {
             // The pause grows with the freeze, so that clients keep their share of the time.
             pause *= self.patience_factor();
             self.frozen_timeouts += 1;
@@ -337,7 +337,7 @@ impl Mover {
                 false => Some(address).into_iter().filter(|it| it != OWN).collect(),
             };
             let call = Addressed { to: cx.own_log(), call: call.clone() };
-            cx.call_at(addresses, call, purpose, cx.node.now() + self.patience());
+            cx.call_at(addresses, call, purpose, cx.node.now() + self.patience(cx));
         }
     }
 

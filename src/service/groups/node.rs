@@ -64,7 +64,7 @@ pub struct GroupSettings {
     pub chunk_bytes: usize,
     /// A transaction brings a heavier value to another group in parts of `chunk_bytes`.
     pub short_value_bytes: usize,
-    /// The longest time for which a backup holds back the writes of a group.
+    /// The longest time for which a backup holds back the writes of a group, if commits are fast.
     pub hold_lease: Duration,
 }
 
@@ -130,6 +130,8 @@ pub struct Facts {
     pub awaited: Index,
     /// The last index that this node knows to be committed.
     pub commit: Index,
+    /// The expected time from an append to its commit.
+    pub commit_time: Duration,
 }
 
 impl Facts {
@@ -156,6 +158,7 @@ impl Facts {
             oom_reason: replica.oom_reason(),
             awaited: status.awaited,
             commit: status.commit,
+            commit_time: status.timeouts.commit,
         }
     }
 }

@@ -169,7 +169,7 @@ impl GroupWaits {
                 vec![member.address.clone()],
                 Addressed { to, call },
                 purpose,
-                now + 2 * HOLD,
+                cx.after(HOLD) + HOLD,
             );
             if self.changed.is_empty() {
                 return;

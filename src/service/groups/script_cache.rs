@@ -95,7 +95,7 @@ impl ScriptCache {
         let number = self.wait(reply_to.clone(), JobEnd::Elsewhere(job), groups.len(), Vec::new());
         for group in groups {
             let call = Call::Scripts(names.iter().cloned().collect());
-            cx.call(group, call, Purpose::Scripts(number), cx.node.now() + PATIENCE);
+            cx.call(group, call, Purpose::Scripts(number), cx.after(PATIENCE));
         }
         self.advance(cx, number);
         None
@@ -144,7 +144,7 @@ impl ScriptCache {
             }
         }
         // A group that has missed a text can fetch it. One that has missed a flush would serve it.
-        let deadline = if flushes.is_empty() { cx.node.now() + PATIENCE } else { cx.deadline() };
+        let deadline = if flushes.is_empty() { cx.after(PATIENCE) } else { cx.deadline() };
         let (number, commands) = (self.wait(reply_to, end, groups.len(), flushes), commands.into());
         for group in groups {
             cx.write(group, Bytes::clone(&commands), Purpose::Scripts(number), deadline);

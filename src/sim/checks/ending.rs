@@ -7,6 +7,7 @@ use nodesync_base::clock::Now;
 use nodesync_raft::replica::RoleName;
 use nodesync_store::Writer;
 
+use crate::faults::Slowness;
 use crate::linearizability::{self, Operation, Verdict};
 use crate::options::Options;
 use crate::report::Report;
@@ -59,6 +60,7 @@ impl World {
         self.leave_crash_loops();
         self.take_turns_for_long_requests();
         self.survive_a_fatal_script();
+        self.endure_drawn_slowness();
         self.load_more_than_memory();
         self.lose_every_copy();
         self.await_archive();
@@ -119,6 +121,7 @@ impl World {
         self.calm = true;
         self.note(0, [40, 0, 0], || "---- calm ----".to_owned());
         // Slow seeds become fast enough for the bounds below.
+        self.slowness = Slowness::NONE;
         self.plan.travel.delay_min_micros = self.plan.travel.delay_min_micros.min(500);
         self.plan.travel.delay_spread_micros = self.plan.travel.delay_spread_micros.min(500);
         self.plan.sync_micros = self.plan.sync_micros.min(2_000);

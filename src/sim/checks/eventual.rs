@@ -195,7 +195,8 @@ impl World {
         self.note_durable(node);
         // A slow, full or paused node may need more than a second for a sync.
         let unhealthy = [Fault::SlowDisk, Fault::StallDisk, Fault::DiskFull, Fault::Pause];
-        let may_be_slow = unhealthy.iter().any(|fault| self.plan.faults.contains(fault));
+        let may_be_slow = unhealthy.iter().any(|fault| self.plan.faults.contains(fault))
+            || self.plan.has(Feature::Slowness);
         let strict = !wiped && !may_be_slow && !self.has_leapt;
         let now = self.now;
         let mut late = None;

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::ending::{RECOVERY_MAX, SERVICE_MAX};
-use crate::clients::requests::parse;
+use crate::bank::Reply;
+use crate::clients::requests::{parse, take_all};
 use crate::faults::Fault;
 use crate::linearizability::queue::QueueKind::List;
 use crate::linearizability::queue::QueueStep;
@@ -182,15 +183,16 @@ impl World {
 
     /// Sends several lines at once, and runs until they have their replies.
     pub fn pipeline(&mut self, client: usize, lines: &[String]) -> Vec<Result<Seen, String>> {
-        let replies = move |world: &World| {
-            let mut rest = &world.load.clients[client].replies[..];
-            let next = || parse(rest).inspect(|(_, len)| rest = &rest[*len..]).map(|it| it.0);
-            std::iter::from_fn(next).take(lines.len()).collect::<Vec<_>>()
-        };
         self.load.clients[client].replies.clear();
         lines.iter().for_each(|line| self.send_line(client, line));
-        self.wait("fresh requests end", SERVICE_MAX, |world| replies(world).len() == lines.len());
-        replies(self)
+        self.await_replies(client, lines.len())
+    }
+
+    /// Waits for this many replies of a client. There are none if the run has failed.
+    pub fn await_replies(&mut self, client: usize, count: usize) -> Vec<Reply> {
+        let replies = |it: &World| take_all(&mut it.load.clients[client].replies.clone(), count);
+        self.wait("fresh requests end", SERVICE_MAX, |world| replies(world).is_some());
+        replies(self).unwrap_or_default()
     }
 
     /// Sends the words of a line as a command.

@@ -23,5 +23,6 @@ mod overlap;
 mod retention;
 mod roles;
 pub mod search;
+pub mod slowness;
 mod stuck_logs;
 mod tombstones;

@@ -6,7 +6,7 @@ use nodesync_base::clock::Now;
 use nodesync_base::rng::Rng;
 use nodesync_base::types::{Member, Members};
 
-use crate::faults::{Fault, FaultStep, Struck};
+use crate::faults::{Fault, FaultStep, Slowness, Struck};
 use crate::features::Feature;
 use crate::name_of;
 use crate::state::{Death, SimDisk, SimEvent};
@@ -271,6 +271,11 @@ impl World {
             FaultStep::Block(from, to) => self.block(from, to),
             FaultStep::Resume(node) if self.nodes[node].paused => self.resume(node),
             FaultStep::Resume(_) => {}
+            FaultStep::SlowDown if self.calm => {}
+            FaultStep::SlowDown => {
+                self.slowness = Slowness::draw(&mut self.rng);
+                self.coverage.exercise(Feature::Slowness);
+            }
             FaultStep::Clock(node) => self.set_clock(node, SKEW_MICROS),
             FaultStep::AllClocks => {
                 (0..self.nodes.len()).for_each(|node| self.set_clock(node, SKEW_MICROS));

@@ -63,7 +63,7 @@ impl World {
         let slow = self.now < self.nodes[node].disk_slow_until;
         let factor = if slow { 50 } else { 1 };
         let micros = self.plan.sync_micros / 2 + self.rng.below(self.plan.sync_micros);
-        let from = self.now.max(self.nodes[node].disk_stalled_until);
+        let from = self.now.max(self.nodes[node].disk_stalled_until) + self.slowness.sync;
         self.schedule(
             from + Duration::from_micros(micros * factor),
             SimEvent::Synced { node, life },

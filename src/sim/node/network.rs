@@ -73,7 +73,7 @@ impl World {
         if !self.calm && self.rng.chance(travel.spikes, 1000) {
             micros += self.rng.below(travel.spike_micros);
         }
-        let mut at = self.now + Duration::from_micros(micros);
+        let mut at = self.now + self.slowness.round_trip / 2 + Duration::from_micros(micros);
         // A stream keeps the order. The replica must not rely on it, so some seeds do not.
         let in_order = self.calm || !travel.reorder;
         let link = self.link(packet.from, packet.to);
@@ -299,7 +299,7 @@ impl World {
     pub fn dispatch_chunk(&mut self, from: usize, to: usize, generation: u64, chunk: Chunk) {
         let spread = self.plan.travel.delay_spread_micros;
         let delay = self.plan.travel.delay_min_micros + self.rng.below(spread);
-        let mut at = self.now + Duration::from_micros(delay);
+        let mut at = self.now + self.slowness.round_trip / 2 + Duration::from_micros(delay);
         let link = self.link(from, to);
         at = at.max(link.latest);
         link.latest = at;

@@ -324,6 +324,7 @@ impl World {
             Timer::Alarm(_) => Vec::new(),
             Timer::Detector => {
                 let liveness = Liveness::Suspected;
+                process.detector.set_timeout(process.shell.replica().timeouts().election);
                 let overdue = process.detector.overdue(now).into_iter();
                 overdue.map(|peer| Input::Peer { peer, liveness }).collect()
             }

@@ -4,6 +4,7 @@
 mod elections;
 mod members;
 mod requests;
+mod slowness;
 mod stage;
 mod storage;
 
@@ -34,6 +35,9 @@ impl World {
             Scenario::SlowTransfer => self.snapshot_during_transfer(),
             Scenario::ColdRaces => self.race_with_cold_values(),
             Scenario::SplitVote => self.split_the_vote(),
+            Scenario::SlowFailovers => self.fail_over_slowly(),
+            Scenario::Pauses => self.pause_again_and_again(),
+            Scenario::SickLeader => self.lose_the_lead_repeatedly(),
             _ => unreachable!("{scenario:?} has several groups"),
         }
         self.live(options)

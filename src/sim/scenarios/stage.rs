@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use nodesync_base::types::Level;
 
-use crate::bank::Reply;
 use crate::checks::ending::SERVICE_MAX;
-use crate::clients::requests::take_all;
 use crate::scenario::{HOLDS, OCCURS};
 use crate::world::World;
 
@@ -80,12 +78,5 @@ impl World {
             Some(Err(error)) if error.split(' ').next() == Some(expected) => {}
             other => self.fail(HOLDS, format!("the reply is {other:?}, not {expected}")),
         }
-    }
-
-    /// Waits for this many replies of a client. There are none if the run has failed.
-    pub(super) fn await_replies(&mut self, client: usize, count: usize) -> Vec<Reply> {
-        let replies = |it: &World| take_all(&mut it.load.clients[client].replies.clone(), count);
-        self.wait("fresh requests end", SERVICE_MAX, |world| replies(world).is_some());
-        replies(self).unwrap_or_default()
     }
 }

@@ -14,7 +14,7 @@ use crate::state::Death;
 use crate::state::residency::TierSettings;
 use crate::world::World;
 
-/// A reader's delay is random. In one round of five, a write comes between two swapped loads.
+/// A reader's delay is random, so only some rounds have a write between two swapped loads.
 const READ_ROUNDS: usize = 50;
 
 impl World {

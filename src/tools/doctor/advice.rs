@@ -121,7 +121,7 @@ pub fn member(visit: &Visit) -> Vec<Finding> {
     ]
 }
 
-/// Compares the nodes' time-outs with those that fit the measured times. An election needs a vote
+/// Compares fixed time-outs with those that fit the measured times. An election needs a vote
 /// from the other side and a sync there; ten times as much keeps a busy moment from beginning one.
 ///
 /// With the 99th percentiles of round trip R and sync S, the heartbeat interval should be 5 R, and
@@ -135,7 +135,13 @@ pub fn time_outs(members: &[Visit], syncs: &[Duration]) -> Option<Finding> {
         format!("--heartbeat-interval {heartbeat} --election-timeout {election}")
     };
     let (heartbeat, election) = (heartbeat.as_millis(), election.as_millis());
-    let own = found.iter().filter_map(|(report, _)| {
+    // The timeouts of older programs, which lack this field, are fixed too.
+    let fixed = found.iter().filter(|(report, _)| !report.is("raft_election_timeout_fixed", "no"));
+    if fixed.clone().next().is_none() {
+        let text = "they adapt, so leave --election-timeout unset".into();
+        return Some(finding(true, "time-outs", text, ""));
+    }
+    let own = fixed.filter_map(|(report, _)| {
         let number = |name| report.number(name).map(u128::from);
         Some((number("raft_heartbeat_interval_ms")?, number("raft_election_timeout_ms")?))
     });
@@ -207,6 +213,9 @@ mod tests {
         let far = time_outs(&[visit(1, 0), visit(80, 0)], &ms(&[5])).unwrap();
         let wanted = "--heartbeat-interval 400 --election-timeout 2400";
         assert!(!far.is_well && far.text.contains(wanted), "{}", far.text);
+        let mut adaptive = visit(80, 0);
+        adaptive.found.as_mut().unwrap().0 = Report::parse("raft_election_timeout_fixed:no");
+        assert!(time_outs(&[adaptive], &ms(&[400])).unwrap().is_well);
         assert!(time_outs(&[], &ms(&[1])).is_none());
     }
 

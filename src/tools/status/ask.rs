@@ -12,6 +12,12 @@ use nodesync_node::health::{Report, SECTIONS};
 /// Longest time until all answers are there. A node that needs longer counts as silent.
 const ANSWER_MAX: Duration = Duration::from_millis(900);
 
+/// The bound on that time if a member is distant.
+const DISTANT_ANSWER_MAX: Duration = Duration::from_secs(4);
+
+/// The round trips of a question: TCP, TLS, the login, INFO, and one for a long answer.
+const ROUND_TRIPS: u32 = 5;
+
 /// The address of a node, and its report or the reason why there is none.
 pub type Answer = (String, Result<Report, CallError>);
 
@@ -51,7 +57,8 @@ fn ask_named(
     named: fn(&Report) -> Vec<Named<'_>>,
 ) -> Vec<Answer> {
     let question = [&["INFO"][..], &SECTIONS, more].concat();
-    let deadline = Instant::now() + ANSWER_MAX;
+    let (began, mut patience) = (Instant::now(), ANSWER_MAX);
+    let deadline = began + DISTANT_ANSWER_MAX;
     let (sender, receiver) = mpsc::channel();
     let mut answers: Vec<Answer> = Vec::new();
     let mut ids = BTreeSet::new();
@@ -60,10 +67,11 @@ fn ask_named(
     }
     let mut missing = answers.len();
     while missing > 0 {
-        let left = deadline.saturating_duration_since(Instant::now());
+        let left = patience.saturating_sub(began.elapsed());
         let Ok((at, answer)) = receiver.recv_timeout(left) else { break };
         missing -= 1;
         if let Ok(report) = &answer {
+            patience = patience.max(answer_time(report));
             ids.extend(report.id().map(|id| (report.group(), id)));
             for (id, address) in named(report) {
                 let is_asked = answers.iter().any(|(asked, _)| asked == address);
@@ -76,6 +84,12 @@ fn ask_named(
         answers[at].1 = answer;
     }
     answers
+}
+
+/// The time within which the members that this node hears should have answered.
+fn answer_time(report: &Report) -> Duration {
+    let micros = report.live_peers().filter_map(|peer| peer.quorum_round_trip_micros).max();
+    (ANSWER_MAX + ROUND_TRIPS * Duration::from_micros(micros.unwrap_or(0))).min(DISTANT_ANSWER_MAX)
 }
 
 /// Has a thread ask the node at `address`, and makes room for its answer. The thread is left alone:

@@ -14,3 +14,4 @@ prints '^eval .* 127.0.0.1:5000$' recipe slow 'nodesync top --count'
 prints 'local start' recipe slow 'redis-cli -3 -p 5000 SLOWLOG EXECUTION'
 put a 2
 prints quorum recipe slow 'redis-cli -3 -p 5000 SLOWLOG STAGES'
+prints 'raft_current_election_timeout_ms' recipe timeouts 'redis-cli -p 5000 INFO raft'

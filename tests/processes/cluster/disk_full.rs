@@ -12,7 +12,7 @@ use nodesync::store::slot::slot_number;
 
 use crate::browser::Browser;
 use crate::common::client::{Reply, Resp, ask};
-use crate::common::cluster::{Cluster, Node, SHORT_TIMEOUTS, run_to_end};
+use crate::common::cluster::{Cluster, Node, run_to_end};
 use crate::common::groups::{Groups, UPPER, key_in};
 use crate::common::{SOON, eventually, shared, skip, tool};
 use crate::flushes::outrun_log;
@@ -331,8 +331,7 @@ fn fill_with_keys(client: &mut Resp) -> usize {
 fn a_leader_whose_log_is_stuck_serves_reads_if_no_other_can_be_elected() {
     let _shared = shared();
     for size in [1, 3] {
-        let mut cluster =
-            Cluster::new(size, &[&SHORT_TIMEOUTS[..], &["--request-timeout", "3000"]].concat());
+        let mut cluster = Cluster::new(size, &["--request-timeout", "3000"]);
         if !may_mount(cluster.scratch.path()) {
             return skip(SMALL_DISK);
         }

@@ -1,13 +1,12 @@
 //! Values whose way through the cluster takes longer than the election timeout.
 
-use crate::common::cluster::{Cluster, SHORT_TIMEOUTS};
+use crate::common::cluster::Cluster;
 use crate::common::{busy, long};
 
 #[test]
 fn long_values_cost_no_leader_its_place() {
     let _busy = busy();
-    let cluster =
-        Cluster::start(3, &[&SHORT_TIMEOUTS[..], &["--max-value-size", "128mb"]].concat());
+    let cluster = Cluster::start(3, &["--max-value-size", "128mb"]);
     let mut leader = cluster.nodes[2].resp();
     let term = leader.info("raft_current_term");
     // By way of a follower: the value travels to the leader first.

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use crate::common::client::{Reply, Resp};
-use crate::common::cluster::{Cluster, Node, SHORT_TIMEOUTS};
+use crate::common::cluster::{Cluster, Node};
 use crate::common::counting::{Counter, Counting};
 use crate::common::{Port, SOON, binary, eventually, shared};
 
@@ -74,8 +74,7 @@ fn a_cluster_grows_and_shrinks_without_a_failed_request() {
 #[test]
 fn a_change_that_found_no_leader_is_made_as_soon_as_there_is_one() {
     let _shared = shared();
-    let mut cluster =
-        Cluster::start(2, &[&SHORT_TIMEOUTS[..], &["--request-timeout=36000000"]].concat());
+    let mut cluster = Cluster::start(2, &["--request-timeout=36000000"]);
     cluster.nodes[1].kill();
     let (mut client, newcomer) = (cluster.nodes[0].resp(), Port::take());
     // From then on the node refuses a proposal at once, and keeps nothing for the next leader.

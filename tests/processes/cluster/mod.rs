@@ -11,6 +11,7 @@ mod members;
 mod password;
 mod ready;
 mod refusals;
+mod slowness;
 mod standby;
 mod unread_log;
 pub mod users;

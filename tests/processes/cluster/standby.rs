@@ -175,8 +175,8 @@ fn a_new_standby_with_tiering_gets_a_snapshot_only_if_the_fixed_data_fit_its_mem
 #[test]
 fn a_leader_is_demoted_and_promoted_while_its_clients_write() {
     let _shared = shared();
-    // A leader that has declined its role is promoted only after 15 election timeouts.
-    let cluster = Cluster::start(3, &["--election-timeout=1000", "--request-timeout=60000"]);
+    // A leader declines its role for 15 election timeouts. The tool would not wait that long.
+    let cluster = Cluster::start(3, &["--election-timeout=1500"]);
     let [low, middle, high] = &cluster.nodes[..] else { panic!("three nodes") };
     let counting = Counting::start(high, 4, &[Counter::STRING]);
     assert!(ask(&mut high.resp(), "WITH eventual SET held 1").is_ok());
@@ -184,8 +184,6 @@ fn a_leader_is_demoted_and_promoted_while_its_clients_write() {
     assert_eq!(high.resp().info("raft_role"), "standby");
     cluster.wait_until_led_by(middle.port);
     assert_eq!(ask(&mut low.resp(), "GET held"), *"1");
-    assert_eq!(ask(&mut low.resp(), &format!("MEMBER PROMOTE {}", high.port)), *"OK");
-    // The tool would not have waited that long.
     change("promote", high, low);
     cluster.wait_until_led_by(high.port);
     counting.finish(high);

@@ -225,9 +225,7 @@ impl Drop for SetOnDrop<'_> {
 #[test]
 fn the_sum_is_constant_in_every_backup_while_slots_move_and_a_leader_is_killed() {
     let _busy = busy();
-    // The lease grows with the heartbeat, and this machine may be slow.
-    let mut groups =
-        Groups::halved([1, 3], &["--heartbeat-interval=250", "--election-timeout=750"]);
+    let mut groups = Groups::halved([1, 3], &[]);
     let account = |nth: usize| key_in([LOWER, UPPER][nth % 2].clone(), &format!("account{nth}"));
     let accounts: Vec<String> = (0..8).map(account).collect();
     accounts.iter().for_each(|key| groups.node(1).resp().set(key, "100"));

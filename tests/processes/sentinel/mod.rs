@@ -111,7 +111,7 @@ fn await_switch(listener: &mut Resp, mut from: u16, to: u16) {
 #[test]
 fn each_node_describes_its_group_as_a_sentinel_does() {
     let _shared = shared();
-    let cluster = Cluster::start(3, &["--election-timeout=1000"]);
+    let cluster = Cluster::start(3, &[]);
     let ports = [0, 1, 2].map(|at| cluster.nodes[at].port);
     for node in &cluster.nodes {
         let mut client = node.resp();
@@ -176,7 +176,7 @@ fn the_answers_follow_the_name_the_advertised_address_and_the_protocol() {
 #[test]
 fn a_failover_and_a_return_are_announced_and_close_no_connection() {
     let _shared = shared();
-    let mut cluster = Cluster::start(3, &["--election-timeout=1000"]);
+    let mut cluster = Cluster::start(3, &[]);
     let [low, middle, high] = [0, 1, 2].map(|at| cluster.nodes[at].port);
     let mut listeners = [0, 1].map(|at| listener(&cluster.nodes[at]));
     let mut client = cluster.nodes[1].resp();
@@ -200,7 +200,7 @@ fn a_failover_and_a_return_are_announced_and_close_no_connection() {
 #[test]
 fn a_node_without_a_majority_names_no_master_and_sends_clients_of_sentinel_away() {
     let _shared = shared();
-    let cluster = Cluster::start(3, &["--lab=yes", "--election-timeout=1000"]);
+    let cluster = Cluster::start(3, &["--lab=yes"]);
     let (others, leader) = (&cluster.nodes[..2], &cluster.nodes[2]);
     let (middle, high) = (others[1].port, leader.port);
     let (mut events, mut client) = (listener(leader), leader.resp());

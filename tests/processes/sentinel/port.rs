@@ -39,7 +39,7 @@ fn await_sentinels(port: u16, wanted: &[u16]) {
 #[test]
 fn a_node_is_only_a_sentinel_on_its_sentinel_port_with_both_front_ends() {
     let _shared = shared();
-    let (mut cluster, ports) = start(2, &["--election-timeout=1000"]);
+    let (mut cluster, ports) = start(2, &[]);
     let leader = cluster.nodes[1].port;
     for (at, node) in cluster.nodes.iter().enumerate() {
         let port = ports[at].number;
@@ -126,8 +126,7 @@ fn each_port_names_the_sentinels_of_its_kind_and_follows_their_restarts() {
 #[test]
 fn without_sentinel_on_the_main_port_only_the_sentinel_port_answers_and_announces() {
     let _shared = shared();
-    let flags =
-        ["--sentinel-on-main-port=no", "--sentinel-open-discovery=yes", "--election-timeout=1000"];
+    let flags = ["--sentinel-on-main-port=no", "--sentinel-open-discovery=yes"];
     let (mut cluster, ports) = start(3, &flags);
     let [middle, high] = [1, 2].map(|at| cluster.nodes[at].port);
     let mut client = connect(middle);

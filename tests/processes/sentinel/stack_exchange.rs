@@ -19,7 +19,7 @@ fn await_line(client: &Resp, wanted: &str) {
 #[test]
 fn a_new_leader_reminds_only_this_client_to_read_the_roles_again() {
     let _shared = shared();
-    let mut cluster = Cluster::start(3, &["--election-timeout=1000"]);
+    let mut cluster = Cluster::start(3, &[]);
     // The next leader has `--io threads`, where a client must move to a loop to get a message.
     let [mut resp2, mut resp3, mut commands, mut other] = [(); 4].map(|()| cluster.nodes[1].resp());
     for client in [&mut resp2, &mut resp3, &mut commands] {

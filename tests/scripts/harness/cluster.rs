@@ -178,6 +178,8 @@ impl Cluster {
         if !self.is_up(id) {
             return;
         }
+        let timeout = self.replica(id).timeouts().election;
+        self.process(id).detector.set_timeout(timeout);
         for peer in self.process(id).detector.overdue(now) {
             self.say(id, format!("suspects n{peer}"));
             self.step(id, Input::Peer { peer, liveness: Liveness::Suspected });

@@ -71,6 +71,10 @@ impl Replica {
     /// At each heartbeat of a leader: appends a checkpoint if one is due, or if tombstones must go.
     pub(in crate::replica) fn append_checkpoint(&mut self, now: Now, effects: &mut Effects) {
         let Some(purge) = self.purge().filter(|_| self.may_append()) else { return };
+        // Any entry spoils the hold of a backup, and on slow disks a hold outlasts the interval.
+        if self.is_everything_claimed() && !self.needs_early_checkpoint() {
+            return;
+        }
         let checkpoints = &mut self.eventual.checkpoints;
         let is_due = now.since(checkpoints.considered_at) >= self.settings.checkpoint_interval;
         if is_due {

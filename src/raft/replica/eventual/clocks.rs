@@ -188,7 +188,8 @@ impl Replica {
             let count = match &peer.heartbeat {
                 None => &mut clocks.unheard,
                 Some(heartbeat) => {
-                    let passed = now.since(peer.heard_at).as_micros() as u64;
+                    let travelled = peer.latency.round_trip.get() / 2;
+                    let passed = (travelled + now.since(peer.heard_at)).as_micros() as u64;
                     let clock = heartbeat.clock.saturating_add(passed);
                     let agrees = clock.abs_diff(wall) <= offset_max;
                     if agrees { &mut clocks.agree } else { &mut clocks.differ }

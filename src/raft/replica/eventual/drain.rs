@@ -14,14 +14,14 @@ const BATCH_BYTES_MAX: usize = 512 << 10;
 /// The bytes of uncommitted entries beyond which a leader lets eventual writes wait.
 const IN_FLIGHT_BYTES_MAX: usize = 2 << 20;
 
-/// The time, in election timeouts, after which a write that is still not in the log is spread to
+/// The time, in reply timeouts, after which a write that is still not in the log is spread to
 /// the leader again: the message was lost, or the leader had no room.
 const SPREAD_RESEND_TIMEOUTS: u32 = 5;
 
 /// How often a follower that lags behind its leader doubles that time.
 const SPREAD_DOUBLINGS_MAX: u32 = 7;
 
-/// The time without an answer, in election timeouts, after which a stamp request is sent again.
+/// The time without an answer, in reply timeouts, after which a stamp request is sent again.
 const STAMP_RESEND_TIMEOUTS: u32 = 2;
 
 /// The bytes of stamp requests that are sent again at each heartbeat: other messages share the
@@ -185,7 +185,7 @@ impl Replica {
     /// again.
     pub(in crate::replica) fn maintain_outbox(&mut self, now: Now, effects: &mut Effects) {
         self.write_overdue(now, effects);
-        let since = now - self.settings.election_timeout * STAMP_RESEND_TIMEOUTS;
+        let since = now - self.timeouts.reply * STAMP_RESEND_TIMEOUTS;
         let stamper = self.stamper();
         self.eventual.requests.send_again(now, since, stamper, STAMP_RESEND_BYTES_MAX);
         let valid_since = self.valid_since(now);
@@ -201,7 +201,7 @@ impl Replica {
         let leader_commit = self.leader_heartbeat().map_or(0, |heartbeat| heartbeat.commit);
         let mut next = LongestHeld { cursor, since: now, doublings: 0 };
         if cursor == watched.cursor {
-            let mut patience = self.settings.election_timeout * SPREAD_RESEND_TIMEOUTS;
+            let mut patience = self.timeouts.reply * SPREAD_RESEND_TIMEOUTS;
             // The write may be in entries that this node has not received, so back off. The leader
             // logs each copy, and at a steady rate the copies could outgrow the log that it keeps
             // while a snapshot travels here: this node would need one snapshot after the other.

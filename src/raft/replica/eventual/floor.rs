@@ -32,7 +32,7 @@ const LIMIT_PART: u64 = 16;
 /// Tombstones of this many bytes are not worth a checkpoint of their own.
 const NEGLIGIBLE_BYTES: u64 = 64 << 10;
 
-/// The election timeouts after which a member that cannot follow the log counts as absent. It has
+/// The reply timeouts after which a member that cannot follow the log counts as absent. It has
 /// spread its writes by then, but cannot learn that they have drained, so its claim would hold the
 /// floor for ever.
 const STUCK_TIMEOUTS: u32 = 10;
@@ -182,7 +182,7 @@ impl Replica {
 
     /// True if a peer is down, or has long been unable to follow the log.
     fn is_absent(&self, peer: NodeId) -> bool {
-        let patience = self.settings.election_timeout * STUCK_TIMEOUTS;
+        let patience = self.timeouts.reply * STUCK_TIMEOUTS;
         self.peers.get(&peer).is_none_or(|it| it.liveness != Liveness::Alive)
             || self.eventual.floor.stuck.get(&peer).is_some_and(|time| *time > patience)
     }

@@ -361,7 +361,7 @@ impl Replica {
 
     /// Reports the loss and the return of the majority.
     pub(super) fn report_quorum(&mut self, effects: &mut Effects) {
-        let has_quorum = self.quorum_is_alive();
+        let has_quorum = self.quorum_is_alive() || !self.quorum_is_lost();
         let stamper = if has_quorum { None } else { self.stamper() };
         let before = std::mem::replace(&mut self.eventual.reported_stamper, stamper);
         match stamper {

@@ -4,6 +4,9 @@
 //! peer whose port refuses connections is gone for certain. If that peer was the leader, the node
 //! of the best rank campaigns at once, and again every few milliseconds while the other nodes have
 //! not noticed the loss yet.
+//!
+//! A vote needs a sync at the candidate, and then one at the voter. No node begins another campaign
+//! before these have had their measured time, or each term would end before its votes arrive.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,6 +29,9 @@ const URGENT_STEP: Duration = Duration::from_millis(20);
 
 /// Split votes explain this many terms without a leader. In later ones a candidate waits longer.
 const QUICK_TERMS: u64 = 3;
+
+/// The longest step of that back-off.
+const BACK_OFF_MAX: Duration = Duration::from_secs(4);
 
 impl Replica {
     /// The number of nodes that should campaign before this one.
@@ -54,8 +60,13 @@ impl Replica {
         }
         // Rank on top of Raft §5.2's random timeouts: half a timeout for each better node, and a
         // jitter below that step for nodes that disagree about the ranks.
-        let timeout = self.settings.election_timeout;
-        timeout + timeout / 2 * self.rank(now) + self.jitter
+        let step = self.settings.election_timeout / 2;
+        self.timeouts.election + self.rank_delay(now, step) + self.jitter
+    }
+
+    /// The head start of the better nodes: for each one `step`, and the time of its pre-vote.
+    fn rank_delay(&self, now: Now, step: Duration) -> Duration {
+        (step + self.timeouts.quorum_round_trip) * self.rank(now)
     }
 
     /// Draws the random part of this node's patience.
@@ -76,39 +87,50 @@ impl Replica {
     /// Notes that a peer's process is gone for certain.
     pub(in crate::replica) fn peer_gone(&mut self, now: Now, gone: NodeId, effects: &mut Effects) {
         if let Some(peer) = self.peers.get_mut(&gone) {
-            peer.liveness = Liveness::Suspected;
+            (peer.liveness, peer.is_gone) = (Liveness::Suspected, true);
+            peer.latency.forget_process();
         }
         self.eventual.peer_gone(gone);
-        self.report_quorum(effects);
-        self.refuse_hopeless(now, effects);
+        self.watch_quorum(now, effects);
         // Only the loss of the leader is a reason to campaign.
         if self.is_leader() || self.leader() != Some(gone) {
             self.reset_election_alarm(now);
             return;
         }
-        self.leader_is_gone(now);
+        self.leader_is_gone(now, effects);
     }
 
     /// Notes that the leader of this term leads no more: the node of the best rank campaigns at
     /// once.
-    pub(super) fn leader_is_gone(&mut self, now: Now) {
+    pub(super) fn leader_is_gone(&mut self, now: Now, effects: &mut Effects) {
         if let Role::Follower(follower) = &mut self.role {
             follower.leader = None;
+            // That node has noticed the loss first. Its next request could come after this node's
+            // own campaign, and then it would need another term to take over.
+            if let Some((candidate, request)) = follower.refused_pre_vote.take() {
+                self.receive_vote(now, candidate, request, effects);
+            }
         }
         self.urgent = true;
-        self.election_at = now + URGENT_STEP * self.rank(now);
+        self.election_at = now + self.rank_delay(now, URGENT_STEP);
     }
 
     pub(in crate::replica) fn election_alarm(&mut self, now: Now, effects: &mut Effects) {
         if now < self.election_at {
             return;
         }
+        self.adapt_timeouts(now);
         // The leader was heard after this alarm was set: wait for the rest of the patience.
         if let Role::Follower(Follower { heard_at, .. }) = self.role
             && !self.urgent
             && now < heard_at + self.patience(now)
         {
             self.election_at = heard_at + self.patience(now);
+            return;
+        }
+        if let Some(end) = self.voting_ends(now).filter(|end| now < *end) {
+            // The measurements may fall again, and the end with them.
+            self.election_at = end.min(now + self.settings.heartbeat_interval);
             return;
         }
         // A voter forgets a silent leader by campaigning. A standby must not name it for ever.
@@ -137,20 +159,32 @@ impl Replica {
         self.become_pre_candidate(now, cause, effects);
     }
 
+    /// True if this term's election may still find a winner. A node that has just started may have
+    /// asked for pre-votes before it had any measurement.
+    fn is_voting_open(&mut self, now: Now) -> bool {
+        self.adapt_timeouts(now);
+        self.voting_ends(now).is_some_and(|end| now < end)
+    }
+
+    /// The moment until which this term's election may still find a winner.
+    fn voting_ends(&self, now: Now) -> Option<Now> {
+        Some(self.voting_since? + self.timeouts.vote + self.rank_delay(now, URGENT_STEP))
+    }
+
     /// The time after which a campaign without a winner is repeated.
     fn campaign_timeout(&mut self, now: Now) -> Duration {
         let timeout = self.settings.election_timeout;
         let mut step = if self.urgent { URGENT_STEP } else { timeout / 2 };
-        // A vote takes two syncs and a round trip. A candidate that always gave up sooner would
-        // never win, and each granted vote keeps its voter from campaigning (Raft §5.6).
+        // Older programs report no timing, so the measurements may be too short. A candidate that
+        // always gave up too soon would never win (Raft §5.6).
         if matches!(self.role, Role::Candidate(_)) {
             // Each leader begins its term with an entry.
             let slow_terms = self.hard.term.saturating_sub(self.log.last_term() + QUICK_TERMS);
             let factor = 2_u32.saturating_pow(u32::try_from(slow_terms).unwrap_or(u32::MAX));
-            step = step.saturating_mul(factor).min(timeout.max(step));
+            step = step.saturating_mul(factor).min(BACK_OFF_MAX.max(step));
         }
-        step + step / 2 * self.rank(now)
-            + Duration::from_micros(self.rng.below(step.as_micros() as u64))
+        let jitter = Duration::from_micros(self.rng.below(step.as_micros() as u64));
+        self.timeouts.quorum_round_trip + step + self.rank_delay(now, step / 2) + jitter
     }
 
     fn become_pre_candidate(&mut self, now: Now, cause: Cause, effects: &mut Effects) {
@@ -173,6 +207,7 @@ impl Replica {
     /// Enters a new term and requests votes.
     pub(super) fn become_candidate(&mut self, now: Now, transfer: bool, effects: &mut Effects) {
         self.enter_term(self.hard.term + 1, Some(self.settings.id));
+        self.note_election(now);
         effects.persist.push(WalRecord::Hard(self.hard.clone()));
         // This step's job.
         let job = self.last_job + 1;
@@ -219,12 +254,20 @@ impl Replica {
         let vote_is_free = pre || self.hard.vote.is_none_or(|vote| vote == from);
         let granted = log_is_complete && !has_live_leader && vote_is_free;
         let reply = self.envelope(from, Message::VoteReply(VoteReply { pre, granted }));
+        if pre
+            && has_live_leader
+            && from > self.settings.id
+            && let Role::Follower(follower) = &mut self.role
+        {
+            follower.refused_pre_vote = Some((from, request));
+        }
         if pre || !granted {
             effects.send.push(reply);
             return;
         }
         if self.hard.vote.is_none() {
             self.hard.vote = Some(from);
+            self.voting_since = self.leader().is_none().then_some(now);
             effects.persist.push(WalRecord::Hard(self.hard.clone()));
         }
         // Raft §5.2: a granted vote restarts the patience; the candidate gets time to win.
@@ -284,10 +327,10 @@ impl Replica {
         }
         // A lost campaign is repeated by the election alarm.
         if result == quorum::VoteResult::Won {
-            if pre {
-                self.become_candidate(now, false, effects);
-            } else {
+            if !pre {
                 self.become_leader(now, effects);
+            } else if !self.is_voting_open(now) {
+                self.become_candidate(now, false, effects);
             }
         }
     }
@@ -315,6 +358,7 @@ impl Replica {
         self.urgent = false;
         self.election_at = now + self.settings.election_timeout;
         let (leader, term) = (self.settings.id, self.hard.term);
+        self.note_leader(now, leader);
         effects.events.push(Event::Leader { leader, term });
         // Raft §5.4.2, §8: the no-op commits the entries of former terms before it, and with it the
         // leader learns the commit index.
@@ -360,7 +404,7 @@ impl Replica {
             Role::Follower(follower) if leader.is_none() => follower.heard_at,
             _ => now,
         };
-        let follower = Follower { leader, heard_at };
+        let follower = Follower { leader, heard_at, refused_pre_vote: None };
         if let Role::Leader(led) = std::mem::replace(&mut self.role, Role::Follower(follower)) {
             led.delegations.abandon(effects);
             for id in led.reads.into_local() {
@@ -370,6 +414,7 @@ impl Replica {
         self.urgent &= leader.is_none();
         self.reset_election_alarm(now);
         if let Some(leader) = leader {
+            self.note_leader(now, leader);
             self.reported_campaign = None;
             self.pending.send_again();
             self.follower_reads.send_again();

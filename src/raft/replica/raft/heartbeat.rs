@@ -7,13 +7,13 @@ use nodesync_base::types::{Index, Level, NodeId, Term};
 
 use crate::replica::detector::Liveness;
 use crate::replica::raft::Role;
-use crate::replica::{Cause, Effects, Envelope, Heartbeat, Message, Replica, Standing};
+use crate::replica::{Cause, Effects, Envelope, Heartbeat, Message, Replica, Standing, Timing};
 
 /// The time for which a node that lost the leadership because of its disk or its clock declines it,
 /// in election timeouts.
 pub(super) const UNFIT_TIMEOUTS: u32 = 15;
 
-/// The time without an answer after which a follower sends its requests again, in election
+/// The time without an answer after which a follower sends its requests again, in reply
 /// timeouts. A link that stays up loses nothing, so this is the last resort.
 const RESEND_TIMEOUTS: u32 = 2;
 
@@ -25,6 +25,10 @@ impl Replica {
 
     /// The heartbeat for `to`.
     pub(in crate::replica) fn heartbeat(&self, now: Now, to: NodeId) -> Envelope {
+        self.heartbeat_with(now, to, None)
+    }
+
+    fn heartbeat_with(&self, now: Now, to: NodeId, timing: Option<Timing>) -> Envelope {
         let (founder, admitted) = match &self.hard.standing {
             Standing::Blank => (None, false),
             Standing::CatchingUp | Standing::RolledBack => (None, true),
@@ -63,6 +67,7 @@ impl Replica {
             serves_queries: self.serves_queries
                 && self.committed_members().level() >= Level::HEALTH,
             founder,
+            timing,
             clock: self.shown_clock(now),
             drained: self.eventual.drained_claim,
             checkpoint: self.checkpoint(),
@@ -79,6 +84,9 @@ impl Replica {
             return;
         }
         self.heartbeat_at = now + self.settings.heartbeat_interval;
+        self.adapt_timeouts(now);
+        self.latency.alarm_due = Some(self.heartbeat_at);
+        self.age_history(now);
         self.join_by_list(now, effects);
         self.found_alone(now, effects);
         self.watch_absences();
@@ -96,23 +104,22 @@ impl Replica {
         self.eventual.drained_claim = self.claim_drained(now);
         self.maintain_outbox(now, effects);
         self.persist_memory(now, effects);
-        self.report_quorum(effects);
-        self.refuse_hopeless(now, effects);
+        self.watch_quorum(now, effects);
         self.compare_checkpoints(now, effects);
         for peer in self.peers() {
-            effects.send.push(self.heartbeat(now, peer));
+            effects.send.push(self.heartbeat_with(now, peer, self.timing(now, peer)));
         }
     }
 
     /// At a leader: checks its disk and its quorum, and probes the followers whose answers are
     /// overdue.
     fn check_followers(&mut self, now: Now, effects: &mut Effects) {
-        let timeout = self.settings.election_timeout;
+        let timeout = self.timeouts.election;
         // A leader whose disk does not answer steps down, even if followers commit without it: its
         // own copy of the log no longer counts, and its jobs pile up in memory. But full disks can
         // elect no successor. The leader then appends nothing, and stays to serve reads.
         if self.disk_is_stalled(now) && (!self.disk_full || self.has_majority_with_space()) {
-            self.unfit_until = now + timeout * UNFIT_TIMEOUTS;
+            self.unfit_until = now + self.settings.election_timeout * UNFIT_TIMEOUTS;
             return self.step_down(now, Cause::DiskStalled, effects);
         }
         let Role::Leader(leader) = &self.role else { return };
@@ -125,11 +132,15 @@ impl Replica {
         if !self.is_majority(is_heard) {
             return self.step_down(now, Cause::QuorumLost, effects);
         }
+        let expected = leader.progress.keys().map(|id| self.acknowledgement_time_of(now, *id));
+        let expected: Vec<_> = expected.collect();
+        let least = self.settings.election_timeout;
         let Some(leader) = self.leader_state() else { return };
         let (mut installing, mut snapshot_is_suspect) = (Vec::new(), false);
-        for (peer, progress) in &mut leader.progress {
+        for ((peer, progress), expected) in leader.progress.iter_mut().zip(expected) {
             progress.loads_until.take_if(|until| *until <= now);
-            if progress.is_overdue(now, timeout) {
+            // The patience begins only when the answer is expected.
+            if progress.is_overdue(now - expected, least) {
                 snapshot_is_suspect |= progress.installing().is_some();
                 progress.probe();
             }
@@ -154,7 +165,7 @@ impl Replica {
 
     /// At a follower: sends the requests again that the leader has not answered in time.
     fn resend_overdue(&mut self, now: Now, effects: &mut Effects) {
-        let patience = RESEND_TIMEOUTS * self.settings.election_timeout;
+        let patience = RESEND_TIMEOUTS * self.timeouts.reply;
         let Some(leader) = self.leader() else { return };
         if self.pending.is_overdue(now, patience) {
             self.pending.send_again();
@@ -175,6 +186,7 @@ impl Replica {
         heartbeat: &Heartbeat,
         effects: &mut Effects,
     ) {
+        self.measure_peer(now, from, heartbeat.timing);
         let log_limit = self.log_limit_of(heartbeat);
         let Some(peer) = self.peers.get_mut(&from) else { return };
         peer.log_limit = log_limit;
@@ -216,7 +228,7 @@ impl Replica {
         // The leader has stepped down in its own term. A late heartbeat from before its election
         // does not count: its log ends before the entry that the term begins with.
         if self.leader() == Some(from) && self.verified > 0 && heartbeat.last >= self.verified {
-            return self.leader_is_gone(now);
+            return self.leader_is_gone(now, effects);
         }
         self.note_held(from, heartbeat);
         let last = self.log.last_index();
@@ -232,7 +244,7 @@ impl Replica {
         // That process learns no commit without an append, and an idle log would send it none.
         let awaits_append =
             heartbeat.matched == 0 && heartbeat.commit < self.commit && self.matched(from) == last;
-        let patience = self.settings.election_timeout;
+        let patience = self.timeouts.reply;
         // In both cases, believe nothing that the follower acknowledged before.
         if let Some(leader) = self.leader_state()
             && let Some(progress) = leader.progress.get_mut(&from)

@@ -318,7 +318,7 @@ impl Replica {
     }
 
     /// The highest feature level that a peer agrees to, as far as this node knows.
-    fn level_of(&self, peer: NodeId) -> Level {
+    pub(in crate::replica) fn level_of(&self, peer: NodeId) -> Level {
         self.membership.levels.get(&peer).copied().unwrap_or_default()
     }
 

@@ -32,7 +32,8 @@
 //! key past its expiry first brings the time into the log ([`tick`]).
 //!
 //! **Leadership goes to the highest id** ([`transfer`]): by rank in elections, and by a transfer
-//! when a node of higher rank has come back and caught up (thesis §3.10).
+//! when a node of higher rank has come back and caught up (thesis §3.10). A node that keeps losing
+//! the lead waits longer for that ([`flapping`]).
 //!
 //! **Heartbeats** ([`heartbeat`]). Every node sends every other a heartbeat, at a fixed interval
 //! and ahead of bulk data, so that a slow disk or a long append never looks like death. A leader
@@ -47,6 +48,7 @@
 
 pub mod append;
 pub mod election;
+pub mod flapping;
 pub mod heartbeat;
 pub mod membership;
 pub mod read;
@@ -63,7 +65,7 @@ use nodesync_base::types::{Index, NodeId, Proposal, RequestId, Term};
 use super::claims::Claims;
 use super::delegation::Delegations;
 use super::progress::Progress;
-use super::{Cause, Effects, Envelope, Event, JobNo, Message, Replica};
+use super::{Cause, Effects, Envelope, Event, JobNo, Message, Replica, VoteRequest};
 use read::LeaderReads;
 
 /// The highest term that is believed. No honest cluster gets there, and adding 1 never overflows.
@@ -90,6 +92,8 @@ pub struct Follower {
     pub leader: Option<NodeId>,
     /// The moment at which the leader was last heard, or at which waiting for one began.
     pub heard_at: Now,
+    /// The latest pre-vote of a higher node that was refused because of this leader.
+    refused_pre_vote: Option<(NodeId, VoteRequest)>,
 }
 
 /// The votes that a (pre-)candidate has received.
@@ -134,7 +138,7 @@ pub struct Leader {
 impl Role {
     /// A follower without a leader, whose patience began at `heard_at`.
     pub fn follower(heard_at: Now) -> Role {
-        Role::Follower(Follower { leader: None, heard_at })
+        Role::Follower(Follower { leader: None, heard_at, refused_pre_vote: None })
     }
 }
 
@@ -247,8 +251,7 @@ impl Replica {
         match &self.role {
             Role::Leader(_) => true,
             Role::Follower(follower) => {
-                follower.leader.is_some()
-                    && now.since(follower.heard_at) < self.settings.election_timeout
+                follower.leader.is_some() && now.since(follower.heard_at) < self.timeouts.election
             }
             Role::PreCandidate(_) | Role::Candidate(_) => false,
         }
@@ -265,6 +268,7 @@ impl Replica {
     /// Enters a higher term that another member is in already.
     pub(super) fn adopt_term(&mut self, now: Now, term: Term, effects: &mut Effects) {
         self.enter_term(term, None);
+        self.note_election(now);
         effects.persist.push(super::WalRecord::Hard(self.hard.clone()));
         if self.is_leader() {
             effects.events.push(Event::SteppedDown(Cause::NewerTerm));

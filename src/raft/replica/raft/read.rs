@@ -156,7 +156,7 @@ impl Replica {
             effects.refuse_reads.push((id, Rejected::Stopping));
         } else if !self.is_voter() {
             effects.refuse_reads.push((id, Rejected::Joining));
-        } else if !self.may_be_led() {
+        } else if self.quorum_is_lost() {
             effects.refuse_reads.push((id, Rejected::NoQuorum));
         } else if let Some(reason) = self.cut_off() {
             effects.refuse_reads.push((id, reason));

@@ -3,13 +3,16 @@
 //! wrong. A node in maintenance ranks below all others.
 //!
 //! During a transfer the leader appends nothing, so that the target can reach the end of its log.
-//! Requests wait meanwhile; they do not fail. If the target does not take over within an election
-//! timeout, the leader appends the waiting requests and continues.
+//! Requests wait meanwhile; they do not fail. If the target does not take over in time,
+//! the leader appends the waiting requests and continues.
 //!
 //! Three rules keep the leadership from flapping between nodes. The target must have been alive,
-//! fit and caught up without a break for `takeover_delay`. A failed transfer is repeated only after
-//! a growing delay. A node that lost the leadership because of its disk or its clock declines it
-//! for a while.
+//! fit and caught up without a break for `takeover_delay`, or for longer if it keeps
+//! [losing the lead](super::flapping). A failed transfer is repeated only after a growing delay. A
+//! node that lost the leadership because of its disk or its clock declines it for a while.
+
+use std::cmp::Reverse;
+use std::time::Duration;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Index, NodeId};
@@ -48,12 +51,13 @@ impl Replica {
         self.end_claims(now, effects);
         let Some(leader) = self.leader_state() else { return };
         leader.transfer = Some(Transfer { to, since: now });
+        self.history.holder = Some(to);
         effects.events.push(Event::Transfer { to });
         self.try_to_hand_over(to, effects);
     }
 
     /// Hands over to the best follower: the highest fit one that has nearly caught up, or else the
-    /// fit one with the most entries.
+    /// fit one with the most entries. One that keeps losing the lead comes after the others.
     pub(in crate::replica) fn start_transfer_to_best(&mut self, now: Now, effects: &mut Effects) {
         let last = self.log.last_index();
         let Role::Leader(leader) = &self.role else { return };
@@ -65,7 +69,8 @@ impl Replica {
         let best = fit.max_by_key(|(peer, progress)| {
             let is_near = has_nearly_caught_up(progress, last);
             let should_lead = self.members().should_lead(**peer);
-            (is_near, should_lead, if is_near { peer.0.into() } else { progress.matched })
+            let rank = if is_near { peer.0.into() } else { progress.matched };
+            (is_near, should_lead, Reverse(self.takeover_penalty(**peer)), rank)
         });
         if let Some((&to, _)) = best {
             self.start_transfer(now, to, effects);
@@ -93,22 +98,19 @@ impl Replica {
     /// starts a transfer.
     pub(super) fn drive_transfer(&mut self, now: Now, effects: &mut Effects) {
         self.update_readiness(now);
-        let (timeout, delay) = (self.settings.election_timeout, self.settings.takeover_delay);
-        let (stopping, id, members) = (self.stopping, self.settings.id, self.members());
+        let (timeout, stopping) = (self.settings.election_timeout, self.stopping);
         let has_bad_disk =
             self.disk_full || self.disk_watch.is_bypassed || self.state_fetch.needs_state;
         let clock_is_doubted = self.eventual.doubts_clock();
-        let ranks_higher = |peer: &NodeId| *peer > id || members.is_in_maintenance(id);
-        let eligible = members.ids().filter(|peer| members.should_lead(*peer));
-        let better: Vec<NodeId> = eligible.filter(ranks_higher).collect();
+        let is_overdue = self.is_transfer_overdue(now);
         if clock_is_doubted {
             // A clock at the edge of the tolerance must not make the leadership flap.
             self.unfit_until = now + timeout * UNFIT_TIMEOUTS;
         }
         let Some(leader) = self.leader_state() else { return };
         match leader.transfer {
-            // Thesis §3.10: after an election timeout the leader resumes its work.
-            Some(Transfer { to, since }) if now.since(since) > timeout => {
+            // Thesis §3.10: the leader resumes its work.
+            Some(Transfer { to, .. }) if is_overdue => {
                 leader.transfer = None;
                 let factor = 1 << leader.transfers_failed.min(RETRY_DOUBLINGS_MAX);
                 leader.transfers_failed += 1;
@@ -124,19 +126,40 @@ impl Replica {
             None if stopping => self.start_transfer_to_best(now, effects),
             None if now < leader.no_transfer_before => {}
             None if has_bad_disk || clock_is_doubted => self.start_transfer_to_best(now, effects),
-            // Rank: the highest node that has been ready for the takeover delay.
             None => {
-                let is_ready = |progress: &Progress| {
-                    progress.ready_since.is_some_and(|since| now.since(since) >= delay)
-                };
-                let mut peers = leader.progress.iter().rev();
-                let best =
-                    peers.find(|(peer, progress)| better.contains(peer) && is_ready(progress));
-                if let Some((&to, _)) = best {
+                if let Some(to) = self.ready_successor(now) {
                     self.start_transfer(now, to, effects);
                 }
             }
         }
+    }
+
+    /// True if the target has had an election timeout, beside the time to acknowledge the last
+    /// entries and to answer the request to campaign.
+    fn is_transfer_overdue(&self, now: Now) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        leader.transfer.is_some_and(|Transfer { to, since }| {
+            let expected = self.acknowledgement_time_of(now, to) + self.round_trip(to);
+            // All writes wait, so a target whose disk has stalled gets no time for it.
+            let expected = if self.peer_is_fit(to) { expected } else { Duration::ZERO };
+            now.since(since) > self.timeouts.election + expected
+        })
+    }
+
+    /// The highest node that ranks above this leader, and has been ready for its takeover delay.
+    fn ready_successor(&self, now: Now) -> Option<NodeId> {
+        let Role::Leader(leader) = &self.role else { return None };
+        let (id, members) = (self.settings.id, self.members());
+        let must_leave = members.is_in_maintenance(id);
+        let is_ready = |peer: &NodeId| {
+            // An operator waits for the end of this leadership.
+            let penalty = if must_leave { Duration::ZERO } else { self.takeover_penalty(*peer) };
+            let since = leader.progress.get(peer).and_then(|progress| progress.ready_since);
+            since.is_some_and(|since| now.since(since) >= self.settings.takeover_delay + penalty)
+        };
+        let eligible = members.ids().filter(|peer| members.should_lead(*peer));
+        let ready = eligible.filter(|peer| *peer > id || must_leave).filter(is_ready);
+        ready.max_by_key(|peer| (must_leave.then(|| Reverse(self.takeover_penalty(*peer))), *peer))
     }
 
     /// Notes since when each follower has been fit and nearly caught up without a break.

@@ -14,7 +14,7 @@ use nodesync_base::types::{GroupId, Level, NodeId, RequestId};
 use nodesync_store::Manifest;
 
 use super::cut::Cut;
-use super::member::HOLD_PATIENCE_LEASES;
+use super::member::hold_patience;
 use crate::groups::calls::{Context, Ended, OWN, Purpose};
 use crate::groups::message::{Addressed, BackupId, BackupReply, BackupStep, Body, Call, Held};
 use crate::groups::node::Origin;
@@ -207,7 +207,7 @@ impl Backup {
                 *last_number += 1;
                 self.id = attempt_id(cx, *last_number);
                 // Clients get most of the time, and two coordinators do not meet again and again.
-                let (now, lease) = (cx.node.now(), cx.settings.hold_lease);
+                let (now, lease) = (cx.node.now(), cx.timeout(cx.settings.hold_lease));
                 let mut rng = Rng::new(now.0 ^ self.id.log ^ u64::from(cx.settings.id.0));
                 let jitter = Duration::from_micros(rng.below(4 * lease.as_micros() as u64));
                 self.resume_at = now + lease + jitter;
@@ -244,7 +244,7 @@ impl Backup {
 
     fn hold(&mut self, cx: &mut Context<'_>) -> Result<(), Trouble> {
         check_levels(cx)?;
-        let until = cx.node.now() + cx.settings.hold_lease * HOLD_PATIENCE_LEASES;
+        let until = cx.node.now() + hold_patience(cx);
         self.call_groups(cx, Round::Hold, &Call::Backup(self.id, BackupStep::Hold), until);
         Ok(())
     }
@@ -413,7 +413,7 @@ impl Backup {
             }
             (BackupReply::Released | BackupReply::Writing, _) => {}
             (BackupReply::Lapsed, _) => {
-                let millis = cx.settings.hold_lease.as_millis();
+                let millis = cx.timeout(cx.settings.hold_lease).as_millis();
                 return Err(passing(&format!(
                     "has not held its writes, under a lease of {millis} ms"
                 )));

@@ -2,6 +2,7 @@
 //! read it. Nothing of this is replicated: if the member dies, the attempt fails.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 use std::{fmt, io};
 
 use nodesync_base::clock::Now;
@@ -16,7 +17,7 @@ use crate::{Answer, Request, RequestHandle, Ticket};
 
 /// A coordinator waits for the holds for this many leases. A hold that comes late still counts if
 /// no other group has written meanwhile.
-pub(super) const HOLD_PATIENCE_LEASES: u32 = 25;
+const HOLD_PATIENCE_LEASES: u32 = 25;
 
 /// The most backups at one member. Each has a snapshot in memory or on the disk.
 const BACKUPS_MAX: usize = 4;
@@ -139,7 +140,7 @@ impl Member {
         if cx.node.store().is_copying() {
             return Some(Body::Unserved(Rejected::Copying.into()));
         }
-        let (now, lease) = (cx.node.now(), cx.settings.hold_lease);
+        let (now, lease) = (cx.node.now(), cx.timeout(cx.settings.hold_lease));
         // A node's next claim ends its earlier one.
         let is_holding = |part: &Part| {
             matches!(part.stage, Stage::Claiming | Stage::Held(_)) && now < part.lease_ends
@@ -232,12 +233,17 @@ fn claim(millis: u32) -> Request {
     Request::Write(claim.to_vec().into())
 }
 
+/// The time for which a coordinator waits for the holds.
+pub(super) fn hold_patience(cx: &Context<'_>) -> Duration {
+    cx.timeout(cx.settings.hold_lease * HOLD_PATIENCE_LEASES)
+}
+
 /// The time until which a part is kept after a call. A snapshot keeps each replaced value alive,
 /// and nothing bounds that memory before it is written, so until then it goes sooner.
 fn expiry(cx: &Context<'_>, stage: &Stage) -> Now {
     match stage {
         Stage::Writing | Stage::Written(_) => cx.node.now() + cx.settings.request_timeout * 3,
-        _ => cx.node.now() + cx.settings.hold_lease * (2 * HOLD_PATIENCE_LEASES),
+        _ => cx.node.now() + 2 * hold_patience(cx),
     }
 }
 

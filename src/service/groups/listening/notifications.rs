@@ -55,7 +55,7 @@ struct Stream {
 impl Notifications {
     /// Holds a reply back until this node hears all groups.
     pub fn hold(&mut self, cx: &Context<'_>, reply: Reply, reply_to: ReplyTo) {
-        self.held.push_back((cx.node.now() + PATIENCE, reply, reply_to));
+        self.held.push_back((cx.after(PATIENCE), reply, reply_to));
     }
 
     /// Asks the groups whose turn it is, and releases replies.

@@ -36,7 +36,7 @@ impl SubscriberCounts {
     /// Asks all nodes.
     pub fn begin(&mut self, cx: &mut Context<'_>, query: SubscribersQuery, reply_to: ReplyTo) {
         self.last_number += 1;
-        let (nodes, until) = (nodes(cx), cx.node.now() + PATIENCE);
+        let (nodes, until) = (nodes(cx), cx.after(PATIENCE));
         let purpose = Purpose::Listen(ListenPurpose::Subscribers(self.last_number));
         let calls = nodes.len();
         for (to, address) in nodes {

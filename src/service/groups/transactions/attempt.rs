@@ -244,7 +244,7 @@ impl Attempt {
                 let Participant { group, log } =
                     self.decider.expect("it is chosen before `prepare`");
                 let commit = Action::Commit { log, prepared: self.prepared.clone(), branch };
-                self.step(steps, group, commit, cx.node.now() + PATIENCE);
+                self.step(steps, group, commit, cx.after(PATIENCE));
                 self.enter(Phase::Commit)
             }
             (Phase::Commit, None) => Ok(self.finish(cx, steps)),
@@ -484,7 +484,7 @@ impl Attempt {
         if now.since(self.renewed_at) >= RENEWAL && !matches!(self.phase, Phase::Resolve(_)) {
             self.renewed_at = now;
             for group in &self.holders {
-                steps.add(*group, (self.id, Action::Renew), Asker::Nobody, now + RENEWAL);
+                steps.add(*group, (self.id, Action::Renew), Asker::Nobody, cx.after(RENEWAL));
             }
         }
     }
@@ -492,7 +492,7 @@ impl Attempt {
     fn patience(&self, cx: &Context<'_>) -> Now {
         let deadline = self.batch.requests.first().map(|(_, deadline)| *deadline);
         let may_wait = self.batch.is_alone || self.has_staged;
-        (cx.node.now() + PATIENCE).max(deadline.filter(|_| may_wait).unwrap_or_default())
+        cx.after(PATIENCE).max(deadline.filter(|_| may_wait).unwrap_or_default())
     }
 
     fn step(&mut self, steps: &mut Steps, group: GroupId, action: Action, deadline: Now) {

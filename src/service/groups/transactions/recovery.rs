@@ -79,7 +79,6 @@ impl Recovery {
         if !cx.node.is_leader() {
             return;
         }
-        let deadline = now + PATIENCE;
         for OpenTransaction { id, decider, peers, is_prepared, has_staged, .. } in open {
             // A transfer is dear to repeat, and should outlast an election or a slow snapshot.
             let is_in_transfer = has_staged && !is_prepared;
@@ -95,18 +94,12 @@ impl Recovery {
             } else {
                 (Question::Survivors, remaining(layout, peers.iter().chain([&decider])))
             };
-            self.ask(
-                steps,
-                (id, question),
-                &asked,
-                Action::Resolve { log: decider.log },
-                (now, deadline),
-            );
+            self.ask(cx, steps, (id, question), &asked, Action::Resolve { log: decider.log });
         }
         for (id, unfinished) in decisions {
             let (asked, finish) =
                 (remaining(layout, &unfinished), Action::Finish { is_committed: true });
-            self.ask(steps, (id, Question::Unfinished), &asked, finish, (now, deadline));
+            self.ask(cx, steps, (id, Question::Unfinished), &asked, finish);
         }
         let unasked = self.inquiries.iter().filter(|(_, it)| it.open == 0).map(|(id, _)| *id);
         unasked.collect::<Vec<_>>().into_iter().for_each(|id| self.conclude(cx, steps, id));
@@ -129,13 +122,16 @@ impl Recovery {
 
     fn ask(
         &mut self,
+        cx: &Context<'_>,
         steps: &mut Steps,
         (id, question): (TransactionId, Question),
         asked: &[Participant],
         action: Action,
-        (now, deadline): (Now, Now),
     ) {
-        if now.since(self.seen[&id].1) >= SILENCE && !self.inquiries.contains_key(&id) {
+        // The signs of life come through the log, so they are as far apart as its commits.
+        let is_silent = cx.node.now().since(self.seen[&id].1) >= cx.timeout(SILENCE);
+        if is_silent && !self.inquiries.contains_key(&id) {
+            let deadline = cx.after(PATIENCE);
             asked
                 .iter()
                 .for_each(|it| steps.add_for_recovery(it.group, id, action.clone(), deadline));
@@ -186,7 +182,7 @@ impl Recovery {
             (Question::Unfinished, _) if inquiry.have_all_answered => Action::Forget,
             _ => return,
         };
-        steps.add_for_recovery(cx.hints.own(), id, action, cx.node.now() + PATIENCE);
+        steps.add_for_recovery(cx.hints.own(), id, action, cx.after(PATIENCE));
         self.inquiries.insert(id, Inquiry::new(Question::Own, 1));
     }
 

@@ -6,7 +6,6 @@ use nodesync_base::types::TieringMode;
 
 use super::stage::{A, B, HOLDS, follower};
 use crate::groups::federation::Federation;
-use crate::groups::state::links::Cut;
 use crate::state::residency::TierSettings;
 
 const KEYS: usize = 6;
@@ -67,7 +66,6 @@ impl Federation {
 
     /// Keeps the next replies at B until it has counted their memory.
     fn hold_up_replies(&mut self) {
-        let until = self.now + Duration::from_millis(250);
-        self.links.cuts.push(Cut { from: B, nodes: u64::MAX, to: A, until });
+        self.cut_one_way(B, A, Duration::from_millis(250));
     }
 }

@@ -11,7 +11,6 @@ use crate::costs::{
     MULTI_WITH_SCRIPT, Meter, REPEATS, SCRIPT, WATCHED_SCRIPT, bytes_of, idealize, repeated,
 };
 use crate::groups::federation::Federation;
-use crate::groups::state::links::Cut;
 use crate::linearizability::Seen;
 use crate::options::Options;
 use crate::scenario::Scenario;
@@ -257,7 +256,7 @@ fn a_compound_whose_result_is_lost_is_unknown_and_done_once() {
     let transaction = MULTI_WITH_SCRIPT.replace('$', "k{b}");
     measure(&mut cluster, &transaction);
     let silence = cluster.worlds[A].plan.request_timeout + Duration::from_secs(1);
-    cluster.links.cuts.push(Cut { from: B, nodes: u64::MAX, to: A, until: cluster.now + silence });
+    cluster.cut_one_way(B, A, silence);
     let pending = cluster.send_together(A, &[&transaction[..]; 4].join("; "));
     cluster.reply(&pending);
     let replies = cluster.replies_so_far(&pending).unwrap();

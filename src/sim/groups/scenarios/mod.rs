@@ -16,6 +16,7 @@
 //! | `admissions` | nodes that miss the entry of a group |
 //! | `cold_replies` | cold values for the clients of another group |
 //! | `search` | queries during an upgrade, and amid transactions |
+//! | `slowness` | groups with slow disks and long links |
 //! | `tenants` | the rights of users at groups that lag |
 //! | `waits` | clients that wait for elements |
 //! | `costs` | a test that counts the commits of pipelines |
@@ -34,6 +35,7 @@ mod pipelines;
 mod removals;
 mod restores;
 mod search;
+mod slowness;
 mod stage;
 mod tenants;
 mod waits;
@@ -114,6 +116,7 @@ impl Federation {
             Scenario::LateAdmission => self.refuse_admission_late(),
             Scenario::MissedGroups => self.read_feed_at_lagging_node(),
             Scenario::ColdReplies => self.read_cold_values_of_other_group(),
+            Scenario::SlowGroups => self.work_across_slow_groups(),
             _ => unreachable!("{scenario:?} has one group"),
         }
     }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use super::stage::{A, B, C, HOLDS, OCCURS, follower};
 use crate::checks::ending::{RECOVERY_MAX, SERVICE_MAX};
 use crate::groups::federation::Federation;
-use crate::groups::state::links::Cut;
 
 /// The follower of B whose disk is slow. It has drained only after a sync.
 const SLOW_NODE: usize = 1;
@@ -21,8 +20,7 @@ const FREEZE_MAX: Duration = Duration::from_secs(9);
 
 impl Federation {
     pub(super) fn retry_after_move(&mut self) {
-        let until = self.now + SERVICE_MAX;
-        self.links.cuts.push(Cut { from: B, nodes: u64::MAX, to: A, until });
+        self.cut_one_way(B, A, SERVICE_MAX);
         let pending = self.send_lines(follower(A), "INCR k{b}");
         self.run_to("B commits the write", |it| it.ownership.value("k{b}").is_some());
         self.order_tag(B, B, C);
@@ -61,8 +59,7 @@ impl Federation {
     }
 
     pub(super) fn move_to_slow_destination(&mut self) {
-        let until = self.now + Duration::from_millis(2_400);
-        self.links.cuts.push(Cut { from: C, nodes: u64::MAX, to: B, until });
+        self.cut_one_way(C, B, Duration::from_millis(2_400));
         self.order_tag(B, B, C);
         // The time of B's log passes that in each answer by more than the clocks may differ.
         self.pass(Duration::from_millis(2_300));

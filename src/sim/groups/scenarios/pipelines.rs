@@ -6,7 +6,6 @@ use std::time::Duration;
 use super::stage::{A, B, HOLDS, MSET, Pending};
 use crate::checks::ending::SERVICE_MAX;
 use crate::groups::federation::Federation;
-use crate::groups::state::links::Cut;
 use crate::state::TAGS;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -84,8 +83,7 @@ impl Federation {
     pub(super) fn lose_reply_of_bundle(&mut self) {
         let script = format!("{WRITING_SCRIPT} n{{b}}");
         self.expect(A, &script, "1");
-        let until = self.now + self.worlds[A].plan.request_timeout + SECOND;
-        self.links.cuts.push(Cut { from: B, nodes: u64::MAX, to: A, until });
+        self.cut_one_way(B, A, self.worlds[A].plan.request_timeout + SECOND);
         let pending = self.send_together(A, &[&script[..]; 3].join("; "));
         self.expect_reply(&pending, "UNKNOWN");
         self.expect(B, "GET n{b}", r#""4""#);

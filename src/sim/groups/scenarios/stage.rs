@@ -164,9 +164,13 @@ impl Federation {
 
     /// Holds up all messages between two groups for a time.
     pub(super) fn cut(&mut self, one: usize, other: usize, time: Duration) {
-        for (from, to) in [(one, other), (other, one)] {
-            self.links.cuts.push(Cut { from, nodes: u64::MAX, to, until: self.now + time });
-        }
+        self.cut_one_way(one, other, time);
+        self.cut_one_way(other, one, time);
+    }
+
+    /// Holds up the messages from one group to another for a time.
+    pub(super) fn cut_one_way(&mut self, from: usize, to: usize, time: Duration) {
+        self.links.cuts.push(Cut { from, nodes: u64::MAX, to, until: self.now + time });
     }
 
     /// The number of transactions that their deciders have committed.

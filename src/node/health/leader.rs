@@ -1,0 +1,53 @@
+//! The conditions that a leader reports of its group's leadership.
+
+use nodesync_raft::replica::raft::flapping::ELECTIONS_WINDOW;
+
+use super::condition::{Condition, ConditionKind as Kind};
+use super::report::{PeerReport, Report};
+
+/// This many recent elections raise a warning. A rolling upgrade needs far fewer.
+const FREQUENT_ELECTIONS: u64 = 10;
+
+/// A leader is distant if its round trip to a majority exceeds twice a peer's by this much.
+const DISTANCE_MARGIN_MICROS: u64 = 20_000;
+
+/// The conditions of this node as the leader; none at any other node.
+pub(super) fn conditions(id: u32, report: &Report) -> Vec<Condition> {
+    if !report.is("raft_role", "leader") {
+        return Vec::new();
+    }
+    [takeover, elections, distance].into_iter().filter_map(|rule| rule(id, report)).collect()
+}
+
+fn takeover(id: u32, report: &Report) -> Option<Condition> {
+    let peer = report.peers.iter().rfind(|peer| peer.id > id && peer.takeover_penalty_ms > 0)?;
+    let (waiting, seconds) = (peer.id, peer.takeover_penalty_ms.div_ceil(1_000));
+    let predicate = format!(
+        "keeps the lead: {waiting} has lost it repeatedly, and must first stay sound for \
+         {seconds} s"
+    );
+    let remedy = "look for crashes, pauses or disk stalls in that member's log";
+    Some(Condition::at(id, Kind::TakeoverDelayed, &predicate, remedy))
+}
+
+fn elections(id: u32, report: &Report) -> Option<Condition> {
+    let count = report.number("raft_recent_elections").filter(|it| *it >= FREQUENT_ELECTIONS)?;
+    let minutes = ELECTIONS_WINDOW.as_secs() / 60;
+    let predicate = format!("has seen {count} elections within {minutes} minutes");
+    let remedy = "the members' logs name the causes: check the network, the disks and the load";
+    Some(Condition::at(id, Kind::FrequentElections, &predicate, remedy))
+}
+
+fn distance(id: u32, report: &Report) -> Option<Condition> {
+    let own = report.number("raft_quorum_rtt_usec")?;
+    let may_lead = |peer: &&PeerReport| peer.is_voter && !peer.is_in_maintenance;
+    let peers = report.live_peers().filter(may_lead);
+    let (best, peer) = peers.filter_map(|it| Some((it.quorum_round_trip_micros?, it.id))).min()?;
+    (own.saturating_sub(DISTANCE_MARGIN_MICROS) / 2 > best).then(|| {
+        let (own, best) = (own / 1_000, best / 1_000);
+        let predicate =
+            format!("leads at a round trip of {own} ms to a majority; {peer} would need {best} ms");
+        let remedy = "put it into maintenance, or make it a standby";
+        Condition::at(id, Kind::DistantLeader, &predicate, remedy)
+    })
+}
