@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use common::client::{Resp, request};
-use common::cluster::{Cluster, SHORT_TIMEOUTS};
+use common::cluster::Cluster;
 use nodesync::tools::chart::{Figure, Spread, grouped};
 use nodesync::tools::machine::Machine;
 use sweep::{Cell, Operation, Seen};
@@ -62,7 +62,7 @@ fn main() {
         println!("this takes minutes: run it with `cargo bench`");
         return;
     }
-    let cluster = Cluster::start(3, &SHORT_TIMEOUTS);
+    let cluster = Cluster::start(3, &[]);
     cluster.wait_until_ready();
     let leader = &cluster.nodes[2];
     let latencies = latencies(&mut leader.resp());

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::SERVE;
 use crate::common::client::request;
-use crate::common::cluster::{Cluster, Node, SHORT_TIMEOUTS};
+use crate::common::cluster::{Cluster, Node};
 use crate::common::{Port, SOON, eventually};
 use crate::process::resident_kib;
 use crate::sweep;
@@ -52,8 +52,7 @@ impl Server {
     /// Starts a cluster, and waits until it is ready. The twin is this program, started again.
     pub fn start(front: Front) -> Server {
         let io = if front == Front::Poll { "poll" } else { "threads" };
-        let mut cluster =
-            Cluster::new(3, &[&SHORT_TIMEOUTS[..], &["--io", io, "--log-level", "warn"]].concat());
+        let mut cluster = Cluster::new(3, &["--io", io, "--log-level", "warn"]);
         let twin = (front == Front::Tokio).then(Port::take);
         let (leader, followers) = cluster.nodes.split_last_mut().expect("there are three");
         followers.iter_mut().for_each(Node::start);

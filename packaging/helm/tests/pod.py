@@ -23,9 +23,6 @@ from control_plane import ControlPlane, Object, eventually, run
 # Unlike those of the image, these programs are linked dynamically.
 LIBRARIES = [folder for folder in ("/lib", "/lib64") if Path(folder).exists()]
 
-# Many nodes share few processors.
-TIMEOUTS = {"NODESYNC_HEARTBEAT_INTERVAL": "200", "NODESYNC_ELECTION_TIMEOUT": "2000"}
-
 # A kubelet neither verifies nor shows a certificate.
 PROBE_TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 PROBE_TLS.check_hostname, PROBE_TLS.verify_mode = False, ssl.CERT_NONE
@@ -157,7 +154,7 @@ class Pod(threading.Thread):
                 env[variable["name"]] = self.metadata["labels"].get(label[1], "") if label else self.metadata[path]
             else:
                 env[variable["name"]] = expand(variable.get("value", ""), env)
-        return image_environment() | TIMEOUTS | env
+        return image_environment() | env
 
     def _volume(self, name: str) -> Path:
         folder = self.folder / name
