@@ -13,6 +13,8 @@ mod flapping;
 mod follow;
 #[path = "core/long_messages.rs"]
 mod long_messages;
+#[path = "core/outage.rs"]
+mod outage;
 mod protocol;
 #[path = "core/psync.rs"]
 mod psync;

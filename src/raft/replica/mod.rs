@@ -482,7 +482,7 @@ impl Replica {
         }
         // A follower's proposals first, then eventual writes, then the index for its reads.
         let follows = self.leader() == Some(peer);
-        let envelope = if follows && self.pending.has_unsent() {
+        let envelope = if follows && self.pending.has_unsent() && !self.holds_proposals() {
             let proposals = self.pending.take_unsent(now, bytes_max);
             Some(self.envelope(peer, Message::Forward(proposals)))
         } else {
@@ -618,7 +618,7 @@ impl Replica {
         match &self.role {
             // During a transfer they stay pending: the target must be able to catch up with the
             // log.
-            Role::Leader(leader) if leader.transfer.is_none() => {
+            Role::Leader(leader) if leader.transfer.is_none() && !self.holds_proposals() => {
                 for proposal in self.pending.take_unsent(now, usize::MAX) {
                     self.append_batch(now, proposal, effects);
                 }

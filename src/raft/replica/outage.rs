@@ -26,8 +26,15 @@ impl Replica {
         self.outage.is_some_and(|outage| outage.is_lasting) && !self.may_be_led()
     }
 
+    /// True if proposals stay out of all logs. If the outage lasts, they then get CLUSTERDOWN,
+    /// which clients retry elsewhere, instead of UNKNOWN.
+    pub(super) fn holds_proposals(&self) -> bool {
+        self.outage.is_some() && !self.may_be_led()
+    }
+
     /// Follows the beginning and the end of an outage.
     pub(super) fn watch_quorum(&mut self, now: Now, effects: &mut Effects) {
+        let had_outage = self.outage.is_some();
         self.outage = (!self.may_be_led()).then(|| {
             let outage = self.outage.unwrap_or(Outage { since: now, is_lasting: false });
             let may_run = |id| self.peers.get(&id).is_none_or(|peer| !peer.is_gone);
@@ -38,6 +45,8 @@ impl Replica {
         self.report_quorum(effects);
         if let Some(Outage { since, is_lasting: true }) = self.outage {
             self.refuse_pending(now, since, effects);
+        } else if had_outage && self.outage.is_none() && self.pending.has_unsent() {
+            self.submit_pending(now, effects);
         }
     }
 
