@@ -23,6 +23,7 @@ use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
 
 use super::chain::{self, Fields, NotAfter};
 use super::pem::{self, Content, Damage, Section};
+use super::protocols::Protocols;
 use super::text::as_utf8;
 
 /// The shortest time between two checks of the files.
@@ -148,6 +149,7 @@ struct State {
 pub struct Certificates {
     files: Files,
     asks: Demand,
+    protocols: Protocols,
     state: Mutex<State>,
 }
 
@@ -157,10 +159,22 @@ impl Certificates {
     /// # Errors
     /// One of the files cannot be used.
     pub fn load(files: Files, asks: Demand) -> Result<Certificates, Unfit> {
+        Certificates::load_for(files, asks, Protocols::Both)
+    }
+
+    /// Reads the files, for these versions of TLS.
+    ///
+    /// # Errors
+    /// One of the files cannot be used.
+    pub fn load_for(
+        files: Files,
+        asks: Demand,
+        protocols: Protocols,
+    ) -> Result<Certificates, Unfit> {
         let stamps = files.stamps();
-        let loaded = files.load(asks)?;
+        let loaded = files.load(asks, protocols)?;
         let state = Mutex::new(State { loaded, stamps, looked_at: Instant::now() });
-        Ok(Certificates { files, asks, state })
+        Ok(Certificates { files, asks, protocols, state })
     }
 
     /// Loads the files again if they have changed. Call it when a connection begins. `None` if
@@ -177,7 +191,7 @@ impl Certificates {
         }
         // Remember also bad files, so that the mistake is logged once.
         state.stamps = stamps;
-        Some(self.files.load(self.asks).map(|loaded| state.loaded = loaded))
+        Some(self.files.load(self.asks, self.protocols).map(|loaded| state.loaded = loaded))
     }
 
     /// The settings for accepting connections. `None` without a certificate.
@@ -204,7 +218,7 @@ impl Files {
         })
     }
 
-    fn load(&self, asks: Demand) -> Result<Loaded, Unfit> {
+    fn load(&self, asks: Demand, protocols: Protocols) -> Result<Loaded, Unfit> {
         let roots = self.authorities.as_deref().map(Authorities::read).transpose()?;
         let trusted = roots.as_ref().map_or(&[][..], |roots| &roots.certificates);
         let own = match (&self.certificate, &self.key) {
@@ -212,11 +226,12 @@ impl Files {
             _ => None,
         };
         let expiry = own.as_ref().and_then(|own| chain::expiry(&own.chain, trusted));
-        let server = own.as_ref().map(|own| own.server(roots.as_ref(), asks)).transpose()?;
+        let server =
+            own.as_ref().map(|own| own.server(roots.as_ref(), asks, protocols)).transpose()?;
         if let (Some(own), Some(roots)) = (&own, &roots) {
             own.check(roots, self.is_for_peers)?;
         }
-        let client = roots.map(|roots| roots.client(own)).transpose()?;
+        let client = roots.map(|roots| roots.client(own, protocols)).transpose()?;
         Ok(Loaded { server: server.map(Arc::new), client: client.map(Arc::new), expiry })
     }
 }
@@ -286,9 +301,15 @@ impl Own {
 
     /// The settings for accepting connections. Without authorities, no client is asked for a
     /// certificate.
-    fn server(&self, roots: Option<&Authorities>, asks: Demand) -> Result<ServerConfig, Unfit> {
+    fn server(
+        &self,
+        roots: Option<&Authorities>,
+        asks: Demand,
+        protocols: Protocols,
+    ) -> Result<ServerConfig, Unfit> {
         let builder = ServerConfig::builder_with_provider(provider());
-        let builder = builder.with_safe_default_protocol_versions().map_err(self.refused())?;
+        let builder =
+            builder.with_protocol_versions(&protocols.versions()).map_err(self.refused())?;
         let builder = match roots.filter(|_| asks != Demand::No) {
             Some(roots) => builder.with_client_cert_verifier(roots.verifier(asks)?),
             None => builder.with_no_client_auth(),
@@ -347,10 +368,10 @@ impl Authorities {
     }
 
     /// The settings for making connections, with a client certificate if there is one.
-    fn client(self, own: Option<Own>) -> Result<ClientConfig, Unfit> {
+    fn client(self, own: Option<Own>, protocols: Protocols) -> Result<ClientConfig, Unfit> {
         let Authorities { path, roots, .. } = self;
         let builder = ClientConfig::builder_with_provider(provider());
-        let builder = builder.with_safe_default_protocol_versions();
+        let builder = builder.with_protocol_versions(&protocols.versions());
         let builder = builder.map_err(|error| Unfit::Refused(path, error))?;
         let builder = builder.with_root_certificates(roots);
         let Some(Own { path, chain, key, .. }) = own else {

@@ -11,6 +11,7 @@
 mod certificates;
 mod chain;
 mod pem;
+mod protocols;
 #[cfg(any(test, feature = "test-support"))]
 pub mod testing;
 #[cfg(test)]
@@ -24,6 +25,7 @@ use std::sync::Arc;
 
 pub use certificates::{Certificates, Demand, Files, Unfit};
 pub use chain::NotAfter;
+pub use protocols::Protocols;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
 pub use text::as_utf8;
