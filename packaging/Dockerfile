@@ -17,6 +17,29 @@ RUN cargo build --release --locked --target "$(rustc --print host-tuple)" \
     && mkdir /data \
     && mv target/*/release/nodesync /nodesync
 
+# `--target redis`: replaces the image of Redis or Valkey in a compose file. Commands and health
+# checks there expect Bash and the real redis-cli.
+FROM debian:bookworm-slim AS redis
+RUN groupadd --system --gid 999 redis \
+    && useradd --system --gid redis --uid 999 redis \
+    && apt-get update \
+    && apt-get install --yes --no-install-recommends ca-certificates redis-tools \
+    && rm -r /var/lib/apt/lists/* \
+    && ln -s nodesync /usr/local/bin/redis-server \
+    && ln -s nodesync /usr/local/bin/valkey-server \
+    && ln -s /usr/bin/redis-cli /usr/local/bin/redis-cli \
+    && ln -s /usr/bin/redis-cli /usr/local/bin/valkey-cli \
+    && install -d -o redis -g redis /data
+COPY --from=build /nodesync /usr/local/bin/nodesync
+COPY packaging/docker-entrypoint.sh /usr/local/bin/
+VOLUME /data
+WORKDIR /data
+EXPOSE 6379
+ENV NODESYNC_REDIS_IMAGE=yes NODESYNC_NODE=6379
+# Like Redis's image, it has no health check of its own: the command may choose another port.
+ENTRYPOINT ["docker-entrypoint.sh"]
+CMD ["redis-server"]
+
 FROM busybox:1.37
 COPY --from=build /nodesync /usr/bin/nodesync
 # For S3.

@@ -14,8 +14,8 @@ use clap::builder::Resettable;
 use clap::{Arg, CommandFactory, FromArgMatches, Subcommand};
 use nodesync::admin::{AdminCommand, check_all, fill_omitted_file};
 use nodesync::config::{
-    NodeArgs, complete, complete_redis, explained, is_redis_server, without_empty_variables,
-    without_secrets,
+    GivenSettings, NodeArgs, complete, complete_redis, explained, is_redis_server,
+    without_empty_variables, without_secrets,
 };
 use nodesync::node::full_version;
 #[cfg(feature = "console")]
@@ -130,7 +130,7 @@ pub fn read(mut words: Vec<OsString>) -> Result<Wish, String> {
         let commands = Command::augment_subcommands(clap::Command::new("nodesync"));
         commands.subcommand_required(true).get_matches_from(&words);
     }
-    let (mut note, mut warnings) = (None, Vec::new());
+    let (mut note, mut warnings, mut given) = (None, Vec::new(), None);
     let is_node = named.get_arguments().any(|arg| arg.get_id() == "config");
     if is_node {
         let rest = &words[at.min(words.len())..];
@@ -139,12 +139,16 @@ pub fn read(mut words: Vec<OsString>) -> Result<Wish, String> {
         } else {
             complete(named, rest)?
         };
+        given = GivenSettings::new(rest, is_redis, &completed);
         (note, warnings) = (completed.note(), completed.notes);
         words.truncate(at);
         words.extend(completed.words);
     }
     let read = parse(&line, &words).map(|wish| match wish {
-        Wish::Node(args, _) => Wish::Node(args, warnings),
+        Wish::Node(mut args, _) => {
+            args.further.given = given.unwrap_or_default().into();
+            Wish::Node(args, warnings)
+        }
         command => command,
     });
     read.or_else(|error| {

@@ -17,7 +17,10 @@ use anstream::{AutoStream, ColorChoice};
 use command_line::{Command, Wish};
 use nix::sys::signal::{SigSet, Signal};
 use nodesync::admin::{checked_config, preload};
-use nodesync::config::{KEPT_SETTINGS, NodeArgs, Switch, is_redis_server, unknown_variables};
+use nodesync::config::{
+    KEPT_SETTINGS, NodeArgs, STANDARD_INPUT, Switch, is_redis_server, standard_input,
+    unknown_variables,
+};
 use nodesync::node::daemon::{self, PidFile};
 use nodesync::node::{Fatal, Log, LogStyle, Node, Stop, address_limit, heap, serve_if_interpreter};
 use nodesync::platform::own_process::is_ignored;
@@ -126,7 +129,7 @@ fn own_command() -> std::process::Command {
     // After an upgrade has replaced the file, Linux reports a path that ends in " (deleted)".
     let own_file = std::env::current_exe().ok().filter(|path| path.exists());
     let mut command = std::process::Command::new(own_file.unwrap_or_else(|| name.clone().into()));
-    command.arg0(name).args(words);
+    command.arg0(name).args(words).envs(standard_input().map(|text| (STANDARD_INPUT, text)));
     command
 }
 
@@ -181,6 +184,9 @@ fn run(args: NodeArgs, warnings: &[String], log: &Log, stop: Arc<Stop>) -> Resul
         log::warn!(target: "NodeSync", "{sentence}");
     }
     let (mut config, files) = checked_config(args).map_err(Fatal::Config)?;
+    for sentence in config.warnings() {
+        log::warn!(target: "NodeSync", "{sentence}");
+    }
     // The port comes first. A Redis that still has it would outdate its files after the load, and
     // needs its pidfile.
     let listener = Node::listen(&config)?;

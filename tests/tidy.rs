@@ -224,10 +224,14 @@ const EXCEPTIONS: &[Exception] = &[
     ),
     except("files", "src/node/process/daemon.rs", "std::fs", "the pidfile holds no state"),
     except("files", "src/node/process/logging.rs", "std::fs::File", "--logfile holds no state"),
+    except("files", "src/node/lifecycle/declared_users.rs", "std::fs", "a mark about settings"),
+    except("files", "src/node/lifecycle/directory.rs", "std::fs", "Redis's files, at a start"),
+    except("files", "src/node/process/atomic_file.rs", "std::fs", "files for the operator"),
+    except("files", "src/node/process/dump_file.rs", "std::fs", "a file for backup jobs"),
     except("files", "src/node/config/redis/includes.rs", "std::fs", "read before there is a node"),
     except(
         "sockets",
-        "src/node/config.rs",
+        "src/node/config/table.rs",
         "std::net::IpAddr",
         "an address is a value, not a socket",
     ),
@@ -636,8 +640,8 @@ fn the_rules_find_what_breaks_them() {
     assert!(names("src/store/lib.rs", "use std::time::{Duration, Instant};"));
     assert!(!names("src/store/lib.rs", "use std::time::Duration; use crate::clock::Instant;"));
     assert!(names("src/store/lib.rs", "use std::time::*;"));
-    assert!(names("src/node/config.rs", "use std::net::{IpAddr, TcpStream};"));
-    assert!(!names("src/node/config.rs", "use std::net::IpAddr;"));
+    assert!(names("src/node/config/table.rs", "use std::net::{IpAddr, TcpStream};"));
+    assert!(!names("src/node/config/table.rs", "use std::net::IpAddr;"));
     assert!(names("src/raft/wal/mod.rs", "fn f() { crossbeam_channel::unbounded::<u8>(); }"));
     assert!(names("src/raft/replica/mod.rs", "use std::collections::HashMap;"));
     assert!(names("src/service/shell.rs", "use std::sync::{Arc, Mutex};"));

@@ -27,7 +27,7 @@ use std::time::Duration;
 use clap::Args;
 use nodesync_base::types::{counted, counted_keys};
 use nodesync_client::Reply;
-use nodesync_node::config::{ConnectionArgs, NodeList};
+use nodesync_node::config::{ConnectionArgs, NodeList, millis};
 
 use super::failure::{Failure, named_nodes};
 use super::indexes::UNSEEN;
@@ -80,7 +80,7 @@ pub struct CompareArgs {
     with_tls_key_file: Option<PathBuf>,
 
     /// Expiries that differ by up to this many milliseconds count as equal
-    #[arg(long, value_name = "MS", default_value_t = 1000)]
+    #[arg(long, value_name = "MS", default_value_t = 1000, value_parser = millis)]
     ttl_tolerance: u64,
 
     #[command(flatten)]

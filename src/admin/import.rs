@@ -132,13 +132,19 @@ pub fn run(args: &ImportArgs) -> Result<(), Failure> {
 }
 
 /// Imports a file into a node that has no other client. With `flushes`, it first deletes all data.
-pub fn fill(node: ConnectionInfo, path: &Path, flushes: bool) -> Result<(), Failure> {
+pub fn fill(
+    node: ConnectionInfo,
+    path: &Path,
+    flushes: bool,
+    may_be_truncated: bool,
+) -> Result<(), Failure> {
     let destination = Destination::new(node);
     if flushes {
         let request = |line: &str| line.split(' ').map(Vec::from).collect::<Vec<Vec<u8>>>();
         destination.ask_all(&mut None, 0, &["FLUSHALL", "FUNCTION FLUSH"].map(request))?;
     }
     let (mut target, mut found) = (Target::connect(destination.clone(), false)?, Found::new());
+    found.may_be_truncated = may_be_truncated;
     file::import(path, None, &mut target, &mut found)?;
     finish(target, found, &destination, None)
 }

@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use nodesync_base::types::Level;
-use nodesync_node::config::{ConnectionArgs, server_address};
+use nodesync_node::config::{ConnectionArgs, seconds_up_to, server_address};
 
 use self::fence::Fences;
 use self::source::Server;
@@ -79,8 +79,8 @@ pub struct MigrateArgs {
 
     /// Give up once the link is down, or writers have waited, for this long
     #[arg(long, value_name = "SECONDS", default_value_t = 15)]
-    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
-    timeout: u32,
+    #[arg(value_parser = seconds_up_to(u32::MAX.into()))]
+    timeout: u64,
 
     #[command(flatten)]
     connection: ConnectionArgs,
@@ -100,7 +100,7 @@ enum FenceScope {
 /// Runs the command.
 pub fn run(args: &MigrateArgs) -> Result<(), Failure> {
     let nodes = named_nodes(&args.connection)?.without_database("all databases are migrated");
-    let timeout = Duration::from_secs(args.timeout.into());
+    let timeout = Duration::from_secs(args.timeout);
     let target = Target::new(nodes.map_err(Failure::usage)?, timeout);
     let login = args.login.options()?;
     let mut source = Server::connect(&args.from_redis, &login)?;

@@ -12,61 +12,19 @@ use clap::builder::Resettable;
 use clap::{CommandFactory, FromArgMatches};
 use log::LevelFilter;
 use nodesync_client::Options;
-use nodesync_node::config::{Config, ConnectionInfo, DATA_DIRS, NodeArgs, PreloadPhase};
-use nodesync_node::{Fatal, Node, data_dir_error, process_bytes};
+use nodesync_node::config::{Config, ConnectionInfo, NodeArgs, PreloadPhase};
+use nodesync_node::{Fatal, Node, data_dir_error, process_bytes, survey};
 use nodesync_raft::wal::{DataDir, PreloadMark};
 
 use super::{Failure, import};
-
-/// The file that a start with these settings loads, or the reason why the node must not start.
-pub fn pending(config: &Config) -> Result<Option<&Path>, String> {
-    let mark = PreloadMark(&config.dir);
-    let is_marked = mark.path().exists();
-    let source = match config.process.preload() {
-        None if is_marked => return Err(mark.refusal()),
-        Some(source) if is_marked || !DataDir::exists(&config.dir) => source,
-        _ => return Ok(None),
-    };
-    let name = source.display();
-    // The other members would not have these keys.
-    if !config.peers.is_empty() || config.join.is_some() || config.extend.is_some() {
-        return Err(format!(
-            "only a single node can load {name}: start one node alone and add the others by \
-             --join, or add --preload \"\" and run `nodesync import` once the cluster is up"
-        ));
-    }
-    if let Some(used) = other_layout(config) {
-        return Err(format!("{name} may be outdated, because {used}"));
-    }
-    let file = source.metadata().map_err(|error| format!("--preload {name}: {error}"))?;
-    // An AOF may be empty. After an empty RDB file, no start would load a good copy of it.
-    if file.is_file() && file.len() == 0 && source.extension().is_some_and(|it| it == "rdb") {
-        return Err(format!("{name} is empty: copy it again, or remove it"));
-    }
-    Ok(Some(source))
-}
-
-/// A sentence if the node is new only because `dir` has changed its meaning. It is the data
-/// directory among the node's own flags, and holds `nodesync-data/PORT` in Redis's place.
-fn other_layout(config: &Config) -> Option<String> {
-    let (dir, inner) = (&config.dir, Path::new(DATA_DIRS).join(config.port.to_string()));
-    let other =
-        if dir.ends_with(&inner) { dir.ancestors().nth(2)?.join(".") } else { dir.join(inner) };
-    let is_missed = !DataDir::exists(dir) && DataDir::exists(&other);
-    let (dir, other) = (dir.display(), other.display());
-    is_missed.then(|| format!("{other} has the data of a node: move that data into {dir}"))
-}
 
 /// Loads the data of `--preload`, unless the directory has its data already.
 ///
 /// # Errors
 /// The data cannot be loaded whole. The node must not start.
 pub fn preload(config: &mut Config) -> Result<(), Fatal> {
-    let Some(source) = pending(config).map_err(Fatal::Config)? else {
-        if let Some(used) = other_layout(config) {
-            log::warn!(target: "NodeSync", "This node starts empty, although {used}");
-        }
-        if let Some(source) = config.process.preload().filter(|source| source.exists()) {
+    let Some(source) = survey(config).map_err(Fatal::Config)?.load else {
+        if let Some(source) = config.process.preload().filter(|it| it.exists()) {
             let (source, dir) = (source.display(), config.dir.display());
             log::warn!(
                 target: "NodeSync",
@@ -101,14 +59,16 @@ fn load(config: &Config, source: &Path) -> Result<(), Fatal> {
         }
         let addresses = vec![format!("127.0.0.1:{port}")];
         let node = ConnectionInfo { addresses, options, database: 0, is_default: false };
-        import::fill(node, source, is_repeated).map_err(|Failure { text, .. }| {
-            Fatal::Data(format!(
-                "cannot load all of {}: {text}. The next start tries again; remove {} to start \
+        import::fill(node, source, is_repeated, config.loads_truncated_aof()).map_err(
+            |Failure { text, .. }| {
+                Fatal::Data(format!(
+                    "cannot load all of {}: {text}. The next start tries again; remove {} to start \
                  with the keys that are loaded",
-                source.display(),
-                mark.path().display()
-            ))
-        })
+                    source.display(),
+                    mark.path().display()
+                ))
+            },
+        )
     })
 }
 

@@ -14,15 +14,15 @@ use std::path::Path;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches, Subcommand};
 use nodesync_node::config::{
-    Completed, Config, NodeArgs, Problems, complete_redis, explained, is_list, is_overruled,
-    setting_name, setting_values, settings, unknown_variables, without_empty_variables,
-    without_secrets,
+    Completed, Config, GivenSettings, NodeArgs, Problems, Scope, complete_redis, explained,
+    is_list, is_overruled, setting_name, setting_values, settings, unknown_variables,
+    without_empty_variables, without_secrets,
 };
-use nodesync_node::{AccessFiles, MemoryLimits, read_declared_users};
+use nodesync_node::{AccessFiles, MemoryLimits, read_declared_users, survey};
 use nodesync_raft::wal::{DataDir, FileDisk};
 use nodesync_storage::archive::objects;
 
-use super::{Failure, preload};
+use super::Failure;
 
 /// What to do with the settings.
 #[derive(Debug, Subcommand)]
@@ -52,7 +52,7 @@ pub fn run(action: Action) -> Result<(), Failure> {
     let completed = complete_redis(&command, words, false, check_all).map_err(Failure::config)?;
     let read = command.clone().try_get_matches_from(&completed.words);
     let read = read.and_then(|matches| Ok((NodeArgs::from_arg_matches(&matches)?, matches)));
-    let (args, matches) = read.unwrap_or_else(|error| {
+    let (mut args, matches) = read.unwrap_or_else(|error| {
         if let Some(note) = completed.note().filter(|_| error.use_stderr()) {
             eprintln!("nodesync: {note}");
         }
@@ -61,8 +61,10 @@ pub fn run(action: Action) -> Result<(), Failure> {
     for text in completed.notes.iter().chain(&unknown_variables(std::env::vars_os())) {
         eprintln!("nodesync: {text}");
     }
-    match action {
+    match &action {
         Action::Check(_) => {
+            args.further.given =
+                GivenSettings::new(words, false, &completed).unwrap_or_default().into();
             let mut problems = Problems::default();
             let description = check_all(args, &mut problems);
             println!("{}", problems.into_result(description).map_err(Failure::config)?);
@@ -92,6 +94,7 @@ pub fn checked_config(args: NodeArgs) -> Result<(Config, AccessFiles), String> {
 /// Runs all checks of `nodesync config check`. Returns its output for a node without problems.
 pub fn check_all(args: NodeArgs, problems: &mut Problems) -> String {
     let config = Config::draft(args, problems);
+    config.warnings().iter().for_each(|text| eprintln!("nodesync: {text}"));
     let (_, source) = check_start(&config, problems);
     if let Some(plan) = &config.backups {
         problems.check(check_location("--backup-dir", &plan.dir));
@@ -108,13 +111,13 @@ fn check_start<'a>(
     config: &'a Config,
     problems: &mut Problems,
 ) -> (Option<AccessFiles>, Option<&'a Path>) {
-    let certificates = problems.check(config.tls.load().map(Some));
+    let certificates = problems.check(config.certificates().map(Some));
     let acl_file = problems.check(read_declared_users(config));
     problems.check(MemoryLimits::new(config).map(drop));
     if !config.chooses_id() {
         problems.check(DataDir::check_id(&config.dir, config.id));
     }
-    let source = problems.check(preload::pending(config));
+    let source = problems.check(survey(config)).load;
     (certificates.map(|certificates| AccessFiles { certificates, acl_file }), source)
 }
 
@@ -153,7 +156,10 @@ fn page(command: &clap::Command, matches: &ArgMatches, completed: &Completed) ->
             Some((_, texts)) => format!("{name} = {}", value(arg, texts)),
             None => format!("# {name} ="),
         };
-        _ = writeln!(page, "{line:<39} # {}", origin(arg, found.map(|found| found.0), completed));
+        let is_replicated = found.is_some() && NodeArgs::scope(name) == Scope::Cluster;
+        let limit = if is_replicated { ", unless the cluster has changed it since" } else { "" };
+        let origin = origin(arg, found.map(|found| found.0), completed);
+        _ = writeln!(page, "{line:<39} # {origin}{limit}");
     }
     page
 }

@@ -65,7 +65,7 @@
 //! | `index` | backlogs of indexes | builds indexes, and updates them | `search/indexer.rs` |
 //! | `index-cache` | changes of indexes | saves them; starts with `index` | `search/cache.rs` |
 //! | `load` | the disk | merges the key files at a start, ends | `lifecycle/recovery.rs` |
-//! | `users` | the log | presents `--aclfile` to it, ends | `lifecycle/declared_users.rs` |
+//! | `settings` | time | declares settings, compares files | `lifecycle/settings_watch.rs` |
 //! | `start` | the node to catch up | forgets earlier crashes, ends | `lifecycle/crash_loop.rs` |
 //! | `log` | lines of the log | writes them to standard error | `process/logging.rs` |
 //!
@@ -158,6 +158,8 @@ pub use frontend::external::{ExternalClient, ExternalNext};
 #[doc(hidden)] // For the program and its tools.
 pub use lifecycle::declared_users::read as read_declared_users;
 #[doc(hidden)] // For the program and its tools.
+pub use lifecycle::directory::survey;
+#[doc(hidden)] // For the program and its tools.
 pub use lifecycle::recovery::data_dir_error;
 #[doc(hidden)] // For the program and its tools.
 pub use lifecycle::startup::AccessFiles;
@@ -225,6 +227,9 @@ impl Node {
     /// # Errors
     /// The address is in use, or belongs to another machine.
     pub fn listen(config: &Config) -> Result<TcpListener, Fatal> {
+        if !config.has_tcp() {
+            return frontend::listener::unbound().map_err(|error| Fatal::Io(error.to_string()));
+        }
         startup::listen_on(config, SocketAddr::new(config.bind, config.port))
     }
 
@@ -292,7 +297,9 @@ impl Node {
     pub fn wait_until_loaded(&self) -> bool {
         let Shared { id, core, store, stop, .. } = &*self.shared;
         let is_alone = core.latest_members().ids().eq([*id]);
-        let is_loading = || core.awaited().is_some() || !store.users().are_known();
+        let is_loading = || {
+            core.awaited().is_some() || !store.users().are_known() || self.shared.awaits_policy()
+        };
         let deadline = Instant::now() + LOADING_WAIT_MAX;
         while is_alone && is_loading() && Instant::now() < deadline {
             if stop.wait_for(Duration::from_millis(2)) {

@@ -112,7 +112,7 @@ pub use command::{
     ACL_FILE_BYTES_MAX, BlockingPop, ClientFilter, ClientKind, ClientTest, ClusterPosition, Guard,
     HotKeysOptions, HotKeysQuestion, LibraryStep, MODULES, Position, Question, Queued, Reach,
     ScriptCall, SearchCall, SearchQuery, Step, Suspicion, Unblocked, check_acl_line,
-    parse_acl_file,
+    parse_acl_file, parse_renames,
 };
 pub use connection::calls::{Answered, CallCount, KeyUse, MonitorLine};
 pub use connection::slow_call::{InMulti, LargePart, SlowCall};
@@ -139,7 +139,8 @@ pub use server::audit::{AuditEvent, AuditKind, AuditLog, AuditedClient};
 pub use server::event_classes::EventClasses;
 pub use server::info::{Awaited, Limits, Password, REDIS_VERSION, ServerInfo};
 pub use server::parameters::{BesidePolicy, Changes, Parameters};
-pub use server::parameters::{parse_bytes, zone_name};
+pub use server::parameters::{check_maxmemory, parse_bytes, zone_name};
+pub use server::renames::Renames;
 pub use server::sentinel::{SentinelQuestion, SentinelSettings, SentinelView};
 pub use server::shard::{Condition, Shard, ShardNode, ShardQuestion, Topology};
 pub use session::remote::Rendering;

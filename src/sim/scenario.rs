@@ -61,6 +61,8 @@ pub enum Scenario {
     Tenants,
     /// Amid failovers, a start loads an edited ACL file and never a stale one.
     AclFiles,
+    /// Amid failovers, an edited eviction policy takes effect, and an unchanged one undoes nothing.
+    PolicyEdits,
     /// Synonyms and dictionaries wait for the upgrade of all groups, and then hold at each at once.
     Lexicon,
     /// TEMPORARY and SKIPINITIALSCAN tell older documents from newer ones whatever the clocks say.

@@ -254,6 +254,7 @@ pub fn event(event: &Event) -> String {
 pub fn inputs(inputs: &[Input]) -> String {
     let input = |input: &Input| match input {
         Input::Alarm(alarm) => format!("{} alarm", name(alarm)),
+        Input::BufferBounds(bounds) => format!("{bounds:?}"),
         Input::MemoryBound(bytes) => format!("memory bound {bytes}"),
         Input::RequestTicket(Some(ticket)) => format!("ticket {ticket}"),
         Input::RequestTicket(None) => "no ticket".to_owned(),

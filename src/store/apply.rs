@@ -306,6 +306,7 @@ impl<'a> Batch<'a> {
             Command::Evict(evict) => self.evict(evict),
             Command::PutStaged(put) => self.put_staged(put),
             Command::SetEvictionPolicy(set) => self.set_policy(set),
+            Command::DeclarePolicy(it) => self.declare_policy(it),
             Command::ChangeCatalog(it) => self.change_catalog(it),
             // A list of members counts only in a batch of its own: see `Writer::apply`.
             Command::ChangeMembers(_) => Outcome::Nil,

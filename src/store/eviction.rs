@@ -7,12 +7,14 @@
 //! databases. The floor also refuses an absent member's old eventual write to any other missing key
 //! of such a database, as if the key had been evicted at once.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use nodesync_base::types::{
-    Database, Evictable, EvictionPolicy, Level, Metadata, Outcome, Record, SharedPolicies, Version,
+    Database, DeclaredPolicies, Evictable, EvictionPolicies, EvictionPolicy, Level, Metadata,
+    Outcome, Record, SharedPolicies, Version,
 };
-use nodesync_commands::{Event, Evict, Keyspace, SetEvictionPolicy};
+use nodesync_commands::{DeclarePolicy, Event, Evict, Keyspace, SetEvictionPolicy};
 
 use super::apply::Batch;
 use super::slot::{slot_number, slots_of};
@@ -39,6 +41,11 @@ impl Store {
     /// The eviction policies as of the last applied entry; whoever holds this sees later ones too.
     pub fn policies(&self) -> &SharedPolicies {
         &self.metadata.policies
+    }
+
+    /// The policies that the nodes have in their settings.
+    pub fn declared_policies(&self) -> Arc<DeclaredPolicies> {
+        self.metadata.declared_policies.get()
     }
 
     /// The number of keys evicted since the process started.
@@ -102,6 +109,20 @@ impl Batch<'_> {
         }
         policies.change(|policies| policies.change(&set.change));
         Outcome::Done
+    }
+
+    /// Records the setting of a node, and applies it if it is an edit.
+    #[cold]
+    pub(super) fn declare_policy(&self, declared: &DeclarePolicy) -> Outcome {
+        let setting = declared.setting.as_ref();
+        // Under the lock: an evictor that sees the record must see the new policies.
+        self.store.metadata.declared_policies.change(|all| {
+            if !all.declare(declared.node, setting) {
+                return Outcome::Nil;
+            }
+            self.store.policies().set(Arc::new(EvictionPolicies::of(setting)));
+            Outcome::Done
+        })
     }
 
     /// Evicts the victims that are still as the leader has found them, and forgets tombstones.

@@ -1,11 +1,11 @@
 //! The settings of a node: docs/reference/configuration.md has all of them with their defaults, and
-//! no document names another one.
+//! no document names another one. `UPDATE_GOLDENFILES=1` adds the row of a new setting.
 
 use std::collections::BTreeMap;
 use std::fs;
 
 use clap::{Arg, CommandFactory};
-use nodesync::config::{NodeArgs, complete, settings};
+use nodesync::config::{NodeArgs, Scope, complete, setting_name, settings};
 use nodesync::protocol::Parameters;
 
 use crate::assert_none;
@@ -45,9 +45,38 @@ fn differences(
     wrong
 }
 
+/// Gives each flag that lacks a row one with its help, after the others of its heading.
+fn add_missing_rows(node: &clap::Command) {
+    let mut lines: Vec<String> = Page::read(PAGE).text.lines().map(String::from).collect();
+    for arg in settings(node).filter(|arg| !arg.is_hide_set()) {
+        let row_of =
+            |arg| lines.iter().position(|it| it.starts_with(&format!("| {} |", flags(arg))));
+        let related = settings(node).filter(|it| it.get_help_heading() == arg.get_help_heading());
+        if let (None, Some(last)) = (row_of(arg), related.filter_map(row_of).max()) {
+            let help = arg.get_help().expect("each flag has a help");
+            lines.insert(last + 1, format!("| {} | {} | {help} |", flags(arg), default(arg)));
+            fs::write(root().join(PAGE), lines.join("\n") + "\n").unwrap();
+        }
+    }
+}
+
+#[test]
+fn the_settings_of_each_scope_are_listed() {
+    let (node, rows) = (NodeArgs::command(), Page::read(PAGE).rows("scope"));
+    for (row, scope) in [(0, Scope::Cluster), (1, Scope::Uniform)] {
+        let names = settings(&node).map(setting_name);
+        let mut names: Vec<&str> = names.filter(|name| NodeArgs::scope(name) == scope).collect();
+        names.sort_unstable();
+        assert_eq!(quoted(&rows[row].cells[1]), names);
+    }
+}
+
 #[test]
 fn every_flag_has_its_row_and_its_default() {
     let node = NodeArgs::command();
+    if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
+        add_missing_rows(&node);
+    }
     // The hidden flags are settings of CONFIG SET, which have their own table.
     let flags = node.get_arguments().filter(|arg| !arg.is_positional() && !arg.is_hide_set());
     let expected = flags.map(|arg| (self::flags(arg), default(arg))).collect();

@@ -153,7 +153,7 @@ fn what_another_server_takes_is_answered_with_what_to_write_here() {
     for (words, answer) in [
         ("5000 --password x", "--requirepass-file"),
         ("node.toml", "named by --config"),
-        ("5000 --maxmemory 1tb", "use b, kb, mb or gb"),
+        ("5000 --maxmemory 1xb", "use b, kb, mb, gb or tb"),
         ("5000 --bind node1", "0.0.0.0 for all"),
         ("5000 --log-level loud", "expected error, warn"),
     ] {

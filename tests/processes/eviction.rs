@@ -206,14 +206,14 @@ fn an_eviction_reaches_listeners_caches_changes_and_metrics() {
     let node = &cluster.nodes[0];
     let (mut client, mut listener) = (in_database(node, 2), node.resp());
     configure(&mut client, "notify-keyspace-events Ee maxmemory-policy 2:allkeys-lrm");
-    client.set("victim", &"v".repeat(40_000));
+    client.set("victim", &"v".repeat(100_000));
     let id = ask(&mut listener, "CLIENT ID").number().unwrap();
     ask(&mut listener, "SUBSCRIBE __keyevent@2__:evicted");
     ask(&mut listener, "SUBSCRIBE __redis__:invalidate");
     assert!(ask(&mut client, &format!("CLIENT TRACKING ON REDIRECT {id}")).is_ok());
     assert!(client.get("victim").is_some());
     let since = ask(&mut client, "CHANGES SINCE $").items()[0].number().unwrap();
-    configure(&mut client, "maxmemory 30kb");
+    configure(&mut client, "maxmemory 80kb");
     let heard = [(); 2].map(|()| format!("{:?}", listener.receive().unwrap()));
     let expected = [
         r#"["message", "__redis__:invalidate", ["victim"]]"#,

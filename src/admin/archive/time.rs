@@ -3,12 +3,21 @@
 use jiff::Timestamp;
 use nodesync_base::clock::wall_micros;
 use nodesync_base::types::UnixTime;
-use nodesync_node::config::Span;
+use nodesync_node::config::{Span, millis};
 
 use crate::admin::Failure;
 pub use nodesync_storage::archive::history::exact_time as exact;
 
-/// Reads RFC 3339, a time as the tools print it, or a form such as `10m ago`.
+/// The output of `date -u` in the C locale and the English ones, and that of `date -R`.
+const DATE_FORMATS: [&str; 5] = [
+    "%a %b %d %T %z %Y",
+    "%a %b %d %I:%M:%S %p %z %Y",
+    "%a %d %b %T %z %Y",
+    "%a %d %b %Y %I:%M:%S %p %z",
+    "%a, %d %b %Y %T %z",
+];
+
+/// Reads RFC 3339, a time as the tools or `date -u` print it, `@SECONDS`, or `10m ago`.
 pub fn parse(text: &str) -> Result<UnixTime, Failure> {
     parse_at(text.trim(), wall_micros() / 1000).map(UnixTime).ok_or_else(|| {
         let forms = "2026-12-31T14:05:00Z, 2026-12-31T15:05:00.250+01:00 or \"10m ago\"";
@@ -20,7 +29,16 @@ fn parse_at(text: &str, now_ms: u64) -> Option<u64> {
     if let Some(span) = text.strip_suffix("ago") {
         return now_ms.checked_sub(span.parse::<Span>().ok()?.0.as_millis().try_into().ok()?);
     }
-    text.replace(" UTC", "Z").parse::<Timestamp>().ok()?.as_millisecond().try_into().ok()
+    if let Some(seconds) = text.strip_prefix('@') {
+        return millis(&format!("{seconds}s"))
+            .ok()
+            .filter(|_| !seconds.ends_with(char::is_alphabetic));
+    }
+    let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    let joined = text.replace(" UTC", "Z").replace(" +", "+").replace(" -", "-");
+    let with_offset = text.replace("UTC", "+0000").replace("GMT", "+0000");
+    let of_date = || DATE_FORMATS.iter().find_map(|it| Timestamp::strptime(it, &with_offset).ok());
+    joined.parse().ok().or_else(of_date)?.as_millisecond().try_into().ok()
 }
 
 #[cfg(test)]
@@ -35,6 +53,14 @@ mod tests {
             ("2026-12-31T14:05:00.250Z", 0),
             ("2026-12-31T15:05:00+01:00", 250),
             ("2026-12-31 14:05:00 UTC", 250),
+            ("2026-12-31 14:05:00 +0000", 250),
+            ("2026-12-31T09:05:00-0500", 250),
+            ("Thu Dec 31 14:05:00 UTC 2026", 250),
+            ("Thu Dec 31 02:05:00 PM UTC 2026", 250),
+            ("Thu Dec  3 14:05:00 UTC 2026", 28 * 86_400_000 + 250),
+            ("Thu, 31 Dec 2026 15:05:00 +0100", 250),
+            ("@1798725900", 250),
+            ("8 seconds ago", 8000),
             ("10m ago", 600_000),
             ("1.5 h ago", 5_400_000),
         ] {

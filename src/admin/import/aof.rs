@@ -77,7 +77,12 @@ pub fn import(files: &[Input], target: &mut Target, found: &mut Found) -> Result
         };
         if let cut @ 1.. = read_commands(&mut reader, &file.name, is_last, &mut execute)? {
             let what = "are an incomplete command or transaction";
-            found.leave_out(format_args!("the last {cut} bytes of {}, which {what}", file.name));
+            let end = format!("the last {cut} bytes of {}, which {what}", file.name);
+            if found.may_be_truncated {
+                eprintln!("dropped by aof-load-truncated: {end}");
+            } else {
+                found.leave_out(end);
+            }
         }
     }
     found.catalog = store.catalog();

@@ -31,6 +31,8 @@ pub struct Found {
     pub catalog: Catalog,
     /// One time for all keys, so that all parts of a value share their fate.
     pub began: UnixTime,
+    /// True if an AOF counts as whole without its cut last command (Redis: `aof-load-truncated`).
+    pub may_be_truncated: bool,
 }
 
 impl Found {
@@ -44,6 +46,7 @@ impl Found {
             libraries,
             catalog,
             began: UnixTime(wall_micros() / 1000),
+            may_be_truncated: false,
         }
     }
 

@@ -153,7 +153,7 @@ impl FromStr for PolicyChange {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EvictionPolicies {
     by_database: [EvictionPolicy; Database::COUNT_MAX],
-    /// False until the first change, even one to `noeviction`. A node's flag counts only before it.
+    /// False until the first change, even one to `noeviction`.
     is_set: bool,
 }
 
@@ -165,6 +165,15 @@ impl Default for EvictionPolicies {
 }
 
 impl EvictionPolicies {
+    /// The policies that a node's `maxmemory-policy` stands for.
+    pub fn of(setting: Option<&PolicyChange>) -> EvictionPolicies {
+        let mut policies = EvictionPolicies { is_set: true, ..EvictionPolicies::default() };
+        if let Some(setting) = setting {
+            policies.change(setting);
+        }
+        policies
+    }
+
     /// Makes a change.
     pub fn change(&mut self, change: &PolicyChange) {
         self.is_set = true;

@@ -36,6 +36,7 @@
 //! | | ACL files; scripts carry their clients' addresses for the audit log |
 //! | | a FLUSHDB from before level 6 spares the other databases |
 //! | 10 | heartbeats measure round trips and syncs; groups report the time of their commits |
+//! | | nodes declare the eviction policies of their settings |
 //!
 //! **Levels up to [`Level::RELEASED`] are frozen:** their bytes and the results of their entries
 //! never change. All work for the coming release shares the next level. A new operation, field or
@@ -194,6 +195,9 @@ impl Level {
 
     /// Heartbeats carry a timing, and a group reports the time that its commits take.
     pub const TIMINGS: Level = Level(10);
+
+    /// An edited `maxmemory-policy` takes effect at a start.
+    pub const DECLARED_POLICIES: Level = Level(10);
 
     /// The newest level of the last release.
     pub const RELEASED: Level = Level(9);

@@ -9,6 +9,8 @@ pub(crate) const EVICTION: u8 = FAMILY_TAG_MIN + 1;
 
 const SET_POLICY: u8 = 0;
 const EVICT: u8 = 1;
+// 2 is OBJECT FREQ.
+const DECLARE_POLICY: u8 = 3;
 
 /// CONFIG SET `maxmemory-policy` → `Done`, or `Nil` if it is initial and comes too late.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,6 +31,32 @@ impl<'a> Operation<'a> for SetEvictionPolicy {
 
     fn properties(&self) -> Properties {
         Properties::new(Level::BOUNDS, CHEAP)
+    }
+
+    fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
+        Cost::BY_LENGTH
+    }
+}
+
+/// Presents the `maxmemory-policy` of a node's settings → `Done` if that is an edit and replaces
+/// the policies, else `Nil`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeclarePolicy {
+    /// The incarnation of the node's data directory.
+    pub node: u64,
+    pub setting: Option<PolicyChange>,
+}
+
+scope!(DeclarePolicy = Scope::Metadata);
+encoding!(DeclarePolicy = EVICTION {} DECLARE_POLICY { node, setting });
+bindings!(DeclarePolicy {});
+
+impl<'a> Operation<'a> for DeclarePolicy {
+    access!(Write by store);
+    needs!(nothing);
+
+    fn properties(&self) -> Properties {
+        Properties::new(Level::DECLARED_POLICIES, CHEAP)
     }
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {

@@ -112,6 +112,13 @@ impl<W: Write> Encoder<W> {
         self.output.string(code)
     }
 
+    /// Writes an auxiliary field. Redis skips those that it does not know (`rdbLoadRio`).
+    pub fn aux(&mut self, name: &[u8], value: &[u8]) -> io::Result<()> {
+        self.output.byte(opcodes::AUX)?;
+        self.output.string(name)?;
+        self.output.string(value)
+    }
+
     /// The number of keys that have been written.
     pub fn keys(&self) -> u64 {
         self.keys

@@ -2,19 +2,25 @@
 
 use std::path::Path;
 
-use nodesync_base::types::{Database, Level, NodeId};
+use nodesync_base::types::{Level, NodeId};
+use nodesync_protocol::parse_renames;
 
 use super::NodeArgs;
 use super::address::check_members;
 use super::problems::Problems;
 use super::values::{Http, Switch};
 
-/// Most loops; more loops than cores gain nothing.
-const IO_LOOPS_MAX: usize = 64;
+/// The reason why a node stays single.
+pub const NO_PEERS: &str =
+    "this node accepts no peers: it needs a TCP port, a password, and no `accept-peers no`";
 
 /// Adds each rule that the flags of the node `id` break. It reads no file.
 pub fn check_flags(args: &NodeArgs, id: NodeId, problems: &mut Problems) {
+    args.check_rows(problems);
     check_numbers(args, problems);
+    problems.check(check_single(args));
+    let renames = parse_renames(&args.further.rename_command);
+    problems.check(renames.map_err(|why| format!("--rename-command: {why}")));
     if args.process.daemonizes() && args.audit_log.as_deref() == Some(Path::new("-")) {
         problems.add("a daemon has no standard output: give --audit-log a file");
     }
@@ -33,7 +39,8 @@ fn check_only_loopback(args: &NodeArgs) -> Result<(), String> {
         Http::On | Http::Off => None,
     };
     let also = args.bind_also.iter().map(|it| it.ip);
-    match [args.bind].into_iter().chain(also).chain(own_http).find(|ip| !ip.is_loopback()) {
+    let main = [args.bind].into_iter().chain(also).filter(|_| args.further.tcp == Switch::Yes);
+    match main.chain(own_http).find(|ip| !ip.is_loopback()) {
         Some(address) => Err(format!(
             "refusing to listen on {address} without a password: set --requirepass-file, or \
              --protected-mode no if only trusted hosts reach the network"
@@ -79,37 +86,24 @@ fn check_numbers(args: &NodeArgs, problems: &mut Problems) {
     if args.heartbeat_interval == 0 || args.election_timeout < 3 * args.heartbeat_interval {
         problems.add("--election-timeout must be at least three --heartbeat-interval");
     }
-    if !(1..=Database::COUNT_MAX).contains(&args.databases) {
-        problems.add(format!("--databases must lie between 1 and {}", Database::COUNT_MAX));
-    } else if let Some(policy) = &args.maxmemory_policy
+    if let Some(policy) = &args.maxmemory_policy
+        && args.databases > 0
         && let Err(why) = policy.check_databases(args.databases)
     {
         problems.add(format!("--maxmemory-policy: {why}"));
     }
-    if args.segment_size.0 < 64 << 10 || args.segment_size.0 > 1 << 30 {
-        problems.add("--segment-size must lie between 64kb and 1gb");
-    }
-    // INCR writes a value of up to 20 bytes, which must always fit.
-    if !(20..=512 << 20).contains(&args.max_value_size.0) {
-        problems.add("--max-value-size is at least 20, and at most 512mb (proto-max-bulk-len)");
-    }
-    if args.max_key_size.0 > 64 << 10 {
-        problems.add("--max-key-size is at most 64kb");
-    }
-    if args.max_key_size.0 == 0 || args.maxclients == 0 || args.request_timeout == 0 {
-        problems.add("--max-key-size, --maxclients and --request-timeout must not be 0");
-    }
-    if args.max_backlog.0 > 1 << 30 {
-        problems.add("--max-backlog is at most 1gb");
-    }
-    // Each address takes a thread. Redis has the same limit.
-    if args.bind_also.len() > 15 {
-        problems.add("a node listens on at most 16 addresses");
-    }
-    if args.io_loops > IO_LOOPS_MAX {
-        problems.add(format!("--io-loops is at most {IO_LOOPS_MAX} (io-threads)"));
-    }
-    if args.max_clock_offset == 0 || args.tombstone_horizon == 0 {
-        problems.add("--max-clock-offset and --tombstone-horizon must not be 0");
+}
+
+fn check_single(args: &NodeArgs) -> Result<(), &'static str> {
+    let has_others = !args.place.peers.is_empty() || args.join.is_some() || args.extend.is_some();
+    match (args.further.tcp, args.further.accept_peers) {
+        (Switch::No, _) if args.unix_socket.unixsocket.is_none() => {
+            Err("without TCP (`port 0`), a node needs a `unixsocket`")
+        }
+        (Switch::No, _) if has_others || args.sentinel_port.is_some() => {
+            Err("only a single node without a port for Sentinel can do without TCP (`port 0`)")
+        }
+        (_, Switch::No) if has_others => Err(NO_PEERS),
+        _ => Ok(()),
     }
 }

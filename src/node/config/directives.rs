@@ -53,6 +53,11 @@ static RULES: &[(Rule, &str)] = &[
     (Special("write `--aclfile FILE`"), "user"),
     (Special("JSON, search, time series and Bloom filters are built in"), "loadmodule"),
     (Special("a node reports to systemd by itself"), "supervised"),
+    (Special("a script blocks no other command, but fails after `script-time-limit`"),
+     "busy-reply-threshold lua-time-limit"),
+    (Special("any voter may lead, and the highest id does; write `standby yes` for a member that \
+              never leads"),
+     "replica-priority slave-priority"),
     (Special("only a redis.conf can include other files"), "include"),
 
     (Unnecessary("every write is on disk before its reply, and outlasts a restart"),
@@ -76,8 +81,8 @@ static RULES: &[(Rule, &str)] = &[
       repl-diskless-sync-delay repl-diskless-sync-max-replicas repl-mptcp \
       repl-ping-replica-period repl-ping-slave-period repl-rdb-channel repl-timeout \
       replica-full-sync-buffer-limit replica-ignore-disk-write-errors replica-ignore-maxmemory \
-      replica-lazy-flush replica-priority replica-read-only replica-serve-stale-data \
-      slave-ignore-maxmemory slave-lazy-flush slave-priority slave-read-only \
+      replica-lazy-flush replica-read-only replica-serve-stale-data \
+      slave-ignore-maxmemory slave-lazy-flush slave-read-only \
       slave-serve-stale-data slot-migration-max-failover-repl-bytes"),
     (Unnecessary(TUNING),
      "acllog-max-len active-defrag-cycle-max active-defrag-cycle-min active-defrag-cycle-us \
@@ -103,8 +108,6 @@ static RULES: &[(Rule, &str)] = &[
       tls-session-cache-size tls-session-cache-timeout tls-session-caching"),
     (Unnecessary("`maxmemory-clients` limits the buffers of all clients"),
      "client-output-buffer-limit client-query-buffer-limit"),
-    (Unnecessary("scripts block no other command, and end after `script-time-limit`"),
-     "busy-reply-threshold lua-time-limit"),
     (Unnecessary("no client can load a module, change a path, or stop the node by DEBUG"),
      "enable-debug-command enable-module-command enable-protected-configs"),
     (Unnecessary("a node writes no crash report, but a warning can name a key or a user"),
@@ -117,7 +120,6 @@ static RULES: &[(Rule, &str)] = &[
     (Only("0", "each write waits for a majority of the members, so three nodes keep two copies"),
      "min-replicas-to-write min-slaves-to-write"),
     (Only("resetchannels", "give each user the rule `allchannels`"), "acl-pubsub-default"),
-    (Only("yes", "check the AOF with `redis-check-aof`"), "aof-load-truncated"),
     (Only("0", "repair the AOF with `redis-check-aof --fix`"), "aof-load-corrupt-tail-max-size"),
     (Only("strict", "a node loads only versions of RDB that it knows"), "rdb-version-check"),
     (Only("no", "only eventual sessions read without a majority"), "cluster-allow-reads-when-down"),
@@ -140,7 +142,6 @@ static RULES: &[(Rule, &str)] = &[
     (Only("no", "write `logfile FILE`, or let the service manager collect standard error"),
      "syslog-enabled"),
     (Only("100", "`XCFGSET` sets this for a stream"), "stream-idmp-duration stream-idmp-maxsize"),
-    (Only("|TLSv1.2 TLSv1.3", "a node always offers TLS 1.2 and 1.3"), "tls-protocols"),
     (Only("", "a node always offers AES-GCM and ChaCha20, with forward secrecy"),
      "tls-ciphers tls-ciphersuites"),
     (Only("", "put all authorities into the file of `tls-ca-cert-file`"), "tls-ca-cert-dir"),
@@ -148,9 +149,6 @@ static RULES: &[(Rule, &str)] = &[
      "tls-client-cert-file tls-client-key-file"),
     (Only("", "decrypt the key with `openssl pkey`"), "tls-client-key-file-pass tls-key-file-pass"),
 
-    (Refused("deny the command by an ACL rule, such as `user default on >PASSWORD ~* &* +@all \
-              -flushall`"),
-     "rename-command"),
     (Refused("every node is a Sentinel: write `--sentinel-master-name NAME`, and \
               `--sentinel-port 26379` for a port of its own"),
      "sentinel"),

@@ -7,6 +7,7 @@ use clap::builder::Resettable;
 use clap::{Arg, Command, CommandFactory};
 
 use super::NodeArgs;
+use super::foreign_variables::{TIERING, is_service_link};
 use super::names::{foreign, nearest};
 
 /// The prefix of all names.
@@ -25,13 +26,18 @@ pub const KEPT_SETTINGS: &str = "NODESYNC_KEPT_SETTINGS";
 /// `--daemonize` sets this variable for the process in the background.
 pub const IS_DAEMON: &str = "NODESYNC_IS_DAEMON";
 
-/// With the value `always`, a node keeps no value in memory that its disk has.
-const TIERING: &str = "NODESYNC_TIERING";
+/// A node passes the settings of its standard input on to its daemon, and to its own restart.
+pub const STANDARD_INPUT: &str = "NODESYNC_STANDARD_INPUT";
+
+/// The image that replaces Redis's sets this variable to `yes`, for the defaults of that image.
+pub const REDIS_IMAGE: &str = "NODESYNC_REDIS_IMAGE";
 
 /// Variables that are not settings of a node, but may be in its environment.
 const OTHERS: &[&str] = &[
     IS_DAEMON,
     KEPT_SETTINGS,
+    REDIS_IMAGE,
+    STANDARD_INPUT,
     // Of tools.
     MARK_ROUTINE,
     "NODESYNC_HISTORY",
@@ -56,11 +62,6 @@ const OTHERS: &[&str] = &[
     "NODESYNC_SEEDS",
     "NODESYNC_SIM_SECONDS",
 ];
-
-/// True if a test has asked for a node whose values are all cold.
-pub fn forces_cold() -> bool {
-    std::env::var_os(TIERING).is_some_and(|value| value == "always")
-}
 
 /// Ignores empty variables: a compose file sets one whose value is not given to nothing. An empty
 /// variable of a password or of TLS stays an error. Otherwise a forgotten secret would open a node,
@@ -107,19 +108,6 @@ pub fn unknown_variables(variables: impl IntoIterator<Item = (OsString, OsString
     let mut sentences: Vec<String> = variables.into_iter().filter_map(sentence).collect();
     sentences.sort();
     sentences
-}
-
-/// True for a variable that Kubernetes, or Docker with `--link`, sets to the address of a service
-/// whose name begins with `nodesync`.
-pub(super) fn is_service_link(name: &str, value: &str) -> bool {
-    let has_port_number = || {
-        let (_, rest) = name.split_once("_PORT_")?;
-        rest.chars().next().map(|c| c.is_ascii_digit())
-    };
-    name.contains("_SERVICE_HOST")
-        || name.contains("_SERVICE_PORT")
-        || has_port_number() == Some(true)
-        || name.ends_with("_PORT") && value.contains("://")
 }
 
 #[cfg(test)]

@@ -20,6 +20,7 @@ use nodesync_client::tls::as_utf8;
 use toml::{Table, Value};
 
 use super::NodeArgs;
+use super::given::SeenFiles;
 use super::names::{foreign, nearest};
 use super::place::has_words;
 use super::problems::Problems;
@@ -40,6 +41,8 @@ pub struct Completed {
     pub origins: BTreeMap<String, String>,
     /// Warnings for the operator, such as directives that have no effect.
     pub notes: Vec<String>,
+    #[doc(hidden)]
+    pub seen: SeenFiles,
 }
 
 impl Completed {

@@ -10,7 +10,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, value_parser};
 
 use super::address::{PeerAddress, PeerList, split};
-use super::environment::is_service_link;
+use super::foreign_variables::is_service_link;
 use super::heading;
 
 /// The ids of the flags, and of the words that can replace them.
@@ -162,7 +162,7 @@ pub fn values(matches: &ArgMatches, arg: &Arg) -> Option<(ValueSource, Vec<Strin
         return Some((ValueSource::CommandLine, words));
     }
     let texts = matches.get_raw(id)?.map(|text| text.to_string_lossy().into_owned());
-    let texts: Vec<String> = if is_list(arg) {
+    let texts: Vec<String> = if is_list(arg) && !arg.is_hide_env_values_set() {
         texts.flat_map(|text| split(&text).map(str::to_owned).collect::<Vec<_>>()).collect()
     } else {
         texts.collect()
@@ -172,7 +172,5 @@ pub fn values(matches: &ArgMatches, arg: &Arg) -> Option<(ValueSource, Vec<Strin
 
 /// True if a setting has a list of values.
 pub fn is_list(arg: &Arg) -> bool {
-    [PEERS, "bind_also", "advertise_internal", "advertise_external", "acl_user"]
-        .iter()
-        .any(|list| arg.get_id() == list)
+    matches!(arg.get_action(), ArgAction::Append)
 }

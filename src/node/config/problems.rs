@@ -21,6 +21,19 @@ impl Problems {
         result.map_err(|problem| self.add(problem)).unwrap_or_default()
     }
 
+    /// Adds the `rule` of a flag, unless its value is valid.
+    pub(super) fn require<T>(
+        &mut self,
+        flag: &str,
+        value: &T,
+        is_valid: fn(&T) -> bool,
+        rule: &str,
+    ) {
+        if !is_valid(value) {
+            self.add(format!("--{flag} {rule}"));
+        }
+    }
+
     /// Returns `value` if there is no problem, and otherwise one message with all of them.
     #[doc(hidden)] // For the program and its tools.
     pub fn into_result<T>(self, value: T) -> Result<T, String> {

@@ -9,6 +9,8 @@ use std::time::Duration;
 use clap::ValueEnum;
 use log::LevelFilter;
 use nodesync_base::types::Consistency;
+use nodesync_base::types::units::{Kilo, TimeUnit, parse_size, parse_time, split_unit};
+use nodesync_client::tls::Protocols;
 
 /// A number of bytes with an optional unit: `512`, `64kb`, `1.5 gb` (powers of 1024).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,15 +20,7 @@ impl FromStr for ByteSize {
     type Err = String;
 
     fn from_str(text: &str) -> Result<ByteSize, String> {
-        let (number, unit) = parts(text);
-        let shift = match &*unit.to_ascii_lowercase() {
-            "" | "b" => 0,
-            "k" | "kb" | "kib" => 10,
-            "m" | "mb" | "mib" => 20,
-            "g" | "gb" | "gib" => 30,
-            _ => return Err(format!("unknown unit {unit:?}: use b, kb, mb or gb")),
-        };
-        let bytes = scaled(number, 1 << shift).ok_or("expected a size such as 512kb or 1.5gb")?;
+        let bytes = parse_size(text, Kilo::Binary)?;
         usize::try_from(bytes).map(ByteSize).map_err(|_| "too large".into())
     }
 }
@@ -39,64 +33,36 @@ impl FromStr for Span {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Span, String> {
-        let (_, unit) = parts(text);
+        let (_, unit) = split_unit(text);
         if unit.is_empty() {
             return Err("it needs a unit, such as 30m, 1h or 1d".into());
         }
-        let span = Duration::from_millis(time(text, 1)?);
+        let span = Duration::from_millis(millis(text)?);
         if span < Duration::from_secs(1) { Err("too short".into()) } else { Ok(Span(span)) }
     }
 }
 
 /// A time in milliseconds: a plain number, or a time with its unit, such as `5s`.
 pub fn millis(text: &str) -> Result<u64, String> {
-    time(text, 1)
+    parse_time(text, TimeUnit::Millis)
 }
 
 /// A time in seconds: a plain number, or a time with its unit, such as `2h`.
 pub fn seconds(text: &str) -> Result<u64, String> {
-    match time(text, 1000)? {
-        ms if ms % 1000 == 0 => Ok(ms / 1000),
-        _ => Err("expected whole seconds".into()),
+    parse_time(text, TimeUnit::Seconds)
+}
+
+/// A parser for at least one and at most `max` [`seconds`].
+pub fn seconds_up_to(max: u64) -> impl Fn(&str) -> Result<u64, String> + Clone {
+    move |text| match seconds(text)? {
+        seconds if (1..=max).contains(&seconds) => Ok(seconds),
+        seconds => Err(format!("{seconds} is not in 1..={max}")),
     }
 }
 
-/// A time in milliseconds. The unit of a plain number is `default` milliseconds.
-fn time(text: &str, default: u64) -> Result<u64, String> {
-    let (number, unit) = parts(text);
-    let factor = match &*unit.to_ascii_lowercase() {
-        "" => default,
-        "ms" => 1,
-        "s" | "sec" => 1000,
-        "m" | "min" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ => return Err(format!("unknown unit {unit:?}: use ms, s, m, h or d")),
-    };
-    scaled(number, factor).ok_or_else(|| "expected a time such as 500ms, 5s or 1h".into())
-}
-
-/// The number of a value, and its unit. A blank may separate them.
-fn parts(text: &str) -> (&str, &str) {
-    let text = text.trim();
-    let number = text.trim_end_matches(|c: char| c.is_alphabetic());
-    (number.trim_end(), &text[number.len()..])
-}
-
-/// `number` times `factor`, rounded down. `None` if `number` is not a number or the result is too
-/// large. Also for less than one: half a byte or half a millisecond is a forgotten unit.
-fn scaled(number: &str, factor: u64) -> Option<u64> {
-    if let Ok(number) = number.parse::<u64>() {
-        return number.checked_mul(factor);
-    }
-    let (whole, fraction) = number.split_once('.')?;
-    let is_number = |part: &str| !part.is_empty() && part.bytes().all(|c| c.is_ascii_digit());
-    if factor == 1 || !is_number(whole) || !is_number(fraction) || fraction.len() > 9 {
-        return None;
-    }
-    let parts = 10u64.pow(fraction.len() as u32);
-    let rest = factor * fraction.parse::<u64>().ok()? / parts;
-    whole.parse::<u64>().ok()?.checked_mul(factor)?.checked_add(rest)
+/// Seconds with a fraction: a plain number, or a time with its unit, such as `500ms`.
+pub fn fractional_seconds(text: &str) -> Result<f64, String> {
+    text.parse().or_else(|_| Ok(Duration::from_millis(millis(text)?).as_secs_f64()))
 }
 
 /// An address to listen on. `localhost` and `*` need no name server.
@@ -151,6 +117,11 @@ pub fn log_level(text: &str) -> Result<LevelFilter, String> {
 pub(crate) fn redis_log_level(name: &str) -> LevelFilter {
     // Redis's `debug` is its most detailed level. Ours is Redis's `verbose`.
     log_level(if name == "debug" { "trace" } else { name }).expect("each of Redis's names is known")
+}
+
+/// The versions of TLS. An empty text is most likely a variable that was not set.
+pub fn protocols(text: &str) -> Result<Protocols, &'static str> {
+    if text.is_empty() { Err("the value is missing") } else { text.parse() }
 }
 
 /// The name of Sentinel's master. Clients split `+switch-master` at blanks.
@@ -288,7 +259,7 @@ mod tests {
             ("-1", "such as 512kb"),
             (".5gb", "such as 512kb"),
             ("0.5", "such as 512kb"),
-            ("1tb", "use b, kb, mb or gb"),
+            ("1xb", "use b, kb, mb, gb or tb"),
             ("99999999999gb", "such as 512kb"),
         ] {
             let error = bad.parse::<ByteSize>().unwrap_err();

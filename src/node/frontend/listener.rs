@@ -41,6 +41,11 @@ pub fn bind(address: SocketAddr, is_one_of_several: bool) -> io::Result<TcpListe
     Ok(socket.into())
 }
 
+/// The socket of a node without TCP. It has port 0, and nobody can connect to it.
+pub fn unbound() -> io::Result<TcpListener> {
+    Socket::new(Domain::IPV4, Type::STREAM, None).map(TcpListener::from)
+}
+
 /// Gives a new connection to its front end.
 pub type Hand = fn(&Arc<Shared>, TcpStream, SocketAddr) -> io::Result<()>;
 

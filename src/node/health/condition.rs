@@ -132,6 +132,18 @@ kinds! {
     CertificateExpiring: "certificate_expiring", Warning;
     /// A member has a password, but `default` was opened to clients without one.
     PasswordWaived: "password_waived", Warning;
+    /// A member runs with another value than its settings have.
+    SettingDiffers: "setting_differs", Warning;
+    /// Two members differ in a setting that must be equal.
+    SettingUnequal: "setting_unequal", Warning;
+    /// An edit has left a mistake in a member's configuration file.
+    ConfigInvalid: "config_invalid", Warning;
+    /// A member began without data that lies beside its directory.
+    DataNotLoaded: "data_not_loaded", Warning;
+    /// The dump file is still that of Redis, or over a day old.
+    DumpStale: "dump_stale", Warning;
+    /// The latest SAVE or BGSAVE has failed.
+    SaveFailed: "save_failed", Warning;
     /// A running member builds an index.
     IndexesBuilding: "indexes_building", Warning;
     /// A higher member has lost the lead repeatedly, and must stay sound before it takes over.

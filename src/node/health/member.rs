@@ -3,8 +3,8 @@
 use nodesync_base::types::{UnixTime, counted, date, size};
 
 use super::condition::{Condition, ConditionKind as Kind, ReadyCheck};
-use super::leader;
 use super::report::{PeerReport, Report};
+use super::{leader, settings};
 
 /// A member further behind the leader than this needs care.
 const LAG_MS_MAX: u64 = 1000;
@@ -58,7 +58,7 @@ pub fn of_itself(report: &Report, may_catch_up: bool) -> Vec<Condition> {
         archive_gap,
     ];
     let found = rules.into_iter().filter_map(|rule| rule(id, report));
-    let found = found.chain(leader::conditions(id, report));
+    let found = found.chain(leader::conditions(id, report)).chain(settings::conditions(id, report));
     replication(id, report, may_catch_up).into_iter().chain(found).collect()
 }
 
@@ -188,7 +188,9 @@ fn disk(id: u32, report: &Report) -> Option<Condition> {
 }
 
 fn snapshot(id: u32, report: &Report) -> Option<Condition> {
-    report.is("rdb_last_bgsave_status", "err").then(|| {
+    // A failed SAVE sets the status of the RDB file too.
+    let is_of_save = !report.is("dump_error", "-") && report.is("aof_last_bgrewrite_status", "ok");
+    (report.is("rdb_last_bgsave_status", "err") && !is_of_save).then(|| {
         Condition::at(
             id,
             Kind::SnapshotFailed,

@@ -12,6 +12,7 @@
 //! | `condition` | the kinds of conditions, their severities, and the checks of `/readyz` |
 //! | [`member`] | the rules for one member |
 //! | `leader` | the further rules for the member that leads |
+//! | `settings` | the rules for a member's settings and for Redis's files |
 //! | [`group`] | the rules for a whole group |
 
 mod condition;
@@ -20,6 +21,7 @@ mod group_report;
 mod leader;
 pub mod member;
 mod report;
+mod settings;
 #[cfg(test)]
 mod tests;
 

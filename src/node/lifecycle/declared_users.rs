@@ -10,7 +10,8 @@ use nodesync_commands::{Command, LoadUsers};
 use nodesync_protocol::{Access, AuditEvent, AuditKind, Password, parse_acl_file};
 use nodesync_service::{Answer, Request};
 
-use crate::config::Config;
+use crate::config::{Config, standard_input};
+use crate::process::atomic_file::replace;
 use crate::server_commands::acl_file;
 use crate::state::shared::Shared;
 
@@ -23,18 +24,35 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// The time between two warnings that the node still waits.
 const WARN_AFTER: Duration = Duration::from_secs(2);
 
-/// The users that these settings declare.
+/// This file in the data directory says that the node's configuration file has had `user` lines.
+/// The cluster cannot tell a deleted last line from a node that starts without `--aclfile`.
+const HAD_LINES: &str = "user-lines";
+
+/// The users of `--aclfile` or `--acl-user`.
+pub fn declared(config: &Config) -> Result<Option<AclFile>, String> {
+    match (&config.users.aclfile, &config.users.acl_user[..]) {
+        (Some(path), _) => acl_file::read(path).map(Some),
+        (None, []) => Ok(None),
+        (None, users) => {
+            let file = parse_acl_file(format!("user {}", users.join("\nuser ")).as_bytes());
+            file.map(Some).map_err(|it| format!("among the `user` lines: {it}"))
+        }
+    }
+}
+
+/// The users that a start with these settings presents to the cluster.
 ///
 /// # Errors
 /// A sentence for the operator, which names all wrong lines.
 pub fn read(config: &Config) -> Result<Option<AclFile>, String> {
-    let file = match (&config.users.aclfile, &config.users.acl_user[..]) {
-        (Some(path), _) => acl_file::read(path)?,
-        (None, []) => return Ok(None),
-        (None, users) => {
-            let text = format!("user {}", users.join("\nuser "));
-            parse_acl_file(text.as_bytes()).map_err(|it| format!("among the `user` lines: {it}"))?
-        }
+    let has_file =
+        !config.further.given.files.configuration.is_empty() || standard_input().is_some();
+    let file = match declared(config)? {
+        // Most likely a secret that is not mounted, or a template that has failed.
+        Some(file) if file.rules.is_empty() => return Ok(None),
+        Some(file) => file,
+        None if has_file && config.dir.join(HAD_LINES).exists() => AclFile::default(),
+        None => return Ok(None),
     };
     if config.level_max < Level::ACL_FILES {
         return Err(format!("--aclfile and --acl-user need feature level {}", Level::ACL_FILES));
@@ -59,11 +77,19 @@ pub fn hold_back_clients(access: &mut Access) {
 
 /// Presents the file to the cluster, unless it is the node's previous one. Then lets clients in.
 pub fn run(shared: &Shared, file: &AclFile) {
-    let (users, node) = (shared.store.users(), shared.data_dir.lock().incarnation());
+    let (users, node) = (shared.store.users(), shared.directory);
     let load = LoadUsers { node, usage: AclFileUse::Start, file: file.clone() };
     let (command, digest) = (Bytes::from(Command::from(load).to_vec()), file.digest());
     let (mut propose_at, mut warned_at) = (Instant::now(), Instant::now());
     let mut obstacle = String::new();
+    let (mark, has_lines) =
+        (shared.config.dir.join(HAD_LINES), shared.config.further.given.is_in_file("acl-user"));
+    if has_lines
+        && !mark.exists()
+        && let Err(error) = replace(&mark, node, 0o600, |_| Ok(()))
+    {
+        log::warn!(target: "NodeSync", "Cannot write {}: {error}", mark.display());
+    }
     while !users.are_current() || users.get().file_of(node) != Some(digest) {
         if !users.are_current() || shared.is_outside() || shared.core.awaits_level() {
             obstacle = "this node has not caught up with its cluster".into();
@@ -80,6 +106,10 @@ pub fn run(shared: &Shared, file: &AclFile) {
             warned_at = Instant::now();
             shared.log_limiter.warn(&format!("Clients wait for the declared users: {obstacle}"));
         }
+    }
+    if !has_lines {
+        // If it stays, the next start presents the same file, which changes nothing.
+        let _ = std::fs::remove_file(mark);
     }
     if users.get().differ_from(file) {
         log::warn!(

@@ -6,12 +6,18 @@
 //! | `recovery` | opens the data directory, the log and the snapshot |
 //! | `crash_loop` | reports repeated crashes of the start, and leaves out the indexes |
 //! | `declared_users` | the users of `--aclfile` at a start |
+//! | `directory` | decides what to do about data that is not the node's own |
+//! | `settings_watch` | the thread that declares settings to the cluster, and watches their files |
+//! | `differences` | compares running values with the files, and with the other members |
 //! | `join` | `--join`: asks a member of the cluster to add this node |
 //! | `maintenance` | tells clients to connect to another node |
 
 mod crash_loop;
 pub mod declared_users;
+mod differences;
+pub mod directory;
 mod join;
 pub mod maintenance;
 pub mod recovery;
+mod settings_watch;
 pub mod startup;

@@ -113,7 +113,6 @@ impl Recovery {
         log_upgrade(config, &data_dir);
         let incarnation = incarnation(&data_dir, &mut log).map_err(|e| wal_error(config, &e))?;
         if !data_dir.has_begun() {
-            point_to_import(config);
             data_dir.begin().map_err(|e| data_dir_error(&e))?;
         }
         let last = recovered.last_index();
@@ -220,7 +219,7 @@ pub fn choose_id(config: &Config, port: u16) -> NodeId {
         return owner;
     }
     let is_free = |id: &NodeId| config.peers.iter().all(|peer| peer.id != *id);
-    (port.into()..).map(NodeId).find(is_free).expect("a cluster has fewer members than ids")
+    (port.max(1).into()..).map(NodeId).find(is_free).expect("a cluster has fewer members than ids")
 }
 
 /// The founders according to the command line. An existing directory knows them better.
@@ -268,19 +267,6 @@ pub fn data_dir_error(error: &DataDirError) -> Fatal {
         | DataDirError::Mixed { .. }
         | DataDirError::NewerFormat { .. } => Fatal::Data(error.to_string()),
         _ => Fatal::Config(error.to_string()),
-    }
-}
-
-/// Says what to do with the files of a Redis in a new directory. A node must not load them by
-/// itself: the other members would not have their keys.
-fn point_to_import(config: &Config) {
-    if let Some(path) = DataDir::redis_data(&config.dir) {
-        let (path, port) = (path.display(), config.port);
-        log::warn!(
-            target: "NodeSync",
-            "{path} is data of Redis, which a node does not load: once the cluster is up, run \
-             `nodesync import --node {port} {path}`"
-        );
     }
 }
 

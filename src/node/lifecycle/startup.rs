@@ -16,6 +16,7 @@ use nodesync_base::types::{AclFile, Index, Members};
 use nodesync_client::tls::Certificates;
 use nodesync_protocol::{
     Access, AuditLog, Awaited, Limits, Parameters, Password, SentinelSettings, ServerInfo,
+    parse_renames,
 };
 use nodesync_raft::replica::detector::FailureDetector;
 use nodesync_raft::replica::{Alarm, Input, RepairInput, Replica, RoleName, Settings, Standing};
@@ -25,13 +26,13 @@ use nodesync_store::Writer;
 use parking_lot::{Mutex, RwLock};
 
 use super::recovery::Recovery;
-use super::{crash_loop, declared_users, join};
+use super::{crash_loop, declared_users, directory, join, settings_watch};
 use crate::clients::caches::Caches;
 use crate::clients::descriptors::Room;
 use crate::clients::mailbox::Loops;
 use crate::clients::registry::Clients;
 use crate::clients::strangers::Strangers;
-use crate::config::{Config, Http, Io, PeerAddress, PreloadPhase};
+use crate::config::{Config, Http, Io, NO_PEERS, PeerAddress, PreloadPhase};
 use crate::frontend::listener::{self, hand_over, hand_to_web};
 use crate::frontend::loops::PollLoop;
 use crate::frontend::unix_socket::UnixSocket;
@@ -55,6 +56,7 @@ use crate::state::groups_thread::GroupsThread;
 use crate::state::member_changes::PendingMemberChanges;
 use crate::state::queues::{ApplyJob, Queues, SnapshotWork, WalWork};
 use crate::state::repair_thread::RepairThread;
+use crate::state::saves::Saves;
 use crate::state::script_thread::ScriptThread;
 use crate::state::search_threads::SearchThreads;
 use crate::state::shared::{Shared, readers, spawn};
@@ -79,7 +81,7 @@ pub struct AccessFiles {
 impl AccessFiles {
     #[doc(hidden)] // For the program and its tools.
     pub fn read(config: &Config) -> Result<AccessFiles, Fatal> {
-        let certificates = config.tls.load()?;
+        let certificates = config.certificates()?;
         let acl_file = declared_users::read(config).map_err(Fatal::Config)?;
         Ok(AccessFiles { certificates, acl_file })
     }
@@ -107,13 +109,22 @@ pub fn start_on(
     let further_listeners = further_listeners(&config, port)?;
     let further_addresses = further_listeners.iter().flat_map(TcpListener::local_addr).collect();
     let unix_socket = UnixSocket::open(&config.unix_socket)?;
+    let renames = parse_renames(&config.renamed_commands()).map_err(Fatal::Config)?;
+    // The program has acted on a refusal. One that embeds a node chooses its directory itself.
+    let unloaded = directory::survey(&config).unwrap_or_default().unloaded;
     // Clients that connect from now on wait in the listener's backlog until the recovery is done.
     let mut recovery = Recovery::open(&config, &certificates, memory.data)?;
+    if let Some(path) = unloaded {
+        directory::note_unloaded(&config, &path);
+    }
     let ((queues, queue_ends), (loops, idle_loops)) = (queues(), loops(&config)?);
     let heard_members = let_in(&config, &certificates, &recovery)?;
     let clock = Clock::start();
     let (mut shell, groups_poll, groups) =
         shell(&config, heard_members, &memory, clock, &mut recovery)?;
+    if config.stays_single() && !shell.replica().status().peers.is_empty() {
+        return Err(Fatal::Config(format!("its cluster has other members, but {NO_PEERS}")));
+    }
     let scripts = ScriptThread::default();
     shell.set_delegate(Arc::clone(&scripts.mailbox) as _);
     let Recovery { founders, data_dir, log, snapshots, writer, last, took, trace, .. } = recovery;
@@ -121,6 +132,8 @@ pub fn start_on(
     let ((sweep, sweep_sooner), (heartbeat, heartbeat_stop)) = (bounded(1), bounded(1));
     let mut server_info = server_info(&config, port, &memory, &writer);
     server_info.access.audit = audit_file.is_some().then(|| Arc::new(AuditLog::new(config.id)));
+    renames.register();
+    server_info.access.renames = renames;
     if acl_file.is_some() {
         declared_users::hold_back_clients(&mut server_info.access);
     }
@@ -131,6 +144,7 @@ pub fn start_on(
         certificates,
         peer_secrets: Mutex::new(std::mem::take(&mut config.peer_secrets)),
         boot: data_dir.boot(),
+        directory: data_dir.incarnation(),
         named_peers: data_dir.peers().iter().filter_map(|peer| peer.parse().ok()).collect(),
         data_dir: Mutex::new(data_dir),
         port,
@@ -168,6 +182,8 @@ pub fn start_on(
         visitors: Strangers::new(WAITING_MAX.min(room.strangers)),
         memory,
         limit_change: Mutex::default(),
+        saves: Mutex::new(Saves::new()),
+        settings_fields: Mutex::default(),
         samples: Samples::new(started),
         server_info: Arc::new(server_info),
         pool: Pool::default(),
@@ -363,7 +379,8 @@ fn spawn_all(
     if shared.core.latest_members().ids().eq([shared.id]) {
         shared.core.step_with_clock([Input::Alarm(Alarm::Heartbeat)]);
     }
-    for listener in [listener].into_iter().chain(owned.further_listeners) {
+    let listener = shared.config.has_tcp().then_some(listener);
+    for listener in listener.into_iter().chain(owned.further_listeners) {
         threads.spawn("listener", move |shared| listener::run(shared, &listener, hand_over))?;
     }
     if let Some(sentinel) = owned.sentinel_listener {
@@ -397,9 +414,7 @@ fn spawn_all(
     if let Some(plan) = shared.config.backups.clone() {
         threads.spawn("backup", move |shared| backups::run(shared, &plan))?;
     }
-    if let Some(file) = owned.acl_file {
-        threads.spawn("users", move |shared| declared_users::run(shared, &file))?;
-    }
+    threads.spawn("settings", move |shared| settings_watch::run(shared, owned.acl_file))?;
     if shared.start_trace.is_active() {
         threads.spawn("start", move |shared| crash_loop::run(shared, last))?;
     }
@@ -438,7 +453,7 @@ fn cannot_listen(address: SocketAddr, error: &io::Error) -> Fatal {
 /// The sockets of `--bind-also`.
 fn further_listeners(config: &Config, port: u16) -> Result<Vec<TcpListener>, Fatal> {
     let mut listeners = Vec::new();
-    for also in &config.bind_also {
+    for also in config.bind_also.iter().filter(|_| config.has_tcp()) {
         let address = SocketAddr::new(also.ip, port);
         match listener::bind(address, true) {
             Ok(listener) => listeners.push(listener),
@@ -484,13 +499,10 @@ fn settings(config: &Config, memory: &MemoryLimits, recovery: &Recovery) -> Sett
         disk_timeout: config.disk_timeout,
         // A follower of higher rank gets the leadership only after it has kept up for this long.
         takeover_delay: 2 * config.election_timeout,
-        takeover_penalty: config.takeover_penalty,
-        pending_bytes_max: memory.in_flight_bytes(config.pending_bytes_max),
+        takeover_penalty: config.takeover_penalty(),
         memory_max: memory.data,
-        is_short_of_addresses: memory.is_short_of_addresses(),
         clock_offset_max: config.clock_offset_max,
         version_lead_max: config.version_lead_max,
-        backlog_bytes_max: memory.in_flight_bytes(config.backlog_bytes_max),
         tombstone_horizon: config.tombstone_horizon,
         snapshot_log_bytes: config.snapshot_log_bytes,
         // Entries before the snapshot that stay, for peers that lag only a little.
@@ -498,9 +510,7 @@ fn settings(config: &Config, memory: &MemoryLimits, recovery: &Recovery) -> Sett
         retained_log_max: config.retained_log_max.map(|bytes| bytes as u64),
         ..Settings::new(config.id, recovery.founders.clone())
     };
-    if config.disk_max > 0 {
-        settings.scale_buffers();
-    }
+    settings.bound_buffers(memory.buffers(config, config.disk_max));
     match &recovery.members {
         Some(members) => Settings { members: members.clone(), ..settings },
         None => settings,
@@ -613,7 +623,8 @@ fn announce(shared: &Shared, last: Index, maxclients_asked: usize) {
     let config = &shared.config;
     let peers: Vec<String> = config.peers.iter().map(PeerAddress::address).collect();
     let peers = if peers.is_empty() { "none".into() } else { peers.join(", ") };
-    let address = SocketAddr::new(config.bind, shared.port);
+    let address = SocketAddr::new(config.bind, shared.port).to_string();
+    let address = if config.has_tcp() { &address } else { "no TCP port" };
     log::info!(
         target: "NodeSync",
         routine = true;

@@ -39,6 +39,7 @@ struct Advertised {
     address: Option<PeerAddress>,
     sentinel_ports: SentinelPorts,
     zone: Option<String>,
+    settings: HashMap<String, String>,
 }
 
 /// The time at which each peer was last heard, written by readers and read by the detector.
@@ -112,7 +113,8 @@ impl Contacts {
     pub fn advertises(&self, peer: NodeId, address: Option<PeerAddress>) {
         // The peer may have restarted without its flags, and then sends no note.
         let sentinel_ports = SentinelPorts::default();
-        self.advertised.lock().insert(peer, Advertised { address, sentinel_ports, zone: None });
+        let (zone, settings) = Default::default();
+        self.advertised.lock().insert(peer, Advertised { address, sentinel_ports, zone, settings });
     }
 
     /// The address that the peer advertises.
@@ -142,6 +144,18 @@ impl Contacts {
     /// The availability zone that the peer has last announced.
     pub fn zone(&self, peer: NodeId) -> Option<String> {
         self.advertised.lock().get(&peer)?.zone.clone()
+    }
+
+    /// Records the peer's values of the settings in which all members must agree.
+    pub fn set_settings(&self, peer: NodeId, settings: HashMap<String, String>) {
+        if let Some(advertised) = self.advertised.lock().get_mut(&peer) {
+            advertised.settings = settings;
+        }
+    }
+
+    /// Those values. A peer of an older release announces none.
+    pub fn settings(&self, peer: NodeId) -> HashMap<String, String> {
+        self.advertised.lock().get(&peer).map(|it| it.settings.clone()).unwrap_or_default()
     }
 
     /// Sends a sign to the detector.

@@ -20,6 +20,7 @@ use nodesync_raft::wire::{Frame, FrameReader};
 use super::dial::{HANDSHAKE_TIMEOUT, gone, nonce, read_message, refuse};
 use super::group_handshake;
 use crate::clients::strangers::Stranger;
+use crate::config::NO_PEERS;
 use crate::links::link::LinkNote;
 use crate::process::files::IncomingSnapshot;
 use crate::state::admission::audit_handshake;
@@ -126,6 +127,9 @@ fn accept(
     *node = handshake::claimed_node(&hello);
     if node.is_some_and(|node| shared.cuts.has(node)) {
         return Err(io::Error::other("the link is cut (DEBUG LINK)"));
+    }
+    if shared.config.stays_single() {
+        return refuse(wire, HandshakeError::Unsuitable(NO_PEERS.into()));
     }
     if let Some(objection) = objection_to_tls(shared.config.tls.peers, wire) {
         return refuse(wire, HandshakeError::Unsuitable(objection.into()));

@@ -14,6 +14,8 @@
 
 use nodesync_base::platform::machine;
 use nodesync_base::platform::own_process::{data_bytes, resident_bytes};
+use nodesync_protocol::check_maxmemory;
+use nodesync_raft::replica::BufferBounds;
 
 use super::address_space;
 use crate::config::Config;
@@ -35,6 +37,9 @@ const EMPTY_BYTES: u64 = 64 << 20;
 
 /// Writes on their way may take the memory for data divided by this.
 const IN_FLIGHT_PARTS: usize = 8;
+
+/// They always get this much: operators stop new data by `maxmemory 1`, and then delete keys.
+const IN_FLIGHT_BYTES_MIN: usize = 256 << 10;
 
 /// The bounds on the memory of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,10 +70,7 @@ impl MemoryLimits {
             data: share(config.memory_max, DATA_SHARE),
             clients: share(config.client_memory_max, CLIENT_SHARE),
         };
-        if config.feed_bytes_max >= bound(limits.data) {
-            let (feed, data) = (config.feed_bytes_max, limits.data);
-            return Err(format!("--feed-memory {feed} leaves no memory within --maxmemory {data}"));
-        }
+        check_maxmemory(limits.data, config.feed_bytes_max as u64)?;
         Ok(limits)
     }
 
@@ -81,7 +83,17 @@ impl MemoryLimits {
 
     /// The bound on writes that wait for a quorum, or for the log.
     pub fn in_flight_bytes(&self, wanted: usize) -> usize {
-        wanted.min(bound(self.data) / IN_FLIGHT_PARTS)
+        wanted.min((bound(self.data) / IN_FLIGHT_PARTS).max(IN_FLIGHT_BYTES_MIN))
+    }
+
+    /// The replica's bounds with this `maxdisk`, at a start and after CONFIG SET.
+    pub(crate) fn buffers(&self, config: &Config, disk_max: u64) -> BufferBounds {
+        BufferBounds {
+            pending_bytes_max: self.in_flight_bytes(config.pending_bytes_max),
+            backlog_bytes_max: self.in_flight_bytes(config.backlog_bytes_max),
+            is_short_of_addresses: self.is_short_of_addresses(),
+            is_tiered: disk_max > 0,
+        }
     }
 
     /// The bound on the [`WorkingMemory`](nodesync_base::types::WorkingMemory).

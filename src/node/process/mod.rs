@@ -6,6 +6,8 @@
 //! | `heap` | a heap whose freed pages stop counting against `ulimit -d` |
 //! | `memory` | the memory that the process may use, and the limits of data and clients |
 //! | `gauge` | measures the memory that the process can still get |
+//! | `atomic_file` | replaces a file atomically |
+//! | `dump_file` | tells the RDB file of SAVE from that of Redis |
 //! | `files` | the types of the log and the snapshots on the file system |
 //! | `logging` | the lines of the log, and the thread that writes them to standard error |
 //! | `log_limiter` | logs a repeated warning once, and later the number of repetitions |
@@ -15,7 +17,9 @@
 //! | `supervisor` | reports to systemd |
 
 pub mod address_space;
+pub mod atomic_file;
 pub mod daemon;
+pub mod dump_file;
 pub mod files;
 pub mod gauge;
 pub mod heap;

@@ -1,8 +1,7 @@
 //! ACL LOAD and ACL SAVE: reads and writes the file of `--aclfile`.
 
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io::{Read, Write};
 use std::path::Path;
 
 use nodesync_base::types::{AclFile, AclFileUse};
@@ -11,6 +10,7 @@ use nodesync_commands::{Command, LoadUsers};
 use nodesync_protocol::{ACL_FILE_BYTES_MAX, Reply, parse_acl_file};
 use parking_lot::Mutex;
 
+use crate::process::atomic_file::replace;
 use crate::state::shared::Shared;
 
 /// Reads the users in a file.
@@ -35,7 +35,7 @@ pub fn read(path: &Path) -> Result<AclFile, String> {
 /// Answers [`Question::AclFile`](nodesync_protocol::Question::AclFile).
 pub fn answer(shared: &Shared, saves: bool) -> Reply {
     let path = shared.config.users.aclfile.as_ref().expect("the session has checked the setting");
-    let node = shared.data_dir.lock().incarnation();
+    let node = shared.directory;
     let command = if saves {
         save(shared, node, path)
     } else {
@@ -60,26 +60,7 @@ fn save(shared: &Shared, node: u64, path: &Path) -> Result<LoadUsers, String> {
     if users.is_news(node, file.digest()) {
         return Ok(LoadUsers { node, usage: AclFileUse::Announce, file });
     }
-    replace(path, &text).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+    replace(path, node, 0o600, |file| file.write_all(&text))
+        .map_err(|error| format!("cannot write {}: {error}", path.display()))?;
     Ok(LoadUsers { node, usage: AclFileUse::Save, file })
-}
-
-/// Replaces a file atomically. It keeps its permissions, and a symbolic link keeps its target.
-fn replace(path: &Path, text: &[u8]) -> io::Result<()> {
-    let path = fs::canonicalize(path).or_else(|_| std::path::absolute(path))?;
-    // The nodes of one machine may share the file.
-    let temporary = path.with_added_extension(format!("tmp-{}", std::process::id()));
-    let _ = fs::remove_file(&temporary);
-    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
-    let mut write = || {
-        if let Ok(former) = fs::metadata(&path) {
-            file.set_permissions(former.permissions())?;
-        }
-        file.write_all(text)?;
-        file.sync_all()?;
-        fs::rename(&temporary, &path)
-    };
-    write().inspect_err(|_| _ = fs::remove_file(&temporary))?;
-    // If a power loss brought the old file back, the next start would take it for a rollback.
-    File::open(path.parent().unwrap_or(&path))?.sync_all()
 }

@@ -48,6 +48,9 @@ const SPARE_PART: usize = 8;
 
 /// The format of a backup's file.
 pub trait BackupFormat: Send + 'static {
+    /// From now on no write changes the file.
+    fn note_snapshot(&self, _: &Shared) {}
+
     /// Counts the bytes of the file, or fails if the format cannot hold the state.
     fn measure(&mut self, snapshot: &Snapshot, meter: &mut Meter<'_>) -> io::Result<()>;
 
@@ -83,7 +86,7 @@ pub fn start(
     format: impl BackupFormat,
     ready: impl FnOnce(io::Result<BackupStream>) + Send + 'static,
 ) -> io::Result<()> {
-    spawn(shared, |shared| match take_snapshot(shared) {
+    spawn(shared, |shared| match take_snapshot(shared, &format) {
         Ok((snapshot, hold)) => encode(shared, snapshot, hold, format, ready),
         Err(error) => ready(Err(error)),
     })
@@ -117,7 +120,8 @@ pub fn stopping() -> io::Error {
     io::Error::other("the node is stopping")
 }
 
-fn spawn(shared: &Shared, work: impl FnOnce(&Shared) + Send + 'static) -> io::Result<()> {
+/// Runs a part of a backup in a thread of the pool.
+pub fn spawn(shared: &Shared, work: impl FnOnce(&Shared) + Send + 'static) -> io::Result<()> {
     let owned = shared.itself.upgrade().expect("the caller has borrowed it from its owner");
     // Backups have a small limit of their own, so clients cannot use up their threads.
     shared.pool.run(Box::new(move || {
@@ -127,7 +131,10 @@ fn spawn(shared: &Shared, work: impl FnOnce(&Shared) + Send + 'static) -> io::Re
 }
 
 /// Has the apply thread take a snapshot between two entries, and detaches it.
-fn take_snapshot(shared: &Shared) -> io::Result<(Snapshot, BackupHold)> {
+fn take_snapshot(
+    shared: &Shared,
+    format: &impl BackupFormat,
+) -> io::Result<(Snapshot, BackupHold)> {
     let maps = reserve_maps(shared)?;
     let target = SnapshotTarget::new(&shared.store, shared.clock.now());
     wait_while(shared, || !target.is_reached(&shared.store, shared.clock.now()))?;
@@ -136,6 +143,7 @@ fn take_snapshot(shared: &Shared) -> io::Result<(Snapshot, BackupHold)> {
     let (reply_to, reply) = bounded(1);
     shared.core.send_to_apply(ApplyJob::BackUp(reply_to));
     let (snapshot, hold) = reply.recv().map_err(|_| stopping())?.map_err(io::Error::other)?;
+    format.note_snapshot(shared);
     let snapshot = detach(shared, snapshot);
     // Operators also use a backup to shorten the log that a start replays. The backup does not
     // depend on that snapshot, which may find no room.
@@ -214,7 +222,8 @@ fn encode(
 }
 
 fn growth_max(shared: &Shared) -> u64 {
-    let data = if shared.memory.data == 0 { shared.memory.process } else { shared.memory.data };
+    let data =
+        Some(shared.store.memory_max()).filter(|it| *it > 0).unwrap_or(shared.memory.process);
     (data / GROWTH_PART).max(GROWTH_BYTES_MIN)
 }
 

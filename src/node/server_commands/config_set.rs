@@ -6,6 +6,7 @@ use nodesync_protocol::{Changes, Reply};
 use nodesync_raft::replica::Input;
 
 use crate::config::redis_log_level;
+use crate::process::memory::MemoryLimits;
 use crate::process::tiering::set_limits;
 use crate::state::pubsub::announce_zone;
 use crate::state::queues::SnapshotWork;
@@ -76,7 +77,8 @@ fn change_limits(shared: &Shared, changes: &Changes) -> Option<Reply> {
     // The client's next write must be judged by the new limits.
     let measured = (was_tiered || disk_max > 0).then(|| shared.measure_store());
     let inputs = [Input::DiskBound(disk_max)].into_iter().chain(measured);
-    core.step(inputs.chain([Input::MemoryBound(memory_max)]));
+    let buffers = MemoryLimits { data: memory_max, ..shared.memory }.buffers(config, disk_max);
+    core.step(inputs.chain([Input::MemoryBound(memory_max), Input::BufferBounds(buffers)]));
     None
 }
 

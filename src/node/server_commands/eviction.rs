@@ -12,8 +12,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 
 /// The policies of this node's `--maxmemory-policy`, if the cluster has others.
 pub fn ignored_flag(shared: &Shared) -> Option<EvictionPolicies> {
-    let mut flag = EvictionPolicies::default();
-    flag.change(shared.config.eviction_policy.as_ref()?);
+    let flag = EvictionPolicies::of(Some(shared.config.eviction_policy.as_ref()?));
     flag.differ_from(&shared.store.policies().get()).then_some(flag)
 }
 

@@ -3,6 +3,7 @@
 pub mod archive;
 pub mod groups;
 mod search;
+mod settings;
 pub(super) mod shard;
 pub mod tiering;
 pub(super) mod usage;
@@ -386,11 +387,8 @@ fn persistence(shared: &Shared, status: &Status, out: &mut String) {
     // ioredis and others send no command while this is 1.
     line(out, "loading", u8::from(shared.core.awaited().is_some()));
     line(out, "async_loading", 0);
-    // Every change is in the log at once, and there is no other save. So count from the start.
-    line(out, "rdb_changes_since_last_save", shared.store.changes());
-    line(out, "rdb_bgsave_in_progress", 0);
-    line(out, "rdb_last_save_time", shared.samples.saved_at.load(Ordering::Relaxed));
-    line(out, "rdb_last_bgsave_status", if status.snapshot_failed { "err" } else { "ok" });
+    settings::saves(shared, status, out);
+    settings::fields(shared, out);
     line(out, "aof_enabled", 1);
     line(out, "aof_rewrite_in_progress", u8::from(status.is_taking_snapshot));
     line(out, "aof_rewrite_scheduled", 0);

@@ -3,12 +3,16 @@
 use nodesync_base::types::{Member, MemberChange, MemberRole, NodeId, Unchangeable, Value};
 use nodesync_protocol::Reply;
 
+use crate::config::NO_PEERS;
 use crate::state::shared::Shared;
 
 /// Works on a change of the members. Returns the reply once the change is made, or cannot be made.
 pub fn change_members(shared: &Shared, change: &MemberChange) -> Option<Reply> {
     // A standby becomes a learner first.
     let step = match *change {
+        MemberChange::Add { .. } if shared.config.stays_single() => {
+            return Some(Reply::error(format!("ERR {NO_PEERS}")));
+        }
         MemberChange::Promote(id) if shared.core.members().is_demoted(id) => {
             &MemberChange::EndStandby(id)
         }

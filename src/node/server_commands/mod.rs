@@ -11,6 +11,7 @@
 //! | `backup` | BACKUP |
 //! | `backup_writer` | the thread that encodes the file of BACKUP or SYNC |
 //! | `sync` | SYNC, for `redis-cli --rdb` |
+//! | `save` | SAVE, BGSAVE |
 //! | `acl_file` | ACL LOAD, ACL SAVE |
 //! | `users` | ACL GENPASS, and what follows on this node when users change |
 
@@ -22,6 +23,7 @@ pub mod eviction;
 pub mod info;
 pub mod members;
 pub mod migrate;
+mod save;
 pub mod sentinel;
 mod sync;
 pub mod users;
@@ -96,6 +98,8 @@ pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &Questio
         Question::BackupCluster => backup::prepare_cluster(shared, client),
         Question::BackupRead => backup::read(shared, client),
         Question::Rdb { only_functions } => sync::next_piece(shared, client, *only_functions),
+        Question::Save { .. } => save::begin(shared),
+        Question::SaveResult(number, waits) => save::result(shared, *number, *waits),
         Question::Configure(changes) => configure(shared, changes),
         Question::ResetStatistics => {
             statistics.reset();
@@ -158,6 +162,7 @@ pub fn describe(shared: &Shared, question: &Question) -> Option<Reply> {
     Some(match question {
         Question::Info { sections, database } => Reply::Verbatim(info(shared, sections, *database)),
         Question::Leader => Reply::leader(leader(shared)),
+        Question::LastSave => Reply::Integer(shared.saves.lock().saved_at.cast_signed()),
         Question::Nodes => nodes(shared),
         Question::Shard(question) => shard::answer(shared, *question),
         Question::KeysInSlot { database, slot, listed } => {

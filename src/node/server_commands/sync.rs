@@ -20,7 +20,9 @@ use nodesync_store::Snapshot;
 use super::backup;
 use super::backup_writer::{BackupFormat, Meter};
 use crate::clients::registry::{BackupState, ConnectedClient};
+use crate::process::dump_file::MARK;
 use crate::state::shared::Shared;
+use crate::version::VERSION;
 
 const SEVERAL_GROUPS: &str =
     "this node holds only the keys of its group: nodesync export --form rdb writes all groups";
@@ -81,7 +83,7 @@ fn begin(
     if !has_all_slots(shared.store.layout().as_deref()) {
         return Err(Reply::error(format!("ERR {SEVERAL_GROUPS}")));
     }
-    let file = RdbFile { format: Format::Redis70, now: UnixTime(wall_micros() / 1000) };
+    let file = RdbFile::new(false);
     Ok((BackupState::AwaitingRdb(backup::begin(shared, earlier, file)?), Reply::Null))
 }
 
@@ -102,13 +104,21 @@ fn libraries_file(libraries: &Libraries) -> io::Result<Vec<u8>> {
 }
 
 /// A backup in the format of Redis.
-struct RdbFile {
+pub struct RdbFile {
+    is_for_save: bool,
     format: Format,
     /// One time for all passes, so that they leave out the same expired keys.
     now: UnixTime,
 }
 
 impl BackupFormat for RdbFile {
+    fn note_snapshot(&self, shared: &Shared) {
+        if self.is_for_save {
+            let mut saves = shared.saves.lock();
+            saves.latest_snapshot = saves.latest;
+        }
+    }
+
     fn measure(&mut self, snapshot: &Snapshot, meter: &mut Meter<'_>) -> io::Result<()> {
         // Slots may have left between the request and the snapshot.
         if !has_all_slots(snapshot.layout()) {
@@ -134,11 +144,18 @@ impl BackupFormat for RdbFile {
 }
 
 impl RdbFile {
+    pub fn new(is_for_save: bool) -> RdbFile {
+        RdbFile { is_for_save, format: Format::Redis70, now: UnixTime(wall_micros() / 1000) }
+    }
+
     /// Writes the file, or stops at the first data that the format cannot hold, and returns that.
     fn encode(&self, snapshot: &Snapshot, out: &mut dyn Write) -> io::Result<Option<LeftOut>> {
         // The file stands in for a backup, so it must not lack the types of modules.
         let mut encoder =
             Encoder::new(out, self.format, self.now)?.with_json(true).with_time_series(true);
+        if self.is_for_save {
+            encoder.aux(MARK, VERSION.as_bytes())?;
+        }
         for record in snapshot.sorted_records() {
             if let Some(left_out) = encoder.record(record)? {
                 return Ok(Some(left_out));

@@ -15,6 +15,7 @@
 //! | `subscriptions` | the table of subscribers |
 //! | `pubsub` | sends a message to the subscribers on all nodes |
 //! | `admission` | whether there is a place for a new client |
+//! | `saves` | the progress of SAVE and BGSAVE |
 //! | `archive` | the object store of `--archive`, and its progress |
 
 pub mod admission;
@@ -26,6 +27,7 @@ pub mod pubsub;
 pub mod queues;
 pub mod readers;
 pub mod repair_thread;
+pub mod saves;
 pub mod script_thread;
 pub mod search_threads;
 pub mod shared;

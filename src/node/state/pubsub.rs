@@ -117,7 +117,8 @@ pub fn announce_zone(shared: &Shared) {
 }
 
 /// The first publications on each new stream to a peer: the ports on which this node is a Sentinel,
-/// and its zone. A default needs no note, because the peer assumes it after each handshake.
+/// its zone, and the settings in which members must agree. The peer assumes the default ports and
+/// zone after each handshake.
 pub fn first_notes(shared: &Shared) -> Vec<Arc<Relayed>> {
     let config = &shared.config;
     let ports = SentinelPorts {
@@ -126,8 +127,10 @@ pub fn first_notes(shared: &Shared) -> Vec<Arc<Relayed>> {
     };
     let ports = (ports != SentinelPorts::default()).then(|| ports.note());
     let zone = shared.zone_of(shared.id).map(|zone| format!("zone {zone}"));
+    let settings = Some(format!("settings {}", serde_json::Value::from_iter(config.uniform())));
     // Older releases ignore a note on this channel that is no address.
-    let notes = [ports, zone].into_iter().flatten().map(|it| SentinelChannel::Host.message(it));
+    let notes =
+        [ports, zone, settings].into_iter().flatten().map(|it| SentinelChannel::Host.message(it));
     notes
         .map(|publication| Arc::new(Relayed { boot: shared.boot, number: 0, publication }))
         .collect()
@@ -161,6 +164,9 @@ pub fn relayed(shared: &Shared, from: NodeId, relayed: &Relayed) {
             shared.contacts.set_sentinel_ports(from, ports);
         } else if let Some(Ok(zone)) = note.strip_prefix("zone ").map(zone_name) {
             shared.contacts.set_zone(from, zone);
+        } else if let Some(Ok(settings)) = note.strip_prefix("settings ").map(serde_json::from_str)
+        {
+            shared.contacts.set_settings(from, settings);
         }
         return;
     }

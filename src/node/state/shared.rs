@@ -30,6 +30,7 @@ use super::member_changes::PendingMemberChanges;
 use super::queues::SnapshotWork;
 use super::readers::Readers;
 use super::repair_thread::RepairThread;
+use super::saves::Saves;
 use super::script_thread::ScriptThread;
 use super::search_threads::SearchThreads;
 use super::subscriptions::PubSub;
@@ -118,6 +119,13 @@ pub(crate) struct Shared {
     pub memory: MemoryLimits,
     /// Held while CONFIG SET changes `maxmemory` or `maxdisk`. It comes before all other locks.
     pub limit_change: Mutex<()>,
+    /// No other lock is taken under this one.
+    pub saves: Mutex<Saves>,
+    /// The fields of INFO that the thread `settings` keeps current, because they need files. No
+    /// other lock is taken under this one.
+    pub settings_fields: Mutex<Vec<(String, String)>>,
+    /// The incarnation of the data directory, by which the cluster knows the node's declarations.
+    pub directory: u64,
     /// Figures of INFO that need regular samples.
     pub samples: Samples,
     /// The number of connections that the system's limits allow.
@@ -275,6 +283,11 @@ impl Shared {
     pub fn request_change(&self, change: &MemberChange) {
         self.member_changes.add(change);
         self.sweep.wake();
+    }
+
+    /// True while the cluster has yet to take this node's edited `maxmemory-policy`.
+    pub fn awaits_policy(&self) -> bool {
+        self.store.declared_policies().is_edit(self.directory, self.config.eviction_policy.as_ref())
     }
 
     /// The availability zone of a member, if this node knows of one.

@@ -47,7 +47,10 @@ pub fn run(shared: &Arc<Shared>, sooner: &Receiver<()>) {
 /// The evictor's next step.
 fn evict(shared: &Shared, evictor: &mut Evictor) -> Sweep {
     let Shared { core, store, .. } = shared;
-    let may_evict = store.policies().any_evicts() && core.leader() == Some(shared.id);
+    // The edited policy may keep the keys that the former one would evict.
+    let may_evict = store.policies().any_evicts()
+        && core.leader() == Some(shared.id)
+        && !shared.awaits_policy();
     let policies = store.policies().get();
     // Measure now: writes that have waited for the latest eviction need not wait for a heartbeat.
     let pressure = may_evict.then(|| core.memory_pressure(shared.measure_store())).flatten();

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use nodesync_base::types::{UnixTime, Users};
 use nodesync_commands::table::{Args, Span};
 
-use crate::admission::admit;
-use crate::command::authenticate;
+use crate::admission::admit_as;
+use crate::command::{authenticate, find};
 use crate::connection::state::ConnState;
 use crate::server::info::ServerInfo;
 
@@ -63,7 +63,9 @@ impl Visit {
             return Visit::Unknown;
         }
         let words = [Span::new(0, command.len())];
-        match admit(&conn, Args::new(command.as_bytes(), &words)) {
+        // `rename-command` does not concern the page and the metrics.
+        let Some(spec) = find(command.as_bytes()) else { return Visit::Denied };
+        match admit_as(&conn, spec, Args::new(command.as_bytes(), &words)) {
             Ok(_) => Visit::Welcome,
             Err(refused) => {
                 refused.reply(&conn, true);

@@ -157,7 +157,13 @@ pub fn check_rights<'a>(
 /// The row of the table that the first word names.
 #[inline(always)]
 fn find(conn: &ConnState, args: Args<'_>) -> Result<&'static CommandSpec, Reply> {
-    command::find(args.at(0)).ok_or_else(|| reply_to_unknown(conn, args))
+    find_enabled(conn, args.at(0)).ok_or_else(|| reply_to_unknown(conn, args))
+}
+
+/// The row that this word calls, unless `rename-command` has taken that name away.
+#[inline(always)]
+pub fn find_enabled(conn: &ConnState, word: &[u8]) -> Option<&'static CommandSpec> {
+    command::find(word).filter(|spec| conn.server_info.access.renames.allow(spec.name, word))
 }
 
 #[cold]

@@ -17,6 +17,7 @@ use nodesync_commands::{ChangeUser, Command};
 
 use crate::command::catalog::{self, all_categories, is_in};
 use crate::command::connection::{ask, now};
+use crate::command::missing::is_missing;
 use crate::command::question::Question;
 use crate::command::rights::{check, check_indexes};
 use crate::command::spec::{CommandSpec, Handled, Handler, WITH_WORDS};
@@ -215,10 +216,11 @@ fn merge_selectors(args: Args<'_>) -> Result<Vec<Vec<u8>>, Reply> {
     }
 }
 
-/// True if all commands and categories in a rule exist.
+/// True if all commands and categories in a rule exist, here or in Redis.
 pub fn names_are_known(rule: &[u8], table: Table) -> bool {
     match rule {
         [b'(', inner @ .., b')'] => split_rules(inner).all(|rule| names_are_known(rule, table)),
+        [b'+' | b'-', name @ ..] if is_missing(name) => true,
         [b'+' | b'-', b'@', ..] => {
             let category = rule[1..].to_ascii_lowercase();
             category == b"@all" || all_categories(table).iter().any(|it| it.as_bytes() == category)

@@ -35,17 +35,25 @@ pub fn monitor(_: Args<'_>, conn: &mut ConnState) -> Handled {
     ))
 }
 
-/// `SAVE`: nothing to do, because every write is already in the log on disk.
-pub fn save(_: Args<'_>, _: &mut ConnState) -> Handled {
-    now(Reply::OK)
+/// True if SAVE writes an RDB file. Other nodes have nothing to do: the log has every write.
+fn has_dump_file(conn: &ConnState) -> bool {
+    !conn.server_info.config.get("dump-file").is_empty()
 }
 
-/// `BGSAVE [SCHEDULE]`, see [`save`].
-pub fn bgsave(args: Args<'_>, _: &mut ConnState) -> Handled {
+/// `SAVE`
+pub fn save(_: Args<'_>, conn: &mut ConnState) -> Handled {
+    if has_dump_file(conn) { ask(Question::Save { waits: true }) } else { now(Reply::OK) }
+}
+
+/// `BGSAVE [SCHEDULE]`
+pub fn bgsave(args: Args<'_>, conn: &mut ConnState) -> Handled {
     match args.count() {
         1 => {}
         2 if args.is(1, "schedule") => {}
         _ => return Err(syntax_error()),
+    }
+    if has_dump_file(conn) {
+        return ask(Question::Save { waits: false });
     }
     now(Reply::Simple("Background saving started"))
 }
@@ -55,8 +63,11 @@ pub fn bgrewriteaof(_: Args<'_>, _: &mut ConnState) -> Handled {
     ask(Question::TakeSnapshot)
 }
 
-/// `LASTSAVE`: the present time, because every write is saved.
+/// `LASTSAVE`. Without a dump file it is the present time, because every write is saved.
 pub fn lastsave(_: Args<'_>, conn: &mut ConnState) -> Handled {
+    if has_dump_file(conn) {
+        return ask(Question::LastSave);
+    }
     now(Reply::Integer((conn.clock.0 / 1000) as i64))
 }
 

@@ -13,6 +13,7 @@ use crate::command::connection::ask;
 use crate::command::question::{Migration, Question};
 use crate::command::spec::Handled;
 use crate::connection::state::ConnState;
+use crate::server::renames::original_name;
 
 /// The position of the first option.
 const OPTIONS_AT: usize = 6;
@@ -81,7 +82,7 @@ pub fn migrate(args: Args<'_>, conn: &mut ConnState) -> Handled {
 
 /// The position of the first word that may be a password, if the request is MIGRATE with one.
 pub fn secrets_from(args: Args<'_>) -> Option<usize> {
-    if !args.is(0, "migrate") {
+    if !args.is(0, "migrate") && args.rest(0).next().and_then(original_name) != Some("migrate") {
         return None;
     }
     let is_login = |index: &usize| args.is(*index, "auth") || args.is(*index, "auth2");

@@ -25,12 +25,14 @@ mod hot_keys;
 mod lines;
 mod member;
 mod migrate;
+mod missing;
 mod modules;
 mod monitor;
 mod position;
 mod pubsub;
 mod question;
 mod reach;
+mod renames;
 mod replicaof;
 mod rights;
 mod scripting;
@@ -62,6 +64,7 @@ pub(super) use pubsub::check_listener;
 pub use question::Migration;
 pub use question::{HotKeysOptions, HotKeysQuestion, Question, Unblocked};
 pub use reach::Reach;
+pub use renames::parse_renames;
 pub(super) use rights::{
     Denied, allows_command, changeable_prefixes, check, check_indexes, check_patterns,
 };
@@ -72,7 +75,7 @@ pub(super) use spec::{
     CommandSpec, CommandSpecExt, Handler, Response, TransactionStep, WITH_WORDS, without_mode,
 };
 pub use step::{Guard, LibraryStep, Queued, ScriptCall, Step, Suspicion};
-pub(super) use table::{TABLE, find};
+pub(super) use table::{TABLE, calls, find};
 
 #[cfg(test)]
 mod tests;

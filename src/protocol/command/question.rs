@@ -256,6 +256,16 @@ pub enum Question {
     /// BACKUP READ. The answer is the next piece of the file, which is empty while another group
     /// has not sent it; null after the last one.
     BackupRead,
+    /// SAVE and BGSAVE: begins to write the dump file. The answer is the number of the attempt.
+    Save {
+        /// True for SAVE.
+        waits: bool,
+    },
+    /// The reply for that number and `waits`. Null until SAVE has ended, or BGSAVE has its
+    /// snapshot: as in Redis, the client's next write must not reach the file.
+    SaveResult(i64, bool),
+    /// LASTSAVE.
+    LastSave,
     /// SYNC. The driver asks again and again. The answer is the next piece of an RDB file with the
     /// line of its length, null while none is ready, and `OK` after the last one.
     Rdb {

@@ -14,11 +14,12 @@ mod server;
 mod subcommands;
 mod transactions;
 
-use nodesync_commands::table::{ABOUT, LOCAL, NO_KEY, Parser};
+use nodesync_commands::table::{ABOUT, Args, LOCAL, NO_KEY, Parser};
 use nodesync_commands::{ROWS, SEARCH_ROWS};
 
 use super::spec::{CommandSpec, Handler};
 use super::{catalog, search};
+use crate::server::renames::original_name;
 
 /// The rows of the commands that need no store. Names, arities, flags and key specifications are
 /// Redis 7's, because clients read them with COMMAND.
@@ -171,7 +172,7 @@ const fn is_less(name: &str, other: &str) -> bool {
 pub fn find(name: &[u8]) -> Option<&'static CommandSpec> {
     let mut bucket = bucket_of(name);
     loop {
-        let spec = TABLE.get(usize::from(BUCKETS[bucket]))?;
+        let Some(spec) = TABLE.get(usize::from(BUCKETS[bucket])) else { return find_renamed(name) };
         let lower = |byte: u8| LOWER_CASE[usize::from(byte)];
         if spec.name.len() == name.len()
             && spec.name.bytes().zip(name).all(|(own, byte)| lower(own) == lower(*byte))
@@ -180,6 +181,16 @@ pub fn find(name: &[u8]) -> Option<&'static CommandSpec> {
         }
         bucket = (bucket + 1) % BUCKET_COUNT;
     }
+}
+
+#[cold]
+fn find_renamed(name: &[u8]) -> Option<&'static CommandSpec> {
+    find(original_name(name)?.as_bytes())
+}
+
+/// True if a request calls the command with this name in the table, perhaps by a new name.
+pub fn calls(request: Args<'_>, name: &str) -> bool {
+    request.rest(0).next().and_then(find).is_some_and(|spec| spec.name == name)
 }
 
 /// Each byte in lower case. For a short name this is cheaper than `eq_ignore_ascii_case`.

@@ -8,7 +8,7 @@ use nodesync_commands::Command;
 use nodesync_commands::table::{Args, Reply, Span};
 use nodesync_script::{CallWords, Stopped};
 
-use crate::admission::{Call, Refused, admit, admit_as, check_level, read};
+use crate::admission::{Call, Refused, admit, admit_as, check_level, find_enabled, read};
 use crate::command::{
     self, CommandSpec, CommandSpecExt, Handler, Question, Response, TABLE, shown,
 };
@@ -306,7 +306,7 @@ impl ScriptConn {
     pub fn may_call(&mut self, words: &CallWords) -> Result<bool, String> {
         self.take(words);
         let args = Args::new(&words.bytes, &self.spans);
-        let spec = command::find(args.at(0)).map(|spec| spec.named(args));
+        let spec = find_enabled(&self.conn, args.at(0)).map(|spec| spec.named(args));
         match spec.ok_or("Invalid command passed to redis.acl_check_cmd()")? {
             spec if spec.takes(args.count()) => {
                 let profile = &self.conn.profile;
@@ -328,7 +328,7 @@ fn admit_to_script(
     args: Args<'_>,
     permits: Permits,
 ) -> Result<&'static CommandSpec, Reply> {
-    let Some(spec) = command::find(args.at(0)).map(|spec| spec.named(args)) else {
+    let Some(spec) = find_enabled(conn, args.at(0)).map(|spec| spec.named(args)) else {
         return Err(Reply::error("ERR Unknown Redis command called from script"));
     };
     if !spec.takes(args.count()) {

@@ -10,6 +10,7 @@ use nodesync_search::Catalog;
 use parking_lot::Mutex;
 
 use crate::server::audit::{AuditLog, AuditedClient};
+use crate::server::renames::Renames;
 
 /// The most refusals that a node remembers (Redis: acllog-max-len).
 const REFUSALS_MAX: usize = 128;
@@ -27,6 +28,8 @@ pub struct Access {
     /// True if the node's settings declare users. These may forbid even the health checks that
     /// other nodes serve before they know their users.
     pub has_declared_users: bool,
+    /// The commands of `--rename-command`.
+    pub renames: Renames,
     /// Set with `--audit-log`.
     pub audit: Option<Arc<AuditLog>>,
     refusals: Arc<Mutex<Refusals>>,

@@ -7,6 +7,7 @@
 //! | `access` | the users, and the log of refused requests |
 //! | `audit` | the events of the audit log, and the limit on their rate |
 //! | `parameters`, `event_classes` | the settings of CONFIG GET and CONFIG SET |
+//! | `renames` | `rename-command` |
 //! | `shard` | the cluster as CLUSTER shows it |
 //! | `sentinel` | the group as SENTINEL shows it |
 
@@ -17,5 +18,6 @@ mod group_turn;
 pub mod info;
 pub mod long_requests;
 pub mod parameters;
+pub mod renames;
 pub mod sentinel;
 pub mod shard;

@@ -9,9 +9,10 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use nodesync_base::types::units::TimeUnit::{self, Micros, Millis, Seconds};
+use nodesync_base::types::units::{Kilo, parse_size, parse_time, split_unit};
 use nodesync_base::types::{Database, EvictionPolicy, SharedPolicies, parse_integer};
 use nodesync_commands::StreamTrim;
-use nodesync_commands::table::parse_u64;
 use parking_lot::Mutex;
 
 use crate::server::event_classes::EventClasses;
@@ -27,6 +28,8 @@ enum Kind {
     YesNo,
     /// An integer between these two.
     Number(i64, i64),
+    /// Such an integer in this unit, or a time with another unit.
+    Time(TimeUnit, i64, i64),
     /// Bytes, with a unit such as `10mb`.
     Bytes,
     /// Bytes, or a part of `maxmemory` such as `5%`.
@@ -41,7 +44,7 @@ enum Kind {
     Text,
 }
 
-use Kind::{Bytes, BytesOrPercent, Events, Number, OneOf, Percentiles, Text, YesNo, Zone};
+use Kind::{Bytes, BytesOrPercent, Events, Number, OneOf, Percentiles, Text, Time, YesNo, Zone};
 
 const COUNT: Kind = Number(0, i64::MAX);
 
@@ -57,8 +60,8 @@ static APPLIED: &[(&str, Kind, &str)] = &[
     ("commandlog-reply-larger-than", Number(-1, i64::MAX), "-1"),
     ("commandlog-request-larger-than", Number(-1, i64::MAX), "-1"),
     ("hll-sparse-max-bytes", Bytes, "3000"),
-    ("keep-flushed", COUNT, "3600"),
-    ("latency-monitor-threshold", COUNT, "0"),
+    ("keep-flushed", Time(Seconds, 0, i64::MAX), "3600"),
+    ("latency-monitor-threshold", Time(Millis, 0, i64::MAX), "0"),
     ("latency-tracking", YesNo, "yes"),
     ("latency-tracking-info-percentiles", Percentiles, "50 99 99.9"),
     ("loglevel", OneOf(&["debug", "verbose", "notice", "warning", "nothing"]), "notice"),
@@ -69,14 +72,14 @@ static APPLIED: &[(&str, Kind, &str)] = &[
     ("maxmemory", Bytes, "0"),
     ("maxmemory-clients", BytesOrPercent, "0"),
     ("notify-keyspace-events", Events, ""),
-    ("script-time-limit", Number(1, i32::MAX as i64), "5000"),
+    ("script-time-limit", Time(Millis, 1, i32::MAX as i64), "5000"),
     ("search-default-dialect", Number(1, 4), "1"),
-    ("search-timeout", COUNT, "10000"),
+    ("search-timeout", Time(Millis, 0, i64::MAX), "10000"),
     // Ten times Redis's default: a write waits for disks and other nodes.
-    ("slowlog-log-slower-than", Number(-1, i64::MAX), "100000"),
+    ("slowlog-log-slower-than", Time(Micros, -1, i64::MAX), "100000"),
     ("slowlog-max-len", Number(0, 1_000_000), "128"),
     ("stream-node-max-entries", COUNT, "100"),
-    ("timeout", Number(0, i32::MAX as i64), "0"),
+    ("timeout", Time(Seconds, 0, i32::MAX as i64), "0"),
     ("tls-replication", YesNo, "no"),
     ("tracking-table-max-keys", COUNT, "1000000"),
 ];
@@ -372,7 +375,13 @@ impl Parameters {
         };
         let own = Parameters::alias(&name).unwrap_or(&name);
         if let Some((name, kind, _)) = changeable().find(|(known, ..)| *known == own) {
-            return kind.parse(&value).map(|value| (*name, value)).map_err(failed);
+            let value = kind.parse(&value).map_err(failed)?;
+            if *name == "maxmemory" {
+                let [data, feed] =
+                    [&value, &self.get("feed-memory")].map(|it| it.parse().unwrap_or(0));
+                check_maxmemory(data, feed).map_err(failed)?;
+            }
+            return Ok((*name, value));
         }
         let values = self.0.values.lock();
         match values.get_key_value(&*name) {
@@ -407,6 +416,11 @@ impl Kind {
                 let is_within = (min..=max).contains(&number);
                 let range = || format!("argument must be between {min} and {max} inclusive");
                 is_within.then(|| number.to_string()).ok_or_else(range)
+            }
+            Time(unit, min, max) => {
+                let count =
+                    parse_time(value, unit).ok().filter(|_| !split_unit(value).1.is_empty());
+                Number(min, max).parse(&count.map_or(value.into(), |count| count.to_string()))
             }
             Bytes => {
                 let bytes = parse_bytes(value).ok_or("argument must be a memory value")?;
@@ -451,6 +465,18 @@ impl Kind {
     }
 }
 
+/// Checks a `maxmemory` against `feed-memory`, for a start and for CONFIG SET.
+///
+/// # Errors
+/// The latest changes alone would fill the memory for data: in the end the node would refuse all
+/// writes, whatever its clients delete.
+pub fn check_maxmemory(data: u64, feed: u64) -> Result<(), String> {
+    if (1..=feed).contains(&data) {
+        return Err(format!("--feed-memory {feed} leaves no memory within --maxmemory {data}"));
+    }
+    Ok(())
+}
+
 /// Checks the name of a zone. It becomes a part of lines of INFO, which clients split at `,`,
 /// `=` and `:`.
 pub fn zone_name(text: &str) -> Result<String, String> {
@@ -463,18 +489,7 @@ pub fn zone_name(text: &str) -> Result<String, String> {
 
 /// A number of bytes, with Redis's units: `k` is 1000 and `kb` 1024.
 pub fn parse_bytes(value: &str) -> Option<u64> {
-    let digits = value.trim_end_matches(|char: char| char.is_ascii_alphabetic());
-    let unit: u64 = match value[digits.len()..].to_ascii_lowercase().as_str() {
-        "" | "b" => 1,
-        "k" => 1000,
-        "kb" => 1 << 10,
-        "m" => 1_000_000,
-        "mb" => 1 << 20,
-        "g" => 1_000_000_000,
-        "gb" => 1 << 30,
-        _ => return None,
-    };
-    parse_u64(digits.as_bytes())?.checked_mul(unit)
+    parse_size(value, Kilo::Decimal).ok()
 }
 
 #[cfg(test)]

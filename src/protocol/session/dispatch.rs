@@ -15,6 +15,7 @@ use super::{InProgress, Session, Taken};
 use crate::admission::{Call, Refused, admit, check_level, depends_on_level, read};
 use crate::command::{
     BlockingPop, CommandSpec, CommandSpecExt, Handler, Question, Response, TABLE, TransactionStep,
+    calls,
 };
 use crate::connection::state::ConnState;
 
@@ -290,7 +291,7 @@ impl Session {
 
     /// Refuses the first request in the input with this reply.
     pub(super) fn refuse_request(&mut self, len: usize, reply: Reply) -> Taken {
-        if Args::new(self.input.unread(), &self.words).is(0, "exec") {
+        if calls(Args::new(self.input.unread(), &self.words), "exec") {
             return self.refuse_exec(len, reply);
         }
         self.transaction.spoil();

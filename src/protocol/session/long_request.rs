@@ -6,6 +6,7 @@ use nodesync_commands::table::{Args, Reply};
 
 use super::Session;
 use super::work::Work;
+use crate::command::calls;
 use crate::server::long_requests::RequestPermit;
 
 /// The memory for each word beside its bytes: its place, its parsed form, and a staged record.
@@ -54,7 +55,7 @@ impl Session {
         if !permit.grow_to(bytes, &limits.working_memory) {
             return false;
         }
-        if !self.words.is_empty() && Args::new(self.input.unread(), &self.words).is(0, "restore") {
+        if calls(Args::new(self.input.unread(), &self.words), "restore") {
             permit.release_memory();
         }
         self.input.reserve(needed.max(estimate));

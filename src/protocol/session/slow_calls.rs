@@ -26,7 +26,7 @@ pub(super) fn slow_calls(
         for_each_request(&earlier.requests, protocol, |request| {
             let call = reader.read(request, false);
             calls.extend(call.map(|call| SlowCall { in_multi: InMulti::QueuedEarlier, ..call }));
-            if reader.queued_bytes.is_none() || request.is(0, "multi") {
+            if reader.queued_bytes.is_none() || command::calls(request, "multi") {
                 calls.clear();
             }
         });
@@ -52,9 +52,9 @@ impl CallReader {
     fn read(&mut self, request: Args<'_>, is_wanted: bool) -> Option<SlowCall> {
         let inner = command::without_mode(request);
         let (mut in_multi, mut fingerprint) = (InMulti::No, fingerprint(inner));
-        if request.is(0, "multi") {
+        if command::calls(request, "multi") {
             self.queued_bytes = Some(0);
-        } else if request.is(0, "exec") || request.is(0, "discard") {
+        } else if command::calls(request, "exec") || command::calls(request, "discard") {
             // The store goes by the encoded commands, which may be longer than their requests.
             let is_long = self.queued_bytes.take() >= Some(TIMED_TRANSACTION_BYTES / 4);
             (in_multi, fingerprint) = (InMulti::End, is_long.then_some(Fingerprint::EXEC));
@@ -72,7 +72,7 @@ impl CallReader {
 }
 
 pub(super) fn may_hold_password(args: Args<'_>) -> bool {
-    ["auth", "hello", "acl", "config"].iter().any(|name| args.is(0, name))
+    ["auth", "hello", "acl", "config"].iter().any(|name| command::calls(args, name))
         || command::secrets_from(args).is_some()
 }
 

@@ -27,6 +27,7 @@ use nodesync_base::types::{
 };
 
 use super::detector::Liveness;
+use super::settings::BufferBounds;
 use super::{Envelope, Greeting, StoredAppend, StoredEntries, WalRecord};
 
 /// The number of a disk job: one step's records, synced together.
@@ -195,6 +196,8 @@ pub enum Input {
     StoreWorked(u64),
     /// Data may take this many bytes of memory from now on; 0 for no bound.
     MemoryBound(u64),
+    /// The bounds that follow from a new `maxmemory` or `maxdisk`.
+    BufferBounds(BufferBounds),
     /// `maxdisk` has changed to this. A measurement follows.
     DiskBound(u64),
     /// The disk has no room for further log segments, or has room again.

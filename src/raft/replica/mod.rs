@@ -113,7 +113,7 @@ use raft::tick::Tick;
 use raft::{Leader, Role};
 use restart::Restart;
 use retention::LogRetention;
-pub use settings::Settings;
+pub use settings::{BufferBounds, Settings};
 use snapshot_backoff::SnapshotBackoff;
 pub use state_fetch::RepairStatus;
 use state_fetch::StateFetch;
@@ -430,6 +430,7 @@ impl Replica {
             }
             Input::StoreWorked(bytes) => self.store_worked(bytes, effects),
             Input::DiskBound(bytes) => self.tier.bound = Some(bytes),
+            Input::BufferBounds(bounds) => self.settings.bound_buffers(bounds),
             Input::MemoryBound(bytes) => self.bound_memory(now, bytes, effects),
             Input::Alarm(Alarm::Drain) => self.drain_alarm(now, effects),
             Input::Stamp { id, writes } => self.request_stamp(id, writes, effects),

@@ -7,6 +7,22 @@ use nodesync_base::types::{Level, Members, MemoryLimit, NodeId};
 
 use super::progress::Window;
 
+const WINDOW_BYTES: usize = 16 << 20;
+const APPLY_BACKLOG_BYTES: usize = 8 << 20;
+
+/// The [`Settings`] that follow from `maxmemory` and `maxdisk`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BufferBounds {
+    /// See [`Settings::pending_bytes_max`].
+    pub pending_bytes_max: usize,
+    /// See [`Settings::backlog_bytes_max`].
+    pub backlog_bytes_max: usize,
+    /// See [`Settings::is_short_of_addresses`].
+    pub is_short_of_addresses: bool,
+    /// See [`Settings::scale_buffers`].
+    pub is_tiered: bool,
+}
+
 /// A replica's parameters. All members must have the same timeouts, or rank does not decide who
 /// campaigns first.
 #[derive(Clone, Debug)]
@@ -128,7 +144,7 @@ impl Settings {
             disk_timeout: Duration::from_secs(1),
             takeover_delay: 2 * election_timeout,
             takeover_penalty: Duration::from_secs(4),
-            window: Window { messages_max: 256, bytes_max: 16 << 20 },
+            window: Window { messages_max: 256, bytes_max: WINDOW_BYTES },
             pending_bytes_max: 256 << 20,
             memory_max: 0,
             memory_reserve_min: MemoryLimit::RESERVE_MIN,
@@ -151,7 +167,20 @@ impl Settings {
             log_cache_bytes: Settings::LOG_CACHE_BYTES,
             retained_log_max: Some(0),
             fetch_bytes_min: 4 << 20,
-            apply_backlog_bytes: 8 << 20,
+            apply_backlog_bytes: APPLY_BACKLOG_BYTES,
+        }
+    }
+
+    /// Takes the bounds for the present `memory_max`.
+    pub fn bound_buffers(&mut self, bounds: BufferBounds) {
+        self.pending_bytes_max = bounds.pending_bytes_max;
+        self.backlog_bytes_max = bounds.backlog_bytes_max;
+        self.is_short_of_addresses = bounds.is_short_of_addresses;
+        self.window.bytes_max = WINDOW_BYTES;
+        self.apply_backlog_bytes = APPLY_BACKLOG_BYTES;
+        self.log_cache_bytes = Settings::LOG_CACHE_BYTES;
+        if bounds.is_tiered {
+            self.scale_buffers();
         }
     }
 

@@ -191,14 +191,6 @@ impl DataDir {
         dir.join(IDENTITY).exists()
     }
 
-    /// The data of a Redis in `dir`, or beside it: a volume that Redis has used often gets the
-    /// node's directory inside. An AOF comes first, because Redis prefers it too.
-    pub fn redis_data(dir: &Path) -> Option<PathBuf> {
-        let names = ["appendonlydir", "appendonly.aof", "dump.rdb"];
-        let mut paths = dir.ancestors().take(2).flat_map(|dir| names.map(|name| dir.join(name)));
-        paths.find(|path| path.exists())
-    }
-
     /// The members that the cluster was founded with, ascending.
     pub fn founders(&self) -> Vec<NodeId> {
         self.file.founders()

@@ -1,4 +1,5 @@
-//! The waits for an event of the node: WAIT, WAITAOF, CHANGES, MEMBER, MIGRATE, INFO and SENTINEL.
+//! The waits for an event of the node: WAIT, WAITAOF, CHANGES, MEMBER, MIGRATE, SAVE, INFO and
+//! SENTINEL.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +23,9 @@ const MEMBER_RETRIES: u32 = 20;
 /// the backlog has only later ones. So WAITAOF looks again after this time.
 const BACKLOG_PAUSE: Duration = Duration::from_millis(20);
 
+/// The time between two looks at a SAVE.
+const SAVE_PAUSE: Duration = Duration::from_millis(10);
+
 /// The event that a command waits for. Such a command makes no request.
 pub(super) enum AwaitedEvent {
     /// WAIT: enough other nodes hold the writes.
@@ -36,6 +40,8 @@ pub(super) enum AwaitedEvent {
     Members(MemberChange, Now),
     /// MIGRATE: the transfer has ended.
     Migration(Arc<Migration>),
+    /// SAVE: the attempt with this number has ended. With false it has its snapshot.
+    Save(i64, bool),
 }
 
 impl AwaitedEvent {
@@ -57,6 +63,12 @@ impl AwaitedEvent {
             },
             AwaitedEvent::Change(following) => follow(cx, view, following),
             AwaitedEvent::Members(change, deadline) => change_members(cx, view, change, *deadline),
+            AwaitedEvent::Save(number, waits) => {
+                match view.answer(cx.session.profile(), &Question::SaveResult(*number, *waits)) {
+                    Reply::Null => Polled::sleep_until(view.now() + SAVE_PAUSE),
+                    reply => cx.reply(view, reply),
+                }
+            }
             AwaitedEvent::Migration(migration) => match view.migrate(migration) {
                 Some(reply) => cx.reply(view, reply),
                 None => cx.sleep_until_woken(view),

@@ -73,6 +73,7 @@ kinds! {
     libraries: nodesync_base::types::libraries::Libraries, section 50, Marked(0xff);
     policies: nodesync_base::types::EvictionPolicies, section 10, Marked(0xfe);
     catalog: nodesync_search::Catalog, section 13, Delimited(0xfd);
+    declared_policies: nodesync_base::types::DeclaredPolicies, section 23, Delimited(0xfc);
 }
 
 /// One kind of metadata without its type, for the code that treats all kinds alike.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use nodesync_client::Options;
-use nodesync_node::config::{ConnectionArgs, ConnectionInfo};
+use nodesync_node::config::{ConnectionArgs, ConnectionInfo, fractional_seconds};
 
 use crate::tools::bench::command::{CommandTemplate, Piece};
 use crate::tools::bench::keys::{Distribution, NUMBERS_MAX};
@@ -116,11 +116,13 @@ pub struct BenchArgs {
     /// Kill the leader (SIGKILL) this many seconds into the measured time of each run
     #[arg(long, value_name = "SECONDS", conflicts_with_all = ["node", "requests"])]
     #[arg(help_heading = "Temporary cluster")]
+    #[arg(value_parser = fractional_seconds)]
     kill_leader_at: Option<f64>,
 
     /// Restart the killed leader this many seconds into the measured time [default: after it]
     #[arg(long, value_name = "SECONDS", requires = "kill_leader_at")]
     #[arg(help_heading = "Temporary cluster")]
+    #[arg(value_parser = fractional_seconds)]
     return_leader_at: Option<f64>,
 
     /// Number of clients, each with one connection
@@ -164,6 +166,7 @@ pub struct BenchArgs {
 
     /// Measured time of each run, in seconds
     #[arg(long, default_value_t = 10.0, help_heading = "Measurement")]
+    #[arg(value_parser = fractional_seconds)]
     seconds: f64,
 
     /// End each run after this many operations instead
@@ -172,6 +175,7 @@ pub struct BenchArgs {
 
     /// Load before the measured time
     #[arg(long, default_value_t = 1.0, value_name = "SECONDS", help_heading = "Measurement")]
+    #[arg(value_parser = fractional_seconds)]
     warmup: f64,
 
     /// Open loop: operations per second of all clients together

@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::time::Duration;
 
 use clap::ArgAction;
-use nodesync_node::config::{ConnectionArgs, ConnectionInfo};
+use nodesync_node::config::{ConnectionArgs, ConnectionInfo, fractional_seconds};
 
 use super::print::Format;
 
@@ -124,6 +124,7 @@ fn times(text: &str) -> Result<Times, String> {
 }
 
 fn seconds(text: &str) -> Result<Duration, String> {
-    let seconds = text.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    let seconds =
+        fractional_seconds(text).ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
     seconds.ok_or_else(|| "expected a number of seconds, such as 0.5".into())
 }

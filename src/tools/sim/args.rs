@@ -10,6 +10,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::{ArgGroup, ValueEnum};
+use nodesync_node::config::{millis, seconds_up_to};
 use nodesync_sim::{Fault, Feature, Features, Mutant, Options, Scenario, TraceDetail, name_of};
 
 /// Lines of the trace before a violation that are shown without `--trace`.
@@ -61,7 +62,7 @@ pub struct SimArgs {
     seeds: Option<Seeds>,
 
     /// Run fresh seeds for this many seconds, and report their numbers
-    #[arg(long, value_name = "S", value_parser = clap::value_parser!(u64).range(1..=604_800))]
+    #[arg(long, value_name = "S", value_parser = seconds_up_to(604_800))]
     seconds: Option<u64>,
 
     /// Size of the cluster [default: the seed decides: 1, 3, 5 or 7]
@@ -95,11 +96,11 @@ pub struct SimArgs {
     out: Option<PathBuf>,
 
     /// First millisecond of the diagram
-    #[arg(long, value_name = "MS")]
+    #[arg(long, value_name = "MS", value_parser = millis)]
     from: Option<u64>,
 
     /// Last millisecond of the diagram [default: as far as it has room for]
-    #[arg(long, value_name = "MS")]
+    #[arg(long, value_name = "MS", value_parser = millis)]
     to: Option<u64>,
 
     /// Search for a smaller run that breaks the same invariant: fewer features, nodes, kinds of

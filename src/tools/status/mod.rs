@@ -15,7 +15,7 @@ use std::io::{IsTerminal, Write, stdout};
 use std::time::Duration;
 
 use clap::ValueEnum;
-use nodesync_node::config::{ConnectionArgs, ConnectionInfo, NodeList};
+use nodesync_node::config::{ConnectionArgs, ConnectionInfo, NodeList, seconds_up_to};
 
 use crate::tools::exit::{INCONCLUSIVE, IO, ToolError, USAGE, VIOLATION};
 use crate::tools::keyboard::Keyboard;
@@ -59,7 +59,7 @@ pub struct StatusArgs {
     /// Refresh until `q` or Ctrl-C [default: every 2 seconds]
     #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "2")]
     #[arg(require_equals = true)] // an address may follow
-    #[arg(value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    #[arg(value_parser = seconds_up_to(86_400))]
     watch: Option<u64>,
 
     #[command(flatten)]

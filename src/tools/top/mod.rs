@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use nodesync_base::types::size;
-use nodesync_node::config::{ConnectionArgs, ConnectionInfo, NodeList};
+use nodesync_node::config::{ConnectionArgs, ConnectionInfo, NodeList, seconds_up_to};
 use nodesync_node::health::Report;
 
 use crate::tools::exit::{IO, ToolError, USAGE};
@@ -55,7 +55,7 @@ pub struct TopArgs {
 
     /// Seconds between refreshes
     #[arg(short, long, value_name = "SECONDS", default_value_t = 1)]
-    #[arg(value_parser = clap::value_parser!(u64).range(1..=3600))]
+    #[arg(value_parser = seconds_up_to(3600))]
     interval: u64,
 
     /// Exit after this many refreshes [default: at `q` or Ctrl-C]

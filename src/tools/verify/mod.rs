@@ -48,7 +48,7 @@ use std::time::Duration;
 
 use nodesync_base::rng::{Rng, mix};
 use nodesync_client::Options;
-use nodesync_node::config::ConnectionArgs;
+use nodesync_node::config::{ConnectionArgs, seconds_up_to};
 use nodesync_sim::linearizability::{Action, Seen};
 use nodesync_sim::name_of;
 
@@ -99,7 +99,7 @@ pub struct VerifyArgs {
     features: FeatureArgs,
 
     /// Seconds of load
-    #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    #[arg(long, default_value_t = 30, value_parser = seconds_up_to(86_400))]
     seconds: u64,
 
     /// Number of clients; one in four is an eventual session [default: 4 for each node]

@@ -210,7 +210,8 @@ fn a_new_library_takes_neither_indexes_nor_policies_from_the_other_group() {
 #[test]
 fn a_restart_of_the_metadata_group_takes_neither_indexes_nor_policies_from_the_other_group() {
     let _shared = shared();
-    let mut groups = Groups::start([1, 1], &[]);
+    // From level 10 on each node declares its policy, which leaves further copies.
+    let mut groups = Groups::start([1, 1], &["--feature-level", "9"]);
     let mut second = create_index_and_policy(&groups);
     // A loss lasts only milliseconds, but its repair leaves another copy in the log.
     let logged_copies = |node: &Node| -> usize {

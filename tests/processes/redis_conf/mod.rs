@@ -2,7 +2,13 @@
 //!
 //! Each start names a port. `src/node/config/redis/tests.rs` checks the default without a node.
 
+mod beside_data;
 mod data;
+mod directives;
+mod edits;
+mod every_setting;
+mod image;
+mod save;
 mod stock;
 
 use std::fs;
@@ -12,10 +18,11 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 
+use nodesync::health::{Report, conditions};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::common::client::{Resp, ask};
-use crate::common::cluster::{Cluster, KillOnDrop, run_to_end};
+use crate::common::cluster::{Cluster, KillOnDrop, Node, run_to_end};
 use crate::common::tool::{command, output_of, result_of};
 use crate::common::{SOON, eventually, shared};
 
@@ -32,6 +39,34 @@ fn start(cluster: &mut Cluster, text: &str) -> Resp {
     cluster.nodes[0].start_by(command);
     cluster.nodes[0].wait_until_ready();
     cluster.nodes[0].resp()
+}
+
+fn restart(cluster: &mut Cluster, text: &str) -> Resp {
+    cluster.nodes[0].kill();
+    start(cluster, text)
+}
+
+/// An RDB file in which `counter` is 100.
+const DUMP: &[u8] = b"REDIS0009\xfe\0\0\x07counter\x03100\xff\0\0\0\0\0\0\0\0";
+
+/// The health conditions of a node, one on each line and after its kind.
+fn health(client: &mut Resp) -> String {
+    let all = conditions(&Report::parse(&ask(client, "INFO").text()));
+    all.iter().map(|it| format!("{}: {it}\n", it.kind.as_str())).collect()
+}
+
+/// Waits for a condition with all these parts.
+#[track_caller]
+fn await_condition(node: &Node, parts: &[&str]) {
+    let has_all = |line: &str| parts.iter().all(|part| line.contains(part));
+    eventually(&parts.join(" "), SOON, || {
+        health(&mut node.resp()).lines().any(has_all).then_some(())
+    });
+}
+
+#[track_caller]
+fn await_end_of(node: &Node, kind: &str) {
+    eventually(kind, SOON, || (!health(&mut node.resp()).contains(kind)).then_some(()));
 }
 
 /// The exit code and the standard error of a command.

@@ -11,9 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{RuleError, Users, is_user_name, split_rules};
 use crate::codec::{ByteForm, byte_form, owned_form};
-
-/// The most records of files that a cluster keeps.
-const RECORDS_MAX: usize = 4096;
+use crate::types::declarations::Declaration;
 
 /// The node in the record of an announced file, which is on no disk yet.
 const NO_NODE: u64 = 0;
@@ -39,20 +37,10 @@ pub enum AclFileUse {
     Announce,
 }
 
-/// A node has presented a file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct FileRecord {
-    /// The incarnation of its data directory. Ids may repeat among groups.
-    node: u64,
-    digest: u64,
-    was_loaded: bool,
-}
-
 byte_form!(struct AclFile { rules });
 owned_form!(AclFile);
 byte_form!(enum AclFileUse { 0 Start, 1 Load, 2 Save, 3 Announce });
 owned_form!(AclFileUse);
-byte_form!(struct FileRecord { node, digest, was_loaded });
 
 impl AclFile {
     /// Identifies the users, whatever the comments and the order of their lines are.
@@ -64,16 +52,12 @@ impl AclFile {
 impl Users {
     /// The digest of the latest file that this node has presented.
     pub fn file_of(&self, node: u64) -> Option<u64> {
-        self.files.iter().rfind(|it| it.node == node).map(|it| it.digest)
+        self.files.latest_of(node)
     }
 
     /// True if a start of this node would load the file with this digest.
     pub fn is_news(&self, node: u64, digest: u64) -> bool {
-        // If the file was loaded since this node's last one, the node only follows the others. An
-        // earlier load does not count: then the operator has gone back to that file.
-        let mut since = self.files.iter().rev().take_while(|it| it.node != node);
-        let follows = since.any(|it| it.was_loaded && it.digest == digest);
-        !follows && self.file_of(node) != Some(digest)
+        self.files.is_news(node, digest)
     }
 
     /// True if loading this file would change a user.
@@ -113,7 +97,7 @@ impl Users {
             AclFileUse::Save => !self.differ_from(file),
             AclFileUse::Announce => {
                 if !self.differ_from(file) {
-                    self.remember(FileRecord { node: NO_NODE, digest, was_loaded: true });
+                    self.files.remember(Declaration { node: NO_NODE, digest, was_loaded: true });
                 }
                 return Ok(false);
             }
@@ -121,20 +105,8 @@ impl Users {
         if was_loaded && usage != AclFileUse::Save {
             *self = self.replaced_by(file)?;
         }
-        self.remember(FileRecord { node, digest, was_loaded });
+        self.files.remember(Declaration { node, digest, was_loaded });
         Ok(was_loaded)
-    }
-
-    fn remember(&mut self, record: FileRecord) {
-        let files = &mut self.files;
-        files.retain(|it| it.node != record.node || it.was_loaded && *it != record);
-        files.push(record);
-        if files.len() > RECORDS_MAX {
-            // Without its latest record, a node's unchanged file could pass for news.
-            let latest: BTreeMap<u64, usize> = files.iter().map(|it| it.node).zip(0..).collect();
-            let superseded = (0..files.len()).find(|at| latest[&files[*at].node] != *at);
-            files.remove(superseded.unwrap_or(0));
-        }
     }
 
     fn replaced_by(&self, file: &AclFile) -> Result<Users, RuleError> {
@@ -186,17 +158,6 @@ mod tests {
             assert_eq!(Users::from_bytes(&users.to_bytes()).unwrap(), users, "{case}");
         }
         let older = users.downgraded(Level::SEARCH).unwrap();
-        assert_eq!(older, Users { files: Vec::new(), ..users });
-    }
-
-    #[test]
-    fn many_loads_do_not_displace_the_file_of_a_quiet_node() {
-        let mut users = Users::default();
-        users.take_file(1, &file("old"), Start).unwrap();
-        for digest in 0..RECORDS_MAX as u64 + 3 {
-            users.remember(FileRecord { node: 2, digest, was_loaded: true });
-        }
-        assert_eq!(users.files.len(), RECORDS_MAX);
-        assert_eq!(users.take_file(1, &file("old"), Start), Ok(false));
+        assert_eq!(older, Users { files: Default::default(), ..users });
     }
 }

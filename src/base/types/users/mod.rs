@@ -23,11 +23,11 @@ use std::sync::{Arc, LazyLock};
 use bytes::BufMut;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::declarations::Declarations;
 use super::patterns::Patterns;
 use super::{Database, Index, Level, Metadata, Replicated};
 use crate::codec::{ByteForm, Malformed, Reader, put_bytes};
 
-use file::FileRecord;
 pub use file::{AclFile, AclFileUse};
 pub use rules::{
     RuleError, hashed_rule, is_removal_at_node, is_user_name, removal_at_node, rule_level,
@@ -223,7 +223,7 @@ pub struct Users {
     /// The lives that users have had.
     lives: u64,
     /// The ACL files that nodes have presented, the latest last.
-    files: Vec<FileRecord>,
+    files: Declarations,
 }
 
 impl Users {
@@ -307,7 +307,7 @@ impl Users {
             return None;
         }
         let mut users = self.clone();
-        users.files.clear();
+        users.files = Declarations::default();
         for user in users.list.values_mut().filter(|user| user.has_database_rules()) {
             for grants in &mut Arc::make_mut(user).grants {
                 if grants.databases.is_some() {
@@ -385,7 +385,7 @@ impl ByteForm for Users {
             }
             list.insert(name.into(), Arc::new(user));
         }
-        let files: Vec<FileRecord> = if has_files { ByteForm::take(reader)? } else { Vec::new() };
+        let files = if has_files { ByteForm::take(reader)? } else { Declarations::default() };
         if has_files && files.is_empty() {
             return Err(Malformed("files of users"));
         }

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::translation::Translation;
+use crate::config::environment::REDIS_IMAGE;
 use crate::config::values::Switch;
 use crate::config::{DATA_DIRS, NodeArgs};
 
@@ -30,31 +31,47 @@ pub fn other_ports(dir: &Path) -> Option<String> {
     Some(format!("{} is new: {} has the data of another port", dir.display(), other.display()))
 }
 
-/// The file that Redis would load from the first of `dirs` that has one.
-///
-/// # Errors
-/// A warning: there is only a file that Redis would pass over.
-pub fn redis_data(
-    translation: &Translation<'_>,
-    dirs: &[&Path],
-) -> Result<Option<PathBuf>, String> {
-    let name = |directive, default| translation.value(directive).unwrap_or(default);
-    let aof = name("appendfilename", "appendonly.aof");
-    let manifest = format!("{}/{aof}.manifest", name("appenddirname", "appendonlydir"));
-    let find = |names: &[&str]| {
-        let mut paths = dirs.iter().flat_map(|dir| names.iter().map(move |name| dir.join(name)));
-        // A file in a directory that is closed to this user must fail the load.
-        paths.find(|path| path.try_exists().unwrap_or(true))
-    };
-    // Before version 7, an AOF was a single file.
-    let (aof, rdb) = (find(&[&manifest, aof]), find(&[name("dbfilename", "dump.rdb")]));
-    let (loaded, other) = if translation.is("appendonly", "yes") { (aof, rdb) } else { (rdb, aof) };
-    match (loaded, other) {
-        (None, Some(other)) => Err(format!(
-            "{} is not loaded, because `appendonly` chooses the other format, as in Redis: \
-             `nodesync import` adds its keys",
-            other.display()
-        )),
-        (loaded, _) => Ok(loaded),
+/// True in the container image that replaces Redis's.
+pub fn is_in_image() -> bool {
+    std::env::var_os(REDIS_IMAGE).is_some_and(|value| value == "yes")
+}
+
+/// The files of the Redis that these directives describe.
+pub struct RedisFiles {
+    /// The data that it would load.
+    pub loaded: Option<PathBuf>,
+    /// The data in the other format.
+    pub other: Option<PathBuf>,
+    /// Its RDB file, which need not exist.
+    pub dump: PathBuf,
+    /// Its `cluster-config-file`.
+    pub cluster: Option<PathBuf>,
+}
+
+impl RedisFiles {
+    /// Takes each file from the first of `dirs` that has it.
+    pub fn find(translation: &Translation<'_>, dirs: &[&Path]) -> RedisFiles {
+        let name = |directive, default| translation.value(directive).unwrap_or(default);
+        let (aof, dump) =
+            (name("appendfilename", "appendonly.aof"), name("dbfilename", "dump.rdb"));
+        let manifest = format!("{}/{aof}.manifest", name("appenddirname", "appendonlydir"));
+        let find = |names: &[&str]| {
+            let mut paths =
+                dirs.iter().flat_map(|dir| names.iter().map(move |name| dir.join(name)));
+            // A file in a directory that is closed to this user must fail the load.
+            paths.find(|path| path.try_exists().unwrap_or(true))
+        };
+        // Before version 7, an AOF was a single file.
+        let (aof, rdb) = (find(&[&manifest, aof]), find(&[dump]));
+        let dump =
+            rdb.clone().unwrap_or_else(|| dirs.last().expect("there is a directory").join(dump));
+        let (loaded, other) =
+            if translation.is("appendonly", "yes") { (aof, rdb) } else { (rdb, aof) };
+        RedisFiles {
+            loaded,
+            other,
+            dump,
+            cluster: find(&[name("cluster-config-file", "nodes.conf")]),
+        }
     }
 }

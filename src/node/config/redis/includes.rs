@@ -8,7 +8,7 @@ use nodesync_base::types::glob::Glob;
 use super::syntax::{Directive, lines};
 
 /// The most bytes of all files together. A stock file has about 100 KB.
-const BYTES_MAX: u64 = 4 << 20;
+pub const BYTES_MAX: u64 = 4 << 20;
 
 /// The most files. Some may be empty, or be included many times.
 const FILES_MAX: usize = 256;
@@ -23,7 +23,8 @@ pub struct Reader {
     /// The files that are being read, the outermost first.
     open: Vec<PathBuf>,
     bytes: u64,
-    files: usize,
+    /// All files that were read.
+    pub files: Vec<PathBuf>,
 }
 
 impl Reader {
@@ -40,8 +41,9 @@ impl Reader {
         if self.open.contains(&canonical) {
             return Err(format!("{name} includes itself"));
         }
-        (self.bytes, self.files) = (self.bytes.saturating_add(metadata.len()), self.files + 1);
-        if self.bytes > BYTES_MAX || self.files > FILES_MAX {
+        self.bytes = self.bytes.saturating_add(metadata.len());
+        self.files.push(file.to_owned());
+        if self.bytes > BYTES_MAX || self.files.len() > FILES_MAX {
             let megabytes = BYTES_MAX >> 20;
             return Err(format!("{name}: the limit is {megabytes} MB in {FILES_MAX} files"));
         }

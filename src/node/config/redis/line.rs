@@ -1,7 +1,7 @@
 //! Joins the translated directives with the node's other sources of settings.
 
 use std::ffi::OsString;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use clap::builder::Resettable;
 use clap::error::ErrorKind;
@@ -15,9 +15,10 @@ use crate::config::access::without_secrets;
 use crate::config::file::{self, Completed, add_file, is_overruled, settings};
 use crate::config::mistakes::explained;
 use crate::config::problems::Problems;
+use crate::config::values::Switch;
 
 /// The origin of a setting that no directive names.
-const DEFAULT: &str = "as in Redis";
+pub const DEFAULT_ORIGIN: &str = "as in Redis";
 
 /// Replaces a missing port for the further checks. With port 0, a node accepts any directory's id.
 const ANY_PORT: &str = "0";
@@ -68,6 +69,9 @@ impl Line {
         line.may_have_lost_port |= line.problems.0.len() > known_problems;
         line.drop_refused();
         let overruled = line.add(from_files);
+        if let Some(limit) = translation.script_time_limit() {
+            line.add_unless_set(&[("script-time-limit", &limit.to_string())]);
+        }
         line.completed.notes = [translation.notes(), overruled].concat();
         line.drop_refused();
         line
@@ -156,7 +160,8 @@ impl Line {
     }
 
     fn add_unless_set(&mut self, flags: &[(&str, &str)]) {
-        let added = flags.iter().map(|&(name, value)| (name, vec![value.into()], DEFAULT.into()));
+        let added =
+            flags.iter().map(|&(name, value)| (name, vec![value.into()], DEFAULT_ORIGIN.into()));
         self.add(added.collect());
     }
 
@@ -175,6 +180,9 @@ impl Line {
     /// Adds Redis's port and addresses, and a data directory inside of its working directory.
     pub fn add_defaults(&mut self, translation: &Translation<'_>) {
         self.add_unless_set(&defaults::FLAGS);
+        if defaults::is_in_image() {
+            self.add_image_defaults();
+        }
         let Some(args) = self.args() else { return };
         if defaults::serves_others(&args) {
             self.add_unless_set(&defaults::ALL_ADDRESSES);
@@ -194,16 +202,39 @@ impl Line {
         }
     }
 
-    /// Names the data that Redis would load.
+    /// Redis's image serves other containers without a password. A peer could replace all data and
+    /// users, so a node then accepts none.
+    fn add_image_defaults(&mut self) {
+        self.add_unless_set(&[("protected-mode", "no")]);
+        let Some(args) = self.args().filter(|args| !args.has_password()) else { return };
+        let mut note =
+            String::from("There is no `requirepass`: all who reach the port may connect");
+        if args.peer_secrets.peer_secret_file.is_none() {
+            self.add_unless_set(&[("accept-peers", "no")]);
+            note += ", and this node accepts no peers";
+        }
+        self.completed.notes.push(note);
+    }
+
+    /// Names the data that Redis would load, and the file that it would save.
     pub fn add_data(&mut self, translation: &Translation<'_>, stands_in: bool) {
+        let args = self.args();
         // A volume that Redis has used often becomes the node's directory.
-        let own = self.args().and_then(|args| args.dir);
+        let own = args.as_ref().and_then(|args| args.dir.as_deref());
         let working = (stands_in || own.is_none()).then_some(&*translation.dir);
-        let dirs: Vec<&Path> = own.as_deref().into_iter().chain(working).collect();
-        match defaults::redis_data(translation, &dirs) {
-            Ok(Some(file)) => self.add_unless_set(&[("preload", &file.to_string_lossy())]),
-            Ok(None) => {}
-            Err(warning) => self.completed.notes.push(warning),
+        let dirs: Vec<&Path> = own.into_iter().chain(working).collect();
+        let files = defaults::RedisFiles::find(translation, &dirs);
+        match &files.loaded {
+            Some(file) => self.add_unless_set(&[("preload", &file.to_string_lossy())]),
+            None => self.completed.seen.passed_over = files.other.clone(),
+        }
+        let has_data = files.loaded.is_some() || files.other.is_some();
+        if stands_in || has_data || translation.value("dbfilename").is_some() {
+            let dump = files.dump.to_string_lossy();
+            self.add_unless_set(&[("dump-file", &dump), ("aof-load-truncated", "yes")]);
+        }
+        if args.is_some_and(|args| args.cluster_enabled == Switch::Yes) {
+            self.completed.seen.cluster_file = files.cluster;
         }
     }
 
@@ -233,8 +264,11 @@ impl Line {
         let has_secret = args.has_password() || args.peer_secrets.peer_secret_file.is_some();
         let is_local =
             args.bind.is_loopback() && args.bind_also.iter().all(|it| it.ip.is_loopback());
+        let is_single = [args.further.tcp, args.further.accept_peers].contains(&Switch::No);
         let users = ["acl-user", "aclfile"].iter().find_map(|it| translation.settings.get(*it));
-        if let Some(Setting { origin, .. }) = users.filter(|_| !has_secret && !is_local) {
+        if let Some(Setting { origin, .. }) =
+            users.filter(|_| !has_secret && !is_local && !is_single)
+        {
             self.problems.add(format!(
                 "{origin}: users restrict only clients, and any host could connect as a peer: add \
                  `requirepass` or `peer-secret-file`"
@@ -247,7 +281,8 @@ impl Line {
     }
 
     /// The whole line, or all problems.
-    pub fn finish(self) -> Result<Completed, String> {
+    pub fn finish(mut self, files: Vec<PathBuf>) -> Result<Completed, String> {
+        self.completed.seen.configuration = files;
         self.problems.into_result(self.completed)
     }
 }

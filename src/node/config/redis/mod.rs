@@ -3,7 +3,7 @@
 //! | file | content |
 //! |---|---|
 //! | `syntax` | lines and flags to directives |
-//! | `includes` | the files |
+//! | `includes`, `input` | the files, and standard input |
 //! | `translation` | directives to the flags of a node, by the table in `../directives.rs` |
 //! | `defaults` | Redis's port, addresses and data |
 //! | `line` | all sources of settings as one command line |
@@ -15,6 +15,7 @@
 
 mod defaults;
 mod includes;
+mod input;
 mod line;
 mod refused;
 mod syntax;
@@ -32,6 +33,8 @@ use super::file::{self, Completed, complete, settings};
 use super::place::is_file;
 use super::values::BindAddress;
 use includes::Reader;
+pub use input::standard_input;
+pub use line::DEFAULT_ORIGIN;
 use line::{Line, StartCheck};
 use syntax::{Directive, flag, flag_name, flags, lines};
 use translation::Translation;
@@ -57,17 +60,24 @@ pub fn complete_redis<T>(
     // The tools start nodes by their own program, whatever its name, and with the port first.
     let is_redis_server = is_redis_server && first.parse::<u16>().is_err();
     let has_file = names_file(&first, is_redis_server);
-    let stands_in = is_redis_server || has_file;
-    if stands_in && [words.first(), words.last()].contains(&Some(&OsString::from("-"))) {
-        return Err("a node reads no settings from standard input: name a file".into());
-    }
-    let (theirs, own) = split(command, &words[usize::from(has_file)..], stands_in);
+    let stands_in = is_redis_server || has_file || first == "-";
+    // As in Redis, a dash is the first or the last word. It may also be the value of `--audit-log`.
+    let (rest, has_input) = match &words[usize::from(has_file)..] {
+        rest @ [.., flag, _] if flag == "--audit-log" && rest[0] != "-" => (rest, false),
+        [dash, rest @ ..] | [rest @ .., dash] if stands_in && dash == "-" => (rest, true),
+        rest => (rest, false),
+    };
+    let (theirs, own) = split(command, rest, stands_in);
     if theirs.is_empty() && !stands_in {
         return complete(command, &own);
     }
     let mut reader = Reader::default();
     if has_file && let Err(problem) = reader.read(Path::new(&words[0])) {
         reader.problems.push(problem);
+    }
+    if has_input {
+        let lines = lines(Path::new("standard input"), input::read()?.into_bytes());
+        lines.into_iter().for_each(|line| reader.add(line));
     }
     theirs.into_iter().for_each(|words| reader.add(flag(words)));
     let mut translation = Translation::new(command, &reader.directives);
@@ -78,7 +88,7 @@ pub fn complete_redis<T>(
     }
     line.add_data(&translation, stands_in);
     line.check(&translation, check_start);
-    line.finish()
+    line.finish(reader.files)
 }
 
 /// For the fuzzer: the flags for the text of one redis.conf, without its includes.
@@ -124,6 +134,8 @@ fn split<'a>(
         Some(_) if stands_in => true,
         Some("bind") if flag.get(2).is_some_and(is_address) => true,
         Some("bind") if flag.get(1).is_some_and(is_list) => true,
+        Some("rename-command") if flag.len() > 2 => true,
+        Some("aof-load-truncated" | "tls-protocols") => true,
         Some("latency-tracking-info-percentiles") if has_theirs => true,
         // "--requirepass a --save 1 1" in one word must not become a long password.
         Some(_) if syntax::flag(&flag[..1]).is_ok_and(|it| it.values.len() > 1) => true,

@@ -5,7 +5,9 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use nodesync_client::tls::as_utf8;
-use nodesync_protocol::split_words;
+use nodesync_protocol::{parse_bytes, split_words};
+
+use crate::config::values::millis;
 
 /// The place of a directive.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,6 +43,13 @@ impl Directive {
             [] => Err("the value is missing".into()),
             _ => Err("it takes one value: quote blanks, and give a comment its own line".into()),
         }
+    }
+
+    /// That value, or a size or time whose unit is a word of its own, such as `7 days`.
+    pub fn quantity(&self) -> Result<String, String> {
+        let text = self.values.join(" ");
+        let is_quantity = parse_bytes(&text).is_some() || millis(&text).is_ok();
+        if is_quantity { Ok(text) } else { self.value().map(String::from) }
     }
 
     /// A message about this directive. It does not quote the values, which may be secrets.

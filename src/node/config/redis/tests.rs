@@ -44,6 +44,12 @@ fn directives_become_settings() {
         ("dir /\nport 7", "dir", "/nodesync-data/7"),
         ("cluster-announce-port 7\ncluster-announce-ip ::1", "advertise", "[::1]:7"),
         ("election-timeout 1s", "election-timeout", "1000"),
+        ("keep-flushed 7 days", "keep-flushed", "604800"),
+        ("maxmemory 512Mi", "maxmemory", "536870912"),
+        ("timeout 5m", "timeout", "300"),
+        ("lua-time-limit 60000", "script-time-limit", "60000"),
+        ("script-time-limit 7\nlua-time-limit 60000", "script-time-limit", "7"),
+        ("dir /\ndbfilename my.rdb", "dbfilename", "../../my.rdb"),
         ("", "bind", "127.0.0.1"),
         ("requirepass \"\"", "bind", "127.0.0.1"),
         ("requirepass x", "bind", "0.0.0.0 -::"),
@@ -79,7 +85,6 @@ fn only_the_name_or_a_file_changes_the_meaning_of_the_nodes_own_flags() {
         assert!(notes[0].ends_with("restart: save"), "{notes:?}");
     }
     assert_eq!(configured(&[], true).unwrap().0.port, 6379);
-    assert!(configured(&["-"], true).unwrap_err().contains("standard input"));
     let error = configured(&["7", "--save", "", "h:8"], false).unwrap_err();
     assert!(error.contains("the peers before the flags"), "{error}");
 }
@@ -94,16 +99,15 @@ fn all_problems_are_reported_at_once_and_without_secrets() {
         ("maxclients many", "maxclients: expected a whole number"),
         ("daemonize maybe", "daemonize: expected yes or no"),
         ("appendonly ja", "appendonly: expected yes or no"),
-        ("rename-command CONFIG hunter2", "rename-command: remove it: deny"),
+        ("rename-command CONFIK hunter2", "rename-command: there is no such command"),
         ("replicaof 10.0.0.1 7000", "replicaof: remove it"),
         ("min-replicas-to-write 1", "min-replicas-to-write: remove it"),
-        ("tls-protocols TLSv1.3", "tls-protocols: remove it"),
+        ("tls-protocols TLSv1.1", "tls-protocols: expected"),
         ("tls-key-file-pass hunter2", "tls-key-file-pass: remove it"),
         ("loadmodule /auth.so", "loadmodule: a node takes no other"),
         ("ts-retention-policy 5", "ts-retention-policy: remove it"),
         ("user a >hunter2 '~a +@all'", "user: the name and each rule"),
         ("user b on hunter2", "user: rule 2: Syntax error"),
-        ("port 0", "port: a node always listens"),
         ("bind ::*", "bind: by itself"),
         ("include /no/such.conf", "include: cannot read /no/such.conf"),
         ("dir /no/such", "dir: /no/such: "),
@@ -115,6 +119,9 @@ fn all_problems_are_reported_at_once_and_without_secrets() {
     }
     assert!(error.contains("--databases must") && !error.contains("hunter"), "{error}");
     for (text, problem) in [
+        ("port 0", "needs a `unixsocket`"),
+        ("port 0\nunixsocket s\npeers h:1", "only a single node"),
+        ("rename-command GET set", "belongs to another command"),
         ("tls-port 7", "a node has one port"),
         ("bind 127.0.0.1 -10.0.0.9", "without a password"),
         ("protected-mode no\nuser default on >x", "as a peer"),

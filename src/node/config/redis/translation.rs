@@ -4,19 +4,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::path::PathBuf;
 
-use clap::{Arg, ArgAction, Command};
+use clap::{Arg, Command};
 use nodesync_base::types::{hashed_rule, join_host_port};
-use nodesync_protocol::{check_acl_line, parse_bytes};
+use nodesync_protocol::{check_acl_line, parse_bytes, parse_renames};
 
 use super::syntax::{Directive, Origin};
 use crate::config::directives::{self, Rule, rule};
 use crate::config::file::{self, settings};
 use crate::config::mistakes::number_mistake;
 use crate::config::names::{foreign, nearest};
+use crate::config::place::is_list;
 use crate::config::values::BindAddress;
 
 /// Each line with one of these directives counts. Of the others only the last line does.
-const REPEATED: [&str; 4] = ["dir", "loadmodule", "rename-command", "user"];
+const REPEATED: [&str; 3] = ["dir", "loadmodule", "user"];
+
+/// Redis's two names for the time after which a script counts as busy.
+const SCRIPT_TIMES: [&str; 2] = ["busy-reply-threshold", "lua-time-limit"];
+
+/// The default of that time and of `script-time-limit`, in milliseconds.
+const SCRIPT_MILLIS: u64 = 5000;
 
 /// The unnecessary directives that take several values, beside `save`.
 const LISTS: [&str; 6] = [
@@ -54,6 +61,8 @@ pub struct Translation<'a> {
     pub problems: Vec<String>,
     /// The names of the unnecessary directives, by reason.
     unnecessary: BTreeMap<&'static str, BTreeSet<String>>,
+    /// A sentence for each directive that has another effect than in Redis.
+    differences: Vec<String>,
     /// The last directive of each name.
     last: BTreeMap<&'a str, &'a Directive>,
     node: &'a Command,
@@ -68,6 +77,7 @@ impl<'a> Translation<'a> {
             dir: dirs.collect(),
             problems: Vec::new(),
             unnecessary: BTreeMap::new(),
+            differences: Vec::new(),
             last: directives.iter().map(|directive| (&*directive.name, directive)).collect(),
             node,
         };
@@ -75,7 +85,7 @@ impl<'a> Translation<'a> {
             let name = &*directive.name;
             let arg = translation.arg(name);
             let is_repeated = REPEATED.contains(&name)
-                || arg.is_some_and(is_repeatable)
+                || arg.is_some_and(is_list)
                 || matches!(rule(name), Some(Rule::Unnecessary(_)));
             if !is_repeated && !std::ptr::eq(translation.last[name], directive) {
                 continue;
@@ -104,13 +114,22 @@ impl<'a> Translation<'a> {
         self.value(name).is_some_and(|own| own.eq_ignore_ascii_case(value))
     }
 
-    /// One sentence for all directives that are unnecessary for the same reason.
+    /// One sentence for all directives that are unnecessary for the same reason, and the
+    /// differences.
     pub fn notes(&self) -> Vec<String> {
         let note = |(reason, names): (&&str, &BTreeSet<String>)| {
             let names: Vec<&str> = names.iter().map(String::as_str).collect();
             format!("Unnecessary, because {reason}: {}", names.join(", "))
         };
-        self.unnecessary.iter().map(note).collect()
+        self.unnecessary.iter().map(note).chain(self.differences.clone()).collect()
+    }
+
+    /// The `script-time-limit` for a file that expects longer scripts. Redis lets a busy script run
+    /// on, so a shorter time must not end one.
+    pub fn script_time_limit(&self) -> Option<u64> {
+        let times = SCRIPT_TIMES.iter().filter_map(|name| self.value(name)?.parse::<u64>().ok());
+        let millis = times.map(|millis| if millis == 0 { u64::MAX } else { millis }).max()?;
+        (millis > SCRIPT_MILLIS).then_some(millis.min(i32::MAX as u64))
     }
 
     fn arg(&self, flag: &str) -> Option<&'a Arg> {
@@ -123,7 +142,7 @@ impl<'a> Translation<'a> {
             None => self.same_name(directive),
             Some(Rule::Special(text)) => self.special(directive, text),
             Some(Rule::Flag(flag)) => self.set(directive, flag, directive.value()?),
-            Some(Rule::Size(flag)) => match parse_bytes(directive.value()?) {
+            Some(Rule::Size(flag)) => match parse_bytes(&directive.quantity()?) {
                 Some(bytes) => self.set(directive, flag, &bytes.to_string()),
                 None => Err("expected a size such as 100mb or 2gb".into()),
             },
@@ -151,7 +170,14 @@ impl<'a> Translation<'a> {
         let Directive { name, values, origin } = directive;
         match &**name {
             "bind" => return self.bind(directive),
-            "latency-tracking-info-percentiles" | "peers" => {
+            "tls-protocols" if values.concat().is_empty() => return Ok(()),
+            "rename-command" if values.len() > 2 => return Err("it takes two names".into()),
+            "rename-command" => {
+                let line = values.join(" ");
+                parse_renames(std::slice::from_ref(&line))?;
+                return self.set(directive, name, &line);
+            }
+            "latency-tracking-info-percentiles" | "peers" | "tls-protocols" => {
                 return self.set(directive, name, &values.join(" "));
             }
             "bind-also" => {
@@ -160,14 +186,13 @@ impl<'a> Translation<'a> {
             }
             _ => {}
         }
-        let value = directive.value()?;
+        let is_secret = self.arg(name).is_some_and(Arg::is_hide_env_values_set);
+        let value = &*if is_secret { directive.value()?.into() } else { directive.quantity()? };
         match &**name {
             // The data directory also depends on the port: see `defaults.rs`.
             "dir" => Ok(()),
             "port" if self.port("port").is_none() && self.port("tls-port").is_some() => Ok(()),
-            "port" if self.port("port").is_none() => {
-                Err("a node always listens on TCP: name a port, and set `requirepass`".into())
-            }
+            "port" if self.port("port").is_none() => self.set(directive, "tcp", "no"),
             // On the command line an empty password is most likely a variable that was not set.
             "requirepass" if value.is_empty() && *origin != Origin::CommandLine => Ok(()),
             "log-format" if self.is(name, "legacy") => self.set(directive, name, "tagged"),
@@ -188,6 +213,12 @@ impl<'a> Translation<'a> {
                 self.skip(directive, how)
             }
             "supervised" => Err("expected no, auto or systemd".into()),
+            "replica-priority" | "slave-priority" if self.is(name, "100") => Ok(()),
+            _ if name.ends_with("-priority") || SCRIPT_TIMES.contains(&name) => {
+                directive.value()?;
+                self.differences.push(directive.problem(&format!("unlike in Redis, {how}")));
+                Ok(())
+            }
             "tls-cluster" if self.is(name, "no") => Ok(()),
             "tls-cluster" => self.set(directive, "tls-peers", directive.value()?),
             "tls-port" => self.tls_port(directive),
@@ -256,7 +287,7 @@ impl<'a> Translation<'a> {
 
     fn set(&mut self, directive: &Directive, flag: &str, value: &str) -> Result<(), String> {
         let arg = self.arg(flag).expect("a rule names a flag of the node");
-        let former = self.settings.remove(flag).filter(|_| is_repeatable(arg));
+        let former = self.settings.remove(flag).filter(|_| is_list(arg));
         // Redis writes an empty login for none.
         if value.is_empty() && ["masterauth", "masteruser"].contains(&flag) {
             return Ok(());
@@ -267,10 +298,6 @@ impl<'a> Translation<'a> {
         self.settings.insert(flag.into(), Setting { values, origin: directive.origin.clone() });
         Ok(())
     }
-}
-
-fn is_repeatable(arg: &Arg) -> bool {
-    matches!(arg.get_action(), ArgAction::Append)
 }
 
 /// Returns `value` if the flag takes it. A whole command line reports only its first mistake.

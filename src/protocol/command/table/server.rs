@@ -19,7 +19,7 @@ pub static SERVER: &[CommandSpec] = &[
     spec("bgrewriteaof", 1, "admin noscript", NO_KEY, Session(admin::bgrewriteaof), "server",
         "Lets this node write a snapshot, which shortens its log."),
     spec("bgsave", -1, "admin noscript", NO_KEY, Session(admin::bgsave), "server",
-        "Has no effect: writes go to the log on disk as they come.").syntax("[SCHEDULE]"),
+        "Begins to write the RDB file of --dump-file, if there is one.").syntax("[SCHEDULE]"),
     spec("command", -1, "loading stale", NO_KEY, Catalog(cat::command), "server",
         "Returns detailed information about all commands.").categories("@connection"),
     spec("commandlog", -2, "", NO_KEY, Catalog(cat::help), "server",
@@ -37,7 +37,7 @@ pub static SERVER: &[CommandSpec] = &[
         "Returns information and statistics about the node.").categories("@dangerous")
         .syntax("[section...]"),
     spec("lastsave", 1, LOCAL, NO_KEY, Session(admin::lastsave), "server",
-        "Returns the present time: writes go to the log on disk as they come.")
+        "Returns the time of the last SAVE, or the present time without --dump-file.")
         .categories("@admin @dangerous"),
     spec("latency", -2, "", NO_KEY, Catalog(cat::help), "server",
         "Groups the commands about the time that commands take."),
@@ -56,7 +56,7 @@ pub static SERVER: &[CommandSpec] = &[
     spec("role", 1, "noscript loading stale fast", NO_KEY, Session(con::role), "server",
         "Returns the replication role.").categories("@admin @dangerous"),
     spec("save", 1, "admin noscript no_multi", NO_KEY, Session(admin::save), "server",
-        "Has no effect: writes go to the log on disk as they come."),
+        "Writes the RDB file of --dump-file, if there is one."),
     spec("shutdown", -1, "admin noscript loading stale no_multi allow_busy", NO_KEY,
         Session(admin::shutdown), "server", "Shuts this node down cleanly.")
         .syntax("[NOSAVE|SAVE] [NOW] [FORCE] [ABORT]"),

@@ -7,6 +7,7 @@
 //! | `keys` | what happens to keys while their transaction is in doubt |
 //! | `failures` | deaths, outages, lost replies and restores |
 //! | `acl_files` | nodes that start with differing ACL files |
+//! | `policy_edits` | nodes that start with differing eviction policies |
 //! | `cutoffs` | older and newer documents at groups whose clocks differ |
 //! | `lexicon` | synonyms, dictionaries and FT.ADD at groups that lag |
 //! | `moves` | slots that move although nodes or readers are slow |
@@ -32,6 +33,7 @@ mod keys;
 mod lexicon;
 mod moves;
 mod pipelines;
+mod policy_edits;
 mod removals;
 mod restores;
 mod search;
@@ -90,6 +92,7 @@ impl Federation {
             Scenario::Lexicon => self.share_the_lexicon(),
             Scenario::Tenants => self.keep_tenants_apart(),
             Scenario::AclFiles => self.start_with_acl_files(),
+            Scenario::PolicyEdits => self.edit_policies(),
             Scenario::Deaths => self.kill_at_each_step(),
             Scenario::DeciderDown => self.take_quorum_of_decider(),
             Scenario::HotKey => self.compete_for_hot_key(),

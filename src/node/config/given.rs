@@ -1,0 +1,54 @@
+//! The settings as the operator has written them. `sources.rs` collects them.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::fmt;
+use std::path::PathBuf;
+
+/// The value that the operator has given a setting.
+#[derive(Clone)]
+pub(crate) struct Given {
+    /// As it is written.
+    pub text: String,
+    /// As CONFIG GET would show it: sizes in bytes, and times in the setting's unit.
+    pub canonical: String,
+    /// The file, perhaps with the line. `None` for a flag or a variable.
+    pub file: Option<String>,
+    pub is_secret: bool,
+}
+
+/// Files that a start has looked at.
+#[derive(Clone, Debug, Default)]
+pub struct SeenFiles {
+    /// Each redis.conf, with those that it includes.
+    pub(crate) configuration: Vec<PathBuf>,
+    /// Redis's only data, in the format that `appendonly` does not choose.
+    pub(crate) passed_over: Option<PathBuf>,
+    /// Redis's `cluster-config-file`, if the node takes the place of a server in cluster mode.
+    pub(crate) cluster_file: Option<PathBuf>,
+}
+
+/// All settings that do not have their defaults. A program that embeds a node has none.
+#[derive(Clone, Default)]
+pub struct GivenSettings {
+    pub(crate) values: BTreeMap<String, Given>,
+    /// Here `configuration` has the TOML file too.
+    pub(crate) files: SeenFiles,
+    /// The command line, without the program's name.
+    pub(super) words: Vec<OsString>,
+    pub(super) is_redis_server: bool,
+}
+
+impl GivenSettings {
+    /// True if a file gives this setting.
+    pub(crate) fn is_in_file(&self, name: &str) -> bool {
+        self.values.get(name).is_some_and(|given| given.file.is_some())
+    }
+}
+
+/// Shows no values: some are secrets.
+impl fmt::Debug for GivenSettings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.values.keys()).finish()
+    }
+}

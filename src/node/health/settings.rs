@@ -1,0 +1,62 @@
+//! The conditions of a member's settings, and of the files of the Redis that it has replaced.
+
+use nodesync_base::types::counted;
+
+use super::condition::{Condition, ConditionKind as Kind};
+use super::report::Report;
+
+/// A daily job renews the dump file within this time.
+const DUMP_SECONDS_MAX: u64 = 26 * 3600;
+
+pub fn conditions(id: u32, report: &Report) -> Vec<Condition> {
+    let mut found = Vec::new();
+    let mut add = |kind, text: &str, remedy| found.push(Condition::at(id, kind, text, remedy));
+    for field in report.names("setting_differs_") {
+        add(Kind::SettingDiffers, report.text(field), remedy(field));
+    }
+    for field in report.names("setting_unequal_") {
+        add(Kind::SettingUnequal, report.text(field), "start all members with the same value");
+    }
+    if report.is("config_file_valid", "no") {
+        let text = "would not start again: its configuration file has a mistake";
+        add(Kind::ConfigInvalid, text, "`nodesync config check` names it");
+    }
+    if !report.is("unloaded_data", "-") {
+        let text = format!("began without the data in {}", report.text("unloaded_data"));
+        let remedy = "if it is needed, `nodesync import` adds Redis's files, and --dir names a \
+                      node's. Then delete the file `unloaded` in the data directory";
+        add(Kind::DataNotLoaded, &text, remedy);
+    }
+    if !report.is("dump_error", "-") {
+        let remedy = "mend that and repeat BGSAVE, or use `nodesync backup`";
+        add(Kind::SaveFailed, report.text("dump_error"), remedy);
+    }
+    if let Some(seconds) = report.number("dump_age_seconds")
+        && (seconds > DUMP_SECONDS_MAX || report.is("dump_written_by", "redis"))
+    {
+        let file = report.text("dump_file");
+        let text = format!("renews {file} only on request, and it is {} old", age(seconds));
+        add(Kind::DumpStale, &text, "let the job that copies it send SAVE first, or move it away");
+    }
+    found
+}
+
+fn remedy(field: &str) -> &'static str {
+    match field.trim_start_matches("setting_differs_") {
+        "users" => "edit the declared users and restart; with --aclfile, run ACL LOAD or ACL SAVE",
+        "maxmemory_policy" => "edit the setting and restart, or run CONFIG SET maxmemory-policy",
+        "password" => "edit the setting and restart, or run `ACL SETUSER default nodepass`",
+        "feature_level" => "edit the setting and restart; a cluster's level never falls",
+        "peers" | "standby" => "edit the setting and restart, or run `nodesync member`",
+        "maxclients" => "edit the file, or restart the node with a higher limit on open files",
+        _ => "edit the file, or restart the node to apply it",
+    }
+}
+
+fn age(seconds: u64) -> String {
+    match seconds {
+        ..3600 => counted(seconds / 60, "minute", "minutes"),
+        3600..172_800 => counted(seconds / 3600, "hour", "hours"),
+        _ => counted(seconds / 86_400, "day", "days"),
+    }
+}

@@ -1,0 +1,128 @@
+//! Compares a node's running values with its settings, and with those of the other members.
+//!
+//! Each difference is a predicate whose subject is the node. It names both values, but no secret.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use nodesync_base::types::{EvictionPolicies, NodeId, Users};
+use nodesync_protocol::Parameters;
+
+use super::declared_users;
+use crate::config::GivenSettings;
+use crate::state::shared::Shared;
+
+/// By the names of the settings.
+pub type Differences = BTreeMap<String, String>;
+
+/// The most names of users in a difference.
+const USERS_SHOWN_MAX: usize = 5;
+
+const POLICY: &str = "maxmemory-policy";
+
+/// The settings that an edit or CONFIG SET has changed since the start, but not both alike.
+pub fn from_files(shared: &Shared, written: &GivenSettings) -> Differences {
+    let started = &shared.config.further.given;
+    let differ = |name: &String| {
+        let (before, now) = (started.values.get(name), written.values.get(name));
+        let given = now.or(before).filter(|_| name != POLICY || now.is_none())?;
+        let file = given.file.as_ref()?;
+        let parameter = if name == "max-client-memory" { "maxmemory-clients" } else { name };
+        let running = match Parameters::applied().any(|it| it == parameter) {
+            true => Some(shared.server_info.config.get(parameter)),
+            false => before.map(|it| it.canonical.clone()),
+        };
+        let shown =
+            |value: Option<&String>| value.map_or("the default".into(), |it| format!("`{it}`"));
+        let (running, now) = (running.as_ref(), now.map(|it| &it.canonical));
+        let text = match given.is_secret {
+            true => format!("runs with another {name} than that in {file}"),
+            false => {
+                format!("runs with {} for {name}, but {file} has {}", shown(running), shown(now))
+            }
+        };
+        (running != now).then(|| (name.clone(), text))
+    };
+    started.values.keys().chain(written.values.keys()).filter_map(differ).collect()
+}
+
+/// The settings for which the log has other values.
+pub fn from_cluster(shared: &Shared, written: &GivenSettings) -> Differences {
+    let Shared { config, core, store, .. } = shared;
+    let mut found = Differences::new();
+    let mut compare = |name: &str, running: String, own: String| {
+        let text = format!("runs with the cluster's `{running}` for {name}, but is given `{own}`");
+        found.extend((running != own).then(|| (name.into(), text)));
+    };
+    let edited = written.values.get(POLICY).and_then(|it| it.text.parse().ok());
+    let own = edited.as_ref().or(config.eviction_policy.as_ref());
+    // A file without the line stands for `noeviction`.
+    if own.is_some() || !written.files.configuration.is_empty() {
+        compare(POLICY, store.policies().get().to_string(), EvictionPolicies::of(own).to_string());
+    }
+    if config.level_max < core.level() {
+        compare("feature-level", core.level().to_string(), config.level_max.to_string());
+    }
+    let members = core.latest_members();
+    // Members that have joined later need not be listed.
+    let is_stranger = |id: &NodeId| members.ids().all(|member| member != *id);
+    if written.is_in_file("peers") && config.members().iter().any(is_stranger) {
+        let list = |ids: Vec<NodeId>| Vec::from_iter(ids.iter().map(NodeId::to_string)).join(" ");
+        compare("peers", list(members.ids().collect()), list(config.members()));
+    }
+    if config.joins_as_standby && members.is_voter(shared.id) && !core.is_standby() {
+        compare("standby", "no".into(), "yes".into());
+    }
+    // Beside declared users, the password may be meant for peers alone.
+    if config.users.aclfile.is_none()
+        && config.users.acl_user.is_empty()
+        && let Some(own) = shared.server_info.password_digest()
+        && let Some(default) = store.users().get().get(Users::DEFAULT)
+        && !default.accepts(&own, Some(&own))
+    {
+        found.insert(
+            "password".into(),
+            "asks clients for another password than its requirepass".into(),
+        );
+    }
+    found
+}
+
+/// The difference between the cluster's users and those that the node declares.
+pub fn of_users(shared: &Shared) -> Option<String> {
+    let Ok(file) = declared_users::declared(&shared.config) else {
+        return Some("has an ACL file that is missing or has a mistake".into());
+    };
+    let (file, users) = (file?, shared.store.users().get());
+    // ACL LOAD adds the waiver.
+    let waived = file.clone().with_waiver(shared.server_info.password_digest());
+    if !users.differ_from(&file) || !users.differ_from(&waived) {
+        return None;
+    }
+    let running = users.iter().map(|(name, _)| name).filter(|name| *name != Users::DEFAULT);
+    let names: BTreeSet<&str> = running.chain(file.rules.keys().map(String::as_str)).collect();
+    let differ = |name: &str| match (users.get(name), file.rules.get(name)) {
+        (Some(user), Some(rules)) if user.rules() == rules[..] => None,
+        (Some(_), Some(_)) => Some(format!("`{name}` has other rules")),
+        (Some(_), None) => Some(format!("`{name}` is only in the cluster")),
+        (None, _) => Some(format!("`{name}` is only declared")),
+    };
+    let shown: Vec<String> = names.into_iter().filter_map(differ).take(USERS_SHOWN_MAX).collect();
+    Some(format!("declares other users than the cluster has: {}", shown.join(", ")))
+}
+
+/// The `uniform` settings for which another member has announced another value.
+pub fn from_peers(shared: &Shared, uniform: &[(&str, String)]) -> Differences {
+    let mut found = Differences::new();
+    for peer in shared.core.peers().1 {
+        let theirs = shared.contacts.settings(peer);
+        for (name, own) in uniform {
+            if let Some(other) = theirs.get(*name).filter(|other| *other != own) {
+                found.insert(
+                    (*name).into(),
+                    format!("has `{own}` for {name}, but {peer} has `{other}`"),
+                );
+            }
+        }
+    }
+    found
+}

@@ -1,0 +1,168 @@
+//! Decides what a node's directory and its surroundings hold, so that no node serves empty beside
+//! data without saying so.
+
+use std::ffi::OsString;
+use std::fs;
+use std::os::unix::ffi::OsStringExt;
+use std::path::{Path, PathBuf};
+
+use nodesync_raft::wal::{DataDir, PreloadMark};
+
+use crate::config::{Config, DATA_DIRS, PreloadPhase};
+use crate::process::dump_file::is_own_dump;
+
+/// The file in the data directory that names the data beside which the node began.
+const UNLOADED: &str = "unloaded";
+
+/// What a start does about data that is not the node's own yet.
+#[derive(Default)]
+pub struct Survey<'a> {
+    /// It first loads this file of Redis.
+    pub load: Option<&'a Path>,
+    /// It starts without this data, and raises a health condition.
+    pub unloaded: Option<PathBuf>,
+}
+
+/// Looks at the directory before a start. It changes nothing.
+///
+/// # Errors
+/// The reason why the node must not start, with the remedy.
+pub fn survey(config: &Config) -> Result<Survey<'_>, String> {
+    let (mark, given) = (PreloadMark(&config.dir), &config.further.given);
+    let is_marked = mark.path().exists();
+    let is_private = matches!(config.process.preload_phase, Some(PreloadPhase::Loading));
+    // A member that has lost its directory gets its data from the others, not from its own SAVE.
+    let load = config.process.preload().filter(|it| config.starts_alone() || !is_own_dump(it));
+    let is_chosen = given.values.contains_key("preload");
+    match load {
+        _ if is_private || !is_marked && DataDir::exists(&config.dir) => {
+            return Ok(Survey::default());
+        }
+        None if is_marked => return Err(mark.refusal()),
+        None if is_chosen => return Ok(Survey::default()),
+        None => {}
+        Some(source) => check_source(config, source)?,
+    }
+    let passed_over = given.files.passed_over.clone().filter(|it| load.is_none() && has_bytes(it));
+    if !config.starts_alone() {
+        let unloaded = other_layout(config).or(passed_over).or_else(|| redis_data(config));
+        return Ok(Survey { load, unloaded: unloaded.filter(|it| !is_own_dump(it)) });
+    }
+    const OR_EMPTY: &str = "or add --preload \"\" to start empty";
+    if let Some(other) = other_layout(config) {
+        let (dir, other) = (config.dir.display(), other.display());
+        return Err(format!(
+            "{dir} is new, but {other} has the data of a node: start with NODESYNC_DIR={other} and \
+             without --dir, {OR_EMPTY}"
+        ));
+    }
+    if let Some(file) = given.files.cluster_file.as_ref().filter(|it| !is_chosen && has_shards(it))
+    {
+        return Err(format!(
+            "{} names several masters of a Redis Cluster, and a node would claim all their slots: \
+             start with --preload \"\", and run `nodesync import` for the files of each master",
+            file.display()
+        ));
+    }
+    if let Some(file) = passed_over.as_ref().map(|it| it.display()) {
+        return Err(format!(
+            "{file} is not loaded, because `appendonly` chooses the other format: add --preload \
+             {file}, {OR_EMPTY}"
+        ));
+    }
+    if let Some((source, dump)) = load.zip(config.dump_file())
+        && !is_chosen
+        && source != dump
+        && is_own_dump(&dump)
+    {
+        let (source, dump) = (source.display(), dump.display());
+        return Err(format!(
+            "{source} may be outdated, because a node has saved {dump}: choose one by --preload"
+        ));
+    }
+    let unloaded = redis_data(config).filter(|_| load.is_none()).or_else(|| other_port(config));
+    Ok(Survey { load, unloaded })
+}
+
+fn check_source(config: &Config, source: &Path) -> Result<(), String> {
+    let name = source.display();
+    // The other members would not have these keys.
+    if !config.starts_alone() {
+        return Err(format!(
+            "only a single node can load {name}: start one node alone and add the others by \
+             --join, or add --preload \"\" and run `nodesync import` once the cluster is up"
+        ));
+    }
+    let file = source.metadata().map_err(|error| format!("--preload {name}: {error}"))?;
+    // An AOF may be empty. After an empty RDB file, no start would load a good copy of it.
+    if file.is_file() && file.len() == 0 && source.extension().is_some_and(|it| it == "rdb") {
+        return Err(format!("{name} is empty: copy it again, or remove it"));
+    }
+    Ok(())
+}
+
+fn has_bytes(path: &Path) -> bool {
+    path.metadata().is_ok_and(|it| it.is_dir() || it.len() > 0)
+}
+
+/// The node's data, if it is new only because `dir` has changed its meaning. That is the data
+/// directory among the node's own flags, and holds `nodesync-data/PORT` in Redis's place.
+fn other_layout(config: &Config) -> Option<PathBuf> {
+    let (dir, inner) = (&config.dir, Path::new(DATA_DIRS).join(config.port.to_string()));
+    let other =
+        if dir.ends_with(&inner) { dir.ancestors().nth(2)?.join(".") } else { dir.join(inner) };
+    (!DataDir::exists(dir) && DataDir::exists(&other)).then_some(other)
+}
+
+/// The data of a node with another port, in Redis's place. Redis keeps its data when its port
+/// changes. But several servers may also share a directory, so this is no reason to refuse.
+fn other_port(config: &Config) -> Option<PathBuf> {
+    let parent =
+        config.dir.parent().filter(|it| it.ends_with(DATA_DIRS) && config.dump_file().is_some());
+    let all = parent.map_or_else(|| config.dir.join(DATA_DIRS), PathBuf::from).read_dir().ok()?;
+    all.flatten().map(|it| it.path()).find(|it| *it != config.dir && DataDir::exists(it))
+}
+
+/// A file with one of Redis's default names. A volume that Redis has used often becomes the node's
+/// directory, or gets it inside. An AOF comes first, because Redis prefers it too.
+fn redis_data(config: &Config) -> Option<PathBuf> {
+    let is_default = config.dir.parent().is_some_and(|it| it.ends_with(DATA_DIRS));
+    let dirs = config.dir.ancestors().take(2 + usize::from(is_default));
+    let names = ["appendonlydir", "appendonly.aof", "dump.rdb"];
+    dirs.flat_map(|dir| names.map(|name| dir.join(name))).find(|path| has_bytes(path))
+}
+
+/// True if several nodes have slots in this `nodes.conf`. Its lines are those of CLUSTER NODES,
+/// where slots follow the eighth field.
+fn has_shards(file: &Path) -> bool {
+    let text = fs::read_to_string(file).unwrap_or_default();
+    text.lines().filter(|line| line.split_whitespace().nth(8).is_some()).count() > 1
+}
+
+/// Warns that a new node lacks the data at `path`, and remembers that for later starts.
+pub fn note_unloaded(config: &Config, path: &Path) {
+    let (name, port) = (path.display(), config.port);
+    if DataDir::exists(path) {
+        log::warn!(target: "NodeSync", "This node is new, although {name} has the data of a node");
+    } else {
+        log::warn!(
+            target: "NodeSync",
+            "{name} is data of Redis, which this node has not loaded: once the cluster is up, run \
+             `nodesync import --node {port} {name}`"
+        );
+    }
+    let write =
+        |path: PathBuf| fs::write(config.dir.join(UNLOADED), path.into_os_string().into_vec());
+    // A node that joins gets the data of its cluster.
+    if config.join.is_none()
+        && let Err(error) = std::path::absolute(path).and_then(write)
+    {
+        log::warn!(target: "NodeSync", "Cannot write the file {UNLOADED}: {error}");
+    }
+}
+
+/// The data that [`note_unloaded`] has named, while it is there.
+pub fn unloaded(config: &Config) -> Option<PathBuf> {
+    let path = PathBuf::from(OsString::from_vec(fs::read(config.dir.join(UNLOADED)).ok()?));
+    path.exists().then_some(path)
+}

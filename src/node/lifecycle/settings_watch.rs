@@ -1,0 +1,140 @@
+//! The thread `settings`. It declares the node's users and eviction policy to the cluster. Then it
+//! keeps those fields of INFO current that need files, because no client may wait for a disk.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+use nodesync_base::types::{AclFile, Level};
+use nodesync_commands::{Command, DeclarePolicy};
+use nodesync_service::Request;
+
+use super::{declared_users, differences, directory};
+use crate::config::GivenSettings;
+use crate::process::dump_file::is_own_dump;
+use crate::state::shared::Shared;
+
+/// The time between two looks, and between two proposals. A repeated one changes nothing.
+const INTERVAL: Duration = Duration::from_millis(500);
+
+/// That time while a node starts: an edited policy should hold for its first clients.
+const START_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The time and the length of a file. A changed file has another one.
+type Stamp = Option<(SystemTime, u64)>;
+
+fn stamp(path: &Path) -> Stamp {
+    let file = path.metadata().ok()?;
+    Some((file.modified().ok()?, file.len()))
+}
+
+/// Runs until the node ends.
+pub fn run(shared: &Shared, users: Option<AclFile>) {
+    if let Some(file) = users {
+        declared_users::run(shared, &file);
+    }
+    let (mut watch, mut looked_at) = (Watch::new(shared), None::<Instant>);
+    loop {
+        // A node that replays its log passes through old values.
+        let is_current =
+            shared.core.awaited().is_none() && !shared.is_outside() && !shared.core.awaits_level();
+        if is_current {
+            declare_policy(shared);
+        }
+        if is_current || looked_at.is_none_or(|it| it.elapsed() >= INTERVAL) {
+            let fields = watch.look(shared, is_current);
+            (*shared.settings_fields.lock(), looked_at) = (fields, Some(Instant::now()));
+        }
+        if shared.stop.wait_for(if is_current { INTERVAL } else { START_INTERVAL }) {
+            return;
+        }
+    }
+}
+
+fn declare_policy(shared: &Shared) {
+    let Shared { core, store, config, directory, .. } = shared;
+    let setting = config.eviction_policy.as_ref();
+    let is_due = store.declared_policies().is_due(*directory, setting, &store.policies().get());
+    if is_due && core.level() >= Level::DECLARED_POLICIES {
+        let command = Command::from(DeclarePolicy { node: *directory, setting: setting.cloned() });
+        let deadline = shared.clock.now() + config.request_timeout;
+        core.ask_and_wait(Request::Write(command.to_vec().into()), &Arc::default(), deadline);
+    }
+}
+
+/// The results that are too dear to compute at each look.
+struct Watch {
+    uniform: Vec<(&'static str, String)>,
+    /// The settings as of the latest edit without a mistake.
+    written: GivenSettings,
+    stamps: Vec<Stamp>,
+    has_mistake: bool,
+    /// The revision of the users and the stamp of their file, for which `users` holds.
+    users_key: Option<(u64, Stamp)>,
+    users: Option<String>,
+}
+
+impl Watch {
+    fn new(shared: &Shared) -> Watch {
+        let (uniform, written) = (shared.config.uniform(), (*shared.config.further.given).clone());
+        Watch {
+            uniform,
+            written,
+            stamps: Vec::new(),
+            has_mistake: false,
+            users_key: None,
+            users: None,
+        }
+    }
+
+    fn look(&mut self, shared: &Shared, is_current: bool) -> Vec<(String, String)> {
+        let config = &shared.config;
+        self.follow_edits();
+        let mut differing = differences::from_files(shared, &self.written);
+        if is_current {
+            let file = config.users.aclfile.as_deref().and_then(stamp);
+            let key = Some((shared.store.users().revision(), file));
+            if self.users_key != key {
+                (self.users_key, self.users) = (key, differences::of_users(shared));
+            }
+            differing.extend(self.users.clone().map(|text| ("users".into(), text)));
+            differing.extend(differences::from_cluster(shared, &self.written));
+        }
+        let unequal = differences::from_peers(shared, &self.uniform);
+        let mut fields = Vec::new();
+        for (prefix, found) in [("setting_differs", differing), ("setting_unequal", unequal)] {
+            let field =
+                |(name, text): (String, _)| (format!("{prefix}_{}", name.replace('-', "_")), text);
+            fields.extend(found.into_iter().map(field));
+        }
+        let mut add = |name: &str, value: String| fields.push((name.into(), value));
+        if self.has_mistake {
+            add("config_file_valid", "no".into());
+        }
+        if let Some(path) = directory::unloaded(config) {
+            add("unloaded_data", path.display().to_string());
+        }
+        if let Some(path) = config.dump_file()
+            && let Some((modified, _)) = stamp(&path)
+        {
+            add("dump_file", path.display().to_string());
+            add("dump_age_seconds", modified.elapsed().unwrap_or_default().as_secs().to_string());
+            add("dump_written_by", if is_own_dump(&path) { "nodesync" } else { "redis" }.into());
+        }
+        fields
+    }
+
+    fn follow_edits(&mut self) {
+        let stamps: Vec<Stamp> =
+            self.written.files.configuration.iter().map(|it| stamp(it)).collect();
+        // Test fixtures and entry points delete their temporary file after the start.
+        let is_deleted = stamps.iter().all(Option::is_none);
+        if stamps != self.stamps && !is_deleted {
+            let written = self.written.read_again();
+            (self.stamps, self.has_mistake) = (stamps, written.is_none());
+            if let Some(written) = written {
+                self.written = written;
+            }
+        }
+    }
+}

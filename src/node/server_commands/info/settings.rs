@@ -1,0 +1,42 @@
+//! The fields of INFO about the dump file, and about settings that differ.
+
+use std::sync::atomic::Ordering;
+
+use nodesync_raft::replica::Status;
+
+use super::line;
+use crate::state::shared::Shared;
+
+/// Redis's fields about its RDB file. Without a dump file they describe the node's snapshots.
+pub fn saves(shared: &Shared, status: &Status, out: &mut String) {
+    let changes = shared.store.changes();
+    let saves = shared.saves.lock();
+    let saved_at = match shared.config.dump_file() {
+        Some(_) => saves.saved_at,
+        None => shared.samples.saved_at.load(Ordering::Relaxed),
+    };
+    let has_failed = status.snapshot_failed || saves.error.is_some();
+    line(out, "rdb_changes_since_last_save", changes.saturating_sub(saves.changes));
+    line(out, "rdb_bgsave_in_progress", u8::from(saves.is_running));
+    line(out, "rdb_last_save_time", saved_at);
+    line(out, "rdb_last_bgsave_status", if has_failed { "err" } else { "ok" });
+    if let Some(error) = &saves.error {
+        line(out, "dump_error", plain(error));
+    }
+}
+
+/// The findings of the thread `settings`.
+pub fn fields(shared: &Shared, out: &mut String) {
+    for (name, text) in shared.settings_fields.lock().iter() {
+        line(out, name, plain(text));
+    }
+}
+
+/// Escapes line breaks, and the `=` at which clients split a value.
+fn plain(text: &str) -> String {
+    let escaped = |it: char| match it {
+        _ if it == '=' || it.is_control() => format!("\\x{:02x}", u32::from(it)),
+        _ => it.into(),
+    };
+    text.chars().map(escaped).collect()
+}

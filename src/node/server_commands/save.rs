@@ -1,0 +1,90 @@
+//! SAVE, BGSAVE and LASTSAVE at a node with `--dump-file`. The node itself does not need that file:
+//! it is for the jobs that have backed up Redis.
+
+use std::io::{self, Write};
+use std::path::Path;
+use std::sync::Arc;
+
+use crossbeam_channel::bounded;
+use nodesync_base::clock::wall_micros;
+use nodesync_base::types::Rejected;
+use nodesync_protocol::Reply;
+use nodesync_service::{Answer, Request};
+
+use super::backup_writer::{self, stopping};
+use super::sync::RdbFile;
+use crate::process::atomic_file::replace;
+use crate::process::dump_file::keep_original;
+use crate::state::shared::Shared;
+
+/// Answers [`Question::Save`](nodesync_protocol::Question::Save), in the words of Redis.
+pub fn begin(shared: &Shared) -> Reply {
+    let mut saves = shared.saves.lock();
+    if saves.is_running {
+        return Reply::error("ERR Background save already in progress");
+    }
+    let number = saves.latest + 1;
+    (saves.latest, saves.is_running) = (number, true);
+    drop(saves);
+    if let Err(error) = backup_writer::spawn(shared, run) {
+        finish(shared, Err(format!("no thread for the save: {error}")));
+    }
+    Reply::Integer(number)
+}
+
+/// Answers [`Question::SaveResult`](nodesync_protocol::Question::SaveResult).
+pub fn result(shared: &Shared, number: i64, waits: bool) -> Reply {
+    let saves = shared.saves.lock();
+    match &saves.error {
+        _ if !waits && saves.latest_snapshot >= number => {
+            Reply::Simple("Background saving started")
+        }
+        _ if saves.latest_success >= number => Reply::OK,
+        Some(error) if !saves.is_running || saves.latest > number => {
+            Reply::error(format!("ERR {error}"))
+        }
+        _ => Reply::Null,
+    }
+}
+
+fn run(shared: &Shared) {
+    let path = shared.config.dump_file().expect("the session has checked the setting");
+    let written = write(shared, &path);
+    finish(shared, written.map_err(|error| format!("cannot save {}: {error}", path.display())));
+}
+
+fn finish(shared: &Shared, changes: Result<u64, String>) {
+    match &changes {
+        Ok(_) => log::info!(target: "NodeSync", "DB saved on disk"),
+        Err(error) => log::warn!(target: "NodeSync", "SAVE has failed: {error}"),
+    }
+    let mut saves = shared.saves.lock();
+    if let Ok(changes) = changes {
+        (saves.latest_success, saves.changes) = (saves.latest, changes);
+        saves.saved_at = wall_micros() / 1_000_000;
+    }
+    (saves.is_running, saves.error) = (false, changes.err());
+}
+
+/// Writes all that was acknowledged before the command. Returns the store's count of changes.
+fn write(shared: &Shared, path: &Path) -> io::Result<u64> {
+    let deadline = shared.clock.now() + shared.config.request_timeout;
+    match shared.core.ask_and_wait(Request::Read, &Arc::default(), deadline) {
+        Answer::Unserved(unserved) => return Err(io::Error::other(unserved.to_string())),
+        _ if shared.is_outside() => return Err(io::Error::other(Rejected::Loading.to_string())),
+        _ if shared.store.is_copying() => {
+            return Err(io::Error::other(Rejected::Copying.to_string()));
+        }
+        _ => {}
+    }
+    let (changes, (ready, pending)) = (shared.store.changes(), bounded(1));
+    backup_writer::start(shared, RdbFile::new(true), move |stream| _ = ready.send(stream))?;
+    let mut stream = pending.recv().map_err(|_| stopping())??;
+    replace(path, shared.directory, 0o666, |file| {
+        while let Some(piece) = stream.next_piece()? {
+            file.write_all(&piece)?;
+        }
+        keep_original(path)
+    })?;
+    Ok(changes)
+}

@@ -1,0 +1,33 @@
+//! The progress of SAVE and BGSAVE.
+
+use nodesync_base::clock::wall_micros;
+
+/// The attempts to write the dump file, numbered from 1. One runs at a time.
+pub struct Saves {
+    pub latest: i64,
+    pub is_running: bool,
+    /// The latest attempt that has got its snapshot.
+    pub latest_snapshot: i64,
+    pub latest_success: i64,
+    /// The time of that success in seconds since 1970. As in Redis, it is at first the start.
+    pub saved_at: u64,
+    /// The store's count of changes when that attempt began.
+    pub changes: u64,
+    /// The reason why the latest finished attempt has failed.
+    pub error: Option<String>,
+}
+
+impl Saves {
+    pub fn new() -> Saves {
+        let saved_at = wall_micros() / 1_000_000;
+        Saves {
+            latest: 0,
+            is_running: false,
+            latest_snapshot: 0,
+            latest_success: 0,
+            saved_at,
+            changes: 0,
+            error: None,
+        }
+    }
+}
