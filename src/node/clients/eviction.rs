@@ -238,12 +238,11 @@ impl Clients {
         let bytes_of = |client: &ConnectedClient| {
             client.memory().saturating_sub(stored.get(&client.id).copied().unwrap_or(0))
         };
-        let mut expected = memory.bytes();
-        let mut forget = |client: &ConnectedClient| {
-            expected = expected.saturating_sub(bytes_of(client));
-            expected <= bytes_max
-        };
-        if gone.iter().map(|client| forget(client)).last().unwrap_or(false) {
+        // A front end may free an evicted client at any moment. So read a client's bytes before the
+        // total, and before its eviction: otherwise another client would be closed for them.
+        let leaving: usize = gone.iter().map(|client| bytes_of(client)).sum();
+        let mut expected = memory.bytes().saturating_sub(leaving);
+        if expected <= bytes_max {
             return;
         }
         clients.sort_by_cached_key(|client| std::cmp::Reverse(bytes_of(client)));
@@ -255,7 +254,8 @@ impl Clients {
             client.evict();
             memory.evicted.fetch_add(1, Ordering::Relaxed);
             closing.add(bytes);
-            if forget(&client) {
+            expected = expected.saturating_sub(bytes);
+            if expected <= bytes_max {
                 break;
             }
         }
