@@ -52,7 +52,7 @@ pub fn seconds(text: &str) -> Result<u64, String> {
     parse_time(text, TimeUnit::Seconds)
 }
 
-/// A parser for at least one and at most `max` [`seconds`].
+/// A parser for at least one and at most `max` seconds.
 pub fn seconds_up_to(max: u64) -> impl Fn(&str) -> Result<u64, String> + Clone {
     move |text| match seconds(text)? {
         seconds if (1..=max).contains(&seconds) => Ok(seconds),
