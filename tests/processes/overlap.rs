@@ -49,9 +49,13 @@ fn later_requests_are_proposed_before_earlier_ones_commit(io: &str) {
     let _shared = shared();
     // Two of four members are no majority, but no time-out tells them so.
     let mut cluster = Cluster::new(4, &["--io", io, "--request-timeout", "60000"]);
-    // The first member keeps its short one, so it wins the first election and hands over.
-    cluster.nodes[1..].iter_mut().for_each(|it| it.flags.push("--election-timeout=30000".into()));
+    cluster.nodes[3].flags.push("--election-timeout=30000".into());
     cluster.start_all();
+    cluster.wait_until_ready();
+    // Only now: as an interim leader with this timeout, it would hand over after a minute.
+    cluster.nodes[2].stop();
+    cluster.nodes[2].flags.push("--election-timeout=30000".into());
+    cluster.nodes[2].start();
     cluster.wait_until_ready();
     let (stopped, running) = cluster.nodes.split_at(2);
     let (mut leader, mut clients) = (running[1].resp(), Vec::new());
