@@ -135,7 +135,13 @@ struct Loaded {
 }
 
 /// The time and the length of a file. A changed file has another one.
-type Stamp = Option<(SystemTime, u64)>;
+pub type Stamp = Option<(SystemTime, u64)>;
+
+/// The present stamp of a file; `None` if it is missing.
+pub fn stamp(path: &Path) -> Stamp {
+    let file = path.metadata().ok()?;
+    Some((file.modified().ok()?, file.len()))
+}
 
 #[derive(Debug)]
 struct State {
@@ -212,10 +218,7 @@ impl Certificates {
 
 impl Files {
     fn stamps(&self) -> [Stamp; 3] {
-        [&self.certificate, &self.key, &self.authorities].map(|path| {
-            let found = fs::metadata(path.as_ref()?).ok()?;
-            Some((found.modified().ok()?, found.len()))
-        })
+        [&self.certificate, &self.key, &self.authorities].map(|path| stamp(path.as_ref()?))
     }
 
     fn load(&self, asks: Demand, protocols: Protocols) -> Result<Loaded, Unfit> {

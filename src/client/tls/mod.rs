@@ -24,6 +24,8 @@ use std::net::TcpStream;
 use std::sync::Arc;
 
 pub use certificates::{Certificates, Demand, Files, Unfit};
+#[doc(hidden)] // For the node.
+pub use certificates::{Stamp, stamp};
 pub use chain::NotAfter;
 pub use protocols::Protocols;
 use rustls::pki_types::ServerName;

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use nodesync_base::types::{EvictionPolicies, NodeId, Users};
+use nodesync_base::types::{AclFile, EvictionPolicies, NodeId, Users};
 use nodesync_protocol::Parameters;
 
 use super::declared_users;
@@ -31,6 +31,10 @@ pub fn from_files(shared: &Shared, written: &GivenSettings) -> Differences {
             true => Some(shared.server_info.config.get(parameter)),
             false => before.map(|it| it.canonical.clone()),
         };
+        // The line is gone, and CONFIG SET has replaced its value.
+        if now.is_none() && running.as_ref() != Some(&given.canonical) {
+            return None;
+        }
         let shown =
             |value: Option<&String>| value.map_or("the default".into(), |it| format!("`{it}`"));
         let (running, now) = (running.as_ref(), now.map(|it| &it.canonical));
@@ -92,7 +96,11 @@ pub fn of_users(shared: &Shared) -> Option<String> {
     let Ok(file) = declared_users::declared(&shared.config) else {
         return Some("has an ACL file that is missing or has a mistake".into());
     };
-    let (file, users) = (file?, shared.store.users().get());
+    let users = shared.store.users().get();
+    // Lines that were deleted together with an upgrade or a restore have revoked nobody.
+    let has_file = !shared.config.further.given.files.configuration.is_empty();
+    let file =
+        file.or_else(|| (has_file && users.are_declared(shared.directory)).then(AclFile::default))?;
     // ACL LOAD adds the waiver.
     let waived = file.clone().with_waiver(shared.server_info.password_digest());
     if !users.differ_from(&file) || !users.differ_from(&waived) {

@@ -3,13 +3,15 @@
 
 use std::ffi::OsString;
 use std::fs;
+use std::io::Read;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
+use nodesync_commands::rdb::{Decoder, Item};
 use nodesync_raft::wal::{DataDir, PreloadMark};
 
 use crate::config::{Config, DATA_DIRS, PreloadPhase};
-use crate::process::dump_file::is_own_dump;
+use crate::process::dump_file::{is_own_dump, keep_as};
 
 /// The file in the data directory that names the data beside which the node began.
 const UNLOADED: &str = "unloaded";
@@ -43,10 +45,11 @@ pub fn survey(config: &Config) -> Result<Survey<'_>, String> {
         None => {}
         Some(source) => check_source(config, source)?,
     }
-    let passed_over = given.files.passed_over.clone().filter(|it| load.is_none() && has_bytes(it));
+    let passed_over = given.files.passed_over.clone().filter(|it| load.is_none() && has_data(it));
     if !config.starts_alone() {
-        let unloaded = other_layout(config).or(passed_over).or_else(|| redis_data(config));
-        return Ok(Survey { load, unloaded: unloaded.filter(|it| !is_own_dump(it)) });
+        let unloaded =
+            other_layout(config).or(passed_over).or(config.process.preload().map(PathBuf::from));
+        return Ok(Survey { load, unloaded: unloaded.or_else(|| redis_data(config)) });
     }
     const OR_EMPTY: &str = "or add --preload \"\" to start empty";
     if let Some(other) = other_layout(config) {
@@ -101,8 +104,15 @@ fn check_source(config: &Config, source: &Path) -> Result<(), String> {
     Ok(())
 }
 
-fn has_bytes(path: &Path) -> bool {
-    path.metadata().is_ok_and(|it| it.is_dir() || it.len() > 0)
+/// False for an empty file, and for the RDB file of an empty server.
+fn has_data(path: &Path) -> bool {
+    /// Such a file has only a few auxiliary fields.
+    const EMPTY_LEN_MAX: u64 = 4096;
+    let is_keyless = || {
+        let mut items = Decoder::new(fs::File::open(path).ok()?.take(EMPTY_LEN_MAX)).ok()?;
+        Some(items.all(|item| matches!(item, Ok(Item::Aux { .. }))))
+    };
+    path.metadata().is_ok_and(|it| it.is_dir() || it.len() > 0 && is_keyless() != Some(true))
 }
 
 /// The node's data, if it is new only because `dir` has changed its meaning. That is the data
@@ -129,7 +139,7 @@ fn redis_data(config: &Config) -> Option<PathBuf> {
     let is_default = config.dir.parent().is_some_and(|it| it.ends_with(DATA_DIRS));
     let dirs = config.dir.ancestors().take(2 + usize::from(is_default));
     let names = ["appendonlydir", "appendonly.aof", "dump.rdb"];
-    dirs.flat_map(|dir| names.map(|name| dir.join(name))).find(|path| has_bytes(path))
+    dirs.flat_map(|dir| names.map(|name| dir.join(name))).find(|path| has_data(path))
 }
 
 /// True if several nodes have slots in this `nodes.conf`. Its lines are those of CLUSTER NODES,
@@ -142,7 +152,7 @@ fn has_shards(file: &Path) -> bool {
 /// Warns that a new node lacks the data at `path`, and remembers that for later starts.
 pub fn note_unloaded(config: &Config, path: &Path) {
     let (name, port) = (path.display(), config.port);
-    if DataDir::exists(path) {
+    if DataDir::exists(path) || is_own_dump(path) {
         log::warn!(target: "NodeSync", "This node is new, although {name} has the data of a node");
     } else {
         log::warn!(
@@ -153,9 +163,12 @@ pub fn note_unloaded(config: &Config, path: &Path) {
     }
     let write =
         |path: PathBuf| fs::write(config.dir.join(UNLOADED), path.into_os_string().into_vec());
+    // The next SAVE would replace the only copy.
+    let lasting_name =
+        || if is_own_dump(path) { keep_as(path, UNLOADED) } else { std::path::absolute(path) };
     // A node that joins gets the data of its cluster.
     if config.join.is_none()
-        && let Err(error) = std::path::absolute(path).and_then(write)
+        && let Err(error) = lasting_name().and_then(write)
     {
         log::warn!(target: "NodeSync", "Cannot write the file {UNLOADED}: {error}");
     }

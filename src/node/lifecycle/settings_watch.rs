@@ -1,11 +1,11 @@
 //! The thread `settings`. It declares the node's users and eviction policy to the cluster. Then it
 //! keeps those fields of INFO current that need files, because no client may wait for a disk.
 
-use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use nodesync_base::types::{AclFile, Level};
+use nodesync_client::tls::{Stamp, stamp};
 use nodesync_commands::{Command, DeclarePolicy};
 use nodesync_service::Request;
 
@@ -19,14 +19,6 @@ const INTERVAL: Duration = Duration::from_millis(500);
 
 /// That time while a node starts: an edited policy should hold for its first clients.
 const START_INTERVAL: Duration = Duration::from_millis(10);
-
-/// The time and the length of a file. A changed file has another one.
-type Stamp = Option<(SystemTime, u64)>;
-
-fn stamp(path: &Path) -> Stamp {
-    let file = path.metadata().ok()?;
-    Some((file.modified().ok()?, file.len()))
-}
 
 /// Runs until the node ends.
 pub fn run(shared: &Shared, users: Option<AclFile>) {

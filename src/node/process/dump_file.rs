@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The auxiliary field with which a node begins its file.
 pub const MARK: &[u8] = b"nodesync-ver";
@@ -18,21 +18,27 @@ pub fn is_own_dump(path: &Path) -> bool {
     path.is_file() && read().is_ok() && head.ends_with(MARK)
 }
 
-/// Gives a file of Redis the second name `NAME.redis`, or `NAME.redis-2` if that is taken.
+/// Saves a file of Redis from being replaced.
 pub fn keep_original(path: &Path) -> io::Result<()> {
-    if !path.is_file() || is_own_dump(path) {
-        return Ok(());
-    }
-    let path = fs::canonicalize(path)?;
-    let inode = path.metadata()?.ino();
-    let extensions = ["redis".into()].into_iter().chain((2..).map(|it| format!("redis-{it}")));
-    for kept in extensions.map(|it| path.with_added_extension(it)) {
-        match kept.symlink_metadata() {
-            Ok(other) if other.ino() == inode => break,
-            Ok(_) => {}
-            // Some volumes have no hard links, and Linux may refuse one to another user's file.
-            Err(_) => return fs::hard_link(&path, &kept).or_else(|_| fs::rename(&path, &kept)),
-        }
+    if path.is_file() && !is_own_dump(path) {
+        keep_as(path, "redis")?;
     }
     Ok(())
+}
+
+/// Gives a file the second name `NAME.EXTENSION`, with a number if that is taken. Returns it.
+pub fn keep_as(path: &Path, extension: &str) -> io::Result<PathBuf> {
+    let path = fs::canonicalize(path)?;
+    let inode = path.metadata()?.ino();
+    let (mut kept, mut number) = (path.with_added_extension(extension), 1);
+    while let Ok(other) = kept.symlink_metadata() {
+        if other.ino() == inode {
+            return Ok(kept);
+        }
+        number += 1;
+        kept = path.with_added_extension(format!("{extension}-{number}"));
+    }
+    // Some volumes have no hard links, and Linux may refuse one to another user's file.
+    fs::hard_link(&path, &kept).or_else(|_| fs::rename(&path, &kept))?;
+    Ok(kept)
 }

@@ -98,7 +98,7 @@ pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &Questio
         Question::BackupCluster => backup::prepare_cluster(shared, client),
         Question::BackupRead => backup::read(shared, client),
         Question::Rdb { only_functions } => sync::next_piece(shared, client, *only_functions),
-        Question::Save { .. } => save::begin(shared),
+        Question::Save { stops, .. } => save::begin(shared, *stops),
         Question::SaveResult(number, waits) => save::result(shared, *number, *waits),
         Question::Configure(changes) => configure(shared, changes),
         Question::ResetStatistics => {

@@ -18,12 +18,19 @@ use crate::process::dump_file::keep_original;
 use crate::state::shared::Shared;
 
 /// Answers [`Question::Save`](nodesync_protocol::Question::Save), in the words of Redis.
-pub fn begin(shared: &Shared) -> Reply {
+pub fn begin(shared: &Shared, stops: bool) -> Reply {
     let mut saves = shared.saves.lock();
+    let number = saves.latest + 1;
+    if stops {
+        saves.stops_after = Some(number);
+    }
+    if saves.is_running && stops {
+        // The running attempt lacks the latest writes. Its end begins the next one.
+        return Reply::Integer(number);
+    }
     if saves.is_running {
         return Reply::error("ERR Background save already in progress");
     }
-    let number = saves.latest + 1;
     (saves.latest, saves.is_running) = (number, true);
     drop(saves);
     if let Err(error) = backup_writer::spawn(shared, run) {
@@ -40,7 +47,7 @@ pub fn result(shared: &Shared, number: i64, waits: bool) -> Reply {
             Reply::Simple("Background saving started")
         }
         _ if saves.latest_success >= number => Reply::OK,
-        Some(error) if !saves.is_running || saves.latest > number => {
+        Some(error) if saves.latest >= number + i64::from(saves.is_running) => {
             Reply::error(format!("ERR {error}"))
         }
         _ => Reply::Null,
@@ -64,6 +71,14 @@ fn finish(shared: &Shared, changes: Result<u64, String>) {
         saves.saved_at = wall_micros() / 1_000_000;
     }
     (saves.is_running, saves.error) = (false, changes.err());
+    let (latest, stops_after) = (saves.latest, saves.stops_after);
+    drop(saves);
+    match stops_after {
+        Some(last) if last > latest => _ = begin(shared, false),
+        // Also after a failure: unlike Redis, the node loses nothing by that.
+        Some(_) => shared.stop.ask(),
+        None => {}
+    }
 }
 
 /// Writes all that was acknowledged before the command. Returns the store's count of changes.

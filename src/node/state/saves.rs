@@ -15,6 +15,8 @@ pub struct Saves {
     pub changes: u64,
     /// The reason why the latest finished attempt has failed.
     pub error: Option<String>,
+    /// The attempt of SHUTDOWN SAVE.
+    pub stops_after: Option<i64>,
 }
 
 impl Saves {
@@ -28,6 +30,7 @@ impl Saves {
             saved_at,
             changes: 0,
             error: None,
+            stops_after: None,
         }
     }
 }

@@ -42,7 +42,11 @@ fn has_dump_file(conn: &ConnState) -> bool {
 
 /// `SAVE`
 pub fn save(_: Args<'_>, conn: &mut ConnState) -> Handled {
-    if has_dump_file(conn) { ask(Question::Save { waits: true }) } else { now(Reply::OK) }
+    if has_dump_file(conn) {
+        ask(Question::Save { waits: true, stops: false })
+    } else {
+        now(Reply::OK)
+    }
 }
 
 /// `BGSAVE [SCHEDULE]`
@@ -53,7 +57,7 @@ pub fn bgsave(args: Args<'_>, conn: &mut ConnState) -> Handled {
         _ => return Err(syntax_error()),
     }
     if has_dump_file(conn) {
-        return ask(Question::Save { waits: false });
+        return ask(Question::Save { waits: false, stops: false });
     }
     now(Reply::Simple("Background saving started"))
 }
@@ -94,6 +98,9 @@ pub fn shutdown(args: Args<'_>, conn: &mut ConnState) -> Handled {
         return Err(syntax_error());
     }
     (conn.replies, conn.closing) = (Replies::Off, true);
+    if has_dump_file(conn) && args.rest(1).any(|word| word.eq_ignore_ascii_case(b"save")) {
+        return ask(Question::Save { waits: true, stops: true });
+    }
     ask(Question::Stop)
 }
 

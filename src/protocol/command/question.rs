@@ -260,6 +260,8 @@ pub enum Question {
     Save {
         /// True for SAVE.
         waits: bool,
+        /// True for SHUTDOWN SAVE: the node stops after the attempt.
+        stops: bool,
     },
     /// The reply for that number and `waits`. Null until SAVE has ended, or BGSAVE has its
     /// snapshot: as in Redis, the client's next write must not reach the file.

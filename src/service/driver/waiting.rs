@@ -191,7 +191,7 @@ impl RunWait {
                 *self = RunWait::Rdb(RdbTransfer::new(only_functions));
                 return Polled::Ask(Request::Read, 0);
             }
-            Question::Save { waits } => match view.answer(cx.session.profile(), &question) {
+            Question::Save { waits, .. } => match view.answer(cx.session.profile(), &question) {
                 Reply::Integer(number) => RunWait::Event(AwaitedEvent::Save(number, waits)),
                 error => return cx.reply(view, error),
             },

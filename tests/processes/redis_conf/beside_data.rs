@@ -72,3 +72,12 @@ fn data_in_the_other_format_and_one_shard_of_several_are_refused() {
     nodes("slave a 0 0 1 connected");
     assert_eq!(start(&mut cluster, "cluster-enabled yes").get("counter").as_deref(), Some("100"));
 }
+
+#[test]
+fn a_dump_without_keys_is_no_data() {
+    let _shared = shared();
+    let mut cluster = Cluster::new(1, &[]);
+    let dump = b"REDIS0009\xfa\x09redis-ver\x057.0.0\xff\0\0\0\0\0\0\0\0";
+    fs::write(cluster.scratch.path().join("dump.rdb"), dump).unwrap();
+    assert!(!super::health(&mut start(&mut cluster, "appendonly yes")).contains("data_not_loaded"));
+}

@@ -60,6 +60,20 @@ fn deleting_the_last_user_line_revokes_that_user_once() {
 }
 
 #[test]
+fn a_user_line_that_is_deleted_with_an_upgrade_raises_a_condition() {
+    let _shared = shared();
+    let mut cluster = Cluster::new(1, &[]);
+    start(&mut cluster, "user app on >secret");
+    // Earlier releases leave no such file.
+    let mark = format!("nodesync-data/{}/user-lines", cluster.nodes[0].port);
+    fs::remove_file(cluster.scratch.path().join(mark)).unwrap();
+    let mut client = restart(&mut cluster, "");
+    await_condition(&cluster.nodes[0], &["setting_differs", "`app` is only in the cluster"]);
+    assert_eq!(ask(&mut client, "ACL DELUSER app").number(), Some(1));
+    await_end_of(&cluster.nodes[0], "setting_differs");
+}
+
+#[test]
 fn a_follower_with_an_empty_acl_file_deletes_no_user() {
     let _shared = shared();
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -88,6 +102,10 @@ fn a_condition_names_each_value_that_differs_from_the_file_but_no_secret() {
     assert!(!health(&mut client).contains("timeout"));
 
     by_file(&cluster, "maxmemory 1gb\nmasterauth hunter3\ntimeout 3600");
+    await_end_of(node, "setting_differs");
+    by_file(&cluster, "maxmemory 1gb\nmasterauth hunter3");
+    await_condition(node, &["`3600` for timeout"]);
+    assert!(ask(&mut client, "CONFIG SET timeout 0").is_ok());
     await_end_of(node, "setting_differs");
     by_file(&cluster, "databases 4");
     await_condition(node, &["the default for databases", "`4`", "restart"]);

@@ -87,3 +87,24 @@ fn a_follower_saves_each_acknowledged_write_and_needs_a_majority() {
     cluster.nodes[1].kill();
     assert!(ask(&mut follower, "SAVE").error().is_some());
 }
+
+#[test]
+fn shutdown_save_writes_the_file_and_a_new_cluster_beside_it_keeps_and_names_it() {
+    let _shared = shared();
+    let mut cluster = Cluster::new(2, &[]);
+    let (dir, mut client) = (cluster.scratch.path().to_owned(), start(&mut cluster, ""));
+    let _ =
+        client.pipeline(&[vec!["BGSAVE"], vec!["SET", "key", "latest"], vec!["SHUTDOWN", "SAVE"]]);
+    let saved = fs::read(dir.join("dump.rdb")).unwrap();
+    assert!(String::from_utf8_lossy(&saved).contains("latest"));
+    let address = ("127.0.0.1", cluster.nodes[0].port);
+    eventually("its end", SOON, || std::net::TcpStream::connect(address).err());
+    cluster.nodes[0].kill();
+
+    fs::remove_dir_all(dir.join("nodesync-data")).unwrap();
+    cluster.nodes[1].start();
+    let peers = format!("peers 127.0.0.1:{}", cluster.nodes[1].port);
+    assert!(ask(&mut start(&mut cluster, &peers), "SAVE").is_ok());
+    await_condition(&cluster.nodes[0], &["data_not_loaded", "dump.rdb.unloaded"]);
+    assert_eq!(fs::read(dir.join("dump.rdb.unloaded")).unwrap(), saved);
+}

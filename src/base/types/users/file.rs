@@ -60,6 +60,15 @@ impl Users {
         self.files.is_news(node, digest)
     }
 
+    /// True if the users are exactly those of this node's latest file, or of a later one.
+    pub fn are_declared(&self, node: u64) -> bool {
+        let rules = self.iter().map(|(name, user)| (name.to_owned(), user.rules().into()));
+        let mut file = AclFile { rules: rules.collect() };
+        let with_default = file.digest();
+        file.rules.remove(Users::DEFAULT);
+        !self.is_news(node, with_default) || !self.is_news(node, file.digest())
+    }
+
     /// True if loading this file would change a user.
     pub fn differ_from(&self, file: &AclFile) -> bool {
         self.replaced_by(file).as_ref() != Ok(self)
