@@ -37,6 +37,7 @@
 //! | | a FLUSHDB from before level 6 spares the other databases |
 //! | 10 | heartbeats measure round trips and syncs; groups report the time of their commits |
 //! | | nodes declare the eviction policies of their settings |
+//! | | the archive numbers its heads, and is compressed; the oldest log segment is recorded |
 //!
 //! **Levels up to [`Level::RELEASED`] are frozen:** their bytes and the results of their entries
 //! never change. All work for the coming release shares the next level. A new operation, field or
@@ -198,6 +199,12 @@ impl Level {
 
     /// An edited `maxmemory-policy` takes effect at a start.
     pub const DECLARED_POLICIES: Level = Level(10);
+
+    /// The archive overwrites no object, and compresses entries and pieces.
+    pub const NUMBERED_HEADS: Level = Level(10);
+
+    /// Each program that may open the directory keeps the record of its log segments up to date.
+    pub const SEGMENT_RANGE: Level = Level(10);
 
     /// The newest level of the last release.
     pub const RELEASED: Level = Level(9);

@@ -224,6 +224,8 @@ pub enum RepairInput {
     WantsWholeSnapshot,
     /// Take a snapshot soon, even if nothing has been committed since the latest one.
     RenewSnapshot,
+    /// A segment of the log is damaged. The next start must need none of the present ones.
+    LogDamaged,
     /// Send no follower the entries up to this one, which may be void.
     Withhold(Index),
 }

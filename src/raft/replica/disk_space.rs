@@ -9,7 +9,7 @@
 //! reserved for the snapshot takes the deletions, and the snapshot fits after them.
 //!
 //! Another program may take the whole reserve. Deletions then go into the log segments that exist
-//! (`wal/spare.rs`), and a small snapshot replaces a placeholder (`storage/snapshots.rs`).
+//! (`wal/spare.rs`), and a small snapshot replaces a placeholder (`storage/volume.rs`).
 
 use nodesync_base::types::{Entry, Founding, Index, Level, Rejected};
 
@@ -26,6 +26,9 @@ const GAIN_PART: u64 = 16;
 
 /// With tiering, a snapshot copies at most the cold data divided by this, to collect garbage.
 const REWRITTEN_PART: u64 = 8;
+
+/// The log segments for the writes that arrive while other files give way.
+const SEGMENTS_AHEAD: u64 = 8;
 
 /// The latest measurement of this node's disk, and the limit that follows from all disks.
 #[derive(Debug)]
@@ -92,9 +95,24 @@ impl Replica {
         if self.disk_full {
             return Some(0);
         }
+        Some(
+            space.usable.saturating_sub(
+                self.sealed_since_measurement(space) + self.snapshot_reserve(space),
+            ),
+        )
+    }
+
+    /// The space for deletions and the next snapshot.
+    fn snapshot_reserve(&self, space: DiskSpace) -> u64 {
         let snapshot = self.snapshot_estimate() + self.unmeasured();
-        let reserve = snapshot + snapshot / GAIN_PART + COPIES * overshoot(space);
-        Some(space.usable.saturating_sub(self.sealed_since_measurement(space) + reserve))
+        snapshot + snapshot / GAIN_PART + COPIES * overshoot(space)
+    }
+
+    /// The free space that all other users of the volume must leave to the log and the snapshots.
+    pub(super) fn disk_reserve(&self) -> u64 {
+        self.disk_meter
+            .space
+            .map_or(0, |space| self.snapshot_reserve(space) + SEGMENTS_AHEAD * space.segment)
     }
 
     /// About the size to which deletions must shrink the data, for this disk to have headroom.

@@ -11,7 +11,7 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::{Index, Level, NodeId};
 
 use super::progress::FetchProgress;
-use super::{AppendAck, Effects, Message, Pull, RepairInput, Replica};
+use super::{AppendAck, Effects, Message, Pull, RepairInput, Replica, WalRecord};
 
 /// This node's reasons to fetch a state.
 #[derive(Debug, Default)]
@@ -110,6 +110,12 @@ impl Replica {
                 }
             }
             RepairInput::RenewSnapshot => self.state_fetch.wants_snapshot = true,
+            RepairInput::LogDamaged => {
+                // With its next record the log begins a new segment, and gets the eventual writes.
+                effects.persist.push(WalRecord::Hard(self.hard.clone()));
+                self.schedule_rewrite();
+                self.entries_unreadable(self.log.last_index(), effects);
+            }
             RepairInput::Withhold(index) => self.withhold_entries(index),
         }
     }

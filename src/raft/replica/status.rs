@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use nodesync_base::types::{Index, NodeId, Rejected, Term, Version};
+use nodesync_base::types::{Index, Level, NodeId, Rejected, Term, Version};
 
 use super::detector::Liveness;
 use super::raft::Role;
@@ -56,6 +56,8 @@ pub struct Status {
     pub awaited: Index,
     /// The cluster is about to get its first feature level: see [`Replica::awaits_level`].
     pub awaits_level: bool,
+    /// The committed feature level.
+    pub level: Level,
     /// The latest snapshot's last index.
     pub snapshot: Index,
     /// The pending proposals of its own clients, and their bytes.
@@ -84,6 +86,8 @@ pub struct Status {
     pub disk_free: Option<u64>,
     /// The part of them beyond the reserve for deletions and a snapshot.
     pub disk_headroom: Option<u64>,
+    /// The free space that backups, kept flushes and garbage must leave.
+    pub disk_reserve: u64,
     /// About the most data with which its disk has headroom.
     pub disk_data_max: Option<u64>,
     /// True while writes that add data are refused, because too few disks have space.
@@ -254,6 +258,7 @@ impl Replica {
             lag_target: self.lag_target(),
             awaited: self.awaited(),
             awaits_level: self.awaits_level(),
+            level: self.committed_members().level(),
             snapshot: self.log.snapshot().index,
             pending,
             log_bytes: self.log.bytes(),
@@ -269,6 +274,7 @@ impl Replica {
             disk_free: self.disk_meter.free(),
             disk_data_max: self.disk_data_max(),
             disk_headroom: self.disk_headroom(),
+            disk_reserve: self.disk_reserve(),
             disks_refuse_data: self.disks_refuse_data()
                 || self.disk_watch.majority_is_full && self.quorum_is_alive(),
             disks_stop_reads: self.disks_stop_reads() && self.quorum_is_alive(),

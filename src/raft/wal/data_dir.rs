@@ -35,6 +35,7 @@ use super::disk::{FILE_MODE, sync_dir};
 use super::identity::{FORMAT, Identity, IdentityFile, Unusable, format_at};
 use super::segment::FileKind;
 use super::snapshots::{is_full, is_temporary};
+use super::{FileDisk, WalOptions};
 
 const IDENTITY: &str = "identity";
 /// The file of a data directory that a running node has locked.
@@ -293,6 +294,13 @@ impl DataDir {
         (self.found_format < self.file.format).then_some(self.found_format)
     }
 
+    /// The options of its log.
+    pub fn log_options(&self, segment_bytes: u64) -> WalOptions {
+        let options =
+            WalOptions::fitting(&FileDisk::new(&self.dir), self.incarnation(), segment_bytes);
+        WalOptions { checks_oldest: self.file.has_segment_range(), ..options }
+    }
+
     /// The latest starts from the directory, ascending; the last one is this process.
     pub fn boots(&self) -> Vec<u64> {
         self.file.boots()
@@ -345,6 +353,7 @@ fn is_ours(name: &str) -> bool {
         || name.starts_with("snapshot-")
         || name.starts_with(super::snapshots::FLUSH_FILE)
         || is_temporary(name)
+        || super::segment_range::SegmentRange::parse(name).is_some()
         || super::snapshots::index_file_id(name).is_some()
         || FileKind::of(name) != FileKind::Other
 }

@@ -106,6 +106,14 @@ pub trait Disk: Send + Sync {
 
     /// Drops these bytes from the page cache: they are synced and will not be read soon.
     fn forget(&self, _file: &Self::File, _offset: u64, _len: u64) {}
+
+    /// Frees the space of the first `len` bytes, if the file system can. They are never read again.
+    fn discard(&self, _file: &Self::File, _len: u64) {}
+
+    /// The size of the file system; `None` if it does not tell.
+    fn volume_bytes(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// A directory of the operating system.
@@ -118,11 +126,6 @@ impl FileDisk {
     /// The files in `dir`, which exists.
     pub fn new(dir: impl Into<PathBuf>) -> FileDisk {
         FileDisk { dir: dir.into() }
-    }
-
-    /// The size of the file system; `None` if it does not tell.
-    pub fn volume_bytes(&self) -> Option<u64> {
-        self.volume().map(|volume| volume.f_blocks.saturating_mul(volume.f_frsize))
     }
 
     fn volume(&self) -> Option<StatVfs> {
@@ -303,6 +306,14 @@ impl Disk for FileDisk {
 
     fn forget(&self, file: &File, offset: u64, len: u64) {
         files::drop_from_cache(file, offset, len);
+    }
+
+    fn discard(&self, file: &File, len: u64) {
+        files::punch_hole(file, len);
+    }
+
+    fn volume_bytes(&self) -> Option<u64> {
+        self.volume().map(|volume| volume.f_blocks.saturating_mul(volume.f_frsize))
     }
 }
 

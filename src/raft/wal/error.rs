@@ -11,7 +11,8 @@ pub enum WalError {
     /// The disk has lost or changed synced bytes. Nothing on it has been altered.
     #[error(
         "{file}: damaged at offset {offset}: {what}. Acknowledged data may be lost here: move this \
-         node's data directory away and start with an empty one, so that it learns from its peers"
+         node's data directory away and start with an empty one, so that it learns from its peers. \
+         Only if no member is sound, `nodesync recover --drop-damaged` saves the rest"
     )]
     Corrupt {
         /// The segment's file name.

@@ -389,6 +389,31 @@ fn check(frame: &[u8], place: Place, offset: usize) -> u16 {
     hasher.finalize() as u16
 }
 
+/// Verifies a frame piece by piece, so that a long one takes no memory.
+pub(super) struct FrameCheck {
+    header: [u8; HEADER_LEN],
+    hasher: crc32fast::Hasher,
+}
+
+impl FrameCheck {
+    pub fn new(header: [u8; HEADER_LEN], place: Place, offset: usize) -> FrameCheck {
+        let mut hasher = hasher(place, offset);
+        hasher.update(&header[4..]);
+        FrameCheck { header, hasher }
+    }
+
+    pub fn update(&mut self, piece: &[u8]) {
+        self.hasher.update(piece);
+    }
+
+    /// The batch of the next frame, if this one is valid and belongs to `batch`.
+    pub fn finish(self, batch: u64) -> Option<u64> {
+        let is_valid = self.hasher.finalize().to_le_bytes() == self.header[..4]
+            && batch.to_le_bytes() == self.header[8..16];
+        is_valid.then(|| batch + u64::from(self.header[21] & LAST != 0))
+    }
+}
+
 fn checksum(frame: &[u8], place: Place, offset: usize) -> u32 {
     let mut hasher = hasher(place, offset);
     hasher.update(&frame[4..]);

@@ -118,6 +118,11 @@ impl IdentityFile {
         ids.map(NodeId).collect()
     }
 
+    /// True if no program can have run here that ignores the recorded range of segments.
+    pub fn has_segment_range(&self) -> bool {
+        self.format >= format_at(Level::SEGMENT_RANGE)
+    }
+
     /// The listed starts, ascending; the last one is the present one.
     pub fn boots(&self) -> Vec<u64> {
         self.earlier.iter().rev().copied().chain([self.boot]).collect()

@@ -12,6 +12,7 @@
 //! ```text
 //! wal-0000000000000007.log     a sealed segment
 //! wal-0000000000000008.log     the segment being written
+//! segments-7-8-5e1             the segments that must exist (`segment_range.rs`)
 //! spare-0000000000000003.log   a spare: the next segment, already zeroed
 //! spare-0000000000000004.tmp   a spare under construction; removed at the next start
 //! ```
@@ -44,9 +45,9 @@
 //! - At most one write is in flight, from one thread.
 //!
 //! # Left out
-//! Compression; several logs in one file (the format has room: each record carries its group);
-//! repair of a damaged log: a node with a corrupt log must start with an empty directory and learn
-//! from its peers.
+//! Compression; several logs in one file (the format has room: each record carries its group).
+//! A start repairs no damage. A running node replaces a damaged segment by a snapshot (`scrub.rs`),
+//! and a tool saves the rest of a damaged log (`salvage.rs`).
 
 mod bulk;
 mod data_dir;
@@ -60,8 +61,11 @@ mod offline;
 mod reader;
 mod recover;
 mod retention;
+mod salvage;
+mod scrub;
 mod segment;
 mod segment_index;
+mod segment_range;
 mod snapshots;
 mod space;
 mod spare;
@@ -75,7 +79,12 @@ pub use disk::{Disk, FileDisk, UnlinkedFile, keep_whole};
 pub use error::{WalError, naming};
 pub use identity::Identity;
 pub use offline::OfflineLog;
+use parking_lot::Mutex;
 pub use reader::LogReader;
+pub use salvage::{SalvagedLog, read_despite_errors};
+pub use scrub::LogScrubber;
+use scrub::ScrubState;
+use segment_range::SegmentRange;
 pub use snapshots::{
     FLUSH_FILE, KEY_FILE, PLACEHOLDER, PROMISE_FILE, UNFINISHED, VALUE_FILE, data_file_hash,
     data_file_name, index_file_id, index_file_name, is_data_file, is_full, is_temporary,
@@ -109,6 +118,9 @@ pub struct WalOptions {
     pub log_id: u64,
     /// The group whose records these are.
     pub group: GroupId,
+    /// False if segments may go without an update of their recorded range: an earlier release may
+    /// have run here, or a node runs during the reading.
+    pub checks_oldest: bool,
 }
 
 impl WalOptions {
@@ -117,7 +129,12 @@ impl WalOptions {
 
     /// The usual options for the log `log_id` of the one group there is.
     pub fn new(log_id: u64) -> WalOptions {
-        WalOptions { segment_bytes: WalOptions::SEGMENT_BYTES, log_id, group: GroupId::default() }
+        WalOptions {
+            segment_bytes: WalOptions::SEGMENT_BYTES,
+            log_id,
+            group: GroupId::default(),
+            checks_oldest: false,
+        }
     }
 }
 
@@ -128,6 +145,9 @@ pub struct Wal<D: Disk> {
     spares: Spares<D>,
     /// All segments in order; the last one is being written.
     segments: VecDeque<Segment>,
+    /// The range that the disk has on record.
+    recorded: Option<SegmentRange>,
+    scrub: Arc<Mutex<ScrubState>>,
     /// The segment that was removed last.
     unlinked: UnlinkedFile,
     /// `None` before the first commit to a new log.
@@ -214,9 +234,9 @@ impl<D: Disk> Wal<D> {
     ) -> Result<(Wal<D>, Recovered), WalError> {
         let found = recover::recover(&*disk, &options, cache_bytes, see)?;
         let spares = Spares::open(Arc::clone(&disk), options.segment_bytes)?;
-        let current = match (found.segments.back(), found.end) {
-            (Some(last), Some(end)) => {
-                let file = disk.open(&segment::name(last.number))?;
+        let current = match found.ends.last_key_value() {
+            Some((&last, &end)) => {
+                let file = disk.open(&segment::name(last))?;
                 Some(Current { file, end, blocks: None })
             }
             _ => None,
@@ -241,7 +261,9 @@ impl<D: Disk> Wal<D> {
                 SegmentIndexer::open(&*disk, options.log_id, bytes, &recovered, &found.segments)
             })
             .transpose()?;
-        let wal = Wal {
+        let mut wal = Wal {
+            recorded: SegmentRange::read(&*disk)?,
+            scrub: Arc::new(Mutex::new(ScrubState { ends: found.ends, damaged: 0 })),
             disk,
             options,
             spares,
@@ -257,6 +279,7 @@ impl<D: Disk> Wal<D> {
             indexer,
             failed: false,
         };
+        wal.record_range()?;
         Ok((wal, recovered))
     }
 
@@ -327,6 +350,12 @@ impl<D: Disk> Wal<D> {
         LogReader::new(Arc::clone(&self.disk), self.options)
     }
 
+    /// A scrubber of this log, for any thread.
+    pub fn scrubber(&self) -> LogScrubber<D> {
+        let (disk, state) = (Arc::clone(&self.disk), Arc::clone(&self.scrub));
+        LogScrubber { disk, log_id: self.options.log_id, state }
+    }
+
     /// True if nothing was ever committed here: there is no segment.
     pub fn is_new(&self) -> bool {
         self.segments.is_empty()
@@ -374,6 +403,7 @@ impl<D: Disk> Wal<D> {
     pub fn close(mut self) -> Result<(), WalError> {
         self.commit()?;
         if !self.is_new() {
+            self.record_range()?;
             frame::put_close(&mut self.batch.frames, self.options.group);
             // The commit has left room for the close record: closing works on a full disk.
             self.commit_leaving(0)?;
@@ -402,16 +432,38 @@ impl<D: Disk> Wal<D> {
     }
 
     fn commit_batch(&mut self, room: usize) -> Result<(), WalError> {
-        if !self.fits(room) || self.leaves_bulk_segment() {
+        let rolls = !self.fits(room) || self.leaves_bulk_segment();
+        if rolls {
             // A commit that adds a segment must be free to drop one, or a busy log would only grow.
             self.unlinked = UnlinkedFile::default();
             self.roll(room)?;
         }
         self.write_batch()?;
+        if rolls {
+            self.record_range()?;
+        }
         if !self.drop_oldest()?
             && let Some(indexer) = &mut self.indexer
         {
             indexer.write(&*self.disk, &mut self.segments, self.durable.snapshot.index);
+        }
+        Ok(())
+    }
+
+    /// Records the segments that a start needs.
+    fn record_range(&mut self) -> io::Result<()> {
+        let Some(newest) = self.segments.back().map(|segment| segment.number) else {
+            // A lost log begins again with segment 1.
+            return self.recorded.take().map_or(Ok(()), |range| self.disk.remove(&range.name()));
+        };
+        let needed = self.segments.iter().find(|it| it.is_retained(self.durable.snapshot.index));
+        let range = SegmentRange {
+            oldest: needed.map_or(newest, |it| it.number),
+            newest,
+            next_batch: self.next_batch,
+        };
+        if self.recorded != Some(range) {
+            self.recorded = range.write(&*self.disk, self.recorded)?;
         }
         Ok(())
     }
@@ -422,7 +474,8 @@ impl<D: Disk> Wal<D> {
             return false;
         };
         let need = self.pending_bytes() + room;
-        !self.is_outdated && current.end + need as u64 <= segment.len
+        let is_damaged = segment.number <= self.scrub.lock().damaged;
+        !self.is_outdated && !is_damaged && current.end + need as u64 <= segment.len
     }
 
     fn leaves_bulk_segment(&self) -> bool {
@@ -523,6 +576,7 @@ impl<D: Disk> Wal<D> {
         self.disk.sync(&current.file)?;
         current.end += frames.len() as u64;
         self.lengths.note(current.end - start);
+        self.scrub.lock().ends.insert(place.segment, current.end);
 
         // Only a durable record may release a segment, so retention learns of the batch after the
         // sync.
@@ -554,19 +608,32 @@ impl<D: Disk> Wal<D> {
 
     fn drop_segment(&mut self) -> io::Result<bool> {
         if self.segments.len() > 1
-            && let Some(oldest) = self.segments.front()
+            && let Some(&oldest) = self.segments.front()
             && !oldest.is_retained(self.durable.snapshot.index)
             // The entry at that index stays too: a start needs the term before the first entry.
             && !self.retained_after.is_some_and(|after| oldest.is_retained(after.saturating_sub(1)))
         {
+            if self.recorded.is_some_and(|range| range.oldest <= oldest.number) {
+                self.record_range()?;
+            }
+            let mut scrub = self.scrub.lock();
+            scrub.ends.remove(&oldest.number);
+            let is_suspect = oldest.number <= scrub.damaged;
+            drop(scrub);
             let name = segment::name(oldest.number);
-            self.unlinked = if oldest.is_bulk {
-                self.disk.unlink(&name)?
+            let dropped = if oldest.is_bulk || is_suspect {
+                self.disk.unlink(&name)
             } else {
-                self.spares.recycle(&name, oldest.len)?
+                self.spares.recycle(&name, oldest.len)
+            };
+            self.unlinked = match dropped {
+                Err(it) if is_suspect && it.kind() == io::ErrorKind::NotFound => {
+                    UnlinkedFile::default()
+                }
+                dropped => dropped?,
             };
             if let Some(indexer) = &mut self.indexer {
-                indexer.forget(&*self.disk, oldest);
+                indexer.forget(&*self.disk, &oldest);
             }
             self.segments.pop_front();
             return Ok(true);

@@ -9,7 +9,7 @@ use nodesync_base::types::{Entry, Index, SnapshotMeta, Term};
 use super::recover::{self, Coverage};
 use super::{Disk, LogReader, WalError, WalOptions};
 use crate::replica::log::Log;
-use crate::replica::{LogRead, Recovered};
+use crate::replica::{EvictedEntries, LogRead, Recovered};
 
 /// The bytes of one read.
 const READ_BYTES: usize = 1 << 20;
@@ -38,9 +38,14 @@ impl<D: Disk> OfflineLog<D> {
         coverage: Coverage,
     ) -> Result<(OfflineLog<D>, Recovered), WalError> {
         let found = recover::read(&*disk, &options, READ_BYTES, coverage)?;
-        let evicted = found.stored.as_ref().map(|it| it.evicted.clone()).unwrap_or_default();
+        Ok((OfflineLog::of(disk, options, &found), found))
+    }
+
+    pub(super) fn of(disk: Arc<D>, options: WalOptions, found: &Recovered) -> OfflineLog<D> {
+        let evicted = found.stored.as_ref().map(|it| it.evicted.clone());
+        let evicted = evicted.unwrap_or_else(|| EvictedEntries::after(found.snapshot));
         let log = Log::with_evicted(found.snapshot, evicted, found.entries.clone());
-        Ok((OfflineLog { log, commit: found.commit, reader: LogReader::new(disk, options) }, found))
+        OfflineLog { log, commit: found.commit, reader: LogReader::new(disk, options) }
     }
 
     /// The index before the first entry.

@@ -29,10 +29,11 @@
 //! State that recovery reports must be durable, so the batch is written again with the same bytes
 //! and synced with the zeros.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use nodesync_base::types::Entry;
 
+use super::segment_range::SegmentRange;
 use crate::replica::Recovered;
 
 use super::disk::Disk;
@@ -49,8 +50,8 @@ pub(super) struct RecoveredLog {
     pub recovered: Recovered,
     /// In order.
     pub segments: VecDeque<Segment>,
-    /// The offset of the next batch in the last segment; `None` if there is no segment.
-    pub end: Option<u64>,
+    /// The offset after the last batch of each segment that was read, by its number.
+    pub ends: BTreeMap<u64, u64>,
     pub next_batch: u64,
     /// The format of the last segment.
     pub format: u8,
@@ -85,29 +86,18 @@ pub(super) fn recover<D: Disk>(
     cache_bytes: Option<usize>,
     see: &mut dyn FnMut(&Entry),
 ) -> Result<RecoveredLog, WalError> {
-    let mut numbers = segment_numbers(disk)?;
-    let mut never_began = None;
     let coverage = if cache_bytes.is_some() { Coverage::Unindexed } else { Coverage::All };
-    loop {
-        match judge(disk, options, &numbers, cache_bytes, coverage, see)? {
-            // Judge again without it: the segment before it now follows the rules for a last one,
-            // so later batches behind an unreadable one are looked for in it too. This happens once
-            // at most, because as a sealed segment it has just shown a whole first batch.
-            LogVerdict::LastNeverBegan => never_began = numbers.pop(),
-            // The whole log is sound: only now may the disk be changed.
-            LogVerdict::Sound(log, repair) => {
-                if let Some(number) = never_began {
-                    disk.remove(&segment::name(number))?;
-                }
-                if let Some(TailRepair { name, offset, bytes }) = repair {
-                    let file = disk.open(&name)?;
-                    disk.write_at(&file, offset as u64, &bytes)?;
-                    disk.sync(&file)?;
-                }
-                return Ok(*log);
-            }
-        }
+    let (log, repair, never_began) = judge_all(disk, options, cache_bytes, coverage, see)?;
+    // The whole log is sound: only now may the disk be changed.
+    if let Some(number) = never_began {
+        disk.remove(&segment::name(number))?;
     }
+    if let Some(TailRepair { name, offset, bytes }) = repair {
+        let file = disk.open(&name)?;
+        disk.write_at(&file, offset as u64, &bytes)?;
+        disk.sync(&file)?;
+    }
+    Ok(log)
 }
 
 /// The state that the log on `disk` adds up to; changes nothing.
@@ -117,11 +107,34 @@ pub(super) fn read<D: Disk>(
     cache_bytes: usize,
     coverage: Coverage,
 ) -> Result<Recovered, WalError> {
-    let mut numbers = segment_numbers(disk)?;
+    Ok(judge_all(disk, options, Some(cache_bytes), coverage, &mut |_| ())?.0.recovered)
+}
+
+/// Returns the log, its repair, and the number of a last segment that never began.
+fn judge_all<D: Disk>(
+    disk: &D,
+    options: &WalOptions,
+    cache_bytes: Option<usize>,
+    coverage: Coverage,
+    see: &mut dyn FnMut(&Entry),
+) -> Result<(RecoveredLog, Option<TailRepair>, Option<u64>), WalError> {
+    // In this order, because a running node may add a segment meanwhile.
+    let range = SegmentRange::read(disk)?;
+    let (mut numbers, mut never_began) = (segment_numbers(disk)?, None);
+    range.map_or(Ok(()), |range| range.check(&numbers, options.checks_oldest))?;
     loop {
-        match judge(disk, options, &numbers, Some(cache_bytes), coverage, &mut |_| ())? {
-            LogVerdict::LastNeverBegan => _ = numbers.pop(),
-            LogVerdict::Sound(log, _) => return Ok(log.recovered),
+        match judge(disk, options, &numbers, cache_bytes, coverage, see)? {
+            // Judge again without it: the segment before it now follows the rules for a last one,
+            // so later batches behind an unreadable one are looked for in it too. This happens once
+            // at most, because as a sealed segment it has just shown a whole first batch.
+            LogVerdict::LastNeverBegan => never_began = numbers.pop(),
+            LogVerdict::Sound(log, repair) => {
+                let has_files = !numbers.is_empty() || never_began.is_some();
+                return match range.filter(|range| has_files && log.next_batch < range.next_batch) {
+                    Some(range) => Err(range.lacks(range.newest)),
+                    None => Ok((*log, repair, never_began)),
+                };
+            }
         }
     }
 }
@@ -145,7 +158,7 @@ fn judge<D: Disk>(
         see,
         replay: LogReplay::new(cache_bytes.map(|bytes| StoredLogBuilder::new(bytes, entries))),
         segments,
-        end: HEADER_LEN,
+        ends: BTreeMap::new(),
         next_batch: None,
         format: FORMAT,
     };
@@ -158,7 +171,7 @@ fn judge<D: Disk>(
             repair = reading.read_last(*number, bytes)?;
         }
     }
-    let LogReading { replay, segments, end, next_batch, format, .. } = reading;
+    let LogReading { replay, segments, ends, next_batch, format, .. } = reading;
     let recovered = replay.finish().map_err(|what| {
         let oldest = segment::name(numbers.first().copied().unwrap_or_default());
         WalError::Corrupt { file: oldest, offset: 0, what }
@@ -166,9 +179,9 @@ fn judge<D: Disk>(
     if segments.len() < numbers.len() {
         return Ok(LogVerdict::LastNeverBegan);
     }
-    let end = (!segments.is_empty()).then_some(end as u64);
+
     let next_batch = next_batch.unwrap_or(1);
-    let log = RecoveredLog { recovered, segments, end, next_batch, format };
+    let log = RecoveredLog { recovered, segments, ends, next_batch, format };
     Ok(LogVerdict::Sound(Box::new(log), repair))
 }
 
@@ -192,8 +205,8 @@ struct LogReading<'a> {
     see: &'a mut dyn FnMut(&Entry),
     replay: LogReplay,
     segments: VecDeque<Segment>,
-    /// The offset behind the last whole batch of the segment just read.
-    end: usize,
+    /// The offset after the last whole batch of each segment that was read.
+    ends: BTreeMap<u64, u64>,
     /// `None` before the oldest segment.
     next_batch: Option<u64>,
     /// Of the segment just read.
@@ -311,7 +324,7 @@ impl LogReading<'_> {
                 let first = header.first_batch;
                 let what =
                     format!("batch {expected} is unreadable; the next segment begins with {first}");
-                Err(corrupt(number - 1, self.end, &what))
+                Err(corrupt(number - 1, self.ends[&(number - 1)] as usize, &what))
             }
             _ => Ok(()),
         }
@@ -334,7 +347,7 @@ impl LogReading<'_> {
             .map_err(|InvalidRecord { offset, what }| corrupt(number, offset, &what))?;
         self.format = header.format;
         self.next_batch = Some(walk.next_batch);
-        self.end = walk.end;
+        self.ends.insert(number, walk.end as u64);
         self.segments.push_back(Segment::new(number, bytes.len() as u64));
         retention::note_durable(&mut self.segments, walk.contents);
         Ok(walk)

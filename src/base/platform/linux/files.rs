@@ -12,6 +12,11 @@ pub fn allocate(file: &File, len: u64) -> io::Result<()> {
     Ok(fallocate(file, FallocateFlags::empty(), 0, len)?)
 }
 
+/// Frees the blocks of the first `len` bytes, if the file system can.
+pub fn punch_hole(file: &File, len: u64) {
+    let _ = fallocate(file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, 0, len);
+}
+
 /// Turns direct I/O on or off, for a file without other status flags. A file system may refuse it.
 pub fn set_direct(file: &File, is_direct: bool) {
     let _ = fcntl_setfl(file, if is_direct { OFlags::DIRECT } else { OFlags::empty() });

@@ -9,6 +9,9 @@ pub fn allocate(_file: &File, _len: u64) -> io::Result<()> {
     Err(ErrorKind::Unsupported.into())
 }
 
+/// Leaves the blocks to the file until it is removed.
+pub fn punch_hole(_file: &File, _len: u64) {}
+
 /// Leaves all writes to the page cache.
 pub fn set_direct(_file: &File, _is_direct: bool) {}
 

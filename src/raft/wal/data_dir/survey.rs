@@ -8,7 +8,9 @@ use nodesync_base::types::{Founding, NodeId};
 
 use super::{DataDirError, failed, read_identity};
 use crate::replica::Recovered;
+use crate::wal::identity::{Identity, IdentityFile};
 use crate::wal::recover::Coverage;
+use crate::wal::salvage::log_id;
 use crate::wal::{FileDisk, OfflineLog, WalError, WalOptions};
 
 /// A node's directory, which no other process uses as long as this value lives.
@@ -24,8 +26,9 @@ pub struct Survey {
     pub founding: Option<Founding>,
     /// True if its log has had a record.
     pub has_begun: bool,
+    /// The options of its log.
+    pub options: WalOptions,
     dir: PathBuf,
-    log_id: u64,
     _lock: File,
 }
 
@@ -35,20 +38,40 @@ impl Survey {
     /// # Errors
     /// [`DataDirError::Locked`] if a node runs, and those of reading.
     pub fn of(dir: &Path) -> Result<Option<Survey>, DataDirError> {
+        Survey::with(dir, || read_identity(dir))
+    }
+
+    /// Takes a directory whose own identity is damaged or missing for that of this node. `None` if
+    /// it has no log either.
+    ///
+    /// # Errors
+    /// Those of [`Survey::of`].
+    pub fn assuming(dir: &Path, node: &Identity) -> Result<Option<Survey>, DataDirError> {
+        Survey::with(dir, || Ok(log_id(&FileDisk::new(dir)).map(|id| IdentityFile::new(node, id))))
+    }
+
+    fn with(
+        dir: &Path,
+        identity: impl FnOnce() -> Result<Option<IdentityFile>, DataDirError>,
+    ) -> Result<Option<Survey>, DataDirError> {
         let lock = File::open(dir).map_err(failed(dir))?;
         // A file system that locks no directories protects none here: the lock file would have to
         // be written.
         if let Err(TryLockError::WouldBlock) = lock.try_lock() {
             return Err(DataDirError::Locked { dir: dir.into() });
         }
-        let survey = read_identity(dir)?.map(|file| Survey {
+        let survey = identity()?.map(|file| Survey {
+            options: WalOptions {
+                checks_oldest: file.has_segment_range(),
+                ..WalOptions::new(file.incarnation)
+            },
             node: file.node,
             founders: file.founders(),
             cluster: file.cluster,
             founding: file.founding,
             has_begun: file.log_has_begun,
             dir: dir.into(),
-            log_id: file.incarnation,
+
             _lock: lock,
         });
         Ok(survey)
@@ -60,7 +83,7 @@ impl Survey {
     /// Those of [`Wal::open`](crate::wal::Wal::open).
     pub fn log(&self) -> Result<(OfflineLog<FileDisk>, Recovered), WalError> {
         let disk = Arc::new(FileDisk::new(&self.dir));
-        OfflineLog::open_with_state(disk, WalOptions::new(self.log_id), Coverage::All)
+        OfflineLog::open_with_state(disk, self.options, Coverage::All)
     }
 
     /// The options of the log in `dir`, and the founding of its cluster, once it has one. This

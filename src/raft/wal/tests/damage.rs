@@ -131,6 +131,8 @@ fn a_damaged_header_is_damage_even_if_its_only_batch_could_be_a_torn_one() {
     wal.commit().unwrap();
     let name = "wal-0000000000000001.log";
     let end = batch_ends(&disk, name)[1];
+    // As after a crash between the first sync and its record.
+    disk.remove("segments-1-1-2").unwrap();
     for byte in 0..end {
         let damaged = disk.fork();
         damaged.flip_bit(name, byte * 8);
@@ -294,4 +296,74 @@ fn bytes_of_a_valid_frame_inside_a_value_do_not_count_as_a_frame() {
     disk.flip_bit(&segment_names(&disk)[0], (end + 100) * 8);
     let (_, found) = open(&disk, 1 << 14);
     assert_eq!(found.entries.len(), 1);
+}
+
+/// A log of five segments, each of which a start needs: the first for its eventual writes.
+fn needed_segments() -> (Arc<MemoryDisk>, Wal<MemoryDisk>) {
+    let disk = Arc::new(MemoryDisk::new());
+    let (mut wal, _) = open(&disk, 1024);
+    let entries = (1..5).map(|index| entry(index, 1, 500));
+    for record in [WalRecord::Stamped(writes(1, 1, 500))].into_iter().chain(entries) {
+        wal.append(&[record]);
+        wal.commit().unwrap();
+    }
+    (disk, wal)
+}
+
+#[test]
+fn each_missing_or_zeroed_segment_is_named() {
+    let (sound, _wal) = needed_segments();
+    for (name, is_zeroed) in
+        (1..=5).flat_map(|it| [false, true].map(|how| (segment::name(it), how)))
+    {
+        let disk = Arc::new(sound.fork());
+        disk.remove(&name).unwrap();
+        if is_zeroed {
+            disk.create(&name, 1024).unwrap();
+        }
+        let opened = Wal::open(disk, WalOptions { checks_oldest: true, ..options(1024) });
+        assert!(matches!(opened, Err(WalError::Corrupt { file, .. }) if file == name), "{name}");
+    }
+}
+
+#[test]
+fn zeros_at_the_end_of_a_closed_log_are_no_torn_tail() {
+    let (disk, mut wal) = needed_segments();
+    let end = wal.scrubber().verify(5).unwrap();
+    wal.append(&[entry(5, 1, 1)]);
+    wal.close().unwrap();
+    disk.write_at(&disk.open(&segment::name(5)).unwrap(), end, &vec![0; 1024 - end as usize])
+        .unwrap();
+    assert!(matches!(Wal::open(disk, options(1024)), Err(WalError::Corrupt { .. })));
+}
+
+#[test]
+fn the_scrubber_finds_each_flipped_byte_that_was_written() {
+    let (disk, wal) = needed_segments();
+    let scrubber = wal.scrubber();
+    for number in [1, 5] {
+        let len = scrubber.verify(number).unwrap() as usize;
+        assert!(len > 500);
+        for byte in 0..1024 {
+            disk.flip_bit(&segment::name(number), 8 * byte);
+            assert_eq!(scrubber.verify(number).is_err(), byte < len, "{number}: {byte}");
+            disk.flip_bit(&segment::name(number), 8 * byte);
+        }
+    }
+}
+
+#[test]
+fn a_salvage_of_a_sound_log_finds_what_a_start_finds() {
+    for seed in 0..200 {
+        let disk = Arc::new(MemoryDisk::new());
+        let actions = history(&mut Rng::new(seed), Recovered::default(), 30);
+        play(&disk, Recovered::default(), 1024, &actions);
+        let (_, sound) = open(&disk, 1024);
+        let (_, rest) = SalvagedLog::read(disk, options(1024), sound.snapshot).unwrap();
+        assert_eq!(
+            (rest.recovered.entries, rest.recovered.held),
+            (sound.entries, sound.held),
+            "seed {seed}"
+        );
+    }
 }

@@ -3,7 +3,7 @@
 use super::*;
 
 fn names(disk: &MemoryDisk) -> Vec<String> {
-    disk.list().unwrap().into_iter().map(|file| file.0).collect()
+    disk.list().unwrap().into_iter().filter(|file| file.1 > 0).map(|file| file.0).collect()
 }
 
 #[test]
