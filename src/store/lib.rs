@@ -275,8 +275,8 @@ pub use resolution::Resolution;
 pub use scratch::Scratch;
 pub use sizes::{AppliedSizes, ServedSizes};
 pub use snapshot::{
-    BackupFile, Manifest, ManifestEntry, SlotRecords, Snapshot, SnapshotBuilder, SnapshotError,
-    Summary,
+    BackupFile, DamagedImage, Manifest, ManifestEntry, SlotRecords, Snapshot, SnapshotBuilder,
+    SnapshotError, Summary, flipped_bit,
 };
 pub use stage::StagedRecord;
 pub use throttle::{Throttle, WaitFor};

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use nodesync_base::codec::{ByteForm, byte_form};
 use nodesync_base::types::groups::{SLOTS, SlotSet};
-use nodesync_base::types::{GroupId, Index, Record, Spill};
+use nodesync_base::types::{Founding, GroupId, Index, Record, Spill};
 
 use super::records::SlotsBuilder;
 use super::section::{SectionReader, SectionWriter, decode_whole};
@@ -119,6 +119,11 @@ impl<'a> BackupFile<'a> {
     /// The manifest; `None` if the file is one snapshot.
     pub fn manifest(&self) -> Option<&Manifest> {
         self.manifest.as_ref()
+    }
+
+    /// The id of the log whose snapshot comes first. It reads only the head of that snapshot.
+    pub fn first_founding(mut self) -> Result<Option<Founding>, SnapshotError> {
+        Ok(SectionReader::new(&mut self.input, self.start).head()?.1)
     }
 
     /// Verifies all snapshots.

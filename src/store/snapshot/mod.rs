@@ -68,6 +68,7 @@ mod outline;
 mod record_writer;
 mod records;
 mod reshard;
+mod salvage;
 mod section;
 mod split;
 
@@ -99,6 +100,7 @@ use super::totals::Totals;
 pub use backup_file::{BackupFile, Manifest, ManifestEntry};
 use record_writer::RecordWriter;
 use records::SlotsBuilder;
+pub use salvage::{DamagedImage, flipped_bit};
 use section::{SectionReader, SectionWriter, decode_whole};
 pub use split::{SlotRecords, SnapshotBuilder};
 
@@ -450,6 +452,7 @@ impl Snapshot {
         builder.spill_error.take().map_or(Ok(()), Err)?;
         source.sound(pushed)?;
         let rule = builder.spill.clone().map(SpillRule::new);
+        let is_partial = builder.is_partial;
         let (slots, mut totals, mut parts) = builder.finish();
         if section == DATABASES {
             source.sound(decode_whole(&source.content, |reader| parts.decode(reader)))?;
@@ -465,7 +468,8 @@ impl Snapshot {
             return Err(source.corrupt("unknown or misplaced section"));
         }
         // The totals of the records that were read must be those that the writer counted.
-        let totals = source.sound(decode_whole(&source.content, |reader| totals.check(reader)))?;
+        let totals = source
+            .sound(decode_whole(&source.content, |reader| totals.check(reader, is_partial)))?;
         source.finish()?;
         let (unread, freed) = (Vec::new(), Vec::new());
         Ok(Snapshot {

@@ -46,7 +46,7 @@ type ReadLong<'a> =
     &'a mut dyn FnMut(ObjectType, &mut StreamReader<'_>) -> Result<Object, Malformed>;
 
 /// Reads the next record with all its parts. `key` is a buffer.
-fn read(
+pub(super) fn read(
     input: &mut StreamReader<'_>,
     key: &mut Vec<u8>,
     read_long: ReadLong<'_>,
@@ -100,10 +100,14 @@ impl Totals {
 
     /// Compares the totals of all records that were read with the end of the snapshot, and takes
     /// floor, latest version and time from there.
-    pub(super) fn check(mut self, end: &mut Reader<'_>) -> Result<Totals, Malformed> {
+    pub(super) fn check(
+        mut self,
+        end: &mut Reader<'_>,
+        is_partial: bool,
+    ) -> Result<Totals, Malformed> {
         let mut written = self.stats;
         written.read_counts(end)?;
-        if self.stats != written {
+        if self.stats != written && !is_partial {
             return Err(Malformed("records are missing"));
         }
         self.floor = Version(end.u64("floor")?);
@@ -115,7 +119,7 @@ impl Totals {
         if !end.is_empty() {
             self.time = UnixTime(end.u64("time")?);
         }
-        if is_sound { Ok(self) } else { Err(Malformed("digest of the state")) }
+        if is_sound || is_partial { Ok(self) } else { Err(Malformed("digest of the state")) }
     }
 }
 
@@ -182,6 +186,8 @@ pub(super) struct SlotsBuilder<'a> {
     see: Option<&'a mut dyn FnMut(&Record) -> bool>,
     /// True if nobody reads the elements of collections.
     pub drops_pages: bool,
+    /// True if records are known to be missing, so that the counts and the digest prove nothing.
+    pub is_partial: bool,
     /// Gets the values that are read.
     pub spill: Option<Arc<dyn Spill>>,
     /// Its error, which has ended the reading.

@@ -10,7 +10,7 @@ use super::{
     FORMAT, FORMAT_WITHOUT_FOUNDING, MAGIC, RECORDS, SECTION_LEN, Snapshot, SnapshotError,
 };
 
-const HEAD_LEN: usize = HEAD_START_LEN + Founding::ENCODED_LEN + CHECKSUM_LEN;
+pub(super) const HEAD_LEN: usize = HEAD_START_LEN + Founding::ENCODED_LEN + CHECKSUM_LEN;
 
 /// The part of the head that all formats share.
 const HEAD_START_LEN: usize = 8 + 1 + 4 + 8 + 8;

@@ -94,7 +94,7 @@ impl Snapshot {
 
 /// Puts a snapshot together from its records and its other sections.
 #[derive(Default)]
-pub struct SnapshotBuilder<'a>(SlotsBuilder<'a>);
+pub struct SnapshotBuilder<'a>(pub(super) SlotsBuilder<'a>);
 
 impl<'a> SnapshotBuilder<'a> {
     /// A builder that keeps no record, and shows each to `see` until that returns false.
