@@ -69,8 +69,9 @@
 //! | `client` | only that crate: for a program that talks to a cluster |
 //! | `server` | also the node, its binary and `admin` |
 //! | `console` | also those of `tools` that look after a cluster |
-//! | `tools` (default) | also those that measure, test and teach, `sim`, and `s3` |
+//! | `tools` (default) | also those that measure, test and teach, `sim`, `s3` and `encryption` |
 //! | `s3` | `server` with `s3://` for archives and backups |
+//! | `encryption` | `server` with encrypted archives and backups |
 //! | `portable` | for tests: the fallbacks of `base/platform` also on Linux |
 //!
 //! `cargo build -p nodesync --no-default-features --features server` builds the server alone.

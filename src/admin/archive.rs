@@ -3,6 +3,7 @@
 //! | file | content |
 //! |---|---|
 //! | `source` | opens the histories at a location, and chooses among their clusters |
+//! | `query` | the part of an archive that a command needs |
 //! | `archived` | the history of a log in an object store, read ahead on threads |
 //! | `directory` | the history in a node's data directory |
 //! | `log`, `events` | `nodesync archive log`; the deletions and changes that it lists |
@@ -15,6 +16,7 @@ mod choice;
 mod directory;
 mod events;
 mod log;
+mod query;
 mod source;
 mod time;
 mod verify;
@@ -22,6 +24,7 @@ mod verify;
 use clap::Subcommand;
 
 use super::Failure;
+pub use query::Query;
 pub use source::Source;
 
 /// The subcommands of `nodesync archive`.

@@ -23,12 +23,14 @@ use nodesync_base::types::groups::{Layout, SlotSet, key_slot};
 use nodesync_base::types::{GroupId, Record, UnixTime, counted, counted_keys};
 use nodesync_client::{Connection, Options, Reply, encode};
 use nodesync_node::config::ConnectionArgs;
+use nodesync_storage::archive::{Identities, Recipients};
 use nodesync_store::{BackupFile, Summary};
 
 use super::failure::{Failure, named_nodes};
 use super::info::Info;
 use super::output::write_whole;
-use super::{input, spill};
+use super::secret_keys::{SecretKeys, open_backup};
+use super::spill;
 
 /// The number of pieces that are requested in advance.
 const PIECES_AHEAD: usize = 16;
@@ -68,6 +70,10 @@ pub struct BackupArgs {
     #[arg(long)]
     single_group: bool,
 
+    /// Encrypt the file to these public keys of age, separated by commas
+    #[arg(long, env = "NODESYNC_ENCRYPT_TO", value_name = "KEYS")]
+    encrypt_to: Option<String>,
+
     #[command(flatten)]
     connection: ConnectionArgs,
 }
@@ -79,15 +85,20 @@ enum Inspect {
     Inspect {
         /// The backup file, or `s3://BUCKET/NAME`; `-` for standard input
         file: PathBuf,
+
+        #[command(flatten)]
+        keys: SecretKeys,
     },
 }
 
 /// Runs the command.
 pub fn run(args: BackupArgs) -> Result<(), Failure> {
-    let BackupArgs { inspect, file, stale, single_group, connection } = args;
-    if let Some(Inspect::Inspect { file }) = inspect {
-        return describe(&file);
+    let BackupArgs { inspect, file, stale, single_group, encrypt_to, connection } = args;
+    if let Some(Inspect::Inspect { file, keys }) = inspect {
+        return describe(&file, &keys.read()?);
     }
+    let recipients = encrypt_to.unwrap_or_default().parse::<Recipients>();
+    let recipients = recipients.map_err(|it| Failure::config(format!("--encrypt-to: {it}")))?;
     let file = file.expect("clap requires it without a subcommand");
     let info = named_nodes(&connection)?;
     let scope = match (stale, single_group) {
@@ -102,8 +113,10 @@ pub fn run(args: BackupArgs) -> Result<(), Failure> {
         }
         failure
     })?;
-    let contents = write_whole(&file, |out| {
-        Contents::read(&mut Copying { stream: &mut stream, out }, Path::new("backup"), None)
+    let contents = write_whole(&file, stream.total, |out| {
+        recipients.encrypt(out, &mut |out| {
+            Contents::read(&mut Copying { stream: &mut stream, out }, Path::new("backup"), None)
+        })
     })?;
     let (now, keys, bytes) =
         (UnixTime(wall_micros() / 1000), counted_keys(contents.keys()), stream.total);
@@ -384,8 +397,8 @@ impl Read for Copying<'_> {
 }
 
 /// `nodesync backup inspect`
-pub fn describe(path: &Path) -> Result<(), Failure> {
-    let contents = Contents::read(&mut input::open(path)?, path, None)?;
+pub fn describe(path: &Path, keys: &Identities) -> Result<(), Failure> {
+    let contents = Contents::read(&mut open_backup(path, keys)?, path, None)?;
     println!("{}: sound", path.display());
     match &contents.snapshots[..] {
         [only] if !contents.is_cluster => describe_snapshot(only),

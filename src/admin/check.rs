@@ -11,6 +11,7 @@ use nodesync_raft::wal::Crashes;
 use nodesync_storage::archive::{LogFolder, objects};
 
 use super::log_listing::LogListing;
+use super::secret_keys::SecretKeys;
 use super::survivor::Survivor;
 use super::{Failure, backup};
 
@@ -26,14 +27,18 @@ pub struct CheckArgs {
     /// Data directories of stopped nodes, or backups; of several, it names the most complete
     #[arg(required = true)]
     dirs: Vec<PathBuf>,
+
+    #[command(flatten)]
+    keys: SecretKeys,
 }
 
 /// Runs the command. All directories are read; the first failure is the result.
 pub fn run(args: &CheckArgs) -> Result<(), Failure> {
     let (mut sound, mut failure, mut has_damaged_keys) = (Vec::new(), None, false);
+    let keys = args.keys.read()?;
     for dir in &args.dirs {
         let described = if is_backup(dir) {
-            backup::describe(dir).map(|()| None)
+            backup::describe(dir, &keys).map(|()| None)
         } else {
             describe(dir, &mut has_damaged_keys)
         };
@@ -81,6 +86,9 @@ fn describe(dir: &Path, has_damaged_keys: &mut bool) -> Result<Option<Survivor>,
         println!("{}: can start; no node has used it yet", dir.display());
         return Ok(None);
     };
+    if survivor.has_lost_log() && survivor.survey.founders == [survivor.survey.node] {
+        return Err(Failure::data("its log is missing"));
+    }
     let founders = || Members::founders(&survivor.survey.founders);
     let (keys, listed, layout, damaged) = match survivor.verify()? {
         Some((summary, damaged)) => {

@@ -29,9 +29,9 @@ use nodesync_store::slot::slot_number;
 use super::backup::{BackupScope, Contents, SnapshotStream};
 use super::failure::{Failure, named_nodes};
 use super::info::{Info, ListedGroup};
-use super::input;
 use super::output::write_whole;
 use super::past::PastArgs;
+use super::secret_keys::open_backup;
 use writer::{Losses, OutputForm, RdbReader, Writer};
 
 /// The time that slots get to reach their next owner, before it is asked again.
@@ -95,6 +95,9 @@ pub struct ExportArgs {
     connection: ConnectionArgs,
 }
 
+/// The length of an export is unknown in advance. This one gives it parts of 32 MiB in S3.
+const EXPECTED_LEN: u64 = 250 << 30;
+
 /// Runs the command.
 pub fn run(args: &ExportArgs) -> Result<(), Failure> {
     if args.rdb_for.is_some() && args.form != OutputForm::Rdb {
@@ -111,7 +114,7 @@ pub fn run(args: &ExportArgs) -> Result<(), Failure> {
         eprintln!("warning: {} is not RDB without --form rdb", args.file.display());
     }
     let source = open_source(args)?;
-    let (keys, losses, contents, has_catalog) = write_whole(&args.file, |out| {
+    let (keys, losses, contents, has_catalog) = write_whole(&args.file, EXPECTED_LEN, |out| {
         let (out, missing) = (
             Writer::new(args.form, args.rdb_for, args.rdb_json, args.rdb_time_series, out)?,
             SlotSet::of(SlotRange::ALL),
@@ -196,7 +199,7 @@ fn open_source(args: &ExportArgs) -> Result<Option<Source<'_>>, Failure> {
         (Some(archive), _) => Ok(Some((args.past.open(archive, None, &|_| Ok(()))?, archive))),
         // Clap does not demand a flag that conflicts with a given one.
         _ if args.past.is_given() => Err(Failure::usage("a past state needs --archive")),
-        (None, Some(backup)) => Ok(Some((input::open(backup)?, backup))),
+        (None, Some(backup)) => Ok(Some((open_backup(backup, &args.past.keys.read()?)?, backup))),
         (None, None) => Ok(None),
     }
 }

@@ -59,6 +59,11 @@ impl Failure {
         Failure::new(78, text)
     }
 
+    /// True if a history lacks the wanted state.
+    pub fn is_of_history(&self) -> bool {
+        self.is_of_data() || self.code == 1
+    }
+
     /// True for [`Failure::data`].
     pub fn is_of_data(&self) -> bool {
         self.code == 65
@@ -92,6 +97,15 @@ impl Failure {
     /// For `map_err`: the snapshot at `path` cannot be used.
     pub fn snapshot(path: &Path) -> impl FnOnce(SnapshotError) -> Failure {
         move |error| match error {
+            // Decryption finds damage before a checksum can.
+            SnapshotError::Io(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof
+                ) =>
+            {
+                Failure::data(format!("{}: cut or damaged: {error}", path.display()))
+            }
             SnapshotError::Io(error) => Failure::at(path)(error),
             error => Failure::data(format!("{}: {error}", path.display())),
         }
@@ -155,6 +169,10 @@ impl From<nodesync_client::Error> for Failure {
 
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Failure {
+        // A wrong key, or a build that lacks a feature.
+        if error.kind() == io::ErrorKind::Unsupported && error.raw_os_error().is_none() {
+            return Failure::config(error.to_string());
+        }
         Failure::io(error.to_string())
     }
 }

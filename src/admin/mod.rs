@@ -54,6 +54,7 @@ mod recover;
 mod reply;
 mod restore;
 mod scratch;
+mod secret_keys;
 mod seed;
 mod servers;
 mod settings;

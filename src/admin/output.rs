@@ -18,6 +18,7 @@ pub fn is_stream(path: &Path) -> bool {
 /// name is always complete. `-` stands for standard output.
 pub fn write_whole<T>(
     path: &Path,
+    expected_len: u64,
     write: impl FnOnce(&mut dyn Write) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     if is_stream(path) {
@@ -29,7 +30,7 @@ pub fn write_whole<T>(
     if objects::is_s3(path) {
         let (store, name) =
             objects::open_parent(path).map_err(|it| Failure::config(it.to_string()))?;
-        let mut upload = store.create(&name)?;
+        let mut upload = store.create_long(&name, expected_len)?;
         let written = write(&mut upload)?;
         upload.finish()?;
         return Ok(written);

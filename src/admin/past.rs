@@ -6,7 +6,9 @@ use std::path::Path;
 use clap::Args;
 use nodesync_base::types::GroupId;
 
-use super::Failure;
+use super::archive::{Query, Source};
+use super::secret_keys::SecretKeys;
+use super::{Failure, input};
 
 /// A point in the history of `--archive`.
 #[derive(Debug, Args)]
@@ -22,6 +24,13 @@ pub struct PastArgs {
     /// The id of the cluster to read, if the archive holds several
     #[arg(long, value_name = "ID", requires = "archive")]
     pub from_cluster: Option<String>,
+
+    /// Do not ask for confirmation if two clusters have written to the archive
+    #[arg(long)]
+    pub yes: bool,
+
+    #[command(flatten)]
+    pub keys: SecretKeys,
 }
 
 impl PastArgs {
@@ -38,9 +47,27 @@ impl PastArgs {
         group: Option<GroupId>,
         admit: &dyn Fn(usize) -> Result<(), Failure>,
     ) -> Result<Box<dyn Read + Send>, Failure> {
-        let source = super::archive::Source::open(location, self.from_cluster.as_deref())?;
-        let choice = source.choose(self.at.as_deref(), self.before.as_deref(), group)?;
-        admit(choice.groups())?;
-        choice.into_backup()
+        let mut query = Query::new(self.from_cluster.as_deref(), &self.keys)?;
+        query.narrow_to(self.at.as_deref(), self.before.as_deref())?;
+        let mut is_confirmed = self.yes;
+        loop {
+            let choice = Source::open(location, &query)?.choose(&query, group)?;
+            admit(choice.groups())?;
+            if let Some(fork) = choice.fork() {
+                eprintln!("warning: {fork}");
+                is_confirmed = is_confirmed || input::is_confirmed("Use this history?")?;
+                if !is_confirmed {
+                    return Err(Failure::refused("nothing was changed"));
+                }
+            }
+
+            match choice.into_backup() {
+                // The entries that were not listed look like a gap.
+                Err(failure) if !query.lists_all && failure.is_of_history() => {
+                    query.lists_all = true
+                }
+                result => return result,
+            }
+        }
     }
 }

@@ -1,5 +1,5 @@
-//! `nodesync recover`: founds a new cluster from a survivor's directory, after a lost majority or
-//! a fatal entry (`cut`).
+//! `nodesync recover`: founds a new cluster from a survivor's directory, after a lost majority, a
+//! fatal entry (`cut`) or damage at all members (`damage`).
 //!
 //! The cluster itself never allows this, because a survivor cannot know which writes were
 //! acknowledged. Its log may lack entries that only the lost members had, and may end with entries
@@ -8,8 +8,9 @@
 //! nodes of the old cluster cannot join: they have another cluster id.
 
 mod cut;
+mod damage;
 
-use std::io::{self, BufRead, IsTerminal, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, mem};
@@ -18,10 +19,12 @@ use clap::Args;
 use nodesync_base::clock::wall_micros;
 use nodesync_base::types::{Entry, Index, Payload, Spill, counted_keys};
 use nodesync_node::config::{Config, NodeArgs};
+use nodesync_raft::wal::SalvagedLog;
+use nodesync_storage::load_spilling;
 use nodesync_store::{ApplyError, ReplaySpill, Snapshot, Writer};
 
 use super::survivor::Survivor;
-use super::{Failure, seed, spill};
+use super::{Failure, input, seed, spill};
 use cut::Cut;
 
 /// The command line of `nodesync recover`.
@@ -35,7 +38,7 @@ pub struct RecoverArgs {
     #[arg(long)]
     alone: bool,
 
-    /// Drop the keys whose cold values are damaged; lists them
+    /// Keep the intact parts of a damaged directory; names the losses
     #[arg(long)]
     drop_damaged: bool,
 
@@ -51,28 +54,31 @@ pub struct RecoverArgs {
 pub fn run(args: RecoverArgs) -> Result<(), Failure> {
     let config = Config::new(args.node).map_err(Failure::config)?;
     let dir = config.dir.as_path();
-    let survivor = Survivor::read(dir)?.filter(|survivor| survivor.end() > (0, 0));
-    let Some(mut survivor) = survivor else {
+    let survivor = read(&config, args.drop_damaged)?.filter(|(it, _)| it.end() > (0, 0));
+    let Some((mut survivor, rest)) = survivor else {
         return Err(Failure::refused(format!("{}: holds no data to recover", dir.display())));
     };
+    let damaged = (rest.last_known > survivor.last).then_some(survivor.last + 1);
     let make_cut = |first: Index| {
+        let last = rest.last_known.max(survivor.last);
         let logged = survivor.log.entries(mem::replace(&mut survivor.last, first - 1));
+        let logged = logged.chain(rest.dropped.into_iter().map(Ok));
         let mut entries = logged.map(|entry| entry.map(|it| survivor.void_entries.effective(it)));
-        Cut::make(&mut survivor.recovered, &mut entries, first, &mut io::stdout())
+        Cut::make(&mut survivor.recovered, &mut entries, first, last, &mut io::stdout())
     };
-    let cut = args.before.map(make_cut).transpose()?;
+    let cut = args.before.into_iter().chain(damaged).min().map(make_cut).transpose()?;
     println!("{}", stakes(&survivor, cut.as_ref()));
-    if !args.yes && !is_confirmed()? {
-        return Err(Failure::refused("nothing was changed"));
-    }
     let aside = aside(&config);
-    let mut snapshot = state(&mut survivor, &aside, spill::for_node(&config))?;
-    drop_damaged(&mut snapshot, args.drop_damaged)?;
+    let mut snapshot = state(&mut survivor, &aside, spill::for_node(&config), args.drop_damaged)?;
+    damage::drop_unreadable(&mut snapshot, args.drop_damaged)?;
     if !args.alone && cut.is_some_and(|cut| cut.forgets_groups(&snapshot)) {
         return Err(Failure::refused(
             "the kept log knows no other group, so the new cluster would own all slots: add \
              --alone if you want a separate cluster",
         ));
+    }
+    if !args.yes && !input::is_confirmed("Create a new cluster from this state?")? {
+        return Err(Failure::refused("nothing was changed"));
     }
     let keys = snapshot.stats().keys;
     let (snapshot, role) = seed::among_groups(&config, snapshot, args.alone)?;
@@ -89,18 +95,26 @@ pub fn run(args: RecoverArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Lists the keys whose values cannot be read, and drops them if the operator allows that.
-fn drop_damaged(snapshot: &mut Snapshot, is_allowed: bool) -> Result<(), Failure> {
-    let damaged = snapshot.drop_unreadable();
-    let label = if is_allowed { "Dropped" } else { "Damaged" };
-    damaged.iter().for_each(|record| println!("{label}: {}", record.shown_key()));
-    if damaged.is_empty() || is_allowed {
-        return Ok(());
+/// Reads the directory. If its log is damaged, the second result has the part that is dropped.
+fn read(config: &Config, drops_damaged: bool) -> Result<Option<(Survivor, SalvagedLog)>, Failure> {
+    let fault = match Survivor::read(&config.dir) {
+        Ok(Some(survivor)) if drops_damaged && survivor.has_lost_log() => {
+            "the log is missing".into()
+        }
+        Ok(None) if drops_damaged => "the identity is missing".into(),
+        Err(failure) if drops_damaged => failure.text,
+        read => return Ok(read?.map(|survivor| (survivor, SalvagedLog::default()))),
+    };
+    let rest = damage::read_log(config)?;
+    if rest.is_some() {
+        println!(
+            "Damaged: {}.\nWrites in unreadable parts of the log cannot be listed. They are LOST \
+             unless the snapshot has them.",
+            // The advice after it is for those who have not chosen this command.
+            fault.split(". Acknowledged").next().unwrap_or_default()
+        );
     }
-    Err(Failure::data(format!(
-        "{} cannot be read, and nothing was changed: use another survivor, or add --drop-damaged",
-        counted_keys(damaged.len() as u64)
-    )))
+    Ok(rest)
 }
 
 /// The new name of the old directory.
@@ -152,27 +166,28 @@ fn stakes(survivor: &Survivor, cut: Option<&Cut>) -> String {
             If a majority can still run, start it instead: nothing is lost then."
 }
 
-fn is_confirmed() -> Result<bool, Failure> {
-    if !io::stdin().is_terminal() {
-        return Err(Failure::new(2, "to skip the confirmation, add --yes"));
-    }
-    print!("Create a new cluster from this state? [y/N] ");
-    io::stdout().flush()?;
-    let mut answer = String::new();
-    io::stdin().lock().read_line(&mut answer)?;
-    Ok(["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str()))
-}
-
 /// The state that the directory adds up to: its snapshot, all entries of its log, and the eventual
 /// writes that it holds.
 fn state(
     survivor: &mut Survivor,
     aside: &Path,
     spill: Arc<dyn Spill>,
+    drops_damaged: bool,
 ) -> Result<Snapshot, Failure> {
     let mut writer = Writer::new();
     writer.store().resume_promises(survivor.void_entries.clone(), 0);
-    if let Some(snapshot) = survivor.load(aside, Arc::clone(&spill))? {
+    let (files, meta, mut suspect_slots) =
+        (survivor.files(aside), survivor.recovered.snapshot, Vec::new());
+    if meta.index > 0 {
+        let snapshot;
+        (snapshot, suspect_slots) =
+            match load_spilling(Arc::clone(&files), meta, Arc::clone(&spill)) {
+                Err(error) if drops_damaged && error.is_damage() => {
+                    println!("Damaged: {error}.");
+                    damage::load_snapshot(survivor, &files, Arc::clone(&spill))?
+                }
+                loaded => (loaded.map_err(Failure::stored(&survivor.dir))?, Vec::new()),
+            };
         drop(writer.restore(snapshot));
     }
     let (term, last) = survivor.end();
@@ -192,5 +207,7 @@ fn state(
         drop(writer.take_garbage());
         spill.step(&mut writer)?;
     }
-    Ok(writer.snapshot())
+    let state = writer.snapshot();
+    damage::list_suspects(&state, &suspect_slots);
+    Ok(state)
 }

@@ -14,7 +14,8 @@ use nodesync_node::config::{Config, NodeArgs};
 use nodesync_store::{BackupFile, Snapshot};
 
 use super::past::PastArgs;
-use super::{Failure, input, seed, spill};
+use super::secret_keys::open_backup;
+use super::{Failure, seed, spill};
 
 /// The flags that say what becomes of a backup of several groups.
 const CHOICES: &str = "For a new cluster add --groups 1, or --groups N --group NUMBER. To replace \
@@ -96,7 +97,7 @@ pub fn run(args: RestoreArgs) -> Result<(), Failure> {
         None if path.is_dir() => {
             return Err(Failure::at(&path)("a directory is no backup: write --archive before it"));
         }
-        None => input::open(&path)?,
+        None => open_backup(&path, &past.keys.read()?)?,
     };
     let file = BackupFile::open(&mut input).map_err(Failure::snapshot(&path))?;
     let file = file.spilling(spill::for_node(&config));

@@ -15,7 +15,7 @@ use nodesync_base::types::groups::Layout;
 use nodesync_base::types::{Founding, GroupId, Index, Level, counted};
 use nodesync_node::config::Config;
 use nodesync_raft::replica::{HardState, WalRecord};
-use nodesync_raft::wal::{DataDir, FileDisk, Identity, Wal, WalOptions};
+use nodesync_raft::wal::{DataDir, FileDisk, Identity, Wal};
 use nodesync_storage::Snapshots;
 use nodesync_store::{Resolution, Snapshot};
 
@@ -66,7 +66,7 @@ fn fill(
 ) -> Result<(), Failure> {
     let dir = config.dir.as_path();
     let disk = Arc::new(FileDisk::new(dir));
-    let options = WalOptions::fitting(&disk, data_dir.incarnation(), config.segment_bytes as u64);
+    let options = data_dir.log_options(config.segment_bytes as u64);
     let (mut log, _) = Wal::open(Arc::clone(&disk), options).map_err(Failure::log(dir))?;
     let index = index_ahead(&snapshot, founding.at_ms);
     let has_removals = snapshot.layout().is_some_and(Layout::has_removals);

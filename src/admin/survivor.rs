@@ -4,15 +4,15 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use nodesync_base::types::{Founding, Index, Record, Spill, Term, conflict};
+use nodesync_base::types::{Founding, Index, Record, Term, conflict};
 use nodesync_raft::replica::{Recovered, Standing};
 use nodesync_raft::wal::{FileDisk, OfflineLog, Survey, naming};
 use nodesync_storage::FileSource;
-use nodesync_store::{Promises, Snapshot, Summary};
+use nodesync_store::{Promises, Summary};
 
 use super::{Failure, spill};
 
-/// A directory whose log and snapshot are undamaged.
+/// A directory, with its log as far as that is undamaged.
 #[derive(Debug)]
 pub struct Survivor {
     /// The directory.
@@ -36,6 +36,16 @@ impl Survivor {
     pub fn read(dir: &Path) -> Result<Option<Survivor>, Failure> {
         let Some(survey) = Survey::of(dir)? else { return Ok(None) };
         let (log, recovered) = survey.log().map_err(Failure::log(dir))?;
+        Survivor::new(dir, survey, log, recovered).map(Some)
+    }
+
+    /// The directory with this log.
+    pub fn new(
+        dir: &Path,
+        survey: Survey,
+        log: OfflineLog<FileDisk>,
+        recovered: Recovered,
+    ) -> Result<Survivor, Failure> {
         if let Some((log, identity)) = conflict(recovered.hard.founding, survey.founding) {
             let text = "files of two directories are mixed";
             return Err(Failure::data(format!(
@@ -47,24 +57,15 @@ impl Survivor {
         let last = recovered.last_index();
         let promises = nodesync_storage::read_promises(&FileDisk::new(dir));
         let void_entries = promises.map_err(|it| Failure::history(naming(dir, it)))?.decided();
-        Ok(Some(Survivor { dir: dir.into(), survey, recovered, log, last, void_entries, founding }))
+        Ok(Survivor { dir: dir.into(), survey, recovered, log, last, void_entries, founding })
     }
 
-    /// Loads the snapshot that the log relies on; `None` if it relies on none.
-    ///
-    /// Its cold values stay readable when the directory is renamed to `later_name`.
-    pub fn load(
-        &self,
-        later_name: &Path,
-        spill: Arc<dyn Spill>,
-    ) -> Result<Option<Snapshot>, Failure> {
-        let (old, new) = (FileDisk::new(&self.dir), FileDisk::new(later_name));
-        let (files, meta) = (Arc::new(RenamedDir { old, new }), self.recovered.snapshot);
-        let loaded = (meta.index > 0).then(|| nodesync_storage::load_spilling(files, meta, spill));
-        loaded.transpose().map_err(Failure::stored(&self.dir))
+    /// Its files, which stay readable when the directory is renamed to `later_name`.
+    pub fn files(&self, later_name: &Path) -> Arc<dyn FileSource> {
+        Arc::new(RenamedDir { old: FileDisk::new(&self.dir), new: FileDisk::new(later_name) })
     }
 
-    /// Verifies that snapshot without keeping its records. Returns those with damaged cold values,
+    /// Verifies its snapshot without keeping its records. Returns those with damaged cold values,
     /// which do not keep a node from starting.
     pub fn verify(&self) -> Result<Option<(Summary, Vec<Record>)>, Failure> {
         let (disk, meta) = (Arc::new(FileDisk::new(&self.dir)), self.recovered.snapshot);
@@ -108,9 +109,10 @@ struct RenamedDir {
 impl FileSource for RenamedDir {
     fn read_file(&self, name: &str, offset: u64, bytes: &mut [u8]) -> io::Result<usize> {
         match self.old.read_file(name, offset, bytes) {
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                self.new.read_file(name, offset, bytes)
-            }
+            Err(error) if error.kind() == ErrorKind::NotFound => self
+                .new
+                .read_file(name, offset, bytes)
+                .map_err(|it| if it.kind() == error.kind() { error } else { it }),
             read => read,
         }
     }

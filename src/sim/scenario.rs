@@ -153,6 +153,8 @@ pub enum Scenario {
     SlowTransfer,
     /// Writes come between the loads of cold values, and during the snapshot that stores them.
     ColdRaces,
+    /// The log of a running node rots, and a stopped node loses its newest segment.
+    LogDamage,
     /// Two nodes campaign in the same term.
     SplitVote,
     /// Leaders fail while all disks are slow or all links are long.
@@ -182,6 +184,7 @@ impl Scenario {
             Scenario::SkewedRestores => &[Feature::Archive],
             Scenario::ColdReplies => &[Feature::Tiering, Feature::WorkingMemory],
             Scenario::ColdRaces => &[Feature::Tiering],
+            Scenario::LogDamage => &[Feature::Tiering, Feature::Repair],
             Scenario::UndrainedDemotion => &[Feature::Standbys],
             _ => &[],
         };

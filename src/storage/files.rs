@@ -141,6 +141,12 @@ impl LoadError {
         matches!(&self.error, SnapshotError::Io(error) if is_full(error))
     }
 
+    /// False if the file may be sound, because only this process has failed to use it.
+    pub fn is_damage(&self) -> bool {
+        let SnapshotError::Io(error) = &self.error else { return true };
+        error.kind() != ErrorKind::PermissionDenied && !is_full(error)
+    }
+
     /// True if the file does not exist.
     pub fn is_missing(&self) -> bool {
         matches!(&self.error, SnapshotError::Io(error) if error.kind() == ErrorKind::NotFound)

@@ -20,6 +20,7 @@ use bytes::{Buf, BufMut};
 use nodesync_base::codec::pieces;
 use nodesync_base::types::{Record, Version};
 use nodesync_raft::wal::KEY_FILE;
+use nodesync_store::flipped_bit;
 
 use super::files::{FileSink, FileSource, LoadError, NewFile, read_exact};
 use super::manifest::{Extent, KeyFile};
@@ -72,6 +73,19 @@ fn checksum(offset: u64, content: &[u8]) -> [u8; CHECKSUM_LEN] {
     let mut hasher = crc32fast::Hasher::new_with_initial(offset as u32);
     hasher.update(content);
     hasher.finalize().to_le_bytes()
+}
+
+/// The offsets and masks of the single flipped bits in the blocks of an extent.
+pub(super) fn flipped_bits(source: &dyn FileSource, name: &str, extent: Extent) -> Vec<(u64, u8)> {
+    let end = extent.offset + extent.len;
+    let find = |offset: u64| {
+        let mut block = vec![0; (end - offset).min(BLOCK_LEN as u64) as usize];
+        read_exact(source, name, offset, &mut block).ok()?;
+        let (content, stored) = block.split_last_chunk()?;
+        let syndrome = u32::from_le_bytes(*stored) ^ u32::from_le_bytes(checksum(offset, content));
+        flipped_bit(content.len(), syndrome).map(|(at, mask)| (offset + at as u64, mask))
+    };
+    (extent.offset..end).step_by(BLOCK_LEN).filter_map(find).collect()
 }
 
 /// Writes the key files of one snapshot. Entries must come in the order of slots and keys.

@@ -22,6 +22,7 @@
 //! | keep values on disk | [`Snapshots::set_tiering`], [`Snapshots::take_stubs`] |
 //! | list its files, and keep them | [`Snapshots::pin`] |
 //! | find damage, and start despite it | [`Scrubber`], [`Snapshots::salvage`] |
+//! | share the disk space | [`Volume`] |
 //! | delete | [`Snapshots::remove_older`] |
 //!
 //! # Rules
@@ -55,6 +56,7 @@ mod tests;
 mod tiering;
 mod transfer;
 mod value_files;
+mod volume;
 mod write;
 
 pub use files::{FileSource, Limits, LoadError, StoredFile, Tiering};
@@ -63,8 +65,9 @@ pub use part::{Pace, SnapshotReader, SnapshotWriter};
 pub use pin::Pinned;
 pub use promise_file::read_promises;
 pub use read::{Pieces, ReadAhead, find_unreadable, load, load_spilling, verify, visit};
-pub use salvage::Salvaged;
+pub use salvage::{Losses, Salvaged, load_damaged};
 pub use scrub::{Scrubbed, Scrubber};
 pub use snapshots::Snapshots;
 pub use transfer::{IncomingSnapshot, OutgoingSnapshot};
 pub use value_files::ReadCounters;
+pub use volume::{Expendable, Volume};

@@ -11,10 +11,10 @@
 use std::io::Read;
 use std::ops::Range;
 
-use bytes::BufMut;
+use bytes::{Buf, BufMut};
 use nodesync_base::codec::{ByteForm, Malformed, Reader, byte_form};
 use nodesync_raft::wal::is_data_file;
-use nodesync_store::{Snapshot, SnapshotError};
+use nodesync_store::{Snapshot, SnapshotError, flipped_bit};
 
 use super::files::{FileStream, LoadError, StoredFile};
 
@@ -22,6 +22,9 @@ const MAGIC: [u8; 8] = Snapshot::MANIFEST_MAGIC;
 
 /// Images and manifests count their versions together.
 const FORMAT: u8 = 3;
+
+/// The bytes before the listing.
+const HEAD_LEN: usize = MAGIC.len() + 1 + 4 + 4;
 
 /// The files of a snapshot, and the parts of them that count.
 #[derive(Clone, Debug, Default)]
@@ -71,17 +74,13 @@ byte_form!(struct StoredFile { name, len });
 impl Manifest {
     /// The bytes of the file before the image.
     pub fn encode(&self) -> Vec<u8> {
-        let (listing, mut out) = (self.to_bytes(), MAGIC.to_vec());
-        out.put_u8(FORMAT);
-        out.put_u32_le(u32::try_from(listing.len()).expect("a gigabyte takes 50 kB of it"));
-        out.put_u32_le(crc32fast::hash(&listing));
-        out.put_slice(&listing);
-        out
+        let listing = self.to_bytes();
+        [&head_of(&listing), &listing[..]].concat()
     }
 
     /// Reads a root file up to its image. `None` if all of the file is an image.
     pub fn read(root: &mut FileStream) -> Result<Option<Manifest>, LoadError> {
-        let head = read_up_to(root, MAGIC.len() as u64 + 1 + 4 + 4)?;
+        let head = read_up_to(root, HEAD_LEN as u64)?;
         if head.starts_with(&Snapshot::MAGIC) {
             root.offset = 0;
             return Ok(None);
@@ -106,6 +105,28 @@ impl Manifest {
         Ok(Some(manifest))
     }
 
+    /// Corrects one flipped bit before the image of a root file. Returns the image's offset.
+    pub fn correct(root: &mut [u8]) -> usize {
+        let Some((head, rest)) = root.split_first_chunk_mut::<HEAD_LEN>() else { return 0 };
+        if head.iter().zip(MAGIC).filter(|(found, wanted)| *found != wanted).count() > 1 {
+            return 0;
+        }
+        let mut fields = &head[MAGIC.len() + 1..];
+        let (len, checksum) = (fields.get_u32_le() as usize, fields.get_u32_le());
+        let is_sound = |len: &usize| rest.get(..*len).map(crc32fast::hash) == Some(checksum);
+        // No checksum covers the length.
+        let len = (0..u32::BITS).map(|bit| len ^ 1 << bit).find(is_sound).unwrap_or(len);
+        let Some(listing) = rest.get_mut(..len) else { return 0 };
+        let syndrome = crc32fast::hash(listing) ^ checksum;
+        match flipped_bit(len, syndrome) {
+            Some((at, mask)) if at < len => listing[at] ^= mask,
+            None if syndrome != 0 => return 0,
+            _ => {}
+        }
+        head.copy_from_slice(&head_of(listing));
+        HEAD_LEN + len
+    }
+
     /// All key files and value files.
     pub fn files(&self) -> impl Iterator<Item = &StoredFile> {
         let values = self.value_files.iter().map(|(_, file)| file);
@@ -124,6 +145,14 @@ impl Manifest {
         }
         self.key_files.retain(|file| !file.extents.is_empty());
     }
+}
+
+fn head_of(listing: &[u8]) -> Vec<u8> {
+    let mut out = MAGIC.to_vec();
+    out.put_u8(FORMAT);
+    out.put_u32_le(u32::try_from(listing.len()).expect("a gigabyte takes 50 kB of it"));
+    out.put_u32_le(crc32fast::hash(listing));
+    out
 }
 
 /// The buffer grows only as bytes arrive, because a length may be damaged.

@@ -19,6 +19,9 @@ use super::files::{FileSink, NewFile, StoredFile};
 /// have to wait for at the disk, a millisecond or so.
 const SYNC_BYTES: u64 = 512 << 10;
 
+/// The bytes that a drained file frees at a time.
+const DISCARD_BYTES: u64 = 1 << 20;
+
 /// Called after each write of a snapshot. It may rest, or end the snapshot with an error.
 pub type Pace<'a> = &'a dyn Fn() -> io::Result<()>;
 
@@ -80,6 +83,12 @@ impl<D: Disk> SnapshotWriter<D> {
         Ok(SnapshotReader { disk: Arc::clone(&self.disk), file, offset: 0 })
     }
 
+    /// Reads the file once, and frees its space on the way. So its values can go into other files
+    /// without taking that space twice.
+    pub(super) fn drain(self) -> impl Read {
+        Drain { part: self, offset: 0 }
+    }
+
     /// Reads the last `len` bytes written so far.
     ///
     /// # Errors
@@ -119,6 +128,23 @@ impl<D: Disk> Drop for SnapshotWriter<D> {
             // A file that cannot be removed now is removed at the next start.
             let _ = self.disk.remove(name);
         }
+    }
+}
+
+struct Drain<D: Disk> {
+    part: SnapshotWriter<D>,
+    offset: u64,
+}
+
+impl<D: Disk> Read for Drain<D> {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        let SnapshotWriter { disk, file, .. } = &self.part;
+        let len = disk.read_at(file, self.offset, bytes)?;
+        self.offset += len as u64;
+        if self.offset % DISCARD_BYTES < len as u64 {
+            disk.discard(file, self.offset);
+        }
+        Ok(len)
     }
 }
 

@@ -106,7 +106,7 @@ fn read_files(
     let mut files = None;
     if let Some(manifest) = Manifest::read(&mut root)? {
         let values =
-            read_records(directory, &manifest, mode, &mut builder, read_ahead, &root.name, false)?;
+            read_records(directory, &manifest, mode, &mut builder, read_ahead, &root.name, None)?;
         files = Some((manifest, values));
     }
     let start = root.offset;
@@ -126,8 +126,8 @@ fn read_files(
     Ok((snapshot, previous))
 }
 
-/// Gives the records of the key files to `builder`. If it `skips_damage`, it leaves out those whose
-/// blocks cannot be read.
+/// Gives the records of the key files to `builder`. With `skipped`, it leaves out those whose
+/// blocks cannot be read, and adds their keys there.
 pub(super) fn read_records(
     directory: &Directory,
     manifest: &Manifest,
@@ -135,7 +135,7 @@ pub(super) fn read_records(
     builder: &mut SnapshotBuilder<'_>,
     read_ahead: ReadAhead,
     root_name: &str,
-    skips_damage: bool,
+    skipped: Option<&mut Vec<Vec<u8>>>,
 ) -> Result<ValueReader, LoadError> {
     let source = Arc::clone(&directory.source);
     let mut values = ValueReader::new(directory, &manifest.value_files, mode);
@@ -147,9 +147,7 @@ pub(super) fn read_records(
         buffer.extend_from_slice(&piece);
         Ok::<_, LoadError>(!piece.is_empty())
     };
-    StreamReader::over(refill, |input| {
-        push_all(input, &mut values, builder, root_name, skips_damage)
-    })??;
+    StreamReader::over(refill, |input| push_all(input, &mut values, builder, root_name, skipped))??;
     Ok(values)
 }
 
@@ -176,7 +174,7 @@ fn push_all(
     values: &mut ValueReader,
     builder: &mut SnapshotBuilder<'_>,
     root_name: &str,
-    skips_damage: bool,
+    mut skipped: Option<&mut Vec<Vec<u8>>>,
 ) -> Result<(), LoadError> {
     let corrupt = |Malformed(what)| LoadError::corrupt(root_name, 0, what);
     let (mut key, spill) = (Vec::new(), builder.spill());
@@ -192,7 +190,10 @@ fn push_all(
         } else {
             let body = ApartBody { code, version, rest: input.take(len, "root").map_err(corrupt)? };
             match if is_paged { values.load(&key, body) } else { values.load_stub(&key, body) } {
-                Err(_) if skips_damage => continue,
+                Err(_) if let Some(skipped) = &mut skipped => {
+                    skipped.push(key.clone());
+                    continue;
+                }
                 loaded => loaded?,
             }
         };

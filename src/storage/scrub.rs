@@ -1,10 +1,10 @@
-//! Scrubbing: reads the files of the latest snapshot in the background, so that damage is found
+//! Scrubbing: reads the latest snapshot and the log in the background, so that damage is found
 //! while memory or a peer still has a good copy.
 
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use nodesync_raft::wal::{Disk, data_file_hash, snapshot_name, snapshot_of};
+use nodesync_raft::wal::{Disk, LogScrubber, data_file_hash, snapshot_name, snapshot_of};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::files::{LoadError, StoredFile, read_exact};
@@ -31,6 +31,8 @@ pub struct Scrubber {
     /// The bytes read of the current file, and their hash.
     offset: u64,
     hash: Xxh3,
+    /// The latest segment of the log that was verified, and the time for the next one.
+    log_position: Option<(u64, u64)>,
 }
 
 /// The result of one step.
@@ -49,7 +51,17 @@ impl Scrubber {
     pub fn new(interval: Duration, seed: u64) -> Scrubber {
         let interval_micros = u64::try_from(interval.as_micros()).unwrap_or(u64::MAX);
         let (begun_at, files, total_bytes, done_bytes, offset, hash) = Default::default();
-        Scrubber { interval_micros, seed, begun_at, files, total_bytes, done_bytes, offset, hash }
+        Scrubber {
+            interval_micros,
+            seed,
+            begun_at,
+            files,
+            total_bytes,
+            done_bytes,
+            offset,
+            hash,
+            log_position: None,
+        }
     }
 
     /// Reads the bytes that are due at this time of a monotonic clock.
@@ -86,6 +98,25 @@ impl Scrubber {
         }
         result.has_ended_pass = self.files.is_empty();
         result
+    }
+
+    /// Verifies the next segment of the log, if one is due. Returns the bytes read, or its damage.
+    pub fn step_log<D: Disk>(
+        &mut self,
+        log: &LogScrubber<D>,
+        now_micros: u64,
+    ) -> Result<u64, String> {
+        if self.interval_micros == 0 || self.log_position.is_some_and(|(_, due)| now_micros < due) {
+            return Ok(0);
+        }
+        let all = log.segments();
+        // A start has just read the whole log.
+        let next = self.log_position.and_then(|(latest, _)| {
+            all.iter().find(|number| **number > latest).or(all.first()).copied()
+        });
+        let pause = self.interval_micros / all.len().max(1) as u64;
+        self.log_position = Some((next.unwrap_or(0), now_micros.saturating_add(pause)));
+        next.map_or(Ok(0), |number| log.verify(number))
     }
 
     fn begin_pass<D: Disk + 'static>(&mut self, of: &Snapshots<D>) -> Result<(), LoadError> {

@@ -7,8 +7,7 @@ use std::sync::{Arc, Weak};
 use nodesync_base::types::{Index, Level, NodeId, Record, SnapshotMeta};
 use nodesync_base::values::cold;
 use nodesync_raft::wal::{
-    Disk, FileDisk, PLACEHOLDER, UnlinkedFile, is_data_file, is_temporary, snapshot_name,
-    snapshot_of,
+    Disk, UnlinkedFile, is_data_file, is_temporary, snapshot_name, snapshot_of,
 };
 use nodesync_store::{Snapshot, SnapshotBuilder};
 use parking_lot::Mutex;
@@ -19,17 +18,14 @@ use super::pin::Pinned;
 use super::read::{ReadAhead, read};
 use super::value_files::{Context, Directory, LoadMode, SpillFiles};
 use super::write::{Previous, data_bytes, write_records};
-
-/// The placeholder takes the volume divided by this, …
-const PLACEHOLDER_PART: u64 = 64;
-
-/// … but no more than this.
-const PLACEHOLDER_BYTES_MAX: u64 = 2 << 20;
+use crate::volume::Volume;
 
 /// The snapshots in a node's directory.
 pub struct Snapshots<D: Disk> {
     pub(super) disk: Arc<D>,
     pub(super) limits: Limits,
+    /// The account of their volume.
+    pub volume: Arc<Volume<D>>,
     /// Numbers the files that come from peers, and those for backups.
     next_part: AtomicU64,
     /// Locked while files are written or removed: no root file names a new file yet. This lock
@@ -51,36 +47,6 @@ struct Pins {
     leaving: Vec<SnapshotMeta>,
 }
 
-impl Snapshots<FileDisk> {
-    /// Makes the placeholder, or gives it its full length. The next call repeats a failed attempt.
-    pub fn hold_space(&self) {
-        let (wanted, free) = (self.placeholder_bytes(), self.disk.free_bytes().unwrap_or(0));
-        let len = match self.disk.open(PLACEHOLDER).and_then(|file| self.disk.len(&file)) {
-            Ok(held) if held < wanted && wanted < free / 2 => wanted,
-            // A start on a full volume has used some of its space, and a spare segment would take
-            // the rest. The file system needs a few blocks of its own.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => wanted.min(free - free / 16),
-            _ => 0,
-        };
-        if len > 0 {
-            let _ = self.disk.reserve(PLACEHOLDER, len);
-        }
-    }
-
-    /// Removes the placeholder, if a snapshot of about `least` to `most` bytes may need its space.
-    pub fn release_space(&self, least: u64, most: u64) {
-        let len = self.placeholder_bytes();
-        // A hopeless attempt would only offer the space to the program that has filled the volume.
-        if self.disk.free_bytes().is_some_and(|free| free < most + len && least < free + len) {
-            let _ = self.disk.remove(PLACEHOLDER);
-        }
-    }
-
-    fn placeholder_bytes(&self) -> u64 {
-        (self.disk.volume_bytes().unwrap_or(0) / PLACEHOLDER_PART).min(PLACEHOLDER_BYTES_MAX)
-    }
-}
-
 impl<D: Disk + 'static> Snapshots<D> {
     /// The snapshots on `disk`.
     pub fn new(disk: Arc<D>) -> Snapshots<D> {
@@ -91,9 +57,11 @@ impl<D: Disk + 'static> Snapshots<D> {
     pub fn with_limits(disk: Arc<D>, limits: Limits) -> Snapshots<D> {
         let (next_part, previous, stubs, pins) = Default::default();
         let directory = Arc::new(Directory::on_disk(&disk));
-        let spill = SpillFiles::new(Arc::clone(&disk), Arc::clone(&directory), limits.file_bytes);
+        let volume = Arc::new(Volume::new(Arc::clone(&disk)));
+        let file_bytes = volume.value_file_bytes(limits.file_bytes);
+        let spill = SpillFiles::new(Arc::clone(&disk), Arc::clone(&directory), limits, file_bytes);
         let spill = Arc::new(spill);
-        Snapshots { disk, limits, next_part, previous, directory, spill, stubs, pins }
+        Snapshots { disk, limits, volume, next_part, previous, directory, spill, stubs, pins }
     }
 
     /// Loads the snapshot with which a node starts. The next one builds on its files, if the store
@@ -104,7 +72,7 @@ impl<D: Disk + 'static> Snapshots<D> {
         let attempt = || {
             self.try_resume(meta, ahead).inspect_err(|failed| {
                 if failed.lacks_space() {
-                    let _ = self.remove_unfinished();
+                    let _ = self.remove_unfinished().and_then(|()| self.remove_older(meta));
                 }
             })
         };
@@ -173,7 +141,10 @@ impl<D: Disk + 'static> Snapshots<D> {
                 directory: &self.directory,
                 data_bytes: snapshot.stats().memory(),
                 file_bytes: self.limits.file_bytes,
-                free_bytes: self.disk.free_bytes().unwrap_or(u64::MAX),
+                value_file_bytes: self.volume.value_file_bytes(self.limits.file_bytes),
+                free_bytes: self.volume.free(),
+                lacks_headroom: self.volume.lacks_headroom(),
+                garbage_max: &|live, dead| self.volume.garbage_max(live, dead),
             };
             let tiered_bytes = tiering.map_or(0, |_| context.data_bytes);
             let mut records =
@@ -196,8 +167,8 @@ impl<D: Disk + 'static> Snapshots<D> {
         // Key files hold dead bytes too, which must never take the reserve for a whole snapshot
         // (`replica/disk_space.rs`). An image frees them all.
         let needed = 2 * snapshot.stats().memory_with_tombstones() + self.limits.file_bytes;
-        let pays = data_bytes(snapshot) >= self.limits.lap_bytes_min
-            && self.disk.free_bytes().is_none_or(|free| free >= needed);
+        let pays =
+            data_bytes(snapshot) >= self.limits.lap_bytes_min && self.volume.free() >= needed;
         // An image would read all cold values, and free none of their files.
         snapshot.level() >= Level::KEY_FILES
             && (pays || is_tiered || self.directory.has(&|_, has_users| has_users))

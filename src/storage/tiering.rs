@@ -83,6 +83,7 @@ impl<D: Disk + 'static> Snapshots<D> {
         let is_outdated = previous.is_outdated || self.directory.must_start_over.load(Relaxed);
         let gain_min = self.limits.file_bytes / GAIN_PART;
         is_outdated && self.tiering().is_some()
+            || self.volume.lacks_headroom() && previous.values.may_free_space(data_bytes)
             || previous.values.wants_snapshot(&self.directory, data_bytes, gain_min)
     }
 

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::mem;
 use std::sync::Arc;
 
-use nodesync_base::types::{Level, NodeId, Record, SnapshotMeta, Term};
+use nodesync_base::types::{NodeId, Record, SnapshotMeta, Term};
 use nodesync_base::values::cold;
 use nodesync_raft::replica::Chunk;
 use nodesync_raft::wal::{Disk, snapshot_name};
@@ -74,14 +74,11 @@ impl<D: Disk + 'static> Snapshots<D> {
         meta: SnapshotMeta,
         pace: Pace<'_>,
     ) -> Result<Snapshot, SnapshotError> {
-        let snapshot = self.build(&mut Paced(&mut image.read()?, pace), Vec::new(), meta)?;
-        let is_tiered = self.directory.tiering.lock().is_some();
-        if is_tiered && snapshot.level() >= Level::KEY_FILES {
-            drop(image);
-            self.write_received(&snapshot, pace)?;
-        } else {
-            self.finish(image, meta)?;
+        if self.tiering().is_some() {
+            return self.import(&mut image.drain(), Vec::new(), meta, pace);
         }
+        let snapshot = self.build(&mut Paced(&mut image.read()?, pace), Vec::new(), meta)?;
+        self.finish(image, meta)?;
         Ok(snapshot)
     }
 

@@ -25,9 +25,9 @@ fn write(node: &Node, count: usize) -> u64 {
 }
 
 fn wait_until_archived(node: &Node) {
-    let now_ms = wall_micros() / 1000;
+    let index = node.info_number("raft_commit_index");
     eventually("the archive has all writes, and a snapshot", 2 * SOON, || {
-        let has_all = node.info_number("archive_complete_until_ms") > now_ms;
+        let has_all = node.info_number("archive_last_index") >= index;
         let has_snapshot = node.info_number("archive_snapshot_index") > 0;
         (has_all && has_snapshot && node.resp().info("archive_restorable") == "yes").then_some(())
     });
@@ -135,10 +135,11 @@ fn an_archive_that_hangs_stops_no_write_and_no_shutdown() {
     let mut cluster = Cluster::start(1, &["--archive", scratch.path().to_str().unwrap()]);
     let node = &mut cluster.nodes[0];
     wait_until_archived(node);
-    let head = scratch.path().join(node.resp().info("cluster_id")).join("head");
+    let head =
+        scratch.path().join(node.resp().info("cluster_id")).join(format!("heads/{:020}", 999));
     node.kill();
     // Opening a pipe without a writer blocks like a dead network mount.
-    fs::remove_file(&head).unwrap();
+    fs::create_dir_all(head.parent().unwrap()).unwrap();
     assert!(Command::new("mkfifo").arg(&head).status().unwrap().success());
     node.start();
     node.wait_until_ready();

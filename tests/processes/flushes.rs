@@ -244,3 +244,18 @@ fn check_parts_of_groups(level: Level) {
     assert_eq!(before, parts.collect());
     assert_eq!(await_events(groups.node(2), 2).0, indexes[2..]);
 }
+
+#[test]
+fn status_and_the_page_show_a_flush_while_it_can_be_undone() {
+    let _shared = shared();
+    let cluster = Cluster::start(1, &[]);
+    let (node, mut client) = (&cluster.nodes[0], cluster.nodes[0].resp());
+    client.set("key", "value");
+    for line in ["FLUSHALL", "BGREWRITEAOF"] {
+        assert_eq!(ask(&mut client, line).error(), None);
+        let cause = crate::health::condition(node, "flush_undoable", 0)["cause"].to_string();
+        assert!(cause.contains("a flush of 2 keys until"), "{cause}");
+    }
+    assert!(ask(&mut client, "CONFIG SET keep-flushed 0").is_ok());
+    eventually("its end", SOON, || (client.info("undoable_flush_keys") == "0").then_some(()));
+}

@@ -6,6 +6,7 @@
 
 mod address_space;
 mod archive;
+mod archive_trust;
 mod backpressure;
 mod backup;
 mod bench_command;
@@ -22,7 +23,9 @@ mod command_line;
 mod common;
 mod copying_writes;
 mod crash_loop;
+mod damage;
 mod databases;
+mod encryption;
 mod eviction;
 mod examples;
 mod expiry;
@@ -62,6 +65,7 @@ mod released;
 mod replicaof;
 mod rights;
 mod s3;
+mod scheduled_backups;
 mod script_memory;
 mod scripts;
 mod search;

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 
-use nodesync::archive::{Catalog, Head, LogFolder, Preamble, objects};
+use nodesync::archive::{Catalog, Head, LogFolder, Preamble, StoredHead, objects};
 use nodesync::clock::wall_micros;
 use nodesync::commands::Command;
 use nodesync::rng::Rng;
@@ -25,11 +25,11 @@ use crate::common::{SOON, busy, eventually, shared};
 
 const ACCOUNTS: u64 = 20;
 
-fn now_ms() -> u64 {
+pub fn now_ms() -> u64 {
     wall_micros() / 1000
 }
 
-fn rfc_3339(ms: u64) -> String {
+pub fn rfc_3339(ms: u64) -> String {
     UnixTime(ms).to_string().replace(" UTC", &format!(".{:03}Z", ms % 1000)).replace(' ', "T")
 }
 
@@ -39,14 +39,26 @@ fn wait_for_field(node: &Node, field: &str, least: u64) {
     });
 }
 
+/// Waits until the archive is complete up to the present.
 pub fn wait_until_archived(node: &Node) {
-    wait_for_field(node, "archive_complete_until_ms", now_ms() + 1);
+    let (time, mut client) = (now_ms() + 1, node.resp());
+    // Without an entry, an idle group says so only after a minute. Each group gets a share of this.
+    let mut deletions = (0..).map(|number| format!("DEL nothing{number}"));
+    eventually("the archive has all writes", 2 * SOON, || {
+        let until = node.info_number("archive_complete_until_ms");
+        if until < time
+            && node.info_number("archive_last_index") >= node.info_number("raft_commit_index")
+        {
+            ask(&mut client, &deletions.next()?);
+        }
+        (until >= time).then_some(())
+    });
 }
 
 /// The catalogs of an archive, by group.
 pub fn catalogs(dir: &Path) -> Vec<Catalog> {
     let folders = LogFolder::all(&objects::open(dir, None).unwrap()).unwrap();
-    let mut all: Vec<_> = folders.into_iter().map(|it| Catalog::read(it, 0).unwrap()).collect();
+    let mut all: Vec<_> = folders.into_iter().map(|it| Catalog::read(it).unwrap()).collect();
     all.sort_by_key(|catalog| catalog.head.identity.group);
     all
 }
@@ -249,7 +261,8 @@ fn archive_a_node(dir: &Path) -> Catalog {
     wait_for_field(node, "archive_snapshot_index", 1);
     for line in ["SET lasting 1", "SET brief 1 PX 800"] {
         assert!(ask(&mut node.resp(), line).is_ok());
-        wait_for_field(node, "archive_complete_until_ms", now_ms() + 900);
+        thread::sleep(std::time::Duration::from_millis(900));
+        wait_until_archived(node);
     }
     drop(cluster);
     catalogs(dir).remove(0)
@@ -263,13 +276,15 @@ fn a_missing_cut_or_damaged_object_gives_an_error_that_names_it() {
     let next = catalog.object_with(snapshot.index + 1).unwrap();
     let piece = *folder.file_list(&snapshot).unwrap().pieces().next().unwrap();
     let (log, newest) = (folder.log, catalog.head.newest.unwrap());
-    let head = format!("{log:016x}/head");
+    let head = format!("{log:016x}/heads/{:020}", folder.head().unwrap().number);
     let lines = [
         format!("archive verify {archive}"),
         format!("restore --archive {archive} 1 --dir {archive}/new"),
         format!("export --archive {archive} {archive}/new"),
     ];
-    for name in [next.path(log), newest.path(log), piece.path(log), snapshot.path(log), head] {
+    for name in
+        [next.path(log), newest.path(log), piece.path(log), snapshot.path(log), head.clone()]
+    {
         let path = scratch.path().join(&name);
         let sound = fs::read(&path).unwrap();
         let mut flipped = sound.clone();
@@ -279,8 +294,8 @@ fn a_missing_cut_or_damaged_object_gives_an_error_that_names_it() {
             lines.iter().for_each(|line| assert_fails(line, 65, &name));
         }
         fs::remove_file(&path).unwrap();
-        if name == snapshot.path(log) {
-            // The entries before it give the same state.
+        if name == snapshot.path(log) || name == head {
+            // The objects before it give the same state.
             assert!(
                 exported(&format!("--archive {archive}")).iter().any(|it| it.contains("lasting"))
             );
@@ -307,7 +322,9 @@ fn a_lost_head_blocks_no_named_point_and_an_outdated_one_hides_no_loss() {
     let catalog = archive_a_node(scratch.path());
     let (archive, log) = (format!("--archive {}", scratch.path().display()), catalog.folder.log);
     let (latest, end) = (exported(&archive), format!("{archive} --before {}", catalog.last() + 1));
-    fs::remove_file(scratch.path().join(format!("{log:016x}/head"))).unwrap();
+    for head in catalog.folder.store.list(&format!("{log:016x}/head"), "").unwrap() {
+        catalog.folder.store.delete(&head.name).unwrap();
+    }
     assert_eq!(exported(&end), latest);
 
     let remains = scratch.path().join("00000000000000ab");
@@ -317,7 +334,8 @@ fn a_lost_head_blocks_no_named_point_and_an_outdated_one_hides_no_loss() {
     fs::remove_dir(remains).unwrap();
 
     let lost = catalog.object_with(catalog.snapshots[0].index + 1).unwrap();
-    catalog.folder.put_head(&Head { last: lost.first - 1, newest: None, ..catalog.head }).unwrap();
+    let head = Head { last: lost.first - 1, newest: None, ..catalog.head };
+    catalog.folder.put_head(&StoredHead { head, number: 1, is_idle: false }).unwrap();
     fs::remove_file(scratch.path().join(lost.path(log))).unwrap();
     assert_fails(&format!("export {archive} -"), 65, &lost.path(log));
 }

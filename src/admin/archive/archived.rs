@@ -3,18 +3,23 @@
 use std::collections::{HashMap, VecDeque};
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::os::unix::fs::FileExt;
 use std::sync::{Arc, LazyLock};
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
-use nodesync_base::types::{Founding, GroupId, Index, NodeId, SnapshotMeta, Spill, size};
+use nodesync_base::clock::wall_micros;
+use nodesync_base::types::{Founding, GroupId, Index, NodeId, SnapshotMeta, Spill, UnixTime, size};
 use nodesync_node::process_bytes;
 use nodesync_storage::FileSource;
-use nodesync_storage::archive::history::{EntryBatch, History, Limit, Outline, Replay};
+use nodesync_storage::archive::history::{
+    EntryBatch, FIRST_SKEW_MS, History, Limit, Outline, Replay,
+};
 use nodesync_storage::archive::{Catalog, EntriesName, FileList, Head, LogFolder, LogIdentity};
 use nodesync_store::Snapshot;
 
+use super::query::Query;
 use crate::admin::progress::Progress;
 use crate::admin::{scratch, spill};
 
@@ -41,14 +46,58 @@ struct Download {
 }
 
 impl ArchivedLog {
-    /// Lists a folder.
-    pub fn open(folder: LogFolder) -> io::Result<ArchivedLog> {
-        let mut catalog = Catalog::read(folder, 0)?;
+    /// Lists the folders of one cluster. It waits for the next head of an idle group, if the query
+    /// needs one.
+    pub fn open_all(folders: &[(LogFolder, Head)], query: &Query) -> io::Result<Vec<ArchivedLog>> {
+        let period = query.period(folders)?;
+        let open = || -> io::Result<Vec<_>> {
+            folders.iter().map(|(folder, _)| ArchivedLog::open(folder.clone(), &period)).collect()
+        };
+        let (logs, mut has_waited) = (open()?, false);
+        for log in &logs {
+            // A cut needs each group's history until after the beginning of all others.
+            let late = logs
+                .iter()
+                .map(|it| &it.catalog)
+                .filter(|it| it.head.after > 0 && it.folder.log != log.catalog.folder.log);
+            let begun =
+                late.filter_map(|it| Some(UnixTime(it.snapshots.first()?.time.0 + FIRST_SKEW_MS)));
+            has_waited |= log.await_head(begun.chain(query.at).max().unwrap_or_default())?;
+        }
+        if has_waited { open() } else { Ok(logs) }
+    }
+
+    /// Waits until an idle group's head has this past `time`. False if there is no reason to wait.
+    fn await_head(&self, time: UnixTime) -> io::Result<bool> {
+        let deadline = self.outline.idle_until();
+        let now = || UnixTime(wall_micros() / 1000);
+        let Outline { identity, complete_until, is_idle, .. } = &self.outline;
+        if !is_idle
+            || *complete_until >= time
+            || time.0 > now().0 + FIRST_SKEW_MS
+            || now() >= deadline
+        {
+            return Ok(false);
+        }
+        Progress::erase();
+        let (group, seconds) = (identity.group, deadline.0.saturating_sub(now().0).div_ceil(1000));
+        eprintln!(
+            "Group {group} is idle: waiting up to {seconds} s for its next report. If its nodes \
+             are gone, take the latest state instead."
+        );
+        while now() < deadline && self.catalog.folder.head()?.head.time < time {
+            thread::sleep(Duration::from_millis(500));
+        }
+        Ok(true)
+    }
+
+    fn open(folder: LogFolder, period: &RangeInclusive<UnixTime>) -> io::Result<ArchivedLog> {
+        let mut catalog = Catalog::read_period(folder, period)?;
         // The head may be outdated, and a listing beside an upload may skip the object before the
         // newest one. If a second listing lacks it too, it is lost.
         let listed = catalog.entries.last().map_or(0, |name| name.last);
         if listed > catalog.last() {
-            catalog = Catalog::read(catalog.folder, 0)?;
+            catalog = Catalog::read_period(catalog.folder, period)?;
             catalog.head.last = catalog.head.last.max(listed);
         }
         Ok(ArchivedLog::of(catalog))
@@ -69,7 +118,7 @@ impl ArchivedLog {
             checkpoint: None,
             gap_time: None,
         };
-        let mut log = ArchivedLog::of(Catalog { folder, head, snapshots, entries });
+        let mut log = ArchivedLog::of(Catalog { folder, head, is_idle: false, snapshots, entries });
         // A group may have joined its cluster after its newest snapshot.
         let end = Limit::Index(log.outline.last);
         let state = Replay::at(&mut log, end)?.writer;
@@ -157,23 +206,23 @@ impl History for ArchivedLog {
 
 impl Download {
     fn of(folder: &LogFolder, list: &FileList) -> io::Result<Download> {
-        let (mut places, mut total) = (HashMap::new(), 0);
-        for archived in &list.files {
-            let start = total;
-            total += archived.pieces.iter().map(|piece| piece.len).sum::<u64>();
-            places.insert(archived.name.clone(), start..total);
-        }
+        let total = list.pieces().map(|piece| piece.len).sum();
         let (mut file, mut progress, mut done) = (scratch::create()?, Progress::new(), 0);
-        let (mut pieces, mut readers) = (list.pieces().copied(), VecDeque::new());
+        let mut pieces = list.files.iter().flat_map(|of| of.pieces.iter().map(move |it| (of, *it)));
+        let (mut readers, mut places, mut end) = (VecDeque::new(), HashMap::new(), 0);
         loop {
-            for piece in pieces.by_ref().take(*REQUESTS_MAX - readers.len()) {
-                let folder = folder.clone();
-                readers.push_back(thread::Builder::new().spawn(move || folder.piece(&piece))?);
+            for (of, piece) in pieces.by_ref().take(*REQUESTS_MAX - readers.len()) {
+                let (folder, encoding) = (folder.clone(), of.encoding);
+                let reader =
+                    thread::Builder::new().spawn(move || folder.piece(&piece, encoding))?;
+                readers.push_back((of, piece.len, reader));
             }
-            let Some(reader) = readers.pop_front() else { break };
+            let Some((of, len, reader)) = readers.pop_front() else { break };
             let content = reader.join().expect("a reader does not panic")?;
             file.write_all(&content).map_err(scratch::failed)?;
-            done += content.len() as u64;
+            let place = places.entry(of.name.clone()).or_insert(end..end);
+            place.end += content.len() as u64;
+            (end, done) = (place.end, done + len);
             if let Some(progress) = &mut progress {
                 progress.show(|| format!("fetching a snapshot: {} of {}", size(done), size(total)));
             }

@@ -3,7 +3,8 @@
 use std::io::{self, Cursor, Read, Seek, Write};
 
 use nodesync_base::clock::wall_micros;
-use nodesync_base::types::{Record, UnixTime, counted_keys};
+use nodesync_base::types::{Entry, Index, Record, UnixTime, counted_keys};
+use nodesync_storage::archive::Note;
 use nodesync_storage::archive::history::{
     CLOCK_SKEW_MS, Cut, History, RestorePoint, missing_group,
 };
@@ -17,6 +18,8 @@ use crate::admin::{Failure, scratch};
 pub struct Choice {
     /// At least one, by group.
     pub logs: Vec<Box<dyn History>>,
+    /// Their notes, each with the id of its log and the name of its object.
+    pub notes: Vec<(u64, Note, String)>,
     pub point: RestorePoint,
     /// The error of a head that cannot be read. Only a head tells where a history ends.
     pub lost_head: Option<String>,
@@ -32,6 +35,8 @@ pub struct Written {
     pub report: String,
     /// The number of its keys whose TTLs have ended since.
     expired: usize,
+    /// The history of each of its groups reaches this time.
+    pub complete_until: UnixTime,
 }
 
 impl Choice {
@@ -43,7 +48,8 @@ impl Choice {
     /// Describes the state to the operator, and returns its backup.
     pub fn into_backup(self) -> Result<Box<dyn Read + Send>, Failure> {
         let mut file = scratch::create()?;
-        let Written { head, report, expired } = self.write(&mut file).map_err(Failure::history)?;
+        let Written { head, report, expired, .. } =
+            self.write(&mut file).map_err(Failure::history)?;
         eprintln!("{report}");
         if expired > 0 {
             eprintln!("{} of that state will expire at once.", counted_keys(expired));
@@ -63,6 +69,7 @@ impl Choice {
         let (mut entries, mut expired, mut report) = (Vec::new(), 0, self.title());
         for share in &shares {
             let snapshot = share.restore(&mut self.logs)?.detached();
+            self.check_clock(share.place, snapshot.meta().index)?;
             let outline = self.logs[share.place].outline();
             if self.needs_all_groups && share.resolution.is_none() {
                 check_is_whole(&snapshot)?;
@@ -75,6 +82,10 @@ impl Choice {
             }
             if self.point == RestorePoint::Latest {
                 report += &format!(", history until {}", time::exact(outline.complete_until));
+            }
+            if share.is_presumed {
+                let since = time::exact(outline.complete_until);
+                report += &format!("\n    warning: idle at {since}; any later write is missing");
             }
             expired += self.count_expired(&snapshot);
             // The last group of a cluster has the backup of a cluster that never had others.
@@ -89,7 +100,38 @@ impl Choice {
             entries.extend(slots.map(|slots| ManifestEntry { group, index, slots, len }));
         }
         let head = if entries.is_empty() { Vec::new() } else { Manifest(entries).head(None) };
-        Ok(Written { head, report, expired })
+        let ends = shares.iter().map(|it| self.logs[it.place].outline().presumed_until(&self.logs));
+        Ok(Written { head, report, expired, complete_until: ends.min().unwrap_or_default() })
+    }
+
+    /// A sentence on the fork, if a member has noted one.
+    pub fn fork(&self) -> Option<String> {
+        let (.., object) = self.notes.iter().find(|(_, note, _)| *note == Note::Fork)?;
+        Some(format!(
+            "{object}: two clusters have gone on from copies of one directory, so the later part \
+             of this history may be that of a copy"
+        ))
+    }
+
+    /// Fails if a wrong clock has dated the write after `last`, which may then precede `--at`.
+    fn check_clock(&mut self, place: usize, last: Index) -> io::Result<()> {
+        let (RestorePoint::At(at), log) = (self.point, &mut self.logs[place]) else {
+            return Ok(());
+        };
+        let Some((Entry { index, .. }, next)) = log.next_dated(last + 1)? else { return Ok(()) };
+        let mut own = self.notes.iter().filter(|it| it.0 == log.outline().identity.founding.id);
+        let is_noted = own.any(|(_, note, _)| {
+            matches!(*note, Note::Clock { wall, logged } if at <= logged && next > wall)
+        });
+        if is_noted || next.0 > wall_micros() / 1000 + CLOCK_SKEW_MS {
+            let text = format!(
+                "a clock was wrong, so entry {index} may precede that time although it is dated \
+                 {}: choose the state by --before",
+                time::exact(next)
+            );
+            return Err(log.outline().error(io::ErrorKind::InvalidInput, &text));
+        }
+        Ok(())
     }
 
     fn title(&self) -> String {

@@ -241,6 +241,7 @@ impl Capture {
             ranges,
             last: self.log().last,
             complete_until: end.1,
+            is_idle: false,
             checkpoint: None,
         })
     }

@@ -14,10 +14,12 @@ use nodesync_storage::archive::entry_time;
 use nodesync_storage::archive::history::{History, Limit, Outline, Replay, missing_group};
 
 use super::events::{Finder, KeyHistory, Line, LogPoint, MassDeletions};
+use super::query::Query;
 use super::source::{Source, is_outage};
 use super::time;
 use crate::admin::Failure;
 use crate::admin::progress::Progress;
+use crate::admin::secret_keys::SecretKeys;
 
 /// The command line of `nodesync archive log`.
 #[derive(Debug, Args)]
@@ -48,6 +50,9 @@ pub struct LogArgs {
     /// List only the cluster with this id
     #[arg(long, value_name = "ID")]
     from_cluster: Option<String>,
+
+    #[command(flatten)]
+    keys: SecretKeys,
 }
 
 struct Listing {
@@ -65,7 +70,8 @@ struct Listing {
 pub fn run(args: &LogArgs) -> Result<(), Failure> {
     let since = args.since.as_deref().map(time::parse).transpose()?.unwrap_or_default();
     let key = args.key.as_ref().map(|key| Database(args.database).qualify(key.as_encoded_bytes()));
-    let mut source = Source::open(&args.archive, args.from_cluster.as_deref())?;
+    let mut source =
+        Source::open(&args.archive, &Query::new(args.from_cluster.as_deref(), &args.keys)?)?;
     let names_groups = source.logs.iter().any(|log| log.outline().identity.group != GroupId::FIRST);
     let mut listing = Listing {
         key,
@@ -98,7 +104,7 @@ pub fn run(args: &LogArgs) -> Result<(), Failure> {
 }
 
 impl Listing {
-    /// Only an error of the output is returned.
+    /// Only an error of the output or of the secret key is returned.
     fn print_log(&mut self, log: &mut dyn History) -> io::Result<()> {
         let (outline, mut left) = (log.outline().clone(), self.limit);
         print_ranges(&outline)?;
@@ -114,7 +120,8 @@ impl Listing {
             let (end, mut lines) = (next.map_or(outline.last, |next| next.index), Vec::new());
             let fault =
                 if left > 0 { self.find(log, origin.index, end, &mut lines).err() } else { None };
-            let fault = fault.filter(|error| !outline.is_expected_gap(at, error));
+            let mut fault = fault.filter(|error| !outline.is_expected_gap(at, error));
+            fault.take_if(|it| it.kind() == ErrorKind::Unsupported).map_or(Ok(()), Err)?;
             self.faults.extend(fault.as_ref().map(ToString::to_string));
             if left == self.limit && !lines.is_empty() {
                 print_row(["TIME", "INDEX", "USER", "EVENT"])?;

@@ -4,16 +4,16 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use nodesync_base::types::{Founding, GroupId, Index, Spill, UnixTime};
+use nodesync_base::types::{GroupId, Index, Spill, UnixTime};
 use nodesync_raft::wal::DataDir;
 use nodesync_storage::archive::history::{EntryBatch, History, Outline, RestorePoint};
-use nodesync_storage::archive::{LogFolder, entry_time, objects};
+use nodesync_storage::archive::{LogFolder, Note, entry_time, objects};
 use nodesync_store::Snapshot;
 
 use super::archived::ArchivedLog;
 use super::choice::Choice;
 use super::directory::DirectoryLog;
-use super::time;
+use super::query::Query;
 use crate::admin::Failure;
 use crate::admin::progress::Progress;
 
@@ -27,21 +27,22 @@ pub struct Source {
     pub warnings: Vec<String>,
     /// The error of each unreadable head, with its cluster.
     lost_heads: Vec<(u64, String)>,
+    /// Each note, with the id of its log and the name of its object.
+    notes: Vec<(u64, Note, String)>,
     location: PathBuf,
 }
 
 impl Source {
-    /// Opens the logs of all clusters, or of the one with this id.
-    pub fn open(location: &Path, cluster: Option<&str>) -> Result<Source, Failure> {
-        let wrong_id = || Failure::usage("--from-cluster needs 16 hexadecimal digits");
-        let cluster = cluster.map(|id| Founding::parse_id(id).ok_or_else(wrong_id)).transpose()?;
+    /// Opens the logs that a command needs.
+    pub fn open(location: &Path, query: &Query) -> Result<Source, Failure> {
+        let cluster = query.cluster;
         let _line = Progress::with(&format!("listing {}", location.display()));
         let has_all_groups = !DataDir::exists(location);
-        let (logs, warnings, lost_heads) = Default::default();
+        let (logs, warnings, lost_heads, notes) = Default::default();
         let mut source =
-            Source { logs, has_all_groups, warnings, lost_heads, location: location.into() };
+            Source { logs, has_all_groups, warnings, lost_heads, notes, location: location.into() };
         if has_all_groups {
-            source.add_folders(cluster)?;
+            source.add_folders(query)?;
         } else {
             source.logs.push(Box::new(DirectoryLog::open(location)?));
         }
@@ -58,19 +59,28 @@ impl Source {
         Ok(Source { logs: logs.into_iter().map(shown).collect(), ..source })
     }
 
-    fn add_folders(&mut self, cluster: Option<u64>) -> Result<(), Failure> {
+    fn add_folders(&mut self, query: &Query) -> Result<(), Failure> {
         let store =
             objects::open(&self.location, None).map_err(|it| Failure::config(it.to_string()))?;
-        for folder in LogFolder::all(&store)? {
-            match folder.head() {
-                Ok(head) if cluster.is_some_and(|id| id != head.identity.cluster) => {}
-                Ok(_) => {
-                    let log = ArchivedLog::open(folder).map_err(Failure::history)?;
-                    self.warnings.extend(log.stranded_entries());
-                    self.logs.push(Box::new(log));
-                }
+        let mut found = Vec::new();
+        for mut folder in LogFolder::all(&store)? {
+            folder.identities = query.keys.clone();
+            let located = |note: Note| (folder.log, note, store.locate(&note.path(folder.log)));
+            self.notes.extend(folder.notes()?.into_iter().map(located));
+            match folder.head().map(|stored| stored.head) {
+                Ok(head) if query.cluster.is_some_and(|id| id != head.identity.cluster) => {}
+                Ok(head) => found.push((folder, head)),
                 Err(error) if is_outage(&error) => return Err(error.into()),
-                Err(error) => self.add_without_head(folder, &error, cluster.is_some())?,
+                Err(error) => self.add_without_head(folder, &error, query.cluster.is_some())?,
+            }
+        }
+        found.sort_by_key(|(_, head)| head.identity.cluster);
+        for cluster in found.chunk_by(|(_, a), (_, b)| a.identity.cluster == b.identity.cluster) {
+            for log in ArchivedLog::open_all(cluster, query).map_err(Failure::history)? {
+                if query.lists_all {
+                    self.warnings.extend(log.stranded_entries());
+                }
+                self.logs.push(Box::new(log));
             }
         }
         Ok(())
@@ -120,16 +130,14 @@ impl Source {
     pub fn take(&mut self, cluster: u64, point: RestorePoint) -> Choice {
         let logs = self.logs.extract_if(.., |log| log.outline().identity.cluster == cluster);
         let lost_head = self.lost_heads.iter().find(|it| it.0 == cluster).map(|it| it.1.clone());
-        Choice { logs: logs.collect(), point, lost_head, needs_all_groups: self.has_all_groups }
+        let logs: Vec<_> = logs.collect();
+        let mut notes = self.notes.clone();
+        notes.retain(|(id, ..)| logs.iter().any(|log| log.outline().identity.founding.id == *id));
+        Choice { logs, notes, point, lost_head, needs_all_groups: self.has_all_groups }
     }
 
-    /// The state that the values of `--at` and `--before` name: that of one `group`, or of all.
-    pub fn choose(
-        mut self,
-        at: Option<&str>,
-        before: Option<&str>,
-        group: Option<GroupId>,
-    ) -> Result<Choice, Failure> {
+    /// The state that the query names: that of one `group`, or of all.
+    pub fn choose(mut self, query: &Query, group: Option<GroupId>) -> Result<Choice, Failure> {
         if let Some(group) = group {
             self.logs.retain(|log| log.outline().identity.group == group);
             self.has_all_groups = false;
@@ -140,7 +148,7 @@ impl Source {
                 )));
             }
         }
-        let (at, before) = (at.map(time::parse).transpose()?, before.map(parse_entry).transpose()?);
+        let (at, before) = (query.at, query.before);
         let cluster = self.only_cluster(&|log| {
             let life = UnixTime(log.identity.founding.at_ms)..=log.complete_until;
             at.is_none_or(|time| life.contains(&time))
@@ -186,16 +194,6 @@ impl Source {
 /// True for an error that says nothing about the archive's content.
 pub fn is_outage(error: &io::Error) -> bool {
     !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::InvalidData | ErrorKind::InvalidInput)
-}
-
-/// Reads `INDEX` or `GROUP:INDEX`.
-fn parse_entry(text: &str) -> Result<(Option<GroupId>, Index), Failure> {
-    let (group, index) = text.split_once(':').map_or((None, text), |(group, it)| (Some(group), it));
-    match (group.map(str::parse::<u32>).transpose(), index.parse::<Index>()) {
-        // The first entry founds the cluster.
-        (Ok(group), Ok(index @ 2..)) => Ok((group.map(GroupId), index)),
-        _ => Err(Failure::usage("--before needs INDEX or GROUP:INDEX, with an index from 2 on")),
-    }
 }
 
 /// A history that shows on the terminal how far it is read.

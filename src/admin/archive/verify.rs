@@ -7,13 +7,18 @@ use std::io;
 use std::path::PathBuf;
 
 use clap::Args;
+use nodesync_base::clock::wall_micros;
 use nodesync_base::types::{Index, UnixTime, counted};
-use nodesync_storage::archive::history::{History, Limit, Outline, Replay, RestorePoint};
+use nodesync_storage::archive::history::{
+    CLOCK_SKEW_MS, History, Limit, Outline, Replay, RestorePoint,
+};
 
+use super::query::Query;
 use super::source::{Source, is_outage};
 use super::time;
 use crate::admin::Failure;
 use crate::admin::progress::Progress;
+use crate::admin::secret_keys::SecretKeys;
 
 /// The command line of `nodesync archive verify`.
 #[derive(Debug, Args)]
@@ -31,6 +36,9 @@ pub struct VerifyArgs {
     /// Verify only the cluster with this id
     #[arg(long, value_name = "ID")]
     from_cluster: Option<String>,
+
+    #[command(flatten)]
+    keys: SecretKeys,
 }
 
 /// The findings about one log.
@@ -48,7 +56,8 @@ struct Findings {
 /// Runs the command.
 pub fn run(args: &VerifyArgs) -> Result<(), Failure> {
     let since = args.since.as_deref().map(time::parse).transpose()?.unwrap_or_default();
-    let open = || Source::open(&args.archive, args.from_cluster.as_deref());
+    let query = Query { at: Some(since), ..Query::new(args.from_cluster.as_deref(), &args.keys)? };
+    let open = || Source::open(&args.archive, &query);
     let mut faults = Vec::new();
     for mut log in open()?.logs {
         let mut findings = verify_log(&mut *log, since)?;
@@ -76,12 +85,28 @@ pub fn run(args: &VerifyArgs) -> Result<(), Failure> {
     for warning in &source.warnings {
         eprintln!("warning: {warning}");
     }
+    let mut end = UnixTime(0);
     for cluster in source.clusters() {
-        match source.take(cluster, RestorePoint::Latest).write(&mut io::sink()) {
-            Ok(written) => println!("{}", written.report),
+        let choice = source.take(cluster, RestorePoint::Latest);
+        faults.extend(choice.fork());
+        match choice.write(&mut io::sink()) {
+            Ok(written) => {
+                println!("{}", written.report);
+                // The folder of a cluster that a restore has replaced may end at any time.
+                if written.complete_until.0 <= wall_micros() / 1000 + CLOCK_SKEW_MS {
+                    end = end.max(written.complete_until);
+                } else {
+                    eprintln!("warning: a wrong clock has dated the end of that history");
+                }
+            }
             Err(error) if is_outage(&error) => return Err(error.into()),
             Err(error) => faults.push(error.to_string()),
         }
+    }
+    // A data directory does not know for how long its node was idle.
+    if faults.is_empty() && end < since && source.has_all_groups {
+        let archive = args.archive.display();
+        return Err(Failure::refused(format!("{archive}: its history ends before --since")));
     }
     if faults.is_empty() {
         println!("{}: sound", args.archive.display());

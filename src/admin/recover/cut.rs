@@ -23,15 +23,16 @@ pub struct Cut {
 
 impl Cut {
     /// Lists the writes from the entry `first` on, and removes them from the held writes of `log`.
-    /// `entries` are all those after the snapshot.
+    /// `entries` are all readable ones after the snapshot. The log has reached `last`.
     pub fn make(
         log: &mut Recovered,
         entries: &mut dyn Iterator<Item = io::Result<Entry>>,
         first: Index,
+        last: Index,
         out: &mut dyn Write,
     ) -> Result<Cut, Failure> {
         let snapshot = log.snapshot.index;
-        let last = log.last_index();
+
         if first <= snapshot {
             return Err(Failure::refused(format!(
                 "entry {first} is already in the snapshot at index {snapshot}: use a member with \
@@ -125,7 +126,7 @@ mod tests {
             |index| Entry { index, term: 1, payload: Payload::Merge([write(index)].into()) };
         let (entries, held) = (vec![entry(1), entry(2)], vec![write(2), write(3)]);
         let mut log = Recovered { entries, held, ..Recovered::default() };
-        Cut::make(&mut log, &mut (1..=2).map(entry).map(Ok), 2, &mut io::sink()).unwrap();
+        Cut::make(&mut log, &mut (1..=2).map(entry).map(Ok), 2, 2, &mut io::sink()).unwrap();
         assert_eq!(log.held, vec![write(3)]);
     }
 }

@@ -40,6 +40,7 @@ const OTHERS: &[&str] = &[
     STANDARD_INPUT,
     // Of tools.
     MARK_ROUTINE,
+    "NODESYNC_DECRYPT_WITH",
     "NODESYNC_HISTORY",
     "NODESYNC_NODE",
     "NODESYNC_USER",

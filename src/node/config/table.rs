@@ -15,6 +15,7 @@ use nodesync_base::types::{
     Consistency, Database, Endpoints, Level, NodeId, PolicyChange, RedisVersion,
 };
 use nodesync_client::tls::Protocols;
+use nodesync_storage::archive::Recipients;
 
 use super::access::{PeerSecretArgs, read_password};
 use super::address::{AdvertisedAddress, PeerAddress, PeerList, endpoints};
@@ -431,6 +432,12 @@ pub struct FurtherArgs {
     /// RDB file that SAVE and BGSAVE write
     #[arg(long, env = "NODESYNC_DUMP_FILE", value_name = "FILE", help_heading = heading::STORAGE)]
     dump_file: Option<OsString> => dump_file: Option<PathBuf> as File;
+
+    /// Public keys of age that encrypt the archive and backups
+    #[arg(long, env = "NODESYNC_ENCRYPT_TO", value_name = "KEYS", help_heading = heading::STORAGE)]
+    encrypt_to: Option<String> => encrypt_to: Option<String> as Optional, Uniform
+        where |keys| keys.iter().all(|it| it.parse::<Recipients>().is_ok())
+            => "needs public keys of one kind (`age1…`), and a build with the feature `encryption`";
 
     /// Preload an AOF whose end is cut off
     #[arg(long, env = "NODESYNC_AOF_LOAD_TRUNCATED", value_name = "yes|no", default_value = "no")]

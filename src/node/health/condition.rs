@@ -126,6 +126,14 @@ kinds! {
     DiskReserveReached: "disk_reserve_reached", Warning;
     /// A disk's headroom is less than half the size of the data directory.
     DiskLow: "disk_low", Warning;
+    /// The data takes over 85 % of `maxdisk`, and no policy evicts.
+    MaxdiskLow: "maxdisk_low", Warning;
+    /// The latest scheduled backup has failed.
+    BackupFailing: "backup_failing", Warning;
+    /// A member keeps fewer backups than `--backup-keep`, because it needs their space.
+    BackupsDropped: "backups_dropped", Warning;
+    /// A member still has the state before a flush.
+    FlushUndoable: "flush_undoable", Warning;
     /// A member has found damage on its disk since its start.
     DiskDamage: "disk_damage", Warning;
     /// A certificate expires within 14 days.

@@ -15,6 +15,9 @@ const OOM_WARNING_SECONDS: u64 = 300;
 /// The archive needs care beyond this lag. Other members have stepped in by then.
 const ARCHIVE_LAG_SECONDS_MAX: u64 = 10;
 
+/// The share of `maxdisk` from which the data raises a warning.
+const MAXDISK_WARNING_PERCENT: u64 = 85;
+
 const DAY_SECONDS: u64 = 86_400;
 
 /// The warning before a certificate expires. Automatic renewals usually come earlier.
@@ -44,6 +47,8 @@ pub fn of_itself(report: &Report, may_catch_up: bool) -> Vec<Condition> {
         maintenance,
         level,
         disk,
+        maxdisk,
+        backups,
         snapshot,
         blocked_apply,
         damage,
@@ -56,6 +61,7 @@ pub fn of_itself(report: &Report, may_catch_up: bool) -> Vec<Condition> {
         password,
         archive,
         archive_gap,
+        flush,
     ];
     let found = rules.into_iter().filter_map(|rule| rule(id, report));
     let found = found.chain(leader::conditions(id, report)).chain(settings::conditions(id, report));
@@ -150,6 +156,9 @@ fn full_disk(id: u32) -> Condition {
 
 /// The remedy for a member that is short of disk space.
 pub(super) fn space_remedy(report: &Report) -> &'static str {
+    if report.number("backup_local_bytes") > Some(0) {
+        return "move the backups to another volume, or add disk space";
+    }
     match report.number("disk_data_max_bytes") {
         // The log takes no DEL either, and perhaps no flush.
         _ if report.is("aof_last_write_status", "err") => ADD_SPACE,
@@ -171,20 +180,82 @@ fn disk(id: u32, report: &Report) -> Option<Condition> {
         // Reads still work, and must reach some node.
         let is_excused = live_voters(report).next().is_some()
             && live_voters(report).all(|peer| peer.has_full_disk);
-        return Some(Condition { is_excused, ..full_disk(id).failing(ReadyCheck::DISK) });
+        let cause = full_disk(id).cause + &disk_use(report).unwrap_or_default();
+        return Some(Condition { is_excused, cause, ..full_disk(id).failing(ReadyCheck::DISK) });
     }
     let headroom = report.number("disk_headroom_bytes")?;
     let free = size(report.number("disk_free_bytes")?);
+    let uses = disk_use(report).unwrap_or_default();
     if headroom == 0 {
         let max = size(report.number("disk_data_max_bytes").unwrap_or(0));
-        let text = format!("has {free} free on its disk, which allows at most {max} of data");
+        let text = format!("has {free} free on its disk, which allows at most {max} of data{uses}");
         return Some(Condition::at(id, Kind::DiskReserveReached, &text, space_remedy(report)));
     }
     // New data takes twice its size, so the data can grow by less than a quarter.
     (headroom < report.number("dir_bytes")? / 2).then(|| {
-        let text = format!("is low on disk space: {free} free, {} for new data", size(headroom));
+        let text =
+            format!("is low on disk space: {free} free, {} for new data{uses}", size(headroom));
         Condition::at(id, Kind::DiskLow, &text, space_remedy(report))
     })
+}
+
+/// The size of the volume and its users, in brackets.
+fn disk_use(report: &Report) -> Option<String> {
+    let total = report.number("disk_total_bytes").filter(|bytes| *bytes > 0)?;
+    let fields = [
+        "disk_free_bytes",
+        "dir_bytes",
+        "backup_local_bytes",
+        "kept_flushes_bytes",
+        "retained_log_bytes",
+    ];
+    let [free, dir, backups, flushes, retained] = fields.map(|it| report.number(it).unwrap_or(0));
+    let parts = vec![
+        (dir.saturating_sub(flushes + retained), "snapshots and log"),
+        (retained, "retained log"),
+        (flushes, "kept flushes"),
+        (backups, "backups"),
+        (total.saturating_sub(free + dir + backups), "other files"),
+    ];
+    Some(format!(" (volume {}{})", size(total), by_size(parts)))
+}
+
+fn maxdisk(id: u32, report: &Report) -> Option<Condition> {
+    let (used, max) = (report.number("maxdisk_used_bytes")?, report.number("maxdisk")?);
+    // A cache is full as a rule.
+    let will_refuse =
+        report.is("maxmemory_policy", "noeviction") && !report.is("maxdisk_reached", "yes");
+    (max > 0 && used > max / 100 * MAXDISK_WARNING_PERCENT && will_refuse).then(|| {
+        let text = format!("has {} of data, and maxdisk is {}", size(used), size(max));
+        Condition::at(id, Kind::MaxdiskLow, &text, "delete keys, or raise maxdisk")
+    })
+}
+
+fn backups(id: u32, report: &Report) -> Option<Condition> {
+    let (dropped, error) = (report.number("backups_dropped")?, report.text("backup_error"));
+    if !error.is_empty() {
+        let remedy = "check --backup-dir, which is best on another volume";
+        return Some(Condition::at(
+            id,
+            Kind::BackupFailing,
+            &format!("has made no backup: {error}"),
+            remedy,
+        ));
+    }
+    (dropped > 0).then(|| {
+        let text =
+            format!("has deleted {} for lack of space", counted(dropped, "backup", "backups"));
+        let remedy = "move --backup-dir to another volume, or lower --backup-keep";
+        Condition::at(id, Kind::BackupsDropped, &text, remedy)
+    })
+}
+
+fn flush(id: u32, report: &Report) -> Option<Condition> {
+    let keys = counted(report.number("undoable_flush_keys").filter(|it| *it > 0)?, "key", "keys");
+    let until = UnixTime(report.number("undoable_flush_until")?.saturating_mul(1000));
+    let text = format!("can undo a flush of {keys} until {until}");
+    let remedy = "if it was a mistake, run `nodesync archive log` on that node's directory";
+    Some(Condition::at(id, Kind::FlushUndoable, &text, remedy))
 }
 
 fn snapshot(id: u32, report: &Report) -> Option<Condition> {
@@ -280,10 +351,14 @@ fn memory_use(report: &Report) -> String {
     let data = bytes("used_memory_dataset").saturating_sub(indexes);
     let mut parts = vec![(data, "data"), (indexes, "indexes")];
     parts.extend(MEMORY_PARTS.map(|(name, field)| (bytes(field), name)));
+    format!("maxmemory {}{}", size(bytes("maxmemory")), by_size(parts))
+}
+
+/// The parts that are not empty, the largest first, each after a comma.
+fn by_size(mut parts: Vec<(u64, &str)>) -> String {
     parts.retain(|(bytes, _)| *bytes > 0);
     parts.sort_unstable();
-    let parts = parts.iter().rev().map(|(bytes, name)| format!(", {name} {}", size(*bytes)));
-    format!("maxmemory {}{}", size(bytes("maxmemory")), parts.collect::<String>())
+    parts.iter().rev().map(|(bytes, name)| format!(", {name} {}", size(*bytes))).collect()
 }
 
 fn index_memory(id: u32, report: &Report) -> Option<Condition> {

@@ -28,6 +28,10 @@ use crate::threading::stop::Fatal;
 /// The pieces of key files that wait between the two threads of a start.
 const PIECES_AHEAD: usize = 16;
 
+const DAMAGE_REMEDY: &str = "Move this node's data directory away and start it with an empty one, \
+                             so that it learns from its peers. Only if no member is sound, \
+                             `nodesync recover --drop-damaged` saves the rest";
+
 /// A node's durable state, opened.
 pub struct Recovery {
     /// The members that the cluster was founded with.
@@ -79,8 +83,7 @@ impl Recovery {
         let mut data_dir = opened.map_err(|e| data_dir_error(&e))?;
         warn_of_id_zero(config);
         let disk = Arc::new(FileDisk::new(&config.dir));
-        let options =
-            WalOptions::fitting(&disk, data_dir.incarnation(), config.segment_bytes as u64);
+        let options = data_dir.log_options(config.segment_bytes as u64);
         let (snapshots, mut writer) = (FileSnapshots::new(Arc::clone(&disk)), Writer::new());
         set_limits(config, &writer.store(), &snapshots, memory_max, config.disk_max);
         writer.store().set_spill(snapshots.spill());
@@ -90,6 +93,7 @@ impl Recovery {
             let salvaged = restore(&mut writer, &snapshots, config, found.snapshot)?;
             Ok::<_, Fatal>((log, found, salvaged))
         })?;
+        refuse_lost_log(config, &data_dir, &log)?;
         let members = join_log_and_state(&data_dir, &mut recovered, &writer, salvaged.as_ref())?;
         resume_promises(config, &writer, recovered.last_index())?;
         // The users may have changed while this node was down, so do not use their old rights.
@@ -137,6 +141,16 @@ impl Recovery {
             trace,
         })
     }
+}
+
+/// A node without peers that has lost its whole log would serve as a new and empty cluster.
+fn refuse_lost_log(config: &Config, data_dir: &DataDir, log: &FileWal) -> Result<(), Fatal> {
+    let is_single = config.starts_alone() && data_dir.founders() == [config.id];
+    if is_single && data_dir.has_begun() && log.is_new() {
+        let dir = config.dir.display();
+        return Err(Fatal::Data(format!("{dir}: its log is missing. {DAMAGE_REMEDY}")));
+    }
+    Ok(())
 }
 
 /// Tells the store which entries of a log that ends at `last` it must not run.
@@ -325,13 +339,11 @@ fn restore(
 
 /// The error for a snapshot that cannot be loaded. The log holds no entries from before it.
 fn load_error(config: &Config, failed: &LoadError) -> Fatal {
-    let remedy = "Move this node's data directory away and start it with an empty one, so that it \
-                  learns from its peers";
     let path = config.dir.join(&failed.file);
     let path = path.display();
     match &failed.error {
         _ if failed.is_missing() => {
-            Fatal::Data(format!("{path}: missing, but the log relies on it. {remedy}"))
+            Fatal::Data(format!("{path}: missing, but the log relies on it. {DAMAGE_REMEDY}"))
         }
         _ if failed.lacks_space() => Fatal::Io(format!(
             "{path}: the disk has no space for a copy of its values, which --maxdisk needs. Free \
@@ -341,7 +353,7 @@ fn load_error(config: &Config, failed: &LoadError) -> Fatal {
         error @ SnapshotError::NewerFormat(_) => {
             Fatal::Data(format!("{path}: {error}: upgrade this program"))
         }
-        error => Fatal::Data(format!("{path}: {error}. {remedy}")),
+        error => Fatal::Data(format!("{path}: {error}. {DAMAGE_REMEDY}")),
     }
 }
 

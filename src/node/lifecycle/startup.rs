@@ -159,6 +159,8 @@ pub fn start_on(
         log_reader: log.reader(),
         snapshots,
         kept_flushes: recovery.kept_flushes,
+        log_scrubber: log.scrubber(),
+        backups: Mutex::default(),
         snapshot_work,
         archive,
         repair: RepairThread::new(recovery.salvaged),

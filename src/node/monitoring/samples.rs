@@ -26,6 +26,8 @@ pub struct Samples {
     pub lag: LagWatch,
     /// The size of the data directory, measured every second.
     pub dir_bytes: AtomicU64,
+    /// The size of its volume; 0 if the system does not tell.
+    pub volume_bytes: AtomicU64,
     /// The time of the latest snapshot in seconds since 1970. As in Redis, that of the start until
     /// there is one.
     pub saved_at: AtomicU64,
@@ -40,6 +42,7 @@ impl Samples {
             memory_peak: MemoryPeak::default(),
             lag: LagWatch::new(now),
             dir_bytes: AtomicU64::default(),
+            volume_bytes: AtomicU64::default(),
             saved_at: AtomicU64::new(wall_micros() / 1_000_000),
             history: History::default(),
         }

@@ -50,8 +50,6 @@ pub struct Statistics {
     threshold_ms: AtomicU64,
     /// True for `latency-tracking no`.
     is_untracked: AtomicBool,
-    /// The time of the latest scheduled backup, in seconds since 1970. 0 if there is none.
-    pub last_backup: AtomicU64,
     /// The counts of HOTKEYS.
     pub hot_keys: HotKeys,
     /// The transactions across groups.

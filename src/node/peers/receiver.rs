@@ -211,7 +211,7 @@ fn read_frames(shared: &Shared, wire: &mut Wire<'_, TcpStream>, peer: NodeId) ->
                         shared
                             .log_limiter
                             .warn(&format!("Cannot store a snapshot's chunk: {error}"));
-                        if is_full(&error) && !shared.free_kept_flushes() {
+                        if is_full(&error) && !shared.reclaim_space() {
                             inputs.push(Input::NoSpaceForSnapshot(chunk.total));
                         }
                         incoming = None;

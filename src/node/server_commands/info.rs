@@ -21,6 +21,7 @@ use nodesync_raft::replica::{PeerStatus, RoleName, Status};
 
 use super::eviction::ignored_flag;
 use crate::process::logging::dropped_lines;
+use crate::state::backups::BackupProgress;
 use crate::state::shared::Shared;
 use crate::version::{COMMIT, VERSION};
 use usage::{command_stats, error_stats, execution_stats, latency_stats, stage_stats};
@@ -395,7 +396,11 @@ fn persistence(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "aof_last_bgrewrite_status", if status.snapshot_failed { "err" } else { "ok" });
     line(out, "aof_last_write_status", if status.disk_full { "err" } else { "ok" });
     if let Some(plan) = &shared.config.backups {
-        let last = shared.statistics.last_backup.load(Ordering::Relaxed);
+        let BackupProgress { last_time: last, error, local_bytes, dropped } =
+            shared.backups.lock().clone();
+        line(out, "backup_error", error.unwrap_or_default().replace(['\r', '\n'], " "));
+        line(out, "backup_local_bytes", local_bytes);
+        line(out, "backups_dropped", dropped);
         let age = (wall_micros() / 1_000_000).saturating_sub(last);
         line(out, "backup_interval_seconds", plan.every.as_secs());
         line(out, "backup_last_time", last);
@@ -407,6 +412,10 @@ fn persistence(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "snapshot_index", status.snapshot);
     line(out, "retained_log_bytes", shared.core.retained_bytes());
     line(out, "kept_flushes_bytes", shared.kept_flushes.bytes());
+    let (keys, until) = shared.kept_flushes.undoable(shared.core.time()).unwrap_or_default();
+    line(out, "undoable_flush_keys", keys);
+    line(out, "undoable_flush_until", until.0 / 1000);
+    line(out, "disk_total_bytes", shared.samples.volume_bytes.load(Ordering::Relaxed));
     line(out, "durable_index", status.durable);
     line(out, "dir_bytes", shared.samples.dir_bytes.load(Ordering::Relaxed));
     line(out, "disk_free_bytes", status.disk_free.map_or(-1, i128::from));

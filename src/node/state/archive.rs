@@ -22,6 +22,10 @@ pub struct Archive {
 #[derive(Clone, Default)]
 pub struct ArchiveProgress {
     pub head: Option<Head>,
+    /// The latest time at which the archive had all committed entries.
+    pub current_until: UnixTime,
+    /// True if the head does not say so yet.
+    pub has_unsaved_mark: bool,
     /// The failure of the latest round of entries.
     pub error: Option<String>,
     pub snapshots: SnapshotProgress,
@@ -37,10 +41,10 @@ impl Archive {
         Ok(Some(Arc::new(Archive { plan, store, progress: Mutex::default() })))
     }
 
-    /// True if the archive lacks this entry, and may get it soon.
+    /// True if the archive lacks this entry or its last head, and may get it soon.
     pub fn awaits(&self, index: Index) -> bool {
         let progress = self.progress.lock();
-        progress.error.is_none() && progress.lacks(index)
+        progress.error.is_none() && (progress.lacks(index) || progress.has_unsaved_mark)
     }
 }
 

@@ -16,10 +16,12 @@
 //! | `pubsub` | sends a message to the subscribers on all nodes |
 //! | `admission` | whether there is a place for a new client |
 //! | `saves` | the progress of SAVE and BGSAVE |
+//! | `backups` | the progress of `--backup-every` |
 //! | `archive` | the object store of `--archive`, and its progress |
 
 pub mod admission;
 pub mod archive;
+pub mod backups;
 pub mod core;
 pub mod groups_thread;
 pub mod member_changes;

@@ -11,19 +11,22 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use crossbeam_channel::Sender;
 use nodesync_base::clock::Clock;
-use nodesync_base::types::{Date, MemberChange, NodeId, Unchangeable, join_host_port};
+use nodesync_base::types::{Date, Founding, MemberChange, NodeId, Unchangeable, join_host_port};
 use nodesync_client::tls::{Certificates, Demand, NotAfter, Tls};
 use nodesync_protocol::ServerInfo;
 use nodesync_raft::replica::{Input, Status};
-use nodesync_raft::wal::{DataDir, FileDisk, StartTrace};
+use nodesync_raft::wal::{DataDir, FileDisk, LogScrubber, StartTrace};
 use nodesync_raft::wire::handshake;
 use nodesync_script::STACK_BYTES_MIN;
 use nodesync_service::Feed;
+use nodesync_storage::archive::Recipients;
 use nodesync_storage::archive::flushed::KeptFlushes;
+use nodesync_storage::archive::upload::Location;
 use nodesync_store::{Store, StoreMemory};
 use parking_lot::{Mutex, RwLock};
 
 use super::archive::Archive;
+use super::backups::BackupProgress;
 use super::core::Core;
 use super::groups_thread::GroupsThread;
 use super::member_changes::PendingMemberChanges;
@@ -85,6 +88,10 @@ pub(crate) struct Shared {
     pub log_reader: FileLogReader,
     pub snapshots: FileSnapshots,
     pub kept_flushes: KeptFlushes<FileDisk>,
+    /// Verifies the log, for the repair thread.
+    pub log_scrubber: LogScrubber<FileDisk>,
+    /// The news of the backup thread.
+    pub backups: Mutex<BackupProgress>,
     pub snapshot_work: Sender<SnapshotWork>,
     pub archive: Option<Arc<Archive>>,
     pub repair: RepairThread,
@@ -149,9 +156,43 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    /// A file has found no space. True if the states before flushes will free some soon.
-    pub fn free_kept_flushes(&self) -> bool {
-        self.kept_flushes.give_way() && self.snapshot_work.send(SnapshotWork::TrimFlushes).is_ok()
+    /// Waits until the log has its id. `None` if the node stops first.
+    pub fn await_founding(&self) -> Option<Founding> {
+        loop {
+            let is_stopping = self.stop.wait_for(Duration::from_millis(50));
+            let founding = self.core.greeting().founding;
+            if founding.is_some() || is_stopping {
+                return founding;
+            }
+        }
+    }
+
+    /// The facts that tell this node's directory from a copy.
+    pub fn location(&self) -> Location {
+        let Shared { config, core, directory, id, .. } = self;
+        let members = core.latest_members();
+        let peers = members.ids().filter(|it| it != id).filter_map(|it| self.address_of(it));
+        let mut all: Vec<String> = peers.map(|peer| peer.address()).collect();
+        // The machine's name would not do: a container gets a new one with each upgrade.
+        let is_specific = !config.bind.is_loopback() && !config.bind.is_unspecified();
+        let host = config.advertise.as_ref().map(|it| it.host.clone());
+        let host = host.or(is_specific.then(|| config.bind.to_string()));
+        // A copy is likely to have the same port, so that counts only if nothing else does.
+        if host.is_some() || all.is_empty() {
+            all.push(format!("{}:{}", host.as_deref().unwrap_or("*"), config.port));
+        }
+        Location { directory: *directory, boots: core.greeting().boots, addresses: all }
+    }
+
+    /// The keys of `--encrypt-to`.
+    pub fn recipients(&self) -> Recipients {
+        self.config.encrypt_to().unwrap_or_default().parse().expect("the start has checked them")
+    }
+
+    /// A file has found no space. True if other files will give way soon.
+    pub fn reclaim_space(&self) -> bool {
+        self.snapshots.volume.note_full()
+            && self.snapshot_work.send(SnapshotWork::TrimFlushes).is_ok()
     }
 
     /// The number of clients that may be connected at a time.

@@ -13,7 +13,7 @@ use nodesync_service::{Answer, Request};
 use nodesync_storage::Pinned;
 use nodesync_storage::archive::LogFolder;
 use nodesync_storage::archive::upload::{
-    EntryUploader, LocalData, MemberView, Next, Schedule, SnapshotUploader,
+    EntryUploader, LocalData, Location, MemberView, Next, Schedule, SnapshotUploader,
 };
 
 use crate::process::files::FileLogReader;
@@ -40,6 +40,8 @@ pub fn run_entries(shared: &Shared, archive: &Archive) {
     while !shared.stop.is_set() && !shared.stop.has_failed() {
         let next = uploader.step(&MemberView { is_stopping, ..member.view() }, &mut member);
         publish(shared, archive, &|progress| {
+            progress.current_until = uploader.current_until();
+            progress.has_unsaved_mark = uploader.has_unsaved_mark();
             (progress.head, progress.error) = (uploader.head(), uploader.error().map(String::from));
         });
         match next {
@@ -125,19 +127,16 @@ struct Member<'a> {
 impl Member<'_> {
     /// Waits until the log has its id. `None` if the node stops first.
     fn await_founding(shared: &Shared) -> Option<Member<'_>> {
-        loop {
-            let is_stopping = shared.stop.wait_for(PAUSE);
-            if let Some(founding) = shared.core.greeting().founding {
-                return Some(Member { shared, founding, reader: shared.log_reader.clone() });
-            }
-            if is_stopping {
-                return None;
-            }
-        }
+        Some(Member {
+            shared,
+            founding: shared.await_founding()?,
+            reader: shared.log_reader.clone(),
+        })
     }
 
     fn folder(&self, archive: &Archive) -> LogFolder {
-        LogFolder { store: Arc::clone(&archive.store), log: self.founding.id }
+        LogFolder::new(Arc::clone(&archive.store), self.founding.id)
+            .encrypting(self.shared.recipients())
     }
 
     fn view(&self) -> MemberView {
@@ -165,5 +164,9 @@ impl LocalData for Member<'_> {
 
     fn retention_space(&mut self) -> u64 {
         self.shared.core.retention_space()
+    }
+
+    fn location(&self) -> Location {
+        self.shared.location()
     }
 }

@@ -1,20 +1,17 @@
 //! The backup thread (`--backup-every`): writes a backup of the cluster into a directory or S3 now
 //! and then, and removes the oldest ones. The files are those of `nodesync backup`.
 
-use std::io::{self, Write};
+use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use nodesync_base::clock::wall_micros;
-use nodesync_base::types::UnixTime;
-use nodesync_base::types::groups::Layout;
 use nodesync_raft::wal::FileDisk;
-use nodesync_service::groups::Delivery;
+use nodesync_service::groups::{Delivery, SnapshotBytes};
 use nodesync_service::{Answer, Request};
 use nodesync_storage::archive::objects::{self, ObjectStore};
 
+use super::backup_series::Series;
 use crate::clients::backup_stream::BackupStream;
 use crate::clients::cluster_backup::ClusterBackup;
 use crate::config::BackupPlan;
@@ -23,14 +20,11 @@ use crate::server_commands::backup_writer::{self, NativeFormat, stopping};
 use crate::state::shared::Shared;
 use crate::threading::waiter::Waiter;
 
-/// The interval at which the thread looks whether the node stops, while it waits for other groups.
+/// The interval at which the thread looks whether the node stops, or needs disk space.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The time after which a failed backup is tried again, unless the usual interval is shorter.
+/// The pause after a failed backup doubles up to this, unless the usual interval is shorter.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
-
-/// The end of the files' names.
-const SUFFIX: &str = ".backup";
 
 /// Makes backups until the node ends.
 pub fn run(shared: &Shared, plan: &BackupPlan) {
@@ -41,24 +35,32 @@ pub fn run(shared: &Shared, plan: &BackupPlan) {
     {
         log::error!(target: "FAILURE", "No backup can be written to {error}");
     }
-    let mut pause = plan.every;
-    while !shared.stop.wait_for(pause) {
-        let made = back_up(shared, plan, &waiter);
+    let Some(founding) = shared.await_founding() else { return };
+    let (mut series, mut retry_pause) = (None::<Series<'_>>, Duration::from_millis(500));
+    loop {
+        let done = match &mut series {
+            Some(series) => back_up(shared, series, &waiter).map(|()| plan.every),
+            // The schedule outlasts the process: a node that restarts often needs backups too.
+            None => open_store(shared, plan)
+                .and_then(|store| Series::open(shared, plan, store, founding))
+                .map(|found| plan.every.saturating_sub(series.insert(found).age())),
+        };
         if shared.stop.is_set() {
             return;
         }
-        pause = match made {
-            Ok(written) => {
-                let now = wall_micros() / 1_000_000;
-                shared.statistics.last_backup.store(now, Ordering::Relaxed);
-                log::info!(target: "NodeSync", "Backup written: {written}");
-                plan.every
+        shared.backups.lock().error = done.as_ref().err().map(io::Error::to_string);
+        let pause = done.unwrap_or_else(|error| {
+            log::error!(target: "FAILURE", "No backup: {error}");
+            retry_pause = RETRY_INTERVAL.min(2 * retry_pause);
+            retry_pause.min(plan.every)
+        });
+        let begun = Instant::now();
+        while begun.elapsed() < pause {
+            if shared.stop.wait_for(LOOK_INTERVAL) {
+                return;
             }
-            Err(error) => {
-                log::error!(target: "FAILURE", "No backup: {error}");
-                plan.every.min(RETRY_INTERVAL)
-            }
-        };
+            series.iter_mut().for_each(Series::give_way);
+        }
     }
 }
 
@@ -78,7 +80,8 @@ fn check(shared: &Shared, plan: &BackupPlan) -> io::Result<()> {
 
 /// Where the bytes of a backup come from.
 enum Source {
-    Cluster(ClusterBackup),
+    /// With its length.
+    Cluster(ClusterBackup, u64),
     Snapshot(BackupStream),
 }
 
@@ -94,8 +97,8 @@ impl Source {
         }
         if shared.store.layout_revision() > 0 {
             let cluster = begin_cluster(shared);
-            if let Delivery::Ready(_) = next_delivery(shared, &cluster)? {
-                return Ok(Source::Cluster(cluster));
+            if let Delivery::Ready(len) = next_delivery(shared, &cluster)? {
+                return Ok(Source::Cluster(cluster, len));
             }
         }
         let (ready, pending) = crossbeam_channel::bounded(1);
@@ -107,7 +110,7 @@ impl Source {
     fn next(&mut self, shared: &Shared) -> io::Result<Option<Bytes>> {
         match self {
             Source::Snapshot(stream) => Ok(stream.next_piece()?.map(Bytes::from)),
-            Source::Cluster(cluster) => match next_delivery(shared, cluster)? {
+            Source::Cluster(cluster, _) => match next_delivery(shared, cluster)? {
                 Delivery::Piece(piece) => Ok(Some(piece)),
                 _ => Ok(None),
             },
@@ -130,59 +133,31 @@ fn next_delivery(shared: &Shared, cluster: &ClusterBackup) -> io::Result<Deliver
     Err(stopping())
 }
 
-/// Writes a backup. Returns its path and its scope, for the log.
-fn back_up(shared: &Shared, plan: &BackupPlan, waiter: &Arc<Waiter>) -> io::Result<String> {
-    let store = open_store(shared, plan)?;
-    let source = Source::open(shared, waiter)?;
-    let scope = match (&source, shared.store.layout()) {
-        (Source::Cluster(_), _) => ", of all groups".into(),
-        (Source::Snapshot(_), Some(layout)) => format!(", of {}", layout.share()),
-        (Source::Snapshot(_), None) => String::new(),
+/// Writes a backup, which appears only when it is whole. Then removes the oldest ones.
+fn back_up(shared: &Shared, series: &mut Series<'_>, waiter: &Arc<Waiter>) -> io::Result<()> {
+    // The operator may have moved files away.
+    series.list()?;
+    let mut source = Source::open(shared, waiter)?;
+    let (mut left, scope) = match (&source, shared.store.layout()) {
+        (Source::Cluster(_, len), _) => (*len, ", of all groups".into()),
+        (Source::Snapshot(it), Some(layout)) => (it.total(), format!(", of {}", layout.share())),
+        (Source::Snapshot(it), None) => (it.total(), String::new()),
     };
-    // The time comes first, so that the names sort by it.
-    let time = UnixTime(wall_micros() / 1000).to_string().replace([' ', ':'], "-");
-    let name = time + &name_end(shared);
-    copy(shared, source, &*store, &name)?;
-    remove_oldest(shared, plan, &*store)?;
-    Ok(format!("{}{scope}", store.locate(&name)))
-}
-
-/// The end of the names of this node's backups.
-fn name_end(shared: &Shared) -> String {
-    // Ids may repeat between groups. In a shared directory two such nodes would overwrite and
-    // remove each other's files, so the one in the later group adds its group.
-    let has_namesake = |layout: &Arc<Layout>| {
-        let mut members = layout.groups.range(..layout.own).flat_map(|(_, group)| &group.members);
-        members.any(|(id, _)| *id == shared.id)
-    };
-    match shared.store.layout().filter(has_namesake) {
-        Some(layout) => format!("-{}-group{}{SUFFIX}", shared.id, layout.own),
-        None => format!("-{}{SUFFIX}", shared.id),
-    }
-}
-
-/// Copies the backup into the store, where it appears only when it is whole.
-fn copy(
-    shared: &Shared,
-    mut source: Source,
-    store: &dyn ObjectStore,
-    name: &str,
-) -> io::Result<()> {
-    let mut upload = store.create(name)?;
-    while let Some(piece) = source.next(shared)? {
-        upload.write_all(&piece)?;
-        if shared.stop.is_set() {
-            return Err(stopping());
+    let (store, name) = (Arc::clone(&series.store), series.next_name());
+    let mut upload = store.create_long(&name, left)?;
+    shared.recipients().encrypt(&mut upload, &mut |out| {
+        while let Some(piece) = source.next(shared)? {
+            series.make_space(left)?;
+            out.write_all(&piece)?;
+            left = left.saturating_sub(piece.len() as u64);
+            if shared.stop.is_set() {
+                return Err(stopping());
+            }
         }
-    }
-    upload.finish()
-}
-
-/// Removes this node's oldest backups beyond those to keep.
-fn remove_oldest(shared: &Shared, plan: &BackupPlan, store: &dyn ObjectStore) -> io::Result<()> {
-    let own = name_end(shared);
-    let mut names = store.children("")?;
-    names.retain(|name| name.ends_with(&own));
-    let old = names.len().saturating_sub(plan.keep);
-    names[..old].iter().try_for_each(|name| store.delete(name))
+        Ok(())
+    })?;
+    upload.finish()?;
+    series.remove_oldest()?;
+    log::info!(target: "NodeSync", "Backup written: {}{scope}", store.locate(&name));
+    Ok(())
 }

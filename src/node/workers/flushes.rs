@@ -63,11 +63,7 @@ fn warn_of_loss(shared: &Shared, reason: &str) {
 }
 
 fn state_of(shared: &Shared) -> NodeState<'_, FileDisk> {
-    NodeState {
-        snapshots: &shared.snapshots,
-        relied_on: shared.core.status().snapshot,
-        now: shared.core.time(),
-        data_bytes: shared.store.stats().memory_with_tombstones(),
-        segment_bytes: shared.config.segment_bytes as u64,
-    }
+    let status = shared.core.status();
+    shared.snapshots.volume.update(&status, shared.store.stats().memory_with_tombstones());
+    NodeState { snapshots: &shared.snapshots, relied_on: status.snapshot, now: shared.core.time() }
 }

@@ -11,6 +11,7 @@
 //! | `repair` | scrubs, heals damaged keys, catches up by digests |
 //! | `flushes` | for `apply` and `snapshot`: logs flushes, and keeps the states before them |
 //! | `backups` | writes backups into another directory now and then |
+//! | `backup_series` | the files of that thread: their names, their age and their space |
 //! | `archive` | uploads entries and snapshots to the archive |
 //! | `audit` | appends to the audit log |
 //! | `sweep` | on the leader: time for the log, and removal of expired keys |
@@ -23,6 +24,7 @@
 pub mod apply;
 pub mod archive;
 pub mod audit;
+mod backup_series;
 pub mod backups;
 mod flushes;
 mod follow;

@@ -11,7 +11,7 @@ use crossbeam_channel::{Receiver, bounded};
 use nodesync_base::clock::Now;
 use nodesync_base::types::NodeId;
 use nodesync_raft::replica::{Input, RepairInput, RepairStatus};
-use nodesync_raft::wal::FileDisk;
+use nodesync_raft::wal::{FileDisk, LogScrubber};
 use nodesync_storage::Scrubber;
 use nodesync_storage::repair::{FetchedState, Host, Repair, RepairEvent};
 use nodesync_store::{GoodCopy, Snapshot};
@@ -81,6 +81,10 @@ impl Host<FileDisk> for NodeHost<'_> {
 
     fn snapshots(&self) -> &FileSnapshots {
         &self.shared.snapshots
+    }
+
+    fn log(&self) -> &LogScrubber<FileDisk> {
+        &self.shared.log_scrubber
     }
 
     fn status(&self) -> RepairStatus {

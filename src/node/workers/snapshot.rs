@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 use nodesync_base::types::{COLD_LEN_MIN, Level, NodeId, Record, SnapshotMeta, counted_keys};
 use nodesync_raft::replica::Input;
-use nodesync_raft::wal::{FileDisk, FileWatch, SpareJob, is_full};
+use nodesync_raft::wal::{Disk, FileDisk, FileWatch, SpareJob, is_full};
 use nodesync_storage::repair::FetchedState;
 use nodesync_store::{Garbage, Snapshot, SnapshotError};
 
@@ -111,18 +111,18 @@ fn outline_unless_it_fits(
 /// Works until the node ends.
 pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
     flushes::trim(shared);
-    shared.snapshots.hold_space();
+    shared.snapshots.volume.hold_space();
     let mut spare_failed = false;
     let mut watch = FileWatch::new(&shared.config.dir, shared.boot);
     let (mut looked, mut data_bytes) = (Instant::now(), 0);
     // Collections that clients still read.
     let mut held = Garbage::default();
-    shared.samples.dir_bytes.store(watch.bytes(), Ordering::Relaxed);
+    note_sizes(shared, &watch);
     loop {
         match work.recv_timeout(LOOK_INTERVAL) {
             Ok(SnapshotWork::Write(snapshot, under_way, done)) => {
                 write_own(shared, *snapshot, &under_way, done, &mut held);
-                shared.snapshots.hold_space();
+                shared.snapshots.volume.hold_space();
                 drop(under_way);
                 // The replaced values are freed, and an idle node would keep their pages.
                 mimalloc::collect(true);
@@ -153,7 +153,7 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
             looked = Instant::now();
             flushes::trim(shared);
             warn_if_not_removed(shared, shared.snapshots.remove_unpinned());
-            shared.snapshots.hold_space();
+            shared.snapshots.volume.hold_space();
             shared.core.check_space();
             data_bytes = look_for_garbage(shared, data_bytes);
             mem::take(&mut held).free(&mut held);
@@ -163,9 +163,15 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
             if let Some(lost) = watch.lost() {
                 shared.stop.fail(Fatal::Io(lost));
             }
-            shared.samples.dir_bytes.store(watch.bytes(), Ordering::Relaxed);
+            note_sizes(shared, &watch);
         }
     }
+}
+
+fn note_sizes(shared: &Shared, watch: &FileWatch) {
+    let volume = FileDisk::new(&shared.config.dir).volume_bytes().unwrap_or(0);
+    shared.samples.volume_bytes.store(volume, Ordering::Relaxed);
+    shared.samples.dir_bytes.store(watch.bytes(), Ordering::Relaxed);
 }
 
 /// Asks for a snapshot if that would free value files. Returns the size of the data.
@@ -190,7 +196,7 @@ fn write_own(
     let (meta, keys, started) = (snapshot.meta(), snapshot.stats().keys, shared.clock.now());
     let bytes_max = shared.store.memory() + shared.store.tombstone_memory().snapshot_bytes;
     flushes::trim(shared);
-    shared.snapshots.release_space(snapshot.stats().bytes, bytes_max);
+    shared.snapshots.volume.release_space(snapshot.stats().bytes, bytes_max);
     let written = write(&shared.snapshots, snapshot, hold, &shared.stop);
     shared.store.fold_deltas().free(held);
     // Before the replica orders the next snapshot, which would write the same values again.
@@ -218,7 +224,7 @@ fn write_own(
         // Only the compaction of the log is delayed: the replica tries again later.
         Err(error) if is_full(&error) => {
             log::error!(target: "FAILURE", "Disk full: no space for a snapshot");
-            shared.free_kept_flushes();
+            shared.reclaim_space();
             shared.core.step([Input::SnapshotFailed]);
         }
         // An image has met a damaged value. The replica tries again, perhaps after its repair.
@@ -274,6 +280,9 @@ fn install(shared: &Shared, from: NodeId, verified: Result<Snapshot, SnapshotErr
         // The peer's bytes are wrong, or the disk is full. Nothing was replaced, and the leader
         // sends it again.
         Err(error) => {
+            if matches!(&error, SnapshotError::Io(error) if is_full(error)) {
+                shared.reclaim_space();
+            }
             shared.log_limiter.warn(&format!("Snapshot from {from} refused: {error}"));
         }
     }
@@ -306,7 +315,7 @@ fn make_spare(shared: &Shared, job: SpareJob<FileDisk>, failed_before: bool) -> 
             true
         }
         // The log orders the spare again.
-        Err(error) if is_full(&error) && shared.free_kept_flushes() => !failed_before,
+        Err(error) if is_full(&error) && shared.reclaim_space() => !failed_before,
         Err(error) if is_full(&error) && !is_urgent => !failed_before,
         Err(error) if is_full(&error) => {
             // Refuse writes now: the rest of the current segment is for those that are already

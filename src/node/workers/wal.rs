@@ -33,8 +33,8 @@ const RECYCLED_LOGS: u64 = 2;
 /// The interval at which a full disk is tried again.
 const FULL_RETRY: Duration = Duration::from_millis(200);
 
-/// A full log waits this many intervals for the space of the states before flushes.
-const FLUSH_WAITS_MAX: u32 = 50;
+/// A full log waits this many intervals for other files to give way.
+const RECLAIM_WAITS_MAX: u32 = 50;
 
 /// Writes until the node ends. Then marks the log's end, so that the next start can tell a torn
 /// tail from damage.
@@ -159,7 +159,7 @@ fn fit_spares(shared: &Shared, log: &mut FileWal) {
 fn measure(shared: &Shared, log: &mut FileWal) {
     fit_spares(shared, log);
     // The process may be out of file descriptors. Then the former measurement stays in force.
-    if let Ok(space) = shared.kept_flushes.measure_as_usable(&mut || log.space()) {
+    if let Ok(space) = shared.snapshots.volume.measure(&mut || log.space()) {
         shared.core.step([shared.measure_store(), Input::DiskMeasured(space)]);
     }
 }
@@ -180,8 +180,8 @@ fn check_space(shared: &Shared, log: &mut FileWal, was_low: bool) -> bool {
 fn commit(shared: &Shared, log: &mut FileWal) -> Result<(), Fatal> {
     let (mut was_full, mut waits) = (false, 0);
     loop {
-        // Their files may go between a failure and the question after it.
-        let had_flushes = shared.kept_flushes.bytes() > 0;
+        // Those files may go between a failure and the question after it.
+        let had_expendable = shared.snapshots.volume.reclaimable() > 0;
         match log.commit() {
             Ok(()) => break,
             Err(WalError::Full) if trim(log, || true)? => {}
@@ -190,7 +190,7 @@ fn commit(shared: &Shared, log: &mut FileWal) -> Result<(), Fatal> {
             Err(WalError::Full) if shared.stop.is_set() => return Err(full_at_stop()),
             // Writes wait for that space, and none is refused.
             Err(WalError::Full)
-                if (shared.free_kept_flushes() || had_flushes) && waits < FLUSH_WAITS_MAX =>
+                if (shared.reclaim_space() || had_expendable) && waits < RECLAIM_WAITS_MAX =>
             {
                 waits += 1;
                 std::thread::sleep(FULL_RETRY);

@@ -50,7 +50,7 @@ impl World {
     }
 
     fn catalog(&self) -> Option<Catalog> {
-        Some(Catalog::read(self.archive.as_ref()?.folder()?, 0).expect("the head comes first"))
+        Some(Catalog::read(self.archive.as_ref()?.folder()?).expect("the head comes first"))
     }
 
     /// Recent indexes that could be restored before still can. Restores a random one of them.
@@ -91,7 +91,7 @@ impl World {
     }
 
     /// True if each node knows that the archive can restore `index` or a later state, and that it
-    /// is complete until `wall_ms`. An idle group must mark its progress for that.
+    /// is complete until `wall_ms`.
     pub fn has_archived(&self, index: Index, wall_ms: u64) -> bool {
         let mut processes = self.nodes.iter().filter_map(|node| node.process.as_ref());
         self.archive.is_none()
@@ -101,7 +101,9 @@ impl World {
                 let base = progress.newest.map_or(0, |name| name.index);
                 progress.is_restorable
                     && head.is_some_and(|it| {
-                        it.after <= base && it.last >= index && it.time.0 >= wall_ms
+                        it.after <= base
+                            && it.last >= index
+                            && threads.entries.current_until().0 >= wall_ms
                     })
             })
     }

@@ -48,13 +48,23 @@ impl World {
         if let Err(error) = self.replay_flush(node) {
             return self.fail("the state before a flush is kept", error.to_string());
         }
+        self.measure_at_once(node);
         let files = self.nodes[node].disk.files.clone();
         files.set_capacity(Some(files.used_bytes() + 8 * self.plan.segment_bytes));
+        self.measure_at_once(node);
         self.trim_flushes(node);
         files.set_capacity(None);
+        self.measure_at_once(node);
         if let Some(file) = self.flush_file(node) {
             self.fail("a kept state gives way before the disk is full", file.to_string());
         }
+    }
+
+    fn measure_at_once(&mut self, node: usize) {
+        if let Some(storage) = self.storage(node) {
+            storage.measure_at = None;
+        }
+        self.measure_space(node);
     }
 
     fn cut_power_during_a_snapshot(&mut self, node: usize) {

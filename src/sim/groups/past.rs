@@ -113,19 +113,24 @@ impl Federation {
 fn ragged(past: &mut Past) -> Rehearsal {
     let last = past.commits.len() - 1;
     let (first, spread) = (past.rng.below(last as u64) as usize, 8 << past.rng.below(6));
-    let (mut logs, mut floor) = (Vec::new(), last);
+    let (mut logs, mut floor) = (Vec::<Box<dyn History>>::new(), last);
     for place in 0..past.identities.len() {
         let end = last.min(first + past.rng.below(spread) as usize);
         logs.extend(past.history(place, end, past.commits[end].time));
         floor = floor.min(end);
     }
-    Rehearsal {
-        logs,
-        point: RestorePoint::Latest,
-        skew_ms: past.skew_ms(),
-        floor,
-        left_out: Vec::new(),
+    // Each history claims to be idle. So a restore to the end of the longest takes the others too,
+    // although they lack steps.
+    let mut point = RestorePoint::Latest;
+    let end = logs.iter().map(|log| log.outline().presumed_until(&logs)).min();
+    if let Some(time) = end.filter(|_| first % 2 == 0) {
+        point = RestorePoint::At(time);
+        floor = past.commits[..floor]
+            .iter()
+            .take_while(|it| entry_time(&it.entry) < Some(time))
+            .count();
     }
+    Rehearsal { logs, point, skew_ms: past.skew_ms(), floor, left_out: Vec::new() }
 }
 
 fn at_a_time(past: &mut Past) -> Rehearsal {

@@ -11,7 +11,7 @@ use nodesync_service::{Answer, ReplyTo, Request};
 use nodesync_storage::Pinned;
 use nodesync_storage::archive::LogFolder;
 use nodesync_storage::archive::upload::{
-    EntryUploader, LocalData, MemberView, Next, SnapshotUploader,
+    EntryUploader, LocalData, Location, MemberView, Next, SnapshotUploader,
 };
 use nodesync_store::Store;
 
@@ -52,6 +52,11 @@ impl LocalData for Member<'_> {
 
     fn retention_space(&mut self) -> u64 {
         self.replica.retention_space()
+    }
+
+    fn location(&self) -> Location {
+        let id = self.replica.status().id;
+        Location { directory: id.0.into(), boots: Vec::new(), addresses: vec![id.to_string()] }
     }
 }
 
@@ -118,7 +123,7 @@ impl World {
             (self.archive.as_mut()?, &mut self.nodes[node]);
         let (process, log) = (process.as_mut()?, view.identity.founding.id);
         let threads = process.archive.get_or_insert_with(|| {
-            let folder = LogFolder { store: Arc::new(archive.objects.clone()), log };
+            let folder = LogFolder::new(Arc::new(archive.objects.clone()), log);
             Box::new(ArchiveThreads {
                 entries: EntryUploader::new(folder.clone(), archive.schedule),
                 snapshots: SnapshotUploader::new(folder, archive.schedule),

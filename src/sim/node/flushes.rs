@@ -28,12 +28,16 @@ impl World {
     ) -> Option<(&KeptFlushes<MemoryDisk>, NodeState<'_, MemoryDisk>)> {
         let process = self.nodes[node].process.as_ref()?;
         let kept = process.storage.kept_flushes.as_ref()?;
+        let data_bytes = process.writer.store().stats().memory_with_tombstones();
+        self.nodes[node]
+            .disk
+            .snapshots()
+            .volume
+            .update(&process.shell.replica().status(), data_bytes);
         let state = NodeState {
             snapshots: self.nodes[node].disk.snapshots(),
             relied_on: process.shell.replica().status().snapshot,
             now: UnixTime(self.wall(node) / 1000),
-            data_bytes: process.writer.store().stats().memory_with_tombstones(),
-            segment_bytes: self.plan.segment_bytes,
         };
         Some((kept, state))
     }

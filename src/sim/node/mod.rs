@@ -14,7 +14,7 @@ mod mutants;
 mod network;
 mod pops;
 mod readers;
-mod repair;
+pub mod repair;
 mod residency;
 mod scripts;
 mod search;

@@ -8,7 +8,7 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::NodeId;
 use nodesync_raft::replica::{Input, RepairInput, RepairStatus};
 use nodesync_raft::testing::MemoryDisk;
-use nodesync_raft::wal::is_full;
+use nodesync_raft::wal::{LogScrubber, is_full};
 use nodesync_storage::repair::{FetchedState, Host, Repair, RepairEvent};
 use nodesync_storage::{Scrubber, Snapshots};
 use nodesync_store::{GoodCopy, Snapshot, SnapshotError};
@@ -21,7 +21,7 @@ use crate::world::World;
 const SCRUB_INTERVAL: Duration = Duration::from_secs(86_400);
 
 /// That time in a run whose blocks are damaged.
-const SHORT_SCRUB_INTERVAL: Duration = Duration::from_secs(4);
+pub const SHORT_SCRUB_INTERVAL: Duration = Duration::from_secs(4);
 
 impl World {
     /// Starts the thread of a new process.
@@ -49,7 +49,8 @@ impl World {
         self.check_failed_reads(node);
         let Some(mut repair) = self.storage(node).and_then(|it| it.repair.take()) else { return };
         let is_pressed = !self.calm && self.rng.chance(1, 20);
-        let mut host = SimHost { world: self, node, is_pressed, failure: None };
+        let log = self.nodes[node].disk.log_scrubber();
+        let mut host = SimHost { world: self, log, node, is_pressed, failure: None };
         let mut pause = None;
         match message {
             Some((from, message)) => repair.receive(&mut host, from, &message),
@@ -69,6 +70,7 @@ impl World {
 
 struct SimHost<'a> {
     world: &'a mut World,
+    log: LogScrubber<MemoryDisk>,
     node: usize,
     /// True if memory is short in this turn.
     is_pressed: bool,
@@ -83,6 +85,10 @@ impl Host<MemoryDisk> for SimHost<'_> {
 
     fn snapshots(&self) -> &Snapshots<MemoryDisk> {
         self.world.nodes[self.node].disk.snapshots()
+    }
+
+    fn log(&self) -> &LogScrubber<MemoryDisk> {
+        &self.log
     }
 
     fn status(&self) -> RepairStatus {

@@ -33,6 +33,7 @@ impl World {
             Scenario::RivalRemoval => self.remove_and_add_at_once(),
             Scenario::UndrainedDemotion => self.demote_with_undrained_write(),
             Scenario::SlowTransfer => self.snapshot_during_transfer(),
+            Scenario::LogDamage => self.damage_the_log(),
             Scenario::ColdRaces => self.race_with_cold_values(),
             Scenario::SplitVote => self.split_the_vote(),
             Scenario::SlowFailovers => self.fail_over_slowly(),

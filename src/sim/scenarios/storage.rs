@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use nodesync_base::types::TieringMode;
 use nodesync_raft::replica::Input;
+use nodesync_raft::wal::{Disk, Wal, WalOptions};
 
 use super::stage::{ELECTIONS, FOLLOWER, LEADER, MOMENT, SUCCESSOR};
 use crate::checks::ending::SERVICE_MAX;
 use crate::linearizability::Seen;
+use crate::node::repair::SHORT_SCRUB_INTERVAL;
 use crate::node::sessions::encoded;
 use crate::scenario::HOLDS;
 use crate::state::Death;
@@ -42,6 +44,37 @@ impl World {
     fn cut_power(&mut self, node: usize) {
         self.die(node, Death::PowerCut);
         self.note_loss(node, false);
+    }
+
+    pub(super) fn damage_the_log(&mut self) {
+        for node in [FOLLOWER, LEADER] {
+            self.expect(node, "WITH eventual SET key 1", "OK");
+            let name = self.newest_segment(node);
+            self.nodes[node].disk.files.flip_bit(&name, self.rng.below(8 * 128) as usize);
+            self.wait("a damaged segment is replaced", SERVICE_MAX + SHORT_SCRUB_INTERVAL, |it| {
+                !it.nodes[node].disk.has(&name)
+            });
+            self.cut_power(node);
+            self.start(node);
+            self.pass(ELECTIONS);
+        }
+        self.expect(
+            LEADER,
+            &format!("SET long {}", "x".repeat(self.plan.segment_bytes as usize)),
+            "OK",
+        );
+        self.pass(MOMENT);
+        let (files, log_id) =
+            (self.nodes[FOLLOWER].disk.files.fork(), self.nodes[FOLLOWER].incarnation);
+        let _ = files.remove(&self.newest_segment(FOLLOWER));
+        if Wal::open(files.into(), WalOptions::new(log_id)).is_ok_and(|(log, _)| !log.is_new()) {
+            self.fail("a start notices a missing segment", self.newest_segment(FOLLOWER));
+        }
+    }
+
+    fn newest_segment(&self, node: usize) -> String {
+        let names = self.nodes[node].disk.files.list().into_iter().flatten().map(|(name, _)| name);
+        names.filter(|name| name.starts_with("wal-")).max().unwrap_or_default()
     }
 
     pub(super) fn snapshot_during_transfer(&mut self) {

@@ -61,7 +61,7 @@ impl SimArchive {
 
     /// The log's folder as it is now, without faults.
     pub fn folder(&self) -> Option<LogFolder> {
-        Some(LogFolder { log: self.log?, store: Arc::new(self.objects.healthy_copy()) })
+        Some(LogFolder::new(Arc::new(self.objects.healthy_copy()), self.log?))
     }
 }
 

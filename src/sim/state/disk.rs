@@ -17,7 +17,7 @@ use nodesync_base::rng::Rng;
 use nodesync_base::types::{Entry, Members, NodeId, SnapshotMeta};
 use nodesync_raft::replica::{DiskSpace, Greeting, HardState, Recovered, StoredEntries, WalRecord};
 use nodesync_raft::testing::MemoryDisk;
-use nodesync_raft::wal::{Disk as _, SpareJob, VALUE_FILE, Wal, WalError, WalOptions};
+use nodesync_raft::wal::{Disk as _, LogScrubber, SpareJob, VALUE_FILE, Wal, WalError, WalOptions};
 use nodesync_storage::{Limits, LoadError, OutgoingSnapshot, Salvaged, SnapshotWriter, Snapshots};
 use nodesync_store::{Snapshot, SnapshotError};
 
@@ -181,7 +181,7 @@ impl SimDisk {
         log_id: u64,
         segment_bytes: u64,
     ) -> Result<(Recovered, Option<Snapshot>), Unreadable> {
-        let options = WalOptions { segment_bytes, ..WalOptions::new(log_id) };
+        let options = WalOptions { segment_bytes, checks_oldest: true, ..WalOptions::new(log_id) };
         let (log, recovered) = Wal::open(Arc::clone(&self.files), options)?;
         let meta = recovered.snapshot;
         let resumed = (meta.index > 0).then(|| self.snapshots.resume(meta, Ok)).transpose();
@@ -227,6 +227,11 @@ impl SimDisk {
         let Some(log) = &mut self.log else { return Ok(()) };
         log.append(&[WalRecord::Hard(HardState::default())]);
         log.commit()
+    }
+
+    /// The scrubber of the open log.
+    pub fn log_scrubber(&self) -> LogScrubber<MemoryDisk> {
+        self.log.as_ref().expect("a process runs").scrubber()
     }
 
     /// Reads entries back from the open log.
@@ -289,7 +294,7 @@ impl SimDisk {
     pub fn trim_and_measure(&mut self) -> io::Result<Option<DiskSpace>> {
         let Some(log) = &mut self.log else { return Ok(None) };
         while log.drop_oldest()? {}
-        log.space()
+        self.snapshots.volume.measure(&mut || log.space())
     }
 
     /// True if the log has a spare segment.

@@ -1,11 +1,12 @@
 //! The catalog of one log: which indexes can be restored, and from which objects.
 
 use std::io::{self, ErrorKind};
+use std::ops::RangeInclusive;
 
-use nodesync_base::types::Index;
+use nodesync_base::types::{Index, UnixTime};
 
 use super::folder::LogFolder;
-use super::format::Head;
+use super::format::{Head, StoredHead};
 use super::names::{self, EntriesName, SnapshotName};
 
 /// A listing of one log's folder.
@@ -15,6 +16,8 @@ pub struct Catalog {
     pub folder: LogFolder,
     /// The progress at the time of the listing.
     pub head: Head,
+    /// True if that head is [idle](super::StoredHead::is_idle).
+    pub is_idle: bool,
     /// The snapshots, by ascending index.
     pub snapshots: Vec<SnapshotName>,
     /// The objects with entries, by ascending last index. They may overlap.
@@ -31,13 +34,25 @@ pub struct Span {
 }
 
 impl Catalog {
-    /// Lists the snapshots, and the entries after this index.
-    pub fn read(folder: LogFolder, after: Index) -> io::Result<Catalog> {
+    /// Lists all snapshots and entries.
+    pub fn read(folder: LogFolder) -> io::Result<Catalog> {
+        Catalog::read_period(folder, &(UnixTime(0)..=UnixTime(u64::MAX)))
+    }
+
+    /// Lists the snapshots, and the entries for the states of a period. The others look like gaps.
+    pub fn read_period(
+        folder: LogFolder,
+        period: &RangeInclusive<UnixTime>,
+    ) -> io::Result<Catalog> {
         // The reverse of the order of uploads, so that a running cluster causes no apparent gap.
         let snapshots = folder.list_snapshots()?;
-        let head = folder.head()?;
-        let entries = folder.list_entries(after)?;
-        Ok(Catalog { folder, head, snapshots, entries })
+        let StoredHead { head, is_idle, .. } = folder.head()?;
+        let base = snapshots.iter().rfind(|it| it.time < *period.start()).map_or(0, |it| it.index);
+        // A snapshot is older than its time, so the first later one may still lie in the period.
+        let end = snapshots.iter().filter(|it| it.index > base && it.time > *period.end()).nth(1);
+        let entries =
+            folder.list_entries_ending(base + 1..end.map_or(Index::MAX, |it| it.index + 1))?;
+        Ok(Catalog { folder, head, is_idle, snapshots, entries })
     }
 
     /// The last index that was archived, even if its object is lost.

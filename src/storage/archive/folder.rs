@@ -8,12 +8,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use nodesync_base::codec::ByteForm;
-use nodesync_base::types::{Entry, Founding, Index, UnixTime};
+use nodesync_base::types::{Entry, Founding, Index, Level, UnixTime};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::format::{self, FileList, Head, Preamble};
-use super::names::{self, ENTRIES, EntriesName, HEAD, PieceName, SNAPSHOTS, SnapshotName};
+use super::encryption::{Identities, Recipients};
+use super::format::{self, Encoding, FileList, Preamble, StoredHead};
+use super::names::{
+    self, ENTRIES, EntriesName, HEADS, NOTES, Note, PieceName, SNAPSHOTS, SnapshotName,
+};
 use super::objects::{Object, ObjectStore};
+use super::payload;
 
 /// The folder of one log in an archive.
 #[derive(Clone)]
@@ -22,20 +26,53 @@ pub struct LogFolder {
     pub store: Arc<dyn ObjectStore>,
     /// The id of the log's founding.
     pub log: u64,
+    /// The keys to which new entries and pieces are encrypted.
+    pub recipients: Recipients,
+    /// The keys with which they are read.
+    pub identities: Identities,
+    /// The cluster's feature level, which decides the form of new objects.
+    pub(super) level: Level,
 }
 
 impl LogFolder {
+    /// The folder of this log, without any keys.
+    pub fn new(store: Arc<dyn ObjectStore>, log: u64) -> LogFolder {
+        let (recipients, identities, level) = Default::default();
+        LogFolder { store, log, recipients, identities, level }
+    }
+
+    /// The same folder, for a member that encrypts to these keys.
+    pub fn encrypting(self, recipients: Recipients) -> LogFolder {
+        LogFolder { recipients, ..self }
+    }
+
     /// The folders of all logs. Their heads tell their clusters and groups.
     pub fn all(store: &Arc<dyn ObjectStore>) -> io::Result<Vec<LogFolder>> {
         let names = store.children("")?;
         let logs = names.iter().filter_map(|name| Founding::parse_id(name.strip_suffix('/')?));
-        Ok(logs.map(|log| LogFolder { store: Arc::clone(store), log }).collect())
+        Ok(logs.map(|log| LogFolder::new(Arc::clone(store), log)).collect())
     }
 
     /// The progress of the log's archive.
-    pub fn head(&self) -> io::Result<Head> {
-        let path = names::in_log(self.log, HEAD);
-        Head::from_bytes(&self.read(&path)?).map_err(|error| self.invalid(&path, &error))
+    pub fn head(&self) -> io::Result<StoredHead> {
+        self.head_at(self.list_heads(0)?.pop().unwrap_or(0))
+    }
+
+    /// The numbers of the heads from `first` on, ascending. Number 0 is never among them.
+    pub fn list_heads(&self, first: u64) -> io::Result<Vec<u64>> {
+        let objects = self.list(HEADS, first.saturating_sub(1)..u64::MAX)?;
+        Ok(objects.iter().filter_map(|it| it.name.rsplit_once('/')?.1.parse().ok()).collect())
+    }
+
+    pub(super) fn head_at(&self, number: u64) -> io::Result<StoredHead> {
+        let path = names::head(self.log, number);
+        StoredHead::decode(number, &self.read(&path)?).map_err(|error| self.invalid(&path, &error))
+    }
+
+    /// The members' warnings.
+    pub fn notes(&self) -> io::Result<Vec<Note>> {
+        let objects = self.store.list(&names::in_log(self.log, NOTES), "")?;
+        Ok(objects.iter().filter_map(|it| Note::parse(self.log, &it.name)).collect())
     }
 
     /// The snapshots, by ascending index.
@@ -46,21 +83,28 @@ impl LogFolder {
 
     /// The objects with entries after this index, by ascending last index. They may overlap.
     pub fn list_entries(&self, after: Index) -> io::Result<Vec<EntriesName>> {
-        let objects = self.list(ENTRIES, after + 1..Index::MAX)?;
+        self.list_entries_ending(after + 1..Index::MAX)
+    }
+
+    pub(super) fn list_entries_ending(&self, last: Range<Index>) -> io::Result<Vec<EntriesName>> {
+        let objects = self.list(ENTRIES, last)?;
         Ok(objects.iter().filter_map(|it| EntriesName::parse(self.log, &it.name)).collect())
     }
 
     /// All entries of an object.
     pub fn entries(&self, name: &EntriesName) -> io::Result<(Preamble, Vec<Entry>)> {
         let path = name.path(self.log);
-        format::decode_entries(name, &self.read(&path)?)
+        let stored = self.store.read(&path)?;
+        let object =
+            if stored.starts_with(&format::MAGIC) { stored } else { self.decode(&path, stored)? };
+        format::decode_entries(name, &self.unseal(&path, object)?)
             .map_err(|error| self.invalid(&path, &error))
     }
 
     /// The files of a snapshot.
     pub fn file_list(&self, name: &SnapshotName) -> io::Result<FileList> {
         let path = name.path(self.log);
-        match FileList::from_bytes(&self.read(&path)?) {
+        match FileList::decode(&self.read(&path)?) {
             Ok(list) if list.name == *name => Ok(list),
             Ok(_) => Err(self.invalid(&path, &"it holds another snapshot")),
             Err(error) => Err(self.invalid(&path, &error)),
@@ -68,19 +112,18 @@ impl LogFolder {
     }
 
     /// The verified content of a piece.
-    pub fn piece(&self, name: &PieceName) -> io::Result<Vec<u8>> {
+    pub fn piece(&self, name: &PieceName, encoding: Encoding) -> io::Result<Vec<u8>> {
         let path = name.path(self.log);
         let content = self.store.read(&path)?;
         if content.len() as u64 != name.len || xxh3_64(&content) != name.checksum {
             return Err(self.invalid(&path, &"cut or damaged: its checksum differs"));
         }
-        Ok(content)
+        if encoding.is_compressed { self.decode(&path, content) } else { Ok(content) }
     }
 
-    /// Replaces the head.
-    pub fn put_head(&self, head: &Head) -> io::Result<()> {
-        let sealed = format::seal(self.log, &head.to_bytes(), &[]);
-        self.put(&names::in_log(self.log, HEAD), &sealed.parts)
+    /// Writes a head.
+    pub fn put_head(&self, head: &StoredHead) -> io::Result<()> {
+        self.put(&names::head(self.log, head.number), &head.seal(self.log).parts)
     }
 
     /// Uploads one or more successive entries.
@@ -93,13 +136,14 @@ impl LogFolder {
             time: entries.iter().filter_map(format::entry_time).max().unwrap_or(earlier),
             checksum: sealed.checksum,
         };
-        self.put(&name.path(self.log), &sealed.parts)?;
-        Ok(name)
+        let mut upload = self.store.create(&name.path(self.log))?;
+        self.encode(self.encoding(), &sealed.parts, &mut upload)?;
+        upload.finish().map(|()| name)
     }
 
     /// Completes a snapshot whose pieces are uploaded.
     pub fn put_file_list(&self, list: &FileList) -> io::Result<()> {
-        self.put(&list.name.path(self.log), &format::seal(self.log, &list.to_bytes(), &[]).parts)
+        self.put(&list.name.path(self.log), &list.seal(self.log).parts)
     }
 
     pub(super) fn put(&self, path: &str, parts: &[Bytes]) -> io::Result<()> {
@@ -118,9 +162,37 @@ impl LogFolder {
         )
     }
 
+    /// The form of new entries and pieces. With keys, no level lets them leave as plain text.
+    pub(super) fn encoding(&self) -> Encoding {
+        let recipients = self.recipients.digest();
+        Encoding {
+            is_compressed: self.level >= Level::NUMBERED_HEADS || recipients.is_some(),
+            recipients,
+        }
+    }
+
+    pub(super) fn encode(
+        &self,
+        encoding: Encoding,
+        parts: &[Bytes],
+        out: &mut dyn io::Write,
+    ) -> io::Result<()> {
+        if encoding.is_compressed {
+            return payload::encode(parts, &self.recipients, out);
+        }
+        parts.iter().try_for_each(|part| out.write_all(part))
+    }
+
+    fn decode(&self, path: &str, stored: Vec<u8>) -> io::Result<Vec<u8>> {
+        payload::decode(stored, &self.identities).map_err(|it| self.error(it.kind(), path, &it))
+    }
+
     fn read(&self, path: &str) -> io::Result<Bytes> {
-        let object = Bytes::from(self.store.read(path)?);
-        format::unseal(self.log, &object).map_err(|reason| self.invalid(path, &reason))
+        self.unseal(path, self.store.read(path)?)
+    }
+
+    fn unseal(&self, path: &str, object: Vec<u8>) -> io::Result<Bytes> {
+        format::unseal(self.log, &object.into()).map_err(|reason| self.invalid(path, &reason))
     }
 
     fn invalid(&self, path: &str, reason: &dyn Display) -> io::Error {

@@ -1,9 +1,10 @@
-//! The content of the archive's objects. A piece is the plain bytes of its file. All others are:
+//! The content of the archive's objects. A piece has the bytes of its file. Heads, lists of files
+//! and entries are framed as follows. Pieces and entries are then encoded by `payload.rs`.
 //!
 //! | field | |
 //! |---|---|
 //! | magic | `NSARCHV` and a line feed |
-//! | version u8 | 1 |
+//! | version u8 | 1; 2 if the content ends with the fields of feature level 10 |
 //! | log id u64 | so that an object in the wrong folder is refused |
 //! | content | a [`Head`]; a [`FileList`]; or a [`Preamble`], and entries as the log has them |
 //! | checksum u32 | the CRC32 (IEEE) of all before it |
@@ -15,8 +16,9 @@ use nodesync_base::types::{Entry, Founding, GroupId, Index, NodeId, Payload, Ter
 
 use super::names::{EntriesName, PieceName, SnapshotName};
 
-const MAGIC: [u8; 8] = *b"NSARCHV\n";
-const FORMAT: u8 = 1;
+pub(super) const MAGIC: [u8; 8] = *b"NSARCHV\n";
+const FORMAT: u8 = 2;
+const FIRST_FORMAT: u8 = 1;
 
 /// Whose log a folder of the archive holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,8 +31,8 @@ pub struct LogIdentity {
     pub group: GroupId,
 }
 
-/// The progress of one log's archive. It is the only object that is overwritten. A slow member may
-/// replace it by an older one, which is true all the same.
+/// The progress of one log's archive. A slow member may write an outdated one, which is true all
+/// the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Head {
     /// The log.
@@ -52,6 +54,30 @@ pub struct Head {
     pub checkpoint: Option<(Index, u64)>,
     /// When the latest gap was noticed.
     pub gap_time: Option<UnixTime>,
+}
+
+/// A head as the archive has it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoredHead {
+    /// The progress.
+    pub head: Head,
+    /// Its place among the heads; 0 for the one that is overwritten.
+    pub number: u64,
+    /// True if the next head comes only with a write, or after a minute. Never true for number 0.
+    pub is_idle: bool,
+}
+
+impl StoredHead {
+    pub(super) fn seal(&self, log: u64) -> Sealed {
+        let further = (self.number > 0).then(|| self.is_idle.to_bytes());
+        seal_extended(log, &self.head.to_bytes(), further)
+    }
+
+    pub(super) fn decode(number: u64, content: &[u8]) -> Result<StoredHead, Malformed> {
+        let mut reader = Reader::new(content);
+        let (head, is_idle) = (Head::take(&mut reader)?, number > 0 && bool::take(&mut reader)?);
+        reader.finish("end of the head").map(|()| StoredHead { head, number, is_idle })
+    }
 }
 
 /// The fields before the entries of an object.
@@ -83,6 +109,17 @@ pub struct ArchivedFile {
     pub name: String,
     /// Its content.
     pub pieces: Vec<PieceName>,
+    /// The form of its pieces.
+    pub encoding: Encoding,
+}
+
+/// The form in which pieces are stored.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Encoding {
+    /// False for plain bytes.
+    pub is_compressed: bool,
+    /// The digest of the public keys, if they are encrypted too.
+    pub recipients: Option<u64>,
 }
 
 byte_form!(struct LogIdentity { founding, cluster, group });
@@ -90,10 +127,32 @@ byte_form!(struct Head {
     identity, writer, after, last, time, newest, fingerprint, checkpoint, gap_time
 });
 byte_form!(struct Preamble { previous, checkpoint });
-byte_form!(struct FileList { name, term, files });
-byte_form!(struct ArchivedFile { name, pieces });
+byte_form!(struct Encoding { is_compressed, recipients });
 
 impl FileList {
+    pub(super) fn seal(&self, log: u64) -> Sealed {
+        let (files, encodings): (Vec<_>, Vec<_>) =
+            self.files.iter().map(|it| ((it.name.clone(), it.pieces.clone()), it.encoding)).unzip();
+        let further = encodings.iter().any(|it| it.is_compressed).then(|| encodings.to_bytes());
+        seal_extended(
+            log,
+            &[self.name.to_bytes(), self.term.to_bytes(), files.to_bytes()].concat(),
+            further,
+        )
+    }
+
+    pub(super) fn decode(content: &[u8]) -> Result<FileList, Malformed> {
+        let mut reader = Reader::new(content);
+        let (name, term) = (SnapshotName::take(&mut reader)?, Term::take(&mut reader)?);
+        let files = Vec::<(String, Vec<PieceName>)>::take(&mut reader)?;
+        let encodings = if reader.is_empty() { Vec::new() } else { Vec::take(&mut reader)? };
+        let files = files
+            .into_iter()
+            .zip(encodings.into_iter().chain(std::iter::repeat(Encoding::default())));
+        let files = files.map(|((name, pieces), encoding)| ArchivedFile { name, pieces, encoding });
+        reader.finish("end of the list").map(|()| FileList { name, term, files: files.collect() })
+    }
+
     /// The pieces of all files.
     pub fn pieces(&self) -> impl Iterator<Item = &PieceName> {
         self.files.iter().flat_map(|file| &file.pieces)
@@ -118,10 +177,20 @@ pub(super) struct Sealed {
 
 /// Frames encoded `fields`, and the `entries` after them.
 pub(super) fn seal(log: u64, fields: &[u8], entries: &[Entry]) -> Sealed {
+    seal_as(FIRST_FORMAT, log, fields, entries)
+}
+
+/// Frames `fields`, and the `further` ones of the second format.
+fn seal_extended(log: u64, fields: &[u8], further: Option<Bytes>) -> Sealed {
+    let format = if further.is_some() { FORMAT } else { FIRST_FORMAT };
+    seal_as(format, log, &[fields, &further.unwrap_or_default()].concat(), &[])
+}
+
+fn seal_as(format: u8, log: u64, fields: &[u8], entries: &[Entry]) -> Sealed {
     let (mut out, mut parts) = (Vec::new(), Vec::new());
     sharing::encode(&mut out, &mut parts, LONG_LEN, |out, share| {
         out.extend_from_slice(&MAGIC);
-        out.push(FORMAT);
+        out.push(format);
         log.put(out);
         out.extend_from_slice(fields);
         for entry in entries {
@@ -145,7 +214,7 @@ pub(super) fn unseal(log: u64, object: &Bytes) -> Result<Bytes, &'static str> {
     }
     let (format, rest) =
         covered.strip_prefix(&MAGIC).and_then(<[u8]>::split_first).ok_or(DAMAGED)?;
-    if *format != FORMAT {
+    if !(FIRST_FORMAT..=FORMAT).contains(format) {
         return Err("a later version of this program has written it");
     }
     let content = rest.strip_prefix(&log.to_le_bytes()).ok_or("it belongs to another log")?;

@@ -7,7 +7,13 @@ use nodesync_base::types::{Index, NodeId, UnixTime};
 pub(super) const ENTRIES: &str = "entries/to-";
 pub(super) const SNAPSHOTS: &str = "snapshots/";
 pub(super) const PIECES: &str = "pieces/";
-pub(super) const HEAD: &str = "head";
+pub(super) const HEADS: &str = "heads/";
+pub(super) const NOTES: &str = "notes/";
+
+/// The whole name of a head. Number 0 is the one that is overwritten, below feature level 10.
+pub(super) fn head(log: u64, number: u64) -> String {
+    if number == 0 { in_log(log, "head") } else { at_index(log, HEADS, number) }
+}
 
 /// The whole name of an object of this log, or a prefix of such names.
 pub(super) fn in_log(log: u64, name: &str) -> String {
@@ -92,9 +98,9 @@ pub struct PieceName {
     pub index: Index,
     /// Its place among the pieces of that snapshot.
     pub number: u64,
-    /// Its length in bytes.
+    /// The length of the object in bytes.
     pub len: u64,
-    /// The XXH3 of its content.
+    /// The XXH3 of the object.
     pub checksum: u64,
 }
 
@@ -104,5 +110,38 @@ impl PieceName {
     /// The whole name.
     pub fn path(&self, log: u64) -> String {
         format!("{}-{}-{:016x}", at_index(log, PIECES, self.index), self.number, self.checksum)
+    }
+}
+
+/// A member's warning to the readers of its log. The name of an empty object holds it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Note {
+    /// Two clusters have gone on from copies of one log, and either may have written here.
+    Fork,
+    /// A clock was wrong, so the times between these two do not order the entries.
+    Clock {
+        /// The time on the member's clock.
+        wall: UnixTime,
+        /// A little more than the time that the log had reached, which never goes back.
+        logged: UnixTime,
+    },
+}
+
+impl Note {
+    /// The whole name.
+    pub fn path(self, log: u64) -> String {
+        match self {
+            Note::Fork => in_log(log, NOTES) + "fork",
+            Note::Clock { wall, logged } => {
+                format!("{}clock-{}-{}", in_log(log, NOTES), wall.0, logged.0)
+            }
+        }
+    }
+
+    pub(super) fn parse(log: u64, path: &str) -> Option<Note> {
+        let mut times = path.split('-').filter_map(|field| field.parse().ok().map(UnixTime));
+        let times = times.next().zip(times.next());
+        let note = times.map_or(Note::Fork, |(wall, logged)| Note::Clock { wall, logged });
+        (note.path(log) == path).then_some(note)
     }
 }

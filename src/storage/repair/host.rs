@@ -7,7 +7,7 @@ use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Database, Index, NodeId, Record, SnapshotMeta, counted_keys};
 use nodesync_raft::replica::{RepairInput, RepairStatus};
-use nodesync_raft::wal::Disk;
+use nodesync_raft::wal::{Disk, LogScrubber};
 use nodesync_store::{GoodCopy, Snapshot, SnapshotError};
 
 use crate::{Pace, SnapshotWriter, Snapshots};
@@ -23,6 +23,9 @@ pub trait Host<D: Disk> {
 
     /// The files of the snapshots.
     fn snapshots(&self) -> &Snapshots<D>;
+
+    /// The segments of the log.
+    fn log(&self) -> &LogScrubber<D>;
 
     /// The replica's present state.
     fn status(&self) -> RepairStatus;
@@ -71,7 +74,7 @@ pub struct FetchedState<D: Disk> {
 impl<D: Disk + 'static> FetchedState<D> {
     /// Puts the state together, verifies its counts and its digest, and makes it durable.
     pub fn import(self, into: &Snapshots<D>, pace: Pace<'_>) -> Result<Snapshot, SnapshotError> {
-        into.import(&mut self.image.read()?, self.kept, self.meta, pace)
+        into.import(&mut self.image.drain(), self.kept, self.meta, pace)
     }
 }
 

@@ -9,6 +9,7 @@ use nodesync_base::codec::ByteForm;
 use nodesync_base::types::NodeId;
 use nodesync_raft::replica::{RepairInput, RepairStatus};
 use nodesync_raft::testing::MemoryDisk;
+use nodesync_raft::wal::{LogScrubber, Wal, WalOptions};
 use nodesync_store::{GoodCopy, Snapshot, Writer};
 
 use super::host::{FetchedState, Host, RepairEvent};
@@ -22,6 +23,7 @@ const LEADER: NodeId = NodeId(2);
 struct Follower {
     now: Now,
     snapshots: Snapshots<MemoryDisk>,
+    log: LogScrubber<MemoryDisk>,
     live_peers: Vec<NodeId>,
     has_given_up: bool,
 }
@@ -44,6 +46,10 @@ impl Host<MemoryDisk> for Follower {
 
     fn snapshots(&self) -> &Snapshots<MemoryDisk> {
         &self.snapshots
+    }
+
+    fn log(&self) -> &LogScrubber<MemoryDisk> {
+        &self.log
     }
 
     fn status(&self) -> RepairStatus {
@@ -85,7 +91,9 @@ impl Host<MemoryDisk> for Follower {
 #[test]
 fn a_catch_up_outlasts_short_suspicions_of_its_peer_but_no_long_one() {
     let snapshots = Snapshots::new(Arc::new(MemoryDisk::new()));
-    let mut node = Follower { now: Now(0), snapshots, live_peers: Vec::new(), has_given_up: false };
+    let log = Wal::open(Arc::default(), WalOptions::new(1)).unwrap().0.scrubber();
+    let mut node =
+        Follower { log, now: Now(0), snapshots, live_peers: Vec::new(), has_given_up: false };
     let (writer, scrubber) = (Writer::new(), Scrubber::new(Duration::ZERO, 0));
     let repair = &mut Repair::new(writer.store(), Arc::default(), scrubber, Vec::new(), 0, 1_024);
     node.run(repair, 1, &[LEADER]);

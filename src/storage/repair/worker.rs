@@ -212,6 +212,14 @@ impl<D: Disk + 'static> Repair<D> {
                 fault.get_or_insert_with(|| failure.to_string());
             }
         }
+        match self.scrubber.step_log(host.log(), now.0) {
+            Ok(bytes) => _ = self.counters.scrubbed_bytes.fetch_add(bytes, Relaxed),
+            Err(damage) => {
+                self.damage.new_blocks += 1;
+                host.report(RepairEvent::Damage(&damage));
+                host.step(RepairInput::LogDamaged);
+            }
+        }
         let scrubbed = self.scrubber.step(host.snapshots(), now.0);
         self.counters.scrubbed_bytes.fetch_add(scrubbed.bytes, Relaxed);
         self.counters.scrub_passes.fetch_add(scrubbed.has_ended_pass.into(), Relaxed);

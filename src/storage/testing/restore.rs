@@ -34,8 +34,9 @@ impl History for ListedLog<'_> {
         for archived in &list.files {
             let (file, mut offset) = (disk.begin(&archived.name)?, 0);
             for piece in &archived.pieces {
-                disk.write_at(&file, offset, &folder.piece(piece)?)?;
-                offset += piece.len;
+                let content = folder.piece(piece, archived.encoding)?;
+                disk.write_at(&file, offset, &content)?;
+                offset += content.len() as u64;
             }
         }
         Ok(crate::load(Arc::new(disk), SnapshotMeta { index, term: list.term })?)

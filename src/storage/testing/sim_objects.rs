@@ -22,6 +22,10 @@ struct State {
     /// The generator of failures, and their chance in percent.
     failures: Option<(Rng, u64)>,
     uploaded_bytes: u64,
+    /// The number of writes to each name.
+    writes: BTreeMap<String, usize>,
+    /// Writes to names with this part fail.
+    refused: Option<&'static str>,
 }
 
 impl SimObjects {
@@ -46,6 +50,16 @@ impl SimObjects {
     /// The length of all objects that were ever written.
     pub fn uploaded_bytes(&self) -> u64 {
         self.0.lock().uploaded_bytes
+    }
+
+    /// The number of writes to each name since the previous call.
+    pub fn take_writes(&self) -> BTreeMap<String, usize> {
+        std::mem::take(&mut self.0.lock().writes)
+    }
+
+    /// Refuses writes to the names that have this part.
+    pub fn refuse(&self, part: Option<&'static str>) {
+        self.0.lock().refused = part;
     }
 
     fn call<T>(&self, name: &str, effect: impl FnOnce(&mut State) -> T) -> io::Result<T> {
@@ -134,7 +148,11 @@ impl Write for SimUpload<'_> {
 impl Upload for SimUpload<'_> {
     fn finish(self: Box<Self>) -> io::Result<()> {
         let SimUpload { store, name, bytes } = *self;
+        if store.0.lock().refused.is_some_and(|part| name.contains(part)) {
+            return Err(store.error(&name, ErrorKind::PermissionDenied));
+        }
         store.call(&name, |state| {
+            *state.writes.entry(name.clone()).or_default() += 1;
             state.uploaded_bytes += bytes.len() as u64;
             state.objects.insert(name.clone(), bytes.into());
         })

@@ -5,6 +5,7 @@ mod failures;
 mod index_cache;
 mod removal;
 mod residency;
+mod salvage;
 mod states;
 mod tiering;
 

@@ -1,4 +1,4 @@
-//! Garbage collection: gives up the value files that are mostly dead, or damaged.
+//! Garbage collection: gives up the emptiest value files, and the damaged ones.
 //!
 //! It reads no file and keeps no counts, because RENAME and COPY share blocks between keys. It goes
 //! through the references of a snapshot in memory twice. The first pass adds up the live bytes of
@@ -45,10 +45,16 @@ pub struct Context<'a> {
     pub directory: &'a Directory,
     /// The size of the state.
     pub data_bytes: u64,
-    /// A file ends near this length.
+    /// The usual length of a file, from which other sizes follow.
     pub file_bytes: u64,
+    /// A value file on this volume ends near this length.
+    pub value_file_bytes: u64,
     /// The free space of the disk.
     pub free_bytes: u64,
+    /// True if the disk takes no new data.
+    pub lacks_headroom: bool,
+    /// The dead bytes that may stay, for the live and the dead bytes of all files.
+    pub garbage_max: &'a dyn Fn(u64, u64) -> u64,
 }
 
 /// Gives up files if a collection is due. `rewrite` gets the keys that must be written again.
@@ -66,6 +72,8 @@ pub fn collect(
     let fee = if values.is_tiered { file_bytes / CREDIT_PER_BYTE } else { file_bytes };
     values.credit = values.credit.saturating_add(deleted * CREDIT_PER_BYTE + fee);
     let is_due = values.credit >= data_bytes && !directory.postpones_garbage.load(Relaxed);
+    let is_due = is_due || context.lacks_headroom && values.may_free_space(data_bytes);
+    values.has_lacked_headroom = context.lacks_headroom;
     if values.files.is_empty() || !is_due && !values.has_urgent_work(directory) {
         return;
     }
@@ -74,7 +82,7 @@ pub fn collect(
     let mut census = Census { values: &*values, rules, files };
     records.visit(&mut |record| census.count_record(record));
     let mut choice = Choice::new(census.files, values.is_tiered, context);
-    choice.give_up_files(file_bytes);
+    choice.give_up_files(context);
     (values.credit, values.data_bytes_peak) = (0, data_bytes);
     (values.has_moved, values.has_work_left) = (choice.has_moved, choice.has_work_left);
 
@@ -154,7 +162,8 @@ impl Choice {
         (0..self.files.len()).filter(is_kept).collect()
     }
 
-    fn give_up_files(&mut self, file_bytes: u64) {
+    fn give_up_files(&mut self, context: Context<'_>) {
+        let file_bytes = context.value_file_bytes;
         for damaged in self.kept(&|file| file.is_damaged) {
             self.give_up(damaged);
         }
@@ -164,20 +173,25 @@ impl Choice {
                 self.give_up(at);
             }
         }
-        // Some garbage may stay: the file at the head of a queue soon dies without being copied.
-        let tolerated = self.files.iter().map(|file| file.live).sum::<u64>() / 2;
+        let live = self.files.iter().map(|file| file.live).sum::<u64>();
+        let tolerated = (context.garbage_max)(live, self.files.iter().map(Usage::dead).sum());
+        // With ample space, no copy may cost more than it frees.
+        let is_ample = (context.garbage_max)(live, 0) >= live / 2;
         let mut garbage: u64 = self.files.iter().filter(|it| it.stays).map(Usage::dead).sum();
         while garbage > tolerated
-            && let Some(emptiest) = self.emptiest()
+            && let Some(emptiest) = self.emptiest(is_ample)
             && self.give_up(emptiest)
         {
             garbage -= self.files[emptiest].dead();
         }
     }
 
-    fn emptiest(&self) -> Option<usize> {
+    fn emptiest(&self, is_ample: bool) -> Option<usize> {
         let dead_share = |at: &usize| self.files[*at].dead() * 1_000 / self.files[*at].len;
-        self.kept(&|file| file.dead() > file.live).into_iter().max_by_key(dead_share)
+        let pays = |file: &Usage| file.dead() > if is_ample { file.live } else { file.live / 32 };
+        // A long file must not block the short ones, whose removal makes space for its copy.
+        let fits = |file: &Usage| self.has_moved || file.live <= self.space_left;
+        self.kept(&|file| pays(file) && fits(file)).into_iter().max_by_key(dead_share)
     }
 
     /// False if this snapshot cannot afford to move the live blocks of the file.

@@ -40,7 +40,7 @@ impl<'a> BlockOutput<'a> {
 
     /// Writes a block. It can be read after [`BlockOutput::end_file`].
     pub fn append(&mut self, content: BlockContent<'_>) -> io::Result<BlockRef> {
-        if self.encoder.plain_bytes >= self.context.file_bytes {
+        if self.encoder.plain_bytes >= self.context.value_file_bytes {
             self.end_file()?;
         }
         let (known, file) = match &mut self.file {

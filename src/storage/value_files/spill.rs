@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::Xxh3;
 use super::compression::{BlockContent, BlockEncoder};
 use super::directory::{Directory, KnownFile};
 use super::placement::PlacementRules;
-use crate::files::StoredFile;
+use crate::files::{Limits, StoredFile};
 
 /// The bytes between two syncs. A sync of the log may have to wait for them at the disk.
 const SYNC_BYTES: u64 = 4 << 20;
@@ -24,6 +24,8 @@ const SYNC_BYTES: u64 = 4 << 20;
 pub struct SpillFiles<D: Disk> {
     disk: Arc<D>,
     directory: Arc<Directory>,
+    limits: Limits,
+    /// A file ends near this length.
     file_bytes: u64,
     /// An error ends the file without a final name. Its blocks stay readable, and a snapshot copies
     /// them. This lock comes before those of the directory.
@@ -40,8 +42,13 @@ struct SpillFile<D: Disk> {
 }
 
 impl<D: Disk> SpillFiles<D> {
-    pub fn new(disk: Arc<D>, directory: Arc<Directory>, file_bytes: u64) -> SpillFiles<D> {
-        SpillFiles { disk, directory, file_bytes, current: Mutex::new(None) }
+    pub fn new(
+        disk: Arc<D>,
+        directory: Arc<Directory>,
+        limits: Limits,
+        file_bytes: u64,
+    ) -> SpillFiles<D> {
+        SpillFiles { disk, directory, limits, file_bytes, current: Mutex::new(None) }
     }
 
     /// Makes all blocks so far durable, so that a snapshot can list their files.
@@ -120,7 +127,7 @@ impl<D: Disk> Spill for SpillFiles<D> {
     }
 
     fn paged_len_min(&self) -> usize {
-        PlacementRules::new(None, self.file_bytes).paged_len_min as usize
+        PlacementRules::new(None, self.limits.file_bytes).paged_len_min as usize
     }
 
     fn put_value(&self, record: &Record) -> io::Result<BlockRef> {

@@ -31,6 +31,8 @@ pub struct ValueFiles {
     pub(super) credit: u64,
     /// True if the latest collection has left work for the next snapshot.
     pub(super) has_work_left: bool,
+    /// True if the disk took no new data at the latest snapshot.
+    pub(super) has_lacked_headroom: bool,
     /// True if it has moved blocks. A demotion meanwhile may have taken their old places.
     pub(super) has_moved: bool,
     /// True if tiering is on, or has left cold values behind.
@@ -97,6 +99,12 @@ impl ValueFiles {
                 // It stayed for unreadable blocks, whose keys are healed or deleted now.
                 (true, false) => is_listed(file.number),
             })
+    }
+
+    /// True if a collection is worth a try on a disk that takes no new data.
+    pub fn may_free_space(&self, data_bytes: u64) -> bool {
+        let has_shrunk = data_bytes < self.data_bytes_peak - self.data_bytes_peak / 32;
+        self.is_tiered && !self.files.is_empty() && (has_shrunk || !self.has_lacked_headroom)
     }
 
     /// True if a snapshot would free or replace files, now that the state has `data_bytes`.

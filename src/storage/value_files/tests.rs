@@ -78,8 +78,15 @@ impl Stored {
         let (old, disk) = (self.values.files().to_vec(), &self.directory.0);
         let data_bytes = records.iter().map(|it| it.value_weight() as u64).sum();
         let (values, sink) = (std::mem::take(&mut self.values), &self.directory);
-        let context =
-            Context { directory: &sink.1, data_bytes, file_bytes: FILE_BYTES, free_bytes: 0 };
+        let context = Context {
+            directory: &sink.1,
+            data_bytes,
+            file_bytes: FILE_BYTES,
+            value_file_bytes: FILE_BYTES,
+            free_bytes: 0,
+            lacks_headroom: false,
+            garbage_max: &|live, _| live / 2,
+        };
         let (mut moved, mut written) = (Vec::new(), 0);
         let mut rewrite = |key: &[u8]| moved.push(key.to_vec());
         let mut writer = ValueWriter::begin(values, sink, &records, context, None, &mut rewrite);

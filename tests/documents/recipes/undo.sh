@@ -22,7 +22,7 @@ state() {
 }
 
 is_archived() {
-    (($(nodesync cli INFO persistence | sed -En 's/^archive_complete_until_ms:([0-9]+).*/\1/p') > $1))
+    (($(nodesync cli INFO persistence | sed -En 's/^archive_last_index:([0-9]+).*/\1/p') >= $1))
 }
 
 load 1 20
@@ -34,12 +34,13 @@ eventually nodesync cluster start all
 healthy 3
 put shop:last 1
 state >expected
+nodesync cli LRANGE jobs 0 -1 >queue
 prints '"shop:2"' cat expected
 
 prints '^OK$' nodesync cli FLUSHALL
 put orders 1
 put later 1
-eventually is_archived "$(($(date +%s) + 1))000"
+eventually is_archived "$(nodesync cli INFO raft | sed -En 's/^raft_commit_index:([0-9]+).*/\1/p')"
 
 recipe undo 'nodesync archive log "' >history
 INDEX=$(awk '/FLUSHALL/ { print $2 }' history)
@@ -48,6 +49,11 @@ export INDEX
 recipe undo 'nodesync export --match'
 has shop:last 1
 prints '^0$' nodesync cli EXISTS jobs
+
+nodesync cli RPUSH jobs new
+recipe undo 'nodesync export --database 0'
+echo new >>queue
+nodesync cli LRANGE jobs 0 -1 | diff queue -
 
 recipe undo 'nodesync export --archive "'
 has orders 1
@@ -59,6 +65,20 @@ recipe undo 'nodesync archive verify'
 
 recipe undo 'nodesync cluster stop all'
 wait $first || true
+up 1
+second=$!
+healthy 3
+state | diff expected -
+
+# The same without an archive.
+prints '^OK$' nodesync cli FLUSHALL
+put later 2
+rm -r nodesync-old
+ARCHIVE=nodesync-data/5000
+recipe undo 'nodesync archive log "' >history
+INDEX=$(awk '/FLUSHALL/ { print $2 }' history)
+recipe undo 'nodesync cluster stop all'
+wait $second || true
 up 1
 healthy 3
 state | diff expected -

@@ -22,7 +22,7 @@ use crate::web::get;
 
 /// Shell command that mounts a file system of so many megabytes on the directory `$0`, and becomes
 /// the command behind it.
-fn with_disk_of(mb: u32) -> String {
+pub fn with_disk_of(mb: u32) -> String {
     format!(r#"mount -t tmpfs -o size={mb}m none "$0" && exec "$@""#)
 }
 
@@ -30,14 +30,14 @@ const FLAGS: [&str; 6] =
     ["--segment-size", "64kb", "--snapshot-log", "256kb", "--request-timeout", "1000"];
 
 /// True if this user may mount file systems.
-fn may_mount(scratch: &Path) -> bool {
+pub fn may_mount(scratch: &Path) -> bool {
     let mut command = Command::new("unshare");
     command.args(["-m", "sh", "-c", &with_disk_of(1)]).arg(scratch).arg("true");
     command.output().is_ok_and(|output| output.status.success())
 }
 
 /// What it takes to make a small disk.
-const SMALL_DISK: &str = "root, unshare and mount";
+pub const SMALL_DISK: &str = "root, unshare and mount";
 
 /// Starts a node whose directory is a file system of its own.
 fn start_on_disk_of(mb: u32, node: &mut Node) {

@@ -15,4 +15,5 @@ mod slowness;
 mod standby;
 mod unread_log;
 pub mod users;
+mod volume;
 mod zones;

@@ -92,6 +92,7 @@ const EDITS: &[(&str, &str, &str, Proof)] = &[
     ("archive", "backups", "", Value),
     ("archive-keep", "2w", "archive", Reply("CONFIG GET archive-keep", "1209600")),
     ("archive-snapshot-every", "2h", "archive", Reply("CONFIG GET archive-snapshot-every", "7200")),
+    ("encrypt-to", "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p", "", Value),
     ("io", "threads", "", Value),
     ("latency-tracking-info-percentiles", "75", "", Value),
     ("loglevel", "warning", "", Value),

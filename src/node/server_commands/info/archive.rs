@@ -23,10 +23,8 @@ pub(super) fn fields(out: &mut String, shared: &Shared, archive: &Archive) {
 
 /// The time since the archive was last known to be complete; before that, since the start.
 pub fn lag(shared: &Shared, progress: &ArchiveProgress) -> Duration {
-    // After a wrong clock, the times of the log and of the head stay ahead of the right one.
-    let now = shared.core.time().max(shared.store.time());
-    match progress.head.filter(|head| head.time.0 > 0) {
-        Some(head) => Duration::from_millis(now.0.saturating_sub(head.time.0)),
-        None => shared.started.elapsed(),
+    match progress.current_until.0 {
+        0 => shared.started.elapsed(),
+        time => Duration::from_millis(shared.core.time().0.saturating_sub(time)),
     }
 }

@@ -27,6 +27,7 @@ pub fn figures(shared: &Shared, status: &Status) -> Vec<(&'static str, u64)> {
     vec![
         ("tiering_enabled", (store.tiering.mode() != TieringMode::Off).into()),
         ("maxdisk", store.tiering.disk_max()),
+        ("maxdisk_used_bytes", store.stats().memory()),
         ("resident_bytes", store.data_memory()),
         ("cold_bytes", residency.cold_bytes),
         ("cold_keys", residency.cold_keys),

@@ -71,6 +71,7 @@ impl Past {
             ranges: vec![(0, UnixTime(0))..=(last, complete_until)],
             last,
             complete_until,
+            is_idle: true,
             checkpoint: None,
         };
         Some(Box::new(PastLog {

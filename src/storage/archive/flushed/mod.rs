@@ -5,8 +5,7 @@
 //! and copies these entries. A hold on the log would keep all later writes too. After a crash
 //! before the copy, the start replays the flush and notes it again.
 //!
-//! Kept files count as usable space, so they cause no refusal. They go while the disk still has a
-//! reserve, and at once if any file finds no space.
+//! Kept files cause no refusal: they go when the [`Volume`] needs their space.
 
 mod file;
 #[cfg(test)]
@@ -18,12 +17,12 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use nodesync_base::types::{Index, Level, SnapshotMeta, UnixTime};
-use nodesync_raft::replica::DiskSpace;
 use nodesync_raft::wal::Disk;
 use nodesync_store::Writer;
 use parking_lot::Mutex;
 
 use super::upload::unless_lost;
+use crate::volume::{Expendable, Volume};
 use crate::{Pinned, SnapshotWriter, Snapshots};
 pub(super) use file::NO_LOG;
 pub use file::{FlushFile, ReadEntries, copy_entries};
@@ -33,12 +32,6 @@ const KEPT_MAX: usize = 8;
 
 /// Several of them take at most the free space divided by this.
 const FREE_PART: u64 = 4;
-
-/// The reserve has this many log segments for the writes between two looks, …
-const RESERVED_SEGMENTS: u64 = 16;
-
-/// … and this many times the data, which incremental snapshots need.
-const RESERVED_COPIES: u64 = 2;
 
 const NO_SPACE: &str = "the disk is short of space";
 
@@ -50,11 +43,12 @@ pub struct KeptFlushes<D> {
     /// The flushes that no snapshot covers yet.
     pending: Mutex<Vec<Flush>>,
     kept: Mutex<Vec<Kept>>,
-    /// The space that dropping all would free, …
-    bytes: AtomicU64,
-    /// … beside the snapshot of this index.
+    /// The largest of them, for INFO. The lock of `kept` is held across I/O.
+    largest: Mutex<Option<Flush>>,
+    volume: Arc<Volume<D>>,
+    /// The volume knows the space that they take beside the snapshot of this index.
     measured_beside: AtomicU64,
-    must_give_way: AtomicBool,
+
     must_purge: AtomicBool,
     purged_upto: AtomicU64,
 }
@@ -81,10 +75,6 @@ pub struct NodeState<'a, D: Disk> {
     pub relied_on: Index,
     /// Its clock.
     pub now: UnixTime,
-    /// The memory of its data.
-    pub data_bytes: u64,
-    /// The length of a log segment.
-    pub segment_bytes: u64,
 }
 
 impl<D: Disk + 'static> NodeState<'_, D> {
@@ -119,9 +109,10 @@ impl<D: Disk + 'static> KeptFlushes<D> {
             keep_ms: keep_seconds.saturating_mul(1000).into(),
             pending: Mutex::default(),
             kept: Mutex::new(kept),
-            bytes: 0.into(),
+            largest: Mutex::default(),
+            volume: Arc::clone(&snapshots.volume),
             measured_beside: Index::MAX.into(),
-            must_give_way: false.into(),
+
             must_purge: (keep_seconds == 0).into(),
             purged_upto: 0.into(),
         })
@@ -169,8 +160,7 @@ impl<D: Disk + 'static> KeptFlushes<D> {
             }
         }
         let Some(Flush { index: last, time, .. }) = last else { return Ok(()) };
-        let check_space =
-            || if self.is_short(node) { Err(io::Error::other(NO_SPACE)) } else { Ok(()) };
+        let check_space = || if self.is_short() { Err(io::Error::other(NO_SPACE)) } else { Ok(()) };
         check_space()?;
         // After a wrong clock, the log's time may be years ahead.
         let file = FlushFile { base: node.relied_on_meta()?, last, time: time.min(node.now), keys };
@@ -187,19 +177,24 @@ impl<D: Disk + 'static> KeptFlushes<D> {
     /// Drops the states that must go. Returns the reason if one has gone before its time.
     pub fn trim(&self, node: &NodeState<'_, D>) -> io::Result<Option<&'static str>> {
         // A writer that waits for this space must not wait for ever.
-        self.drop_due(node).inspect_err(|_| self.bytes.store(0, SeqCst))
+        let reason =
+            self.drop_due(node).inspect_err(|_| self.volume.set_held(Expendable::KeptFlushes, 0));
+        let largest = self.kept.lock().iter().map(|it| it.file).max_by_key(|it| (it.keys, it.last));
+        *self.largest.lock() =
+            largest.map(|it| Flush { index: it.last, time: it.time, keys: it.keys });
+        reason
     }
 
     fn drop_due(&self, node: &NodeState<'_, D>) -> io::Result<Option<&'static str>> {
         let (mut kept, mut reason) = (self.kept.lock(), None);
         let must_purge = self.must_purge.swap(false, SeqCst);
-        let must_give_way = self.must_give_way.swap(false, SeqCst);
+
         let is_current = |it: &Kept| !must_purge && !self.has_expired(it.file.time, node);
         // The frequent flushes of a small database must not displace the one accident.
         let worth = |it: &Kept| (is_current(it), it.file.keys, it.file.last);
         while let Some(least) = (0..kept.len()).min_by_key(|at| worth(&kept[*at])) {
             if is_current(&kept[least]) {
-                if must_give_way || self.is_short(node) {
+                if self.is_short() {
                     reason = Some(NO_SPACE);
                 } else if self.are_too_many(&kept, node)? {
                     reason = Some("larger or later flushes need its place");
@@ -212,17 +207,17 @@ impl<D: Disk + 'static> KeptFlushes<D> {
             self.disk.remove(&name)?;
             node.snapshots.remove_unpinned()?;
         }
-        self.bytes.store(0, SeqCst);
+        self.volume.set_held(Expendable::KeptFlushes, 0);
         Ok(reason)
     }
 
     fn are_too_many(&self, kept: &[Kept], node: &NodeState<'_, D>) -> io::Result<bool> {
         if self.measured_beside.load(SeqCst) != node.relied_on {
             let relied_on = pin(node.snapshots, node.relied_on_meta()?)?;
-            self.bytes.store(bytes_beside(kept, relied_on.as_deref()), SeqCst);
+            self.volume.set_held(Expendable::KeptFlushes, bytes_beside(kept, relied_on.as_deref()));
             self.measured_beside.store(node.relied_on, SeqCst);
         }
-        let are_large = self.disk.free_bytes().is_some_and(|free| self.bytes() > free / FREE_PART);
+        let are_large = self.bytes() > self.volume.free() / FREE_PART;
         Ok(kept.len() > if are_large { 1 } else { KEPT_MAX })
     }
 
@@ -230,32 +225,20 @@ impl<D: Disk + 'static> KeptFlushes<D> {
         node.now.0.saturating_sub(time.0) >= self.keep_ms.load(SeqCst)
     }
 
-    fn is_short(&self, node: &NodeState<'_, D>) -> bool {
-        let reserve = RESERVED_SEGMENTS * node.segment_bytes + RESERVED_COPIES * node.data_bytes;
-        self.disk.free_bytes().is_some_and(|free| free < reserve)
-    }
-
-    /// Takes in that a file has found no space. True if the next `trim` frees some.
-    pub fn give_way(&self) -> bool {
-        let has_files = self.bytes() > 0;
-        self.must_give_way.fetch_or(has_files, SeqCst);
-        has_files
+    fn is_short(&self) -> bool {
+        self.volume.must_give_way(Expendable::KeptFlushes)
     }
 
     /// The disk space that only the kept states take.
     pub fn bytes(&self) -> u64 {
-        self.bytes.load(SeqCst)
+        self.volume.held(Expendable::KeptFlushes)
     }
 
-    /// The result of `measure`, with that space counted as usable.
-    pub fn measure_as_usable(
-        &self,
-        measure: &mut dyn FnMut() -> io::Result<Option<DiskSpace>>,
-    ) -> io::Result<Option<DiskSpace>> {
-        // In this order: files that go meanwhile must count at least once.
-        let bytes = self.bytes();
-        Ok(measure()?
-            .map(|space| DiskSpace { usable: space.usable.saturating_add(bytes), ..space }))
+    /// The keys of the largest flush that can be undone, and the time until which its state stays.
+    pub fn undoable(&self, now: UnixTime) -> Option<(u64, UnixTime)> {
+        let (kept, keep_ms) = (*self.largest.lock(), self.keep_ms.load(SeqCst));
+        let describe = |it: &Flush| (it.keys, UnixTime(it.time.0.saturating_add(keep_ms)));
+        self.pending.lock().iter().chain(&kept).map(describe).filter(|it| it.1 > now).max()
     }
 }
 

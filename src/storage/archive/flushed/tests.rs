@@ -39,7 +39,7 @@ impl Directory {
 
     fn at(&self, second: u64) -> NodeState<'_, MemoryDisk> {
         let (snapshots, now) = (&self.snapshots, UnixTime(second * 1000));
-        NodeState { snapshots, relied_on: self.relied_on, now, data_bytes: 0, segment_bytes: 1 }
+        NodeState { snapshots, relied_on: self.relied_on, now }
     }
 
     fn kept_at(&self, second: u64) -> Vec<Index> {
@@ -69,8 +69,8 @@ fn the_largest_flush_is_the_last_to_give_way() {
     assert_eq!(dir.kept_at(10), [2, 4, 5, 6, 7, 8, 9, 10]);
     dir.flushes.disk.set_capacity(Some(dir.flushes.disk.used_bytes()));
     assert_eq!(dir.kept_at(10), [2]);
-    assert!(dir.flushes.give_way());
-    assert!(dir.kept_at(10).is_empty() && !dir.flushes.give_way());
+    assert!(dir.snapshots.volume.note_full());
+    assert!(dir.kept_at(10).is_empty() && !dir.snapshots.volume.note_full());
 }
 
 #[test]

@@ -15,13 +15,13 @@ use super::flushes::matching_part;
 use super::replay::Replay;
 use super::source::{History, Limit, Outline, exact_time};
 use super::window::{Cause, Dependency, Position, Window, flushes_in};
-use crate::archive::format::{LogIdentity, entry_time};
+use crate::archive::format::LogIdentity;
 
 /// The most by which the clocks of two groups may differ. Earlier steps are not examined.
 pub const CLOCK_SKEW_MS: u64 = 30_000;
 
 /// Right after the beginning of a history no earlier steps are known. This margin must do there.
-const FIRST_SKEW_MS: u64 = 1_000;
+pub const FIRST_SKEW_MS: u64 = 1_000;
 
 /// A point in the past of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +47,8 @@ pub struct CutLog {
     pub limit: Limit,
     /// The decisions of the other groups; `None` if no other history was given.
     pub resolution: Option<Resolution>,
+    /// True if its history ends a little before the point, while the group was idle.
+    pub is_presumed: bool,
 }
 
 /// A [`RestorePoint`] in the given histories.
@@ -72,6 +74,8 @@ struct Candidate {
     time: UnixTime,
     /// False if its history ends before the target.
     is_complete: bool,
+    /// True if it counts as complete all the same, because its group was idle.
+    is_presumed: bool,
 }
 
 impl CutLog {
@@ -96,7 +100,7 @@ impl Cut {
         let places = target.choose_logs(logs)?;
         if let [place] = places[..] {
             let limit = target.limit(place, logs[place].outline());
-            return Ok(Cut(vec![CutLog { place, limit, resolution: None }]));
+            return Ok(Cut(vec![CutLog { place, limit, resolution: None, is_presumed: false }]));
         }
         let mut earliest = target.time.unwrap_or(logs[places[0]].outline().complete_until);
         let mut margin_ms = skew_ms;
@@ -105,7 +109,9 @@ impl Cut {
             let horizon = UnixTime(earliest.0.saturating_sub(margin_ms));
             let mut all = target.examine_all(logs, &places, horizon)?;
             target.leave_out_other_parts(&mut all);
-            if let Some(short) = all.iter().find(|it| !it.is_complete && !it.is_removed()) {
+            if let Some(short) =
+                all.iter().find(|it| !it.is_complete && !it.is_presumed && !it.is_removed())
+            {
                 return Err(short.outline.ends_early());
             }
             while let Some((at, position)) = find_step_without_cause(&all) {
@@ -186,15 +192,9 @@ impl Target {
             return Ok(target);
         }
         target.time = Some(outline.complete_until);
-        // An entry without a time changes no key, so the next one with a time stands in.
-        for next in index..=last {
-            let entries = logs[place].read(next)?.entries;
-            if let Some(entry) =
-                entries.iter().find(|it| it.index >= next && entry_time(it).is_some())
-            {
-                let is_flush = entry.index == index && !flushes_in(entry).is_empty();
-                return Ok(Target { time: entry_time(entry), is_flush, ..target });
-            }
+        if let Some((entry, time)) = logs[place].next_dated(index)? {
+            (target.time, target.is_flush) =
+                (Some(time), entry.index == index && !flushes_in(&entry).is_empty());
         }
         Ok(target)
     }
@@ -244,7 +244,15 @@ impl Target {
             let group = logs[place].outline().identity.group;
             let mut layouts = all.iter().filter_map(|it| it.window.layout_at(it.window.start));
             if !layouts.any(|layout| layout.is_removed(group)) {
-                all.push(self.examine(place, &mut *logs[place], horizon)?);
+                let mut log = self.examine(place, &mut *logs[place], horizon)?;
+                if !log.is_complete
+                    && log.outline.is_idle
+                    && log.time <= log.outline.presumed_until(logs)
+                {
+                    // It may have lost steps all the same, so examine the others from there on.
+                    (log.is_presumed, log.time) = (true, log.outline.complete_until);
+                }
+                all.push(log);
             }
         }
         Ok(all)
@@ -275,7 +283,16 @@ impl Target {
         if self.is_flush {
             window.extend(&mut replay, Limit::Time(UnixTime(time.0 + self.skew_ms)))?;
         }
-        Ok(Candidate { place, outline, window, origin_time: origin.time, last, time, is_complete })
+        Ok(Candidate {
+            place,
+            outline,
+            window,
+            origin_time: origin.time,
+            last,
+            time,
+            is_complete,
+            is_presumed: false,
+        })
     }
 
     /// Ends the other logs before their parts of the named entry's flush or transactions.
@@ -360,7 +377,12 @@ impl Candidate {
     }
 
     fn share(&self, resolution: Resolution) -> CutLog {
-        CutLog { place: self.place, limit: Limit::Index(self.last), resolution: Some(resolution) }
+        CutLog {
+            place: self.place,
+            limit: Limit::Index(self.last),
+            resolution: Some(resolution),
+            is_presumed: self.is_presumed,
+        }
     }
 }
 

@@ -11,6 +11,9 @@ use crate::archive::catalog::{Catalog, Span};
 use crate::archive::format::{LogIdentity, entry_time};
 use crate::archive::names;
 
+/// The longest time between two heads of an idle group, also if a follower must step in.
+pub const IDLE_MS_MAX: u64 = 90_000;
+
 /// The snapshots and committed entries of one log. Each error names its object or file.
 pub trait History {
     /// Its extent.
@@ -26,6 +29,17 @@ pub trait History {
 
     /// Reads the entry `first`, which is at most [`Outline::last`], and any number of neighbours.
     fn read(&mut self, first: Index) -> io::Result<EntryBatch>;
+
+    /// The first entry from `first` on that has a time, and that time. The others change no key.
+    fn next_dated(&mut self, first: Index) -> io::Result<Option<(Entry, UnixTime)>> {
+        for next in first..=self.outline().last {
+            let mut later = self.read(next)?.entries.into_iter().filter(|it| it.index >= next);
+            if let Some(found) = later.find_map(|it| entry_time(&it).map(|time| (it, time))) {
+                return Ok(Some(found));
+            }
+        }
+        Ok(None)
+    }
 }
 
 /// Successive entries.
@@ -52,6 +66,8 @@ pub struct Outline {
     pub last: Index,
     /// Every strong write that was acknowledged before this time is at or before `last`.
     pub complete_until: UnixTime,
+    /// True if the group was idle then, so that only a write would have changed that time soon.
+    pub is_idle: bool,
     /// The latest checkpoint, and the digest that a member had there.
     pub checkpoint: Option<(Index, u64)>,
 }
@@ -117,8 +133,21 @@ impl Outline {
             ranges: spans.iter().map(range).collect(),
             last: catalog.last(),
             complete_until: head.time,
+            is_idle: catalog.is_idle,
             checkpoint: head.checkpoint,
         }
+    }
+
+    /// The time by which an idle group that still runs has written its next head.
+    pub fn idle_until(&self) -> UnixTime {
+        UnixTime(self.complete_until.0 + if self.is_idle { IDLE_MS_MAX } else { 0 })
+    }
+
+    /// The time until which the history counts as complete among the `logs` of its cluster. If they
+    /// all end before its next head was due, an idle group is presumed to have stayed idle.
+    pub fn presumed_until(&self, logs: &[Box<dyn History>]) -> UnixTime {
+        let ends = logs.iter().map(|log| log.outline().complete_until);
+        ends.max().filter(|end| *end <= self.idle_until()).unwrap_or(self.complete_until)
     }
 
     /// True if this entry lies between the first origin and the end.

@@ -40,9 +40,14 @@ impl Directory {
     }
 
     fn open(&self, name: &str, offset: u64) -> io::Result<File> {
-        let mut file = match File::open(self.path(name)?) {
+        let path = self.path(name)?;
+        let mut file = match File::open(&path) {
             // `NotFound` would let a missing store look like an empty one.
             Err(_) if !self.0.is_dir() => return Err(io::Error::other("the directory is missing")),
+            // NFS remembers a missing name until its folder is opened again: see nfs(5).
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                File::open(path.parent().unwrap_or(&path)).and_then(|_| File::open(&path))?
+            }
             opened => opened?,
         };
         file.seek(SeekFrom::Start(offset))?;

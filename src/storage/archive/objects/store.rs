@@ -31,6 +31,11 @@ pub trait ObjectStore: Send + Sync {
     /// Begins an object of any length. Dropping the upload leaves the store unchanged.
     fn create(&self, name: &str) -> io::Result<Box<dyn Upload + '_>>;
 
+    /// Begins an object of about this length, which may be very long.
+    fn create_long(&self, name: &str, _len: u64) -> io::Result<Box<dyn Upload + '_>> {
+        self.create(name)
+    }
+
     /// Writes all of `content` as one object, which is durable on return.
     fn put(&self, name: &str, content: &mut dyn Read) -> io::Result<()> {
         let mut upload = self.create(name)?;

@@ -3,12 +3,13 @@
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use nodesync_base::types::Index;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use super::member::{LocalData, MemberView};
 use crate::archive::folder::LogFolder;
-use crate::archive::format::{ArchivedFile, FileList};
+use crate::archive::format::{ArchivedFile, Encoding, FileList};
 use crate::archive::names::{PieceName, SnapshotName};
 use crate::{FileSource, Pinned, StoredFile};
 
@@ -19,6 +20,9 @@ pub(super) struct FileUpload {
     pub list: FileList,
     /// The uploaded pieces of the next file.
     pieces: Vec<PieceName>,
+    /// Their form, and the length of their content.
+    encoding: Encoding,
+    offset: u64,
     /// Their hash, …
     hash: Box<Xxh3>,
     /// … and that of the whole file, once it is verified.
@@ -30,10 +34,20 @@ pub(super) struct FileUpload {
 }
 
 impl FileUpload {
-    pub fn new(pinned: Arc<Pinned>, name: SnapshotName) -> FileUpload {
+    pub fn new(pinned: Arc<Pinned>, name: SnapshotName, encoding: Encoding) -> FileUpload {
         let list = FileList { name, term: pinned.meta().term, files: Vec::new() };
         let (pieces, hash, verified_hash, count) = Default::default();
-        FileUpload { pinned, list, pieces, hash, verified_hash, count, obsolete: (name.index, 0) }
+        FileUpload {
+            pinned,
+            list,
+            pieces,
+            encoding,
+            offset: 0,
+            hash,
+            verified_hash,
+            count,
+            obsolete: (name.index, 0),
+        }
     }
 
     pub fn is_complete(&self) -> bool {
@@ -60,9 +74,11 @@ impl FileUpload {
         let file = self.next_file().clone();
         // The name of each file but the last holds a hash of its content.
         let is_root = self.list.files.len() + 1 == self.pinned.files().len();
-        if let Some(same) =
-            archived.into_iter().flatten().find(|it| it.name == file.name && !is_root)
-        {
+        // With new keys, all files are uploaded again. Otherwise the old ones would never expire.
+        let is_same = |it: &&ArchivedFile| {
+            it.name == file.name && it.encoding.recipients == self.encoding.recipients
+        };
+        if let Some(same) = archived.into_iter().flatten().find(is_same).filter(|_| !is_root) {
             self.finish_file(same.clone());
             return Ok(None);
         }
@@ -70,7 +86,7 @@ impl FileUpload {
         if self.verified_hash.is_none() {
             self.verified_hash = Some(self.pinned.verify(&file)?);
         }
-        let (offset, mut filled) = (self.offset(), 0);
+        let (offset, mut filled) = (self.offset, 0);
         let mut piece = vec![0; (file.len - offset).min(len_max as u64) as usize];
         while filled < piece.len() {
             match self.pinned.read_file(&file.name, offset + filled as u64, &mut piece[filled..])? {
@@ -92,19 +108,23 @@ impl FileUpload {
 
     /// Uploads that piece. Returns its file if that is complete now.
     pub fn put(&mut self, folder: &LogFolder, piece: Vec<u8>) -> io::Result<Option<ArchivedFile>> {
-        let (len, checksum) = (piece.len() as u64, xxh3_64(&piece));
+        let (piece, mut stored) = (Bytes::from(piece), Vec::new());
+        folder.encode(self.encoding, std::slice::from_ref(&piece), &mut stored)?;
+        let (len, checksum) = (stored.len() as u64, xxh3_64(&stored));
         let name = PieceName { index: self.list.name.index, number: self.count, len, checksum };
-        let mut hash = self.hash.clone();
-        hash.update(&piece);
-        folder.put(&name.path(folder.log), &[piece.into()])?;
-        self.hash = hash;
+        folder.put(&name.path(folder.log), &[stored.into()])?;
+        self.hash.update(&piece);
+        self.offset += piece.len() as u64;
         self.pieces.push(name);
         self.count += 1;
-        if self.offset() < self.next_file().len {
+        if self.offset < self.next_file().len {
             return Ok(None);
         }
-        let file =
-            ArchivedFile { name: self.next_file().name.clone(), pieces: self.pieces.clone() };
+        let file = ArchivedFile {
+            name: self.next_file().name.clone(),
+            pieces: self.pieces.clone(),
+            encoding: self.encoding,
+        };
         self.finish_file(file.clone());
         Ok(Some(file))
     }
@@ -113,12 +133,8 @@ impl FileUpload {
         &self.pinned.files()[self.list.files.len()]
     }
 
-    fn offset(&self) -> u64 {
-        self.pieces.iter().map(|piece| piece.len).sum()
-    }
-
     fn finish_file(&mut self, file: ArchivedFile) {
         self.list.files.push(file);
-        (self.pieces, self.hash, self.verified_hash) = Default::default();
+        (self.pieces, self.offset, self.hash, self.verified_hash) = Default::default();
     }
 }

@@ -5,12 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Entry, Founding, GroupId, Index, NodeId, UnixTime};
+use nodesync_base::types::{Entry, Founding, GroupId, Index, Level, NodeId, UnixTime};
 use nodesync_raft::replica::Status;
 use nodesync_store::Store;
 
 use crate::Pinned;
 use crate::archive::format::LogIdentity;
+
+/// The clocks of members that trust each other differ by far less than this.
+const CLOCK_LEAD_MS_MAX: u64 = 5_000;
 
 /// The times and sizes of uploads.
 #[derive(Clone, Copy, Debug)]
@@ -47,6 +50,8 @@ pub struct MemberView {
     pub identity: LogIdentity,
     /// Its leader, while it hears both the leader and a majority.
     pub leader: Option<NodeId>,
+    /// Its committed feature level.
+    pub level: Level,
     /// Its commit index.
     pub commit: Index,
     /// The index of its latest snapshot.
@@ -77,6 +82,7 @@ impl MemberView {
             id: status.id,
             identity: LogIdentity { founding, cluster, group },
             leader: status.live_leader,
+            level: status.level,
             commit: status.commit,
             // A snapshot from the leader is ahead of the store for a moment, and so of `written`.
             snapshot: status.snapshot.min(store.applied()),
@@ -91,8 +97,35 @@ impl MemberView {
         self.wall.unwrap_or_default().max(self.written)
     }
 
+    /// True if this time can only have come from a wrong clock, unless the member's own is wrong.
+    pub(super) fn is_in_future(&self, time: UnixTime) -> bool {
+        self.wall.is_some_and(|wall| time.0 > wall.0 + CLOCK_LEAD_MS_MAX)
+    }
+
     pub(super) fn is_leader(&self) -> bool {
         self.leader == Some(self.id)
+    }
+}
+
+/// A data directory, and the place at which it runs.
+#[derive(Clone, Debug, Default)]
+pub struct Location {
+    /// Its incarnation, which a copy has too.
+    pub directory: u64,
+    /// Its latest starts, ascending. The last one is this process.
+    pub boots: Vec<u64>,
+    /// The addresses of its group. The host `*` stands for an unknown one.
+    pub addresses: Vec<String>,
+}
+
+impl Location {
+    /// True if it has none of these `former` addresses, as a copy. Members move one at a time.
+    pub fn has_left(&self, former: &[String]) -> bool {
+        let covers = |one: &String, other: &String| {
+            one == other || one.strip_prefix('*').is_some_and(|port| other.ends_with(port))
+        };
+        let is_kept = |old| self.addresses.iter().any(|new| covers(old, new) || covers(new, old));
+        !former.is_empty() && !former.iter().any(is_kept)
     }
 }
 
@@ -113,6 +146,9 @@ pub trait LocalData {
 
     /// The bytes that pinned files may take after the member itself has no use for them.
     fn retention_space(&mut self) -> u64;
+
+    /// The facts that tell its directory from a copy.
+    fn location(&self) -> Location;
 }
 
 /// The driver's part after a step. After an error it pauses.

@@ -104,6 +104,7 @@ impl SnapshotUploader {
 
     /// Does a little of the work that is due. `head` is that of the member's entry uploader.
     pub fn step(&mut self, view: &MemberView, head: &Head, local: &mut dyn LocalData) -> Next {
+        self.folder.level = view.level;
         if self.upload.take_if(|upload| upload.takes_too_much_space(view, local)).is_some() {
             let text = "the disk has no space to keep a snapshot until it is uploaded".into();
             self.errors[0] = Some(Failure { text, retry_at: view.now + self.schedule.round });
@@ -262,6 +263,6 @@ impl SnapshotUploader {
         let replaced = self.progress.newest.filter(|name| name.index == view.snapshot);
         let time = view.time().max(UnixTime(replaced.map_or(0, |name| name.time.0 + 1)));
         let name = SnapshotName { index: view.snapshot, time, node: view.id };
-        Ok(Some(FileUpload::new(pinned, name)))
+        Ok(Some(FileUpload::new(pinned, name, self.folder.encoding())))
     }
 }

@@ -16,6 +16,12 @@ use crate::archive::objects::store::Interrupt;
 /// The life of a signature. It equals the skew of clocks that S3 accepts.
 const SIGNATURE_SECONDS: u64 = 900;
 
+/// The default number of attempts at one request, …
+const ATTEMPTS: u32 = 5;
+
+/// … and at one that is worth a minute or two.
+const PATIENT_ATTEMPTS: u32 = 16;
+
 /// The longest pause after a first failure. It doubles with each further one, up to 12.8 s.
 const FIRST_PAUSE_MS: u64 = 200;
 const DOUBLINGS_MAX: u32 = 6;
@@ -41,7 +47,9 @@ pub struct Client {
     bucket: Bucket,
     agent: Agent,
     credentials: Provider,
-    attempts: u32,
+    attempts: Option<u32>,
+    /// The headers of each request that begins an object.
+    pub encryption: Vec<(&'static str, String)>,
     interrupt: Interrupt,
 }
 
@@ -51,6 +59,7 @@ impl Client {
             bucket: settings.bucket(bucket)?,
             agent: transport::agent(settings.authorities(), interrupt.clone()),
             attempts: settings.attempts()?,
+            encryption: settings.encryption()?,
             credentials: Provider::new(settings)?,
             interrupt,
         })
@@ -86,6 +95,22 @@ impl Client {
         &self,
         attempt: &mut dyn FnMut() -> Result<T, RequestError>,
     ) -> Result<T, RequestError> {
+        self.retry_patiently(&|_| false, attempt)
+    }
+
+    /// Repeats `attempt`, and for much longer after an error that `is_worth_waiting`.
+    pub fn retry_patiently<T>(
+        &self,
+        is_worth_waiting: &dyn Fn(&RequestError) -> bool,
+        attempt: &mut dyn FnMut() -> Result<T, RequestError>,
+    ) -> Result<T, RequestError> {
+        let attempts = |error: &_| {
+            self.attempts.unwrap_or(if is_worth_waiting(error) {
+                PATIENT_ATTEMPTS
+            } else {
+                ATTEMPTS
+            })
+        };
         let (mut failures, mut has_renewed) = (0, false);
         while !(self.interrupt)() {
             match attempt() {
@@ -93,7 +118,7 @@ impl Client {
                     self.credentials.forget();
                     has_renewed = true;
                 }
-                Err(error) if error.is_transient && failures + 1 < self.attempts => {
+                Err(error) if error.is_transient && failures + 1 < attempts(&error) => {
                     self.back_off(failures);
                     failures += 1;
                 }

@@ -27,6 +27,8 @@ pub struct RequestError {
     pub text: String,
     /// True if the same request may succeed later.
     pub is_transient: bool,
+    /// True if the server has sent it, so the endpoint is right.
+    pub is_reply: bool,
 }
 
 impl RequestError {
@@ -35,7 +37,12 @@ impl RequestError {
     }
 
     pub fn lasting(text: impl Display) -> RequestError {
-        RequestError { code: String::new(), text: text.to_string(), is_transient: false }
+        RequestError {
+            code: String::new(),
+            text: text.to_string(),
+            is_transient: false,
+            is_reply: false,
+        }
     }
 
     fn of_reply(status: u16, body: &str) -> RequestError {
@@ -59,7 +66,7 @@ impl RequestError {
                     | "SlowDown"
                     | "Throttling"
             );
-        RequestError { code, text, is_transient }
+        RequestError { code, text, is_transient, is_reply: true }
     }
 
     /// True if newer credentials may help.

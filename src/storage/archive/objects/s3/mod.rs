@@ -114,7 +114,11 @@ impl ObjectStore for S3 {
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn Upload + '_>> {
-        Ok(Box::new(S3Upload::new(&self.client, self.key(name)?)))
+        self.create_long(name, 0)
+    }
+
+    fn create_long(&self, name: &str, len: u64) -> io::Result<Box<dyn Upload + '_>> {
+        Ok(Box::new(S3Upload::new(&self.client, self.key(name)?, len)))
     }
 
     fn get(&self, name: &str, offset: u64) -> io::Result<Box<dyn Read + Send>> {

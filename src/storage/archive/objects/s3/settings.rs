@@ -15,9 +15,6 @@ const SYSTEM_AUTHORITIES: [&str; 4] = [
     "/etc/ssl/cert.pem",
 ];
 
-/// The default number of attempts at one request.
-const ATTEMPTS: u32 = 5;
-
 /// Names with values. The last value of a name counts, and an empty one counts as none.
 #[derive(Clone, Default)]
 pub struct Values(pub Vec<(String, String)>);
@@ -124,9 +121,31 @@ impl Settings {
             .map_err(|error| format!("the bucket and the endpoint form no URL: {error}"))
     }
 
-    pub fn attempts(&self) -> Result<u32, String> {
-        let attempts = self.get("max_attempts").map_or(Some(ATTEMPTS), |text| text.parse().ok());
-        attempts.filter(|count| *count > 0).ok_or("AWS_MAX_ATTEMPTS must be 1 or more".into())
+    /// The number of attempts at one request, if the operator has chosen one.
+    pub fn attempts(&self) -> Result<Option<u32>, String> {
+        let parse = |text: &str| {
+            text.parse().ok().filter(|count| *count > 0).ok_or("AWS_MAX_ATTEMPTS must be 1 or more")
+        };
+        Ok(self.get("max_attempts").map(parse).transpose()?)
+    }
+
+    /// The headers that ask for server-side encryption, sorted by name.
+    pub fn encryption(&self) -> Result<Vec<(&'static str, String)>, String> {
+        let key = self.get("sse_kms_key_id");
+        let method = self.get("server_side_encryption").or(key.map(|_| "aws:kms"));
+        if !matches!(
+            (method, key),
+            (None | Some("AES256"), None) | (Some("aws:kms" | "aws:kms:dsse"), _)
+        ) {
+            let text = "AWS_SERVER_SIDE_ENCRYPTION must be aws:kms, aws:kms:dsse, or without \
+                        AWS_SSE_KMS_KEY_ID also AES256";
+            return Err(text.into());
+        }
+        let headers = [
+            ("x-amz-server-side-encryption", method),
+            ("x-amz-server-side-encryption-aws-kms-key-id", key),
+        ];
+        Ok(headers.into_iter().filter_map(|(name, value)| Some((name, value?.into()))).collect())
     }
 
     /// The file of the trusted certificate authorities.

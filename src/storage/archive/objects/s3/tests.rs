@@ -92,6 +92,10 @@ fn ok(body: &str) -> String {
     reply(200, "etag: one\r\n", body)
 }
 
+fn begun() -> String {
+    ok("<InitiateMultipartUploadResult><UploadId>7</UploadId></InitiateMultipartUploadResult>")
+}
+
 fn refusal(status: u16, code: &str) -> String {
     reply(status, "", &format!(" <?xml version=\"1.0\"?><Error><Code>{code}</Code></Error>"))
 }
@@ -168,19 +172,64 @@ fn a_listing_goes_on_after_an_empty_page_and_never_ends_early() {
 
 #[test]
 fn an_error_after_status_200_fails_a_multipart_upload_and_aborts_it() {
-    let root = "InitiateMultipartUploadResult";
-    let begun = ok(&format!("<{root}><UploadId>7</UploadId></{root}>"));
     let (transient, lasting) = (refusal(200, "InternalError"), refusal(200, "InvalidPart"));
-    let server = Server::new(&[begun, ok(""), ok(""), transient, lasting, ok("")]);
-    let error = server.store(&KEYS).put("a", &mut &vec![0_u8; part_bytes(0) + 1][..]).unwrap_err();
+    let server = Server::new(&[begun(), ok(""), ok(""), transient, lasting, ok("")]);
+    let error =
+        server.store(&KEYS).put("a", &mut &vec![0_u8; part_bytes(0, 0) + 1][..]).unwrap_err();
     assert!(error.to_string().ends_with("InvalidPart"), "{error}");
     server.expect(&["uploads=", "partNumber=1&", "partNumber=2&", "<Part>", "<Part>", "DELETE"]);
 }
 
 #[test]
-fn parts_stay_within_the_limits_of_s3() {
-    assert!(part_bytes(0) >= 5 << 20 && part_bytes(9_999) <= 5 << 30);
-    assert!((0..10_000).map(part_bytes).sum::<usize>() > 5 << 40);
+fn parts_are_equal_for_r2_and_stay_within_the_limits_of_s3() {
+    for len in [0, 9 << 30, 100 << 30, 5 << 40] {
+        let first = part_bytes(len, 0);
+        assert!(first >= 5 << 20 && part_bytes(len, 9_999) <= 5 << 30);
+        assert_eq!(part_bytes(len, len as usize / first * 11 / 10), first);
+        assert!((0..10_000).map(|it| part_bytes(len, it)).sum::<usize>() > 2 << 40);
+    }
+}
+
+#[test]
+fn an_upload_outlasts_more_throttling_than_other_requests() {
+    let server = Server::new(&[vec![refusal(503, "SlowDown"); 5], vec![ok("")]].concat());
+    server.store(&KEYS).put("a", &mut &b"content"[..]).unwrap();
+}
+
+#[test]
+fn after_a_lost_reply_to_its_completion_an_upload_looks_for_its_object() {
+    let len = part_bytes(0, 0);
+    let end = |byte| {
+        reply(206, &format!("etag: one\r\ncontent-range: bytes {len}-{len}/{}\r\n", len + 1), byte)
+    };
+    for (found, is_stored) in
+        [(end("x"), true), (end("y"), false), (refusal(404, "NoSuchKey"), false)]
+    {
+        let server = Server::new(&[
+            begun(),
+            ok(""),
+            ok(""),
+            String::new(),
+            refusal(404, "NoSuchUpload"),
+            found,
+            ok(""),
+        ]);
+        assert_eq!(server.store(&KEYS).put("a", &mut &vec![b'x'; len + 1][..]).is_ok(), is_stored);
+    }
+}
+
+#[test]
+fn only_the_request_that_begins_an_object_asks_for_encryption() {
+    let done = ok("<CompleteMultipartUploadResult><ETag>1</ETag></CompleteMultipartUploadResult>");
+    let server = Server::new(&[ok(""), begun(), ok(""), ok(""), done]);
+    let store = server.store(&[KEYS[0], KEYS[1], ("AWS_SSE_KMS_KEY_ID", "ours")]);
+    for len in [1, part_bytes(0, 0) + 1] {
+        store.put("a", &mut &vec![0_u8; len][..]).unwrap();
+    }
+    for part in ["encryption: aws:kms", "kms-key-id: ours", "host%3Bx-amz-server-side-encryption"] {
+        let asks = Vec::from_iter(server.requests.lock().iter().map(|it| it.contains(part)));
+        assert_eq!(asks, [true, true, false, false, false], "{part}");
+    }
 }
 
 #[test]
@@ -283,6 +332,7 @@ fn wrong_settings_are_named_before_any_request() {
         ("s3://bucket", ("AWS_PROFILE", "typo"), "no profile `typo`"),
         ("s3://bucket", ("AWS_MAX_ATTEMPTS", "0"), "AWS_MAX_ATTEMPTS"),
         ("s3://bucket", ("AWS_ENDPOINT_URL_S3", &server.url["http://".len()..]), "https://"),
+        ("s3://bucket", ("AWS_SERVER_SIDE_ENCRYPTION", "yes"), "AES256"),
         ("s3://", KEYS[0], "s3://BUCKET"),
         ("s3://bucket/../other", KEYS[0], "`..`"),
     ] {

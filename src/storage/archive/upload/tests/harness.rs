@@ -14,6 +14,7 @@ use nodesync_commands::{ChangeMembers, Command};
 use nodesync_raft::testing::MemoryDisk;
 use nodesync_store::Writer;
 
+use crate::archive::upload::Location;
 use crate::archive::upload::{
     EntryUploader, LocalData, MemberView, Next, Schedule, SnapshotUploader,
 };
@@ -68,6 +69,10 @@ impl LocalData for Data {
     fn retention_space(&mut self) -> u64 {
         self.space
     }
+
+    fn location(&self) -> Location {
+        Location::default()
+    }
 }
 
 pub struct Member {
@@ -84,6 +89,9 @@ pub struct Group {
     pub leader: Option<u32>,
     pub time: UnixTime,
     pub log_time: UnixTime,
+    /// The error of all wall clocks.
+    pub clock_lead_ms: u64,
+    pub level: Level,
     pub is_taking_snapshot: bool,
     /// The steps that an uploader may make in 50 ms.
     pub speed: usize,
@@ -95,7 +103,7 @@ impl Group {
     /// A group that member 0 leads.
     pub fn new() -> Group {
         let objects = SimObjects::default();
-        let folder = LogFolder { store: Arc::new(objects.clone()), log: LOG };
+        let folder = LogFolder::new(Arc::new(objects.clone()), LOG);
         let member = |_| {
             let (disk, writer) = (Arc::new(MemoryDisk::new()), Writer::new());
             let limits = Limits { file_bytes: 4 << 20, lap_bytes_min: 2_000 };
@@ -125,6 +133,8 @@ impl Group {
             leader: Some(0),
             time,
             log_time: UnixTime(0),
+            clock_lead_ms: 0,
+            level: Level::NEWEST,
             is_taking_snapshot: false,
             speed: 100,
             digests: Vec::new(),
@@ -135,11 +145,11 @@ impl Group {
     }
 
     pub fn folder(&self) -> LogFolder {
-        LogFolder { store: Arc::new(self.objects.clone()), log: LOG }
+        LogFolder::new(Arc::new(self.objects.clone()), LOG)
     }
 
     pub fn catalog(&self) -> Catalog {
-        Catalog::read(self.folder(), 0).unwrap()
+        Catalog::read(self.folder()).unwrap()
     }
 
     pub fn restart(&mut self, member: usize) {
@@ -193,7 +203,8 @@ impl Group {
         let founding = Founding { id: LOG, at_ms: 0 };
         let view = MemberView {
             now: Now(self.time.0 * 1000),
-            wall: Some(self.time),
+            wall: Some(UnixTime(self.time.0 + self.clock_lead_ms)),
+            level: self.level,
             written: self.log_time,
             id: NodeId(id),
             identity: LogIdentity { founding, cluster: LOG, group: GroupId::FIRST },

@@ -2,13 +2,15 @@
 
 mod harness;
 
-use nodesync_base::types::{NodeId, Payload};
+use nodesync_base::types::{Level, NodeId, Payload};
 use nodesync_raft::wal::Disk;
 
 use super::LocalData;
 use super::files::FileUpload;
 use crate::archive::names::SnapshotName;
 use crate::archive::objects::ObjectStore;
+use crate::archive::{Catalog, Note};
+use crate::testing::restore::restored_digest;
 use harness::{Group, LOG};
 
 /// A group whose archive has a snapshot of this many keys.
@@ -42,17 +44,103 @@ fn a_write_is_archived_within_a_round_and_the_time_to_notice_a_dead_leader() {
 }
 
 #[test]
-fn an_idle_group_marks_its_progress_without_new_objects_and_only_with_a_majority() {
+fn an_idle_group_marks_its_progress_once_a_minute_and_only_with_a_majority() {
     let mut group = archived(1);
-    let objects = group.objects.list("", "").unwrap().len();
-    group.run_ms(50_000);
+    group.run_ms(5_000);
+    group.objects.take_writes();
+    for _ in 0..600 {
+        group.run_ms(1_000);
+        assert!(group.time.0 - group.catalog().head.time.0 <= 61_000);
+        assert!(
+            group.members.iter().all(|it| group.time.0 - it.entries.current_until().0 <= 3_000)
+        );
+    }
+    assert_eq!(group.objects.take_writes().values().sum::<usize>(), 10);
+    assert!(group.folder().list_heads(0).unwrap().len() <= 5);
     let head = group.catalog().head;
-    assert!(group.time.0 - head.time.0 <= 1_000, "{head:?}");
-    assert_eq!(group.objects.list("", "").unwrap().len(), objects);
     assert!(group.members.iter().all(|member| member.data.held == Some(head.last - 1)));
     group.leader = None;
-    group.run_ms(10_000);
-    assert_eq!(group.catalog().head.time, head.time);
+    let lost_at = group.time;
+    group.run_ms(100_000);
+    assert!(group.catalog().head.time <= lost_at);
+}
+
+#[test]
+fn an_archive_continues_into_level_10_where_no_name_is_written_twice() {
+    let mut group = Group::new();
+    for level in [Level(9), Level::NUMBERED_HEADS] {
+        group.level = level;
+        for _ in 0..40 {
+            let last = group.write(1);
+            group.run_ms(1_000);
+            assert_eq!((group.catalog().head.last, group.restore(last)), (last, Ok(())));
+        }
+        let most = group.objects.take_writes().into_values().max().unwrap();
+        assert_eq!(most == 1, level == Level::NUMBERED_HEADS, "{most}");
+    }
+}
+
+#[test]
+fn refused_heads_make_no_member_upload_an_entry_twice() {
+    let mut group = archived(1);
+    group.objects.refuse(Some("/head"));
+    let (before, mut last) = (group.objects.uploaded_bytes(), 0);
+    for _ in 0..40 {
+        last = group.write(1);
+        group.run_ms(1_000);
+    }
+    let bytes = group.objects.uploaded_bytes() - before;
+    assert!(bytes < 3 * 40 * 1_300 && group.members[0].entries.error().is_some(), "{bytes}");
+    group.objects.refuse(None);
+    group.run_ms(1_000);
+    assert_eq!((group.catalog().head.last, group.restore(last)), (last, Ok(())));
+}
+
+#[test]
+fn a_clock_that_is_ahead_deletes_no_history_and_is_noted() {
+    let mut group = archived(1);
+    let recent = group.write(1);
+    group.write(1);
+    group.run_ms(31_000);
+    group.clock_lead_ms = 30 * 86_400_000;
+    group.restart(0);
+    group.run_ms(25_000);
+    assert_eq!(group.restore(recent), Ok(()));
+
+    (group.log_time.0, group.clock_lead_ms) = (group.time.0 + group.clock_lead_ms, 0);
+    for _ in 0..3 {
+        group.log_time.0 += 500;
+        group.write(1);
+        group.run_ms(1_000);
+    }
+    let notes = group.folder().notes().unwrap();
+    assert!(matches!(notes[..], [Note::Clock { logged, .. }] if logged > group.log_time));
+    assert!(group.time.0.abs_diff(group.catalog().head.time.0) <= 3_000);
+}
+
+#[test]
+fn a_restore_lists_only_the_entries_near_its_point() {
+    let mut group = archived(1);
+    let mut write = |_| {
+        let point = (group.write(1), group.time);
+        group.run_ms(1_000);
+        point
+    };
+    let (index, time) = (0..70).map(&mut write).last().unwrap();
+    let catalog = Catalog::read_period(group.folder(), &(time..=time)).unwrap();
+    assert!(catalog.entries.len() <= 30 && group.catalog().entries.len() >= 70);
+    assert_eq!(
+        restored_digest(&catalog, index).unwrap(),
+        restored_digest(&group.catalog(), index).unwrap()
+    );
+}
+
+#[test]
+fn payloads_are_compressed() {
+    let (mut folder, mut stored) = (Group::new().folder(), Vec::new());
+    folder.level = Level::NUMBERED_HEADS;
+    folder.encode(folder.encoding(), &["a job ".repeat(1_000).into()], &mut stored).unwrap();
+    assert!(stored.len() < 100, "{}", stored.len());
 }
 
 #[test]
@@ -154,7 +242,8 @@ fn retention_keeps_each_recent_state_and_in_the_end_one_snapshot() {
     let catalog = group.catalog();
     assert_eq!((catalog.snapshots.len(), catalog.entries.len()), (1, 0));
     let pieces = catalog.folder.file_list(&catalog.snapshots[0]).unwrap().pieces().count();
-    assert_eq!(group.objects.list("", "").unwrap().len(), pieces + 2);
+    let heads = catalog.folder.list_heads(0).unwrap().len();
+    assert_eq!(group.objects.list("", "").unwrap().len(), pieces + 1 + heads);
     assert_eq!(group.restore(indexes[29]), Ok(()));
 }
 
@@ -228,7 +317,7 @@ fn damage_after_the_verification_of_a_file_ends_its_upload() {
     data.take_snapshot();
     let pinned = data.pin(index).unwrap();
     for (at, file) in pinned.files().iter().enumerate() {
-        let mut upload = FileUpload::new(data.pin(index).unwrap(), name);
+        let mut upload = FileUpload::new(data.pin(index).unwrap(), name, folder.encoding());
         let mut send = |len_max| {
             upload
                 .read_next([&[], &[]], len_max)
@@ -276,6 +365,7 @@ fn a_cluster_on_old_directories_does_not_continue_the_archive_of_its_lost_future
         }
         group.run_ms(30_000);
         assert_eq!(group.catalog().head, head);
+        assert_eq!(group.folder().notes().unwrap(), [Note::Fork]);
         assert!(group.members.iter().all(|it| it.entries.error().unwrap().contains("copied")));
         for object in group.objects.list("", "").unwrap() {
             group.objects.delete(&object.name).unwrap();
