@@ -196,3 +196,33 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The archive of {{ $labels.instance }} has a gap: some past states cannot be restored"
+      # All other conditions, also those of later releases. The exceptions have their own rules above, or follow from
+      # an operator's command.
+      - alert: NodeSyncCriticalCondition
+        expr: >
+          nodesync_condition{severity="critical",
+          kind!~"no_majority|group_down|memory_full|no_disk_space|indexes_too_large",
+          kind!~"index_failed|transactions_in_doubt|certificate_expired"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} reports {{ $labels.kind }}: nodesync status names the remedy"
+      - alert: NodeSyncDegradedCondition
+        expr: >
+          nodesync_condition{severity="degraded",
+          kind!~"no_leader|disk_full|snapshot_failed|clock_skew|source_copying",
+          kind!~"slots_restored_empty|archive_behind"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} reports {{ $labels.kind }}: nodesync status names the remedy"
+      - alert: NodeSyncWarningCondition
+        expr: >
+          nodesync_condition{severity="warning",
+          kind!~"archive_failing|archive_incomplete|archive_gap|disk_reserve_reached|disk_low",
+          kind!~"flush_undoable|certificate_expiring|password_waived|indexes_building|frequent_elections",
+          kind!~"maintenance"} == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} reports {{ $labels.kind }}: nodesync status names the remedy"

@@ -220,3 +220,33 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, raft_group: "3"}
             exp_annotations: {summary: "group 3 keeps keys locked for transactions in doubt: see nodesync status"}
+
+  # Conditions without rules of their own.
+  - interval: 1m
+    input_series:
+      - {series: 'nodesync_condition{instance="a", kind="damaged_keys", severity="critical"}', values: "1x20"}
+      - {series: 'nodesync_condition{instance="a", kind="state_damaged", severity="degraded"}', values: "1x20"}
+      - {series: 'nodesync_condition{instance="a", kind="source_down", severity="degraded"}', values: "1x20"}
+      - {series: 'nodesync_condition{instance="a", kind="disk_damage", severity="warning"}', values: "1x20"}
+      - {series: 'nodesync_condition{instance="a", kind="maxdisk_low", severity="warning"}', values: "1x20"}
+      - {series: 'nodesync_condition{instance="a", kind="maintenance", severity="warning"}', values: "1x20"}
+    alert_rule_test:
+      - alertname: NodeSyncCriticalCondition
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a, kind: damaged_keys}
+            exp_annotations: {summary: "a reports damaged_keys: nodesync status names the remedy"}
+      - alertname: NodeSyncDegradedCondition
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, kind: state_damaged}
+            exp_annotations: {summary: "a reports state_damaged: nodesync status names the remedy"}
+          - exp_labels: {severity: warning, instance: a, kind: source_down}
+            exp_annotations: {summary: "a reports source_down: nodesync status names the remedy"}
+      - alertname: NodeSyncWarningCondition
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, kind: disk_damage}
+            exp_annotations: {summary: "a reports disk_damage: nodesync status names the remedy"}
+          - exp_labels: {severity: warning, instance: a, kind: maxdisk_low}
+            exp_annotations: {summary: "a reports maxdisk_low: nodesync status names the remedy"}
