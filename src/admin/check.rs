@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use nodesync_base::types::{Members, counted, counted_keys};
 use nodesync_raft::replica::{Standing, members_by};
-use nodesync_raft::wal::Crashes;
+use nodesync_raft::wal::{Crashes, Survey};
 use nodesync_storage::archive::{LogFolder, objects};
 
 use super::log_listing::LogListing;
@@ -51,7 +51,10 @@ pub fn run(args: &CheckArgs) -> Result<(), Failure> {
         }
     }
     if args.dirs.iter().filter(|dir| !is_backup(dir)).count() > 1 {
-        println!("{}", compare(&sound));
+        println!(
+            "{}",
+            if sound.is_empty() { compare_damaged(&args.dirs) } else { compare(&sound) }
+        );
     }
     if has_damaged_keys && failure.is_none() {
         return Err(Failure::data(
@@ -86,8 +89,8 @@ fn describe(dir: &Path, has_damaged_keys: &mut bool) -> Result<Option<Survivor>,
         println!("{}: can start; no node has used it yet", dir.display());
         return Ok(None);
     };
-    if survivor.has_lost_log() && survivor.survey.founders == [survivor.survey.node] {
-        return Err(Failure::data("its log is missing"));
+    if survivor.has_lost_log() {
+        return Err(Failure::data("its log is missing, so it can only join as if it were empty"));
     }
     let founders = || Members::founders(&survivor.survey.founders);
     let (keys, listed, layout, damaged) = match survivor.verify()? {
@@ -99,7 +102,6 @@ fn describe(dir: &Path, has_damaged_keys: &mut bool) -> Result<Option<Survivor>,
     let (recovered, (term, last)) = (&survivor.recovered, survivor.end());
     let founding = survivor.founding.map_or("not founded yet".into(), |it| it.to_string());
     let standing = match recovered.hard.standing {
-        _ if survivor.has_lost_log() => "has lost its log: it joins as if it were empty",
         Standing::Blank if last > 0 => "starts a new cluster from its state",
         Standing::Blank => "new",
         Standing::Voter { .. } => "full member",
@@ -186,4 +188,14 @@ fn compare(survivors: &[Survivor]) -> String {
     let best = survivors.iter().filter(|survivor| rank(survivor) == highest);
     let best: Vec<String> = best.map(|survivor| survivor.dir.display().to_string()).collect();
     format!("Most complete: {}", best.join(", "))
+}
+
+/// Names the directory of which `recover --drop-damaged` keeps the longest log.
+fn compare_damaged(dirs: &[PathBuf]) -> String {
+    let salvage = |dir: &PathBuf| Some(Survivor::salvage(dir, Survey::of(dir).ok()??).ok()?.0);
+    let rests: Vec<Survivor> = dirs.iter().filter_map(salvage).collect();
+    let line = |it: &Survivor| {
+        format!("{}: its log is intact up to entry {}\n", it.dir.display(), it.last)
+    };
+    rests.iter().map(line).collect::<String>() + &compare(&rests)
 }

@@ -26,6 +26,7 @@ use nodesync_store::{ApplyError, ReplaySpill, Snapshot, Writer};
 use super::survivor::Survivor;
 use super::{Failure, input, seed, spill};
 use cut::Cut;
+use damage::Suspects;
 
 /// The command line of `nodesync recover`.
 #[derive(Debug, Args)]
@@ -69,8 +70,7 @@ pub fn run(args: RecoverArgs) -> Result<(), Failure> {
     let cut = args.before.into_iter().chain(damaged).min().map(make_cut).transpose()?;
     println!("{}", stakes(&survivor, cut.as_ref()));
     let aside = aside(&config);
-    let mut snapshot = state(&mut survivor, &aside, spill::for_node(&config), args.drop_damaged)?;
-    damage::drop_unreadable(&mut snapshot, args.drop_damaged)?;
+    let snapshot = state(&mut survivor, &aside, &spill::for_node(&config), args.drop_damaged)?;
     if !args.alone && cut.is_some_and(|cut| cut.forgets_groups(&snapshot)) {
         return Err(Failure::refused(
             "the kept log knows no other group, so the new cluster would own all slots: add \
@@ -98,9 +98,7 @@ pub fn run(args: RecoverArgs) -> Result<(), Failure> {
 /// Reads the directory. If its log is damaged, the second result has the part that is dropped.
 fn read(config: &Config, drops_damaged: bool) -> Result<Option<(Survivor, SalvagedLog)>, Failure> {
     let fault = match Survivor::read(&config.dir) {
-        Ok(Some(survivor)) if drops_damaged && survivor.has_lost_log() => {
-            "the log is missing".into()
-        }
+        Ok(Some(survivor)) if drops_damaged && survivor.last == 0 => "the log is missing".into(),
         Ok(None) if drops_damaged => "the identity is missing".into(),
         Err(failure) if drops_damaged => failure.text,
         read => return Ok(read?.map(|survivor| (survivor, SalvagedLog::default()))),
@@ -171,23 +169,48 @@ fn stakes(survivor: &Survivor, cut: Option<&Cut>) -> String {
 fn state(
     survivor: &mut Survivor,
     aside: &Path,
-    spill: Arc<dyn Spill>,
+    spill: &Arc<dyn Spill>,
     drops_damaged: bool,
 ) -> Result<Snapshot, Failure> {
+    let (files, meta) = (survivor.files(aside), survivor.recovered.snapshot);
+    let mut suspects = Suspects::default();
+    let loaded =
+        (meta.index > 0).then(|| load_spilling(Arc::clone(&files), meta, Arc::clone(spill)));
+    let base = match loaded.transpose() {
+        Err(error) if drops_damaged && error.is_damage() => {
+            println!("Damaged: {error}.");
+            Some(damage::load_snapshot(survivor, &files, Arc::clone(spill), &mut suspects)?)
+        }
+        loaded => loaded.map_err(Failure::stored(&survivor.dir))?,
+    };
+    let spare = base.clone().filter(|_| drops_damaged);
+    let mut replayed = replay(survivor, base, spill)?;
+    // Only now: as a rule, later entries leave the damaged values alone or replace them.
+    if let (Err(ApplyError::Unreadable { .. }), Some(mut base)) = (&replayed, spare) {
+        suspects.keys.extend(damage::drop_unreadable(&mut base, true)?);
+        replayed = replay(survivor, Some(base), spill)?;
+    }
+    let mut state = replayed.map_err(|error| match error {
+        ApplyError::Unreadable { .. } => {
+            Failure::data(format!("{error}: use another survivor, or add --drop-damaged"))
+        }
+        _ => Failure::data(error.to_string()),
+    })?;
+    damage::drop_unreadable(&mut state, drops_damaged)?;
+    suspects.list(&state);
+    println!("The last write that is kept is of {}.", state.written());
+    Ok(state)
+}
+
+/// Applies the log to `base`. The inner error is that of an entry.
+fn replay(
+    survivor: &mut Survivor,
+    base: Option<Snapshot>,
+    spill: &Arc<dyn Spill>,
+) -> Result<Result<Snapshot, ApplyError>, Failure> {
     let mut writer = Writer::new();
     writer.store().resume_promises(survivor.void_entries.clone(), 0);
-    let (files, meta, mut suspect_slots) =
-        (survivor.files(aside), survivor.recovered.snapshot, Vec::new());
-    if meta.index > 0 {
-        let snapshot;
-        (snapshot, suspect_slots) =
-            match load_spilling(Arc::clone(&files), meta, Arc::clone(&spill)) {
-                Err(error) if drops_damaged && error.is_damage() => {
-                    println!("Damaged: {error}.");
-                    damage::load_snapshot(survivor, &files, Arc::clone(&spill))?
-                }
-                loaded => (loaded.map_err(Failure::stored(&survivor.dir))?, Vec::new()),
-            };
+    if let Some(snapshot) = base {
         drop(writer.restore(snapshot));
     }
     let (term, last) = survivor.end();
@@ -195,19 +218,13 @@ fn state(
     // The log may have some of these writes already. Merging a write twice changes nothing.
     let merge = Entry { index: last + 1, term, payload: Payload::Merge(held.into()) };
     let merge = (!held.is_empty()).then_some(Ok(merge));
-    let mut spill = ReplaySpill::new(&writer, spill);
+    let mut spill = ReplaySpill::new(&writer, Arc::clone(spill));
     for entry in survivor.log.entries(last).chain(merge) {
-        let entry = entry.map_err(Failure::history)?;
-        writer.apply(&entry, false).map_err(|error| match error {
-            ApplyError::Unreadable { index } => Failure::data(format!(
-                "{error}: use another survivor, or add --before {index} --drop-damaged"
-            )),
-            _ => Failure::data(error.to_string()),
-        })?;
+        if let Err(error) = writer.apply(&entry.map_err(Failure::history)?, false) {
+            return Ok(Err(error));
+        }
         drop(writer.take_garbage());
         spill.step(&mut writer)?;
     }
-    let state = writer.snapshot();
-    damage::list_suspects(&state, &suspect_slots);
-    Ok(state)
+    Ok(Ok(writer.snapshot()))
 }

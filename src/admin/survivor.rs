@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use nodesync_base::types::{Founding, Index, Record, Term, conflict};
 use nodesync_raft::replica::{Recovered, Standing};
-use nodesync_raft::wal::{FileDisk, OfflineLog, Survey, naming};
-use nodesync_storage::FileSource;
+use nodesync_raft::wal::{FileDisk, OfflineLog, SalvagedLog, Survey, WalError, naming};
+use nodesync_storage::{FileSource, Snapshots};
 use nodesync_store::{Promises, Summary};
 
 use super::{Failure, spill};
@@ -39,8 +39,20 @@ impl Survivor {
         Survivor::new(dir, survey, log, recovered).map(Some)
     }
 
-    /// The directory with this log.
-    pub fn new(
+    /// Reads a damaged log as far as it counts. Also returns its dropped part.
+    pub fn salvage(dir: &Path, survey: Survey) -> Result<(Survivor, SalvagedLog), Failure> {
+        let disk = Arc::new(FileDisk::new(dir));
+        if let Err(error @ WalError::NewerFormat { .. }) = survey.log() {
+            return Err(Failure::log(dir)(error));
+        }
+        // The log may have lost its record of the snapshot. Each one holds only committed entries.
+        let snapshot = Snapshots::new(Arc::clone(&disk)).list()?.pop().unwrap_or_default();
+        let (log, mut rest) = SalvagedLog::read(disk, survey.options, snapshot)?;
+        let survivor = Survivor::new(dir, survey, log, std::mem::take(&mut rest.recovered))?;
+        Ok((survivor, rest))
+    }
+
+    fn new(
         dir: &Path,
         survey: Survey,
         log: OfflineLog<FileDisk>,

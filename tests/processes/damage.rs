@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use nodesync::rng::Rng;
 
-use crate::common::client::ask;
+use crate::common::client::{Resp, ask};
 use crate::common::cluster::{Cluster, Node, run_to_end};
 use crate::common::tool::run;
 use crate::common::{SOON, eventually, shared};
@@ -163,4 +163,49 @@ fn recover_corrects_a_flipped_bit_in_a_snapshot_and_names_the_cost_of_worse_dama
             assert!(report.contains("Keys are LOST from slot"), "{report}");
         }
     }
+}
+
+#[test]
+fn recover_goes_on_after_an_entry_that_needs_a_damaged_value() {
+    let _shared = shared();
+    let mut cluster = Cluster::start(1, &["--maxmemory=64mb", "--maxdisk=1gb"]);
+    let node = &mut cluster.nodes[0];
+    write(node, 0..10);
+    take_snapshot(node);
+    ask(&mut node.resp(), "APPEND 0 more");
+    write(node, 10..20);
+    node.kill();
+    flip(node, "snapshot-", 0, 4);
+    assert!(recover(node).contains("incomplete: '0'"));
+    assert_eq!(missing(node, 1..20), [0; 0]);
+}
+
+#[test]
+fn members_that_have_all_lost_their_logs_found_no_empty_cluster() {
+    let _shared = shared();
+    let mut cluster = Cluster::start(2, &[]);
+    for (key, node) in cluster.nodes.iter().enumerate() {
+        write(node, key..key + 1);
+        take_snapshot(node);
+    }
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    cluster
+        .nodes
+        .iter()
+        .flat_map(|it| files(it, "wal-"))
+        .for_each(|it| fs::remove_file(it).unwrap());
+    let [older, newer] = [0, 1].map(|it| cluster.nodes[it].dir.display().to_string());
+    let (code, page, _) = run(&format!("check {older} {newer}"));
+    assert!(code == Some(65) && page.contains(&format!("Most complete: {newer}")), "{page}");
+
+    cluster.start_all();
+    eventually("the refusal", SOON, || {
+        let reply = Resp::connect(cluster.nodes[0].port).ok()?.call(&["DBSIZE"]).ok()?;
+        assert!(reply.error().is_some(), "{reply:?}");
+        cluster.nodes[0].log().find("nodesync recover")
+    });
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    let (_, report, errors) =
+        run(&format!("recover --yes --drop-damaged {} --dir {newer}", cluster.nodes[1].port));
+    assert!(report.contains("Recovered 3 keys"), "{report}{errors}");
 }

@@ -1,6 +1,6 @@
 //! The history of a log in an object store. An hour has 3,600 objects, so threads read ahead.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
 use std::ops::{Range, RangeInclusive};
@@ -208,7 +208,9 @@ impl Download {
     fn of(folder: &LogFolder, list: &FileList) -> io::Result<Download> {
         let total = list.pieces().map(|piece| piece.len).sum();
         let (mut file, mut progress, mut done) = (scratch::create()?, Progress::new(), 0);
-        let mut pieces = list.files.iter().flat_map(|of| of.pieces.iter().map(move |it| (of, *it)));
+        // Two value files with the same content have one name.
+        let files: BTreeMap<_, _> = list.files.iter().map(|file| (&file.name, file)).collect();
+        let mut pieces = files.values().flat_map(|of| of.pieces.iter().map(move |it| (of, *it)));
         let (mut readers, mut places, mut end) = (VecDeque::new(), HashMap::new(), 0);
         loop {
             for (of, piece) in pieces.by_ref().take(*REQUESTS_MAX - readers.len()) {

@@ -11,7 +11,7 @@ use nodesync_base::types::{
 };
 use nodesync_client::tls::Certificates;
 use nodesync_commands::Command;
-use nodesync_raft::replica::{HardState, Recovered, Settings, WalRecord};
+use nodesync_raft::replica::{HardState, Recovered, Settings, Standing, WalRecord};
 use nodesync_raft::wal::{
     Crashes, DataDir, DataDirError, FileDisk, Identity, StartTrace, WalError, WalOptions,
 };
@@ -93,7 +93,9 @@ impl Recovery {
             let salvaged = restore(&mut writer, &snapshots, config, found.snapshot)?;
             Ok::<_, Fatal>((log, found, salvaged))
         })?;
-        refuse_lost_log(config, &data_dir, &log)?;
+        if log.is_new() && data_dir.has_begun() {
+            recovered.hard.standing = standing_without_log(config, &data_dir)?;
+        }
         let members = join_log_and_state(&data_dir, &mut recovered, &writer, salvaged.as_ref())?;
         resume_promises(config, &writer, recovered.last_index())?;
         // The users may have changed while this node was down, so do not use their old rights.
@@ -143,14 +145,13 @@ impl Recovery {
     }
 }
 
-/// A node without peers that has lost its whole log would serve as a new and empty cluster.
-fn refuse_lost_log(config: &Config, data_dir: &DataDir, log: &FileWal) -> Result<(), Fatal> {
-    let is_single = config.starts_alone() && data_dir.founders() == [config.id];
-    if is_single && data_dir.has_begun() && log.is_new() {
+/// A node that has lost its whole log may learn from its peers, but never found an empty cluster.
+fn standing_without_log(config: &Config, data_dir: &DataDir) -> Result<Standing, Fatal> {
+    if config.starts_alone() && data_dir.founders() == [config.id] {
         let dir = config.dir.display();
         return Err(Fatal::Data(format!("{dir}: its log is missing. {DAMAGE_REMEDY}")));
     }
-    Ok(())
+    Ok(if data_dir.founding().is_some() { Standing::RolledBack } else { Standing::Blank })
 }
 
 /// Tells the store which entries of a log that ends at `last` it must not run.

@@ -177,10 +177,7 @@ impl Shared {
         let is_specific = !config.bind.is_loopback() && !config.bind.is_unspecified();
         let host = config.advertise.as_ref().map(|it| it.host.clone());
         let host = host.or(is_specific.then(|| config.bind.to_string()));
-        // A copy is likely to have the same port, so that counts only if nothing else does.
-        if host.is_some() || all.is_empty() {
-            all.push(format!("{}:{}", host.as_deref().unwrap_or("*"), config.port));
-        }
+        all.push(format!("{}:{}", host.as_deref().unwrap_or("*"), config.port));
         Location { directory: *directory, boots: core.greeting().boots, addresses: all }
     }
 

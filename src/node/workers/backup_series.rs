@@ -75,13 +75,17 @@ impl<'a> Series<'a> {
                 }
             }
         }
-        series.list().map(|()| series)
+        series.record_addresses();
+        // A bucket that only takes uploads still gets its backups. `remove_oldest` reports this.
+        let _ = series.list();
+        Ok(series)
     }
 
-    fn record_addresses(&mut self) {
+    /// Records the addresses if they have changed. Otherwise the next start could look like a move.
+    pub fn record_addresses(&mut self) {
         let addresses = self.shared.location().addresses;
         let write = |file: &mut File| write!(file, "{:016x}\n{}\n", self.id, addresses.join("\n"));
-        // A full disk must not prevent a backup, so the next one tries again.
+        // A full disk must not prevent a backup, so the next call tries again.
         if addresses != self.addresses
             && replace(&self.shared.config.dir.join(RECORD), 0, 0o600, write).is_ok()
         {
@@ -90,8 +94,7 @@ impl<'a> Series<'a> {
     }
 
     /// Looks at the files again.
-    pub fn list(&mut self) -> io::Result<()> {
-        self.record_addresses();
+    fn list(&mut self) -> io::Result<()> {
         let device = |path: &Path| path.metadata().ok().map(|it| it.dev());
         self.is_local = device(&self.plan.dir) == device(&self.shared.config.dir);
         let (own, released) = (self.name_end(), format!("UTC{}", self.node_part()));

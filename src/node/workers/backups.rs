@@ -59,7 +59,10 @@ pub fn run(shared: &Shared, plan: &BackupPlan) {
             if shared.stop.wait_for(LOOK_INTERVAL) {
                 return;
             }
-            series.iter_mut().for_each(Series::give_way);
+            if let Some(series) = &mut series {
+                series.give_way();
+                series.record_addresses();
+            }
         }
     }
 }
@@ -135,8 +138,6 @@ fn next_delivery(shared: &Shared, cluster: &ClusterBackup) -> io::Result<Deliver
 
 /// Writes a backup, which appears only when it is whole. Then removes the oldest ones.
 fn back_up(shared: &Shared, series: &mut Series<'_>, waiter: &Arc<Waiter>) -> io::Result<()> {
-    // The operator may have moved files away.
-    series.list()?;
     let mut source = Source::open(shared, waiter)?;
     let (mut left, scope) = match (&source, shared.store.layout()) {
         (Source::Cluster(_, len), _) => (*len, ", of all groups".into()),

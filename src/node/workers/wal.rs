@@ -30,6 +30,9 @@ const BATCH_BYTES_MAX: usize = 8 << 20;
 /// is written.
 const RECYCLED_LOGS: u64 = 2;
 
+/// The interval at which the log's end is recorded. That costs a sync of the directory.
+const RECORD_INTERVAL: Duration = Duration::from_secs(10);
+
 /// The interval at which a full disk is tried again.
 const FULL_RETRY: Duration = Duration::from_millis(200);
 
@@ -47,6 +50,7 @@ pub fn run(
     let mut after: Vec<Envelope> = Vec::new();
     let mut barriers: Vec<Sender<()>> = Vec::new();
     let mut was_low = false;
+    let mut recorded_at = Instant::now();
     // `recv` spins and yields before it sleeps, but the next job is far off. A `Select` does not.
     let mut select = Select::new();
     select.recv(work);
@@ -101,19 +105,10 @@ pub fn run(
         if last_job != 0 {
             shared.core.step([Input::Persisted(last_job)]);
         }
-        // Without headroom an attempt is likely to fail, so one for each measurement is enough.
-        let spare = log.spare_wanted().filter(|job| job.is_urgent() || !was_low || checks_space);
-        // This segment may be the last one that fits. Then new data must leave it to deletions.
-        if checks_space || spare.is_some() && !was_low {
-            was_low = check_space(shared, &mut log, was_low);
+        was_low = provide_space(shared, &mut log, snapshot_work, checks_space, was_low);
+        if checks_space {
+            record_range(shared, &mut log, &mut recorded_at);
         }
-        let news = match spare {
-            Some(job) => Some(SnapshotWork::Spare(job)),
-            None if checks_space && log.has_spare() => Some(SnapshotWork::SpareReady),
-            None => None,
-        };
-        // This fails only if the snapshot thread has ended, and then the node stops.
-        let _ = news.map(|news| snapshot_work.send(news));
         if is_stopping {
             break;
         }
@@ -124,6 +119,31 @@ pub fn run(
     if let Err(error) = log.close() {
         log::warn!(target: "NodeSync", "The log was not closed cleanly: {error}");
     }
+}
+
+/// Orders a spare segment if the log needs one. Returns true if the disk has no headroom.
+fn provide_space(
+    shared: &Shared,
+    log: &mut FileWal,
+    snapshot_work: &Sender<SnapshotWork>,
+    checks_space: bool,
+    mut was_low: bool,
+) -> bool {
+    // Without headroom an attempt is likely to fail, so one for each measurement is enough.
+    let spare = log.spare_wanted().filter(|job| job.is_urgent() || !was_low || checks_space);
+    // This segment may be the last one that fits. Then new data must leave it to deletions.
+    if checks_space || spare.is_some() && !was_low {
+        was_low = check_space(shared, log, was_low);
+    }
+
+    let news = match spare {
+        Some(job) => Some(SnapshotWork::Spare(job)),
+        None if checks_space && log.has_spare() => Some(SnapshotWork::SpareReady),
+        None => None,
+    };
+    // This fails only if the snapshot thread has ended, and then the node stops.
+    let _ = news.map(|news| snapshot_work.send(news));
+    was_low
 }
 
 /// Lets the cold values of new entries load while the log syncs.
@@ -152,6 +172,16 @@ fn fit_spares(shared: &Shared, log: &mut FileWal) {
     let bytes = (shared.config.snapshot_log_bytes as u64).saturating_mul(RECYCLED_LOGS);
     if let Err(error) = log.fit_spares(bytes) {
         shared.log_limiter.warn(&format!("Cannot remove a spare log segment: {error}"));
+    }
+}
+
+fn record_range(shared: &Shared, log: &mut FileWal, recorded_at: &mut Instant) {
+    if recorded_at.elapsed() >= RECORD_INTERVAL {
+        *recorded_at = Instant::now();
+        // The former record stays true.
+        if let Err(error) = log.record_range() {
+            shared.log_limiter.warn(&format!("Cannot record the end of the log: {error}"));
+        }
     }
 }
 

@@ -284,7 +284,6 @@ impl DataDir {
     }
 
     /// The id of the cluster that the directory belongs to, if it is known.
-    #[cfg(test)]
     pub fn founding(&self) -> Option<Founding> {
         self.file.founding
     }

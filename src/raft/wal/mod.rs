@@ -79,12 +79,9 @@ pub use disk::{Disk, FileDisk, UnlinkedFile, keep_whole};
 pub use error::{WalError, naming};
 pub use identity::Identity;
 pub use offline::OfflineLog;
-use parking_lot::Mutex;
 pub use reader::LogReader;
 pub use salvage::{SalvagedLog, read_despite_errors};
 pub use scrub::LogScrubber;
-use scrub::ScrubState;
-use segment_range::SegmentRange;
 pub use snapshots::{
     FLUSH_FILE, KEY_FILE, PLACEHOLDER, PROMISE_FILE, UNFINISHED, VALUE_FILE, data_file_hash,
     data_file_name, index_file_id, index_file_name, is_data_file, is_full, is_temporary,
@@ -98,6 +95,7 @@ use std::mem;
 use std::sync::Arc;
 
 use nodesync_base::types::{Entry, GroupId, Index, SnapshotMeta, Version};
+use parking_lot::Mutex;
 
 use crate::replica::{HardState, Recovered, WalRecord};
 
@@ -105,8 +103,10 @@ use bulk::{BatchLengths, BlockWriter};
 use frame::{LongRecord, Place};
 use history::LogOutline;
 use retention::{Contents, Segment};
+use scrub::ScrubState;
 use segment::{FORMAT, Header};
 use segment_index::SegmentIndexer;
+use segment_range::SegmentRange;
 use spare::Spares;
 
 /// The settings of a log.
@@ -279,7 +279,14 @@ impl<D: Disk> Wal<D> {
             indexer,
             failed: false,
         };
-        wal.record_range()?;
+        // As a rule nothing is written here: the start may still refuse its snapshot.
+        let first = wal.segments.front().map_or(0, |it| it.number);
+        let is_current = |it: SegmentRange| {
+            first <= it.oldest && wal.segments.back().is_some_and(|last| last.number == it.newest)
+        };
+        if !wal.recorded.is_some_and(is_current) {
+            wal.record_range()?;
+        }
         Ok((wal, recovered))
     }
 
@@ -450,8 +457,12 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// Records the segments that a start needs.
-    fn record_range(&mut self) -> io::Result<()> {
+    /// Records the segments and batches that a start must find. Call it now and then: the loss of
+    /// all later batches looks like a torn tail.
+    ///
+    /// # Errors
+    /// The disk's.
+    pub fn record_range(&mut self) -> io::Result<()> {
         let Some(newest) = self.segments.back().map(|segment| segment.number) else {
             // A lost log begins again with segment 1.
             return self.recorded.take().map_or(Ok(()), |range| self.disk.remove(&range.name()));

@@ -7,7 +7,8 @@
 //! `Corrupt`. An unreadable batch with no later batch behind it was never acknowledged: it is a
 //! torn tail, and is cut. One case looks the same and is not: the very last batch was acknowledged
 //! and rotted before anything else was written. No checksum can tell the two apart. The close
-//! record covers the common case, a rotten last batch between a clean stop and the next start.
+//! record covers the common case, a rotten last batch between a clean stop and the next start. The
+//! recorded range (`segment_range.rs`) covers all batches but those of the last seconds.
 //!
 //! **Sealed segments.** The log leaves a segment only after all its batches were synced, and the
 //! header of the next segment names the batch that follows. Fewer batches than that are damage. So

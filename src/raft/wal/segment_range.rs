@@ -17,7 +17,7 @@ use super::snapshots::{UNFINISHED, is_full};
 pub(super) struct SegmentRange {
     pub oldest: u64,
     pub newest: u64,
-    /// All batches before this one were synced, so they are no torn tail. A clean stop updates it.
+    /// All batches before this one were synced, so they are no torn tail.
     pub next_batch: u64,
 }
 

@@ -8,7 +8,7 @@ use std::process::Command;
 use nodesync::rng::Rng;
 
 use super::disk_full::{SMALL_DISK, may_mount, with_disk_of};
-use crate::common::client::ask;
+use crate::common::client::{Resp, ask};
 use crate::common::cluster::{Cluster, KillOnDrop, Node, patient_client};
 use crate::common::tool::run;
 use crate::common::{SOON, busy, eventually, skip};
@@ -93,8 +93,7 @@ fn churn_catch_up_backups_and_undo_fit_at_90_percent_of_maxdisk() {
     late.start();
     write(leader, &shuffled(0..KEYS, 3)[..KEYS / 10], 2).unwrap();
     eventually("the catch-up", 4 * SOON, || {
-        let reply =
-            crate::common::client::Resp::connect(late.port).ok()?.call(&["GET", "1"]).ok()?;
+        let reply = Resp::connect(late.port).ok()?.call(&["GET", "1"]).ok()?;
         reply.error().is_none().then(|| assert!(reply.text() == value(1, 2)))
     });
     await_backup(backing_up);

@@ -133,7 +133,7 @@ impl Outline {
             ranges: spans.iter().map(range).collect(),
             last: catalog.last(),
             complete_until: head.time,
-            is_idle: catalog.is_idle,
+            is_idle: catalog.is_idle && catalog.last() == head.last,
             checkpoint: head.checkpoint,
         }
     }

@@ -15,8 +15,7 @@ use super::heads::HeadCursor;
 use super::member::{LocalData, MemberView, Next, Schedule};
 use crate::archive::folder::LogFolder;
 use crate::archive::format::{Head, Preamble, entry_time};
-use crate::archive::names;
-use crate::archive::names::Note;
+use crate::archive::names::{self, Note};
 
 /// After this many rounds without progress a follower uploads. The leader may lack the entries, the
 /// setting, or access to the archive.

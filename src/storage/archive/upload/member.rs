@@ -121,8 +121,11 @@ pub struct Location {
 impl Location {
     /// True if it has none of these `former` addresses, as a copy. Members move one at a time.
     pub fn has_left(&self, former: &[String]) -> bool {
-        let covers = |one: &String, other: &String| {
-            one == other || one.strip_prefix('*').is_some_and(|port| other.ends_with(port))
+        // A copy is likely to have the same port, so that counts only for a single node.
+        let is_single = former.len() == 1 || self.addresses.len() == 1;
+        let covers = |one: &String, other: &String| match one.strip_prefix('*') {
+            Some(port) => is_single && other.ends_with(port),
+            None => one == other,
         };
         let is_kept = |old| self.addresses.iter().any(|new| covers(old, new) || covers(new, old));
         !former.is_empty() && !former.iter().any(is_kept)

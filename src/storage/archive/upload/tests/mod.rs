@@ -5,8 +5,8 @@ mod harness;
 use nodesync_base::types::{Level, NodeId, Payload};
 use nodesync_raft::wal::Disk;
 
-use super::LocalData;
 use super::files::FileUpload;
+use super::{LocalData, Location};
 use crate::archive::names::SnapshotName;
 use crate::archive::objects::ObjectStore;
 use crate::archive::{Catalog, Note};
@@ -372,5 +372,22 @@ fn a_cluster_on_old_directories_does_not_continue_the_archive_of_its_lost_future
         }
         group.run_ms(2_000);
         assert_eq!(group.catalog().head.last as usize, group.members[0].data.log.len());
+    }
+}
+
+#[test]
+fn a_member_has_left_only_if_none_of_its_addresses_remains() {
+    let list = |text: &str| Vec::from_iter(text.split(' ').map(String::from));
+    for (former, now, has_left) in [
+        ("*:1", "*:2", true),
+        ("*:1", "a:1", false),
+        ("a:1", "b:1", true),
+        ("*:1", "b:2 *:1", false),
+        ("b:2 *:1", "*:1", false),
+        ("b:1 c:1 *:1", "b:1 d:1 *:1", false),
+        ("b:1 c:1 *:1", "x:1 y:1 *:1", true),
+    ] {
+        let location = Location { addresses: list(now), ..Location::default() };
+        assert_eq!(location.has_left(&list(former)), has_left, "{former} to {now}");
     }
 }
