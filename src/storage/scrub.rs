@@ -13,6 +13,9 @@ use super::snapshots::Snapshots;
 /// The bytes of one read.
 const READ_LEN: u64 = 256 << 10;
 
+/// The time between two looks for a removed segment, also if scrubbing is off.
+const LOOK_MICROS: u64 = 1_000_000;
+
 /// The most reads of one step.
 const STEP_READS: usize = 32;
 
@@ -33,6 +36,7 @@ pub struct Scrubber {
     hash: Xxh3,
     /// The latest segment of the log that was verified, and the time for the next one.
     log_position: Option<(u64, u64)>,
+    next_look_micros: u64,
 }
 
 /// The result of one step.
@@ -47,7 +51,7 @@ pub struct Scrubbed {
 }
 
 impl Scrubber {
-    /// A scrubber that takes this time for each pass. With zero it does nothing.
+    /// A scrubber that takes this time for each pass. With zero it makes none.
     pub fn new(interval: Duration, seed: u64) -> Scrubber {
         let interval_micros = u64::try_from(interval.as_micros()).unwrap_or(u64::MAX);
         let (begun_at, files, total_bytes, done_bytes, offset, hash) = Default::default();
@@ -61,6 +65,7 @@ impl Scrubber {
             offset,
             hash,
             log_position: None,
+            next_look_micros: 0,
         }
     }
 
@@ -106,6 +111,10 @@ impl Scrubber {
         log: &LogScrubber<D>,
         now_micros: u64,
     ) -> Result<u64, String> {
+        if now_micros >= self.next_look_micros {
+            self.next_look_micros = now_micros + LOOK_MICROS;
+            log.removed().map(|number| log.verify(number)).transpose()?;
+        }
         if self.interval_micros == 0 || self.log_position.is_some_and(|(_, due)| now_micros < due) {
             return Ok(0);
         }

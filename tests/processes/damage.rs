@@ -209,3 +209,17 @@ fn members_that_have_all_lost_their_logs_found_no_empty_cluster() {
         run(&format!("recover --yes --drop-damaged {} --dir {newer}", cluster.nodes[1].port));
     assert!(report.contains("Recovered 3 keys"), "{report}{errors}");
 }
+
+#[test]
+fn a_running_node_replaces_a_log_that_somebody_has_removed() {
+    let _shared = shared();
+    let mut cluster = Cluster::start(1, &["--segment-size=64kb"]);
+    let node = &mut cluster.nodes[0];
+    write(node, 0..40);
+    files(node, "wal-").into_iter().for_each(|path| fs::remove_file(path).unwrap());
+    eventually("a snapshot", SOON, || node.log().find("Snapshot at index"));
+    node.stop();
+    node.start();
+    node.wait_until_ready();
+    assert_eq!(missing(node, 0..40), [0; 0]);
+}

@@ -113,7 +113,7 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
     flushes::trim(shared);
     shared.snapshots.volume.hold_space();
     let mut spare_failed = false;
-    let mut watch = FileWatch::new(&shared.config.dir, shared.boot);
+    let watch = FileWatch::new(&shared.config.dir, shared.boot);
     let (mut looked, mut data_bytes) = (Instant::now(), 0);
     // Collections that clients still read.
     let mut held = Garbage::default();

@@ -38,6 +38,16 @@ impl<D: Disk> LogScrubber<D> {
         state.ends.range(state.damaged + 1..).map(|(number, _)| *number).collect()
     }
 
+    /// The segment that is being written, if somebody has removed it. Its writes still succeed, but
+    /// end with the process.
+    pub fn removed(&self) -> Option<u64> {
+        let state = self.state.lock();
+        let newest = *state.ends.range(state.damaged + 1..).next_back()?.0;
+        drop(state);
+        let error = self.disk.open_to_read(&segment::name(newest)).err()?;
+        (error.kind() == ErrorKind::NotFound).then_some(newest)
+    }
+
     /// Verifies a segment, and returns the bytes read.
     ///
     /// # Errors
