@@ -3,8 +3,6 @@
 use std::fs;
 use std::process::Command;
 
-use nodesync::clock::wall_micros;
-
 use crate::common::cluster::{Cluster, Node};
 use crate::common::groups::Groups;
 use crate::common::tool::run;
