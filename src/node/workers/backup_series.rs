@@ -4,7 +4,6 @@
 //! content of such a file tells its cluster. A copy of the directory at other addresses takes a
 //! random id instead, or its backups would displace those of the original.
 
-use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -84,10 +83,11 @@ impl<'a> Series<'a> {
     /// Records the addresses if they have changed. Otherwise the next start could look like a move.
     pub fn record_addresses(&mut self) {
         let addresses = self.shared.location().addresses;
-        let write = |file: &mut File| write!(file, "{:016x}\n{}\n", self.id, addresses.join("\n"));
+        let path = self.shared.config.dir.join(RECORD);
+        let record = format!("{:016x}\n{}\n", self.id, addresses.join("\n"));
         // A full disk must not prevent a backup, so the next call tries again.
         if addresses != self.addresses
-            && replace(&self.shared.config.dir.join(RECORD), 0, 0o600, write).is_ok()
+            && replace(&path, 0, 0o600, |file| file.write_all(record.as_bytes())).is_ok()
         {
             self.addresses = addresses;
         }
