@@ -83,12 +83,13 @@ impl<'a> Series<'a> {
     /// Records the addresses if they have changed. Otherwise the next start could look like a move.
     pub fn record_addresses(&mut self) {
         let addresses = self.shared.location().addresses;
+        if addresses == self.addresses {
+            return;
+        }
         let path = self.shared.config.dir.join(RECORD);
         let record = format!("{:016x}\n{}\n", self.id, addresses.join("\n"));
         // A full disk must not prevent a backup, so the next call tries again.
-        if addresses != self.addresses
-            && replace(&path, 0, 0o600, |file| file.write_all(record.as_bytes())).is_ok()
-        {
+        if replace(&path, 0, 0o600, |file| file.write_all(record.as_bytes())).is_ok() {
             self.addresses = addresses;
         }
     }
